@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use super::demo_node::Life;
 use super::demo_nodes::{Key, Nodes};
 use super::demos::{self, Home};
-use super::{demo_player, failed, print};
+use super::{demo_learn, demo_player, failed, print};
 use crate::files::clusters::targets::resolve;
 use crate::files::issue::Issue;
 use crate::files::link::Linked;
@@ -30,9 +30,9 @@ use crate::server::first::First;
 use crate::server::{Loader, NotStarted, Server, start};
 
 /// How long `kill`, `freeze` and `revive` wait for the answers to change.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// How often `kill`, `freeze` and `revive` look at the answers meanwhile.
-const LOOK: Duration = Duration::from_millis(5);
+pub(super) const LOOK: Duration = Duration::from_millis(5);
 
 /// Runs an example on this machine: twelve clusters on five continents, with a small server for each node, and the nameserver on
 /// 127.0.0.1:5300 and [::1]:5300. Ask it with dig, kill a node, and watch it leave the answers.
@@ -63,7 +63,7 @@ impl Demo {
                     if let (Some(player), Some(steering)) = (player, server.https().first()) {
                         tokio::spawn(demo_player::serve(player, Arc::clone(server.live()), *steering));
                     }
-                    converse(&server, &nodes).await;
+                    converse(&server, &nodes, &home).await;
                 });
                 server.stop();
                 ExitCode::SUCCESS
@@ -143,6 +143,7 @@ fn greet(server: &Server, home: &Home, is_first: bool, player: Option<&TcpListen
          \x20 kill sin-1      its process dies: connections are refused. `kill gru` kills all of São Paulo\n\
          \x20 freeze sin-1    it hangs: connections open, nothing answers\n\
          \x20 revive sin-1\n\
+         \x20 learn           a carrier in Perth takes a detour: learns that from its viewers' times, and moves them\n\
          \x20 nodes           lists all nodes\n\
          \x20 quit\n\n\
          Change its files, and a moment later the change is in force: {}\n",
@@ -167,7 +168,7 @@ fn unknown_to_shells() -> Option<PathBuf> {
 }
 
 /// Runs typed commands until `quit` or a signal.
-async fn converse(server: &Server, nodes: &Nodes) {
+async fn converse(server: &Server, nodes: &Nodes, home: &Home) {
     let mut lines = typed();
     let (Ok(mut term), Ok(mut interrupt)) =
         (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
@@ -194,10 +195,19 @@ async fn converse(server: &Server, nodes: &Nodes) {
                 list(server);
                 continue;
             }
+            (Some("learn"), None) => {
+                let config = home.config();
+                let directory = config.parent().unwrap_or(&config);
+                tokio::select! {
+                    () = demo_learn::learn(server, directory) => continue,
+                    _ = term.recv() => return,
+                    _ = interrupt.recv() => return,
+                }
+            }
             (Some("quit" | "exit"), None) => return,
             (None, _) => continue,
             _ => {
-                print("Type `kill sin-1`, `freeze sin-1`, `revive sin-1`, `nodes` or `quit`.\n");
+                print("Type `kill sin-1`, `freeze sin-1`, `revive sin-1`, `learn`, `nodes` or `quit`.\n");
                 continue;
             }
         };

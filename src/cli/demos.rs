@@ -13,6 +13,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use super::demo_learn::{self, CARRIER};
 use crate::io::admin::control;
 
 /// The example world, as the repository ships it.
@@ -24,12 +25,13 @@ const FILES: [(&str, &str); 5] = [
     ("geoip/rtt.csv", include_str!("../../geoip/rtt.csv")),
 ];
 
-/// Text that the demo adds before and behind that of these files, for its player: a listener, and names for clusters.
+/// Text that the demo adds before and behind that of these files: for its player a listener and names for clusters, and for `learn` a
+/// carrier.
 const ADDED: [(&str, &str, &str); 2] = [
     (
         "steerdns.toml",
         "",
-        "\n[https]\nlisten = [\"127.0.0.1:0\"]\nproxies = [\"127.0.0.1\"]\ndrain = \"10s\"\n",
+        "\n[geoip]\ngeofeeds = [\"geoip/carrier.csv\"]\n[https]\nlisten = [\"127.0.0.1:0\"]\nproxies = [\"127.0.0.1\"]\ndrain = \"10s\"\n",
     ),
     ("zones/live.example.com.toml", "expose = { names = \"clusters\", check = \"edge\" }\n\n", ""),
 ];
@@ -68,7 +70,8 @@ impl Home {
                 made => break made.map(|()| Home(home)).map_err(cannot)?,
             }
         };
-        for (name, text) in FILES {
+        let log = demo_learn::log();
+        for (name, text) in FILES.into_iter().chain([("geoip/carrier.csv", CARRIER), ("viewers.log", &log)]) {
             let path = home.0.join(name);
             let added = ADDED.iter().find(|(of, ..)| *of == name);
             let (_, before, behind) = added.copied().unwrap_or_default();

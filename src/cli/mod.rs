@@ -8,6 +8,7 @@ mod challenge;
 mod change;
 mod check;
 mod demo;
+mod demo_learn;
 mod demo_node;
 mod demo_nodes;
 mod demo_player;
@@ -22,6 +23,7 @@ mod explain;
 mod fleet;
 mod import;
 mod key;
+mod learn;
 mod nodes;
 mod overrides;
 mod paper;
@@ -86,6 +88,7 @@ Files and rehearsals:
   drill      Shows what a failure would do; with --real, lets it happen
   diff       Shows what a change of the files does to viewers
   import     Converts the files of another nameserver
+  learn      Turns access logs into a table of round-trip times
   schema     Describes every key of the files
   backup     Saves the files and the server's state
   restore    Brings them back
@@ -122,6 +125,7 @@ enum Subcommands {
     Fleet(fleet::Fleet),
     Import(import::Import),
     Key(key::KeyCommand),
+    Learn(learn::Learn),
     Reload(reload::Reload),
     Rollback(rollback::Rollback),
     Status(status::Status),
@@ -189,6 +193,7 @@ impl Command {
             Some(Subcommands::Fleet(fleet)) => fleet.run(),
             Some(Subcommands::Import(import)) => import.run(),
             Some(Subcommands::Key(key)) => key.run(),
+            Some(Subcommands::Learn(learn)) => learn.run(),
             Some(Subcommands::Reload(reload)) => reload.run(),
             Some(Subcommands::Rollback(rollback)) => rollback.run(),
             Some(Subcommands::Status(status)) => status.run(),

@@ -34,7 +34,7 @@ pub fn why(
     let subnet = asked.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
     let told = known(plan.client(route, subnet, peer).address);
     let known = told.as_ref().ok().map(|(known, place)| (&known[..], place));
-    let mut explanation = explain(snapshot, route, subnet, peer, now, &Beside { known, ways });
+    let mut explanation = explain(snapshot, route, subnet, peer, now, &Beside { known, ways, unix: None });
     explanation.unknown = told.err().unwrap_or_default();
     Some(Why { lines: explanation.short(), scope: explanation.scope })
 }

@@ -41,7 +41,7 @@ use crate::insight::alert::receiver::Alerting;
 use crate::insight::alert::secondaries::{Earlier, of_old_tls, of_secondaries};
 use crate::insight::alert::signing::of_signing;
 use crate::insight::alert::standing::{
-    Dated, Refused, of_databases, of_expectations, of_probes, of_reload, of_snapshot,
+    Dated, Refused, of_databases, of_expectations, of_measurements, of_probes, of_reload, of_snapshot,
 };
 use crate::insight::alert::term::of_terms;
 use crate::insight::alert::timing::Timing;
@@ -209,6 +209,7 @@ fn others(live: &Live, stats: &Stats, facts: &Facts, lane: &mut Lane, now: Durat
     standing.extend(of_losses(facts.removed.as_ref(), facts.held.as_ref()));
     standing.extend(stats.followed().iter().flat_map(|followed| of_repository(followed)));
     standing.extend(of_databases(&facts.databases, facts.alerting.database_age, now));
+    standing.extend(of_measurements(&live.now().plan, facts.alerting.measurements_age, now));
     standing.extend(of_sources(&facts.unusable));
     standing.extend(of_state(&stats.unwritten().faults()));
     standing.extend(of_lost(&stats.lost()));

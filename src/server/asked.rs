@@ -7,6 +7,7 @@ use crate::dns::wire::edns::Subnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::Ways;
 use crate::insight::explain::{Beside, Explanation, explain};
+use crate::io::clock::since_1970;
 use crate::places::cluster::Family;
 use crate::places::geo::place::Place;
 use crate::places::geo::sources::Known;
@@ -81,8 +82,8 @@ impl Asked {
         let client = plan.client(route, subnet.as_ref(), self.resolver);
         let located = located(client.address);
         let known = located.as_ref().ok().map(|(known, place)| (&known[..], place));
-        let explanation =
-            explain(snapshot, route, subnet.as_ref(), self.resolver, now, &Beside { known, ways });
+        let beside = Beside { known, ways, unix: Some(since_1970()) };
+        let explanation = explain(snapshot, route, subnet.as_ref(), self.resolver, now, &beside);
         Ok(Explanation { unknown: located.err().unwrap_or_default(), ..explanation })
     }
 

@@ -75,6 +75,10 @@ impl MapOf<'_> {
                     hasher.write_u8(4);
                     point(at, hasher);
                 }
+                RttFrom::Carrier(asn, at) => {
+                    (5, asn).hash(hasher);
+                    point(at, hasher);
+                }
             }
         }
         hasher.finish128().as_u128()
@@ -147,7 +151,7 @@ mod tests {
                 share: None,
             },
         ];
-        policy.rtt = vec![Rtt { from: RttFrom::Country(malaysia), to: id(1), ms: 12.0 }];
+        policy.rtt = vec![Rtt::new(RttFrom::Country(malaysia), id(1), 12.0)];
         policy
     }
 

@@ -315,10 +315,8 @@ mod tests {
                     rule
                 })
                 .collect();
-            let row = |(prefix, to, ms): (_, _, u32)| Rtt {
-                from: RttFrom::Prefix(prefix),
-                to: ClusterId(to),
-                ms: f64::from(ms),
+            let row = |(prefix, to, ms): (_, _, u32)| {
+                Rtt::new(RttFrom::Prefix(prefix), ClusterId(to), f64::from(ms))
             };
             policy.rtt = rows.into_iter().map(row).collect();
             (Places { known: known(), v4: v4.into(), v6: v6.into() }, policy)
@@ -503,7 +501,7 @@ mod tests {
         let places = places(&[("0.0.0.0", 0), ("10.0.0.0", 1), ("11.0.0.0", 3)], &[("::", 0)]);
         let mut policy = policy(6);
         let malaysia = Country::parse("MY").unwrap();
-        let row = |to, ms| Rtt { from: RttFrom::Country(malaysia), to: id(to), ms };
+        let row = |to, ms| Rtt::new(RttFrom::Country(malaysia), id(to), ms);
         policy.rtt = vec![row("sin", 90.0), row("bkk", 30.0)];
         let mapped = compiled(&policy, &places);
         assert_eq!(first(&mapped, mapped.tile(ip("10.1.1.1")).list), id("bkk"));

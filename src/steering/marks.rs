@@ -183,6 +183,7 @@ pub(super) mod tests {
             spread: Spread::default(),
             ecs: true,
             rtt: Vec::new(),
+            measured: None,
             rtt_margin: Duration::from_millis(20),
             quality: None,
             vantages: [].into(),
@@ -214,7 +215,7 @@ pub(super) mod tests {
             policy.rules =
                 rules.into_iter().map(|prefixes| rule_for(prefixes, Order::Prefer(vec![]))).collect();
             policy.rtt = rows.into_iter()
-                .map(|(prefix, to)| Rtt { from: RttFrom::Prefix(prefix), to: ClusterId(to), ms: 1.0 })
+                .map(|(prefix, to)| Rtt::new(RttFrom::Prefix(prefix), ClusterId(to), 1.0))
                 .collect();
             let marks = Marks::new(&policy);
             for (prefix, _) in prefixes(&policy) {
@@ -239,7 +240,7 @@ pub(super) mod tests {
     #[test]
     fn the_longest_measured_prefix_holds_for_each_cluster() {
         let mut policy = policy(2);
-        let row = |prefix, to| Rtt { from: RttFrom::Prefix(Prefix::parse(prefix).unwrap()), to, ms: 1.0 };
+        let row = |prefix, to| Rtt::new(RttFrom::Prefix(Prefix::parse(prefix).unwrap()), to, 1.0);
         let (zero, one) = (ClusterId(0), ClusterId(1));
         policy.rtt = vec![row("10.0.0.0/8", zero), row("10.0.0.0/8", one), row("10.1.0.0/16", one)];
         assert_eq!(Mark::at(&policy, [10, 1, 2, 3].into()).rows, [(zero, 0), (one, 2)]);

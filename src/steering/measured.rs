@@ -19,12 +19,16 @@ type Row = (usize, u32);
 #[derive(Debug)]
 pub(super) struct Measured {
     candidates: Vec<ClusterId>,
+    carriers: HashMap<u32, Points>,
     asns: HashMap<u32, Vec<Row>>,
     subdivisions: HashMap<Subdivision, Vec<Row>>,
     countries: HashMap<Country, Vec<Row>>,
-    /// Points with their rows, sorted by latitude.
-    points: Vec<(Point, Vec<Row>)>,
+    points: Points,
 }
+
+/// Measured points with their rows, sorted by latitude.
+#[derive(Debug, Default)]
+struct Points(Vec<(Point, Vec<Row>)>);
 
 impl Measured {
     /// Collects the rows whose cluster is among `candidates`.
@@ -33,32 +37,33 @@ impl Measured {
             candidates.iter().enumerate().map(|(position, &id)| (id, position)).collect();
         let mut measured = Measured {
             candidates: candidates.to_vec(),
+            carriers: HashMap::new(),
             asns: HashMap::new(),
             subdivisions: HashMap::new(),
             countries: HashMap::new(),
-            points: Vec::new(),
+            points: Points::default(),
         };
         let mut at_points = Vec::new();
+        let mut of_carriers: HashMap<u32, Vec<(Point, Row)>> = HashMap::new();
         for (number, row) in (0..).zip(&policy.rtt) {
             let Some(&position) = position.get(&row.to) else { continue };
             let row_of = (position, number);
             match row.from {
                 RttFrom::Prefix(_) => {} // The client's Mark holds them.
+                RttFrom::Carrier(asn, point) => of_carriers.entry(asn).or_default().push((point, row_of)),
                 RttFrom::Asn(asn) => measured.asns.entry(asn).or_default().push(row_of),
                 RttFrom::Subdivision(part) => measured.subdivisions.entry(part).or_default().push(row_of),
                 RttFrom::Country(country) => measured.countries.entry(country).or_default().push(row_of),
                 RttFrom::Point(point) => at_points.push((point, row_of)),
             }
         }
-        at_points.sort_by(|(a, _), (b, _)| a.lat().total_cmp(&b.lat()).then(a.lon().total_cmp(&b.lon())));
-        for rows in at_points.chunk_by(|a, b| a.0 == b.0) {
-            measured.points.push((rows[0].0, rows.iter().map(|row| row.1).collect()));
-        }
+        measured.points = Points::new(at_points);
+        measured.carriers = of_carriers.into_iter().map(|(asn, rows)| (asn, Points::new(rows))).collect();
         measured
     }
 
-    /// Finds for each candidate the row that applies to a client, by longest prefix, else ASN, subdivision, country, nearest
-    /// point. Returns whether there is any.
+    /// Finds for each candidate the row that applies to a client, by longest prefix, else the carrier's nearest point, ASN, subdivision,
+    /// country, nearest point. Returns whether there is any.
     pub(super) fn rows(&self, place: &Place, mark: &Mark, rows: &mut Vec<Option<u32>>) -> bool {
         rows.clear();
         rows.resize(self.candidates.len(), None);
@@ -73,13 +78,15 @@ impl Measured {
             known.into_iter().flatten().rev().for_each(|&(position, row)| lay(position, row));
         };
         if let Some(client) = place.point {
-            for near in self.near(client) {
-                lay_all(Some(near));
-            }
+            self.points.near(client).for_each(|near| lay_all(Some(near)));
         }
         lay_all(place.country.and_then(|country| self.countries.get(&country)));
         lay_all(place.subdivision.and_then(|part| self.subdivisions.get(&part)));
         lay_all(place.asn.and_then(|asn| self.asns.get(&asn)));
+        let carrier = place.asn.and_then(|asn| self.carriers.get(&asn));
+        if let Some((client, points)) = place.point.zip(carrier) {
+            points.near(client).for_each(|near| lay_all(Some(near)));
+        }
         for &(cluster, row) in &mark.rows {
             if let Some(position) = self.candidates.iter().position(|&id| id == cluster) {
                 lay(position, row);
@@ -87,12 +94,20 @@ impl Measured {
         }
         is_known
     }
+}
 
-    /// The rows of measured points around a client, the farthest point first.
+impl Points {
+    fn new(mut rows: Vec<(Point, Row)>) -> Points {
+        rows.sort_by(|(a, _), (b, _)| a.lat().total_cmp(&b.lat()).then(a.lon().total_cmp(&b.lon())));
+        let together = rows.chunk_by(|a, b| a.0 == b.0);
+        Points(together.map(|rows| (rows[0].0, rows.iter().map(|row| row.1).collect())).collect())
+    }
+
+    /// The rows of the points around a client, the farthest point first.
     fn near(&self, client: Point) -> impl Iterator<Item = &Vec<Row>> {
-        let from = self.points.partition_point(|(point, _)| point.lat() < client.lat() - POINT_LAT);
-        let band =
-            self.points[from..].iter().take_while(|(point, _)| point.lat() <= client.lat() + POINT_LAT);
+        let Points(points) = self;
+        let from = points.partition_point(|(point, _)| point.lat() < client.lat() - POINT_LAT);
+        let band = points[from..].iter().take_while(|(point, _)| point.lat() <= client.lat() + POINT_LAT);
         let mut near: Vec<(f64, &Vec<Row>)> = band
             .map(|(point, rows)| (point.distance_km(client), rows))
             .filter(|(distance, _)| *distance <= POINT_KM)
@@ -112,7 +127,7 @@ mod tests {
     /// The time to cluster 0, in ms, that applies to a client in Kuala Lumpur, given these rows.
     fn ms(rows: &[(RttFrom, f64)]) -> Option<f64> {
         let mut policy = policy(1);
-        policy.rtt = rows.iter().map(|&(from, ms)| Rtt { from, to: ClusterId(0), ms }).collect();
+        policy.rtt = rows.iter().map(|&(from, ms)| Rtt::new(from, ClusterId(0), ms)).collect();
         let place = Place {
             country: Country::parse("MY"),
             subdivision: Subdivision::parse("MY-14"),
@@ -131,6 +146,8 @@ mod tests {
         let words = [
             (RttFrom::Prefix(Prefix::parse("192.0.2.0/24").unwrap()), 1.0),
             (RttFrom::Prefix(Prefix::parse("192.0.0.0/16").unwrap()), 2.0),
+            (RttFrom::Carrier(64500, Point::new(3.0, 101.4).unwrap()), 2.5),
+            (RttFrom::Carrier(64500, Point::new(2.19, 102.25).unwrap()), 2.7),
             (RttFrom::Asn(64500), 3.0),
             (RttFrom::Subdivision(Subdivision::parse("MY-14").unwrap()), 4.0),
             (RttFrom::Country(Country::parse("MY").unwrap()), 5.0),
@@ -151,6 +168,13 @@ mod tests {
         assert_eq!(ms(&[(east(401.0), 6.0)]), None);
         let north = |km: f64| RttFrom::Point(Point::new(3.139 + km / 111.2, 101.69).unwrap());
         assert_eq!((ms(&[(north(399.0), 6.0)]), ms(&[(north(401.0), 6.0)])), (Some(6.0), None));
+        let of_carrier = |asn, km: f64| {
+            ms(&[(RttFrom::Carrier(asn, Point::new(3.139 + km / 111.2, 101.69).unwrap()), 6.0)])
+        };
+        assert_eq!(
+            [of_carrier(64500, 399.0), of_carrier(64500, 401.0), of_carrier(64501, 0.0)],
+            [Some(6.0), None, None]
+        );
     }
 
     #[test]

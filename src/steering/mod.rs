@@ -20,6 +20,7 @@
 //! census      how many clients each part of the address space counts for
 //! ways        the round-trip time to each cluster, whatever rules prefer
 //! bend        adds penalties for degraded paths to a ranked list, and sorts it again
+//! learn       the times that clusters measured to their clients -> a table of round-trip times
 //! balance     moves clients away from full clusters: (list, slot) -> the rank at which the choice begins
 //! ```
 
@@ -36,6 +37,7 @@ pub mod deal;
 pub mod exact;
 pub mod idle;
 pub mod kinds;
+pub mod learn;
 pub mod marks;
 mod measured;
 mod packed;

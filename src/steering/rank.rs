@@ -254,7 +254,7 @@ pub(super) mod tests {
     fn measured(rows: &[(&str, f64)]) -> Policy {
         let mut policy = policy(6);
         let from = RttFrom::Country(Country::parse("MY").unwrap());
-        policy.rtt = rows.iter().map(|&(to, ms)| Rtt { from, to: id(to), ms }).collect();
+        policy.rtt = rows.iter().map(|&(to, ms)| Rtt::new(from, id(to), ms)).collect();
         policy
     }
 

@@ -28,6 +28,11 @@ pub fn estimate_ms(distance_km: f64) -> f64 {
     distance_km * FIBRE_MS_PER_KM * DETOUR
 }
 
+/// The least round-trip time over a distance: that of light in a straight fibre.
+pub fn light_ms(distance_km: f64) -> f64 {
+    distance_km * FIBRE_MS_PER_KM
+}
+
 /// What a client's costs are based on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Basis {

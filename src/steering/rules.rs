@@ -1,5 +1,6 @@
 //! Policies: which clusters serve which clients, in which order.
 
+use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +35,8 @@ pub struct Policy {
     pub ecs: bool,
     /// Measured round-trip times.
     pub rtt: Vec<Rtt>,
+    /// The date of the table; `None`: it has none.
+    pub measured: Option<Arc<Measured>>,
     /// By how much another cluster must beat the nearest one in the RTT table before measured times replace estimates; default
     /// 20 ms.
     pub rtt_margin: Duration,
@@ -138,6 +141,26 @@ pub enum Order {
     Only(Vec<ClusterId>),
 }
 
+/// A table of measured round-trip times that says when its newest one was measured.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Measured {
+    /// The name of the file.
+    pub file: Arc<str>,
+    /// When the newest time was measured, since 1970.
+    pub until: Duration,
+}
+
+impl Measured {
+    /// How long before `now`, a time since 1970, the newest time was measured: in hours, or days.
+    pub fn age(&self, now: Duration) -> String {
+        match now.saturating_sub(self.until).as_secs() / 3600 {
+            1 => "1 hour".into(),
+            hours if hours < 48 => format!("{hours} hours"),
+            hours => format!("{} days", hours / 24),
+        }
+    }
+}
+
 /// One row of a table of measured round-trip times.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Rtt {
@@ -147,6 +170,15 @@ pub struct Rtt {
     pub to: ClusterId,
     /// Milliseconds, finite and not negative.
     pub ms: f64,
+    /// How many networks' measurements are behind the row; 0: the table does not say.
+    pub networks: u32,
+}
+
+impl Rtt {
+    /// A row of a table that says nothing of networks.
+    pub fn new(from: RttFrom, to: ClusterId, ms: f64) -> Rtt {
+        Rtt { from, to, ms, networks: 0 }
+    }
 }
 
 /// The origin of a measured round-trip time.
@@ -154,7 +186,9 @@ pub struct Rtt {
 pub enum RttFrom {
     /// A network.
     Prefix(Prefix),
-    /// An autonomous system.
+    /// A carrier near a point: applies to places of this autonomous system within 400 km; the nearest point counts.
+    Carrier(u32, Point),
+    /// An autonomous system, worldwide.
     Asn(u32),
     /// A subdivision.
     Subdivision(Subdivision),
@@ -162,4 +196,19 @@ pub enum RttFrom {
     Country(Country),
     /// A point: applies to places within 400 km; the nearest point counts.
     Point(Point),
+}
+
+impl fmt::Display for RttFrom {
+    /// As in a table.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let at = |point: &Point| format!("{};{}", point.lat(), point.lon());
+        match self {
+            RttFrom::Prefix(prefix) => write!(f, "{prefix}"),
+            RttFrom::Carrier(asn, point) => write!(f, "AS{asn};{}", at(point)),
+            RttFrom::Asn(asn) => write!(f, "AS{asn}"),
+            RttFrom::Subdivision(subdivision) => write!(f, "{subdivision}"),
+            RttFrom::Country(country) => write!(f, "{country}"),
+            RttFrom::Point(point) => f.write_str(&at(point)),
+        }
+    }
 }

@@ -57,7 +57,7 @@ const DOORS: &[(&str, &[&str])] = &[
     ("webpki::", &["fleet"]),
     ("x509_parser::", &["probe"]),
     ("lettre::", &["courier"]),
-    ("jiff::", &["alert", "dnssec", "fleet", "server"]),
+    ("jiff::", &["alert", "dnssec", "files", "fleet", "server"]),
     ("ring::", &["courier", "dnssec", "fleet", "net", "probe"]),
     ("prost::", &["dnstap"]),
     ("rtrb::", &["answer"]),

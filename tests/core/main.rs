@@ -32,6 +32,7 @@ mod geoip;
 mod half_failures;
 mod laws;
 mod layering;
+mod learn;
 mod log_targets;
 mod lookup_law;
 mod master_files;

@@ -27,6 +27,12 @@ pub(super) static ALERT: Table = Table::of(&[
     key("repeat", Duration("1m", "30d"), "4h", "An alert that still fires is sent again after this long."),
     key("database_age", Duration("1d", "3650d"), "180d", "An older GeoIP database is an alert."),
     key(
+        "measurements_age",
+        Duration("1h", "3650d"),
+        "3d",
+        "A table of round-trip times whose newest measurement is older is an alert, if the table has its date.",
+    ),
+    key(
         "to",
         Named("oncall", &Form::Table(&RECEIVER)),
         "",

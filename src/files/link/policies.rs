@@ -202,8 +202,20 @@ fn part(rule: &Rule, clusters: &[ClusterId]) -> Rule {
 
 /// Whether two policies are equal except for their keys.
 fn is_same(one: &Policy, other: &Policy) -> bool {
-    let Policy { key: _, clusters, rules, shares, share, spread, ecs, rtt, rtt_margin, quality, vantages } =
-        one;
+    let Policy {
+        key: _,
+        clusters,
+        rules,
+        shares,
+        share,
+        spread,
+        ecs,
+        rtt,
+        measured,
+        rtt_margin,
+        quality,
+        vantages,
+    } = one;
     *clusters == other.clusters
         && *shares == other.shares
         && *share == other.share
@@ -214,6 +226,7 @@ fn is_same(one: &Policy, other: &Policy) -> bool {
         && *vantages == other.vantages
         && *rules == other.rules
         && *rtt == other.rtt
+        && *measured == other.measured
 }
 
 fn resolve(
@@ -255,7 +268,9 @@ fn resolve(
         rules.push(Rule { from, order, nearest, share: share(rule.share.as_ref(), issues) });
     }
     let rtt = written.rtt.as_ref().and_then(|path| world.includes.rtt.get(&path.value));
-    let rtt = rtt.into_iter().flatten().filter(|row| clusters.contains(&row.to)).copied().collect();
+    let measured = rtt.and_then(|table| table.dated.clone());
+    let rows = rtt.into_iter().flat_map(|table| &table.rows);
+    let rtt = rows.filter(|row| clusters.contains(&row.to)).copied().collect();
     Policy {
         key,
         rules,
@@ -264,6 +279,7 @@ fn resolve(
         spread: written.spread,
         ecs: written.ecs,
         rtt,
+        measured,
         rtt_margin: written.rtt_margin,
         quality: written.quality,
         vantages: world.clusters.vantages.iter().map(|vantage| vantage.place).collect(),

@@ -12,9 +12,9 @@ use crate::files::expect::WrittenExpectation;
 use crate::files::issue::At;
 use crate::files::server::ServerFile;
 use crate::files::steering::SteeringFile;
+use crate::files::tables::rtt::Table;
 use crate::insight::alert::receiver::Alerting;
 use crate::places::geo::place::Prefix;
-use crate::steering::rules::Rtt;
 
 /// All files, each checked by itself.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ pub struct WrittenZone {
 #[derive(Debug, Default)]
 pub struct Includes {
     /// Tables of measured round-trip times.
-    pub rtt: HashMap<PathBuf, Vec<Rtt>>,
+    pub rtt: HashMap<PathBuf, Table>,
     /// Prefix files.
     pub prefixes: HashMap<PathBuf, Vec<Written<Prefix>>>,
     /// Root certificates of checks, in PEM.

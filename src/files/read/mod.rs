@@ -227,9 +227,12 @@ impl Reader<'_> {
             };
             let source = Source { path: path.value.to_string_lossy().into(), text: csv::text(octets) };
             let source = Arc::new(source);
-            let (rows, issues) = rtt::rows(&source, &ids);
+            // An alert about the table outlives the working copy of a commit.
+            let name = server.tree.as_ref().and_then(|tree| path.value.strip_prefix(tree).ok());
+            let name = name.map_or_else(|| source.path.clone(), |name| name.to_string_lossy().into());
+            let (table, issues) = rtt::read(&source, &name, &ids);
             self.issues.extend(issues.into_iter().chain(unended(&source)));
-            includes.rtt.insert(path.value.clone(), rows);
+            includes.rtt.insert(path.value.clone(), table);
         }
         let rules = policies.iter().flat_map(|policy| &policy.rules);
         for path in distinct(rules.filter_map(|rule| rule.prefix_file.as_ref())) {

@@ -8,15 +8,20 @@
 //! US-CA,pdx,31
 //! ID,jkt,9
 //! 3.139;101.687,sin,8
+//! AS64500;3.139;101.687,sin,11
 //! ```
 //!
-//! The columns may stand in any order, and others beside them. The file often comes from a program or from another organisation. So a
+//! A column `networks` has the number of networks that were measured, and a comment the date of the newest measurement:
+//! `# measured until 2026-12-20T03:00:00Z`. The columns may stand in any order, and others beside them. The file often comes from a program or from another organisation. So a
 //! wrong line is left out with a warning, and the others are used.
 
 use std::collections::BTreeMap;
+use std::fmt::Write as _;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hashbrown::HashMap;
+use jiff::Timestamp;
 
 use crate::files::issue::{Issue, Source};
 use crate::files::tables::csv::{Field, Line, Remarks, SEPARATORS, lines};
@@ -25,17 +30,44 @@ use crate::files::text::words::{nearest, shown};
 use crate::places::cluster::ClusterId;
 use crate::places::geo::countries;
 use crate::places::geo::place::{Country, Point, Prefix, Subdivision};
-use crate::steering::rules::{Rtt, RttFrom};
+use crate::steering::rules::{Measured, Rtt, RttFrom};
 
 /// The columns that are read.
 const COLUMNS: [&str; 3] = ["from", "cluster", "ms"];
+/// A column that may be absent: the number of networks behind a row.
+pub const NETWORKS: &str = "networks";
 /// The header is within so many lines: titles may come before it.
 const HEADER_WITHIN: usize = 3;
 /// The most rows of a table.
 pub const ROWS_MAX: usize = 1_000_000;
 
-/// Reads a table: its valid rows, and warnings about the others.
-pub fn rows(source: &Arc<Source>, clusters: &BTreeMap<&str, ClusterId>) -> (Vec<Rtt>, Vec<Issue>) {
+/// The comment that has the date of the newest measurement.
+pub const UNTIL: &str = "# measured until ";
+/// The comment with the date is within so many lines.
+const UNTIL_WITHIN: usize = 10;
+
+/// A table of round-trip times.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Table {
+    /// The valid rows.
+    pub rows: Vec<Rtt>,
+    /// The date of the table, if it says one.
+    pub dated: Option<Arc<Measured>>,
+}
+
+/// Reads a table, with warnings about lines that are left out. Alerts call it `name`.
+pub fn read(source: &Arc<Source>, name: &str, clusters: &BTreeMap<&str, ClusterId>) -> (Table, Vec<Issue>) {
+    let (rows, issues) = rows(source, clusters);
+    let until = source.text.lines().take(UNTIL_WITHIN).find_map(|line| {
+        let date = line.trim_start_matches(['\u{feff}', '"']).strip_prefix(UNTIL)?;
+        let date: Timestamp = date.split([' ', ',', ';', '"']).next()?.parse().ok()?;
+        u64::try_from(date.as_second()).ok().map(Duration::from_secs)
+    });
+    let dated = until.map(|until| Arc::new(Measured { file: name.into(), until }));
+    (Table { rows, dated }, issues)
+}
+
+fn rows(source: &Arc<Source>, clusters: &BTreeMap<&str, ClusterId>) -> (Vec<Rtt>, Vec<Issue>) {
     let mut all = lines(&source.text);
     let path = &source.path;
     let unusable = |what: String| (Vec::new(), vec![Issue::of_all(what).of_others(path)]);
@@ -75,10 +107,23 @@ pub fn rows(source: &Arc<Source>, clusters: &BTreeMap<&str, ClusterId>) -> (Vec<
     (rows, issues)
 }
 
+/// Writes a table. `keys` are those of the clusters, `until` is when the newest time was measured, since 1970.
+pub fn write(rows: &[Rtt], keys: &[&str], until: Option<Duration>) -> String {
+    let until = until.and_then(|until| Timestamp::from_second(i64::try_from(until.as_secs()).ok()?).ok());
+    let mut text = until.map_or_else(String::new, |until| format!("{UNTIL}{until}\n"));
+    text += &format!("{},{NETWORKS}\n", COLUMNS.join(","));
+    for Rtt { from, to, ms, networks } in rows {
+        let _ = writeln!(text, "{from},{},{ms},{networks}", keys[usize::from(to.0)]);
+    }
+    text
+}
+
 /// The origin of a measured time, in a form that can be hashed.
 #[derive(PartialEq, Eq, Hash)]
 enum Origin {
     Prefix(Prefix),
+    /// With the bits of latitude and longitude.
+    Carrier(u32, u64, u64),
     Asn(u32),
     Subdivision(Subdivision),
     Country(Country),
@@ -90,6 +135,9 @@ impl Origin {
     fn of(from: RttFrom) -> Origin {
         match from {
             RttFrom::Prefix(prefix) => Origin::Prefix(prefix),
+            RttFrom::Carrier(asn, point) => {
+                Origin::Carrier(asn, point.lat().to_bits(), point.lon().to_bits())
+            }
             RttFrom::Asn(asn) => Origin::Asn(asn),
             RttFrom::Subdivision(subdivision) => Origin::Subdivision(subdivision),
             RttFrom::Country(country) => Origin::Country(country),
@@ -103,6 +151,8 @@ struct Header {
     separator: u8,
     /// Where each of [`COLUMNS`] stands.
     places: [usize; 3],
+    /// Where the number of networks stands, if anywhere.
+    networks: Option<usize>,
 }
 
 impl Header {
@@ -112,7 +162,7 @@ impl Header {
             line.fields(separator, &mut fields).ok()?;
             let place = |name: &str| fields.iter().position(|field| field.text.eq_ignore_ascii_case(name));
             let [from, cluster, ms] = COLUMNS.map(place);
-            Some(Header { separator, places: [from?, cluster?, ms?] })
+            Some(Header { separator, places: [from?, cluster?, ms?], networks: place(NETWORKS) })
         })
     }
 }
@@ -148,10 +198,12 @@ impl Reader<'_> {
             self.leave_out(line, None, || ("this line has fewer fields than the header".into(), None));
             return None;
         };
+        // A number that cannot be read says nothing: it changes no answer.
+        let networks = self.header.networks.and_then(|at| fields.get(at)?.text.parse().ok());
         let Some(known_from) = measured_from(&from.text) else {
             self.leave_out(line, Some(from), || {
                 let what = format!(
-                    "`{}` is not from where one can measure: a network, `AS64500`, `US-CA`, `US`, or `lat;lon`",
+                    "`{}` is not from where one can measure: a network, `AS64500`, `US-CA`, `US`, `lat;lon`, or `AS64500;lat;lon`",
                     shown(&from.text)
                 );
                 let remedy = match from.text.split_once('/') {
@@ -184,7 +236,7 @@ impl Reader<'_> {
             });
             return None;
         };
-        Some(Rtt { from: known_from, to, ms })
+        Some(Rtt { networks: networks.unwrap_or(0), ..Rtt::new(known_from, to, ms) })
     }
 }
 
@@ -193,8 +245,11 @@ fn measured_from(text: &str) -> Option<RttFrom> {
         Some((head, digits)) if head.eq_ignore_ascii_case("AS") && is_number(digits) => digits.parse().ok(),
         _ => None,
     };
-    if text.contains(';') {
-        point(text).map(RttFrom::Point)
+    if let Some((head, at)) = text.split_once(';') {
+        match asn(head.trim()) {
+            Some(asn) => point(at).map(|at| RttFrom::Carrier(asn, at)),
+            None => point(text).map(RttFrom::Point),
+        }
     } else if text.contains(['/', ':', '.']) {
         Prefix::parse(text).map(RttFrom::Prefix)
     } else if text.contains('-') {
@@ -245,7 +300,7 @@ mod tests {
     fn read(text: &str) -> (Vec<Rtt>, Vec<Issue>) {
         let clusters = BTreeMap::from([("sin", ClusterId(0)), ("fra-2", ClusterId(1))]);
         let source = Arc::new(Source { path: "rtt.csv".into(), text: text.into() });
-        rows(&source, &clusters)
+        super::rows(&source, &clusters)
     }
 
     /// The issues of a table, each with the text at which it points.
@@ -261,7 +316,7 @@ mod tests {
     #[test]
     fn every_kind_of_row_is_read() {
         let text = "\u{feff}# measured in May\r\nfrom, cluster, ms\r\n203.0.113.0/24,sin,12.5\r\n2001:db8::/32,sin,1\r\n\
-                    192.0.2.7,sin,2\r\nas64500,sin,18\r\nus-ca,fra-2,150\r\n\r\nAS,sin,9\r\n 3.139;101.687 , sin , 8 \r\nuk,sin,12ms\r\n";
+                    192.0.2.7,sin,2\r\nas64500,sin,18\r\nus-ca,fra-2,150\r\n\r\nAS,sin,9\r\n 3.139;101.687 , sin , 8 \r\nuk,sin,12ms\r\nAS64500;3.139;101.687,sin,11\r\n";
         let (rows, issues) = read(text);
         assert!(issues.is_empty(), "{issues:?}");
         let from: Vec<RttFrom> = rows.iter().map(|row| row.from).collect();
@@ -276,9 +331,30 @@ mod tests {
                 RttFrom::Country(Country::parse("AS").unwrap()),
                 RttFrom::Point(Point::new(3.139, 101.687).unwrap()),
                 RttFrom::Country(Country::parse("GB").unwrap()),
+                RttFrom::Carrier(64500, Point::new(3.139, 101.687).unwrap()),
             ]
         );
         assert_eq!((rows[4].to, rows[4].ms, rows[7].ms), (ClusterId(1), 150.0, 12.0));
+    }
+
+    #[test]
+    fn a_table_tells_how_old_it_is_and_how_many_networks_are_behind_a_row() {
+        let clusters = BTreeMap::from([("sin", ClusterId(0))]);
+        let table = |text: &str| {
+            let (table, issues) = super::read(
+                &Arc::new(Source { path: "rtt.csv".into(), text: text.into() }),
+                "rtt.csv",
+                &clusters,
+            );
+            assert!(issues.is_empty(), "{issues:?}");
+            (table.dated.map(|dated| dated.until.as_secs()), table.rows[0].networks)
+        };
+        let text = "# measured until 2026-12-20T03:00:00Z\nfrom,cluster,ms,networks\nSG,sin,1,41\n";
+        assert_eq!(table(text), (Some(1_797_735_600), 41));
+        let by_spreadsheet =
+            "\"# measured until 2026-12-20T03:00:00Z\";;;\r\nfrom;cluster;ms;networks\r\nSG;sin;1;41\r\n";
+        assert_eq!(table(by_spreadsheet), (Some(1_797_735_600), 41));
+        assert_eq!(table("# measured until May\nfrom,cluster,ms,networks\nSG,sin,1,\n"), (None, 0));
     }
 
     #[test]
@@ -300,7 +376,7 @@ mod tests {
 
     #[test]
     fn a_line_that_is_wrong_is_told_and_left_out_and_the_others_count() {
-        let from = "is not from where one can measure: a network, `AS64500`, `US-CA`, `US`, or `lat;lon`";
+        let from = "is not from where one can measure: a network, `AS64500`, `US-CA`, `US`, `lat;lon`, or `AS64500;lat;lon`";
         let text = "from,cluster,ms\n192.0.2.1/24,sin,1\n91;0,sin,1\nASx,sin,1\nAS4294967296,sin,1\nUS,fra2,12ms\n\
                     US,tokyo,-1\nUS,sin,-1\nUS,sin\nUS,sin,NaN\nSG,sin,1\nsg,sin,2\nSG,sin,1\n,sin,1\nXY,sin,1\nMY,sin,\"1,234\"\n";
         assert_eq!(

@@ -72,6 +72,8 @@ pub enum Kind {
     RepositoryUnreached,
     /// A GeoIP database is older than `database_age`.
     DatabaseTooOld,
+    /// The newest measurement of an RTT table is older than `measurements_age`.
+    MeasurementsTooOld,
     /// A GeoIP database, geofeed or RTT table has become unusable; its last good contents stay in force.
     SourceUnusable,
     /// The state directory cannot be written: a restart would lose changes.
@@ -120,7 +122,7 @@ pub enum Kind {
 
 impl Kind {
     /// All kinds but [`Kind::Test`].
-    pub const ALL: [Kind; 40] = [
+    pub const ALL: [Kind; 41] = [
         Kind::AllDown,
         Kind::VantageInDoubt,
         Kind::ClusterDown,
@@ -140,6 +142,7 @@ impl Kind {
         Kind::ExpectationBroken,
         Kind::RepositoryUnreached,
         Kind::DatabaseTooOld,
+        Kind::MeasurementsTooOld,
         Kind::SourceUnusable,
         Kind::StateUnwritten,
         Kind::ZoneUntrusted,
@@ -185,6 +188,7 @@ impl Kind {
             Kind::ExpectationBroken => "ExpectationBroken",
             Kind::RepositoryUnreached => "RepositoryUnreached",
             Kind::DatabaseTooOld => "DatabaseTooOld",
+            Kind::MeasurementsTooOld => "MeasurementsTooOld",
             Kind::SourceUnusable => "SourceUnusable",
             Kind::StateUnwritten => "StateUnwritten",
             Kind::ZoneUntrusted => "ZoneUntrusted",
@@ -232,6 +236,7 @@ impl Kind {
             | Kind::ExpectationBroken
             | Kind::RepositoryUnreached
             | Kind::DatabaseTooOld
+            | Kind::MeasurementsTooOld
             | Kind::SourceUnusable
             | Kind::StateUnwritten
             | Kind::KeysUnusable

@@ -17,6 +17,8 @@ pub struct Alerting {
     pub timing: Timing,
     /// The greatest accepted age of a GeoIP database; default 180 days.
     pub database_age: Duration,
+    /// The greatest accepted age of the newest measurement of an RTT table; default 3 days.
+    pub measurements_age: Duration,
     /// All receivers, by name.
     pub receivers: BTreeMap<Arc<str>, Arc<Receiver>>,
 }

@@ -16,10 +16,11 @@ use crate::health::lag::BEHIND_MAX;
 use crate::health::target::Aim;
 use crate::health::verdict::DRILL;
 use crate::places::cluster::{CheckId, Cluster, ClusterId, Family, Inventory};
-use crate::serving::plan::Group;
+use crate::serving::plan::{Group, Plan};
 use crate::serving::snapshot::{Snapshot, TargetState};
 use crate::steering::balance::table::Why;
 use crate::steering::choose::Standing;
+use crate::steering::rules::Measured;
 
 /// A GeoIP database in use, and its age.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,6 +118,21 @@ pub fn of_databases(databases: &[Dated], age_max: Duration, unix: Duration) -> V
         is_inhibited: false,
     };
     old.map(condition).collect()
+}
+
+/// Tables of round-trip times whose newest measurement is older than `age_max`, each once. A table without a date has no age.
+pub fn of_measurements(plan: &Plan, age_max: Duration, unix: Duration) -> Vec<Condition> {
+    let tables = plan.policies.iter().filter_map(|policy| policy.measured.as_deref());
+    let old = tables.filter(|table| unix.saturating_sub(table.until) > age_max);
+    let old: BTreeMap<&Arc<str>, &Measured> = old.map(|table| (&table.file, table)).collect();
+    let condition = |(file, table): (&Arc<str>, &Measured)| Condition {
+        identity: Identity { kind: Kind::MeasurementsTooOld, labels: vec![(Label::File, Arc::clone(file))] },
+        summary: one_line(&format!("the newest measurement in {file} is {} old", table.age(unix))),
+        since: table.until.saturating_add(age_max),
+        place: None,
+        is_inhibited: false,
+    };
+    old.into_iter().map(condition).collect()
 }
 
 /// Late probes and verdicts; `None` while the delay is within the margin of the one-TTL promise.

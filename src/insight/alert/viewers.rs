@@ -172,7 +172,10 @@ impl<'s> Served<'s> {
             Kind::StateLost if matches!(label(Label::File), "overrides.json" | "failbacks.json") => {
                 Viewers::TakenOut
             }
-            Kind::DatabaseTooOld | Kind::SourceUnusable | Kind::ExpectationBroken => Viewers::PerhapsFarther,
+            Kind::DatabaseTooOld
+            | Kind::MeasurementsTooOld
+            | Kind::SourceUnusable
+            | Kind::ExpectationBroken => Viewers::PerhapsFarther,
             Kind::FleetDiffers => Viewers::Differently,
             Kind::NodeDown
             | Kind::OverrideExpiring

@@ -192,7 +192,7 @@ impl Judge<'_> {
         let (subnet, resolver) = asking(of.known_by, client);
         let address = self.plan.client(route, subnet.as_ref(), resolver).address;
         let known = self.places.map(|places| (&[][..], places.at(address)));
-        explain(world, route, subnet.as_ref(), resolver, self.now, &Beside { known, ways: &[] })
+        explain(world, route, subnet.as_ref(), resolver, self.now, &Beside { known, ..Beside::default() })
     }
 }
 

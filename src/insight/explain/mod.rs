@@ -4,7 +4,7 @@ mod listed;
 
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
@@ -12,7 +12,7 @@ use self::listed::{Listed, ListedWay, listed};
 use crate::dns::wire::edns::Subnet;
 use crate::health::quality::Ways;
 use crate::places::cluster::{ClusterId, Family};
-use crate::places::geo::place::Place;
+use crate::places::geo::place::{Place, Point};
 use crate::places::geo::sources::Known;
 use crate::serving::plan::{Placed, Plan, Route};
 use crate::serving::snapshot::Snapshot;
@@ -20,7 +20,7 @@ use crate::steering::choose::Choice;
 use crate::steering::client::{Client, Whose};
 use crate::steering::rank::{Ranking, rank};
 use crate::steering::ranker::Basis;
-use crate::steering::rules::{Order, Policy};
+use crate::steering::rules::{Order, Policy, RttFrom};
 
 /// Everything that led to an answer.
 #[derive(Clone, Debug, Serialize)]
@@ -42,7 +42,7 @@ pub struct Explanation {
     /// The rule that applies.
     pub rule: String,
     /// What the costs are based on; empty where the sources of places were not read.
-    pub basis: &'static str,
+    pub basis: String,
     /// The ranked list, best first.
     pub list: Vec<Listed>,
     /// The client's slot, 0..64.
@@ -78,6 +78,8 @@ pub struct Beside<'b> {
     pub known: Option<(&'b [Known], &'b Place)>,
     /// The path measurements of each cluster, where there are any.
     pub ways: &'b [Ways],
+    /// The time since 1970, for the age of measurements; `None`: it is not told.
+    pub unix: Option<Duration>,
 }
 
 /// Explains a client's answer on a route.
@@ -123,11 +125,7 @@ pub fn explain(
         known: known.map(|(known, _)| known.iter().map(source_text).collect()).unwrap_or_default(),
         place: known.map(|(_, place)| place_text(place)).unwrap_or_default(),
         rule: ranking.as_ref().map(|ranking| rule(plan, policy, ranking)).unwrap_or_default(),
-        basis: ranking.as_ref().map_or("", |ranking| match ranking.basis {
-            Basis::Estimate => "great-circle distance",
-            Basis::Measured => "measured round-trip times",
-            Basis::File => "the order of the file: no coordinates are known",
-        }),
+        basis: ranking.as_ref().map(|ranking| basis(policy, ranking, beside.unix)).unwrap_or_default(),
         unknown: String::new(),
         list: listed(snapshot, route, &placed, ranking.as_ref(), way, now),
         slot: placed.slot,
@@ -181,6 +179,28 @@ fn place_text(place: &Place) -> String {
     ];
     let parts: Vec<_> = parts.into_iter().flatten().collect();
     if parts.is_empty() { "unknown".into() } else { parts.join(", ") }
+}
+
+fn basis(policy: &Policy, ranking: &Ranking, unix: Option<Duration>) -> String {
+    let first = ranking.order.first().and_then(|first| policy.rtt.get(first.row?));
+    match (ranking.basis, first) {
+        (Basis::Estimate, _) => "great-circle distance".into(),
+        (Basis::File, _) => "the order of the file: no coordinates are known".into(),
+        (Basis::Measured, Some(row)) if row.networks > 0 => {
+            let at = |point: Point| format!("{};{}", point.lat(), point.lon());
+            let from = match row.from {
+                RttFrom::Point(point) => format!("point {}", at(point)),
+                RttFrom::Carrier(asn, point) => format!("AS{asn} near {}", at(point)),
+                other => other.to_string(),
+            };
+            let networks =
+                if row.networks == 1 { "1 network".into() } else { format!("{} networks", row.networks) };
+            let age =
+                policy.measured.as_ref().zip(unix).map(|(table, unix)| format!(", {} old", table.age(unix)));
+            format!("measured: {from}, {networks}{}", age.unwrap_or_default())
+        }
+        (Basis::Measured, _) => "measured round-trip times".into(),
+    }
 }
 
 fn rule(plan: &Plan, policy: &Policy, ranking: &Ranking) -> String {

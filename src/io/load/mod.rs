@@ -34,21 +34,23 @@ use self::kept::{KeptMaps, KnownDatabase, Upkeep};
 use self::no_effect::warn;
 use self::seen::Seen;
 use crate::files;
-use crate::files::issue::{Issue, Source, is_grave};
+use crate::files::issue::{Issue, Severity, Source, is_grave};
 use crate::files::link::Linked;
 use crate::files::read::Disk;
 use crate::files::server::ServerFile;
 use crate::files::server::git::{CURRENT, Git};
+use crate::files::tables::rtt;
 use crate::insight::alert::file_faults::FileFault;
 use crate::insight::alert::receiver::Alerting;
 use crate::insight::alert::standing::Dated;
-use crate::places::cluster::ClusterId;
+use crate::places::cluster::{ClusterId, Inventory};
 use crate::places::geo::places::Places;
 use crate::places::geo::prefix_map::PrefixMap;
 use crate::serving::plan::Plan;
 use crate::serving::plan::router::{maps, wanted};
 use crate::steering::alike::MapOf;
 use crate::steering::compile::Mapped;
+use crate::steering::rules::Policy;
 
 /// The loaded and compiled files.
 #[derive(Debug)]
@@ -306,7 +308,46 @@ pub struct Named {
     pub files: BTreeMap<PathBuf, Vec<u8>>,
 }
 
+/// The clusters, and where all addresses are: what learning from logs needs.
+#[derive(Debug)]
+pub struct Located {
+    /// The clusters.
+    pub inventory: Inventory,
+    /// The merged places of all sources.
+    pub places: Places,
+    /// The policies.
+    pub policies: Vec<Policy>,
+}
+
 impl Loading<'_> {
+    /// Reads the clusters and the sources of places. Tables of round-trip times may be missing or broken, since a new one is about to be
+    /// written; `>geoip/rtt.csv` has emptied it by now.
+    ///
+    /// # Errors
+    /// The errors in the other files.
+    pub fn located(self) -> Result<Located, Vec<Issue>> {
+        let (mut linked, mut issues) = self.linked();
+        let errors = issues.iter().filter(|issue| issue.severity == Severity::Error);
+        let broken: Option<Vec<PathBuf>> =
+            errors.map(|issue| Some(PathBuf::from(&**issue.of_others.as_ref()?))).collect();
+        if let (None, Some(broken)) = (&linked, broken) {
+            let file = |path: &Path| match broken.iter().any(|broken| broken == path) {
+                true => Ok(rtt::write(&[], &[], None).into_bytes()),
+                false => (self.disk.file)(path),
+            };
+            let disk = Disk { file: &file, names: self.disk.names };
+            (linked, issues) = Loading { disk, ..self }.linked();
+        }
+        let Linked { server, parts, .. } = linked.ok_or_else(|| std::mem::take(&mut issues))?;
+        let mut geography = Geography::default();
+        geography.read_geofeeds(&server.geoip, self.disk, &[], &mut issues);
+        geography.read_databases(&server.geoip, self.disk, &mut issues);
+        if is_grave(&issues) {
+            return Err(issues);
+        }
+        Ok(Located { inventory: parts.inventory, places: geography.places(), policies: parts.policies })
+    }
+
     /// Reads and links the files, and requires that they are valid.
     ///
     /// # Errors

@@ -34,6 +34,7 @@ pub fn alerts(mut table: Table<'_>, issues: &mut Vec<Issue>) -> WrittenAlerts {
         repeat: table.duration("repeat", issues),
     };
     let database_age = table.duration("database_age", issues);
+    let measurements_age = table.duration("measurements_age", issues);
     if let Some(to) = table.peek("to") {
         let count = to.entries(&mut Vec::new()).len();
         if count > RECEIVERS_MAX {
@@ -43,7 +44,7 @@ pub fn alerts(mut table: Table<'_>, issues: &mut Vec<Issue>) -> WrittenAlerts {
     }
     let receivers = table.named("to", issues, receiver);
     table.finish(issues);
-    WrittenAlerts { timing, database_age, receivers }
+    WrittenAlerts { timing, database_age, measurements_age, receivers }
 }
 
 fn receiver(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenReceiver> {

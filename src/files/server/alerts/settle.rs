@@ -51,7 +51,8 @@ pub fn settle(
         let name = Arc::clone(&receiver.name);
         receivers.insert(Arc::clone(&name), Arc::new(Receiver { name, least: receiver.least, way }));
     }
-    Alerting { timing: written.timing, database_age: written.database_age, receivers }
+    let WrittenAlerts { timing, database_age, measurements_age, .. } = *written;
+    Alerting { timing, database_age, measurements_age, receivers }
 }
 
 /// A secret, alone in its file.

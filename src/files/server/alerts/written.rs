@@ -18,6 +18,7 @@ pub(super) const RECEIVERS_MAX: usize = 64;
 pub struct WrittenAlerts {
     pub(super) timing: Timing,
     pub(super) database_age: Duration,
+    pub(super) measurements_age: Duration,
     pub(super) receivers: Vec<WrittenReceiver>,
 }
 

@@ -71,6 +71,9 @@ pub struct Moves {
     pub types: Vec<&'static str>,
     /// The services' policy after the change.
     pub policy: String,
+    /// What moves the clients, if it is the table of round-trip times.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub because: Option<String>,
     /// Clients whom another cluster answers.
     pub moved: Part,
     /// Clients who lose their answer.

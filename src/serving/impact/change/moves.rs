@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{Moved, Moves, Places as Found, Side};
 use crate::dns::wire::name::Name;
-use crate::places::cluster::{ClusterId, Family};
+use crate::places::cluster::{ClusterId, Family, Inventory};
 use crate::places::geo::places::{Places, Stretch};
 use crate::serving::impact::ground::Share;
 use crate::serving::impact::result::{Part, Spread};
@@ -14,6 +14,7 @@ use crate::serving::impact::seats::{Seat, chosen};
 use crate::serving::plan::{Map, Plan, Route};
 use crate::steering::census::{clients, last_of, placed};
 use crate::steering::compile::Mapped;
+use crate::steering::rules::{Policy, Rtt};
 use crate::steering::service::AllDown;
 use crate::steering::shares::share_of;
 use crate::steering::ways::Ways;
@@ -54,7 +55,8 @@ pub(super) fn moves(before: &Side<'_>, after: &Side<'_>) -> Vec<Moves> {
         if flows.is_empty() {
             return Vec::new();
         }
-        let all = Moves { there, ..summed(flows, &mut ways, (after, route), &seating, known) };
+        let because = measured_anew([(before, old), (after, new)]);
+        let all = Moves { there, because, ..summed(flows, &mut ways, (after, route), &seating, known) };
         // Most services have both types; those with only one are reported separately.
         let mut by_types: BTreeMap<Vec<&'static str>, Vec<String>> = BTreeMap::new();
         for (name, types) in services {
@@ -65,13 +67,32 @@ pub(super) fn moves(before: &Side<'_>, after: &Side<'_>) -> Vec<Moves> {
     moves.collect()
 }
 
+/// Whether two maps rest on different tables of round-trip times, as a sentence.
+fn measured_anew(sides: [(&Side<'_>, &Map); 2]) -> Option<String> {
+    let [old, new] = sides.map(|(side, map)| (&side.snapshot.plan.inventory, side.policy(map)));
+    let rows = |(inventory, policy): (&'_ Inventory, &'_ Policy)| {
+        let row = |row: &Rtt| (row.from, Arc::clone(&inventory.cluster(row.to).key), row.ms);
+        policy.rtt.iter().map(row).collect::<Vec<_>>()
+    };
+    let count = new.1.rtt.len();
+    let file = new.1.measured.as_ref().map(|table| format!(" in {}", table.file));
+    (rows(old) != rows(new)).then(|| match count {
+        0 => "round-trip times are measured no more".into(),
+        _ => format!("round-trip times were measured anew: {count} rows{}", file.unwrap_or_default()),
+    })
+}
+
 impl Side<'_> {
+    /// The policy of a map.
+    fn policy(&self, map: &Map) -> &Policy {
+        let mut policies = self.snapshot.plan.policies.iter();
+        policies.find(|policy| policy.key == map.policy).expect("a map is of a policy")
+    }
+
     /// The path costs to the clusters of a map.
     fn ways<'m>(&'m self, map: &'m Map) -> Ways<'m> {
         let plan = &*self.snapshot.plan;
-        let policy =
-            plan.policies.iter().find(|policy| policy.key == map.policy).expect("a map is of a policy");
-        Ways::new(policy, &map.candidates, &plan.inventory)
+        Ways::new(self.policy(map), &map.candidates, &plan.inventory)
     }
 }
 
@@ -336,6 +357,7 @@ fn summed(
         unanswered: part(unanswered),
         moves,
         there: BTreeMap::new(),
+        because: None,
     }
 }
 

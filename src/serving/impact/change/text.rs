@@ -56,6 +56,9 @@ impl Change {
             if of.unanswered.share > 0.0 {
                 let _ = writeln!(out, "  UNANSWERED  {}", share(&of.unanswered));
             }
+            if let Some(because) = &of.because {
+                let _ = writeln!(out, "  because     {because}");
+            }
             let (listed, others) = listed(&of.moves);
             for of in listed {
                 let _ = writeln!(
@@ -121,6 +124,9 @@ impl Change {
                 let none = if self.queries.is_some() { " |" } else { "" };
                 let _ = writeln!(out, "| {heading} | and {others} more | | each <0.1 % |{none} | |");
             }
+        }
+        for (of, because) in self.moves.iter().filter_map(|of| Some((of, of.because.as_ref()?))) {
+            let _ = writeln!(out, "\n{}: {because}", named(&of.services));
         }
         for (title, changed) in self.lists() {
             let _ = writeln!(out, "\n<details><summary>{title}: {}</summary>\n\n```diff", changed.len());

@@ -1,0 +1,212 @@
+//! Tests what `steerdns learn` makes of samples: which cluster viewers get who never sent one.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use steerdns::places::cluster::{Cluster, ClusterId, Inventory};
+use steerdns::places::geo::place::{Country, Place, Point};
+use steerdns::places::geo::places::{Places, Stretch};
+use steerdns::steering::learn::samples::Samples;
+use steerdns::steering::learn::{Account, Learnt, learn};
+use steerdns::steering::rank::rank;
+use steerdns::steering::ranker::estimate_ms;
+use steerdns::steering::rules::{Policy, RttFrom, Spread};
+
+use crate::support::dice::Dice;
+
+/// Clusters, each with its place; the first one is the nearest to all viewers of these tests.
+const CLUSTERS: [(&str, f64, f64); 3] = [("sin", 1.35, 103.8), ("bkk", 13.8, 100.5), ("fra", 50.1, 8.7)];
+const SIN: usize = 0;
+/// Countries in which viewers are, with a town of each.
+const TOWNS: [(&str, f64, f64); 3] = [("MY", 3.1, 101.7), ("ID", 0.5, 101.4), ("BN", 4.9, 114.9)];
+/// Carriers in each country; an autonomous system is in all of them.
+const CARRIERS: [u32; 4] = [64500, 64501, 64502, 64503];
+/// Networks of each carrier in a country. The first half of them send samples.
+const NETWORKS: u32 = 16;
+/// How much is of late, in seconds.
+const HOUR: u32 = 3600;
+/// When the newest sample was measured.
+const NOW: u32 = 1_767_571_200;
+
+/// A way to a cluster that takes longer than its distance suggests.
+type Detour = fn(town: usize, carrier: u32, cluster: usize, is_late: bool) -> f64;
+
+fn inventory() -> Inventory {
+    let cluster = |(key, lat, lon)| Cluster::bare(key, Point::new(lat, lon).unwrap(), Vec::new());
+    Inventory { clusters: CLUSTERS.map(cluster).into() }
+}
+
+/// The first address of a network.
+fn address(town: usize, carrier: u32, network: u32) -> Ipv4Addr {
+    let carrier = carrier - CARRIERS[0];
+    Ipv4Addr::from((80 << 24) + (((town as u32 * 4 + carrier) * NETWORKS + network) << 8))
+}
+
+fn places() -> Places {
+    let mut places = Places::nothing();
+    let mut stretches = vec![Stretch { start: 0, place: 0 }];
+    for (town, (country, lat, lon)) in TOWNS.into_iter().enumerate() {
+        for carrier in CARRIERS {
+            let (country, point) = (Country::parse(country), Point::new(lat, lon));
+            let start = address(town, carrier, 0).into();
+            stretches.push(Stretch { start, place: places.known.len() as u32 });
+            places.known.push(Place { country, point, asn: Some(carrier), ..Place::default() });
+        }
+    }
+    stretches.push(Stretch { start: u32::from(address(TOWNS.len() - 1, CARRIERS[3], NETWORKS)), place: 0 });
+    places.v4 = Arc::new(stretches);
+    places
+}
+
+fn learnt(detour: Detour, liars: usize) -> Learnt {
+    learn(&sampled(detour, liars), &places(), &inventory(), 1_000_000)
+}
+
+/// Samples of half of the networks to all clusters, over a day and in the last hour. One in `liars` sends any time; 0: none.
+fn sampled(detour: Detour, liars: usize) -> Samples {
+    let (inventory, mut dice) = (inventory(), Dice::new(1));
+    let mut samples = Samples::new(HOUR);
+    for (town, (_, lat, lon)) in TOWNS.into_iter().enumerate() {
+        for (carrier, network) in CARRIERS.into_iter().flat_map(|c| (0..NETWORKS / 2).map(move |n| (c, n))) {
+            let lies = liars > 0 && dice.below(liars) == 0;
+            for (id, cluster) in inventory.clusters.iter().enumerate() {
+                let km = Point::new(lat, lon).unwrap().distance_km(cluster.place.unwrap());
+                for sample in 0..20 {
+                    let is_late = sample < 10;
+                    let noise = 5.0 + dice.below(10) as f64;
+                    let true_ms = estimate_ms(km) + detour(town, carrier, id, is_late) + noise;
+                    let ms = if lies { 1.0 + dice.below(400) as f64 } else { true_ms };
+                    let at = if is_late { NOW - sample } else { NOW - 2 * HOUR - sample };
+                    let host = IpAddr::from(address(town, carrier, network));
+                    samples.add(host, ClusterId(id as u16), (ms * 1000.0) as u32, Some(at));
+                }
+            }
+        }
+    }
+    samples.settle();
+    samples
+}
+
+/// The first cluster of viewers whose networks sent no samples, by town and carrier, with the table in their policy.
+fn served(learnt: &Learnt) -> Vec<[&'static str; 4]> {
+    let (inventory, places) = (inventory(), places());
+    let policy = Policy {
+        key: "all".into(),
+        clusters: (0..3).map(ClusterId).collect(),
+        rules: Vec::new(),
+        shares: Vec::new(),
+        share: None,
+        spread: Spread::default(),
+        ecs: true,
+        rtt: learnt.rows.clone(),
+        measured: None,
+        rtt_margin: Duration::from_millis(5),
+        quality: None,
+        vantages: [].into(),
+    };
+    let first = |town: usize, carrier: u32| {
+        let network = address(town, carrier, NETWORKS - 1).into();
+        let ranking = rank(&policy, &policy.clusters, &inventory, places.at(network), network);
+        CLUSTERS[usize::from(ranking.order[0].cluster.0)].0
+    };
+    (0..TOWNS.len()).map(|town| CARRIERS.map(|carrier| first(town, carrier))).collect()
+}
+
+/// What `served` returns where nobody takes a detour.
+const NEAREST: [[&str; 4]; 3] = [["sin"; 4]; 3];
+
+#[test]
+fn without_detours_everybody_stays_at_the_nearest_cluster_whatever_a_tenth_of_liars_send() {
+    for liars in [0, 10] {
+        let learnt = learnt(|_, _, _, _| 0.0, liars);
+        assert_eq!(served(&learnt), NEAREST);
+        assert!(learnt.account.countries == 3 && learnt.account.proxied.is_empty(), "{:?}", learnt.account);
+    }
+}
+
+#[test]
+fn a_carrier_that_takes_a_detour_goes_elsewhere_in_that_country_and_its_neighbours_stay() {
+    let detour: Detour = |town, carrier, cluster, _| {
+        if (town, carrier, cluster) == (0, 64501, SIN) { 80.0 } else { 0.0 }
+    };
+    for liars in [0, 10] {
+        assert_eq!(served(&learnt(detour, liars)), [["sin", "bkk", "sin", "sin"], NEAREST[1], NEAREST[2]]);
+    }
+    let learnt = learnt(detour, 0);
+    let of_carriers = learnt.rows.iter().filter(|row| matches!(row.from, RttFrom::Carrier(..)));
+    let of_carriers: Vec<_> = of_carriers.map(|row| (row.from.to_string(), row.to)).collect();
+    // The second row keeps the first one from reaching across the border, to viewers of the same carrier.
+    let expected =
+        ["AS64501;3.1;101.7", "AS64501;0.5;101.4"].map(|from| (from.into(), ClusterId(SIN as u16)));
+    assert_eq!(of_carriers, expected);
+}
+
+#[test]
+fn a_country_whose_cable_leads_elsewhere_follows_it() {
+    let detour: Detour = |town, _, cluster, _| if (town, cluster) == (2, SIN) { 120.0 } else { 0.0 };
+    assert_eq!(served(&learnt(detour, 10)), [NEAREST[0], NEAREST[1], ["bkk"; 4]]);
+}
+
+#[test]
+fn a_cluster_that_is_slow_because_it_is_full_is_not_far_away() {
+    // For half of the time, and just now.
+    let detour: Detour = |_, _, cluster, is_late| if cluster == SIN && is_late { 80.0 } else { 0.0 };
+    let learnt = learnt(detour, 10);
+    assert_eq!((served(&learnt), learnt.account.risen), (NEAREST.into(), 0));
+}
+
+#[test]
+fn a_detour_that_one_carrier_takes_this_evening_counts_this_evening() {
+    let detour: Detour = |town, carrier, cluster, is_late| match (town, carrier, cluster) {
+        (1, 64502, SIN) if is_late => 90.0,
+        // Meanwhile the cluster is fuller than usual.
+        (_, _, SIN) if is_late => 30.0,
+        _ => 0.0,
+    };
+    let learnt = learnt(detour, 0);
+    assert_eq!(served(&learnt), [NEAREST[0], ["sin", "sin", "bkk", "sin"], NEAREST[2]]);
+    assert_eq!(learnt.account.risen, 1);
+}
+
+#[test]
+fn times_that_light_cannot_reach_tell_of_a_proxy_or_of_a_wrong_place() {
+    let (inventory, places) = (inventory(), places());
+    let mut samples = Samples::new(0);
+    for network in 0..NETWORKS {
+        for cluster in 0..3 {
+            // Frankfurt's log has the times to a proxy beside it. One network is in Europe, whatever the database says.
+            let ms = match (cluster, network) {
+                (2, _) => 1,
+                (_, 0) => 2,
+                _ => 60,
+            };
+            samples.add(address(2, 64500, network).into(), ClusterId(cluster), ms * 1000, None);
+        }
+    }
+    samples.add([8, 8, 8, 8].into(), ClusterId(0), 1000, None);
+    samples.settle();
+    let Learnt { account, .. } = learn(&samples, &places, &inventory, 1_000_000);
+    let expected = Account {
+        networks: 15,
+        unplaced: 1,
+        elsewhere: 1,
+        proxied: vec![ClusterId(2)],
+        countries: 1,
+        ..Account::default()
+    };
+    assert_eq!(account, expected);
+}
+
+#[test]
+fn a_table_that_would_be_too_long_lacks_rows_of_carriers_first() {
+    let detour: Detour = |_, carrier, cluster, _| if (carrier, cluster) == (64501, SIN) { 80.0 } else { 0.0 };
+    let learnt = |rows_max| learn(&sampled(detour, 0), &places(), &inventory(), rows_max);
+    let (all, cut) = (learnt(100), learnt(10));
+    assert_eq!(
+        (all.rows.len(), all.account.left_out),
+        (9 + 3, 0),
+        "a row for each cluster and town, and one carrier in each"
+    );
+    assert_eq!((&cut.rows[..9], cut.rows.len(), cut.account.left_out), (&all.rows[..9], 10, 2));
+}
