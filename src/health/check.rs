@@ -1,6 +1,8 @@
 //! Checks: how nodes are probed.
 
 mod kinds;
+mod push;
+mod secrets;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +11,8 @@ pub use self::kinds::{
     Dns, DnsOver, Exec, Http, HttpMethod, HttpVersion, Icmp, Loss, RCODES, Rejected, Rtmp, Srt, Tls,
     VARIABLES, Wanted,
 };
+pub use self::push::{PUSH_INTERVAL, PUSH_RISE, PUSH_TIMEOUT, STREAM, STREAMID_MAX, StreamSuffix};
+pub use self::secrets::{CheckSecrets, KEY};
 use super::resource::{Flv, Grpc, Hls, Whip};
 use crate::places::cluster::CheckId;
 
@@ -26,17 +30,19 @@ pub struct Check {
     pub kind: Kind,
     /// The probed port, unless the address names its own; 1..=65535, or 0 for kinds without ports.
     pub port: u16,
-    /// The time between probes of an undoubted target; 100 ms ..= 1 h, default 1 s.
+    /// The time between probes of an undoubted target; 100 ms ..= 1 h, default 1 s, or [`PUSH_INTERVAL`].
     pub interval: Duration,
-    /// The longest deadline of a probe; 50 ms ..= 60 s, default 2.5 s. A target that usually answers fast gets a shorter one
-    /// ([`Usual`](super::usual::Usual)).
+    /// The longest deadline of a probe; 50 ms ..= 60 s, default 2.5 s, or [`PUSH_TIMEOUT`]. A target that usually answers fast gets a
+    /// shorter one ([`Usual`](super::usual::Usual)).
     pub timeout: Duration,
     /// Consecutive failures that turn up into down; 1..=100, default 5.
     pub fall: u32,
-    /// Consecutive successes that turn down into up; 1..=100, default 5.
+    /// Consecutive successes that turn down into up; 1..=100, default 5, or [`PUSH_RISE`].
     pub rise: u32,
     /// The least time that a flapping target stays down.
     pub hold_down: HoldDown,
+    /// The key and the passphrase. They are no part of `kind`, so a target keeps its verdict when they change.
+    pub secrets: CheckSecrets,
 }
 
 impl Check {
@@ -51,6 +57,7 @@ impl Check {
             fall: 5,
             rise: 5,
             hold_down: HoldDown::default(),
+            secrets: CheckSecrets::default(),
         }
     }
 
@@ -98,11 +105,11 @@ pub enum Kind {
     Http(Http),
     /// One HTTP exchange over TLS.
     Https(Http, Tls),
-    /// The RTMP handshake and `connect`, answered by `_result`; then media of a stream, if one is named.
+    /// The RTMP handshake and `connect`, answered by `_result`; then a stream is played or published, if one is named.
     Rtmp(Rtmp),
     /// `Rtmp` over TLS.
     Rtmps(Rtmp, Tls),
-    /// The SRT handshake: induction, and a conclusion if a stream is named.
+    /// The SRT handshake: induction, and a conclusion if a stream is named; then a picture, if the check publishes.
     Srt(Srt),
     /// A STUN binding request.
     Stun,
@@ -172,9 +179,19 @@ impl Kind {
         }
     }
 
-    /// Whether a probe's duration measures the network path: not if it runs a command or waits for media.
+    /// Whether a probe publishes a stream.
+    pub fn publishes(&self) -> bool {
+        match self {
+            Kind::Rtmp(rtmp) | Kind::Rtmps(rtmp, _) => rtmp.publish.is_some(),
+            Kind::Srt(srt) => srt.publish.is_some(),
+            _ => false,
+        }
+    }
+
+    /// Whether a probe's duration measures the network path: not if it runs a command, or waits for media or for a server's hooks.
     pub fn measures_way(&self) -> bool {
         match self {
+            _ if self.publishes() => false,
             Kind::Rtmp(rtmp) | Kind::Rtmps(rtmp, _) => rtmp.play.is_none(),
             Kind::Exec(_) | Kind::Flv(_) | Kind::Several(_) => false,
             _ => true,

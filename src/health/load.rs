@@ -14,7 +14,7 @@ pub struct LoadSource {
 /// A number in a body.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Figure {
-    /// The number at a JSON pointer (RFC 6901).
+    /// The number at a JSON pointer (RFC 6901). A step `*` stands for all elements or members, and the number is their mean.
     Json(String),
     /// A series in Prometheus' text format; several matching ones are added up.
     Prometheus(Series),

@@ -377,7 +377,7 @@ fn checks_that_share_their_layers_are_counted_soon() {
 }
 
 /// The keys whose values may be secret, each in a table in which it may stand, with `%` for its value.
-const SECRETS: [(&str, &str); 15] = [
+const SECRETS: [(&str, &str); 16] = [
     ("steerdns.toml", "[key.\"standby.example.com\"]\nsecret = %\n"),
     ("steerdns.toml", "[git]\nrepository = %\n"),
     ("steerdns.toml", "[alert.to.a]\nkind = \"webhook\"\nurl = %\n"),
@@ -396,6 +396,7 @@ const SECRETS: [(&str, &str); 15] = [
     ("zones/clusters.toml", "[check.w]\nkind = \"exec\"\ncommand = [\n  \"/bin/x\",\n  %,\n]\n"),
     ("zones/clusters.toml", "[check.w]\nkind = \"srt\"\nport = 1\nstreamid = %\n"),
     ("zones/clusters.toml", "[check.w]\nkind = \"rtmp\"\nplay = %\n"),
+    ("zones/clusters.toml", "[check.w]\nkind = \"rtmp\"\npublish = %\n"),
 ];
 
 /// How people write a value wrongly; `@` is the secret.

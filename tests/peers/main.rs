@@ -32,5 +32,6 @@ mod packaging;
 mod page_browser;
 mod probing;
 mod prometheus;
+mod pushes;
 mod secondaries;
 mod secondaries_night;

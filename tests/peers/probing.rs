@@ -68,8 +68,14 @@ async fn nginx_is_understood_in_all_its_answers() {
     };
     let at = |path: &str, status| Http { path: path.into(), status: vec![status], ..http() };
     let body = |text: &str| Http { body: Some(text.into()), ..http() };
-    let app =
-        |app: &str| Kind::Rtmp(Rtmp { app: app.into(), host: Some("ingest.example.com".into()), play: None });
+    let app = |app: &str| {
+        Kind::Rtmp(Rtmp {
+            app: app.into(),
+            host: Some("ingest.example.com".into()),
+            play: None,
+            publish: None,
+        })
+    };
     let cases = [
         (Kind::Tcp, nginx.http, "succeeded"),
         (Kind::Http(body("alive")), nginx.http, "succeeded"),
@@ -88,11 +94,11 @@ async fn nginx_is_understood_in_all_its_answers() {
 }
 
 fn playing(stream: &str) -> Rtmp {
-    Rtmp { app: "live".into(), host: None, play: Some(stream.into()) }
+    Rtmp { app: "live".into(), host: None, play: Some(stream.into()), publish: None }
 }
 
 /// A TLS proxy in front of a plain server, and its root as PEM.
-async fn encrypted(behind: SocketAddr) -> (SocketAddr, Arc<[u8]>) {
+pub(crate) async fn encrypted(behind: SocketAddr) -> (SocketAddr, Arc<[u8]>) {
     let certificate = generate_simple_self_signed(["127.0.0.1".into()]).unwrap();
     let key = PrivateKeyDer::try_from(certificate.signing_key.serialize_der()).unwrap();
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
@@ -160,7 +166,7 @@ async fn nginx_plays_what_ffmpeg_publishes_over_rtmp_and_rtmps_until_it_stops() 
 }
 
 fn srt(streamid: Option<&str>, rejected: Rejected) -> Kind {
-    Kind::Srt(Srt { streamid: streamid.map(Into::into), rejected })
+    Kind::Srt(Srt { streamid: streamid.map(Into::into), rejected, publish: None })
 }
 
 /// Starts srt-live-transmit as a listener with these options; `None` if it is not installed.

@@ -69,7 +69,7 @@ fn unverified() -> Tls {
 }
 
 fn rtmp() -> Kind {
-    Kind::Rtmp(Rtmp { app: "live".into(), host: None, play: None })
+    Kind::Rtmp(Rtmp { app: "live".into(), host: None, play: None, publish: None })
 }
 
 /// Probes once, and returns the outcome in words. Panics if the probe exceeds its deadline.

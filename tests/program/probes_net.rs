@@ -5,6 +5,7 @@ mod dns;
 mod exec;
 mod fake;
 mod names;
+mod publish;
 mod rtmp;
 mod srt;
 mod stun;

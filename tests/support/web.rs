@@ -14,7 +14,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rcgen::{CertificateParams, CertifiedKey, KeyPair};
-use steerdns::health::check::{Check, Http, HttpMethod, HttpVersion, Kind, Tls};
+use steerdns::health::check::{Check, CheckSecrets, Http, HttpMethod, HttpVersion, Kind, Tls};
 use steerdns::health::note::Note;
 use steerdns::health::target::{Aim, TargetKey};
 use steerdns::health::verdict::Outcome;
@@ -55,6 +55,13 @@ impl Prober {
     /// Sets another deadline.
     pub(crate) fn within(self, allowed: Duration) -> Prober {
         Prober { allowed, ..self }
+    }
+
+    /// Sets the contents of `key_file` and `passphrase_file`.
+    pub(crate) fn knowing(mut self, key: Option<&str>, passphrase: Option<&str>) -> Prober {
+        let secrets = CheckSecrets { key: key.map(Into::into), passphrase: passphrase.map(Into::into) };
+        Arc::make_mut(&mut self.aim.check).secrets = secrets;
+        self
     }
 
     /// Sets the address in the answers, if it differs from the probed one.

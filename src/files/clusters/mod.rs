@@ -328,7 +328,7 @@ mod tests {
         let [rtmps, srt, stun, dns, icmp, exec, agent] = &kinds[..] else { panic!("seven checks") };
         let Kind::Rtmps(rtmp, tls) = rtmps else { panic!("{rtmps:?}") };
         assert_eq!((rtmp.play.as_deref(), tls.verify), (Some("show"), true));
-        assert_eq!(srt, &Kind::Srt(Srt { streamid: None, rejected: Rejected::Succeeds }));
+        assert_eq!(srt, &Kind::Srt(Srt { streamid: None, rejected: Rejected::Succeeds, publish: None }));
         let name = Name::parse("www.example.com.", None).unwrap();
         let asked = Dns { name, rtype: 1, over: DnsOver::Udp, rcode: 0, answers: 1, authoritative: false };
         assert_eq!(dns, &Kind::Dns(asked));

@@ -160,5 +160,15 @@ fn paced(check: &Check, (interval, timeout, fall): Pace) -> Check {
 
 /// A check with this pace, and with a `rise` that equals its `fall`.
 pub(super) fn check(key: &str, kind: Kind, port: u16, (interval, timeout, fall): Pace) -> Check {
-    Check { key: key.into(), kind, port, interval, timeout, fall, rise: fall, hold_down: HoldDown::default() }
+    Check {
+        key: key.into(),
+        kind,
+        port,
+        interval,
+        timeout,
+        fall,
+        rise: fall,
+        hold_down: HoldDown::default(),
+        secrets: Default::default(),
+    }
 }

@@ -46,19 +46,19 @@ pub(super) static CHECK: Table = Table::of(&[
         "interval",
         Duration("100ms", "1h"),
         "1s",
-        "The time between probes while the verdict is clear. Turn it down where dead nodes are found too late.",
+        "The time between probes while the verdict is clear; with `publish` the default is `10s`. Turn it down where dead nodes are found too late.",
     )
     .of(PROBES),
     key(
         "timeout",
         Duration("50ms", "1m"),
         "2.5s",
-        "The longest that a probe may take. The deadline follows the usual time of each address, up to this. Turn it up where \
-         nodes that are up are suspected.",
+        "The longest that a probe may take; with `publish` the default is `3.5s`. The deadline follows the usual time of each \
+         address, up to this. Turn it up where nodes that are up are suspected.",
     )
     .of(PROBES),
     key("fall", Whole(1, 100), "5", "Failures in a row after which a node is down.").of(PROBES),
-    key("rise", Whole(1, 100), "5", "Successes in a row after which a node is up.").of(PROBES),
+    key("rise", Whole(1, 100), "5", "Successes in a row after which a node is up; with `publish` the default is 2.").of(PROBES),
     key(
         "hold_down",
         Duration("0s", "1d"),
@@ -95,6 +95,16 @@ pub(super) static CHECK: Table = Table::of(&[
     key("alpn", Filled(&Text("protocol", "h2")), "", "The protocols of ALPN, one of which the server must choose.").of(&["tls"]),
     key("app", TEXT, "live", "The application that must accept the connection.").of(RTMP),
     key("play", STREAM, "", "A stream that must deliver audio or video.").of(RTMP),
+    key(
+        "publish",
+        Secret("stream name", "probe"),
+        "",
+        "Each probe publishes a picture under this name, with a suffix of its own before a `?`: [pushes](health.md#pushes).",
+    )
+    .of(&["rtmp", "rtmps", "srt"]),
+    key("key_file", SECRET_FILE, "", "The file of the secret that `${KEY}` stands for in `publish`, `play` and `app`.").of(RTMP),
+    key("key_file", SECRET_FILE, "", "The file of the secret that `${KEY}` stands for in `publish` and `streamid`.").of(&["srt"]),
+    key("key_file", SECRET_FILE, "", "The file of the secret that `${KEY}` stands for in `path` and in the values of `headers`.").of(HTTP),
     key("live", Flag, "true", "Whether the playlist must advance.").of(&["hls"]),
     key("max_age", Duration("1s", "1h"), "", "How long the playlist may stand still; without it three target durations.").of(&["hls"]),
     key("tags", Whole(1, 1000), "1", "How many tags of audio or video must arrive. Turn it up where the server first sends tags that it cached.")
@@ -102,8 +112,9 @@ pub(super) static CHECK: Table = Table::of(&[
     key("post", Flag, "false", "Whether the probe also opens a session, and ends it.").of(&["whip"]),
     key("token", Secret("bearer token", "probe"), "", "The bearer token of the session.").of(&["whip"]),
     key("service", TEXT, "", "The service that must be SERVING; without it the whole server.").of(&["grpc"]),
-    key("streamid", STREAM, "", "The stream that is requested.").of(&["srt"]),
-    key("rejected", Word(&["succeeds", "fails"]), "succeeds", "The outcome where the server rejects `streamid`.").of(&["srt"]),
+    key("streamid", STREAM, "", "The stream that is requested; with `publish`, `${STREAM}` stands for the probe's stream name.").of(&["srt"]),
+    key("passphrase_file", SECRET_FILE, "", "The file of the passphrase that encrypts the stream.").of(&["srt"]),
+    key("rejected", Word(&["succeeds", "fails"]), "succeeds", "The outcome where the server rejects `streamid`; with `publish` or `passphrase_file` the default is `fails`.").of(&["srt"]),
     need("name", Text("name", "www.example.com"), "The name that is queried.").of(&["dns"]),
     key("type", Text("type of records", "A"), "A", "The type that is queried.").of(&["dns"]),
     key("tcp", Flag, "false", "Whether the query uses TCP.").of(&["dns"]),
@@ -129,6 +140,8 @@ pub(super) static CHECK: Table = Table::of(&[
 const PATH: Form = Text("path of a URL", "/healthz");
 const HOST: Form = Text("host name", "play.example.com");
 
+const SECRET_FILE: Form = Text("path", "/etc/steerdns/push.key");
+
 const STATUS: Form = Whole(100, 599);
 const STATUSES: Form = Text("range", "200-299");
 
@@ -150,7 +163,12 @@ static EXPECT: Table = Table::of(&[
 ]);
 
 static LOAD: Table = Table::of(&[
-    unless("json", &["prometheus"], Text("JSON pointer", "/network/outBps"), "The load in a body of JSON."),
+    unless(
+        "json",
+        &["prometheus"],
+        Text("JSON pointer", "/network/outBps"),
+        "The load in a body of JSON; with a step `*`, the mean over all elements.",
+    ),
     unless(
         "prometheus",
         &["json"],

@@ -1,8 +1,9 @@
-//! Checks: resolves their root certificates and layers.
+//! Checks: resolves their root certificates, secrets and layers.
 
 use std::iter;
 use std::sync::Arc;
 
+use super::check_secrets::check_secrets;
 use super::names::Names;
 use super::world::World;
 use crate::files::clusters::checks::WrittenCheck;
@@ -14,7 +15,7 @@ use crate::places::cluster::CheckId;
 /// The most probes of a check: each verdict goes through all of them.
 const PROBES_MAX: usize = 64;
 
-/// The checks, with their root certificates and the ids of their layers.
+/// The checks, with their root certificates, their secrets and the ids of their layers.
 pub(super) fn checks(world: &World, names: &Names<'_>, issues: &mut Vec<Issue>) -> Vec<Arc<Check>> {
     let written = &world.clusters.checks;
     let mut checks: Vec<Check> = written.iter().map(|written| one(written, world, names, issues)).collect();
@@ -54,7 +55,7 @@ pub(super) fn checks(world: &World, names: &Names<'_>, issues: &mut Vec<Issue>) 
 }
 
 fn one(written: &WrittenCheck, world: &World, names: &Names<'_>, issues: &mut Vec<Issue>) -> Check {
-    let mut check = written.check.clone();
+    let mut check = Check { secrets: check_secrets(written, world, issues), ..written.check.clone() };
     if let (Some(tls), Some(path)) = (check.kind.tls_mut(), &written.roots) {
         tls.roots = world.includes.roots.get(&path.value).cloned();
     }

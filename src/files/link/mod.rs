@@ -44,6 +44,7 @@ use crate::steering::deal::EarlierOrders;
 
 mod access;
 mod challenges;
+mod check_secrets;
 mod coverage;
 mod expectations;
 mod expose;

@@ -62,7 +62,7 @@ pub struct Includes {
     pub prefixes: HashMap<PathBuf, Vec<Written<Prefix>>>,
     /// Root certificates of checks, in PEM.
     pub roots: HashMap<PathBuf, Arc<[u8]>>,
-    /// Secrets of TSIG keys and cookies, and tokens of the admin listener.
+    /// Secrets of TSIG keys, cookies and checks, and tokens of the admin listener.
     pub secrets: HashMap<PathBuf, Vec<u8>>,
     /// The receivers of alerts, with their secrets.
     pub alerts: Alerting,

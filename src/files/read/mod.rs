@@ -141,6 +141,8 @@ impl Reader<'_> {
             Beside::Missing => clusters::missing(),
             Beside::Unreadable => ClustersFile { wholeness: Wholeness::Torn, ..clusters::missing() },
         };
+        server.check_secrets =
+            clusters.checks.iter().flat_map(|check| check.secrets.all()).cloned().collect();
         let zones = self.zones(&directory, &names);
         let includes = self.includes(&server, &clusters, &zones);
         Some(World { server, clusters, zones, includes })

@@ -78,6 +78,31 @@ pub(in crate::files) fn token(octets: &[u8]) -> Result<String, String> {
     }
 }
 
+/// The key of a check from a file: one word of visible ASCII. The media server decides how long it is.
+pub(in crate::files) fn check_key(octets: &[u8]) -> Result<String, String> {
+    match line(octets)? {
+        "" => Err("holds no key".into()),
+        key if key.len() > KEY_OCTETS_MAX => Err(format!("holds more than {KEY_OCTETS_MAX} characters")),
+        key if !key.bytes().all(|octet| octet.is_ascii_graphic()) => Err("is not one word of ASCII".into()),
+        key => Ok(key.into()),
+    }
+}
+
+/// The passphrase of SRT from a file: one line of 10 to 79 octets, as libsrt demands.
+pub(in crate::files) fn passphrase(octets: &[u8]) -> Result<String, String> {
+    match line(octets)? {
+        text if (10..=79).contains(&text.len()) => Ok(text.into()),
+        _ => Err("holds no passphrase of 10 to 79 octets".into()),
+    }
+}
+
+/// The one line of a file, without a byte order mark and white space around it.
+fn line(octets: &[u8]) -> Result<&str, String> {
+    let text = std::str::from_utf8(octets).ok().filter(|text| !text.contains('\0'));
+    let text = text.ok_or("is not text in UTF-8")?.trim_start_matches('\u{feff}').trim();
+    if text.contains(char::is_control) { Err("holds more than one line".into()) } else { Ok(text) }
+}
+
 fn hex(digits: &str) -> Option<[u8; SECRET_OCTETS]> {
     let digits = digits.as_bytes();
     let mut octets = [0; SECRET_OCTETS];

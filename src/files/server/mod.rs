@@ -88,6 +88,8 @@ pub struct ServerFile {
     pub git: Option<Written<Git>>,
     /// The working copy from which zones, databases and geofeeds were read; `None`: they come from no repository.
     pub tree: Option<PathBuf>,
+    /// The files of secrets that the checks in clusters.toml name; empty until that file is read.
+    pub check_secrets: Vec<Written<PathBuf>>,
     /// Whether changed files are reloaded without a command.
     pub reload: Reload,
     /// The log.
@@ -111,7 +113,7 @@ impl ServerFile {
         self.https.as_ref()?.value.identity.as_ref()
     }
 
-    /// The files of TSIG secrets, of cookie secrets, and of tokens.
+    /// The files of TSIG secrets, of cookie secrets, of tokens, and of the secrets of checks.
     pub fn secret_files(&self) -> impl Iterator<Item = &Written<PathBuf>> {
         let keys = self.keys.iter().filter_map(|key| match &key.secret {
             WrittenSecret::File(path) => Some(path),
@@ -119,7 +121,7 @@ impl ServerFile {
         });
         let cookies = self.cookies.secret_file.as_ref().filter(|_| self.cookies.enabled);
         let tokens = self.access.tokens.iter().map(|token| &token.file);
-        keys.chain(cookies).chain(tokens)
+        keys.chain(cookies).chain(tokens).chain(&self.check_secrets)
     }
 
     /// Makes the paths of zones, databases and geofeeds relative to a working copy of the repository; absolute paths stay.
@@ -299,6 +301,7 @@ fn root(source: &Arc<Source>, mut table: Table<'_>, issues: &mut Vec<Issue>) -> 
         access,
         git,
         tree: None,
+        check_secrets: Vec::new(),
         reload: reload(table.section("reload", issues), issues),
         log: logs::log(&mut table, issues),
         dnstap: dnstap.and_then(|table| logs::dnstap(table, issues)),

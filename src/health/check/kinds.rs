@@ -96,15 +96,19 @@ pub struct Rtmp {
     pub host: Option<String>,
     /// The stream that must send media; default: none is played.
     pub play: Option<String>,
+    /// The beginning of the name under which a probe publishes, and a query; default: none is published. Never beside `play`.
+    pub publish: Option<String>,
 }
 
 /// What an SRT probe asks of a listener.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Srt {
-    /// The stream id, 1 to 512 octets; default: none, and the probe ends after the induction.
+    /// The stream id, 1 to 512 octets; default: none, and a probe that does not publish ends after the induction.
     pub streamid: Option<String>,
     /// What a rejection of the stream means.
     pub rejected: Rejected,
+    /// The beginning of the name under which a probe publishes; default: none is published.
+    pub publish: Option<String>,
 }
 
 /// What it means that an SRT listener rejects a probe.

@@ -80,7 +80,7 @@ fn rises(ways: &[Ways]) -> Vec<Option<i32>> {
 fn checks_that_wait_for_media_or_run_a_program_measure_no_path() {
     use crate::health::check::{Exec, Rtmp};
     let rtmp = |play: Option<&str>| {
-        Kind::Rtmp(Rtmp { app: "live".into(), host: None, play: play.map(str::to_owned) })
+        Kind::Rtmp(Rtmp { app: "live".into(), host: None, play: play.map(str::to_owned), publish: None })
     };
     let exec = Kind::Exec(Exec { command: vec![], load: "load".into(), unknown_fails: false });
     let measures = [Kind::Tcp, rtmp(None), rtmp(Some("a")), exec].map(|kind| kind.measures_way());

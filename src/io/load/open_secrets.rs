@@ -12,8 +12,8 @@ use crate::files::text::words::shown;
 /// The permission of all users to read.
 const READ_BY_ALL: u32 = 0o004;
 
-/// A note for each file of secrets that steerdns.toml names, and for steerdns.toml where it holds one, if the file's
-/// mode lets all users read it.
+/// A note for each file of secrets that steerdns.toml or a check names, and for steerdns.toml where it holds one, if
+/// the file's mode lets all users read it.
 pub fn open_secrets(server: &ServerFile) -> Vec<Issue> {
     let inline = server.keys.iter().filter(|key| matches!(key.secret, WrittenSecret::Here(_)));
     let inline = inline.take(1).map(|key| (&key.name.at, Path::new(&*key.name.at.source.path)));

@@ -173,8 +173,14 @@ fn chunk_size(body: &[u8]) -> Result<usize, &'static str> {
 
 /// Writes a message as chunks of the default size, on this chunk stream (2..=63) and message stream.
 pub(super) fn chunked(stream: u8, kind: u8, on: u32, body: &[u8]) -> Vec<u8> {
+    chunked_at(0, stream, kind, on, body)
+}
+
+/// Like [`chunked`], with a timestamp below [`EXTENDED`].
+pub(super) fn chunked_at(at_ms: u32, stream: u8, kind: u8, on: u32, body: &[u8]) -> Vec<u8> {
+    let at = at_ms.to_be_bytes();
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX).to_be_bytes();
-    let mut out = vec![stream, 0, 0, 0, length[1], length[2], length[3], kind];
+    let mut out = vec![stream, at[1], at[2], at[3], length[1], length[2], length[3], kind];
     out.extend(on.to_le_bytes());
     for (chunk, first) in
         body.chunks(CHUNK_DEFAULT).zip(std::iter::once(true).chain(std::iter::repeat(false)))

@@ -9,6 +9,9 @@ use std::time::{Duration, Instant};
 
 use super::fault::Fault;
 
+/// The least time for which a probe keeps a stream that it has published. It exceeds SRT's latency of 120 ms.
+const HOLD_MIN: Duration = Duration::from_millis(250);
+
 /// The deadline of a probe. Connecting extends it: a server that accepts a connection and answers slowly is busy, not dead.
 #[derive(Debug)]
 pub(super) struct Deadline {
@@ -61,6 +64,12 @@ impl Deadline {
     /// The remaining time.
     pub(super) fn left(&self) -> Duration {
         self.allowed().saturating_sub(self.passed())
+    }
+
+    /// How long to keep a published stream open, so that a server which refuses it only after its start can say so. A quarter of the
+    /// probe's time so far is more than a round trip. Half of the remaining time is left for the end of the stream.
+    pub(super) fn hold(&self) -> Duration {
+        (self.passed() / 4).max(HOLD_MIN).min(self.left() / 2)
     }
 
     /// Runs one step of a probe. If it has not ended by the deadline, the probe has failed at `layer`.

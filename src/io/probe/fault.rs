@@ -21,9 +21,9 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    /// A fault of the target at `layer`; `what` may contain text from the target.
+    /// A fault of the target at `layer`; `what` may contain text from the target, and paths, which lose their queries.
     pub(super) fn at(layer: &'static str, what: impl AsRef<str>) -> Fault {
-        Fault::Target(Cause { layer, what: one_line(what.as_ref()) })
+        Fault::Target(Cause { layer, what: one_line(&without_queries(what.as_ref())) })
     }
 
     /// A fault of an established connection.
@@ -41,9 +41,31 @@ pub(super) fn one_line(words: &str) -> Arc<str> {
     plain.trim().into()
 }
 
+/// Replaces the query of each path, URL or stream name in a text by `?…`: queries hold keys and tokens.
+fn without_queries(words: &str) -> String {
+    let word = |word: &str| {
+        let is_end = |c: char| c.is_whitespace() || c == '`';
+        let (word, end) = word.split_at(word.find(is_end).unwrap_or(word.len()));
+        match word.split_once('?') {
+            Some((before, query)) if query.contains(char::is_alphanumeric) => format!("{before}?…{end}"),
+            _ => format!("{word}{end}"),
+        }
+    };
+    words.split_inclusive(|c: char| c.is_whitespace() || c == '`').map(word).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cause_has_no_query() {
+        let words = "401 for `/api?secret=abc`, rtmp://a/b?k=1&l=2 is refused: is the key right? Why?!";
+        assert_eq!(
+            without_queries(words),
+            "401 for `/api?…`, rtmp://a/b?… is refused: is the key right? Why?!"
+        );
+    }
 
     #[test]
     fn foreign_text_becomes_one_short_line() {

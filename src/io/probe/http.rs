@@ -13,7 +13,7 @@ use super::conversation::{Origin, Question};
 use super::fault::Fault;
 use super::{Memory, Probe, load};
 use crate::base::lock::locked;
-use crate::health::check::{Http, HttpMethod, Wanted};
+use crate::health::check::{CheckSecrets, Http, HttpMethod, KEY, Wanted};
 use crate::health::load::Figure;
 use crate::health::note::Note;
 use crate::io::clock::since_1970;
@@ -31,7 +31,8 @@ pub(super) async fn exchange(probe: &Probe<'_>, http: &Http, notes: &mut Vec<Not
         HttpMethod::Get => Method::GET,
         HttpMethod::Head => Method::HEAD,
     };
-    let question = Question { method, headers: &http.headers, ..Question::get(&http.path) };
+    let (path, headers) = with_key(http, &probe.aim.check.secrets);
+    let question = Question { method, headers: &headers, ..Question::get(&path) };
     let response = conversation.ask(question, &probe.deadline).await?;
     notes.extend(load::from_headers(response.headers()));
     notes.extend(clock(response.headers(), probe.memory));
@@ -47,6 +48,14 @@ pub(super) async fn exchange(probe: &Probe<'_>, http: &Http, notes: &mut Vec<Not
         load::read(probe, source, &mut body, notes).await;
     }
     Ok(())
+}
+
+/// The path and the headers with the key in them. In the path it is percent-encoded, so that `&`, `+` and `#` stay a part of it.
+fn with_key(http: &Http, secrets: &CheckSecrets) -> (String, Vec<(String, String)>) {
+    let encoded = |key: &str| form_urlencoded::byte_serialize(key.as_bytes()).collect::<String>();
+    let path =
+        secrets.key.as_ref().map_or_else(|| http.path.clone(), |key| http.path.replace(KEY, &encoded(key)));
+    (path, http.headers.iter().map(|(name, value)| (name.clone(), secrets.filled(value))).collect())
 }
 
 /// How far the server's clock is ahead of ours, if that has changed or was not reported for a while.

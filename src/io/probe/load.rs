@@ -83,12 +83,28 @@ fn noted(used: f64) -> Option<Note> {
 
 fn figure(figure: &Figure, body: &[u8]) -> Option<f64> {
     match figure {
-        Figure::Json(pointer) => serde_json::from_slice::<Value>(body).ok()?.pointer(pointer)?.as_f64(),
+        Figure::Json(pointer) => {
+            let numbers = numbers(&serde_json::from_slice(body).ok()?, pointer);
+            (!numbers.is_empty()).then(|| numbers.iter().sum::<f64>() / numbers.len() as f64)
+        }
         Figure::Prometheus(meant) => {
             let samples = str::from_utf8(body).ok()?.lines().filter_map(Series::sample);
             samples.filter(|(series, _)| meant.matches(series)).map(|(_, number)| number).reduce(|a, b| a + b)
         }
     }
+}
+
+/// The numbers at a JSON pointer. A step `*` leads to all elements of an array, or to all members of an object that has none named `*`.
+fn numbers(value: &Value, pointer: &str) -> Vec<f64> {
+    let Some(steps) = pointer.strip_prefix('/') else { return value.as_f64().into_iter().collect() };
+    let (step, rest) = pointer.split_at(1 + steps.find('/').unwrap_or(steps.len()));
+    let below: Vec<&Value> = match (value.pointer(step), value) {
+        (Some(one), _) => vec![one],
+        (None, Value::Array(all)) if step == "/*" => all.iter().collect(),
+        (None, Value::Object(all)) if step == "/*" => all.values().collect(),
+        (None, _) => Vec::new(),
+    };
+    below.into_iter().flat_map(|value| numbers(value, rest)).collect()
 }
 
 /// The load in an ORCA header: that of the application, else the highest named utilization, else that of the processor. Zero is proto3's

@@ -2,14 +2,16 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicU32;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
+use super::fault::Fault;
 use super::load::Sample;
 use super::position::Positions;
 use super::resolve::Found;
 use crate::base::lock::locked;
-use crate::health::check::Icmp;
+use crate::health::check::{Icmp, StreamSuffix};
 use crate::health::tracker::Tracker;
 use crate::health::verdict::Verdict;
 
@@ -28,6 +30,10 @@ pub struct Memory {
     pub(super) found: Arc<Mutex<Option<Found>>>,
     /// How many probes have taken an address of `found`: each takes the next one.
     pub(super) turn: AtomicU32,
+    /// The random part of the names of the target's streams.
+    streams: OnceLock<[u8; 5]>,
+    /// How many probes have taken a stream name.
+    published: AtomicU32,
     /// Whether the last echoes came back, oldest first; as many as the check's window.
     echoes: Mutex<VecDeque<bool>>,
 }
@@ -52,6 +58,15 @@ impl Memory {
             Verdict::Down => fall,
         };
         Memory { hung: AtomicU32::new(hung), ..Memory::default() }
+    }
+
+    /// The suffix of the next probe's stream name.
+    pub(super) fn next_stream(&self) -> Result<StreamSuffix, Fault> {
+        let drawn = super::random()?;
+        Ok(StreamSuffix {
+            target: *self.streams.get_or_init(|| drawn),
+            probe: self.published.fetch_add(1, Relaxed),
+        })
     }
 
     /// Records that an echo was sent.

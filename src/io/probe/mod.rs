@@ -6,12 +6,12 @@
 //!     tcp    connects                     closing      ends a connection without an error at the target
 //!     tls    encrypts, and notes when the server's certificate expires
 //!     http   one exchange over a conversation (HTTP/1.1 or HTTP/2); body, and the load that it reports
-//!     rtmp   handshake, and `connect` -> `_result` over chunks; play: media of a stream
+//!     rtmp   handshake, and `connect` -> `_result` in amf over chunks; play: media of a stream; publish: a picture
 //!     hls    fetches a playlist, follows a reference to the first variant, and checks that its position advances
 //!     flv    plays until tags of media have arrived
 //!     whip   sends OPTIONS, or begins a session: an offer in sdp, and one connectivity check in ice
 //!     grpc   asks a health service
-//!     srt    induction, and a conclusion for a stream
+//!     srt    induction, and a conclusion for a stream; sending: a picture; keying: its encryption
 //!     stun   a binding request            dns    a query           udp  datagrams of srt, stun, dns and ice
 //!     icmp   echoes                       agent  a line of HAProxy's agent-check
 //!     exec   a Nagios plugin; perfdata: the load that it reports
@@ -22,6 +22,7 @@
 //! ```
 
 mod agent;
+mod amf;
 mod body;
 mod chunks;
 mod closing;
@@ -36,19 +37,23 @@ mod hls;
 mod http;
 mod ice;
 mod icmp;
+mod keying;
 mod load;
 mod memory;
 pub mod parent;
 mod perfdata;
+mod picture;
 mod play;
 mod playlist;
 mod position;
 pub mod prepared;
+mod publish;
 mod reference;
 mod resolve;
 mod rtmp;
 pub mod schedule;
 mod sdp;
+mod sending;
 mod srt;
 mod stun;
 mod tags;
@@ -86,7 +91,7 @@ struct Probe<'p> {
 /// time when it has a slot.
 ///
 /// Dropping the future ends the probe. Only `memory` remains, and for some seconds the tasks that end the session of a
-/// whip or srt probe, or look up the target's name.
+/// whip, srt or rtmp probe, or look up the target's name.
 pub async fn once(
     aim: &Aim,
     prepared: &Prepared,
@@ -138,7 +143,7 @@ async fn by_kind(probe: &Probe<'_>, notes: &mut Vec<Note>) -> Result<Duration, F
             let stream = tls::handshake(stream, config, name, deadline, notes).await?;
             over_rtmp(stream, rtmp, rtmp::ENCRYPTED, probe).await
         }
-        Kind::Srt(srt) => srt::shake(aim.probe, srt, deadline).await,
+        Kind::Srt(srt) => srt::shake(probe, srt).await,
         Kind::Stun => stun::bind(aim.probe, deadline).await,
         Kind::Dns(dns) => dns::ask(aim.probe, dns, deadline).await,
         Kind::Icmp(icmp) => {
@@ -161,15 +166,20 @@ async fn by_kind(probe: &Probe<'_>, notes: &mut Vec<Note>) -> Result<Duration, F
 }
 
 async fn over_rtmp(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     rtmp: &Rtmp,
     scheme: rtmp::Scheme,
     probe: &Probe<'_>,
 ) -> Result<(), Fault> {
-    let session = rtmp::connect(stream, rtmp, scheme, probe.aim.probe, &probe.deadline).await?;
-    match &rtmp.play {
-        Some(stream) => play::play(session, stream, &probe.deadline).await,
-        None => Ok(()),
+    let (secrets, deadline) = (&probe.aim.check.secrets, &probe.deadline);
+    let session = rtmp::connect(stream, rtmp, secrets, scheme, probe.aim.probe, deadline).await?;
+    match (&rtmp.publish, &rtmp.play) {
+        (Some(name), _) => {
+            let name = probe.memory.next_stream()?.name(name);
+            publish::publish(session, &secrets.filled(&name), deadline).await
+        }
+        (None, Some(name)) => play::play(session, &secrets.filled(name), deadline).await,
+        (None, None) => Ok(()),
     }
 }
 

@@ -5,16 +5,13 @@
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::chunks::{AGGREGATE, AUDIO, Message, VIDEO, chunked};
+use super::amf::{NULL, called, number, string};
+use super::chunks::{AGGREGATE, AUDIO, VIDEO, chunked};
 use super::deadline::Deadline;
 use super::fault::Fault;
-use super::rtmp::{
-    ANSWER_MAX, COMMAND, Session, called, number, property, read_command, read_number, refused, string,
-};
+use super::rtmp::{ANSWER_MAX, COMMAND, Session};
 
 const LAYER: &str = "media";
-/// AMF0's null.
-const NULL: u8 = 5;
 /// The length of a message header within an aggregate (§7.1.6).
 const WITHIN: usize = 11;
 
@@ -24,20 +21,8 @@ pub(super) async fn play<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &str,
     deadline: &Deadline,
 ) -> Result<(), Fault> {
-    let mut create = called("createStream", 2.0);
-    create.push(NULL);
-    let create = chunked(3, COMMAND, 0, &create);
-    let created = deadline.step("application", session.ask("createStream", 2.0, &create)).await?;
-    let on = stream_id(&created)
-        .ok_or_else(|| Fault::at("application", "`createStream` is answered without a stream"))?;
+    let on = session.create_stream(&[], 2.0, deadline).await?;
     deadline.step(LAYER, media(&mut session, stream, on)).await
-}
-
-/// The id of the message stream in the `_result` of `createStream`, which follows a null.
-fn stream_id(result: &[u8]) -> Option<u32> {
-    let (_, rest) = result.split_first()?;
-    let (id, _) = read_number(rest)?;
-    (id.fract() == 0.0 && (0.0..=f64::from(u32::MAX)).contains(&id)).then_some(id as u32)
 }
 
 async fn media<S: AsyncRead + AsyncWrite + Unpin>(
@@ -61,7 +46,7 @@ async fn media<S: AsyncRead + AsyncWrite + Unpin>(
             if is_media(message.kind, &message.body) {
                 return Ok(());
             }
-            if let Some(ended) = no_stream(&message) {
+            if let Some(ended) = session.refusal(LAYER, "play", 0.0, &message) {
                 return Err(ended);
             }
         }
@@ -95,16 +80,6 @@ pub(super) fn is_media(kind: u8, body: &[u8]) -> bool {
         },
         AGGREGATE => body.get(WITHIN..).is_some_and(|within| *first != AGGREGATE && is_media(*first, within)),
         _ => false,
-    }
-}
-
-/// The failure that an `onStatus` of level `error` reports.
-fn no_stream(message: &Message) -> Option<Fault> {
-    match read_command(message)? {
-        (b"onStatus", _, values) if property(values, "level").as_deref() == Some("error") => {
-            Some(refused(LAYER, "play", values))
-        }
-        _ => None,
     }
 }
 
@@ -144,24 +119,10 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_stream_is_a_whole_number_behind_a_null() {
-        let mut result = vec![NULL];
-        number(&mut result, 1.0);
-        assert_eq!(stream_id(&result), Some(1));
-        result.truncate(5);
-        assert_eq!(stream_id(&result), None);
-        for wrong in [0.5, -1.0, 1e12, f64::NAN] {
-            let mut result = vec![NULL];
-            number(&mut result, wrong);
-            assert_eq!(stream_id(&result), None, "{wrong}");
-        }
-    }
-
     proptest! {
         #[test]
         fn reading_never_panics(kind in any::<u8>(), body in prop::collection::vec(any::<u8>(), 0..60)) {
-            let _ = (is_media(kind, &body), stream_id(&body), no_stream(&Message { kind, body }));
+            let _ = is_media(kind, &body);
         }
     }
 }

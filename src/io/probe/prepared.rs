@@ -1,13 +1,17 @@
 //! State that all probes of a check share.
 
+use std::sync::OnceLock;
+
 use super::closing::Closings;
 use super::fault::Fault;
 use super::icmp::Echoes;
+use super::keying::{StreamKey, WrappingKey};
 use super::resolve::Resolving;
 use super::{conversation, exec, tls};
 use crate::health::check::{Check, HttpVersion, Kind};
 
-/// State that all probes of a check share. It is built when the check is new, and again when a reload changes what the check probes.
+/// State that all probes of a check share. It is built when the check is new, and again when a reload changes what the check probes
+/// or its secrets.
 #[derive(Debug, Default)]
 pub struct Prepared {
     tls: Option<tls::Config>,
@@ -15,6 +19,7 @@ pub struct Prepared {
     slots: exec::Slots,
     resolving: Resolving,
     closings: Closings,
+    wrapping: OnceLock<WrappingKey>,
 }
 
 impl Prepared {
@@ -38,6 +43,12 @@ impl Prepared {
             Some(Err(what)) => Err(Fault::Local(what.clone())),
             None => Err(Fault::Local("the check's TLS is not set up".into())),
         }
+    }
+
+    /// A new key for an SRT stream, wrapped by the check's passphrase.
+    pub(super) fn stream_key(&self, passphrase: &str) -> Result<StreamKey, Fault> {
+        let salt = super::random()?;
+        self.wrapping.get_or_init(|| WrappingKey::new(passphrase, salt)).stream_key()
     }
 
     /// Ends the connections of `tcp` probes.

@@ -1,15 +1,15 @@
-//! RTMP as a publisher: C0 C1 -> S0 S1 S2 -> C2, and `connect` -> `_result`.
-//!
-//! No probe sends `publish`, which would run the server's hooks.
+//! An RTMP session: C0 C1 -> S0 S1 S2 -> C2, `connect` -> `_result`, and the commands that viewers and encoders share.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+use super::amf::{NULL, called, counted, property, read_number, read_string, string};
 use super::chunks::{Chunks, Message, chunked};
 use super::deadline::Deadline;
 use super::fault::Fault;
-use crate::health::check::Rtmp;
+use crate::health::check::{CheckSecrets, Rtmp};
 
 /// The version in C0 and S0.
 const VERSION: u8 = 3;
@@ -43,21 +43,25 @@ pub(super) struct Session<S> {
     pub read: usize,
     acknowledged: usize,
     window: usize,
+    /// What must not be repeated of the server's words.
+    secrets: CheckSecrets,
 }
 
 /// Shakes hands and sends `connect`.
 pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
     rtmp: &Rtmp,
+    secrets: &CheckSecrets,
     scheme: Scheme,
     to: SocketAddr,
     deadline: &Deadline,
 ) -> Result<Session<S>, Fault> {
     let s1 = deadline.step("handshake", handshake(&mut stream)).await?;
     let chunks = Chunks::new();
-    let mut session = Session { stream, chunks, read: 0, acknowledged: 0, window: usize::MAX };
+    let mut session =
+        Session { stream, chunks, read: 0, acknowledged: 0, window: usize::MAX, secrets: secrets.clone() };
     // C2 and the command are sent together.
-    let command = [s1, chunked(3, COMMAND, 0, &command(rtmp, scheme, to))].concat();
+    let command = [s1, chunked(3, COMMAND, 0, &command(rtmp, secrets, scheme, to))].concat();
     deadline.step("application", session.ask("connect", 1.0, &command)).await?;
     Ok(session)
 }
@@ -81,18 +85,13 @@ async fn handshake(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     /// Sends a command and waits for its `_result`; returns what follows the transaction id.
-    pub(super) async fn ask(
-        &mut self,
-        word: &str,
-        transaction: f64,
-        command: &[u8],
-    ) -> Result<Vec<u8>, Fault> {
+    async fn ask(&mut self, word: &str, transaction: f64, command: &[u8]) -> Result<Vec<u8>, Fault> {
         let layer = "application";
         self.send(layer, command).await?;
         let from = self.read;
         while self.read - from <= ANSWER_MAX {
             while let Some(message) = self.next(layer)? {
-                if let Some(answer) = answer(&message, word, transaction) {
+                if let Some(answer) = answer(&message, word, transaction, &self.secrets) {
                     return answer;
                 }
             }
@@ -102,6 +101,43 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             }
         }
         Err(Fault::at(layer, format!("64 KiB received, and no answer to `{word}`")))
+    }
+
+    /// Sends the commands `before` and `createStream`; returns the id of the message stream.
+    pub(super) async fn create_stream(
+        &mut self,
+        before: &[u8],
+        transaction: f64,
+        deadline: &Deadline,
+    ) -> Result<u32, Fault> {
+        let mut create = called("createStream", transaction);
+        create.push(NULL);
+        let commands = [before, &chunked(3, COMMAND, 0, &create)].concat();
+        let created = deadline.step("application", self.ask("createStream", transaction, &commands)).await?;
+        stream_id(&created)
+            .ok_or_else(|| Fault::at("application", "`createStream` is answered without a stream"))
+    }
+
+    /// The failure of the command `word`, if this message is its `_error`, or an `onStatus` of level `error`.
+    pub(super) fn refusal(
+        &self,
+        layer: &'static str,
+        word: &str,
+        transaction: f64,
+        message: &Message,
+    ) -> Option<Fault> {
+        let (name, answered, values) = read_command(message)?;
+        let is_refused = match name {
+            b"onStatus" => property(values, "level").as_deref() == Some("error"),
+            b"_error" => answered == transaction,
+            _ => false,
+        };
+        is_refused.then(|| refused(layer, word, values, &self.secrets))
+    }
+
+    /// Closes our side of the connection. An error is left to the next read, which may still find the server's last words.
+    pub(super) async fn shut_down(&mut self) {
+        let _ = self.stream.shutdown().await;
     }
 
     /// Sends chunks.
@@ -125,7 +161,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     /// Reads more, and sends the acknowledgements that the server requires (§5.4.3); `false` once it has closed.
     pub(super) async fn more(&mut self, layer: &'static str) -> Result<bool, Fault> {
         let mut octets = [0; 4096];
-        let more = self.stream.read(&mut octets).await.map_err(|error| Fault::io(layer, &error))?;
+        let more = match self.stream.read(&mut octets).await {
+            // Many servers close TLS without close_notify.
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => 0,
+            read => read.map_err(|error| Fault::io(layer, &error))?,
+        };
         self.chunks.push(&octets[..more]);
         self.read += more;
         if self.read - self.acknowledged >= self.window {
@@ -138,17 +178,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
 }
 
 /// The `connect` command with its one argument, in AMF0.
-fn command(rtmp: &Rtmp, Scheme(scheme, usual_port): Scheme, to: SocketAddr) -> Vec<u8> {
+fn command(
+    rtmp: &Rtmp,
+    secrets: &CheckSecrets,
+    Scheme(scheme, usual_port): Scheme,
+    to: SocketAddr,
+) -> Vec<u8> {
     let host = rtmp.host.clone().unwrap_or_else(|| match to {
         SocketAddr::V4(v4) => v4.ip().to_string(),
         SocketAddr::V6(v6) => format!("[{}]", v6.ip()),
     });
     let port = if to.port() == usual_port { String::new() } else { format!(":{}", to.port()) };
-    let url = format!("{scheme}://{host}{port}/{}", rtmp.app);
+    let app = secrets.filled(&rtmp.app);
+    let url = format!("{scheme}://{host}{port}/{app}");
     let mut body = called("connect", 1.0);
     body.push(3);
     let properties =
-        [("app", &*rtmp.app), ("type", "nonprivate"), ("flashVer", "FMLE/3.0 (steerdns)"), ("tcUrl", &url)];
+        [("app", &*app), ("type", "nonprivate"), ("flashVer", "FMLE/3.0 (steerdns)"), ("tcUrl", &url)];
     for (name, value) in properties {
         counted(&mut body, name);
         string(&mut body, value);
@@ -157,35 +203,8 @@ fn command(rtmp: &Rtmp, Scheme(scheme, usual_port): Scheme, to: SocketAddr) -> V
     body
 }
 
-/// The start of a command in AMF0: its name and transaction id.
-pub(super) fn called(name: &str, transaction: f64) -> Vec<u8> {
-    let mut body = Vec::new();
-    string(&mut body, name);
-    number(&mut body, transaction);
-    body
-}
-
-/// A number, in AMF0.
-pub(super) fn number(body: &mut Vec<u8>, number: f64) {
-    body.push(0);
-    body.extend(number.to_be_bytes());
-}
-
-/// A string, in AMF0.
-pub(super) fn string(body: &mut Vec<u8>, text: &str) {
-    body.push(2);
-    counted(body, text);
-}
-
-/// A text prefixed by its length in two octets; longer texts are cut.
-fn counted(body: &mut Vec<u8>, text: &str) {
-    let length = u16::try_from(text.len()).unwrap_or(u16::MAX);
-    body.extend(length.to_be_bytes());
-    body.extend(&text.as_bytes()[..usize::from(length)]);
-}
-
 /// Reads a command: its name, its transaction id, and the rest.
-pub(super) fn read_command(message: &Message) -> Option<(&[u8], f64, &[u8])> {
+fn read_command(message: &Message) -> Option<(&[u8], f64, &[u8])> {
     let command = match (message.kind, &message.body[..]) {
         (COMMAND, body) => body,
         (COMMAND_AMF3, [0, body @ ..]) => body,
@@ -196,43 +215,41 @@ pub(super) fn read_command(message: &Message) -> Option<(&[u8], f64, &[u8])> {
     Some((name, transaction, rest))
 }
 
-/// Reads an AMF0 number, and returns the rest.
-pub(super) fn read_number(octets: &[u8]) -> Option<(f64, &[u8])> {
-    let (number, rest) = octets.strip_prefix(&[0])?.split_first_chunk::<8>()?;
-    Some((f64::from_be_bytes(*number), rest))
+/// The id of the message stream in the `_result` of `createStream`, which follows a null.
+fn stream_id(result: &[u8]) -> Option<u32> {
+    let (_, rest) = result.split_first()?;
+    let (id, _) = read_number(rest)?;
+    (id.fract() == 0.0 && (0.0..=f64::from(u32::MAX)).contains(&id)).then_some(id as u32)
+}
+
+/// The code of an `onStatus`.
+pub(super) fn status(message: &Message) -> Option<String> {
+    read_command(message)
+        .filter(|(name, ..)| *name == b"onStatus")
+        .and_then(|(.., values)| property(values, "code"))
 }
 
 /// The result of a command, if this message answers it.
-fn answer(message: &Message, word: &str, asked: f64) -> Option<Result<Vec<u8>, Fault>> {
+fn answer(
+    message: &Message,
+    word: &str,
+    asked: f64,
+    secrets: &CheckSecrets,
+) -> Option<Result<Vec<u8>, Fault>> {
     match read_command(message)? {
         (b"_result", transaction, rest) if transaction == asked => Some(Ok(rest.to_vec())),
         (b"_error", transaction, rest) if transaction == asked => {
-            Some(Err(refused("application", word, rest)))
+            Some(Err(refused("application", word, rest, secrets)))
         }
         _ => None,
     }
 }
 
 /// The failure of a command that the server refused, with its reason.
-pub(super) fn refused(layer: &'static str, word: &str, values: &[u8]) -> Fault {
+fn refused(layer: &'static str, word: &str, values: &[u8], secrets: &CheckSecrets) -> Fault {
     let words = property(values, "description").filter(|words| !words.is_empty());
     let words = words.or_else(|| property(values, "code")).unwrap_or_default();
-    Fault::at(layer, format!("`{word}` refused: {words}"))
-}
-
-fn read_string(octets: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (length, rest) = octets.split_first_chunk::<2>()?;
-    rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))
-}
-
-/// Finds the string value of a property anywhere in the body.
-pub(super) fn property(body: &[u8], name: &str) -> Option<String> {
-    let mut wanted = Vec::new();
-    counted(&mut wanted, name);
-    wanted.push(2);
-    let at = body.windows(wanted.len()).position(|window| window == wanted)?;
-    let (text, _) = read_string(&body[at + wanted.len()..])?;
-    Some(String::from_utf8_lossy(text).into_owned())
+    Fault::at(layer, format!("`{word}` refused: {}", secrets.hidden(&words)))
 }
 
 #[cfg(test)]
@@ -240,6 +257,11 @@ mod tests {
     use proptest::prelude::{any, prop, proptest};
 
     use super::*;
+    use crate::io::probe::amf::number;
+
+    fn answer(message: &Message, word: &str, asked: f64) -> Option<Result<Vec<u8>, Fault>> {
+        super::answer(message, word, asked, &CheckSecrets::default())
+    }
 
     fn reply(name: &str, transaction: f64) -> Message {
         let mut body = called(name, transaction);
@@ -276,20 +298,39 @@ mod tests {
 
     #[test]
     fn the_url_names_scheme_host_port_and_application() {
-        let rtmp = Rtmp { app: "live".into(), host: None, play: None };
+        let rtmp = Rtmp { app: "live".into(), host: None, play: None, publish: None };
         let has = |scheme: Scheme, to: &str, url: &str| {
-            assert_eq!(property(&command(&rtmp, scheme, to.parse().unwrap()), "tcUrl").unwrap(), url);
+            assert_eq!(
+                property(&command(&rtmp, &CheckSecrets::default(), scheme, to.parse().unwrap()), "tcUrl")
+                    .unwrap(),
+                url
+            );
         };
         has(PLAIN, "192.0.2.1:1935", "rtmp://192.0.2.1/live");
         has(PLAIN, "[2001:db8::1]:1936", "rtmp://[2001:db8::1]:1936/live");
         has(ENCRYPTED, "192.0.2.1:443", "rtmps://192.0.2.1/live");
     }
 
+    #[test]
+    fn a_stream_is_a_whole_number_behind_a_null() {
+        let mut result = vec![NULL];
+        number(&mut result, 1.0);
+        assert_eq!(stream_id(&result), Some(1));
+        result.truncate(5);
+        assert_eq!(stream_id(&result), None);
+        for wrong in [0.5, -1.0, 1e12, f64::NAN] {
+            let mut result = vec![NULL];
+            number(&mut result, wrong);
+            assert_eq!(stream_id(&result), None, "{wrong}");
+        }
+    }
+
     proptest! {
         // Reading an answer never panics.
         #[test]
         fn garbage_is_no_answer(kind in 16u8..22, body in prop::collection::vec(any::<u8>(), 0..200)) {
-            let _ = answer(&Message { kind, body }, "connect", 1.0);
+            let message = Message { kind, body };
+            let _ = (stream_id(&message.body), status(&message), answer(&message, "connect", 1.0));
         }
     }
 }

@@ -142,7 +142,11 @@ impl Prober {
             let key = &aim.check.key;
             if !self.prepared.contains_key(key) {
                 let prepared = match old.remove(key) {
-                    Some((check, prepared)) if check.kind == aim.check.kind => prepared,
+                    Some((check, prepared))
+                        if check.kind == aim.check.kind && check.secrets == aim.check.secrets =>
+                    {
+                        prepared
+                    }
                     _ => Arc::new(Prepared::new(&aim.check)),
                 };
                 self.prepared.insert(key.clone(), (aim.check.clone(), prepared));

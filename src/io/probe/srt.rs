@@ -3,27 +3,29 @@
 //! ```text
 //! induction  ->            version 4, type 1                    costs the listener nothing: it keeps no state, writes no log
 //!            <- induction  version 5, magic, a cookie
-//! conclusion ->            version 5, the cookie, HSREQ, SID    only where there is a `streamid`
+//! conclusion ->            version 5, the cookie, HSREQ, SID    only where a stream is named; KMREQ with a passphrase
 //!            <- conclusion accepted, or a rejection 1000 + code
+//! data       ->            a picture                            only where the check publishes: `sending`
 //! shutdown   ->            a second after the stream was accepted, even if that came too late for the probe
 //! ```
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::deadline::Deadline;
+use super::Probe;
 use super::fault::Fault;
+use super::sending::Accepted;
 use super::udp::{self, Datagrams};
 use crate::health::check::{Rejected, Srt};
 
 /// The length of a packet header, in octets (§3).
-const HEADER: usize = 16;
+pub(super) const HEADER: usize = 16;
 /// The length of a handshake without extensions, including the header (§3.2.1).
 const HANDSHAKE: usize = 64;
 /// The first two octets of control packets: the control bit and the type.
 const IS_HANDSHAKE: u16 = 0x8000;
-const IS_SHUTDOWN: u16 = 0x8005;
+pub(super) const IS_SHUTDOWN: u16 = 0x8005;
 /// The extension field of an induction: 2 from the caller, the magic from the listener.
 const DATAGRAMS: u16 = 2;
 const MAGIC: u16 = 0x4A17;
@@ -39,6 +41,14 @@ const FAREWELL_WITHIN: Duration = Duration::from_secs(5);
 const FAREWELL_AFTER: Duration = Duration::from_secs(1);
 /// The extensions that follow: HSREQ, and CONFIG with the stream id.
 const FLAGS: u16 = 1 | 4;
+/// The flag of the extension with key material, and the types of that extension in the request and the response (§3.2.1.2).
+const HAS_KEY: u16 = 2;
+const KMREQ: u16 = 3;
+const KMRSP: u16 = 4;
+/// The encryption field that proposes AES-128.
+const AES_128: u8 = 2;
+/// The rejection of a wrong passphrase.
+const WRONG_PASSPHRASE: u32 = 1010;
 /// HSREQ (§3.2.1.1): our version, the flags of a live sender, and latencies in both directions in ms.
 const HSREQ: [u8; 16] = [0, 1, 0, 3, 0, 1, 5, 1, 0, 0, 0, 0xBF, 0, 120, 0, 120];
 /// The type of the stream id's extension (§3.2.1.3).
@@ -86,10 +96,13 @@ struct Reply {
     /// The listener's socket id.
     socket: u32,
     cookie: u32,
+    /// Whether the listener sent key material back: it could unwrap our key.
+    has_key: bool,
 }
 
 /// Performs the handshake as far as the check requires.
-pub(super) async fn shake(to: SocketAddr, srt: &Srt, deadline: &Deadline) -> Result<(), Fault> {
+pub(super) async fn shake(probe: &Probe<'_>, srt: &Srt) -> Result<(), Fault> {
+    let (to, secrets, deadline) = (probe.aim.probe, &probe.aim.check.secrets, &probe.deadline);
     let [a, b, c, d, e, f, g, h] = super::random()?;
     // The top bits stay clear: in a socket id they mark groups, in a packet number control packets.
     let socket = u32::from_be_bytes([a & 0x3F, b, c, d]);
@@ -108,14 +121,30 @@ pub(super) async fn shake(to: SocketAddr, srt: &Srt, deadline: &Deadline) -> Res
         let what = format!("version {version} with {extensions:#06x}, not 5 with {MAGIC:#06x}");
         return Err(Fault::at("handshake", what));
     }
-    let Some(streamid) = &srt.streamid else { return Ok(()) };
+    let streamid = match (&srt.publish, &srt.streamid) {
+        (Some(name), _) => probe.memory.next_stream()?.streamid(srt, name),
+        (None, Some(streamid)) => streamid.clone(),
+        (None, None) => return Ok(()),
+    };
 
-    let extensions = [&HSREQ[..], &sid(streamid)].concat();
-    let wish = handshake([5, CONCLUSION, induced.cookie], FLAGS, [first, socket], to.ip(), &extensions);
+    let key = secrets.passphrase.as_ref().map(|words| probe.prepared.stream_key(words)).transpose()?;
+    let material = key.as_ref().map(|key| extension(KMREQ, &key.message)).unwrap_or_default();
+    let extensions = [&HSREQ[..], &sid(&secrets.filled(&streamid)), &material].concat();
+    let flags = if key.is_some() { FLAGS | HAS_KEY } else { FLAGS };
+    let wish = handshake([5, CONCLUSION, induced.cookie], flags, [first, socket], to.ip(), &extensions);
+    let wished = deadline.passed();
     let mut stream = Stream { asking: Arc::new(asking), socket, answered: None };
     let concluded = stream.asking.ask("stream", &wish, deadline, |octets| conclusion(octets, socket)).await?;
     stream.answered = Some(concluded);
     match concluded.kind {
+        // A listener without `enforcedencryption` accepts a caller whose stream it cannot decrypt.
+        CONCLUSION if key.is_some() && !concluded.has_key => rejected(WRONG_PASSPHRASE, srt),
+        CONCLUSION if srt.publish.is_some() => {
+            let (asking, age) = (&*stream.asking, deadline.passed() - wished);
+            let accepted =
+                Accepted { asking, ours: socket, theirs: concluded.socket, first, age, key: key.as_ref() };
+            accepted.publish(deadline).await
+        }
         CONCLUSION => Ok(()),
         REJECTIONS..CONCLUSION => rejected(concluded.kind, srt),
         kind => Err(Fault::at("stream", format!("a handshake of type {kind}, not a conclusion"))),
@@ -178,7 +207,7 @@ fn handshake(
 ) -> Vec<u8> {
     let mut octets = control(IS_HANDSHAKE, 0);
     octets.extend(version.to_be_bytes());
-    octets.extend([0, 0]); // No cipher is proposed.
+    octets.extend([0, if kind == CONCLUSION && field & HAS_KEY != 0 { AES_128 } else { 0 }]);
     octets.extend(field.to_be_bytes());
     // The first packet number, the MTU, the flow window: libsrt's defaults.
     for word in [first, 1500, 8192, kind, socket, cookie] {
@@ -193,7 +222,7 @@ fn handshake(
 }
 
 /// The header of a control packet with this type and destination socket. Its timestamp is 0: the connection begins with it.
-fn control(kind: u16, socket: u32) -> Vec<u8> {
+pub(super) fn control(kind: u16, socket: u32) -> Vec<u8> {
     let mut octets = kind.to_be_bytes().to_vec();
     octets.extend([0; 10]);
     octets.extend(socket.to_be_bytes());
@@ -208,8 +237,25 @@ fn shutdown(socket: u32) -> Vec<u8> {
 fn sid(streamid: &str) -> Vec<u8> {
     let mut text = streamid.as_bytes().to_vec();
     text.resize(text.len().next_multiple_of(4), 0);
-    let words = u16::try_from(text.len() / 4).unwrap_or(u16::MAX);
-    [&SID.to_be_bytes()[..], &words.to_be_bytes(), &swapped(&text)].concat()
+    extension(SID, &swapped(&text))
+}
+
+/// An extension of a handshake; its content is whole words.
+fn extension(kind: u16, content: &[u8]) -> Vec<u8> {
+    let words = u16::try_from(content.len() / 4).unwrap_or(u16::MAX);
+    [&kind.to_be_bytes()[..], &words.to_be_bytes(), content].concat()
+}
+
+/// Whether these extensions have key material. A KMRSP of one word is the listener's error instead.
+fn has_key(mut extensions: &[u8]) -> bool {
+    while let Some(([a, b, c, d], rest)) = extensions.split_first_chunk() {
+        let words = usize::from(u16::from_be_bytes([*c, *d]));
+        if u16::from_be_bytes([*a, *b]) == KMRSP {
+            return words > 1;
+        }
+        extensions = rest.get(4 * words..).unwrap_or_default();
+    }
+    false
 }
 
 /// Reverses each word of four octets, as libsrt does with everything that is not a number.
@@ -219,7 +265,7 @@ fn swapped(octets: &[u8]) -> Vec<u8> {
 
 /// Reads a handshake that is addressed to our socket.
 fn read(octets: &[u8], socket: u32) -> Option<Reply> {
-    let octets = octets.first_chunk::<HANDSHAKE>()?;
+    let (octets, extensions) = octets.split_first_chunk::<HANDSHAKE>()?;
     let word = |at: usize| u32::from_be_bytes([octets[at], octets[at + 1], octets[at + 2], octets[at + 3]]);
     let half = |at: usize| u16::from_be_bytes([octets[at], octets[at + 1]]);
     let ours = half(0) == IS_HANDSHAKE && word(HEADER - 4) == socket;
@@ -229,6 +275,7 @@ fn read(octets: &[u8], socket: u32) -> Option<Reply> {
         kind: word(HEADER + 20),
         socket: word(HEADER + 24),
         cookie: word(HEADER + 28),
+        has_key: has_key(extensions),
     })
 }
 
@@ -242,7 +289,8 @@ mod tests {
     fn a_handshake_reads_as_it_was_written() {
         let octets = handshake([5, CONCLUSION, 7], FLAGS, [1, 9], "192.0.2.1".parse().unwrap(), &[]);
         let to_nine = [&octets[..12], &9u32.to_be_bytes(), &octets[16..]].concat();
-        let reply = Reply { version: 5, extensions: FLAGS, kind: CONCLUSION, socket: 9, cookie: 7 };
+        let reply =
+            Reply { version: 5, extensions: FLAGS, kind: CONCLUSION, socket: 9, cookie: 7, has_key: false };
         assert_eq!(octets.len(), HANDSHAKE);
         assert_eq!(read(&to_nine, 9), Some(reply));
         assert_eq!(read(&to_nine, 8), None, "it is for another");
@@ -257,7 +305,7 @@ mod tests {
 
     #[test]
     fn a_rejection_has_its_reason_where_it_is_a_failure() {
-        let srt = |rejected| Srt { streamid: Some("s".into()), rejected };
+        let srt = |rejected| Srt { streamid: Some("s".into()), rejected, publish: None };
         assert!(rejected(1011, &srt(Rejected::Succeeds)).is_ok());
         let cause = |code| match rejected(code, &srt(Rejected::Fails)) {
             Err(Fault::Target(cause)) => cause.to_string(),

@@ -93,11 +93,11 @@ pub(crate) struct Subject {
 /// All probed subjects.
 pub(crate) fn subjects(at: &Ports) -> Vec<Subject> {
     let rtmp = |play: Option<&str>| {
-        Kind::Rtmp(Rtmp { app: "live".into(), host: None, play: play.map(String::from) })
+        Kind::Rtmp(Rtmp { app: "live".into(), host: None, play: play.map(String::from), publish: None })
     };
     let hls = Hls { at: resource("/hls/show.m3u8"), live: true, max_age: Some(MAX_AGE) };
     let flv = Flv { at: resource("/live/show.flv"), tags: TAGS };
-    let srt = Srt { streamid: None, rejected: Rejected::Succeeds };
+    let srt = Srt { streamid: None, rejected: Rejected::Succeeds, publish: None };
     let subject = |word, kind, at, server, of_stream, over, wrong: fn(&[u8]) -> Vec<u8>| {
         let rule = if word == "hls" { MAX_AGE } else { Duration::ZERO };
         Subject { word, kind, at, server, of_stream, over, wrong, rule }

@@ -49,7 +49,7 @@ pub(crate) fn prove(long: bool) {
     let checks = [
         (check("tcp", Kind::Tcp), http),
         (check("http", Kind::Http(asked())), http),
-        (check("rtmp", Kind::Rtmp(Rtmp { app: "live".into(), host: None, play: None })), rtmp),
+        (check("rtmp", Kind::Rtmp(Rtmp { app: "live".into(), host: None, play: None, publish: None })), rtmp),
     ];
     let targets = |lossy: &Lossy| -> Vec<(Arc<Check>, SocketAddr)> {
         let to = |(check, port): &(Arc<Check>, u16)| {

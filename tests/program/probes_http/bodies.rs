@@ -123,6 +123,41 @@ async fn the_load_in_the_body_is_noted_and_its_absence_changes_no_outcome() {
 }
 
 #[tokio::test]
+async fn a_star_in_the_pointer_gives_the_mean_over_threads() {
+    let cases = [
+        (r#"{"data":[{"load":10},{"load":40},{"name":"idle"},{"load":25}]}"#, told_load(0.25)),
+        (r#"{"data":{"a":{"load":100},"b":{"load":0}}}"#, told_load(0.5)),
+        (r#"{"data":{"*":{"load":75},"b":{"load":0}}}"#, told_load(0.75)),
+        (r#"{"data":[]}"#, no_load("it is not in the body")),
+        (r#"{"data":7}"#, no_load("it is not in the body")),
+    ];
+    for (body, told) in cases {
+        let to = web(None, move |_| async move { ok(body) }).await;
+        let mean = loaded(Figure::Json("/data/*/load".into()), 100.0, false);
+        assert_eq!(Prober::new(mean, to).probe().await, told, "{body}");
+    }
+}
+
+#[tokio::test]
+async fn a_key_reaches_the_server_whole_and_no_cause() {
+    let to = web(None, |asked: Asked| async move {
+        let is_right =
+            asked.uri().query() == Some("secret=a%26b%3D") && asked.headers()["x-key"] == "Basic a&b=";
+        crate::support::web::status(if is_right { 200 } else { 401 }, "")
+    })
+    .await;
+    let headers = || vec![("X-Key".into(), "Basic ${KEY}".into())];
+    let asking =
+        |path: &str| Prober::new(Kind::Http(Http { path: path.into(), headers: headers(), ..http() }), to);
+    assert_eq!(asking("/api?secret=${KEY}").knowing(Some("a&b="), None).outcome().await, "succeeded");
+    assert_eq!(
+        asking("/${KEY}").knowing(Some("wrong"), None).outcome().await,
+        "status: 401 for `/${KEY}`, not 200-299"
+    );
+    assert_eq!(asking("/api?secret=written").outcome().await, "status: 401 for `/api?…`, not 200-299");
+}
+
+#[tokio::test]
 async fn a_counter_tells_its_load_from_the_second_look_on() {
     let sent = Arc::new(AtomicU64::new(1_000));
     let counter = sent.clone();

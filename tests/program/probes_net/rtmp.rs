@@ -9,23 +9,23 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::support::probing::{LONG, SHORT, probe};
 
 fn playing(stream: &str) -> Rtmp {
-    Rtmp { app: "live".into(), host: None, play: Some(stream.into()) }
+    Rtmp { app: "live".into(), host: None, play: Some(stream.into()), publish: None }
 }
 
 /// A command in AMF0 as one chunk: its name, transaction, null, then these octets.
-fn command(name: &str, transaction: f64, rest: &[u8]) -> Vec<u8> {
+pub(super) fn command(name: &str, transaction: f64, rest: &[u8]) -> Vec<u8> {
     let body =
         [&[2, 0, name.len() as u8], name.as_bytes(), &[0], &transaction.to_be_bytes(), &[5], rest].concat();
     message(20, &body)
 }
 
 /// A message of at most 128 octets on chunk stream 6.
-fn message(kind: u8, body: &[u8]) -> Vec<u8> {
+pub(super) fn message(kind: u8, body: &[u8]) -> Vec<u8> {
     [&[6, 0, 0, 0, 0, 0, body.len() as u8, kind, 1, 0, 0, 0], body].concat()
 }
 
 /// An `onStatus` with this level and code.
-fn status(level: &str, code: &str) -> Vec<u8> {
+pub(super) fn status(level: &str, code: &str) -> Vec<u8> {
     let property = |name: &str, value: &str| {
         [&[0, name.len() as u8], name.as_bytes(), &[2, 0, value.len() as u8], value.as_bytes()].concat()
     };

@@ -11,11 +11,11 @@ use super::fake::{datagrams, nobody};
 use crate::support::probing::{LONG, SHORT, probe};
 
 fn srt(streamid: Option<&str>, rejected: Rejected) -> Kind {
-    Kind::Srt(Srt { streamid: streamid.map(Into::into), rejected })
+    Kind::Srt(Srt { streamid: streamid.map(Into::into), rejected, publish: None })
 }
 
 /// A reply to the received handshake, with this version, extension field and type, for its socket.
-fn reply(heard: &[u8], version: u32, field: u16, kind: u32) -> Vec<u8> {
+pub(super) fn reply(heard: &[u8], version: u32, field: u16, kind: u32) -> Vec<u8> {
     let mut octets = heard[..64].to_vec();
     octets[12..16].copy_from_slice(&heard[40..44]);
     octets[16..20].copy_from_slice(&version.to_be_bytes());

@@ -7,8 +7,10 @@ mod http;
 mod icmp;
 mod layers;
 mod media;
+mod push;
 mod request;
 mod rtmp;
+mod secrets;
 mod srt;
 
 use std::path::PathBuf;
@@ -21,12 +23,17 @@ use self::icmp::icmp;
 use self::layers::layers;
 pub use self::layers::{Least, WrittenLayers};
 use self::media::{flv, grpc, hls, whip};
+use self::push::paced;
 use self::rtmp::rtmp;
+pub use self::secrets::SecretFiles;
+use self::secrets::secret_files;
 use self::srt::srt;
 use crate::files::document::{Table, Value, Written};
 use crate::files::issue::Issue;
 use crate::files::text::duration::shown as shown_duration;
-use crate::health::check::{Check, HoldDown, Kind, Several};
+use crate::health::check::{
+    Check, CheckSecrets, HoldDown, Kind, PUSH_INTERVAL, PUSH_RISE, PUSH_TIMEOUT, Several,
+};
 use crate::health::resource::Resource;
 
 /// The port of kinds that have none.
@@ -37,10 +44,12 @@ const NO_PORT: u16 = 0;
 pub struct WrittenCheck {
     /// The name of the check.
     pub key: Written<Arc<str>>,
-    /// The check, without its `roots` and layers.
+    /// The check, without its `roots`, secrets and layers.
     pub check: Check,
     /// The file of the root certificates that a probe trusts.
     pub roots: Option<Written<PathBuf>>,
+    /// The files of its key and its passphrase.
+    pub secrets: SecretFiles,
     /// The checks that this one is made of; `None` for a check with a probe of its own.
     pub layers: Option<WrittenLayers>,
 }
@@ -132,6 +141,7 @@ pub fn check(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenCheck>
         Kind::Whip(whip) => web_port(&whip.at),
         _ => NO_PORT,
     };
+    let (secrets, pushes) = (secret_files(&mut table, &kind, issues), kind.publishes());
     // A check that is made of others has no `interval` and the like: it gets their defaults, which nothing uses.
     let mut unwritten = value.unwritten();
     let pace = if made_of.is_some() { &mut unwritten } else { &mut table };
@@ -139,14 +149,19 @@ pub fn check(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenCheck>
         key: key.value.clone(),
         kind,
         port: port.unwrap_or(usual_port),
-        interval: pace.duration("interval", issues),
-        timeout: pace.duration("timeout", issues),
+        interval: paced(pace, "interval", pushes.then_some(PUSH_INTERVAL), |pace, key| {
+            pace.duration(key, issues)
+        }),
+        timeout: paced(pace, "timeout", pushes.then_some(PUSH_TIMEOUT), |pace, key| {
+            pace.duration(key, issues)
+        }),
         fall: pace.whole("fall", issues),
-        rise: pace.whole("rise", issues),
+        rise: paced(pace, "rise", pushes.then_some(PUSH_RISE), |pace, key| pace.whole(key, issues)),
         hold_down: if made_of.is_some() { HoldDown::default() } else { hold_down(pace, issues) },
+        secrets: CheckSecrets::default(),
     };
     table.finish(issues);
-    Some(WrittenCheck { key, check, roots, layers: made_of })
+    Some(WrittenCheck { key, check, roots, secrets, layers: made_of })
 }
 
 /// The port as written, or the kind's default. `None` if neither exists, and where the default depends on other keys.

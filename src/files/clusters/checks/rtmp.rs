@@ -1,5 +1,6 @@
 //! The keys of rtmp and rtmps checks.
 
+use super::push::publish;
 use super::request::host;
 use crate::files::document::Table;
 use crate::files::issue::Issue;
@@ -9,5 +10,10 @@ pub(super) fn rtmp(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> Rtmp {
     let app = table.text("app", issues).value.into();
     let host = table.take("host").and_then(|value| host(&value, issues));
     let play = table.take("play").and_then(|value| value.filled(issues)).map(String::from);
-    Rtmp { app, host, play }
+    let written = table.take("publish");
+    if let Some(value) = written.as_ref().filter(|_| play.is_some()) {
+        let issue = Issue::error(value.key_at.clone(), "a probe plays or publishes, not both");
+        issues.push(issue.remedy("write two checks, and a third with `kind = \"all\"` that is made of them"));
+    }
+    Rtmp { app, host, play, publish: written.and_then(|value| publish(&value, issues)) }
 }

@@ -1,26 +1,52 @@
 //! The keys of srt checks.
 
-use crate::files::document::Table;
+use super::push::publish;
+use crate::files::document::{Table, Value};
 use crate::files::issue::Issue;
-use crate::health::check::{Rejected, Srt};
-
-/// The longest stream id, in octets (draft-sharabayko-srt §3.2.1.3).
-const STREAMID_MAX: usize = 512;
+use crate::health::check::{Rejected, STREAM, STREAMID_MAX, Srt};
 
 pub(super) fn srt(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> Srt {
-    let written = table.take("streamid");
-    let streamid = written.as_ref().and_then(|value| {
-        let text = value.filled(issues)?;
-        if text.len() > STREAMID_MAX {
-            issues.push(value.unfit("at most 512 octets long"));
-            return None;
+    let (written, published) = (table.take("streamid"), table.take("publish"));
+    let streamid = written.as_ref().and_then(|value| streamid(value, published.is_some(), issues));
+    let (rejection, passphrase) = (table.peek("rejected"), table.peek("passphrase_file"));
+    if written.is_none() && published.is_none() {
+        if let Some(value) = &rejection {
+            let issue = Issue::error(value.key_at.clone(), "without a `streamid` nothing is rejected");
+            issues.push(issue.remedy("write the `streamid` that is asked for, or leave `rejected` out"));
         }
-        Some(text.into())
-    });
-    let words = [("succeeds", Rejected::Succeeds), ("fails", Rejected::Fails)];
-    if let Some(value) = table.peek("rejected").filter(|_| written.is_none()) {
-        let issue = Issue::error(value.key_at, "without a `streamid` nothing is rejected");
-        issues.push(issue.remedy("write the `streamid` that is asked for, or leave `rejected` out"));
+        if let Some(value) = &passphrase {
+            let issue = Issue::error(value.key_at.clone(), "without a stream no passphrase is tried");
+            issues.push(issue.remedy("write `publish` or `streamid`, or leave `passphrase_file` out"));
+        }
     }
-    Srt { streamid, rejected: table.word("rejected", &words, issues) }
+    let words = [("succeeds", Rejected::Succeeds), ("fails", Rejected::Fails)];
+    let mut rejected = table.word("rejected", &words, issues);
+    match rejection {
+        None if published.is_some() || passphrase.is_some() => rejected = Rejected::Fails,
+        Some(value) if published.is_some() && value.as_text() == Some("succeeds") => {
+            let issue = Issue::error(value.at, "a push that is rejected has failed");
+            issues.push(issue.remedy("leave `rejected` out"));
+        }
+        _ => {}
+    }
+    Srt { streamid, rejected, publish: published.and_then(|value| publish(&value, issues)) }
+}
+
+fn streamid(value: &Value<'_>, has_publish: bool, issues: &mut Vec<Issue>) -> Option<String> {
+    let text = value.filled(issues)?;
+    if text.len() > STREAMID_MAX {
+        issues.push(value.unfit("at most 512 octets long"));
+        return None;
+    }
+    if has_publish && !text.contains(STREAM) {
+        let issue =
+            Issue::error(value.at.clone(), "`streamid` has no place for the name of the probe's stream");
+        issues.push(issue.remedy(format!("write `{STREAM}` where the name stands")));
+    }
+    if !has_publish && (text.contains("m=publish") || text.starts_with("publish:") || text.contains(STREAM)) {
+        let what = "without `publish`, all probes ask for one stream and send nothing: a server refuses a name that is in use";
+        let remedy = format!("write `publish = \"probe\"`, and `{STREAM}` where the name stands");
+        issues.push(Issue::note(value.at.clone(), what).remedy(remedy));
+    }
+    Some(text.into())
 }

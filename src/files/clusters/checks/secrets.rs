@@ -1,0 +1,58 @@
+//! `key_file` and `passphrase_file` of checks, and the settings in which `${KEY}` may stand.
+
+use std::path::PathBuf;
+
+use crate::files::document::{Table, Written};
+use crate::files::issue::Issue;
+use crate::health::check::{KEY, Kind};
+
+/// The files of a check's secrets.
+#[derive(Clone, Debug, Default)]
+pub struct SecretFiles {
+    /// The file of the key.
+    pub key: Option<Written<PathBuf>>,
+    /// The file of SRT's passphrase.
+    pub passphrase: Option<Written<PathBuf>>,
+}
+
+impl SecretFiles {
+    /// The files that the check names.
+    pub fn all(&self) -> impl Iterator<Item = &Written<PathBuf>> {
+        self.key.iter().chain(&self.passphrase)
+    }
+}
+
+/// Reads the keys that name files of secrets, for kinds that have them.
+pub(super) fn secret_files(table: &mut Table<'_>, kind: &Kind, issues: &mut Vec<Issue>) -> SecretFiles {
+    let (settings, places): (Vec<&String>, _) = match kind {
+        Kind::Http(http) | Kind::Https(http, _) => {
+            let values = http.headers.iter().map(|(_, value)| value);
+            (values.chain([&http.path]).collect(), "`path` or a value of `headers`")
+        }
+        Kind::Rtmp(rtmp) | Kind::Rtmps(rtmp, _) => {
+            (rtmp.publish.iter().chain(&rtmp.play).chain([&rtmp.app]).collect(), "`publish`, `play` or `app`")
+        }
+        Kind::Srt(srt) => (srt.publish.iter().chain(&srt.streamid).collect(), "`publish` or `streamid`"),
+        _ => return SecretFiles::default(),
+    };
+    let is_used = settings.iter().any(|setting| setting.contains(KEY));
+    let key = table.take("key_file");
+    match &key {
+        Some(value) if !is_used => {
+            let issue = Issue::error(value.key_at.clone(), "the key in `key_file` is used nowhere");
+            issues.push(issue.remedy(format!("write `{KEY}` in {places}")));
+        }
+        None if is_used && kind.publishes() => table.missing("key_file", issues),
+        // A server may expect these very characters.
+        None if is_used => {
+            let issue = Issue::note(table.at().clone(), format!("`{KEY}` is sent as it is written"));
+            issues.push(issue.remedy("name the file of the key in `key_file`"));
+        }
+        _ => {}
+    }
+    let passphrase = matches!(kind, Kind::Srt(_)).then(|| table.take("passphrase_file")).flatten();
+    SecretFiles {
+        key: key.and_then(|value| value.path(issues)),
+        passphrase: passphrase.and_then(|value| value.path(issues)),
+    }
+}
