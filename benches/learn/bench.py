@@ -6,13 +6,13 @@ samples, serves with the table, and is asked for the cluster of each network. On
 evenings, steerdns learns anew (`--recent 1h`) at several hours of the last day, and those networks count where it is 19 to 23 h.
 """
 import argparse
-import csv
 import ipaddress
 import socket
 import struct
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from pathlib import Path
 from typing import NamedTuple
@@ -27,9 +27,13 @@ KINDS: dict[str, list[str]] = {
     "as it is": [],
     "half of the carriers have detours of their own": ["--carriers", "0.5"],
     "evenings, 19 to 23 h": ["--evenings", "--visits", "1000000"],
+    "a tenth of the senders lie": ["--liars", "0.1"],
+    "logs alone, without the line for players": ["--source", "logs"],
 }
 HOURS = range(1, 24, 3)
 PATIENCE_S = 20
+# All nodes are probed here.
+NODE = socket.create_server(("127.0.0.1", 0))
 
 
 class World(NamedTuple):
@@ -44,9 +48,27 @@ class World(NamedTuple):
     tested: world.Array
 
 
-def made(directory: Path, seed: int, options: list[str]) -> World:
-    """Invents a world, and writes the files with which steerdns serves it."""
-    subprocess.run([sys.executable, world.__file__, "make", directory, "--seed", str(seed), *options], check=True)
+def accept_probes() -> None:
+    while True:
+        NODE.accept()[0].close()
+
+
+def write_files(directory: Path, geoip: str) -> None:
+    """Writes the files of steerdns. The last octet of a cluster's address is its number, from 1."""
+    probe = f'probe = ["127.0.0.1:{NODE.getsockname()[1]}"]'
+    nodes = "".join(f'[cluster.{key}]\nplace = {list(place)}\nnode.a = {{ addresses = ["192.0.2.{number}"], {probe} }}\n'
+                    for number, (key, place) in enumerate(world.CLUSTERS.items(), 1))
+    zones = directory / "zones"
+    zones.mkdir()
+    (zones / "clusters.toml").write_text(
+        nodes + '[policy.learnt]\nrtt = "../rtt.csv"\nrtt_margin = "5ms"\n[check.any]\nkind = "tcp"\nport = 9\n')
+    (zones / "w.example.toml").write_text('[service.play]\npolicy = "learnt"\ncheck = "any"\nipv6 = "off"\n')
+    (zones / "w.example.zone").write_text("$TTL 300\n@ SOA ns1 h 1 1h 15m 2w 60\n@ NS ns1\nns1 A 127.0.0.1\n")
+    (directory / "steerdns.toml").write_text(f'listen = ["127.0.0.1:0"]\nzones = "zones"\n{geoip}')
+
+
+def made(directory: Path) -> World:
+    """Reads a world, and writes the files with which steerdns serves it."""
     clusters, networks = world.read_csv(directory / "clusters.csv"), world.read_csv(directory / "networks.csv")
     truth = world.read_csv(directory / "truth.csv")
     database = MMDBWriter(ip_version=4, database_type="GeoIP2-City", description="invented")
@@ -55,15 +77,7 @@ def made(directory: Path, seed: int, options: list[str]) -> World:
             "country": {"iso_code": str(country)}, "autonomous_system_number": int(asn),
             "location": {"latitude": float(latitude), "longitude": float(longitude)}})
     database.to_db_file(str(directory / "networks.mmdb"))
-    nodes = "".join(f'[cluster.{key}]\nplace = [{latitude}, {longitude}]\nnode.a = ["198.18.0.{number}"]\n'
-                    for number, (key, latitude, longitude) in enumerate(zip(*clusters.values()), 1))
-    zones = directory / "zones"
-    zones.mkdir()
-    (zones / "clusters.toml").write_text(
-        nodes + '[policy.learnt]\nrtt = "../rtt.csv"\nrtt_margin = "5ms"\n[check.any]\nkind = "tcp"\nport = 9\n')
-    (zones / "w.example.toml").write_text('[service.play]\npolicy = "learnt"\ncheck = "any"\n')
-    (zones / "w.example.zone").write_text("$TTL 300\n@ SOA ns1 h 1 1h 15m 2w 60\n@ NS ns1\nns1 A 127.0.0.1\n")
-    (directory / "steerdns.toml").write_text('listen = ["127.0.0.1:0"]\nzones = "zones"\n[geoip]\ndatabases = ["networks.mmdb"]\n')
+    write_files(directory, '[geoip]\ndatabases = ["networks.mmdb"]\n')
 
     ms = np.stack([truth[key] for key in clusters["cluster"]], axis=1).astype(float)
     slow = truth["slow_evenings"][:, None] == clusters["cluster"]
@@ -76,11 +90,12 @@ def learn(program: str, of: World, until: int | None) -> None:
     """Writes the table: from all samples, or from those until an hour of the last day, of which the last hour counts as recent."""
     config, table = of.directory / "steerdns.toml", of.directory / "rtt.csv"
     command = [program, "learn", "--config", config, "--output", table]
-    samples = (of.directory / "samples.csv").read_text()
-    if until is not None:
-        command += ["--recent", "1h"]
-        samples = "".join(line for line in samples.splitlines(True) if int(line.split(",", 1)[0]) <= until)
-    subprocess.run([*command, "-"], input=samples, text=True, check=True, stderr=subprocess.DEVNULL)
+    samples = of.directory / "samples.csv"
+    if until is None:
+        subprocess.run([*command, samples], check=True, stderr=subprocess.DEVNULL)
+        return
+    with subprocess.Popen(["awk", "-F,", f"$1 <= {until}", samples], stdout=subprocess.PIPE) as so_far:
+        subprocess.run([*command, "--recent", "1h", "-"], stdin=so_far.stdout, check=True, stderr=subprocess.DEVNULL)
 
 
 def served(program: str, of: World) -> world.Array:
@@ -141,19 +156,44 @@ def figures(program: str, of: World, has_evenings: bool) -> tuple[world.Array, w
     return np.concatenate(by_distance), np.concatenate(learnt)
 
 
+def million(program: str) -> None:
+    """Prints the time and memory for a million networks with three clusters each, which the embedded country table places."""
+    with tempfile.TemporaryDirectory() as name:
+        directory, clusters = Path(name), list(world.CLUSTERS)
+        write_files(directory, "")
+        with (directory / "samples.csv").open("w") as log:
+            for number in range(1_000_000):
+                address = world.FIRST_NETWORK + 256 * number
+                log.writelines(f"{world.MONDAY + (number * 7919 + turn) % 604800},{address},{clusters[(number + 5 * turn) % 12]},"
+                               f"{200_000 + number * 31 % 90_000}\n" for turn in range(3))
+        for options in [], ["--recent", "1h"]:
+            command = [program, "learn", "--config", directory / "steerdns.toml", *options, directory / "samples.csv"]
+            # A program that Python starts inherits its peak of memory, so `time` stands between them.
+            said = subprocess.run(["/usr/bin/time", "-f", "%U %S %M", *command], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
+                                  text=True, check=True).stderr.splitlines()
+            user, system, peak_kib = map(float, said[-1].split())
+            print(f"{' '.join(['learn', *options])}: {said[1]}, {user + system:.1f} s of a processor, {peak_kib * 1024 / 1e6:.0f} MB")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program")
     parser.add_argument("--seeds", type=int, default=10)
     parser.add_argument("--worlds", nargs="+", choices=KINDS, default=KINDS)
+    parser.add_argument("--million", action="store_true", help="measure time and memory instead; needs GNU time")
     options = parser.parse_args()
+    if options.million:
+        million(options.program)
+        return
+    threading.Thread(target=accept_probes, daemon=True).start()
     print("| ms more than to the best cluster | distance alone | learnt | worst seed | 95th percentile | over 50 ms |\n"
           "| --- | --- | --- | --- | --- | --- |")
     for kind in options.worlds:
         rows = []
         for seed in range(1, options.seeds + 1):
             with tempfile.TemporaryDirectory() as directory:
-                of = made(Path(directory) / "world", seed, KINDS[kind])
+                subprocess.run([sys.executable, world.__file__, "make", directory, "--seed", str(seed), *KINDS[kind]], check=True)
+                of = made(Path(directory))
                 distance, learnt = figures(options.program, of, "--evenings" in KINDS[kind])
                 rows.append((distance.mean(), learnt.mean(), np.percentile(learnt, 95), 100 * (learnt > 50).mean()))
         distance, mean, late, far = np.mean(rows, axis=0)

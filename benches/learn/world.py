@@ -279,7 +279,7 @@ def penalties(ms: Array, chosen: Array) -> Array:
 def read_samples(path: Path, position: dict[str, int]) -> tuple[Array, Array, Array]:
     """Network, cluster and ms of each sample."""
     clusters, samples = list(CLUSTERS), []
-    for line in open(path):
+    for line in path.read_text().splitlines():
         address, cluster, microseconds = line.split(",")[-3:]
         network = position[address.rsplit(".", 1)[0] + ".0/24"]
         samples.append((network, clusters.index(cluster), int(microseconds) / 1000))

@@ -11,6 +11,8 @@ use crate::files::issue::{Issue, Severity};
 use crate::files::server::ServerFile;
 use crate::files::text::words::counted;
 use crate::insight::alert::message::moment;
+use crate::insight::alert::standing::of_measurements;
+use crate::io::clock::since_1970;
 use crate::io::load::open_secrets::open_secrets;
 use crate::io::load::{Loaded, Loading};
 use crate::io::net::identity::Identity;
@@ -81,7 +83,8 @@ impl Check {
         let issues = match &loaded {
             Ok(loaded) => {
                 let identity = uncertified(&loaded.server).into_iter().collect::<Vec<_>>();
-                &[&loaded.issues[..], &loaded.expected.broken, &identity, &open_secrets(&loaded.server)]
+                let secrets = open_secrets(&loaded.server);
+                &[&loaded.issues[..], &loaded.expected.broken, &identity, &secrets, &outdated(loaded)]
                     .concat()
             }
             Err(issues) => issues,
@@ -107,6 +110,14 @@ fn uncertified(server: &ServerFile) -> Option<Issue> {
     let files = https.value.identity.clone()?;
     let what = Identity::new(files.certificate, files.key).refresh().err()?;
     Some(Issue::error(https.at.clone(), what))
+}
+
+/// Warnings of learnt tables that are older than `measurements_age`.
+fn outdated(loaded: &Loaded) -> Vec<Issue> {
+    let old = of_measurements(&loaded.plan, loaded.alerts.measurements_age, since_1970());
+    let warning = |what: String| Issue { severity: Severity::Warning, ..Issue::of_all(what) };
+    let remedy = "run `steerdns learn` with newer logs, or raise `[alert] measurements_age`";
+    old.into_iter().map(|old| warning(old.summary.to_string()).remedy(remedy)).collect()
 }
 
 /// Counts of what was read, the sizes of compiled maps, and the time that it took.

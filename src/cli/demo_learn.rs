@@ -22,8 +22,11 @@ pub(super) const CARRIER: &str = "\
 203.0.113.0/24,AU,AU-WA,Perth,
 ";
 
-/// The round-trip times of the log, in ms: networks by their first octets, and what their viewers measured. All of it is invented.
-const TIMES: [(&[&str], &[(&str, u32)]); 4] = [
+/// Networks by their first octets, and the ms that their viewers measured to clusters.
+type Routes = (&'static [&'static str], &'static [(&'static str, u32)]);
+
+/// The round-trip times of the log. All of them are invented.
+const TIMES: [Routes; 4] = [
     (&["192.0.2", "198.51.100", "203.0.113"], &[("jkt", 160), ("sin", 62), ("bkk", 115)]),
     (&["1.128.0", "1.128.1", "1.128.2", "1.128.3", "1.128.4"], &[("jkt", 88), ("sin", 108), ("bkk", 138)]),
     (&["196.25.0", "196.25.1", "196.25.2"], &[("gru", 330), ("lhr", 165), ("cdg", 170), ("fra", 175)]),

@@ -25,13 +25,14 @@ const FILES: [(&str, &str); 5] = [
     ("geoip/rtt.csv", include_str!("../../geoip/rtt.csv")),
 ];
 
-/// Text that the demo adds before and behind that of these files: for its player a listener and names for clusters, and for `learn` a
-/// carrier.
+/// Text that the demo adds before and behind that of these files: reloads of changed files, a carrier for `learn`, and for its
+/// player a listener and names for clusters.
 const ADDED: [(&str, &str, &str); 2] = [
     (
         "steerdns.toml",
         "",
-        "\n[geoip]\ngeofeeds = [\"geoip/carrier.csv\"]\n[https]\nlisten = [\"127.0.0.1:0\"]\nproxies = [\"127.0.0.1\"]\ndrain = \"10s\"\n",
+        "\n[reload]\nwatch = true\n[geoip]\ngeofeeds = [\"geoip/carrier.csv\"]\n\
+         [https]\nlisten = [\"127.0.0.1:0\"]\nproxies = [\"127.0.0.1\"]\ndrain = \"10s\"\n",
     ),
     ("zones/live.example.com.toml", "expose = { names = \"clusters\", check = \"edge\" }\n\n", ""),
 ];

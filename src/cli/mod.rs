@@ -24,6 +24,7 @@ mod fleet;
 mod import;
 mod key;
 mod learn;
+mod learn_logs;
 mod nodes;
 mod overrides;
 mod paper;

@@ -66,6 +66,9 @@ impl MapOf<'_> {
         }
         for row in rtt {
             (place.get(&row.to).copied(), row.ms.to_bits()).hash(hasher);
+            if let Some(country) = row.only_in {
+                (6, country).hash(hasher);
+            }
             match &row.from {
                 RttFrom::Prefix(prefix) => (0, prefix).hash(hasher),
                 RttFrom::Asn(asn) => (1, asn).hash(hasher),
@@ -218,6 +221,7 @@ mod tests {
             &|policy| policy.rules[2].order = Order::Prefer(vec![ClusterId(7)]),
             &|policy| policy.rules[0].from.asns = vec![64500],
             &|policy| policy.rtt[0].ms = 13.0,
+            &|policy| policy.rtt[0].only_in = Country::parse("MY"),
             &|policy| policy.rtt[0].from = RttFrom::Asn(64500),
         ];
         for (number, change) in unlike.into_iter().enumerate() {

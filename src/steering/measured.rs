@@ -8,7 +8,7 @@ use crate::places::cluster::ClusterId;
 use crate::places::geo::place::{Country, Place, Point, Subdivision};
 
 /// A measured point counts for places within this distance.
-pub(super) const POINT_KM: f64 = 400.0;
+const POINT_KM: f64 = 400.0;
 /// The most degrees of latitude between two places within [`POINT_KM`]; a degree is 111.2 km.
 const POINT_LAT: f64 = 3.7;
 
@@ -19,15 +19,17 @@ type Row = (usize, u32);
 #[derive(Debug)]
 pub(super) struct Measured {
     candidates: Vec<ClusterId>,
-    carriers: HashMap<u32, Points>,
     asns: HashMap<u32, Vec<Row>>,
     subdivisions: HashMap<Subdivision, Vec<Row>>,
     countries: HashMap<Country, Vec<Row>>,
-    points: Points,
+    points: HashMap<Reach, Points>,
 }
 
+/// The clients to whom a point applies: those of an autonomous system, and of a country; `None`: of any.
+type Reach = (Option<u32>, Option<Country>);
+
 /// Measured points with their rows, sorted by latitude.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Points(Vec<(Point, Vec<Row>)>);
 
 impl Measured {
@@ -37,28 +39,29 @@ impl Measured {
             candidates.iter().enumerate().map(|(position, &id)| (id, position)).collect();
         let mut measured = Measured {
             candidates: candidates.to_vec(),
-            carriers: HashMap::new(),
             asns: HashMap::new(),
             subdivisions: HashMap::new(),
             countries: HashMap::new(),
-            points: Points::default(),
+            points: HashMap::new(),
         };
-        let mut at_points = Vec::new();
-        let mut of_carriers: HashMap<u32, Vec<(Point, Row)>> = HashMap::new();
+        let mut at_points: HashMap<Reach, Vec<(Point, Row)>> = HashMap::new();
         for (number, row) in (0..).zip(&policy.rtt) {
             let Some(&position) = position.get(&row.to) else { continue };
             let row_of = (position, number);
             match row.from {
                 RttFrom::Prefix(_) => {} // The client's Mark holds them.
-                RttFrom::Carrier(asn, point) => of_carriers.entry(asn).or_default().push((point, row_of)),
+                RttFrom::Carrier(asn, point) => {
+                    at_points.entry((Some(asn), row.only_in)).or_default().push((point, row_of))
+                }
                 RttFrom::Asn(asn) => measured.asns.entry(asn).or_default().push(row_of),
                 RttFrom::Subdivision(part) => measured.subdivisions.entry(part).or_default().push(row_of),
                 RttFrom::Country(country) => measured.countries.entry(country).or_default().push(row_of),
-                RttFrom::Point(point) => at_points.push((point, row_of)),
+                RttFrom::Point(point) => {
+                    at_points.entry((None, row.only_in)).or_default().push((point, row_of))
+                }
             }
         }
-        measured.points = Points::new(at_points);
-        measured.carriers = of_carriers.into_iter().map(|(asn, rows)| (asn, Points::new(rows))).collect();
+        measured.points = at_points.into_iter().map(|(reach, rows)| (reach, Points::new(rows))).collect();
         measured
     }
 
@@ -77,15 +80,12 @@ impl Measured {
         let mut lay_all = |known: Option<&Vec<Row>>| {
             known.into_iter().flatten().rev().for_each(|&(position, row)| lay(position, row));
         };
-        if let Some(client) = place.point {
-            self.points.near(client).for_each(|near| lay_all(Some(near)));
-        }
+        self.near(place, None).for_each(|near| lay_all(Some(near)));
         lay_all(place.country.and_then(|country| self.countries.get(&country)));
         lay_all(place.subdivision.and_then(|part| self.subdivisions.get(&part)));
         lay_all(place.asn.and_then(|asn| self.asns.get(&asn)));
-        let carrier = place.asn.and_then(|asn| self.carriers.get(&asn));
-        if let Some((client, points)) = place.point.zip(carrier) {
-            points.near(client).for_each(|near| lay_all(Some(near)));
+        if place.asn.is_some() {
+            self.near(place, place.asn).for_each(|near| lay_all(Some(near)));
         }
         for &(cluster, row) in &mark.rows {
             if let Some(position) = self.candidates.iter().position(|&id| id == cluster) {
@@ -93,6 +93,13 @@ impl Measured {
             }
         }
         is_known
+    }
+
+    /// The rows of the points around a client, for one autonomous system or for all. Those of the client's country come last, so they hold.
+    fn near(&self, place: &Place, asn: Option<u32>) -> impl Iterator<Item = &Vec<Row>> {
+        let countries = std::iter::once(None).chain(place.country.map(Some));
+        let around = countries.filter_map(move |country| place.point.zip(self.points.get(&(asn, country))));
+        around.flat_map(|(client, points)| points.near(client))
     }
 }
 

@@ -36,7 +36,7 @@ pub struct Policy {
     /// Measured round-trip times.
     pub rtt: Vec<Rtt>,
     /// The date of the table; `None`: it has none.
-    pub measured: Option<Arc<Measured>>,
+    pub measured: Option<Arc<TableDate>>,
     /// By how much another cluster must beat the nearest one in the RTT table before measured times replace estimates; default
     /// 20 ms.
     pub rtt_margin: Duration,
@@ -141,16 +141,16 @@ pub enum Order {
     Only(Vec<ClusterId>),
 }
 
-/// A table of measured round-trip times that says when its newest one was measured.
+/// When the newest time of a table of round-trip times was measured.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Measured {
+pub struct TableDate {
     /// The name of the file.
     pub file: Arc<str>,
     /// When the newest time was measured, since 1970.
     pub until: Duration,
 }
 
-impl Measured {
+impl TableDate {
     /// How long before `now`, a time since 1970, the newest time was measured: in hours, or days.
     pub fn age(&self, now: Duration) -> String {
         match now.saturating_sub(self.until).as_secs() / 3600 {
@@ -172,12 +172,14 @@ pub struct Rtt {
     pub ms: f64,
     /// How many networks' measurements are behind the row; 0: the table does not say.
     pub networks: u32,
+    /// The country at whose border a point ends; `None`: the point applies to all clients around it.
+    pub only_in: Option<Country>,
 }
 
 impl Rtt {
-    /// A row of a table that says nothing of networks.
+    /// A row of a table without further columns.
     pub fn new(from: RttFrom, to: ClusterId, ms: f64) -> Rtt {
-        Rtt { from, to, ms, networks: 0 }
+        Rtt { from, to, ms, networks: 0, only_in: None }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests what `steerdns learn` makes of samples: which cluster viewers get who never sent one.
 
+use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use steerdns::places::cluster::{Cluster, ClusterId, Inventory};
 use steerdns::places::geo::place::{Country, Place, Point};
 use steerdns::places::geo::places::{Places, Stretch};
 use steerdns::steering::learn::samples::Samples;
-use steerdns::steering::learn::{Account, Learnt, learn};
+use steerdns::steering::learn::{Account, Lesson, learn};
 use steerdns::steering::rank::rank;
 use steerdns::steering::ranker::estimate_ms;
 use steerdns::steering::rules::{Policy, RttFrom, Spread};
@@ -24,7 +25,7 @@ const TOWNS: [(&str, f64, f64); 3] = [("MY", 3.1, 101.7), ("ID", 0.5, 101.4), ("
 const CARRIERS: [u32; 4] = [64500, 64501, 64502, 64503];
 /// Networks of each carrier in a country. The first half of them send samples.
 const NETWORKS: u32 = 16;
-/// How much is of late, in seconds.
+/// How long the present is, in seconds.
 const HOUR: u32 = 3600;
 /// When the newest sample was measured.
 const NOW: u32 = 1_767_571_200;
@@ -59,37 +60,50 @@ fn places() -> Places {
     places
 }
 
-fn learnt(detour: Detour, liars: usize) -> Learnt {
-    learn(&sampled(detour, liars), &places(), &inventory(), 1_000_000)
+fn learnt(detour: Detour, liars: usize) -> Lesson {
+    learn(sampled(detour, liars, |_| true), &places(), &inventory(), 1_000_000)
 }
 
-/// Samples of half of the networks to all clusters, over a day and in the last hour. One in `liars` sends any time; 0: none.
-fn sampled(detour: Detour, liars: usize) -> Samples {
-    let (inventory, mut dice) = (inventory(), Dice::new(1));
-    let mut samples = Samples::new(HOUR);
-    for (town, (_, lat, lon)) in TOWNS.into_iter().enumerate() {
-        for (carrier, network) in CARRIERS.into_iter().flat_map(|c| (0..NETWORKS / 2).map(move |n| (c, n))) {
-            let lies = liars > 0 && dice.below(liars) == 0;
-            for (id, cluster) in inventory.clusters.iter().enumerate() {
-                let km = Point::new(lat, lon).unwrap().distance_km(cluster.place.unwrap());
-                for sample in 0..20 {
-                    let is_late = sample < 10;
-                    let noise = 5.0 + dice.below(10) as f64;
-                    let true_ms = estimate_ms(km) + detour(town, carrier, id, is_late) + noise;
-                    let ms = if lies { 1.0 + dice.below(400) as f64 } else { true_ms };
-                    let at = if is_late { NOW - sample } else { NOW - 2 * HOUR - sample };
-                    let host = IpAddr::from(address(town, carrier, network));
-                    samples.add(host, ClusterId(id as u16), (ms * 1000.0) as u32, Some(at));
-                }
-            }
+/// The round-trip time that the distance suggests.
+fn estimated(town: usize, cluster: usize) -> f64 {
+    let point = |(_, lat, lon): (&str, f64, f64)| Point::new(lat, lon).unwrap();
+    estimate_ms(point(TOWNS[town]).distance_km(point(CLUSTERS[cluster])))
+}
+
+/// Town, carrier, network and cluster of all routes that are measured: those of half of the networks.
+fn routes() -> impl Iterator<Item = (usize, u32, u32, usize)> {
+    let carriers = (0..TOWNS.len()).flat_map(|town| CARRIERS.map(|carrier| (town, carrier)));
+    let networks =
+        carriers.flat_map(|(town, carrier)| (0..NETWORKS / 2).map(move |network| (town, carrier, network)));
+    networks.flat_map(|(town, carrier, network)| {
+        (0..CLUSTERS.len()).map(move |cluster| (town, carrier, network, cluster))
+    })
+}
+
+/// Samples of the carriers that `sends`, of yesterday and of the last hour. One network in `liars` sends any time; 0: none.
+fn sampled(detour: Detour, liars: usize, sends: fn(u32) -> bool) -> Samples {
+    let (mut samples, mut dice, mut lies) = (Samples::new(HOUR), Dice::new(1), false);
+    for (town, carrier, network, cluster) in routes().filter(|route| sends(route.1)) {
+        if cluster == 0 {
+            lies = liars > 0 && dice.below(liars) == 0;
+        }
+        for sample in 0..20 {
+            let is_late = sample < 10;
+            let true_ms = estimated(town, cluster)
+                + detour(town, carrier, cluster, is_late)
+                + 5.0
+                + dice.below(10) as f64;
+            let ms = if lies { 1.0 + dice.below(400) as f64 } else { true_ms };
+            let at = if is_late { NOW - sample } else { NOW - 24 * HOUR - sample };
+            let host = IpAddr::from(address(town, carrier, network));
+            samples.add(host, ClusterId(cluster as u16), (ms * 1000.0) as u32, Some(at));
         }
     }
-    samples.settle();
     samples
 }
 
 /// The first cluster of viewers whose networks sent no samples, by town and carrier, with the table in their policy.
-fn served(learnt: &Learnt) -> Vec<[&'static str; 4]> {
+fn served(learnt: &Lesson) -> Vec<[&'static str; 4]> {
     let (inventory, places) = (inventory(), places());
     let policy = Policy {
         key: "all".into(),
@@ -135,11 +149,47 @@ fn a_carrier_that_takes_a_detour_goes_elsewhere_in_that_country_and_its_neighbou
     }
     let learnt = learnt(detour, 0);
     let of_carriers = learnt.rows.iter().filter(|row| matches!(row.from, RttFrom::Carrier(..)));
-    let of_carriers: Vec<_> = of_carriers.map(|row| (row.from.to_string(), row.to)).collect();
-    // The second row keeps the first one from reaching across the border, to viewers of the same carrier.
-    let expected =
-        ["AS64501;3.1;101.7", "AS64501;0.5;101.4"].map(|from| (from.into(), ClusterId(SIN as u16)));
-    assert_eq!(of_carriers, expected);
+    let of_carriers: Vec<_> = of_carriers.map(|row| (row.from.to_string(), row.to, row.only_in)).collect();
+    // Indonesia's town is 290 km away, and has viewers of the same AS number.
+    assert_eq!(of_carriers, [("AS64501;3.1;101.7".into(), ClusterId(SIN as u16), Country::parse("MY"))]);
+}
+
+#[test]
+fn a_carrier_whose_last_mile_is_slow_stays_although_it_measured_one_cluster_alone() {
+    let mut samples = sampled(|_, _, _, _| 0.0, 0, |carrier| carrier != 64503);
+    for (network, sample) in
+        (0..NETWORKS / 2).flat_map(|network| (0..20).map(move |sample| (network, sample)))
+    {
+        // A mobile network: 40 ms more at best, and mostly 30 ms of queues on top, at any hour.
+        let ms = if sample == 19 { 50 } else { 80 };
+        samples.add(address(0, 64503, network).into(), ClusterId(0), ms * 1000, Some(NOW - sample * 600));
+    }
+    assert_eq!(served(&learn(samples, &places(), &inventory(), 1000)), NEAREST);
+}
+
+#[test]
+fn one_network_of_a_large_carrier_does_not_move_the_others() {
+    let mut samples =
+        sampled(|_, _, cluster, _| if cluster == SIN { 15.0 } else { 0.0 }, 0, |carrier| carrier != 64503);
+    for network in 0..NETWORKS / 2 {
+        samples.add(address(0, 64503, network).into(), ClusterId(0), 27_000, None);
+    }
+    // As fast as light allows.
+    samples.add(address(0, 64503, 0).into(), ClusterId(1), 12_000, None);
+    let learnt = learn(samples, &places(), &inventory(), 1000);
+    assert!(learnt.rows.iter().all(|row| matches!(row.from, RttFrom::Point(_))), "{:?}", learnt.rows);
+}
+
+#[test]
+fn a_city_keeps_its_own_route_however_many_networks_its_carriers_have_elsewhere() {
+    let mut places = places();
+    // All towns are of one country.
+    places.known.iter_mut().skip(1).for_each(|place| place.country = Country::parse("MY"));
+    let detour: Detour = |town, _, cluster, _| if (town, cluster) == (2, SIN) { 120.0 } else { 0.0 };
+    let Lesson { rows, .. } = learn(sampled(detour, 0, |_| true), &places, &inventory(), 1000);
+    let to_sin =
+        rows.iter().filter(|row| row.to == ClusterId(0)).map(|row| (row.from.to_string(), row.ms > 100.0));
+    assert_eq!(to_sin.collect::<Vec<_>>(), [("1.8;101.55".into(), false), ("4.9;114.9".into(), true)]);
 }
 
 #[test]
@@ -185,10 +235,10 @@ fn times_that_light_cannot_reach_tell_of_a_proxy_or_of_a_wrong_place() {
         }
     }
     samples.add([8, 8, 8, 8].into(), ClusterId(0), 1000, None);
-    samples.settle();
-    let Learnt { account, .. } = learn(&samples, &places, &inventory, 1_000_000);
+    let Lesson { account, .. } = learn(samples, &places, &inventory, 1_000_000);
     let expected = Account {
         networks: 15,
+        one_of: 1,
         unplaced: 1,
         elsewhere: 1,
         proxied: vec![ClusterId(2)],
@@ -201,7 +251,7 @@ fn times_that_light_cannot_reach_tell_of_a_proxy_or_of_a_wrong_place() {
 #[test]
 fn a_table_that_would_be_too_long_lacks_rows_of_carriers_first() {
     let detour: Detour = |_, carrier, cluster, _| if (carrier, cluster) == (64501, SIN) { 80.0 } else { 0.0 };
-    let learnt = |rows_max| learn(&sampled(detour, 0), &places(), &inventory(), rows_max);
+    let learnt = |rows_max| learn(sampled(detour, 0, |_| true), &places(), &inventory(), rows_max);
     let (all, cut) = (learnt(100), learnt(10));
     assert_eq!(
         (all.rows.len(), all.account.left_out),
@@ -209,4 +259,67 @@ fn a_table_that_would_be_too_long_lacks_rows_of_carriers_first() {
         "a row for each cluster and town, and one carrier in each"
     );
     assert_eq!((&cut.rows[..9], cut.rows.len(), cut.account.left_out), (&all.rows[..9], 10, 2));
+}
+
+#[test]
+fn a_cable_that_breaks_this_evening_moves_all_carriers_of_its_country() {
+    let detour: Detour =
+        |town, _, cluster, is_late| if (town, cluster, is_late) == (0, SIN, true) { 90.0 } else { 0.0 };
+    assert_eq!(served(&learnt(detour, 0)), [["bkk"; 4], NEAREST[1], NEAREST[2]]);
+}
+
+/// Learns each quarter of an hour from the visits that its last table caused. A visit measures the viewer's cluster, and in one of eleven
+/// cases each other one, as the line for web players does among twelve clusters.
+#[test]
+fn in_a_week_of_evenings_a_carrier_leaves_once_and_returns_once_each_day_and_nobody_else_moves() {
+    const QUARTER: u32 = HOUR / 4;
+    const VISITS: usize = 12;
+    let (places, inventory, mut dice) = (places(), inventory(), Dice::new(2));
+    let (mut late, mut chosen, mut moves) = (VecDeque::new(), NEAREST.to_vec(), Vec::new());
+    for quarter in 1..=7 * 96 {
+        let now = NOW + quarter * QUARTER;
+        for (town, carrier) in (0..TOWNS.len()).flat_map(|town| (0..4).map(move |carrier| (town, carrier))) {
+            for (cluster, (key, ..)) in (0..VISITS).flat_map(|_| CLUSTERS.into_iter().enumerate()) {
+                if key != chosen[town][carrier] && dice.below(11) > 0 {
+                    continue;
+                }
+                let at = now - dice.below(QUARTER as usize) as u32;
+                let is_evening = (19..23).contains(&(at / HOUR % 24));
+                let detour = if (town, carrier, cluster) == (0, 1, SIN) && is_evening { 60.0 } else { 0.0 };
+                // The cluster is full for 40 % of the time, and one sample in twenty meets a full buffer.
+                let load = if cluster == SIN && at % 5000 < 2000 { 80.0 } else { 0.0 };
+                let buffer = if dice.chance(5) { 100.0 } else { 0.0 };
+                let ms = estimated(town, cluster) + 5.0 + dice.below(10) as f64 + detour + load + buffer;
+                let network = address(town, CARRIERS[carrier], dice.below(NETWORKS as usize / 2) as u32);
+                late.push_back((network, ClusterId(cluster as u16), (ms * 1000.0) as u32, at));
+            }
+        }
+        while late.front().is_some_and(|sample| sample.3 + 4 * HOUR < now) {
+            late.pop_front();
+        }
+        // The fastest times of the days before.
+        let mut samples = Samples::new(HOUR);
+        for (town, carrier, network, cluster) in routes() {
+            let micros = ((estimated(town, cluster) + 5.0) * 1000.0) as u32;
+            samples.add(address(town, carrier, network).into(), ClusterId(cluster as u16), micros, None);
+        }
+        late.iter().for_each(|&(network, cluster, micros, at)| {
+            samples.add(network.into(), cluster, micros, Some(at))
+        });
+        let next = served(&learn(samples, &places, &inventory, 1000));
+        for (town, carrier) in (0..TOWNS.len()).flat_map(|town| (0..4).map(move |carrier| (town, carrier))) {
+            if next[town][carrier] != chosen[town][carrier] {
+                moves.push((town, carrier, next[town][carrier], f64::from(quarter % 96) / 4.0));
+            }
+        }
+        chosen = next;
+    }
+    println!("town, carrier, to which cluster, at which hour: {moves:?}");
+    // The last return may be after the week's end.
+    assert!((13..=14).contains(&moves.len()), "{moves:?}");
+    for (number, (town, carrier, to, hour)) in moves.into_iter().enumerate() {
+        let (cluster, since) =
+            if number % 2 == 0 { ("bkk", hour - 19.0) } else { ("sin", (hour + 1.0) % 24.0) };
+        assert!((town, carrier, to) == (0, 1, cluster) && (0.0..=2.0).contains(&since), "move {number}");
+    }
 }

@@ -27,6 +27,7 @@ mod flood;
 mod import_peers;
 mod installing;
 mod interop;
+mod learn;
 mod media_servers;
 mod packaging;
 mod page_browser;

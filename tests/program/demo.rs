@@ -280,3 +280,26 @@ fn help_lists_every_command_once_in_a_short_line() {
     }
     assert!(help.lines().all(|line| line.chars().count() <= 80), "{help}");
 }
+
+#[test]
+fn the_demo_learns_a_detour_from_its_log_and_the_carriers_viewers_change_over() {
+    let Some(machine) = Machine::new() else { return };
+    let mut demo = machine.demo();
+    let explained = |client: &str| machine.told(&["explain", "play.live.example.com", "--client", client]);
+    until("Jakarta answers", || explained("192.0.2.7"), |said| said.contains("answer   jkt ("));
+    let mut said = demo.says_to("learn");
+    while !said.contains("the carrier's viewers in Perth") && !said.contains("failed") {
+        said += &format!("\n{}", demo.says.next().unwrap().unwrap());
+    }
+    for words in [
+        "$ steerdns learn ",
+        "$ steerdns diff ",
+        "round-trip times were measured anew",
+        "jkt -> sin",
+        "got jkt, and get sin",
+    ] {
+        assert!(said.contains(words), "{words}: {said}");
+    }
+    assert!(explained("192.0.2.7").contains("measured: point "), "{}", explained("192.0.2.7"));
+    demo.quit();
+}

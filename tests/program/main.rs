@@ -13,6 +13,7 @@ mod encrypted;
 mod expectations;
 mod fleet;
 mod import;
+mod learn;
 mod metrics;
 mod newcomer;
 mod packaging;

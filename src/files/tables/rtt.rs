@@ -11,8 +11,10 @@
 //! AS64500;3.139;101.687,sin,11
 //! ```
 //!
-//! A column `networks` has the number of networks that were measured, and a comment the date of the newest measurement:
-//! `# measured until 2026-12-20T03:00:00Z`. The columns may stand in any order, and others beside them. The file often comes from a program or from another organisation. So a
+//! A learnt table has more: the column `networks` counts the networks that were measured, the column `only_in` names the country at whose
+//! border a point ends, and a comment dates the newest measurement: `# measured until 2026-12-20T03:00:00Z`.
+//!
+//! The columns may stand in any order, and others beside them. The file often comes from a program or from another organisation. So a
 //! wrong line is left out with a warning, and the others are used.
 
 use std::collections::BTreeMap;
@@ -30,19 +32,21 @@ use crate::files::text::words::{nearest, shown};
 use crate::places::cluster::ClusterId;
 use crate::places::geo::countries;
 use crate::places::geo::place::{Country, Point, Prefix, Subdivision};
-use crate::steering::rules::{Measured, Rtt, RttFrom};
+use crate::steering::rules::{Rtt, RttFrom, TableDate};
 
 /// The columns that are read.
 const COLUMNS: [&str; 3] = ["from", "cluster", "ms"];
 /// A column that may be absent: the number of networks behind a row.
-pub const NETWORKS: &str = "networks";
+const NETWORKS: &str = "networks";
+/// A column that may be absent: the country to whose clients alone a point applies.
+const ONLY_IN: &str = "only_in";
 /// The header is within so many lines: titles may come before it.
 const HEADER_WITHIN: usize = 3;
 /// The most rows of a table.
 pub const ROWS_MAX: usize = 1_000_000;
 
 /// The comment that has the date of the newest measurement.
-pub const UNTIL: &str = "# measured until ";
+const UNTIL: &str = "# measured until ";
 /// The comment with the date is within so many lines.
 const UNTIL_WITHIN: usize = 10;
 
@@ -52,7 +56,7 @@ pub struct Table {
     /// The valid rows.
     pub rows: Vec<Rtt>,
     /// The date of the table, if it says one.
-    pub dated: Option<Arc<Measured>>,
+    pub dated: Option<Arc<TableDate>>,
 }
 
 /// Reads a table, with warnings about lines that are left out. Alerts call it `name`.
@@ -63,7 +67,7 @@ pub fn read(source: &Arc<Source>, name: &str, clusters: &BTreeMap<&str, ClusterI
         let date: Timestamp = date.split([' ', ',', ';', '"']).next()?.parse().ok()?;
         u64::try_from(date.as_second()).ok().map(Duration::from_secs)
     });
-    let dated = until.map(|until| Arc::new(Measured { file: name.into(), until }));
+    let dated = until.map(|until| Arc::new(TableDate { file: name.into(), until }));
     (Table { rows, dated }, issues)
 }
 
@@ -80,7 +84,7 @@ fn rows(source: &Arc<Source>, clusters: &BTreeMap<&str, ClusterId>) -> (Vec<Rtt>
     let mut reader = Reader { header, clusters, remarks: Remarks::new(source) };
     let mut rows: Vec<Rtt> = Vec::new();
     // Compares places, not their spelling: `us` and `US` are one country.
-    let mut written: HashMap<(Origin, ClusterId), f64> = HashMap::new();
+    let mut written: HashMap<(Origin, Option<Country>, ClusterId), f64> = HashMap::new();
     let mut fields = Vec::new();
     for line in all {
         let Some(rtt) = reader.row(&line, &mut fields) else {
@@ -89,7 +93,7 @@ fn rows(source: &Arc<Source>, clusters: &BTreeMap<&str, ClusterId>) -> (Vec<Rtt>
             }
             continue;
         };
-        match written.get(&(Origin::of(rtt.from), rtt.to)) {
+        match written.get(&(Origin::of(rtt.from), rtt.only_in, rtt.to)) {
             Some(first) if *first == rtt.ms => {}
             Some(first) => reader.leave_out(&line, None, || {
                 (format!("these two have a time already: the first one holds, {first} ms"), None)
@@ -98,7 +102,7 @@ fn rows(source: &Arc<Source>, clusters: &BTreeMap<&str, ClusterId>) -> (Vec<Rtt>
                 return unusable(format!("`{path}` has more than {ROWS_MAX} rows"));
             }
             None => {
-                written.insert((Origin::of(rtt.from), rtt.to), rtt.ms);
+                written.insert((Origin::of(rtt.from), rtt.only_in, rtt.to), rtt.ms);
                 rows.push(rtt);
             }
         }
@@ -111,9 +115,10 @@ fn rows(source: &Arc<Source>, clusters: &BTreeMap<&str, ClusterId>) -> (Vec<Rtt>
 pub fn write(rows: &[Rtt], keys: &[&str], until: Option<Duration>) -> String {
     let until = until.and_then(|until| Timestamp::from_second(i64::try_from(until.as_secs()).ok()?).ok());
     let mut text = until.map_or_else(String::new, |until| format!("{UNTIL}{until}\n"));
-    text += &format!("{},{NETWORKS}\n", COLUMNS.join(","));
-    for Rtt { from, to, ms, networks } in rows {
-        let _ = writeln!(text, "{from},{},{ms},{networks}", keys[usize::from(to.0)]);
+    text += &format!("{},{NETWORKS},{ONLY_IN}\n", COLUMNS.join(","));
+    for Rtt { from, to, ms, networks, only_in } in rows {
+        let only_in = only_in.map(|country| country.to_string()).unwrap_or_default();
+        let _ = writeln!(text, "{from},{},{ms},{networks},{only_in}", keys[usize::from(to.0)]);
     }
     text
 }
@@ -153,6 +158,8 @@ struct Header {
     places: [usize; 3],
     /// Where the number of networks stands, if anywhere.
     networks: Option<usize>,
+    /// Where the country of a point stands, if anywhere.
+    only_in: Option<usize>,
 }
 
 impl Header {
@@ -162,7 +169,12 @@ impl Header {
             line.fields(separator, &mut fields).ok()?;
             let place = |name: &str| fields.iter().position(|field| field.text.eq_ignore_ascii_case(name));
             let [from, cluster, ms] = COLUMNS.map(place);
-            Some(Header { separator, places: [from?, cluster?, ms?], networks: place(NETWORKS) })
+            Some(Header {
+                separator,
+                places: [from?, cluster?, ms?],
+                networks: place(NETWORKS),
+                only_in: place(ONLY_IN),
+            })
         })
     }
 }
@@ -236,7 +248,16 @@ impl Reader<'_> {
             });
             return None;
         };
-        Some(Rtt { networks: networks.unwrap_or(0), ..Rtt::new(known_from, to, ms) })
+        let border = self.header.only_in.and_then(|at| fields.get(at)).filter(|field| !field.text.is_empty());
+        let is_point = matches!(known_from, RttFrom::Point(_) | RttFrom::Carrier(..));
+        let only_in = border.and_then(|field| country_meant(&field.text)).filter(|_| is_point);
+        if let (Some(field), None) = (border, only_in) {
+            self.leave_out(line, Some(field), || {
+                (format!("`{ONLY_IN}` is the country of a point, like `MY` beside `3.1;101.7`"), None)
+            });
+            return None;
+        }
+        Some(Rtt { from: known_from, to, ms, networks: networks.unwrap_or(0), only_in })
     }
 }
 
@@ -355,6 +376,14 @@ mod tests {
             "\"# measured until 2026-12-20T03:00:00Z\";;;\r\nfrom;cluster;ms;networks\r\nSG;sin;1;41\r\n";
         assert_eq!(table(by_spreadsheet), (Some(1_797_735_600), 41));
         assert_eq!(table("# measured until May\nfrom,cluster,ms,networks\nSG,sin,1,\n"), (None, 0));
+    }
+
+    #[test]
+    fn a_written_table_is_read_as_it_was_and_only_points_end_at_a_border() {
+        let text = "from,cluster,ms,networks,only_in\n3.1;101.7,sin,8,41,MY\n3.1;101.7,sin,9,1,SG\nAS64500;3.1;101.7,fra-2,9.5,2,\n";
+        assert_eq!(write(&read(text).0, &["sin", "fra-2"], None), text);
+        let (rows, issues) = read("from,cluster,ms,only_in\nSG,sin,1,MY\n1;1,sin,1,Mars\n1;1,sin,1,my\n");
+        assert_eq!((rows.len(), rows[0].only_in, issues.len()), (1, Country::parse("MY"), 2));
     }
 
     #[test]

@@ -7,6 +7,7 @@
 //! {"items":[{"remoteAddr":"203.0.113.7:5000","msRTT":12.5}]}  MediaMTX's list of SRT connections
 //! ```
 
+use std::io::Read;
 use std::net::{IpAddr, SocketAddr};
 
 use serde::Deserialize;
@@ -85,13 +86,11 @@ struct Connection {
     ms: f64,
 }
 
-/// Reads the SRT connections that MediaMTX lists at `/v3/srtconns/list`.
+/// Reads the SRT connections that MediaMTX lists at `/v3/srtconns/list`: one list, or several after one another.
 ///
 /// # Errors
 /// A sentence.
-pub fn connections(text: &str) -> Result<Vec<Sample<'static>>, String> {
-    let all: Connections = serde_json::from_str(text)
-        .map_err(|error| format!("it is no list of SRT connections as MediaMTX writes it: {error}"))?;
+pub fn connections(text: impl Read, mut take: impl FnMut(Sample<'_>)) -> Result<(), String> {
     let sample = |one: &Connection| {
         let micros = Some(one.ms * 1000.0).filter(|micros| *micros > 0.0 && *micros <= MICROS_MAX);
         Sample {
@@ -101,7 +100,12 @@ pub fn connections(text: &str) -> Result<Vec<Sample<'static>>, String> {
             at: None,
         }
     };
-    Ok(all.items.iter().map(sample).collect())
+    for list in serde_json::Deserializer::from_reader(text).into_iter::<Connections>() {
+        let list =
+            list.map_err(|error| format!("it is no list of SRT connections as MediaMTX writes it: {error}"))?;
+        list.items.iter().map(sample).for_each(&mut take);
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -155,8 +159,9 @@ mod tests {
     fn mediamtx_lists_connections() {
         let text = r#"{"itemCount":2,"pageCount":1,"items":[{"id":"a","remoteAddr":"203.0.113.7:5000","state":"publish","msRTT":12.5},
             {"id":"b","remoteAddr":"[2001:db8::1]:5000","state":"idle","msRTT":0}]}"#;
-        let micros: Vec<_> = connections(text).unwrap().into_iter().map(|sample| sample.micros).collect();
-        assert_eq!(micros, [Some(12_500), None]);
-        assert!(connections("{}").is_err_and(|error| error.contains("MediaMTX")));
+        let mut micros = Vec::new();
+        connections(format!("{text}\n{text}").as_bytes(), |sample| micros.push(sample.micros)).unwrap();
+        assert_eq!(micros, [Some(12_500), None, Some(12_500), None]);
+        assert!(connections(&b"{}"[..], |_| ()).is_err_and(|error| error.contains("MediaMTX")));
     }
 }

@@ -20,7 +20,7 @@ use crate::serving::plan::{Group, Plan};
 use crate::serving::snapshot::{Snapshot, TargetState};
 use crate::steering::balance::table::Why;
 use crate::steering::choose::Standing;
-use crate::steering::rules::Measured;
+use crate::steering::rules::TableDate;
 
 /// A GeoIP database in use, and its age.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,8 +124,8 @@ pub fn of_databases(databases: &[Dated], age_max: Duration, unix: Duration) -> V
 pub fn of_measurements(plan: &Plan, age_max: Duration, unix: Duration) -> Vec<Condition> {
     let tables = plan.policies.iter().filter_map(|policy| policy.measured.as_deref());
     let old = tables.filter(|table| unix.saturating_sub(table.until) > age_max);
-    let old: BTreeMap<&Arc<str>, &Measured> = old.map(|table| (&table.file, table)).collect();
-    let condition = |(file, table): (&Arc<str>, &Measured)| Condition {
+    let old: BTreeMap<&Arc<str>, &TableDate> = old.map(|table| (&table.file, table)).collect();
+    let condition = |(file, table): (&Arc<str>, &TableDate)| Condition {
         identity: Identity { kind: Kind::MeasurementsTooOld, labels: vec![(Label::File, Arc::clone(file))] },
         summary: one_line(&format!("the newest measurement in {file} is {} old", table.age(unix))),
         since: table.until.saturating_add(age_max),

@@ -1,24 +1,35 @@
-//! The samples of a log, in bounded memory.
+//! The samples of logs, in bounded memory.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use super::thinned::{Item, Thinned, mixed};
 use crate::places::cluster::{CLUSTERS_MAX, ClusterId};
 use crate::steering::client::plain;
 
 /// The bits of a cluster in a [`Pair`].
-const CLUSTER_BITS: u32 = CLUSTERS_MAX.ilog2();
-/// The bits of a network: one for the family, and the /48 or /24.
+const CLUSTER_BITS: u32 = CLUSTERS_MAX.next_power_of_two().ilog2();
+/// The bit of a [`Network`] that marks IPv6.
 const V6: u64 = 1 << 48;
-/// How many pairs of network and cluster are kept: a million networks with four clusters each. Beyond, half of the networks go.
-const PAIRS_MAX: usize = 4_000_000;
-/// How many samples of late are kept.
-const LATE_MAX: usize = 1_000_000;
-/// How many new samples wait until they are sorted in.
-const FRESH: usize = 1_000_000;
+/// For how many times `--recent` samples are kept. A route that few viewers measure is judged by samples that old.
+pub(super) const LOOK_BACK: u32 = 4;
+
+/// How much is kept; beyond it, half goes.
+#[derive(Clone, Copy, Debug)]
+struct Bounds {
+    networks: usize,
+    /// Pairs of network and cluster, 12 octets each.
+    pairs: usize,
+    /// Samples of each span of `--recent`, and of all times, 16 octets each.
+    timed: usize,
+}
+
+/// Keeps `learn` within 100 MB.
+const BOUNDS: Bounds = Bounds { networks: 1 << 20, pairs: 3_200_000, timed: 100_000 };
 
 /// A network that votes: a /24 or /48. The rest of an address is cut as it is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Network(u64);
+pub(super) struct Network(u64);
 
 impl Network {
     fn of(address: IpAddr) -> Network {
@@ -35,19 +46,11 @@ impl Network {
             _ => Ipv6Addr::from(u128::from(self.0 & (V6 - 1)) << 80).into(),
         }
     }
-
-    /// Whether the network remains after the networks were halved so many times, by a hash.
-    fn is_kept(self, halvings: u32) -> bool {
-        // The output function of SplitMix64.
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)).trailing_zeros() >= halvings
-    }
 }
 
 /// A network and a cluster in 8 octets, which need no alignment to 8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Pair {
+pub(super) struct Pair {
     high: u32,
     low: u32,
 }
@@ -62,103 +65,104 @@ impl Pair {
         u64::from(self.high) << 32 | u64::from(self.low)
     }
 
-    fn network(self) -> Network {
+    pub(super) fn network(self) -> Network {
         Network(self.key() >> CLUSTER_BITS)
     }
 
-    fn cluster(self) -> ClusterId {
+    pub(super) fn cluster(self) -> ClusterId {
         ClusterId((self.key() & ((1 << CLUSTER_BITS) - 1)) as u16)
     }
 }
 
 /// The fastest time of a network to a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Fastest {
-    pair: Pair,
-    micros: u32,
+pub(super) struct Fastest {
+    pub(super) pair: Pair,
+    pub(super) micros: u32,
 }
 
-/// A sample of late.
+impl Item for Fastest {
+    fn covers(&self, slower: &Fastest) -> bool {
+        self.pair == slower.pair
+    }
+
+    fn lot(&self) -> u64 {
+        self.pair.network().0
+    }
+}
+
+/// A sample that says when it was measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Late {
-    pair: Pair,
-    micros: u32,
+pub(super) struct Timed {
+    pub(super) pair: Pair,
+    pub(super) micros: u32,
     /// In seconds since 1970.
-    at: u32,
+    pub(super) at: u32,
 }
 
-/// The fastest time of each network to each cluster, and all times of late. Neither the order of samples nor repeated ones matter.
+impl Item for Timed {
+    fn covers(&self, other: &Timed) -> bool {
+        self == other
+    }
+
+    fn lot(&self) -> u64 {
+        mixed(self.pair.key()) ^ (u64::from(self.micros) << 32 | u64::from(self.at))
+    }
+}
+
+/// Collects samples. Neither their order nor repeated ones matter.
 #[derive(Debug)]
 pub struct Samples {
-    fastest: Vec<Fastest>,
-    late: Vec<Late>,
-    /// How many entries of `fastest` and `late` are sorted, each pair or sample once.
-    sorted: [usize; 2],
-    /// How often half of the networks were left out, of all and of those of late.
-    halvings: [u32; 2],
-    /// How many seconds before the newest sample others are of late; 0: none are.
+    fastest: Thinned<Fastest>,
+    /// Samples of all times.
+    always: Thinned<Timed>,
+    /// Samples of the newest spans of `recent_s` since 1970. Each span is thinned by itself, so that one which is forgotten leaves no trace.
+    spans: BTreeMap<u32, Thinned<Timed>>,
     recent_s: u32,
     newest: u32,
-    pairs_max: usize,
+    bounds: Bounds,
+}
+
+/// All samples that matter, each list in ascending order of [`Pair`]s.
+#[derive(Debug, PartialEq)]
+pub(super) struct Settled {
+    pub(super) fastest: Vec<Fastest>,
+    /// Of how many networks one is in `fastest`.
+    pub(super) one_of: u64,
+    /// A random choice of the samples before `recent_from`.
+    pub(super) past: Vec<Timed>,
+    /// The samples of the last [`LOOK_BACK`] spans, span after span.
+    pub(super) late: Vec<Timed>,
+    /// The first second of the present.
+    pub(super) recent_from: u32,
 }
 
 impl Samples {
-    /// No samples. Those of the last `recent_s` seconds before the newest one are of late.
+    /// No samples. The last `recent_s` seconds up to the newest sample are the present; 0: the present does not matter.
     pub fn new(recent_s: u32) -> Samples {
-        Samples {
-            fastest: Vec::new(),
-            late: Vec::new(),
-            sorted: [0; 2],
-            halvings: [0; 2],
-            recent_s,
-            newest: 0,
-            pairs_max: PAIRS_MAX,
-        }
+        Samples::within(recent_s, BOUNDS)
+    }
+
+    fn within(recent_s: u32, bounds: Bounds) -> Samples {
+        let fastest = Thinned::new(bounds.pairs, bounds.networks);
+        let always = Thinned::new(bounds.timed, bounds.timed);
+        Samples { fastest, always, spans: BTreeMap::new(), recent_s, newest: 0, bounds }
     }
 
     /// Adds a sample: the round-trip time in microseconds, and when it was measured, in seconds since 1970, if that is known.
     pub fn add(&mut self, address: IpAddr, cluster: ClusterId, micros: u32, at: Option<u32>) {
-        let network = Network::of(address);
-        let pair = Pair::new(network, cluster);
-        if network.is_kept(self.halvings[0]) {
-            self.fastest.push(Fastest { pair, micros });
-            if self.fastest.len() - self.sorted[0] >= FRESH {
-                self.settle();
-            }
-        }
+        let pair = Pair::new(Network::of(address), cluster);
+        self.fastest.add(Fastest { pair, micros });
         let Some(at) = at else { return };
         self.newest = self.newest.max(at);
-        if self.is_late(at) && network.is_kept(self.halvings[1]) {
-            self.late.push(Late { pair, micros, at });
-            if self.late.len() - self.sorted[1] >= FRESH {
-                self.settle();
-            }
+        let Some(span) = at.checked_div(self.recent_s) else { return };
+        let (timed, kept) = (Timed { pair, micros, at }, self.bounds.timed);
+        self.always.add(timed);
+        let oldest = (self.newest / self.recent_s).saturating_sub(LOOK_BACK);
+        if span >= oldest {
+            self.spans.entry(span).or_insert_with(|| Thinned::new(kept, kept)).add(timed);
+            self.spans.retain(|span, _| *span >= oldest);
         }
-    }
-
-    fn is_late(&self, at: u32) -> bool {
-        at.saturating_add(self.recent_s) > self.newest
-    }
-
-    /// Sorts the samples, and leaves out those that do not matter. Call it after the last one.
-    pub fn settle(&mut self) {
-        self.fastest.sort_unstable();
-        self.fastest.dedup_by_key(|fastest| fastest.pair);
-        while self.fastest.len() > self.pairs_max {
-            self.halvings[0] += 1;
-            let halvings = self.halvings[0];
-            self.fastest.retain(|fastest| fastest.pair.network().is_kept(halvings));
-        }
-        let (newest, recent_s) = (self.newest, self.recent_s);
-        self.late.retain(|late| late.at.saturating_add(recent_s) > newest);
-        self.late.sort_unstable();
-        self.late.dedup();
-        while self.late.len() > LATE_MAX {
-            self.halvings[1] += 1;
-            let halvings = self.halvings[1];
-            self.late.retain(|late| late.pair.network().is_kept(halvings));
-        }
-        self.sorted = [self.fastest.len(), self.late.len()];
     }
 
     /// When the newest sample was measured, in seconds since 1970; `None`: no sample says.
@@ -166,30 +170,21 @@ impl Samples {
         Some(self.newest).filter(|newest| *newest > 0)
     }
 
-    /// Of how many networks one is kept, since there are too many.
-    pub fn one_of(&self) -> u64 {
-        1 << self.halvings[0]
-    }
-
-    /// Each network with its fastest times, in ms.
-    pub(super) fn networks(
-        &self,
-    ) -> impl Iterator<Item = (Network, impl Iterator<Item = (ClusterId, f64)> + Clone)> {
-        let of_one = self.fastest.chunk_by(|a, b| a.pair.network() == b.pair.network());
-        of_one.map(|all| {
-            let times =
-                all.iter().map(|fastest| (fastest.pair.cluster(), f64::from(fastest.micros) / 1000.0));
-            (all[0].pair.network(), times)
-        })
-    }
-
-    /// The median of a network's times to a cluster of late, in ms; `None`: there are none.
-    pub(super) fn of_late(&self, network: Network, cluster: ClusterId) -> Option<f64> {
-        let pair = Pair::new(network, cluster);
-        let first = self.late.partition_point(|late| late.pair < pair);
-        let count = self.late[first..].partition_point(|late| late.pair == pair);
-        let middle = self.late[first..first + count].get(count.saturating_sub(1) / 2)?;
-        Some(f64::from(middle.micros) / 1000.0)
+    pub(super) fn settled(self) -> Settled {
+        let (fastest, one_of) = self.fastest.settled();
+        let from =
+            |spans: u32| self.newest.saturating_add(1).saturating_sub(self.recent_s.saturating_mul(spans));
+        let (recent_from, late_from) = (from(1), from(LOOK_BACK));
+        let (mut past, _) = self.always.settled();
+        past.retain(|timed| timed.at < recent_from);
+        let late = self.spans.into_values().flat_map(|span| span.settled().0);
+        Settled {
+            fastest,
+            one_of,
+            past,
+            late: late.filter(|timed| timed.at >= late_from).collect(),
+            recent_from,
+        }
     }
 }
 
@@ -198,57 +193,49 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn settled(samples: &[(IpAddr, u16, u32, u32)], pairs_max: usize) -> Samples {
-        let mut all = Samples { pairs_max, ..Samples::new(100) };
+    fn settled(samples: &[(IpAddr, u16, u32, u32)], bounds: Bounds) -> Settled {
+        let mut all = Samples::within(10, bounds);
         for &(address, cluster, micros, at) in samples {
             all.add(address, ClusterId(cluster), micros, Some(at));
         }
-        all.settle();
-        all
+        all.settled()
     }
 
     #[test]
-    fn a_network_has_its_fastest_time_and_its_usual_one_of_late() {
+    fn a_network_keeps_its_fastest_time_and_its_late_samples() {
         let v6 = "2001:db8:1:2::3".parse().unwrap();
         let mapped = "::ffff:192.0.2.9".parse().unwrap();
-        let v4 = [192, 0, 2, 1].into();
-        let samples = [
-            (v4, 3, 9000, 10),
-            (v4, 3, 50_000, 190),
-            (mapped, 3, 70_000, 200),
-            (v4, 3, 60_000, 195),
-            (v6, 1023, 8000, 1),
-        ];
-        let all = settled(&samples, 10);
-        let networks: Vec<_> =
-            all.networks().map(|(network, times)| (network.address(), times.collect::<Vec<_>>())).collect();
+        let samples = [([192, 0, 2, 1].into(), 3, 9000, 10), (mapped, 3, 70_000, 200), (v6, 1023, 8000, 161)];
+        let all = settled(&samples, BOUNDS);
+        let fastest =
+            all.fastest.iter().map(|of| (of.pair.network().address(), of.pair.cluster().0, of.micros));
         assert_eq!(
-            networks,
-            [
-                ([192, 0, 2, 0].into(), vec![(ClusterId(3), 9.0)]),
-                ("2001:db8:1::".parse().unwrap(), vec![(ClusterId(1023), 8.0)])
-            ]
+            fastest.collect::<Vec<_>>(),
+            [([192, 0, 2, 0].into(), 3, 9000), ("2001:db8:1::".parse().unwrap(), 1023, 8000)]
         );
-        assert_eq!(all.of_late(Network::of(v4), ClusterId(3)), Some(60.0));
-        assert_eq!(all.of_late(Network::of(v6), ClusterId(1023)), None);
-        assert_eq!(all.newest(), Some(200));
+        let times = |of: &[Timed]| of.iter().map(|timed| timed.at).collect::<Vec<_>>();
+        assert_eq!(
+            (times(&all.past), times(&all.late), all.recent_from),
+            (vec![10, 161], vec![161, 200], 191)
+        );
     }
 
     proptest! {
-        // Neither order nor repetition matters, even where there are too many networks to keep all.
+        // Neither order nor repetition matters, even where there are too many samples to keep all.
         #[test]
         fn order_and_repetition_change_nothing(
-            samples in prop::collection::vec((any::<[u8; 2]>(), 0..3u16, 1..50u32, 1..200u32), 1..200),
-            pairs_max in 5..100usize,
+            samples in prop::collection::vec((any::<u8>(), 0..3u16, 1..50u32, 1..100u32), 1..200),
+            (networks, pairs, timed) in (5..100usize, 5..100usize, 2..20usize),
         ) {
+            let bounds = Bounds { networks, pairs, timed };
             let mut samples: Vec<_> =
-                samples.into_iter().map(|([a, b], cluster, micros, at)| (IpAddr::from([10, a, b, 1]), cluster, micros, at)).collect();
-            let once = settled(&samples, pairs_max);
+                samples.into_iter().map(|(network, cluster, micros, at)| (IpAddr::from([10, 0, network, 1]), cluster, micros, at)).collect();
+            let once = settled(&samples, bounds);
             samples.extend(samples.clone());
-            samples.sort_unstable();
-            let twice = settled(&samples, pairs_max);
-            prop_assert_eq!((&once.fastest, &once.late, once.one_of()), (&twice.fastest, &twice.late, twice.one_of()));
-            prop_assert!(once.fastest.len() <= pairs_max);
+            samples.sort_by_key(|sample| sample.3);
+            prop_assert_eq!(&once, &settled(&samples, bounds));
+            prop_assert!(once.fastest.len() <= pairs && once.late.len() <= 5 * timed);
+            prop_assert!(once.fastest.chunk_by(|a, b| a.lot() == b.lot()).count() <= networks);
         }
     }
 }

@@ -1,146 +1,171 @@
-//! The votes of networks: how much longer their ways to clusters take than distances suggest.
+//! The votes of networks: how much longer their routes to clusters take than distances suggest.
 
 use std::collections::BTreeMap;
 
 use super::Account;
-use super::ground::{Cell, located};
-use super::medians::{Weighted, median};
-use super::samples::Samples;
+use super::ground::{Group, Home};
+use super::medians::median;
+use super::samples::{Fastest, Network, Settled, Timed};
 use crate::places::cluster::{ClusterId, Inventory};
-use crate::places::geo::place::Country;
 use crate::places::geo::places::Places;
 use crate::places::geo::vector::Vector;
 use crate::steering::ranker::{estimate_ms, light_ms};
 
-/// A network's vote on a cluster.
+/// So many networks must have measured a route, or all of a carrier that has fewer: then one liar does not make the median.
+pub(super) const SURE: usize = 3;
+
+/// A network's vote on a cluster. It is as large as a [`Fastest`], whose memory it takes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Vote {
+    /// The network, as an index into [`Votes::homes`].
+    pub(super) voter: u32,
     pub(super) cluster: ClusterId,
-    /// The network's fastest time less the estimate, in ms.
+    /// The network's fastest time less the estimate.
     pub(super) ms: f32,
-    /// How much longer than that the way takes of late, in ms, beyond what most carriers see at the cluster; NaN: nobody knows.
-    pub(super) rise: f32,
-}
-
-/// A network that votes.
-#[derive(Debug)]
-pub(super) struct Voter {
-    pub(super) cell: Cell,
-    /// The autonomous system, if a source has it.
-    pub(super) carrier: Option<u32>,
-    /// 1 divided by the number of its carrier's voters in the country, so that carriers count alike there.
-    pub(super) weight: f64,
-    votes: std::ops::Range<u32>,
 }
 
 /// All votes.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Votes {
-    pub(super) countries: BTreeMap<Country, Vec<Voter>>,
-    votes: Vec<Vote>,
+    pub(super) all: Vec<Vote>,
+    /// The home of each network that votes.
+    pub(super) homes: Vec<Home>,
     /// The median vote on the nearest cluster, in ms: the last mile.
-    pub(super) usual: f64,
+    pub(super) usual: f32,
+    /// How many networks of each carrier vote.
+    sizes: BTreeMap<Group, usize>,
+}
+
+/// How much longer a sample took than its network's fastest one to that cluster.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Excess {
+    /// The network, as an index into [`Votes::homes`].
+    pub(super) voter: u32,
+    pub(super) cluster: ClusterId,
+    pub(super) ms: f32,
+    /// In seconds since 1970.
+    pub(super) at: u32,
+}
+
+/// The excesses of the samples of [`Settled`] whose networks vote.
+#[derive(Debug)]
+pub(super) struct Excesses {
+    pub(super) past: Vec<Excess>,
+    pub(super) late: Vec<Excess>,
+    pub(super) recent_from: u32,
+}
+
+/// The distances from networks to clusters.
+struct Distances<'p> {
+    places: &'p Places,
+    /// The place of each cluster.
+    sites: Vec<Option<Vector>>,
+}
+
+impl Distances<'_> {
+    fn locate(&self, network: Network) -> Option<(Home, Vector)> {
+        Home::of(self.places.at(network.address())).map(|(home, point)| (home, Vector::of(point)))
+    }
+
+    fn km(&self, from: Vector, to: ClusterId) -> Option<f64> {
+        Some(from.metres(self.sites[usize::from(to.0)]?) / 1000.0)
+    }
+
+    fn is_faster_than_light(&self, from: Vector, time: &Fastest) -> bool {
+        self.km(from, time.pair.cluster()).is_some_and(|km| ms(time.micros) < light_ms(km))
+    }
+
+    /// The clusters most of whose times are shorter than light takes from where their clients are.
+    fn proxied(&self, fastest: &[Fastest]) -> Vec<ClusterId> {
+        let mut majorities = vec![0_i64; self.sites.len()];
+        for times in by_network(fastest) {
+            let Some((_, from)) = self.locate(times[0].pair.network()) else { continue };
+            for time in times {
+                let vote = if self.is_faster_than_light(from, time) { 1 } else { -1 };
+                majorities[usize::from(time.pair.cluster().0)] += vote;
+            }
+        }
+        (0..).map(ClusterId).zip(majorities).filter(|of| of.1 > 0).map(|of| of.0).collect()
+    }
 }
 
 impl Votes {
     pub(super) fn new(
-        samples: &Samples,
+        samples: Settled,
         places: &Places,
         inventory: &Inventory,
         account: &mut Account,
-    ) -> Votes {
-        let sites: Vec<Option<Vector>> =
-            inventory.clusters.iter().map(|cluster| cluster.place.map(Vector::of)).collect();
-        let km = |from: Vector, to: ClusterId| Some(from.metres(sites[usize::from(to.0)]?) / 1000.0);
-        let is_proxied = proxied(samples, places, &km, sites.len());
-        account.proxied = (0..).map(ClusterId).zip(&is_proxied).filter(|of| *of.1).map(|of| of.0).collect();
-        let mut all = Votes::default();
-        let mut of_nearest: Vec<Weighted> = Vec::new();
-        for (network, times) in samples.networks() {
-            let place = places.at(network.address());
-            let Some((country, point)) = located(place) else {
+    ) -> (Votes, Excesses) {
+        let Settled { mut fastest, past, late, recent_from, .. } = samples;
+        let sites = inventory.clusters.iter().map(|cluster| cluster.place.map(Vector::of)).collect();
+        let mut distances = Distances { places, sites };
+        account.proxied = distances.proxied(&fastest);
+        account.proxied.iter().for_each(|id| distances.sites[usize::from(id.0)] = None);
+        fastest.retain(|time| distances.sites[usize::from(time.pair.cluster().0)].is_some());
+
+        let (mut networks, mut homes, mut of_nearest) = (Vec::new(), Vec::new(), Vec::new());
+        for times in by_network(&fastest) {
+            let network = times[0].pair.network();
+            let Some((home, from)) = distances.locate(network) else {
                 account.unplaced += 1;
                 continue;
             };
-            let from = Vector::of(point);
-            let first = all.votes.len();
-            let mut is_elsewhere = false;
-            for (cluster, ms) in times.filter(|(cluster, _)| !is_proxied[usize::from(cluster.0)]) {
-                let Some(km) = km(from, cluster) else { continue };
-                is_elsewhere |= ms < light_ms(km);
-                let rise = samples.of_late(network, cluster).map_or(f64::NAN, |late| late - ms);
-                all.votes.push(Vote { cluster, ms: (ms - estimate_ms(km)) as f32, rise: rise as f32 });
-            }
-            if is_elsewhere || all.votes.len() == first {
-                all.votes.truncate(first);
-                account.elsewhere += usize::from(is_elsewhere);
+            // The other times of a liar, or of a network that is elsewhere, are as wrong.
+            if times.iter().any(|time| distances.is_faster_than_light(from, time)) {
+                account.elsewhere += 1;
                 continue;
             }
-            let ids = (0..).map(ClusterId).take(sites.len());
-            let nearest = ids.filter_map(|id| Some((id, km(from, id)?))).min_by(|a, b| a.1.total_cmp(&b.1));
-            let votes = &all.votes[first..];
-            let own = votes.iter().find(|vote| nearest.is_some_and(|(id, _)| id == vote.cluster));
-            of_nearest.extend(own.map(|vote| (vote.ms.into(), 1.0)));
-            let range =
-                u32::try_from(first).unwrap_or(u32::MAX)..u32::try_from(all.votes.len()).unwrap_or(u32::MAX);
-            let voter = Voter { cell: Cell::of(point), carrier: place.asn, weight: 1.0, votes: range };
-            all.countries.entry(country).or_default().push(voter);
-            account.networks += 1;
+            networks.push(network);
+            homes.push(home);
+            let ids = (0..).map(ClusterId).take(distances.sites.len());
+            let nearest =
+                ids.filter_map(|id| Some((id, distances.km(from, id)?))).min_by(|a, b| a.1.total_cmp(&b.1));
+            of_nearest.extend(nearest.and_then(|(id, km)| {
+                times.iter().find(|time| time.pair.cluster() == id).map(|time| vote(time, km))
+            }));
         }
-        account.countries = all.countries.len();
-        all.usual = median(&mut of_nearest).unwrap_or(0.0);
-        all.countries.values_mut().for_each(|voters| weigh(voters));
-        all.take_load_from_rises(sites.len());
-        all
+        account.networks = networks.len();
+        let usual = median(of_nearest.into_iter());
+
+        let voter = |network: Network| networks.binary_search(&network).ok().map(|voter| voter as u32);
+        let excess = |Timed { pair, micros, at }| {
+            let least = fastest[fastest.binary_search_by_key(&pair, |time| time.pair).ok()?].micros;
+            Some(Excess {
+                voter: voter(pair.network())?,
+                cluster: pair.cluster(),
+                ms: ms(micros - least) as f32,
+                at,
+            })
+        };
+        let [past, late] = [past, late].map(|timed| timed.into_iter().filter_map(excess).collect());
+        let all = fastest.into_iter().filter_map(|time| {
+            let (network, cluster) = (time.pair.network(), time.pair.cluster());
+            let km = distances.km(distances.locate(network)?.1, cluster)?;
+            Some(Vote { voter: voter(network)?, cluster, ms: vote(&time, km) })
+        });
+        let mut sizes = BTreeMap::new();
+        homes.iter().for_each(|home| *sizes.entry(home.carrier()).or_default() += 1);
+        (Votes { all: all.collect(), homes, usual, sizes }, Excesses { past, late, recent_from })
     }
 
-    /// The votes of a network.
-    pub(super) fn of(&self, voter: &Voter) -> &[Vote] {
-        &self.votes[voter.votes.start as usize..voter.votes.end as usize]
+    pub(super) fn home(&self, voter: u32) -> Home {
+        self.homes[voter as usize]
     }
 
-    /// Takes from each rise what most carriers see at the cluster: that is load, and no route.
-    fn take_load_from_rises(&mut self, clusters: usize) {
-        let mut rises: Vec<Vec<Weighted>> = vec![Vec::new(); clusters];
-        for voter in self.countries.values().flatten() {
-            for vote in self.of(voter).iter().filter(|vote| !vote.rise.is_nan()) {
-                rises[usize::from(vote.cluster.0)].push((vote.rise.into(), voter.weight));
-            }
-        }
-        let common: Vec<f64> = rises.iter_mut().map(|rises| median(rises).unwrap_or(0.0)).collect();
-        self.votes.iter_mut().for_each(|vote| vote.rise -= common[usize::from(vote.cluster.0)] as f32);
+    /// How many networks of a group must have measured a route.
+    pub(super) fn quorum(&self, group: Group) -> usize {
+        self.sizes.get(&group).map_or(SURE, |size| SURE.min(*size))
     }
 }
 
-/// Whether most times of a cluster are shorter than light takes from where its clients are, by cluster.
-fn proxied(
-    samples: &Samples,
-    places: &Places,
-    km: &impl Fn(Vector, ClusterId) -> Option<f64>,
-    clusters: usize,
-) -> Vec<bool> {
-    let mut counts = vec![(0_usize, 0_usize); clusters];
-    for (network, times) in samples.networks() {
-        let Some((_, point)) = located(places.at(network.address())) else { continue };
-        let from = Vector::of(point);
-        for (cluster, ms) in times {
-            let Some(km) = km(from, cluster) else { continue };
-            let (all, too_fast) = &mut counts[usize::from(cluster.0)];
-            *all += 1;
-            *too_fast += usize::from(ms < light_ms(km));
-        }
-    }
-    counts.into_iter().map(|(all, too_fast)| 2 * too_fast > all).collect()
+fn by_network(fastest: &[Fastest]) -> impl Iterator<Item = &[Fastest]> {
+    fastest.chunk_by(|a, b| a.pair.network() == b.pair.network())
 }
 
-/// Divides one vote of each carrier among its networks. One whose carrier nobody knows has a vote of its own.
-fn weigh(voters: &mut [Voter]) {
-    let mut counts: BTreeMap<u32, u32> = BTreeMap::new();
-    voters
-        .iter()
-        .filter_map(|voter| voter.carrier)
-        .for_each(|carrier| *counts.entry(carrier).or_default() += 1);
-    for voter in voters {
-        voter.weight = voter.carrier.map_or(1.0, |carrier| 1.0 / f64::from(counts[&carrier]));
-    }
+fn vote(time: &Fastest, km: f64) -> f32 {
+    (ms(time.micros) - estimate_ms(km)) as f32
+}
+
+fn ms(micros: u32) -> f64 {
+    f64::from(micros) / 1000.0
 }

@@ -67,11 +67,11 @@ pub(super) fn moves(before: &Side<'_>, after: &Side<'_>) -> Vec<Moves> {
     moves.collect()
 }
 
-/// Whether two maps rest on different tables of round-trip times, as a sentence.
+/// A sentence, if two maps rest on different tables of round-trip times.
 fn measured_anew(sides: [(&Side<'_>, &Map); 2]) -> Option<String> {
     let [old, new] = sides.map(|(side, map)| (&side.snapshot.plan.inventory, side.policy(map)));
     let rows = |(inventory, policy): (&'_ Inventory, &'_ Policy)| {
-        let row = |row: &Rtt| (row.from, Arc::clone(&inventory.cluster(row.to).key), row.ms);
+        let row = |row: &Rtt| (row.from, row.only_in, Arc::clone(&inventory.cluster(row.to).key), row.ms);
         policy.rtt.iter().map(row).collect::<Vec<_>>()
     };
     let count = new.1.rtt.len();

@@ -168,10 +168,17 @@ pub(super) fn unanswered(of: &Moves) -> String {
     format!("{share} of the clients of {} {types} are not answered any more", of.named())
 }
 
-/// The moves that get a line each, and the number of others: small moves (below 0.1 %) between working clusters.
+/// How many moves get a line where all are small.
+const SMALL_LISTED: usize = 5;
+
+/// The moves that get a line each, and the number of others: small moves (below 0.1 %) between working clusters. Where all
+/// are that small, as when one carrier changes over, the largest get their lines.
 fn listed(moves: &[Moved]) -> (Vec<&Moved>, usize) {
-    let listed: Vec<&Moved> =
+    let mut listed: Vec<&Moved> =
         moves.iter().filter(|of| of.gets != "answered" || of.part.share >= NO_SHARE).collect();
+    if listed.is_empty() {
+        listed.extend(moves.iter().take(SMALL_LISTED));
+    }
     let others = moves.len() - listed.len();
     (listed, others)
 }
