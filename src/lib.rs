@@ -108,8 +108,8 @@
 //!
 //! - A kind of check: its settings in `health/check`, their text in `files/clusters/checks` and `files/keys/checks`, its probe in
 //!   `io/probe`.
-//! - A kind of receiver for alerts: `files/server/alerts` and `files/keys/alerts`, its body in `insight/alert/message`. `io/courier` sends
-//!   it.
+//! - A kind of receiver for alerts: `files/server/alerts` and `files/keys/alerts`, its text in `insight/alert/message`. `io/courier` sends
+//!   it, and judges the response in `refusal`.
 //! - A counter of queries: a row of the table in `serving/answer/tally`.
 //!
 //! # Words

@@ -27,7 +27,7 @@ enum Action {
     Test(Test),
 }
 
-/// Sends a test alert and its resolution to each receiver in steerdns.toml, whatever severities it accepts, and prints the outcome. The
+/// Sends a test alert and its resolution to each receiver in steerdns.toml, whatever alerts it selects, and prints the outcome. The
 /// exit status is 1 if a receiver rejected one. No server needs to run.
 #[derive(Debug, clap::Args)]
 struct Test {
@@ -77,16 +77,19 @@ impl Test {
             for courier in Courier::all(receiver, &server.name()) {
                 let failed = super::wait(try_out(&courier))?;
                 all_taken &= failed.is_none();
-                print(outcome(&courier.name(), failed, self.format));
+                print(outcome(&courier, failed, self.format));
             }
         }
         Ok(all_taken)
     }
 }
 
-/// Sends a test alert and its resolution. `None`: the receiver accepted both; else which one it rejected, and why.
+/// Sends a test alert, and its resolution if the receiver gets such. `None`: it accepted them; else which one it rejected, and why.
 async fn try_out(courier: &Courier) -> Option<(&'static str, String)> {
-    for (notification, what) in message::test(since_1970()).iter().zip(["the test alert", "its resolution"]) {
+    let count = if courier.receiver.gets_ends { 2 } else { 1 };
+    for (notification, what) in
+        message::test(since_1970()).iter().zip(["the test alert", "its resolution"]).take(count)
+    {
         if let Err(failure) = deliver(courier, notification).await {
             return Some((what, failure.to_string()));
         }
@@ -95,12 +98,14 @@ async fn try_out(courier: &Courier) -> Option<(&'static str, String)> {
 }
 
 /// The line for a receiver.
-fn outcome(receiver: &str, failed: Option<(&str, String)>, format: Form) -> String {
+fn outcome(courier: &Courier, failed: Option<(&str, String)>, format: Form) -> String {
+    let receiver = &*courier.name();
     match (format, failed) {
         (Form::Json, failed) => {
             let why = failed.as_ref().map(|(_, why)| why);
             format!("{}\n", json!({ "receiver": receiver, "taken": why.is_none(), "why": why }))
         }
+        (Form::Text, None) if !courier.receiver.gets_ends => format!("{receiver}: took the test alert\n"),
         (Form::Text, None) => format!("{receiver}: took the test alert and its resolution\n"),
         (Form::Text, Some((what, why))) => format!("{receiver}: {what} was not taken: {why}\n"),
     }

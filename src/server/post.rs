@@ -57,7 +57,7 @@ impl Post {
                     let firing = self.firing.subscribe();
                     tokio::spawn(courier::follow(courier.clone(), hook.clone(), firing, sent))
                 }
-                Way::Webhook(..) | Way::Email(_) => {
+                Way::Webhook(..) | Way::Robot(..) | Way::Exec(_) | Way::Email(_) => {
                     tokio::spawn(courier::carry(courier.clone(), Arc::clone(&mailbox), sent))
                 }
             };

@@ -19,6 +19,7 @@ mod last_good;
 mod maps;
 mod orders;
 mod proving;
+mod receivers;
 mod reloading;
 mod reused;
 mod showing;

@@ -26,9 +26,14 @@ pub enum Reply {
 pub struct Heard {
     /// Request line and headers.
     pub head: String,
-    /// The body.
+    /// The body; a string if it is no JSON.
     pub body: Value,
+    /// The status and the body of the answer, if a [`Judge`] gave it.
+    pub answer: Option<(u16, String)>,
 }
+
+/// Makes the status and the body of the answer to a request.
+pub type Judge = fn(&Heard) -> (u16, String);
 
 /// A webhook.
 #[derive(Debug)]
@@ -43,14 +48,24 @@ struct Own {
     more: Condvar,
     replies: Mutex<VecDeque<Reply>>,
     held: Mutex<Vec<TcpStream>>,
+    judge: Option<Judge>,
 }
 
 impl Hook {
     /// Starts a webhook that gives these answers, and then 200.
     pub fn start(replies: &[Reply]) -> Hook {
+        Hook::of(Own { replies: Mutex::new(replies.iter().copied().collect()), ..Own::default() })
+    }
+
+    /// Starts a webhook that answers as `judge` says.
+    pub fn judged_by(judge: Judge) -> Hook {
+        Hook::of(Own { judge: Some(judge), ..Own::default() })
+    }
+
+    fn of(own: Own) -> Hook {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let at = listener.local_addr().unwrap();
-        let own = Arc::new(Own { replies: Mutex::new(replies.iter().copied().collect()), ..Own::default() });
+        let own = Arc::new(own);
         let serving = Arc::clone(&own);
         thread::spawn(move || {
             for stream in listener.incoming() {
@@ -96,15 +111,20 @@ impl Own {
         if reader.read_exact(&mut body).is_err() || head.is_empty() {
             return;
         }
-        let body: Value = serde_json::from_slice(&body).unwrap();
+        let body: Value =
+            serde_json::from_slice(&body).unwrap_or_else(|_| String::from_utf8_lossy(&body).into());
         if body["alert"] == "ProbesBehind" {
             let _ = (&stream).write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
             return;
         }
+        let mut heard = Heard { head, body, answer: None };
+        heard.answer = self.judge.map(|judge| judge(&heard));
         let reply = self.replies.lock().unwrap().pop_front().unwrap_or(Reply::Status(200));
+        // Whoever has got the answer finds the request recorded.
+        let mut all = self.heard.lock().unwrap();
         match reply {
             Reply::Status(status) => {
-                let said = "its own words";
+                let (status, said) = heard.answer.clone().unwrap_or((status, "its own words".into()));
                 let answer = format!(
                     "HTTP/1.1 {status} X\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{said}",
                     said.len()
@@ -113,7 +133,7 @@ impl Own {
             }
             Reply::Never => self.held.lock().unwrap().push(stream),
         }
-        self.heard.lock().unwrap().push(Heard { head, body });
+        all.push(heard);
         self.more.notify_all();
     }
 }

@@ -144,22 +144,15 @@ const SECRET_FILE: Form = Text("path", "/etc/steerdns/push.key");
 
 const STATUS: Form = Whole(100, 599);
 const STATUSES: Form = Text("range", "200-299");
+pub(super) const STATUS_CODES: Form = Either(&[STATUSES, STATUS, Filled(&Either(&[STATUSES, STATUS]))]);
+pub(super) const JSON_VALUES: Form =
+    Named("/status", &Either(&[TEXT, Number(f64::MIN, f64::MAX, &[]), Flag]));
 
 static EXPECT: Table = Table::of(&[
-    key(
-        "status",
-        Either(&[STATUSES, STATUS, Filled(&Either(&[STATUSES, STATUS]))]),
-        "200-299",
-        "The status: one, a range, or a list of both.",
-    ),
+    key("status", STATUS_CODES, "200-299", "The status: one, a range, or a list of both."),
     key("body", Text("text", "alive"), "", "A text that the first 64 KiB of the body must contain."),
     key("header", Named("Server", &TEXT), "{}", "Headers, and the text that each must contain."),
-    key(
-        "json",
-        Named("/status", &Either(&[TEXT, Number(f64::MIN, f64::MAX, &[]), Flag])),
-        "{}",
-        "JSON pointers (RFC 6901), and the value that each must have.",
-    ),
+    key("json", JSON_VALUES, "{}", "JSON pointers (RFC 6901), and the value that each must have."),
 ]);
 
 static LOAD: Table = Table::of(&[

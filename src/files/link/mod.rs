@@ -13,6 +13,7 @@
 //! promise       the one-TTL check
 //! probes        names of checks in the `probe` of nodes; ports there that vouch for several services
 //! expectations  whether the clusters and nodes that they name exist
+//! receivers     the regions that receivers of alerts choose
 //! signed        delegations and keys' records of signed zones
 //! secondaries   TSIG keys and their secrets; the secondaries of each zone
 //! access        tokens of the admin listener, and their roles
@@ -54,6 +55,7 @@ mod outside;
 mod policies;
 mod probes;
 mod promise;
+mod receivers;
 mod secondaries;
 mod services;
 mod shares;
@@ -111,6 +113,7 @@ pub fn link(mut world: World, issues: &mut Vec<Issue>) -> Option<Linked> {
     usage::check(&world, &policies, &services, issues);
     expectations::check(&world, &inventory, issues);
     region(&world, issues);
+    receivers::check(&world, issues);
     let keys = secondaries::keys(&world, issues);
     let cookies = secondaries::cookies(&world, issues);
     let access = access::access(&world, issues);

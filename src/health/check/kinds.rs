@@ -44,6 +44,17 @@ pub enum Wanted {
     Flag(bool),
 }
 
+impl Wanted {
+    /// Whether a value of JSON is this one.
+    pub fn is(&self, value: &serde_json::Value) -> bool {
+        match self {
+            Wanted::Text(text) => value.as_str() == Some(text),
+            Wanted::Number(number) => value.as_f64() == Some(*number),
+            Wanted::Flag(flag) => value.as_bool() == Some(*flag),
+        }
+    }
+}
+
 impl fmt::Display for Wanted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

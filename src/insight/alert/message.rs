@@ -1,4 +1,4 @@
-//! The contents of messages: values for templates, alerts for Alertmanager, and mails.
+//! The contents of messages: values for templates, texts for robots, alerts for Alertmanager, and mails.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -8,34 +8,48 @@ use serde_json::{Value, json};
 
 use super::notification::{Alert, Event, Notification};
 use super::receiver::Secret;
+use super::runbook::Runbook;
 
 /// The placeholders of a webhook body.
-pub const NAMES: [&str; 16] = [
+pub const NAMES: [&str; 18] = [
     "summary", "status", "event", "action", "severity", "alert", "key", "scope", "server", "since",
-    "details", "chat", "token", "count", "firing", "alerts",
+    "details", "chat", "speech", "runbook", TOKEN, "count", "firing", "alerts",
 ];
+/// The placeholder of the secret in `token_file`.
+pub const TOKEN: &str = "token";
 /// Placeholders whose value is JSON itself, each with an example.
 pub const RAW: [(&str, &str); 3] = [("alerts", "[\"\"]"), ("count", "1"), ("firing", "1")];
 
 /// The default body for webhooks.
-pub const WEBHOOK: &str = r#"{"version": 1, "status": "{{status}}", "event": "{{event}}", "key": "{{key}}", "alert": "{{alert}}", "severity": "{{severity}}", "summary": "{{summary}}", "scope": "{{scope}}", "server": "{{server}}", "since": "{{since}}", "count": {{count}}, "firing": {{firing}}, "alerts": {{alerts}}}"#;
+pub const WEBHOOK: &str = r#"{"version": 1, "status": "{{status}}", "event": "{{event}}", "key": "{{key}}", "alert": "{{alert}}", "severity": "{{severity}}", "summary": "{{summary}}", "scope": "{{scope}}", "server": "{{server}}", "since": "{{since}}", "runbook": "{{runbook}}", "count": {{count}}, "firing": {{firing}}, "alerts": {{alerts}}}"#;
 /// The body for Slack, and for Mattermost, which shows `text` and ignores blocks. Text from a dead node cannot notify a whole channel.
-pub const SLACK: &str = r#"{"text": "steerdns {{server}}: {{severity}}: {{chat}}", "blocks": [{"type": "section", "text": {"type": "plain_text", "text": "{{severity}}: {{summary}}"}}, {"type": "context", "elements": [{"type": "plain_text", "text": "{{details}}"}]}]}"#;
+pub const SLACK: &str = r#"{"text": "steerdns {{server}}: {{severity}}: {{chat}}", "blocks": [{"type": "section", "text": {"type": "plain_text", "text": "{{severity}}: {{summary}}"}}, {"type": "context", "elements": [{"type": "plain_text", "text": "{{details}}"}, {"type": "mrkdwn", "text": "what to do: {{runbook}}"}]}]}"#;
 /// The body for PagerDuty (Events API v2): one incident for each group, which ends with its last alert.
-pub const PAGERDUTY: &str = r#"{"routing_key": "{{token}}", "event_action": "{{action}}", "dedup_key": "{{key}}", "client": "steerdns", "payload": {"summary": "{{summary}}", "source": "{{server}}", "severity": "{{severity}}", "timestamp": "{{since}}", "class": "{{alert}}", "group": "{{scope}}", "custom_details": {"details": "{{details}}"}}}"#;
+pub const PAGERDUTY: &str = r#"{"routing_key": "{{token}}", "event_action": "{{action}}", "dedup_key": "{{key}}", "client": "steerdns", "payload": {"summary": "{{summary}}", "source": "{{server}}", "severity": "{{severity}}", "timestamp": "{{since}}", "class": "{{alert}}", "group": "{{scope}}", "custom_details": {"details": "{{details}}", "runbook": "{{runbook}}"}}}"#;
 
 /// The longest list of details, in characters: Slack accepts 3000.
 const DETAILS_CHARS_MAX: usize = 2000;
+/// The length of a summary that was refused whole, in characters: with some words around it, it fits Opsgenie's 130 and an SMS.
+const SHORT_CHARS: usize = 100;
 /// The label `server` of alerts that all nameservers of a fleet report.
 const FLEET: &str = "fleet";
 /// Alertmanager considers an alert ended this long after its last report: four times the interval of reports.
 const ENDS_AFTER: Duration = Duration::from_secs(240);
 
+/// What messages say beside their alerts.
+#[derive(Clone, Copy, Debug)]
+pub struct Letterhead<'a> {
+    /// The name of this nameserver.
+    pub server: &'a str,
+    /// The runbook that messages link.
+    pub runbook: &'a Runbook,
+}
+
 /// The value of a placeholder.
 pub fn value(
     name: &str,
     notification: &Notification,
-    server: &str,
+    Letterhead { server, runbook }: Letterhead<'_>,
     token: Option<&Secret>,
 ) -> Option<String> {
     let text = |text: &str| Some(text.to_owned());
@@ -58,7 +72,9 @@ pub fn value(
         "since" => Some(moment(notification.since)),
         "details" => Some(details(notification)),
         "chat" => Some(chat(notification)),
-        "token" => token.map(|token| token.0.clone()),
+        "speech" => Some(speech(notification)),
+        "runbook" => Some(runbook.page(notification.kind)),
+        TOKEN => token.map(|token| token.0.clone()),
         "count" => Some(notification.count.to_string()),
         "firing" => Some(notification.firing.to_string()),
         "alerts" => Some(Value::from(notification.alerts.iter().map(plain).collect::<Vec<_>>()).to_string()),
@@ -94,6 +110,9 @@ pub fn plain(alert: &Alert) -> Value {
 
 /// One line for each listed alert.
 fn details(notification: &Notification) -> String {
+    if notification.alerts.is_empty() {
+        return "the details are too long for this receiver: see steerdns status".into();
+    }
     let mut text = String::new();
     for (alert, at) in notification.alerts.iter().zip(0..) {
         let line = format!("{}, since {}\n", alert.summary, moment(alert.since));
@@ -120,23 +139,61 @@ fn chat(notification: &Notification) -> String {
     text.replace('@', "@\u{200b}").replace('<', "‹").replace('>', "›").replace('`', "'")
 }
 
+/// The summary for a voice, without the characters that are markup in XML, such as TwiML and SSML.
+fn speech(notification: &Notification) -> String {
+    notification.summary.replace(['<', '>', '&', '"', '\'', '`'], " ")
+}
+
+/// The text for a group robot, of at most `octets_max` octets: it lists as many alerts as fit. It begins with `steerdns`, which can be
+/// the keyword that a robot demands.
+pub fn text(notification: &Notification, letterhead: Letterhead<'_>, octets_max: usize) -> String {
+    let Letterhead { server, runbook } = letterhead;
+    let (severity, page) = (notification.kind.severity().word(), runbook.page(notification.kind));
+    let mut listed = notification.clone();
+    loop {
+        let mut text = format!("steerdns {server}: {severity}: {}\nwhat to do: {page}", chat(&listed));
+        if text.len() <= octets_max || listed.alerts.pop().is_none() {
+            let end = (0..=octets_max.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
+            text.truncate(end.unwrap_or_default());
+            return text;
+        }
+    }
+}
+
+/// The next shorter form of a notification that a receiver refused: the summary alone, then its beginning. `None`: it is short already.
+pub fn shorter(notification: &Notification) -> Option<Notification> {
+    let mut summary = notification.summary.clone();
+    if notification.alerts.len() < 2 {
+        summary.chars().nth(SHORT_CHARS)?;
+        summary = summary.chars().take(SHORT_CHARS - 3).chain("...".chars()).collect();
+    }
+    Some(Notification { summary, alerts: Vec::new(), ..notification.clone() })
+}
+
 /// The subject and the text of a mail.
-pub fn mail(notification: &Notification, server: &str) -> (String, String) {
+pub fn mail(notification: &Notification, Letterhead { server, runbook }: Letterhead<'_>) -> (String, String) {
     let severity = notification.kind.severity();
     let subject = format!("[steerdns {server}] {}: {}", severity.word(), notification.summary);
     let again = if notification.event == Event::Repeated { "It has been firing for long.\n\n" } else { "" };
     let name = notification.kind.name();
     let text = format!(
-        "{}\n\n{again}{}\n\nalert {name}, {} of this group still firing, reported by {server}\nwhat to do: docs/runbook.md, {name}\n",
+        "{}\n\n{again}{}\n\nalert {name}, {} of this group still firing, reported by {server}\nwhat to do: {}\n",
         notification.summary,
         details(notification),
-        notification.firing
+        notification.firing,
+        runbook.page(notification.kind)
     );
     (subject, text)
 }
 
 /// An alert for Alertmanager (`POST /api/v2/alerts`). `ended` is when it ended; `None`: it fires.
-pub fn for_alertmanager(alert: &Alert, server: &str, ended: Option<Duration>, now: Duration) -> Value {
+pub fn for_alertmanager(
+    alert: &Alert,
+    letterhead: Letterhead<'_>,
+    ended: Option<Duration>,
+    now: Duration,
+) -> Value {
+    let Letterhead { server, runbook } = letterhead;
     let kind = alert.identity.kind;
     let mut labels = serde_json::Map::new();
     let mut label = |name: &str, value: &str| labels.insert(name.to_owned(), value.into());
@@ -151,9 +208,13 @@ pub fn for_alertmanager(alert: &Alert, server: &str, ended: Option<Duration>, no
         label(name.word(), value);
     }
     let ends = ended.unwrap_or(now.saturating_add(ENDS_AFTER));
+    let mut annotations = json!({ "summary": alert.summary });
+    if let Some(url) = runbook.url(kind) {
+        annotations["runbook_url"] = url.into();
+    }
     json!({
         "labels": labels,
-        "annotations": { "summary": alert.summary },
+        "annotations": annotations,
         // Alertmanager rejects an end before the start, which clock steps could cause.
         "startsAt": moment(alert.since.min(ends)),
         "endsAt": moment(ends),
@@ -258,10 +319,14 @@ mod tests {
         }
     }
 
+    fn ns1() -> Letterhead<'static> {
+        Letterhead { server: "ns1", runbook: Box::leak(Box::default()) }
+    }
+
     fn filled(body: &str, notification: &Notification) -> Value {
         let template = Template::parse(body, &NAMES).unwrap();
         let token = Secret("s3cret".into());
-        let text = template.filled_json(&|name| value(name, notification, "ns1", Some(&token)), &RAW);
+        let text = template.filled_json(&|name| value(name, notification, ns1(), Some(&token)), &RAW);
         serde_json::from_str(&text).unwrap()
     }
 
@@ -297,9 +362,27 @@ mod tests {
     }
 
     #[test]
+    fn a_refused_notification_shrinks_to_its_summary_and_then_to_the_beginning_of_that() {
+        let alone = shorter(&notification(&"节".repeat(200), 9, 9)).unwrap();
+        assert_eq!((chat(&alone), alone.count), ("节".repeat(200), 9));
+        let cut = shorter(&alone).unwrap();
+        assert_eq!(cut.summary, "节".repeat(97) + "...");
+        assert_eq!((shorter(&cut), shorter(&notification("sin-1 is down", 1, 1))), (None, None));
+    }
+
+    #[test]
+    fn a_text_loses_whole_alerts_before_its_link() {
+        let text = text(&notification(&"节".repeat(100), 40, 40), ns1(), 2048);
+        assert!(
+            text.len() <= 2048 && text.ends_with("and 35 more\nwhat to do: docs/runbook.md#nodedown"),
+            "{text}"
+        );
+    }
+
+    #[test]
     fn an_alertmanager_gets_every_label_and_an_end_behind_the_start() {
         let sent = notification("sin-1 is down", 1, 1);
-        let alert = for_alertmanager(&sent.alerts[0], "ns1", None, NOW);
+        let alert = for_alertmanager(&sent.alerts[0], ns1(), None, NOW);
         let labels = json!({
             "alertname": "NodeDown", "job": "steerdns", "server": "ns1", "severity": "warning", "region": "asia", "cluster": "sin",
         });
@@ -310,11 +393,17 @@ mod tests {
         );
         // A clock that was set back.
         let early = NOW - Duration::from_secs(1000);
-        let early = for_alertmanager(&sent.alerts[0], "ns1", Some(early), early);
+        let early = for_alertmanager(&sent.alerts[0], ns1(), Some(early), early);
         assert_eq!(early["startsAt"], early["endsAt"]);
     }
 
     proptest! {
+        // A robot's text keeps its limit in octets, and is cut between characters.
+        #[test]
+        fn no_text_is_too_long(summary in any::<String>(), octets_max in 0..600_usize) {
+            prop_assert!(text(&notification(&summary, 3, 3), ns1(), octets_max).len() <= octets_max);
+        }
+
         // The built-in bodies are valid JSON, whatever text a dead node sent, and times of any age are formatted.
         #[test]
         fn no_text_breaks_a_body(summary in any::<String>(), since in any::<u64>()) {

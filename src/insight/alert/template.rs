@@ -17,6 +17,15 @@ enum Part {
     Hole(String),
 }
 
+/// How the values of placeholders are escaped in a body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Escaping {
+    /// For the strings of JSON.
+    Json,
+    /// For the fields of a form, `application/x-www-form-urlencoded`.
+    Form,
+}
+
 /// Why a text is not a valid template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wrong {
@@ -26,6 +35,8 @@ pub enum Wrong {
     Unknown(String),
     /// The filled text is not JSON; the parser's message.
     NoJson(String),
+    /// The filled text is not a form.
+    NoForm,
 }
 
 impl fmt::Display for Wrong {
@@ -35,6 +46,7 @@ impl fmt::Display for Wrong {
             // The unknown name is not shown: somebody may have written the secret itself between the braces.
             Wrong::Unknown(_) => f.write_str("there is no such placeholder"),
             Wrong::NoJson(why) => write!(f, "with its placeholders filled in it is not JSON: {why}"),
+            Wrong::NoForm => f.write_str("it is not a form: `name=value`, with `&` between the fields"),
         }
     }
 }
@@ -78,6 +90,17 @@ impl Template {
             let value = values(name)?;
             Some(if raw.iter().any(|(other, _)| *other == name) { value } else { escaped(&value) })
         })
+    }
+
+    /// The text with placeholders replaced by values that are escaped for the fields of a form.
+    pub fn filled_form(&self, values: &Values<'_>) -> String {
+        self.filled(&|name| Some(form_urlencoded::byte_serialize(values(name)?.as_bytes()).collect()))
+    }
+
+    /// Checks that each field of a form has a name.
+    pub fn check_form(&self) -> Result<(), Wrong> {
+        let is_field = |field: &str| field.find('=').is_some_and(|at| at > 0);
+        self.filled(&|_| None).split('&').all(is_field).then_some(()).ok_or(Wrong::NoForm)
     }
 
     /// Checks that the text is JSON whatever its values are. Each placeholder in `raw` has an example value.
@@ -149,6 +172,16 @@ mod tests {
             let filled = template.filled_json(&|_| Some(value.clone()), &[]);
             let read: serde_json::Value = serde_json::from_str(&filled).unwrap();
             prop_assert_eq!(read["text"].as_str().unwrap(), format!("<{value}>"));
+        }
+
+        // No value ends its field of a form, or begins another.
+        #[test]
+        fn no_value_breaks_a_form(value in "[&=+% a]{0,9}|\\PC*") {
+            let template = parsed("To=%2B1&Body={{summary}}").unwrap();
+            template.check_form().unwrap();
+            let filled = template.filled_form(&|_| Some(value.clone()));
+            let read: Vec<_> = form_urlencoded::parse(filled.as_bytes()).into_owned().collect();
+            prop_assert_eq!(read, [("To".into(), "+1".into()), ("Body".into(), value)]);
         }
 
         #[test]

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use super::{ATTEMPT, Attempts, Courier, Failure, http, within};
+use super::{Attempts, Courier, Failure, http};
 use crate::insight::alert::condition::Identity;
 use crate::insight::alert::current::{NotificationCount, Sent};
 use crate::insight::alert::message::for_alertmanager;
@@ -29,7 +29,7 @@ const AT_ONCE: usize = 250;
 
 /// Reports firing alerts to an Alertmanager, for as long as it is polled.
 pub async fn follow(courier: Courier, hook: Hook, firing: watch::Receiver<Arc<Vec<Alert>>>, sent: Arc<Sent>) {
-    let to = Arc::new((courier.server.clone(), hook));
+    let to = Arc::new((courier.clone(), hook));
     let send = |all| {
         let to = Arc::clone(&to);
         async move { post(&to.0, &to.1, all).await }
@@ -63,7 +63,7 @@ async fn keep_reporting<Posting: Future<Output = Result<(), Failure>>>(
     loop {
         let now: BTreeMap<Identity, Alert> = {
             let all = firing.borrow_and_update();
-            let wanted = all.iter().filter(|alert| alert.identity.kind.severity() >= courier.receiver.least);
+            let wanted = all.iter().filter(|alert| courier.receiver.selection.has(alert));
             wanted.map(|alert| (alert.identity.clone(), alert.clone())).collect()
         };
         known.retain(|identity, alert| {
@@ -106,12 +106,14 @@ async fn keep_reporting<Posting: Future<Output = Result<(), Failure>>>(
 }
 
 /// Posts firing and ended alerts.
-async fn post(server: &str, hook: &Hook, all: Vec<Reported>) -> Result<(), Failure> {
+async fn post(courier: &Courier, hook: &Hook, all: Vec<Reported>) -> Result<(), Failure> {
     let time = since_1970();
-    let alerts: Vec<Value> =
-        all.iter().map(|(alert, ended)| for_alertmanager(alert, server, *ended, time)).collect();
+    let alerts: Vec<Value> = all
+        .iter()
+        .map(|(alert, ended)| for_alertmanager(alert, courier.letterhead(), *ended, time))
+        .collect();
     for chunk in alerts.chunks(AT_ONCE) {
-        within(ATTEMPT, http::post(hook, Value::from(chunk).to_string())).await?;
+        http::post(hook, &hook.path, Value::from(chunk).to_string(), None).await?;
     }
     Ok(())
 }
@@ -125,8 +127,8 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::insight::alert::condition::{Kind, Label, Severity};
-    use crate::insight::alert::receiver::{Receiver, Secret, Way};
+    use crate::insight::alert::condition::{Kind, Label};
+    use crate::insight::alert::receiver::{Receiver, Way};
 
     fn alert(node: &str) -> Alert {
         let labels = vec![(Label::Node, node.into())];
@@ -136,17 +138,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_end_is_repeated_for_some_minutes_after_it_was_accepted() {
-        let hook = Hook {
-            is_tls: false,
-            host: "127.0.0.1".into(),
-            port: 9093,
-            path: Secret("/".into()),
-            headers: Vec::new(),
-            token: None,
-            roots: None,
-        };
-        let receiver =
-            Receiver { name: "oncall".into(), least: Severity::Info, way: Way::Alertmanager(hook) };
+        let receiver = Receiver::of_all(Way::Alertmanager(Hook::here()));
         let courier = Courier { receiver: Arc::new(receiver), mailbox: None, server: "test".into() };
         let (fire, firing) = watch::channel(Arc::new(vec![alert("sin-1")]));
         let heard = RefCell::new(Vec::new());

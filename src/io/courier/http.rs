@@ -3,69 +3,67 @@
 use std::convert::Infallible;
 use std::error::Error;
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
+use hyper::Request;
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, HeaderMap, RETRY_AFTER, USER_AGENT};
-use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::{Failure, tls};
+use super::refusal::{self, AFTER_MAX, Response};
+use super::secrets::Secrets;
+use super::{Failure, SAID_MAX, tls, within};
 use crate::base::io_error;
 use crate::insight::alert::condition::one_line;
-use crate::insight::alert::receiver::Hook;
+use crate::insight::alert::receiver::{Hook, Messenger, Secret};
+use crate::io::clock::since_1970;
 
 /// The longest response head, in octets.
 const HEAD_MAX: usize = 64 * 1024;
-/// How much of an error response is read, in octets.
-const BODY_MAX: usize = 4096;
-/// How long the body of an error response may take.
+/// The deadline of one POST.
+const ATTEMPT: Duration = Duration::from_secs(15);
+/// How long the body of a response may take, unless only the body can confirm the delivery.
 const BODY_WITHIN: Duration = Duration::from_secs(2);
 /// The deadline for connecting to one address, and the most addresses of a host that are tried.
 const CONNECT: Duration = Duration::from_secs(3);
 const ADDRESSES_MAX: usize = 4;
-/// The longest pause that a receiver can ask for.
-const AFTER_MAX: Duration = Duration::from_secs(600);
 
-/// Posts a JSON body. A 2xx status is success; redirects are not followed.
-pub(super) async fn post(hook: &Hook, body: String) -> Result<(), Failure> {
-    let request = request(hook, body)?;
-    let stream = connect(&hook.host, hook.port).await?;
-    let response = if hook.is_tls {
-        let stream = tls::handshake(stream, &hook.host, hook.roots.as_deref()).await?;
-        exchange(stream, request).await
-    } else {
-        exchange(stream, request).await
-    };
-    let Answer { status, text, after } = response?;
-    if status.is_success() {
-        return Ok(());
-    }
-    let text = if text.is_empty() { text } else { format!(": {text}") };
-    let words = format!("status {}{text}", status.as_u16());
-    match status {
-        // These concern the message itself. Other errors can be corrected while it waits.
-        StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE | StatusCode::UNPROCESSABLE_ENTITY => {
-            Err(Failure::Lasting(words))
+/// Posts a body to a path of the hook, and judges the response, that of a robot by its `messenger`. Redirects are not followed.
+pub(super) async fn post(
+    hook: &Hook,
+    path: &Secret,
+    body: String,
+    messenger: Option<Messenger>,
+) -> Result<(), Failure> {
+    let request = request(hook, path, body)?;
+    let body_within = if messenger.is_some() || hook.expect.is_some() { ATTEMPT } else { BODY_WITHIN };
+    let mut response = None;
+    let exchanged = async {
+        let stream = connect(&hook.host, hook.port).await?;
+        if hook.is_tls {
+            let stream = tls::handshake(stream, &hook.host, hook.roots.as_deref()).await?;
+            exchange(stream, request, body_within, &mut response).await
+        } else {
+            exchange(stream, request, body_within, &mut response).await
         }
-        _ => Err(match after {
-            Some(after) => Failure::Later(words, after),
-            None => Failure::Passing(words),
-        }),
-    }
+    };
+    let exchanged = within(ATTEMPT, exchanged).await;
+    // A status counts, even if the deadline passes during the body.
+    let Some(response) = response else { return exchanged };
+    refusal::judge(&response, messenger, hook.expect.as_ref(), &Secrets::of_request(hook, path))
 }
 
-fn request(hook: &Hook, body: String) -> Result<Request<Full<Bytes>>, Failure> {
+fn request(hook: &Hook, path: &Secret, body: String) -> Result<Request<Full<Bytes>>, Failure> {
     let host = if hook.host.contains(':') { format!("[{}]", hook.host) } else { hook.host.clone() };
     let usual = if hook.is_tls { 443 } else { 80 };
     let host = if hook.port == usual { host } else { format!("{host}:{}", hook.port) };
-    let mut request = Request::post(&hook.path.0)
+    let mut request = Request::post(&path.0)
         .header(HOST, host)
         .header(CONNECTION, "close")
         .header(USER_AGENT, concat!("steerdns/", env!("CARGO_PKG_VERSION")));
@@ -98,39 +96,32 @@ async fn connect(host: &str, port: u16) -> Result<TcpStream, Failure> {
     Err(failure)
 }
 
-/// A response.
-struct Answer {
-    status: StatusCode,
-    /// The beginning of the body, unless the status is a success.
-    text: String,
-    /// The pause that the receiver asks for.
-    after: Option<Duration>,
+/// The pause that `Retry-After` asks for at the time `now`, since 1970: seconds, or a date (RFC 9110 §10.2.3).
+fn after(headers: &HeaderMap, now: Duration) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    if let Ok(seconds) = text.parse() {
+        return refusal::pause(seconds);
+    }
+    let date = httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    Some(date.saturating_sub(now).min(AFTER_MAX))
 }
 
-/// The seconds of `Retry-After` (RFC 9110 §10.2.3), which Slack sends to clients that exceed its rate.
-fn after(headers: &HeaderMap) -> Option<Duration> {
-    let seconds = headers.get(RETRY_AFTER)?.to_str().ok()?.trim().parse().ok()?;
-    Some(Duration::from_secs(seconds).min(AFTER_MAX))
-}
-
-/// One HTTP/1.1 exchange.
+/// One HTTP/1.1 exchange. Unless it fails, `response` has the head, and as much of the body as came in time.
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<Full<Bytes>>,
-) -> Result<Answer, Failure> {
+    body_within: Duration,
+    response: &mut Option<Response>,
+) -> Result<(), Failure> {
     let mut builder = http1::Builder::new();
     let opened = builder.max_buf_size(HEAD_MAX).handshake(TokioIo::new(stream)).await;
     let (mut asking, connection) = opened.map_err(|error| words(&error))?;
     let answered = async {
-        let response = asking.send_request(request).await.map_err(|error| words(&error))?;
-        let status = response.status();
-        let after = after(response.headers());
-        let text = match status.is_success() {
-            true => String::new(),
-            // The status counts, even if the body does not come.
-            false => timeout(BODY_WITHIN, beginning(response)).await.unwrap_or_default(),
-        };
-        Ok(Answer { status, text, after })
+        let (head, body) = asking.send_request(request).await.map_err(|error| words(&error))?.into_parts();
+        let after = after(&head.headers, since_1970());
+        let response = response.insert(Response { status: head.status.as_u16(), body: Vec::new(), after });
+        let _ = timeout(body_within, read(body, &mut response.body)).await;
+        Ok(())
     };
     // Runs the connection beside the exchange, whose result alone counts.
     let driven = async {
@@ -144,15 +135,13 @@ async fn exchange(
     }
 }
 
-/// The beginning of a body, as one line.
-async fn beginning(response: Response<Incoming>) -> String {
-    let (mut body, mut read) = (response.into_body(), Vec::new());
-    while read.len() < BODY_MAX {
+/// Reads the first [`SAID_MAX`] octets of a body.
+async fn read(mut body: Incoming, read: &mut Vec<u8>) {
+    while read.len() < SAID_MAX {
         let Some(Ok(frame)) = body.frame().await else { break };
         let Some(more) = frame.data_ref() else { continue };
-        read.extend_from_slice(&more[..more.len().min(BODY_MAX - read.len())]);
+        read.extend_from_slice(&more[..more.len().min(SAID_MAX - read.len())]);
     }
-    one_line(String::from_utf8_lossy(&read).trim())
 }
 
 /// Describes an error of hyper in an operator's words.
@@ -183,8 +172,9 @@ mod tests {
             std::future::pending::<()>().await;
         });
         let request = Request::post("/").body(Full::new(Bytes::from("{}"))).unwrap();
-        let answer = exchange(ours, request).await.ok().unwrap();
-        assert_eq!(answer.status, StatusCode::BAD_REQUEST);
+        let mut response = None;
+        exchange(ours, request, BODY_WITHIN, &mut response).await.unwrap();
+        assert_eq!(response.map(|response| (response.status, response.body)), Some((400, b"x".into())));
         receiver.abort();
     }
 
@@ -192,9 +182,13 @@ mod tests {
     fn retry_after_is_read_and_limited() {
         let after = |value: &str| {
             let headers = HeaderMap::from_iter([(RETRY_AFTER, value.parse().unwrap())]);
-            super::after(&headers).map(|after| after.as_secs())
+            super::after(&headers, Duration::from_secs(1_795_000_000)).map(|after| after.as_secs())
         };
         assert_eq!((after("30"), after("86400"), after("soon")), (Some(30), Some(600), None));
-        assert_eq!(super::after(&HeaderMap::new()), None);
+        assert_eq!(
+            (after("Wed, 18 Nov 2026 11:07:00 GMT"), after("2.5"), after("NaN")),
+            (Some(20), Some(2), None)
+        );
+        assert_eq!(super::after(&HeaderMap::new(), Duration::ZERO), None);
     }
 }

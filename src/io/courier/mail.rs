@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::{Failure, tls, within};
 use crate::insight::alert::condition::one_line;
-use crate::insight::alert::message;
+use crate::insight::alert::message::{self, Letterhead};
 use crate::insight::alert::notification::Notification;
 use crate::insight::alert::receiver::{Mail, MailTls};
 
@@ -35,9 +35,9 @@ pub(super) async fn send(
     mail: &Mail,
     to: &str,
     notification: &Notification,
-    server: &str,
+    letterhead: Letterhead<'_>,
 ) -> Result<(), Failure> {
-    let letter = Letter::of(mail, to, notification, server)?;
+    let letter = Letter::of(mail, to, notification, letterhead)?;
     let connection = within(STEP, connected(mail)).await?;
     letter.hand_over(connection).await
 }
@@ -100,12 +100,17 @@ struct Letter {
 }
 
 impl Letter {
-    fn of(mail: &Mail, to: &str, notification: &Notification, server: &str) -> Result<Letter, Failure> {
+    fn of(
+        mail: &Mail,
+        to: &str,
+        notification: &Notification,
+        letterhead: Letterhead<'_>,
+    ) -> Result<Letter, Failure> {
         let mailbox = |address: &str| {
             let read = address.parse::<Mailbox>();
             read.map_err(|error| Failure::Passing(format!("`{address}` is no address: {error}")))
         };
-        let (subject, text) = message::mail(notification, server);
+        let (subject, text) = message::mail(notification, letterhead);
         let (from, to) = (mailbox(&mail.from)?, mailbox(to)?);
         let mut builder = Message::builder().from(from.clone()).subject(one_line(&subject)).message_id(None);
         // Recipients see each other.
@@ -253,7 +258,13 @@ mod tests {
             to: vec!["ana@example.com".into(), "bo@example.com".into()],
         };
         let sent = &message::test(Duration::ZERO)[0];
-        let letter = Letter::of(&mail, "ana@example.com", sent, "test").unwrap();
+        let letter = Letter::of(
+            &mail,
+            "ana@example.com",
+            sent,
+            Letterhead { server: "test", runbook: &Default::default() },
+        )
+        .unwrap();
         let text = String::from_utf8(letter.octets.clone()).unwrap();
         assert!(text.contains("To: ana@example.com, bo@example.com\r\n"), "{text}");
         let outcome = letter.hand_over(connection.await.unwrap()).await;
@@ -309,7 +320,9 @@ mod tests {
     async fn what_is_refused_for_good_is_the_mailbox_or_the_mail_and_not_the_sender() {
         let refused = |failure: Result<(), Failure>| match failure {
             Err(Failure::Lasting(words)) => (true, words),
-            Err(Failure::Passing(words) | Failure::Later(words, _)) => (false, words),
+            Err(Failure::Passing(words) | Failure::Later(words, _) | Failure::Unexplained(words)) => {
+                (false, words)
+            }
             Ok(()) => panic!("it was taken"),
         };
         let (outcome, _) =

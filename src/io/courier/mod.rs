@@ -1,17 +1,25 @@
 //! Delivers alerts to their receivers, with a task for each, so that a dead or slow one delays no other.
 //!
 //! ```text
-//! carry    notifications in order, each retried until it is accepted         (webhooks, mailboxes)
+//! carry    notifications in order, each retried until it is accepted         (webhooks, robots, programs, mailboxes)
 //! follow   the list of firing alerts, at each change and every minute        (Alertmanager)
-//!   deliver   one notification, once
-//!     http    one POST over a fresh connection     tls   its encryption
+//!   pace      waits where a messenger limits the rate
+//!   deliver   one notification; if it is refused, its summary alone
+//!     robot   the request for DingTalk, Feishu or WeCom
+//!     http    one POST over a fresh connection     tls   its encryption     refusal   what the response means
+//!     exec    one run of a program                 secrets   hides ours in what a receiver says
 //!     mail    one mail to one mailbox
 //! ```
 #![allow(clippy::disallowed_methods, reason = "this shell has a clock and sockets of its own")]
 
+mod exec;
 mod follow;
 mod http;
 mod mail;
+mod pace;
+mod refusal;
+mod robot;
+mod secrets;
 mod tls;
 
 use std::fmt;
@@ -24,16 +32,18 @@ use tokio::time::{sleep, timeout};
 
 pub use follow::follow;
 
+use self::pace::Pace;
 use crate::base::lock::locked;
 use crate::insight::alert::current::{NotificationCount, Sent};
-use crate::insight::alert::message::{self, RAW};
+use crate::insight::alert::message::{self, Letterhead, RAW};
 use crate::insight::alert::notification::{Event, Notification};
 use crate::insight::alert::queue::Queue;
 use crate::insight::alert::receiver::{Receiver, Way};
+use crate::insight::alert::template::Escaping;
 use crate::io::clock::since_1970;
 
-/// The deadline of one POST. Mail has its own deadlines.
-const ATTEMPT: Duration = Duration::from_secs(15);
+/// How much of a response's body, or of a program's output, is read, in octets.
+const SAID_MAX: usize = 64 * 1024;
 /// The pauses after consecutive failed attempts. The last one also follows all further failures.
 const WAITS: [Duration; 6] = [
     Duration::from_secs(1),
@@ -53,12 +63,18 @@ pub enum Failure {
     Later(String, Duration),
     /// The receiver will never accept this message.
     Lasting(String),
+    /// The receiver refused, and does not tell whether the message or the settings are the cause. The message is retried, but does not
+    /// hold up others for long.
+    Unexplained(String),
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Failure::Passing(words) | Failure::Later(words, _) | Failure::Lasting(words) => {
+            Failure::Later(words, pause) => {
+                write!(f, "{words} (it asks for a pause of {} s)", pause.as_secs_f64().ceil())
+            }
+            Failure::Passing(words) | Failure::Lasting(words) | Failure::Unexplained(words) => {
                 f.write_str(words)
             }
         }
@@ -81,7 +97,7 @@ impl Courier {
     pub fn all(receiver: &Arc<Receiver>, server: &Arc<str>) -> Vec<Courier> {
         let mailboxes = match &receiver.way {
             Way::Email(mail) => mail.to.iter().map(|to| Some(to.as_str().into())).collect(),
-            Way::Webhook(..) | Way::Alertmanager(_) => vec![None],
+            Way::Webhook(..) | Way::Robot(..) | Way::Exec(_) | Way::Alertmanager(_) => vec![None],
         };
         let courier =
             |mailbox| Courier { receiver: Arc::clone(receiver), mailbox, server: Arc::clone(server) };
@@ -94,6 +110,10 @@ impl Courier {
             Some(mailbox) => format!("{} ({mailbox})", self.receiver.name).into(),
             None => Arc::clone(&self.receiver.name),
         }
+    }
+
+    fn letterhead(&self) -> Letterhead<'_> {
+        Letterhead { server: &self.server, runbook: &self.receiver.runbook }
     }
 }
 
@@ -140,9 +160,14 @@ impl Mailbox {
 pub async fn carry(courier: Courier, mailbox: Arc<Mailbox>, sent: Arc<Sent>) {
     let name = courier.name();
     let mut attempts = Attempts::new(&name);
+    let (mut pace, mut unexplained) = (Pace::of(&courier.receiver.way), Unexplained::default());
     loop {
+        // The wait comes between two looks at the queue, since a notification may be withdrawn meanwhile.
+        mailbox.first().await;
+        pace.turn().await;
         let notification = mailbox.first().await;
-        let ended = match deliver(&courier, &notification).await {
+        let delivered = deliver(&courier, &notification).await;
+        let ended = match delivered.map_err(|failure| unexplained.settle(failure, &notification, &mailbox)) {
             Ok(()) => {
                 sent[NotificationCount::Delivered].bump_shared();
                 attempts.succeeded();
@@ -164,6 +189,25 @@ pub async fn carry(courier: Courier, mailbox: Arc<Mailbox>, sent: Arc<Sent>) {
         };
         if ended {
             mailbox.queue().remove(&notification);
+        }
+    }
+}
+
+/// The notification that was last refused without an explanation, and how often.
+#[derive(Default)]
+struct Unexplained(Option<(Arc<Notification>, usize)>);
+
+impl Unexplained {
+    /// Makes an unexplained refusal a lasting one once it has outlasted all [`WAITS`], some two minutes, and holds up another
+    /// notification: the receiver may well accept that one.
+    fn settle(&mut self, failure: Failure, refused: &Arc<Notification>, mailbox: &Mailbox) -> Failure {
+        let Failure::Unexplained(words) = failure else { return failure };
+        let before =
+            self.0.take().filter(|(last, _)| Arc::ptr_eq(last, refused)).map_or(0, |(_, times)| times);
+        self.0 = Some((Arc::clone(refused), before + 1));
+        match before >= WAITS.len() && mailbox.queue().waiting().nth(1).is_some() {
+            true => Failure::Lasting(words),
+            false => Failure::Unexplained(words),
         }
     }
 }
@@ -192,7 +236,7 @@ impl Attempts {
         self.failed += 1;
         match failure {
             Failure::Later(_, asked) => wait.max(*asked),
-            Failure::Passing(_) | Failure::Lasting(_) => wait,
+            Failure::Passing(_) | Failure::Lasting(_) | Failure::Unexplained(_) => wait,
         }
     }
 
@@ -207,33 +251,114 @@ impl Attempts {
     }
 }
 
-/// Tries to deliver a notification, once.
+/// Tries to deliver a notification. Few services say that a message is too long, so whenever one refuses the message itself, its shorter
+/// forms follow at once.
 ///
 /// # Errors
 /// Why the notification was not accepted, in the receiver's words if it gave any.
 pub async fn deliver(courier: &Courier, notification: &Notification) -> Result<(), Failure> {
-    let Courier { receiver, mailbox, server } = courier;
-    match &receiver.way {
-        Way::Webhook(hook, body) => {
-            let value = |name: &str| message::value(name, notification, server, hook.token.as_ref());
-            within(ATTEMPT, http::post(hook, body.filled_json(&value, &RAW))).await
+    let mut delivered = send(courier, notification).await;
+    // Mail servers refuse mailboxes, and Alertmanager has no summary of several alerts.
+    if matches!(courier.receiver.way, Way::Email(_) | Way::Alertmanager(_)) {
+        return delivered;
+    }
+    let mut last = filled(courier, notification);
+    for shorter in std::iter::successors(message::shorter(notification), message::shorter) {
+        let Err(Failure::Lasting(words) | Failure::Unexplained(words)) = delivered.clone() else { break };
+        // A template without details or summary would be the same request again, and may be the same phone call.
+        let body = filled(courier, &shorter);
+        if body.is_some() && body == last {
+            continue;
         }
+        (last, delivered) = (body, send(courier, &shorter).await);
+        if delivered.is_ok() {
+            let name = courier.name();
+            tracing::warn!(
+                target: "steerdns::courier",
+                receiver = %name, summary = %notification.summary, "{name} took the summary alone, and refused more: {words}"
+            );
+        }
+    }
+    delivered
+}
+
+/// Sends a notification, once.
+async fn send(courier: &Courier, notification: &Notification) -> Result<(), Failure> {
+    let letterhead = courier.letterhead();
+    let body = || filled(courier, notification).unwrap_or_default();
+    match &courier.receiver.way {
+        Way::Webhook(hook, ..) => http::post(hook, &hook.path, body(), None).await,
+        Way::Robot(hook, robot) => {
+            let (path, body) = robot::request(robot, &hook.path, notification, letterhead, since_1970());
+            http::post(hook, &path, body, Some(robot.messenger)).await
+        }
+        Way::Exec(notifier) => exec::run(notifier, body()).await,
         Way::Alertmanager(hook) => {
             let now = since_1970();
             let ended = (notification.event == Event::Resolved).then_some(now);
-            let alert = |alert| message::for_alertmanager(alert, server, ended, now);
+            let alert = |alert| message::for_alertmanager(alert, letterhead, ended, now);
             let alerts: Vec<Value> = notification.alerts.iter().map(alert).collect();
-            within(ATTEMPT, http::post(hook, Value::from(alerts).to_string())).await
+            http::post(hook, &hook.path, Value::from(alerts).to_string(), None).await
         }
-        Way::Email(mail) => match mailbox {
-            Some(to) => mail::send(mail, to, notification, server).await,
+        Way::Email(mail) => match &courier.mailbox {
+            Some(to) => mail::send(mail, to, notification, letterhead).await,
             None => Err(Failure::Lasting("no mailbox is named".into())),
         },
     }
+}
+
+/// The receiver's template, filled with a notification; `None`: it has no template.
+fn filled(courier: &Courier, notification: &Notification) -> Option<String> {
+    let (template, escaping, token) = match &courier.receiver.way {
+        Way::Webhook(hook, template, escaping) => (template, *escaping, hook.token.as_ref()),
+        Way::Exec(notifier) => (&notifier.body, Escaping::Json, None),
+        Way::Robot(..) | Way::Alertmanager(_) | Way::Email(_) => return None,
+    };
+    let value = |name: &str| message::value(name, notification, courier.letterhead(), token);
+    Some(match escaping {
+        Escaping::Json => template.filled_json(&value, &RAW),
+        Escaping::Form => template.filled_form(&value),
+    })
 }
 
 /// Limits an attempt to `allowed`.
 async fn within<T>(allowed: Duration, what: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let late = |_| Err(Failure::Passing(format!("no answer within {} s", allowed.as_secs())));
     timeout(allowed, what).await.unwrap_or_else(late)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unexplained_refusal_is_retried_until_it_holds_up_another_alert() {
+        let [first, second] = message::test(Duration::ZERO).map(Arc::new);
+        let (mailbox, mut unexplained) = (Mailbox::default(), Unexplained::default());
+        let mut is_dropped = |refused| {
+            matches!(
+                unexplained.settle(Failure::Unexplained("no".into()), refused, &mailbox),
+                Failure::Lasting(_)
+            )
+        };
+        mailbox.push(Arc::clone(&first));
+        assert!((0..100).all(|_| !is_dropped(&first)), "alone, it waits for better settings");
+        mailbox.push(Arc::clone(&second));
+        assert!(is_dropped(&first));
+        assert_eq!(
+            (0..100).position(|_| is_dropped(&second)),
+            Some(WAITS.len()),
+            "each has its own attempts"
+        );
+    }
+
+    #[test]
+    fn the_pause_that_a_receiver_asks_for_is_waited_out() {
+        let mut attempts = Attempts::new(&"chat".into());
+        assert_eq!(
+            attempts.failed(&Failure::Later("too many".into(), refusal::AFTER_MAX)),
+            refusal::AFTER_MAX
+        );
+        assert_eq!(attempts.failed(&Failure::Passing("away".into())), WAITS[1]);
+    }
 }

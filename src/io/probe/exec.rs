@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use super::deadline::Deadline;
 use super::fault::Fault;
 use super::{Memory, perfdata};
-use crate::base::processes::Group;
+use crate::base::processes::{Group, PATH};
 use crate::health::check::Exec;
 use crate::health::note::Note;
 use crate::health::target::Aim;
@@ -29,8 +29,7 @@ const OUTPUT_MAX: usize = 4096;
 /// How long to wait for remaining output after the command's end: a process that left its group may hold the pipe open.
 const REST_WITHIN: Duration = Duration::from_millis(100);
 /// The environment of commands, beside [`VARIABLES`](crate::health::check::VARIABLES).
-const ENVIRONMENT: [(&str, &str); 2] =
-    [("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"), ("LC_ALL", "C")];
+const ENVIRONMENT: [(&str, &str); 2] = [("PATH", PATH), ("LC_ALL", "C")];
 
 /// The slots for a check's commands.
 #[derive(Debug)]

@@ -119,12 +119,7 @@ fn judge_json(body: &[u8], wanted: &[(String, Wanted)]) -> Result<(), Fault> {
         let Some(is) = document.pointer(pointer) else {
             return Err(Fault::at("body", format!("no `{pointer}` in the JSON")));
         };
-        let equal = match wanted {
-            Wanted::Text(text) => is.as_str() == Some(text),
-            Wanted::Number(number) => is.as_f64() == Some(*number),
-            Wanted::Flag(flag) => is.as_bool() == Some(*flag),
-        };
-        if !equal {
+        if !wanted.is(is) {
             return Err(Fault::at("body", format!("`{pointer}` is {is}, not {wanted}")));
         }
     }

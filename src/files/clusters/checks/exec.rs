@@ -16,18 +16,25 @@ pub(super) fn exec(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> Exec {
 }
 
 fn command_of(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<String> {
-    let words = value.list(issues);
-    if words.len() > WORDS_MAX {
-        issues.push(Issue::error(value.at.clone(), "`command` has more than 64 words"));
-    }
-    let words = words.iter().enumerate().take(WORDS_MAX);
+    let words = words(value, issues);
+    let words = words.iter().enumerate();
     words
         .filter_map(|(at, word)| if at == 0 { program(word, issues) } else { argument(word, issues) })
         .collect()
 }
 
+/// The words of `command`, as far as it may have them.
+pub(in crate::files) fn words<'d>(value: &Value<'d>, issues: &mut Vec<Issue>) -> Vec<Value<'d>> {
+    let mut words = value.list(issues);
+    if words.len() > WORDS_MAX {
+        issues.push(Issue::error(value.at.clone(), "`command` has more than 64 words"));
+    }
+    words.truncate(WORDS_MAX);
+    words
+}
+
 /// The program, by its absolute path: neither PATH nor the working directory matter.
-fn program(word: &Value<'_>, issues: &mut Vec<Issue>) -> Option<String> {
+pub(in crate::files) fn program(word: &Value<'_>, issues: &mut Vec<Issue>) -> Option<String> {
     let text = word.filled(issues)?;
     if text.starts_with('/') && !text.ends_with('/') {
         return Some(text.into());

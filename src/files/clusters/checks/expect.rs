@@ -40,7 +40,7 @@ fn no_body(at: &At, key: &str, method: HttpMethod, issues: &mut Vec<Issue>) {
 }
 
 /// JSON pointers, and their expected values.
-fn json(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<(String, Wanted)> {
+pub(in crate::files) fn json(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<(String, Wanted)> {
     let entries = value.entries(issues);
     let entry = |entry: &Value<'_>| {
         pointer(entry.key, &entry.key_at, issues)?;
@@ -111,7 +111,7 @@ pub(super) fn load(value: &Value<'_>, method: HttpMethod, issues: &mut Vec<Issue
 }
 
 /// Status codes: `200`, `"200-299"`, or a list of these.
-fn statuses(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<(u16, u16)> {
+pub(in crate::files) fn statuses(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<(u16, u16)> {
     let elements = if value.is_list() { value.list(issues) } else { vec![value.clone()] };
     elements.iter().filter_map(|element| statuses_of(element, issues)).collect()
 }
@@ -129,7 +129,7 @@ fn statuses_of(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<(u16, u16)>
 }
 
 /// Reads `200` or `200-299` as the first and the last status code.
-fn range(text: &str) -> Option<(u16, u16)> {
+pub(in crate::files) fn range(text: &str) -> Option<(u16, u16)> {
     let code = |text: &str| text.trim().parse::<u16>().ok().filter(|code| (100..=599).contains(code));
     let (from, to) = text.split_once('-').unwrap_or((text, text));
     code(from).zip(code(to)).filter(|(from, to)| from <= to)

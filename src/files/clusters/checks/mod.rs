@@ -1,8 +1,8 @@
 //! `[check.…]` of clusters.toml: how nodes are probed.
 
 mod dns;
-mod exec;
-mod expect;
+pub(in crate::files) mod exec;
+pub(in crate::files) mod expect;
 mod http;
 mod icmp;
 mod layers;

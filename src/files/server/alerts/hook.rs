@@ -1,18 +1,19 @@
-//! Receivers of HTTP requests: URL, headers and body.
+//! Receivers of HTTP requests: URL, headers and authentication.
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use super::written::{Url, Word, WrittenWay};
+use super::body::{expect, form_body, json_body, preset, wrong_template};
+use super::robot::robot;
+use super::written::{Content, Url, Word, WrittenWay};
+use crate::files::clusters::checks::expect::{range, statuses};
 use crate::files::document::{Table, Value};
 use crate::files::issue::Issue;
-use crate::files::text::words::{listed, nearest, shown};
-use crate::insight::alert::message::{NAMES, PAGERDUTY, RAW, SLACK, WEBHOOK};
-use crate::insight::alert::template::{Template, Wrong};
+use crate::files::text::words::shown;
+use crate::insight::alert::message::{PAGERDUTY, SLACK, TOKEN};
+use crate::insight::alert::template::{Escaping, Template};
 
-/// The longest `body`, in octets. Those that operators write are far shorter.
-const BODY_OCTETS_MAX: usize = 64 * 1024;
-/// The placeholder of the secret in `token_file`.
-const TOKEN: &str = "token";
+/// The content type with which placeholders are escaped for a form.
+const FORM: &str = "application/x-www-form-urlencoded";
 
 pub(super) fn hook(
     table: &mut Table<'_>,
@@ -26,27 +27,38 @@ pub(super) fn hook(
         None if word == Word::PagerDuty => Some(table.usual("url", |url| parts(url).ok())),
         None => None,
     };
-    let headers = table.take("headers").map(|value| headers(&value, issues)).unwrap_or_default();
-    let body = match word {
-        Word::Webhook => match table.take("body") {
-            Some(value) => Some(body(&value, issues)?),
-            None => Some(preset(WEBHOOK)),
-        },
-        Word::Slack => Some(preset(SLACK)),
-        Word::PagerDuty => Some(preset(PAGERDUTY)),
-        Word::Alertmanager | Word::Email => None,
-    };
-    let (url, mut headers) = (url?, headers);
-    if let Some(file) = token_file.filter(|_| !url.is_tls && !is_here(&url.host)) {
-        let issue = Issue::error(file.key_at.clone(), "a token is not sent without TLS");
-        issues.push(issue.remedy("write `https://` in `url`, or leave `token_file` out"));
+    let mut headers = table.take("headers").map(|value| headers(&value, issues)).unwrap_or_default();
+    let has_authorization = headers.iter().any(|(name, _)| name == "authorization");
+    let user = (word == Word::Webhook).then(|| table.take("user")).flatten();
+    let user = user.and_then(|value| basic_user(&value, has_authorization, issues));
+    let expect = table.table("expect", "`expect`", issues).map(|mut table| {
+        let status = table.take("status").map(|value| statuses(&value, issues));
+        let status = status.unwrap_or_else(|| table.usual("status", |usual| Some(vec![range(usual)?])));
+        expect(table, status, issues)
+    });
+    let content = content(table, word, &headers, issues);
+    let (url, content) = (url?, content?);
+    if !url.is_tls && !is_here(&url.host) {
+        if let Some(file) = token_file {
+            let issue = Issue::error(file.key_at.clone(), "a token is not sent without TLS");
+            issues.push(issue.remedy("write `https://` in `url`, or leave `token_file` out"));
+        } else if let Content::Robot(_, Some(file)) = &content {
+            // Whoever reads a signature can post any text with it for an hour.
+            let issue = Issue::error(file.at.clone(), "a signature is not sent without TLS");
+            issues.push(issue.remedy("write `https://` in `url`"));
+        }
     }
-    let bodies = body.iter().chain(headers.iter().map(|(_, value)| value)).chain([&url.path]);
-    let is_used = bodies.into_iter().any(|template| template.has(TOKEN));
+    let body = if let Content::Body(body, _) = &content { Some(body) } else { None };
+    let templates = body.into_iter().chain(headers.iter().map(|(_, value)| value)).chain([&url.path]);
+    let is_used = templates.into_iter().any(|template| template.has(TOKEN)) || user.is_some();
     match token_file {
         None if is_used => table.missing("token_file", issues),
-        Some(_) if !is_used && headers.iter().any(|(name, _)| name == "authorization") => {
-            let issue = Issue::error(token_file?.key_at.clone(), "the token is used nowhere");
+        Some(file) if !is_used && matches!(content, Content::Robot(..)) => {
+            let issue = Issue::error(file.key_at.clone(), "the token is used nowhere");
+            issues.push(issue.remedy("write `{{token}}` in its place in `url`"));
+        }
+        Some(file) if !is_used && has_authorization => {
+            let issue = Issue::error(file.key_at.clone(), "the token is used nowhere");
             issues.push(issue.remedy("write `{{token}}` in a header, in the body or in the URL"));
         }
         Some(_) if !is_used => {
@@ -54,11 +66,54 @@ pub(super) fn hook(
         }
         _ => {}
     }
-    Some(WrittenWay::Hook { url, headers, body })
+    Some(WrittenWay::Hook { url, headers, user, expect, content })
 }
 
-fn preset(text: &str) -> Template {
-    Template::parse(text, &NAMES).expect("a test parses every preset")
+/// What the requests to a kind of receiver contain.
+fn content(
+    table: &mut Table<'_>,
+    word: Word,
+    headers: &[(String, Template)],
+    issues: &mut Vec<Issue>,
+) -> Option<Content> {
+    let is_form = |(name, value): &(String, Template)| {
+        let value = value.filled(&|_| None);
+        name == "content-type"
+            && value.split(';').next().is_some_and(|own| own.trim().eq_ignore_ascii_case(FORM))
+    };
+    let (body, escaping) = match word {
+        Word::Webhook => match table.take("body") {
+            Some(value) if headers.iter().any(is_form) => form_body(&value, issues)?,
+            value => (json_body(value.as_ref(), issues)?, Escaping::Json),
+        },
+        Word::Slack => (preset(SLACK), Escaping::Json),
+        Word::PagerDuty => (preset(PAGERDUTY), Escaping::Json),
+        Word::Robot(messenger) => {
+            let (robot, secret_file) = robot(table, messenger, issues);
+            return Some(Content::Robot(robot, secret_file));
+        }
+        Word::Alertmanager | Word::Exec | Word::Email => return Some(Content::Alerts),
+    };
+    Some(Content::Body(body, escaping))
+}
+
+/// The user of Basic authentication (RFC 7617 §2).
+fn basic_user(value: &Value<'_>, has_authorization: bool, issues: &mut Vec<Issue>) -> Option<String> {
+    let user = value.filled(issues)?;
+    if user.contains(':') {
+        // Not shown: the password may follow the colon.
+        issues.push(
+            Issue::error(value.at.clone(), "`user` has a colon")
+                .remedy("the password stands in `token_file`"),
+        );
+    } else if has_authorization {
+        let issue = Issue::error(
+            value.key_at.clone(),
+            "`user` makes the header `Authorization`, which `headers` has, too",
+        );
+        issues.push(issue.remedy("leave one of them out"));
+    }
+    Some(user.to_owned())
 }
 
 fn text_with_token(text: &str) -> Template {
@@ -156,39 +211,10 @@ fn headers(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<(String, Template)
     headers
 }
 
-/// The template in `body`. Unlike other strings, it may have line breaks.
-fn body(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Template> {
-    let Some(text) = value.as_text() else {
-        value.text(issues);
-        return None;
-    };
-    if text.len() > BODY_OCTETS_MAX {
-        let what = format!("`body` is longer than {} KiB", BODY_OCTETS_MAX / 1024);
-        issues.push(Issue::error(value.at.clone(), what));
-        return None;
-    }
-    let parsed =
-        Template::parse(text, &NAMES).and_then(|template| template.check_json(&RAW).map(|()| template));
-    parsed.map_err(|wrong| issues.push(wrong_template(value, &wrong, &NAMES))).ok()
-}
-
-fn wrong_template(value: &Value<'_>, wrong: &Wrong, names: &[&str]) -> Issue {
-    let issue = Issue::error(value.at.clone(), format!("`{}`: {wrong}", shown(value.key)));
-    match wrong {
-        Wrong::Unknown(name) => match nearest(name, names.iter().copied()) {
-            Some(near) => issue.remedy(format!("there is `{near}`")),
-            None => issue.remedy(format!("there is {}", listed(names, "and"))),
-        },
-        Wrong::NoJson(_) => issue.remedy(
-            "texts stand between quotes, `\"{{summary}}\"`; `{{alerts}}`, `{{count}}` and `{{firing}}` do not",
-        ),
-        Wrong::Open => issue,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::insight::alert::message::{RAW, WEBHOOK};
 
     #[test]
     fn a_url_is_taken_apart() {

@@ -1,27 +1,41 @@
 //! `[alert]` of steerdns.toml: when alerts are sent, and to whom.
 
+mod body;
+mod exec;
 mod hook;
 mod mail;
+mod robot;
+mod selection;
 mod settle;
 mod written;
 
+use self::body::wrong_template;
+use self::exec::exec;
 use self::hook::hook;
 use self::mail::mail;
+use self::selection::selection;
 pub use self::settle::settle;
 pub use self::written::WrittenAlerts;
 use self::written::{RECEIVERS_MAX, Word, WrittenReceiver, WrittenWay};
 use crate::files::document::{Table, Value};
 use crate::files::issue::{self, Issue};
-use crate::insight::alert::condition::Severity;
-use crate::insight::alert::receiver::MailTls;
+use crate::insight::alert::receiver::{MailTls, Messenger};
+use crate::insight::alert::runbook::{ALERT, Runbook};
+use crate::insight::alert::template::Template;
 use crate::insight::alert::timing::Timing;
 
+/// The longest address of a runbook, in octets: each message has it, and WeCom takes 2048 in all.
+const RUNBOOK_OCTETS_MAX: usize = 512;
 /// The words of `kind`.
-const KINDS: [(&str, Word); 5] = [
+const KINDS: [(&str, Word); 9] = [
     ("alertmanager", Word::Alertmanager),
     ("webhook", Word::Webhook),
     ("slack", Word::Slack),
     ("pagerduty", Word::PagerDuty),
+    ("dingtalk", Word::Robot(Messenger::DingTalk)),
+    ("feishu", Word::Robot(Messenger::Feishu)),
+    ("wecom", Word::Robot(Messenger::WeCom)),
+    ("exec", Word::Exec),
     ("email", Word::Email),
 ];
 
@@ -35,6 +49,7 @@ pub fn alerts(mut table: Table<'_>, issues: &mut Vec<Issue>) -> WrittenAlerts {
     };
     let database_age = table.duration("database_age", issues);
     let measurements_age = table.duration("measurements_age", issues);
+    let runbook = table.take("runbook").and_then(|value| runbook(&value, issues)).unwrap_or_default();
     if let Some(to) = table.peek("to") {
         let count = to.entries(&mut Vec::new()).len();
         if count > RECEIVERS_MAX {
@@ -44,16 +59,31 @@ pub fn alerts(mut table: Table<'_>, issues: &mut Vec<Issue>) -> WrittenAlerts {
     }
     let receivers = table.named("to", issues, receiver);
     table.finish(issues);
-    WrittenAlerts { timing, database_age, measurements_age, receivers }
+    WrittenAlerts { timing, database_age, measurements_age, runbook, receivers }
+}
+
+fn runbook(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Runbook> {
+    let text = value.filled(issues)?;
+    if text.len() > RUNBOOK_OCTETS_MAX {
+        issues.push(Issue::error(
+            value.at.clone(),
+            format!("`runbook` is longer than {RUNBOOK_OCTETS_MAX} octets"),
+        ));
+        return None;
+    }
+    let parsed = Template::parse(text, &[ALERT]).map(|template| Runbook(template.into()));
+    parsed.map_err(|wrong| issues.push(wrong_template(value, &wrong, &[ALERT]))).ok()
 }
 
 fn receiver(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenReceiver> {
     let name = value.label("receiver", issues).value;
     let mut table = value.named("receiver", issues)?;
     let kind = table.kind(&KINDS, issues);
-    let least = table.word("severity", &Severity::ALL, issues);
+    let (selection, regions) = selection(&mut table, issues);
+    // Alertmanager decides that for each of its own receivers.
+    let gets_ends = kind == Some(Word::Alertmanager) || table.flag("send_resolved", issues);
     let told = issues.len();
-    let roots_value = table.take("roots");
+    let roots_value = (kind != Some(Word::Exec)).then(|| table.take("roots")).flatten();
     let roots = roots_value.as_ref().and_then(|value| value.path(issues));
     let (token, way) = match kind {
         Some(Word::Email) => {
@@ -61,6 +91,7 @@ fn receiver(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenReceive
             let way = mail(&mut table, password.is_some(), issues);
             (password, way)
         }
+        Some(Word::Exec) => (None, exec(&mut table, issues)),
         Some(word) => {
             table.refuse(
                 "password_file",
@@ -86,5 +117,5 @@ fn receiver(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenReceive
         let what = format!("`roots` do nothing {without}: nothing is encrypted");
         issues.push(Issue::warning(value.key_at, what));
     }
-    Some(WrittenReceiver { name, least, token, roots, way })
+    Some(WrittenReceiver { name, selection, regions, gets_ends, token, roots, way })
 }

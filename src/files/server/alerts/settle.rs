@@ -5,11 +5,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::written::{Url, WrittenAlerts, WrittenWay};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use super::exec::environment;
+use super::written::{Content, Url, WrittenAlerts, WrittenReceiver, WrittenWay};
 use crate::files::document::Written;
 use crate::files::issue::{At, Issue};
 use crate::files::text::words::shown;
-use crate::insight::alert::receiver::{Alerting, Hook, Mail, Receiver, Secret, Way};
+use crate::insight::alert::receiver::{Alerting, Hook, Mail, Notifier, Receiver, Robot, Secret, Way};
 use crate::insight::alert::template::Template;
 
 /// The longest secret, in octets.
@@ -23,36 +27,85 @@ pub fn settle(
 ) -> Alerting {
     let mut receivers = BTreeMap::new();
     for receiver in &written.receivers {
-        let is_password = matches!(receiver.way, WrittenWay::Mail { .. });
-        let token = match receiver.token.as_ref().map(|path| secret(path, is_password, file, issues)) {
-            Some(None) => continue,
-            read => read.flatten(),
-        };
-        let roots = match receiver.roots.as_ref().map(|path| roots(path, file, issues)) {
-            Some(None) => continue,
-            read => read.flatten(),
-        };
-        let way = match receiver.way.clone() {
-            WrittenWay::Hook { url, headers, body } => {
-                let value = |_: &str| token.as_ref().map(|token| token.0.clone());
-                let secret = |template: &Template| Secret(template.filled(&value));
-                let headers = headers.iter().map(|(name, value)| (name.clone(), secret(value))).collect();
-                let mut path = secret(&url.path);
-                if body.is_none() {
-                    let (own, query) = path.0.split_at(path.0.find('?').unwrap_or(path.0.len()));
-                    path.0 = format!("{}/api/v2/alerts{query}", own.trim_end_matches('/'));
-                }
-                let Url { is_tls, host, port, .. } = url;
-                let hook = Hook { is_tls, host, port, path, headers, token, roots };
-                body.map_or_else(|| Way::Alertmanager(hook.clone()), |body| Way::Webhook(hook.clone(), body))
-            }
-            WrittenWay::Mail { mail, user } => Way::Email(Mail { login: user.zip(token), roots, ..mail }),
-        };
-        let name = Arc::clone(&receiver.name);
-        receivers.insert(Arc::clone(&name), Arc::new(Receiver { name, least: receiver.least, way }));
+        let Some(way) = way(receiver, file, issues) else { continue };
+        let WrittenReceiver { name, selection, gets_ends, .. } = receiver.clone();
+        let runbook = written.runbook.clone();
+        receivers.insert(Arc::clone(&name), Arc::new(Receiver { name, selection, gets_ends, runbook, way }));
     }
     let WrittenAlerts { timing, database_age, measurements_age, .. } = *written;
     Alerting { timing, database_age, measurements_age, receivers }
+}
+
+/// The way to a receiver, with the contents of its files; `None`: one of them is unusable.
+fn way(
+    receiver: &WrittenReceiver,
+    file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
+    issues: &mut Vec<Issue>,
+) -> Option<Way> {
+    let is_password = matches!(receiver.way, WrittenWay::Mail { .. });
+    let token = if_named(&receiver.token, |path| secret(path, is_password, file, issues))?;
+    let roots = if_named(&receiver.roots, |path| roots(path, file, issues))?;
+    Some(match receiver.way.clone() {
+        WrittenWay::Hook { url, headers, user, expect, content } => {
+            let value = |_: &str| token.as_ref().map(|token| token.0.clone());
+            let filled = |template: &Template| Secret(template.filled(&value));
+            let mut headers: Vec<_> =
+                headers.iter().map(|(name, value)| (name.clone(), filled(value))).collect();
+            if let Some((user, Secret(password))) = user.zip(token.as_ref()) {
+                let basic = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
+                headers.push(("authorization".into(), Secret(basic)));
+            }
+            let path = filled(&url.path);
+            let Url { is_tls, host, port, .. } = url;
+            let hook = Hook { is_tls, host, port, path, headers, token, roots, expect };
+            match content {
+                Content::Alerts => {
+                    let path = &hook.path.0;
+                    let (own, query) = path.split_at(path.find('?').unwrap_or(path.len()));
+                    let path = Secret(format!("{}/api/v2/alerts{query}", own.trim_end_matches('/')));
+                    Way::Alertmanager(Hook { path, ..hook })
+                }
+                Content::Body(body, escaping) => Way::Webhook(hook, body, escaping),
+                Content::Robot(robot, secret_file) => {
+                    let secret = if_named(&secret_file, |path| secret(path, false, file, issues))?;
+                    Way::Robot(hook, Robot { secret, ..robot })
+                }
+            }
+        }
+        WrittenWay::Exec { notifier, env_file } => {
+            let environment = if_named(&env_file, |path| {
+                environment(&text(path, file, issues)?).map_err(|what| issues.push(wrong(path, &what))).ok()
+            })?;
+            Way::Exec(Notifier { environment: environment.unwrap_or_default(), ..notifier })
+        }
+        WrittenWay::Mail { mail, user } => Way::Email(Mail { login: user.zip(token), roots, ..mail }),
+    })
+}
+
+/// What `read` makes of a file, if one is named; `None`: one is named, and unusable.
+fn if_named<T>(
+    path: &Option<Written<PathBuf>>,
+    read: impl FnOnce(&Written<PathBuf>) -> Option<T>,
+) -> Option<Option<T>> {
+    path.as_ref().map_or(Some(None), |path| read(path).map(Some))
+}
+
+/// The error that a file is not as it must be.
+fn wrong(path: &Written<PathBuf>, what: &str) -> Issue {
+    Issue::error(path.at.clone(), format!("`{}` {what}", shown(&path.value.to_string_lossy())))
+}
+
+/// The text of a file, without the byte order mark that editors of Windows write.
+fn text(
+    path: &Written<PathBuf>,
+    file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
+    issues: &mut Vec<Issue>,
+) -> Option<String> {
+    let Ok(text) = String::from_utf8(octets(path, file, issues)?) else {
+        issues.push(wrong(path, "is not text").remedy("save it as UTF-8"));
+        return None;
+    };
+    Some(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 /// A secret, alone in its file.
@@ -62,13 +115,11 @@ fn secret(
     file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
     issues: &mut Vec<Issue>,
 ) -> Option<Secret> {
-    let octets = octets(path, file, issues)?;
+    let text = text(path, file, issues)?;
     let mut wrong = |what: &str| {
-        let path_shown = shown(&path.value.to_string_lossy());
-        issues.push(Issue::error(path.at.clone(), format!("`{path_shown}` {what}")));
+        issues.push(wrong(path, what));
         None
     };
-    let Ok(text) = String::from_utf8(octets) else { return wrong("is not text") };
     match text.trim() {
         "" => wrong("is empty"),
         text if text.len() > SECRET_OCTETS_MAX => wrong("is too long for a secret"),
@@ -89,8 +140,7 @@ fn roots(
     let pem = octets(path, file, issues)?;
     let mark = b"-----BEGIN CERTIFICATE-----";
     if !pem.windows(mark.len()).any(|window| window == mark) {
-        let what = format!("`{}` holds no certificate", shown(&path.value.to_string_lossy()));
-        issues.push(Issue::error(path.at.clone(), what).remedy("PEM, as openssl writes it"));
+        issues.push(wrong(path, "holds no certificate").remedy("PEM, as openssl writes it"));
         return None;
     }
     Some(pem.into())

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::files::document::Written;
-use crate::insight::alert::condition::Severity;
-use crate::insight::alert::receiver::Mail;
-use crate::insight::alert::template::Template;
+use crate::insight::alert::receiver::{Acceptance, Mail, Messenger, Notifier, Robot};
+use crate::insight::alert::runbook::Runbook;
+use crate::insight::alert::selection::Selection;
+use crate::insight::alert::template::{Escaping, Template};
 use crate::insight::alert::timing::Timing;
 
 /// The most receivers, and the most recipients of one mail.
@@ -19,20 +20,36 @@ pub struct WrittenAlerts {
     pub(super) timing: Timing,
     pub(super) database_age: Duration,
     pub(super) measurements_age: Duration,
+    pub(super) runbook: Runbook,
     pub(super) receivers: Vec<WrittenReceiver>,
 }
 
 impl WrittenAlerts {
-    /// The files of tokens and passwords.
+    /// The files of tokens, passwords, keys of signatures, and the variables of programs.
     pub fn secret_files(&self) -> impl Iterator<Item = &Written<PathBuf>> {
-        self.receivers.iter().filter_map(|receiver| receiver.token.as_ref())
+        self.receivers.iter().flat_map(|receiver| {
+            let other = match &receiver.way {
+                WrittenWay::Hook { content: Content::Robot(_, file), .. }
+                | WrittenWay::Exec { env_file: file, .. } => file.as_ref(),
+                _ => None,
+            };
+            receiver.token.iter().chain(other)
+        })
+    }
+
+    /// The regions that receivers choose.
+    pub fn regions(&self) -> impl Iterator<Item = &Written<Arc<str>>> {
+        self.receivers.iter().flat_map(|receiver| &receiver.regions)
     }
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct WrittenReceiver {
     pub(super) name: Arc<str>,
-    pub(super) least: Severity,
+    pub(super) selection: Selection,
+    /// The regions of `selection`, with their places.
+    pub(super) regions: Vec<Written<Arc<str>>>,
+    pub(super) gets_ends: bool,
     /// The file of the secret that replaces `{{token}}`, or of the password.
     pub(super) token: Option<Written<PathBuf>>,
     pub(super) roots: Option<Written<PathBuf>>,
@@ -41,8 +58,32 @@ pub(super) struct WrittenReceiver {
 
 #[derive(Clone, Debug)]
 pub(super) enum WrittenWay {
-    Hook { url: Url, headers: Vec<(String, Template)>, body: Option<Template> },
-    Mail { mail: Mail, user: Option<String> },
+    /// With a `user`, the token is the password of Basic authentication.
+    Hook {
+        url: Url,
+        headers: Vec<(String, Template)>,
+        user: Option<String>,
+        expect: Option<Acceptance>,
+        content: Content,
+    },
+    Exec {
+        notifier: Notifier,
+        env_file: Option<Written<PathBuf>>,
+    },
+    Mail {
+        mail: Mail,
+        user: Option<String>,
+    },
+}
+
+/// What the requests to a hook contain.
+#[derive(Clone, Debug)]
+pub(super) enum Content {
+    /// The list of firing alerts, for Alertmanager.
+    Alerts,
+    Body(Template, Escaping),
+    /// A text for a robot, and the file of its secret.
+    Robot(Robot, Option<Written<PathBuf>>),
 }
 
 /// The kinds of receivers.
@@ -52,6 +93,8 @@ pub(super) enum Word {
     Webhook,
     Slack,
     PagerDuty,
+    Robot(Messenger),
+    Exec,
     Email,
 }
 
