@@ -111,7 +111,7 @@ impl Explain {
         }
         let places = places.unwrap_or_else(Places::nothing);
         let snapshot = foreseen(&plan, dead, &places, PEAK, now);
-        let located = |address| Ok((geography.known(address), *places.at(address)));
+        let located = |address| Ok(geography.vicinity(address, &places));
         let explanation = asked.explain(&snapshot, located, &[], now)?;
         Ok(asked.shown(&explanation))
     }

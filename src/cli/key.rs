@@ -1,6 +1,5 @@
 //! `steerdns key`
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -8,15 +7,14 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use super::table::{age, is_coloured, lines};
-use super::{Config, failed, keeper, print, wait};
+use super::{Config, failed, keeper, key_files, print, wait};
 use crate::dns::dnssec::key::{DnssecKey, DsDigest, KSK, ZSK};
-use crate::dns::dnssec::key_file::{ds_text, public_text, read_private, read_public};
+use crate::dns::dnssec::key_file::{ds_text, public_text};
 use crate::dns::dnssec::roll::{self, Parent};
 use crate::dns::dnssec::signer::{HeldKey, SigningPolicy};
 use crate::dns::wire::name::Name;
 use crate::files::server::ServerFile;
 use crate::io::clock::since_1970;
-use crate::io::load::disk::whole;
 use crate::io::load::without_geography;
 use crate::io::probe::parent::ds;
 use crate::io::state::{KEYS, read_keys, write_key};
@@ -48,11 +46,14 @@ enum Deed {
         #[command(flatten)]
         of: Of,
     },
-    /// Takes over the keys of zones from BIND, Knot or another server that writes `K….key` and `K….private`: all of a zone at once
+    /// Takes over the keys of zones from BIND (`K….key` and `K….private`), Knot (PEM) or another server: all of a zone at once
     Import {
-        /// The `.private` files; each `.key` is beside it
+        /// The private keys: `.private` files, each with its `.key` beside it; with --dnskey also PEM files
         #[arg(value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
+        /// The DNSKEY records to take over, as `dig ZONE DNSKEY` prints them: they tell the zone and the role of each key
+        #[arg(long, value_name = "FILE")]
+        dnskey: Option<PathBuf>,
         #[command(flatten)]
         config: Config,
     },
@@ -92,7 +93,7 @@ impl KeyCommand {
             Deed::List { of } => of.zones().and_then(|zones| list(&zones)),
             Deed::Ds { of } => of.zone().and_then(|zone| for_parent(&zone)),
             Deed::Generate { of } => of.zone().and_then(|zone| generate(&zone)),
-            Deed::Import { files, config } => import(&files, &config),
+            Deed::Import { files, dnskey, config } => import(&files, dnskey.as_deref(), &config),
             Deed::Roll { data, of } => of.zone().and_then(|zone| begin(&zone, data)),
         };
         match words {
@@ -245,21 +246,14 @@ fn generate(zone: &Zone) -> Result<String, String> {
     ))
 }
 
-fn import(files: &[PathBuf], config: &Config) -> Result<String, String> {
+fn import(files: &[PathBuf], dnskey: Option<&Path>, config: &Config) -> Result<String, String> {
     let (server, plan) = read(config)?;
-    let text = |path: &Path| {
-        let octets = whole(path).map_err(|error| format!("`{}` cannot be read: {error}", path.display()))?;
-        String::from_utf8(octets).map_err(|_| format!("`{}` is not UTF-8 text", path.display()))
-    };
+    let mut words = String::new();
     // All key files are checked before one is written.
-    let mut keys: BTreeMap<Name, Vec<HeldKey>> = BTreeMap::new();
-    for private in files {
-        let wrong = |path: &Path, what: String| format!("`{}` {what}", path.display());
-        let beside = private.with_extension("key");
-        let (origin, public) = read_public(&text(&beside)?).map_err(|what| wrong(&beside, what))?;
-        let (key, times) = read_private(&text(private)?, public).map_err(|what| wrong(private, what))?;
-        keys.entry(origin).or_default().push(HeldKey { key: Arc::new(key), times });
-    }
+    let keys = match dnskey {
+        Some(records) => key_files::matched(files, records, &mut words)?,
+        None => key_files::pairs(files)?,
+    };
     let state = keeper(&server)?;
     for (origin, new) in &keys {
         let name = |held: &HeldKey| (held.key.tag(), held.key.public().algorithm);
@@ -274,7 +268,6 @@ fn import(files: &[PathBuf], config: &Config) -> Result<String, String> {
             ));
         }
     }
-    let mut words = String::new();
     let now = since_1970().as_secs();
     for (origin, mut new) in keys {
         let is_known = |held: &HeldKey| new.iter().any(|new| new.key.public() == held.key.public());

@@ -23,6 +23,7 @@ mod explain;
 mod fleet;
 mod import;
 mod key;
+mod key_files;
 mod learn;
 mod learn_logs;
 mod nodes;

@@ -7,8 +7,7 @@ use crate::dns::wire::lowered::Lowered;
 use crate::dns::wire::query::{self, BUFFER_MIN};
 use crate::health::quality::Ways;
 use crate::insight::explain::{Beside, explain};
-use crate::places::geo::place::Place;
-use crate::places::geo::sources::Known;
+use crate::places::geo::vicinity::Vicinity;
 use crate::serving::answer::respond::why_route;
 use crate::serving::answer::worker::Why;
 use crate::serving::snapshot::Snapshot;
@@ -23,7 +22,7 @@ pub fn why(
     peer: IpAddr,
     now: Instant,
     ways: &[Ways],
-    known: impl Fn(IpAddr) -> Result<(Vec<Known>, Place), String>,
+    known: impl Fn(IpAddr) -> Result<Vicinity, String>,
 ) -> Option<Why> {
     let mut message = query.to_vec();
     message.resize(query.len().max(BUFFER_MIN), 0);
@@ -33,8 +32,8 @@ pub fn why(
     let route = plan.route(why_route(plan, &name)?);
     let subnet = asked.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
     let told = known(plan.client(route, subnet, peer).address);
-    let known = told.as_ref().ok().map(|(known, place)| (&known[..], place));
-    let mut explanation = explain(snapshot, route, subnet, peer, now, &Beside { known, ways, unix: None });
+    let vicinity = told.as_ref().ok();
+    let mut explanation = explain(snapshot, route, subnet, peer, now, &Beside { vicinity, ways, unix: None });
     explanation.unknown = told.err().unwrap_or_default();
     Some(Why { lines: explanation.short(), scope: explanation.scope })
 }

@@ -9,8 +9,7 @@ use crate::health::quality::Ways;
 use crate::insight::explain::{Beside, Explanation, explain};
 use crate::io::clock::since_1970;
 use crate::places::cluster::Family;
-use crate::places::geo::place::Place;
-use crate::places::geo::sources::Known;
+use crate::places::geo::vicinity::Vicinity;
 use crate::serving::snapshot::Snapshot;
 
 /// A query whose answer is to be explained.
@@ -72,7 +71,7 @@ impl Asked {
     pub fn explain(
         &self,
         snapshot: &Snapshot,
-        located: impl FnOnce(IpAddr) -> Result<(Vec<Known>, Place), String>,
+        located: impl FnOnce(IpAddr) -> Result<Vicinity, String>,
         ways: &[Ways],
         now: Instant,
     ) -> Result<Explanation, String> {
@@ -81,8 +80,7 @@ impl Asked {
         let subnet = self.client.and_then(|(address, bits)| Subnet::new(address, bits));
         let client = plan.client(route, subnet.as_ref(), self.resolver);
         let located = located(client.address);
-        let known = located.as_ref().ok().map(|(known, place)| (&known[..], place));
-        let beside = Beside { known, ways, unix: Some(since_1970()) };
+        let beside = Beside { vicinity: located.as_ref().ok(), ways, unix: Some(since_1970()) };
         let explanation = explain(snapshot, route, subnet.as_ref(), self.resolver, now, &beside);
         Ok(Explanation { unknown: located.err().unwrap_or_default(), ..explanation })
     }

@@ -4,11 +4,12 @@ use super::exact::Runs;
 use super::marks::{ends, prefixes};
 use super::rules::Policy;
 use crate::places::cluster::Family;
+use crate::places::geo::vicinity::{CELL_BITS_V4, CELL_BITS_V6};
 
 /// The longest IPv4 tile, and the longest client subnet that RFC 7871 §11.1 recommends.
-pub const TILE_BITS_V4: u8 = 24;
+pub const TILE_BITS_V4: u8 = CELL_BITS_V4;
 /// The longest IPv6 tile.
-pub const TILE_BITS_V6: u8 = 56;
+pub const TILE_BITS_V6: u8 = CELL_BITS_V6;
 /// How far to shift an IPv4 address to get its cell.
 pub(super) const SHIFT_V4: u32 = 32 - TILE_BITS_V4 as u32;
 /// How far to shift an IPv6 address to get its cell.

@@ -69,7 +69,7 @@ const DOORS: &[(&str, &[&str])] = &[
     ("crc32fast::", &["probe", "load"]),
     ("hashbrown::", &["dnssec", "geo", "steering", "zone", "files"]),
     ("sha2::", &["wire", "backup", "dnssec"]),
-    ("tar::", &["backup"]),
+    ("tar::", &["backup", "load"]),
     ("sd_notify::", &["cli"]),
     ("siphasher::", &["wire", "steering", "load", "health", "fleet"]),
     ("base64::", &["courier", "files", "admin", "fleet", "dnssec", "net"]),

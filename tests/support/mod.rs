@@ -22,6 +22,7 @@ pub mod probing;
 pub mod programs;
 pub mod pulse;
 pub mod questions;
+pub mod saved;
 pub mod scenario;
 pub mod schema;
 pub mod served;

@@ -11,6 +11,7 @@
 
 pub mod key;
 pub mod key_file;
+pub mod pem;
 pub mod roll;
 pub mod rrset;
 pub mod signatures;

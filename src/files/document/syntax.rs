@@ -10,6 +10,7 @@ use toml::de::{DeTable, DeValue, Error};
 use crate::files::issue::{At, Issue, Source};
 use crate::files::keys::holds_secret;
 use crate::files::text::lines::Lines;
+use crate::files::text::lookalikes::Lookalike;
 use crate::files::text::words::{shown, without_query};
 
 /// The most errors of syntax that are reported of one file: with more it is no TOML at all.
@@ -143,6 +144,20 @@ fn bare_word(line: &str) -> Option<&str> {
     (is_curly && !word.contains('"') || is_word && !["true", "false"].contains(&word)).then_some(word)
 }
 
+/// The first character of a line that nobody can see, outside of strings and comments. The parser reports control characters itself.
+fn unseen(line: &str) -> Option<(char, Lookalike)> {
+    let mut at = 0;
+    while let Some(character) = line.get(at..)?.chars().next() {
+        let like = Lookalike::of(character).filter(|like| like.is_unseen() && !character.is_control());
+        // A byte order mark may begin the file.
+        if let Some(like) = like.filter(|_| at > 0 || character != '\u{feff}') {
+            return Some((character, like));
+        }
+        at += if "\"'#".contains(character) { unread(&line.as_bytes()[at..]) } else { character.len_utf8() };
+    }
+    None
+}
+
 /// What a remedy may repeat of the value at an offset: nothing where its key is unknown, or where the key, one around it or the table may
 /// hold a secret.
 fn repeated<'t>(text: &str, at: usize, value: &'t str) -> Cow<'t, str> {
@@ -178,6 +193,10 @@ fn issue(source: &Arc<Source>, lines: &Lines<'_>, root: &DeTable<'_>, error: &Er
             Some(first) => issue.also(At { source: source.clone(), span: first }, "first written here"),
             None => issue,
         };
+    }
+    if let Some((character, like)) = unseen(lines.line(lines.index(span.start))) {
+        let what = format!("this is not TOML: the line has {}", like.named(character));
+        return Issue::error(at, what).remedy(like.remedy());
     }
     if let Some(word) = address(&source.text, span.start) {
         let issue = Issue::error(at, "this is not TOML: an address stands in quotes");

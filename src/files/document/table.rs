@@ -245,6 +245,8 @@ impl<'d> Table<'d> {
             let issue = Issue::error(at, format!("`{}` is not a key{of}", shown(name)));
             issues.push(if !self.title.is_empty() && self.document.root.all().any(|key| key.name == name) {
                 issue.remedy("it stands at the beginning of the file, above the first `[table]`")
+            } else if let Some(files) = files_with(name).filter(|_| self.title.is_empty()) {
+                issue.remedy(format!("it belongs into {files}"))
             } else if let Some(meant) = nearest(name, known.iter().copied()) {
                 issue.remedy(format!("there is `{meant}`"))
             } else {
@@ -252,6 +254,13 @@ impl<'d> Table<'d> {
             });
         }
     }
+}
+
+/// The files that have a key at their top, as a sentence lists them; `None`: none has.
+fn files_with(name: &str) -> Option<String> {
+    let files = keys::FILES.iter().filter(|file| file.root.all().any(|key| key.name == name));
+    let files: Vec<&str> = files.map(|file| file.name).collect();
+    (!files.is_empty()).then(|| listed(&files, "or"))
 }
 
 /// The keys that a value of this form may have, if it is a table.

@@ -38,7 +38,13 @@ pub fn issues(issues: &[Issue], format: Format) -> String {
     let mut places = Places::default();
     let mut out = String::new();
     let sorted = sorted(issues);
-    for issue in sorted.iter().take(SHOWN_MAX) {
+    // Notes about the first files must not hide an error in the last one.
+    let mut notes =
+        SHOWN_MAX.saturating_sub(sorted.iter().filter(|issue| issue.severity > Severity::Note).count());
+    let has_room = |issue: &&&Issue| {
+        issue.severity > Severity::Note || notes.checked_sub(1).map(|left| notes = left).is_some()
+    };
+    for issue in sorted.iter().filter(has_room).take(SHOWN_MAX) {
         match format {
             Format::Full => full(issue, &mut places, &Renderer::plain(), &mut out),
             Format::Coloured => full(issue, &mut places, &Renderer::styled(), &mut out),

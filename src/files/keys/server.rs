@@ -311,12 +311,17 @@ static COOKIES: Table = Table::of(&[
 ]);
 
 static KEY: Table = Table::of(&[
-    key("algorithm", Word(&words(&Algorithm::ALL)), "hmac-sha256", "The algorithm of the signatures."),
+    key(
+        "algorithm",
+        Word(&words(&Algorithm::ALL)),
+        "hmac-sha256",
+        "The algorithm of the signatures. Without this key, the one that `secret_file` names comes before the default.",
+    ),
     unless(
         "secret_file",
         &["secret"],
         Text("path", "sin.key"),
-        "The file of the secret: base64, or the output of `tsig-keygen`.",
+        "The file of the secret: base64, or the output of `tsig-keygen` or `keymgr -t`.",
     ),
     unless(
         "secret",

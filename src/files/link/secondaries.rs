@@ -1,12 +1,13 @@
 //! TSIG keys with their secrets, the secrets of DNS cookies, and the secondaries of each zone.
 
 use std::collections::HashMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::world::{World, WrittenZone};
 use crate::dns::wire::cookie::SECRET_OCTETS;
 use crate::dns::wire::name::Name;
-use crate::dns::wire::tsig::TsigKey;
+use crate::dns::wire::tsig::{Algorithm, TsigKey};
 use crate::dns::zone::record::rtype;
 use crate::files::document::Written;
 use crate::files::issue::Issue;
@@ -26,21 +27,62 @@ pub(super) fn keys(world: &World, issues: &mut Vec<Issue>) -> Vec<Arc<TsigKey>> 
         }
     }
     let key = |written: &WrittenKey| {
-        let secret = match &written.secret {
-            WrittenSecret::Here(octets) => octets.clone(),
-            WrittenSecret::Unread => Vec::new(),
-            WrittenSecret::File(path) => match world.includes.secrets.get(&path.value) {
-                Some(octets) => secrets::key_file(octets).unwrap_or_else(|wrong| {
-                    let what = format!("`{}` {wrong}", shown(&path.value.to_string_lossy()));
-                    issues.push(Issue::error(path.at.clone(), what));
-                    Vec::new()
-                }),
-                None => Vec::new(),
-            },
+        let (algorithm, secret) = match &written.secret {
+            WrittenSecret::Here(octets) => (written.algorithm, octets.clone()),
+            WrittenSecret::Unread => (written.algorithm, Vec::new()),
+            WrittenSecret::File(path) => {
+                let read = world
+                    .includes
+                    .secrets
+                    .get(&path.value)
+                    .and_then(|octets| in_file(written, path, octets, issues));
+                read.unwrap_or((written.algorithm, Vec::new()))
+            }
         };
-        Arc::new(TsigKey::new(written.name.value.clone(), written.algorithm, &secret))
+        Arc::new(TsigKey::new(written.name.value.clone(), algorithm, &secret))
     };
     world.server.keys.iter().map(key).collect()
+}
+
+/// The algorithm and the secret of a key whose `secret_file` holds `octets`. Notes where the file and steerdns.toml differ: the other side
+/// most often reads the same file, and would refuse each signature.
+fn in_file(
+    written: &WrittenKey,
+    path: &Written<PathBuf>,
+    octets: &[u8],
+    issues: &mut Vec<Issue>,
+) -> Option<(Algorithm, Vec<u8>)> {
+    let (file, own) = (shown(&path.value.to_string_lossy()), &written.name.value);
+    let read = secrets::key_file(octets, own);
+    let read =
+        read.map_err(|wrong| issues.push(Issue::error(path.at.clone(), format!("`{file}` {wrong}")))).ok()?;
+    if let Some(name) = read.name.filter(|name| name != own) {
+        let note = Issue::note(
+            written.name.at.clone(),
+            format!("the key is `{own}` here, and `{name}` in `{file}`"),
+        );
+        issues.push(note.remedy("both sides must use the same name"));
+    }
+    let Some(named) = read.algorithm else { return Some((written.algorithm, read.secret)) };
+    let known = Algorithm::ALL.into_iter().find(|(word, _)| *word == named.trim_end_matches('.'));
+    let remedy = match known {
+        Some((_, algorithm)) if written.algorithm_at.is_none() || algorithm == written.algorithm => {
+            return Some((algorithm, read.secret));
+        }
+        Some(_) => "leave out `algorithm`: that of the file then holds".into(),
+        None => {
+            format!("steerdns has {}: make a new key", listed(&Algorithm::ALL.map(|(word, _)| word), "and"))
+        }
+    };
+    // What follows `algorithm` in a damaged file may be the secret.
+    let named =
+        if named.starts_with("hmac-") { format!("`{}`", shown(&named)) } else { "another algorithm".into() };
+    let (used, _) = Algorithm::ALL.into_iter().find(|(_, algorithm)| *algorithm == written.algorithm)?;
+    let at = written.algorithm_at.clone().unwrap_or_else(|| path.at.clone());
+    issues.push(
+        Issue::note(at, format!("`{file}` names {named}, but the key is used with `{used}`")).remedy(remedy),
+    );
+    Some((written.algorithm, read.secret))
 }
 
 /// The secrets of DNS cookies. Empty if cookies are disabled, or if `secret_file` is not set, missing or invalid.

@@ -30,6 +30,6 @@ pub fn stem_of(zone: &Name) -> String {
 pub struct Disk<'a> {
     /// The octets of a file.
     pub file: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
-    /// The names of the files in a directory, in any order.
+    /// The names of the files in a directory, in any order. Where a disk lists its other entries, too, a `/` ends their names.
     pub names: &'a dyn Fn(&Path) -> io::Result<Vec<String>>,
 }

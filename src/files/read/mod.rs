@@ -8,6 +8,7 @@
 
 pub mod content;
 pub(super) mod disk;
+mod naming;
 pub(super) mod secrets;
 pub(super) mod strays;
 
@@ -33,6 +34,7 @@ use crate::files::tables::{csv, rtt};
 use crate::files::text::idn;
 use crate::files::text::lines::unended;
 use crate::files::text::networks;
+use crate::files::text::packed::Packing;
 use crate::files::text::words::shown;
 use crate::files::zone::octets;
 use crate::places::cluster::ClusterId;
@@ -65,18 +67,19 @@ pub fn read(
     disk: Disk<'_>,
     zone: &ReadZone<'_>,
 ) -> (Option<Linked>, Vec<Issue>) {
-    read_by(config, tree, disk, &clusters::read, zone)
+    read_by(config, tree, disk, disk, &clusters::read, zone)
 }
 
-/// Like [`read`], with another way to parse clusters.toml.
+/// Like [`read`], with another way to parse clusters.toml. Files that are only looked at, to tell why they are not read, come from `strays`.
 pub fn read_by(
     config: &Path,
     tree: Tree<'_>,
     disk: Disk<'_>,
+    strays: Disk<'_>,
     clusters: &ReadClusters<'_>,
     zone: &ReadZone<'_>,
 ) -> (Option<Linked>, Vec<Issue>) {
-    let mut reader = Reader { tree, commit: None, disk, clusters, zone, issues: Vec::new() };
+    let mut reader = Reader { tree, commit: None, disk, strays, clusters, zone, issues: Vec::new() };
     let linked = reader.world(config).and_then(|world| link(world, &mut reader.issues));
     (linked, reader.issues)
 }
@@ -92,6 +95,7 @@ struct Reader<'a> {
     /// The working copy that files are read from; `None`: they come from no repository.
     commit: Option<PathBuf>,
     disk: Disk<'a>,
+    strays: Disk<'a>,
     clusters: &'a ReadClusters<'a>,
     zone: &'a ReadZone<'a>,
     issues: Vec<Issue>,
@@ -151,6 +155,7 @@ impl Reader<'_> {
     /// All zones of the directory.
     fn zones(&mut self, directory: &Written<PathBuf>, names: &BTreeSet<String>) -> Vec<WrittenZone> {
         let mut zones: BTreeMap<Name, (String, WrittenZone)> = BTreeMap::new();
+        let mut masters = Vec::new();
         let stems = names.iter().filter_map(|name| Some((name, name.strip_suffix(".zone")?)));
         for (file, stem) in stems {
             let path = directory.value.join(file);
@@ -177,8 +182,11 @@ impl Reader<'_> {
                 let remedy = format!("call it `{ascii}.zone` (RFC 5891)");
                 self.issues.push(Issue::warning(directory.at.clone(), what).remedy(remedy));
             }
+            self.issues.extend(strays::misnamed(directory, stem));
             let Some(source) = self.master(&path) else { continue };
             let (records, records_at) = (self.zone)(&source, &origin, &mut self.issues);
+            let sources = records_at.chunk_by(|a, b| Arc::ptr_eq(&a.source, &b.source));
+            masters.extend(sources.map(|same| Arc::clone(&same[0].source)).chain([source]));
             let steering = match self.beside(directory, names, &format!("{stem}.toml")) {
                 Beside::Read(source) => steering::read(&source, &origin, &mut self.issues),
                 Beside::Missing => SteeringFile::default(),
@@ -205,7 +213,7 @@ impl Reader<'_> {
             self.issues.push(issue.remedy("e.g. `live.example.com.zone`"));
         }
         self.issues.extend(strays::lonely(directory, names));
-        self.issues.extend(strays::otherwise_named(directory, names, self.disk));
+        self.issues.extend(strays::unread(directory, names, &masters, self.strays));
         zones.into_values().map(|(_, zone)| zone).collect()
     }
 
@@ -218,17 +226,11 @@ impl Reader<'_> {
         let ids = (0..=u16::MAX).map(ClusterId).zip(&file.clusters);
         let ids: BTreeMap<&str, ClusterId> = ids.map(|(id, cluster)| (&*cluster.key.value, id)).collect();
         for path in distinct(policies.iter().filter_map(|policy| policy.rtt.as_ref())) {
-            let octets = match (self.disk.file)(&path.value) {
-                Ok(octets) => octets,
-                Err(fault) => {
-                    self.unreadable(&path.value, Some(path.at.clone()), &fault);
-                    let last = self.issues.last_mut().expect("it was told just now");
-                    last.of_others = Some(path.value.to_string_lossy().into());
-                    continue;
-                }
+            let Some(source) = self.table(path) else {
+                let last = self.issues.last_mut().expect("it was told just now");
+                last.of_others = Some(path.value.to_string_lossy().into());
+                continue;
             };
-            let source = Source { path: path.value.to_string_lossy().into(), text: csv::text(octets) };
-            let source = Arc::new(source);
             // An alert about the table outlives the working copy of a commit.
             let name = server.tree.as_ref().and_then(|tree| path.value.strip_prefix(tree).ok());
             let name = name.map_or_else(|| source.path.clone(), |name| name.to_string_lossy().into());
@@ -238,8 +240,7 @@ impl Reader<'_> {
         }
         let rules = policies.iter().flat_map(|policy| &policy.rules);
         for path in distinct(rules.filter_map(|rule| rule.prefix_file.as_ref())) {
-            let Some(octets) = self.octets(&path.value, Some(&path.at)) else { continue };
-            let source = octets::latin(&path.value.to_string_lossy(), &octets);
+            let Some(source) = self.table(path) else { continue };
             includes.prefixes.insert(path.value.clone(), networks::read(&source, &mut self.issues));
             self.issues.extend(unended(&source));
         }
@@ -306,6 +307,16 @@ impl Reader<'_> {
                 None
             }
         }
+    }
+
+    /// The text of an RTT table or a prefix file, in whatever encoding it was saved.
+    fn table(&mut self, path: &Written<PathBuf>) -> Option<Arc<Source>> {
+        let (octets, name) = (self.octets(&path.value, Some(&path.at))?, path.value.to_string_lossy());
+        if let Some(packing) = Packing::of(&octets) {
+            self.issues.push(Issue::error(path.at.clone(), format!("`{}` {}", shown(&name), packing.said())));
+            return None;
+        }
+        Some(Arc::new(Source { path: name.into(), text: csv::text(octets) }))
     }
 
     /// The octets of a file; `named_at` is where another file names it.

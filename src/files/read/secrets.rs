@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::dns::wire::cookie::SECRET_OCTETS;
+use crate::dns::wire::name::Name;
 
 /// The shortest secret of a key and the shortest token, in octets: a shorter one can be guessed.
 const KEY_OCTETS_MIN: usize = 16;
@@ -24,19 +25,80 @@ pub(in crate::files) fn key(text: &str) -> Result<Vec<u8>, String> {
     }
 }
 
-/// The octets of a key's secret from a file: base64 alone, or what `tsig-keygen` of BIND writes.
-pub(in crate::files) fn key_file(octets: &[u8]) -> Result<Vec<u8>, String> {
-    let text = std::str::from_utf8(octets).map_err(|_| "is not text".to_owned())?;
+/// A TSIG key in a file of its own.
+#[derive(Clone, Default)]
+pub(in crate::files) struct KeyFile {
+    /// The name of the key, where the file has one.
+    pub(in crate::files) name: Option<Name>,
+    /// The algorithm in lower case, where the file has one.
+    pub(in crate::files) algorithm: Option<String>,
+    /// The octets of the secret.
+    pub(in crate::files) secret: Vec<u8>,
+}
+
+/// The key in a file: base64 alone, what `tsig-keygen` of BIND or `keymgr -t` of Knot writes, or `algorithm:name:secret` as for
+/// `dig -y`. Of several keys the one that is called `name`, else the first.
+pub(in crate::files) fn key_file(octets: &[u8], name: &Name) -> Result<KeyFile, String> {
+    let text =
+        std::str::from_utf8(octets).map_err(|_| "is not text".to_owned())?.trim_start_matches('\u{feff}');
+    // A secret may begin with `//`, too.
+    if let (Ok(secret), false) = (key(text), text.trim().contains(char::is_whitespace)) {
+        return Ok(KeyFile { secret, ..KeyFile::default() });
+    }
     let is_comment = |line: &&str| ["#", "//"].iter().any(|mark| line.trim_start().starts_with(mark));
     let lines: Vec<&str> = text.lines().filter(|line| !is_comment(line)).collect();
     let text = lines.join("\n");
-    // The name of the key may hold the word `secret`, too.
-    let quoted = text.match_indices("secret").find_map(|(at, word)| {
-        let is_word = at == 0 || text[..at].ends_with(|c: char| c.is_whitespace() || "{;".contains(c));
-        let value = text[at + word.len()..].trim_start().strip_prefix('"')?;
-        value.split('"').next().filter(|_| is_word)
-    });
-    key(quoted.unwrap_or(&text))
+    let named = |text: &str| Name::parse(text, Some(&Name::root())).ok();
+    if let [algorithm, name, secret] = text.trim().split(':').collect::<Vec<_>>()[..]
+        && algorithm.to_ascii_lowercase().starts_with("hmac-")
+    {
+        return Ok(KeyFile {
+            name: named(name),
+            algorithm: Some(algorithm.to_ascii_lowercase()),
+            secret: key(secret)?,
+        });
+    }
+    let mut keys: Vec<(KeyFile, Option<&str>)> = vec![Default::default()];
+    let mut words = words(&text);
+    while let Some(word) = words.next() {
+        let (last, secret) = keys.last_mut().expect("there is a first one");
+        match word.to_ascii_lowercase().as_str() {
+            "key" | "id:" | "name:" => {
+                keys.push((KeyFile { name: words.next().and_then(named), ..KeyFile::default() }, None));
+            }
+            "algorithm" | "algorithm:" => last.algorithm = words.next().map(str::to_ascii_lowercase),
+            "secret" | "secret:" => *secret = secret.or(words.next()),
+            _ => {}
+        }
+    }
+    keys.retain(|(_, secret)| secret.is_some());
+    let meant = keys.iter().find(|(key, _)| key.name.as_ref() == Some(name)).or(keys.first());
+    let (meant, secret) = meant.cloned().unwrap_or_default();
+    Ok(KeyFile { secret: key(secret.unwrap_or(&text))?, ..meant })
+}
+
+/// The words and quoted strings of named.conf or of YAML, without comments.
+fn words(mut text: &str) -> impl Iterator<Item = &str> {
+    let is_between = |any: char| any.is_whitespace() || "{};".contains(any);
+    std::iter::from_fn(move || {
+        loop {
+            text = text.trim_start_matches(is_between);
+            let end = match text.as_bytes() {
+                [b'/', b'*', ..] => "*/",
+                [b'#', ..] => "\n",
+                // A secret in YAML has no quotes, and may begin like a comment.
+                [b'/', b'/', ..] if key(text.split(is_between).next()?).is_err() => "\n",
+                _ => break,
+            };
+            text = text.split_once(end)?.1;
+        }
+        let word;
+        (word, text) = match text.strip_prefix('"') {
+            Some(quoted) => quoted.split_once('"')?,
+            None => text.split_at(text.find(|any| is_between(any) || any == '"').unwrap_or(text.len())),
+        };
+        (!word.is_empty() || !text.is_empty()).then_some(word)
+    })
 }
 
 /// The secrets of server cookies from a file: 32 hexadecimal digits a line, `#` begins a comment.
@@ -128,12 +190,12 @@ mod tests {
         let bind = format!("key \"sin\" {{\n\talgorithm hmac-sha256;\n\tsecret \"{SECRET}\";\n}};\n");
         let named = bind.replace("\"sin\"", "\"secret-sin\"");
         for text in [SECRET, &format!("# the secret of \"sin\"\n{SECRET}\n"), &bind, &named] {
-            assert_eq!(key_file(text.as_bytes()).unwrap(), octets, "{text}");
+            assert_eq!(key_file(text.as_bytes(), &Name::root()).unwrap().secret, octets, "{text}");
         }
         assert_eq!(key("").unwrap_err(), "holds nothing");
         assert_eq!(key("YWJj").unwrap_err(), "has 3 octets, fewer than 16");
         assert_eq!(key("not base64!").unwrap_err(), "is not base64 (RFC 4648 §4)");
-        assert_eq!(key_file(&[0xff]).unwrap_err(), "is not text");
+        assert_eq!(key_file(&[0xff], &Name::root()).err().unwrap(), "is not text");
     }
 
     #[test]

@@ -20,8 +20,10 @@ const PORT: u16 = 53;
 pub struct WrittenKey {
     /// The key's name, the same on both sides.
     pub name: Written<Name>,
-    /// The algorithm of its MACs.
+    /// The algorithm of its MACs, or the default.
     pub algorithm: Algorithm,
+    /// Where the algorithm is written; `None`: the file of the secret may name it.
+    pub algorithm_at: Option<At>,
     /// The key's secret.
     pub secret: WrittenSecret,
 }
@@ -82,6 +84,7 @@ pub struct WrittenNotified {
 pub fn key(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenKey> {
     let name = name(value.key, &value.key_at, issues);
     let mut table = value.named("key", issues)?;
+    let algorithm_at = table.peek("algorithm").map(|value| value.at);
     let algorithm = table.word("algorithm", &Algorithm::ALL, issues);
     let here = table.take("secret");
     let file = table.take("secret_file");
@@ -107,7 +110,7 @@ pub fn key(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenKey> {
     };
     table.finish(issues);
     let secret = secret.unwrap_or(WrittenSecret::Unread);
-    Some(WrittenKey { name: name?, algorithm, secret })
+    Some(WrittenKey { name: name?, algorithm, algorithm_at, secret })
 }
 
 /// Reads `[transfer]`.

@@ -4,7 +4,8 @@
 //! format may add some (§2.1.3).
 //!
 //! Most of these files come from other networks. So a wrong line is left out with a warning, and the others are used.
-//! What has only one possible meaning is accepted without a warning: `UK` for `GB`, `PB` for `BR-PB`, a header, a repeated line.
+//! What has only one possible meaning is accepted without a warning: `UK` for `GB`, `PB` for `BR-PB`, `ZZ` for no country (§2.1.2), a header,
+//! a repeated line.
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -12,16 +13,19 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-use crate::files::issue::{Issue, Source};
+use crate::files::issue::{At, Issue, Source};
 use crate::files::tables::csv::{Field, Line, Remarks, lines};
 use crate::files::text::codes::country_meant;
-use crate::files::text::words::shown;
+use crate::files::text::words::{and_more, shown};
 use crate::places::geo::countries;
 use crate::places::geo::geofeed::{Entry, Geofeed};
 use crate::places::geo::place::{Country, Prefix, Subdivision};
+use crate::places::geo::vicinity::cell;
 
 /// The longest IPv6 prefix that gets a place of its own: a /64 with several places gets that of most of its addresses.
 const IPV6_BITS_MAX: u8 = 64;
+/// The code by which a geofeed says that the country is unknown, as by an empty field (RFC 8805 §2.1.2).
+const UNKNOWN: &str = "ZZ";
 /// How many lines before the first entry may be titles and names of columns.
 const HEADER_LINES_MAX: usize = 2;
 
@@ -53,9 +57,11 @@ pub fn parse(source: &Arc<Source>) -> (Geofeed, Vec<Issue>) {
             break;
         }
     }
+    let outvoted = reader.outvoted();
     let Reader { remarks, entries, .. } = reader;
     let left_out = remarks.left_out();
-    let issues = remarks.end(entries.len(), "geofeed", "192.0.2.0/24,SG,SG-01,Singapore,");
+    let mut issues = remarks.end(entries.len(), "geofeed", "192.0.2.0/24,SG,SG-01,Singapore,");
+    issues.extend(outvoted);
     (Geofeed { name: source.path.to_string(), entries, left_out }, issues)
 }
 
@@ -96,11 +102,45 @@ impl Reader<'_> {
         self.remarks.also(|| line.span(), "the first one");
     }
 
+    /// One note about all entries that may change no answer: a /24 (/56) gets that of most of its addresses, and the entries of their
+    /// place make up no more than half of it. Entries finer than a /64 have a warning each.
+    fn outvoted(&self) -> Option<Issue> {
+        let is_part = |entry: &Entry| {
+            (cell(entry.prefix.address()).bits() + 1..=IPV6_BITS_MAX).contains(&entry.prefix.bits())
+        };
+        let group = |entry: &Entry| (cell(entry.prefix.address()), entry.country, entry.subdivision);
+        let mut shares: HashMap<_, f64> = HashMap::new();
+        for entry in self.entries.iter().filter(|entry| is_part(entry)) {
+            let group = group(entry);
+            *shares.entry(group).or_default() +=
+                0.5_f64.powi(i32::from(entry.prefix.bits() - group.0.bits()));
+        }
+        let entries = self.entries.iter().zip(&self.starts);
+        let mut few = entries.filter(|(entry, _)| is_part(entry) && shares[&group(entry)] <= 0.5);
+        let (first, start) = few.next()?;
+        let (more, within) = (and_more(few.count()), cell(first.prefix.address()));
+        let bits = within.bits();
+        let what = format!(
+            "`{}`{more} is finer than a /{bits}: it counts only if most of its /{bits} gets the same answer",
+            first.prefix
+        );
+        let line =
+            Line { text: self.source.text[*start..].lines().next().unwrap_or_default(), start: *start };
+        let note = Issue::note(At { source: Arc::clone(self.source), span: line.span() }, what);
+        Some(note.remedy(format!(
+            "write `{within}` to place all of it; a rule with `prefix` holds for single resolvers"
+        )))
+    }
+
     /// The entry that a line writes; `None`: the line is left out.
     fn entry(&mut self, fields: &[Field<'_>]) -> Option<Entry> {
         let [country, region, city, postal_code] =
             [1, 2, 3, 4].map(|at| fields.get(at).filter(|field| !field.text.is_empty()));
         let prefix = self.prefix(&fields[0])?;
+        let is_unknown = |field: &&Field<'_>| {
+            field.text.split('-').next().is_some_and(|code| code.eq_ignore_ascii_case(UNKNOWN))
+        };
+        let [country, region] = [country, region].map(|field| field.filter(|field| !is_unknown(field)));
         let country = match country {
             Some(country) => Some(self.country(country)?),
             None => None,
@@ -240,7 +280,7 @@ mod tests {
             "# asterisks\r\n\r\n192.0.2.0/25,US,US-AL,,\r\n192.0.2.5,US,US-AL,Alabaster,\r\n192.0.2.128/25,PL,PL-MZ,,\n\
              2001:db8::/32,PL,,,\n2001:db8:cafe::/48,PL,PL-MZ,,02-784 # Warsaw\n198.51.100.0/24,,,,\n203.0.113.0/24",
         );
-        assert!(issues.is_empty(), "{issues:?}");
+        assert!(issues.iter().all(|issue| issue.severity == Severity::Note), "{issues:?}");
         assert_eq!(
             geofeed.entries,
             [
@@ -268,7 +308,7 @@ mod tests {
         let text = "192.0.2.0/24,US,,,\n\
                     192.0.2.1/24,DE,,,\n\
                     example.com,GB,GB-ENG,,\n\
-                    198.51.100.0/24,ZZ,CA,,\n\
+                    198.51.100.0/24,XY,CA,,\n\
                     198.51.100.0/25,DE,FR-IDF,,\n\
                     198.51.100.128/25,,US-CA,,\n\
                     203.0.113.0/24,EC,Guayas,Guayaquil,\n\
@@ -278,7 +318,7 @@ mod tests {
         let expected = [
             "2:1: `192.0.2.1/24` has bits set behind its length (`192.0.2.0/24` is the network around it)",
             "3:1: `example.com` is no address or prefix",
-            "4:17: no country has the code `ZZ` (two letters of ISO 3166-1; leave it empty where nothing shall be known)",
+            "4:17: no country has the code `XY` (two letters of ISO 3166-1; leave it empty where nothing shall be known)",
             "5:20: `FR-IDF` is not a region of `DE`",
             "6:20: `US-CA` stands without its country (write `US` before it)",
             "7:19: `Guayas` is no region of ISO 3166-2: the country alone is read",
@@ -300,7 +340,7 @@ mod tests {
             "prefix,country,region,city,postal\n198.51.100.0/24,US,US-UT,Salt Lake City,\n203.0.113.0/25,BR,PB,Campina Grande,\n\
              198.51.100.0/24,US,US-UT,Salt Lake City,\n203.0.113.128/25,UK,,,\n,,,,\n",
         );
-        assert!(issues.is_empty(), "{issues:?}");
+        assert!(issues.iter().all(|issue| issue.what.contains("finer than a /24")), "{issues:?}");
         let expected = [
             entry("198.51.100.0/24", "US", "US-UT"),
             entry("203.0.113.0/25", "BR", "BR-PB"),

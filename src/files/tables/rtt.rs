@@ -25,9 +25,11 @@ use std::time::Duration;
 use hashbrown::HashMap;
 use jiff::Timestamp;
 
-use crate::files::issue::{Issue, Source};
+use crate::files::document::Written;
+use crate::files::issue::{At, Issue, Severity, Source};
 use crate::files::tables::csv::{Field, Line, Remarks, SEPARATORS, lines};
 use crate::files::text::codes::{country_meant, no_subdivision};
+use crate::files::text::networks::{is_long, too_long};
 use crate::files::text::words::{nearest, shown};
 use crate::places::cluster::ClusterId;
 use crate::places::geo::countries;
@@ -85,6 +87,8 @@ fn rows(source: &Arc<Source>, clusters: &BTreeMap<&str, ClusterId>) -> (Vec<Rtt>
     let mut rows: Vec<Rtt> = Vec::new();
     // Compares places, not their spelling: `us` and `US` are one country.
     let mut written: HashMap<(Origin, Option<Country>, ClusterId), f64> = HashMap::new();
+    // The first prefix that is longer than client subnets, and how many more there are.
+    let mut long: Option<(Written<Prefix>, usize)> = None;
     let mut fields = Vec::new();
     for line in all {
         let Some(rtt) = reader.row(&line, &mut fields) else {
@@ -103,11 +107,19 @@ fn rows(source: &Arc<Source>, clusters: &BTreeMap<&str, ClusterId>) -> (Vec<Rtt>
             }
             None => {
                 written.insert((Origin::of(rtt.from), rtt.only_in, rtt.to), rtt.ms);
+                if let RttFrom::Prefix(value) = rtt.from
+                    && is_long(value)
+                {
+                    let first =
+                        || Written { value, at: At { source: Arc::clone(source), span: line.span() } };
+                    long = Some(long.map_or_else(|| (first(), 0), |(first, more)| (first, more + 1)));
+                }
                 rows.push(rtt);
             }
         }
     }
-    let issues = reader.remarks.end(rows.len(), "table of round-trip times", "203.0.113.0/24,sin,12.5");
+    let mut issues = reader.remarks.end(rows.len(), "table of round-trip times", "203.0.113.0/24,sin,12.5");
+    issues.extend(long.map(|(first, more)| Issue { severity: Severity::Note, ..too_long(&first, more) }));
     (rows, issues)
 }
 
@@ -316,7 +328,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::files::issue::Severity;
 
     fn read(text: &str) -> (Vec<Rtt>, Vec<Issue>) {
         let clusters = BTreeMap::from([("sin", ClusterId(0)), ("fra-2", ClusterId(1))]);
@@ -339,7 +350,7 @@ mod tests {
         let text = "\u{feff}# measured in May\r\nfrom, cluster, ms\r\n203.0.113.0/24,sin,12.5\r\n2001:db8::/32,sin,1\r\n\
                     192.0.2.7,sin,2\r\nas64500,sin,18\r\nus-ca,fra-2,150\r\n\r\nAS,sin,9\r\n 3.139;101.687 , sin , 8 \r\nuk,sin,12ms\r\nAS64500;3.139;101.687,sin,11\r\n";
         let (rows, issues) = read(text);
-        assert!(issues.is_empty(), "{issues:?}");
+        assert!(issues.iter().all(|issue| issue.what.contains("is longer than /24")), "{issues:?}");
         let from: Vec<RttFrom> = rows.iter().map(|row| row.from).collect();
         assert_eq!(
             from,

@@ -4,6 +4,8 @@ pub mod codes;
 pub mod duration;
 pub mod idn;
 pub mod lines;
+pub(super) mod lookalikes;
 pub mod networks;
+pub mod packed;
 pub mod values;
 pub mod words;

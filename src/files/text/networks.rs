@@ -5,13 +5,9 @@ use std::sync::Arc;
 
 use crate::files::document::{Table, Value, Written};
 use crate::files::issue::{At, Issue, Source};
-use crate::files::text::words::shown;
-use crate::places::cluster::Family;
+use crate::files::text::words::{and_more, shown};
 use crate::places::geo::place::Prefix;
-
-/// The longest prefixes that match client subnets exactly. All client subnets in one /24 (/56) get the ranked list of most of its
-/// addresses, so a longer prefix matches exactly only a resolver's own address.
-pub const EXACT_BITS_MAX: [(Family, u8); 2] = [(Family::V4, 24), (Family::V6, 56)];
+use crate::places::geo::vicinity::cell;
 
 /// Reads a prefix file.
 pub fn read(source: &Arc<Source>, issues: &mut Vec<Issue>) -> Vec<Written<Prefix>> {
@@ -59,24 +55,23 @@ pub fn prefixes(table: &mut Table<'_>, key: &'static str, issues: &mut Vec<Issue
 
 /// Warns of prefixes that are longer than client subnets; one warning for all of a list.
 pub fn warn_of_long(prefixes: &[Written<Prefix>], issues: &mut Vec<Issue>) {
-    let bits_max = |prefix: &Prefix| {
-        let family = Family::of(prefix.address());
-        EXACT_BITS_MAX.into_iter().find(|(of, _)| *of == family).map_or(u8::MAX, |(_, bits)| bits)
-    };
-    let mut long = prefixes.iter().filter(|prefix| prefix.value.bits() > bits_max(&prefix.value));
-    let Some(first) = long.next() else { return };
-    let bits = bits_max(&first.value);
-    let more = match long.count() {
-        0 => String::new(),
-        more => format!(" (and {more} more)"),
-    };
-    let what = format!(
-        "`{}`{more} is longer than /{bits}: with ECS its /{bits} counts as most of it does",
-        first.value
-    );
-    issues.push(
-        Issue::warning(first.at.clone(), what).remedy("it holds exactly for a resolver's own address alone"),
-    );
+    let mut long = prefixes.iter().filter(|prefix| is_long(prefix.value));
+    issues.extend(long.next().map(|first| too_long(first, long.count())));
+}
+
+/// Whether a prefix is longer than client subnets. All client subnets in one /24 (/56) get the ranked list of most of its addresses, so
+/// such a prefix matches exactly only a resolver's own address.
+pub fn is_long(prefix: Prefix) -> bool {
+    prefix.bits() > cell(prefix.address()).bits()
+}
+
+/// The warning that the `first` prefix of a list, and so many `more`, are [long](is_long).
+pub fn too_long(first: &Written<Prefix>, more: usize) -> Issue {
+    let (prefix, more) = (first.value, and_more(more));
+    let bits = cell(prefix.address()).bits();
+    let what =
+        format!("`{prefix}`{more} is longer than /{bits}: with ECS its /{bits} counts as most of it does");
+    Issue::warning(first.at.clone(), what).remedy("it holds exactly for a resolver's own address alone")
 }
 
 /// The error that a text is no prefix; the remedy is the prefix that is probably meant.

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use super::lookalikes::Lookalike;
+
 /// The longest word that is compared with known ones, in characters.
 const LIKENESS_CHARS_MAX: usize = 64;
 /// A value in a message is cut after so many characters.
@@ -42,7 +44,12 @@ pub fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{plural}")
 }
 
-/// A value for a message: one line, not too long.
+/// What follows the first of several things that one sentence is about: ` (and 2 more)`; empty where there are no `more`.
+pub fn and_more(more: usize) -> String {
+    if more == 0 { String::new() } else { format!(" (and {more} more)") }
+}
+
+/// A value for a message: one line, not too long, and with the numbers of characters that nobody could see.
 pub fn shown(text: &str) -> String {
     let mut out = String::new();
     for (at, character) in text.chars().enumerate() {
@@ -52,8 +59,11 @@ pub fn shown(text: &str) -> String {
         }
         match character {
             '`' => out.push('\''),
-            plain if !plain.is_control() => out.push(plain),
-            control => out.extend(control.escape_default()),
+            control if control.is_control() => out.extend(control.escape_default()),
+            unseen if Lookalike::of(unseen).is_some_and(Lookalike::is_unseen) => {
+                out += &format!("<invisible U+{:04X}>", u32::from(unseen));
+            }
+            plain => out.push(plain),
         }
     }
     out

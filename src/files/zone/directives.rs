@@ -1,10 +1,11 @@
 //! `$ORIGIN`, `$TTL`, `$INCLUDE` and `$GENERATE`.
 
 use super::{GENERATED_RECORDS_MAX, Here, INCLUDE_DEPTH_MAX, INCLUDE_FILES_MAX, Line, Origin, Owner, Reader};
-use crate::dns::wire::name::encode;
+use crate::dns::wire::name::{Name, encode};
 use crate::files::zone::generate::Template;
-use crate::files::zone::head;
 use crate::files::zone::lexer::{Fault, Lexer, Token, shown};
+use crate::files::zone::targets::looks_whole;
+use crate::files::zone::{head, typed};
 
 impl Reader<'_> {
     pub(super) fn directive(
@@ -17,7 +18,7 @@ impl Reader<'_> {
         let most = match word.to_ascii_uppercase().as_str() {
             "$ORIGIN" => {
                 let name = argument(line, tokens, "the name that completes relative names")?;
-                here.origin = origin_of(line, name, &here.origin)?;
+                here.origin = self.origin(line, name, &here.origin)?;
                 here.is_behind_origin = true;
                 2
             }
@@ -32,7 +33,7 @@ impl Reader<'_> {
             "$INCLUDE" => {
                 let path = argument(line, tokens, "a path")?;
                 let origin = match tokens.get(2) {
-                    Some(&name) => origin_of(line, name, &here.origin)?,
+                    Some(&name) => self.origin(line, name, &here.origin)?,
                     None => here.origin.clone(),
                 };
                 no_more(line, tokens, 3)?;
@@ -49,6 +50,26 @@ impl Reader<'_> {
             }
         };
         no_more(line, tokens, most)
+    }
+
+    /// The origin that a directive names. A relative one is completed by the one before, as in BIND.
+    fn origin(&mut self, line: &Line<'_>, token: Token, before: &Origin) -> Result<Origin, Fault> {
+        let origin = origin_of(line, token, before)?;
+        let written = token.written(line.text);
+        // Three labels that end with a country are a whole name, too.
+        let last = written
+            .rsplit('.')
+            .next()
+            .filter(|last| last.len() == 2 && last.chars().all(char::is_alphabetic));
+        let is_whole =
+            looks_whole(written, &self.zone.origin) || last.is_some() && written.matches('.').count() > 1;
+        let lacks_dot = is_whole && !written.ends_with('.') && before.name != Name::root();
+        let undotted = lacks_dot.then(|| {
+            let fault = Fault::new(token.span(), format!("`{}` is `{}` here", shown(written), origin.name));
+            fault.remedy(format!("write a dot at its end: `{written}.`"))
+        });
+        self.note(line, typed::in_owner(line.text, token).or(undotted));
+        Ok(origin)
     }
 
     fn include_file(

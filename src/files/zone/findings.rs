@@ -19,6 +19,10 @@ pub(super) enum Cause {
     NoDot,
     /// TTLs of 1 in an export that means "automatic" by it.
     Automatic,
+    /// Time stamps of Windows: each record that a client registered has one.
+    Stamped,
+    /// Slips in the names that records of this type lead to, beyond the first ones: a script makes the same in each.
+    Target(u16),
 }
 
 /// Collects the issues of a master file and its includes, and counts those beyond the limit.

@@ -79,7 +79,8 @@ pub(super) fn ttl_s(text: &str, token: Token) -> Result<u32, Fault> {
     }
 }
 
-fn is_class(word: &str) -> bool {
+/// Whether a word names a class.
+pub(super) fn is_class(word: &str) -> bool {
     let numbered = word.get(..5).is_some_and(|front| front.eq_ignore_ascii_case("class"));
     let named = ["IN", "CH", "HS", "CS", "ANY", "NONE"].iter().any(|class| word.eq_ignore_ascii_case(class));
     named || (numbered && decimal(&word[5..]).is_some())

@@ -4,44 +4,40 @@ use hashbrown::{HashMap, HashSet};
 
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::{Record, rtype};
-use crate::files::issue::Issue;
+use crate::files::issue::{At, Issue};
 use crate::files::zone::file::ZoneFile;
-use crate::files::zone::findings::Findings;
+use crate::files::zone::findings::{Cause, Findings};
+use crate::files::zone::rdata::{a, names};
+use crate::files::zone::reverse::is_reverse;
+use crate::files::zone::targets::{dotted, no_name, undotted};
+
+/// The most notes about the records of one type; the last one counts the rest.
+const NOTED_MAX: usize = 10;
 
 /// Warns of nameservers and mail exchangers that are aliases or have no address, of missing glue, of aliases
-/// to missing names and of loops of aliases; all within the zone, since other zones are unknown.
+/// to missing names and of loops of aliases; all within the zone, since other zones are unknown. Notes
+/// names in the RDATA of any type that do not exist, or were meant as something else.
 ///
 /// `is_steered`: whether a service, a wildcard one included, answers a name.
 pub fn loose_ends(zone: &ZoneFile, is_steered: &dyn Fn(&Name) -> bool, issues: &mut Vec<Issue>) {
     let mut findings = Findings::new(issues);
     let ends = Ends::new(zone, is_steered);
-    for (index, record) in zone.records.iter().enumerate() {
-        let at = || zone.at[index].clone();
-        let owner = &record.owner;
-        let Some((role, target)) = target(record) else { continue };
-        let issue = match (record.rtype, ends.found(&target)) {
-            (rtype::CNAME, Found::Nothing) => {
-                Issue::warning(at(), format!("`{owner}` is an alias of `{target}`, which does not exist"))
-                    .remedy("write the target with a dot at its end if it lies outside the zone")
-            }
-            (rtype::CNAME, _) => continue,
-            (_, Found::Alias(alias)) => {
-                Issue::warning(at(), format!("the {role} `{target}` is an alias (RFC 2181 §10.3)"))
-                    .remedy("name the host itself")
-                    .also(zone.at[alias].clone(), "the alias")
-            }
-            (_, Found::Nothing | Found::Here { address: false }) => {
-                Issue::warning(at(), format!("the {role} `{target}` has no address"))
-                    .remedy("give it an A or AAAA, or write a dot at its end if it lies outside the zone")
-            }
-            (rtype::NS, Found::Delegated { glue: false }) if target.is_within(owner) => Issue::warning(
-                at(),
-                format!("the {role} `{target}` lies below the delegation and has no glue"),
-            )
-            .remedy("give it an A or AAAA here: without one nobody can ask it (RFC 1034 §4.2.1)"),
-            _ => continue,
-        };
-        findings.tell(issue);
+    let mut noted: HashMap<u16, usize> = HashMap::new();
+    for (record, at) in zone.records.iter().zip(&zone.at) {
+        let slips =
+            names(record.rtype, &record.rdata).filter_map(|(role, name)| ends.slip(record, role, &name));
+        let slips = slips.map(|(what, remedy)| Issue::note(at.clone(), what).remedy(remedy));
+        match ends.warning(record, at) {
+            Some(warning) => findings.tell(warning),
+            None => slips.for_each(|slip| {
+                let count = noted.entry(record.rtype).or_default();
+                *count += 1;
+                match *count < NOTED_MAX {
+                    true => findings.tell(slip),
+                    false => findings.tell_once(Cause::Target(record.rtype), slip),
+                }
+            }),
+        }
     }
     ends.tell_loops(&mut findings);
     findings.finish();
@@ -108,6 +104,68 @@ impl<'a> Ends<'a> {
             }
         }
         Ends { zone, is_steered, marks, exist }
+    }
+
+    /// The warning about the target of an NS, MX or CNAME.
+    fn warning(&self, record: &Record, at: &At) -> Option<Issue> {
+        let (owner, (role, target)) = (&record.owner, target(record)?);
+        let warning = |what: String| Issue::warning(at.clone(), what);
+        let found = self.found(&target);
+        if let Found::Nothing = found
+            && let Some((what, remedy)) = no_name(record, &target, &self.zone.origin)
+        {
+            return Some(warning(what).remedy(remedy));
+        }
+        Some(match (record.rtype, found) {
+            (rtype::CNAME, Found::Nothing) => {
+                warning(format!("`{owner}` is an alias of `{target}`, which does not exist"))
+                    .remedy("write the target with a dot at its end if it lies outside the zone")
+            }
+            (rtype::CNAME, _) => return None,
+            (_, Found::Alias(alias)) => {
+                warning(format!("the {role} `{target}` is an alias (RFC 2181 §10.3)"))
+                    .remedy("name the host itself")
+                    .also(self.zone.at[alias].clone(), "the alias")
+            }
+            (_, Found::Nothing | Found::Here { address: false }) => {
+                warning(format!("the {role} `{target}` has no address"))
+                    .remedy("give it an A or AAAA, or write a dot at its end if it lies outside the zone")
+            }
+            (rtype::NS, Found::Delegated { glue: false }) if target.is_within(owner) => {
+                warning(format!("the {role} `{target}` lies below the delegation and has no glue"))
+                    .remedy("give it an A or AAAA here: without one nobody can ask it (RFC 1034 §4.2.1)")
+            }
+            _ => return None,
+        })
+    }
+
+    /// What is odd about a name in the field `role` of a record, and the remedy. A wildcard may answer the name, and hide the slip.
+    fn slip(&self, record: &Record, role: &str, name: &Name) -> Option<(String, String)> {
+        let zone = &self.zone.origin;
+        if self.exist.contains(name.octets()) {
+            return None;
+        }
+        let other = no_name(record, name, zone);
+        if other.is_some() || !name.is_within(zone) {
+            return other;
+        }
+        let subject = format!("the {role} of {} is `{name}`", a(record.rtype));
+        // Aliases in reverse zones lead to delegated parts of them (RFC 2317).
+        let is_classless = is_reverse(zone) && matches!(record.rtype, rtype::CNAME | rtype::DNAME);
+        if let Some(whole) = undotted(name, zone).filter(|whole| !is_classless || whole.ends_with(".arpa.")) {
+            return Some((subject, format!("write a dot at its end: `{whole}`")));
+        }
+        // Mailboxes and hidden primaries need not exist, nor need the apex of what a DNAME leads to.
+        let may_lack =
+            record.rtype == rtype::SOA || record.rtype == rtype::DNAME || role.ends_with("mailbox");
+        if may_lack || !matches!(self.found(name), Found::Nothing) {
+            return None;
+        }
+        let remedy = match dotted(name, zone) {
+            Some(whole) => format!("write a dot at its end if it lies outside the zone: `{whole}`"),
+            None => "add it, or write the whole name with a dot at its end".into(),
+        };
+        Some((format!("{subject}, which does not exist"), remedy))
     }
 
     /// What a query for the addresses of `name` would find.

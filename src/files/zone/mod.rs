@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! Source -> lexer: entries of tokens -> directive, or owner, TTL, class, type -> rdata -> Record
+//!                                       each entry -> typed: slips of typing and pasting
 //!                                       all records -> integrity: what holds for the zone as a whole
 //! ```
 
@@ -14,11 +15,16 @@ pub(super) mod loose_ends;
 pub mod octets;
 pub mod rdata;
 pub mod respell;
+pub(super) mod reverse;
+pub(super) mod targets;
 pub mod ttl;
 
 mod directives;
 pub(super) mod file;
 mod outside;
+mod owners;
+mod typed;
+mod windows;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,13 +32,12 @@ use std::sync::Arc;
 use self::findings::{Cause, Findings};
 use self::head::Head;
 use self::lexer::{Fault, Lexer, Token, shown};
-use self::outside::Outside;
+use self::outside::{Outside, Stray};
 use self::respell::Spelling;
 use self::ttl::TTL_S_MAX;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::{Record, rtype};
-use crate::files::issue::{At, Issue, Source};
-use crate::files::text::idn;
+use crate::files::issue::{At, Issue, Severity, Source};
 use crate::files::text::lines::unended;
 
 pub use self::file::ZoneFile;
@@ -111,7 +116,7 @@ pub fn read_dialect(
     };
     reader.file(source, Origin { name: origin.clone(), spelt: origin.octets().into() }, Owner::Unwritten);
     let Reader { mut zone, mut findings, foreign, outside, .. } = reader;
-    outside.tell(&zone.origin, zone.records.is_empty() && foreign.is_empty(), &mut findings);
+    outside.tell(&zone, zone.records.is_empty() && foreign.is_empty(), &mut findings);
     integrity::check(&mut zone, source, &mut findings);
     findings.finish();
     (zone, foreign)
@@ -192,6 +197,11 @@ impl Line<'_> {
             None => issue,
         }
     }
+
+    /// Like [`Line::issue`], for what does not keep the file from loading.
+    fn remark(&self, severity: Severity, fault: Fault) -> Issue {
+        Issue { severity, ..self.issue(fault) }
+    }
 }
 
 impl Reader<'_> {
@@ -215,11 +225,17 @@ impl Reader<'_> {
                     word if !indented && first.is_word() && word.starts_with('$') => {
                         self.directive(&line, &tokens, &mut here)
                     }
-                    _ => self.entry(&line, &tokens, indented, &mut here),
+                    _ => {
+                        if let Some(stamp) = windows::unstamp(line.text, &mut tokens, usize::from(!indented))
+                        {
+                            self.findings.tell_once(Cause::Stamped, line.remark(Severity::Note, stamp));
+                        }
+                        self.entry(&line, &tokens, indented, &mut here)
+                    }
                 }
             });
             if let Err(fault) = done {
-                self.tell(&line, fault);
+                self.tell(&line, typed::cause(line.text, &tokens, fault));
             }
         }
         if let Some(issue) = unended(source) {
@@ -235,6 +251,13 @@ impl Reader<'_> {
         }
     }
 
+    /// Notes a slip in an entry that is read all the same.
+    fn note(&mut self, line: &Line<'_>, slip: Option<Fault>) {
+        if let Some(slip) = slip {
+            self.findings.tell(line.remark(Severity::Note, slip));
+        }
+    }
+
     /// `[owner] [ttl] [class] type rdata`, the TTL and the class in either order.
     fn entry(
         &mut self,
@@ -247,7 +270,9 @@ impl Reader<'_> {
         if !indented {
             // A mistaken owner must not lend the next records the owner before it.
             here.owner = Owner::Refused;
-            here.owner = self.owner(line, tokens[0], &here.origin.name)?;
+            let name = head::name(line.text, tokens[0], &here.origin.name)?;
+            here.owner =
+                if name.is_within(&self.zone.origin) { Owner::Name(name) } else { Owner::Outside(name) };
         } else if is_behind_origin {
             self.inherited(line, tokens[0], here);
         }
@@ -255,7 +280,14 @@ impl Reader<'_> {
             self.foreign.push(foreign);
             return Ok(());
         }
-        let Head { ttl_s, rtype, at, fields } = Head::read(line.text, tokens, usize::from(!indented))?;
+        let Head { ttl_s, rtype, at, fields } = match Head::read(line.text, tokens, usize::from(!indented)) {
+            Ok(head) => head,
+            Err(fault) => {
+                let wins = windows::wins(line.text, tokens, usize::from(!indented)).ok_or(fault)?;
+                self.findings.tell(line.remark(Severity::Warning, wins));
+                return Ok(());
+            }
+        };
         let data = rdata::read(rtype, line.text, &tokens[fields..], at.clone(), &here.origin.spelt)
             .inspect_err(|_| self.minimum_is_unknown(rtype))?;
         let owner = match &here.owner {
@@ -276,51 +308,22 @@ impl Reader<'_> {
         };
         if matches!(here.owner, Owner::Outside(_)) {
             if !indented {
-                self.outside.note(owner, rtype, line.at(tokens[0].span()));
+                let is_rooted =
+                    here.origin.name == Name::root() && !tokens[0].written(line.text).ends_with('.');
+                self.outside.note(Stray { owner, rtype, at: line.at(tokens[0].span()), is_rooted });
             }
             return Ok(());
         }
         if let Some((what, remedy)) = rdata::doubt(rtype, &data, &self.zone.origin) {
             self.findings.tell(Issue::warning(line.at(at.clone()), what).remedy(remedy));
         }
-        let written = tokens[0].written(line.text);
-        // For an SOA this is an error, which `integrity` reports.
-        if !indented && rtype != rtype::SOA && lacks_dot(written, &owner, &self.suffix) {
-            let written = shown(written);
-            let issue = Issue::warning(line.at(tokens[0].span()), format!("`{written}` is `{owner}` here"));
-            let remedy = format!("write a dot at its end: `{written}.`");
-            self.findings.tell_once(Cause::NoDot, issue.remedy(remedy));
+        self.note(line, typed::in_data(rtype, line.text, &tokens[fields..]));
+        if !indented {
+            self.doubt_owner(line, tokens[0], &owner, rtype);
         }
         self.zone.records.push(Record { owner, rtype, ttl_s, rdata: data });
         self.zone.at.push(line.at(tokens[0].start()..at.end));
         Ok(())
-    }
-
-    /// The owner that an entry begins with.
-    fn owner(&mut self, line: &Line<'_>, token: Token, origin: &Name) -> Result<Owner, Fault> {
-        let name = head::name(line.text, token, origin)?;
-        if !name.is_within(&self.zone.origin) {
-            return Ok(Owner::Outside(name));
-        }
-        let written = token.written(line.text);
-        if !written.is_ascii() {
-            let what = "an owner with letters beyond ASCII, taken as UTF-8 octets";
-            let issue = Issue::warning(line.at(token.span()), what);
-            self.findings.tell(issue.remedy(idn::remedy(written)));
-        }
-        Ok(Owner::Name(name))
-    }
-
-    /// Warns of an entry without an owner of its own that stands directly behind `$ORIGIN`: it belongs to the owner before that.
-    fn inherited(&mut self, line: &Line<'_>, first: Token, here: &Here) {
-        let Owner::Name(owner) = &here.owner else { return };
-        let origin = &here.origin.name;
-        if owner != origin {
-            let what =
-                format!("this record belongs to `{owner}`, not to `{origin}`: the line begins with a blank");
-            let issue = Issue::warning(line.at(first.span()), what);
-            self.findings.tell(issue.remedy("write its owner; `@` is the name that `$ORIGIN` gives"));
-        }
     }
 
     /// The entry, if its type is one of `types`.
@@ -370,11 +373,4 @@ impl Reader<'_> {
         }
         self.default_ttl_s
     }
-}
-
-/// Whether an owner was written with the zone's name, `suffix`, and without a dot behind it, so that the name stands in it twice.
-fn lacks_dot(written: &str, owner: &Name, suffix: &str) -> bool {
-    let end = written.len().checked_sub(suffix.len()).map(|at| &written.as_bytes()[at..]);
-    let is_whole = || Name::parse(written, Some(&Name::root())).as_ref() == Ok(owner);
-    suffix.contains('.') && end.is_some_and(|end| end.eq_ignore_ascii_case(suffix.as_bytes())) && !is_whole()
 }

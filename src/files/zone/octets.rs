@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use crate::files::issue::{At, Issue, Source};
+use crate::files::text::packed::Packing;
 
 /// What begins a text of 16 bit characters, in either order.
 const UTF_16_MARKS: [[u8; 2]; 2] = [[0xff, 0xfe], [0xfe, 0xff]];
@@ -18,6 +19,9 @@ pub fn master(path: &str, octets: Vec<u8>) -> Result<(Arc<Source>, Option<Issue>
     if octets.first_chunk().is_some_and(|first| UTF_16_MARKS.contains(first)) {
         return Err("is UTF-16 text: save it as UTF-8");
     }
+    if let Some(packing) = Packing::of(&octets) {
+        return Err(packing.said());
+    }
     let (text, escaped) = match String::from_utf8(octets) {
         Ok(text) => (text, None),
         Err(error) => escaped(error.as_bytes()),
@@ -30,16 +34,6 @@ pub fn master(path: &str, octets: Vec<u8>) -> Result<(Arc<Source>, Option<Issue>
         Issue::warning(at, "an octet that is no UTF-8, taken as it stands").remedy(remedy)
     });
     Ok((source, warning))
-}
-
-/// The source of a file that is ASCII but for its comments: what is no UTF-8 there is read as Latin-1.
-pub fn latin(path: &str, octets: &[u8]) -> Arc<Source> {
-    let mut text = String::with_capacity(octets.len());
-    for chunk in octets.utf8_chunks() {
-        text += chunk.valid();
-        text.extend(chunk.invalid().iter().map(|octet| char::from(*octet)));
-    }
-    Arc::new(Source { path: path.into(), text })
 }
 
 /// How many octets `\252` has.

@@ -14,6 +14,7 @@ use crate::insight::explain::{Beside, Explanation, addresses, explain};
 use crate::places::cluster::Family;
 use crate::places::geo::place::Prefix;
 use crate::places::geo::places::Places;
+use crate::places::geo::vicinity::Vicinity;
 use crate::serving::impact::ground::KnownBy;
 use crate::serving::plan::{Placed, Plan, Route};
 use crate::serving::publisher::Publisher;
@@ -191,8 +192,15 @@ impl Judge<'_> {
     fn explained(&self, of: &Expectation, route: &Route, world: &Snapshot, client: IpAddr) -> Explanation {
         let (subnet, resolver) = asking(of.known_by, client);
         let address = self.plan.client(route, subnet.as_ref(), resolver).address;
-        let known = self.places.map(|places| (&[][..], places.at(address)));
-        explain(world, route, subnet.as_ref(), resolver, self.now, &Beside { known, ..Beside::default() })
+        let vicinity = self.places.map(|places| Vicinity::new(address, places, |_| Vec::new()));
+        explain(
+            world,
+            route,
+            subnet.as_ref(),
+            resolver,
+            self.now,
+            &Beside { vicinity: vicinity.as_ref(), ..Beside::default() },
+        )
     }
 }
 

@@ -1,5 +1,6 @@
 //! Explains a [`Choice`]: uses the code that answers queries, and gives every reason.
 
+mod followed;
 mod listed;
 
 use std::fmt::{self, Write as _};
@@ -8,12 +9,14 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
+use self::followed::followed;
 use self::listed::{Listed, ListedWay, listed};
 use crate::dns::wire::edns::Subnet;
 use crate::health::quality::Ways;
 use crate::places::cluster::{ClusterId, Family};
 use crate::places::geo::place::{Place, Point};
 use crate::places::geo::sources::Known;
+use crate::places::geo::vicinity::{Patch, Vicinity};
 use crate::serving::plan::{Placed, Plan, Route};
 use crate::serving::snapshot::Snapshot;
 use crate::steering::choose::Choice;
@@ -33,7 +36,10 @@ pub struct Explanation {
     pub policy: String,
     /// The address for which the answer was chosen, and whose it is.
     pub client: String,
-    /// What each source has for that address.
+    /// The addresses that `known`, `place` and `rule` are about, where those of the client's /24 or /56 differ; else empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub follows: String,
+    /// What each source has for the address that the answer follows.
     pub known: Vec<String>,
     /// The merged place; empty where the sources were not read.
     pub place: String,
@@ -74,8 +80,8 @@ pub struct Explanation {
 /// Information for explanations that the Snapshot lacks, since answers do not need it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Beside<'b> {
-    /// What each source has for the client's address, and the merged place; `None` where the sources were not read.
-    pub known: Option<(&'b [Known], &'b Place)>,
+    /// The places around the client's address; `None` where the sources were not read.
+    pub vicinity: Option<&'b Vicinity>,
     /// The path measurements of each cluster, where there are any.
     pub ways: &'b [Ways],
     /// The time since 1970, for the age of measurements; `None`: it is not told.
@@ -91,7 +97,6 @@ pub fn explain(
     now: Instant,
     beside: &Beside<'_>,
 ) -> Explanation {
-    let known = beside.known;
     let plan = &*snapshot.plan;
     let service = &plan.services[route.service.0 as usize];
     let policy = &plan.policies[usize::from(service.policy.0)];
@@ -99,11 +104,13 @@ pub fn explain(
     let placed = plan.place(route, &client);
     let choice = snapshot.choose(route, &placed);
     let set = choice.map(|choice| snapshot.addresses_for(route, &choice, &placed, client.whose, 0));
-    let ranking = known.map(|(_, place)| {
+    let followed = beside.vicinity.map(|vicinity| {
         let having = |id: &ClusterId| plan.inventory.cluster(*id).has(route.family);
         let candidates: Vec<_> = policy.clusters.iter().copied().filter(having).collect();
-        rank(policy, &candidates, &plan.inventory, place, client.address)
+        let rank = |patch: &Patch, address| rank(policy, &candidates, &plan.inventory, &patch.place, address);
+        followed(vicinity, &client, policy, &plan.maps[usize::from(route.map)].mapped, rank)
     });
+    let (patch, ranking) = followed.as_ref().map(|followed| (followed.patch, &followed.ranking)).unzip();
     let way = |id: ClusterId| {
         let way = beside.ways.get(usize::from(id.0)).and_then(|ways| ways[route.family as usize]);
         policy.quality.zip(way).map(|(quality, measure)| ListedWay { quality, measure })
@@ -122,12 +129,13 @@ pub fn explain(
         target: target.map(ToString::to_string),
         policy: policy.key.to_string(),
         client: whose(&client, subnet, policy, plan.distrusts_subnets_of(peer)),
-        known: known.map(|(known, _)| known.iter().map(source_text).collect()).unwrap_or_default(),
-        place: known.map(|(_, place)| place_text(place)).unwrap_or_default(),
-        rule: ranking.as_ref().map(|ranking| rule(plan, policy, ranking)).unwrap_or_default(),
-        basis: ranking.as_ref().map(|ranking| basis(policy, ranking, beside.unix)).unwrap_or_default(),
+        follows: followed.as_ref().map(|followed| followed.why.clone()).unwrap_or_default(),
+        known: patch.map(|patch| patch.known.iter().map(source_text).collect()).unwrap_or_default(),
+        place: patch.map(|patch| place_text(&patch.place)).unwrap_or_default(),
+        rule: ranking.map(|ranking| rule(plan, policy, ranking)).unwrap_or_default(),
+        basis: ranking.map(|ranking| basis(policy, ranking, beside.unix)).unwrap_or_default(),
         unknown: String::new(),
-        list: listed(snapshot, route, &placed, ranking.as_ref(), way, now),
+        list: listed(snapshot, route, &placed, ranking, way, now),
         slot: placed.slot,
         begins: snapshot.list(route, &placed).1,
         scope: if subnet.is_some() { placed.scope } else { 0 },
@@ -303,6 +311,9 @@ impl Explanation {
         let answer: Vec<_> = self.target.iter().cloned().chain(addresses).collect();
         let cluster = self.cluster.as_deref().unwrap_or("servfail");
         let mut lines = vec![format!("client {}", self.client)];
+        if !self.follows.is_empty() {
+            lines.push(format!("follows {}", self.follows));
+        }
         if !self.place.is_empty() {
             lines.push(format!("place {}", self.place));
             lines.push(format!("rule {}", self.rule));
@@ -344,6 +355,9 @@ impl fmt::Display for Explanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{} {}, policy `{}`", self.service, self.family, self.policy)?;
         writeln!(f, "client   {}", self.client)?;
+        if !self.follows.is_empty() {
+            writeln!(f, "follows  {}", self.follows)?;
+        }
         for known in &self.known {
             writeln!(f, "         {known}")?;
         }

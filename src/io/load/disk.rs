@@ -9,7 +9,7 @@ use crate::files::read::Disk;
 
 /// The machine's own disk.
 pub fn disk() -> Disk<'static> {
-    Disk { file: &whole, names: &names }
+    Disk { file: &whole, names: &listing }
 }
 
 /// The largest file that is read, enough for 2 million lines. Only GeoIP databases may be larger.
@@ -54,7 +54,13 @@ fn is_database(file: &mut File, len: u64) -> io::Result<bool> {
     file.seek(SeekFrom::Start(len.saturating_sub(DATABASE_MARK_WITHIN)))?;
     file.by_ref().take(DATABASE_MARK_WITHIN).read_to_end(&mut end)?;
     file.rewind()?;
-    Ok(end.windows(DATABASE_MARK.len()).any(|window| window == DATABASE_MARK))
+    Ok(has_mark(&end))
+}
+
+/// Whether octets end like a GeoIP database.
+pub(super) fn has_mark(octets: &[u8]) -> bool {
+    let end = &octets[octets.len().saturating_sub(DATABASE_MARK_WITHIN as usize)..];
+    end.windows(DATABASE_MARK.len()).any(|window| window == DATABASE_MARK)
 }
 
 /// Opens a regular file. Opens a directory, too, so that reading it fails with the system's own message.
@@ -74,6 +80,16 @@ pub fn names(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = entries(directory)?;
     names.retain(|name| directory.join(name).is_file());
     Ok(names)
+}
+
+/// The names in a directory, as [`Disk::names`] has them: a `/` ends those of directories, of links that lead nowhere, and those that are
+/// not UTF-8.
+fn listing(directory: &Path) -> io::Result<Vec<String>> {
+    let named = |entry: fs::DirEntry| {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if directory.join(&name).is_file() { name } else { name + "/" }
+    };
+    fs::read_dir(directory)?.map(|entry| entry.map(named)).collect()
 }
 
 /// The names of all that is in a directory, directories included: the import needs them, since other servers may spread

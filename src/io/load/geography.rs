@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::disk::whole;
 use super::kept::{KnownDatabase, Looks};
+use super::unpack::unpacked;
 use crate::base::lock::locked;
 use crate::files;
 use crate::files::document::Written;
@@ -15,13 +16,15 @@ use crate::files::issue::{Issue, Source};
 use crate::files::read::Disk;
 use crate::files::server::Geoip;
 use crate::files::tables::csv;
+use crate::files::text::packed::Packing;
 use crate::places::geo::database::{Database, DatabaseError};
 use crate::places::geo::embedded;
 use crate::places::geo::geofeed::Geofeed;
 use crate::places::geo::geofeed_packed::PackedGeofeed;
-use crate::places::geo::place::{Place, Prefix};
+use crate::places::geo::place::Prefix;
 use crate::places::geo::places::Places;
-use crate::places::geo::sources::{Known, sources};
+use crate::places::geo::sources::sources;
+use crate::places::geo::vicinity::Vicinity;
 use crate::steering::client::touches_special;
 
 /// The sources of places.
@@ -66,10 +69,10 @@ pub struct FileRead {
 }
 
 impl Geography {
-    /// What each source has for an address.
-    pub fn known(&self, address: IpAddr) -> Vec<Known> {
+    /// The places around an address, and what each source has for them. `places` are the [merged ones](Geography::places).
+    pub fn vicinity(&self, address: IpAddr, places: &Places) -> Vicinity {
         let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.around(address)).collect();
-        sources(&self.databases, &geofeeds, address)
+        Vicinity::new(address, places, |address| sources(&self.databases, &geofeeds, address))
     }
 
     /// Merges all sources.
@@ -90,14 +93,22 @@ impl Geography {
             let looks = Looks::of(&path.value).ok(); // Taken first, so that a later change is noticed.
             let Some(octets) = octets(path, disk, issues) else { continue };
             let read = FileRead::new(&path.value, &octets);
-            match Database::new(&path.value.to_string_lossy(), octets) {
+            let (name, is_packed) = (path.value.to_string_lossy(), Packing::of(&octets).is_some());
+            match unpacked(&name, octets).and_then(|octets| Database::new(&name, octets)) {
                 Ok(database) => {
+                    if is_packed {
+                        let what =
+                            format!("`{name}` is an archive, which is unpacked again for each explanation");
+                        let remedy =
+                            "unpack it once, and name the `.mmdb` in it: explanations then take milliseconds";
+                        issues.push(Issue::note(path.at.clone(), what).remedy(remedy));
+                    }
                     known.push(KnownDatabase { read, looks, built: database.about().build_epoch });
                     self.databases.push(database);
                 }
                 Err(error) => {
                     let issue = Issue::error(path.at.clone(), error.to_string());
-                    issues.push(issue.of_others(&path.value.to_string_lossy()));
+                    issues.push(issue.of_others(&name));
                 }
             }
         }
@@ -114,6 +125,13 @@ impl Geography {
     ) {
         for path in &geoip.geofeeds {
             let Some(octets) = octets(path, disk, issues) else { continue };
+            if let Some(packing) = Packing::of(&octets) {
+                let name = path.value.to_string_lossy();
+                issues.push(
+                    Issue::error(path.at.clone(), format!("`{name}` {}", packing.said())).of_others(&name),
+                );
+                continue;
+            }
             let read = FileRead::new(&path.value, &octets);
             let feed = match known.iter().find(|feed| feed.read == read) {
                 Some(feed) => {
@@ -156,11 +174,11 @@ impl Sources {
         Sources { geofeeds, databases: files, turn: Mutex::default() }
     }
 
-    /// What each source has for an address, and the merged place. Costs the same however many lines the geofeeds have.
+    /// The places around an address, and what each source has for them. Costs the same however many lines the geofeeds have.
     ///
     /// # Errors
     /// A sentence: a database cannot be read, or has changed since it was loaded.
-    pub fn of(&self, address: IpAddr) -> Result<(Vec<Known>, Place), String> {
+    pub fn of(&self, address: IpAddr) -> Result<Vicinity, String> {
         let around = |name: &str, octets: Vec<u8>| Database::around(address, name, &octets);
         let databases = match self.databases.is_empty() {
             true => vec![embedded::database().only(address)],
@@ -168,8 +186,8 @@ impl Sources {
         };
         let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.around(address)).collect();
         // Only what is around an address decides its place.
-        let place = *Places::new(&databases, &geofeeds).at(address);
-        Ok((sources(&databases, &geofeeds, address), place))
+        let places = Places::new(&databases, &geofeeds);
+        Ok(Vicinity::new(address, &places, |address| sources(&databases, &geofeeds, address)))
     }
 
     /// The place of every address. Reads the databases whole.
@@ -202,7 +220,9 @@ impl Sources {
             if FileRead::new(path, &octets) != *known {
                 return Err(format!("`{name}` is newer than what is loaded: reload"));
             }
-            database(&name, octets).map_err(|error| error.to_string())
+            unpacked(&name, octets)
+                .and_then(|octets| database(&name, octets))
+                .map_err(|error| error.to_string())
         };
         self.databases.iter().map(read).collect()
     }

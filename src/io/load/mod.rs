@@ -16,6 +16,7 @@ mod no_effect;
 pub mod open_secrets;
 mod parsed;
 pub mod seen;
+mod unpack;
 mod zones;
 
 use std::cell::{OnceCell, RefCell};
@@ -171,8 +172,9 @@ impl<'a> Loading<'a> {
     pub fn run(self) -> Result<Loaded, Vec<Issue>> {
         let Loading { disk, kept, .. } = self;
         let began = Instant::now();
+        // A file that is not read may be emptied at will.
         let ((linked, mut issues), contents) =
-            Contents::reading(disk, |disk| Loading { disk, ..self }.linked());
+            Contents::reading(disk, |recorded| Loading { disk: recorded, ..self }.linked_beside(disk));
         let read = Instant::now();
         let mut linked = linked.ok_or_else(|| std::mem::take(&mut issues))?;
         (self.adjust)(&mut linked);

@@ -92,7 +92,7 @@ impl Database {
         }
     }
 
-    /// What a file has for one address, and nothing of others. Walks one path of the search tree, where [`Database::new`] walks all.
+    /// What a file has for the /24 or /56 of one address, and nothing of others. Walks one path of the search tree, where [`Database::new`] walks all.
     pub fn around(address: IpAddr, name: &str, bytes: &[u8]) -> Result<Database, DatabaseError> {
         Database::walked(name, bytes, |tree| {
             let (around, other) = (tree.around(address)?, Walk::nothing());
@@ -147,7 +147,7 @@ impl Database {
         Database { name: name.into(), about, places }
     }
 
-    /// The database without what it has for other addresses.
+    /// The database without what it has beyond the /24 or /56 of an address.
     pub fn only(self, address: IpAddr) -> Database {
         Database { places: self.places.around(address), ..self }
     }

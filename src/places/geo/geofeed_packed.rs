@@ -9,9 +9,7 @@ use hashbrown::HashMap;
 
 use super::geofeed::{Entry, Geofeed};
 use super::place::{Country, Prefix, Subdivision};
-
-/// So many leading bits of an IPv6 address decide its place: see [`Places::v6`](super::places::Places::v6).
-const PLACED_BITS: u8 = 64;
+use super::vicinity::cell;
 
 /// A [`Geofeed`], sorted for lookups.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +62,7 @@ impl PackedGeofeed {
         v4.chain(v6).sum()
     }
 
-    /// The geofeed with only those entries that decide the place of `address`: those around it and, in IPv6, all within its /64.
+    /// The geofeed with only those entries that decide the places in the /24 or /56 of `address`: those around it, and all within it.
     pub fn around(&self, address: IpAddr) -> Geofeed {
         let mut entries = Vec::new();
         match address {
@@ -100,7 +98,7 @@ fn by_length<A: Copy + Ord>(mut entries: Vec<(u8, A, u32)>) -> Vec<OfLength<A>> 
 
 impl<A: Copy + Into<IpAddr>> OfLength<A> {
     fn around(&self, address: IpAddr, locations: &[Location], into: &mut Vec<Entry>) {
-        let around = Prefix::around(address, self.bits.min(PLACED_BITS));
+        let around = Prefix::around(address, self.bits.min(cell(address).bits()));
         let start = self.addresses.partition_point(|of| (*of).into() < around.address());
         let count = self.addresses[start..].partition_point(|of| around.contains((*of).into()));
         self.unpack(start..start + count, locations, into);

@@ -21,3 +21,4 @@ pub mod sources;
 mod subdivisions;
 mod tree;
 pub mod vector;
+pub mod vicinity;

@@ -8,6 +8,7 @@ use hashbrown::hash_table::Entry;
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 
 use super::place::{Place, Prefix};
+use super::vicinity::cell;
 use crate::base::both::both;
 
 /// Consecutive addresses with one place, from `start` up to the next stretch.
@@ -68,19 +69,17 @@ impl Places {
         Prefix::around(address, bits)
     }
 
-    /// Places that know only the stretch of `address`. All other addresses are unknown.
+    /// Places that know only the stretches that reach into the /24 or /56 of `address`. All other addresses are unknown.
     pub(super) fn around(&self, address: IpAddr) -> Places {
-        let mut around = Places::nothing();
-        let place = *self.at(address);
-        if place == Place::default() {
-            return around;
+        let (mut around, mut catalogue) = (Places::nothing(), Catalogue::default());
+        let id = |place: u32| catalogue.id(self.known[place as usize]);
+        match cell(address).address() {
+            IpAddr::V4(v4) => around.v4 = cut(&self.v4, u32::from(v4), u32::from(v4) | 0xff, id).into(),
+            IpAddr::V6(v6) => {
+                around.v6 = cut(&self.v6, upper_half(v6.into()), upper_half(v6.into()) | 0xff, id).into()
+            }
         }
-        around.known.push(place);
-        match address {
-            IpAddr::V4(v4) => around.v4 = stretch(bounds(&self.v4, u32::from(v4))).into(),
-            IpAddr::V6(v6) => around.v6 = stretch(bounds(&self.v6, upper_half(v6.into()))).into(),
-        }
-        around
+        Places { known: catalogue.places, ..around }
     }
 
     /// Merges with `lower`, whose fields count only where these places lack them: see [`over`].
@@ -240,11 +239,18 @@ fn bounds<A: Copy + Ord>(stretches: &[Stretch<A>], address: A) -> (A, Option<A>)
     (stretches[at].start, stretches.get(at + 1).map(|next| next.start))
 }
 
-/// The stretches of a family where only the addresses from `first` up to `end` have a place.
-fn stretch<A: Default + PartialEq>((first, end): (A, Option<A>)) -> Vec<Stretch<A>> {
-    let before = (first != A::default()).then(|| Stretch { start: A::default(), place: 0 });
-    let behind = end.map(|end| Stretch { start: end, place: 0 });
-    before.into_iter().chain([Stretch { start: first, place: 1 }]).chain(behind).collect()
+/// The stretches of a family where only those that reach into `first..=last` have a place, which `id` numbers anew.
+fn cut<A: Copy + Default + Ord>(
+    all: &[Stretch<A>],
+    first: A,
+    last: A,
+    mut id: impl FnMut(u32) -> u32,
+) -> Vec<Stretch<A>> {
+    let (from, to) = (index(all, first), index(all, last));
+    let mut kept = Vec::from_iter((from > 0).then(|| Stretch { start: A::default(), place: 0 }));
+    all[from..=to].iter().for_each(|stretch| extend(&mut kept, stretch.start, id(stretch.place)));
+    all.get(to + 1).into_iter().for_each(|behind| extend(&mut kept, behind.start, 0));
+    kept
 }
 
 /// The length of the widest network around `address` (of `width` bits) within `first..end`.

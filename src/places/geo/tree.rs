@@ -6,6 +6,8 @@
 
 use std::net::IpAddr;
 
+use super::vicinity::cell;
+
 /// Octets between the tree and the data section. Offsets in records include them.
 const SEPARATOR: u32 = 16;
 /// How many leaves a walk may visit for each node. A proper tree has at most one leaf more than nodes; a tree that shares nodes
@@ -117,7 +119,7 @@ impl<'a> Tree<'a> {
         Ok(walking.walk)
     }
 
-    /// Walks only the network around `address` that has one result or, if that is longer than a /64, all of its /64.
+    /// Walks only the network around `address` that has one result or, if that is smaller, all of its /24 or /56.
     pub(super) fn around(&self, address: IpAddr) -> Result<Walk, Broken> {
         let (root, without, bits, wanted) = match address {
             IpAddr::V4(v4) => {
@@ -131,7 +133,7 @@ impl<'a> Tree<'a> {
         let Some(root) = root else { return Ok(Walk::nothing()) };
         let mut step = Step { record: root, key: 0, depth: 0 };
         while let Some(children) = self.children(step.record).filter(|_| Some(step.record) != without)
-            && step.depth < KEY_BITS.min(bits)
+            && step.depth < u32::from(cell(address).bits())
         {
             let bit = 1 << (KEY_BITS - 1 - step.depth);
             let (record, key) = if wanted & bit == 0 { (children[0], 0) } else { (children[1], bit) };

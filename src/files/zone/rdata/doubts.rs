@@ -29,6 +29,25 @@ pub(in crate::files) fn doubt(of: u16, rdata: &[u8], zone: &Name) -> Option<(Str
     None
 }
 
+/// The names in the uncompressed RDATA of a record, each with the name of its field. Leaves out the root, which means "none", and
+/// mailboxes that [`doubt`] warns of.
+pub(in crate::files) fn names(of: u16, rdata: &[u8]) -> impl Iterator<Item = (&'static str, Name)> {
+    let mut next = Some(0);
+    let fields = layout(of).unwrap_or_default().iter().filter_map(move |(role, field)| {
+        let at = next?;
+        next = field.end(rdata, at);
+        let (role, at) = match field {
+            Field::Name => (*role, at),
+            Field::Mailbox if mailbox(of, rdata.get(at..)?, &Name::root()).is_none() => (*role, at),
+            Field::Binding => ("target", at + 2),
+            Field::Gateway if rdata.get(1) == Some(&3) => (*role, at),
+            _ => return None,
+        };
+        Some((role, Name::from_wire(rdata.get(at..)?)?))
+    });
+    fields.filter(|(_, name)| name.octets().len() > 1)
+}
+
 /// A digest of another length than its kind has: octets were lost in copying.
 fn digest(of: u16, kind: u8, has: usize, kinds: Kinds) -> Option<(String, String)> {
     let (_, name, octets) = kinds.iter().find(|(known, _, octets)| *known == kind && *octets != has)?;

@@ -22,7 +22,7 @@ use domain::base::zonefile_fmt::{DisplayKind, ZonefileFmt};
 use domain::dep::octseq::parse::Parser;
 use domain::rdata::ZoneRecordData;
 
-pub(in crate::files) use self::doubts::doubt;
+pub(in crate::files) use self::doubts::{doubt, names};
 pub(in crate::files) use self::types::{a, is_meta, mnemonic, rtype};
 use crate::files::zone::lexer::{Fault, Token};
 use crate::files::zone::rdata::fields::Fields;

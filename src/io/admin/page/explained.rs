@@ -93,6 +93,7 @@ fn reasons(explained: &Value) -> Markup {
     html! {
         dl {
             dt { "client" } dd { (text(&explained["client"])) }
+            @if let Some(follows) = said("follows") { dt { "follows" } dd { (follows) } }
             @if let Some(place) = said("place") { dt { "place" } dd { (place) @for known in list(&explained["known"]) { br; span.small { (text(known)) } } } }
             @if let Some(unknown) = said("unknown") { dt { "place" } dd { "not known: " (unknown) } }
             @if let Some(rule) = said("rule") { dt { "rule" } dd { (rule) " (policy " (text(&explained["policy"])) ")" } }

@@ -1,0 +1,102 @@
+//! The addresses that an answer follows. A /24 (/56) gets the ranked list of most of its addresses, which may not be the client's own.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use crate::places::geo::place::Prefix;
+use crate::places::geo::vicinity::{Patch, Vicinity, cell};
+use crate::steering::client::{Client, Whose};
+use crate::steering::compile::Mapped;
+use crate::steering::marks::{ends, prefixes};
+use crate::steering::rank::Ranking;
+use crate::steering::rules::Policy;
+
+/// The part of a client's /24 or /56 that decides its answer.
+pub(super) struct Followed<'v> {
+    /// The place of the part, and what the sources have for it.
+    pub(super) patch: &'v Patch,
+    /// The order of clusters for the part.
+    pub(super) ranking: Ranking,
+    /// A sentence about which part it is; empty where the network has one part, or the client's own address decides.
+    pub(super) why: String,
+}
+
+/// Addresses of a cell that have one place, and lie in the same prefixes of the policy.
+struct Alike<'v> {
+    first: IpAddr,
+    patch: &'v Patch,
+    addresses: u128,
+}
+
+/// Finds the largest part whose own order of clusters is that of the map. `rank` ranks the clusters for one address.
+pub(super) fn followed<'v>(
+    vicinity: &'v Vicinity,
+    client: &Client,
+    policy: &Policy,
+    mapped: &Mapped,
+    rank: impl Fn(&Patch, IpAddr) -> Ranking,
+) -> Followed<'v> {
+    let cell = cell(client.address);
+    let dividing = prefixes(policy).map(|(prefix, _)| prefix);
+    let dividing: BTreeSet<Prefix> =
+        dividing.filter(|prefix| prefix.bits() > cell.bits() && cell.contains(prefix.address())).collect();
+    // In a cell that the policy's prefixes divide, a resolver has the list of its own address.
+    let is_exact = !dividing.is_empty() && !matches!(client.whose, Whose::Subnet { .. });
+    let mut parts = if is_exact { Vec::new() } else { parts(vicinity, cell, &dividing) };
+    if parts.len() < 2 {
+        let patch = vicinity.at(client.address);
+        return Followed { patch, ranking: rank(patch, client.address), why: String::new() };
+    }
+    let list = mapped.tile(client.address).list;
+    // The sort is stable: of equal parts the first one counts, as in the map.
+    parts.sort_by_key(|part| (mapped.list_of_resolver(part.first) != list, Reverse(part.addresses)));
+    let clusters = &mapped.lists[list as usize].clusters;
+    let ranked = |part: &Alike<'_>| rank(part.patch, part.first);
+    let agrees =
+        |part: &&Alike<'_>| ranked(part).order.iter().map(|ranked| &ranked.cluster).eq(clusters.iter());
+    // A map that classes clients coarsely may have the order of none of them.
+    let part = parts.iter().take(TRIED_MAX).find(agrees).unwrap_or(&parts[0]);
+    let (first, last) = ends(cell);
+    let percent = (part.addresses * 100 / (last - first + 1)).max(1);
+    let why = format!("{percent} % of {cell}, from {} on: a /{} gets one answer", part.first, cell.bits());
+    Followed { patch: part.patch, ranking: ranked(part), why }
+}
+
+/// How many parts are ranked at most: as many as a /24 has addresses.
+const TRIED_MAX: usize = 256;
+
+/// Cuts a cell where places change and where `dividing` prefixes begin and end, and joins the pieces that are alike.
+fn parts<'v>(vicinity: &'v Vicinity, cell: Prefix, dividing: &BTreeSet<Prefix>) -> Vec<Alike<'v>> {
+    let (_, last) = ends(cell);
+    let of_places = vicinity.patches.iter().map(|patch| ends(Prefix::around(patch.first, u8::MAX)).0);
+    let of_prefixes = dividing
+        .iter()
+        .map(|prefix| ends(*prefix))
+        .flat_map(|(first, last)| [Some(first), last.checked_add(1)]);
+    let mut starts: Vec<u128> =
+        of_places.chain(of_prefixes.flatten()).filter(|start| *start <= last).collect();
+    starts.sort_unstable();
+    starts.dedup();
+    let mut parts: Vec<Alike<'v>> = Vec::new();
+    // The indices of the parts within each prefix.
+    let mut within: BTreeMap<Option<Prefix>, Vec<usize>> = BTreeMap::new();
+    for (number, start) in starts.iter().enumerate() {
+        let addresses = starts.get(number + 1).map_or(last, |next| next - 1) - start + 1;
+        let first = match cell.address() {
+            IpAddr::V4(_) => IpAddr::V4((*start as u32).into()),
+            IpAddr::V6(_) => IpAddr::V6((*start).into()),
+        };
+        let patch = vicinity.at(first);
+        let mut around = (cell.bits()..=128).rev().map(|bits| Prefix::around(first, bits));
+        let others = within.entry(around.find(|prefix| dividing.contains(prefix))).or_default();
+        match others.iter().find(|other| parts[**other].patch.place == patch.place) {
+            Some(other) => parts[*other].addresses += addresses,
+            None => {
+                others.push(parts.len());
+                parts.push(Alike { first, patch, addresses });
+            }
+        }
+    }
+    parts
+}

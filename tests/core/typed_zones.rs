@@ -1,0 +1,286 @@
+//! Master files as people type and paste them. What loads keeps its records and gets a note; what does not has its cause named.
+
+use std::sync::Arc;
+
+use steerdns::dns::wire::name::Name;
+use steerdns::files::issue::Severity::{self, Error, Note, Warning};
+use steerdns::files::issue::{Source, show};
+use steerdns::files::zone;
+
+use crate::support::saved::{HEAD, Saved};
+
+const V4: &str = "2.0.192.in-addr.arpa";
+const V6: &str = "8.b.d.0.1.0.0.2.ip6.arpa";
+
+/// Each of `cases` is the lines behind the head of a zone, and words of the one issue that they cause.
+#[track_caller]
+fn each_of(origin: &str, severity: Severity, cases: &[(&str, &str)]) {
+    let saved = Saved::new("");
+    for (lines, words) in cases {
+        saved.put(&format!("zones/{origin}.zone"), format!("{HEAD}{lines}\n")).says(severity, words);
+    }
+}
+
+#[track_caller]
+fn each(severity: Severity, cases: &[(&str, &str)]) {
+    each_of("example.com", severity, cases);
+}
+
+/// The records behind the head.
+fn records(lines: &str) -> Vec<String> {
+    let source = Arc::new(Source { path: "a.zone".into(), text: format!("{HEAD}{lines}\n") });
+    let origin = Name::parse("example.com.", None).unwrap();
+    let file = zone::read(&source, &origin, &mut |_, _| Err(String::new()), &mut Vec::new());
+    let shown = file.records[2..].iter().map(|record| (record, show::record(record)));
+    shown.map(|(record, (rtype, data))| format!("{} {} {rtype} {data}", record.owner, record.ttl_s)).collect()
+}
+
+#[test]
+fn a_target_without_its_final_dot_gets_the_name_of_the_zone_appended() {
+    each(
+        Note,
+        &[
+            ("_sip._tcp SRV 1 1 5060 sip.example.net", "(write a dot at its end: `sip.example.net.`)"),
+            ("_sip._tcp SRV 1 1 5060 sip.example.com", "(write a dot at its end: `sip.example.com.`)"),
+            ("_sip._tcp SRV 1 1 5060 sip.example.de", "if it lies outside the zone: `sip.example.de.`"),
+            ("_sip._tcp SRV 1 1 5060 sip", "`sip.example.com.`, which does not exist"),
+            ("$ORIGIN lab\nx SRV 1 1 1 SIP.Example.NET", "`sip.example.net.`)"),
+            ("@ HTTPS 1 cdn.example.net alpn=h2", "`cdn.example.net.`)"),
+            ("old DNAME example.org", "`example.org.`)"),
+            ("@ NAPTR 1 1 \"s\" \"SIP+D2T\" \"\" _sip._tcp.example.net", "`_sip._tcp.example.net.`)"),
+            ("@ RP admin.example.net .", "the mailbox of an RP"),
+            ("@ IPSECKEY 1 3 0 gw.example.net", "`gw.example.net.`)"),
+            ("* A 192.0.2.1\nwww CNAME cdn.example.net", "`cdn.example.net.`)"),
+            ("* A 192.0.2.1\n@ MX 10 mail.example.com", "`mail.example.com.`)"),
+        ],
+    );
+    each_of(
+        V4,
+        Note,
+        &[("10 PTR host.example.de", "dot at its end: `host.example.de.`"), ("10 PTR host", "with a dot")],
+    );
+    each_of(V6, Note, &[(&format!("1{} PTR a.example.com", ".0".repeat(23)), "`a.example.com.`)")]);
+    let soa = HEAD.replace("SOA ns1.example.net.", "SOA ns1.example.net");
+    Saved::new("").put("zones/example.com.zone", soa).says(Note, "the mname of an SOA");
+}
+
+#[test]
+fn an_origin_without_its_final_dot_moves_all_that_follows() {
+    each(
+        Note,
+        &[
+            (
+                "$ORIGIN lab.example.com",
+                "is `lab.example.com.example.com.` here (write a dot at its end: `lab.example.com.`)",
+            ),
+            ("$origin Example.COM", "write a dot"),
+            ("$ORIGIN example.org", "write a dot"),
+            ("$ORIGIN lab.example.de", "write a dot"),
+        ],
+    );
+    let included = Saved::new("");
+    included.put("zones/lab.inc", "www A 192.0.2.1\n");
+    included
+        .put("zones/example.com.zone", format!("{HEAD}$INCLUDE lab.inc lab.example.com\n"))
+        .says(Note, "write a dot");
+}
+
+#[test]
+fn nobody_asks_for_a_ptr_whose_owner_is_the_address_itself() {
+    each_of(
+        V4,
+        Note,
+        &[
+            ("192.0.2.10 PTR a.example.", "write `10.2.0.192.in-addr.arpa.`"),
+            ("10.2.0.192 PTR a.example.", "write `10.2.0.192.in-addr.arpa.`"),
+        ],
+    );
+    each_of(
+        V6,
+        Note,
+        &[
+            ("2001:db8::1 PTR a.example.", &format!("write `1{}.{V6}.`", ".0".repeat(23))),
+            ("1.0.0 PTR a.example.", "has 11 labels"),
+        ],
+    );
+}
+
+#[test]
+fn an_at_sign_within_a_name_is_a_letter() {
+    each(
+        Note,
+        &[
+            ("_sip._tls.@ SRV 1 1 1 sip.example.net.", "(write `_sip._tls`)"),
+            ("@.example.com. TXT \"a\"", "`@` alone"),
+            ("x SRV 1 1 1 sip.@", "(write `sip`)"),
+        ],
+    );
+    each(Warning, &[("www CNAME web.@", "(write `web`)")]);
+}
+
+#[test]
+fn an_alias_of_an_address_or_a_url_leads_nowhere() {
+    each(
+        Warning,
+        &[
+            ("www CNAME 192.0.2.80", "(write an A record: `www.example.com. A 192.0.2.80`)"),
+            ("www CNAME 2001:db8::1", "write an AAAA record"),
+            ("@ MX 10 192.0.2.25", "`192.0.2.25` is an address, and an MX leads to a name"),
+            ("www CNAME https://cdn.example.net/", "no scheme, port or path"),
+        ],
+    );
+    each(
+        Note,
+        &[
+            ("www CNAME 192.0.2.80.", "write an A record"),
+            ("sub NS 192.0.2.53.", "is an address"),
+            ("x SRV 1 1 1 192.0.2.1", "is an address"),
+        ],
+    );
+}
+
+#[test]
+fn text_without_quotes_is_cut_at_a_semicolon_and_loses_its_blanks() {
+    each(
+        Note,
+        &[
+            ("k TXT v=DKIM1; k=rsa; p=QUJD", "the text ends behind `v=DKIM1`"),
+            ("_dmarc TXT v=DMARC1 ; p=none", "put the whole text in quotes"),
+            ("k TXT ( k=rsa;\n p=QUJD )", "the text ends behind `k=rsa`"),
+            ("@ CAA 0 issue ca.example; account=1", "the text ends behind `ca.example`"),
+            ("@ TXT v=spf1 mx -all", "join them to `v=spf1mx`"),
+            ("@ SPF v=spf1 -all", "join them to `v=spf1-all`"),
+            ("@ TXT \"v=spf1 mx\" \"include:a.example -all\"", "join them to `mxinclude:a.example`"),
+            ("@ TXT 'v=spf1 -all'", "the quotes around this text are a part of it"),
+        ],
+    );
+    assert_eq!(records("k TXT v=DKIM1; k=rsa"), ["k.example.com. 3600 TXT \"v=DKIM1\""]);
+}
+
+#[test]
+fn what_a_word_processor_pastes_is_named() {
+    each(
+        Error,
+        &[
+            ("a A\u{a0}192.0.2.1", "a non-breaking space (U+00A0) stands here (type a plain blank"),
+            ("a\u{3000}A 192.0.2.1", "(U+3000)"),
+            ("a A 192.0.2.1\u{200b}", "an invisible character (U+200B)"),
+            ("$TTL\u{202f}60", "(U+202F)"),
+            ("\u{feff}$TTL 60", "byte order mark"),
+            ("\u{a0}", "(U+00A0)"),
+            ("a A 192.0.2.1 ；web", "(write `;`)"),
+            ("\u{1a}", "(U+001A)"),
+        ],
+    );
+    each(
+        Note,
+        &[
+            ("@ TXT “v=spf1 -all”", "the typographic quote `“` (U+201C) stands here (write straight quotes"),
+            ("@ TXT „a“", "(U+201E)"),
+            ("@ CAA 0 issue «ca.example»", "(U+00AB)"),
+            ("@ TXT \"v=spf1\u{a0}-all\"", "(U+00A0)"),
+            ("@ TXT \"v=spf1 –all\"", "(write `-`)"),
+            ("www CNAME cdn\u{ad}.example.net.", "(U+00AD)"),
+        ],
+    );
+    each(Warning, &[("www\u{200b} A 192.0.2.1", "(U+200B)")]);
+    let latin = Saved::new("");
+    latin.put("zones/example.com.zone", [HEAD.as_bytes(), b"a A\xa0192.0.2.1\n"].concat());
+    assert!(latin.said().1.contains("error: a non-breaking space"));
+    Saved::new("watch\u{a0}= true\n").says(Error, "the line has a non-breaking space (U+00A0)");
+}
+
+#[test]
+fn a_hash_begins_no_comment() {
+    let remedy = "begins no comment in a master file (a comment begins with `;`)";
+    let lines = [
+        "# web servers",
+        "#",
+        "  # файл",
+        "a A 192.0.2.1 # old",
+        "a A 192.0.2.1#old",
+        "// 1) web",
+        "/* \"web */",
+        "$TTL 60 # short",
+    ];
+    each(Error, &lines.map(|line| (line, remedy)));
+    each(
+        Note,
+        &[
+            ("#old A 192.0.2.1", "served under `#old`"),
+            ("//old A 192.0.2.1", "served under"),
+            ("a TXT \"b\" # c", "a part of the record"),
+        ],
+    );
+}
+
+#[test]
+fn a_zone_that_windows_saved_loads() {
+    let stamped =
+        "dc1 [AGE:3687212] 1200 A 192.0.2.9\n\t[AGE:3687213]\tAAAA 2001:db8::9\nb 60 [Aging:1] A 192.0.2.1";
+    each(
+        Note,
+        &[(
+            stamped,
+            "a time stamp of Windows, which is ignored: no record ages here (2 more lines are like it)",
+        )],
+    );
+    assert_eq!(
+        records(stamped),
+        [
+            "dc1.example.com. 1200 A 192.0.2.9",
+            "dc1.example.com. 3600 AAAA 2001:db8::9",
+            "b.example.com. 60 A 192.0.2.1"
+        ]
+    );
+    each(
+        Warning,
+        &[
+            ("@ 0 WINS L1 F5 C900 ( 192.0.2.1 )", "ask NetBIOS"),
+            ("@ IN winsr L2 C900 (example.com. )", "`WINSR`"),
+        ],
+    );
+}
+
+#[test]
+fn an_export_that_begins_at_the_root_keeps_its_soa() {
+    let saved = Saved::new("");
+    let rest = "example.com. 60 NS ns1.example.net.\n";
+    saved.put("zones/example.com.zone", format!("$ORIGIN .\n@ 60 SOA a. b. 1 2 3 4 5\n{rest}"));
+    saved.says(Error, "2:1: error: `@` is the root here, because of `$ORIGIN .`, so the zone has no SOA (write `example.com.`)");
+    saved
+        .put("zones/example.com.zone", format!("example.org. 60 SOA a. b. 1 2 3 4 5\n{rest}"))
+        .says(Error, "write `@`");
+    each(Warning, &[("$ORIGIN .\nwww A 192.0.2.1", "`www` is `www.` here, because of `$ORIGIN .`")]);
+}
+
+#[test]
+fn many_notes_hide_no_error() {
+    let saved = Saved::new("");
+    saved.put(&format!("zones/{V4}.zone"), format!("{HEAD}$GENERATE 1-200 $ PTR h$.example.com\n"));
+    let said = saved.said().1;
+    assert!(said.lines().count() == 10 && said.contains("(190 more lines are like it)"), "{said}");
+    let unquoted: String = (0..100).map(|number| format!("t{number} TXT a b\n")).collect();
+    (0..11).for_each(|number| {
+        _ = saved.put(&format!("zones/a{number}.example.zone"), format!("{HEAD}{unquoted}"))
+    });
+    assert!(
+        saved
+            .put("zones/z.example.zone", format!("{HEAD}a A b\n"))
+            .said()
+            .1
+            .contains("z.example.zone:4:5: error")
+    );
+}
+
+#[test]
+fn what_is_meant_as_it_is_written_gets_no_word() {
+    let saved = Saved::new("");
+    let forward = "sip A 192.0.2.1\n_sip._tcp SRV 1 1 1 sip\n_x._tcp SRV 0 0 0 .\nwww CNAME 192.0.2.1.sslip.io.\n@ HTTPS 1 . alpn=h2\n\
+        @ TXT \"v=spf1 mx \" \"-all\" ; ttl=1\nt TXT token ; of the shop\nk TXT ( \"v=DKIM1; p=QU\"\n \"JD\" )\n\
+        p TXT \"Grüße – „hier“\u{a0}#1\"\n@ CAA 0 issue \";\"\n*.us A 192.0.2.2\nc CNAME a.us\n@ RP first.last .\n\
+        $ORIGIN lab\nx A 192.0.2.3\n$ORIGIN .\n$ORIGIN example.com\nexample.net A 192.0.2.4\nm CNAME example.net\n";
+    saved.put("zones/example.com.zone", format!("{HEAD}{forward}"));
+    let reverse = "1 PTR a.example.\n0/25 NS ns.example.\n2 CNAME 2.0/25\n128.25 NS ns.example.\n130 CNAME 130.128.25\nb._dns-sd._udp PTR @\n* PTR b.example.\n";
+    saved.put(&format!("zones/{V4}.zone"), format!("{HEAD}{reverse}")).says_nothing();
+}
