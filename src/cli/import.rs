@@ -8,7 +8,8 @@ use std::process::ExitCode;
 
 use super::check::Format;
 use super::{failed, print};
-use crate::files::import::{Imported, Peer, import};
+use crate::dns::wire::name::Name;
+use crate::files::import::{Imported, Options, Peer, import};
 use crate::files::issue::Issue;
 use crate::files::issue::show;
 use crate::files::read::Disk;
@@ -19,14 +20,16 @@ use crate::io::load::disk::{entries, whole};
 /// The most existing files that the error message names.
 const NAMED_MAX: usize = 5;
 
-/// Converts the configuration of gdnsd, Knot, PowerDNS, Route 53 or octoDNS, and lists what steerdns does differently.
+/// Converts the configuration of another nameserver, of Route 53, Terraform, octoDNS or DNSControl, and lists what steerdns does differently.
 #[derive(Debug, clap::Args)]
 pub(super) struct Import {
     /// The nameserver or tool that it is from
     #[arg(value_enum)]
     peer: Source,
-    /// gdnsd: its config; knot: knot.conf; pdns: pdns.conf, named.conf, the geoip backend's YAML or a zone; route53: what
-    /// `aws route53 list-resource-record-sets` and `list-health-checks` write; octodns: zones, or the configuration
+    /// gdnsd: its config; knot: knot.conf; pdns: pdns.conf, named.conf, the geoip backend's YAML or a zone; bind: named.conf or
+    /// a zone; nsd: nsd.conf; route53: what `aws route53 list-resource-record-sets` and `list-health-checks`, or `cli53 export` write;
+    /// terraform: what `terraform show -json` writes of a state or a plan; octodns: zones, or the configuration; dnscontrol: what
+    /// `print-ir` or `get-zones --format=zone` write
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Write steerdns.toml and zones/ into this directory
@@ -38,6 +41,15 @@ pub(super) struct Import {
     /// The TCP port of the check for nodes that the source does not probe
     #[arg(long, value_name = "PORT", default_value_t = 443, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
+    /// The directory that stands for `/` in the paths of a copied configuration [default: files are looked for beside it]
+    #[arg(long, value_name = "DIR")]
+    root: Option<PathBuf>,
+    /// The view of BIND, the tag of DNSControl, or `private` for the private zones of Terraform [default: what the public gets]
+    #[arg(long, value_name = "NAME")]
+    view: Option<String>,
+    /// A zone for records of Terraform whose zone is not in its files; may be repeated
+    #[arg(long = "zone", value_name = "NAME", value_parser = zone)]
+    zones: Vec<Name>,
     /// How remarks are printed
     #[arg(long, value_enum, default_value_t = Format::Full)]
     format: Format,
@@ -51,6 +63,15 @@ enum Source {
     Pdns,
     Route53,
     Octodns,
+    Bind,
+    Nsd,
+    #[value(alias = "opentofu", alias = "tofu")]
+    Terraform,
+    Dnscontrol,
+}
+
+fn zone(text: &str) -> Result<Name, String> {
+    Name::parse(text, Some(&Name::root())).map_err(|why| why.to_string())
 }
 
 impl From<Source> for Peer {
@@ -61,6 +82,10 @@ impl From<Source> for Peer {
             Source::Pdns => Peer::Pdns,
             Source::Route53 => Peer::Route53,
             Source::Octodns => Peer::Octodns,
+            Source::Bind => Peer::Bind,
+            Source::Nsd => Peer::Nsd,
+            Source::Terraform => Peer::Terraform,
+            Source::Dnscontrol => Peer::Dnscontrol,
         }
     }
 }
@@ -69,8 +94,9 @@ impl Import {
     pub(super) fn run(self) -> ExitCode {
         let here = std::env::current_dir().unwrap_or_default();
         let disk = Disk { file: &whole, names: &entries };
-        let Imported { files, remarks } = match import(self.peer.into(), &self.files, &here, disk, self.port)
-        {
+        let (root, view, zones) = (self.root.clone(), self.view.clone(), self.zones.clone());
+        let options = Options { here, port: self.port, root, view, zones };
+        let Imported { files, remarks } = match import(self.peer.into(), &self.files, disk, &options) {
             Ok(imported) => imported,
             Err(issues) => {
                 print(self.shown(&issues));

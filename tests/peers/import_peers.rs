@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::support::ask::{Answer, Question};
@@ -13,7 +14,7 @@ use crate::support::world::{Files, World};
 use maxminddb_writer::Database;
 use maxminddb_writer::paths::IpAddrWithMask;
 use serde_json::json;
-use steerdns::files::import::{Peer, import};
+use steerdns::files::import::{Options, Peer, import};
 use steerdns::files::issue::show::{Format, issues as shown};
 use steerdns::io::load::disk::disk;
 use steerdns::places::geo::countries;
@@ -81,7 +82,8 @@ fn copied(source: &str, database_at: &str, words: &[(&str, &str, &str)]) -> Temp
 
 /// The imported world, with all nodes up.
 fn ours(peer: Peer, files: &[PathBuf]) -> World {
-    let imported = import(peer, files, Path::new("/"), disk(), 443);
+    let imported =
+        import(peer, files, disk(), &Options { here: "/".into(), port: 443, ..Options::default() });
     let imported = imported.unwrap_or_else(|issues| panic!("{}", shown(&issues, Format::Short)));
     let mut texts = Files::default();
     imported.files.iter().for_each(|(path, text)| texts.put(path.to_str().unwrap(), text));
@@ -282,4 +284,149 @@ fn powerdns_clients_all_over_the_world_get_the_same_addresses() {
         "mirror.example.org",
     ];
     same(world, *at, &names, &["wild.example.org", "office.example.org"], addresses);
+}
+
+/// The addresses that a client gets, or the name in another domain to which CNAMEs lead it.
+fn reached(question: &Question, ask: &mut dyn FnMut(&Question) -> Answer) -> Vec<String> {
+    let answer = ask(question);
+    let alias = answer.answers().iter().rev().find_map(|line| Some(line.split_once(" CNAME ")?.1.to_owned()));
+    match alias.filter(|_| answer.addresses().is_empty()) {
+        Some(name) if name.ends_with(".example.com.") => reached(&Question { name, ..question.clone() }, ask),
+        Some(name) => vec![name],
+        None => addresses(&answer),
+    }
+}
+
+/// Compares where each name leads each client, and returns how many different answers there were.
+fn same_reach(world: &World, at: SocketAddr, names: &[&str]) -> usize {
+    let (mut worker, mut met) = (Worker::default(), BTreeSet::new());
+    for (name, (number, place)) in
+        names.iter().flat_map(|name| std::iter::repeat(name).zip(clients().into_iter().enumerate()))
+    {
+        let question = Question::new(name, "A").subnet(&format!("11.{number}.0.0/24"));
+        let our = reached(&question, &mut |asked| asked.ask(&world.snapshot, &mut worker, world.now));
+        assert_eq!(our, reached(&question, &mut |asked| theirs(asked, at)), "{name} {place}");
+        met.insert(our);
+    }
+    met.len()
+}
+
+#[test]
+fn gdnsds_clients_get_the_same_addresses_and_names_from_one_map() {
+    let Some((world, at, ..)) = &gdnsd("gdnsd-mixed", &[]) else { return };
+    assert_eq!(
+        same_reach(world, *at, &["a.example.com.", "b.example.com.", "c.example.com.", "d.example.com."]),
+        8
+    );
+}
+
+#[test]
+fn powerdns_clients_get_the_same_from_a_zone_of_zones_dir() {
+    let Some((_, at, _pdns, directory)) = &powerdns("pdns-directory") else { return };
+    // PowerDNS knows `zones_dir` from 4.8 on: it serves the same zone from `domains`, and the import reads the directory.
+    let listed = fs::read_to_string(directory.path().join("geo.yaml")).unwrap();
+    let copy = copied("pdns-directory", "City.mmdb", &[("pdns.conf", "mmdb:", "mmdb:$DIR/")]);
+    fs::create_dir(copy.path().join("zd")).unwrap();
+    fs::write(copy.path().join("zd/example.com.yaml"), listed.replace("domains:\n- ", "zone:\n  ")).unwrap();
+    fs::write(copy.path().join("geo.yaml"), "zones_dir: /etc/powerdns/zd\n").unwrap();
+    let world = ours(Peer::Pdns, &[copy.path().join("pdns.conf")]);
+    assert_eq!(same_reach(&world, *at, &["www.example.com."]), 3);
+}
+
+/// Waits until a server has loaded the zones, and asserts that the imported files have the same records at these names.
+fn same_records(peer: Peer, config: PathBuf, at: SocketAddr, names: &[&str]) {
+    let options = Options { port: 443, ..Options::default() };
+    let imported = import(peer, &[config], disk(), &options)
+        .unwrap_or_else(|issues| panic!("{}", shown(&issues, Format::Short)));
+    let mut texts = Files::default();
+    imported.files.iter().for_each(|(path, text)| texts.put(path.to_str().unwrap(), text));
+    let (world, mut count) = (World::start(&texts).unwrap(), 0);
+    let sorted =
+        |answer: Answer| (answer.status().starts_with("NXDOMAIN"), BTreeSet::from_iter(answer.answers()));
+    for name in names {
+        for kind in ["SOA", "NS", "A", "AAAA", "TXT", "MX", "SRV", "CAA", "HTTPS"] {
+            let question = Question::new(name, kind);
+            let their = sorted(theirs(&question, at));
+            count += their.1.len();
+            assert_eq!(
+                sorted(question.ask(&world.snapshot, &mut Worker::default(), world.now)),
+                their,
+                "{name} {kind}"
+            );
+        }
+    }
+    assert!(count > names.len(), "the server has the zones");
+}
+
+/// Waits until a server has loaded a zone.
+fn await_zone(zone: &str, at: SocketAddr) {
+    let until = Instant::now() + READY_WITHIN;
+    while theirs(&Question::new(zone, "SOA"), at).answers().is_empty() {
+        assert!(Instant::now() < until, "{at} does not load {zone}");
+        std::thread::park_timeout(Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn binds_public_view_is_the_same_with_a_raw_file_and_a_journal() {
+    if !found(&["/usr/sbin/named", "/usr/bin/named-compilezone", "/usr/bin/nsupdate"]) {
+        return;
+    }
+    let at = free_port();
+    let port = at.port().to_string();
+    let directory =
+        copied("bind", "City.mmdb", &[("named.conf", "5398", &port), ("named.conf", "\".\"", "\"$DIR\"")]);
+    let run = |program: &str, words: &[&str]| {
+        let run = Command::new(program).args(words).current_dir(directory.path()).output().unwrap();
+        assert!(run.status.success(), "{run:?}");
+    };
+    run(
+        "/usr/bin/named-compilezone",
+        &["-i", "none", "-F", "raw", "-o", "example.org.raw", "example.org", "public.zone"],
+    );
+    let config = directory.path().join("named.conf");
+    let _named = Program::start("/usr/sbin/named", &["-f", "-4", "-n", "1", "-c", config.to_str().unwrap()]);
+    ["example.com.", "example.org."].into_iter().for_each(|zone| await_zone(zone, at));
+    let updates = "update add new.example.com. 30 A 192.0.2.7\nupdate add new.example.com. 30 TXT \"a; b\"\nsend\n\
+                   update delete www.example.com. A\nupdate add www.example.com. 90 A 192.0.2.81\nupdate delete gone.example.com.\nsend\n";
+    fs::write(
+        directory.path().join("updates"),
+        format!("server 127.0.0.1 {port}\nzone example.com\n{updates}"),
+    )
+    .unwrap();
+    run("/usr/bin/nsupdate", &["updates"]);
+    assert!(
+        !fs::read_to_string(directory.path().join("public.zone")).unwrap().contains("new"),
+        "the journal alone has it"
+    );
+    let names = ["", "www.", "new.", "gone.", "_rtmp._tcp."]
+        .map(|name| [format!("{name}example.com."), format!("{name}example.org.")]);
+    same_records(
+        Peer::Bind,
+        config,
+        at,
+        &names.as_flattened().iter().map(String::as_str).collect::<Vec<_>>(),
+    );
+}
+
+#[test]
+fn nsds_zones_are_the_same() {
+    if !found(&["/usr/sbin/nsd"]) {
+        return;
+    }
+    let at = free_port();
+    let directory = copied(
+        "bind",
+        "City.mmdb",
+        &[("nsd.conf", "5398", &at.port().to_string()), ("nsd.conf", "\".", "\"$DIR")],
+    );
+    let config = directory.path().join("nsd.conf");
+    let _nsd = Program::start("/usr/sbin/nsd", &["-d", "-c", config.to_str().unwrap()]);
+    await_zone("example.com.", at);
+    same_records(
+        Peer::Nsd,
+        config,
+        at,
+        &["example.com.", "www.example.com.", "_rtmp._tcp.example.com.", "new.example.com."],
+    );
 }

@@ -1,11 +1,16 @@
-//! `steerdns import`: the written files give the same answers as gdnsd, Knot, PowerDNS, Route 53 and octoDNS would.
+//! `steerdns import`: the written files give the same answers as the source would.
 
+mod bind;
 mod cdn;
+mod copied;
+mod dnscontrol;
 mod gdnsd;
 mod knot;
 mod octodns;
 mod pdns;
 mod route53;
+mod terraform;
+mod unread;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,7 +20,7 @@ use std::process::{Command, Output};
 use crate::support::ask::Question;
 use crate::support::world::{Files, World};
 use proptest::prelude::*;
-use steerdns::files::import::{Imported, Peer, import};
+use steerdns::files::import::{Imported, Options, Peer, import};
 use steerdns::files::issue::show::{Format, issues as shown};
 use steerdns::files::issue::{Issue, Severity};
 use steerdns::files::read::Disk;
@@ -26,7 +31,7 @@ use steerdns::serving::answer::worker::Worker;
 const SOURCES: &str = "tests/data/import";
 
 /// The files with which each source is imported.
-const PEERS: [(Peer, &[&str]); 11] = [
+const PEERS: [(Peer, &[&str]); 14] = [
     (Peer::Gdnsd, &["gdnsd/config"]),
     (Peer::Knot, &["knot/knot.conf"]),
     (Peer::Pdns, &["pdns/pdns.conf"]),
@@ -38,7 +43,14 @@ const PEERS: [(Peer, &[&str]); 11] = [
     (Peer::Pdns, &["pdns-cdn/pdns.conf"]),
     (Peer::Route53, &["route53-cdn/records.json", "route53-cdn/checks.json"]),
     (Peer::Octodns, &["octodns-cdn/example.com.yaml"]),
+    (Peer::Terraform, &["terraform/plan.json"]),
+    (Peer::Dnscontrol, &["dnscontrol/ir.json"]),
+    (Peer::Dnscontrol, &["dnscontrol/zones.txt"]),
 ];
+
+fn options() -> Options {
+    Options { here: "/srv".into(), port: 443, ..Options::default() }
+}
 
 fn paths(files: &[&str]) -> Vec<PathBuf> {
     files.iter().map(|file| Path::new(SOURCES).join(file)).collect()
@@ -53,7 +65,7 @@ fn imported(peer: Peer, files: &[&str], cut: Option<(&Path, usize)>) -> Result<I
         }
         Ok(octets)
     };
-    import(peer, &paths(files), Path::new("/srv"), Disk { file: &file, names: &entries }, 443)
+    import(peer, &paths(files), Disk { file: &file, names: &entries }, &options())
 }
 
 /// Imports the first of these files, or all if the format has several, given as names and texts.
@@ -63,8 +75,30 @@ fn written(peer: Peer, files: &[(&str, &str)]) -> Result<Imported, Vec<Issue>> {
         found.map(|(_, text)| text.as_bytes().to_vec()).ok_or(std::io::ErrorKind::NotFound.into())
     };
     let named: Vec<PathBuf> = files.iter().map(|(name, _)| name.into()).collect();
-    let named = if peer == Peer::Route53 { &named[..] } else { &named[..1] };
-    import(peer, named, Path::new("/srv"), Disk { file: &file, names: &|_| Ok(Vec::new()) }, 443)
+    let named = if matches!(peer, Peer::Route53 | Peer::Terraform) { &named[..] } else { &named[..1] };
+    import(peer, named, Disk { file: &file, names: &|_| Ok(Vec::new()) }, &options())
+}
+
+/// A directory with these files, given as paths and contents.
+fn laid(files: &[(&str, &[u8])]) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    for (path, octets) in files {
+        let path = directory.path().join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, octets).unwrap();
+    }
+    directory
+}
+
+/// Imports a file of this machine.
+fn from_disk(peer: Peer, file: PathBuf, options: &Options) -> Result<Imported, Vec<Issue>> {
+    import(peer, &[file], Disk { file: &|path| fs::read(path), names: &entries }, options)
+}
+
+/// Asserts that remarks have each of these texts.
+#[track_caller]
+fn tells(remarks: &str, texts: &[&str]) {
+    texts.iter().for_each(|text| assert!(remarks.contains(text), "no `{text}` in:\n{remarks}"));
 }
 
 /// The world of an imported source with all nodes up, and the remarks, one a line.
@@ -239,7 +273,7 @@ fn a_secondary_with_primaries_and_a_zone_that_includes_another_file_are_read() {
         .into())
     };
     let disk = Disk { file: &file, names: &|_| Ok(Vec::new()) };
-    let imported = import(Peer::Pdns, &["named.conf".into()], Path::new("/srv"), disk, 443);
+    let imported = import(Peer::Pdns, &["named.conf".into()], disk, &options());
     let Imported { files, .. } =
         imported.unwrap_or_else(|issues| panic!("{}", shown(&issues, Format::Short)));
     let services = &files.iter().find(|(path, _)| path.ends_with("example.com.toml")).unwrap().1;

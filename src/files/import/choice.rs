@@ -22,6 +22,20 @@ impl Choice {
         Choice { sites, rules }
     }
 
+    /// Every client gets the nearest of these choices, each of which is the same for all clients. The sites on which a choice itself falls
+    /// back come after the first ones of all.
+    pub(super) fn nearest(choices: Vec<Choice>) -> Choice {
+        let (mut all, mut groups) = (Choice::default(), Vec::<Vec<usize>>::new());
+        for choice in choices {
+            for (at, group) in all.taken(choice).into_iter().take(1).flat_map(|rule| rule.sites).enumerate() {
+                groups.resize(groups.len().max(at + 1), Vec::new());
+                groups[at].extend(group);
+            }
+        }
+        all.rules.extend((!all.sites.is_empty()).then(|| Rule { sites: groups, ..Rule::default() }));
+        all
+    }
+
     /// Whether one rule holds for all clients.
     pub(super) fn is_for_all(&self) -> bool {
         self.rules.len() == 1 && self.rules[0].from == From::default()

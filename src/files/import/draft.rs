@@ -133,6 +133,21 @@ pub(super) struct Probe {
     pub(super) unseen: Duration,
 }
 
+impl Zone {
+    /// Keeps the services that `keep` accepts. The lines of the others are marked as left out.
+    pub(super) fn retain_services(&mut self, mut keep: impl FnMut(&mut Service) -> bool) {
+        self.services.retain_mut(|service| {
+            let is_kept = keep(service);
+            if !is_kept {
+                let others = self.own.iter_mut().flat_map(|own| &mut own.others);
+                let own = others.filter(|(lines, _)| lines.contains(&service.at.span.start));
+                own.for_each(|(_, fate)| *fate = Fate::LeftOut);
+            }
+            is_kept
+        });
+    }
+}
+
 impl Site {
     /// How many addresses of `family` the site's nodes have.
     pub(super) fn count(&self, family: Family) -> usize {
@@ -243,6 +258,12 @@ pub(super) fn join(services: &mut Vec<Service>, service: Service, remarks: &mut 
 }
 
 impl Service {
+    /// A service without sites yet, whose policy is called after the first label of its name.
+    pub(super) fn new(owner: Name, ttl_s: u32, at: &At) -> Service {
+        let policy = owner.to_string().split('.').next().unwrap_or_default().into();
+        Service { owner, at: at.clone(), policy, ttl_s, ecs: true, sites: Vec::new(), rules: Vec::new() }
+    }
+
     /// Adds the sites of `other`, which answers for the same name and the other family. `false`: both together have too many rules, and
     /// `other` is dropped.
     fn join(&mut self, other: Service) -> bool {

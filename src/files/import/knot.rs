@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use super::draft::{Draft, Fate, Node, Rule, Service, Site, Zone, add, together};
+use super::settings::{self, Settings};
 use super::sources::{Sources, beside};
 use super::tree::{Entry, Form, Value};
 use super::{master, yaml};
@@ -24,10 +25,17 @@ const TTL_S: u32 = 60;
 /// What to do about a zone whose file is not there.
 const ZONE_REMEDY: &str = "a secondary keeps its zone in the journal: `knotc zone-flush` writes it";
 
+/// What to do about a zone whose changes are in Knot's journal alone.
+const KNOTS_JOURNAL: &str =
+    "the zone's file may lack changes that are in the journal: run `knotc -f zone-flush`, and import again";
+/// The settings of a zone that are not carried over, and what to do.
+const SETTINGS: [(&str, &str); 3] =
+    [("master", settings::SECONDARY), ("notify", settings::TRANSFERS), ("acl", settings::TRANSFERS)];
+
 /// Reads knot.conf.
 pub(super) fn read(config: &Path, sources: &Sources<'_>, remarks: &mut Vec<Issue>) -> Draft {
     let mut files = Vec::new();
-    if let Err(issue) = open(config, sources, &mut files, 0) {
+    if let Err(issue) = open(config, sources, &mut files, 0, remarks) {
         remarks.push(issue);
         return Draft::default();
     }
@@ -38,7 +46,7 @@ pub(super) fn read(config: &Path, sources: &Sources<'_>, remarks: &mut Vec<Issue
     };
     let (templates, modules) = (section("template"), section("mod-geoip"));
     let ecs = section("server").iter().any(|server| server.flag_of("edns-client-subnet"));
-    let mut draft = Draft::default();
+    let (mut draft, mut settings) = (Draft::default(), Settings::default());
     for written in section("zone") {
         let Some(domain) = written.text_of("domain") else { continue };
         let Ok(origin) = Name::parse(domain, Some(&Name::root())) else {
@@ -59,12 +67,25 @@ pub(super) fn read(config: &Path, sources: &Sources<'_>, remarks: &mut Vec<Issue
                 continue;
             }
         };
-        let Some((mut zone, _)) = master::zone(&source, &origin, Dialect::default(), sources, remarks) else {
+        let Some((mut zone, _)) = master::zone(&source, &origin, Dialect::default(), None, sources, remarks)
+        else {
             continue;
         };
-        for name in of("module").map(Value::texts).unwrap_or_default() {
-            let Some(id) = name.strip_prefix("mod-geoip/") else { continue };
-            let Some(module) = modules.iter().find(|module| module.text_of("id") == Some(id)) else {
+        for (key, setting) in SETTINGS {
+            of(key).into_iter().for_each(|value| settings.note(key, setting, &origin, &value.at));
+        }
+        let is_behind = |key: &str| of(key).filter(|value| matches!(value.text(), Some("-1" | "none")));
+        for key in ["zonefile-sync", "zonefile-load"] {
+            is_behind(key)
+                .into_iter()
+                .for_each(|value| settings.note(key, KNOTS_JOURNAL, &origin, &value.at));
+        }
+        for value in of("module").map(Value::elements).unwrap_or_default() {
+            let name = value.text().unwrap_or_default();
+            let id = name.strip_prefix("mod-geoip/");
+            let Some(module) = modules.iter().find(|module| id.is_some() && module.text_of("id") == id)
+            else {
+                settings.note(name, "what the module answers or does is not here", &origin, &value.at);
                 continue;
             };
             geoip(module, config, &mut zone, ecs, sources, remarks);
@@ -86,6 +107,7 @@ pub(super) fn read(config: &Path, sources: &Sources<'_>, remarks: &mut Vec<Issue
         }
         draft.zones.push(zone);
     }
+    settings.tell(remarks);
     draft
 }
 
@@ -113,18 +135,28 @@ fn lists(value: Value) -> Value {
 }
 
 /// Reads a configuration file, and then those that it includes, into `files`.
-fn open(path: &Path, sources: &Sources<'_>, files: &mut Vec<Value>, depth: usize) -> Result<(), Issue> {
+fn open(
+    path: &Path,
+    sources: &Sources<'_>,
+    files: &mut Vec<Value>,
+    depth: usize,
+    remarks: &mut Vec<Issue>,
+) -> Result<(), Issue> {
     let root = lists(yaml::read(&sources.text(path).map_err(Issue::of_all)?)?);
     let includes = root.get("include").map(Value::elements).unwrap_or_default().to_vec();
     files.push(root);
     for include in includes {
         let written = include.text().unwrap_or_default();
         let found = sources.glob(&path.to_string_lossy(), written);
-        let found: Vec<PathBuf> = found.map_err(|why| Issue::error(include.at.clone(), why))?;
+        // Knot starts without the files of a pattern, too.
+        let found: Vec<PathBuf> = found.unwrap_or_else(|why| {
+            remarks.push(include.remark(why, "if it has zones, copy it beside the configuration"));
+            Vec::new()
+        });
         if depth == super::tree::DEPTH_MAX {
             return Err(Issue::error(include.at, "files include one another"));
         }
-        found.iter().try_for_each(|path| open(path, sources, files, depth + 1))?;
+        found.iter().try_for_each(|path| open(path, sources, files, depth + 1, remarks))?;
     }
     Ok(())
 }
@@ -144,8 +176,12 @@ fn geoip(
         Ok(names) => lists(names),
         Err(issue) => return remarks.push(issue),
     };
+    names.doubt_numbers(&["weight"], remarks);
     let keys = module.get("geodb-key").map(Value::texts).unwrap_or_else(|| vec!["country/iso_code"]);
-    let ttl_s = module.text_of("ttl").and_then(|ttl| seconds(ttl).ok()).unwrap_or(TTL_S);
+    let ttl_s = module.text_of("ttl").map_or(Ok(TTL_S), seconds).unwrap_or_else(|_| {
+        remarks.push(module.remark("its `ttl` is no time", format!("{TTL_S} seconds are taken")));
+        TTL_S
+    });
     for entry in names.entries() {
         let absolute =
             Name::parse(&entry.key, Some(&Name::root())).ok().filter(|name| name.is_within(&zone.origin));

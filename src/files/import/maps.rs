@@ -33,11 +33,17 @@ pub(super) fn share(settled: &mut Settled) {
             })
     };
     let is_undivided = |policy: &Policy| policy.rules.iter().all(|rule| rule.share.is_empty());
-    let is_long =
-        |policy: &Policy| policy.rules.len() >= RULES_MIN && is_undivided(policy) && is_plain(policy);
+    // A shared policy names no clusters, and so lacks those with a `target`: nobody gets a CDN that the policy does not name.
+    let has_nodes =
+        |policy: &Policy| policy.clusters.iter().all(|at| settled.clusters[*at].target().is_none());
+    let may_share = |policy: &Policy| {
+        policy.rules.len() >= RULES_MIN && is_undivided(policy) && is_plain(policy) && has_nodes(policy)
+    };
+    let may_share: Vec<bool> = settled.policies.iter().map(may_share).collect();
     let first = |at: usize| {
         let own = &settled.policies[at];
-        let before = (0..at).find(|other| is_long(own) && is_alike(&settled.policies[*other], own));
+        let before = (0..at)
+            .find(|other| may_share[at] && may_share[*other] && is_alike(&settled.policies[*other], own));
         before.unwrap_or(at)
     };
     let firsts: Vec<usize> = (0..settled.policies.len()).map(first).collect();

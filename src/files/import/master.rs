@@ -14,7 +14,8 @@ use crate::dns::zone::record::{Record, rtype};
 use crate::files::issue::show;
 use crate::files::issue::{At, Issue, Severity, Source, is_grave};
 use crate::files::text::lines::Lines;
-use crate::files::zone::respell::{Respelled, Spelling, respelled};
+use crate::files::text::words::shown;
+use crate::files::zone::respell::{Respelled, Spelling, quoted, respelled};
 use crate::files::zone::{Dialect, Foreign, ZoneFile, read, read_dialect};
 
 /// The comments behind the numbers of a SOA.
@@ -26,19 +27,26 @@ const SOA: [&str; 5] = [
     "how long \"no such name\" may be kept",
 ];
 
-/// Reads a zone from the source's master file. Entries of types that DNS lacks (DYNA, LUA) are returned beside it, to be steered or left
+/// The types at the apex that only hold for the zone as its old server signed it: DNSKEY, CDS, CDNSKEY, ZONEMD (RFC 8976), and the type in
+/// which BIND keeps the state of its signing.
+const OF_SIGNING: [u16; 5] = [rtype::DNSKEY, rtype::CDS, rtype::CDNSKEY, ZONEMD, 65_534];
+const ZONEMD: u16 = 63;
+
+/// Reads a zone from the source's master file. `$INCLUDE` looks in the server's `directory`, then beside the file that has it. Entries of types that DNS lacks (DYNA, LUA) are returned beside it, to be steered or left
 /// out. `None`, with a remark: the zone has no SOA.
 pub(super) fn zone(
     source: &Arc<Source>,
     origin: &Name,
     dialect: Dialect,
+    directory: Option<&Path>,
     sources: &Sources<'_>,
     remarks: &mut Vec<Issue>,
 ) -> Option<(Zone, Vec<Foreign>)> {
     let (mut issues, mut spelt) = (Vec::new(), Vec::new());
     let Respelled { source, mut includes } = respelled(source, origin, origin, dialect.spelling, &mut spelt);
     let mut include = |written: &str, parent: &str| {
-        let text = sources.text(&beside(Path::new(parent), written))?;
+        let path = directory.map(|directory| directory.join(written)).filter(|path| sources.has(path));
+        let text = sources.text(&path.unwrap_or_else(|| beside(Path::new(parent), written)))?;
         let begins = includes.iter().position(|(path, _)| path == written).map(|at| includes.remove(at).1);
         let begins = begins.unwrap_or_else(|| origin.clone());
         let own = respelled(&text, origin, &begins, dialect.spelling, &mut spelt);
@@ -55,6 +63,34 @@ pub(super) fn zone(
     let at = At { source, span: 0..0 };
     let own = is_whole.then_some(own);
     Some((Zone { origin: origin.clone(), at, records, own, services: Vec::new() }, foreign))
+}
+
+/// The lines of a file without their ends, each with its place.
+pub(super) fn lines(source: &Arc<Source>) -> impl Iterator<Item = (&str, At)> {
+    source.text.split_inclusive('\n').scan(0, |start, line| {
+        let at = At { source: source.clone(), span: *start..*start + line.trim_end().len() };
+        *start += line.len();
+        Some((line.trim_end().trim_start_matches('\u{feff}'), at))
+    })
+}
+
+/// The zone of a master file that stands alone: the owner of its SOA, or an `$ORIGIN` before that, or else the name of the file.
+pub(super) fn origin(source: &Arc<Source>) -> Result<Name, Issue> {
+    let name = Path::new(&*source.path).file_name().unwrap_or_default().to_string_lossy();
+    let mut written = name.trim_end_matches(".zone").trim_end_matches(".db").trim_start_matches("db.");
+    for (line, _) in lines(source) {
+        let words: Vec<&str> = line.split(';').next().unwrap_or_default().split_whitespace().collect();
+        if let [word, name, ..] = words[..]
+            && word.eq_ignore_ascii_case("$ORIGIN")
+        {
+            written = name;
+        } else if words.iter().any(|word| word.eq_ignore_ascii_case("SOA")) {
+            written = if words[0].contains('.') { words[0] } else { written };
+            break;
+        }
+    }
+    Name::parse(written, Some(&Name::root()))
+        .map_err(|why| Issue::of_all(format!("`{}` is not named after its zone: {why}", shown(&name))))
 }
 
 /// Adds the service of an entry, whose lines become a comment; without a service, the comment says that they are left out.
@@ -106,6 +142,52 @@ pub(super) fn remove(zone: &mut Zone, at: usize, fate: Fate) -> Option<At> {
     Some(place)
 }
 
+/// Leaves out what the old server's signing added to the apex, with a remark.
+pub(super) fn unsign(zone: &mut Zone, remarks: &mut Vec<Issue>) {
+    let mut kinds = BTreeMap::new();
+    for at in (0..zone.records.len()).rev() {
+        let record = &zone.records[at];
+        if record.owner == zone.origin && OF_SIGNING.contains(&record.rtype) {
+            let (kind, word) = (record.rtype, show::record(record).0);
+            kinds.insert(kind, (word, remove(zone, at, Fate::LeftOut)));
+        }
+    }
+    for (kind, (word, at)) in kinds {
+        let remedy = match kind {
+            ZONEMD => {
+                "its digest covers the zone as it was (RFC 8976 §3): secondaries that verify it would refuse the zone"
+            }
+            _ => {
+                "steerdns makes it itself: see \"Moving a signed zone to steerdns\" in docs/dnssec.md before the delegation changes"
+            }
+        };
+        let what = format!("the {word} of `{}` is left out", zone.origin);
+        remarks.push(Issue::warning(at.unwrap_or_else(|| zone.at.clone()), what).remedy(remedy));
+    }
+}
+
+/// The type and the data of a record as a master file has them. Data whose usual text would be read as other octets is written in
+/// hexadecimal digits (RFC 3597 §5).
+pub(super) fn spelt(record: &Record) -> (String, String) {
+    let (kind, data) = show::record(record);
+    if matches!(record.rtype, rtype::A | rtype::AAAA | rtype::SOA) {
+        return (kind, data);
+    }
+    let source = Arc::new(Source { path: "record".into(), text: format!("a. 60 {kind} {data}\n") });
+    let again = read(&source, &Name::root(), &mut |_, _| Err(String::new()), &mut Vec::new()).records;
+    if again.first().is_some_and(|again| again.rdata == record.rdata) {
+        return (kind, data);
+    }
+    let digits: String = record.rdata.iter().map(|octet| format!("{octet:02x}")).collect();
+    (kind, format!("\\# {} {digits}", record.rdata.len()))
+}
+
+/// A text as the strings of a TXT record, each of at most 255 octets.
+pub(super) fn strings(text: &str) -> String {
+    let parts: Vec<String> = text.as_bytes().chunks(255).map(quoted).collect();
+    if parts.is_empty() { quoted(&[]) } else { parts.join(" ") }
+}
+
 /// The address that a record holds.
 pub(super) fn address(record: &Record) -> Option<IpAddr> {
     match record.rtype {
@@ -144,8 +226,14 @@ fn sound(
     remarks: &mut Vec<Issue>,
     place: impl Fn(&At) -> At,
 ) -> Option<(Vec<Record>, Vec<At>)> {
-    let errors = issues.into_iter().filter(|issue| issue.severity == Severity::Error);
-    let errors: Vec<Issue> = errors.collect();
+    let (errors, doubts): (Vec<Issue>, Vec<Issue>) =
+        issues.into_iter().partition(|issue| issue.severity == Severity::Error);
+    // A zone that is written anew no longer shows what the reader doubted or left out, such as records outside the zone.
+    remarks.extend(doubts.into_iter().map(|issue| Issue {
+        at: issue.at.as_ref().map(&place),
+        also: None,
+        ..issue
+    }));
     let is_sound = |at: &At| {
         let same = |other: &At| Arc::ptr_eq(&at.source, &other.source) && at.span == other.span;
         !errors.iter().filter_map(|issue| issue.at.as_ref()).any(same)
@@ -223,7 +311,7 @@ fn written(zone: &Zone, made: &str) -> String {
     let mut out = format!("; {made}\n\n$ORIGIN {origin}\n$TTL {usual}\n\n");
     for (record, owner) in sorted.into_iter().zip(&owners) {
         let ttl = if record.ttl_s == usual { String::new() } else { record.ttl_s.to_string() };
-        let (kind, data) = show::record(record);
+        let (kind, data) = spelt(record);
         let fields: Vec<&str> = data.split(' ').collect();
         let data = match fields[..] {
             [primary, mailbox, ref numbers @ ..]

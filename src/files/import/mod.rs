@@ -3,34 +3,46 @@
 //! ```text
 //! gdnsd      vscf, zones with DYNA     ┐
 //! knot       YAML, zones               │
+//! bind, nsd  their zones               │
 //! pdns       zones with LUA, YAML      ├─ draft: zones, services, sites ─ settle: names, places, checks ─ texts, master
-//! route53    JSON                      │
+//! route53    JSON, zones of cli53      │
+//! terraform  JSON of a state or plan   │
+//! dnscontrol JSON, zones               │
 //! octodns    YAML                      ┘
 //! ```
 //!
-//! Between draft and settle, `names` replaces names in answers by their addresses in the zones, and `outside` makes
-//! clusters and shares of names that other servers answer.
+//! Between draft and settle, `names` replaces names in answers by their addresses in the zones, `fit` leaves out what would not load,
+//! and `outside` makes clusters and shares of names that other servers answer.
 //!
 //! A remark for each setting that cannot be carried over names its place in the source, and what to do instead: docs/migration.md.
 #![allow(clippy::result_large_err)] // A mistake ends the reading of its file: there is one at most.
 
+mod bind;
 mod checks;
 mod choice;
 mod cities;
+mod dnscontrol;
 mod draft;
+mod fit;
 mod gdnsd;
 mod knot;
+mod listed;
 mod maps;
 mod master;
+mod moved;
 mod names;
+mod nsd;
 mod octodns;
 mod outside;
 mod pdns;
 mod places;
+mod raw;
 mod reduce;
 mod route53;
+mod settings;
 mod settle;
 mod sources;
+mod terraform;
 mod texts;
 mod tree;
 mod vscf;
@@ -49,6 +61,8 @@ use crate::files::read::Disk;
 use crate::files::text::words::{listed, shown};
 use crate::places::geo::embedded;
 
+const NO_ZONE: &str = "these files hold no zone that could be carried over";
+
 /// The server or tool whose configuration is imported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Peer {
@@ -62,6 +76,14 @@ pub enum Peer {
     Route53,
     /// octoDNS.
     Octodns,
+    /// BIND 9.
+    Bind,
+    /// NSD.
+    Nsd,
+    /// Terraform or OpenTofu: a state or a plan, as JSON.
+    Terraform,
+    /// DNSControl.
+    Dnscontrol,
 }
 
 impl Peer {
@@ -73,8 +95,27 @@ impl Peer {
             Peer::Pdns => "pdns",
             Peer::Route53 => "route53",
             Peer::Octodns => "octodns",
+            Peer::Bind => "bind",
+            Peer::Nsd => "nsd",
+            Peer::Terraform => "terraform",
+            Peer::Dnscontrol => "dnscontrol",
         }
     }
+}
+
+/// What the operator says about an import, beside its files.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The current directory, which makes the paths of GeoIP databases absolute.
+    pub here: PathBuf,
+    /// The TCP port that is probed on nodes that the peer does not probe.
+    pub port: u16,
+    /// The directory that stands for the `/` of the peer's machine. `None`: files are looked for beside the configuration.
+    pub root: Option<PathBuf>,
+    /// The view of BIND, the tag of DNSControl, or `private` for Terraform's private zones. `None`: what the public gets.
+    pub view: Option<String>,
+    /// Zones for Terraform's records whose zone is not in its files.
+    pub zones: Vec<Name>,
 }
 
 /// An imported configuration.
@@ -86,45 +127,54 @@ pub struct Imported {
     pub remarks: Vec<Issue>,
 }
 
-/// Converts a peer's files, and those that they name. `here` is the current directory, which makes the paths of GeoIP databases absolute.
-/// `port` is probed on nodes that the peer does not probe.
+/// Converts a peer's files, and those that they name.
 ///
 /// # Errors
 /// All remarks, if one of them is an error.
 pub fn import(
     peer: Peer,
     files: &[PathBuf],
-    here: &Path,
     disk: Disk<'_>,
-    port: u16,
+    options: &Options,
 ) -> Result<Imported, Vec<Issue>> {
-    let sources = Sources::new(disk);
+    let Options { here, port, .. } = options;
+    let (sources, view) = (Sources::new(disk, options.root.clone()), options.view.as_deref());
     let mut remarks = Vec::new();
-    let each = |read: fn(&Path, &Sources<'_>, &mut Vec<Issue>) -> Draft, remarks: &mut Vec<Issue>| {
-        let drafts = files.iter().map(|file| read(file, &sources, remarks));
-        drafts.fold(Draft::default(), |mut all, one| {
+    let mut each = |read: &dyn Fn(&Path, &Sources<'_>, &mut Vec<Issue>) -> Draft| {
+        let mut all = Draft::default();
+        for file in files {
+            sources.begin(file, here);
+            let one = read(file, &sources, &mut remarks);
             all.zones.extend(one.zones);
-            all.databases.extend(one.databases);
-            all
-        })
+            all.databases.extend(one.databases.into_iter().map(|(path, is)| (sources.file(&path), is)));
+        }
+        all
     };
     let mut draft = match peer {
-        Peer::Gdnsd => each(gdnsd::read, &mut remarks),
-        Peer::Knot => each(knot::read, &mut remarks),
-        Peer::Pdns => each(pdns::read, &mut remarks),
+        Peer::Gdnsd => each(&gdnsd::read),
+        Peer::Knot => each(&knot::read),
+        Peer::Nsd => each(&nsd::read),
+        Peer::Pdns | Peer::Bind => {
+            each(&|file, sources, remarks| pdns::read(file, peer, view, sources, remarks))
+        }
+        Peer::Octodns => each(&octodns::read),
         Peer::Route53 => route53::read(files, &sources, &mut remarks),
-        Peer::Octodns => octodns::read(files, &sources, &mut remarks),
+        Peer::Terraform => terraform::read(files, options, &sources, &mut remarks),
+        Peer::Dnscontrol => dnscontrol::read(files, view, &sources, &mut remarks),
     };
+    remarks.extend(sources.remarks());
     each_once(&draft.zones, &mut remarks);
     names::resolve(&mut draft.zones, &mut remarks);
+    fit::fit(&mut draft.zones, &mut remarks);
     if draft.zones.is_empty() && !is_grave(&remarks) {
-        remarks.push(Issue::of_all("these files hold no zone that could be carried over"));
+        remarks.push(Issue::of_all(NO_ZONE));
     }
     if is_grave(&remarks) {
         return Err(remarks);
     }
     for zone in &mut draft.zones {
         alone(zone, &mut remarks);
+        master::unsign(zone, &mut remarks);
     }
     outside::make_room(&mut draft.zones, &mut remarks);
     // The new steerdns.toml stands in another directory, where relative paths would lead elsewhere.
@@ -137,7 +187,7 @@ pub fn import(
         let remedy = "copy it here, and name it in steerdns.toml: [geoip] databases; the embedded table knows countries alone";
         remarks.push(remark(what).remedy(remedy));
     }
-    let mut settled = settle::settle(draft, port, embedded::database().places(), &mut remarks);
+    let mut settled = settle::settle(draft, *port, embedded::database().places(), &mut remarks);
     maps::share(&mut settled);
     let from = files.first().map(PathBuf::as_path).unwrap_or(Path::new(""));
     let made = texts::made(peer.word(), from);
@@ -163,12 +213,27 @@ pub fn import(
             written.push((format!("zones/{origin}.toml").into(), text));
         }
     }
+    if written.iter().all(|(path, _)| path.extension().is_none_or(|end| end != "zone")) {
+        remarks.push(Issue::of_all(NO_ZONE));
+        return Err(remarks);
+    }
     Ok(Imported { files: written, remarks })
 }
 
 /// A remark without a place in a file.
 fn remark(what: impl Into<String>) -> Issue {
     Issue { severity: Severity::Warning, ..Issue::of_all(what) }
+}
+
+/// The first of many values, as a sentence lists them, and how many more there are.
+fn some<T: ToString>(values: impl IntoIterator<Item = T>) -> String {
+    /// The most values that a remark names.
+    const NAMED_MAX: usize = 6;
+    let values: Vec<String> = values.into_iter().map(|value| shown(&value.to_string())).collect();
+    if values.len() <= NAMED_MAX {
+        return listed(&values, "and");
+    }
+    format!("`{}` and {} more", values[..NAMED_MAX].join("`, `"), values.len() - NAMED_MAX)
 }
 
 /// Reports zones that are given twice, such as a public and a private hosted zone of Route 53.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::draft::{Fate, Node, Service, Site, Target, Zone, add};
+use super::draft::{Node, Service, Site, Target, Zone, add};
 use super::master;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
@@ -37,18 +37,12 @@ pub(super) fn resolve(zones: &mut [Zone], remarks: &mut Vec<Issue>) {
     }
     let known = Known::of(zones);
     for zone in zones {
-        let Zone { services, own, origin, .. } = zone;
-        services.retain_mut(|service| {
+        let origin = zone.origin.clone();
+        zone.retain_services(|service| {
             if has_names(service) {
-                known.put(service, origin, remarks);
+                known.put(service, &origin, remarks);
             }
-            let is_answered = service.sites.iter().any(|site| !site.nodes.is_empty());
-            if !is_answered {
-                let others = own.iter_mut().flat_map(|own| &mut own.others);
-                let own = others.filter(|(lines, _)| lines.contains(&service.at.span.start));
-                own.for_each(|(_, fate)| *fate = Fate::LeftOut);
-            }
-            is_answered
+            service.sites.iter().any(|site| !site.nodes.is_empty())
         });
     }
 }

@@ -53,6 +53,7 @@ pub(super) fn reduce(service: &mut Service) {
             node.weight = u32::try_from(scaled).unwrap_or(1).max(1);
         }
         site.nodes.retain(|node| !node.addresses.is_empty() || node.target.is_some());
+        site.min_nodes = site.min_nodes.min(site.nodes.len());
     }
     service.rules = gathered(std::mem::take(&mut service.rules));
 }

@@ -8,10 +8,10 @@ use super::draft::{Draft, Node, Rule, Service, Site, Zone};
 use super::outside::{divide, provider};
 use super::places::{Guess, guess};
 use super::reduce::reduce;
+use super::some;
 use super::whole::{answer_everyone, answers, ipv6};
 use crate::dns::wire::name::Name;
 use crate::files::issue::{At, Issue};
-use crate::files::text::words::listed;
 use crate::places::cluster::Family;
 use crate::places::geo::place::Point;
 use crate::places::geo::places::Places;
@@ -21,8 +21,6 @@ use crate::steering::rules::From;
 const ANSWERS_MAX: usize = 64;
 /// Keys are labels of names, too; room is left for what tells two of them apart.
 const KEY_OCTETS_MAX: usize = 48;
-/// The most clusters that a remark names.
-const NAMED_MAX: usize = 6;
 
 /// The contents of the new files, which `texts` and `master` write.
 pub(super) struct Settled {
@@ -254,12 +252,7 @@ impl Settled {
         if guessed.is_empty() {
             return;
         }
-        let more = guessed.len().saturating_sub(NAMED_MAX);
-        let mut named = listed(&guessed[..guessed.len().min(NAMED_MAX)], if more > 0 { "," } else { "and" });
-        if more > 0 {
-            named = format!("{} and {more} more", named.replace(" , ", ", "));
-        }
-        let what = format!("where {named} stand is a guess: the source does not say");
+        let what = format!("where {} stand is a guess: the source does not say", some(guessed));
         remarks.push(Issue::warning(at, what).remedy("correct each `place` in zones/clusters.toml"));
     }
 }

@@ -12,7 +12,7 @@ use super::draft::Node;
 use super::settle::{Cluster, Order, Policy, Settled, Steered};
 use crate::dns::wire::name::Name;
 use crate::files::text::duration::shown;
-use crate::health::check::{Check, Exec, Http, Kind, Tls};
+use crate::health::check::{Check, Exec, Http, HttpMethod, Kind, Tls};
 use crate::steering::rules::From;
 
 /// The longest line, in octets: longer lists go over several lines.
@@ -119,6 +119,9 @@ fn pace_of(check: &Check) -> String {
 
 fn http_of(http: &Http) -> String {
     let mut out = String::new();
+    if http.method == HttpMethod::Head {
+        line(&mut out, "method", "\"HEAD\"");
+    }
     line(&mut out, "path", &quoted(&http.path));
     if let Some(host) = &http.host {
         line(&mut out, "host", &quoted(host));

@@ -1,5 +1,7 @@
 //! What peers' configurations are made of, whatever their syntax: texts, lists and tables, each with its place.
 
+use serde_json::Value as Json;
+
 use crate::files::issue::{At, Issue};
 use crate::files::text::words::shown;
 
@@ -74,7 +76,58 @@ impl Value {
 
     /// The number of a key.
     pub(super) fn number_of<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
-        self.text_of(key)?.trim().parse().ok()
+        self.get(key)?.number()
+    }
+
+    /// The number. JSON has one kind of them, so `60.0` and `6e1` are whole numbers, too.
+    pub(super) fn number<T: std::str::FromStr>(&self) -> Option<T> {
+        let text = self.text()?.trim();
+        text.parse().ok().or_else(|| text.parse::<f64>().ok()?.to_string().parse().ok())
+    }
+
+    /// Remarks on each text under one of these keys, at any depth, that is no whole number: its reader takes the default instead.
+    pub(super) fn doubt_numbers(&self, keys: &[&str], remarks: &mut Vec<Issue>) {
+        if let Form::List(elements) = &self.form {
+            elements.iter().for_each(|element| element.doubt_numbers(keys, remarks));
+        }
+        for Entry { key, value, .. } in self.entries() {
+            if value.text().is_some() && keys.contains(&key.as_str()) && value.number::<u32>().is_none() {
+                let what = format!("`{key}` is {}, which is no whole number", value.called());
+                remarks.push(value.remark(what, "the default is taken: correct it, and import again"));
+            }
+            value.doubt_numbers(keys, remarks);
+        }
+    }
+
+    /// A value of JSON, all of whose parts stand `at` one place. Keys whose value is `null` are left out.
+    pub(super) fn of_json(json: &Json, at: &At) -> Value {
+        let entry = |(key, value): (&String, &Json)| Entry {
+            key: key.clone(),
+            key_at: at.clone(),
+            value: Value::of_json(value, at),
+        };
+        let form = match json {
+            Json::Null => Form::Nothing,
+            Json::String(text) => Form::Text(text.clone()),
+            Json::Array(list) => Form::List(list.iter().map(|json| Value::of_json(json, at)).collect()),
+            Json::Object(table) => {
+                Form::Table(table.iter().filter(|(_, value)| !value.is_null()).map(entry).collect())
+            }
+            other => Form::Text(other.to_string()),
+        };
+        Value { at: at.clone(), form }
+    }
+
+    /// Removes the keys whose value is nothing, at any depth: SDKs write `null` where the command line writes no key.
+    pub(super) fn drop_nothing(&mut self) {
+        match &mut self.form {
+            Form::List(elements) => elements.iter_mut().for_each(Value::drop_nothing),
+            Form::Table(entries) => {
+                entries.retain(|entry| !matches!(entry.value.form, Form::Nothing));
+                entries.iter_mut().for_each(|entry| entry.value.drop_nothing());
+            }
+            _ => {}
+        }
     }
 
     /// Whether the value of a key is `true`, `on` or `yes`, in upper or lower case.

@@ -31,7 +31,11 @@ pub(super) fn kind(
     status: (u16, u16),
     body: Option<&str>,
 ) -> Kind {
-    let path = path.trim_start_matches('/').replace(' ', "%20");
+    let path = path.trim_start_matches('/').bytes().map(|octet| match octet.is_ascii_graphic() {
+        true => char::from(octet).to_string(),
+        false => format!("%{octet:02X}"),
+    });
+    let path: String = path.collect();
     let http = Http {
         version: HttpVersion::One,
         method: HttpMethod::Get,

@@ -20,6 +20,22 @@ pub(super) fn read(source: &Arc<Source>) -> Result<Value, Issue> {
     document(source, None, 0)
 }
 
+/// The one document of a text. Tools write several values one after another, and all but the first would be lost.
+pub(super) fn read_alone(source: &Arc<Source>) -> Result<Value, Issue> {
+    let mut values = serde_json::Deserializer::from_str(&source.text).into_iter::<serde::de::IgnoredAny>();
+    if values.next().is_some_and(|first| first.is_ok()) {
+        let end = source.text.len() - source.text[values.byte_offset()..].trim_start().len();
+        if end < source.text.len() {
+            let issue = Issue::error(
+                At { source: source.clone(), span: end..end },
+                "a second value follows the first",
+            );
+            return Err(issue.remedy("a file holds one value: `jq --slurp` makes a list of several"));
+        }
+    }
+    read(source)
+}
+
 /// The first document of an octoDNS file, in which `!include path` stands for the contents of another file.
 pub(super) fn read_whole(source: &Arc<Source>, sources: &Sources<'_>) -> Result<Value, Issue> {
     document(source, Some(sources), 0)
@@ -29,7 +45,9 @@ pub(super) fn read_whole(source: &Arc<Source>, sources: &Sources<'_>) -> Result<
 fn document(source: &Arc<Source>, sources: Option<&Sources<'_>>, depth: usize) -> Result<Value, Issue> {
     let places = Places::new(source);
     let mut reader = Reader { places, anchors: Vec::new(), values: 0, sources, depth };
-    let mut events = Parser::new_from_str(&source.text);
+    // Editors of Windows begin a file with a byte order mark. A line end takes its place, so that offsets stay.
+    let unmarked = source.text.strip_prefix('\u{feff}').map(|text| format!("\n{text}"));
+    let mut events = Parser::new_from_str(unmarked.as_deref().unwrap_or(&source.text));
     loop {
         let (event, span) = match events.next_event() {
             Some(event) => event.map_err(|error| reader.places.fault(&error))?,

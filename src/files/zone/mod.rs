@@ -20,6 +20,7 @@ pub(super) mod targets;
 pub mod ttl;
 
 mod directives;
+mod exported;
 pub(super) mod file;
 mod outside;
 mod owners;
@@ -241,6 +242,7 @@ impl Reader<'_> {
         if let Some(issue) = unended(source) {
             self.findings.tell(issue);
         }
+        exported::notes(source).for_each(|issue| self.findings.tell(issue));
         self.open.pop();
     }
 

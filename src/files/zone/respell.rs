@@ -74,6 +74,16 @@ pub fn respelled(
     Respelled { source: Arc::new(Source { path: source.path.clone(), text }), includes }
 }
 
+/// Octets as a string of a master file.
+pub fn quoted(octets: &[u8]) -> String {
+    let octets = octets.iter().map(|octet| match octet {
+        b'"' | b'\\' => format!("\\{}", char::from(*octet)),
+        b' '..=b'~' => char::from(*octet).to_string(),
+        _ => format!("\\{octet:03}"),
+    });
+    format!("\"{}\"", octets.collect::<String>())
+}
+
 struct Speller<'a> {
     source: &'a Arc<Source>,
     zone: &'a Name,
@@ -150,15 +160,7 @@ impl Speller<'_> {
         if octets.len() <= STRING_OCTETS_MAX {
             return;
         }
-        let spelt = |part: &[u8]| {
-            let octets = part.iter().map(|octet| match octet {
-                b'"' | b'\\' => format!("\\{}", char::from(*octet)),
-                b' '..=b'~' => char::from(*octet).to_string(),
-                _ => format!("\\{octet:03}"),
-            });
-            format!("\"{}\"", octets.collect::<String>())
-        };
-        let parts: Vec<String> = octets.chunks(STRING_OCTETS_MAX).map(spelt).collect();
+        let parts: Vec<String> = octets.chunks(STRING_OCTETS_MAX).map(quoted).collect();
         self.edits.push((token.span(), parts.join(" ")));
     }
 

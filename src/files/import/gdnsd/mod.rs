@@ -41,6 +41,7 @@ pub(super) fn read(config: &Path, sources: &Sources<'_>, remarks: &mut Vec<Issue
             return Draft::default();
         }
     };
+    root.doubt_numbers(&["zones_default_ttl", "interval", "timeout", "port"], remarks);
     let directory = directory_of(&config).join("zones");
     let names = sources.names(&directory);
     if names.is_empty() {
@@ -73,7 +74,8 @@ pub(super) fn read(config: &Path, sources: &Sources<'_>, remarks: &mut Vec<Issue
                 continue;
             }
         };
-        let Some((mut zone, steered)) = master::zone(&source, &origin, dialect, sources, remarks) else {
+        let Some((mut zone, steered)) = master::zone(&source, &origin, dialect, None, sources, remarks)
+        else {
             continue;
         };
         for entry in &steered {

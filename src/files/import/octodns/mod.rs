@@ -22,46 +22,40 @@ use crate::files::text::words::shown;
 const TTL_S: u32 = 3600;
 
 /// Reads zones (`example.com.yaml`), or a configuration that names their directories.
-pub(super) fn read(files: &[PathBuf], sources: &Sources<'_>, remarks: &mut Vec<Issue>) -> Draft {
+pub(super) fn read(file: &Path, sources: &Sources<'_>, remarks: &mut Vec<Issue>) -> Draft {
     let mut draft = Draft::default();
-    for file in files {
-        let read = sources.text(file).map_err(Issue::of_all);
-        let root = match read.and_then(|source| yaml::read_whole(&source, sources)) {
-            Ok(root) => root,
-            Err(issue) => {
-                remarks.push(issue);
-                continue;
-            }
-        };
-        if root.get("providers").is_none() {
-            let name = file.file_stem().map(|stem| stem.to_string_lossy().into_owned()).unwrap_or_default();
-            let part = zone::Part { ttl_s: TTL_S, replaces: false, root: root.clone() };
-            draft.zones.extend(zone::read(
-                &name,
-                &root.at,
-                &Written { parts: vec![part], targets: None },
-                remarks,
-            ));
-            continue;
+    let read = sources.text(file).map_err(Issue::of_all);
+    let root = match read.and_then(|source| yaml::read_whole(&source, sources)) {
+        Ok(root) => root,
+        Err(issue) => {
+            remarks.push(issue);
+            return draft;
         }
-        let config = Config { file, root: &root, sources };
-        let zones = root.get("zones").map(Value::entries).unwrap_or_default();
-        for entry in zones {
-            for name in config.names(entry, zones, remarks) {
-                // `alias` is another zone with the same records.
-                let alias =
-                    entry.value.text_of("alias").and_then(|alias| zones.iter().find(|own| own.key == alias));
-                let (of, written) =
-                    alias.map_or((&entry.value, name.as_str()), |own| (&own.value, own.key.as_str()));
-                match config.zone(written, of, remarks) {
-                    Ok(found) => draft.zones.extend(zone::read(&name, &entry.key_at, &found, remarks)),
-                    Err(why) => {
-                        let what = format!("the zone `{}` is left out: {why}", shown(&name));
-                        remarks.push(
-                            Issue::warning(entry.key_at.clone(), what)
-                                .remedy("import the zone's file itself"),
-                        );
-                    }
+    };
+    if root.get("providers").is_none() {
+        let name = file.file_stem().map(|stem| stem.to_string_lossy().into_owned()).unwrap_or_default();
+        let part = zone::Part { ttl_s: TTL_S, replaces: false, root: root.clone() };
+        let written = Written { parts: vec![part], targets: None };
+        draft.zones.extend(zone::read(&name, &root.at, &written, remarks));
+        return draft;
+    }
+    root.doubt_numbers(&["default_ttl"], remarks);
+    let config = Config { file, root: &root, sources };
+    let zones = root.get("zones").map(Value::entries).unwrap_or_default();
+    for entry in zones {
+        for name in config.names(entry, zones, remarks) {
+            // `alias` is another zone with the same records.
+            let alias =
+                entry.value.text_of("alias").and_then(|alias| zones.iter().find(|own| own.key == alias));
+            let (of, written) =
+                alias.map_or((&entry.value, name.as_str()), |own| (&own.value, own.key.as_str()));
+            match config.zone(written, of, remarks) {
+                Ok(found) => draft.zones.extend(zone::read(&name, &entry.key_at, &found, remarks)),
+                Err(why) => {
+                    let what = format!("the zone `{}` is left out: {why}", shown(&name));
+                    remarks.push(
+                        Issue::warning(entry.key_at.clone(), what).remedy("import the zone's file itself"),
+                    );
                 }
             }
         }

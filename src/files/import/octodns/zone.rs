@@ -63,7 +63,10 @@ pub(super) fn read(name: &str, at: &At, written: &Written, remarks: &mut Vec<Iss
     for record in &records {
         let (kind, owner) = (record.kind(), if record.name.is_empty() { "@" } else { record.name });
         if record.value.get("dynamic").or_else(|| record.value.get("geo")).is_some() {
-            let Ok(owner) = Name::parse(owner, Some(&origin)) else { continue };
+            let Ok(owner) = Name::parse(owner, Some(&origin)) else {
+                remarks.push(record.value.remark(format!("`{}` is not a name", shown(owner)), "left out"));
+                continue;
+            };
             if !matches!(kind, "A" | "AAAA" | "CNAME") {
                 let what = format!("the {} of `{owner}` depends on the client", shown(kind));
                 remarks.push(
@@ -84,6 +87,10 @@ pub(super) fn read(name: &str, at: &At, written: &Written, remarks: &mut Vec<Iss
             continue;
         }
         let values = record.value.get("values").or_else(|| record.value.get("value"));
+        if values.is_none_or(|values| values.elements().is_empty()) {
+            let what = format!("the {} of `{}` has no `value`", shown(kind), shown(owner));
+            remarks.push(record.value.remark(what, "left out"));
+        }
         for value in values.map(Value::elements).unwrap_or_default() {
             lines.push((format!("{owner} {} {kind} {}", record.ttl_s, data(kind, value)), value.at.clone()));
         }
@@ -108,6 +115,7 @@ fn records<'v>(written: &'v Written, remarks: &mut Vec<Issue>) -> Vec<Record<'v>
     let mut records: Vec<Record<'_>> = Vec::new();
     for part in &written.parts {
         let before = records.len();
+        part.root.doubt_numbers(&["ttl", "weight", "port"], remarks);
         for (at, entry) in part.root.entries().iter().enumerate() {
             if part.root.entries()[at + 1..].iter().any(|later| later.key == entry.key) {
                 let what = format!("`{}` is written twice", shown(&entry.key));

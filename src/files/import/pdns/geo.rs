@@ -2,25 +2,30 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use super::formats::{Mapping, Names, UNKNOWN};
 use crate::dns::wire::name::Name;
 use crate::files::import::draft::{Draft, Fate, Node, Rule, Service, Site, Zone, add};
+use crate::files::import::sources::{Sources, beside};
 use crate::files::import::tree::{Entry, Form, Value};
 use crate::files::import::{master, yaml};
-use crate::files::issue::{At, Issue, Source};
+use crate::files::issue::{At, Issue, Severity, Source};
 use crate::files::text::words::shown;
 use crate::places::geo::place::{Continent, Prefix};
 use crate::steering::rules::From;
 
-/// Reads the zones of a file.
-pub(super) fn read(source: &Arc<Source>, draft: &mut Draft, remarks: &mut Vec<Issue>) {
+/// Reads the zones of a file, and those of its `zones_dir`.
+pub(super) fn read(source: &Arc<Source>, sources: &Sources<'_>, draft: &mut Draft, remarks: &mut Vec<Issue>) {
     let root = match yaml::read(source) {
         Ok(root) => root,
         Err(issue) => return remarks.push(issue),
     };
-    for domain in root.get("domains").map(Value::elements).unwrap_or_default() {
+    let others = root.get("zones_dir").map(|named| of_directory(named, sources, remarks)).unwrap_or_default();
+    let listed = root.get("domains").map(Value::elements).unwrap_or_default();
+    for domain in listed.iter().chain(root.get("zone")).chain(&others) {
+        domain.doubt_numbers(&["ttl", "weight"], remarks);
         let written = domain.text_of("domain").unwrap_or_default();
         match Name::parse(written, Some(&Name::root())) {
             Ok(origin) => draft.zones.extend(zone(domain, &root, origin, remarks)),
@@ -31,6 +36,39 @@ pub(super) fn read(source: &Arc<Source>, draft: &mut Draft, remarks: &mut Vec<Is
     }
 }
 
+/// The `zone` of each file in the directory that `zones_dir` names.
+fn of_directory(named: &Value, sources: &Sources<'_>, remarks: &mut Vec<Issue>) -> Vec<Value> {
+    let directory = beside(Path::new(&*named.at.source.path), named.text().unwrap_or_default());
+    let names = sources.names(&directory);
+    if names.is_empty() {
+        let what = format!("no zone is in `{}`, the `zones_dir`", shown(&directory.to_string_lossy()));
+        remarks.push(named.remark(what, "if it has zones, copy it beside this file"));
+    }
+    let read = |name: &str| {
+        if !name.ends_with(".yaml") && !name.ends_with(".yml") {
+            return Err(Issue::warning(named.at.clone(), "its name ends with neither `.yaml` nor `.yml`"));
+        }
+        let source =
+            sources.text(&directory.join(name)).map_err(|why| Issue::warning(named.at.clone(), why))?;
+        let root = yaml::read(&source)?;
+        root.get("zone").cloned().ok_or_else(|| Issue::warning(root.at, "it has no `zone`"))
+    };
+    let mut zones = Vec::new();
+    for name in names {
+        match read(&name) {
+            Ok(zone) => zones.push(zone),
+            Err(issue) => {
+                let what = format!("`{}` of `zones_dir` is left out: {}", shown(&name), issue.what);
+                remarks.push(Issue { severity: Severity::Warning, what, ..issue });
+            }
+        }
+    }
+    zones
+}
+
+/// The placeholders for what the backend knows of a client.
+const PLACEHOLDERS: [&str; 11] =
+    ["%co", "%cc", "%cn", "%af", "%re", "%na", "%as", "%ci", "%ip", "%mp", "%lo"];
 /// The weight of a record without one, if others of its name have one.
 const WEIGHT: u32 = 100;
 
@@ -60,6 +98,21 @@ fn zone(domain: &Value, root: &Value, origin: Name, remarks: &mut Vec<Issue>) ->
         names.iter().map(|name| (plain(&name.key), written(&name.value, ttl_s))).collect();
     let mut lines = Vec::new();
     for (name, own) in &records {
+        let is_other = |record: &&Written<'_>| record.address().is_none() && !record.is_alias();
+        for record in own.iter().filter(is_other).filter(|record| record.weight.is_some()) {
+            let what = format!(
+                "the `weight` of this {} is not carried over",
+                shown(&record.kind.to_ascii_uppercase())
+            );
+            remarks
+                .push(Issue::warning(record.at.clone(), what).remedy("all clients get all of these records"));
+        }
+        // The backend fills placeholders into the data of records, too.
+        let has_placeholder = |data: &str| PLACEHOLDERS.iter().any(|word| data.contains(word));
+        for record in own.iter().filter(|record| has_placeholder(record.data)) {
+            let what = format!("the placeholders in `{}` are not filled in", shown(record.data));
+            remarks.push(Issue::warning(record.at.clone(), what).remedy("write what all clients are to get"));
+        }
         // A name has one CNAME at most: several with weights become a service.
         let is_drawn = has_weights(own) && own.iter().filter(|record| record.is_alias()).count() > 1;
         for Written { kind, data, ttl_s, at, .. } in own.iter().filter(|own| !is_drawn || !own.is_alias()) {
@@ -87,8 +140,12 @@ fn zone(domain: &Value, root: &Value, origin: Name, remarks: &mut Vec<Issue>) ->
     let made = records.iter().map(|(name, own)| (name.clone(), own.iter().any(leads)));
     let made = Names::new(made, Mapping::read(domain, root));
     for entry in services {
-        let Ok(owner) = Name::parse(&entry.key, Some(&Name::root())) else { continue };
-        let mut service = service(owner, &entry.key_at, ttl_s);
+        let Ok(owner) = Name::parse(&entry.key, Some(&Name::root())) else {
+            let what = format!("`{}` is not a name", shown(&entry.key));
+            remarks.push(Issue::warning(entry.key_at.clone(), what).remedy("left out"));
+            continue;
+        };
+        let mut service = service(owner, &entry.key_at);
         for (from, formats) in ways(&entry.value) {
             let formats = formats.texts();
             for placeholder in made.unknown(&formats) {
@@ -107,7 +164,10 @@ fn zone(domain: &Value, root: &Value, origin: Name, remarks: &mut Vec<Issue>) ->
                 let whom = From { prefixes: from.prefixes.clone(), ..whom };
                 let site = match (records.get(name), outside) {
                     (Some(own), _) => Some(lead(&mut service, name, own)),
-                    (None, Some(outside)) => alias(&mut service, outside),
+                    (None, Some(outside)) => {
+                        service.ttl_s = service.ttl_s.min(ttl_s);
+                        alias(&mut service, outside)
+                    }
                     (None, None) => None,
                 };
                 service.rules.push(Rule::ordered(whom, site));
@@ -131,7 +191,7 @@ fn zone(domain: &Value, root: &Value, origin: Name, remarks: &mut Vec<Issue>) ->
         if !has_weights(own) {
             continue;
         }
-        let mut service = service(owner, &entry.key_at, ttl_s);
+        let mut service = service(owner, &entry.key_at);
         let site = site("", own, &mut service);
         if site.nodes.len() > 1 && zone.services.iter().all(|other| other.owner != service.owner) {
             master::take(&mut zone, &service.owner, Fate::Steered);
@@ -176,17 +236,9 @@ fn ways(value: &Value) -> Vec<(From, &Value)> {
     ways.into_iter().map(|(prefix, value)| (from(prefix), value)).collect()
 }
 
-/// A service without sites yet.
-fn service(owner: Name, at: &At, ttl_s: u32) -> Service {
-    Service {
-        policy: owner.to_string().split('.').next().unwrap_or_default().into(),
-        at: at.clone(),
-        ttl_s,
-        ecs: true,
-        sites: Vec::new(),
-        rules: Vec::new(),
-        owner,
-    }
+/// A service without sites yet. Its TTL is the lowest of the records that it will answer with, which may be above that of the domain.
+fn service(owner: Name, at: &At) -> Service {
+    Service::new(owner, u32::MAX, at)
 }
 
 /// The records of a name: `a: 192.0.2.1`, or `a: { content: 192.0.2.1, ttl: 30, weight: 50 }`.
@@ -218,7 +270,7 @@ fn has_weights(own: &[Written<'_>]) -> bool {
 }
 
 /// The addresses of a name, or the names to which it leads, one at a time where they have weights. Lowers the service's
-/// TTL to that of the addresses.
+/// TTL to that of these records.
 fn site(called: &str, own: &[Written<'_>], service: &mut Service) -> Site {
     let mut site = Site { name: called.into(), answers: usize::from(has_weights(own)), ..Site::default() };
     for record in own {
@@ -226,7 +278,10 @@ fn site(called: &str, own: &[Written<'_>], service: &mut Service) -> Site {
         let Some(ip) = record.address() else {
             let target = Name::parse(record.data, Some(&Name::root())).ok().filter(|_| record.is_alias());
             let node = target.map(|target| Node::of_name("1", target, record.at.clone()));
-            site.nodes.extend(node.map(|node| Node { weight, ..node }));
+            if let Some(node) = node {
+                site.nodes.push(Node { weight, ..node });
+                service.ttl_s = service.ttl_s.min(record.ttl_s);
+            }
             continue;
         };
         let before = site.nodes.iter().flat_map(|node| &node.addresses);

@@ -1,5 +1,6 @@
 //! Health checks of Route 53.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Lists;
@@ -41,6 +42,15 @@ impl Lists<'_> {
             site.nodes.iter_mut().for_each(|node| node.held.clone_from(&held));
             return;
         }
+        let addresses = || site.nodes.iter().flat_map(|node| &node.addresses);
+        let probed = config.text_of("IPAddress").and_then(|address| address.parse::<IpAddr>().ok());
+        if let Some(probed) = probed.filter(|probed| addresses().all(|own| own != probed)) {
+            let what = format!(
+                "health check `{}` probes `{probed}`, which its record does not answer with",
+                shown(id)
+            );
+            remarks.push(record.remark(what, "here the nodes themselves are probed"));
+        }
         site.probes = self.probe(config, remarks).into_iter().collect();
     }
 
@@ -50,7 +60,7 @@ impl Lists<'_> {
         let (host, path) =
             (config.text_of("FullyQualifiedDomainName"), config.text_of("ResourcePath").unwrap_or("/"));
         let (kind, port) = match kind {
-            "TCP" => (Kind::Tcp, port?),
+            "TCP" if port.is_some() => (Kind::Tcp, port?),
             "HTTP" | "HTTPS" | "HTTP_STR_MATCH" | "HTTPS_STR_MATCH" => {
                 let is_encrypted = kind.starts_with("HTTPS");
                 let body = config.text_of("SearchString").filter(|_| kind.ends_with("MATCH"));

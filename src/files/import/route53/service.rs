@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 
 use super::order::{fall_back, location, proximity};
-use super::{ALIASES_MAX, FOLLOWED_MAX, Lists, ROUTED, is_routed, target};
+use super::{ALIASES_MAX, FOLLOWED_MAX, Lists, is_routed, routing, target};
 use crate::dns::wire::name::Name;
 use crate::files::import::choice::Choice;
 use crate::files::import::cities;
-use crate::files::import::draft::{Node, Rule, Service, Site, Target, add, join, together};
+use crate::files::import::draft::{Node, Service, Site, Target, add, join, together};
 use crate::files::import::tree::Value;
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
@@ -17,7 +17,7 @@ use crate::steering::rules::From;
 /// The most addresses in a multivalue answer.
 const VALUES_MAX: usize = 8;
 /// The TTL where no record lists one: aliases have none of their own.
-const ALIAS_TTL_S: u32 = 60;
+pub(super) const ALIAS_TTL_S: u32 = 60;
 /// The types of records that can be steered; a CNAME only if it depends on the client.
 const KINDS: [&str; 3] = ["A", "AAAA", "CNAME"];
 
@@ -50,8 +50,7 @@ impl Lists<'_> {
     /// The choice that the records of one name and type make together. All of them have the same routing policy. `depth`: how many aliases
     /// led here.
     fn choice(&self, owner: &Name, records: &[&Value], depth: usize, remarks: &mut Vec<Issue>) -> Choice {
-        let routing =
-            records.first().and_then(|record| ROUTED.into_iter().find(|key| record.get(key).is_some()));
+        let routing = records.first().and_then(|record| routing(record));
         let mut choice = Choice::default();
         match routing {
             Some("Region" | "GeoProximityLocation") => return self.nearest(owner, records, depth, remarks),
@@ -132,10 +131,9 @@ impl Lists<'_> {
 
     /// Latency and geoproximity: a site for each region, the nearest answering.
     fn nearest(&self, owner: &Name, records: &[&Value], depth: usize, remarks: &mut Vec<Issue>) -> Choice {
-        let mut sites: Vec<Site> = Vec::new();
-        let mut groups: Vec<Vec<usize>> = Vec::new();
+        let mut choices = Vec::new();
         for record in records {
-            let own = self.answered(owner, record, depth, remarks);
+            let mut own = self.answered(owner, record, depth, remarks);
             if !own.is_for_all() {
                 self.tell_choice(owner, record, !own.sites.is_empty(), remarks);
                 continue;
@@ -147,19 +145,13 @@ impl Lists<'_> {
                 None => region.and_then(cities::named).map(|(_, point)| point),
             };
             let name = region.or_else(|| record.text_of("SetIdentifier")).unwrap_or_default();
-            let first = sites.len();
-            // The sites on which a region itself falls back come after those of all regions.
-            for (group, own) in own.rules[0].sites.iter().enumerate() {
-                groups.resize(groups.len().max(group + 1), Vec::new());
-                groups[group].extend(own.iter().map(|site| first + site));
+            for (at, site) in own.sites.iter_mut().enumerate() {
+                site.name = if at == 0 { name.into() } else { format!("{name}-{}", at + 1) };
+                site.place = point;
             }
-            sites.extend(own.sites.into_iter().enumerate().map(|(at, site)| {
-                let name = if at == 0 { name.into() } else { format!("{name}-{}", at + 1) };
-                Site { name, place: point, ..site }
-            }));
+            choices.push(own);
         }
-        let rule = Rule { sites: groups, ..Rule::default() };
-        Choice { rules: if sites.is_empty() { Vec::new() } else { vec![rule] }, sites }
+        Choice::nearest(choices)
     }
 
     /// Weighted and multivalue records: nodes of one site.
@@ -172,7 +164,7 @@ impl Lists<'_> {
                 continue;
             };
             let id = record.text_of("SetIdentifier").unwrap_or_default();
-            let Some(weight) = record.number_of("Weight") else {
+            let Some(weight) = record.get("Weight").map(|weight| weight.number().unwrap_or(1)) else {
                 all.answers = VALUES_MAX;
                 site.nodes
                     .iter()
@@ -250,7 +242,11 @@ impl Lists<'_> {
     /// The networks of a location.
     fn network(&self, config: &Value, remarks: &mut Vec<Issue>) -> Option<From> {
         let location = config.text_of("LocationName").unwrap_or("*");
-        let own = self.networks.iter().filter(|block| block.text_of("LocationName") == Some(location));
+        let own = self.networks.iter().filter(|block| {
+            let collection = block.text_of("CollectionId").zip(config.text_of("CollectionId"));
+            block.text_of("LocationName") == Some(location)
+                && collection.is_none_or(|(one, other)| one == other)
+        });
         let prefixes: Vec<Prefix> =
             own.filter_map(|block| Prefix::parse(block.text_of("CidrBlock")?)).collect();
         if prefixes.is_empty() && location != "*" {

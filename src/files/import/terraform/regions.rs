@@ -1,0 +1,87 @@
+//! The regions of Google Cloud, Azure and Cloudflare.
+
+use crate::files::import::cities;
+use crate::places::geo::place::{Continent, Country, Point, Subdivision};
+use crate::steering::rules::From;
+
+/// Regions of Google Cloud and Azure, behind a word for a city of [`cities`] in or near them.
+const NEAR: &str = "iad:us-east4,eastus,eastus2 cmh:us-east5 atl:us-east1 dfw:us-south1,southcentralus pdx:us-west1 lax:us-west2 \
+    sfo:westus sea:westus2 ord:northcentralus den:westcentralus yul:northamerica-northeast1,canadaeast \
+    yyz:northamerica-northeast2,canadacentral qro:northamerica-south1,mexicocentral gru:southamerica-east1,brazilsouth,brazilsoutheast \
+    scl:southamerica-west1,chilecentral lhr:europe-west2,uksouth,ukwest fra:europe-west3,germanywestcentral ams:europe-west4,westeurope \
+    zrh:europe-west6,switzerlandnorth,switzerlandwest mxp:europe-west8,europe-west12,italynorth cdg:europe-west9,francecentral \
+    mrs:francesouth waw:europe-central2,polandcentral hel:europe-north1 arn:europe-north2,swedencentral osl:norwayeast,norwaywest \
+    mad:europe-southwest1,spaincentral dub:northeurope vie:austriaeast tpe:asia-east1 hkg:asia-east2,eastasia \
+    nrt:asia-northeast1,japaneast kix:asia-northeast2,japanwest icn:asia-northeast3,koreacentral,koreasouth \
+    bom:asia-south1,westindia,centralindia del:asia-south2 maa:southindia sin:asia-southeast1,southeastasia \
+    cgk:asia-southeast2,indonesiacentral kul:malaysiawest syd:australia-southeast1,australiaeast,australiacentral \
+    mel:australia-southeast2,australiasoutheast akl:newzealandnorth tlv:me-west1,israelcentral bah:me-central1,me-central2,qatarcentral \
+    dxb:uaenorth,uaecentral jnb:africa-south1,southafricanorth cpt:southafricawest";
+/// Regions far from those cities, with their coordinates.
+const FAR: [(&str, f64, f64); 8] = [
+    ("us-central1", 41.26, -95.86),
+    ("centralus", 41.59, -93.62),
+    ("us-west3", 40.76, -111.89),
+    ("us-west4", 36.17, -115.14),
+    ("westus3", 33.45, -112.07),
+    ("europe-west1", 50.45, 3.82),
+    ("europe-west10", 52.52, 13.40),
+    ("germanynorth", 52.52, 13.40),
+];
+
+/// The countries of the Middle East, which neither Azure nor Cloudflare counts as Asia.
+pub(super) const MIDDLE_EAST: &str = "AE BH IL IQ IR JO KW LB OM PS QA SA SY TR YE";
+
+/// Cloudflare's regions, which are sets of its data centres, by the places near those. A region that is a continent here has what the
+/// others leave of it.
+pub(super) const OF_CLOUDFLARE: [(&str, Continent, &str); 13] = [
+    (
+        "WNAM",
+        Continent::NorthAmerica,
+        "US-AK US-AZ US-CA US-CO US-HI US-ID US-MT US-NM US-NV US-OR US-UT US-WA US-WY CA-AB CA-BC CA-SK CA-YT",
+    ),
+    ("EEU", Continent::Europe, "AL BA BG BY CZ EE FI GR HR HU LT LV MD ME MK PL RO RS RU SI SK UA"),
+    ("SSAM", Continent::SouthAmerica, "AR BO CL PY UY"),
+    ("NAF", Continent::Africa, "DZ EG LY MA SD TN"),
+    ("ME", Continent::Asia, MIDDLE_EAST),
+    ("SAS", Continent::Asia, "AF BD BT IN LK MV NP PK"),
+    ("SEAS", Continent::Asia, "BN ID KH LA MM MY PH SG TH TL VN"),
+    ("ENAM", Continent::NorthAmerica, ""),
+    ("WEU", Continent::Europe, ""),
+    ("NSAM", Continent::SouthAmerica, ""),
+    ("SAF", Continent::Africa, ""),
+    ("NEAS", Continent::Asia, ""),
+    ("OC", Continent::Oceania, ""),
+];
+
+/// The place of a region of Google Cloud (`europe-west3`) or Azure (`West Europe`, `westeurope`).
+pub(super) fn place(region: &str) -> Option<Point> {
+    let region = region.replace(' ', "").to_ascii_lowercase();
+    if let Some((_, lat, lon)) = FAR.iter().find(|(own, ..)| *own == region) {
+        return Point::new(*lat, *lon);
+    }
+    let mut near = NEAR.split_whitespace().filter_map(|own| own.split_once(':'));
+    let (city, _) = near.find(|(_, regions)| regions.split(',').any(|own| own == region))?;
+    cities::named(city).map(|(_, point)| point)
+}
+
+/// The clients in countries or in subdivisions, whose codes blanks separate.
+pub(super) fn within(codes: &str) -> From {
+    let codes = || codes.split(' ');
+    let (countries, subdivisions) =
+        (codes().filter_map(Country::parse), codes().filter_map(Subdivision::parse));
+    From { countries: countries.collect(), subdivisions: subdivisions.collect(), ..From::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_region_has_a_place() {
+        let regions = NEAR.split_whitespace().flat_map(|own| own.split_once(':').unwrap().1.split(','));
+        regions.for_each(|region| assert!(place(region).is_some(), "{region}"));
+        assert_eq!(place("West Europe"), place("europe-west4"));
+        assert_ne!(place("europe-west1"), place("europe-west10"));
+    }
+}
