@@ -70,16 +70,16 @@ pub fn read(
     read_by(config, tree, disk, disk, &clusters::read, zone)
 }
 
-/// Like [`read`], with another way to parse clusters.toml. Files that are only looked at, to tell why they are not read, come from `strays`.
+/// Like [`read`], with another way to parse clusters.toml. Files that are only looked at for a note come from `aside`.
 pub fn read_by(
     config: &Path,
     tree: Tree<'_>,
     disk: Disk<'_>,
-    strays: Disk<'_>,
+    aside: Disk<'_>,
     clusters: &ReadClusters<'_>,
     zone: &ReadZone<'_>,
 ) -> (Option<Linked>, Vec<Issue>) {
-    let mut reader = Reader { tree, commit: None, disk, strays, clusters, zone, issues: Vec::new() };
+    let mut reader = Reader { tree, commit: None, disk, aside, clusters, zone, issues: Vec::new() };
     let linked = reader.world(config).and_then(|world| link(world, &mut reader.issues));
     (linked, reader.issues)
 }
@@ -95,7 +95,7 @@ struct Reader<'a> {
     /// The working copy that files are read from; `None`: they come from no repository.
     commit: Option<PathBuf>,
     disk: Disk<'a>,
-    strays: Disk<'a>,
+    aside: Disk<'a>,
     clusters: &'a ReadClusters<'a>,
     zone: &'a ReadZone<'a>,
     issues: Vec<Issue>,
@@ -213,7 +213,7 @@ impl Reader<'_> {
             self.issues.push(issue.remedy("e.g. `live.example.com.zone`"));
         }
         self.issues.extend(strays::lonely(directory, names));
-        self.issues.extend(strays::unread(directory, names, &masters, self.strays));
+        self.issues.extend(strays::unread(directory, names, &masters, self.disk, self.aside));
         zones.into_values().map(|(_, zone)| zone).collect()
     }
 

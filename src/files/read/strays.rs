@@ -64,8 +64,9 @@ pub(super) fn unread(
     names: &BTreeSet<String>,
     masters: &[Arc<Source>],
     disk: Disk<'_>,
+    aside: Disk<'_>,
 ) -> Vec<Issue> {
-    let strays = Strays { directory, names, disk };
+    let strays = Strays { directory, names, disk, aside };
     let (others, files): (Vec<&String>, Vec<&String>) = names
         .iter()
         .filter(|name| !name.starts_with('.') && !is_of_zones(name))
@@ -89,7 +90,10 @@ pub(super) fn unread(
 struct Strays<'a> {
     directory: &'a Written<PathBuf>,
     names: &'a BTreeSet<String>,
+    /// For files that may get a warning. Backups hold those, and a restore accepts only files that a load reads from here.
     disk: Disk<'a>,
+    /// For all other files, which no backup holds.
+    aside: Disk<'a>,
 }
 
 impl Strays<'_> {
@@ -106,6 +110,8 @@ impl Strays<'_> {
             )
         };
         let (lower, is_warned) = (name.to_ascii_lowercase(), self.is_warned(name));
+        let read = |disk: Disk<'_>| (disk.file)(&self.directory.value.join(name)).unwrap_or_default();
+        let octets = is_warned.then(|| read(self.disk));
         if is_copy(&lower) && (!is_warned || toml_of(name).is_some()) {
             return None;
         }
@@ -115,7 +121,7 @@ impl Strays<'_> {
                 false => note("is not read", format!("call it `{toml}`")),
             });
         }
-        let octets = (self.disk.file)(&self.directory.value.join(name)).unwrap_or_default();
+        let octets = octets.unwrap_or_else(|| read(self.aside));
         if DOCUMENTS.iter().any(|ending| lower.ends_with(ending))
             && !lower.starts_with("db.")
             && !has_soa(&octets)

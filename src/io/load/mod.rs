@@ -172,7 +172,6 @@ impl<'a> Loading<'a> {
     pub fn run(self) -> Result<Loaded, Vec<Issue>> {
         let Loading { disk, kept, .. } = self;
         let began = Instant::now();
-        // A file that is not read may be emptied at will.
         let ((linked, mut issues), contents) =
             Contents::reading(disk, |recorded| Loading { disk: recorded, ..self }.linked_beside(disk));
         let read = Instant::now();
@@ -362,7 +361,7 @@ impl Loading<'_> {
             Ok(octets)
         };
         let disk = Disk { file: &file, names: self.disk.names };
-        let (linked, mut issues) = Loading { disk, ..self }.linked();
+        let (linked, mut issues) = Loading { disk, ..self }.linked_beside(self.disk);
         let server = linked.ok_or_else(|| std::mem::take(&mut issues))?.server;
         Geography::default().read_geofeeds(&server.geoip, disk, &[], &mut issues);
         // Only git reads this file. Where it cannot, it accepts no commit, and reports that then.

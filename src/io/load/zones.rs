@@ -21,8 +21,8 @@ impl Loading<'_> {
         self.linked_beside(self.disk)
     }
 
-    /// Like [`Loading::linked`], but looks at the other files in the directory of the zones through `strays`.
-    pub(super) fn linked_beside(self, strays: Disk<'_>) -> (Option<Linked>, Vec<Issue>) {
+    /// Like [`Loading::linked`], but reads from `aside` what it only looks at for a note, so that no record of `disk` has it.
+    pub(super) fn linked_beside(self, aside: Disk<'_>) -> (Option<Linked>, Vec<Issue>) {
         let zones: RefCell<Vec<ZoneFile>> = RefCell::default();
         let read_zone = |source: &Arc<Source>, origin: &Name, issues: &mut Vec<Issue>| {
             let mut of_included = Vec::new();
@@ -37,7 +37,7 @@ impl Loading<'_> {
         let parsed = self.kept.map_or(&fresh, |kept| &kept.clusters);
         let clusters = |source: &Arc<Source>, issues: &mut Vec<Issue>| parsed.read(source, issues);
         let tree = self.tree.map_or(Tree::InForce(self.in_force), Tree::Here);
-        let (linked, mut issues) = read_by(self.config, tree, self.disk, strays, &clusters, &read_zone);
+        let (linked, mut issues) = read_by(self.config, tree, self.disk, aside, &clusters, &read_zone);
         if let Some(linked) = &linked {
             let steered = Owners::new(linked);
             for file in zones.borrow().iter() {
