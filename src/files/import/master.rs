@@ -13,6 +13,7 @@ use crate::dns::wire::name::Name;
 use crate::dns::zone::record::{Record, rtype};
 use crate::files::issue::show;
 use crate::files::issue::{At, Issue, Severity, Source, is_grave};
+use crate::files::read::naming::Meant;
 use crate::files::text::lines::Lines;
 use crate::files::text::words::shown;
 use crate::files::zone::respell::{Respelled, Spelling, quoted, respelled};
@@ -74,22 +75,17 @@ pub(super) fn lines(source: &Arc<Source>) -> impl Iterator<Item = (&str, At)> {
     })
 }
 
-/// The zone of a master file that stands alone: the owner of its SOA, or an `$ORIGIN` before that, or else the name of the file.
-pub(super) fn origin(source: &Arc<Source>) -> Result<Name, Issue> {
+/// The zone of a master file that stands alone: by its text, or else by its name. A remark names the guess of a reverse zone.
+pub(super) fn origin(source: &Arc<Source>, remarks: &mut Vec<Issue>) -> Result<Name, Issue> {
     let name = Path::new(&*source.path).file_name().unwrap_or_default().to_string_lossy();
-    let mut written = name.trim_end_matches(".zone").trim_end_matches(".db").trim_start_matches("db.");
-    for (line, _) in lines(source) {
-        let words: Vec<&str> = line.split(';').next().unwrap_or_default().split_whitespace().collect();
-        if let [word, name, ..] = words[..]
-            && word.eq_ignore_ascii_case("$ORIGIN")
-        {
-            written = name;
-        } else if words.iter().any(|word| word.eq_ignore_ascii_case("SOA")) {
-            written = if words[0].contains('.') { words[0] } else { written };
-            break;
-        }
+    let meant = Meant::of_file(&name, &source.text);
+    if let Some(Meant { stem, network: Some(network) }) = &meant {
+        let what = format!("this file is taken for `{stem}`, the reverse zone of {network}");
+        let issue = Issue::warning(At { source: source.clone(), span: 0..0 }, what);
+        remarks.push(issue.remedy("if it is another zone, write `$ORIGIN` with its name at the top"));
     }
-    Name::parse(written, Some(&Name::root()))
+    let plain = name.trim_end_matches(".zone").trim_start_matches("db.");
+    Name::parse(meant.as_ref().map_or(plain, |meant| &meant.stem), Some(&Name::root()))
         .map_err(|why| Issue::of_all(format!("`{}` is not named after its zone: {why}", shown(&name))))
 }
 

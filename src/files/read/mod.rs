@@ -8,7 +8,7 @@
 
 pub mod content;
 pub(super) mod disk;
-mod naming;
+pub(super) mod naming;
 pub(super) mod secrets;
 pub(super) mod strays;
 

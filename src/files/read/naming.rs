@@ -26,16 +26,16 @@ const COPIES: [&str; 18] = [
 const USUAL_BLOCKS: [&[u8]; 5] = [&[192, 168], &[192, 0, 2], &[198, 51, 100], &[203, 0, 113], &[172, 16]];
 
 /// The zone that a master file is probably of.
-pub(super) struct Meant {
+pub(in crate::files) struct Meant {
     /// What the names of the zone's files begin with.
-    pub(super) stem: String,
+    pub(in crate::files) stem: String,
     /// The network, where the file is named after that and not after its reverse zone.
-    pub(super) network: Option<Prefix>,
+    pub(in crate::files) network: Option<Prefix>,
 }
 
 impl Meant {
     /// The zone by the `text` of a file, else by its `name`.
-    pub(super) fn of_file(name: &str, text: &str) -> Option<Meant> {
+    pub(in crate::files) fn of_file(name: &str, text: &str) -> Option<Meant> {
         if let Some(apex) = apex(text) {
             return Some(Meant { stem: stem_of(&apex), network: None });
         }

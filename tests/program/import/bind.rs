@@ -189,3 +189,11 @@ fn nsds_zones_are_found_by_patterns_includes_and_its_list() {
     );
     tells(&remarks, &["`notify` of `example.com.` and `example.org.`", "the zone `example.net` is left out"]);
 }
+
+#[test]
+fn a_reverse_zone_that_is_named_after_its_network_is_one_that_clients_ask_for() {
+    let zone = "$TTL 60\n@ SOA ns.example.net. h.example.net. 1 1h 1h 1w 1h\n@ NS ns.example.net.\n1 PTR a.example.net.\n";
+    let (world, remarks) = started(written(Peer::Bind, &[("db.192.0.2", zone)]));
+    tells(&answers(&world, "1.2.0.192.in-addr.arpa", "PTR").concat(), &["a.example.net"]);
+    tells(&remarks, &["the reverse zone of 192.0.2.0/24"]);
+}

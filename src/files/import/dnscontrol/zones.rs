@@ -44,7 +44,7 @@ pub(super) fn read(
             continue;
         }
         if zones.is_empty() {
-            zones.push((Listed::new(master::origin(source)?, at.clone()), Vec::new()));
+            zones.push((Listed::new(master::origin(source, remarks)?, at.clone()), Vec::new()));
         }
         let Some((zone, records)) = zones.last_mut() else { continue };
         match of_line(line.trim_start_matches(';'), &zone.origin, records.last(), ttl_s, &at) {

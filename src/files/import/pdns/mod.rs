@@ -133,7 +133,7 @@ impl Reader<'_> {
 
     /// The master file of one zone.
     fn master_file(&self, source: &Arc<Source>, remarks: &mut Vec<Issue>) -> Option<Zone> {
-        let origin = master::origin(source).map_err(|issue| remarks.push(issue)).ok()?;
+        let origin = master::origin(source, remarks).map_err(|issue| remarks.push(issue)).ok()?;
         self.zone(source, &origin, None, Path::new(&format!("{}.jnl", source.path)), remarks)
     }
 

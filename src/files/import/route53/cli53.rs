@@ -38,7 +38,7 @@ pub(super) fn zone(
     sources: &Sources<'_>,
     remarks: &mut Vec<Issue>,
 ) -> Option<Zone> {
-    let origin = master::origin(source).map_err(|issue| remarks.push(issue)).ok()?;
+    let origin = master::origin(source, remarks).map_err(|issue| remarks.push(issue)).ok()?;
     // The file without the lines that are Route 53's own, each other line in its place.
     let (mut plain, mut records) = (String::new(), Vec::<(Json, _)>::new());
     for (line, at) in master::lines(source) {

@@ -14,6 +14,7 @@ use crate::files::import::sources::Sources;
 use crate::files::import::tree::{Form, Value};
 use crate::files::issue::{At, Issue, Source};
 use crate::files::text::words::shown;
+use crate::files::zone::octets;
 
 /// How to get a file that can be read.
 const REMEDY: &str =
@@ -146,11 +147,16 @@ pub(super) fn tell_rest(value: &Value, known: &str, remarks: &mut Vec<Issue>) {
 
 /// The instances in one file.
 fn instances(file: &Path, sources: &Sources<'_>, remarks: &mut Vec<Issue>) -> Result<Vec<Instance>, Issue> {
-    let source = sources.text(file).map_err(Issue::of_all)?;
-    let refused = |why: &str| Issue::of_all(format!("`{}` {why}", shown(&source.path))).remedy(REMEDY);
+    let (octets, _) = sources.octets(file).map_err(Issue::of_all)?;
+    let path = file.to_string_lossy();
+    let refused = |why: &str| Issue::of_all(format!("`{}` {why}", shown(&path))).remedy(REMEDY);
+    // A zip archive.
+    if octets.starts_with(b"PK") {
+        return Err(refused("is a plan in Terraform's own format"));
+    }
+    let (source, _) = octets::master(&path, octets).map_err(refused)?;
     let text = source.text.trim_start_matches('\u{feff}');
     let root: Json = serde_json::from_str(text).map_err(|error| match text {
-        _ if text.starts_with("PK") => refused("is a plan in Terraform's own format"),
         _ if text.starts_with("{\"@level\"") => {
             refused("is the log of `terraform plan -json`, which has no attributes")
         }
