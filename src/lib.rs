@@ -42,6 +42,10 @@
 //! admin listener. [`server::stats`] keeps the latest events for clients that follow them, and `server::clerk` writes each change to the
 //! audit log.
 //!
+//! `server::history` compares each Snapshot with the one before on a thread of its own ([`insight::history::outages`],
+//! [`insight::history::moves`]), and appends what changed to the history in the state directory, with changes, alerts and notifications.
+//! `steerdns report` makes one [`insight::history::story`] of the histories of a fleet.
+//!
 //! With `failback = "manual"`, [`health::failback`] remembers that a cluster has failed: its pools are up, but closed to all slots, until
 //! an operator clears it.
 //!
@@ -89,7 +93,7 @@
 //! - [`insight`]: what operators learn. [`insight::explain`]: the reasons for a choice. [`insight::why`]: those reasons as TXT records, for
 //!   dig. [`insight::alert`]: what is wrong with what viewers notice ([`insight::alert::account`]), when an alert fires, and its text.
 //!   [`insight::status`]: the types of `/status`. [`insight::expectation`]: what operators expect of their files, tested in worlds with
-//!   nodes down.
+//!   nodes down. [`insight::history`]: what happened, as entries of a log and as a report.
 //! - [`files`]: what operators write: text in, types or Issues out. The only room that knows TOML. [`files::import`]: converts another
 //!   server's configuration into such texts.
 //! - [`io`]: sockets, disks and other programs. No module of this room imports another but [`io::clock`], the wall clock, so each can be
@@ -98,7 +102,7 @@
 //!     messages. [`io::fleet`] connects the nameservers of the same zones.
 //!   - [`io::admin`] serves operators: the page, the API, the control socket. [`io::courier`] sends alerts. [`io::logs`] writes the log.
 //!   - [`io::load`] reads the operators' files, and keeps compiled maps and places. [`io::state`] reads and writes the state directory:
-//!     verdicts, overrides, keys. [`io::git`] runs that program.
+//!     verdicts, overrides, keys, the history. [`io::git`] runs that program.
 //! - [`server`]: starts and connects everything. [`server::stats`]: counts and measurements of a running server. [`server::asked`]:
 //!   requests to explain an answer. [`server::backup`]: a server's files and state in one archive, and their restore; a copy of the last
 //!   good files, for a start that finds files with errors.

@@ -85,7 +85,7 @@ impl Test {
 }
 
 /// Sends a test alert, and its resolution if the receiver gets such. `None`: it accepted them; else which one it rejected, and why.
-async fn try_out(courier: &Courier) -> Option<(&'static str, String)> {
+pub(super) async fn try_out(courier: &Courier) -> Option<(&'static str, String)> {
     let count = if courier.receiver.gets_ends { 2 } else { 1 };
     for (notification, what) in
         message::test(since_1970()).iter().zip(["the test alert", "its resolution"]).take(count)

@@ -10,6 +10,7 @@ use super::summary::text;
 use super::table::{is_coloured, lines};
 use super::{failed, print};
 use crate::files::issue::show;
+use crate::insight::history::entry::parameters;
 use crate::io::load;
 use crate::io::state;
 
@@ -59,17 +60,8 @@ impl Audit {
 fn row(change: &Value) -> Vec<String> {
     let text = |key: &str| text(change, key).to_owned();
     let by = format!("{} from {}", text("who"), text("from"));
-    let asked = change["asked"].as_object().into_iter().flatten();
-    let asked =
-        asked.filter(|(key, value)| *key != "who" && !value.is_null() && **value != "" && **value != false);
-    let asked: Vec<String> = asked
-        .map(|(key, value)| match value {
-            Value::String(value) => format!("{key}={value}"),
-            other => format!("{key}={other}"),
-        })
-        .collect();
     let outcome = text("outcome");
     let first = outcome.lines().next().unwrap_or_default();
     let came = if change["done"] == true { first.to_owned() } else { format!("refused: {first}") };
-    vec![text("at"), by, text("what"), asked.join(" "), came]
+    vec![text("at"), by, text("what"), parameters(change), came]
 }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use super::drill_real::Real;
+use super::drill_real::{CALLED_OFF, Real};
+use super::drill_record::{Drilled, Recorded};
 use super::paper::{Failing, Paper};
 use super::running::Running;
 use super::summary::answers;
@@ -15,6 +16,7 @@ use super::{failed, print};
 use crate::files::clusters::targets::resolve;
 use crate::files::issue::show;
 use crate::health::overrides::Selector;
+use crate::insight::history::document::{ReportRow, ReportSection};
 use crate::io::load::Loading;
 use crate::places::cluster::Inventory;
 use crate::places::geo::places::Places;
@@ -56,6 +58,8 @@ pub(super) struct Drill {
     fail_if_over_capacity: bool,
     #[command(flatten)]
     real: Real,
+    #[command(flatten)]
+    recorded: Recorded,
     #[command(flatten)]
     server: Running,
 }
@@ -119,19 +123,30 @@ pub(super) const USAGE: u8 = 2;
 
 impl Drill {
     pub(super) fn run(self) -> ExitCode {
-        if self.real.is_wanted() {
-            return self.real.run(&self.server, &self.kill, self.format);
-        }
-        match self.on_paper() {
-            Ok(code) => code,
-            Err((code, what)) => {
-                failed(what);
-                ExitCode::from(code)
+        let usage = |what| {
+            failed(what);
+            ExitCode::from(USAGE)
+        };
+        let begun = match self.recorded.begin(self.real.is_wanted()) {
+            Ok(begun) => begun,
+            Err(what) => return usage(what),
+        };
+        let drilled = match self.real.is_wanted() {
+            true => self.real.run(&self.server, &self.kill, self.format).map_err(|what| (1, what)),
+            false => self.on_paper(),
+        };
+        let drilled = match drilled {
+            Ok(drilled) => drilled,
+            Err((USAGE, what)) => return usage(what),
+            Err((_, what)) => {
+                failed(&what);
+                Drilled { is_called_off: what == CALLED_OFF, faults: vec![what], ..Drilled::default() }
             }
-        }
+        };
+        self.recorded.end(&self.server, begun, drilled)
     }
 
-    fn on_paper(&self) -> Result<ExitCode, (u8, String)> {
+    fn on_paper(&self) -> Result<Drilled, (u8, String)> {
         let config = self.server.config().map_err(|what| (1, what))?;
         let loaded = Loading::of(config).run();
         let loaded = loaded.map_err(|issues| (1, show::issues(&issues, show::Format::Full)))?;
@@ -158,7 +173,8 @@ impl Drill {
         for reason in &reasons {
             eprintln!("steerdns: {reason}");
         }
-        Ok(if reasons.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        let faults = reasons.into_iter().collect();
+        Ok(Drilled { faults, is_called_off: false, section: Some(section(&impacts)), json: json(&impacts) })
     }
 
     /// The effects of the failure that --kill names, or of the worst one of each kind.
@@ -179,16 +195,7 @@ impl Drill {
 
     fn show(&self, impacts: &[(Option<Kind>, Impact)]) {
         if self.format == Format::Json {
-            let json = match impacts {
-                [(None, impact)] => json!(impact),
-                worst => {
-                    let of = |(kind, impact): &(Option<Kind>, Impact)| {
-                        (kind.map_or("", Kind::word).to_owned(), json!(impact))
-                    };
-                    json!({ "worst": worst.iter().map(of).collect::<serde_json::Map<_, _>>() })
-                }
-            };
-            print(serde_json::to_string_pretty(&json).unwrap_or_default() + "\n");
+            print(serde_json::to_string_pretty(&json(impacts)).unwrap_or_default() + "\n");
             return;
         }
         let mut text = String::new();
@@ -230,6 +237,33 @@ impl Drill {
         }
         wrong
     }
+}
+
+/// The impacts as JSON: that of --kill, or the worst one of each kind.
+fn json(impacts: &[(Option<Kind>, Impact)]) -> serde_json::Value {
+    match impacts {
+        [(None, impact)] => json!(impact),
+        worst => {
+            let of = |(kind, impact): &(Option<Kind>, Impact)| {
+                (kind.map_or("", Kind::word).to_owned(), json!(impact))
+            };
+            json!({ "worst": worst.iter().map(of).collect::<serde_json::Map<_, _>>() })
+        }
+    }
+}
+
+/// The impacts for the file of --report.
+fn section(impacts: &[(Option<Kind>, Impact)]) -> ReportSection {
+    let row = |(kind, impact): &(Option<Kind>, Impact)| ReportRow {
+        cells: vec![
+            kind.map_or("--kill".into(), |kind| format!("the worst single {}", kind.word())),
+            impact.summary(),
+        ],
+        span: None,
+        is_grave: impact.unanswered > 0.0 || impact.over().next().is_some(),
+    };
+    let (title, columns) = ("The drill on paper".into(), vec!["failure", "what it would do"]);
+    ReportSection { title, columns, rows: impacts.iter().map(row).collect(), remarks: Vec::new() }
 }
 
 /// A sentence if a larger share of clients or queries (`of`) than `most` moves to another cluster; `None` if not, or without a limit.

@@ -4,21 +4,24 @@
 use std::io::{self, BufRead, IsTerminal, Write as _};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Instant;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::change::logged_in;
 use super::drill::Format;
 use super::drill_ask::{Question, Resolver};
-use super::drill_report::{Asking, RECOVERY_MAX, Report};
+use super::drill_record::Drilled;
+use super::drill_report::{Asking, INTERRUPTED, RECOVERY_MAX, Report};
+use super::print;
 use super::running::{Running, json_from};
-use super::{failed, print};
 use crate::health::overrides::Selector;
 use crate::server::drill_requests::{DrillRequest, LOOK_EVERY};
 use crate::steering::slots::SLOTS;
+
+/// The error of a drill that the operator called off before it began.
+pub(super) const CALLED_OFF: &str = "no drill was started";
 
 /// A drill on the running server.
 #[derive(Debug, clap::Args)]
@@ -48,11 +51,12 @@ impl Real {
         self.real
     }
 
-    pub(super) fn run(&self, server: &Running, kill: &[Selector], format: Format) -> ExitCode {
-        let socket = match server.socket() {
-            Ok(socket) => socket,
-            Err(what) => return failed(what),
-        };
+    /// Makes the drill, and prints its results.
+    ///
+    /// # Errors
+    /// Why the drill did not begin, or broke off.
+    pub(super) fn run(&self, server: &Running, kill: &[Selector], format: Format) -> Result<Drilled, String> {
+        let socket = server.socket()?;
         let kill = kill.iter().map(ToString::to_string).collect();
         let request = DrillRequest {
             kill,
@@ -62,30 +66,32 @@ impl Real {
             force: self.force,
             dry: true,
         };
-        match super::wait(self.drill(&socket, request)) {
-            Ok(Ok(report)) => {
-                print(match format {
-                    Format::Json => serde_json::to_string_pretty(&report).unwrap_or_default() + "\n",
-                    Format::Text | Format::Markdown => report.text(),
-                });
-                if report.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-            }
-            Ok(Err(what)) | Err(what) => failed(what),
-        }
+        let report = super::wait(self.drill(&socket, request))??;
+        print(match format {
+            Format::Json => serde_json::to_string_pretty(&report).unwrap_or_default() + "\n",
+            Format::Text | Format::Markdown => report.text(),
+        });
+        let is_called_off = report.faults.iter().any(|fault| fault == INTERRUPTED);
+        Ok(Drilled {
+            is_called_off,
+            section: Some(report.section()),
+            json: json!(report),
+            faults: report.faults,
+        })
     }
 
     async fn drill(&self, socket: &Path, request: DrillRequest) -> Result<Report, String> {
         let socket = Socket(socket.to_owned());
         let dry = socket.begin(&request).await?;
         if !self.yes && !is_confirmed(&dry, &self.length)? {
-            return Err("no drill was started".into());
+            return Err(CALLED_OFF.into());
         }
         // Signals are caught from here on, since Ctrl-C at the prompt must end the program.
         let mut end = Signals::new()?;
         let mut watching = Watching::new(&dry)?;
         tokio::select! {
             () = watching.find() => {}
-            () = end.received() => return Err("no drill was started".into()),
+            () = end.received() => return Err(CALLED_OFF.into()),
         }
         let who = request.who.clone();
         let told = socket.begin(&DrillRequest { dry: false, ..request }).await?;
@@ -295,8 +301,6 @@ impl Watching {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

@@ -5,9 +5,12 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::drill_ask::Question;
+use crate::insight::history::document::{ReportRow, ReportSection};
 
 /// How long a drill waits, after its end, for the nodes to come back.
 pub(super) const RECOVERY_MAX: Duration = Duration::from_secs(120);
+/// The fault of a drill that a signal ended.
+pub(super) const INTERRUPTED: &str = "the drill was interrupted";
 
 /// What a drill measured; all times are in seconds since it began.
 #[derive(Debug, Serialize)]
@@ -88,7 +91,7 @@ impl Report {
             faults.push("no DNS answer ever held one of these addresses, so nothing was measured".into());
         }
         if interrupted {
-            faults.push("the drill was interrupted".into());
+            faults.push(INTERRUPTED.into());
         } else if self.recovery_s.is_none() {
             faults.push(format!("not every node came back within {} s", RECOVERY_MAX.as_secs()));
         }
@@ -96,12 +99,11 @@ impl Report {
         self.faults = faults;
     }
 
-    /// The report for a terminal.
-    pub(super) fn text(&self) -> String {
+    /// The measurements, each with its name.
+    fn figures(&self) -> [(&'static str, String); 8] {
         let seconds = |of: Option<f64>| of.map_or("-".into(), |of| format!("{of:.2} s"));
         let ttl = self.ttl_s.map_or("-".into(), |ttl| format!("{ttl} s"));
-        let mut out = format!("drill of {}\n", self.kill.join(", "));
-        for (what, value) in [
+        [
             ("suspect", seconds(self.suspect_s)),
             ("down", seconds(self.down_s)),
             ("out of the answers, by the server", seconds(self.removed_s)),
@@ -110,7 +112,27 @@ impl Report {
             ("lowest TTL of their services", ttl),
             ("back in the answers after the end", seconds(self.recovery_s)),
             ("DNS queries, and those without an answer", format!("{}, {}", self.asked, self.unanswered)),
-        ] {
+        ]
+    }
+
+    /// The measurements for the file of --report.
+    pub(super) fn section(&self) -> ReportSection {
+        let row = |(what, value): (&str, String)| ReportRow {
+            cells: vec![what.into(), value],
+            ..ReportRow::default()
+        };
+        ReportSection {
+            title: format!("The drill of {}", self.kill.join(", ")),
+            columns: vec!["measured", "result"],
+            rows: self.figures().map(row).into(),
+            remarks: self.not_in_answers.iter().map(|other| format!("Not in answers: {other}")).collect(),
+        }
+    }
+
+    /// The report for a terminal.
+    pub(super) fn text(&self) -> String {
+        let mut out = format!("drill of {}\n", self.kill.join(", "));
+        for (what, value) in self.figures() {
             out += &format!("  {what:<42} {value}\n");
         }
         for other in &self.not_in_answers {

@@ -17,6 +17,7 @@ mod diff;
 mod drill;
 mod drill_ask;
 mod drill_real;
+mod drill_record;
 mod drill_report;
 mod events;
 mod explain;
@@ -30,6 +31,8 @@ mod nodes;
 mod overrides;
 mod paper;
 mod reload;
+mod report;
+mod report_period;
 mod restore;
 mod revision;
 mod rollback;
@@ -70,6 +73,7 @@ The running server:
   events     Lists what happened; with --follow, what happens
   top        Shows all of it live
   audit      Lists who changed what
+  report     Tells an outage afterwards: what failed, who was moved, who was told
   alert      Sends a test alert
 
 Changes to what is answered:
@@ -135,6 +139,7 @@ enum Subcommands {
     Events(events::Events),
     Top(top::Top),
     Audit(audit::Audit),
+    Report(report::Report),
     /// Takes nodes out of new answers. Probes go on, and viewers who use the nodes stay.
     Drain(overrides::Set),
     /// Holds nodes down, whatever their checks say.
@@ -203,6 +208,7 @@ impl Command {
             Some(Subcommands::Events(events)) => events.run(),
             Some(Subcommands::Top(top)) => top.run(),
             Some(Subcommands::Audit(audit)) => audit.run(),
+            Some(Subcommands::Report(report)) => report.run(),
             Some(Subcommands::Drain(set)) => set.run("drain"),
             Some(Subcommands::Down(set)) => set.run("down"),
             Some(Subcommands::Up(set)) => set.run("up"),

@@ -96,7 +96,7 @@ impl Target {
 
 /// For each new target, the state of the old target that it continues: the one with its name, if that is probed alike
 /// ([`Aim::is_probed_as`]), or else any other that is, since a reload may have renamed it. Each old state goes to one new target at most.
-pub(super) fn inherit<'t, T>(
+pub fn inherit<'t, T>(
     old: impl Iterator<Item = (Arc<Aim>, T)>,
     new: impl Iterator<Item = &'t Arc<Aim>> + Clone,
 ) -> Vec<Option<T>> {

@@ -142,7 +142,7 @@ where
 }
 
 async fn run(shared: Shared, fleet: Joined, mut latest: watch::Receiver<Arc<Facts>>) {
-    let Shared { live, stats, state, keeper, mut ended, .. } = shared;
+    let Shared { live, stats, state, keeper, historian, mut ended, .. } = shared;
     let facts = Arc::clone(&latest.borrow_and_update());
     let kept = state::read_alerts(&state).unwrap_or_else(|error| {
         tracing::warn!("{error}");
@@ -154,7 +154,7 @@ async fn run(shared: Shared, fleet: Joined, mut latest: watch::Receiver<Arc<Fact
     let mut earlier = Earlier::restored(&kept.reported, Instant::now());
     desk.restore(kept.reported, since_1970());
     let current = Arc::clone(stats.alerts());
-    let mut post = Post::new(Arc::clone(&current));
+    let mut post = Post::new(Arc::clone(&current), historian);
     post.follow(&facts);
     post.resume(kept.waiting);
     let mut tick = tokio::time::interval(LOOK);

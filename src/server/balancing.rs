@@ -188,8 +188,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let state = directory.path().to_owned();
         let keeper = Arc::new(Keeper::start(&stats, |body| Some(named("test", body))));
-        let clerk = Arc::new(Clerk::new(state.clone(), Arc::clone(&keeper)));
-        let shared = Shared { live, stats, senses, requests, clerk, follower: None, state, keeper, ended };
+        let clerk = Arc::new(Clerk::new(state.clone(), Arc::clone(&keeper), Arc::default()));
+        let historian = Arc::default();
+        let shared =
+            Shared { live, stats, senses, requests, clerk, historian, follower: None, state, keeper, ended };
         let running = tokio::spawn(run(shared, Joined::default()));
         let Some(Request::Bend(of, bends)) = received.recv().await else { panic!("another request") };
         assert!(Arc::ptr_eq(&of, &plan));

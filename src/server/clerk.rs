@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use serde_json::Value;
 
 use super::alerting::since_1970;
+use super::history::Historian;
 use super::keeping::Keeper;
 use super::requests::{Request, Requests, Word};
 use crate::base::lock::locked;
@@ -23,18 +24,20 @@ pub(super) struct Clerk {
     /// The state directory.
     directory: PathBuf,
     keeper: Arc<Keeper>,
+    historian: Arc<Historian>,
     /// Entries that are not written yet.
     waiting: Arc<Mutex<VecDeque<Value>>>,
 }
 
 impl Clerk {
-    pub(super) fn new(directory: PathBuf, keeper: Arc<Keeper>) -> Clerk {
-        Clerk { directory, keeper, waiting: Arc::default() }
+    pub(super) fn new(directory: PathBuf, keeper: Arc<Keeper>, historian: Arc<Historian>) -> Clerk {
+        Clerk { directory, keeper, historian, waiting: Arc::default() }
     }
 
     /// Writes an entry, and waits for the disk.
     pub(super) fn write(&self, what: &str, by: &By, asked: &Value, outcome: &Result<String, String>) {
         let change = by.entry(since_1970(), what, asked, outcome);
+        self.historian.changed(&change);
         {
             let mut waiting = locked(&self.waiting);
             waiting.push_back(change.clone());

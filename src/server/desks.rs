@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 use super::alerting::since_1970;
 use super::balancing::{Senses, senses};
 use super::drill_requests::{self, DrillCommand};
+use super::fleet::histories::own_page;
 use super::handle::Handle;
 use super::listening::cannot_listen;
 use super::mapping::Mapper;
@@ -25,7 +26,7 @@ use crate::files::server::ServerFile;
 use crate::health::overrides::Selector;
 use crate::insight::status::{Status, Target};
 use crate::io::admin::control::{self, SOCKET, Unbound};
-use crate::io::admin::desk::{By, Change, Deed, Desk, Push, Refused, Whose};
+use crate::io::admin::desk::{By, Change, Deed, Desk, HistoryOf, Push, Refused, Whose};
 use crate::io::admin::guard::Guard;
 use crate::io::admin::http;
 use crate::places::cluster::{Cluster, Inventory, Node};
@@ -136,7 +137,7 @@ impl Behind {
         let access = move || Arc::clone(&access.now().plan.settings.access);
         let (metrics, ready, status, overrides, nodes, plan) = (of(), of(), of(), of(), of(), of());
         let mapper = Arc::clone(&own.mapper);
-        let (explain, audit, drill, change, push) = (of(), of(), of(), of(), of());
+        let (explain, audit, history, drill, change, push) = (of(), of(), of(), of(), of(), of());
         Desk {
             names: names.chain(nsid).collect(),
             guard: Arc::new(Guard::new(access, move |misuse| clerk.misused(misuse))),
@@ -168,6 +169,10 @@ impl Behind {
             explain: Arc::new(move |asked| explain.explain(&asked)),
             map: Arc::new(move |of| mapper.territory(&of)),
             audit: Arc::new(move |count| audit.shared.clerk.newest(count)),
+            history: Arc::new(move |wanted| {
+                let own = Arc::clone(&history);
+                Box::pin(async move { own.history(wanted).await })
+            }),
             drill: Arc::new(move |id| {
                 let own = Arc::clone(&drill);
                 Box::pin(async move { own.handle.drill(DrillCommand::Watch(id)).await })
@@ -205,6 +210,15 @@ impl Behind {
         let ways = self.shared.stats.ways(&snapshot.plan);
         let explanation = asked.explain(&snapshot, |address| sources.of(address), &ways, Instant::now())?;
         Ok(asked.shown(&explanation))
+    }
+
+    async fn history(&self, HistoryOf { server, period, from }: HistoryOf) -> Result<Value, String> {
+        let page = match (server, self.handle.fleet.get()) {
+            (None, _) => own_page(&self.shared.state, period, from).await,
+            (Some(server), Some(fleet)) => fleet.page_of(&server, period, from).await,
+            (Some(_), None) => Err("this server is in no fleet".into()),
+        };
+        page.map(|page| json!(page))
     }
 
     async fn change(&self, Change { deed, mut asked }: Change, by: By) -> Result<Value, String> {

@@ -25,6 +25,7 @@
 //! | `fleet` | shares overrides, verdicts and alerts with the other nameservers of the zones |
 //! | `alerting`, `post` | decide which alerts fire, and send them |
 //! | `desks`, `clerk`, `mapping` | answer the admin listener and the control socket; write the audit log; draw the world map |
+//! | `history` | writes outages, moves, changes and notifications to the state directory, for reports |
 //! | `showing` | sends queries to the reader of dnstap, and to the log |
 //! | `keeping`, `upkeep` | write the state directory; write compiled maps and check databases in the background |
 //! | `lost` | tells which overrides a damaged state file held |
@@ -53,6 +54,7 @@ pub mod fleet;
 mod following;
 pub mod front;
 mod handle;
+pub mod history;
 mod in_short;
 mod keeping;
 mod listening;

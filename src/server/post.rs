@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::alerting::Facts;
+use super::history::{Historian, receipts};
 use crate::insight::alert::current::{CurrentAlerts, NotificationCount};
 use crate::insight::alert::notification::{Alert, Notification};
 use crate::insight::alert::receiver::Way;
@@ -15,6 +16,7 @@ use crate::io::courier::{self, Courier, Mailbox};
 /// The couriers of all receivers.
 pub(super) struct Post {
     current: Arc<CurrentAlerts>,
+    historian: Arc<Historian>,
     couriers: BTreeMap<Arc<str>, Carried>,
     firing: watch::Sender<Arc<Vec<Alert>>>,
 }
@@ -26,8 +28,8 @@ struct Carried {
 }
 
 impl Post {
-    pub(super) fn new(current: Arc<CurrentAlerts>) -> Post {
-        Post { current, couriers: BTreeMap::new(), firing: watch::channel(Arc::default()).0 }
+    pub(super) fn new(current: Arc<CurrentAlerts>, historian: Arc<Historian>) -> Post {
+        Post { current, historian, couriers: BTreeMap::new(), firing: watch::channel(Arc::default()).0 }
     }
 
     /// Starts and stops couriers as the files name receivers. An unchanged receiver goes on undisturbed; a changed one keeps its mailbox.
@@ -52,13 +54,14 @@ impl Post {
                 None => Arc::default(),
             };
             let sent = self.current.receiver(&courier.receiver.name);
+            let receipts = receipts::receipts(&self.historian, &courier);
             let task = match &courier.receiver.way {
                 Way::Alertmanager(hook) => {
                     let firing = self.firing.subscribe();
-                    tokio::spawn(courier::follow(courier.clone(), hook.clone(), firing, sent))
+                    tokio::spawn(courier::follow(courier.clone(), hook.clone(), firing, sent, receipts))
                 }
                 Way::Webhook(..) | Way::Robot(..) | Way::Exec(_) | Way::Email(_) => {
-                    tokio::spawn(courier::carry(courier.clone(), Arc::clone(&mailbox), sent))
+                    tokio::spawn(courier::carry(courier.clone(), Arc::clone(&mailbox), sent, receipts))
                 }
             };
             self.couriers.insert(name, Carried { courier, mailbox, task });
@@ -112,6 +115,7 @@ impl Post {
         for gone in carried.mailbox.push(notification) {
             let name = courier.name();
             self.current.receiver(&courier.receiver.name)[NotificationCount::Dropped].bump_shared();
+            receipts::dropped(&self.historian, &name, &gone);
             tracing::error!(receiver = %name, summary = %gone.summary, "the mailbox of {name} is full: a notification is lost");
         }
     }

@@ -13,6 +13,7 @@ use super::challenging;
 use super::drilling::Drilling;
 use super::exporting::Noticing;
 use super::failback;
+use super::history::recording::Recording;
 use super::overrides::{self, Effect};
 use super::probing::Probing;
 use super::reloading::Reloading;
@@ -48,6 +49,7 @@ pub(super) struct Publishing {
     pub(super) requests: mpsc::Receiver<Request>,
     pub(super) reloading: Reloading,
     pub(super) drilling: Drilling,
+    pub(super) recording: Arc<Recording>,
     /// Detects when this machine's clock is set: scheduled overrides begin
     /// by it, and those that were restored at the start end by it.
     pub(super) wall_clock: WallClock,
@@ -103,6 +105,7 @@ impl Publishing {
                 () = is_over(&mut self.shared.ended) => break,
             }
             let (snapshot, news) = self.publisher.publish(Instant::now());
+            let is_news = snapshot.is_some() || !news.turned.is_empty();
             if let Some(snapshot) = snapshot {
                 let snapshot = Arc::new(snapshot);
                 let _ = graveyard.send(self.shared.live.replace(Arc::clone(&snapshot)));
@@ -117,6 +120,9 @@ impl Publishing {
                 let _ = self.signing.try_send(());
             }
             // Verdicts are in the answers: now there is time to count.
+            if is_news {
+                self.recording.published(Arc::clone(&self.shared.live.now()), &news);
+            }
             for observation in after.observations.drain(..) {
                 self.shared.stats.observed(&observation);
                 senses(&self.shared.senses).observe(&observation);

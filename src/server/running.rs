@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use super::following::Errand;
 use super::handle::Handle;
+use super::history::recording::Recording;
 use super::in_short::in_short;
 use super::keeping::Keeper;
 use super::showing::Shower;
@@ -41,6 +42,7 @@ pub struct Server {
     pub(super) alive: watch::Receiver<()>,
     pub(super) settings: watch::Receiver<Arc<ServerFile>>,
     pub(super) shower: Shower,
+    pub(super) recording: Arc<Recording>,
     /// The threads that write the state directory. They end after the tasks that hand them files.
     pub(super) keepers: [Arc<Keeper>; 2],
 }
@@ -120,6 +122,7 @@ impl Server {
         let _ = self.followed.recv_timeout(Duration::from_secs(1));
         self.runtime.shutdown_timeout(Duration::from_secs(2));
         self.keepers.iter().for_each(|keeper| keeper.end());
+        self.recording.end();
         self.shower.end();
     }
 }

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use super::balancing::Senses;
 use super::clerk::Clerk;
 use super::following::Asking;
+use super::history::Historian;
 use super::keeping::Keeper;
 use super::requests::Requests;
 use crate::server::stats::Stats;
@@ -26,6 +27,8 @@ pub(super) struct Shared {
     pub(super) requests: Requests,
     /// Writes the audit log.
     pub(super) clerk: Arc<Clerk>,
+    /// Writes the history, for reports.
+    pub(super) historian: Arc<Historian>,
     /// Sends requests to the thread that follows the repository, if there is one.
     pub(super) follower: Option<Asking>,
     /// The state directory.

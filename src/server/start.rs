@@ -29,6 +29,8 @@ use super::fleet::{self, Joined};
 use super::following::{Asking, Follower};
 use super::front::{Answerers, Door, Front};
 use super::handle::Handle;
+use super::history::Historian;
+use super::history::recording::Recording;
 use super::keeping::Keeper;
 use super::listening::Listening;
 use super::lost::lose_overrides;
@@ -113,16 +115,17 @@ pub fn start_behind(front: Option<Front>, first: First, loader: &Loader) -> Resu
     let now = Instant::now();
     let (snapshot, news) = publisher.publish(now);
     live.replace(Arc::new(snapshot.unwrap_or_default()));
+    let historian = Historian::new(&stats);
     announce(&live, &stats, refused.is_empty());
 
     let (control, probes) = (runtime("control")?, runtime("probes")?);
     let (ending, ended) = watch::channel(false);
     let (requests, received) = Requests::channel();
-    let clerk = Arc::new(Clerk::new(server.state.clone(), Arc::clone(&keeper)));
+    let clerk = Arc::new(Clerk::new(server.state.clone(), Arc::clone(&keeper), Arc::clone(&historian)));
     let follower = Follower::new(&server, requests.clone(), &stats, &keeper, &clerk);
     let (follower, followed) = follow(follower)?;
     let (state, senses) = (server.state.clone(), balancing::remembered(&server.state, publisher.plan(), now));
-    let shared = Shared { live, stats, senses, requests, clerk, follower, state, keeper, ended };
+    let shared = Shared { live, stats, senses, requests, clerk, historian, follower, state, keeper, ended };
     let Shared { live, stats, requests, clerk, state, ended, .. } = &shared;
     let fleet = Joined::default();
     let challenging = Challenging::new(&shared, fleet.clone());
@@ -173,6 +176,7 @@ pub fn start_behind(front: Option<Front>, first: First, loader: &Loader) -> Resu
     let (settings, changed) = (reloading.settings.subscribe(), Arc::default());
     let [alerting, balancing] = spawn(&control, &handle, &reloading, &changed, &addresses);
     let (drilling, drill) = Drilling::new(Arc::clone(stats));
+    let recording = Arc::new(Recording::start(&shared, &reloading.started));
     let (living, alive) = watch::channel(());
     let publishing = Publishing {
         living,
@@ -181,6 +185,7 @@ pub fn start_behind(front: Option<Front>, first: First, loader: &Loader) -> Resu
         requests: received,
         reloading,
         drilling,
+        recording: Arc::clone(&recording),
         wall_clock,
         changed,
         signing: signing_ahead::start(live, stats)?,
@@ -203,6 +208,7 @@ pub fn start_behind(front: Option<Front>, first: First, loader: &Loader) -> Resu
         alive,
         settings,
         shower,
+        recording,
         keepers: [shared.keeper, last_good],
     })
 }

@@ -22,7 +22,7 @@ const ROOMS: &[(&str, &[&[&str]])] = &[
             &["update"],
         ],
     ),
-    ("insight", &[&["alert", "explain"], &["expectation", "status", "why"]]),
+    ("insight", &[&["alert", "explain"], &["expectation", "history", "status", "why"]]),
     ("files", &[&["files"], &["import"]]),
     (
         "io",

@@ -31,6 +31,7 @@ mod foreseen;
 mod fuzz_seeds;
 mod geoip;
 mod half_failures;
+mod history;
 mod laws;
 mod layering;
 mod learn;

@@ -1,6 +1,7 @@
 //! A bad night on the running server: releases and rollbacks, deaths, hangs, errors, half-broken nodes, standing playlists, flapping nodes,
 //! a flapping cluster, cut cables, a wrong drain, reloads and an emptied file, several at a time, while others read its state constantly. Every second, every viewer's answer
-//! is judged, and what `status`, the page and the alerts say is compared with what is wrong.
+//! is judged, and what `status`, the page and the alerts say is compared with what is wrong. Afterwards, `steerdns report` is
+//! compared with what happened.
 //!
 //! Part of the tier `peers`. With `STEERDNS_LONG=1` it takes ten minutes; `STEERDNS_SEED=7` selects another night.
 #![cfg(target_os = "linux")]
@@ -10,6 +11,7 @@ mod ears;
 mod farm;
 mod judge;
 mod outage;
+mod report;
 mod story;
 mod truth;
 mod uplink;
@@ -18,22 +20,29 @@ mod viewers;
 use std::env;
 use std::fmt::Write as _;
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use serde_json::Value;
+use steerdns::insight::alert::message::moment;
+use steerdns::io::clock::since_1970;
+
 use self::ears::Ears;
 use self::farm::{CLUSTERS, Farm, NODES, address};
 use self::judge::judge;
+use self::report::Night;
 use self::story::{Deed, FLAPPER, night};
 use self::truth::troubles;
 use self::viewers::{Ordered, Viewers, Wrong};
 use crate::support::chance::Chance;
 use crate::support::home::{Land, within_land};
+use crate::support::hook::Hook;
 use crate::support::ports::free_port;
-use crate::support::served::{Served, until};
+use crate::support::served::{Served, steerdns, until};
 use crate::support::skipped;
 
 /// The clusters' places, each with a country whose viewers are nearest to it.
@@ -69,13 +78,16 @@ fn no_viewer_is_sent_far_while_a_node_near_him_works() {
     let deeds = night(Duration::from_secs(seconds), &mut Chance(seed));
     let farm = Farm::start(free_port().port());
     let scratch = tempfile::tempdir().unwrap();
-    let served = Served::start(&write_files(scratch.path(), farm.port));
+    let hook = Hook::start(&[]);
+    let config = write_files(scratch.path(), farm.port, hook.at);
+    let served = Served::start(&config);
     until("all nodes are up", || {
         served.get("/status").matches("\"verdict\":\"up\"").count() == 2 * CLUSTERS * NODES
     });
     let mut viewers = Viewers::at_home(served.addresses[0]);
 
     let (ordered, over, begun) = (Ordered::default(), AtomicBool::new(false), Instant::now());
+    let began = since_1970();
     let (ears, done) = (Ears::of(&served.config, begun), Mutex::new(Vec::new()));
     thread::scope(|scope| {
         scope.spawn(|| ears.listen(&over));
@@ -132,11 +144,13 @@ fn no_viewer_is_sent_far_while_a_node_near_him_works() {
         });
         for second in 0..seconds {
             thread::sleep((begun + Duration::from_secs(second)).saturating_duration_since(Instant::now()));
-            viewers.look(&farm, &ordered);
+            viewers.look(&farm, &ordered, begun);
         }
         over.store(true, Ordering::Relaxed);
     });
-    let troubles = troubles(&done.into_inner().unwrap(), begun.elapsed());
+    let (done, end) = (done.into_inner().unwrap(), begun.elapsed());
+    assert_eq!(served.stop().code(), Some(0));
+    let troubles = troubles(&done, end);
     let stalled = |from, to| viewers.pulse().stalled(begun + from, begun + to);
     let judgement = judge(&troubles, &ears.heard(), ALERTED, stalled);
     println!("seed {seed}: {viewers}\n{judgement}");
@@ -144,7 +158,22 @@ fn no_viewer_is_sent_far_while_a_node_near_him_works() {
         assert_eq!(viewers.seconds_of(wrong), 0, "{wrong:?}: {viewers}");
     }
     assert!(judgement.findings.is_empty(), "see above");
-    assert_eq!(served.stop().code(), Some(0));
+
+    let report =
+        |format: &str| steerdns(&["report", "--since", &moment(began), "--format", format], &config).stdout;
+    let markdown = String::from_utf8(report("markdown")).unwrap();
+    println!("{}", markdown.split("\n## ").next().unwrap());
+    let heard =
+        hook.heard(0).iter().map(|heard| heard.body["summary"].as_str().unwrap().to_owned()).collect();
+    let night = Night { begun: began, end, deeds: &done, got: &viewers.got, heard, stalled: &stalled };
+    let told: Value = serde_json::from_slice(&report("json")).unwrap();
+    let disagreements = night.disagreements(&told);
+    assert!(disagreements.is_empty(), "{markdown}\n{}", disagreements.join("\n"));
+    for part in ["failures", "moves", "changes", "notifications"] {
+        let mut half = told.clone();
+        half[part].as_array_mut().unwrap().truncate(told[part].as_array().unwrap().len() / 2);
+        assert!(!night.disagreements(&half).is_empty(), "half of the {part} are missed by nobody");
+    }
 }
 
 /// The name of the next test.
@@ -171,13 +200,14 @@ fn nobody_hears_that_all_is_well_while_an_uplink_or_half_a_fleet_is_gone() {
     });
 }
 
-fn write_files(directory: &Path, port: u16) -> PathBuf {
+fn write_files(directory: &Path, port: u16, hook: SocketAddr) -> PathBuf {
     let file = |name: &str, text: &str| fs::write(directory.join(name), text).unwrap();
     fs::create_dir(directory.join("zones")).unwrap();
     file(
         "steerdns.toml",
         &format!(
-            "listen = [\"127.0.0.1:0\"]\n{TIMING}[geoip]\ngeofeeds = [\"own.csv\"]\n[admin]\nlisten = \"127.0.0.1:0\"\n"
+            "listen = [\"127.0.0.1:0\"]\n{TIMING}[geoip]\ngeofeeds = [\"own.csv\"]\n[admin]\nlisten = \"127.0.0.1:0\"\n\
+             [alert.to.chat]\nkind = \"webhook\"\nurl = \"http://{hook}/\"\nseverity = \"warning\"\n"
         ),
     );
     let feed =

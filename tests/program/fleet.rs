@@ -258,6 +258,50 @@ fn the_fleet_tells_of_a_dead_node_once_whoever_of_it_lives() {
 }
 
 #[test]
+fn a_report_at_any_nameserver_tells_the_story_of_all_and_names_one_that_is_missing() {
+    let mut fleet = Fleet::start(3, "");
+    fleet.until_played(&["192.0.2.11", "192.0.2.12"]);
+    let since = moment(since_1970());
+    fleet.world.backends[0].close();
+    fleet.until_played(&["192.0.2.12"]);
+    fleet.servers[0].told(&["drain", "fra", "--why", "disk", "--who", "ana"]);
+    // A history of several pages.
+    let line = format!(
+        "{}\n",
+        json!({ "ms": since_1970().as_millis() as u64, "kind": "event", "of": "drill", "what": "x".repeat(300) })
+    );
+    let long = fleet.world.path("ns1/state/history/00000000.jsonl");
+    std::fs::write(
+        long,
+        format!("{}\n{}", json!({ "ms": 0, "kind": "server", "name": "ns1" }), line.repeat(600)),
+    )
+    .unwrap();
+    let (config, other) = (fleet.config(2), fleet.config(3));
+    let story = |more: &[&str]| -> Value {
+        let words = [&["report", "--since", &since, "--format", "json"], more].concat();
+        serde_json::from_slice(&steerdns(&words, &config).stdout).unwrap()
+    };
+    let all = json!(["ns1", "ns2", "ns3"]);
+    let is_whole = |story: Value| {
+        story["failures"][0]["servers"] == all && story["changes"][0]["servers"] == json!(["ns1"])
+    };
+    until_or("all tell of it", || is_whole(story(&[])), || story(&[])["gaps"].to_string());
+    let told = story(&[]);
+    let count = |key: &str| told[key].as_array().unwrap().len();
+    let long = told["events"].as_array().unwrap().iter().filter(|event| event["kind"] == "drill").count();
+    assert_eq!([count("failures"), count("changes"), long], [1, 1, 600]);
+    assert_eq!(story(&["--here"])["changes"][0]["from"], "server ns1");
+
+    drop(fleet.servers.remove(2));
+    let is_missed = |gap: &Value| gap["server"] == "ns3" && gap["why"].to_string().contains("--with");
+    until("its history is missed", || story(&[])["gaps"].as_array().unwrap().iter().any(is_missed));
+    let log = steerdns(&["report", "--since", &since, "--here", "--format", "log"], &other).stdout;
+    fleet.world.write("ns3.jsonl", &String::from_utf8(log).unwrap());
+    let told = story(&["--with", fleet.world.path("ns3.jsonl").to_str().unwrap()]);
+    assert!(!told["gaps"].as_array().unwrap().iter().any(is_missed) && is_whole(told));
+}
+
+#[test]
 fn nameservers_hear_each_other_while_hundreds_of_nodes_are_down_and_three_receivers_hear_of_them() {
     let hook = Hook::start(&[]);
     let mut more = String::from(

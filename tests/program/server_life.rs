@@ -21,6 +21,7 @@ mod orders;
 mod proving;
 mod receivers;
 mod reloading;
+mod reporting;
 mod reused;
 mod showing;
 mod signing;

@@ -273,6 +273,16 @@ impl World {
         self.observed(&TargetOutcome { aim: target.aim.clone(), seen });
     }
 
+    /// Supplies the same outcome for many targets, and reports once.
+    pub fn observe_all(&mut self, targets: &[Target], outcome: &Outcome) {
+        for target in targets {
+            let (started, at, decided_by) = (self.now, self.now, self.now + Duration::from_secs(3));
+            let seen = TimedOutcome { outcome: outcome.clone(), started, at, decided_by };
+            self.rounds.observe(&TargetOutcome { aim: target.aim.clone(), seen }, &mut Vec::new());
+        }
+        self.report();
+    }
+
     /// Supplies an outcome.
     pub fn observed(&mut self, observation: &TargetOutcome) {
         self.rounds.observe(observation, &mut Vec::new());

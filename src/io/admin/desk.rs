@@ -10,6 +10,7 @@ use super::events::Events;
 use super::guard::Guard;
 use crate::base::metrics::Exposition;
 use crate::insight::alert::message::moment;
+use crate::insight::history::period::Period;
 use crate::insight::status::{Override, Status, Target};
 use crate::serving::impact::territory::Territory;
 
@@ -19,7 +20,7 @@ pub type Awaited = Pin<Box<dyn Future<Output = Result<Value, String>> + Send>>;
 /// The nodes that match a target, or why the target is unclear.
 pub type Nodes = Result<Vec<Target>, String>;
 
-/// The functions that routes call. `ready`, `drill`, `change` and `push` run on the task that answers, and must not block; the others run
+/// The functions that routes call. `ready`, `history`, `drill`, `change` and `push` run on the task that answers, and must not block; the others run
 /// on threads of their own.
 #[derive(Clone)]
 pub struct Desk {
@@ -47,6 +48,8 @@ pub struct Desk {
     pub map: Arc<dyn Fn(MapOf) -> Result<Territory, String> + Send + Sync>,
     /// The newest entries of the audit log, as many as asked for, the oldest first. It reads the disk.
     pub audit: Arc<dyn Fn(usize) -> Result<Value, String> + Send + Sync>,
+    /// A page of the history of this server, or of another one in its fleet.
+    pub history: Arc<dyn Fn(HistoryOf) -> Awaited + Send + Sync>,
     /// The report of the drill with this ID, or of the last one. A drill ends early if nobody asks for it by ID.
     pub drill: Arc<dyn Fn(Option<u64>) -> Awaited + Send + Sync>,
     /// Makes a change, and writes it with its outcome to the audit log.
@@ -62,6 +65,17 @@ pub struct MapOf {
     pub service: Option<String>,
     /// `A`, the default, or `AAAA`.
     pub rtype: Option<String>,
+}
+
+/// A page of a history.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryOf {
+    /// The name of a server in the fleet; `None`: this server.
+    pub server: Option<String>,
+    /// The period of the report that needs the entries.
+    pub period: Period,
+    /// Where the page begins: 0, or what the page before has as `next`.
+    pub from: u64,
 }
 
 /// A change that an operator wants.

@@ -4,7 +4,7 @@
 //! so.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -100,6 +100,17 @@ impl Event {
 pub struct Events {
     ring: Mutex<Ring>,
     newest: watch::Sender<Newest>,
+    tap: OnceLock<Tap>,
+}
+
+/// Is called with the kind, the sentence and the details of each event.
+struct Tap(Box<Tapping>);
+type Tapping = dyn Fn(Kind, &str, &Value) + Send + Sync;
+
+impl std::fmt::Debug for Tap {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Tap").finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -122,6 +133,9 @@ struct Newest {
 impl Events {
     /// Adds an event.
     pub fn tell(&self, now: Duration, kind: Kind, what: &str, details: Value) {
+        if let Some(Tap(tap)) = self.tap.get() {
+            tap(kind, what, &details);
+        }
         let mut ring = self.ring();
         if ring.gone == 0 {
             ring.gone = number(now).saturating_sub(1);
@@ -138,6 +152,11 @@ impl Events {
         }
         drop(ring);
         self.newest.send_modify(|newest| newest.id = id);
+    }
+
+    /// Calls `tap`, which must not wait, with each further event: unlike a reader it misses none. Only the first tap counts.
+    pub fn tap(&self, tap: impl Fn(Kind, &str, &Value) + Send + Sync + 'static) {
+        let _ = self.tap.set(Tap(Box::new(tap)));
     }
 
     /// The newest `count` events, the oldest first.

@@ -106,6 +106,7 @@ mod tests {
             explain: Arc::new(Ok),
             map: Arc::new(|_| Err("no map".into())),
             audit: Arc::new(|count| Ok(count.into())),
+            history: Arc::new(|_| Box::pin(async { Err("no history".into()) })),
             drill: Arc::new(|id| Box::pin(async move { id.map(Value::from).ok_or_else(|| "none".into()) })),
             change: Arc::new(|change, by| {
                 Box::pin(async move { Ok(json!([change.asked, by.who, by.from])) })

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Attempts, Courier, Failure, http};
+use super::{Attempted, Attempts, Courier, Failure, Receipts, http};
 use crate::insight::alert::condition::Identity;
 use crate::insight::alert::current::{NotificationCount, Sent};
 use crate::insight::alert::message::for_alertmanager;
@@ -28,11 +28,21 @@ const ENDS: Duration = Duration::from_secs(300);
 const AT_ONCE: usize = 250;
 
 /// Reports firing alerts to an Alertmanager, for as long as it is polled.
-pub async fn follow(courier: Courier, hook: Hook, firing: watch::Receiver<Arc<Vec<Alert>>>, sent: Arc<Sent>) {
+pub async fn follow(
+    courier: Courier,
+    hook: Hook,
+    firing: watch::Receiver<Arc<Vec<Alert>>>,
+    sent: Arc<Sent>,
+    receipts: Receipts,
+) {
     let to = Arc::new((courier.clone(), hook));
-    let send = |all| {
-        let to = Arc::clone(&to);
-        async move { post(&to.0, &to.1, all).await }
+    let send = |all: Vec<Reported>| {
+        let (to, receipts) = (Arc::clone(&to), Arc::clone(&receipts));
+        async move {
+            let posted = post(&to.0, &to.1, all.clone()).await;
+            receipts(Attempted::List(&all), &posted);
+            posted
+        }
     };
     keep_reporting(&courier, firing, &sent, send).await;
 }

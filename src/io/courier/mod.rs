@@ -36,7 +36,7 @@ use self::pace::Pace;
 use crate::base::lock::locked;
 use crate::insight::alert::current::{NotificationCount, Sent};
 use crate::insight::alert::message::{self, Letterhead, RAW};
-use crate::insight::alert::notification::{Event, Notification};
+use crate::insight::alert::notification::{Alert, Event, Notification};
 use crate::insight::alert::queue::Queue;
 use crate::insight::alert::receiver::{Receiver, Way};
 use crate::insight::alert::template::Escaping;
@@ -80,6 +80,18 @@ impl fmt::Display for Failure {
         }
     }
 }
+
+/// What a courier has tried to deliver.
+#[derive(Clone, Copy, Debug)]
+pub enum Attempted<'a> {
+    /// A notification.
+    Notification(&'a Notification),
+    /// The list for an Alertmanager: each alert, and when it ended, if it has.
+    List(&'a [(Alert, Option<Duration>)]),
+}
+
+/// Is called after each attempt of a courier, with its outcome.
+pub type Receipts = Arc<dyn Fn(Attempted<'_>, &Result<(), Failure>) + Send + Sync>;
 
 /// One destination of notifications.
 #[derive(Clone, Debug, PartialEq)]
@@ -157,7 +169,7 @@ impl Mailbox {
 }
 
 /// Delivers the notifications of a mailbox in order, for as long as it is polled.
-pub async fn carry(courier: Courier, mailbox: Arc<Mailbox>, sent: Arc<Sent>) {
+pub async fn carry(courier: Courier, mailbox: Arc<Mailbox>, sent: Arc<Sent>, receipts: Receipts) {
     let name = courier.name();
     let mut attempts = Attempts::new(&name);
     let (mut pace, mut unexplained) = (Pace::of(&courier.receiver.way), Unexplained::default());
@@ -167,7 +179,9 @@ pub async fn carry(courier: Courier, mailbox: Arc<Mailbox>, sent: Arc<Sent>) {
         pace.turn().await;
         let notification = mailbox.first().await;
         let delivered = deliver(&courier, &notification).await;
-        let ended = match delivered.map_err(|failure| unexplained.settle(failure, &notification, &mailbox)) {
+        let delivered = delivered.map_err(|failure| unexplained.settle(failure, &notification, &mailbox));
+        receipts(Attempted::Notification(&notification), &delivered);
+        let ended = match delivered {
             Ok(()) => {
                 sent[NotificationCount::Delivered].bump_shared();
                 attempts.succeeded();

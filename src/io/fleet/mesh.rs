@@ -21,6 +21,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
+use super::calls::Calls;
 use super::credentials::{Credentials, Octets, Tls};
 use crate::base::io_error;
 use crate::base::lock::locked;
@@ -39,6 +40,8 @@ const GREETING_MAX: usize = 32;
 const PULSE: Duration = Duration::from_secs(2);
 /// A connection on which nothing came for this long is closed.
 const SILENT_MAX: Duration = Duration::from_secs(8);
+/// How long the reply to a [call](super::calls) may take.
+const REPLIED_WITHIN: Duration = Duration::from_secs(20);
 /// The pause between attempts to connect: it doubles with each failure.
 const AGAIN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
 /// One line about an address goes to the log in this time, however often it fails.
@@ -60,6 +63,9 @@ struct Hello {
     /// Whether the sender takes frames with [direct](super::direct) values. Earlier releases close the connection for one.
     #[serde(default)]
     takes_direct: bool,
+    /// Whether the sender takes [calls](super::calls). Earlier releases close the connection for one.
+    #[serde(default)]
+    takes_calls: bool,
 }
 
 /// The link to a server.
@@ -67,6 +73,7 @@ struct Link {
     number: u64,
     outbox: mpsc::Sender<Arc<[u8]>>,
     takes_direct: bool,
+    takes_calls: bool,
     /// Whether the server with the lesser name has dialled. If both dial at once, that connection stays.
     is_preferred: bool,
     /// Where the other end accepts connections, as seen from here.
@@ -87,6 +94,8 @@ pub struct Mesh {
     dialled: Mutex<HashMap<String, Option<Arc<str>>>>,
     /// Called with the name of each server to which a link begins.
     greeted: Greeted,
+    /// Questions to and from single servers.
+    pub calls: Calls,
     /// Octets sent and received.
     pub octets: [AtomicU64; 2],
 }
@@ -119,6 +128,7 @@ impl Mesh {
             logged: Mutex::default(),
             dialled: Mutex::default(),
             greeted: Box::new(greeted),
+            calls: Calls::default(),
             octets: Default::default(),
         };
         Ok((Arc::new(mesh), messages))
@@ -148,6 +158,27 @@ impl Mesh {
         let (message, links) = (Arc::<[u8]>::from(message), locked(&self.links));
         let gets = |link: &Link| link.takes_direct && link.outbox.try_send(Arc::clone(&message)).is_ok();
         links.iter().filter(|(_, link)| !gets(link)).map(|(name, _)| Arc::clone(name)).collect()
+    }
+
+    /// Asks a server, and waits for its reply.
+    ///
+    /// # Errors
+    /// Why there is no reply, in a sentence.
+    pub async fn call(&self, to: &str, question: &[u8]) -> Result<Vec<u8>, String> {
+        let link = locked(&self.links).get(to).map(|link| (link.takes_calls, link.outbox.clone()));
+        let (takes_calls, outbox) = link.ok_or("this server has no connection to it")?;
+        if !takes_calls {
+            return Err("it runs an earlier release".into());
+        }
+        let (frame, reply) = self.calls.ask(to, question);
+        let replied = timeout(REPLIED_WITHIN, async {
+            outbox.send(frame.into()).await.ok()?;
+            // A link that `cut` removes ends only once its queue has no sender.
+            drop(outbox);
+            reply.await.ok()
+        });
+        let late = |_| format!("no reply within {} s", REPLIED_WITHIN.as_secs());
+        replied.await.map_err(late)?.ok_or_else(|| "the connection to it has ended".into())
     }
 
     /// Closes the connection of a server that sent something wrong.
@@ -282,12 +313,13 @@ impl Mesh {
             return;
         }
         let (mut reader, mut writer) = tokio::io::split(stream);
-        let hello = serde_json::to_vec(&Hello { port: self.port, takes_direct: true }).unwrap_or_default();
+        let hello = serde_json::to_vec(&Hello { port: self.port, takes_direct: true, takes_calls: true })
+            .unwrap_or_default();
         let met = timeout(GREETED_WITHIN, async {
             write(&mut writer, &hello).await.ok()?;
             serde_json::from_slice::<Hello>(&read(&mut reader).await.ok()?).ok()
         });
-        let Ok(Some(Hello { port, takes_direct })) = met.await else {
+        let Ok(Some(Hello { port, takes_direct, takes_calls })) = met.await else {
             return self.refuse(there.ip(), "its first frame is malformed");
         };
         let address =
@@ -295,7 +327,7 @@ impl Mesh {
         let is_preferred = has_dialled == (self.name < peer);
         let (outbox, mut waiting) = mpsc::channel(QUEUE_MAX);
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        if !self.link(&peer, Link { number, outbox, takes_direct, is_preferred, address }) {
+        if !self.link(&peer, Link { number, outbox, takes_direct, takes_calls, is_preferred, address }) {
             return;
         }
         (self.greeted)(&peer);
@@ -321,6 +353,9 @@ impl Mesh {
                     Ok(Ok(message)) if message.is_empty() => {}
                     Ok(Ok(message)) => {
                         self.octets[1].fetch_add(message.len() as u64, Ordering::Relaxed);
+                        if self.calls.take(&peer, &message) {
+                            continue;
+                        }
                         // A full inbox slows this connection down: TCP tells the sender, whose queue drops.
                         if self.inbox.send((Arc::clone(&peer), message)).await.is_err() {
                             return;

@@ -5,6 +5,7 @@
 //! mesh          connections between servers: TCP with mutual TLS 1.3, one frame a message
 //! gossip        the engine (chitchat): each server writes values of its own, and all get to all
 //! direct        urgent values, which their author sends to all linked servers
+//! calls         questions to one linked server, and its replies
 //! stuck         steps over values that are too long to pass
 //! members       the values of each server, once their signatures are checked; who is heard
 //! member_state  what each server tells of itself, parsed
@@ -18,6 +19,7 @@
 //! each value has its author's signature: a server can pass on values of others, but not change them.
 
 pub mod book;
+pub mod calls;
 pub mod credentials;
 pub mod delivered;
 mod direct;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use serde::{Deserialize, Serialize};
 
 use super::disk::whole;
-use super::kept::{KnownDatabase, Looks};
+use super::kept::{self, KnownDatabase, Looks};
 use super::unpack::unpacked;
 use crate::base::lock::locked;
 use crate::files;
@@ -26,6 +26,9 @@ use crate::places::geo::places::Places;
 use crate::places::geo::sources::sources;
 use crate::places::geo::vicinity::Vicinity;
 use crate::steering::client::touches_special;
+
+/// Databases up to this size, in octets, are read whole without ado: one of countries is smaller, one of cities far larger.
+const SMALL: u64 = 16 << 20;
 
 /// The sources of places.
 #[derive(Debug, Default)]
@@ -197,6 +200,15 @@ impl Sources {
     pub fn places(&self) -> Result<Places, String> {
         let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.whole()).collect();
         Ok(Places::new(&self.read(Database::new)?, &geofeeds))
+    }
+
+    /// The place of every address, if that takes no large database into memory: from the copy in the `state` directory, or else from
+    /// small sources.
+    pub fn cheap_places(&self, state: &Path) -> Option<Places> {
+        let numbers: Vec<u64> = self.databases.iter().map(|read| read.number).collect();
+        let is_small = numbers.iter().all(|number| number & u64::from(u32::MAX) <= SMALL);
+        let kept = kept::places(state, kept::geography_of(numbers, &self.geofeeds));
+        kept.or_else(|| is_small.then(|| self.places().ok())?)
     }
 
     /// Whether the embedded country table stands in for GeoIP databases, so that most clients are located by country.

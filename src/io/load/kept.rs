@@ -196,9 +196,13 @@ impl KnownDatabase {
 
 /// A hash of all sources of places, which identifies merged places and is part of the maps' fingerprints.
 pub(super) fn geography(databases: &[KnownDatabase], geofeeds: &[Arc<ReadGeofeed>]) -> u64 {
+    geography_of(databases.iter().map(|database| database.read.number).collect(), geofeeds)
+}
+
+/// [`geography`] by the checksums of the databases.
+pub(super) fn geography_of(databases: Vec<u64>, geofeeds: &[Arc<ReadGeofeed>]) -> u64 {
     let mut hasher = SipHasher13::new();
     let embedded = databases.is_empty().then(|| embedded::about().build_epoch);
-    let databases: Vec<u64> = databases.iter().map(|database| database.read.number).collect();
     let geofeeds: Vec<u64> = geofeeds.iter().map(|feed| feed.read.number).collect();
     (VERSION, MAGIC, embedded, databases, geofeeds).hash(&mut hasher);
     hasher.finish()

@@ -52,7 +52,7 @@ pub fn read_audit(directory: &Path, count: usize) -> io::Result<Vec<Value>> {
 }
 
 /// Opens a log for appending. Only the server's user can read it.
-fn open(path: &Path) -> io::Result<File> {
+pub(super) fn open(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.read(true).append(true).create(true);
     #[cfg(unix)]
@@ -60,7 +60,8 @@ fn open(path: &Path) -> io::Result<File> {
     options.open(path)
 }
 
-fn last(file: &mut File) -> io::Result<u8> {
+/// The last octet of a file that is not empty.
+pub(super) fn last(file: &mut File) -> io::Result<u8> {
     let mut octet = [0];
     file.seek(SeekFrom::End(-1))?;
     file.read_exact(&mut octet)?;

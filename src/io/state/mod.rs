@@ -8,6 +8,7 @@ mod damaged;
 mod dates;
 mod failbacks;
 mod fleet;
+mod history;
 mod keys;
 pub mod load;
 mod offer;
@@ -37,6 +38,7 @@ pub use fleet::{
     CREDENTIALS, LIFE, Life, WORDS, read_credentials, read_life, read_words, write_credentials, write_life,
     write_words,
 };
+pub use history::{HISTORY, HISTORY_MAX, HistoryPage, add_history, read_history};
 pub use keys::{
     KEYS, KeptKey, KeyFile, is_key, kept_keys, list_keys, mend_key, read_keys, read_listed, remove_key,
     take_key, write_key,

@@ -5,6 +5,7 @@
 //! an operator's change, once in force --Word (said)--> gossip --> the others' publishing, disks, audit logs (heard)
 //! facts    what each server serves, for /status, metrics and alerts    once    which server sends an alert
 //! keys     those of signed zones                                       loads   how much of its capacity each node uses
+//! histories   those of the others, fetched for a report
 //! ```
 //!
 //! Without `[fleet]` none of this runs. Without credentials it waits
@@ -14,6 +15,7 @@
 mod earlier;
 mod facts;
 mod heard;
+pub(super) mod histories;
 mod keys;
 mod loads;
 pub(super) mod once;
@@ -229,6 +231,7 @@ async fn live(
     fleet.introduce();
     fleet.recall().await;
     joined.enter(Arc::clone(&fleet));
+    tokio::spawn(Arc::clone(&fleet).show_history());
     tokio::spawn(Arc::clone(&fleet).listen());
     tokio::spawn(Arc::clone(&fleet).attend(said));
     for peer in &fleet.settings.peers {

@@ -9,6 +9,7 @@
 //! spread   median, 95th percentile and maximum of the latency that a move adds
 //! result   the Impact, in the words of the files; which of two is worse
 //! next     a fast estimate for a running server: which clusters take over clients
+//! away     which clients of a running server are not at the cluster that they prefer, and why
 //! text     an Impact as text and Markdown
 //! change   the effect of a change of the files: compares two Plans
 //! losses   what a change of the files takes away, fast enough for each reload
@@ -18,6 +19,7 @@
 //!
 //! Both Snapshots choose clusters by the same code as for queries, so this module cannot disagree with real answers.
 
+pub mod away;
 pub mod change;
 pub mod clients;
 mod flow;

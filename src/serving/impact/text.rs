@@ -233,7 +233,8 @@ pub(super) fn share(part: &Part) -> String {
     format!("{} (IPv4 {ipv4}, IPv6 {ipv6}{})", percent(part.share), queries.unwrap_or_default())
 }
 
-pub(super) fn percent(share: f64) -> String {
+/// A share, 0..=1, in percent for people.
+pub fn percent(share: f64) -> String {
     match share {
         some if some > 0.0 && some < NOTHING => "<0.1 %".into(),
         share => format!("{:.1} %", share * 100.0),

@@ -16,7 +16,7 @@ const FALLS: usize = 3;
 const FLAPS_FOR: Duration = Duration::from_secs(1800);
 
 /// A time from a beginning to an end.
-type Span = (Duration, Duration);
+pub(crate) type Span = (Duration, Duration);
 
 /// All troubles of a night that ended at `end`.
 pub(crate) fn troubles(deeds: &[(Duration, Deed)], end: Duration) -> Vec<Trouble> {
@@ -102,7 +102,11 @@ fn falls_of(deeds: &[(Duration, Deed)], cluster: usize, node: usize, end: Durati
 }
 
 /// The times in which something was so, by the deeds that began and ended it.
-fn spans(deeds: &[(Duration, Deed)], end: Duration, is_so: impl Fn(&Deed) -> Option<bool>) -> Vec<Span> {
+pub(crate) fn spans(
+    deeds: &[(Duration, Deed)],
+    end: Duration,
+    is_so: impl Fn(&Deed) -> Option<bool>,
+) -> Vec<Span> {
     let (mut spans, mut since) = (Vec::new(), None);
     for (at, deed) in deeds {
         match (is_so(deed), since) {

@@ -20,6 +20,8 @@ const TTL: Duration = Duration::from_secs(20);
 /// The time within which a recovered node must be back in the answers: `rise` successes one interval apart, up to one interval before the
 /// first, and some time for the machine.
 const BACK_WITHIN: Duration = Duration::from_millis(7500);
+/// An answer that comes within this time tells what the server answered at that time.
+const PROMPT: Duration = Duration::from_millis(100);
 /// The most error lines that are printed.
 const WORDS_MAX: usize = 20;
 
@@ -51,6 +53,18 @@ pub(crate) enum Wrong {
     Far,
 }
 
+/// What a viewer got.
+#[derive(Debug)]
+pub(crate) struct Got {
+    /// When the answer came, since the night began.
+    pub(crate) at: Duration,
+    /// The viewer's usual cluster.
+    pub(crate) home: usize,
+    pub(crate) want: Want,
+    pub(crate) cluster: usize,
+    pub(crate) nodes: Vec<usize>,
+}
+
 /// All viewers and their errors.
 pub(crate) struct Viewers {
     socket: UdpSocket,
@@ -63,6 +77,8 @@ pub(crate) struct Viewers {
     seconds: u64,
     asked: u64,
     pulse: Pulse,
+    /// All answers of the night that came promptly, so that their time is known.
+    pub(crate) got: Vec<Got>,
 }
 
 /// The network of a viewer: in one of the blocks that the geofeed places near a cluster.
@@ -95,6 +111,7 @@ impl Viewers {
             seconds: 0,
             asked: 0,
             pulse: Pulse::start(),
+            got: Vec::new(),
         };
         viewers.socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         let homes = (0..NETWORKS).map(|viewer| viewers.ask(viewer).expect("all is well").0);
@@ -130,10 +147,13 @@ impl Viewers {
     }
 
     /// Lets all viewers ask once, and judges the answers by the true state.
-    pub(crate) fn look(&mut self, farm: &Farm, ordered: &Ordered) {
+    pub(crate) fn look(&mut self, farm: &Farm, ordered: &Ordered, begun: Instant) {
         for viewer in 0..NETWORKS {
             let (home, want) = (self.homes[viewer], want(viewer));
-            let wrong = match self.ask(viewer) {
+            let (asked, answer, at) = (begun.elapsed(), self.ask(viewer), begun.elapsed());
+            let prompt = answer.clone().filter(|_| at - asked < PROMPT);
+            self.got.extend(prompt.map(|(cluster, nodes)| Got { at, home, want, cluster, nodes }));
+            let wrong = match answer {
                 None => Some((Wrong::Empty, String::new())),
                 Some((cluster, nodes)) => {
                     let dead = nodes

@@ -89,6 +89,7 @@ fn each_route_is_as_the_openapi_says_and_changes_take_a_token() {
         ("get /openapi.json", "", "", 200),
         ("get /events", "", "", 200),
         ("get /audit", "", "", 200),
+        ("get /history", "", "", 200),
     ] {
         described.remove(way);
         let (method, template) = way.split_once(' ').unwrap();
@@ -137,7 +138,15 @@ fn looking_takes_a_token_where_the_files_say_so_and_a_reload_changes_who_may() {
     let open = std::fs::read_to_string(world.config()).unwrap();
     world.write("steerdns.toml", &open.replace("[admin]\n", "[admin]\nread = \"token\"\n"));
     let served = world.serve();
-    for path in ["/status", "/metrics", "/events", "/explain?name=play.live.example.com", "/audit", "/plan"] {
+    for path in [
+        "/status",
+        "/metrics",
+        "/events",
+        "/explain?name=play.live.example.com",
+        "/audit",
+        "/history",
+        "/plan",
+    ] {
         assert_eq!(asked(&served, "GET", path, None, "").0, 401, "{path}");
         assert_eq!(asked(&served, "GET", path, Some(NODE), "").0, 403, "{path}");
         assert_eq!(asked(&served, "GET", path, Some(OPERATOR), "").0, 200, "{path}");

@@ -9,6 +9,8 @@
 //! players    what viewers get, as their players report it
 //! fleet      the other nameservers, and whether they agree
 //! ```
+//! `report` is a page of its own, which `steerdns report` prints.
+//!
 //! Each part shows the JSON of a route, and links to it. Text from outside (a node's failure, a typed name) goes through maud, which
 //! escapes it; and by [`POLICY`] a browser runs no script but ours.
 
@@ -18,6 +20,7 @@ mod explained;
 mod fleet;
 mod map;
 mod players;
+mod report;
 mod shown;
 mod wrong;
 
@@ -26,6 +29,7 @@ use serde_json::Value;
 
 pub use self::events::{EVENTS, is_doubt, without_figures};
 pub use self::players::throughput;
+pub use self::report::report_page;
 
 use self::shown::{ago, clock, counted};
 use crate::insight::alert::followed::short;

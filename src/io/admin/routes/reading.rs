@@ -15,18 +15,22 @@ use tokio::sync::Semaphore;
 
 use super::{asked, number};
 use crate::base::metrics::Exposition;
+use crate::insight::alert::message::since_1970_at;
+use crate::insight::history::period::{Period, whole_ms};
 use crate::io::admin::aside::{Shelf, aside};
 use crate::io::admin::caller::Reader;
-use crate::io::admin::desk::Desk;
+use crate::io::admin::desk::{Desk, HistoryOf};
 use crate::io::admin::problem::Problem;
 
 /// How many entries of the audit log are sent by default.
 const CHANGES: u64 = 100;
+/// How many pages of histories are read at a time. They have permits of their own, since another server may take seconds to reply.
+const PAGES_MAX: usize = 8;
 
 /// `disk` limits how many requests read the disk at a time.
 pub(super) fn routes(disk: &Arc<Semaphore>) -> Router<Desk> {
     let (disk, again) = (Arc::clone(disk), Arc::clone(disk));
-    let shelf = Arc::<Shelf>::default();
+    let (shelf, pages) = (Arc::<Shelf>::default(), Arc::new(Semaphore::new(PAGES_MAX)));
     let of = || Arc::clone(&shelf);
     let (metered, stated, planned, listed, said) = (of(), of(), of(), of(), of());
     Router::new()
@@ -40,6 +44,7 @@ pub(super) fn routes(disk: &Arc<Semaphore>) -> Router<Desk> {
         .route("/plan", get(move |by: Reader, desk| plan(by, desk, planned)))
         .route("/explain", get(move |by: Reader, desk, query| explain(by, desk, query, disk)))
         .route("/audit", get(move |by: Reader, desk, query| audit(by, desk, query, again)))
+        .route("/history", get(move |by: Reader, desk, query| history(by, desk, query, pages)))
 }
 
 /// A response with this JSON text.
@@ -114,6 +119,32 @@ async fn audit(
 ) -> Result<Json<Value>, Problem> {
     let last = number(query.as_deref(), "last")?.unwrap_or(CHANGES);
     beside(&disk, move || (desk.audit)(usize::try_from(last).unwrap_or(usize::MAX))).await.map(Json)
+}
+
+async fn history(
+    _: Reader,
+    State(desk): State<Desk>,
+    RawQuery(query): RawQuery,
+    pages: Arc<Semaphore>,
+) -> Result<Json<Value>, Problem> {
+    let query = query.as_deref();
+    let time = |key: &str| {
+        let wrong = |text| {
+            Problem::new(
+                StatusCode::BAD_REQUEST,
+                format!("`{key}` must be a time as in RFC 3339, is `{text}`"),
+            )
+        };
+        asked(query, key)
+            .map(|text| since_1970_at(&text).map(whole_ms).ok_or_else(|| wrong(text)))
+            .transpose()
+    };
+    let period =
+        Period { since_ms: time("since")?.unwrap_or(0), until_ms: time("until")?.unwrap_or(u64::MAX) };
+    let wanted =
+        HistoryOf { server: asked(query, "server"), period, from: number(query, "from")?.unwrap_or(0) };
+    let _permit = pages.acquire().await;
+    (desk.history)(wanted).await.map(Json).map_err(Problem::refused)
 }
 
 /// Waits for a permit of `disk`, and runs work that may take long on a thread of its own.

@@ -1,0 +1,265 @@
+//! `steerdns report`
+#![allow(clippy::disallowed_methods)] // A shell: it reads files.
+
+use std::collections::HashSet;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use super::drill::USAGE;
+use super::report_period::{Written, period};
+use super::running::{Running, json_from};
+use super::{failed, print, query};
+use crate::files::issue::show;
+use crate::files::server::ServerFile;
+use crate::files::tables::csv;
+use crate::insight::alert::message::{moment, since_1970_at};
+use crate::insight::history::entry::{Audited, Happening, HistoryEntry};
+use crate::insight::history::period::Period;
+use crate::insight::history::story::Story;
+use crate::insight::history::tables::document;
+use crate::insight::history::testimony::ServerLog;
+use crate::insight::status::Status;
+use crate::io::admin::control;
+use crate::io::admin::page::report_page;
+use crate::io::clock::{ms, since_1970};
+use crate::io::load;
+use crate::io::state::{self, HISTORY, HISTORY_MAX, HistoryPage};
+use crate::server::history::name_in_history;
+
+/// The most octets of a file of --with: the full histories of sixteen servers.
+const FILE_MAX: u64 = 16 * HISTORY_MAX;
+
+/// Reports on a period of the last 7 days: what failed when, how fast it left the answers, which viewers were moved where and for how
+/// long, what was far away without need, who did what, and which alerts went to whom. No server needs to run; one that runs in a fleet
+/// adds what the others know.
+#[derive(Debug, clap::Args)]
+pub(super) struct Report {
+    /// When the period begins: `03:00` (UTC), `03:00+07:00`, `2027-01-10 03:00`, or `2h` for two hours ago
+    #[arg(long, value_name = "TIME", default_value = "1d")]
+    since: String,
+    /// When the period ends; by default now
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+    /// In which format the report is printed
+    #[arg(long, value_enum, default_value_t = Format::Markdown)]
+    format: Format,
+    /// Add the history of another server: a file of `--format log` (`-`: standard input), or a copy of its state directory
+    #[arg(long, value_name = "PATH")]
+    with: Vec<PathBuf>,
+    /// Do not ask the other servers of the fleet
+    #[arg(long)]
+    here: bool,
+    /// Read nothing but the histories of --with
+    #[arg(long, requires = "with", conflicts_with = "here")]
+    only: bool,
+    #[command(flatten)]
+    server: Running,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
+enum Format {
+    /// For a ticket or a wiki.
+    Markdown,
+    /// A page with a timeline, in one file.
+    Html,
+    /// For programs.
+    Json,
+    /// The entries that the report is made of, for --with.
+    Log,
+}
+
+impl Report {
+    pub(super) fn run(self) -> ExitCode {
+        let Written { period, offset_s } = match period(&self.since, self.until.as_deref(), since_1970()) {
+            Ok(written) => written,
+            Err(what) => {
+                failed(what);
+                return ExitCode::from(USAGE);
+            }
+        };
+        let histories = match self.histories(period) {
+            Ok(histories) => histories,
+            Err(what) => return failed(what),
+        };
+        for (server, why) in &histories.missing {
+            eprintln!("steerdns: {server}: {why}");
+        }
+        print(match self.format {
+            Format::Markdown => document(&histories.story(), offset_s).markdown(),
+            Format::Html => report_page(&document(&histories.story(), offset_s)),
+            Format::Json => serde_json::to_string_pretty(&histories.story()).unwrap_or_default() + "\n",
+            Format::Log => {
+                histories.logs.iter().map(|log| String::from_utf8_lossy(&log.lines()).into_owned()).collect()
+            }
+        })
+    }
+
+    fn histories(&self, period: Period) -> Result<Histories, String> {
+        let mut histories = Histories::new(period);
+        if self.only {
+            return self.with.iter().try_for_each(|path| histories.add_path(path)).map(|()| histories);
+        }
+        let server = server_file(&self.server)?;
+        histories.add_own(&server)?;
+        self.with.iter().try_for_each(|path| histories.add_path(path))?;
+        if !self.here {
+            histories.add_fleet(&server)?;
+        }
+        Ok(histories)
+    }
+}
+
+/// steerdns.toml, as far as it can be read: a mistake in it may be what the report is about.
+pub(super) fn server_file(server: &Running) -> Result<ServerFile, String> {
+    let read = load::server_as_it_is(server.config()?);
+    read.map(|(server, _)| server).map_err(|issues| show::issues(&issues, show::Format::Full))
+}
+
+/// The histories that a report of a period is made of.
+pub(super) struct Histories {
+    period: Period,
+    logs: Vec<ServerLog>,
+    /// The servers of the fleet whose histories could not be had, each with why.
+    missing: Vec<(String, String)>,
+}
+
+impl Histories {
+    pub(super) fn new(period: Period) -> Histories {
+        Histories { period, logs: Vec::new(), missing: Vec::new() }
+    }
+
+    pub(super) fn story(&self) -> Story {
+        Story::of(&self.logs, &self.missing, self.period)
+    }
+
+    /// Adds the history in the state directory of this server.
+    pub(super) fn add_own(&mut self, server: &ServerFile) -> Result<(), String> {
+        let page = state::read_history(&server.state.join(HISTORY), self.period, 0, usize::MAX)?;
+        let mut log = ServerLog::of(&name_in_history(server), page.lines.as_bytes());
+        if control::is_served(&server.state) {
+            runs(&mut log);
+        }
+        // The audit log is on the disk before a command returns, so it may have changes that the history has lost.
+        let audit = state::read_audit(&server.state, usize::MAX);
+        let audit = audit.map_err(|error| format!("the audit log cannot be read: {error}"))?;
+        let known = log.entries.iter().filter(|entry| matches!(entry.what, Happening::Change(_)));
+        let known: HashSet<Vec<u8>> = known.map(HistoryEntry::line).collect();
+        let changes = audit.iter().filter_map(|change| {
+            let at = ms(since_1970_at(change["at"].as_str()?)?);
+            Some(HistoryEntry { ms: at, what: Happening::Change(Audited::of(change)?.into()) })
+        });
+        log.entries
+            .extend(changes.filter(|entry| self.period.holds(entry.ms) && !known.contains(&entry.line())));
+        self.logs.push(log);
+        Ok(())
+    }
+
+    /// Adds the histories in a file, or that in a directory.
+    fn add_path(&mut self, path: &Path) -> Result<(), String> {
+        let shown = path.display();
+        let lines = match path.is_dir() {
+            true => {
+                let directory = Some(path.join(HISTORY)).filter(|within| within.is_dir());
+                state::read_history(directory.as_deref().unwrap_or(path), self.period, 0, usize::MAX)?
+                    .lines
+                    .into_bytes()
+            }
+            false => file(path).map_err(|error| format!("`{shown}` cannot be read: {error}"))?,
+        };
+        let logs = ServerLog::all(&lines);
+        if logs.is_empty() {
+            return Err(format!("`{shown}` has no history: write one with `steerdns report --format log`"));
+        }
+        for log in logs {
+            // Servers without a `nsid` have the same name.
+            let name = if self.has(&log.name) { format!("{} ({shown})", log.name) } else { log.name };
+            self.logs.push(ServerLog { name, ..log });
+        }
+        Ok(())
+    }
+
+    /// Adds the histories of the fleet's other servers, as far as they are lacking. This server asks all of them at once.
+    pub(super) fn add_fleet(&mut self, server: &ServerFile) -> Result<(), String> {
+        if server.fleet.is_none() {
+            return Ok(());
+        }
+        let (socket, period) = (control::socket(&server.state), self.period);
+        let status = super::wait(json_from::<Status>(&socket, "GET", "/status", String::new()))?;
+        let names: Vec<String> = match status.as_ref().ok().and_then(Status::fleet) {
+            Some(fleet) if fleet.outside.is_none() => {
+                fleet.servers.into_iter().map(|other| other.server).collect()
+            }
+            _ => state::read_life(&server.state)
+                .unwrap_or_default()
+                .members
+                .keys()
+                .map(ToString::to_string)
+                .collect(),
+        };
+        let asked = names.into_iter().filter(|name| !self.has(name)).map(|name| {
+            let (socket, is_served) = (socket.clone(), status.is_ok());
+            async move {
+                let log = if is_served {
+                    fetched(&socket, &name, period).await
+                } else {
+                    Err("this server does not run".into())
+                };
+                (name, log)
+            }
+        });
+        let asked: Vec<_> = asked.collect();
+        let mut replies = super::wait(async { tokio::task::JoinSet::from_iter(asked).join_all().await })?;
+        replies.sort_by(|a, b| a.0.cmp(&b.0));
+        for (name, log) in replies {
+            match log {
+                Ok(log) => self.logs.push(log),
+                Err(why) => self
+                    .missing
+                    .push((name, format!("its history could not be fetched ({why}): add it with --with"))),
+            }
+        }
+        Ok(())
+    }
+
+    fn has(&self, server: &str) -> bool {
+        self.logs.iter().any(|log| log.name == server)
+    }
+}
+
+/// Notes in the log of a server that it runs now, so that the seconds since its last entry are no gap.
+fn runs(log: &mut ServerLog) {
+    let last = log.entries.last().map_or(0, |last| last.ms);
+    log.entries.push(HistoryEntry { ms: ms(since_1970()).max(last), what: Happening::Alive });
+}
+
+/// The history of another server of the fleet, by way of the server behind this socket.
+async fn fetched(socket: &Path, server: &str, period: Period) -> Result<ServerLog, String> {
+    let [since, until] = [period.since_ms, period.until_ms].map(|ms| moment(Duration::from_millis(ms)));
+    let (mut lines, mut next) = (String::new(), Some(0));
+    while let Some(from) = next.filter(|_| lines.len() as u64 <= 2 * HISTORY_MAX) {
+        let asked =
+            query([("server", server), ("since", &since), ("until", &until), ("from", &from.to_string())]);
+        let page: HistoryPage = json_from(socket, "GET", &format!("/history?{asked}"), String::new()).await?;
+        lines += &page.lines;
+        next = page.next;
+    }
+    let mut log = ServerLog::of(server, lines.as_bytes());
+    runs(&mut log);
+    Ok(log)
+}
+
+/// The content of a file, or for `-` that of standard input.
+fn file(path: &Path) -> io::Result<Vec<u8>> {
+    let from: Box<dyn Read> =
+        if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+    let mut octets = Vec::new();
+    from.take(FILE_MAX + 1).read_to_end(&mut octets)?;
+    match octets.len() as u64 > FILE_MAX {
+        true => Err(io::Error::other(format!("larger than {} MiB", FILE_MAX >> 20))),
+        // Editors and shells of Windows put a byte order mark in front, or write UTF-16.
+        false => Ok(csv::text(octets).trim_start_matches('\u{feff}').into()),
+    }
+}

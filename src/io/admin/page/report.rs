@@ -1,0 +1,79 @@
+//! A report as a page: one file without scripts, which loads nothing else, so that it can be mailed or attached to a ticket.
+
+use maud::{DOCTYPE, Markup, PreEscaped, html};
+
+use crate::insight::history::document::{ReportDocument, ReportRow, ReportSection};
+
+/// What a browser may do for this page (CSP 3): use its styles, and nothing else.
+const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'";
+/// A cell of at most so many octets is not wrapped, so that a number stays with its unit.
+const SHORT: usize = 20;
+const STYLE: &str = "\
+:root { color-scheme: light dark; --line: #8886; --bar: #3b7fb0; --bad: #d0453a; }
+body { margin: 0 auto; max-width: 110rem; padding: 1rem 1.5rem 3rem; font: 15px/1.45 system-ui, sans-serif; }
+h1 { font-size: 1.4rem; } h2 { font-size: 1.1rem; margin: 2rem 0 .5rem; }
+section { overflow-x: auto; } section p { margin: .5rem 0; opacity: .75; }
+table { border-collapse: collapse; width: 100%; font-size: .92em; font-variant-numeric: tabular-nums; }
+th, td { padding: .3rem .6rem; border-bottom: 1px solid var(--line); text-align: left; vertical-align: top; }
+td:first-child, td.short { white-space: nowrap; } .grave td:first-child { box-shadow: inset 3px 0 var(--bad); }
+.timeline { width: 14rem; min-width: 14rem; vertical-align: middle; }
+.timeline span { display: block; height: .6rem; min-width: 3px; background: var(--bar); print-color-adjust: exact; }
+.grave .timeline span { background: var(--bad); }
+";
+
+/// The page of a report. All tables share one timeline, from the first row of any to the last.
+pub fn report_page(document: &ReportDocument) -> String {
+    let spans = || document.sections.iter().flat_map(|section| &section.rows).filter_map(|row| row.span);
+    let whole =
+        (spans().map(|span| span.0).min().unwrap_or(0), spans().map(|span| span.1).max().unwrap_or(0));
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta http-equiv="Content-Security-Policy" content=(POLICY);
+                title { (document.title) }
+                style { (PreEscaped(STYLE)) }
+            }
+            body {
+                h1 { (document.title) }
+                ul { @for finding in &document.findings { li { (finding) } } }
+                @for own in &document.sections { (section(own, whole)) }
+            }
+        }
+    };
+    page.into_string() + "\n"
+}
+
+fn section(section: &ReportSection, whole: (u64, u64)) -> Markup {
+    let is_timed = section.rows.iter().any(|row| row.span.is_some());
+    html! {
+        section {
+            h2 { (section.title) }
+            @if !section.rows.is_empty() {
+                table {
+                    thead { tr {
+                        @for column in &section.columns { th scope="col" { (column) } }
+                        @if is_timed { th scope="col" { "timeline" } }
+                    } }
+                    tbody { @for own in &section.rows { (row(own, whole)) } }
+                }
+            }
+            @for remark in &section.remarks { p { (remark) } }
+        }
+    }
+}
+
+fn row(row: &ReportRow, (first, last): (u64, u64)) -> Markup {
+    let percent = |ms: u64| 100.0 * ms as f64 / last.saturating_sub(first).max(1) as f64;
+    html! {
+        tr.grave[row.is_grave] {
+            @for cell in &row.cells { td.short[cell.len() <= SHORT] { (cell) } }
+            @if let Some((since, until)) = row.span {
+                @let (left, width) = (percent(since.saturating_sub(first)), percent(until.saturating_sub(since)));
+                td.timeline { span style=(format!("margin-left:{left:.1}%;width:{width:.1}%")) {} }
+            }
+        }
+    }
+}

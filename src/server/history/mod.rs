@@ -1,0 +1,236 @@
+//! Writes the history, of which `steerdns report` is made.
+//!
+//! ```text
+//! publishing --Snapshots, deaths--> recording --outages, moves--> Historian: a bounded queue --> a Keeper of its own --> history/
+//!                                       \--> countries ---------/   ^-- events, the clerk, receipts of couriers
+//! ```
+//!
+//! Nobody waits for the history: each queue is bounded, and the history itself tells what a full one lost.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+mod countries;
+pub(super) mod receipts;
+pub(super) mod recording;
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::keeping::Keeper;
+use super::threads::{courteous, named};
+use crate::base::lock::locked;
+use crate::files::server::ServerFile;
+use crate::insight::alert::condition::one_line;
+use crate::insight::alert::message::since_1970_at;
+use crate::insight::alert::notification::Event;
+use crate::insight::history::entry::{Alerted, Audited, Happening, HistoryEntry};
+use crate::io::admin::events::Kind;
+use crate::io::clock::{ms, since_1970};
+use crate::io::state::{self, HISTORY};
+use crate::server::stats::Stats;
+
+/// The most octets that wait for the disk, beside as many that are being written: the outages of some 50,000 targets.
+const WAITING_MAX: usize = 16 << 20;
+
+/// The name of a server in histories and reports: that in its fleet, else its `nsid`.
+pub fn name_in_history(server: &ServerFile) -> String {
+    server.fleet.as_ref().map_or_else(|| server.name(), |fleet| Arc::clone(&fleet.value.name)).to_string()
+}
+
+/// Takes the entries of the history, from any thread and without waiting for the disk.
+#[derive(Debug, Default)]
+pub(super) struct Historian {
+    waiting: Arc<Mutex<Waiting>>,
+    /// Empty until the server is sure that the state directory is its own.
+    writer: OnceLock<Writer>,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    lines: Vec<u8>,
+    /// When the first entry was dropped, and how many were. All entries are dropped until the queue is emptied, so that the gap is one.
+    dropped: Option<(u64, u64)>,
+    written: Written,
+}
+
+/// What a [`Historian`] has taken since its start.
+#[derive(Clone, Copy, Debug, Default)]
+struct Written {
+    octets: u64,
+    /// How many gaps of dropped entries have ended.
+    gaps: u64,
+}
+
+#[derive(Debug)]
+struct Writer {
+    keeper: Keeper,
+    files: Arc<Files>,
+}
+
+#[derive(Debug)]
+struct Files {
+    directory: PathBuf,
+    name: String,
+    /// The lines that are being written. Only the Keeper's thread takes this lock.
+    writing: Mutex<Vec<u8>>,
+}
+
+impl Historian {
+    /// Begins the history of this life, and follows the events.
+    pub(super) fn new(stats: &Stats) -> Arc<Historian> {
+        let historian = Arc::<Historian>::default();
+        historian.add(Happening::Start);
+        let own = Arc::downgrade(&historian);
+        stats.events().tap(move |kind, what, details| {
+            if let Some((historian, what)) = own.upgrade().zip(of_event(kind, what, details)) {
+                historian.add(what);
+            }
+        });
+        historian
+    }
+
+    /// Starts to write. A second server that is refused the state directory must not have written there.
+    fn open(&self, server: &ServerFile, stats: &Arc<Stats>) {
+        let keeper = Keeper::start(stats, |body| {
+            Some(named("history", || {
+                courteous();
+                body();
+            }))
+        });
+        let (directory, name) = (server.state.join(HISTORY), name_in_history(server));
+        let _ = self
+            .writer
+            .set(Writer { keeper, files: Arc::new(Files { directory, name, writing: Mutex::default() }) });
+        self.flush();
+    }
+
+    /// Adds an entry of now.
+    fn add(&self, what: Happening) {
+        self.add_all([what]);
+    }
+
+    /// Adds an entry of the audit log, with the time that it has there.
+    pub(super) fn changed(&self, change: &Value) {
+        let at = change["at"].as_str().and_then(since_1970_at);
+        if let Some((at, change)) = at.zip(Audited::of(change)) {
+            self.push(&HistoryEntry { ms: ms(at), what: Happening::Change(change.into()) });
+            self.flush();
+        }
+    }
+
+    /// Writes the last entry and all that wait, and ends the thread.
+    fn end(&self) {
+        self.add(Happening::Stop);
+        if let Some(writer) = self.writer.get() {
+            writer.keeper.end();
+        }
+    }
+
+    fn add_all(&self, all: impl IntoIterator<Item = Happening>) {
+        let count =
+            all.into_iter().map(|what| self.push(&HistoryEntry { ms: ms(since_1970()), what })).count();
+        if count > 0 {
+            self.flush();
+        }
+    }
+
+    fn push(&self, entry: &HistoryEntry) {
+        let line = entry.line();
+        let mut waiting = locked(&self.waiting);
+        if waiting.dropped.is_some() || waiting.lines.len() + line.len() > WAITING_MAX {
+            waiting.dropped.get_or_insert((entry.ms, 0)).1 += 1;
+            return;
+        }
+        waiting.written.octets += line.len() as u64;
+        waiting.lines.extend(line);
+    }
+
+    fn written(&self) -> Written {
+        locked(&self.waiting).written
+    }
+
+    /// Has all entries written that wait.
+    fn flush(&self) {
+        let Some(Writer { keeper, files }) = self.writer.get() else { return };
+        let (files, waiting) = (Arc::clone(files), Arc::clone(&self.waiting));
+        keeper.keep(HISTORY, move || files.write(&waiting).map_err(|error| error.to_string()));
+    }
+}
+
+impl Files {
+    /// Writes what an earlier attempt has left, and then all that waits.
+    fn write(&self, waiting: &Mutex<Waiting>) -> std::io::Result<()> {
+        let mut writing = locked(&self.writing);
+        loop {
+            if writing.is_empty() {
+                *writing = locked(waiting).take();
+            }
+            if writing.is_empty() {
+                return Ok(());
+            }
+            let now = since_1970();
+            let header = HistoryEntry { ms: ms(now), what: Happening::Server { name: self.name.clone() } };
+            state::add_history(&self.directory, &header.line(), &mut writing, now)?;
+        }
+    }
+}
+
+impl Waiting {
+    /// Empties the queue; the last line tells of dropped entries, if there were any.
+    fn take(&mut self) -> Vec<u8> {
+        if let Some((since_ms, count)) = self.dropped.take() {
+            self.lines.extend(
+                HistoryEntry { ms: ms(since_1970()), what: Happening::Dropped { since_ms, count } }.line(),
+            );
+            self.written.gaps += 1;
+        }
+        std::mem::take(&mut self.lines)
+    }
+}
+
+/// The entry for an event; `None` where outages or the audit log tell the same.
+fn of_event(kind: Kind, what: &str, details: &Value) -> Option<Happening> {
+    let event = || Some(Happening::Event { of: kind.word().into(), what: one_line(what) });
+    match kind {
+        Kind::Alert => Some(Happening::Alert(Box::new(Alerted {
+            alert: details["alert"].as_str()?.into(),
+            event: Event::deserialize(&details["event"]).ok()?,
+            summary: one_line(what),
+        }))),
+        // An override that was given for a set time begins without a command.
+        Kind::Override if details["became"] == "given" || details["became"] == "expired" => event(),
+        Kind::Start
+        | Kind::Service
+        | Kind::Failback
+        | Kind::Refused
+        | Kind::Commit
+        | Kind::Drill
+        | Kind::Vantage => event(),
+        Kind::Override | Kind::Verdict | Kind::Reload | Kind::Certificate | Kind::Lost => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::insight::history::testimony::ServerLog;
+
+    #[test]
+    fn entries_that_the_disk_does_not_take_are_bounded_and_then_counted() {
+        let historian = Historian::default();
+        let long = || Happening::Event { of: "drill".into(), what: "x".repeat(1 << 20) };
+        historian.add_all((0..20).map(|_| long()).chain([Happening::Alive]));
+        assert!(locked(&historian.waiting).lines.len() <= WAITING_MAX);
+        let directory = tempfile::tempdir().unwrap();
+        let files =
+            Files { directory: directory.path().into(), name: "ns1".into(), writing: Mutex::default() };
+        files.write(&historian.waiting).unwrap();
+        let always = crate::insight::history::period::Period { since_ms: 0, until_ms: u64::MAX };
+        let lines = state::read_history(directory.path(), always, 0, usize::MAX).unwrap().lines;
+        let entries = ServerLog::of("ns1", lines.as_bytes()).entries;
+        assert!(matches!(entries[15..], [HistoryEntry { what: Happening::Dropped { count: 6, .. }, .. }]));
+        assert_eq!(historian.written().gaps, 1, "so that all that goes on is written again");
+    }
+}

@@ -1,0 +1,193 @@
+//! The thread that compares each Snapshot with the one before, and writes outages and moves to the history.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Instant;
+
+use super::countries::Locator;
+use super::{Historian, Written};
+use crate::base::lock::locked;
+use crate::files::server::ServerFile;
+use crate::health::target::Aim;
+use crate::health::verdict::Death;
+use crate::insight::history::entry::{ALIVE_EVERY, Happening, RESTATED_EVERY};
+use crate::insight::history::moves::{MoveChange, OpenMoves};
+use crate::insight::history::outages::Outages;
+use crate::insight::history::period::BothClocks;
+use crate::io::clock::{ms, since_1970};
+use crate::io::state::HISTORY_MAX;
+use crate::server::shared::Shared;
+use crate::server::threads::{courteous, named};
+use crate::serving::publisher::news::News;
+use crate::serving::snapshot::Snapshot;
+
+/// The most Snapshots that wait; each keeps the pools that changed with it in memory. Beyond that the newest replaces the one before.
+const SNAPSHOTS_MAX: usize = 256;
+/// The most deaths that wait with one Snapshot. Beyond that, outages lack the time of their last good probe.
+const DEATHS_MAX: usize = 100_000;
+/// All that goes on is written again after so many octets, so that it is still in the history when older files are deleted.
+const RESTATED_OCTETS: u64 = HISTORY_MAX / 2;
+
+/// Hands Snapshots to the thread that records them.
+#[derive(Debug)]
+pub(in crate::server) struct Recording {
+    inbox: Arc<Inbox>,
+    historian: Arc<Historian>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+#[derive(Debug, Default)]
+struct Inbox {
+    waiting: Mutex<Waiting>,
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    turns: VecDeque<Turn>,
+    is_ending: bool,
+}
+
+/// What a turn of the publisher brought.
+#[derive(Debug)]
+struct Turn {
+    snapshot: Arc<Snapshot>,
+    at: BothClocks,
+    deaths: Vec<(Arc<Aim>, Death)>,
+    /// When the first Snapshot came that this one replaced in the queue.
+    skipped_ms: Option<u64>,
+}
+
+fn now() -> BothClocks {
+    BothClocks { instant: Instant::now(), ms: ms(since_1970()) }
+}
+
+impl Recording {
+    /// Starts to write the history, and the thread, which begins with the Snapshot in force.
+    pub(in crate::server) fn start(
+        Shared { live, stats, historian, state, .. }: &Shared,
+        server: &ServerFile,
+    ) -> Recording {
+        historian.open(server, stats);
+        let inbox = Arc::<Inbox>::default();
+        let recorder = Recorder {
+            historian: Arc::clone(historian),
+            locator: Locator::start(historian, stats, state.clone()),
+            outages: Outages::default(),
+            moves: OpenMoves::default(),
+            alive: Instant::now(),
+            restated: (Instant::now(), Written::default()),
+        };
+        let own = Arc::clone(&inbox);
+        let thread = Mutex::new(Some(named("recording", move || recorder.run(&own))));
+        let recording = Recording { inbox, historian: Arc::clone(historian), thread };
+        recording.published(Arc::clone(&live.now()), &News::default());
+        recording
+    }
+
+    /// Takes the Snapshot in force, and the News that came with it. Never waits for the thread's work.
+    pub(in crate::server) fn published(&self, snapshot: Arc<Snapshot>, news: &News) {
+        let deaths = news.turned.iter().filter_map(|turned| Some((Arc::clone(&turned.aim), turned.death?)));
+        let mut turn = Turn { snapshot, at: now(), deaths: deaths.collect(), skipped_ms: None };
+        let mut waiting = locked(&self.inbox.waiting);
+        let is_full = waiting.turns.len() >= SNAPSHOTS_MAX;
+        if let Some(skipped) = is_full.then(|| waiting.turns.pop_back()).flatten() {
+            let newer = std::mem::replace(&mut turn.deaths, skipped.deaths);
+            let room = DEATHS_MAX.saturating_sub(turn.deaths.len());
+            turn.deaths.extend(newer.into_iter().take(room));
+            turn.skipped_ms = skipped.skipped_ms.or(Some(skipped.at.ms));
+        }
+        waiting.turns.push_back(turn);
+        self.inbox.changed.notify_one();
+    }
+
+    /// Records the Snapshots that wait, and ends the history of this life.
+    pub(in crate::server) fn end(&self) {
+        locked(&self.inbox.waiting).is_ending = true;
+        self.inbox.changed.notify_one();
+        let thread = locked(&self.thread).take();
+        if let Some(thread) = thread {
+            let _ = thread.join();
+        }
+        self.historian.end();
+    }
+}
+
+/// The state of the thread.
+struct Recorder {
+    historian: Arc<Historian>,
+    locator: Locator,
+    outages: Outages,
+    moves: OpenMoves,
+    /// When [`Happening::Alive`] was last written.
+    alive: Instant,
+    /// When all that goes on was last written, and what the history had taken after that.
+    restated: (Instant, Written),
+}
+
+impl Recorder {
+    fn run(mut self, inbox: &Inbox) {
+        courteous();
+        loop {
+            let alive = self.alive + ALIVE_EVERY;
+            let left = self
+                .moves
+                .due()
+                .map_or(alive, |due| due.min(alive))
+                .saturating_duration_since(Instant::now());
+            let is_idle = |waiting: &mut Waiting| waiting.turns.is_empty() && !waiting.is_ending;
+            let waited = inbox.changed.wait_timeout_while(locked(&inbox.waiting), left, is_idle);
+            let (mut waiting, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            let (turn, is_ending) = (waiting.turns.pop_front(), waiting.is_ending);
+            drop(waiting);
+            match turn {
+                Some(turn) => self.see(turn),
+                None if is_ending => return,
+                None => self.look_at_moves(now()),
+            }
+            self.keep_up(Instant::now());
+        }
+    }
+
+    fn see(&mut self, Turn { snapshot, at, deaths, skipped_ms }: Turn) {
+        self.historian.add_all(skipped_ms.map(|since_ms| Happening::Skipped { since_ms }));
+        // Moves that had to wait are those of the last Snapshot.
+        self.look_at_moves(at);
+        self.moves.see(&snapshot, at);
+        self.outages.hear(deaths, at.instant);
+        let outages = self.outages.see(&snapshot, self.moves.answered_dead(), at);
+        self.historian.add_all(outages.into_iter().map(|outage| Happening::Outage(outage.into())));
+        self.look_at_moves(at);
+    }
+
+    fn look_at_moves(&mut self, now: BothClocks) {
+        for MoveChange { state, clients } in self.moves.changes(now) {
+            self.historian.add(Happening::Move(state.clone().into()));
+            if let Some(clients) = clients {
+                self.locator.locate(state, clients);
+            }
+        }
+    }
+
+    /// Writes that the server lives; and all that goes on, where earlier entries about it are old or may be lost.
+    fn keep_up(&mut self, now: Instant) {
+        if now >= self.alive + ALIVE_EVERY {
+            self.alive = now;
+            self.historian.add(Happening::Alive);
+        }
+        let ((then, before), written) = (self.restated, self.historian.written());
+        let has_lost = written.gaps > before.gaps;
+        if !has_lost && now < then + RESTATED_EVERY && written.octets < before.octets + RESTATED_OCTETS {
+            return;
+        }
+        let outages = self.outages.open().map(|outage| Happening::Outage(outage.clone().into()));
+        let moves = self.moves.open().map(|state| Happening::Move(state.clone().into()));
+        self.historian.add_all([Happening::Restating].into_iter().chain(moves).chain(outages));
+        // If this alone overflows the queue, the gap that it leaves must not cause the next time.
+        let overflowed = u64::from(locked(&self.historian.waiting).dropped.is_some());
+        let written = self.historian.written();
+        self.restated = (now, Written { gaps: written.gaps + overflowed, ..written });
+    }
+}

@@ -1,0 +1,240 @@
+//! Which clients of one Snapshot do not get the first cluster of their ranked list, where they are instead, and why.
+//!
+//! Like [`next`](super::next), this uses ranked lists only, since a running server keeps no places in memory.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::flow::added_ms;
+use super::ground::Share;
+use super::seats::{Chooser, Seat, chosen};
+use crate::health::verdict::{DRILL, Verdict};
+use crate::places::cluster::{ClusterId, Family};
+use crate::serving::plan::{Placed, Plan, Route};
+use crate::serving::snapshot::{ClusterPools, Snapshot};
+use crate::steering::choose::Standing;
+use crate::steering::kinds::RankedList;
+use crate::steering::slots::SLOTS;
+
+/// How many services of an [`Audience`] are named; the others are counted.
+const NAMED_MAX: usize = 3;
+
+/// Why a cluster does not get clients who prefer it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PassedOver {
+    /// All of the cluster's nodes are down.
+    Down,
+    /// A drill lets the cluster's nodes fail.
+    Drill,
+    /// Fewer nodes are up than the cluster's `min_nodes`.
+    Short,
+    /// The cluster's nodes have not been probed yet.
+    Unprobed,
+    /// All nodes of the cluster fail most of their probes.
+    Failing,
+    /// An override keeps the cluster's nodes out of the answers.
+    Override,
+    /// The cluster is up again, and its clients wait for an operator (`failback = "manual"`).
+    HeldBack,
+    /// The cluster is up again, and regains its clients gradually (`ramp`).
+    SlowStart,
+    /// The cluster is up again after all were down, and waits for the others.
+    Waiting,
+    /// The balance of load has moved the clients.
+    Load,
+    /// The path to the cluster has become worse than that to another one.
+    Quality,
+}
+
+/// Services whose clients are always at the same clusters.
+#[derive(Clone, Debug)]
+pub struct Audience {
+    /// The route of the first service.
+    pub route: Route,
+    /// The names of the first services.
+    pub services: Vec<String>,
+    /// How many further services there are.
+    pub others: usize,
+}
+
+impl Audience {
+    /// All audiences of a Plan.
+    pub fn all(plan: &Plan) -> Vec<Audience> {
+        let (mut all, mut known) = (Vec::new(), HashMap::new());
+        for route in plan.routes.iter().filter(|route| route.steers()) {
+            let at = *known.entry((route.map, route.kind, route.all_down)).or_insert_with(|| {
+                all.push(Audience { route: *route, services: Vec::new(), others: 0 });
+                all.len() - 1
+            });
+            match &mut all[at] {
+                full if full.services.len() == NAMED_MAX => full.others += 1,
+                own => own.services.push(plan.services[route.service.0 as usize].owner.to_string()),
+            }
+        }
+        all
+    }
+
+    /// The clusters whose dead nodes some of these clients get, since they may have no other cluster that is up.
+    pub fn answered_dead(&self, snapshot: &Snapshot) -> BTreeSet<ClusterId> {
+        let lists = snapshot.plan.maps[usize::from(self.route.map)].mapped.lists.iter().zip(0..);
+        let dead = lists.filter_map(|list| match chosen(snapshot, &self.route, list, 0).0 {
+            Seat::Dead(cluster) => Some(cluster),
+            Seat::At(_) | Seat::Nothing => None,
+        });
+        dead.collect()
+    }
+}
+
+/// Clients of an [`Audience`] who prefer the same cluster, and get the same in its place.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Away {
+    /// The audience, as an index into those that [`away`] was given.
+    pub audience: usize,
+    /// The first cluster of the clients' ranked lists.
+    pub from: ClusterId,
+    /// Why `from` does not get the clients.
+    pub why: PassedOver,
+    /// The cluster that the clients get; `None`: SERVFAIL.
+    pub to: Option<ClusterId>,
+    /// What the clients get: `answered`, `dead nodes` or `servfail`.
+    pub gets: &'static str,
+    /// The best cluster that the clients prefer to `to` and that could serve them, with why it does not.
+    pub idle: Option<(ClusterId, PassedOver)>,
+    /// The clients' share of the audience, 0..=1.
+    pub share: f64,
+    /// The mean increase of the clients' costs, in ms; `None` where the lists have no costs.
+    pub added_ms: Option<f64>,
+    /// The numbers of the clients' ranked lists, each with the share of its slots that are away.
+    pub lists: Vec<(u32, f64)>,
+}
+
+/// All clients who do not get living nodes of the first cluster of their ranked list.
+pub fn away(snapshot: &Snapshot, audiences: &[Audience]) -> Vec<Away> {
+    let clusters: Vec<Nodes> = snapshot.pools.iter().map(|pools| Nodes::of(pools)).collect();
+    let mut all = BTreeMap::new();
+    for (audience, Audience { route, .. }) in audiences.iter().enumerate() {
+        let mapped = &snapshot.plan.maps[usize::from(route.map)].mapped;
+        let chooser = Chooser::new(snapshot, route);
+        for (list, number) in mapped.lists.iter().zip(0..) {
+            let part =
+                |family: Family| mapped.parts[family as usize].get(number as usize).map_or(0.0, |of| *of);
+            let share = Share { v4: part(Family::V4), v6: part(Family::V6) }.of_all([true, true]);
+            let Some(&from) = list.clusters.first().filter(|_| share > 0.0) else { continue };
+            let clients = Clients::new(snapshot, route, (list, number), &clusters);
+            for (seat, slots) in clients.seats(&chooser, from) {
+                let slot = slots.trailing_zeros() as u8;
+                let (why, idle) = (clients.why(from, slot, seat), clients.idle(slot, seat));
+                let (to, gets) = (seat.cluster(), seat.gets());
+                let (away, cost) = all.entry((audience, from, why, seat, idle)).or_insert_with(|| {
+                    let (share, added_ms, lists) = (0.0, None, Vec::new());
+                    (Away { audience, from, why, to, gets, idle, share, added_ms, lists }, 0.0)
+                });
+                let of_list = f64::from(slots.count_ones()) / f64::from(SLOTS);
+                away.share += share * of_list;
+                away.lists.push((number, of_list));
+                if let Some(ms) = added_ms(list, Seat::At(from), seat) {
+                    *cost += ms * share * of_list;
+                    away.added_ms = Some(*cost / away.share);
+                }
+            }
+        }
+    }
+    all.into_values().map(|(away, _)| away).collect()
+}
+
+/// What a cluster's pools do not tell of its nodes.
+struct Nodes {
+    is_drilled: bool,
+    is_overridden: bool,
+    /// For each family, whether any target is up.
+    is_any_up: [bool; 2],
+}
+
+impl Nodes {
+    fn of(pools: &ClusterPools) -> Nodes {
+        let mut causes = pools.targets.iter().filter_map(|state| state.own.cause_now());
+        let up =
+            || pools.targets.iter().filter(|of| matches!(of.standing, Verdict::Up | Verdict::Suspect { .. }));
+        Nodes {
+            is_drilled: causes.any(|cause| cause.layer == DRILL),
+            is_overridden: pools.overrides.iter().any(Option::is_some),
+            is_any_up: Family::ALL.map(|family| up().any(|state| state.target.family() == family)),
+        }
+    }
+}
+
+/// The clients of one ranked list.
+struct Clients<'s> {
+    snapshot: &'s Snapshot,
+    route: &'s Route,
+    placed: Placed<'s>,
+    /// The pools as these clients get them.
+    pools: &'s [Arc<ClusterPools>],
+    clusters: &'s [Nodes],
+}
+
+impl<'s> Clients<'s> {
+    fn new(
+        snapshot: &'s Snapshot,
+        route: &'s Route,
+        (list, number): (&'s RankedList, u32),
+        clusters: &'s [Nodes],
+    ) -> Clients<'s> {
+        let placed = Placed { list, number, slot: 0, scope: 0, tile_bits: 0 };
+        Clients { snapshot, route, pools: snapshot.pools_for(route, &placed), placed, clusters }
+    }
+
+    /// The seats of the clients who are not at `home`, each with its slots (bit n: slot n).
+    fn seats(&self, chooser: &Chooser<'_>, home: ClusterId) -> Vec<(Seat, u64)> {
+        let pool = self.pools[usize::from(home.0)].pools[usize::from(self.route.kind)].pool;
+        let is_bent = self.snapshot.bends.list(self.route.group, self.placed.number).is_some();
+        let is_open = pool.standing == Standing::Up && pool.open == u64::MAX;
+        let mut seats: Vec<(Seat, u64)> = Vec::new();
+        if is_open && !is_bent && self.snapshot.returning.is_empty() {
+            return seats;
+        }
+        chooser.each((self.placed.list, self.placed.number), u64::MAX, |slot, seat, _| {
+            match seats.iter_mut().find(|(known, _)| *known == seat) {
+                Some((_, slots)) => *slots |= 1 << slot,
+                None => seats.push((seat, 1 << slot)),
+            }
+        });
+        seats.retain(|(seat, _)| *seat != Seat::At(home));
+        seats
+    }
+
+    /// Why a slot gets `seat` instead of living nodes of this cluster.
+    fn why(&self, id: ClusterId, slot: u8, seat: Seat) -> PassedOver {
+        let live = &self.pools[usize::from(id.0)].pools[usize::from(self.route.kind)];
+        let nodes = &self.clusters[usize::from(id.0)];
+        match live.pool.standing {
+            Standing::Dead | Standing::Short if nodes.is_drilled => PassedOver::Drill,
+            Standing::Drained | Standing::Withdrawn if nodes.is_overridden => PassedOver::Override,
+            // Without an override, a pool is drained for a region whose nameservers find its nodes down.
+            Standing::Dead | Standing::Drained | Standing::Withdrawn => PassedOver::Down,
+            Standing::Short => PassedOver::Short,
+            Standing::Unknown => PassedOver::Unprobed,
+            Standing::Up if !matches!(seat, Seat::At(_)) => PassedOver::Waiting,
+            Standing::Up if live.held_back.is_some() => PassedOver::HeldBack,
+            Standing::Up if live.is_mostly_failing && live.pool.open == 0 => PassedOver::Failing,
+            Standing::Up if !live.pool.takes(slot) => PassedOver::SlowStart,
+            Standing::Up => match self.snapshot.list(self.route, &Placed { slot, ..self.placed }) {
+                (_, 0) => PassedOver::Quality,
+                _ => PassedOver::Load,
+            },
+        }
+    }
+
+    /// The best cluster before `seat` in the list that has working nodes, and that neither load nor quality speaks against.
+    fn idle(&self, slot: u8, seat: Seat) -> Option<(ClusterId, PassedOver)> {
+        let nearer = self.placed.list.clusters.iter().take_while(|id| seat != Seat::At(**id));
+        nearer.map(|id| (*id, self.why(*id, slot, seat))).find(|(id, why)| match why {
+            PassedOver::Override => self.clusters[usize::from(id.0)].is_any_up[self.route.family as usize],
+            PassedOver::HeldBack | PassedOver::SlowStart | PassedOver::Waiting => true,
+            _ => false,
+        })
+    }
+}
