@@ -303,6 +303,17 @@ fn clients_of_both_families_are_watched() {
     assert!(clients.iter().any(|(address, bits)| address.is_ipv6() && *bits == 56), "{clients:?}");
 }
 
+#[test]
+fn a_real_drill_does_not_fail_for_the_own_name_of_the_cluster_that_it_kills() {
+    let services = format!("expose = {{ names = \"clusters\", check = \"edge\" }}\n{SERVICES}");
+    let (before, _) = worlds(&small(CLUSTERS, &services), &[]);
+    let watched = watched(&before, &["192.0.2.11".parse().unwrap()], Ipv4Addr::LOCALHOST.into());
+    let is_exposed =
+        |route: &steerdns::serving::plan::Route| before.plan.services[route.service.0 as usize].is_exposed;
+    assert!(before.plan.routes.iter().any(is_exposed));
+    assert!(!watched.is_empty() && !watched.iter().any(|watched| is_exposed(watched.route)));
+}
+
 /// The cluster of the first address in an answer.
 fn cluster_of(plan: &Plan, addresses: &[IpAddr]) -> Option<String> {
     let has = |ip: &IpAddr| {

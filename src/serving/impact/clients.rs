@@ -30,10 +30,25 @@ pub struct Watched<'s> {
     pub client: Option<(IpAddr, u8)>,
 }
 
-/// Queries of several services whose answers now contain one of the `felled` addresses. `resolver` sends them.
+/// Queries of several services whose answers now contain one of the `felled` addresses. `resolver` sends them. The own
+/// names of clusters and nodes (`expose`) are watched only where no service has the addresses: such a name has no other cluster, so it
+/// keeps the addresses of a dead one.
 pub fn watched<'s>(snapshot: &'s Snapshot, felled: &[IpAddr], resolver: IpAddr) -> Vec<Watched<'s>> {
+    let is_exposed = |route: &&Route| snapshot.plan.services[route.service.0 as usize].is_exposed;
+    let (exposed, services) = snapshot.plan.routes.iter().partition(is_exposed);
+    let all = watched_of(snapshot, services, felled, resolver);
+    if all.is_empty() { watched_of(snapshot, exposed, felled, resolver) } else { all }
+}
+
+/// [`watched`] among these routes.
+fn watched_of<'s>(
+    snapshot: &Snapshot,
+    routes: Vec<&'s Route>,
+    felled: &[IpAddr],
+    resolver: IpAddr,
+) -> Vec<Watched<'s>> {
     let (mut all, mut services, mut known) = (Vec::new(), 0, HashSet::new());
-    for route in &snapshot.plan.routes {
+    for route in routes {
         let is_wild = snapshot.plan.services[route.service.0 as usize].owner.is_wildcard();
         if services == SERVICES_MAX || is_wild || !known.insert((route.map, route.kind)) {
             continue;
