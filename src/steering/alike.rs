@@ -211,7 +211,7 @@ mod tests {
             print(&ours) == print(&over(0))
         };
         assert!(is_alike(&|policy| policy.quality = None) && is_alike(&|policy| policy.ecs = false));
-        let unlike: [&dyn Fn(&mut Policy); 10] = [
+        let unlike: [&dyn Fn(&mut Policy); 11] = [
             &|policy| policy.clusters.swap(0, 1),
             &|policy| policy.clusters.truncate(5),
             &|policy| policy.spread = Spread { ipv4: 20, ..Spread::default() },
