@@ -25,7 +25,7 @@ FIRST, SECOND = 1, 2
 
 
 class Receiver(http.server.BaseHTTPRequestHandler):
-    """Takes every alert. Its port also stands for the nodes that are up."""
+    """Takes every alert."""
 
     taken: int = 0
 
@@ -39,12 +39,17 @@ class Receiver(http.server.BaseHTTPRequestHandler):
         pass
 
 
+def accept_probes(node: socket.socket) -> None:
+    while True:
+        node.accept()[0].close()
+
+
 def free_ports(count: int) -> list[int]:
     with contextlib.ExitStack() as held:
         return [held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
 
 
-def write_files(directory: Path, dns: int, own: int, other: int, up: int, dead: int) -> Path:
+def write_files(directory: Path, dns: int, own: int, other: int, up: int, dead: int, hook: int) -> Path:
     """Writes the files of one server, and returns its steerdns.toml."""
     def node(name: str, address: str, port: int) -> str:
         return f'node.{name} = {{ addresses = ["{address}"], probe = ["127.0.0.1:{port}"] }}\n'
@@ -62,9 +67,9 @@ def write_files(directory: Path, dns: int, own: int, other: int, up: int, dead: 
     (zones / "live.example.com.zone").write_text("$TTL 1h\n@ SOA ns1 h 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n")
     config = directory / "steerdns.toml"
     config.write_text(
-        f'listen = ["127.0.0.1:{dns}"]\nstate = "state"\n[health]\ndistrust = 0.99\n[alert]\nhold = "10s"\ngroup_wait = "1s"\n'
+        f'listen = ["127.0.0.1:{dns}"]\nstate = "state"\n[alert]\nhold = "10s"\ngroup_wait = "1s"\n'
         f'[fleet]\nname = "{directory.name}"\nlisten = "127.0.0.1:{own}"\npeers = ["127.0.0.1:{other}"]\n'
-        + "".join(f'[alert.to.r{to}]\nkind = "webhook"\nurl = "http://127.0.0.1:{up}/{to}"\n' for to in range(RECEIVERS)))
+        + "".join(f'[alert.to.r{to}]\nkind = "webhook"\nurl = "http://127.0.0.1:{hook}/{to}"\n' for to in range(RECEIVERS)))
     return config
 
 
@@ -91,13 +96,16 @@ def main() -> None:
     receiver = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Receiver)
     threading.Thread(target=receiver.serve_forever, daemon=True).start()
     dns1, dns2, fleet1, fleet2, dead = free_ports(5)
+    up = socket.create_server(("127.0.0.1", 0), backlog=4096)
+    threading.Thread(target=accept_probes, args=[up], daemon=True).start()
+    ports = up.getsockname()[1], dead, receiver.server_port
 
     def run(config: Path, *words: str, given: bytes = b"") -> bytes:
         return subprocess.run([options.program, *words, "--config", config], input=given, capture_output=True, check=True).stdout
 
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as servers:
-        one = write_files(Path(directory) / "ns1", dns1, fleet1, fleet2, receiver.server_port, dead)
-        other = write_files(Path(directory) / "ns2", dns2, fleet2, fleet1, receiver.server_port, dead)
+        one = write_files(Path(directory) / "ns1", dns1, fleet1, fleet2, *ports)
+        other = write_files(Path(directory) / "ns2", dns2, fleet2, fleet1, *ports)
         run(one, "fleet", "init")
         run(other, "fleet", "join", "-", given=run(one, "fleet", "add", "ns2"))
         for config in one, other:

@@ -18,10 +18,13 @@ fn copy(peer: Peer, files: &[(&str, &str)], zone_at: &str) -> (String, String) {
     (asked(&world, "www.example.com", "A", GERMAN), remarks)
 }
 
+/// The paths and texts of files.
+type Texts<'t> = &'t [(&'t str, &'t str)];
+
 #[test]
 fn a_copied_configuration_does_not_take_this_machines_files() {
     let zone = "zone \"example.com\" { type master; file \"$OLD/zones/db\"; };";
-    let copies: [(Peer, &[(&str, &str)], &str); 6] = [
+    let copies: [(Peer, Texts<'_>, &str); 6] = [
         (Peer::Bind, &[("named.conf", "include \"$OLD/local\";"), ("local", zone)], "zones/db"),
         (
             Peer::Bind,
