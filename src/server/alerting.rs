@@ -158,44 +158,49 @@ async fn run(shared: Shared, fleet: Joined, mut latest: watch::Receiver<Arc<Fact
     post.follow(&facts);
     post.resume(kept.waiting);
     let mut tick = tokio::time::interval(LOOK);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let (mut health, mut once, mut lane) = (Health::default(), Once::new(kept.incidents), Lane::default());
     loop {
         tokio::select! {
             _ = tick.tick() => {}
             _ = ended.wait_for(|ended| *ended) => break,
         }
-        let facts = Arc::clone(&latest.borrow_and_update());
-        let now = since_1970();
-        desk.retime(facts.alerting.timing);
-        post.follow(&facts);
-        let snapshot = arc_swap::Guard::into_inner(live.now());
-        let mut others = others(&live, &stats, &facts, &mut lane, now);
-        others.extend(fleet.conditions(now));
-        others.extend(earlier.still(&snapshot, &others, Instant::now()));
-        let conditions = health.of(&snapshot, now);
-        others.extend(conditions.iter().flat_map(|own| flapping.see(&snapshot, own, Instant::now(), now)));
-        // `/status` lists these conditions from the start, though alerts wait for the first probes.
-        current.know(others.clone());
-        if let Some(conditions) = conditions {
-            let terms = of_terms(&snapshot, Instant::now(), now);
-            desk.see([conditions, &terms, &others].concat(), now);
-        }
-        let due = desk.tick(now);
-        due.iter().for_each(|notification| report(notification, &stats));
-        once.pass(due, fleet.get(), &post, Instant::now());
-        let is_in_fleet = fleet.get().is_some();
-        let shared = |alert: Alert| Alert {
-            is_shared: is_in_fleet && !alert.identity.kind.is_of_one_server(),
-            ..alert
-        };
-        post.fire(desk.firing().into_iter().map(shared).collect());
-        current.stand(desk.stages());
-        keeping.keep(KeptAlerts {
-            reported: desk.kept(),
-            waiting: post.waiting(),
-            incidents: once.incidents(),
+        // With thousands of alerts and dozens of receivers, one look takes longer than `LOOK`. The runtime's sockets and tasks, among them the
+        // fleet's, must not wait for it, and a pause must follow it.
+        tokio::task::block_in_place(|| {
+            let facts = Arc::clone(&latest.borrow_and_update());
+            let now = since_1970();
+            desk.retime(facts.alerting.timing);
+            post.follow(&facts);
+            let snapshot = arc_swap::Guard::into_inner(live.now());
+            let mut others = others(&live, &stats, &facts, &mut lane, now);
+            others.extend(fleet.conditions(now));
+            others.extend(earlier.still(&snapshot, &others, Instant::now()));
+            let conditions = health.of(&snapshot, now);
+            others
+                .extend(conditions.iter().flat_map(|own| flapping.see(&snapshot, own, Instant::now(), now)));
+            // `/status` lists these conditions from the start, though alerts wait for the first probes.
+            current.know(others.clone());
+            if let Some(conditions) = conditions {
+                let terms = of_terms(&snapshot, Instant::now(), now);
+                desk.see([conditions, &terms, &others].concat(), now);
+            }
+            let due = desk.tick(now);
+            due.iter().for_each(|notification| report(notification, &stats));
+            once.pass(due, fleet.get(), &post, Instant::now());
+            let is_in_fleet = fleet.get().is_some();
+            let shared = |alert: Alert| Alert {
+                is_shared: is_in_fleet && !alert.identity.kind.is_of_one_server(),
+                ..alert
+            };
+            post.fire(desk.firing().into_iter().map(shared).collect());
+            current.stand(desk.stages());
+            keeping.keep(KeptAlerts {
+                reported: desk.kept(),
+                waiting: post.waiting(),
+                incidents: once.incidents(),
+            });
         });
+        tick.reset();
     }
     keeping.keep(KeptAlerts { reported: desk.kept(), waiting: post.waiting(), incidents: once.incidents() });
 }

@@ -238,7 +238,6 @@ async fn live(
         fleet.mesh.dial(peer);
     }
     let mut tick = tokio::time::interval(LOOK);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let (mut own, mut pulsed, mut values) = (views::Own::default(), None::<Instant>, Vec::new());
     loop {
         tokio::select! {
@@ -254,6 +253,8 @@ async fn live(
                     pulsed = Some(Instant::now());
                     fleet.pulse(&mut own).await;
                 }
+                // A pause follows however long that took: a tick that is always due would keep the others' values waiting.
+                tick.reset();
             }
             count = written.recv_many(&mut values, 1000) => {
                 if count == 0 {
