@@ -14,12 +14,10 @@ use super::print;
 use crate::server::Server;
 use crate::server::asked::Asked;
 
-/// The carrier's networks, as a geofeed has them: networks for documentation, in Perth.
+/// The carrier's networks, as a geofeed has them. They are public ones, since `diff` counts no clients in others.
 pub(super) const CARRIER: &str = "\
-# A carrier in Perth. It takes a detour to Jakarta: type `learn`, and its viewers get Singapore.
-192.0.2.0/24,AU,AU-WA,Perth,
-198.51.100.0/24,AU,AU-WA,Perth,
-203.0.113.0/24,AU,AU-WA,Perth,
+# An invented carrier in Perth. It takes a detour to Jakarta: type `learn`, and its viewers get Singapore.
+1.129.0.0/16,AU,AU-WA,Perth,
 ";
 
 /// Networks by their first octets, and the ms that their viewers measured to clusters.
@@ -27,7 +25,7 @@ type Routes = (&'static [&'static str], &'static [(&'static str, u32)]);
 
 /// The round-trip times of the log. All of them are invented.
 const TIMES: [Routes; 4] = [
-    (&["192.0.2", "198.51.100", "203.0.113"], &[("jkt", 160), ("sin", 62), ("bkk", 115)]),
+    (&["1.129.0", "1.129.1", "1.129.2"], &[("jkt", 160), ("sin", 62), ("bkk", 115)]),
     (&["1.128.0", "1.128.1", "1.128.2", "1.128.3", "1.128.4"], &[("jkt", 88), ("sin", 108), ("bkk", 138)]),
     (&["196.25.0", "196.25.1", "196.25.2"], &[("gru", 330), ("lhr", 165), ("cdg", 170), ("fra", 175)]),
     (&["49.32.0", "49.32.1", "49.32.2"], &[("bkk", 95), ("sin", 60)]),
@@ -90,9 +88,9 @@ async fn run(words: &[&str]) -> Result<(), String> {
     if output.status.success() { Ok(()) } else { Err(format!("`steerdns {}` failed", words[0])) }
 }
 
-/// The cluster that the carrier's viewers get.
+/// The cluster that the carrier's viewers get, in a network that sent no samples.
 fn cluster(server: &Server) -> Result<String, String> {
-    let asked = Asked::parse("name=play.live.example.com&client=192.0.2.0/24")?;
+    let asked = Asked::parse("name=play.live.example.com&client=1.129.9.0/24")?;
     let unknown = |_| Err(String::new());
     let explanation = asked.explain(&server.live().now(), unknown, &[], Instant::now())?;
     explanation.cluster.ok_or_else(|| "no cluster is up".into())

@@ -73,7 +73,7 @@ The running server:
   events     Lists what happened; with --follow, what happens
   top        Shows all of it live
   audit      Lists who changed what
-  report     Tells an outage afterwards: what failed, who was moved, who was told
+  report     Tells of an outage: what failed, who was moved, who was told
   alert      Sends a test alert
 
 Changes to what is answered:

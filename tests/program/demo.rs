@@ -286,7 +286,7 @@ fn the_demo_learns_a_detour_from_its_log_and_the_carriers_viewers_change_over() 
     let Some(machine) = Machine::new() else { return };
     let mut demo = machine.demo();
     let explained = |client: &str| machine.told(&["explain", "play.live.example.com", "--client", client]);
-    until("Jakarta answers", || explained("192.0.2.7"), |said| said.contains("answer   jkt ("));
+    until("Jakarta answers", || explained("1.129.9.7"), |said| said.contains("answer   jkt ("));
     let mut said = demo.says_to("learn");
     while !said.contains("the carrier's viewers in Perth") && !said.contains("failed") {
         said += &format!("\n{}", demo.says.next().unwrap().unwrap());
@@ -300,6 +300,6 @@ fn the_demo_learns_a_detour_from_its_log_and_the_carriers_viewers_change_over() 
     ] {
         assert!(said.contains(words), "{words}: {said}");
     }
-    assert!(explained("192.0.2.7").contains("measured: point "), "{}", explained("192.0.2.7"));
+    assert!(explained("1.129.9.7").contains("measured: point "), "{}", explained("1.129.9.7"));
     demo.quit();
 }
