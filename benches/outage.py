@@ -119,9 +119,9 @@ def main() -> None:
         while time.monotonic() < end:
             for words, octet in (["drain", "first", "--why", "a bench"], SECOND), (["clear", "first"], FIRST):
                 begun = time.monotonic()
-                run(one, *words)
-                until_answered(dns2, octet)
-                took.append(time.monotonic() - begun)
+                with subprocess.Popen([options.program, *words, "--config", one], stdout=subprocess.DEVNULL):
+                    until_answered(dns2, octet)
+                    took.append(time.monotonic() - begun)
                 time.sleep(0.5)
     print(f"{len(took)} commands beside {Receiver.taken} notifications: in force at the other server after "
           f"{statistics.median(took):.2f} s (median), {max(took):.2f} s at most")
