@@ -56,7 +56,7 @@ impl City {
     /// Whether `text` is a name or a code of this city. `plain` is the folded `text`.
     fn is_called(&self, text: &str, plain: &str) -> bool {
         let is_it = |name: &str| match name.is_ascii() {
-            // The same without an allocation, since a load compares each name with the whole table.
+            // Folds an ASCII name without an allocation, since a load compares each name with the whole table.
             true => name
                 .bytes()
                 .filter(u8::is_ascii_alphanumeric)

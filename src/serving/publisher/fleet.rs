@@ -5,9 +5,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::Publisher;
 use super::pools::{World, pools_of};
 use super::relief::Relief;
-use super::{Publisher, spans};
+use super::reloads::spans;
 use crate::health::council::{
     Ballot, Council, EYES, Judgement, Seats, Shares, Sight, Voice, Vote, is_drilled, judge, roll,
 };

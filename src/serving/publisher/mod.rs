@@ -5,10 +5,12 @@ mod down;
 mod failback;
 mod fleet;
 pub mod news;
+mod outcomes;
 mod pools;
 mod proofs;
 mod rehearsal;
 mod relief;
+mod reloads;
 pub mod rest;
 mod written;
 
@@ -19,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use self::coming::Coming;
 use self::fleet::Fleet;
-use self::news::{CertificateNews, News};
+use self::news::News;
 use self::pools::{Made, World, pools_of};
 use self::relief::{Relief, needing};
 use crate::dns::dnssec::signer::Signing;
@@ -27,9 +29,8 @@ use crate::dns::dynamic::journal::Journal;
 use crate::dns::dynamic::write::Write;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::challenge::{self, Proofs};
-use crate::dns::zone::edition::{Edition, is_newer};
-use crate::health::board::{Affects, Board};
-use crate::health::certificate::CertificateChange;
+use crate::dns::zone::edition::Edition;
+use crate::health::board::Board;
 use crate::health::council::Council;
 use crate::health::doubt::NoWay;
 use crate::health::failback::Failbacks;
@@ -40,11 +41,9 @@ use crate::health::rounds::{List, Report};
 use crate::health::target::{Aim, Target, TargetId};
 use crate::health::wall_clock::ClockStep;
 use crate::places::cluster::{ClusterId, OverrideKind};
-use crate::serving::bending::{carried, same_lists};
 use crate::serving::dynamic::DynamicZones;
 use crate::serving::plan::Plan;
 use crate::serving::plan::parts::Commit;
-use crate::serving::plan::served::ServedZone;
 use crate::serving::snapshot::{ClusterPools, Snapshot};
 use crate::steering::bend::Bends;
 
@@ -332,124 +331,6 @@ impl Publisher {
         &self.board
     }
 
-    /// Puts a Plan in force with the next Snapshot. If it replaces a cluster that is up by one that was never probed,
-    /// the Plan waits for the first outcomes.
-    fn load(&mut self, plan: Arc<Plan>, now: Instant) {
-        let mut dynamic = DynamicZones::clone(&self.dynamic);
-        dynamic.follow(&plan);
-        let plan = dynamic.seated(&plan);
-        let board = self.board.carried(plan.targets.clone(), now);
-        let shares = self.fleet.shares_of(&plan);
-        let coming = Coming::new(plan, Arc::new(dynamic), board, shares, now);
-        match self.warming.is_none() && coming.would_lose_a_cluster(&self.plan, &self.board) {
-            true => self.coming = Some(coming),
-            false => {
-                (self.coming, self.dynamic) = (None, coming.dynamic);
-                self.take(coming.plan, coming.board, now);
-            }
-        }
-    }
-
-    /// Puts the Plan of a load in force.
-    fn take(&mut self, plan: Arc<Plan>, board: Board, now: Instant) {
-        let editions = self.following(&plan);
-        let known =
-            |edition: &Arc<Edition>| self.editions.iter().flatten().any(|last| Arc::ptr_eq(last, edition));
-        self.news.edited.extend(editions.iter().flatten().filter(|edition| !known(edition)).cloned());
-        self.editions = editions;
-        self.commit.clone_from(&plan.settings.commit);
-        self.signing = Arc::clone(&plan.signing);
-        self.seat(plan, board, now);
-        self.news.loaded = true;
-        self.expire_proofs(now);
-    }
-
-    /// Puts the clusters, nodes and services of a Plan in force.
-    fn seat(&mut self, plan: Arc<Plan>, board: Board, now: Instant) {
-        self.board = board;
-        self.pools = plan.inventory.ids().map(|_| Arc::new(ClusterPools::default())).collect();
-        self.dirty = plan.inventory.ids().collect();
-        self.noted.clear();
-        self.steps.clear();
-        self.targets = spans(&plan);
-        self.fleet.reload(&plan);
-        self.resign(now);
-        self.carry_outages(&plan);
-        // The current order of ranked lists stays in force, so that a reload moves no clients.
-        if !same_lists(&self.plan, &plan) {
-            self.bends = Arc::new(carried(&self.bends, &self.plan, &plan));
-        }
-        self.plan = plan;
-        self.retain_failbacks();
-        self.changed = true;
-    }
-
-    /// The editions of a new Plan. Where steerdns assigns a zone's serials, a newer edition may have come into force
-    /// while the Plan was compiled. That one stays, since serials must not go back.
-    fn following(&self, plan: &Plan) -> Vec<Option<Arc<Edition>>> {
-        let newest = |(edition, served): (&Option<Arc<Edition>>, &ServedZone)| {
-            let edition = edition.as_ref()?;
-            let last = self.plan.apexes.get(&served.origin);
-            let last = last.and_then(|&zone| self.editions.get(zone as usize)?.as_ref());
-            let last = last.filter(|last| is_newer(last.serial(), edition.serial()));
-            Some(Arc::clone(last.filter(|_| served.has_own_serials()).unwrap_or(edition)))
-        };
-        plan.editions.iter().zip(&plan.served).map(newest).collect()
-    }
-
-    /// Puts an edition in force, unless its zone is gone or has a newer one.
-    fn edit(&mut self, edition: Arc<Edition>) {
-        let Some(&zone) = self.plan.apexes.get(edition.origin()) else { return };
-        // A reload has given the zone the serial of its file, which replaces the ones that steerdns assigned.
-        if !self.plan.served[zone as usize].has_own_serials() {
-            return;
-        }
-        let last = &mut self.editions[zone as usize];
-        if last.as_ref().is_none_or(|last| is_newer(edition.serial(), last.serial())) {
-            *last = Some(Arc::clone(&edition));
-            self.news.edited.push(edition);
-            self.changed = true;
-        }
-    }
-
-    /// Applies the states of targets that the prober reports, unless a target is gone or is probed in another way now.
-    fn hear(&mut self, report: Report) {
-        for (aim, known) in &report.known {
-            for id in self.board.kin(aim) {
-                let target = self.board.target(id);
-                // Another nameserver of the fleet may have taken this probe over. No later outcome would correct this
-                // one, so it must not become a vote.
-                if !self.fleet.shares.probes(&target.aim.key) {
-                    continue;
-                }
-                let cluster = target.cluster;
-                match self.board.update(id, known) {
-                    Some(Affects::Answers) => {
-                        self.dirty.insert(cluster);
-                        self.changed = true;
-                    }
-                    Some(Affects::Display) => _ = self.noted.insert(cluster),
-                    None => {}
-                }
-            }
-            if let Some(Coming { board, shares, .. }) = &mut self.coming {
-                for id in board.kin(aim) {
-                    if shares.probes(&board.target(id).aim.key) {
-                        board.update(id, known);
-                    }
-                }
-            }
-        }
-        if self.doubting.is_some() != report.doubting.is_some() {
-            self.dirty.extend(self.plan.inventory.ids());
-            self.changed = true;
-        }
-        (self.doubting, self.no_way) = (report.doubting, report.no_way);
-        self.news.turned.extend(report.turned);
-        self.news.doubts.extend(report.doubts);
-        self.news.buried.extend(report.buried);
-    }
-
     /// Publishes, once a second, details that do not affect answers.
     fn look(&mut self, now: Instant) {
         if now < self.look {
@@ -459,30 +340,6 @@ impl Publisher {
         self.confer(now);
         self.dirty.append(&mut self.noted);
         self.changed |= !self.dirty.is_empty();
-    }
-
-    fn note(&mut self, aim: &Aim, note: &Note, now: Instant) {
-        if let Some(Coming { board, .. }) = &mut self.coming {
-            // A node that asks for a drain while a reload waits must stay drained once that is in force.
-            let _ = board.note(aim, note, now);
-        }
-        let Some((id, look)) = self.board.note(aim, note, now) else { return };
-        let cluster = self.board.target(id).cluster;
-        if let Note::Load { .. } | Note::Warning(_) = note {
-            // Loads and warnings change no pool, and thousands of nodes may report them each second.
-            self.noted.insert(cluster);
-            return;
-        }
-        self.dirty.insert(cluster);
-        self.changed = true;
-        let renewed = match look {
-            CertificateChange::Other => return,
-            CertificateChange::Near => false,
-            CertificateChange::Renewed => true,
-        };
-        let ends = self.board.certificate(id).map_or(now, |certificate| certificate.ends());
-        let (aim, left) = (self.board.target(id).aim.clone(), ends.saturating_duration_since(now));
-        self.news.certificates.push(CertificateNews { aim, left, renewed });
     }
 
     fn override_nodes(&mut self, change: OverrideChange, now: Instant) {
@@ -537,15 +394,4 @@ impl Publisher {
             self.changed = true;
         }
     }
-}
-
-/// The range of each cluster's targets. `targets` is sorted by cluster.
-fn spans(plan: &Plan) -> Vec<Range<u32>> {
-    let mut spans = vec![0..0; plan.inventory.clusters.len()];
-    for (target, at) in plan.targets.iter().zip(0u32..) {
-        let span = &mut spans[usize::from(target.cluster.0)];
-        span.start = if span.end == 0 { at } else { span.start };
-        span.end = at + 1;
-    }
-    spans
 }
