@@ -19,6 +19,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from loopback import accept_probes, free_ports
+
 ZONE = "k8s.example.com"
 SOA_AND_NS = "$TTL 1h\n@ SOA ns1.example.com. hostmaster.example.com. 1 1h 15m 2d 5m\n@ NS ns1.example.com.\n"
 SECRET = "MTIzNDU2Nzg5MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTI="
@@ -27,16 +29,6 @@ FEW, OFFERED = 1000, 200
 # The names in each UPDATE that fills the zone.
 BATCH = 25
 PATIENCE_S = 120
-
-
-def accept_probes(node: socket.socket) -> None:
-    while True:
-        node.accept()[0].close()
-
-
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as held:
-        return [held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
 
 
 def steerdns(program: str, directory: Path, port: int, secondary: int | None, probed: int) -> list[str]:

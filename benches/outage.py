@@ -17,6 +17,8 @@ import threading
 import time
 from pathlib import Path
 
+from loopback import accept_probes, free_ports
+
 CLUSTERS, NODES, RECEIVERS = 100, 100, 64
 PATIENCE_S = 60
 QUESTION = struct.pack("!6H", 1, 0, 1, 0, 0, 0) + b"\x04play\x04live\x07example\x03com\0" + struct.pack("!HH", 1, 1)
@@ -37,16 +39,6 @@ class Receiver(http.server.BaseHTTPRequestHandler):
 
     def log_message(self, *_: object) -> None:
         pass
-
-
-def accept_probes(node: socket.socket) -> None:
-    while True:
-        node.accept()[0].close()
-
-
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as held:
-        return [held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
 
 
 def write_files(directory: Path, dns: int, own: int, other: int, up: int, dead: int, hook: int) -> Path:

@@ -6,7 +6,7 @@
 
 Slices go plain A plain B plain C ..., then backwards; a variant is held against the mean of the plain ones on either side of it.
 """
-import argparse, os, shutil, signal, sys
+import argparse, os, signal, sys
 
 import bench
 from bench import med, spread

@@ -160,7 +160,7 @@ class Steered:
 
 
 def busy(a):
-    rows, verdicts = {}, 0
+    rows = {}
     d, port = a.work + "/latency-echo", bench.free_port(15840)
     echo = bench.Running(a, bench.Server("echo", None, {}, "", None, None), "w1", [a.bin + "/pbecho", "-p", str(port)], port, d)
     try:

@@ -9,7 +9,7 @@
    kernel's choice of a socket: by hash (steerdns), by processor, by chance. Told of the echo, whose every query is made dear, so
    that a thread can be flooded by a generator that takes a part of a core.
 """
-import argparse, json, os, subprocess, sys, time
+import argparse, json, os, subprocess, sys
 
 import bench
 from bench import med, spread
