@@ -132,14 +132,18 @@ fn outdated(loaded: &Loaded) -> Vec<Issue> {
 /// Counts of what was read, the sizes of compiled maps, and the time that it took.
 fn summary(loaded: &Loaded) -> String {
     let plan = &loaded.plan;
-    let nodes: usize = plan.inventory.clusters.iter().map(|cluster| cluster.nodes.len()).sum();
+    // Clusters that write into dynamic zones have only stand-ins here.
+    let of_files = plan.inventory.clusters.iter().filter(|cluster| cluster.writer.is_none());
+    let nodes: usize = of_files.map(|cluster| cluster.nodes.len()).sum();
+    let targets =
+        plan.targets.iter().filter(|target| plan.inventory.cluster(target.cluster).writer.is_none());
     let counts = [
         counted(plan.served.len(), "zone"),
         counted(plan.zones.name_count(), "name"),
         counted(plan.services.len(), "service"),
         counted(plan.inventory.clusters.len(), "cluster"),
         counted(nodes, "node"),
-        counted(plan.targets.len(), "probe target"),
+        counted(targets.count(), "probe target"),
     ];
     let mut lines = vec![counts.join(", ")];
     for database in &loaded.geography.databases {

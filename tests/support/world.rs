@@ -192,10 +192,11 @@ impl World {
             "drain" => OverrideKind::Drain,
             "hold-down" => OverrideKind::Down,
             "hold-up" => OverrideKind::Up,
-            _ => {
+            "clear" => {
                 self.handle(Event::Override(OverrideChange::Clear(target, Reach::All)));
                 return Ok(());
             }
+            other => return Err(format!("`{other}` is no override")),
         };
         let (why, who, since) = ("a scenario".into(), "nobody".into(), self.now);
         let begins = wait.map(|wait| {

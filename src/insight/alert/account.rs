@@ -15,6 +15,7 @@ use super::message::moment;
 use super::notification::Alert;
 use super::state::{Nodes, State, states};
 use super::viewers::{Served, Viewers};
+use super::written;
 use crate::health::verdict::Verdict;
 use crate::places::cluster::OverrideKind;
 use crate::serving::snapshot::Snapshot;
@@ -181,9 +182,16 @@ impl Scene<'_> {
         let Some(worst) = unserved().map(|one| one.viewers).max() else { return "Viewers are served".into() };
         let mut names: BTreeSet<String> = BTreeSet::new();
         for one in unserved().filter(|one| one.viewers == worst) {
-            match Kind::AllDown.name() == one.alert {
-                true => names.extend(self.dead(|group| self.served.group(group) == worst)),
-                false => names.extend(one.labels.get(Label::Zone.word()).map(|zone| plain(zone).to_owned())),
+            if one.alert == Kind::AllDown.name() {
+                names.extend(self.dead(|group| self.served.group(group) == worst));
+            } else if one.alert == Kind::NamesDown.name() {
+                names.extend(
+                    self.served
+                        .names_down(one.label(Label::Zone), one.label(Label::Family))
+                        .map(written::named),
+                );
+            } else {
+                names.extend(one.labels.get(Label::Zone.word()).map(|zone| plain(zone).to_owned()));
             }
         }
         let whose = match names.len() {

@@ -35,6 +35,8 @@ impl Severity {
 pub enum Kind {
     /// No cluster of a service has a node up, in one address family.
     AllDown,
+    /// Names that clusters wrote into a dynamic zone have no address of a family up.
+    NamesDown,
     /// This server's own network seems to have failed, and verdicts are frozen; or nothing can tell whether its network
     /// or all nodes failed.
     VantageInDoubt,
@@ -122,8 +124,9 @@ pub enum Kind {
 
 impl Kind {
     /// All kinds but [`Kind::Test`].
-    pub const ALL: [Kind; 41] = [
+    pub const ALL: [Kind; 42] = [
         Kind::AllDown,
+        Kind::NamesDown,
         Kind::VantageInDoubt,
         Kind::ClusterDown,
         Kind::ClusterShort,
@@ -170,6 +173,7 @@ impl Kind {
     pub fn name(self) -> &'static str {
         match self {
             Kind::AllDown => "AllDown",
+            Kind::NamesDown => "NamesDown",
             Kind::VantageInDoubt => "VantageInDoubt",
             Kind::ClusterDown => "ClusterDown",
             Kind::ClusterShort => "ClusterShort",
@@ -218,6 +222,7 @@ impl Kind {
     pub fn severity(self) -> Severity {
         match self {
             Kind::AllDown
+            | Kind::NamesDown
             | Kind::VantageInDoubt
             | Kind::ClusterDown
             | Kind::ClusterShort

@@ -36,3 +36,4 @@ pub mod template;
 pub mod term;
 pub mod timing;
 pub mod viewers;
+mod written;

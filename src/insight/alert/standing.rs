@@ -12,6 +12,7 @@ use super::judged::{Judged, Member, retain_used};
 use super::message::date;
 use super::overloaded::overloaded;
 use super::overridden::all_overridden;
+use super::written::names_down;
 use crate::health::lag::BEHIND_MAX;
 use crate::health::target::Aim;
 use crate::health::verdict::DRILL;
@@ -90,6 +91,7 @@ pub fn of_snapshot(snapshot: &Snapshot, now: Instant, unix: Duration) -> Option<
             });
         }
     }
+    found.extend(names_down(snapshot, unix));
     found.extend(held_back(snapshot, &places, ago));
     found.extend(overloaded(snapshot, &places, unix));
     found.extend(all_overridden(snapshot, ago));

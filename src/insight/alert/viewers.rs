@@ -10,6 +10,7 @@ use crate::health::verdict::Verdict;
 use crate::places::cluster::{ClusterId, OverrideKind};
 use crate::serving::plan::Group;
 use crate::serving::snapshot::Snapshot;
+use crate::serving::snapshot::written::NamesDown;
 use crate::steering::choose::{Reason, Standing, choose, last_resort};
 use crate::steering::kinds::RankedList;
 use crate::steering::service::AllDown;
@@ -107,6 +108,8 @@ pub struct Served<'s> {
     groups: Vec<Viewers>,
     /// Nodes that an override holds up, by the keys of their clusters and their own.
     held_up: HashSet<(&'s str, &'s str)>,
+    /// The written names that have no address up.
+    names_down: Vec<NamesDown<'s>>,
 }
 
 impl<'s> Served<'s> {
@@ -120,13 +123,25 @@ impl<'s> Served<'s> {
             forced.map(|(node, _)| (&*cluster.key, &*node.key))
         });
         let groups = 0..snapshot.plan.groups.len();
-        let held_up = nodes.collect();
-        Served { snapshot, groups: groups.map(|number| of_group(snapshot, number)).collect(), held_up }
+        let (held_up, names_down) = (nodes.collect(), snapshot.names_down().collect());
+        Served {
+            snapshot,
+            groups: groups.map(|number| of_group(snapshot, number)).collect(),
+            held_up,
+            names_down,
+        }
     }
 
     /// What viewers of a group of services get.
     pub(super) fn group(&self, number: usize) -> Viewers {
         self.groups[number]
+    }
+
+    /// The written names of a zone that have no address up in a family.
+    pub(super) fn names_down(&self, zone: &str, family: &str) -> Option<&NamesDown<'s>> {
+        self.names_down
+            .iter()
+            .find(|down| down.route.family.label() == family && down.zone.to_string() == zone)
     }
 
     /// What viewers notice if a cluster is down: they are sent farther; or, where a service that may choose it has no
@@ -152,6 +167,10 @@ impl<'s> Served<'s> {
         let label = |label| identity.label(label).map_or("", |value| value);
         match identity.kind {
             Kind::AllDown => self.service(label(Label::Service), label(Label::Family)),
+            Kind::NamesDown => match self.names_down(label(Label::Zone), label(Label::Family)) {
+                Some(down) if down.is_unanswered => Viewers::Unanswered,
+                _ => Viewers::Dead,
+            },
             Kind::AllOverridden => overridden::viewers(self, self.snapshot, label(Label::Verdict)),
             Kind::NodeDown if self.held_up.contains(&(label(Label::Cluster), label(Label::Node))) => {
                 Viewers::PerhapsDead

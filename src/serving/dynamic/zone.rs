@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
-use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
+use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use super::holding::Holding;
 use crate::dns::dynamic::write::{Write, Writer};
@@ -18,6 +18,9 @@ use crate::serving::plan::served::ServedZone;
 
 /// How many changed names a zone remembers for the next edition of its secondaries. After more, that is made from all names.
 const TOUCHED_MAX: usize = 20_000;
+
+/// The steered addresses of a name, each with its cluster, in ascending order.
+type Leads = Vec<(Arc<str>, IpAddr)>;
 
 /// The written records of one zone.
 #[derive(Clone, Debug)]
@@ -32,6 +35,8 @@ pub struct DynamicZone {
     chain: RedBlackTreeMapSync<Box<[u8]>, Name>,
     /// How many steered RRsets have each address of each cluster.
     addresses: RedBlackTreeMapSync<(Arc<str>, IpAddr), u32>,
+    /// The steered names by their addresses.
+    alike: RedBlackTreeMapSync<Leads, RedBlackTreeSetSync<Name>>,
     used: BTreeMap<Writer, Used>,
     /// The last names whose records or links changed, by the version that they made.
     touched: RedBlackTreeMapSync<u64, Name>,
@@ -72,6 +77,7 @@ impl DynamicZone {
             names,
             chain: RedBlackTreeMapSync::new_sync(),
             addresses: RedBlackTreeMapSync::new_sync(),
+            alike: RedBlackTreeMapSync::new_sync(),
             used: BTreeMap::new(),
             touched: RedBlackTreeMapSync::new_sync(),
             version: 0,
@@ -118,6 +124,15 @@ impl DynamicZone {
     pub fn addresses(&self, cluster: &Arc<str>) -> impl Iterator<Item = IpAddr> {
         let all = self.addresses.range((Arc::clone(cluster), IpAddr::V4(Ipv4Addr::UNSPECIFIED))..);
         all.map(|(key, _)| key).take_while(move |(key, _)| key == cluster).map(|(_, address)| *address)
+    }
+
+    /// For each set of steered names that lead to the same addresses: the first name, what it has, and the number of names. Thousands of
+    /// names share an ingress, so a look at their health costs far less than the zone's size.
+    pub fn alike(&self) -> impl Iterator<Item = (&Name, &Holding, usize)> {
+        self.alike.values().filter_map(|names| {
+            let first = names.first()?;
+            Some((first, self.holding(first.octets())?, names.size()))
+        })
     }
 
     /// Searches for a name within the zone, given by its wire octets in lower case.
@@ -231,9 +246,7 @@ impl DynamicZone {
     fn put(&mut self, name: &Name, written: Vec<Arc<Write>>) -> bool {
         let before = self.names.get(name).cloned().unwrap_or_default();
         let holding = Holding::of(written, before.below, self.dynamic.as_deref());
-        // Additions come first, so that an address that stays is never without a name.
-        let mut are_other = self.count(&holding, true);
-        are_other |= self.count(&before, false);
+        let are_other = self.lead(name, leads(&before), leads(&holding));
         let (mut name, mut existed, mut holding) = (name.clone(), before.exists(), holding);
         loop {
             let exists = holding.exists();
@@ -266,20 +279,38 @@ impl DynamicZone {
         }
     }
 
+    /// Gives a name other steered addresses. Returns whether a cluster has other addresses now.
+    fn lead(&mut self, name: &Name, before: Leads, after: Leads) -> bool {
+        if before == after {
+            return false;
+        }
+        // Additions come first, so that an address that stays is never without a name.
+        let are_other = self.count(&after, true) | self.count(&before, false);
+        if let Some(names) = self.alike.get_mut(&before) {
+            names.remove_mut(name);
+            if names.is_empty() {
+                self.alike.remove_mut(&before);
+            }
+        }
+        if let Some(names) = self.alike.get_mut(&after) {
+            names.insert_mut(name.clone());
+        } else if !after.is_empty() {
+            self.alike.insert_mut(after, RedBlackTreeSetSync::new_sync().insert(name.clone()));
+        }
+        are_other
+    }
+
     /// Counts the steered addresses of a name up or down. Returns whether any came or went.
-    fn count(&mut self, holding: &Holding, is_added: bool) -> bool {
+    fn count(&mut self, leads: &Leads, is_added: bool) -> bool {
         let mut are_other = false;
-        for write in &holding.steered {
-            let Some(cluster) = write.subject.writer.cluster() else { continue };
-            for key in write.addresses().map(|address| (Arc::clone(cluster), address)) {
-                let before = self.addresses.get(&key).copied().unwrap_or(0);
-                let after = if is_added { before + 1 } else { before - 1 };
-                are_other |= before == 0 || after == 0;
-                if after == 0 {
-                    self.addresses.remove_mut(&key);
-                } else {
-                    self.addresses.insert_mut(key, after);
-                }
+        for key in leads {
+            let before = self.addresses.get(key).copied().unwrap_or(0);
+            let after = if is_added { before + 1 } else { before - 1 };
+            are_other |= before == 0 || after == 0;
+            if after == 0 {
+                self.addresses.remove_mut(key);
+            } else {
+                self.addresses.insert_mut(key.clone(), after);
             }
         }
         are_other
@@ -292,4 +323,14 @@ impl DynamicZone {
             self.touched.remove_mut(&(self.version - TOUCHED_MAX as u64));
         }
     }
+}
+
+fn leads(holding: &Holding) -> Leads {
+    let mut leads = Leads::new();
+    for write in &holding.steered {
+        let Some(cluster) = write.subject.writer.cluster() else { continue };
+        leads.extend(write.addresses().map(|address| (Arc::clone(cluster), address)));
+    }
+    leads.sort_unstable();
+    leads
 }

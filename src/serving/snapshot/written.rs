@@ -9,10 +9,12 @@ use crate::dns::wire::name::Name;
 use crate::places::cluster::{ClusterId, Family};
 use crate::serving::dynamic::holding::Holding;
 use crate::serving::dynamic::zone::DynamicZone;
+use crate::serving::plan::dynamic::WritingCluster;
 use crate::serving::plan::{Placed, Route};
 use crate::steering::choose::{self, Choice, Pool, Reason, Standing};
 use crate::steering::client::Whose;
 use crate::steering::grades::Grades;
+use crate::steering::service::AllDown;
 use crate::steering::sets::SlotSets;
 
 /// The addresses that a client gets for a name that clusters wrote.
@@ -26,6 +28,21 @@ pub struct Picked<'s> {
     pub members: u128,
     /// When the first verdict on a suspect one of them is due.
     pub decided: Option<Instant>,
+}
+
+/// The written names of a zone that have no address up in a family.
+#[derive(Clone, Copy, Debug)]
+pub struct NamesDown<'s> {
+    /// The apex of the zone.
+    pub zone: &'s Name,
+    /// The route of the zone's names in the family.
+    pub route: &'s Route,
+    /// The first of the names.
+    pub first: &'s Name,
+    /// The number of names.
+    pub count: usize,
+    /// Whether any of the names is answered with SERVFAIL, and not with dead addresses.
+    pub is_unanswered: bool,
 }
 
 impl Snapshot {
@@ -67,31 +84,71 @@ impl Snapshot {
     /// The written names that have an address that is up, and none in `after`, a Snapshot of the same Plan: the first one with its type,
     /// and how many others there are.
     pub fn names_left(&self, after: &Snapshot) -> Option<String> {
-        let mut left: Vec<(&Name, &str)> = Vec::new();
-        for (number, family) in
-            (0..self.plan.served.len() as u32).flat_map(|zone| Family::ALL.map(|family| (zone, family)))
-        {
-            let Some((zone, route)) = self.written(number).zip(self.plan.dynamic_route(number, family))
-            else {
-                continue;
-            };
-            let clusters = self.plan.dynamic(number).map_or(&[][..], |dynamic| &dynamic.clusters);
+        let (mut left, mut all): (Vec<(&Name, &str)>, usize) = Default::default();
+        for (zone, clusters, route) in self.written_routes() {
             let is_up = |of: &Snapshot, holding: &Holding| {
-                clusters.iter().any(|cluster| {
-                    let grades = grades(&of.pools, cluster.id, route);
-                    grades.is_some_and(|grades| {
-                        (grades.up | grades.short) & of.members(holding, cluster.id, family) != 0
-                    })
-                })
+                of.standings(holding, clusters, route)
+                    .any(|one| matches!(one, Standing::Up | Standing::Short))
             };
-            let names = zone.names().filter(|(_, holding)| {
-                !holding.steered.is_empty() && !is_up(after, holding) && is_up(self, holding)
-            });
-            left.extend(names.map(|(name, _)| (name, if family == Family::V4 { "A" } else { "AAAA" })));
+            for (name, holding, count) in zone.alike() {
+                if !is_up(after, holding) && is_up(self, holding) {
+                    left.push((name, route.family.rtype()));
+                    all += count;
+                }
+            }
         }
         let (name, rtype) = left.iter().min()?;
-        let others = if left.len() > 1 { format!(" and {} others", left.len() - 1) } else { String::new() };
+        let others = if all > 1 { format!(" and {} others", all - 1) } else { String::new() };
         Some(format!("{name} {rtype}{others}"))
+    }
+
+    /// For each dynamic zone and family, the names whose addresses are all down, by probes or by an override.
+    pub fn names_down(&self) -> impl Iterator<Item = NamesDown<'_>> {
+        self.written_routes().filter_map(|(zone, clusters, route)| {
+            let is_out = |standing| matches!(standing, Standing::Dead | Standing::Withdrawn);
+            let down = zone.alike().filter(|(_, holding, _)| {
+                self.standings(holding, clusters, route).all(is_out)
+                    && holding
+                        .steered
+                        .iter()
+                        .flat_map(|write| write.addresses())
+                        .any(|ip| Family::of(ip) == route.family)
+            });
+            let each = down.map(|(first, holding, count)| {
+                let is_dead = self.standings(holding, clusters, route).any(|one| one == Standing::Dead);
+                let is_unanswered = route.all_down == AllDown::ServFail || !is_dead;
+                NamesDown { zone: zone.origin(), route, first, count, is_unanswered }
+            });
+            each.reduce(|all, one| NamesDown {
+                first: all.first.min(one.first),
+                count: all.count + one.count,
+                is_unanswered: all.is_unanswered || one.is_unanswered,
+                ..all
+            })
+        })
+    }
+
+    /// Each dynamic zone with the clusters that write it, once for the route of each family.
+    fn written_routes(&self) -> impl Iterator<Item = (&DynamicZone, &[WritingCluster], &Route)> {
+        let all =
+            (0..self.plan.served.len() as u32).flat_map(|zone| Family::ALL.map(|family| (zone, family)));
+        all.filter_map(|(zone, family)| {
+            let clusters = &*self.plan.dynamic(zone)?.clusters;
+            Some((self.written(zone)?, clusters, self.plan.dynamic_route(zone, family)?))
+        })
+    }
+
+    /// The standing of a name in each of these clusters.
+    fn standings(
+        &self,
+        holding: &Holding,
+        clusters: &[WritingCluster],
+        route: &Route,
+    ) -> impl Iterator<Item = Standing> {
+        clusters.iter().filter_map(move |cluster| {
+            let members = self.members(holding, cluster.id, route.family);
+            Some(grades(&self.pools, cluster.id, route)?.pool(members).standing)
+        })
     }
 
     /// The members of a cluster's pool to which a name leads.

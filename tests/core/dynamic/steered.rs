@@ -10,6 +10,8 @@ use steerdns::serving::snapshot::LivePool;
 
 use super::{DYNAMIC, NEAR_AMS, NEAR_SIN, TOML, Zone, files};
 use crate::support::ask::Question;
+use steerdns::insight::alert::account::Account;
+use steerdns::insight::alert::standing::of_snapshot;
 
 /// `app` at both clusters, and `solo` at `sin` alone.
 fn written() -> Zone {
@@ -219,6 +221,50 @@ fn guards_count_the_names_that_only_the_clusters_taken_out_wrote() {
     };
     assert_eq!(left("sin-k8s").as_deref(), Some("solo.k8s.example.com. A"));
     assert_eq!(left("ams"), None);
+}
+
+/// What `status` says of viewers, and the summaries of critical alerts.
+fn said(zone: &Zone) -> Vec<String> {
+    let world = &zone.desk.world;
+    let conditions = of_snapshot(&world.snapshot, world.now, Duration::ZERO).unwrap();
+    let Account { viewers, wrong, .. } = Account::new(&world.snapshot, &conditions, &Default::default());
+    let critical = wrong.into_iter().filter(|one| one.severity.word() == "critical");
+    [viewers].into_iter().chain(critical.map(|one| format!("{}: {}", one.alert, one.summary))).collect()
+}
+
+#[test]
+fn a_name_without_an_address_up_is_an_outage_though_its_cluster_has_others() {
+    let mut zone = written();
+    zone.write("sin", &["add app 60 AAAA 2001:db8:9::1"]);
+    assert_eq!(said(&zone), ["Viewers are served"], "`solo` lacks IPv6, which is no outage");
+    zone.probe("203.0.113.2", false);
+    assert_eq!(
+        said(&zone),
+        [
+            "Viewers of solo.k8s.example.com get dead addresses",
+            "NamesDown: solo.k8s.example.com has no IPv4 address up in any cluster"
+        ]
+    );
+    assert_eq!(zone.update("sin", &["add also 60 A 203.0.113.2", "add both 60 A 203.0.113.2"]), "NOERROR");
+    assert_eq!(said(&zone)[0], "Viewers of also.k8s.example.com and 2 more names get dead addresses");
+    assert_eq!(zone.update("ams", &["add also 60 A 203.0.113.101"]), "NOERROR");
+    assert_eq!(said(&zone)[0], "Viewers of both.k8s.example.com and 1 more name get dead addresses");
+    assert_eq!(zone.update("sin", &["delete both", "delete solo"]), "NOERROR");
+    assert_eq!(said(&zone), ["Viewers are served"]);
+
+    zone.probe("203.0.113.1", false);
+    zone.probe("203.0.113.101", false);
+    assert_eq!(said(&zone)[1..], ["AllDown: *.k8s.example.com. has no IPv4 node up in any cluster"]);
+}
+
+#[test]
+fn a_name_whose_only_cluster_is_taken_out_gets_no_answer_and_status_says_so() {
+    let mut zone = written();
+    zone.desk.world.order("drain", "sin", None).unwrap();
+    assert_eq!((&*zone.viewers("solo")[0], &*said(&zone)[0]), ("203.0.113.2", "Viewers are served"));
+    zone.desk.world.order("hold-down", "sin", None).unwrap();
+    assert_eq!(zone.viewers("solo"), ["SERVFAIL"; 2]);
+    assert_eq!(said(&zone)[0], "Viewers of solo.k8s.example.com get no answer");
 }
 
 #[test]
