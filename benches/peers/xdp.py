@@ -167,11 +167,15 @@ class Server:
     def as_behind_a_card(self) -> None:
         """Moves the cable's receiving from the sender's core to the server's. What it cannot take in time is lost, as in a card's ring."""
         sh(*self.enter, "ethtool", "-K", self.far, "gro", "on")
-        sh("ethtool", "-K", self.near, "tx-udp-segmentation", "off")
+        # Without an XDP program, veth hands frames to that thread only if the sender offloads no segmentation of TCP either.
+        sh("ethtool", "-K", self.near, "tx-udp-segmentation", "off", "tso", "off")
         (self.sys / "threaded").write_text("1")
-        threads = subprocess.check_output(["pgrep", f"^napi/{self.far}-"]).split()
-        for thread in threads:
-            os.sched_setaffinity(int(thread), {self.a.server_core})
+        [self.receiver] = map(int, subprocess.check_output(["pgrep", f"^napi/{self.far}-"]).split())
+        os.sched_setaffinity(self.receiver, {self.a.server_core})
+
+    def receiving_s(self) -> float:
+        """The processor time of the thread that receives."""
+        return int(Path(f"/proc/{self.receiver}/schedstat").read_text().split()[0]) / 1e9
 
     def flood(self, rate: float) -> tuple[float, float]:
         """Queries a second that were offered, and the share of the honest ones that got their addresses."""
@@ -180,12 +184,14 @@ class Server:
         honest = frame(SERVER_MAC, CLIENT_MAC, CLIENT, HONEST_PORT, query)
         frames += [honest] * HONEST
         random.shuffle(frames)
-        answered = 0
+        answered, before = 0, self.receiving_s()
         with self.client() as client:
             told = self.send(write_frames(Path(self.a.work, "frames-flood.bin"), frames), 2, rate, "flood")
             with contextlib.suppress(TimeoutError):
                 while True:
                     answered += bool(dnsmsg.parse(client.recv(4096))["an"])
+        if self.receiving_s() - before < 0.1:
+            sys.exit(f"the generator's core receives for {self.name}, so that this server has two cores")
         asked = BURST * sum(frames[n % FRAMES] == honest for n in range(int(told["sent"]) // BURST))
         return told["sent"] / told["seconds"], answered / asked
 
@@ -218,7 +224,7 @@ def floods(a: argparse.Namespace, servers: list[Server]) -> None:
     capacity = max(told["answered"] / told["seconds"] for told in slices)
     print(f"\nWith the receiving on its own core, the socket engine answers at most {capacity:,.0f} queries a second.\n")
     print("| flood | server | queries offered per second | honest questions answered, % (quartiles) |\n| --- | --- | --- | --- |")
-    for times in (2, 2.5, 10):
+    for times in (2, 5, 10):
         rounds = [[server.flood(times * capacity) for server in servers] for _ in range(a.flood_rounds)]
         for server, told in zip(servers, zip(*rounds, strict=True), strict=True):
             shares = spread((100 * share for _, share in told), "%.1f")

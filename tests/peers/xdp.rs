@@ -229,3 +229,29 @@ fn the_rate_limit_holds_and_dnstap_has_both_ends() {
         });
     });
 }
+
+#[test]
+fn an_update_and_a_query_with_tsig_get_signed_answers() {
+    if !found(&["/usr/bin/nsupdate", "/usr/bin/dig"]) {
+        return;
+    }
+    with_cable("xdp::an_update_and_a_query_with_tsig_get_signed_answers", 1, |cable| {
+        let secret = "MTIzNDU2Nzg5MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTI=";
+        let world = world(&[IPV4], &format!("[key.acme]\nsecret = \"{secret}\"\n"));
+        let challenge = "[challenge.play]\nkeys = [\"acme\"]\n";
+        world.write("zones/live.example.com.toml", &format!("{SERVICES}{challenge}"));
+        let name = "_acme-challenge.play.live.example.com.";
+        let update = format!("server 10.97.0.1\nzone live.example.com\nupdate add {name} 60 TXT one\nsend\n");
+        world.write("update", &update);
+        let served = world.serve_warm();
+        let signed = |program: &str, words: &[&str]| {
+            let key = format!("hmac-sha256:acme:{secret}");
+            let told = cable.afar(|| Command::new(program).args(["-y", &key]).args(words).output()).unwrap();
+            String::from_utf8([told.stdout, told.stderr].concat()).unwrap()
+        };
+        // Both programs complain of an answer without a valid signature.
+        assert_eq!(signed("/usr/bin/nsupdate", &[world.path("update").to_str().unwrap()]), "");
+        assert_eq!(signed("/usr/bin/dig", &["@10.97.0.1", "+short", name, "TXT"]), "\"one\"\n");
+        assert_eq!(taken(&served), 2.0);
+    });
+}

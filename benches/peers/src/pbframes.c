@@ -113,6 +113,8 @@ static void flood(int interface, double seconds, double rate) {
     int s = socket(AF_PACKET, SOCK_RAW, 0), on = 1;
     struct sockaddr_ll to = { .sll_family = AF_PACKET, .sll_protocol = htons(0x0800), .sll_ifindex = interface };
     if (setsockopt(s, SOL_PACKET, PACKET_VNET_HDR, &on, sizeof on)) die("AF_PACKET");
+    /* Frames that wait at the other end count against this socket. With the default, they would slow the flood down. */
+    if (setsockopt(s, SOL_SOCKET, SO_SNDBUFFORCE, &(int){ 1 << 28 }, sizeof(int))) die("SO_SNDBUFFORCE");
     static struct { struct virtio_net_hdr how; uint8_t frame[PAYLOAD + BURST * 256]; } packet;
     prctl(PR_SET_TIMERSLACK, 1);
     uint32_t sent = 0;

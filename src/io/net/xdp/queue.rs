@@ -21,7 +21,7 @@ use crate::serving::answer::worker::{Transport, Worker};
 
 /// How long a thread under load lets queries gather once its ring is empty. A wake-up costs more than an answer, and without the pause
 /// nearly every query would cause one. A thread is under load if its last wait brought several queries.
-const GATHER: Duration = Duration::from_micros(100);
+const GATHER: Duration = Duration::from_micros(250);
 /// How soon answers that found the interface's queue full are offered again.
 const SEND_AGAIN: Duration = Duration::from_millis(2);
 
