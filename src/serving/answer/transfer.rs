@@ -289,6 +289,11 @@ impl Transfer {
         self.qtype
     }
 
+    /// Whether [`Transfer::next`] has written the last message.
+    pub fn is_over(&self) -> bool {
+        self.rows.is_over()
+    }
+
     /// Writes the next message to `buf`, which must have room for the longest one; returns its length. `None` at the end.
     pub fn next(&mut self, buf: &mut [u8], unix_s: u64) -> Option<usize> {
         if self.rows.is_over() {

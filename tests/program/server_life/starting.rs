@@ -239,6 +239,22 @@ fn secondaries_get_the_zone_from_all_engines() {
     }
 }
 
+/// BIND may do so over TLS. A transfer that does not count makes a secondary seem to be behind.
+#[test]
+fn a_transfer_counts_though_the_secondary_resets_the_connection_at_its_last_message() {
+    const TRANSFERS: usize = 300;
+    let world = world_of(ENGINES[0], "[transfer]\nallow = [\"127.0.0.0/8\"]\n");
+    let (served, axfr) = (world.serve_warm(), Question::new("live.example.com.", "AXFR").octets());
+    for _ in 0..TRANSFERS {
+        let mut stream = TcpStream::connect(served.addresses[0]).unwrap();
+        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        asked(&mut stream, &axfr);
+    }
+    let logged = || served.messages().iter().filter(|message| message.ends_with(" by AXFR")).count();
+    until_equal(logged, || TRANSFERS);
+}
+
 #[test]
 fn connections_beyond_the_limit_close_the_idlest_with_all_engines() {
     let query = Question::new("ns1.live.example.com.", "A").octets();

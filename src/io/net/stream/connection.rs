@@ -215,6 +215,11 @@ impl<R: Respond, S: AsyncRead + AsyncWrite + Unpin> Connection<R, S> {
                     Err(_) => return Ok(End::Stalled),
                 }
             }
+            // Before the next read, which fails if the client has reset the connection at the last message.
+            if let Some(running) = self.transfers.front().filter(|running| running.transfer.is_over()) {
+                running.tell(self.ends);
+                self.transfers.pop_front();
+            }
             let owes = self.late > 0 || !self.transfers.is_empty();
             if self.read_all && !owes {
                 return Ok(End::Theirs);
@@ -364,11 +369,8 @@ impl<R: Respond, S: AsyncRead + AsyncWrite + Unpin> Connection<R, S> {
             desk.answering.panics.tell(&Saved::NONE, &[]);
             return Err(io::ErrorKind::Other.into());
         };
-        let Some(len) = next else {
-            running.tell(self.ends);
-            self.transfers.pop_front();
-            return Ok(());
-        };
+        // A record fits no message: the transfer cannot end rightly, and must not count.
+        let len = next.ok_or(io::ErrorKind::InvalidData)?;
         running.messages += 1;
         running.octets += len as u64;
         prefix.copy_from_slice(&u16::try_from(len).expect("within a message").to_be_bytes());
