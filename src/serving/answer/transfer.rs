@@ -177,6 +177,7 @@ struct Rows {
 }
 
 impl Rows {
+    /// `parts` begins with a SOA.
     fn new(parts: Vec<Part>) -> Rows {
         Rows { parts, next: (0, 0), body: Vec::new(), suffixes: Suffixes::exact() }
     }
@@ -195,29 +196,27 @@ impl Rows {
         let mut count = 0;
         self.body.clear();
         while self.body.len() < enough && count < u16::MAX {
-            if let Some(Part::Written(writes)) = self.parts.get(self.next.0) {
-                self.parts[self.next.0] = Part::Content(Arc::new(dynamic::content(writes)));
-            }
-            let Some(row) = self.parts.get(self.next.0).and_then(|part| part.row(self.next.1)) else {
-                if self.is_over() {
-                    break;
-                }
-                self.next = (self.next.0 + 1, 0);
-                continue;
-            };
+            let Some(row) = self.parts.get(self.next.0).and_then(|part| part.row(self.next.1)) else { break };
             // Checks the uncompressed length; the record may get shorter.
             if self.body.len() + row.octets.len() > room {
                 break;
             }
             write(row, &mut self.body, &mut self.suffixes, before);
-            self.next.1 += 1;
+            self.advance();
             count += 1;
         }
-        // Skips empty parts, so that `is_over` holds right after the last record.
+        count
+    }
+
+    /// Moves on to the next record, over empty parts, so that `is_over` holds right after the last one.
+    fn advance(&mut self) {
+        self.next.1 += 1;
         while !self.is_over() && self.row().is_none() {
             self.next = (self.next.0 + 1, 0);
+            if let Some(Part::Written(writes)) = self.parts.get(self.next.0) {
+                self.parts[self.next.0] = Part::Content(Arc::new(dynamic::content(writes)));
+            }
         }
-        count
     }
 
     /// Writes all records behind the question in `buf` if they fit; returns where they end and how many there are.

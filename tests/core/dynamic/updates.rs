@@ -172,3 +172,12 @@ fn a_transfer_of_many_rrsets_has_each_once() {
     records.sort();
     assert_eq!(zone.transfer("ci"), records);
 }
+
+/// Each message takes 16 of these records, so that one ends just where the next 256 RRsets are to be made into records.
+#[test]
+fn a_transfer_goes_on_after_a_message_that_ends_with_a_part_of_the_zone() {
+    let (mut zone, text) = (Zone::new(), format!(" {}", "x".repeat(255)).repeat(4));
+    let lines: Vec<String> = (0..300).map(|number| format!("add n{number} 60 TXT{text}")).collect();
+    lines.chunks(30).for_each(|lines| assert_eq!(zone.update("ci", lines), "NOERROR"));
+    assert_eq!(zone.transfer("ci").len(), 300);
+}
