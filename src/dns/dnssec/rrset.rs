@@ -32,6 +32,15 @@ impl Printing {
     /// Adds the RDATA of a record. The order of records has no effect.
     #[inline]
     pub fn add(&mut self, rdata: &[u8]) {
+        // Most records are IPv4 addresses. With their length known, the compiler leaves out the loop and the copy.
+        match <&[u8; 4]>::try_from(rdata) {
+            Ok(address) => self.fold(address),
+            Err(_) => self.fold(rdata),
+        }
+    }
+
+    #[inline(always)]
+    fn fold(&mut self, rdata: &[u8]) {
         let (words, rest) = rdata.as_chunks::<8>();
         let mut last = [0; 8];
         last[..rest.len()].copy_from_slice(rest);
