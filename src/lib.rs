@@ -155,7 +155,8 @@
 //! - Nothing received from the network can panic, allocate without bound, or loop without bound.
 //! - No global, no lock on the path of a query; no struct that owns the subsystems and is imported by them.
 //! - No TOML outside [`files`], no clock, socket or disk below [`io`].
-//! - No answer whose existence depends on the client (RFC 7871 §7.4), and no scope that depends on health.
+//! - No name whose existence depends on the client (RFC 7871 §7.4), and no scope that depends on health. The one answer that health
+//!   can empty is that of an address family which is down while the other works.
 //! - No answer with addresses of others: a service that may lead to a CDN is a CNAME for every client and type
 //!   ([`serving::plan::steered`]).
 

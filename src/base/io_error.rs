@@ -2,10 +2,13 @@
 
 use std::io;
 
+/// The text for a refused connection, which proves that the host is reachable.
+pub const REFUSED: &str = "refused";
+
 /// What an error means, e.g. `refused`. Rare ones have the system's own text.
 pub fn words(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::ConnectionRefused => "refused".into(),
+        io::ErrorKind::ConnectionRefused => REFUSED.into(),
         io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => "reset".into(),
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionAborted => "closed".into(),
         io::ErrorKind::HostUnreachable => "host unreachable".into(),

@@ -32,7 +32,7 @@ pub fn why(
     let plan = &*snapshot.plan;
     let route = plan.route(why_route(snapshot, &name)?);
     let subnet = asked.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
-    let told = known(plan.client(route, subnet, peer).address);
+    let told = known(plan.located_address(route, subnet, peer));
     let vicinity = told.as_ref().ok();
     let explained = |snapshot: &Snapshot| {
         explain(snapshot, route, subnet, peer, now, &Beside { vicinity, ways, unix: None })

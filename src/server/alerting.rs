@@ -45,6 +45,7 @@ use crate::insight::alert::standing::{
 };
 use crate::insight::alert::term::of_terms;
 use crate::insight::alert::timing::Timing;
+use crate::insight::alert::unlocated::UnlocatedMonitor;
 use crate::io::admin::events::Kind;
 use crate::io::load::Loaded;
 use crate::io::state::{self, ALERTS, KeptAlerts};
@@ -159,6 +160,7 @@ async fn run(shared: Shared, fleet: Joined, mut latest: watch::Receiver<Arc<Fact
     post.resume(kept.waiting);
     let mut tick = tokio::time::interval(LOOK);
     let (mut health, mut once, mut lane) = (Health::default(), Once::new(kept.incidents), Lane::default());
+    let mut unlocated = UnlocatedMonitor::default();
     loop {
         tokio::select! {
             _ = tick.tick() => {}
@@ -173,6 +175,7 @@ async fn run(shared: Shared, fleet: Joined, mut latest: watch::Receiver<Arc<Fact
             post.follow(&facts);
             let snapshot = arc_swap::Guard::into_inner(live.now());
             let mut others = others(&live, &stats, &facts, &mut lane, now);
+            others.extend(unlocated.update(stats.answer_counts(), Instant::now(), now));
             others.extend(fleet.conditions(now));
             others.extend(earlier.still(&snapshot, &others, Instant::now()));
             let conditions = health.of(&snapshot, now);

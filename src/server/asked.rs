@@ -78,8 +78,7 @@ impl Asked {
         let plan = &*snapshot.plan;
         let route = plan.steered(&self.name, self.family)?;
         let subnet = self.client.and_then(|(address, bits)| Subnet::new(address, bits));
-        let client = plan.client(route, subnet.as_ref(), self.resolver);
-        let located = located(client.address);
+        let located = located(plan.located_address(route, subnet.as_ref(), self.resolver));
         let beside = Beside { vicinity: located.as_ref().ok(), ways, unix: Some(since_1970()) };
         let explained =
             |snapshot: &Snapshot| explain(snapshot, route, subnet.as_ref(), self.resolver, now, &beside);

@@ -338,7 +338,9 @@ fn missed(publisher: &Publisher, given: &LiveOverride, [before, after]: &[Snapsh
     let left: Vec<String> = groups.into_iter().map(name).chain(before.names_left(after)).collect();
     let then = match given.kind {
         OverrideKind::Drain => "these stay in the answers",
-        _ => "`all_down` decides what is answered",
+        _ => {
+            "clients use the other address family if it works; otherwise `all_down` decides what is answered"
+        }
     };
     for name in &left {
         let _ = write!(words, "\nno other node is up for {name}: {then}");

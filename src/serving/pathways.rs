@@ -93,7 +93,7 @@ fn along(
     let client = plan.client(route, player.network.as_ref(), player.address);
     let placed = plan.place(route, &client);
     let pools = snapshot.pools_for(route, &placed);
-    let chosen = snapshot.choose_among(pools, route, &placed);
+    let chosen = snapshot.choose_among(pools, route, &placed).ok();
     let (list, first) = snapshot.list(route, &placed);
     // Load or quality decides for this client now.
     let is_bent = first > 0 || !std::ptr::eq(list, &*placed.list.clusters);

@@ -115,6 +115,7 @@ fn renamed(mapped: &Mapped, name: impl Fn(ClusterId) -> ClusterId) -> Mapped {
     let list = |list: &RankedList| RankedList {
         clusters: list.clusters.iter().map(|id| name(*id)).collect(),
         costs_ms: list.costs_ms.clone(),
+        ..*list
     };
     Mapped { lists: mapped.lists.iter().map(list).collect(), ..mapped.clone() }
 }

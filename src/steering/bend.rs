@@ -177,7 +177,7 @@ mod tests {
 
     fn list(costs: &[f32]) -> RankedList {
         let clusters = (0..costs.len() as u16).map(ClusterId).collect();
-        RankedList { clusters, costs_ms: costs.into() }
+        RankedList { clusters, costs_ms: costs.into(), ..RankedList::default() }
     }
 
     #[test]

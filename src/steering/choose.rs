@@ -47,6 +47,26 @@ pub struct Choice {
     pub reason: Reason,
 }
 
+/// Why no cluster was chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoCluster {
+    /// The queried address family has no usable address, but the other family has one. The answer is NODATA: an error next to a
+    /// good answer for the other family makes some clients fail altogether (RFC 4074 §4.3).
+    FamilyDown,
+    /// No family has a usable address, and `all_down` or overrides rule out the dead ones. The answer is SERVFAIL.
+    AllDown,
+}
+
+impl NoCluster {
+    /// The name of the answer in `explain`, drills and reports.
+    pub fn word(self) -> &'static str {
+        match self {
+            NoCluster::FamilyDown => "nodata",
+            NoCluster::AllDown => "servfail",
+        }
+    }
+}
+
 /// Why a cluster was answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reason {

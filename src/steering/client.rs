@@ -12,6 +12,8 @@ pub struct Client {
     pub address: IpAddr,
     /// Whose address it is, which determines the scope.
     pub whose: Whose,
+    /// The source address of the query, which locates the client if its subnet has no known location.
+    pub peer: IpAddr,
 }
 
 /// Whose address an answer is chosen for.
@@ -37,19 +39,21 @@ impl Client {
     #[inline]
     pub fn new(subnet: Option<&Subnet>, peer: IpAddr, placed: &PlacedNetworks) -> Client {
         let Some(address) = subnet.and_then(Subnet::address) else {
-            return Client { address: plain(peer), whose: Whose::Resolver };
+            return Client { address: plain(peer), whose: Whose::Resolver, peer };
         };
         let (inner, before) = match six_to_four(address) {
             Some(inner) => (IpAddr::V4(inner), 16),
             None => (address, 0),
         };
         let Some(block) = unroutable(inner) else {
-            return Client { address: inner, whose: Whose::Subnet { before, least: 0 } };
+            return Client { address: inner, whose: Whose::Subnet { before, least: 0 }, peer };
         };
         match placed.around(inner) {
-            Placement::Within(least) => Client { address: inner, whose: Whose::Subnet { before, least } },
+            Placement::Within(least) => {
+                Client { address: inner, whose: Whose::Subnet { before, least }, peer }
+            }
             Placement::Beside(clear) => {
-                Client { address: plain(peer), whose: Whose::Unroutable(before + block.max(clear)) }
+                Client { address: plain(peer), whose: Whose::Unroutable(before + block.max(clear)), peer }
             }
         }
     }
@@ -252,7 +256,11 @@ mod tests {
 
     #[test]
     fn in_a_client_subnet_only_6to4_is_ipv4() {
-        let inner = Client { address: ip("1.2.3.0"), whose: Whose::Subnet { before: 16, least: 0 } };
+        let inner = Client {
+            address: ip("1.2.3.0"),
+            whose: Whose::Subnet { before: 16, least: 0 },
+            peer: ip("9.9.9.9"),
+        };
         assert_eq!(client("2002:102:304::", 40, &[]), inner);
         let outer = client("2001:0:1:1::", 64, &[]);
         assert_eq!(outer.whose, Whose::Subnet { before: 0, least: 0 });
@@ -270,7 +278,7 @@ mod tests {
             ("2001:db8:1::", 48, 32),
             ("2002:a01:203::", 48, 24),
         ] {
-            let expected = Client { address: resolver, whose: Whose::Unroutable(bits) };
+            let expected = Client { address: resolver, whose: Whose::Unroutable(bits), peer: resolver };
             assert_eq!(client(subnet, source, &[]), expected, "{subnet}");
             let all = ["0.0.0.0/0", "::/0"];
             assert!(matches!(client(subnet, source, &all).whose, Whose::Subnet { .. }), "{subnet} placed");
@@ -297,7 +305,10 @@ mod tests {
 
     #[test]
     fn source_zero_means_the_resolver() {
-        assert_eq!(client("0.0.0.0", 0, &[]), Client { address: ip("9.9.9.9"), whose: Whose::Resolver });
+        assert_eq!(
+            client("0.0.0.0", 0, &[]),
+            Client { address: ip("9.9.9.9"), whose: Whose::Resolver, peer: ip("9.9.9.9") }
+        );
     }
 
     /// The fast paths skip no block. (Where a specific block ends, an eighth may end too.)

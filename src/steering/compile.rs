@@ -83,7 +83,7 @@ pub struct Finer {
 impl Mapped {
     /// A map with one cluster for all clients; `map` is [`PrefixMap::everywhere`].
     pub fn everywhere(only: ClusterId, spread: Spread, map: &PrefixMap) -> Mapped {
-        let list = RankedList { clusters: [only].into(), costs_ms: [0.0].into() };
+        let list = RankedList { clusters: [only].into(), costs_ms: [0.0].into(), ..RankedList::default() };
         let (v4, v6, exact) = (map.clone(), map.clone(), Exact::default());
         let parts = Family::ALL.map(|_| [1.0].into());
         Mapped {

@@ -17,12 +17,29 @@ pub const LISTS_MAX: usize = 65_535;
 pub const LIST_ENTRIES_MAX: usize = 1 << 22;
 
 /// Clusters of one list, best first.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct RankedList {
     /// The clusters.
     pub clusters: Box<[ClusterId]>,
     /// The clusters' costs in ms, as means over the list's clients; ascending.
     pub costs_ms: Box<[f32]>,
+    /// The clusters that the list's clients may use in any address family.
+    pub allowed: AllowedClusters,
+    /// Whether the order is only the default one, because no location, rule or measurement applies to the list's clients. Never set
+    /// in a map that gives all clients the same order.
+    pub is_unlocated: bool,
+}
+
+/// The clusters that a client may use. A ranked list has only those of them with addresses in its own family.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum AllowedClusters {
+    /// All clusters of the policy.
+    #[default]
+    Policy,
+    /// The clusters of the list: an `only` rule applies, and all of its clusters have the list's family.
+    Listed,
+    /// The clusters of the `only` rule with this index, some of which lack the list's family.
+    Rule(u32),
 }
 
 /// The kind of places that no address has.
@@ -127,8 +144,12 @@ impl<'a> Kinds<'a> {
             return None;
         }
         let vantages = first.sums.iter().map(|sum| sum.class.vantage).collect();
-        let shares = first.sums.iter().map(|sum| sum.class.share).collect();
-        let lists = first.sums.into_iter().map(|sum| sum.list(ranker)).collect();
+        let shares: Vec<u8> = first.sums.iter().map(|sum| sum.class.share).collect();
+        let mut lists: Vec<RankedList> = first.sums.into_iter().map(|sum| sum.list(ranker)).collect();
+        let has_one_order = lists.iter().all(|list| list.clusters == lists[0].clusters);
+        if has_one_order && shares.iter().all(|share| *share == shares[0]) {
+            lists.iter_mut().for_each(|list| list.is_unlocated = false);
+        }
         Some(Ranked { lists, vantages, shares, list_of: first.list_of, grain, applied: first.applied })
     }
 
@@ -260,6 +281,8 @@ impl Sum {
         RankedList {
             clusters: self.order.into_iter().map(|position| ranker.cluster(position)).collect(),
             costs_ms: self.costs_ms.into_iter().map(|sum| (sum / self.pieces) as f32).collect(),
+            allowed: self.class.allowed,
+            is_unlocated: self.class.is_unlocated,
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::compile::{Finer, Mapped};
 use super::exact::Exact;
 use super::idle::IdleRules;
-use super::kinds::RankedList;
+use super::kinds::{AllowedClusters, RankedList};
 use super::ranker::{Grain, NO_VANTAGE};
 use super::rules::Spread;
 use crate::places::cluster::ClusterId;
@@ -20,10 +20,16 @@ impl Mapped {
         let mut into = Packed::default();
         into.0.reserve(self.bytes() + self.bytes() / 8);
         into.u32(self.lists.len() as u32);
-        for RankedList { clusters, costs_ms } in &self.lists {
+        for RankedList { clusters, costs_ms, allowed, is_unlocated } in &self.lists {
             into.u16(clusters.len() as u16);
             clusters.iter().for_each(|id| into.u16(id.0));
             costs_ms.iter().for_each(|ms| into.u32(ms.to_bits()));
+            into.u32(match allowed {
+                AllowedClusters::Policy => 0,
+                AllowedClusters::Listed => 1,
+                AllowedClusters::Rule(index) => index + 2,
+            });
+            into.u8((*is_unlocated).into());
         }
         self.v4.pack(&mut into);
         self.v6.pack(&mut into);
@@ -79,7 +85,12 @@ fn list(from: &mut Unpacking<'_>) -> Option<RankedList> {
     let len = from.u16()?;
     let clusters = (0..len).map(|_| from.u16().map(ClusterId)).collect::<Option<_>>()?;
     let costs_ms = (0..len).map(|_| from.u32().map(f32::from_bits)).collect::<Option<_>>()?;
-    Some(RankedList { clusters, costs_ms })
+    let allowed = match from.u32()? {
+        0 => AllowedClusters::Policy,
+        1 => AllowedClusters::Listed,
+        code => AllowedClusters::Rule(code - 2),
+    };
+    Some(RankedList { clusters, costs_ms, allowed, is_unlocated: from.u8()? != 0 })
 }
 
 fn pack_prefix(prefix: Prefix, into: &mut Packed) {

@@ -3,6 +3,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::{HashMap, HashSet};
 
+use super::kinds::AllowedClusters;
 use super::marks::Mark;
 use super::measured::Measured;
 use super::rule_index::RuleIndex;
@@ -102,6 +103,10 @@ pub(super) struct Class {
     pub(super) vantage: u8,
     /// The share that divides these clients, as an index into [`Policy::shares`]; [`NO_SHARE`]: none.
     pub(super) share: u8,
+    /// The clusters that these clients may use in any address family.
+    pub(super) allowed: AllowedClusters,
+    /// Whether nothing is known about these clients, and no rule selects them.
+    pub(super) is_unlocated: bool,
     tail: Tail,
 }
 
@@ -140,6 +145,8 @@ pub(super) struct Weighed {
     pub(super) basis: Basis,
     /// The nearest vantage: see [`Class::vantage`].
     vantage: u8,
+    /// Whether the client has no country, no coordinates and no measurement.
+    is_unlocated: bool,
     /// A reused buffer for the costs of the head.
     head_ms: Vec<f64>,
     /// All candidates, the cheapest first; empty until [`Ranker::sort`] fills it.
@@ -167,7 +174,8 @@ impl Default for Weighed {
     fn default() -> Weighed {
         let (distance_km, cost_ms, head_ms) = (Vec::new(), Vec::new(), Vec::new());
         let (rows, cheapest) = (Vec::new(), Vec::new());
-        Weighed { distance_km, rows, cost_ms, basis: Basis::File, vantage: NO_VANTAGE, head_ms, cheapest }
+        let (basis, vantage) = (Basis::File, NO_VANTAGE);
+        Weighed { distance_km, rows, cost_ms, basis, vantage, is_unlocated: true, head_ms, cheapest }
     }
 }
 
@@ -184,6 +192,8 @@ pub(super) struct Ranker<'a> {
     rules: RuleIndex<'a>,
     /// For each rule, the groups of candidates that it names, in its order. `extend_by_rule` sorts within a group.
     named: Vec<Vec<Vec<usize>>>,
+    /// For each rule, the clusters that its clients may use.
+    allowed: Vec<AllowedClusters>,
     measured: Measured,
     margin_ms: f64,
 }
@@ -208,6 +218,7 @@ impl<'a> Ranker<'a> {
             neighbours,
             rules: RuleIndex::new(&policy.rules),
             named: policy.rules.iter().map(|rule| groups(rule, &position)).collect(),
+            allowed: policy.rules.iter().zip(0..).map(|(rule, at)| allowed_by(rule, at, &position)).collect(),
             measured: Measured::new(policy, candidates),
             margin_ms: policy.rtt_margin.as_secs_f64() * 1000.0,
             vantages: policy.vantages.iter().map(|&point| Vector::of(point)).collect(),
@@ -237,7 +248,7 @@ impl<'a> Ranker<'a> {
 
     /// Computes the cost of each candidate for a client.
     pub(super) fn weigh(&self, place: &Place, mark: &Mark, weighed: &mut Weighed) {
-        let Weighed { distance_km, rows, cost_ms, basis, vantage, cheapest, .. } = weighed;
+        let Weighed { distance_km, rows, cost_ms, basis, vantage, is_unlocated, cheapest, .. } = weighed;
         cheapest.clear();
         distance_km.clear();
         *vantage = NO_VANTAGE;
@@ -250,6 +261,7 @@ impl<'a> Ranker<'a> {
             distance_km.extend(self.points.iter().map(km));
         }
         let is_measured = self.measured.rows(place, mark, rows);
+        *is_unlocated = place.point.is_none() && place.country.is_none() && !is_measured;
         cost_ms.clear();
         if !is_measured && !distance_km.is_empty() {
             *basis = Basis::Estimate;
@@ -282,7 +294,10 @@ impl<'a> Ranker<'a> {
 
     /// Computes the class of a client to which `rule` applies. Overwrites `class` to reuse its memory.
     pub(super) fn class(&self, rule: Option<usize>, weighed: &mut Weighed, grain: Grain, class: &mut Class) {
-        let Class { head, named, gaps, vantage, share, tail } = class;
+        let Class { head, named, gaps, vantage, share, allowed, is_unlocated, tail } = class;
+        *allowed = rule.map_or(AllowedClusters::Policy, |rule| self.allowed[rule]);
+        // A rule for all clients says nothing about this one.
+        *is_unlocated = weighed.is_unlocated && rule.is_none_or(|rule| *self.whom(rule) == From::default());
         *vantage = weighed.vantage;
         *share = self.policy.share_of(rule).map_or(NO_SHARE, |share| share.0);
         head.clear();
@@ -417,6 +432,15 @@ impl<'a> Ranker<'a> {
     pub(super) fn is_known(&self, position: usize, weighed: &Weighed) -> bool {
         let is_measured = weighed.basis == Basis::Measured && weighed.rows[position].is_some();
         self.points[position].is_some() || is_measured || weighed.basis == Basis::File
+    }
+}
+
+/// The clusters that the clients of the rule with this index may use. `position` has the candidates.
+fn allowed_by(rule: &Rule, index: u32, position: &HashMap<ClusterId, usize>) -> AllowedClusters {
+    match &rule.order {
+        Order::Prefer(_) => AllowedClusters::Policy,
+        Order::Only(named) if named.iter().all(|id| position.contains_key(id)) => AllowedClusters::Listed,
+        Order::Only(_) => AllowedClusters::Rule(index),
     }
 }
 

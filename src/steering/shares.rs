@@ -140,6 +140,7 @@ fn led_by(list: &RankedList, clusters: &[ClusterId]) -> RankedList {
     RankedList {
         clusters: all.iter().map(|(id, _)| *id).collect(),
         costs_ms: all.iter().map(|(_, ms)| *ms).collect(),
+        ..*list
     }
 }
 
@@ -164,8 +165,11 @@ mod tests {
 
     /// A map with one list, `0 1 2 3` at 10, 20, 30 and 40 ms, whose clients have the first share.
     fn mapped() -> Mapped {
-        let list =
-            RankedList { clusters: ids(&[0, 1, 2, 3]).into(), costs_ms: [10.0, 20.0, 30.0, 40.0].into() };
+        let list = RankedList {
+            clusters: ids(&[0, 1, 2, 3]).into(),
+            costs_ms: [10.0, 20.0, 30.0, 40.0].into(),
+            ..RankedList::default()
+        };
         let everywhere = Mapped::everywhere(ClusterId(0), Spread::default(), &PrefixMap::everywhere());
         Mapped { lists: vec![list], shares: [0].into(), ..everywhere }
     }

@@ -11,6 +11,7 @@ use steerdns::dns::dnssec::key_file::Times;
 use steerdns::dns::dnssec::signer::{HeldKey, Signing, ZoneSigner};
 use steerdns::dns::wire::name::{Name, read_octets};
 use steerdns::dns::wire::suffixes::compressible;
+use steerdns::dns::zone::denial::Proof;
 use steerdns::dns::zone::record::{Record, rtype};
 use steerdns::serving::answer::respond::respond;
 use steerdns::serving::answer::worker::{Now, Reply, Transport, Worker};
@@ -360,4 +361,56 @@ fn a_secondary_that_is_up_to_date_gets_the_soa_record_alone() {
     let Reply::Done(len, _) = reply else { panic!("{reply:?}") };
     let types: Vec<u16> = records(&buf[..len]).iter().map(|record| record.rtype).collect();
     assert_eq!((buf[3] & 15, types), (0, vec![rtype::SOA]));
+}
+
+/// A signed Snapshot in which all IPv6 addresses are down.
+fn signed_without_ipv6(plan: Plan) -> (Snapshot, Vec<PublicKey>) {
+    let (all_up, keys) = signed_of(plan);
+    let mut world = World::of(Arc::clone(&all_up.plan));
+    for target in world.targets("all", None) {
+        if target.aim.probe.is_ipv4() { world.up(&target) } else { world.down(&target) }
+    }
+    (Snapshot { signing: Arc::clone(&all_up.signing), ..world.snapshot }, keys)
+}
+
+/// Whether an NSEC or NSEC3 record lists A, and whether it lists AAAA.
+fn address_types(proof: &Record) -> (bool, bool) {
+    let at = if proof.rtype == rtype::NSEC3 {
+        26
+    } else {
+        Name::read(&proof.rdata, &mut 0).unwrap().octets().len()
+    };
+    let has = |rtype: usize| {
+        proof.rdata.get(at + 2 + rtype / 8).is_some_and(|byte| byte & 0x80 >> (rtype % 8) != 0)
+    };
+    (has(1), has(28))
+}
+
+#[test]
+fn a_family_that_is_down_gets_a_signed_short_lived_proof_without_its_type() {
+    for (dnssec, proof) in [("sign = true", Proof::Nsec), ("sign = true\nproof = \"nsec3\"", Proof::Nsec3)] {
+        let (snapshot, keys) = signed_without_ipv6(files(dnssec).load().unwrap().plan);
+        let absolute = |name: &str| Name::parse(&format!("{name}{ORIGIN}"), None).unwrap();
+        for (name, owner) in [
+            ("play.", "play."),
+            ("www.", "play."),
+            ("x.al.", "play."),
+            ("many.", "many."),
+            ("a.wild.", "*.wild."),
+            ("to-wild.", "*.wild."),
+            ("fra.", "fra."),
+        ] {
+            let answer = ask(&snapshot, &mut lane(), &question(name, "AAAA"), BEGUN).unwrap();
+            assert!(left_s(&answer, &keys, BEGUN) > DAY);
+            let (records, owner) = (records(&answer), proof.owner(&absolute(""), &absolute(owner)));
+            let is_proof = |record: &&Record| {
+                record.owner == owner && [rtype::NSEC, rtype::NSEC3].contains(&record.rtype)
+            };
+            let proofs: Vec<_> =
+                records.iter().filter(is_proof).map(|of| (address_types(of), of.ttl_s)).collect();
+            assert_eq!(proofs, [((true, false), 5)], "{dnssec}: {name}");
+            let soa = records.iter().find(|record| record.rtype == rtype::SOA);
+            assert_eq!(soa.map(|soa| soa.ttl_s), Some(5), "{dnssec}: {name}");
+        }
+    }
 }

@@ -27,6 +27,7 @@ mod downloads;
 mod drill;
 mod dynamic;
 mod failback;
+mod family_down;
 mod fleet;
 mod foreseen;
 mod frames;

@@ -21,6 +21,8 @@ mod differential_load;
 mod dnssec;
 mod dnstap;
 #[cfg(target_os = "linux")]
+mod dual_stack;
+#[cfg(target_os = "linux")]
 mod dynamic;
 mod encrypted;
 mod faults;

@@ -29,5 +29,6 @@ mod starting;
 mod systemd;
 mod tap;
 mod telling;
+mod unlocated;
 mod watching;
 mod writing;

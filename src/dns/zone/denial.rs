@@ -1,6 +1,7 @@
 //! Proofs that names and types do not exist (RFC 4035 §3.1.3, RFC 5155 §7.2), from records that a signed zone has for them.
 //!
-//! Names and their types depend on no client and no health, so these records are made at load, for steered names too.
+//! Names and their types depend on no client and no health, so these records are made at load, for steered names too. The one
+//! exception is an address family that is down: see [`without_type`].
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -57,7 +58,7 @@ impl Proof {
 }
 
 /// A link: an NSEC or NSEC3 record of a zone, by its index in the zone's chain.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u32);
 
 /// The links (NSEC or NSEC3 records) that an answer needs: at most three, each once.
@@ -214,6 +215,16 @@ impl Denial {
         }
     }
 
+    /// The NSEC or NSEC3 record of a link.
+    pub fn record(&self, link: LinkId) -> Record {
+        Record {
+            owner: self.owner(link),
+            rtype: self.rtype(),
+            ttl_s: self.ttl_s,
+            rdata: self.rdata(link).into(),
+        }
+    }
+
     /// The RDATA of a link's record.
     pub fn rdata(&self, link: LinkId) -> Vec<u8> {
         match &self.kind {
@@ -341,6 +352,32 @@ fn of_cut<'t>(name: &'t Name, ds: Option<&'t RrSet>, proof: Proof) -> Denied<'t>
     Denied { name, types, ds }
 }
 
+/// An NSEC or NSEC3 record without one of its types: the proof that a name lacks an address family while that is down.
+pub fn without_type(proof: Record, removed: u16) -> Record {
+    let bitmaps_at = match proof.rtype {
+        rtype::NSEC3 => nsec3::BITMAPS_AT,
+        _ => Name::read(&proof.rdata, &mut 0).map_or(0, |next| next.octets().len()),
+    };
+    let (fixed, bitmaps) = proof.rdata.split_at(bitmaps_at.min(proof.rdata.len()));
+    let rest = bitmap(types(bitmaps).filter(|rtype| *rtype != removed).collect());
+    Record { rdata: [fixed, &rest].concat().into(), ..proof }
+}
+
+/// The types in type bitmaps.
+fn types(mut bitmaps: &[u8]) -> impl Iterator<Item = u16> {
+    let windows = std::iter::from_fn(move || {
+        let [window, len, rest @ ..] = bitmaps else { return None };
+        let bits;
+        (bits, bitmaps) = rest.split_at_checked(usize::from(*len))?;
+        Some((*window, bits))
+    });
+    windows.flat_map(|(window, bits)| {
+        let is_set =
+            move |low: &u8| bits.get(usize::from(low / 8)).is_some_and(|byte| byte & 0x80 >> (low % 8) != 0);
+        (0..=u8::MAX).filter(is_set).map(move |low| u16::from_be_bytes([window, low]))
+    })
+}
+
 /// Whether type bitmaps have a type.
 fn has(mut bitmaps: &[u8], rtype: u16) -> bool {
     let [high, low] = rtype.to_be_bytes();
@@ -388,5 +425,6 @@ mod tests {
         let types = [1, 15, 46, 47, 1234];
         assert_eq!(bitmap(types.into()), wanted);
         assert_eq!((0..2000).filter(|rtype| has(&wanted, *rtype)).collect::<Vec<_>>(), types);
+        assert_eq!(super::types(&wanted).collect::<Vec<_>>(), types);
     }
 }

@@ -48,6 +48,9 @@ pub(super) fn rdata(next: &Hash, types: &[u8]) -> Vec<u8> {
     [&[1, 0, 0, 0, 0, HASH as u8][..], next, types].concat()
 }
 
+/// Where the type bitmaps begin in [`rdata`].
+pub(super) const BITMAPS_AT: usize = 6 + HASH;
+
 /// The NSEC3 records of a zone, in the order of their hashes.
 #[derive(Debug)]
 pub(super) struct HashedChain {

@@ -51,3 +51,8 @@ pub mod rtype {
     pub const AXFR: u16 = 252;
     pub const ANY: u16 = 255;
 }
+
+/// The TTL of a negative answer (RFC 2308 §5): the lesser of the SOA's TTL and its MINIMUM field.
+pub fn negative_ttl_s(soa_ttl_s: u32, soa_rdata: &[u8]) -> u32 {
+    soa_ttl_s.min(soa_rdata.last_chunk().map_or(0, |minimum| u32::from_be_bytes(*minimum)))
+}

@@ -91,10 +91,9 @@ pub struct TreeZone {
 }
 
 impl TreeZone {
-    /// TTL of a negative answer (RFC 2308 §5): the lesser of the SOA's TTL and its MINIMUM field.
+    /// TTL of a negative answer in this zone.
     pub fn negative_ttl_s(&self) -> u32 {
-        let minimum = self.soa.last_chunk().map_or(0, |octets| u32::from_be_bytes(*octets));
-        self.soa_ttl_s.min(minimum)
+        super::record::negative_ttl_s(self.soa_ttl_s, &self.soa)
     }
 }
 

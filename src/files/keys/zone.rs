@@ -99,7 +99,7 @@ static WRITTEN: Table = Table::of(&[
         "all_down",
         Word(&["serve-all", "servfail"]),
         "serve-all",
-        "The answer while no address of a name is up: those of the nearest cluster that wrote it, or SERVFAIL.",
+        "The answer while no address of a name is up in any family: those of the nearest cluster that wrote it, or SERVFAIL.",
     ),
     key(
         "sticky",
@@ -205,7 +205,7 @@ static SERVICE: Table = Table {
             "all_down",
             Either(&[Word(&["serve-all", "servfail"]), Form::Table(&FALLBACK)]),
             "serve-all",
-            "The answer while no node is up: all addresses of the nearest cluster, SERVFAIL, or another cluster.",
+            "The answer while no node is up in any address family: all addresses of the nearest cluster, SERVFAIL, or another cluster.",
         ),
         key(
             "ipv6",

@@ -206,7 +206,7 @@ impl Rounds {
 }
 
 impl Probed {
-    fn is_probed_over(&self, family: Family) -> bool {
+    pub(super) fn is_probed_over(&self, family: Family) -> bool {
         Family::of(self.aim.probe.ip()) == family
     }
 

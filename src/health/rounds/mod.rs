@@ -8,6 +8,7 @@
 //! ```
 
 mod doubting;
+mod isolation;
 mod probed;
 mod report;
 
@@ -15,6 +16,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub use self::isolation::Isolation;
 use self::probed::Probed;
 pub use self::report::{DoubtNews, Report, VerdictChange};
 use super::budget::Budget;
@@ -104,6 +106,8 @@ pub struct Rounds {
     distrust: Distrust,
     /// Whether this server distrusts its own network, by address family.
     doubts: [Doubt; 2],
+    /// The isolation of each address family, as last reported.
+    reported_isolation: [Isolation; 2],
     /// Whether to reconsider the distrust of this server's own network before the next report.
     ponder: bool,
     /// Whether this server cannot make some probes, for want of a route, a right or a descriptor.
@@ -128,6 +132,7 @@ impl Rounds {
             canaries: Vec::new(),
             distrust: Distrust::default(),
             doubts: Default::default(),
+            reported_isolation: Default::default(),
             ponder: false,
             unsent: false,
             look: now + LOOK,
@@ -156,6 +161,7 @@ impl Rounds {
         for number in gone {
             self.end(number, actions);
         }
+        self.ponder = true;
         self.canaries.clear();
         self.by_key.clear();
         for (listed, is_canary, number) in wanted {
@@ -221,7 +227,8 @@ impl Rounds {
     /// What has changed since the last report; `None`: nothing.
     pub fn report(&mut self, now: Instant) -> Option<Report> {
         self.look(now);
-        if std::mem::take(&mut self.ponder) {
+        let has_pondered = std::mem::take(&mut self.ponder);
+        if has_pondered {
             self.ponder(now);
         }
         for number in std::mem::take(&mut self.touched) {
@@ -236,8 +243,13 @@ impl Rounds {
         }
         self.news.doubting = self.doubts.iter().filter_map(|doubt| doubt.since).min();
         self.news.no_way = self.no_way();
-        let news = std::mem::take(&mut self.news);
-        (!news.is_empty()).then_some(news)
+        let mut news = std::mem::take(&mut self.news);
+        let before = self.reported_isolation;
+        if has_pondered || !news.is_empty() {
+            self.reported_isolation = self.isolation();
+        }
+        news.isolation = self.reported_isolation;
+        (!news.is_empty() || news.isolation != before).then_some(news)
     }
 
     /// Drops outdated verdicts: the old one on an address whose new check has no outcome, a doubt long past its

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::Isolation;
 use crate::health::doubt::{NoWay, Share};
 use crate::health::known::TargetVerdict;
 use crate::health::target::Aim;
@@ -24,6 +25,8 @@ pub struct Report {
     pub doubting: Option<Instant>,
     /// Why probes cannot leave this server, if that is why it doubts itself.
     pub no_way: Option<Arc<NoWay>>,
+    /// For each address family, whether this server may have lost its own connectivity.
+    pub isolation: [Isolation; 2],
     /// Doubts that began or ended.
     pub doubts: Vec<DoubtNews>,
     /// Targets that died while the vantage doubted itself, and leave the answers only now.

@@ -196,6 +196,9 @@ impl Scene<'_> {
         }
         let whose = match names.len() {
             0 => String::new(),
+            1 if worst == Viewers::Ipv6Only => {
+                format!(" of {}", names.first().map_or("", |name| name.trim_end_matches(" over IPv4")))
+            }
             1 => format!(" of {}", names.into_iter().next().unwrap_or_default()),
             several if worst == Viewers::Untrusted => format!(" of {several} zones"),
             several => format!(" of {several} services"),

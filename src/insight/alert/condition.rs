@@ -118,13 +118,15 @@ pub enum Kind {
     SecondaryBehind,
     /// A secondary transfers zones over TLS, but not as RFC 9103 demands it.
     SecondaryOldTls,
+    /// Most steered queries have no known location, so they all get the same cluster.
+    ClientsUnlocated,
     /// Nothing is wrong: an operator tests a receiver.
     Test,
 }
 
 impl Kind {
     /// All kinds but [`Kind::Test`].
-    pub const ALL: [Kind; 42] = [
+    pub const ALL: [Kind; 43] = [
         Kind::AllDown,
         Kind::NamesDown,
         Kind::VantageInDoubt,
@@ -167,6 +169,7 @@ impl Kind {
         Kind::StateLost,
         Kind::SecondaryBehind,
         Kind::SecondaryOldTls,
+        Kind::ClientsUnlocated,
     ];
 
     /// The name of the kind in messages, metrics and Alertmanager's `alertname`. It never changes.
@@ -214,6 +217,7 @@ impl Kind {
             Kind::StateLost => "StateLost",
             Kind::SecondaryBehind => "SecondaryBehind",
             Kind::SecondaryOldTls => "SecondaryOldTls",
+            Kind::ClientsUnlocated => "ClientsUnlocated",
             Kind::Test => "Test",
         }
     }
@@ -258,6 +262,7 @@ impl Kind {
             | Kind::AllOverridden
             | Kind::ReloadHeld
             | Kind::StateLost
+            | Kind::ClientsUnlocated
             | Kind::SecondaryBehind => Severity::Warning,
             Kind::OverrideExpiring
             | Kind::OverrideExpired
@@ -293,6 +298,7 @@ impl Kind {
                 | Kind::ClockOff
                 | Kind::ReloadHeld
                 | Kind::StateLost
+                | Kind::ClientsUnlocated
                 | Kind::Test
         )
     }

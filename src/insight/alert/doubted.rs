@@ -7,6 +7,7 @@ use super::condition::{Condition, Kind, one_line};
 use crate::health::council::Sight;
 use crate::health::doubt::WINDOW;
 use crate::health::verdict::Verdict;
+use crate::places::cluster::Family;
 use crate::serving::snapshot::{Snapshot, TargetState};
 
 /// The condition of a server that doubts its own network, or cannot tell whether its network or all nodes failed. `now`
@@ -14,7 +15,7 @@ use crate::serving::snapshot::{Snapshot, TargetState};
 pub(super) fn doubted(snapshot: &Snapshot, now: Instant, unix: Duration) -> Option<Condition> {
     let (summary, since) = match snapshot.doubting {
         Some(since) => (in_doubt(snapshot), since),
-        None => undecided(snapshot)?,
+        None => undecided(snapshot).or_else(|| isolated_family(snapshot))?,
     };
     let since = unix.saturating_sub(now.saturating_duration_since(since));
     Some(Condition::of_server(Kind::VantageInDoubt, one_line(&summary), since))
@@ -72,6 +73,25 @@ fn undecided(snapshot: &Snapshot) -> Option<(String, Instant)> {
          failed within {within} s, and there are no canaries to tell which"
     );
     Some((summary, last))
+}
+
+/// The summary, and since when, if nothing responds over an address family and the fault may be this server's.
+fn isolated_family(snapshot: &Snapshot) -> Option<(String, Instant)> {
+    let family = Family::ALL.into_iter().find(|family| snapshot.isolated[*family as usize])?;
+    let down =
+        targets(snapshot).filter(|state| state.target.family() == family && state.standing == Verdict::Down);
+    let since = down.map(|state| state.own.since).max()?;
+    let name = family.name();
+    let has_canaries = snapshot.plan.distrust.canaries.iter().any(|canary| Family::of(canary.ip()) == family);
+    let evidence = if has_canaries {
+        "the canaries fail too".into()
+    } else {
+        format!("add an {name} canary to find out")
+    };
+    let summary = format!(
+        "no node responds over {name}: this nameserver may have lost its own {name} connectivity ({evidence})"
+    );
+    Some((summary, since))
 }
 
 fn targets(snapshot: &Snapshot) -> impl Iterator<Item = &TargetState> {

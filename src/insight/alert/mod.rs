@@ -35,5 +35,6 @@ pub mod state;
 pub mod template;
 pub mod term;
 pub mod timing;
+pub mod unlocated;
 pub mod viewers;
 mod written;

@@ -1,19 +1,18 @@
 //! What viewers notice of a condition.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::condition::{Identity, Kind, Label};
 use super::overridden;
 use crate::health::verdict::Verdict;
-use crate::places::cluster::{ClusterId, OverrideKind};
-use crate::serving::plan::Group;
+use crate::places::cluster::{ClusterId, Family, OverrideKind};
+use crate::serving::plan::{ChoiceKey, Group, Placed, Route};
 use crate::serving::snapshot::Snapshot;
 use crate::serving::snapshot::written::NamesDown;
-use crate::steering::choose::{Reason, Standing, choose, last_resort};
+use crate::steering::choose::{NoCluster, Reason, Standing, choose};
 use crate::steering::kinds::RankedList;
-use crate::steering::service::AllDown;
 
 /// What viewers notice, the least first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,6 +33,8 @@ pub enum Viewers {
     Farther,
     /// Viewers get one cluster, then another, then the first again.
     ToAndFro,
+    /// IPv6 is down: only viewers without IPv4 cannot connect.
+    Ipv4Only,
     /// Viewers may get nodes that operators had taken out.
     TakenOut,
     /// Viewers get full nodes.
@@ -48,6 +49,8 @@ pub enum Viewers {
     SomeDead,
     /// Some viewers get no answer, since rules allow them no other nodes.
     SomeUnanswered,
+    /// IPv4 is down: viewers without IPv6 cannot connect.
+    Ipv6Only,
     /// Viewers get no answer by way of a validating resolver.
     Untrusted,
     /// Viewers get dead nodes.
@@ -57,7 +60,7 @@ pub enum Viewers {
 }
 
 impl Viewers {
-    const ALL: [(Viewers, &str); 17] = [
+    const ALL: [(Viewers, &str); 19] = [
         (Viewers::Nothing, "notice nothing"),
         (Viewers::Expiring, "cannot connect once it has expired"),
         (Viewers::Differently, "get other answers from other nameservers"),
@@ -65,6 +68,7 @@ impl Viewers {
         (Viewers::PerhapsFarther, "may be sent farther"),
         (Viewers::Farther, "are sent farther"),
         (Viewers::ToAndFro, "are sent to and fro"),
+        (Viewers::Ipv4Only, "can connect only over IPv4"),
         (Viewers::TakenOut, "may get nodes that operators had taken out"),
         (Viewers::Crowded, "may see streams stall"),
         (Viewers::PerhapsDead, "may get dead addresses"),
@@ -72,6 +76,7 @@ impl Viewers {
         (Viewers::PerhapsNothing, "may get no answer"),
         (Viewers::SomeDead, "of some networks get dead addresses"),
         (Viewers::SomeUnanswered, "of some networks get no answer"),
+        (Viewers::Ipv6Only, "can connect only over IPv6"),
         (Viewers::Untrusted, "get no answer if their resolvers validate"),
         (Viewers::Dead, "get dead addresses"),
         (Viewers::Unanswered, "get no answer"),
@@ -80,6 +85,14 @@ impl Viewers {
     /// What viewers notice, in words that follow `viewers`.
     pub fn words(self) -> &'static str {
         Viewers::ALL[self as usize].1
+    }
+
+    /// What viewers notice if this address family is down and the other one works.
+    fn without_family(family: Family) -> Viewers {
+        match family {
+            Family::V4 => Viewers::Ipv6Only,
+            Family::V6 => Viewers::Ipv4Only,
+        }
     }
 
     /// Whether all viewers get answers that lead to nodes which are up.
@@ -150,7 +163,8 @@ impl<'s> Served<'s> {
         let inventory = &self.snapshot.plan.inventory;
         let groups = self.snapshot.plan.groups.iter().zip(&self.groups);
         let unserved = groups.filter(|(group, viewers)| {
-            !viewers.are_served() && group.candidates.iter().any(|id| *inventory.cluster(*id).key == *key)
+            **viewers >= Viewers::Ipv4Only
+                && group.candidates.iter().any(|id| *inventory.cluster(*id).key == *key)
         });
         unserved.map(|(_, viewers)| *viewers).max().unwrap_or(Viewers::Farther)
     }
@@ -169,6 +183,7 @@ impl<'s> Served<'s> {
             Kind::AllDown => self.service(label(Label::Service), label(Label::Family)),
             Kind::NamesDown => match self.names_down(label(Label::Zone), label(Label::Family)) {
                 Some(down) if down.is_unanswered => Viewers::Unanswered,
+                Some(down) if down.has_other_family => Viewers::without_family(down.route.family),
                 _ => Viewers::Dead,
             },
             Kind::AllOverridden => overridden::viewers(self, self.snapshot, label(Label::Verdict)),
@@ -191,7 +206,8 @@ impl<'s> Served<'s> {
             Kind::StateLost if matches!(label(Label::File), "overrides.json" | "failbacks.json") => {
                 Viewers::TakenOut
             }
-            Kind::DatabaseTooOld
+            Kind::ClientsUnlocated
+            | Kind::DatabaseTooOld
             | Kind::MeasurementsTooOld
             | Kind::SourceUnusable
             | Kind::ExpectationBroken => Viewers::PerhapsFarther,
@@ -234,24 +250,24 @@ fn of_group(snapshot: &Snapshot, number: usize) -> Viewers {
     let group = &plan.groups[number];
     let pool = |id: ClusterId| snapshot.pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
     let lists = &plan.maps[usize::from(group.map)].mapped.lists;
-    let unserved = || lists.iter().filter(|list| choose(&list.clusters, 0, 0, pool).is_none());
+    let unserved = || lists.iter().zip(0..).filter(|(list, _)| choose(&list.clusters, 0, 0, pool).is_none());
     let is_up = |id: &ClusterId| pool(*id).standing == Standing::Up;
     if group.candidates.iter().all(is_up) || unserved().next().is_none() {
         return of_held_up(snapshot, group);
     }
-    let mut wishes: Vec<AllDown> = Vec::new();
-    for route in plan.routes.iter().filter(|route| usize::from(route.group) == number) {
-        if !wishes.contains(&route.all_down) {
-            wishes.push(route.all_down);
-        }
-    }
-    let of_list = |list: &RankedList| {
-        let wishes = wishes.iter().map(|all_down| match last_resort(&list.clusters, *all_down, pool) {
-            None => Viewers::Unanswered,
-            Some(choice) if choice.reason == Reason::Fallback => Viewers::Farther,
-            Some(_) => Viewers::Dead,
-        });
-        wishes.max().unwrap_or(Viewers::Dead)
+    let routes = plan.routes.iter().filter(|route| usize::from(route.group) == number);
+    let routes: HashMap<ChoiceKey, &Route> = routes.map(|route| (plan.choice_key(route), route)).collect();
+    let of_list = |(list, number): (&RankedList, u32)| {
+        let placed = Placed { list, number, slot: 0, scope: 0, tile_bits: 0 };
+        let each =
+            routes.values().map(|route| match snapshot.choose_among(&snapshot.pools, route, &placed) {
+                Err(NoCluster::AllDown) => Viewers::Unanswered,
+                Ok(choice) if choice.reason == Reason::Fallback => Viewers::Farther,
+                Ok(choice) if choice.reason == Reason::ServeAll => Viewers::Dead,
+                // The only other choice is that of a CNAME, which leads to a cluster where the other family works.
+                Ok(_) | Err(NoCluster::FamilyDown) => Viewers::without_family(route.family),
+            });
+        each.max().unwrap_or(Viewers::Dead)
     };
     match unserved().map(of_list).max().unwrap_or_default() {
         // Other clusters are up, but rules keep these viewers from them.

@@ -19,7 +19,7 @@ use crate::serving::impact::ground::KnownBy;
 use crate::serving::plan::{Placed, Plan, Route};
 use crate::serving::publisher::Publisher;
 use crate::serving::snapshot::Snapshot;
-use crate::steering::choose::{Choice, Reason};
+use crate::steering::choose::{Choice, NoCluster, Reason};
 use crate::steering::client::Whose;
 use crate::steering::rules::From;
 use crate::steering::slots::SLOTS;
@@ -86,7 +86,7 @@ struct Given {
     share: f64,
     /// The address of one of these clients.
     example: IpAddr,
-    choice: Option<Choice>,
+    choice: Result<Choice, NoCluster>,
     /// The slots of these clients.
     slots: std::ops::Range<u8>,
 }
@@ -157,7 +157,7 @@ impl Judge<'_> {
     ) -> Option<(String, IpAddr)> {
         let cluster = |choice: Choice| self.plan.inventory.cluster(choice.cluster);
         let is_wanted = |given: &&Given| {
-            let lives = given.choice.filter(|choice| choice.reason != Reason::ServeAll);
+            let lives = given.choice.ok().filter(|choice| choice.reason != Reason::ServeAll);
             lives.is_some_and(|choice| wanted.iter().any(|of| of.reaches(cluster(choice))))
         };
         let (right, wrong): (Vec<_>, Vec<_>) = given.iter().partition(is_wanted);
@@ -167,11 +167,11 @@ impl Judge<'_> {
             return None;
         }
         let gets = match most.choice {
-            None => "SERVFAIL".to_owned(),
-            Some(choice) if choice.reason == Reason::ServeAll => {
+            Err(cause) => cause.word().to_uppercase(),
+            Ok(choice) if choice.reason == Reason::ServeAll => {
                 format!("dead nodes of `{}`", cluster(choice).key)
             }
-            Some(choice) => format!("`{}`", cluster(choice).key),
+            Ok(choice) => format!("`{}`", cluster(choice).key),
         };
         let (client, wanted) = (subnet_of(most.example), listed(wanted));
         let what = match (given.len(), expectation.share) {
@@ -191,7 +191,7 @@ impl Judge<'_> {
     /// Explains why one client gets its answer.
     fn explained(&self, of: &Expectation, route: &Route, world: &Snapshot, client: IpAddr) -> Explanation {
         let (subnet, resolver) = asking(of.known_by, client);
-        let address = self.plan.client(route, subnet.as_ref(), resolver).address;
+        let address = self.plan.located_address(route, subnet.as_ref(), resolver);
         let vicinity = self.places.map(|places| Vicinity::new(address, places, |_| Vec::new()));
         explain(
             world,
@@ -214,7 +214,7 @@ fn other_addresses(
 ) -> Option<(String, IpAddr)> {
     let (mut all, mut other) = (BTreeSet::new(), None);
     for of in given {
-        let Some(choice) = of.choice else { continue };
+        let Ok(choice) = of.choice else { continue };
         for slot in of.slots.clone() {
             let whose = Whose::Subnet { before: 0, least: 0 };
             let set = addresses(world.addresses(route, &choice, slot, whose, 0).octets(), route.family);
@@ -225,8 +225,8 @@ fn other_addresses(
         }
     }
     if all == *wanted {
-        let unanswered = given.iter().find(|of| of.choice.is_none())?;
-        return Some((format!("{} gets SERVFAIL", subnet_of(unanswered.example)), unanswered.example));
+        let (cause, example) = given.iter().find_map(|of| Some((of.choice.err()?, of.example)))?;
+        return Some((format!("{} gets {}", subnet_of(example), cause.word().to_uppercase()), example));
     }
     let example = other.or(given.first().map(|given| given.example))?;
     let words =

@@ -20,7 +20,7 @@ use crate::places::geo::sources::Known;
 use crate::places::geo::vicinity::{Patch, Vicinity};
 use crate::serving::plan::{Placed, Plan, Route};
 use crate::serving::snapshot::Snapshot;
-use crate::steering::choose::Choice;
+use crate::steering::choose::{Choice, NoCluster};
 use crate::steering::client::{Client, Whose};
 use crate::steering::rank::{Ranking, rank};
 use crate::steering::ranker::Basis;
@@ -60,7 +60,7 @@ pub struct Explanation {
     pub scope: u8,
     /// The reason for that scope.
     pub scope_why: String,
-    /// The cluster that answers; `None`: SERVFAIL.
+    /// The cluster that answers; `None`: SERVFAIL or NODATA, as `reason` says.
     pub cluster: Option<String>,
     /// The reason for that cluster: `first`, `next`, …
     pub reason: &'static str,
@@ -103,20 +103,31 @@ pub fn explain(
     let policy = &plan.policies[usize::from(service.policy.0)];
     let client = plan.client(route, subnet, peer);
     let placed = plan.place(route, &client);
-    let choice = snapshot.choose(route, &placed);
+    let locating_resolver = plan.locating_resolver(route, &client);
+    let outcome = snapshot.choose(route, &placed);
+    let choice = outcome.ok();
     let set = choice.map(|choice| snapshot.addresses_for(route, &choice, &placed, client.whose, 0));
     let followed = beside.vicinity.map(|vicinity| {
         let having = |id: &ClusterId| plan.inventory.cluster(*id).has(route.family);
         let candidates: Vec<_> = policy.clusters.iter().copied().filter(having).collect();
         let rank = |patch: &Patch, address| rank(policy, &candidates, &plan.inventory, &patch.place, address);
-        followed(vicinity, &client, policy, &plan.maps[usize::from(route.map)].mapped, rank)
+        followed(
+            vicinity,
+            &locating_resolver.unwrap_or(client),
+            policy,
+            &plan.maps[usize::from(route.map)].mapped,
+            rank,
+        )
     });
     let (patch, ranking) = followed.as_ref().map(|followed| (followed.patch, &followed.ranking)).unzip();
     let way = |id: ClusterId| {
         let way = beside.ways.get(usize::from(id.0)).and_then(|ways| ways[route.family as usize]);
         policy.quality.zip(way).map(|(quality, measure)| ListedWay { quality, measure })
     };
-    let ttl_s = set.map_or(0, |set| set.ttl_s(route.ttl_s, now));
+    let ttl_s = match outcome {
+        Err(NoCluster::FamilyDown) => plan.family_down_ttl_s(route),
+        _ => set.map_or(0, |set| set.ttl_s(route.ttl_s, now)),
+    };
     let alias = plan.alias_of(route.service);
     let target = alias.zip(choice).and_then(|(alias, choice)| alias.target(choice.cluster));
     let share = plan.share_of(route, &client).map(|(part, group)| {
@@ -129,7 +140,12 @@ pub fn explain(
         share: share.unwrap_or_default(),
         target: target.map(ToString::to_string),
         policy: policy.key.to_string(),
-        client: whose(&client, subnet, policy, plan.distrusts_subnets_of(peer)),
+        client: match locating_resolver {
+            Some(resolver) => {
+                format!("{}, the resolver's: the client subnet has no known location", resolver.address)
+            }
+            None => whose(&client, subnet, policy, plan.distrusts_subnets_of(peer)),
+        },
         follows: followed.as_ref().map(|followed| followed.why.clone()).unwrap_or_default(),
         known: patch.map(|patch| patch.known.iter().map(source_text).collect()).unwrap_or_default(),
         place: patch.map(|patch| place_text(&patch.place)).unwrap_or_default(),
@@ -142,10 +158,10 @@ pub fn explain(
         scope: if subnet.is_some() { placed.scope } else { 0 },
         scope_why: scope_why(&client, subnet, &placed),
         cluster: choice.map(|choice| plan.inventory.cluster(choice.cluster).key.to_string()),
-        reason: choice.map_or("servfail", |choice| choice.reason.word()),
+        reason: outcome.map_or_else(NoCluster::word, |choice| choice.reason.word()),
         answer: set.map(|set| addresses(set.octets(), route.family)).unwrap_or_default(),
         ttl_s,
-        ttl_why: ttl_why(route, ttl_s, choice),
+        ttl_why: ttl_why(route, ttl_s, outcome),
     }
 }
 
@@ -244,13 +260,14 @@ fn scope_why(client: &Client, subnet: Option<&Subnet>, placed: &Placed<'_>) -> S
     }
 }
 
-fn ttl_why(route: &Route, ttl_s: u32, choice: Option<Choice>) -> String {
-    match choice {
-        None => "nothing to keep".into(),
-        Some(_) if ttl_s < route.ttl_s => {
+fn ttl_why(route: &Route, ttl_s: u32, outcome: Result<Choice, NoCluster>) -> String {
+    match outcome {
+        Err(NoCluster::AllDown) => "nothing to keep".into(),
+        Err(NoCluster::FamilyDown) => "short, so that clients notice a recovery soon".into(),
+        Ok(_) if ttl_s < route.ttl_s => {
             format!("in doubt: decided within {ttl_s} s (else {} s)", route.ttl_s)
         }
-        Some(_) => "the service's".into(),
+        Ok(_) => "the service's".into(),
     }
 }
 
@@ -310,7 +327,7 @@ impl Explanation {
         let list = list.collect::<Vec<_>>().join(", ") + &and_more(self.list.len(), SHORT_LIST, "");
         let addresses = self.answer.iter().map(IpAddr::to_string);
         let answer: Vec<_> = self.target.iter().cloned().chain(addresses).collect();
-        let cluster = self.cluster.as_deref().unwrap_or("servfail");
+        let cluster = self.cluster.as_deref().unwrap_or(self.reason);
         let mut lines = vec![format!("client {}", self.client)];
         if !self.follows.is_empty() {
             lines.push(format!("follows {}", self.follows));
@@ -434,6 +451,9 @@ impl fmt::Display for Explanation {
         writeln!(f, "scope    {} ({})", self.scope, self.scope_why)?;
         match &self.cluster {
             Some(cluster) => writeln!(f, "answer   {cluster} ({})", self.reason)?,
+            None if self.reason == NoCluster::FamilyDown.word() => {
+                writeln!(f, "answer   NODATA: this address family is down, so clients use the other one")?;
+            }
             None => writeln!(f, "answer   SERVFAIL: all down")?,
         }
         if let Some(target) = &self.target {

@@ -141,9 +141,9 @@ pub struct MoveKey {
     pub from: String,
     /// Why `from` does not get the clients.
     pub why: PassedOver,
-    /// The cluster that the clients get; `None`: SERVFAIL.
+    /// The cluster that the clients get; `None`: they get no address.
     pub to: Option<String>,
-    /// What the clients get: `answered`, `dead nodes` or `servfail`.
+    /// What the clients get: `answered`, `dead nodes`, `nodata` (only the other address family works) or `servfail`.
     pub gets: String,
     /// A cluster that the clients prefer to `to` and that could serve them.
     pub idle: Option<IdleCluster>,

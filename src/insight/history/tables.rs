@@ -85,7 +85,8 @@ fn findings(story: &Story) -> Vec<String> {
         (!moves.is_empty())
             .then(|| format!("Viewers of {from} {what}, for {} in all.", lasted(covered(&moves, story))))
     };
-    all.extend(moved(|key| key.gets != "answered", "got DEAD NODES OR NO ANSWER"));
+    all.extend(moved(|key| !matches!(&*key.gets, "answered" | "nodata"), "got DEAD NODES OR NO ANSWER"));
+    all.extend(moved(|key| key.gets == "nodata", "could use only one address family"));
     all.extend(moved(|key| key.gets == "answered", "were sent to other clusters"));
     all.extend(moved(|key| key.idle.is_some(), "were far away although a nearer cluster worked"));
     all.extend(story.moves.is_empty().then(|| "No viewer was sent to another cluster.".into()));
@@ -239,6 +240,7 @@ impl Teller<'_> {
         let to = match (&first.key.to, &*first.key.gets) {
             (Some(to), "answered") => to.clone(),
             (Some(to), _) => format!("DEAD NODES of {to}"),
+            (None, "nodata") => "the other address family (NODATA)".into(),
             (None, _) => "NO ANSWER".into(),
         };
         let cells = vec![

@@ -42,7 +42,7 @@ const DATABASES: &str = "databases.json";
 const MAP: &str = "map";
 const PLACES: &str = "places";
 /// The first octets of a map's file; the last one is the version of the format.
-const MAGIC: [u8; 8] = *b"steermp\x02";
+const MAGIC: [u8; 8] = *b"steermp\x03";
 /// The first octets of a file of places; the last one is the version of the format.
 const MAGIC_OF_PLACES: [u8; 8] = *b"steerpl\x01";
 /// How many octets at the end of a database are checked for changes. Its metadata, with the build time, is there.

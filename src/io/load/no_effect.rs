@@ -150,7 +150,7 @@ fn least_weight(cluster: &Cluster, node: usize, kind: &PoolKind) -> Option<u32> 
     Some(most)
 }
 
-/// Warns of services whose clients get SERVFAIL whatever probes find, because overrides in the files keep all their clusters down.
+/// Warns of services whose clients get no address whatever probes find, because overrides in the files keep all their clusters down.
 fn unanswered(plan: &Arc<Plan>, at: &WrittenAt, issues: &mut Vec<Issue>) {
     let is_held = |cluster: &Cluster| {
         let of_nodes = cluster.nodes.iter().filter_map(|node| node.pinned.as_ref());
@@ -166,17 +166,17 @@ fn unanswered(plan: &Arc<Plan>, at: &WrittenAt, issues: &mut Vec<Issue>) {
         let lists = &plan.maps[usize::from(route.map)].mapped.lists;
         let is_lost = |(list, number): &(&RankedList, u32)| {
             let placed = Placed { list, number: *number, slot: 0, scope: 0, tile_bits: 0 };
-            snapshot.choose(route, &placed).is_none()
+            snapshot.choose(route, &placed).is_err()
         };
         let lost = || lists.iter().zip(0..).filter(is_lost).count();
-        let lost = *known.entry((route.map, route.kind, route.all_down)).or_insert_with(lost);
+        let lost = *known.entry(plan.choice_key(route)).or_insert_with(lost);
         let Some(service_at) = at.services.get(route.service.0 as usize) else { continue };
         if lost == 0 || !route.steers() || !reported.insert(route.service) {
             continue;
         }
         let whose = if lost == lists.len() { "the" } else { "some" };
         let what = format!(
-            "{whose} clients of `{}` get SERVFAIL for {}: overrides in the files keep all of their clusters down",
+            "{whose} clients of `{}` get no address for {}: overrides in the files keep all of their clusters down",
             service.owner,
             route.family.rtype()
         );

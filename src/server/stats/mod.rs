@@ -29,6 +29,7 @@ use crate::insight::alert::file_faults::FileFault;
 use crate::insight::alert::followed::Followed;
 use crate::insight::alert::signing::ZoneFault;
 use crate::insight::alert::standing::Dated;
+use crate::insight::alert::unlocated::AnswerCounts;
 use crate::io::admin::events::Events;
 use crate::io::dnstap;
 use crate::io::load::geography::Sources;
@@ -327,6 +328,14 @@ impl Stats {
     /// Adds the connection counts of another thread.
     pub fn streams(&self, counts: &Arc<Counts>) {
         locked(&self.streams).push(Arc::clone(counts));
+    }
+
+    /// The numbers of steered answers, and of those without a known location.
+    pub fn answer_counts(&self) -> AnswerCounts {
+        let tallies = locked(&self.tallies);
+        let [located, unlocated] =
+            [0, 1].map(|at| tallies.iter().map(|tally| tally.by_location[at].count()).sum::<u64>());
+        AnswerCounts { steered: located + unlocated, unlocated }
     }
 
     /// How many questions the cold lane refused.

@@ -3,8 +3,9 @@
 use super::asking::Asking;
 use super::body::{Body, FIXED, Fixed, Head};
 use super::gathered;
+use super::outage::all_down;
 use super::respond::has_subnet;
-use super::steered::{all_down, trouble_of};
+use super::steered::trouble_of;
 use super::worker::Steered;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::Header;
@@ -27,7 +28,7 @@ pub(super) fn answer(
     let route = plan.route(alias.route);
     let (client, placed) = asking.place(route);
     let pools = snapshot.pools_for(route, &placed);
-    let choice = snapshot.choose_among(pools, route, &placed);
+    let choice = snapshot.choose_among(pools, route, &placed).ok();
     let Some((choice, target)) = choice.and_then(|choice| Some((choice, alias.target(choice.cluster)?)))
     else {
         return Body { scope: placed.scope, zone: route.zone, ..all_down(query) };
@@ -36,7 +37,7 @@ pub(super) fn answer(
     let (ttl_s, rdata) = (set.ttl_s(route.ttl_s, now.instant), target.octets());
     let fixed = Fixed { owner: head.owner, rtype: rtype::CNAME, ttl_s, rdata_len: rdata.len() as u16 };
     let (at, end) = (head.at + FIXED, head.at + FIXED + rdata.len());
-    let steered = Steered::of(plan, route, choice);
+    let steered = Steered::of(plan, route, &placed, choice);
     let header = Header::new(rcode::NOERROR).authoritative();
     let error = trouble_of(choice.reason);
     let body = |end, header| Body {
@@ -67,7 +68,11 @@ pub(super) fn answer(
             let head = Head { at: end, answers: head.answers + 1, owner };
             let gathered = Gathered { route, home: Some(choice.cluster) };
             let all = gathered::answer(asking, buf, gathered, head, turns);
-            Body { steered: Some(steered), error, ..all }
+            Body {
+                steered: Some(steered),
+                error: if all.is_family_down() { all.error } else { error },
+                ..all
+            }
         }
     }
 }

@@ -6,8 +6,9 @@ use std::net::IpAddr;
 use super::asking::Asking;
 use super::body::{Body, Fixed, Head, Page};
 use super::dnskey::dnskey;
+use super::outage::all_down;
 use super::proven::proven;
-use super::steered::{all_down, trouble_of};
+use super::steered::trouble_of;
 use super::worker::Steered;
 use super::{alias, dynamic, gathered};
 use crate::dns::wire::query::rcode;
@@ -43,7 +44,7 @@ impl<'s> Side<'s> {
     fn of(asking: &Asking<'s>, route: &'s Route, home: Option<ClusterId>) -> Side<'s> {
         let (client, placed) = asking.place(route);
         let pools = asking.snapshot.pools_for(route, &placed);
-        let choice = asking.snapshot.choose_at(home, pools, route, &placed);
+        let choice = asking.snapshot.choose_at(home, pools, route, &placed).ok();
         Side { route, placed, whose: client.whose, choice }
     }
 
@@ -56,6 +57,14 @@ impl<'s> Side<'s> {
             _ => return None,
         };
         Some(snapshot.addresses_for(self.route, &choice, &self.placed, self.whose, turn))
+    }
+
+    /// Whether a node may be in answers of this family: it is in rotation, or its cluster answers for lack of a healthy one.
+    fn offers(&self, snapshot: &Snapshot, id: ClusterId, node: usize) -> bool {
+        let live = &snapshot.pools_for(self.route, &self.placed)[usize::from(id.0)].pools
+            [usize::from(self.route.kind)];
+        let is_chosen = self.choice.is_some_and(|choice| choice.cluster == id);
+        live.slots[node] > 0 || is_chosen && live.slots.iter().all(|slots| *slots == 0)
     }
 
     /// Whether a cluster is on the list, up, and open for the client's slot.
@@ -139,7 +148,7 @@ pub(super) fn answer(
         Some((answers, additionals)) => (page.at, header.with_counts(head.answers + answers, 0, additionals)),
         None => (query.question_end, header.truncated()),
     };
-    let steered = each().next().map(|side| Steered::of(plan, side.route, choice));
+    let steered = each().next().map(|side| Steered::of(plan, side.route, &side.placed, choice));
     let error = trouble_of(choice.reason);
     Body { end, header, extended: 0, scope, steered, zone: bound.zone, error }
 }
@@ -246,7 +255,11 @@ fn put_nodes(
     }
     let (end, mut additionals) = (page.at, 0);
     for &(target, id, node) in &named[..answers] {
-        for address in &plan.inventory.cluster(id).nodes[node].addresses {
+        // Like the hints of HTTPS records, these leave out a family in which the node is down.
+        let is_offered = |address: &&Address| {
+            sides[Family::of(address.ip) as usize].as_ref().is_none_or(|side| side.offers(snapshot, id, node))
+        };
+        for address in plan.inventory.cluster(id).nodes[node].addresses.iter().filter(is_offered) {
             let owner = (0xc000 | target as u16).to_be_bytes();
             let fixed = match Family::of(address.ip) {
                 Family::V4 => Fixed { owner, rtype: rtype::A, ..fixed },

@@ -76,6 +76,7 @@ pub(super) fn sign(
             Some(asked.of_dynamic(buf, limit, body))
         }
         _ if !asked.wants() => None,
+        _ if body.is_family_down() => None,
         (0, 1) => asked.denied(buf, limit, body),
         (_, 0) => asked.given(buf, limit, body),
         _ => None,
@@ -268,11 +269,7 @@ impl<'q> Asked<'q> {
         apex: [u8; 2],
         page: &mut Page<'_>,
     ) -> Result<Option<u16>, Missing> {
-        let record = || {
-            let (owner, rdata) = (signed.denial.owner(link), signed.denial.rdata(link).into());
-            Some(Record { owner, rtype: signed.denial.rtype(), ttl_s: signed.denial.ttl_s, rdata })
-        };
-        let piece = self.piece(signed, Some(link), 0, record)?;
+        let piece = self.piece(signed, Some(link), 0, || Some(signed.denial.record(link)))?;
         let Some(piece) = piece.as_ref() else { return Err(Missing) };
         let at = page.at;
         let is_near = !piece.labels.is_empty() && at <= POINTER_REACH;

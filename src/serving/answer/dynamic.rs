@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use super::asking::Asking;
 use super::body::{Body, Fixed, Head, Page};
+use super::outage::without_addresses;
 use super::respond::templated;
-use super::steered::{all_down, put_addresses, trouble_of};
+use super::steered::{put_addresses, trouble_of};
 use super::trouble;
 use super::worker::Steered;
 use crate::dns::dynamic::write::{Write, Writer};
@@ -156,8 +157,15 @@ fn steer(
     let next = &mut turns[route.family as usize];
     let turn = *next;
     *next = turn.wrapping_add(1);
-    let Some(picked) = snapshot.pick(route, holding, &placed, client.whose, turn) else {
-        return Body { scope: placed.scope, ..all_down(query) };
+    let picked = match snapshot.pick(route, holding, &placed, client.whose, turn) {
+        Ok(picked) => picked,
+        Err(cause) => {
+            let page = Page { buf, at: head.at, limit: room.records };
+            return Body {
+                scope: placed.scope,
+                ..without_addresses(snapshot, query, page, head, route, cause)
+            };
+        }
     };
     let (mut octets, mut len) = ([0; 16 * ANSWERS_MAX], 0);
     let mut add = |address: &[u8]| {
@@ -186,6 +194,6 @@ fn steer(
         None => (query.question_end, header.truncated()),
     };
     let (steered, error) =
-        (Some(Steered::of(&snapshot.plan, route, picked.choice)), trouble_of(picked.choice.reason));
+        (Some(Steered::of(&snapshot.plan, route, &placed, picked.choice)), trouble_of(picked.choice.reason));
     Body { scope: placed.scope, steered, error, ..Body::unsteered(end, header) }
 }

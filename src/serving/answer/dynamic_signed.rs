@@ -6,6 +6,7 @@ use super::rewritten::Sections;
 use crate::dns::dnssec::signer::{Covered, Missing};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::compile::{ANY_RDATA, ANY_TTL_S};
+use crate::dns::zone::denial::without_type;
 use crate::dns::zone::record::{Record, rtype};
 use crate::serving::dynamic::zone::{DynamicZone, Matched};
 
@@ -31,6 +32,8 @@ impl Asked<'_> {
         let source = if encloser == 0 { name.clone() } else { Name::from_wire(&wildcard).ok_or(Missing)? };
         let has_records = holding.is_some_and(|holding| holding.has_records()) || name == *zone.origin();
         let mut sections = Sections::default();
+        let family_down_ttl_s = body.is_family_down().then(|| set[0].ttl_s);
+        let own_link = family_down_ttl_s.and_then(|_| zone.link(source.octets(), signed.denial.ttl_s));
         // RFC 4035 §3.1.3.3, RFC 5155 §7.2.6: an answer by a wildcard proves that the name itself does not exist.
         let mut proven: Vec<&[u8]> = (encloser > 0).then_some(closer).into_iter().collect();
         if header.answers() > 0 {
@@ -52,6 +55,10 @@ impl Asked<'_> {
             .filter(|_| self.wants())
             .filter_map(|name| zone.link(name, signed.denial.ttl_s))
         {
+            let link = match family_down_ttl_s.filter(|_| own_link.as_ref() == Some(&link)) {
+                Some(ttl_s) => Record { ttl_s, ..without_type(link, qtype) },
+                None => link,
+            };
             if !sections.authority.contains(&link) {
                 let (owner, ttl_s) = (link.owner.clone(), link.ttl_s);
                 sections.authority.extend(self.with_rrsigs(signed, vec![link], &owner, ttl_s)?);

@@ -1,8 +1,9 @@
 //! Addresses of several clusters in one answer (`spread_answers`), and those of a name that steerdns made for a cluster.
 
 use super::asking::Asking;
-use super::body::{Body, Fixed, Head};
-use super::steered::{all_down, put_addresses, trouble_of};
+use super::body::{Body, Fixed, Head, Page};
+use super::outage::without_addresses;
+use super::steered::{put_addresses, trouble_of};
 use super::worker::Steered;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::Header;
@@ -31,8 +32,15 @@ pub(super) fn answer(
     let turn = *next;
     *next = turn.wrapping_add(1);
     let pools = snapshot.pools_for(route, &placed);
-    let Some(choice) = snapshot.choose_at(gathered.home, pools, route, &placed) else {
-        return Body { scope: placed.scope, zone: route.zone, ..all_down(query) };
+    let choice = match snapshot.choose_at(gathered.home, pools, route, &placed) {
+        Ok(choice) => choice,
+        Err(cause) => {
+            let page = Page { buf, at: head.at, limit: room.records };
+            return Body {
+                scope: placed.scope,
+                ..without_addresses(snapshot, query, page, head, route, cause)
+            };
+        }
     };
     let (mut chosen, mut count) = ([choice; CLUSTERS_MAX], 1);
     let wanted = usize::from(plan.services[route.service.0 as usize].spread_answers).min(CLUSTERS_MAX);
@@ -68,7 +76,7 @@ pub(super) fn answer(
         None => (query.question_end, header.truncated()),
     };
     // The CNAME that led here was counted already.
-    let steered = gathered.home.is_none().then(|| Steered::of(plan, route, choice));
+    let steered = gathered.home.is_none().then(|| Steered::of(plan, route, &placed, choice));
     let error = trouble_of(choice.reason);
     Body { end, header, extended: 0, scope: placed.scope, steered, zone: route.zone, error }
 }

@@ -16,6 +16,7 @@ mod gathered;
 pub mod limit;
 pub mod line;
 mod odd;
+mod outage;
 mod proven;
 pub mod recent;
 mod renamed;

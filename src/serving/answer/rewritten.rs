@@ -15,7 +15,7 @@ use crate::dns::wire::suffixes::Suffixes;
 use crate::dns::zone::challenge;
 use crate::dns::zone::compile::{ANY_RDATA, ANY_TTL_S};
 use crate::dns::zone::content::{Row, octets};
-use crate::dns::zone::denial::LinkId;
+use crate::dns::zone::denial::{LinkId, without_type};
 use crate::dns::zone::lookup::Found;
 use crate::dns::zone::record::{Record, rtype};
 use crate::serving::plan::{Bound, Plan};
@@ -58,9 +58,16 @@ impl<'q> Asked<'q> {
             return Ok(as_it_is);
         }
         for (zone, link) in std::mem::take(&mut sections.proofs) {
-            if let Some(signed) = self.signed(zone) {
-                sections.authority.extend(self.proof(signed, link)?);
+            let Some(signed) = self.signed(zone) else { continue };
+            let mut proof = signed.denial.record(link);
+            if let Some(soa) = authority.first().filter(|_| body.is_family_down() && zone == body.zone) {
+                let source = signed.denial.source(&last).map(|(wildcard, _)| wildcard);
+                if signed.denial.link(source.as_ref().unwrap_or(&last).octets()) == Some(link) {
+                    proof = Record { ttl_s: soa.ttl_s, ..without_type(proof, self.query.qtype) };
+                }
             }
+            let rrsigs = self.rrsigs(signed, std::slice::from_ref(&proof), None)?;
+            sections.authority.extend([proof].into_iter().chain(rrsigs));
         }
         // Only a referral's additional records are needed.
         if authority.first().is_some_and(|record| record.rtype == rtype::NS) {
@@ -164,14 +171,6 @@ impl<'q> Asked<'q> {
         into.answer.extend((rtype == self.query.qtype).then_some(record).into_iter().chain(rrsigs));
         proof.into_iter().filter(|_| self.wants()).for_each(|link| into.prove(zone, link));
         Ok(true)
-    }
-
-    /// The NSEC or NSEC3 record of a link, with its signatures.
-    fn proof(&self, signed: Signed<'_>, link: LinkId) -> Result<Vec<Record>, Missing> {
-        let (owner, rdata) = (signed.denial.owner(link), signed.denial.rdata(link).into());
-        let proof = Record { owner, rtype: signed.denial.rtype(), ttl_s: signed.denial.ttl_s, rdata };
-        let rrsigs = self.rrsigs(signed, std::slice::from_ref(&proof), None)?;
-        Ok([proof].into_iter().chain(rrsigs).collect())
     }
 
     /// The RRSIG records of an RRset, which a wildcard may have given its name. None for a client that does not want them.

@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use super::body::{Body, FIXED, Fixed, Head};
+use super::body::{Body, FIXED, Fixed, Head, Page};
+use super::outage::without_addresses;
 use super::trouble;
 use super::worker::{Now, Steered};
 use crate::dns::wire::edns::ExtendedError;
@@ -37,8 +38,15 @@ pub(super) fn steer(
     let turn = *next;
     *next = turn.wrapping_add(1);
     let pools = snapshot.pools_for(route, &placed);
-    let Some(choice) = snapshot.choose_among(pools, route, &placed) else {
-        return Body { scope: placed.scope, zone: route.zone, ..all_down(query) };
+    let choice = match snapshot.choose_among(pools, route, &placed) {
+        Ok(choice) => choice,
+        Err(cause) => {
+            let page = Page { buf, at: head.at, limit };
+            return Body {
+                scope: placed.scope,
+                ..without_addresses(snapshot, query, page, head, route, cause)
+            };
+        }
     };
     let set = snapshot.addresses_among(pools, route, &choice, (placed.slot, client.whose, turn));
     let header = Header::new(rcode::NOERROR).authoritative();
@@ -59,15 +67,9 @@ pub(super) fn steer(
         Some((end, addresses)) => (end, header.with_counts(head.answers + addresses, 0, 0)),
         None => (query.question_end, header.truncated()),
     };
-    let steered = Steered::of(plan, route, choice);
+    let steered = Steered::of(plan, route, &placed, choice);
     let error = trouble_of(choice.reason);
     Body { end, header, extended: 0, scope: placed.scope, steered: Some(steered), zone: route.zone, error }
-}
-
-/// The answer where all nodes are down and the service is set to SERVFAIL.
-#[cold]
-pub(super) fn all_down(query: &Query) -> Body {
-    Body::bare(query, rcode::SERVFAIL).because(&trouble::ALL_DOWN)
 }
 
 /// The extended error that belongs to a reason for choosing a cluster.

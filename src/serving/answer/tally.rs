@@ -86,6 +86,8 @@ counters! {
         Truncated: "steerdns_dns_truncated_total", "Answers with TC set: the client asks again over TCP.";
         // `Path::counts` adds up `Tally::scopes` for it; its own counter stays zero.
         Ecs: "steerdns_ecs_requests_total", "Queries answered that told a client subnet (ECS).";
+        // Taken from `Tally::by_location`; its own counter stays zero.
+        Unlocated: "steerdns_unlocated_answers_total", "Steered answers for which neither the client subnet nor the resolver had a known location.";
         Dropped: "steerdns_dns_dropped_total", "Packets that got no answer, since they are no queries.";
         Limited: "steerdns_rate_limited_total", "Queries beyond what their network gets: no answer.";
         Slipped: "steerdns_rate_slipped_total", "Queries beyond what their network gets: an empty answer.";
@@ -114,6 +116,8 @@ pub struct Tally {
     /// Answers to queries with a client subnet, by its family and the answer's scope.
     pub(super) scopes: Box<[[Counter; SCOPES]; 2]>,
     lane_full: Counter,
+    /// Steered answers with a known location, and those without one.
+    pub by_location: [Counter; 2],
     pub(super) steered: Box<[[Counter; Reason::ALL.len()]; COUNTS]>,
     /// Where steered queries came from.
     pub recent: Recent,
@@ -144,6 +148,7 @@ impl Tally {
             counts: Default::default(),
             scopes: Box::new(std::array::from_fn(|_| std::array::from_fn(|_| Counter::default()))),
             lane_full: Counter::default(),
+            by_location: Default::default(),
             steered: table(),
             recent: Recent::default(),
         }
@@ -165,7 +170,8 @@ impl Tally {
         if let Some(sender) = fact.sender {
             self.counts[QueryCount::KnownSender as usize + sender as usize].bump();
         }
-        if let Some(Steered { counted, reason, .. }) = fact.steered {
+        if let Some(Steered { counted, reason, is_unlocated, .. }) = fact.steered {
+            self.by_location[usize::from(is_unlocated)].bump();
             self.steered[usize::from(counted.0) % COUNTS][reason as usize].bump();
         }
     }

@@ -24,6 +24,7 @@ impl Path {
         let mut counts = sums(&self.0, |tally| &tally.counts);
         let scopes = [0, 1].map(|family| sums(&self.0, |tally| &tally.scopes[family]));
         counts[QueryCount::Ecs as usize] = scopes.as_flattened().iter().sum();
+        counts[QueryCount::Unlocated as usize] = sums(&self.0, |tally| &tally.by_location)[1];
         counts
     }
 
@@ -166,7 +167,7 @@ mod tests {
 
     fn steered(counted: u16, reason: Reason) -> Fact {
         let (cluster, counted) = (ClusterId(0), CountId(counted));
-        let steered = Steered { service: ServiceId(0), cluster, counted, reason };
+        let steered = Steered { service: ServiceId(0), cluster, counted, reason, is_unlocated: false };
         Fact { steered: Some(steered), ..fact(1, 0) }
     }
 

@@ -19,6 +19,9 @@ pub(super) static FALLBACK: ExtendedError =
     ExtendedError { code: OTHER, text: "all nodes of the policy are down: the fallback is answered" };
 /// All nodes are down, and the service is set to SERVFAIL.
 pub(super) static ALL_DOWN: ExtendedError = ExtendedError { code: OTHER, text: "all nodes are down" };
+/// All addresses of the queried family are down, and the other family works.
+pub(super) static FAMILY_DOWN: ExtendedError =
+    ExtendedError { code: OTHER, text: "all nodes are down in this address family; use the other one" };
 /// The zone is to be signed, but its keys cannot be read.
 pub(super) static NO_KEYS: ExtendedError =
     ExtendedError { code: OTHER, text: "the keys of this zone cannot be read" };

@@ -12,7 +12,7 @@ use crate::dns::wire::name::Name;
 use crate::dns::wire::query::{self, Query, Reject};
 use crate::places::cluster::{ClusterId, CountId};
 use crate::serving::plan::served::ZoneCount;
-use crate::serving::plan::{Plan, Route};
+use crate::serving::plan::{Placed, Plan, Route};
 use crate::steering::choose::{Choice, Reason};
 use crate::steering::service::ServiceId;
 
@@ -215,17 +215,20 @@ pub struct Steered {
     pub counted: CountId,
     /// Why that cluster was chosen.
     pub reason: Reason,
+    /// Whether the client got the default order of clusters, because neither it nor its resolver has a known location.
+    pub is_unlocated: bool,
 }
 
 impl Steered {
     /// The choice of a cluster on a route.
     #[inline(always)]
-    pub(super) fn of(plan: &Plan, route: &Route, choice: Choice) -> Steered {
+    pub(super) fn of(plan: &Plan, route: &Route, placed: &Placed<'_>, choice: Choice) -> Steered {
         Steered {
             service: route.service,
             cluster: choice.cluster,
             counted: plan.counted[route.counted_at as usize + usize::from(choice.cluster.0)],
             reason: choice.reason,
+            is_unlocated: placed.list.is_unlocated,
         }
     }
 }

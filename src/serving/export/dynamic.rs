@@ -8,11 +8,13 @@ use super::signed::Signed;
 use super::{UNKNOWN, newer, of_files};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::content::Content;
+use crate::dns::zone::denial::without_type;
 use crate::dns::zone::edition::{Edition, with_serial};
 use crate::dns::zone::record::{Record, rtype};
 use crate::serving::answer::dynamic::steered_route;
 use crate::serving::dynamic::zone::DynamicZone;
 use crate::serving::snapshot::Snapshot;
+use crate::steering::choose::NoCluster;
 use crate::steering::deal::members;
 
 /// Makes the records of a dynamic zone's names.
@@ -50,15 +52,22 @@ impl Rows<'_> {
                 .extend(set.rdatas.iter().map(|rdata| record(set.subject.rtype, set.ttl_s, rdata.clone())));
         }
         let plan = &*self.snapshots[0].plan;
+        let mut types_down = Vec::new();
         for rtype in [rtype::A, rtype::AAAA] {
             let Some(route) = steered_route(plan, self.number, holding, rtype) else { continue };
             let route = plan.route(route);
             let client = plan.client(route, None, UNKNOWN);
             let placed = plan.place(route, &client);
-            let picked =
-                self.snapshots.iter().find_map(|of| of.pick(route, holding, &placed, client.whose, 0));
+            let mut picks = self.snapshots.iter().map(|of| of.pick(route, holding, &placed, client.whose, 0));
+            let picked = picks.find(|picked| !matches!(picked, Err(NoCluster::AllDown)));
             let addresses: Vec<IpAddr> = match picked {
-                Some(picked) => members(picked.members).map(|at| picked.addresses[usize::from(at)]).collect(),
+                Some(Err(_)) => {
+                    types_down.push(rtype);
+                    continue;
+                }
+                Some(Ok(picked)) => {
+                    members(picked.members).map(|at| picked.addresses[usize::from(at)]).collect()
+                }
                 // A rule keeps this client from all clusters that wrote the name. The name must exist all the same.
                 None => holding
                     .steered
@@ -74,7 +83,8 @@ impl Rows<'_> {
             }));
         }
         let signed = self.signed.as_ref().filter(|_| self.zone.has_link(name));
-        records.extend(signed.and_then(|signed| self.zone.link(name.octets(), signed.link_ttl_s())));
+        let link = signed.and_then(|signed| self.zone.link(name.octets(), signed.link_ttl_s()));
+        records.extend(link.map(|link| types_down.into_iter().fold(link, without_type)));
     }
 }
 

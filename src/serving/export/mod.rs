@@ -169,7 +169,8 @@ fn of_files<'s>(
         for &rtype in types {
             let answer = [snapshot, all_up].iter().find_map(|snapshot| {
                 let answer = ask(snapshot, &mut buf, owner, rtype, now)?;
-                (!answer.is_empty()).then_some(answer)
+                // NODATA for an address type means that this family is down, and the other one works.
+                (!answer.is_empty() || matches!(rtype, rtype::A | rtype::AAAA)).then_some(answer)
             });
             let answer = answer.into_iter().flatten();
             records.extend(answer.map(|rdata| Record { owner: owner.clone(), rtype, ttl_s: *ttl_s, rdata }));

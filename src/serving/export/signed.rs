@@ -1,12 +1,15 @@
 //! The records that a signed zone has beside its data: RRSIG, and NSEC or NSEC3.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use crate::dns::dnssec::signer::{Covered, ZoneSigner};
 use crate::dns::zone::content::Content;
-use crate::dns::zone::denial::Denial;
+use crate::dns::zone::denial::{Denial, LinkId, without_type};
 use crate::dns::zone::record::{Record, rtype};
 use crate::serving::snapshot::Snapshot;
+
+const ADDRESS_TYPES: [u16; 2] = [rtype::A, rtype::AAAA];
 
 /// What signs a zone for its secondaries.
 pub(super) struct Signed<'s> {
@@ -25,11 +28,16 @@ impl<'s> Signed<'s> {
 
     /// All records of the zone but the SOA, with their signatures and that of `soa`, which must have its new serial.
     pub(super) fn content(&self, soa: &Record, records: Vec<Record>) -> Content {
-        let proofs = self.denial.links().map(|link| Record {
-            owner: self.denial.owner(link),
-            rtype: self.denial.rtype(),
-            ttl_s: self.denial.ttl_s,
-            rdata: self.denial.rdata(link).into(),
+        let present: HashSet<(Option<LinkId>, u16)> = records
+            .iter()
+            .filter(|record| ADDRESS_TYPES.contains(&record.rtype))
+            .map(|record| (self.denial.link(record.owner.octets()), record.rtype))
+            .collect();
+        // An address family that is down has no records, so its type must leave the proof too.
+        let proofs = self.denial.links().map(|link| {
+            let is_missing =
+                |rtype: &u16| self.denial.has(link, *rtype) && !present.contains(&(Some(link), *rtype));
+            ADDRESS_TYPES.into_iter().filter(is_missing).fold(self.denial.record(link), without_type)
         });
         let mut records: Vec<Record> = records.into_iter().chain(proofs).collect();
         records.push(soa.clone());

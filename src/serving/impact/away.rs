@@ -65,7 +65,7 @@ impl Audience {
     pub fn all(plan: &Plan) -> Vec<Audience> {
         let (mut all, mut known) = (Vec::new(), HashMap::new());
         for route in plan.routes.iter().filter(|route| route.steers()) {
-            let at = *known.entry((route.map, route.kind, route.all_down)).or_insert_with(|| {
+            let at = *known.entry(plan.choice_key(route)).or_insert_with(|| {
                 all.push(Audience { route: *route, services: Vec::new(), others: 0 });
                 all.len() - 1
             });
@@ -82,7 +82,7 @@ impl Audience {
         let lists = snapshot.plan.maps[usize::from(self.route.map)].mapped.lists.iter().zip(0..);
         let dead = lists.filter_map(|list| match chosen(snapshot, &self.route, list, 0).0 {
             Seat::Dead(cluster) => Some(cluster),
-            Seat::At(_) | Seat::Nothing => None,
+            Seat::At(_) | Seat::OtherFamily | Seat::Nothing => None,
         });
         dead.collect()
     }
@@ -97,9 +97,9 @@ pub struct Away {
     pub from: ClusterId,
     /// Why `from` does not get the clients.
     pub why: PassedOver,
-    /// The cluster that the clients get; `None`: SERVFAIL.
+    /// The cluster that the clients get; `None`: they get no address.
     pub to: Option<ClusterId>,
-    /// What the clients get: `answered`, `dead nodes` or `servfail`.
+    /// What the clients get: `answered`, `dead nodes`, `nodata` (only the other address family works) or `servfail`.
     pub gets: &'static str,
     /// The best cluster that the clients prefer to `to` and that could serve them, with why it does not.
     pub idle: Option<(ClusterId, PassedOver)>,

@@ -75,7 +75,7 @@ fn clients(
     let gets = |subnet: Option<&Subnet>| {
         let client = plan.client(route, subnet, resolver);
         let placed = plan.place(route, &client);
-        let choice = snapshot.choose(route, &placed)?;
+        let choice = snapshot.choose(route, &placed).ok()?;
         let turns =
             if matches!(client.whose, Whose::Subnet { .. }) || route.sticky { 1 } else { u32::from(SLOTS) };
         let holds = |turn| {
@@ -154,7 +154,7 @@ pub fn left<'s>(before: &'s Snapshot, after: &Snapshot) -> Vec<&'s Route> {
         if !route.steers() {
             continue;
         }
-        let alike = (route.map, route.kind, format!("{:?}", route.all_down));
+        let alike = before.plan.choice_key(route);
         if *judged.entry(alike).or_insert_with(|| loses(route)) {
             left.push(route);
         }

@@ -152,7 +152,8 @@ mod tests {
 
     /// Two lists: list 1 begins at 32.0.0.0 (and 3000::), list 0 has everything before.
     fn mapped(spread: Spread) -> Mapped {
-        let list = RankedList { clusters: [ClusterId(0)].into(), costs_ms: [0.0].into() };
+        let list =
+            RankedList { clusters: [ClusterId(0)].into(), costs_ms: [0.0].into(), ..RankedList::default() };
         let v4 = PrefixMap::new([(0, 0), (v4([32, 0, 0, 0]), 1)], 24);
         let v6 = PrefixMap::new([(0, 0), (0x3000 << 48, 1)], 56);
         let lists = vec![list.clone(), list];

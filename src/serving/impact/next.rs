@@ -39,7 +39,7 @@ pub fn next(before: &Snapshot, after: &Snapshot) -> Next {
     for route in &plan.routes {
         let service = &plan.services[route.service.0 as usize];
         if route.steers() {
-            let key = (route.map, route.kind, route.all_down);
+            let key = plan.choice_key(route);
             alike.entry(key).or_insert((route, 0.0)).1 += service.demand;
         }
     }

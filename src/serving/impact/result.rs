@@ -61,7 +61,7 @@ pub struct Affected {
     pub moved: Part,
     /// The moves between clusters, the largest first.
     pub moves: Vec<Move>,
-    /// Clients who now get SERVFAIL or the addresses of dead nodes, but did not before.
+    /// Clients who now get no address or those of dead nodes, but did not before.
     pub unanswered: Part,
     /// What the services answer when all nodes are down: `serve-all`, `servfail` or `fallback to …`.
     pub all_down: String,
@@ -91,7 +91,7 @@ pub struct Move {
     pub from: Option<String>,
     /// The new cluster; `null`: the clients get no answer.
     pub to: Option<String>,
-    /// What the clients get: `answered`, `dead nodes` or `servfail`.
+    /// What the clients get: `answered`, `dead nodes`, `nodata` (only the other address family works) or `servfail`.
     pub gets: &'static str,
     /// The share of clients who make this move.
     #[serde(flatten)]

@@ -6,7 +6,7 @@ use super::ground::{Ground, Share};
 use crate::places::cluster::{Cluster, ClusterId};
 use crate::serving::plan::{Placed, Route};
 use crate::serving::snapshot::Snapshot;
-use crate::steering::choose::{Choice, Reason};
+use crate::steering::choose::{Choice, NoCluster, Reason};
 use crate::steering::client::Whose;
 use crate::steering::kinds::RankedList;
 use crate::steering::slots::SLOTS;
@@ -18,6 +18,8 @@ pub(super) enum Seat<C = ClusterId> {
     At(C),
     /// Nodes of this cluster, although all are down: the client cannot connect.
     Dead(C),
+    /// NODATA: the client can connect only over the other address family.
+    OtherFamily,
     /// SERVFAIL.
     Nothing,
 }
@@ -28,6 +30,7 @@ impl<C> Seat<C> {
         match self {
             Seat::At(cluster) => Seat::At(name(cluster)),
             Seat::Dead(cluster) => Seat::Dead(name(cluster)),
+            Seat::OtherFamily => Seat::OtherFamily,
             Seat::Nothing => Seat::Nothing,
         }
     }
@@ -36,7 +39,7 @@ impl<C> Seat<C> {
     pub(super) fn cluster(self) -> Option<C> {
         match self {
             Seat::At(cluster) | Seat::Dead(cluster) => Some(cluster),
-            Seat::Nothing => None,
+            Seat::OtherFamily | Seat::Nothing => None,
         }
     }
 
@@ -45,7 +48,8 @@ impl<C> Seat<C> {
         match self {
             Seat::At(_) => "answered",
             Seat::Dead(_) => "dead nodes",
-            Seat::Nothing => "servfail",
+            Seat::OtherFamily => NoCluster::FamilyDown.word(),
+            Seat::Nothing => NoCluster::AllDown.word(),
         }
     }
 }
@@ -60,11 +64,12 @@ pub(super) fn chosen(
     let placed = Placed { list, number, slot, scope: 0, tile_bits: 0 };
     let choice = snapshot.choose(route, &placed);
     let seat = match choice {
-        None => Seat::Nothing,
-        Some(Choice { cluster, reason: Reason::ServeAll }) => Seat::Dead(cluster),
-        Some(Choice { cluster, .. }) => Seat::At(cluster),
+        Err(NoCluster::FamilyDown) => Seat::OtherFamily,
+        Err(NoCluster::AllDown) => Seat::Nothing,
+        Ok(Choice { cluster, reason: Reason::ServeAll }) => Seat::Dead(cluster),
+        Ok(Choice { cluster, .. }) => Seat::At(cluster),
     };
-    (seat, choice)
+    (seat, choice.ok())
 }
 
 /// Determines who answers the slots of lists. Chooses only once for a list where all slots agree.

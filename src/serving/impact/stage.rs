@@ -11,7 +11,7 @@ use super::result::{Affected, Carried, Impact, NodeShare, Part, Queries, Sums, T
 use super::seats::{Chooser, Seat, Seats, Served, node_shares};
 use crate::places::cluster::{ClusterId, Family};
 use crate::places::geo::places::Places;
-use crate::serving::plan::{Map, Route};
+use crate::serving::plan::{ChoiceKey, Map, Route};
 use crate::serving::snapshot::Snapshot;
 use crate::steering::choose::Standing;
 use crate::steering::service::AllDown;
@@ -94,7 +94,7 @@ impl<'s> Stage<'s> {
         let mut grounds: HashMap<(u16, bool), Arc<Ground>> = HashMap::new();
         let mut groups: Vec<Group<'s>> = Vec::new();
         let mut answered = 0;
-        let mut alike: HashMap<(u16, u16, bool), Vec<usize>> = HashMap::new();
+        let mut alike: HashMap<(ChoiceKey, bool), usize> = HashMap::new();
         for route in &plan.routes {
             let service = &plan.services[route.service.0 as usize];
             // Skips routes that choose no cluster: the name of a cluster fixes it, or a CNAME has chosen it already.
@@ -102,13 +102,12 @@ impl<'s> Stage<'s> {
                 continue;
             }
             answered += 1;
-            let candidates = alike.entry((route.map, route.kind, route.sticky)).or_default();
-            if let Some(&at) = candidates.iter().find(|at| groups[**at].route.all_down == route.all_down) {
+            let at = *alike.entry((plan.choice_key(route), route.sticky)).or_insert(groups.len());
+            if at < groups.len() {
                 groups[at].names.push(service.owner.to_string());
                 groups[at].demand += service.demand;
                 continue;
             }
-            candidates.push(groups.len());
             let ground = grounds.entry((route.map, route.ecs)).or_insert_with(|| {
                 let by = if route.ecs { KnownBy::Subnets } else { KnownBy::Resolvers };
                 let map = &plan.maps[usize::from(route.map)];

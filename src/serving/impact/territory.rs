@@ -33,7 +33,7 @@ pub struct Territory {
     pub queries: u64,
     /// The policy's clusters that have addresses of the family, in file order.
     pub clusters: Vec<Served>,
-    /// The share of clients who get SERVFAIL.
+    /// The share of clients who get no address.
     pub unanswered: f64,
     /// The share of clients who get dead nodes, since all are down.
     pub dead: f64,
@@ -94,7 +94,7 @@ type By = BTreeMap<Option<ClusterId>, f64>;
 #[derive(Clone, Default)]
 struct Sum {
     by: By,
-    /// The clients who get SERVFAIL.
+    /// The clients who get no address.
     unanswered: f64,
     /// The clients who get dead nodes.
     dead: f64,
@@ -244,7 +244,7 @@ fn seated(snapshot: &Snapshot, route: &Route, (list, number): (&RankedList, u32)
                 seated.dead += slot_share;
                 None
             }
-            Seat::Nothing => {
+            Seat::OtherFamily | Seat::Nothing => {
                 seated.unanswered += slot_share;
                 None
             }

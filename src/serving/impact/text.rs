@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use super::result::{Affected, Carried, Impact, Move, Part, Queries, Spread, Thinned};
 use crate::base::markdown::sentence;
+use crate::steering::choose::NoCluster;
 
 /// The most names of services to list; the rest is only counted.
 const NAMES: usize = 4;
@@ -166,7 +167,12 @@ fn changes(out: &mut String, affected: &Affected) {
     }
     if affected.unanswered.share > 0.0 {
         let (share, said) = (share(&affected.unanswered), &affected.all_down);
-        let _ = writeln!(out, "  UNANSWERED  {share} (all_down: {said})");
+        let _ = match others.iter().all(|of| of.gets == NoCluster::FamilyDown.word()) {
+            true => {
+                writeln!(out, "  UNANSWERED  {share} (empty answer: clients use the other address family)")
+            }
+            false => writeln!(out, "  UNANSWERED  {share} (all_down: {said})"),
+        };
     }
     for of in others {
         let _ = writeln!(out, "              {}", moving(of));

@@ -29,7 +29,7 @@ use crate::dns::zone::compile::TooLargeSet;
 use crate::dns::zone::denial::Proof;
 use crate::dns::zone::edition::{Edition, serial_of};
 use crate::dns::zone::lookup::Zones;
-use crate::dns::zone::record::rtype;
+use crate::dns::zone::record::{negative_ttl_s, rtype};
 use crate::dns::zone::tree::{BindingId, RouteId, SteeredName, Way, ZoneRecords};
 use crate::health::check::Check;
 use crate::health::doubt::Distrust;
@@ -165,7 +165,22 @@ pub struct Route {
     pub sticky: bool,
     /// What the service answers when all nodes are down.
     pub all_down: AllDown,
+    /// The service's route in the other address family, if it has one.
+    pub other_family: Option<RouteId>,
 }
+
+/// Everything about a route that its choice of a cluster depends on: routes with equal keys choose alike for each client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ChoiceKey {
+    /// The map and the kind of pool.
+    own: (u16, u16),
+    /// The same for the other address family.
+    other_family: Option<(u16, u16)>,
+    all_down: AllDown,
+}
+
+/// The longest negative TTL for an address family that is down, in seconds. It bounds how long clients miss a recovery.
+const FAMILY_DOWN_TTL_S: u32 = 5;
 
 /// What a route decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -256,6 +271,20 @@ impl Plan {
     #[inline]
     pub fn route(&self, id: RouteId) -> &Route {
         &self.routes[id.0 as usize]
+    }
+
+    /// The key under which the choices of a route can be cached.
+    pub fn choice_key(&self, route: &Route) -> ChoiceKey {
+        let inputs = |route: &Route| (route.map, route.kind);
+        let other_family = route.other_family.map(|id| inputs(self.route(id)));
+        ChoiceKey { own: inputs(route), other_family, all_down: route.all_down }
+    }
+
+    /// The TTL of the NODATA answer for a route whose address family is down.
+    pub fn family_down_ttl_s(&self, route: &Route) -> u32 {
+        let soa = self.served[route.zone as usize].soa.as_ref();
+        let of_zone = soa.map_or(0, |soa| negative_ttl_s(soa.ttl_s, &soa.rdata));
+        FAMILY_DOWN_TTL_S.min(route.ttl_s).min(of_zone)
     }
 
     /// The binding of an id.
@@ -366,6 +395,7 @@ impl Plan {
             served.push(ServedZone {
                 origin: zone.origin,
                 serial,
+                soa: soa.cloned(),
                 records: if wanted { zone.records.clone().into() } else { [].into() },
                 steered: steered.iter().map(SteeredName::of_types).collect(),
                 secondaries: zone.secondaries,

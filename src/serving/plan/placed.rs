@@ -4,7 +4,8 @@ use std::net::IpAddr;
 
 use super::{Plan, Route};
 use crate::dns::wire::edns::Subnet;
-use crate::steering::client::{Client, Whose};
+use crate::steering::client::{Client, Whose, plain};
+use crate::steering::compile::{Mapped, Tile};
 use crate::steering::kinds::RankedList;
 use crate::steering::shares::ShareGroup;
 use crate::steering::slots;
@@ -67,7 +68,9 @@ impl Plan {
                     IpAddr::V4(v4) => slots::slot_v4(v4.into(), tile.scope),
                     IpAddr::V6(v6) => slots::slot_v6((u128::from(v6) >> 64) as u64, tile.scope),
                 };
-                let number = mapped.list_for(tile.list, || slots::part(client.address, tile.scope));
+                let number = mapped.list_for(list_of_subnet(mapped, tile, client.peer), || {
+                    slots::part(client.address, tile.scope)
+                });
                 Placed {
                     list: &mapped.lists[number as usize],
                     number,
@@ -79,6 +82,20 @@ impl Plan {
         }
     }
 
+    /// The resolver as the client, if its location is used because the client subnet has none.
+    pub fn locating_resolver(&self, route: &Route, client: &Client) -> Option<Client> {
+        let mapped = &self.maps[usize::from(route.map)].mapped;
+        let tile = matches!(client.whose, Whose::Subnet { .. }).then(|| mapped.tile(client.address))?;
+        let resolver = Client { address: plain(client.peer), whose: Whose::Resolver, peer: client.peer };
+        (list_of_subnet(mapped, tile, client.peer) != tile.list).then_some(resolver)
+    }
+
+    /// The address whose location determines the ranked list for a query.
+    pub fn located_address(&self, route: &Route, subnet: Option<&Subnet>, peer: IpAddr) -> IpAddr {
+        let client = self.client(route, subnet, peer);
+        self.locating_resolver(route, &client).unwrap_or(client).address
+    }
+
     /// The part of a client, 0..1000, and the group of clusters that it gets first; `None` where no share applies.
     pub fn share_of(&self, route: &Route, client: &Client) -> Option<(u16, &ShareGroup)> {
         let mapped = &self.maps[usize::from(route.map)].mapped;
@@ -86,7 +103,7 @@ impl Plan {
         let (list, part) = match client.whose {
             Whose::Subnet { .. } => {
                 let tile = mapped.tile(client.address);
-                (tile.list, slots::part(client.address, tile.scope))
+                (list_of_subnet(mapped, tile, client.peer), slots::part(client.address, tile.scope))
             }
             _ => (mapped.list_of_resolver(client.address), slots::part_of_resolver(client.address)),
         };
@@ -94,4 +111,21 @@ impl Plan {
         let policy = &self.policies[usize::from(self.services[route.service.0 as usize].policy.0)];
         Some((part, policy.shares.get(share)?.group(part)?))
     }
+}
+
+/// The ranked list of a client subnet: its tile's, or the resolver's if only the resolver has a known location. Slot, share and scope
+/// still follow the subnet, so that the clients of a large resolver stay spread over the nodes.
+#[inline]
+fn list_of_subnet(mapped: &Mapped, tile: Tile, peer: IpAddr) -> u32 {
+    if mapped.lists[tile.list as usize].is_unlocated {
+        located_list(mapped, peer).unwrap_or(tile.list)
+    } else {
+        tile.list
+    }
+}
+
+/// The ranked list of a resolver; `None` if it has no known location.
+#[cold]
+fn located_list(mapped: &Mapped, peer: IpAddr) -> Option<u32> {
+    Some(mapped.list_of_resolver(plain(peer))).filter(|list| !mapped.lists[*list as usize].is_unlocated)
 }

@@ -135,6 +135,7 @@ impl Router<'_> {
             map: place_of(&mut self.wanted, wanted),
             sticky: service.sticky,
             all_down: service.all_down,
+            other_family: None,
         })
     }
 }

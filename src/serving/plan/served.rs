@@ -28,6 +28,8 @@ pub struct ServedZone {
     pub origin: Name,
     /// The serial in the zone's file.
     pub serial: u32,
+    /// The SOA record in the zone's file.
+    pub soa: Option<Record>,
     /// Who may transfer the zone, and who gets a NOTIFY.
     pub secondaries: Secondaries,
     /// How the zone is signed; `None`: it is not.

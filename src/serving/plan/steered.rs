@@ -77,6 +77,10 @@ impl Layout<'_> {
             self.routes.push(self.router.route(id, zone, &service, family)?);
             Some(RouteId(self.routes.len() as u32 - 1))
         });
+        if let [Some(a), Some(aaaa)] = routes {
+            self.routes[a.0 as usize].other_family = Some(aaaa);
+            self.routes[aaaa.0 as usize].other_family = Some(a);
+        }
         let bind = |(owner, rtype, form, next): (Name, u16, Form, u8)| {
             let binding = Binding { service: id, form, next };
             let origin = origin.octets().into();

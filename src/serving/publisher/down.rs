@@ -9,6 +9,7 @@ use super::Publisher;
 use super::news::AllDownNews;
 use crate::dns::wire::name::Name;
 use crate::health::check::probing;
+use crate::health::rounds::Isolation;
 use crate::health::verdict::Verdict;
 use crate::places::cluster::{ClusterId, Family};
 use crate::serving::plan::{Group, Plan};
@@ -87,6 +88,13 @@ impl Publisher {
             facts.collect::<Option<Vec<T>>>()?.into_iter().min()
         };
         plan.groups.iter().map(|group| if known.is_empty() { None } else { least(group) }).collect()
+    }
+
+    /// For each address family, whether this server's health checks prove nothing about it. In a fleet, the votes of the other
+    /// nameservers settle a mere suspicion.
+    pub(super) fn isolated(&self) -> [bool; 2] {
+        let is_alone = self.fleet.council.voices.is_empty();
+        self.isolation.map(|own| own == Isolation::Confirmed || own == Isolation::Suspected && is_alone)
     }
 
     /// For each group, whether recovered clusters wait for the others. Empty: none does.

@@ -37,7 +37,7 @@ use crate::health::failback::Failbacks;
 use crate::health::known::Kept;
 use crate::health::note::Note;
 use crate::health::overrides::{KeptOverride, LiveOverrides, OverrideChange, Reach};
-use crate::health::rounds::{List, Report};
+use crate::health::rounds::{Isolation, List, Report};
 use crate::health::target::{Aim, Target, TargetId};
 use crate::health::wall_clock::ClockStep;
 use crate::places::cluster::{ClusterId, OverrideKind};
@@ -97,6 +97,8 @@ pub struct Publisher {
     doubting: Option<Instant>,
     /// Why probes cannot leave this server, if it distrusts its network for that.
     no_way: Option<Arc<NoWay>>,
+    /// For each address family, whether this server may have lost its own connectivity.
+    isolation: [Isolation; 2],
     pools: Vec<Arc<ClusterPools>>,
     /// The targets of each cluster, which are consecutive.
     targets: Vec<Range<u32>>,
@@ -158,6 +160,7 @@ impl Publisher {
             coming: None,
             doubting: None,
             no_way: None,
+            isolation: Default::default(),
             pools: Vec::new(),
             targets: Vec::new(),
             all_down: Vec::new(),
@@ -262,6 +265,7 @@ impl Publisher {
             dynamic: Arc::clone(&self.dynamic),
             doubting,
             no_way: self.no_way.clone(),
+            isolated: self.isolated(),
             overrides,
             scheduled,
             expired,

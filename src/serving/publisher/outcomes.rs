@@ -44,7 +44,8 @@ impl Publisher {
             self.dirty.extend(self.plan.inventory.ids());
             self.changed = true;
         }
-        (self.doubting, self.no_way) = (report.doubting, report.no_way);
+        self.changed |= self.isolation != report.isolation;
+        (self.doubting, self.no_way, self.isolation) = (report.doubting, report.no_way, report.isolation);
         self.news.turned.extend(report.turned);
         self.news.doubts.extend(report.doubts);
         self.news.buried.extend(report.buried);

@@ -99,6 +99,7 @@ impl Publisher {
             overrides: self.overrides.standing().cloned().collect(),
             doubting: self.doubting,
             no_way: self.no_way.clone(),
+            isolated: self.isolated(),
             bends: Arc::clone(&self.bends),
             proofs: Arc::clone(&self.proofs),
             dynamic: Arc::clone(&self.dynamic),

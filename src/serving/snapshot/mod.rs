@@ -1,5 +1,6 @@
 //! The Snapshot: a Plan with the health of one instant.
 
+mod outage;
 pub mod written;
 
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 
+use self::outage::Outage;
 use crate::dns::dnssec::signer::Signing;
 use crate::dns::zone::challenge::Proofs;
 use crate::dns::zone::edition::Edition;
@@ -21,11 +23,12 @@ use crate::health::verdict::{DatedVerdict, Verdict};
 use crate::places::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, Family, Node};
 use crate::serving::dynamic::DynamicZones;
 use crate::serving::plan::parts::Commit;
-use crate::serving::plan::{Placed, Plan, Route};
+use crate::serving::plan::{Placed, Plan, Role, Route};
 use crate::steering::bend::Bends;
-use crate::steering::choose::{self, Choice, Pool, Reason, Standing};
+use crate::steering::choose::{self, Choice, NoCluster, Pool, Reason, Standing};
 use crate::steering::client::Whose;
 use crate::steering::grades::Grades;
+use crate::steering::kinds::RankedList;
 use crate::steering::sets::{AddressSet, SlotSets};
 use crate::steering::slots::SLOTS;
 
@@ -145,6 +148,9 @@ pub struct Snapshot {
     pub doubting: Option<Instant>,
     /// Why probes cannot leave this server, if it distrusts its network for that reason.
     pub no_way: Option<Arc<NoWay>>,
+    /// For each address family, whether this server may have lost its own connectivity to the nodes, so that its health checks
+    /// prove nothing about them.
+    pub isolated: [bool; 2],
     /// Overrides in force, the newest last.
     pub overrides: Vec<Arc<LiveOverride>>,
     /// Overrides that begin later, the next one first.
@@ -211,49 +217,87 @@ impl Snapshot {
         self.edition(zone).map_or_else(of_file, |edition| edition.serial())
     }
 
-    /// Chooses the cluster that answers a client; `None`: SERVFAIL.
+    /// Chooses the cluster that answers a client.
+    ///
+    /// # Errors
+    /// The client gets no address.
     #[inline]
-    pub fn choose(&self, route: &Route, placed: &Placed<'_>) -> Option<Choice> {
+    pub fn choose(&self, route: &Route, placed: &Placed<'_>) -> Result<Choice, NoCluster> {
         self.choose_among(self.pools_for(route, placed), route, placed)
     }
 
     /// [`Snapshot::choose`] where the client's pools are known: see [`Snapshot::pools_for`].
+    ///
+    /// # Errors
+    /// The client gets no address.
     #[inline]
     pub fn choose_among(
         &self,
         pools: &[Arc<ClusterPools>],
         route: &Route,
         placed: &Placed<'_>,
-    ) -> Option<Choice> {
-        let pool = |cluster: ClusterId| pools[usize::from(cluster.0)].pools[usize::from(route.kind)].pool;
+    ) -> Result<Choice, NoCluster> {
         let (list, first) = self.list(route, placed);
-        match choose::choose(list, first, placed.slot, pool) {
-            Some(choice) if self.returning.is_empty() => Some(choice),
-            Some(choice) => Some(self.waiting(route, list, pool).unwrap_or(choice)),
-            None => choose::last_resort(list, route.all_down, pool),
+        match choose::choose(list, first, placed.slot, |id| pool_in(pools, route, id)) {
+            Some(choice) if self.returning.is_empty() => Ok(choice),
+            choice => self.choose_around_outage(pools, route, placed.list, list, choice),
+        }
+    }
+
+    /// Slow path of [`Snapshot::choose_among`]: no cluster of the client is usable, or some service has just recovered.
+    #[cold]
+    fn choose_around_outage(
+        &self,
+        pools: &[Arc<ClusterPools>],
+        route: &Route,
+        ranked: &RankedList,
+        list: &[ClusterId],
+        usual: Option<Choice>,
+    ) -> Result<Choice, NoCluster> {
+        let pool = |route: &Route, id| pool_in(pools, route, id);
+        let outage = Outage { snapshot: self, route, ranked, list, pool };
+        match usual {
+            Some(choice) => Ok(outage.choice_during_recovery().unwrap_or(choice)),
+            None if route.role == Role::Alias => outage.alias_choice(),
+            None => outage.address_choice(),
         }
     }
 
     /// [`Snapshot::choose_among`] for a name that steerdns made for the cluster `home`: that cluster while it is up,
     /// else the client's next one with nodes of its own, since a CNAME that a cache still has may lead there.
+    ///
+    /// # Errors
+    /// The client gets no address.
     pub fn choose_at(
         &self,
         home: Option<ClusterId>,
         pools: &[Arc<ClusterPools>],
         route: &Route,
         placed: &Placed<'_>,
-    ) -> Option<Choice> {
+    ) -> Result<Choice, NoCluster> {
         let Some(home) = home else { return self.choose_among(pools, route, placed) };
-        let pool = |id: ClusterId| match self.plan.inventory.cluster(id).target {
+        let pool = |route: &Route, id: ClusterId| match self.plan.inventory.cluster(id).target {
             Some(_) => Pool { open: 0, standing: Standing::Withdrawn },
-            None => pools[usize::from(id.0)].pools[usize::from(route.kind)].pool,
+            None => pool_in(pools, route, id),
         };
-        if pool(home).standing == Standing::Up {
-            return Some(Choice { cluster: home, reason: Reason::First });
+        if pool(route, home).standing == Standing::Up {
+            return Ok(Choice { cluster: home, reason: Reason::First });
         }
+        self.choose_by(route, placed, pool)
+    }
+
+    /// Chooses a cluster for an address answer, given the pool of each cluster on this route and on that of the other family.
+    fn choose_by(
+        &self,
+        route: &Route,
+        placed: &Placed<'_>,
+        pool: impl Fn(&Route, ClusterId) -> Pool,
+    ) -> Result<Choice, NoCluster> {
         let (list, first) = self.list(route, placed);
-        let chosen = choose::choose(list, first, placed.slot, pool);
-        chosen.or_else(|| choose::last_resort(list, route.all_down, pool))
+        match choose::choose(list, first, placed.slot, |id| pool(route, id)) {
+            Some(choice) => Ok(choice),
+            None => Outage { snapshot: self, route, ranked: placed.list, list, pool }.address_choice(),
+        }
     }
 
     /// Whether a cluster has nodes of its own, is up, and is open for the client's slot.
@@ -266,14 +310,6 @@ impl Snapshot {
     ) -> bool {
         let pool = pools[usize::from(cluster.0)].pools[usize::from(route.kind)].pool;
         self.plan.inventory.cluster(cluster).target.is_none() && pool.takes(placed.slot)
-    }
-
-    /// The choice while recovered clusters wait for those that are still down: the one made during the outage. `None`:
-    /// the usual choice holds.
-    #[cold]
-    fn waiting(&self, route: &Route, list: &[ClusterId], pool: impl Fn(ClusterId) -> Pool) -> Option<Choice> {
-        let is_returning = self.returning.get(usize::from(route.group)).copied().unwrap_or_default();
-        is_returning.then(|| choose::last_resort(list, route.all_down, pool))?
     }
 
     /// The client's clusters in their current order, best first, and the rank at which the choice begins.
@@ -352,6 +388,12 @@ impl Snapshot {
     pub fn pool(&self, cluster: ClusterId, route: &Route) -> &LivePool {
         &self.pools[usize::from(cluster.0)].pools[usize::from(route.kind)]
     }
+}
+
+/// The pool of a cluster on a route.
+#[inline]
+fn pool_in(pools: &[Arc<ClusterPools>], route: &Route, cluster: ClusterId) -> Pool {
+    pools[usize::from(cluster.0)].pools[usize::from(route.kind)].pool
 }
 
 /// The Snapshot in force. One thread writes it, and readers never wait.

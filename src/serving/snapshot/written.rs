@@ -11,7 +11,7 @@ use crate::serving::dynamic::holding::Holding;
 use crate::serving::dynamic::zone::DynamicZone;
 use crate::serving::plan::dynamic::WritingCluster;
 use crate::serving::plan::{Placed, Route};
-use crate::steering::choose::{self, Choice, Pool, Reason, Standing};
+use crate::steering::choose::{Choice, NoCluster, Pool, Reason, Standing};
 use crate::steering::client::Whose;
 use crate::steering::grades::Grades;
 use crate::steering::service::AllDown;
@@ -43,6 +43,8 @@ pub struct NamesDown<'s> {
     pub count: usize,
     /// Whether any of the names is answered with SERVFAIL, and not with dead addresses.
     pub is_unanswered: bool,
+    /// Whether all of the names work in the other address family, so that this one gets NODATA.
+    pub has_other_family: bool,
 }
 
 impl Snapshot {
@@ -53,8 +55,11 @@ impl Snapshot {
         self.dynamic.zone(&served.origin)
     }
 
-    /// Chooses the cluster and the addresses for a client of a written name; `None`: SERVFAIL. Without a client subnet, the addresses
-    /// rotate with each `turn`, unless the route is sticky.
+    /// Chooses the cluster and the addresses for a client of a dynamic name. Without a client subnet, the addresses rotate with each
+    /// `turn`, unless the route is sticky.
+    ///
+    /// # Errors
+    /// The client gets no address.
     pub fn pick(
         &self,
         route: &Route,
@@ -62,23 +67,21 @@ impl Snapshot {
         placed: &Placed<'_>,
         whose: Whose,
         turn: u32,
-    ) -> Option<Picked<'_>> {
+    ) -> Result<Picked<'_>, NoCluster> {
         let pools = self.pools_for(route, placed);
-        let pool = |id: ClusterId| match grades(pools, id, route) {
+        let pool = |route: &Route, id: ClusterId| match grades(pools, id, route) {
             Some(grades) => grades.pool(self.members(holding, id, route.family)),
             None => Pool { open: 0, standing: Standing::Withdrawn },
         };
-        let (list, first) = self.list(route, placed);
-        let choice = choose::choose(list, first, placed.slot, pool);
-        let choice = choice.or_else(|| choose::last_resort(list, route.all_down, pool))?;
+        let choice = self.choose_by(route, placed, pool)?;
         let moves = !route.sticky && !matches!(whose, Whose::Subnet { .. });
         let slot = if moves { placed.slot.wrapping_add(turn as u8) } else { placed.slot };
-        let grades = grades(pools, choice.cluster, route)?;
+        let grades = grades(pools, choice.cluster, route).ok_or(NoCluster::AllDown)?;
         let answering =
             grades.answering(self.members(holding, choice.cluster, route.family), choice.reason, slot);
         let deal = &self.plan.deals[usize::from(choice.cluster.0)][route.family as usize];
         let members = deal.dealt.first(slot, self.plan.kind(route).answers, answering);
-        Some(Picked { choice, addresses: &deal.addresses, members, decided: grades.decided(members) })
+        Ok(Picked { choice, addresses: &deal.addresses, members, decided: grades.decided(members) })
     }
 
     /// The written names that have an address that is up, and none in `after`, a Snapshot of the same Plan: the first one with its type,
@@ -117,12 +120,19 @@ impl Snapshot {
             let each = down.map(|(first, holding, count)| {
                 let is_dead = self.standings(holding, clusters, route).any(|one| one == Standing::Dead);
                 let is_unanswered = route.all_down == AllDown::ServFail || !is_dead;
-                NamesDown { zone: zone.origin(), route, first, count, is_unanswered }
+                let has_other_family = self.isolated == [false; 2]
+                    && route.other_family.is_some_and(|other| {
+                        self.standings(holding, clusters, self.plan.route(other))
+                            .any(|one| matches!(one, Standing::Up | Standing::Short | Standing::Drained))
+                    });
+                let is_unanswered = is_unanswered && !has_other_family;
+                NamesDown { zone: zone.origin(), route, first, count, is_unanswered, has_other_family }
             });
             each.reduce(|all, one| NamesDown {
                 first: all.first.min(one.first),
                 count: all.count + one.count,
                 is_unanswered: all.is_unanswered || one.is_unanswered,
+                has_other_family: all.has_other_family && one.has_other_family,
                 ..all
             })
         })
@@ -165,9 +175,14 @@ impl Snapshot {
     pub fn of_name(&self, route: &Route, holding: &Holding) -> Snapshot {
         let narrow = |pools: &[Arc<ClusterPools>]| {
             let each = self.plan.inventory.ids().zip(pools).map(|(id, all)| {
-                let Some(grades) = grades(pools, id, route) else { return Arc::clone(all) };
                 let mut all = ClusterPools::clone(all);
-                self.narrow(&mut all.pools[usize::from(route.kind)], grades, holding, id, route);
+                for route in
+                    [Some(route), route.other_family.map(|id| self.plan.route(id))].into_iter().flatten()
+                {
+                    if let Some(grades) = grades(pools, id, route) {
+                        self.narrow(&mut all.pools[usize::from(route.kind)], grades, holding, id, route);
+                    }
+                }
                 Arc::new(all)
             });
             each.collect()

@@ -294,3 +294,21 @@ fn written_addresses_take_no_viewers_of_services_from_a_cluster_that_mostly_fail
     let is_open = |live: &&LivePool| live.pool.takes(0);
     assert!(failing.first().is_some_and(is_open), "the last IPv4 nodes of a service stay");
 }
+
+#[test]
+fn a_dynamic_name_whose_ipv6_is_down_gets_nodata_while_its_own_ipv4_works() {
+    let mut zone = written();
+    zone.write("sin", &["add app 60 AAAA 2001:db8:9::1", "add solo 60 AAAA 2001:db8:9::1"]);
+    zone.probe("2001:db8:9::1", false);
+    zone.probe("203.0.113.2", false);
+    let answer = zone.answer("app", "AAAA", NEAR_SIN);
+    assert_eq!(
+        (&*answer.status(), answer.addresses().len(), answer.message.authorities[0].ttl),
+        ("NOERROR aa", 0, 5)
+    );
+    assert_eq!(
+        zone.answer("solo", "AAAA", NEAR_SIN).addresses().len(),
+        1,
+        "nothing of this name is up, so it fails open"
+    );
+}

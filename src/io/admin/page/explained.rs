@@ -49,6 +49,8 @@ fn answer(explained: &Value) -> Markup {
             @if let Some(cluster) = explained["cluster"].as_str() {
                 b { (cluster) } " answers " (name(text(&explained["service"]))) " " (text(&explained["family"])) ": "
                 @for address in list(&explained["answer"]) { code { (text(address)) } " " }
+            } @else if reason == "nodata" {
+                (name(text(&explained["service"]))) " " (text(&explained["family"])) " gets an " b { "empty answer" } " (NODATA)"
             } @else {
                 b { "Nobody" } " answers " (name(text(&explained["service"]))) " " (text(&explained["family"])) ": SERVFAIL, all down"
             }
@@ -84,6 +86,7 @@ fn sentence(reason: &str) -> &'static str {
         "unknown" => "never probed yet, and no other is known to be up",
         "serve-all" => "all are down: the best one’s nodes, as if they were up",
         "fallback" => "all are down: the service’s fallback",
+        "nodata" => "this address family is down, so clients use the other one",
         _ => "all are down",
     }
 }

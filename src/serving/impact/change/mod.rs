@@ -92,7 +92,7 @@ pub struct Moved {
     pub from: Option<String>,
     /// The new cluster; `null`: the clients get no answer.
     pub to: Option<String>,
-    /// What the clients get: `answered`, `dead nodes` or `servfail`.
+    /// What the clients get: `answered`, `dead nodes`, `nodata` (only the other address family works) or `servfail`.
     pub gets: &'static str,
     /// The share of clients who make this move.
     #[serde(flatten)]

@@ -11,11 +11,11 @@ use crate::places::geo::places::{Places, Stretch};
 use crate::serving::impact::ground::Share;
 use crate::serving::impact::result::{Part, Spread};
 use crate::serving::impact::seats::{Seat, chosen};
+use crate::serving::plan::ChoiceKey;
 use crate::serving::plan::{Map, Plan, Route};
 use crate::steering::census::{clients, last_of, placed};
 use crate::steering::compile::Mapped;
 use crate::steering::rules::{Policy, Rtt};
-use crate::steering::service::AllDown;
 use crate::steering::shares::share_of;
 use crate::steering::ways::Ways;
 
@@ -130,7 +130,7 @@ struct Seating<'s> {
     /// For each Plan and cluster, the index of its key.
     numbers: [Vec<u16>; 2],
     /// Cached results, since most services of a platform have the same answers.
-    known: HashMap<(usize, u16, u16, AllDown), Rc<[Place]>>,
+    known: HashMap<(usize, ChoiceKey), Rc<[Place]>>,
 }
 
 impl<'s> Seating<'s> {
@@ -153,7 +153,7 @@ impl<'s> Seating<'s> {
     /// Who answers each list of a route in one of the Plans. With all nodes up, all slots of a list agree.
     fn places(&mut self, of: usize, route: &Route) -> Rc<[Place]> {
         let Seating { sides, numbers, known, .. } = self;
-        let found = known.entry((of, route.map, route.kind, route.all_down)).or_insert_with(|| {
+        let found = known.entry((of, sides[of].snapshot.plan.choice_key(route))).or_insert_with(|| {
             let snapshot = sides[of].snapshot;
             let lists = &snapshot.plan.maps[usize::from(route.map)].mapped.lists;
             let place = |list| chosen(snapshot, route, list, 0).0.map(|id| numbers[of][usize::from(id.0)]);

@@ -1,0 +1,158 @@
+//! One address family is down: when the fault may be this server's own, and what operators see. The answers
+//! themselves are in `tests/scenarios/family_down.txt`.
+
+use std::time::Duration;
+
+use steerdns::dns::wire::name::Name;
+use steerdns::health::target::Target;
+use steerdns::health::verdict::{Cause, Outcome};
+use steerdns::insight::alert::account::Account;
+use steerdns::insight::alert::condition::Kind;
+use steerdns::insight::alert::standing::of_snapshot;
+use steerdns::insight::alert::viewers::Viewers;
+use steerdns::insight::explain::{Beside, explain};
+use steerdns::places::cluster::Family;
+
+use crate::support::ask::Question;
+use crate::support::scenario::answer;
+use crate::support::signed::files;
+use crate::support::world::World;
+
+const PLAY: &str = "play.live.example.com.";
+const IPV4_CANARY: &str = "[health]\ncanaries = [\"192.0.2.200:53\"]\n";
+const BOTH_CANARIES: &str = "[health]\ncanaries = [\"192.0.2.200:53\", \"[2001:db8:f::1]:53\"]\n";
+
+/// Two dual-stack clusters, whose IPv4 addresses and canaries are up.
+fn world_with_ipv4(health: &str) -> World {
+    let mut files = files("");
+    files.append("steerdns.toml", health);
+    let mut world = World::start(&files).unwrap();
+    for target in nodes_and_canaries(&world, Family::V4) {
+        world.up(&target);
+    }
+    world
+}
+
+fn healthy_world(health: &str) -> World {
+    let mut world = world_with_ipv4(health);
+    for target in nodes_and_canaries(&world, Family::V6) {
+        world.up(&target);
+    }
+    world.after(Duration::from_secs(1));
+    world
+}
+
+fn nodes(world: &World, family: Family) -> Vec<Target> {
+    world.targets("all", None).into_iter().filter(|target| target.family() == family).collect()
+}
+
+fn nodes_and_canaries(world: &World, family: Family) -> Vec<Target> {
+    let canaries = world.snapshot.plan.distrust.targets().into_iter();
+    canaries.filter(|canary| canary.family() == family).chain(nodes(world, family)).collect()
+}
+
+fn fail_with(world: &mut World, targets: &[Target], what: &str) {
+    for _ in 0..targets.iter().map(|target| target.aim.check.fall).max().unwrap() {
+        world.observe_all(targets, &Outcome::Failed(Cause { layer: "connect", what: what.into() }));
+        world.after(Duration::from_secs(1));
+    }
+}
+
+fn time_out(world: &mut World, targets: &[Target]) {
+    fail_with(world, targets, "no answer within 1000 ms");
+}
+
+/// Whether AAAA has addresses, and whether the server reports that its own network may be at fault.
+fn aaaa_and_alert(world: &World) -> (bool, bool) {
+    let lines = answer(world, &Question::new(PLAY, "AAAA"), 0);
+    assert_eq!(lines[0], "NOERROR aa");
+    let conditions = of_snapshot(&world.snapshot, world.now, Duration::ZERO).unwrap();
+    let has_alert = conditions.iter().any(|condition| condition.identity.kind == Kind::VantageInDoubt);
+    (lines.iter().any(|line| line.contains(" AAAA ")), has_alert)
+}
+
+#[test]
+fn ipv6_stays_in_dns_while_its_canaries_fail_too() {
+    let mut world = healthy_world(BOTH_CANARIES);
+    let all = nodes_and_canaries(&world, Family::V6);
+    time_out(&mut world, &all);
+    assert_eq!(aaaa_and_alert(&world), (true, true));
+}
+
+#[test]
+fn ipv6_stays_in_dns_if_the_server_starts_without_ipv6_connectivity() {
+    for health in ["", IPV4_CANARY, BOTH_CANARIES] {
+        let mut world = world_with_ipv4(health);
+        let all = nodes_and_canaries(&world, Family::V6);
+        time_out(&mut world, &all);
+        world.after(Duration::from_secs(60));
+        assert_eq!(aaaa_and_alert(&world), (true, true), "{health}");
+    }
+}
+
+#[test]
+fn ipv6_stays_in_dns_if_all_clusters_go_silent_and_there_is_no_ipv6_canary() {
+    for health in ["", IPV4_CANARY] {
+        let mut world = healthy_world(health);
+        let all = nodes(&world, Family::V6);
+        time_out(&mut world, &all);
+        assert_eq!(aaaa_and_alert(&world), (true, true), "{health}");
+        // A refused connection proves that the network works.
+        fail_with(&mut world, &all[..1], "refused");
+        assert_eq!(aaaa_and_alert(&world), (false, false), "{health}");
+    }
+}
+
+#[test]
+fn ipv6_leaves_dns_if_its_canary_answers() {
+    let mut world = healthy_world(BOTH_CANARIES);
+    let all = nodes(&world, Family::V6);
+    time_out(&mut world, &all);
+    assert_eq!(aaaa_and_alert(&world), (false, false));
+}
+
+#[test]
+fn ipv4_fails_open_while_the_health_of_ipv6_is_only_assumed() {
+    let mut world = healthy_world(BOTH_CANARIES);
+    let (ipv6, ipv4) = (nodes_and_canaries(&world, Family::V6), nodes(&world, Family::V4));
+    time_out(&mut world, &ipv6);
+    fail_with(&mut world, &ipv4, "refused");
+    assert!(answer(&world, &Question::new(PLAY, "A"), 0)[1].contains(" A "));
+}
+
+#[test]
+fn status_and_explain_say_that_only_one_family_works() {
+    for (family, viewers, are_served) in
+        [(Family::V6, Viewers::Ipv4Only, true), (Family::V4, Viewers::Ipv6Only, false)]
+    {
+        let mut world = healthy_world("");
+        let all = nodes(&world, family);
+        fail_with(&mut world, &all, "refused");
+        let conditions = of_snapshot(&world.snapshot, world.now, Duration::ZERO).unwrap();
+        let account = Account::new(&world.snapshot, &conditions, &Default::default());
+        let first = &account.wrong[0];
+        assert_eq!((&*first.alert, first.viewers, account.are_served()), ("AllDown", viewers, are_served));
+        let name = Name::parse(PLAY, None).unwrap();
+        let route = world.snapshot.plan.steered(&name, family).unwrap();
+        let explained =
+            explain(&world.snapshot, route, None, [192, 0, 2, 1].into(), world.now, &Beside::default());
+        assert_eq!((explained.cluster, explained.reason, explained.ttl_s), (None, "nodata", 5));
+    }
+}
+
+#[test]
+fn srv_answers_leave_out_the_addresses_of_a_family_that_is_down() {
+    let mut world = healthy_world("");
+    let types = |world: &World| {
+        let lines = answer(
+            world,
+            &Question { edns: Some(1232), ..Question::new(&format!("_rtmp._tcp.{PLAY}"), "SRV") },
+            0,
+        );
+        [" A ", " AAAA "].map(|rtype| lines.iter().any(|line| line.contains(rtype)))
+    };
+    assert_eq!(types(&world), [true, true]);
+    let all = nodes(&world, Family::V6);
+    fail_with(&mut world, &all, "refused");
+    assert_eq!(types(&world), [true, false]);
+}
