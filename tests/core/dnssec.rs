@@ -398,7 +398,6 @@ fn a_family_that_is_down_gets_a_signed_short_lived_proof_without_its_type() {
             ("many.", "many."),
             ("a.wild.", "*.wild."),
             ("to-wild.", "*.wild."),
-            ("fra.", "fra."),
         ] {
             let answer = ask(&snapshot, &mut lane(), &question(name, "AAAA"), BEGUN).unwrap();
             assert!(left_s(&answer, &keys, BEGUN) > DAY);

@@ -64,7 +64,8 @@ def write_configuration(home: Path, proof: str) -> None:
         f'listen = ["127.0.0.2:53"]\n[health]\ncanaries = ["[{CANARY}]:80"]\n[transfer]\nallow = ["127.0.0.0/8"]\n')
     (home / "zones/clusters.toml").write_text(
         '[check.edge]\nkind = "tcp"\nport = 80\nhold_down = "0s"\n'
-        f'[cluster.fra]\nplace = "Frankfurt"\ncheck = "edge"\nnode.fra-1 = {{ addresses = ["{IPV4}", "{IPV6}"], probe = ["{IPV4}", "{IPV6}"] }}\n')
+        f'[cluster.fra]\nplace = "Frankfurt"\ncheck = "edge"\n'
+        f'node.fra-1 = {{ addresses = ["{IPV4}", "{IPV6}"], probe = ["{IPV4}", "{IPV6}"] }}\n')
     (home / f"zones/{ZONE}.zone").write_text(
         "$TTL 1h\n@ SOA ns1.example.com. hostmaster.example.com. 1 1h 15m 2w 1h\n@ NS ns1.example.com.\nwww CNAME play\n")
     dnssec = "" if proof == "unsigned" else f'[dnssec]\nsign = true\nproof = "{proof}"\nparent = ["127.0.0.1:9"]\n'
