@@ -111,12 +111,12 @@ impl Lapses {
     /// Takes a regular probe. `succeeded` is when the last success of any probe ended.
     pub fn take(&mut self, probe: Regular<'_>, succeeded: Option<Instant>, check: &Check) {
         let (cause, is_error) = match probe.outcome {
-            Outcome::Succeeded(_) => (None, false),
+            Outcome::Succeeded(_) | Outcome::SucceededUntimed => (None, false),
             Outcome::Failed(cause) if cause.layer == DRILL => return,
             // Without a success since the last lapse, this failure belongs to that lapse.
             Outcome::Failed(_) if succeeded.is_none() || succeeded <= self.last => return,
             Outcome::Failed(cause) => (Some(cause), !probe.is_lost(cause, check)),
-            Outcome::Late | Outcome::Local(_) | Outcome::Unsent(_) => return,
+            Outcome::Late | Outcome::Local(_) | Outcome::Unsent(_) | Outcome::Interrupted => return,
         };
         let add = |last: u32, is: bool| (last << 1 | u32::from(is)) & ((1 << LAST) - 1);
         (self.lapsed, self.erred) = (add(self.lapsed, cause.is_some()), add(self.erred, is_error));

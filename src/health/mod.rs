@@ -4,6 +4,7 @@
 //! rounds   all targets' state machines, on the prober's thread    List -> Start, Withdraw, Report
 //!   pace     one target: when to probe it           tracker  its verdict, outcome by outcome
 //!                                                   lapses   whether it fails partly
+//! stalls   times in which this nameserver could not run; they count against no target
 //! known    what the publisher knows of one target, and the form in which it survives a restart
 //! board    what the publisher knows of all targets of a Plan
 //! council  one verdict from the votes of all nameservers of a fleet
@@ -33,6 +34,7 @@ pub mod promise;
 pub mod quality;
 pub mod resource;
 pub mod rounds;
+pub mod stalls;
 pub mod stats;
 pub mod target;
 pub mod tracker;

@@ -83,6 +83,8 @@ struct Out {
     /// When the probe becomes late; `None` if lateness would change nothing.
     late: Option<Instant>,
     deadline: Instant,
+    /// For how long this server was stalled since the probe started.
+    stalled: Duration,
 }
 
 impl Pace {
@@ -166,6 +168,15 @@ impl Pace {
         }
     }
 
+    /// Gives a probe in flight more time, because this server was stalled for that long.
+    pub fn extend(&mut self, probe: u64, stall: Duration) {
+        if let Some(out) = self.out.iter_mut().find(|out| out.probe == probe) {
+            out.late = out.late.map(|late| late + stall);
+            out.deadline += stall;
+            out.stalled += stall;
+        }
+    }
+
     /// Takes the outcome of a probe. It is ignored if the probe was withdrawn.
     pub fn ended(
         &mut self,
@@ -182,8 +193,18 @@ impl Pace {
         let Some(at) = self.out.iter().position(|out| out.probe == probe) else { return };
         let ended = self.out.remove(at);
         self.sample(&ended, &outcome, now);
-        if let Outcome::Succeeded(took) = outcome {
-            self.usual.learn(took);
+        match outcome {
+            Outcome::Succeeded(took) => self.usual.learn(took),
+            Outcome::SucceededUntimed => {
+                // The true duration lies between these bounds. Taking the value nearest to the estimate keeps stalls out of it, and still
+                // gives a machine that is always late deadlines that fit the target.
+                let most = now.saturating_duration_since(ended.started);
+                let least = most.saturating_sub(ended.stalled);
+                self.usual.learn(self.usual.time().map_or(most, |usual| usual.clamp(least, most)));
+            }
+            _ => {}
+        }
+        if outcome.is_success() {
             self.overtake(at, steps);
         }
         self.report(outcome, ended.started, now, budget, steps);
@@ -225,6 +246,7 @@ impl Pace {
             allowed,
             late: lateness.map(|lateness| now + lateness),
             deadline: now + self.check.longest(allowed),
+            stalled: Duration::ZERO,
         };
         self.next += 1;
         self.reprobe = now + self.step();

@@ -96,9 +96,10 @@ impl HealthStats {
                 of.took.observe(took);
                 0
             }
+            Outcome::SucceededUntimed => 0,
             Outcome::Failed(_) => 1,
             Outcome::Late => 2,
-            Outcome::Local(_) | Outcome::Unsent(_) => 3,
+            Outcome::Local(_) | Outcome::Unsent(_) | Outcome::Interrupted => 3,
         };
         of.probes[outcome].bump();
     }

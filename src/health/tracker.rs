@@ -274,10 +274,11 @@ impl Tracker {
         let from = self.verdict();
         self.note(seen);
         match &seen.outcome {
-            Outcome::Succeeded(_) => self.succeeded(seen.at, check),
+            Outcome::Succeeded(_) | Outcome::SucceededUntimed => self.succeeded(seen.at, check),
             Outcome::Late => self.late(seen),
             Outcome::Failed(cause) => self.failed(cause, seen, check),
             Outcome::Local(what) | Outcome::Unsent(what) => self.blind(what),
+            Outcome::Interrupted => {}
         }
         self.lapses.judge(&check.hold_down, seen.at);
         let to = self.verdict();
@@ -289,9 +290,11 @@ impl Tracker {
     /// Records the times of an outcome.
     fn note(&mut self, seen: &TimedOutcome) {
         match seen.outcome {
-            Outcome::Succeeded(took) => {
+            Outcome::Succeeded(_) | Outcome::SucceededUntimed => {
+                if let Outcome::Succeeded(took) = seen.outcome {
+                    self.took = Some(took);
+                }
                 self.remembered = false;
-                self.took = Some(took);
                 self.observed = Some(seen.at);
                 self.succeeded = Some(seen.at);
                 self.failing_from = None;
@@ -301,7 +304,7 @@ impl Tracker {
                 self.failing_from.get_or_insert(seen.started);
             }
             Outcome::Late => _ = self.failing_from.get_or_insert(seen.started),
-            Outcome::Local(_) | Outcome::Unsent(_) => {}
+            Outcome::Local(_) | Outcome::Unsent(_) | Outcome::Interrupted => {}
         }
     }
 

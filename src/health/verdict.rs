@@ -79,6 +79,8 @@ pub struct Death {
 pub enum Outcome {
     /// Success, after this long.
     Succeeded(Duration),
+    /// Success, but this server was stalled during the probe, so its duration is unknown.
+    SucceededUntimed,
     /// No result after twice the usual duration, and at least 200 ms. The probe goes on, and ends with another outcome.
     Late,
     /// Failure of the target.
@@ -88,6 +90,15 @@ pub enum Outcome {
     /// The probe could not leave this server (no route for that family, no source address, an interface that is down, the own firewall):
     /// it says nothing about the target.
     Unsent(Arc<str>),
+    /// The probe failed, and a stall of this server may be the cause: it says nothing about the target or the network.
+    Interrupted,
+}
+
+impl Outcome {
+    /// Whether the probe succeeded, with or without a duration.
+    pub fn is_success(&self) -> bool {
+        matches!(self, Outcome::Succeeded(_) | Outcome::SucceededUntimed)
+    }
 }
 
 /// An outcome, with its times and the deadline of a doubt.
@@ -119,6 +130,7 @@ pub const LAYERS: &[&str] = &[
     "media",
     "ice",
     "stream",
+    "publish",
     "binding",
     "query",
     "answer",

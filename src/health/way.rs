@@ -75,6 +75,13 @@ impl Way {
     pub(super) fn observe(&mut self, seen: &TimedOutcome, timeout: Duration, at_s: i32) {
         match seen.outcome {
             Outcome::Succeeded(took) => self.succeeded(seen.started, took, at_s),
+            Outcome::SucceededUntimed => {
+                self.losing = false;
+                // A late probe is already counted as lost.
+                if self.late.take().is_none_or(|late| late.started != seen.started) {
+                    self.probed(false, at_s);
+                }
+            }
             Outcome::Late => {
                 if self.lost(at_s) {
                     self.late = Some(Late { started: seen.started, took_ms: None });
@@ -83,7 +90,7 @@ impl Way {
             Outcome::Failed(_) if seen.at.saturating_duration_since(seen.started) >= timeout => {
                 self.lost(at_s);
             }
-            Outcome::Failed(_) | Outcome::Local(_) | Outcome::Unsent(_) => {}
+            Outcome::Failed(_) | Outcome::Local(_) | Outcome::Unsent(_) | Outcome::Interrupted => {}
         }
     }
 

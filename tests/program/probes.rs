@@ -84,6 +84,7 @@ async fn probe(kind: Kind, to: SocketAddr) -> String {
             assert!(took <= started.elapsed());
             "succeeded".into()
         }
+        Outcome::SucceededUntimed => "succeeded".into(),
         Outcome::Failed(cause) => cause.to_string(),
         other => format!("{other:?}"),
     }

@@ -8,4 +8,5 @@ mod names;
 mod publish;
 mod rtmp;
 mod srt;
+mod stalls;
 mod stun;

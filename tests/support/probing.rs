@@ -52,6 +52,7 @@ pub async fn remembering(
             assert!(took <= started.elapsed());
             "succeeded".into()
         }
+        Outcome::SucceededUntimed => "succeeded".into(),
         Outcome::Failed(cause) => cause.to_string(),
         other => format!("{other:?}"),
     };

@@ -78,7 +78,7 @@ impl Prober {
         notes.retain(|note| !matches!(note, Note::Clock { ahead_s: -5..=5 }));
         assert!(started.elapsed() < self.allowed + BUSY, "outlived its deadline");
         let words = match outcome {
-            Outcome::Succeeded(_) => "succeeded".into(),
+            Outcome::Succeeded(_) | Outcome::SucceededUntimed => "succeeded".into(),
             Outcome::Failed(cause) => cause.to_string(),
             other => format!("{other:?}"),
         };

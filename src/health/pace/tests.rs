@@ -101,6 +101,41 @@ fn a_late_probe_starts_re_probes_at_once_and_then_each_200_ms() {
 }
 
 #[test]
+fn a_stall_of_this_server_postpones_lateness() {
+    let mut bench = Bench::up(check(10_000, 2500, 5));
+    let probe = bench.starts(0)[0];
+    bench.pace.extend(probe, Duration::from_millis(1400));
+    assert_eq!(bench.starts(1599), NONE);
+    assert_eq!(bench.word(), "up");
+    assert_eq!(bench.starts(1600).len(), 1);
+    assert_eq!(bench.word(), "suspect");
+}
+
+#[test]
+fn probes_during_stalls_change_neither_the_verdict_nor_the_usual_duration() {
+    let mut bench = Bench::up(check(1000, 2500, 1));
+    for second in 0..60 {
+        let outcome = if second % 2 == 0 { Outcome::Interrupted } else { Outcome::SucceededUntimed };
+        let probe = bench.starts(second * 1000)[0];
+        bench.pace.extend(probe, Duration::from_millis(895));
+        assert_eq!(bench.ended(probe, outcome, second * 1000 + 900), NONE);
+        assert_eq!(bench.pace.tracker.verdict(), Verdict::Up);
+    }
+    assert_eq!(bench.pace.usual.time(), Some(Duration::from_millis(10)));
+}
+
+#[test]
+fn a_server_that_is_always_late_still_learns_that_a_target_became_slower() {
+    let mut bench = Bench::up(check(1000, 2500, 5));
+    for second in 0..12 {
+        let probe = bench.starts(second * 1000)[0];
+        bench.pace.extend(probe, Duration::from_millis(50));
+        bench.ended(probe, Outcome::SucceededUntimed, second * 1000 + 200);
+    }
+    assert_eq!(bench.pace.usual.time(), Some(Duration::from_millis(150)));
+}
+
+#[test]
 fn a_silent_death_is_decided_1550_ms_after_the_probe_that_found_it() {
     let mut bench = Bench::up(check(1000, 2500, 5));
     let probes = [0, 200, 400, 600, 800].map(|ms| bench.starts(ms)[0]);

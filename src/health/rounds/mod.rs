@@ -203,6 +203,14 @@ impl Rounds {
         }
     }
 
+    /// Gives a probe in flight more time before it is late, because this server was stalled for that long.
+    pub fn extend(&mut self, probe: ProbeId, stall: Duration) {
+        if let Some(probed) = self.targets.get_mut(&probe.target) {
+            probed.pace.extend(probe.probe, stall);
+            rewake(&mut self.wakes, probe.target, probed);
+        }
+    }
+
     /// Takes the outcome of a probe. It is ignored if the probe was withdrawn.
     pub fn ended(&mut self, probe: ProbeId, outcome: Outcome, now: Instant, actions: &mut Vec<Action>) {
         self.step(probe.target, actions, |pace, budget, steps| {

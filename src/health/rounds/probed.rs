@@ -47,11 +47,11 @@ impl Probed {
             Outcome::Unsent(what) => (what, true),
             Outcome::Local(what) if self.is_sender() => (what, false),
             Outcome::Failed(cause) if cause.layer == DRILL => return false,
-            Outcome::Local(_) | Outcome::Late => return false,
-            Outcome::Failed(_) | Outcome::Succeeded(_) => {
+            Outcome::Local(_) | Outcome::Late | Outcome::Interrupted => return false,
+            Outcome::Failed(_) | Outcome::Succeeded(_) | Outcome::SucceededUntimed => {
                 // An older probe may have left before the way was lost.
                 let again = self.unsent.take_if(|unsent| unsent.since < seen.started);
-                return again.is_some() && matches!(seen.outcome, Outcome::Succeeded(_));
+                return again.is_some() && seen.outcome.is_success();
             }
         };
         let since = self.unsent.as_ref().map_or(seen.at, |unsent| unsent.since);

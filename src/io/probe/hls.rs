@@ -44,6 +44,7 @@ pub(super) async fn look(probe: &Probe<'_>, hls: &Hls, notes: &mut Vec<Note>) ->
         }
     };
     let mut last = locked(&probe.memory.playlist);
+    last.discount_stall(probe.deadline.stalled());
     judge(hls, &media, fetched.age, &mut last, Instant::now())
 }
 

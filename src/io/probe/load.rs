@@ -20,6 +20,9 @@ const APART_MIN: Duration = Duration::from_millis(500);
 /// The least time that a body gets to arrive within the deadline: near targets answer within a millisecond.
 const PATIENCE_MIN: Duration = Duration::from_millis(200);
 
+/// After a longer stall of this server, the time of a counter's reading is too uncertain for a rate.
+const STALL_MAX: Duration = Duration::from_millis(100);
+
 /// A reading of a counter.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
@@ -38,6 +41,7 @@ pub(super) async fn read(probe: &Probe<'_>, source: &LoadSource, body: &mut Read
     let load = number(probe, source, body).await.and_then(|number| {
         let number = match source.rate {
             false => Some(number),
+            true if probe.deadline.stalled() > STALL_MAX => None,
             true => {
                 let mut last = locked(&probe.memory.load);
                 rate(&mut last, Sample { number, at: Instant::now() })
@@ -52,12 +56,12 @@ pub(super) async fn read(probe: &Probe<'_>, source: &LoadSource, body: &mut Read
 
 async fn number(probe: &Probe<'_>, source: &LoadSource, body: &mut Reading) -> Result<f64, String> {
     let patience = probe.deadline.passed().max(PATIENCE_MIN);
-    let whole = probe.deadline.wait(tokio::time::timeout(patience, body.whole())).await;
+    let whole = probe.deadline.wait(probe.deadline.wait_for(patience, body.whole())).await;
     let whole = match whole {
-        Some(Ok(Ok(whole))) => whole,
-        Some(Ok(Err(Fault::Target(cause)))) => return Err(cause.to_string()),
-        Some(Ok(Err(Fault::Local(what) | Fault::Unsent(what)))) => return Err(what.to_string()),
-        Some(Err(_)) | None => return Err("the body arrived too late".into()),
+        Some(Some(Ok(whole))) => whole,
+        Some(Some(Err(Fault::Target(cause)))) => return Err(cause.to_string()),
+        Some(Some(Err(Fault::Local(what) | Fault::Unsent(what)))) => return Err(what.to_string()),
+        Some(None) | None => return Err("the body arrived too late".into()),
     };
     figure(&source.figure, whole).ok_or_else(|| "it is not in the body".into())
 }

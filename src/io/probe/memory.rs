@@ -6,18 +6,22 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
+use super::clock::StallClock;
 use super::fault::Fault;
 use super::load::Sample;
 use super::position::Positions;
 use super::resolve::Found;
 use crate::base::lock::locked;
 use crate::health::check::{Icmp, StreamSuffix};
+use crate::health::stalls::FailureKind;
 use crate::health::tracker::Tracker;
 use crate::health::verdict::Verdict;
 
 /// State that a target's probes leave for later ones, for checks that need more than a single look.
 #[derive(Debug, Default)]
 pub struct Memory {
+    /// The prober's clock, which counts this server's stalls.
+    pub(super) stall_clock: StallClock,
     /// The last reading of a load that is a rate.
     pub(super) load: Mutex<Option<Sample>>,
     /// Where the target's playlist stood at earlier probes.
@@ -39,10 +43,11 @@ pub struct Memory {
 }
 
 /// An echo in flight. It counts as lost if it is dropped before it came back: its deadline passed, or the probe was
-/// withdrawn, e.g. since a later echo came back first.
+/// withdrawn, e.g. since a later echo came back first. It does not if a long stall of this server may have cost the reply.
 #[derive(Debug)]
 pub(super) struct SentEcho<'m> {
     memory: &'m Memory,
+    sent: Instant,
     window: usize,
     counts: bool,
     returned: bool,
@@ -51,13 +56,13 @@ pub(super) struct SentEcho<'m> {
 impl Memory {
     /// The memory of a target before its first probe. If the target is down, its commands count as hung from the start; if its verdict is
     /// unknown, after one timeout. So it does not take the slots of living targets for long.
-    pub(super) fn of(tracker: &Tracker, fall: u32) -> Memory {
-        let hung = match tracker.seen().verdict {
-            Verdict::Up | Verdict::Suspect { .. } => 0,
-            Verdict::Unknown => fall.saturating_sub(1),
-            Verdict::Down => fall,
+    pub(super) fn of(tracker: Option<&Tracker>, fall: u32, stall_clock: StallClock) -> Memory {
+        let hung = match tracker.map(|tracker| tracker.seen().verdict) {
+            None | Some(Verdict::Up | Verdict::Suspect { .. }) => 0,
+            Some(Verdict::Unknown) => fall.saturating_sub(1),
+            Some(Verdict::Down) => fall,
         };
-        Memory { hung: AtomicU32::new(hung), ..Memory::default() }
+        Memory { hung: AtomicU32::new(hung), stall_clock, ..Memory::default() }
     }
 
     /// The suffix of the next probe's stream name.
@@ -72,7 +77,13 @@ impl Memory {
     /// Records that an echo was sent.
     pub(super) fn echo_sent(&self, icmp: &Icmp) -> SentEcho<'_> {
         let window = icmp.loss.as_ref().map_or(0, |loss| usize::from(loss.window));
-        SentEcho { memory: self, window, counts: window > 0, returned: false }
+        SentEcho {
+            memory: self,
+            sent: self.stall_clock.read().at,
+            window,
+            counts: window > 0,
+            returned: false,
+        }
     }
 
     /// The share of lost echoes in the window; `None` until the window is full, and if the check has none.
@@ -102,7 +113,8 @@ impl SentEcho<'_> {
 
 impl Drop for SentEcho<'_> {
     fn drop(&mut self) {
-        if !self.counts {
+        let is_excused = || self.memory.stall_clock.may_have_caused(FailureKind::Error, self.sent);
+        if !self.counts || (!self.returned && is_excused()) {
             return;
         }
         let mut echoes = self.memory.echoes();

@@ -19,12 +19,14 @@
 //!   prepared state that all probes of a check share   memory  state that a target's probes leave for later ones
 //!   parent   not a probe: the DS records that a parent zone has for a signed zone
 //!   fault    why a probe did not succeed: the target's fault, or this server's   deadline  of a probe
+//!   clock    counts the time for which this server was stalled, which extends deadlines
 //! ```
 
 mod agent;
 mod amf;
 mod body;
 mod chunks;
+mod clock;
 mod closing;
 mod conversation;
 mod deadline;
@@ -73,6 +75,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::health::check::{Kind, Rtmp};
 use crate::health::note::Note;
+use crate::health::stalls::LONG_STALL;
 use crate::health::target::Aim;
 use crate::health::verdict::Outcome;
 
@@ -88,7 +91,7 @@ struct Probe<'p> {
 /// Makes one probe, and returns its outcome with the details that it learned.
 ///
 /// The deadline is `allowed` from now. `Check::longest` extends it once the probe has connected, and a command gets all of it from the
-/// time when it has a slot.
+/// time when it has a slot. Stalls of this server, which the clock in `memory` counts, extend it too.
 ///
 /// Dropping the future ends the probe. Only `memory` remains, and for some seconds the tasks that end the session of a
 /// whip, srt or rtmp probe, or look up the target's name.
@@ -98,23 +101,34 @@ pub async fn once(
     memory: &Memory,
     allowed: Duration,
 ) -> (Outcome, Vec<Note>) {
-    let deadline = Deadline::from_now(allowed).once_connected(aim.check.longest(allowed));
+    let deadline =
+        Deadline::on_clock(memory.stall_clock.clone(), allowed).once_connected(aim.check.longest(allowed));
     let mut notes = Vec::new();
+    let resolved_aim;
+    let mut probe = Probe { aim, prepared, memory, deadline };
     let ended = match &aim.by_name {
-        None => by_kind(&Probe { aim, prepared, memory, deadline }, &mut notes).await,
-        Some(by) => match prepared.resolving().address(by, memory, &deadline).await {
+        None => by_kind(&probe, &mut notes).await,
+        Some(by) => match prepared.resolving().address(by, memory, &probe.deadline).await {
             Ok(ip) => {
-                let aim = &Aim { probe: SocketAddr::new(ip, aim.probe.port()), ..aim.clone() };
+                resolved_aim = Aim { probe: SocketAddr::new(ip, aim.probe.port()), ..aim.clone() };
+                probe.aim = &resolved_aim;
                 // The resolver's time tells nothing about the path to the CDN.
-                let resolved = deadline.passed();
-                let ended = by_kind(&Probe { aim, prepared, memory, deadline }, &mut notes).await;
-                ended.map(|took| took.saturating_sub(resolved))
+                let resolved = probe.deadline.passed();
+                by_kind(&probe, &mut notes).await.map(|took| took.saturating_sub(resolved))
             }
             Err(fault) => Err(fault),
         },
     };
+    let stalled = probe.deadline.stalled();
+    if stalled >= LONG_STALL {
+        // The target's `Date` was compared with a later time.
+        notes.retain(|note| !matches!(note, Note::Clock { .. }));
+    }
     let outcome = match ended {
-        Ok(took) => Outcome::Succeeded(took),
+        Ok(took) if stalled.is_zero() => Outcome::Succeeded(took),
+        // Subtracting the stall would be wrong too: the response may have been on its way meanwhile.
+        Ok(_) => Outcome::SucceededUntimed,
+        Err(Fault::Target(_)) if probe.deadline.is_failure_excused() => Outcome::Interrupted,
         Err(Fault::Target(cause)) => Outcome::Failed(cause),
         Err(Fault::Local(what)) => Outcome::Local(what),
         Err(Fault::Unsent(what)) => Outcome::Unsent(what),

@@ -20,6 +20,8 @@ pub(super) struct Positions {
     /// Whether the playlist has advanced since it last went back: that of a packager that restarts again and again has
     /// not.
     has_moved_on: bool,
+    /// How much earlier than reported the next probe may have seen its position.
+    delay: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +36,12 @@ impl Positions {
     /// Whether no probe has seen the playlist.
     pub(super) fn is_new(&self) -> bool {
         self.newest.is_none()
+    }
+
+    /// Declares that this server was stalled for `delay` during the probe that reports next. The playlist may have advanced meanwhile,
+    /// so that time does not count as standing still.
+    pub(super) fn discount_stall(&mut self, delay: Duration) {
+        self.delay = delay;
     }
 
     /// Takes the position that a probe saw, and returns since when the playlist stands there. A position that was seen within `max_age` is no
@@ -56,7 +64,7 @@ impl Positions {
             self.seen.remove(0);
         }
         self.seen.push(Seen { at, since, last: now });
-        since
+        since + std::mem::take(&mut self.delay)
     }
 
     fn advance(&mut self, at: Position, has_moved_on: bool, since: Instant) -> Instant {
@@ -114,6 +122,16 @@ mod tests {
         assert!(seen[10..].iter().all(|stands| *stands), "{seen:?}");
         let seen = stands((0..40).map(|second| 1000 - second));
         assert!(seen[10..].iter().all(|stands| *stands), "one that only goes back: {seen:?}");
+    }
+
+    #[test]
+    fn a_stall_during_a_probe_does_not_age_the_playlist_for_that_probe() {
+        let (start, mut seen) = (Instant::now(), Positions::default());
+        let now = start + Duration::from_secs(10);
+        seen.see((1, 0), Duration::ZERO, MAX_AGE, start);
+        seen.discount_stall(Duration::from_secs(9));
+        assert_eq!(now - seen.see((1, 0), Duration::ZERO, MAX_AGE, now), Duration::from_secs(1));
+        assert_eq!(now - seen.see((1, 0), Duration::ZERO, MAX_AGE, now), Duration::from_secs(10));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
+use super::clock::StallClock;
 use super::memory::Memory;
 use super::once;
 use super::prepared::Prepared;
@@ -17,6 +18,7 @@ use crate::health::check::Check;
 use crate::health::drill::DrilledNodes;
 use crate::health::note::Note;
 use crate::health::rounds::{Action, List, ProbeId, Report, Rounds, TargetOutcome};
+use crate::health::stalls::HEARTBEAT;
 use crate::health::target::Aim;
 use crate::health::verdict::Outcome;
 
@@ -75,12 +77,18 @@ pub async fn run(
         again: None,
         pulse: now + PULSE,
         behind: Duration::ZERO,
+        clock: StallClock::default(),
+        last_beat: now,
+        stalled: Duration::ZERO,
     };
     let first = lists.borrow_and_update().clone();
     let mut next = prober.load(&first);
     loop {
         if prober.act(next, &publisher).and_then(|()| prober.report(&publisher)).is_err() {
             return;
+        }
+        if prober.out.is_empty() {
+            prober.clock.suspend();
         }
         let wake = prober.wake();
         next = tokio::select! {
@@ -115,6 +123,11 @@ struct Prober {
     /// When to report the lag next.
     pulse: Instant,
     behind: Duration,
+    clock: StallClock,
+    /// The time of the last heartbeat: the present, as far as `rounds` is concerned.
+    last_beat: Instant,
+    /// The sum of all stalls at the last heartbeat.
+    stalled: Duration,
 }
 
 /// The result of a probe's task.
@@ -152,19 +165,35 @@ impl Prober {
                 self.prepared.insert(key.clone(), (aim.check.clone(), prepared));
             }
         }
-        let mut next = Next::default();
-        self.rounds.load(list, Instant::now(), &mut next.actions);
+        let (mut next, now) = (Next::default(), self.beat());
+        self.rounds.load(list, now, &mut next.actions);
         self.memories.retain(|target, _| self.rounds.probes(*target));
         next
     }
 
     /// When something is due, unless a probe ends earlier.
     fn wake(&self) -> Instant {
-        [self.rounds.wake(), self.again].into_iter().flatten().fold(self.pulse, Instant::min)
+        let heartbeat = (!self.out.is_empty()).then_some(self.last_beat + HEARTBEAT);
+        [self.rounds.wake(), self.again, heartbeat].into_iter().flatten().fold(self.pulse, Instant::min)
+    }
+
+    /// Records a heartbeat, and returns its time. If this server was stalled since the last one, the probes in flight get that time
+    /// back, so call this before `rounds` can find one of them late.
+    fn beat(&mut self) -> Instant {
+        let now = self.clock.beat();
+        let stall = now.stalled.saturating_sub(std::mem::replace(&mut self.stalled, now.stalled));
+        if !stall.is_zero() {
+            self.behind = self.behind.max(stall);
+            for probe in self.out.keys() {
+                self.rounds.extend(*probe, stall);
+            }
+        }
+        self.last_beat = now.at;
+        now.at
     }
 
     fn tick(&mut self) -> Next {
-        let (mut next, now) = (Next::default(), Instant::now());
+        let (mut next, now) = (Next::default(), self.beat());
         let due = self.rounds.wake().unwrap_or(now);
         self.behind = self.behind.max(now.saturating_duration_since(due));
         self.rounds.tick(now, &mut next.actions);
@@ -172,16 +201,16 @@ impl Prober {
     }
 
     fn ended(&mut self, first: Result<(Id, Ended), JoinError>) -> Next {
-        let mut next = Next::default();
-        self.end(first, &mut next);
+        let (mut next, now) = (Next::default(), self.beat());
+        self.end(first, now, &mut next);
         for _ in 1..ENDED_MAX {
             let Some(ended) = self.tasks.try_join_next_with_id() else { break };
-            self.end(ended, &mut next);
+            self.end(ended, now, &mut next);
         }
         next
     }
 
-    fn end(&mut self, ended: Result<(Id, Ended), JoinError>, next: &mut Next) {
+    fn end(&mut self, ended: Result<(Id, Ended), JoinError>, now: Instant, next: &mut Next) {
         let (task, outcome) = match ended {
             Ok((task, Ended { aim, outcome, notes })) => {
                 next.noted.extend(notes.into_iter().map(|note| (aim.clone(), note)));
@@ -193,7 +222,7 @@ impl Prober {
         };
         if let Some(probe) = self.probes.remove(&task) {
             self.out.remove(&probe);
-            self.rounds.ended(probe, outcome, Instant::now(), &mut next.actions);
+            self.rounds.ended(probe, outcome, now, &mut next.actions);
         }
     }
 
@@ -239,18 +268,17 @@ impl Prober {
     }
 
     fn start(&mut self, probe: ProbeId, aim: Arc<Aim>, allowed: Duration, actions: &mut Vec<Action>) {
-        let drilled = self.drill.borrow().clone();
-        if let Some(drilled) = drilled.filter(|drilled| drilled.includes(&aim.key, Instant::now())) {
-            return self.rounds.ended(probe, drilled.outcome(), Instant::now(), actions);
+        let (drilled, now) = (self.drill.borrow().clone(), self.last_beat);
+        if let Some(drilled) = drilled.filter(|drilled| drilled.includes(&aim.key, now)) {
+            return self.rounds.ended(probe, drilled.outcome(), now, actions);
         }
         if self.out.len() >= self.at_once {
             let what = format!("{} probes are already in flight", self.at_once);
-            return self.rounds.ended(probe, Outcome::Local(what.into()), Instant::now(), actions);
+            return self.rounds.ended(probe, Outcome::Local(what.into()), now, actions);
         }
         let prepared = self.prepared.get(&aim.check.key).map(|(_, prepared)| prepared.clone());
-        let (rounds, fall) = (&self.rounds, aim.check.fall);
         let remembered =
-            || Arc::new(rounds.tracker(&aim).map(|tracker| Memory::of(tracker, fall)).unwrap_or_default());
+            || Arc::new(Memory::of(self.rounds.tracker(&aim), aim.check.fall, self.clock.clone()));
         let memory = self.memories.entry(probe.target).or_insert_with(remembered).clone();
         let task = self.tasks.spawn(async move {
             let prepared = prepared.unwrap_or_default();

@@ -50,7 +50,7 @@ impl Datagrams {
     ) -> Result<T, Fault> {
         let asked = async {
             self.send(question).await?;
-            let again = tokio::time::sleep(deadline.left() / AGAIN_AFTER);
+            let again = deadline.sleep(deadline.left() / AGAIN_AFTER);
             let received = self.receive(read);
             tokio::pin!(again, received);
             tokio::select! {
