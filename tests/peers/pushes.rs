@@ -1,5 +1,6 @@
 //! Checks that publish, against real media servers, with the checks and settings that docs/media-servers.md shows.
 
+mod matrix;
 mod nginx;
 
 use std::fs;

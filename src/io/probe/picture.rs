@@ -56,6 +56,13 @@ pub(super) fn transport_stream() -> Vec<u8> {
     [table(0, PAT), table(PMT_PID, PMT), key, same].concat()
 }
 
+/// A null packet (§2.4.3.3), which demultiplexers discard.
+pub(super) fn padding() -> Vec<u8> {
+    let mut packet = vec![0x47, 0x1F, 0xFF, 0x10];
+    packet.resize(PACKET, 0xFF);
+    packet
+}
+
 /// The header of a packet in which a payload starts.
 fn header(pid: u16, last: u8) -> [u8; 4] {
     let [high, low] = pid.to_be_bytes();

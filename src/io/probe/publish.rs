@@ -1,18 +1,18 @@
 //! RTMP as an encoder, with the commands that OBS and ffmpeg send.
 //!
 //! ```text
-//! releaseStream, FCPublish, createStream  ->
-//!                                         <- _result
-//! publish                                 ->
-//!                                         <- onStatus NetStream.Publish.Start
-//! metadata, a picture, a ping             ->
-//!                                         <- the ping's response
-//! FCUnpublish, deleteStream, close        ->
+//! a ping, releaseStream, FCPublish, createStream  ->
+//!                                                 <- the ping's response, if the server answers pings; _result
+//! publish                                         ->
+//!                                                 <- onStatus NetStream.Publish.Start
+//! metadata, a picture, a ping                     ->
+//!                                                 <- the ping's response
+//! a moment later: FCUnpublish, deleteStream       ->
 //! ```
 //!
-//! `NetStream.Publish.Start` alone proves nothing: node-media-server and MediaMTX send it before they check the key, and then close the
-//! connection. The response to the ping shows that the server has read the picture. A server that answers no pings must keep the connection
-//! for a moment, and close it in order once the stream has ended.
+//! `NetStream.Publish.Start` proves nothing: node-media-server and MediaMTX send it before they check the key. Nor does an orderly close:
+//! TLS and proxies make every close orderly, and some proxies close as soon as the client does. The proof that the server has read the
+//! picture is its response to something that was sent after it. Only a server that never responds to a publisher is judged by its close.
 
 use std::time::Duration;
 
@@ -24,17 +24,21 @@ use super::chunks::{Message, VIDEO, chunked, chunked_at};
 use super::deadline::Deadline;
 use super::fault::Fault;
 use super::picture;
-use super::rtmp::{ANSWER_MAX, COMMAND, Session, status};
+use super::rtmp::{ANSWER_MAX, COMMAND, Session, USER_CONTROL, is_pong, is_response, status};
 
 const LAYER: &str = "publish";
-/// A user control message (§6.2), and a data message in AMF0 (§7.1.2).
-const USER_CONTROL: u8 = 4;
+/// A data message in AMF0 (§7.1.2).
 const DATA: u8 = 18;
-/// PingRequest with a timestamp of 0, and the event type of PingResponse (§7.1.7).
+/// PingRequest with a timestamp of 0 (§7.1.7).
 const PING: [u8; 6] = [0, 6, 0, 0, 0, 0];
-const PONG: [u8; 2] = [0, 7];
+/// The transaction id of the `createStream` that replaces the ping if a server answers no pings.
+const RECEIPT_TRANSACTION: f64 = 8.0;
 /// How long a server that has taken the stream may take to close the connection. The probe does not wait for it.
 const CLOSING_MAX: Duration = Duration::from_secs(1);
+/// How long a server that responds to nothing must keep the stream, if the deadline allows: servers delay a refusal to slow down guessing.
+const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(5);
+/// The least time that such a server gets to close the connection after the end of the stream.
+const CLOSING_MIN: Duration = Duration::from_millis(400);
 
 /// Publishes a picture under the name `stream`, and ends the stream.
 pub(super) async fn publish<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
@@ -42,24 +46,67 @@ pub(super) async fn publish<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     stream: &str,
     deadline: &Deadline,
 ) -> Result<(), Fault> {
-    let announced = [about("releaseStream", 2.0, stream), about("FCPublish", 3.0, stream)].concat();
+    let announced = [ping(), about("releaseStream", 2.0, stream), about("FCPublish", 3.0, stream)].concat();
     let on = session.create_stream(&announced, 4.0, deadline).await?;
     deadline.step(LAYER, start(&mut session, stream, on)).await?;
+    let earlier_pongs = session.pongs;
     deadline.step(LAYER, session.send(LAYER, &media(on))).await?;
-    let is_pong = |message: &Message| message.kind == USER_CONTROL && message.body.starts_with(&PONG);
-    let pong = timeout(deadline.hold(), until(&mut session, is_pong)).await;
+    // A server that reads the stream while it checks the key responds to the ping, and refuses the stream afterwards.
+    deadline.wait_for(deadline.hold(), expect(&mut session, |_| false)).await.transpose()?;
     let end = end(stream, on);
-    match pong {
-        Ok(Ok(true)) => {
-            tokio::spawn(async move { timeout(CLOSING_MAX, finish(&mut session, &end)).await });
-            Ok(())
+    if session.pongs == earlier_pongs {
+        if earlier_pongs == 0 {
+            return confirm_without_ping(session, end, deadline).await;
         }
-        Ok(Ok(false)) => Err(Fault::at(LAYER, "closed after `NetStream.Publish.Start`: is the key right?")),
-        Ok(Err(fault)) => Err(fault),
-        Err(_) => deadline.wait(finish(&mut session, &end)).await.unwrap_or_else(|| {
-            Err(Fault::at(LAYER, format!("the stream started, and the server did not read it {deadline}")))
-        }),
+        deadline.wait(expect(&mut session, is_pong)).await.ok_or_else(|| unread(deadline))??;
     }
+    finish_in_background(session, end);
+    Ok(())
+}
+
+/// Confirms that a server which answers no pings has taken the stream, and ends the stream.
+///
+/// Most such servers respond to a command. One that does not must keep the connection for longer than it would delay a refusal, and close
+/// it promptly once the stream has ended.
+async fn confirm_without_ping<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+    mut session: Session<S>,
+    end: Vec<u8>,
+    deadline: &Deadline,
+) -> Result<(), Fault> {
+    let mut request = called("createStream", RECEIPT_TRANSACTION);
+    request.push(NULL);
+    deadline.step(LAYER, session.send(LAYER, &chunked(3, COMMAND, 0, &request))).await?;
+    // A third of the probe's time so far is more than a round trip.
+    let closing = (deadline.passed() / 3).max(CLOSING_MIN).min(deadline.left() / 2);
+    let patience = deadline.left().saturating_sub(closing).min(REFUSAL_DELAY_MAX);
+    let is_receipt = |message: &Message| is_pong(message) || is_response(message, RECEIPT_TRANSACTION);
+    if deadline.wait_for(patience, expect(&mut session, is_receipt)).await.transpose()?.is_some() {
+        finish_in_background(session, end);
+        return Ok(());
+    }
+    deadline.wait_for(closing, finish(&mut session, &end)).await.ok_or_else(|| unread(deadline))?
+}
+
+fn unread(deadline: &Deadline) -> Fault {
+    Fault::at(LAYER, format!("the stream started, and the server did not read it {deadline}"))
+}
+
+/// Reads from a started stream until a wanted message arrives. A close is a refusal.
+async fn expect<S: AsyncRead + AsyncWrite + Unpin>(
+    session: &mut Session<S>,
+    is_wanted: impl Fn(&Message) -> bool,
+) -> Result<(), Fault> {
+    match until(session, is_wanted).await? {
+        true => Ok(()),
+        false => Err(Fault::at(LAYER, "closed after `NetStream.Publish.Start`: is the key right?")),
+    }
+}
+
+fn finish_in_background<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+    mut session: Session<S>,
+    end: Vec<u8>,
+) {
+    tokio::spawn(async move { timeout(CLOSING_MAX, finish(&mut session, &end)).await });
 }
 
 /// Sends `publish`, and waits until the stream has started.
@@ -136,7 +183,11 @@ fn media(on: u32) -> Vec<u8> {
     }
     metadata.extend([0, 0, 9]);
     let video = picture::tags().map(|(at_ms, tag)| chunked_at(at_ms, 6, VIDEO, on, &tag));
-    [chunked(4, DATA, on, &metadata), video.concat(), chunked(2, USER_CONTROL, 0, &PING)].concat()
+    [chunked(4, DATA, on, &metadata), video.concat(), ping()].concat()
+}
+
+fn ping() -> Vec<u8> {
+    chunked(2, USER_CONTROL, 0, &PING)
 }
 
 /// The commands that end a stream.

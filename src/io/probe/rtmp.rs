@@ -19,6 +19,10 @@ const HANDSHAKE: usize = 1536;
 pub(super) const ANSWER_MAX: usize = 64 * 1024;
 
 const ACKNOWLEDGEMENT: u8 = 3;
+/// A user control message (§6.2).
+pub(super) const USER_CONTROL: u8 = 4;
+/// The event type of PingResponse (§7.1.7).
+const PONG: [u8; 2] = [0, 7];
 const WINDOW_SIZE: u8 = 5;
 const COMMAND_AMF3: u8 = 17;
 /// A command in AMF0 (§7.1.1).
@@ -41,6 +45,8 @@ pub(super) struct Session<S> {
     pub chunks: Chunks,
     /// The number of octets received.
     pub read: usize,
+    /// The number of responses to pings.
+    pub pongs: usize,
     acknowledged: usize,
     window: usize,
     /// What must not be repeated of the server's words.
@@ -58,8 +64,15 @@ pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Result<Session<S>, Fault> {
     let s1 = deadline.step("handshake", handshake(&mut stream)).await?;
     let chunks = Chunks::new();
-    let mut session =
-        Session { stream, chunks, read: 0, acknowledged: 0, window: usize::MAX, secrets: secrets.clone() };
+    let mut session = Session {
+        stream,
+        chunks,
+        read: 0,
+        pongs: 0,
+        acknowledged: 0,
+        window: usize::MAX,
+        secrets: secrets.clone(),
+    };
     // C2 and the command are sent together.
     let command = [s1, chunked(3, COMMAND, 0, &command(rtmp, secrets, scheme, to))].concat();
     deadline.step("application", session.ask("connect", 1.0, &command)).await?;
@@ -155,6 +168,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         {
             self.window = u32::from_be_bytes(size) as usize;
         }
+        if message.as_ref().is_some_and(is_pong) {
+            self.pongs += 1;
+        }
         Ok(message)
     }
 
@@ -220,6 +236,16 @@ fn stream_id(result: &[u8]) -> Option<u32> {
     let (_, rest) = result.split_first()?;
     let (id, _) = read_number(rest)?;
     (id.fract() == 0.0 && (0.0..=f64::from(u32::MAX)).contains(&id)).then_some(id as u32)
+}
+
+/// Whether a message is the response to a ping.
+pub(super) fn is_pong(message: &Message) -> bool {
+    message.kind == USER_CONTROL && message.body.starts_with(&PONG)
+}
+
+/// Whether a message is the `_result` or the `_error` of a transaction.
+pub(super) fn is_response(message: &Message, transaction: f64) -> bool {
+    matches!(read_command(message), Some((b"_result" | b"_error", answered, _)) if answered == transaction)
 }
 
 /// The code of an `onStatus`.

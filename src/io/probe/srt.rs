@@ -5,7 +5,7 @@
 //!            <- induction  version 5, magic, a cookie
 //! conclusion ->            version 5, the cookie, HSREQ, SID    only where a stream is named; KMREQ with a passphrase
 //!            <- conclusion accepted, or a rejection 1000 + code
-//! data       ->            a picture                            only where the check publishes: `sending`
+//! data       ->            a picture, then padding              only where the check publishes: `sending`
 //! shutdown   ->            a second after the stream was accepted, even if that came too late for the probe
 //! ```
 
@@ -47,6 +47,10 @@ const KMREQ: u16 = 3;
 const KMRSP: u16 = 4;
 /// The encryption field that proposes AES-128.
 const AES_128: u8 = 2;
+/// The type of the listener's response to HSREQ (§3.2.1.1).
+const HSRSP: u16 = 2;
+/// The rejection that libsrt sends when its program has stopped accepting callers.
+const BACKLOG_FULL: u32 = 1005;
 /// The rejection of a wrong passphrase.
 const WRONG_PASSPHRASE: u32 = 1010;
 /// HSREQ (§3.2.1.1): our version, the flags of a live sender, and latencies in both directions in ms.
@@ -98,6 +102,8 @@ struct Reply {
     cookie: u32,
     /// Whether the listener sent key material back: it could unwrap our key.
     has_key: bool,
+    /// How long the listener buffers a packet before its program can read it.
+    latency: Duration,
 }
 
 /// Performs the handshake as far as the check requires.
@@ -132,7 +138,6 @@ pub(super) async fn shake(probe: &Probe<'_>, srt: &Srt) -> Result<(), Fault> {
     let extensions = [&HSREQ[..], &sid(&secrets.filled(&streamid)), &material].concat();
     let flags = if key.is_some() { FLAGS | HAS_KEY } else { FLAGS };
     let wish = handshake([5, CONCLUSION, induced.cookie], flags, [first, socket], to.ip(), &extensions);
-    let wished = deadline.passed();
     let mut stream = Stream { asking: Arc::new(asking), socket, answered: None };
     let concluded = stream.asking.ask("stream", &wish, deadline, |octets| conclusion(octets, socket)).await?;
     stream.answered = Some(concluded);
@@ -140,9 +145,15 @@ pub(super) async fn shake(probe: &Probe<'_>, srt: &Srt) -> Result<(), Fault> {
         // A listener without `enforcedencryption` accepts a caller whose stream it cannot decrypt.
         CONCLUSION if key.is_some() && !concluded.has_key => rejected(WRONG_PASSPHRASE, srt),
         CONCLUSION if srt.publish.is_some() => {
-            let (asking, age) = (&*stream.asking, deadline.passed() - wished);
-            let accepted =
-                Accepted { asking, ours: socket, theirs: concluded.socket, first, age, key: key.as_ref() };
+            let accepted = Accepted {
+                asking: &stream.asking,
+                ours: socket,
+                theirs: concluded.socket,
+                first,
+                since: deadline.passed(),
+                latency: concluded.latency,
+                key: key.as_ref(),
+            };
             accepted.publish(deadline).await
         }
         CONCLUSION => Ok(()),
@@ -189,8 +200,8 @@ fn conclusion(octets: &[u8], socket: u32) -> Option<Reply> {
 
 fn rejected(code: u32, srt: &Srt) -> Result<(), Fault> {
     match srt.rejected {
-        Rejected::Succeeds => Ok(()),
-        Rejected::Fails => {
+        Rejected::Succeeds if code != BACKLOG_FULL => Ok(()),
+        Rejected::Succeeds | Rejected::Fails => {
             let reason = REASONS.iter().find(|(known, _)| *known == code);
             let reason = reason.map_or(String::new(), |(_, words)| format!(" ({words})"));
             Err(Fault::at("stream", format!("rejected: {code}{reason}")))
@@ -247,15 +258,27 @@ fn extension(kind: u16, content: &[u8]) -> Vec<u8> {
 }
 
 /// Whether these extensions have key material. A KMRSP of one word is the listener's error instead.
-fn has_key(mut extensions: &[u8]) -> bool {
+fn has_key(extensions: &[u8]) -> bool {
+    find_extension(extensions, KMRSP).is_some_and(|content| content.len() > 4)
+}
+
+/// The listener's latency as a receiver: the upper half of the third word of HSRSP.
+fn latency(extensions: &[u8]) -> Duration {
+    let field = find_extension(extensions, HSRSP).and_then(|content| content.get(8..)?.first_chunk());
+    Duration::from_millis(field.map_or(0, |ms| u16::from_be_bytes(*ms).into()))
+}
+
+/// The content of the first extension of a type.
+fn find_extension(mut extensions: &[u8], kind: u16) -> Option<&[u8]> {
     while let Some(([a, b, c, d], rest)) = extensions.split_first_chunk() {
         let words = usize::from(u16::from_be_bytes([*c, *d]));
-        if u16::from_be_bytes([*a, *b]) == KMRSP {
-            return words > 1;
+        let (content, rest) = rest.split_at_checked(4 * words)?;
+        if u16::from_be_bytes([*a, *b]) == kind {
+            return Some(content);
         }
-        extensions = rest.get(4 * words..).unwrap_or_default();
+        extensions = rest;
     }
-    false
+    None
 }
 
 /// Reverses each word of four octets, as libsrt does with everything that is not a number.
@@ -276,6 +299,7 @@ fn read(octets: &[u8], socket: u32) -> Option<Reply> {
         socket: word(HEADER + 24),
         cookie: word(HEADER + 28),
         has_key: has_key(extensions),
+        latency: latency(extensions),
     })
 }
 
@@ -289,8 +313,15 @@ mod tests {
     fn a_handshake_reads_as_it_was_written() {
         let octets = handshake([5, CONCLUSION, 7], FLAGS, [1, 9], "192.0.2.1".parse().unwrap(), &[]);
         let to_nine = [&octets[..12], &9u32.to_be_bytes(), &octets[16..]].concat();
-        let reply =
-            Reply { version: 5, extensions: FLAGS, kind: CONCLUSION, socket: 9, cookie: 7, has_key: false };
+        let reply = Reply {
+            version: 5,
+            extensions: FLAGS,
+            kind: CONCLUSION,
+            socket: 9,
+            cookie: 7,
+            has_key: false,
+            latency: Duration::ZERO,
+        };
         assert_eq!(octets.len(), HANDSHAKE);
         assert_eq!(read(&to_nine, 9), Some(reply));
         assert_eq!(read(&to_nine, 8), None, "it is for another");
@@ -307,6 +338,7 @@ mod tests {
     fn a_rejection_has_its_reason_where_it_is_a_failure() {
         let srt = |rejected| Srt { streamid: Some("s".into()), rejected, publish: None };
         assert!(rejected(1011, &srt(Rejected::Succeeds)).is_ok());
+        assert!(rejected(BACKLOG_FULL, &srt(Rejected::Succeeds)).is_err(), "the program accepts no callers");
         let cause = |code| match rejected(code, &srt(Rejected::Fails)) {
             Err(Fault::Target(cause)) => cause.to_string(),
             other => panic!("{other:?}"),

@@ -30,18 +30,18 @@ enum Backend {
 }
 
 /// nginx with the settings of the page. Its application `live` has hooks, and records.
-struct Nginx {
-    rtmp: SocketAddr,
+pub(super) struct Nginx {
+    pub(super) rtmp: SocketAddr,
     http: SocketAddr,
     backend: Arc<Mutex<Backend>>,
     /// The bodies of all calls of hooks.
     calls: Arc<Mutex<Vec<String>>>,
-    _program: Program,
+    pub(super) program: Program,
     home: TempDir,
 }
 
 impl Nginx {
-    async fn start() -> Option<Nginx> {
+    pub(super) async fn start() -> Option<Nginx> {
         if !found(&[NGINX, RTMP_MODULE, XSLT_MODULE, FFMPEG]) {
             return None;
         }
@@ -81,7 +81,7 @@ impl Nginx {
         fs::write(home.path().join("load.xsl"), shown("nginx-rtmp", "xml").remove(0)).unwrap();
         let program = Program::start(NGINX, &["-p", &root, "-c", "nginx.conf", "-e", "error.log"]);
         listens(Kind::Rtmp(rtmp("live", None)), at).await;
-        Some(Nginx { rtmp: at, http, backend, calls, _program: program, home })
+        Some(Nginx { rtmp: at, http, backend, calls, program, home })
     }
 
     fn set(&self, backend: Backend) {

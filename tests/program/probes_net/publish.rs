@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::fs;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use steerdns::health::check::{Kind, Rejected, Rtmp, Srt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -23,7 +24,15 @@ use crate::support::web::Prober;
 enum Manner {
     Takes,
     /// It takes the stream, and answers no pings.
+    TakesWithoutPings,
+    /// It takes the stream, and responds to nothing until the client closes the connection.
     TakesSilently,
+    /// It reads the stream while it checks the key: it answers the ping, and then closes.
+    AnswersAndCloses,
+    /// It reads nothing after the start, and closes in order seconds later, as MediaMTX does over TLS.
+    StartsAndClosesLate,
+    /// It answers pings until the start, and then only closes when the client does, as a proxy does for a frozen server.
+    FreezesBehindProxy,
     /// It repeats the name and the key in its refusal.
     Refuses,
     Closes,
@@ -62,10 +71,16 @@ impl Ingest {
         stream.write_all(&[&[3][..], &[0; 2 * 1536]].concat()).await?;
         stream.read_exact(&mut [0; 1536]).await?;
         let manner = *self.manner.lock().unwrap();
-        let mut story = Vec::new();
+        let mut story = Vec::<String>::new();
         while let Ok((kind, body)) = next(&mut stream).await {
-            if kind == 4 && matches!(manner, Manner::Takes) {
+            let has_started = story.iter().any(|word| word == "publish");
+            if kind == 4
+                && matches!(manner, Manner::Takes | Manner::AnswersAndCloses | Manner::FreezesBehindProxy)
+            {
                 stream.write_all(&message(4, &[0, 7, 0, 0, 0, 0])).await?;
+                if has_started && matches!(manner, Manner::AnswersAndCloses) {
+                    stream.shutdown().await?;
+                }
             }
             story.extend((kind == 9).then(|| format!("{:02x?}", &body[..2])));
             if kind != 20 {
@@ -74,6 +89,7 @@ impl Ingest {
             let (word, rest) = text(&body);
             let transaction = f64::from_be_bytes(rest[1..9].try_into().unwrap());
             let answer = match &*word {
+                _ if has_started && matches!(manner, Manner::TakesSilently) => Vec::new(),
                 "connect" => command("_result", transaction, &[]),
                 // Servers need not know this command.
                 "releaseStream" => command("_error", transaction, &[]),
@@ -86,6 +102,14 @@ impl Ingest {
             match (&*word, manner) {
                 ("publish", Manner::Closes | Manner::StartsAndCloses) => stream.shutdown().await?,
                 ("publish", Manner::StartsAndFreezes) => std::future::pending().await,
+                ("publish", Manner::StartsAndClosesLate) => {
+                    tokio::time::sleep(5 * SHORT).await;
+                    stream.shutdown().await?;
+                    return stream.read_to_end(&mut Vec::new()).await.map(drop);
+                }
+                ("publish", Manner::FreezesBehindProxy) => {
+                    return stream.read_to_end(&mut Vec::new()).await.map(drop);
+                }
                 _ => story.push(word),
             }
         }
@@ -138,17 +162,24 @@ fn object(properties: &[(&str, &str)]) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_push_starts_a_stream_sends_a_key_frame_and_ends_the_stream() {
-    for manner in [Manner::Takes, Manner::TakesSilently] {
+    let push = async |manner, receipt| {
         let ingest = Ingest::start(manner).await;
         assert_eq!(ingest.prober().outcome().await, "succeeded", "{manner:?}");
         until("the connection has ended", || !ingest.stories.lock().unwrap().is_empty());
         assert_eq!(
             ingest.stories.lock().unwrap()[0].join(" "),
-            "connect releaseStream FCPublish createStream publish [17, 00] [17, 01] [27, 01] FCUnpublish deleteStream"
+            format!(
+                "connect releaseStream FCPublish createStream publish [17, 00] [17, 01] [27, 01] {receipt}FCUnpublish deleteStream"
+            )
         );
         let name = ingest.names.lock().unwrap()[0].clone();
         assert!(name.starts_with("p-") && name.ends_with("-000?k=s3cret"), "{name}");
-    }
+    };
+    tokio::join!(
+        push(Manner::Takes, ""),
+        push(Manner::TakesWithoutPings, "createStream "),
+        push(Manner::TakesSilently, "createStream ")
+    );
 }
 
 #[tokio::test]
@@ -157,6 +188,13 @@ async fn a_server_that_accepts_connections_but_no_streams_fails() {
         (Manner::Refuses, LONG, "-000?… has the key ${KEY}"),
         (Manner::Closes, LONG, "closed after `publish`: does the server let the probe publish?"),
         (Manner::StartsAndCloses, LONG, "closed after `NetStream.Publish.Start`: is the key right?"),
+        (Manner::AnswersAndCloses, LONG, "closed after `NetStream.Publish.Start`: is the key right?"),
+        (Manner::StartsAndClosesLate, LONG, "closed after `NetStream.Publish.Start`: is the key right?"),
+        (
+            Manner::FreezesBehindProxy,
+            5 * SHORT,
+            "the stream started, and the server did not read it within 2000 ms",
+        ),
         (Manner::Hangs, 5 * SHORT, "no answer within 2000 ms"),
         (
             Manner::StartsAndFreezes,
@@ -164,10 +202,11 @@ async fn a_server_that_accepts_connections_but_no_streams_fails() {
             "the stream started, and the server did not read it within 2000 ms",
         ),
     ];
-    for (manner, allowed, end) in cases {
+    let refused = cases.map(|(manner, allowed, end)| async move {
         let told = Ingest::start(manner).await.prober().within(allowed).outcome().await;
         assert!(told.starts_with("publish: ") && told.ends_with(end), "{manner:?}: {told}");
-    }
+    });
+    JoinSet::from_iter(refused).join_all().await;
 }
 
 #[tokio::test]
@@ -213,6 +252,37 @@ async fn an_srt_listener_must_acknowledge_the_picture_and_keep_the_stream() {
     assert_eq!(over_srt(&[], None).await, "publish: no answer within 2000 ms");
     // It takes the stream without the key to read it.
     assert_eq!(over_srt(&[ACK], Some("0123456789")).await, "stream: rejected: 1010 (wrong passphrase)");
+}
+
+/// The outcome of a push to an SRT listener whose ACK of the n-th data packet (from 0) reports `free(n)` packets of buffer space.
+async fn over_srt_with_buffer(free: fn(u32) -> u32, allowed: Duration) -> String {
+    let caller = Mutex::new([0; 4]);
+    let server = datagrams(move |_, heard| match (heard[0] >> 7, heard.len()) {
+        (1, 64) => vec![reply(heard, 5, 0x4A17, 1)],
+        (1, 65..) => {
+            caller.lock().unwrap().copy_from_slice(&heard[40..44]);
+            vec![reply(heard, 5, 5, 0xFFFF_FFFF)]
+        }
+        (1, _) => Vec::new(),
+        _ => {
+            let next = u32::from_be_bytes(heard[..4].try_into().unwrap()) + 1;
+            let body = [next, 0, 0, free(u32::from(heard[7]) - 1)].map(u32::to_be_bytes).concat();
+            vec![[&[0x80, 2][..], &[0; 10], &*caller.lock().unwrap(), &body].concat()]
+        }
+    })
+    .await;
+    let srt = Srt { streamid: None, rejected: Rejected::Fails, publish: Some("probe".into()) };
+    Prober::new(Kind::Srt(srt), server.at).within(allowed).outcome().await
+}
+
+#[tokio::test]
+async fn an_srt_listener_whose_buffer_only_fills_is_not_reading() {
+    assert_eq!(over_srt_with_buffer(|_| 8190, LONG).await, "succeeded");
+    assert_eq!(over_srt_with_buffer(|packet| 8190 - packet.min(4), LONG).await, "succeeded", "it reads late");
+    assert_eq!(
+        over_srt_with_buffer(|packet| 8190 - packet, 5 * SHORT).await,
+        "publish: the stream was accepted, and the server did not read it within 2000 ms"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
