@@ -21,6 +21,7 @@ use super::budget::Budget;
 use super::check::{Check, OUT_MAX};
 use super::lapses::Regular;
 use super::promise::REPROBE_EVERY;
+use super::stalls::LONG_STALL;
 use super::target::TargetKey;
 use super::tracker::{Change, Tracker};
 use super::usual::Usual;
@@ -171,7 +172,8 @@ impl Pace {
     /// Gives a probe in flight more time, because this server was stalled for that long.
     pub fn extend(&mut self, probe: u64, stall: Duration) {
         if let Some(out) = self.out.iter_mut().find(|out| out.probe == probe) {
-            out.late = out.late.map(|late| late + stall);
+            // After a long stall the target may have dropped the session, so its silence raises no suspicion.
+            out.late = out.late.filter(|_| stall < LONG_STALL).map(|late| late + stall);
             out.deadline += stall;
             out.stalled += stall;
         }

@@ -104,11 +104,20 @@ fn a_late_probe_starts_re_probes_at_once_and_then_each_200_ms() {
 fn a_stall_of_this_server_postpones_lateness() {
     let mut bench = Bench::up(check(10_000, 2500, 5));
     let probe = bench.starts(0)[0];
-    bench.pace.extend(probe, Duration::from_millis(1400));
-    assert_eq!(bench.starts(1599), NONE);
+    bench.pace.extend(probe, Duration::from_millis(400));
+    assert_eq!(bench.starts(599), NONE);
     assert_eq!(bench.word(), "up");
-    assert_eq!(bench.starts(1600).len(), 1);
+    assert_eq!(bench.starts(600).len(), 1);
     assert_eq!(bench.word(), "suspect");
+}
+
+#[test]
+fn a_probe_is_never_late_after_a_long_stall() {
+    let mut bench = Bench::up(check(10_000, 2500, 5));
+    let probe = bench.starts(0)[0];
+    bench.pace.extend(probe, LONG_STALL);
+    assert_eq!(bench.starts(1200), NONE);
+    assert_eq!(bench.word(), "up");
 }
 
 #[test]
