@@ -82,7 +82,7 @@
 //! - [`dns`]: the protocol. [`dns::wire`]: names, queries, EDNS, TSIG, headers of responses; octets in, octets out. [`dns::zone`]: all
 //!   names of all zones, and their answers as wire templates. [`dns::dnssec`]: keys, their rollover, and the signatures of answers.
 //!   [`dns::dynamic`]: the RRsets that machines wrote, and which of two writes is the later one.
-//! - [`places`]: [`places::geo`], the place of an address (databases, geofeeds, the embedded country table), and the prefix map;
+//! - [`places`]: [`places::geo`], the place of an address (databases, geofeeds, the built-in tables), and the prefix map;
 //!   [`places::cluster`]: clusters, nodes, their addresses.
 //! - [`health`]: checks; a state machine for each probed target; what the publisher knows of targets; the one-TTL promise.
 //! - [`steering`]: policies compiled to maps (address -> ranked list and tile), slots, the nodes of a slot, the choice; which clients move

@@ -13,6 +13,7 @@ use crate::files::text::words::counted;
 use crate::insight::alert::message::moment;
 use crate::insight::alert::standing::of_measurements;
 use crate::io::clock::since_1970;
+use crate::io::load::builtin_notes::builtin_notes;
 use crate::io::load::open_secrets::open_secrets;
 use crate::io::load::{Loaded, Loading};
 use crate::io::net::identity::Identity;
@@ -86,8 +87,17 @@ impl Check {
                 let identity = uncertified(&loaded.server).into_iter().collect::<Vec<_>>();
                 let secrets = open_secrets(&loaded.server);
                 let xdp = without_xdp(&loaded.server).into_iter().collect::<Vec<_>>();
-                &[&loaded.issues[..], &loaded.expected.broken, &identity, &secrets, &outdated(loaded), &xdp]
-                    .concat()
+                let geoip = builtin_notes(&loaded.server.geoip, &loaded.geography.databases, since_1970());
+                &[
+                    &loaded.issues[..],
+                    &loaded.expected.broken,
+                    &identity,
+                    &secrets,
+                    &outdated(loaded),
+                    &xdp,
+                    &geoip,
+                ]
+                .concat()
             }
             Err(issues) => issues,
         };
@@ -152,8 +162,8 @@ fn summary(loaded: &Loaded) -> String {
         let date = built.split('T').next().unwrap_or_default();
         lines.push(format!("{}: {} of {date}, {} networks", database.name(), about.kind, about.networks));
     }
-    if loaded.geography.databases.is_empty() {
-        lines.push(format!("embedded country table: {}", crate::places::geo::embedded::about()));
+    if let Some(table) = loaded.geography.builtin {
+        lines.push(format!("{}: {}", table.name(), table.about()));
     }
     for feed in loaded.geography.geofeeds.iter().map(|feed| &feed.packed) {
         let left_out = match feed.left_out {

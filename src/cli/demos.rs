@@ -25,17 +25,14 @@ const FILES: [(&str, &str); 5] = [
     ("geoip/rtt.csv", include_str!("../../geoip/rtt.csv")),
 ];
 
-/// Text that the demo adds before and behind that of these files: reloads of changed files, a carrier for `learn`, and for its
-/// player a listener and names for clusters.
-const ADDED: [(&str, &str, &str); 2] = [
-    (
-        "steerdns.toml",
-        "",
-        "\n[reload]\nwatch = true\n[geoip]\ngeofeeds = [\"geoip/carrier.csv\"]\n\
-         [https]\nlisten = [\"127.0.0.1:0\"]\nproxies = [\"127.0.0.1\"]\ndrain = \"10s\"\n",
-    ),
-    ("zones/live.example.com.toml", "expose = { names = \"clusters\", check = \"edge\" }\n\n", ""),
+/// What the demo inserts into these files, and after which text: a carrier for `learn`, and names of clusters for its player.
+const INSERTED: [(&str, &str, &str); 2] = [
+    ("steerdns.toml", "\n[geoip]\n", "geofeeds = [\"geoip/carrier.csv\"]\n"),
+    ("zones/live.example.com.toml", "", "expose = { names = \"clusters\", check = \"edge\" }\n\n"),
 ];
+
+/// What the demo appends to steerdns.toml: reloads of changed files, and a listener for its player.
+const APPENDED: &str = "\n[reload]\nwatch = true\n[https]\nlisten = [\"127.0.0.1:0\"]\nproxies = [\"127.0.0.1\"]\ndrain = \"10s\"\n";
 
 /// The directory of a demo, deleted when it ends.
 #[derive(Debug)]
@@ -74,10 +71,12 @@ impl Home {
         let log = demo_learn::log();
         for (name, text) in FILES.into_iter().chain([("geoip/carrier.csv", CARRIER), ("viewers.log", &log)]) {
             let path = home.0.join(name);
-            let added = ADDED.iter().find(|(of, ..)| *of == name);
-            let (_, before, behind) = added.copied().unwrap_or_default();
+            let inserted = INSERTED.iter().find(|(file, ..)| *file == name);
+            let (_, after, inserted) = inserted.copied().unwrap_or_default();
+            let text = text.replacen(after, &[after, inserted].concat(), 1);
+            let appended = if name == FILES[0].0 { APPENDED } else { "" };
             let made = path.parent().map_or(Ok(()), fs::create_dir_all);
-            made.and_then(|()| fs::write(&path, [before, text, behind].concat())).map_err(cannot)?;
+            made.and_then(|()| fs::write(&path, text + appended)).map_err(cannot)?;
         }
         Ok(home)
     }

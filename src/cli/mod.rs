@@ -58,6 +58,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::files::server::ServerFile;
+use crate::places::geo::embedded::BuiltinTable;
 use crate::serving::plan::parts::VERSION;
 
 /// The page of `steerdns --help`: a line for each command.
@@ -256,7 +257,7 @@ impl Command {
 
 fn version(verbose: bool) -> ExitCode {
     let more = if verbose {
-        format!("embedded country table: {}\n", crate::places::geo::embedded::about())
+        BuiltinTable::ALL.map(|(_, table)| format!("{}: {}\n", table.name(), table.about())).concat()
     } else {
         String::new()
     };

@@ -19,6 +19,7 @@ mod alert_standing;
 mod allocations;
 mod balance;
 mod bending;
+mod builtin_geoip;
 mod certificates;
 mod conformance;
 mod dnssec;

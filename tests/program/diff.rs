@@ -21,7 +21,7 @@ use steerdns::serving::plan::Plan;
 use steerdns::serving::snapshot::Snapshot;
 use tempfile::TempDir;
 
-/// The example in a temporary directory.
+/// The example in a temporary directory, with the country table, which loads faster.
 fn example() -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -38,6 +38,7 @@ fn example() -> TempDir {
     for file in files {
         fs::copy(root.join(file), directory.path().join(file)).unwrap();
     }
+    edit(directory.path(), "steerdns.toml", "builtin = \"regions\"", "builtin = \"countries\"");
     directory
 }
 
@@ -63,8 +64,8 @@ fn small() -> TempDir {
 fn of_few_countries(directory: TempDir) -> TempDir {
     fs::write(directory.path().join("geoip/small.mmdb"), countries::database()).unwrap();
     let server = fs::read_to_string(directory.path().join("steerdns.toml")).unwrap();
-    let geoip = "[geoip]\ndatabases = [\"geoip/small.mmdb\"]\n";
-    fs::write(directory.path().join("steerdns.toml"), server + geoip).unwrap();
+    let server = server.replace("builtin = \"countries\"", "databases = [\"geoip/small.mmdb\"]");
+    fs::write(directory.path().join("steerdns.toml"), server).unwrap();
     directory
 }
 
@@ -375,8 +376,7 @@ fn a_link_of_a_commit_that_leads_out_of_it_is_read_from_the_disk() {
     let own = beside.path().join("own.csv");
     fs::write(&own, "11.0.0.0/12,SG,,,\n").unwrap();
     symlink(&own, at.join("own.csv")).unwrap();
-    let server = fs::read_to_string(at.join("steerdns.toml")).unwrap();
-    fs::write(at.join("steerdns.toml"), server + "geofeeds = [\"own.csv\"]\n").unwrap();
+    edit(at, "steerdns.toml", "\n[geoip]\n", "\n[geoip]\ngeofeeds = [\"own.csv\"]\n");
     git(at, &["add", "--all"]);
     git(at, &["commit", "--quiet", "-m", "our own networks"]);
     edit(at, ZONE, "192.0.2.80", "192.0.2.81");
@@ -448,6 +448,18 @@ fn a_zone_with_secondaries_whose_serial_stays_is_a_broken_promise() {
     edit(at, ZONE, "2025010101", "2025010102");
     let told = text_of(&diff(at, &[]));
     assert!(!told.contains("serial") && told.contains("*.docs.live.example.com. A"), "{told}");
+}
+
+#[test]
+fn switching_to_the_region_table_shows_who_moves() {
+    let [old, new] = [example(), example()];
+    edit(new.path(), "steerdns.toml", "builtin = \"countries\"", "builtin = \"regions\"");
+    let [old_path, new_path] = [&old, &new].map(|directory| directory.path().to_str().unwrap());
+    let json: Value =
+        serde_json::from_slice(&diff(new.path(), &[old_path, new_path, "--format", "json"]).stdout).unwrap();
+    let moves = json["moves"][0]["moves"].as_array().unwrap();
+    let west = moves.iter().find(|of| of["to"] == "pdx").unwrap();
+    assert_eq!(west["countries"][0]["name"], "US", "{west:#}");
 }
 
 /// The reported share is the share of clients whose answers differ.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use crate::support::git::Repository;
-use crate::support::served::steerdns;
+use crate::support::served::{steerdns, without_age_note};
 use tempfile::TempDir;
 
 const EXPECTED: &str = "zones/live.example.com.expect.toml";
@@ -40,7 +40,10 @@ fn check(expectations: &str) -> (bool, Vec<String>) {
     fs::write(world.path().join(EXPECTED), expectations).unwrap();
     let output = steerdns(&["check", "--format", "short"], &world.path().join("steerdns.toml"));
     let within = format!("{}/zones/live.example.com.expect.toml:", world.path().display());
-    (output.status.success(), said(&output).lines().map(|line| line.replace(&within, "")).collect())
+    (
+        output.status.success(),
+        without_age_note(&said(&output)).map(|line| line.replace(&within, "")).collect(),
+    )
 }
 
 /// The text of the page between this line and the next ```` ``` ````.
@@ -63,17 +66,17 @@ fn the_example_is_as_it_is_expected_to_be() {
 #[test]
 fn who_gets_something_else_is_told_with_the_reason() {
     let world = example();
-    let text = "[[expect]]\nname = \"www\"\nclient = \"175.136.0.9\"\ndown = [\"sin\"]\ngets = [\"jkt\"]\n";
+    let text = "[[expect]]\nname = \"www\"\nclient = \"175.139.142.9\"\ndown = [\"sin\"]\ngets = [\"jkt\"]\n";
     fs::write(world.path().join(EXPECTED), text).unwrap();
     let output = steerdns(&["check"], &world.path().join("steerdns.toml"));
     let said = said(&output);
     assert!(!output.status.success());
     for words in [
-        "error: `www.live.example.com.` A with `sin` down: 175.136.0.0/24 gets `sgn`, not `jkt`",
+        "error: `www.live.example.com.` A with `sin` down: 175.139.142.0/24 gets `sgn`, not `jkt`",
         "live.example.com.expect.toml:5:8",
         "5 | gets = [\"jkt\"]",
         "= note: place continent AS, country MY",
-        "= note: policy everywhere: sin 7ms dead 0/3, sgn 20ms up 2/2",
+        "= note: policy everywhere: sin 6ms dead 0/3, sgn 21ms up 2/2",
     ] {
         assert!(said.contains(words), "{words} is not in:\n{said}");
     }
@@ -89,14 +92,14 @@ fn a_country_is_all_of_its_clients_and_a_share_of_them_may_be_enough() {
         + &of(halves, "gets = [\"region:europe\"]")
         + &of(halves, "gets = [\"region:europe\"]\nshare = 0.5")
         + &of(halves, "gets = [\"region:europe\"]\nshare = 0.6")
-        + &of("\"175.136.0.0/16\"", "gets = [\"sin\", \"jkt\"]")
+        + &of("\"175.136.0.0/16\"", "gets = [\"sin\", \"jkt\", \"sgn\"]")
         + &of("\"0.0.0.0/0\"", "down = [\"*\"]\ngets = [\"*\"]");
     let (holds, said) = check(&text);
     assert!(!holds);
     let expected = [
         "8:8: warning: no source places any client there, so that their answer is unknown",
-        "12:8: error: `play.live.example.com.` A: 50 % of these clients get `region:europe`, not all: 175.136.0.0/24 gets `sin`",
-        "21:8: error: `play.live.example.com.` A: 50 % of these clients get `region:europe`, not 60 %: 175.136.0.0/24 gets `sin`",
+        "12:8: error: `play.live.example.com.` A: 50 % of these clients get `region:europe`, not all: 175.136.192.0/24 gets `sin`",
+        "21:8: error: `play.live.example.com.` A: 50 % of these clients get `region:europe`, not 60 %: 175.136.192.0/24 gets `sin`",
     ];
     assert_eq!(said[..3], expected, "{said:#?}");
     assert!(
@@ -112,16 +115,16 @@ fn addresses_are_all_that_are_given_and_no_others() {
         format!("[[expect]]\nname = \"{name}\"\n{who}\naddresses = [{addresses}]\n")
     };
     let sin = "\"192.0.2.11\", \"192.0.2.12\", \"192.0.2.13\"";
-    let text = of("client = \"175.136.0.0/24\"", "play", sin)
-        + &of("client = \"175.136.0.0/24\"", "play", "\"192.0.2.11\", \"192.0.2.12\"")
-        + &of("client = \"175.136.0.0/24\"", "play", &format!("{sin}, \"192.0.2.14\""))
+    let text = of("client = \"175.139.142.0/24\"", "play", sin)
+        + &of("client = \"175.139.142.0/24\"", "play", "\"192.0.2.11\", \"192.0.2.12\"")
+        + &of("client = \"175.139.142.0/24\"", "play", &format!("{sin}, \"192.0.2.14\""))
         // A streamer gets two of them; a resolver that asks for many gets all in turn.
-        + &of("resolver = \"175.136.0.0/24\"", "ingest", sin)
-        + &of("client = \"175.136.0.0/24\"", "docs", sin);
+        + &of("resolver = \"175.139.142.0/24\"", "ingest", sin)
+        + &of("client = \"175.139.142.0/24\"", "docs", sin);
     let (holds, said) = check(&text);
     let expected = [
-        "8:13: error: `play.live.example.com.` A: `192.0.2.13` is answered too: 175.136.0.0/24",
-        "12:13: error: `play.live.example.com.` A: `192.0.2.14` is not answered: 175.136.0.0/24",
+        "8:13: error: `play.live.example.com.` A: `192.0.2.13` is answered too: 175.139.142.0/24",
+        "12:13: error: `play.live.example.com.` A: `192.0.2.14` is not answered: 175.139.142.0/24",
         "20:13: error: `docs.live.example.com.` has no A",
     ];
     assert_eq!((holds, &said[..]), (false, &expected.map(str::to_owned)[..]));
@@ -157,7 +160,7 @@ fn a_hook_keeps_a_commit_out_that_breaks_an_expectation() {
     fs::write(&clusters, &before).unwrap();
     let bad = git(world.path(), &["commit", "--message", "Malaysia to Bangkok"]);
     assert!(
-        !bad.status.success() && said(&bad).contains("175.136.0.0/24 gets `bkk`, not `sin`"),
+        !bad.status.success() && said(&bad).contains("175.139.142.0/24 gets `bkk`, not `sin`"),
         "{}",
         said(&bad)
     );

@@ -19,7 +19,9 @@ fn printed(program: &str, words: &[&str]) -> String {
 fn the_version_is_told_however_it_is_asked_for() {
     for word in ["--version", "-V", "version"] {
         assert_eq!(printed(PROGRAM, &[word]), concat!("steerdns ", env!("CARGO_PKG_VERSION"), "\n"));
-        assert!(printed(PROGRAM, &[word, "--verbose"]).contains("\nembedded country table: "), "{word}");
+        let verbose = printed(PROGRAM, &[word, "--verbose"]);
+        assert!(verbose.contains("\nembedded country table: "), "{word}");
+        assert!(verbose.contains("\nbuilt-in region table: DB-IP"), "{word}");
     }
 }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::support::ask::Question;
-use crate::support::served::{Served, steerdns};
+use crate::support::served::{Served, steerdns, without_age_note};
 
 const ZONE: &str = "--zone live.example.com";
 
@@ -41,9 +41,53 @@ fn read(directory: &Path, path: &str) -> String {
     fs::read_to_string(directory.join(path)).unwrap()
 }
 
+/// The findings of `check --strict`, which must pass.
+fn findings(directory: &Path) -> Vec<String> {
+    let check = steerdns(&["check", "--strict", "--format", "short"], &directory.join("steerdns.toml"));
+    let output = String::from_utf8(check.stdout).unwrap();
+    assert!(check.status.success(), "{output}");
+    without_age_note(&output).map(String::from).collect()
+}
+
 fn assert_passes(directory: &Path) {
-    let check = steerdns(&["check", "--strict=new"], &directory.join("steerdns.toml"));
-    assert!(check.status.success(), "{}", String::from_utf8_lossy(&check.stdout));
+    assert_eq!(findings(directory), [""; 0]);
+}
+
+#[test]
+fn each_us_coast_and_a_public_resolver_in_asia_get_their_nearest_cluster() {
+    let (home, node) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let probe = node.local_addr().unwrap();
+    let clusters = format!(
+        "--cluster iad=192.0.2.1@{probe} --cluster sjc=192.0.2.2@{probe} --cluster sin=192.0.2.3@{probe}"
+    );
+    let (code, output) =
+        init(home.path(), &format!("{ZONE} --listen 127.0.0.1:0 --admin 127.0.0.1:0 {clusters}"));
+    assert_eq!(code, 0, "{output}");
+    let served = Served::start(&home.path().join("steerdns.toml"));
+    let east = ["128.59.0.0/24", "128.103.0.0/24", "128.112.0.0/24", "2607:f470::/56"];
+    let west = ["128.32.0.0/24", "128.95.0.0/24", "171.64.0.0/24", "2607:f140::/56"];
+    let google_dns_in_singapore = ["172.253.211.0/24", "2404:6800:4003:c00::/56"];
+    for (number, subnets) in (1..).zip([&east[..], &west, &google_dns_in_singapore]) {
+        for subnet in subnets {
+            let answer = served.ask(&Question::new("play.live.example.com.", "A").subnet(subnet));
+            assert_eq!(answer.addresses(), [IpAddr::from([192, 0, 2, number])], "{subnet}");
+        }
+    }
+}
+
+#[test]
+fn check_notes_a_configuration_that_does_not_select_a_geoip_table() {
+    let home = tempfile::tempdir().unwrap();
+    let (code, output) =
+        init(home.path(), &format!("{ZONE} --cluster iad=192.0.2.1 --cluster sjc=192.0.2.2"));
+    assert_eq!(code, 0, "{output}");
+    let earlier = read(home.path(), "steerdns.toml").replace("builtin = \"regions\"\n", "");
+    fs::write(home.path().join("steerdns.toml"), earlier).unwrap();
+    let found = findings(home.path());
+    assert!(
+        matches!(&found[..], [note] if note.contains("note: ") && note.contains("builtin = \"regions\"")),
+        "{found:?}"
+    );
 }
 
 #[test]

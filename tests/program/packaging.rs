@@ -46,6 +46,7 @@ fn every_example_that_is_shipped_answers_at_once_and_is_well() {
         let directory = tempfile::tempdir().unwrap();
         let config = laid_out(server, port, zones, directory.path());
         let check = steerdns(&["check", "--strict"], &config);
+        assert!(String::from_utf8_lossy(&check.stdout).contains("built-in region table: "), "{server}");
         assert!(check.status.success(), "{server}: {}", String::from_utf8_lossy(&check.stderr));
         let served = Served::start(&config);
         let answer = served.ask(&Question::new("play.live.example.com.", "A").subnet("175.139.142.0/24"));

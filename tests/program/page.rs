@@ -85,7 +85,12 @@ fn the_page_is_small_and_loads_nothing_from_elsewhere_and_every_view_has_its_jso
     );
     let loaded = [attributes(&page, "src"), attributes(&page, "href"), attributes(&page, "action")].concat();
     assert!(loaded.len() > 10);
-    for link in loaded {
+    let attribution = "https://db-ip.com";
+    assert!(
+        page.contains(&format!("<a href=\"{attribution}\"")),
+        "the license of the region table requires the link"
+    );
+    for link in loaded.into_iter().filter(|link| *link != attribution) {
         assert!(!link.contains("//") || link.starts_with("data:"), "{link}");
     }
     assert!(

@@ -280,3 +280,8 @@ pub fn until_equal<T: PartialEq + Debug>(mut one: impl FnMut() -> T, mut other: 
         }
     }
 }
+
+/// The lines of `check --format short` without the note on the age of the built-in GeoIP table, which depends on today's date.
+pub(crate) fn without_age_note(output: &str) -> impl Iterator<Item = &str> {
+    output.lines().filter(|line| !line.contains("the built-in GeoIP table is over a year old"))
+}

@@ -58,7 +58,7 @@ use crate::dns::wire::name::Name;
 use crate::files::issue::{At, Issue, Severity, is_grave};
 use crate::files::read::Disk;
 use crate::files::text::words::{listed, shown};
-use crate::places::geo::embedded;
+use crate::places::geo::embedded::BuiltinTable;
 
 const NO_ZONE: &str = "these files hold no zone that could be carried over";
 
@@ -186,7 +186,7 @@ pub fn import(
         let remedy = "copy it here, and name it in steerdns.toml: [geoip] databases; the embedded table knows countries alone";
         remarks.push(remark(what).remedy(remedy));
     }
-    let mut settled = settle::settle(draft, *port, embedded::database().places(), &mut remarks);
+    let mut settled = settle::settle(draft, *port, &BuiltinTable::Countries.places(), &mut remarks);
     maps::share(&mut settled);
     let from = files.first().map(PathBuf::as_path).unwrap_or(Path::new(""));
     let made = texts::made(peer.word(), from);

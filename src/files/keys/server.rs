@@ -6,6 +6,7 @@ use super::key::{Form, Table, key, need, unless, words};
 use crate::dns::wire::tsig::Algorithm;
 use crate::files::server::Losing;
 use crate::files::server::https::ClientHeader;
+use crate::places::geo::embedded::BuiltinTable;
 
 /// An address to listen on.
 const SOCKET: Form = Text("address and port", "127.0.0.1:5300");
@@ -276,10 +277,16 @@ static ECS: Table = Table::of(&[key(
 
 static GEOIP: Table = Table::of(&[
     key(
+        "builtin",
+        Word(&words(&BuiltinTable::ALL)),
+        "countries",
+        "The built-in table. `regions` (recommended) resolves regions within countries, and fills in what `databases` lack. `countries` has one location per country, and is used only without `databases`.",
+    ),
+    key(
         "databases",
         List(&Text("path", "geoip/City.mmdb")),
         "[]",
-        "GeoIP databases: each field comes from the first that has it. None: the embedded country table.",
+        "GeoIP databases: each field comes from the first that has it.",
     ),
     key(
         "geofeeds",

@@ -34,6 +34,7 @@ use crate::files::keys;
 use crate::files::text::networks::prefixes;
 use crate::files::text::values::{listener, peer};
 use crate::health::doubt::{CANARIES_MAX, Distrust};
+use crate::places::geo::embedded::BuiltinTable;
 use crate::places::geo::place::Prefix;
 
 /// The most octets of an NSID: it goes into answers of 512 octets beside the longest name.
@@ -213,10 +214,19 @@ impl Losing {
 /// `[geoip]`.
 #[derive(Clone, Debug, Default)]
 pub struct Geoip {
-    /// GeoIP databases: each field comes from the first that has it; none: the embedded country table.
+    /// The built-in table; `None` if the key is not set, which selects the default.
+    pub builtin: Option<BuiltinTable>,
+    /// GeoIP databases: each field comes from the first that has it.
     pub databases: Vec<Written<PathBuf>>,
     /// Geofeeds (RFC 8805), which override the databases.
     pub geofeeds: Vec<Written<PathBuf>>,
+}
+
+impl Geoip {
+    /// The built-in table that is in use, if any.
+    pub fn builtin_in_use(&self) -> Option<BuiltinTable> {
+        self.builtin.unwrap_or_default().used_with(self.databases.len())
+    }
 }
 
 /// Reads steerdns.toml; a value with an error is replaced by its default.
@@ -373,8 +383,9 @@ fn geoip(mut table: Table<'_>, path: &dyn Fn(&str) -> PathBuf, issues: &mut Vec<
         elements.iter().filter_map(|element| Some(element.written(path(element.filled(issues)?)))).collect()
     };
     let (databases, geofeeds) = (paths("databases"), paths("geofeeds"));
+    let builtin = table.take("builtin").and_then(|value| value.word(&BuiltinTable::ALL, issues));
     table.finish(issues);
-    Geoip { databases, geofeeds }
+    Geoip { builtin, databases, geofeeds }
 }
 
 fn explain(mut table: Table<'_>, issues: &mut Vec<Issue>) -> Vec<Prefix> {

@@ -46,7 +46,10 @@ impl Starter {
             commented("\n[admin]", says.admin),
             format!("listen = {}\n\n[reload]", quoted(self.admin)),
             commented("losses = \"hold\"", says.losses),
-            format!("\n# {}\n# [geoip]\n# databases = [\"/var/lib/GeoIP/GeoLite2-City.mmdb\"]", says.geoip),
+            format!(
+                "\n# {}\n[geoip]\nbuiltin = \"regions\"\n# databases = [\"/var/lib/GeoIP/GeoLite2-City.mmdb\"]",
+                says.geoip
+            ),
             format!("\n# {}\n# [alert.to.oncall]", says.alert),
             "# kind = \"alertmanager\"\n# url = \"http://127.0.0.1:9093\"\n".into(),
         ];

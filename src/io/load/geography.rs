@@ -18,7 +18,7 @@ use crate::files::server::Geoip;
 use crate::files::tables::csv;
 use crate::files::text::packed::Packing;
 use crate::places::geo::database::{Database, DatabaseError};
-use crate::places::geo::embedded;
+use crate::places::geo::embedded::BuiltinTable;
 use crate::places::geo::geofeed::Geofeed;
 use crate::places::geo::geofeed_packed::PackedGeofeed;
 use crate::places::geo::place::Prefix;
@@ -33,8 +33,10 @@ const SMALL: u64 = 16 << 20;
 /// The sources of places.
 #[derive(Debug, Default)]
 pub struct Geography {
-    /// GeoIP databases; the embedded one is used where there is none.
+    /// The configured GeoIP databases.
     pub databases: Vec<Database>,
+    /// The built-in table, if it is in use. It comes after the databases.
+    pub builtin: Option<BuiltinTable>,
     /// Geofeeds.
     pub geofeeds: Vec<Arc<ReadGeofeed>>,
     /// The files of the databases, those included that this load did not have to read.
@@ -58,6 +60,7 @@ pub struct ReadGeofeed {
 pub struct Sources {
     geofeeds: Vec<Arc<ReadGeofeed>>,
     databases: Vec<FileRead>,
+    builtin: Option<BuiltinTable>,
     /// Held while databases are read, since each takes as much memory as its file is long.
     turn: Mutex<()>,
 }
@@ -72,16 +75,25 @@ pub struct FileRead {
 }
 
 impl Geography {
+    /// The sources that `geoip` selects, before any file is read.
+    pub(super) fn new(geoip: &Geoip) -> Geography {
+        Geography { builtin: geoip.builtin_in_use(), ..Geography::default() }
+    }
+
     /// The places around an address, and what each source has for them. `places` are the [merged ones](Geography::places).
     pub fn vicinity(&self, address: IpAddr, places: &Places) -> Vicinity {
         let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.around(address)).collect();
-        Vicinity::new(address, places, |address| sources(&self.databases, &geofeeds, address))
+        let builtin = self.builtin.map(BuiltinTable::database);
+        Vicinity::new(address, places, |address| {
+            sources(self.databases.iter().chain(&builtin), &geofeeds, address)
+        })
     }
 
     /// Merges all sources.
     pub fn places(&self) -> Places {
         let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.whole()).collect();
-        Places::new(&self.databases, &geofeeds)
+        let builtin = self.builtin.map(BuiltinTable::database);
+        Places::new(self.databases.iter().chain(&builtin), &geofeeds)
     }
 
     /// Reads the databases, and returns how to recognise their files later.
@@ -173,8 +185,8 @@ impl ReadGeofeed {
 
 impl Sources {
     /// The sources from which a load made its maps.
-    pub fn new(Geography { geofeeds, files, .. }: Geography) -> Sources {
-        Sources { geofeeds, databases: files, turn: Mutex::default() }
+    pub fn new(Geography { geofeeds, files, builtin, .. }: Geography) -> Sources {
+        Sources { geofeeds, databases: files, builtin, turn: Mutex::default() }
     }
 
     /// The places around an address, and what each source has for them. Costs the same however many lines the geofeeds have.
@@ -183,10 +195,8 @@ impl Sources {
     /// A sentence: a database cannot be read, or has changed since it was loaded.
     pub fn of(&self, address: IpAddr) -> Result<Vicinity, String> {
         let around = |name: &str, octets: Vec<u8>| Database::around(address, name, &octets);
-        let databases = match self.databases.is_empty() {
-            true => vec![embedded::database().only(address)],
-            false => self.read(around)?,
-        };
+        let mut databases = self.read(around)?;
+        databases.extend(self.builtin.map(|table| table.database().only(address)));
         let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.around(address)).collect();
         // Only what is around an address decides its place.
         let places = Places::new(&databases, &geofeeds);
@@ -199,7 +209,9 @@ impl Sources {
     /// Those of [`Sources::of`].
     pub fn places(&self) -> Result<Places, String> {
         let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.whole()).collect();
-        Ok(Places::new(&self.read(Database::new)?, &geofeeds))
+        let mut databases = self.read(Database::new)?;
+        databases.extend(self.builtin.map(BuiltinTable::database));
+        Ok(Places::new(&databases, &geofeeds))
     }
 
     /// The place of every address, if that takes no large database into memory: from the copy in the `state` directory, or else from
@@ -207,18 +219,26 @@ impl Sources {
     pub fn cheap_places(&self, state: &Path) -> Option<Places> {
         let numbers: Vec<u64> = self.databases.iter().map(|read| read.number).collect();
         let is_small = numbers.iter().all(|number| number & u64::from(u32::MAX) <= SMALL);
-        let kept = kept::places(state, kept::geography_of(numbers, &self.geofeeds));
+        let kept = kept::places(state, kept::geography_of(self.builtin, numbers, &self.geofeeds));
         kept.or_else(|| is_small.then(|| self.places().ok())?)
     }
 
     /// Whether the embedded country table stands in for GeoIP databases, so that most clients are located by country.
     pub fn is_by_country(&self) -> bool {
-        self.databases.is_empty()
+        self.builtin == Some(BuiltinTable::Countries)
     }
 
-    /// The checksums of all files.
+    /// The built-in table, if it is in use.
+    pub fn builtin(&self) -> Option<BuiltinTable> {
+        self.builtin
+    }
+
+    /// The checksums of all files, and the fingerprint of the region table if it is in use.
     pub fn numbers(&self) -> impl Iterator<Item = u64> {
-        self.geofeeds.iter().map(|feed| &feed.read).chain(&self.databases).map(|read| read.number)
+        let files = self.geofeeds.iter().map(|feed| &feed.read).chain(&self.databases);
+        // The country table is omitted, because fleet members with earlier releases do not report it.
+        let regions = self.builtin.filter(|table| *table == BuiltinTable::Regions);
+        files.map(|read| read.number).chain(regions.map(BuiltinTable::fingerprint))
     }
 
     fn read(

@@ -4,8 +4,8 @@
 //!
 //! ```text
 //! maps/databases.json   what each database held when it was last read, and what its file looked like
-//! maps/<print>.map      a compiled policy; the print is of the policy, its clusters' sites, and what all databases and geofeeds hold
-//! maps/<print>.places   where all addresses are; the print is of what all databases and geofeeds hold
+//! maps/<print>.map      a compiled policy; the print is of the policy, its clusters' sites, and all GeoIP sources
+//! maps/<print>.places   where all addresses are; the print is of all GeoIP sources: databases, the built-in table, geofeeds
 //! ```
 //!
 //! A start trusts databases whose files look unchanged, and reads them only after the first answers: see [`Upkeep`].
@@ -22,13 +22,13 @@ use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
 use super::disk::{read_to, regular};
-use super::geography::{FileRead, ReadGeofeed};
+use super::geography::{FileRead, Geography, ReadGeofeed};
 use super::parsed::ParsedClusters;
 use crate::base::lock::locked;
 use crate::base::private_dir;
 use crate::files::document::Written;
 use crate::insight::alert::standing::Dated;
-use crate::places::geo::embedded;
+use crate::places::geo::embedded::BuiltinTable;
 use crate::places::geo::places::Places;
 use crate::serving::plan::parts::VERSION;
 use crate::serving::plan::{Map, Plan};
@@ -195,14 +195,19 @@ impl KnownDatabase {
 }
 
 /// A hash of all sources of places, which identifies merged places and is part of the maps' fingerprints.
-pub(super) fn geography(databases: &[KnownDatabase], geofeeds: &[Arc<ReadGeofeed>]) -> u64 {
-    geography_of(databases.iter().map(|database| database.read.number).collect(), geofeeds)
+pub(super) fn geography(databases: &[KnownDatabase], others: &Geography) -> u64 {
+    let databases = databases.iter().map(|database| database.read.number).collect();
+    geography_of(others.builtin, databases, &others.geofeeds)
 }
 
 /// [`geography`] by the checksums of the databases.
-pub(super) fn geography_of(databases: Vec<u64>, geofeeds: &[Arc<ReadGeofeed>]) -> u64 {
+pub(super) fn geography_of(
+    builtin: Option<BuiltinTable>,
+    databases: Vec<u64>,
+    geofeeds: &[Arc<ReadGeofeed>],
+) -> u64 {
     let mut hasher = SipHasher13::new();
-    let embedded = databases.is_empty().then(|| embedded::about().build_epoch);
+    let embedded = builtin.map(BuiltinTable::fingerprint);
     let geofeeds: Vec<u64> = geofeeds.iter().map(|feed| feed.read.number).collect();
     (VERSION, MAGIC, embedded, databases, geofeeds).hash(&mut hasher);
     hasher.finish()

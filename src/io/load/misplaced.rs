@@ -20,9 +20,9 @@ const INLAND_KM: f64 = 150.0;
 /// What locates addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LocatedBy {
-    /// The embedded table, which has the country in which a block is registered.
+    /// The built-in country table, which has the country in which a block is registered.
     Registries,
-    /// GeoIP databases, which have the country in which a block is used.
+    /// GeoIP databases or the built-in region table, which have the country in which a block is used.
     Databases,
 }
 

@@ -7,6 +7,7 @@
 //! A server keeps its maps and places, and finds them again: see [`kept`].
 #![allow(clippy::disallowed_methods)] // This is the shell that reads.
 
+pub mod builtin_notes;
 pub mod contents;
 pub mod disk;
 mod expected;
@@ -47,6 +48,7 @@ use crate::insight::alert::file_faults::FileFault;
 use crate::insight::alert::receiver::Alerting;
 use crate::insight::alert::standing::Dated;
 use crate::places::cluster::{ClusterId, Inventory};
+use crate::places::geo::embedded::BuiltinTable;
 use crate::places::geo::places::Places;
 use crate::places::geo::prefix_map::PrefixMap;
 use crate::serving::plan::Plan;
@@ -181,7 +183,7 @@ impl<'a> Loading<'a> {
         (self.adjust)(&mut linked);
         let Linked { server, mut parts, expectations, alerts, written_at, .. } = linked;
         let by_place = expectations.iter().any(|written| written.expectation.is_of_places());
-        let mut geography = Geography::default();
+        let mut geography = Geography::new(&server.geoip);
         let known = kept.map_or(vec![], |kept| kept.geofeeds());
         geography.read_geofeeds(&server.geoip, disk, &known, &mut issues);
         parts.fed = geography.geofeeds.iter().flat_map(|feed| &feed.special).copied().collect();
@@ -190,7 +192,7 @@ impl<'a> Loading<'a> {
         let find = |print| kept.and_then(|kept| kept.find(&server.state, print));
         let unread = kept.and_then(|kept| {
             let databases = kept.databases(&server.state, &server.geoip.databases, self.trusts_databases)?;
-            let print = kept::geography(&databases, &geography.geofeeds);
+            let print = kept::geography(&databases, &geography);
             // Places are large, so they are read only if a map is missing, or an expectation names places.
             let places = OnceCell::new();
             let located = Instant::now();
@@ -214,7 +216,7 @@ impl<'a> Loading<'a> {
             return Err(issues);
         }
         geography.files = databases.iter().map(|database| database.read.clone()).collect();
-        let print = kept::geography(&databases, &geography.geofeeds);
+        let print = kept::geography(&databases, &geography);
         // `located`: when compiling began.
         let (maps, mut places, located) = mapped.unwrap_or_else(|| {
             let places = geography.places();
@@ -229,7 +231,8 @@ impl<'a> Loading<'a> {
         warn(&plan, &written_at, &mut issues);
         // A server has places only when its kept maps are outdated, and would note this at some reloads but not at others.
         if let (None, Some(places)) = (kept, &places) {
-            let by = if databases.is_empty() { LocatedBy::Registries } else { LocatedBy::Databases };
+            let is_by_country = geography.builtin == Some(BuiltinTable::Countries);
+            let by = if is_by_country { LocatedBy::Registries } else { LocatedBy::Databases };
             misplaced::note(&plan.inventory, &written_at, (places, by), &mut issues);
         }
         let expected = judged(&plan, &expectations, places.as_ref(), &mut issues);
@@ -347,7 +350,7 @@ impl Loading<'_> {
             (linked, issues) = Loading { disk, ..self }.linked();
         }
         let Linked { server, parts, .. } = linked.ok_or_else(|| std::mem::take(&mut issues))?;
-        let mut geography = Geography::default();
+        let mut geography = Geography::new(&server.geoip);
         geography.read_geofeeds(&server.geoip, self.disk, &[], &mut issues);
         geography.read_databases(&server.geoip, self.disk, &mut issues);
         if is_grave(&issues) {

@@ -7,6 +7,7 @@ use crate::files::issue::Issue;
 use crate::files::link::WrittenAt;
 use crate::files::text::words::counted;
 use crate::places::cluster::{Cluster, ClusterId, Family, Node, OverrideKind, WEIGHT_MAX};
+use crate::places::geo::countries::point_of_subdivision;
 use crate::serving::plan::{Placed, Plan, PoolKind};
 use crate::serving::snapshot::Snapshot;
 use crate::steering::deal::Dealt;
@@ -54,8 +55,13 @@ fn idle_rules(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
                     ),
                 Because::NoSubdivisions => warning("this rule matches no client: no source has subdivisions")
                     .remedy(
-                        "add a GeoIP database that has them to `[geoip] databases`, such as GeoLite2-City",
+                        "set `[geoip] builtin = \"regions\"` (AU, BR, CA, CN, IN, RU, US), or add a City database to `databases`",
                     ),
+                Because::NoClients if names_only_unknown_subdivisions(&policy.rules[rule as usize].from) => {
+                    warning("this rule matches no client: no source places any client there").remedy(
+                        "outside AU, BR, CA, CN, IN, RU and US, subdivisions need a geofeed, or a City database with ISO codes such as GeoLite2-City",
+                    )
+                }
                 Because::NoClients => {
                     warning("this rule matches no client: no source places any client there")
                 }
@@ -70,6 +76,12 @@ fn idle_rules(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
             )
         }));
     }
+}
+
+/// Whether a rule names subdivisions, and only such as the built-in region table lacks.
+fn names_only_unknown_subdivisions(from: &From) -> bool {
+    !from.subdivisions.is_empty()
+        && from.subdivisions.iter().all(|code| point_of_subdivision(*code).is_none())
 }
 
 fn is_for_everyone(policy: &Policy, rule: u32) -> bool {

@@ -142,7 +142,7 @@ impl Database {
         Ok(Database { name: name.into(), about, places })
     }
 
-    /// A database from ready-made places: the embedded one.
+    /// A database from ready-made places: a built-in table.
     pub(super) fn made(name: &str, about: About, places: Places) -> Database {
         Database { name: name.into(), about, places }
     }

@@ -1,35 +1,26 @@
-//! The country of every address by the regional registries' records, for servers whose operators configure no database. Made by
-//! `examples/embed_countries.rs` and compiled into the program.
-//!
-//! ```text
-//! steerdns country table 1            lines of text: what it is, from whom, of when, under which licence
-//! source: ...
-//!                                     an empty line, then one Zstandard frame (RFC 8878):
-//! n (1 octet), n country codes        the places; place 0 is nothing known
-//! IPv4, then IPv6 by upper halves:
-//!   count (4 octets, big-endian)      of stretches
-//!   count lengths                     LEB128; the last one, which ends the family, is 0
-//!   count places (1 octet each)
-//! ```
+//! The GeoIP tables that are compiled into the program. `geoip/tools` generates them.
 
 use std::fmt;
-use std::io::Read;
-
-use ruzstd::decoding::StreamingDecoder;
 
 use super::database::{self, Database};
-use super::place::{Country, Place};
-use super::places::{Places, Stretch, extend};
+use super::places::Places;
+use super::table_file::split;
+use super::{country_table, region_table};
 
-static TABLE: &[u8] = include_bytes!("../../../geoip/countries.table");
+static COUNTRIES: &[u8] = include_bytes!("../../../geoip/countries.table");
+static REGIONS: &[u8] = include_bytes!("../../../geoip/regions.table");
 
-/// The first line of a table.
-const FORMAT: &str = "steerdns country table 1";
+/// A built-in GeoIP table: the value of `[geoip] builtin`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BuiltinTable {
+    /// The country in which each address is registered. Used only if no database is configured.
+    #[default]
+    Countries,
+    /// The region in which each address is used, derived from a City database. Fills in what configured databases lack.
+    Regions,
+}
 
-/// More octets than the table ever unpacks to: half a million stretches of a few octets each.
-const UNPACKED_OCTETS_MAX: u64 = 16 << 20;
-
-/// The origin of the embedded table.
+/// The origin of a built-in table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct About {
     /// The data from which the table was made.
@@ -42,6 +33,8 @@ pub struct About {
     pub licence: &'static str,
     /// The copyright holder.
     pub copyright: &'static str,
+    /// The text and URL of the link that the license requires on web pages, if any.
+    pub link: Option<(&'static str, &'static str)>,
 }
 
 impl fmt::Display for About {
@@ -50,100 +43,85 @@ impl fmt::Display for About {
     }
 }
 
-/// The origin of the embedded table.
-pub fn about() -> About {
-    about_of(TABLE).expect("the table is compiled in, and a test reads it")
-}
+impl BuiltinTable {
+    /// Both tables, with their values in steerdns.toml.
+    pub const ALL: [(&str, BuiltinTable); 2] =
+        [("countries", BuiltinTable::Countries), ("regions", BuiltinTable::Regions)];
 
-/// The embedded table as a database. Each call unpacks it again, which takes some 20 ms.
-pub fn database() -> Database {
-    let about = about();
-    let places = places();
-    let about = database::About {
-        kind: "country table".into(),
-        build_epoch: about.build_epoch,
-        octets: TABLE.len(),
-        networks: (places.v4.len() + places.v6.len()) as u64,
-        records: places.known.len() - 1,
-        ipv4: true,
-        ipv6: true,
-    };
-    Database::made("embedded country table", about, places)
-}
-
-/// The country of every address by the embedded table, some 5 MB. Each call unpacks the table again.
-pub fn places() -> Places {
-    places_of(TABLE).expect("the table is compiled in, and a test reads it")
-}
-
-/// Splits a table into the lines of its header and the frame behind the empty line.
-fn split(table: &[u8]) -> Option<(&str, &[u8])> {
-    let end = table.windows(2).position(|pair| pair == b"\n\n")?;
-    Some((std::str::from_utf8(&table[..end]).ok()?, &table[end + 2..]))
-}
-
-fn about_of(table: &'static [u8]) -> Option<About> {
-    let (header, _) = split(table)?;
-    let mut lines = header.lines();
-    if lines.next()? != FORMAT {
-        return None;
+    /// The table, if it is used together with this many configured databases.
+    pub fn used_with(self, database_count: usize) -> Option<BuiltinTable> {
+        (self == BuiltinTable::Regions || database_count == 0).then_some(self)
     }
-    let value = |key: &str| lines.clone().find_map(|line| line.strip_prefix(key)?.strip_prefix(": "));
+
+    /// The name of the table in explanations and in the output of `check`.
+    pub fn name(self) -> &'static str {
+        match self {
+            BuiltinTable::Countries => "embedded country table",
+            BuiltinTable::Regions => "built-in region table",
+        }
+    }
+
+    /// The size of the table in the program, in bytes.
+    pub fn size(self) -> usize {
+        self.bytes().len()
+    }
+
+    /// Distinguishes the tables, and the versions of one, by the date of the source and the compressed size.
+    pub fn fingerprint(self) -> u64 {
+        self.about().build_epoch << 24 ^ self.size() as u64
+    }
+
+    /// The origin of the table.
+    pub fn about(self) -> About {
+        parse_header(self.bytes()).expect("the table is compiled in, and a test reads it")
+    }
+
+    /// The location of every address, some 5 to 10 MB. Each call decompresses the table again.
+    pub fn places(self) -> Places {
+        self.decode(self.bytes()).expect("the table is compiled in, and a test reads it")
+    }
+
+    /// The table as a database. Each call decompresses it again.
+    pub fn database(self) -> Database {
+        let places = self.places();
+        let about = database::About {
+            kind: self.name().into(),
+            build_epoch: self.about().build_epoch,
+            octets: self.size(),
+            networks: (places.v4.len() + places.v6.len()) as u64,
+            records: places.known.len() - 1,
+            ipv4: true,
+            ipv6: true,
+        };
+        Database::made(self.name(), about, places)
+    }
+
+    fn bytes(self) -> &'static [u8] {
+        match self {
+            BuiltinTable::Countries => COUNTRIES,
+            BuiltinTable::Regions => REGIONS,
+        }
+    }
+
+    fn decode(self, bytes: &[u8]) -> Option<Places> {
+        match self {
+            BuiltinTable::Countries => country_table::decode(bytes),
+            BuiltinTable::Regions => region_table::decode(bytes),
+        }
+    }
+}
+
+fn parse_header(table: &'static [u8]) -> Option<About> {
+    let (header, _) = split(table)?;
+    let value = |key: &str| header.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(": "));
     Some(About {
         source: value("source")?,
         date: value("date")?,
         build_epoch: value("build-epoch")?.parse().ok()?,
         licence: value("licence")?,
         copyright: value("copyright")?,
+        link: value("link-text").zip(value("link-url")),
     })
-}
-
-fn places_of(table: &[u8]) -> Option<Places> {
-    let (_, frame) = split(table)?;
-    let mut unpacked = Vec::new();
-    StreamingDecoder::new(frame).ok()?.take(UNPACKED_OCTETS_MAX).read_to_end(&mut unpacked).ok()?;
-    let (codes, rest) =
-        unpacked.split_first().and_then(|(&n, rest)| rest.split_at_checked(usize::from(n) * 2))?;
-    let mut known = vec![Place::default()];
-    for code in codes.chunks_exact(2) {
-        let country = Country::parse(std::str::from_utf8(code).ok()?);
-        known.push(Place { country, ..Place::default() });
-    }
-    let (v4, rest) = stretches(rest, known.len())?;
-    let (v6, rest) = stretches(rest, known.len())?;
-    rest.is_empty().then(|| Places { known, v4: v4.into(), v6: v6.into() })
-}
-
-/// Reads the stretches of one family, whose addresses have type `A`; returns them and the remaining octets.
-fn stretches<A: TryFrom<u64>>(octets: &[u8], places: usize) -> Option<(Vec<Stretch<A>>, &[u8])> {
-    let (count, mut rest) = octets.split_first_chunk()?;
-    let count = u32::from_be_bytes(*count) as usize;
-    let mut starts = Vec::with_capacity(count.min(octets.len()));
-    let mut next: u64 = 0;
-    for _ in 0..count {
-        starts.push(A::try_from(next).ok()?);
-        next = next.checked_add(leb128(&mut rest)?)?;
-    }
-    let (ids, rest) = rest.split_at_checked(count)?;
-    let mut stretches = Vec::with_capacity(count);
-    for (start, &id) in starts.into_iter().zip(ids) {
-        (usize::from(id) < places).then(|| extend(&mut stretches, start, id.into()))?;
-    }
-    (!stretches.is_empty()).then_some((stretches, rest))
-}
-
-/// Reads a LEB128 number: 7 bits an octet, the lowest first.
-fn leb128(octets: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let (&octet, rest) = octets.split_first()?;
-        *octets = rest;
-        number |= u64::from(octet & 0x7f) << shift;
-        if octet & 0x80 == 0 {
-            return Some(number);
-        }
-    }
-    None
 }
 
 #[cfg(test)]
@@ -158,7 +136,7 @@ mod tests {
 
     #[test]
     fn it_says_whence_it_comes() {
-        let about = about();
+        let about = BuiltinTable::Countries.about();
         assert!(about.source.contains("registr") && about.copyright.contains("nro.net"));
         assert_eq!(about.licence, "CC BY 4.0");
         assert_eq!(about.date.len(), 10);
@@ -166,7 +144,7 @@ mod tests {
 
     #[test]
     fn it_knows_addresses_of_every_continent() {
-        let database = database();
+        let database = BuiltinTable::Countries.database();
         for (address, code) in [
             ("193.0.6.139", "NL"),
             ("200.160.2.3", "BR"),
@@ -183,24 +161,63 @@ mod tests {
     }
 
     #[test]
-    fn it_covers_nine_tenths_of_what_can_be_routed() {
-        let places = database().places().clone();
-        // Without 0/8, 10/8, 127/8 and 224/3, which are never routed.
-        let routable = |address: u32| ![0, 10, 127].contains(&(address >> 24)) && address >> 29 != 7;
-        let sample = (0..1 << 20).map(|n: u32| n << 12 | 1).filter(|address| routable(*address));
-        let (mut known, mut all) = (0, 0);
-        for address in sample {
-            all += 1;
-            known += u32::from(places.at(IpAddr::from(address.to_be_bytes())).country.is_some());
+    fn both_tables_cover_nine_tenths_of_what_can_be_routed() {
+        for (_, table) in BuiltinTable::ALL {
+            let places = table.places();
+            // Without 0/8, 10/8, 127/8 and 224/3, which are never routed.
+            let routable = |address: u32| ![0, 10, 127].contains(&(address >> 24)) && address >> 29 != 7;
+            let sample = (0..1 << 16).map(|n: u32| n << 16 | 1).filter(|address| routable(*address));
+            let (mut known, mut all) = (0, 0);
+            for address in sample {
+                all += 1;
+                known += u32::from(places.at(IpAddr::from(address.to_be_bytes())).country.is_some());
+            }
+            assert!(f64::from(known) / f64::from(all) > 0.9, "{table:?}: {known} of {all}");
         }
-        assert!(f64::from(known) / f64::from(all) > 0.9, "{known} of {all}");
     }
 
     #[test]
-    fn a_damaged_table_is_refused_whole() {
-        assert!(places_of(b"steerdns country table 1\n\n").is_none());
-        for cut in [1, 100, TABLE.len() / 2] {
-            assert!(places_of(&TABLE[..TABLE.len() - cut]).is_none(), "{cut}");
+    fn the_region_table_fits_its_budget_and_has_an_attribution_link() {
+        assert!(BuiltinTable::Regions.size() < 1450 << 10, "with its decoder, it must stay below 1.5 MiB");
+        assert!(BuiltinTable::Regions.about().link.is_some_and(|(_, url)| url.starts_with("https://")));
+    }
+
+    #[test]
+    fn the_region_table_has_subdivisions_in_both_families_and_no_special_purpose_blocks() {
+        let places = BuiltinTable::Regions.places();
+        let at = |address: &str| *places.at(address.parse().unwrap());
+        // Universities, whose addresses do not move.
+        for (address, code) in [
+            ("128.32.0.9", "US-CA"),
+            ("128.59.0.9", "US-NY"),
+            ("2607:f140::1", "US-CA"),
+            ("142.103.0.9", "CA-BC"),
+            ("130.95.0.9", "AU-WA"),
+            ("143.107.0.9", "BR-SP"),
+        ] {
+            assert_eq!(at(address).subdivision.unwrap().to_string(), code, "{address}");
+        }
+        for address in ["10.1.2.3", "100.64.0.1", "127.0.0.1", "192.0.2.1", "::1", "2001:db8::1", "fd00::1"] {
+            assert_eq!(at(address), Default::default(), "{address}");
+        }
+    }
+
+    #[test]
+    fn the_region_table_does_not_count_unallocated_ipv6_space_as_clients() {
+        let [countries, regions] = BuiltinTable::ALL.map(|(_, table)| {
+            let stretches = table.places().v6;
+            let located = stretches.windows(2).filter(|pair| pair[0].place != 0);
+            located.map(|pair| pair[1].start - pair[0].start).sum::<u64>()
+        });
+        assert!(regions < countries + countries / 10, "{regions} /64s, of {countries} that are allocated");
+    }
+
+    #[test]
+    fn a_truncated_table_is_rejected() {
+        for (_, table) in BuiltinTable::ALL {
+            for len in [0, 30, 1000, table.size() / 2, table.size() - 1] {
+                assert!(table.decode(&table.bytes()[..len]).is_none(), "{table:?}: {len}");
+            }
         }
     }
 }

@@ -120,7 +120,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::places::geo::embedded;
+    use crate::places::geo::embedded::BuiltinTable;
     use crate::places::geo::place::Place;
     use crate::places::geo::places::Places;
     use crate::places::geo::sources::sources;
@@ -156,7 +156,7 @@ mod tests {
                 prop_assert_eq!(&whole, feed);
                 prop_assert_eq!(packed.entries(), feed.entries.len());
             }
-            let embedded = embedded::database();
+            let embedded = BuiltinTable::Countries.database();
             let places = Places::new(slice::from_ref(&embedded), &feeds);
             for address in feeds.iter().flat_map(|feed| &feed.entries).map(|entry| entry.prefix.address()) {
                 let around: Vec<Geofeed> = packed.iter().map(|packed| packed.around(address)).collect();

@@ -45,11 +45,15 @@ impl Places {
 
     /// The place of `address`.
     pub fn at(&self, address: IpAddr) -> &Place {
-        let place = match address {
+        &self.known[self.id_at(address) as usize]
+    }
+
+    /// The place of `address`, as an index into [`Places::known`].
+    pub fn id_at(&self, address: IpAddr) -> u32 {
+        match address {
             IpAddr::V4(v4) => self.v4[index(&self.v4, u32::from(v4))].place,
             IpAddr::V6(v6) => self.v6[index(&self.v6, upper_half(v6.into()))].place,
-        };
-        &self.known[place as usize]
+        }
     }
 
     /// The widest network around `address` with one place throughout; at most a /64 in IPv6.
@@ -97,9 +101,15 @@ impl Places {
     ) -> Places {
         let mut catalogue = Catalogue::default();
         let mut met: HashMap<(u32, u32), u32> = HashMap::default();
+        // A geofeed covers few of the stretches, so the others bypass the hash map.
+        let uncovered: &mut [Option<u32>] = &mut vec![None; self.known.len()];
         let mut place = |ours: u32, theirs: u32| {
-            let change = || catalogue.id(change(self.known[ours as usize], theirs));
-            *met.entry((ours, theirs)).or_insert_with(change)
+            let mut change = || catalogue.id(change(self.known[ours as usize], theirs));
+            match (theirs, &mut uncovered[ours as usize]) {
+                (0, Some(id)) => *id,
+                (0, unset) => *unset.insert(change()),
+                _ => *met.entry((ours, theirs)).or_insert_with(change),
+            }
         };
         let v4 = sweep(&self.v4, v4, &mut place).into();
         let v6 = sweep(&self.v6, v6, &mut place).into();
@@ -190,7 +200,7 @@ fn bits(place: &Place) -> impl Eq + Hash {
 
 /// Appends a stretch, unless it has the same place as the last one.
 pub(super) fn extend<A>(stretches: &mut Vec<Stretch<A>>, start: A, place: u32) {
-    if stretches.last().is_none_or(|last| last.place != place) {
+    if !matches!(stretches.as_slice(), [.., last] if last.place == place) {
         stretches.push(Stretch { start, place });
     }
 }
@@ -202,17 +212,22 @@ fn sweep<A: Copy + Ord>(
     mut place: impl FnMut(u32, u32) -> u32,
 ) -> Vec<Stretch<A>> {
     let mut joined = Vec::with_capacity(a.len().max(b.len()));
-    let (mut i, mut j) = (0, 0);
-    let mut start = a[0].start;
-    loop {
-        extend(&mut joined, start, place(a[i].place, b[j].place));
-        start = match (a.get(i + 1), b.get(j + 1)) {
-            (Some(next_a), Some(next_b)) => next_a.start.min(next_b.start),
-            (Some(next), None) | (None, Some(next)) => next.start,
-            (None, None) => break,
-        };
-        i += usize::from(a.get(i + 1).is_some_and(|next| next.start == start));
-        j += usize::from(b.get(j + 1).is_some_and(|next| next.start == start));
+    // `current` is the place in `a` so far, and `rest` has the stretches of `a` that start later.
+    let (mut current, mut rest) = (0, a);
+    for (at, overlay) in b.iter().enumerate() {
+        if let [first, later @ ..] = rest
+            && first.start == overlay.start
+        {
+            (current, rest) = (first.place, later);
+        }
+        extend(&mut joined, overlay.start, place(current, overlay.place));
+        let next = b.get(at + 1);
+        while let [first, later @ ..] = rest
+            && !matches!(next, Some(next) if next.start <= first.start)
+        {
+            (current, rest) = (first.place, later);
+            extend(&mut joined, first.start, place(current, overlay.place));
+        }
     }
     joined.shrink_to_fit();
     joined

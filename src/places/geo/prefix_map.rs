@@ -356,9 +356,9 @@ impl Build {
     fn run(&mut self, mut from: u64, last: u64, value: u32) {
         loop {
             // The largest network that is aligned at `from` and ends by `last`.
-            let aligned = if from == 0 { 0 } else { 64 - from.trailing_zeros() as u8 };
-            let fitting = (last - from).checked_add(1).map_or(0, |keys| 64 - keys.ilog2() as u8);
-            let bits = aligned.max(fitting);
+            let size_max =
+                if last - from == u64::MAX { 0 } else { 1 << 63 >> (last - from + 1).leading_zeros() };
+            let bits = 64 - (from | size_max).trailing_zeros() as u8;
             self.tile(from, bits, value);
             match last_of(from, bits) {
                 end if end == last => return,

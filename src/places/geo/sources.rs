@@ -5,7 +5,6 @@ use std::net::IpAddr;
 
 use super::countries;
 use super::database::Database;
-use super::embedded;
 use super::geofeed::{self, Geofeed};
 use super::place::{Place, Prefix};
 use super::places::Places;
@@ -24,10 +23,9 @@ impl Places {
     ///
     /// For each field, the first database that has it counts, unless it contradicts an earlier one on the location. Geofeeds
     /// override databases, the longest prefix first. Tables of countries and subdivisions fill in a missing country, continent
-    /// or point. Without a database, the embedded one is used.
-    pub fn new(databases: &[Database], geofeeds: &[Geofeed]) -> Places {
-        let databases = or_embedded(databases);
-        let mut layers = databases.iter().map(|database| Cow::Borrowed(database.places()));
+    /// or point.
+    pub fn new<'a>(databases: impl IntoIterator<Item = &'a Database>, geofeeds: &[Geofeed]) -> Places {
+        let mut layers = databases.into_iter().map(|database| Cow::Borrowed(database.places()));
         let first = layers.next().unwrap_or_else(|| Cow::Owned(Places::nothing()));
         let mut places = layers.fold(first, |upper, lower| Cow::Owned(upper.over(&lower)));
         if geofeeds.iter().any(|geofeed| !geofeed.entries.is_empty()) {
@@ -38,20 +36,18 @@ impl Places {
 }
 
 /// What each source has for `address`: geofeeds first, since they outrank databases, each in the order of the files.
-pub fn sources(databases: &[Database], geofeeds: &[Geofeed], address: IpAddr) -> Vec<Known> {
+pub fn sources<'a>(
+    databases: impl IntoIterator<Item = &'a Database>,
+    geofeeds: &[Geofeed],
+    address: IpAddr,
+) -> Vec<Known> {
     let of_geofeed = |geofeed: &Geofeed| Known {
         source: geofeed.name.clone(),
         says: geofeed.entry(address).map(|entry| (entry.place(), entry.prefix)),
     };
     let of_database =
         |database: &Database| Known { source: database.name().into(), says: database.lookup(address) };
-    let databases = or_embedded(databases);
-    geofeeds.iter().map(of_geofeed).chain(databases.iter().map(of_database)).collect()
-}
-
-/// The databases, or the embedded one where there are none.
-fn or_embedded(databases: &[Database]) -> Cow<'_, [Database]> {
-    if databases.is_empty() { Cow::Owned(vec![embedded::database()]) } else { Cow::Borrowed(databases) }
+    geofeeds.iter().map(of_geofeed).chain(databases.into_iter().map(of_database)).collect()
 }
 
 /// Fills in what follows from the known fields: country, continent and point.
@@ -72,6 +68,7 @@ fn completed(place: Place) -> Place {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::places::geo::embedded::BuiltinTable;
     use crate::places::geo::geofeed::Entry;
     use crate::places::geo::place::{Continent, Country, Subdivision};
     use crate::places::geo::places::{Stretch, over};
@@ -172,11 +169,12 @@ mod tests {
     }
 
     #[test]
-    fn without_a_database_the_embedded_table_maps_the_world() {
-        let places = Places::new(&[], &[geofeed(&[("8.8.8.0/24", "DE", "")])]);
+    fn the_country_table_maps_the_world() {
+        let table = [BuiltinTable::Countries.database()];
+        let places = Places::new(&table, &[geofeed(&[("8.8.8.0/24", "DE", "")])]);
         assert_eq!(at(&places, "1.1.1.1"), "AU - -33.45;144.98 -");
         assert_eq!(at(&places, "8.8.8.8"), "DE - 50.98;10.36 -");
-        let known = sources(&[], &[], "193.0.6.139".parse().unwrap());
+        let known = sources(&table, &[], "193.0.6.139".parse().unwrap());
         assert_eq!(known[0].source, "embedded country table");
         assert_eq!(known[0].says.unwrap().0.country, Country::parse("NL"));
     }

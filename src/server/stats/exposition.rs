@@ -11,7 +11,7 @@ use crate::health::verdict::Verdict;
 use crate::insight::alert::standing::Dated;
 use crate::io::net::stream::Counts;
 use crate::places::cluster::Family;
-use crate::places::geo::embedded;
+use crate::places::geo::embedded::BuiltinTable;
 use crate::serving::answer::totals::Totals;
 use crate::serving::plan::served::ZoneCount;
 use crate::serving::snapshot::Snapshot;
@@ -43,7 +43,8 @@ impl Stats {
         self.udp.write(&mut text);
         self.health.write(&mut text);
         self.write_reloads(&mut text);
-        write_databases(&mut text, &locked(&self.databases));
+        let builtin = self.sources().builtin();
+        write_databases(&mut text, &locked(&self.databases), builtin);
         self.alerts.write(&mut text);
         self.write_followed(&mut text);
         self.write_shown(&mut text);
@@ -135,14 +136,14 @@ impl Stats {
 }
 
 /// The build times of GeoIP databases.
-fn write_databases(text: &mut Exposition, databases: &[Dated]) {
+fn write_databases(text: &mut Exposition, databases: &[Dated], builtin: Option<BuiltinTable>) {
     let help = "When a GeoIP database in force was built, in seconds since 1970.";
     let mut built = text.family("steerdns_geoip_build_timestamp_seconds", Kind::Gauge, help);
     for database in databases {
         built.sample(&[("database", &database.name)], database.built.as_secs());
     }
-    if databases.is_empty() {
-        built.sample(&[("database", "built-in")], embedded::about().build_epoch);
+    if let Some(table) = builtin {
+        built.sample(&[("database", "built-in")], table.about().build_epoch);
     }
 }
 

@@ -129,7 +129,7 @@ impl Territory {
     pub fn by_country(mut self) -> Territory {
         let unused = self.clusters.iter_mut().filter_map(|served| served.unused.as_mut());
         unused.filter(|why| **why == OTHERS_ARE_BETTER).for_each(|why| {
-            *why = "other clusters are better for nearly all clients, whose country alone is known: a City database tells coasts apart";
+            *why = "other clusters are better for nearly all clients, whose country alone is known: set `[geoip] builtin = \"regions\"`";
         });
         self
     }

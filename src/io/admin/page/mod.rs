@@ -35,6 +35,7 @@ use self::shown::{ago, clock, counted};
 use crate::insight::alert::followed::short;
 use crate::insight::status::Status;
 use crate::io::admin::desk::MapOf;
+use crate::places::geo::embedded::BuiltinTable;
 use crate::serving::impact::territory::Territory;
 
 /// The style sheet.
@@ -147,7 +148,18 @@ pub fn page(view: &View) -> Markup {
                         }
                     }
                 }
+                (attribution())
             }
+        }
+    }
+}
+
+/// The link that the license of the built-in region table requires on pages that use its data.
+fn attribution() -> Markup {
+    let about = BuiltinTable::Regions.about();
+    html! {
+        @if let Some((text, url)) = about.link {
+            footer { "Built-in region table: " a href=(url) rel="noreferrer" { (text) } " (" (about.licence) ")" }
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
+use super::attribution;
 use crate::insight::history::document::{ReportDocument, ReportRow, ReportSection};
 
 /// What a browser may do for this page (CSP 3): use its styles, and nothing else.
@@ -11,7 +12,7 @@ const SHORT: usize = 20;
 const STYLE: &str = "\
 :root { color-scheme: light dark; --line: #8886; --bar: #3b7fb0; --bad: #d0453a; }
 body { margin: 0 auto; max-width: 110rem; padding: 1rem 1.5rem 3rem; font: 15px/1.45 system-ui, sans-serif; }
-h1 { font-size: 1.4rem; } h2 { font-size: 1.1rem; margin: 2rem 0 .5rem; }
+footer { margin-top: 2rem; font-size: .87em; } h1 { font-size: 1.4rem; } h2 { font-size: 1.1rem; margin: 2rem 0 .5rem; }
 section { overflow-x: auto; } section p { margin: .5rem 0; opacity: .75; }
 table { border-collapse: collapse; width: 100%; font-size: .92em; font-variant-numeric: tabular-nums; }
 th, td { padding: .3rem .6rem; border-bottom: 1px solid var(--line); text-align: left; vertical-align: top; }
@@ -40,6 +41,7 @@ pub fn report_page(document: &ReportDocument) -> String {
                 h1 { (document.title) }
                 ul { @for finding in &document.findings { li { (finding) } } }
                 @for own in &document.sections { (section(own, whole)) }
+                (attribution())
             }
         }
     };

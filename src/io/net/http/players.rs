@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use crate::base::lock::locked;
 use crate::base::metrics::{Exposition, Kind};
-use crate::places::geo::embedded;
+use crate::places::geo::embedded::BuiltinTable;
 use crate::places::geo::place::Country;
 use crate::places::geo::places::Places;
 
@@ -64,7 +64,8 @@ impl Sum {
 impl Players {
     /// Counts the report of a player that uses `cluster`.
     pub(super) fn report(&self, cluster: &Arc<str>, player: IpAddr, bits_per_s: Option<f64>, unix_s: u64) {
-        let country = self.countries.get_or_init(embedded::places).at(player.to_canonical()).country;
+        let country =
+            self.countries.get_or_init(|| BuiltinTable::Countries.places()).at(player.to_canonical()).country;
         let bits_per_s = bits_per_s.filter(|speed| (0.0..=BITS_MAX).contains(speed));
         let one =
             Sum { reports: 1, measured: bits_per_s.is_some().into(), bits_per_s: bits_per_s.unwrap_or(0.0) };

@@ -1,0 +1,183 @@
+//! Reads the databases from which tables are generated.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+
+use anyhow::Context;
+use steerdns::places::geo::database::Database;
+use steerdns::places::geo::embedded::BuiltinTable;
+use steerdns::places::geo::geofeed::{Entry, Geofeed};
+use steerdns::places::geo::place::Prefix;
+use steerdns::places::geo::places::{Places, Stretch};
+use steerdns::places::geo::region_table::{UNIT_BITS_V4, UNIT_BITS_V6};
+
+/// Special-purpose blocks (RFC 6890), which sources may assign to countries although they have no clients.
+const NEVER_ROUTED: [&str; 21] = [
+    "0.0.0.0/8",
+    "10.0.0.0/8",
+    "100.64.0.0/10",
+    "127.0.0.0/8",
+    "169.254.0.0/16",
+    "172.16.0.0/12",
+    "192.0.0.0/24",
+    "192.0.2.0/24",
+    "192.88.99.0/24",
+    "192.168.0.0/16",
+    "198.18.0.0/15",
+    "198.51.100.0/24",
+    "203.0.113.0/24",
+    "224.0.0.0/3",
+    "::/16",
+    "64:ff9b::/32",
+    "100::/64",
+    "2001::/32",
+    "2001:db8::/32",
+    "2002::/16",
+    "fc00::/6",
+];
+
+/// A location with more unallocated IPv6 space than a /22 (in /56s) is a placeholder, and not that of a recent allocation.
+const PLACEHOLDER_LEN_MIN: u64 = 1 << (56 - 22);
+/// Unallocated ranges smaller than a /32 keep their location: they add few clients, and would take many bytes.
+const UNALLOCATED_LEN_MIN: u64 = 1 << (56 - 32);
+
+/// The merged content of one or more databases.
+pub struct Source {
+    /// The location of every address; special-purpose blocks have none.
+    pub places: Places,
+    /// The build time of the oldest database, in seconds since 1970.
+    pub build_epoch: u64,
+    /// The size of all files.
+    pub bytes: usize,
+}
+
+/// Consecutive /24s (IPv6: /56s) with one location.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Range {
+    /// The number of the first /24 or /56.
+    pub start: u64,
+    /// The number of /24s or /56s.
+    pub len: u64,
+    /// An index into [`Places::known`].
+    pub place: u32,
+}
+
+impl Range {
+    fn end(&self) -> u64 {
+        self.start + self.len
+    }
+}
+
+impl Source {
+    /// Reads and merges databases as steerdns does.
+    pub fn read(paths: &[PathBuf]) -> anyhow::Result<Source> {
+        let read = |path: &PathBuf| {
+            let bytes = std::fs::read(path).with_context(|| format!("cannot read `{}`", path.display()))?;
+            Ok(Database::new(&path.to_string_lossy(), bytes)?)
+        };
+        let databases = paths.iter().map(read).collect::<anyhow::Result<Vec<_>>>()?;
+        let entries = NEVER_ROUTED.map(|prefix| Entry {
+            prefix: Prefix::parse(prefix).expect("a valid prefix"),
+            country: None,
+            subdivision: None,
+        });
+        let unrouted = Geofeed { name: "RFC 6890".into(), entries: entries.to_vec(), left_out: 0 };
+        Ok(Source {
+            places: Places::new(&databases, &[unrouted]),
+            build_epoch: databases.iter().map(|database| database.about().build_epoch).min().unwrap_or(0),
+            bytes: databases.iter().map(|database| database.about().octets).sum(),
+        })
+    }
+
+    /// The ranges of IPv4 and of IPv6, at the resolution of answers.
+    pub fn ranges(&self) -> [Vec<Range>; 2] {
+        let registered = ranges(&BuiltinTable::Countries.places().v6, 64, UNIT_BITS_V6);
+        let v6 = without_unallocated(ranges(&self.places.v6, 64, UNIT_BITS_V6), &registered);
+        [ranges(&self.places.v4, 32, UNIT_BITS_V4), v6]
+    }
+}
+
+/// Removes placeholder locations from IPv6 ranges that no registry has allocated.
+///
+/// DB-IP locates all of 2000::/3, and most of it in Switzerland. steerdns counts located addresses as clients, so `diff`, drills and load
+/// balancing would see almost nobody else.
+fn without_unallocated(ranges: Vec<Range>, registered: &[Range]) -> Vec<Range> {
+    let gaps = |range: Range| {
+        let first = registered.partition_point(|other| other.end() <= range.start);
+        let overlapping = registered[first..].iter().take_while(move |other| other.start < range.end());
+        let unknown = overlapping.filter(|other| other.place == 0).map(move |gap| {
+            let start = gap.start.max(range.start);
+            Range { start, len: gap.end().min(range.end()) - start, place: 0 }
+        });
+        unknown.filter(|gap| gap.len >= UNALLOCATED_LEN_MIN)
+    };
+    let mut unallocated = HashMap::<u32, u64>::new();
+    for range in &ranges {
+        gaps(*range).for_each(|gap| *unallocated.entry(range.place).or_default() += gap.len);
+    }
+    unallocated.retain(|_, len| *len > PLACEHOLDER_LEN_MIN);
+    let mut kept = Vec::with_capacity(ranges.len());
+    for range in ranges {
+        let mut start = range.start;
+        for gap in gaps(range).filter(|_| unallocated.contains_key(&range.place)) {
+            kept.extend([Range { start, len: gap.start - start, ..range }, gap]);
+            start = gap.end();
+        }
+        kept.push(Range { start, len: range.end() - start, ..range });
+    }
+    kept.retain(|range| range.len > 0);
+    kept
+}
+
+/// Gives each unit (a prefix of `unit_bits`) the location of most of its addresses, and joins equal neighbors.
+fn ranges<A: Copy + Into<u64>>(stretches: &[Stretch<A>], address_bits: u32, unit_bits: u32) -> Vec<Range> {
+    let shift = address_bits - unit_bits;
+    let start = |at: usize| stretches.get(at).map_or(1 << address_bits, |next| u128::from(next.start.into()));
+    let mut ranges: Vec<Range> = Vec::new();
+    let (mut unit, mut at, mut shares) = (0_u64, 0, Vec::<(u32, u128)>::new());
+    while unit < 1 << unit_bits {
+        let (first, end) = (u128::from(unit) << shift, u128::from(unit + 1) << shift);
+        while start(at + 1) <= first {
+            at += 1;
+        }
+        shares.clear();
+        for part in (at..stretches.len()).take_while(|part| start(*part) < end) {
+            let (place, size) = (stretches[part].place, start(part + 1).min(end) - start(part).max(first));
+            match shares.iter_mut().find(|share| share.0 == place) {
+                Some(share) => share.1 += size,
+                None => shares.push((place, size)),
+            }
+        }
+        let place = shares.iter().max_by_key(|(place, size)| (*size, *place != 0)).map_or(0, |most| most.0);
+        let len = ((start(at + 1) >> shift) as u64 - unit).max(1);
+        match ranges.last_mut().filter(|last| last.place == place) {
+            Some(last) => last.len += len,
+            None => ranges.push(Range { start: unit, len, place }),
+        }
+        unit += len;
+    }
+    ranges
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unallocated_space_loses_a_placeholder_location_but_a_recent_allocation_keeps_its_own() {
+        let in_slash_32s =
+            |(start, len, place): (u64, u64, u32)| Range { start: start << 24, len: len << 24, place };
+        let registered = [(0, 1, 7), (1, 9999, 0)].map(in_slash_32s);
+        let source = [(0, 2, 1), (2, 8, 2), (10, 9990, 1)].map(in_slash_32s);
+        let kept = without_unallocated(source.to_vec(), &registered);
+        assert_eq!(kept, [(0, 1, 1), (1, 1, 0), (2, 8, 2), (10, 9990, 0)].map(in_slash_32s));
+    }
+
+    #[test]
+    fn a_divided_slash_24_gets_the_location_of_most_of_its_addresses() {
+        let stretches = [(0_u32, 0), (0x100, 1), (0x250, 2), (0x2a0, 1), (0x310, 3)];
+        let found = ranges(&stretches.map(|(start, place)| Stretch { start, place }), 32, 24);
+        let found: Vec<_> = found.iter().map(|range| (range.start, range.len, range.place)).collect();
+        assert_eq!(found, [(0, 1, 0), (1, 2, 1), (3, (1 << 24) - 3, 3)]);
+    }
+}

@@ -1,0 +1,133 @@
+//! `[geoip] builtin`: which table locates clients, how it combines with other sources, and the notes about it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use steerdns::files::issue::Severity;
+use steerdns::io::load::builtin_notes::builtin_notes;
+use steerdns::io::load::geography::Sources;
+use steerdns::io::load::kept::KeptMaps;
+use steerdns::io::load::{Loaded, Loading};
+use steerdns::places::geo::embedded::BuiltinTable;
+use steerdns::server::asked::Asked;
+use steerdns::serving::snapshot::Snapshot;
+
+use crate::support::countries;
+use crate::support::saved::Saved;
+
+const REGIONS: &str = "builtin = \"regions\"";
+const BERKELEY: &str = "128.32.0.9";
+const NEW_YORK: &str = "128.59.0.9";
+const CLUSTERS: &str = r#"
+[check.web]
+kind = "tcp"
+port = 443
+[cluster.iad]
+place = "IAD"
+node = { iad-1 = ["192.0.2.11"] }
+[cluster.sjc]
+place = "SJC"
+node = { sjc-1 = ["192.0.2.21"] }
+[policy.near]
+"#;
+
+/// Clusters on both US coasts. `geoip` is that table of steerdns.toml, `rules` the rest of the policy.
+fn files(geoip: &str, rules: &str) -> Saved {
+    let saved = Saved::new(&format!("[geoip]\n{geoip}\n"));
+    saved.put("zones/clusters.toml", format!("{CLUSTERS}{rules}"));
+    saved.put("zones/example.com.toml", "[service.play]\npolicy = \"near\"\ncheck = \"web\"\n");
+    saved.put("countries.mmdb", countries::database());
+    saved
+}
+
+/// A database of MaxMind's test data, as a TOML string.
+fn test_database(kind: &str) -> String {
+    format!("'{}/tests/data/maxmind/{kind}-Test.mmdb'", env!("CARGO_MANIFEST_DIR"))
+}
+
+/// The cluster that each client gets.
+fn clusters<const N: usize>(loaded: Loaded, clients: [&str; N]) -> [String; N] {
+    let snapshot = Snapshot::all_up(Arc::new(loaded.plan));
+    clients.map(|client| {
+        let asked = Asked::parse(&format!("name=play.example.com&client={client}")).unwrap();
+        asked.explain(&snapshot, |_| Err(String::new()), &[], Instant::now()).unwrap().cluster.unwrap()
+    })
+}
+
+#[test]
+fn changing_the_table_changes_answers_despite_cached_maps() {
+    let (saved, running) = (files("", ""), Arc::<KeptMaps>::default());
+    let config = saved.path("steerdns.toml");
+    let load = |geoip: &str, kept: &Arc<KeptMaps>| {
+        saved.put("steerdns.toml", format!("listen = [\"127.0.0.1:0\"]\n[geoip]\n{geoip}\n"));
+        let mut loaded = Loading { kept: Some(kept), ..Loading::of(&config) }.run().unwrap();
+        loaded.upkeep.take().unwrap().run().unwrap();
+        clusters(loaded, [BERKELEY, NEW_YORK])
+    };
+    assert_eq!(load("", &running), ["iad", "iad"], "without the key, answers are those of earlier releases");
+    assert_eq!(load(REGIONS, &running), ["sjc", "iad"], "after a reload");
+    assert_eq!(load("builtin = \"countries\"", &Arc::default()), ["iad", "iad"], "after a restart");
+}
+
+#[test]
+fn rules_can_name_subdivisions_of_the_region_table() {
+    let rule = |code: &str| {
+        format!("[[policy.near.rule]]\nfrom = {{ subdivision = [\"{code}\"] }}\nprefer = [\"sjc\"]\n")
+    };
+    let loaded = files(REGIONS, &[rule("US-NY"), rule("DE-BY")].concat()).load().unwrap();
+    let [issue] = &loaded.issues[..] else { panic!("{:?}", loaded.issues) };
+    assert!(issue.remedy.as_ref().unwrap().contains("City database"), "the table lacks Bavaria: {issue:?}");
+    assert_eq!(clusters(loaded, [NEW_YORK]), ["sjc"]);
+    files("", &rule("US-NY")).says(Severity::Warning, REGIONS);
+}
+
+#[test]
+fn databases_and_geofeeds_take_precedence_and_the_region_table_fills_in_the_rest() {
+    let databases =
+        format!("databases = [{}, {}]", test_database("GeoIP2-City"), test_database("GeoLite2-ASN"));
+    let saved = files(&format!("{REGIONS}\n{databases}\ngeofeeds = [\"own.csv\"]"), "");
+    saved.put("own.csv", "128.59.0.0/24,US,US-OR,,\n");
+    let Loaded { geography, places, .. } = saved.load().unwrap();
+    let (places, sources) = (places.unwrap(), Sources::new(geography));
+    let at = |address: &str| *places.at(address.parse().unwrap());
+    assert_eq!(at("81.2.69.160").subdivision.unwrap().to_string(), "GB-ENG");
+    assert_eq!(at(NEW_YORK).subdivision.unwrap().to_string(), "US-OR");
+    assert!(at("1.128.0.1").asn.is_some() && at("1.128.0.1").point.is_some());
+
+    let address = BERKELEY.parse().unwrap();
+    let vicinity = sources.of(address).unwrap();
+    let patch = vicinity.at(address);
+    assert_eq!(patch.place, at(BERKELEY), "a running server explains what it compiled");
+    let knowing = patch.known.iter().filter(|known| known.says.is_some());
+    assert_eq!(knowing.map(|known| &known.source).collect::<Vec<_>>(), ["built-in region table"]);
+}
+
+#[test]
+fn the_country_table_is_not_used_together_with_a_database() {
+    let loaded = files(&format!("databases = [{}]", test_database("GeoLite2-ASN")), "").load().unwrap();
+    assert_eq!(loaded.places.unwrap().at(BERKELEY.parse().unwrap()).country, None);
+}
+
+#[test]
+fn a_missing_key_and_a_table_older_than_a_year_get_notes() {
+    let notes = |geoip: &str, table: BuiltinTable, age_days: [u64; 2]| {
+        let Loaded { server, geography, .. } = files(geoip, "").load().unwrap();
+        age_days.map(|days| {
+            let now = Duration::from_secs(table.about().build_epoch + days * 86_400);
+            let notes = builtin_notes(&server.geoip, &geography.databases, now);
+            assert!(notes.iter().all(|note| note.severity == Severity::Note));
+            notes.len()
+        })
+    };
+    assert_eq!(notes("", BuiltinTable::Countries, [365, 366]), [1, 2]);
+    assert_eq!(notes("builtin = \"countries\"", BuiltinTable::Countries, [365, 366]), [0, 1]);
+    assert_eq!(notes(REGIONS, BuiltinTable::Regions, [365, 366]), [0, 1]);
+    assert_eq!(notes("databases = [\"countries.mmdb\"]", BuiltinTable::Countries, [0, 999]), [0, 0]);
+    let with_city = format!("{REGIONS}\ndatabases = [{}]", test_database("GeoIP2-City"));
+    assert_eq!(notes(&with_city, BuiltinTable::Regions, [0, 999]), [0, 0]);
+}
+
+#[test]
+fn an_unknown_table_is_an_error_that_suggests_the_right_name() {
+    files("builtin = \"region\"", "").says(Severity::Error, "`regions`");
+}
