@@ -1,4 +1,4 @@
-//! Measures seconds and memory of a load: with the embedded country table; with a City database (`STEERDNS_CITY_DB=<file>`);
+//! Measures seconds and memory of a load: with each built-in table; with a City database (`STEERDNS_CITY_DB=<file>`);
 //! with that database when only rules have changed; and with 100,000 static names. `cargo bench --bench load [rounds]`; memory
 //! on Linux only.
 //!
@@ -13,6 +13,7 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 
+use steerdns::files::link::Linked;
 use steerdns::io::load::{Loaded, Loading, Took};
 use support::{city, loaded};
 use tempfile::TempDir;
@@ -23,6 +24,7 @@ const NAMES: usize = 100_000;
 /// Marks the inner run.
 const INNER: &str = "--of-kind";
 const EMBEDDED: &str = "embedded table";
+const REGIONS: &str = "built-in region table";
 const CITY: &str = "City database";
 /// A reload of a server, which has kept places and other rules' maps.
 const RULES: &str = "City database, rules changed";
@@ -40,7 +42,7 @@ fn main() -> ExitCode {
     println!(
         "median of {rounds} rounds: seconds of reading, locating, compiling; MB resident after, and at the peak"
     );
-    for kind in [EMBEDDED, CITY, RULES, MANY] {
+    for kind in [EMBEDDED, REGIONS, CITY, RULES, MANY] {
         if [CITY, RULES].contains(&kind) && city().is_none() {
             println!("{kind}: left out, {} names none", support::CITY_DB);
             continue;
@@ -109,6 +111,13 @@ fn run(kind: &str, directory: Option<&Path>) {
     let names = if kind == MANY { NAMES } else { 0 };
     let loaded = match directory {
         Some(directory) => loaded_by_server(&directory.join("steerdns.toml")),
+        None if kind == REGIONS => {
+            let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("steerdns.toml");
+            let without_expectations = |linked: &mut Linked| linked.expectations.clear();
+            Loading { adjust: &without_expectations, ..Loading::of(&example) }
+                .run()
+                .expect("the example is valid")
+        }
         None => loaded(names, database.as_deref()),
     };
     let Loaded { plan, geography, took, .. } = loaded;

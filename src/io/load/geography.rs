@@ -223,7 +223,7 @@ impl Sources {
         kept.or_else(|| is_small.then(|| self.places().ok())?)
     }
 
-    /// Whether the embedded country table stands in for GeoIP databases, so that most clients are located by country.
+    /// Whether the built-in country table is in use, so that most clients are located by country.
     pub fn is_by_country(&self) -> bool {
         self.builtin == Some(BuiltinTable::Countries)
     }
