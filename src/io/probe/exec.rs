@@ -1,19 +1,19 @@
 //! Commands that follow the conventions of Nagios plugins: the exit status judges, the first line says why.
 #![allow(clippy::disallowed_methods, reason = "starting programs is this shell's work")]
 
-use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tokio::io::AsyncReadExt;
-use tokio::process::{ChildStdout, Command};
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::process::Command;
 use tokio::sync::Semaphore;
 
 use super::deadline::Deadline;
 use super::fault::Fault;
-use super::{Memory, perfdata};
+use super::{Memory, perfdata, stderr};
 use crate::base::processes::{Group, PATH};
 use crate::health::check::Exec;
 use crate::health::note::Note;
@@ -24,8 +24,10 @@ const LAYER: &str = "command";
 const AT_ONCE: usize = 128;
 /// Additional slots for targets whose commands time out again and again, so that dead nodes do not delay the probes of living ones.
 const HUNG_AT_ONCE: usize = 64;
-/// How much output is kept, in octets; the rest is read and dropped.
+/// How much of each output stream is kept, in bytes; the rest is read and dropped.
 const OUTPUT_MAX: usize = 4096;
+/// How many characters of standard output a cause keeps if standard error follows, so that both fit.
+const SUMMARY_MAX: usize = 70;
 /// How long to wait for remaining output after the command's end: a process that left its group may hold the pipe open.
 const REST_WITHIN: Duration = Duration::from_millis(100);
 /// The environment of commands, beside [`VARIABLES`](crate::health::check::VARIABLES).
@@ -42,6 +44,13 @@ impl Default for Slots {
     fn default() -> Slots {
         Slots { all: Semaphore::new(AT_ONCE), hung: Semaphore::new(HUNG_AT_ONCE) }
     }
+}
+
+/// The start of what a command has written.
+#[derive(Default)]
+struct Output {
+    stdout: Vec<u8>,
+    stderr: Vec<u8>,
 }
 
 /// Runs the command and judges the target by its exit status.
@@ -63,23 +72,36 @@ pub(super) async fn run(
         .map_err(|_| ours(&format!("{at_once} commands of this check are already running")))?;
     // The command's time begins with its slot. So a timeout is the target's fault even after a wait for the slot: when many targets die at
     // once, all of them are found dead.
-    let ran = deadline.anew().step(LAYER, ran(aim, exec)).await;
+    let mut output = Output::default();
+    let ran = deadline.anew().step(LAYER, ran(aim, exec, &mut output)).await;
     match &ran {
         Err(Fault::Target(_)) => _ = memory.hung.fetch_add(1, Relaxed),
         _ => memory.hung.store(0, Relaxed),
     }
-    let (status, output) = ran?;
-    let output = String::from_utf8_lossy(&output);
-    let words = output.lines().next().and_then(|line| line.split('|').next()).unwrap_or_default();
-    let ended = judge(status, words.trim(), exec.unknown_fails);
+    let error = stderr::first_line(&output.stderr, &exec.command, |text| expand(text, &variables(aim)));
+    let status = ran.map_err(|fault| match fault {
+        Fault::Target(timeout) => Fault::at(LAYER, with_stderr(&timeout.what, &error)),
+        local => local,
+    })?;
+    let output = String::from_utf8_lossy(&output.stdout);
+    let summary = output.lines().next().and_then(|line| line.split('|').next()).unwrap_or_default().trim();
+    let ended = judge(status, &with_stderr(summary, &error), exec.unknown_fails);
     if ended.is_ok() {
-        let warns = status.code() == Some(1);
-        notes.push(Note::Warning(warns.then(|| super::fault::one_line(words))));
+        let warning = if summary.is_empty() { &error } else { summary };
+        notes.push(Note::Warning((status.code() == Some(1)).then(|| super::fault::one_line(warning))));
     }
     if let Some(used) = perfdata::share(&perfdata::of(&output), &exec.load) {
         notes.push(Note::Load { used });
     }
     ended
+}
+
+/// Joins a summary of the failure and a line of standard error; either may be empty.
+fn with_stderr(summary: &str, stderr: &str) -> String {
+    match (summary, stderr) {
+        (only, "") | ("", only) => only.into(),
+        _ => format!("{summary:.SUMMARY_MAX$}; stderr: {stderr}"),
+    }
 }
 
 /// Judges an exit status (Monitoring Plugins Development Guidelines, "Plugin Return Codes").
@@ -93,7 +115,7 @@ fn judge(status: ExitStatus, words: &str, unknown_fails: bool) -> Result<(), Fau
         (Some(3), _) => Err(ours(&reason("unknown".into()))),
         // Outside the conventions: not found, not executable, a script error, a crash.
         (Some(code), _) => Err(ours(&format!("the command exits with {code}: {words}"))),
-        (None, Some(signal)) => Err(ours(&format!("the command was killed by signal {signal}"))),
+        (None, Some(signal)) => Err(ours(&format!("the command was killed by signal {signal}: {words}"))),
         (None, None) => Err(ours("the command has not ended")),
     }
 }
@@ -102,43 +124,45 @@ fn ours(what: &str) -> Fault {
     Fault::Local(super::fault::one_line(what.trim_end_matches([' ', ':'])))
 }
 
-/// Runs the command, and returns its exit status and the beginning of its output. Dropping the future kills its whole process group.
-async fn ran(aim: &Aim, exec: &Exec) -> Result<(ExitStatus, Vec<u8>), Fault> {
+/// Runs the command, and returns its exit status. Dropping the future kills its whole process group; `output` keeps what it wrote.
+async fn ran(aim: &Aim, exec: &Exec, output: &mut Output) -> Result<ExitStatus, Fault> {
     let mut child = command(aim, exec).spawn().map_err(|error| {
         let program = exec.command.first().map_or("", String::as_str);
         ours(&format!("`{program}` does not start: {error}"))
     })?;
     let group = Group::led_by(child.id());
-    let mut stdout = child.stdout.take().expect("it is piped");
-    let (mut output, mut open) = (Vec::new(), true);
-    let status = loop {
-        tokio::select! {
-            biased;
-            status = child.wait() => break status,
-            more = read(&mut stdout, &mut output), if open => open = more.is_ok_and(|more| more),
-        }
+    let (stdout, stderr) = child.stdout.take().zip(child.stderr.take()).expect("both are piped");
+    // Both pipes are read at once, since a command blocks when either is full.
+    let mut reading = pin!(async {
+        tokio::join!(capture(stdout, &mut output.stdout), capture(stderr, &mut output.stderr));
+    });
+    let (status, is_open) = tokio::select! {
+        biased;
+        status = child.wait() => (status, true),
+        () = &mut reading => (child.wait().await, false),
     };
     let status = status.map_err(|error| ours(&format!("the command cannot be waited for: {error}")))?;
     // Kills what the command left running, which would hold the pipe open.
     drop(group);
-    let rest = async { while open && read(&mut stdout, &mut output).await.is_ok_and(|more| more) {} };
-    let _ = tokio::time::timeout(REST_WITHIN, rest).await;
-    Ok((status, output))
+    if is_open {
+        let _ = tokio::time::timeout(REST_WITHIN, reading).await;
+    }
+    Ok(status)
+}
+
+/// Replaces each `${NAME}` in an argument.
+fn expand(argument: &str, variables: &[(&str, String)]) -> String {
+    variables.iter().fold(argument.into(), |text, (name, value)| text.replace(&format!("${{{name}}}"), value))
 }
 
 fn command(aim: &Aim, exec: &Exec) -> Command {
     let variables = variables(aim);
-    let with = |word: &String| {
-        variables
-            .iter()
-            .fold(word.clone(), |word, (name, value)| word.replace(&format!("${{{name}}}"), value))
-    };
     let mut words = exec.command.iter();
     // The program itself is taken literally: variables are replaced in its arguments alone.
     let mut command = std::process::Command::new(words.next().map_or("", String::as_str));
-    command.args(words.map(with)).env_clear().envs(ENVIRONMENT);
+    command.args(words.map(|word| expand(word, &variables))).env_clear().envs(ENVIRONMENT);
     command.envs(variables.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (*name, value)));
-    command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+    command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     // A process group of its own, so that all its children can be killed with it.
     command.process_group(0);
     Command::from(command)
@@ -158,13 +182,13 @@ fn variables(aim: &Aim) -> [(&'static str, String); 5] {
     values.map(|value| (names.next().expect("as many names as values"), value))
 }
 
-/// Reads once, and keeps what fits; `false` at the end of the output.
-async fn read(stdout: &mut ChildStdout, output: &mut Vec<u8>) -> io::Result<bool> {
-    let mut octets = [0; OUTPUT_MAX];
-    let more = stdout.read(&mut octets).await?;
-    let room = OUTPUT_MAX - output.len();
-    output.extend_from_slice(&octets[..more.min(room)]);
-    Ok(more > 0)
+/// Reads a pipe to its end, and keeps the first [`OUTPUT_MAX`] bytes.
+async fn capture(mut pipe: impl AsyncRead + Unpin, kept: &mut Vec<u8>) {
+    // On the heap, so that the futures of all other kinds of probes stay small.
+    let mut buffer = vec![0; OUTPUT_MAX];
+    while let Ok(length @ 1..) = pipe.read(&mut buffer).await {
+        kept.extend_from_slice(&buffer[..length.min(OUTPUT_MAX - kept.len())]);
+    }
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ pub(super) fn one_line(words: &str) -> Arc<str> {
 }
 
 /// Replaces the query of each path, URL or stream name in a text by `?…`: queries hold keys and tokens.
-fn without_queries(words: &str) -> String {
+pub(super) fn without_queries(words: &str) -> String {
     let word = |word: &str| {
         let is_end = |c: char| c.is_whitespace() || c == '`';
         let (word, end) = word.split_at(word.find(is_end).unwrap_or(word.len()));

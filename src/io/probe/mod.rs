@@ -14,7 +14,7 @@
 //!     srt    induction, and a conclusion for a stream; sending: a picture; keying: its encryption
 //!     stun   a binding request            dns    a query           udp  datagrams of srt, stun, dns and ice
 //!     icmp   echoes                       agent  a line of HAProxy's agent-check
-//!     exec   a Nagios plugin; perfdata: the load that it reports
+//!     exec   a Nagios plugin; perfdata: the load that it reports; stderr: its error message
 //!     resolve the address of a target that clients reach by name
 //!   prepared state that all probes of a check share   memory  state that a target's probes leave for later ones
 //!   parent   not a probe: the DS records that a parent zone has for a signed zone
@@ -55,6 +55,7 @@ pub mod schedule;
 mod sdp;
 mod sending;
 mod srt;
+mod stderr;
 mod stun;
 mod tags;
 mod tcp;

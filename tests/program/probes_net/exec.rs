@@ -50,6 +50,41 @@ async fn the_exit_status_judges_and_the_first_line_tells_why() {
 }
 
 #[tokio::test]
+async fn a_failing_command_reports_its_standard_error() {
+    let local = |what: &str| format!("Local({what:?})");
+    let cases = [
+        (
+            "echo 'ping: socket: Operation not permitted' >&2; exit 2",
+            "command: ping: socket: Operation not permitted".into(),
+        ),
+        (
+            "echo PING; printf '\\n\\033no route\\nmore' >&2; exit 2",
+            "command: PING; stderr:  no route".into(),
+        ),
+        ("echo no plugin >&2; exit 127", local("the command exits with 127: no plugin")),
+        ("echo no memory >&2; kill -9 $$", local("the command was killed by signal 9: no memory")),
+        ("echo 'GET /a?key=1' >&2; exit 3", local("GET /a?…")),
+        (
+            "yes err | head -c 300000 >&2; yes out | head -c 300000; exit 2",
+            "command: out; stderr: err".into(),
+        ),
+        ("echo deprecated >&2", "succeeded".into()),
+    ];
+    for (script, outcome) in cases {
+        assert_eq!(learned(shell(script), somewhere(), LONG).await.0, outcome, "{script}");
+    }
+    let with_password = exec(&["/bin/sh", "-c", "echo wrong: $1 >&2; exit 2", "sh", "hunter22"]);
+    assert_eq!(learned(with_password, somewhere(), LONG).await.0, "command: wrong: …");
+}
+
+#[tokio::test]
+async fn a_command_that_times_out_reports_its_standard_error() {
+    let hangs = shell("echo connecting >&2; sleep 1000");
+    let (outcome, _) = learned(hangs, somewhere(), Duration::from_secs(2)).await;
+    assert_eq!(outcome, "command: no answer within 2000 ms; stderr: connecting");
+}
+
+#[tokio::test]
 async fn a_command_that_cannot_start_says_nothing_of_the_target() {
     let told = learned(exec(&["/no/such/program"]), somewhere(), LONG).await.0;
     assert!(told.starts_with("Local(\"`/no/such/program` does not start: "), "{told}");
