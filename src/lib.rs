@@ -78,7 +78,8 @@
 //! - [`base`]: tools that know nothing of DNS. [`base::metrics`]: counters and histograms, and their text for Prometheus. [`base::both`]:
 //!   runs divisible work on two threads. [`base::processes`]: a command with all processes that it starts. [`base::io_error`]: connection
 //!   errors in an operator's words. [`base::private_dir`]: directories that only the server's user may open.
-//!   [`base::markdown`]: text that stays text in Markdown.
+//!   [`base::markdown`]: text that stays text in Markdown. [`base::tls_client`]: which servers probes and notifications trust, and client
+//!   certificates. [`base::uri`]: percent-encoding of paths.
 //! - [`dns`]: the protocol. [`dns::wire`]: names, queries, EDNS, TSIG, headers of responses; octets in, octets out. [`dns::zone`]: all
 //!   names of all zones, and their answers as wire templates. [`dns::dnssec`]: keys, their rollover, and the signatures of answers.
 //!   [`dns::dynamic`]: the RRsets that machines wrote, and which of two writes is the later one.

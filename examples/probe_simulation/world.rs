@@ -210,6 +210,7 @@ pub(crate) fn check(interval_ms: u64, timeout_ms: u64, fall: u32, rise: u32) -> 
         fall,
         rise,
         hold_down: HoldDown::default(),
+        proxy_protocol: None,
         secrets: Default::default(),
     }
 }

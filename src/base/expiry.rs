@@ -1,9 +1,12 @@
 //! Reads when a certificate expires.
 
+use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use der::asn1::{GeneralizedTime, UtcTime};
-use der::{Decode, Header, Reader, SliceReader, Tag};
+use der::{Decode, SliceReader, Tag};
+
+use super::x509::CertificateFields;
 
 /// How long a DER certificate is still valid; zero once it has expired, `None` if it is unreadable.
 pub fn left(der: &[u8], now: SystemTime) -> Option<Duration> {
@@ -13,29 +16,18 @@ pub fn left(der: &[u8], now: SystemTime) -> Option<Duration> {
 
 /// When a DER certificate expires, since 1970; `None` if it is unreadable.
 pub fn ends(der: &[u8]) -> Option<Duration> {
-    date(dates(der).ok()?[1]).ok()
+    date(CertificateFields::parse(der)?.dates()?[1]).ok()
 }
 
 /// For how long a DER certificate is valid from its first day on; `None` if it is unreadable.
 pub fn lasts(der: &[u8]) -> Option<Duration> {
-    let [begins, ends] = dates(der).ok()?.map(date);
-    Some(ends.ok()?.saturating_sub(begins.ok()?))
+    validity(der).map(|period| period.end().saturating_sub(*period.start()))
 }
 
-/// The encoded dates notBefore and notAfter (RFC 5280 §4.1): `SEQUENCE { SEQUENCE { [0] version, serial, signature, issuer, SEQUENCE { notBefore,
-/// notAfter …`. Nothing after them is parsed, so unknown extensions do no harm.
-fn dates(der: &[u8]) -> der::Result<[&[u8]; 2]> {
-    let mut reader = SliceReader::new(der)?;
-    Header::decode(&mut reader)?;
-    Header::decode(&mut reader)?;
-    if Tag::peek(&reader)?.is_context_specific() {
-        reader.tlv_bytes()?;
-    }
-    for _serial_signature_issuer in 0..3 {
-        reader.tlv_bytes()?;
-    }
-    Header::decode(&mut reader)?;
-    Ok([reader.tlv_bytes()?, reader.tlv_bytes()?])
+/// The validity period of a DER certificate, since 1970; `None` if it is unreadable.
+pub(super) fn validity(der: &[u8]) -> Option<RangeInclusive<Duration>> {
+    let [not_before, not_after] = CertificateFields::parse(der)?.dates()?.map(date);
+    Some(not_before.ok()?..=not_after.ok()?)
 }
 
 fn date(encoded: &[u8]) -> der::Result<Duration> {

@@ -1,5 +1,5 @@
-//! Tools that know nothing of DNS: two threads, dates of certificates, connection errors, locks, Markdown, metrics,
-//! private directories, processes.
+//! Tools that know nothing of DNS: two threads, dates and other fields of certificates, connection errors, locks, Markdown, metrics,
+//! private directories, processes, TLS clients, percent-encoding.
 
 pub mod both;
 pub mod expiry;
@@ -9,3 +9,6 @@ pub mod markdown;
 pub mod metrics;
 pub mod private_dir;
 pub mod processes;
+pub mod tls_client;
+pub mod uri;
+mod x509;

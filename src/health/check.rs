@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::kinds::{
-    Dns, DnsOver, Exec, Http, HttpMethod, HttpVersion, Icmp, Loss, RCODES, Rejected, Rtmp, Srt, Tls,
-    VARIABLES, Wanted,
+    Dns, DnsOver, Exec, Http, HttpMethod, HttpVersion, Icmp, Loss, ProxyProtocol, RCODES, Rejected, Rtmp,
+    Srt, Tls, VARIABLES, Wanted,
 };
 pub use self::push::{PUSH_INTERVAL, PUSH_RISE, PUSH_TIMEOUT, STREAM, STREAMID_MAX, StreamSuffix};
 pub use self::secrets::{CheckSecrets, KEY};
@@ -41,7 +41,9 @@ pub struct Check {
     pub rise: u32,
     /// The least time that a flapping target stays down.
     pub hold_down: HoldDown,
-    /// The key and the passphrase. They are no part of `kind`, so a target keeps its verdict when they change.
+    /// The PROXY protocol header that starts each TCP connection; default: none.
+    pub proxy_protocol: Option<ProxyProtocol>,
+    /// The key, the passphrase and the client certificate. They are no part of `kind`, so a target keeps its verdict when they change.
     pub secrets: CheckSecrets,
 }
 
@@ -57,6 +59,7 @@ impl Check {
             fall: 5,
             rise: 5,
             hold_down: HoldDown::default(),
+            proxy_protocol: None,
             secrets: CheckSecrets::default(),
         }
     }
@@ -177,6 +180,11 @@ impl Kind {
             Kind::Tcp | Kind::Srt(_) | Kind::Stun | Kind::Dns(_) | Kind::Icmp(_) => false,
             Kind::Exec(_) | Kind::Several(_) => false,
         }
+    }
+
+    /// Whether a probe opens a TCP connection.
+    pub fn uses_tcp(&self) -> bool {
+        self.is_conversation() || matches!(self, Kind::Tcp | Kind::Dns(Dns { over: DnsOver::Tcp, .. }))
     }
 
     /// Whether a probe publishes a stream.

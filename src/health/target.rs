@@ -56,7 +56,10 @@ impl Aim {
     /// Whether both are probed at the same address and port for the same thing, whatever their names: then a verdict on one holds for the
     /// other.
     pub fn is_probed_as(&self, other: &Aim) -> bool {
-        self.probe == other.probe && self.check.kind == other.check.kind && self.by_name == other.by_name
+        self.probe == other.probe
+            && self.check.kind == other.check.kind
+            && self.check.proxy_protocol == other.check.proxy_protocol
+            && self.by_name == other.by_name
     }
 
     /// The target's address, or the name by which clients reach the target, for people and programs.

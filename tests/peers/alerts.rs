@@ -129,7 +129,7 @@ fn an_alertmanager_knows_what_fires_and_when_it_ends_even_where_it_was_away() {
     assert_eq!(nodes, 1, "a node that was told, and its cluster: {firing:#?}");
 }
 
-/// A mail server that requires STARTTLS and a password, and prints accepted mails.
+/// A mail server that requires STARTTLS and a password, and prints accepted mails. Its second port has implicit TLS.
 const MAIL_SERVER: &str = r#"
 import asyncio, ssl, sys
 from aiosmtpd.smtp import SMTP, AuthResult
@@ -148,6 +148,9 @@ async def main():
     make = lambda: SMTP(Handler(), tls_context=context, require_starttls=True, authenticator=login, auth_required=True)
     server = await asyncio.get_running_loop().create_server(make, "127.0.0.1", 0)
     print(server.sockets[0].getsockname()[1], flush=True)
+    make_implicit = lambda: SMTP(Handler(), authenticator=login, auth_require_tls=False)
+    implicit = await asyncio.get_running_loop().create_server(make_implicit, "127.0.0.1", 0, ssl=context)
+    print(implicit.sockets[0].getsockname()[1], flush=True)
     await server.serve_forever()
 asyncio.run(main())
 "#;
@@ -166,7 +169,11 @@ fn a_mail_is_sent_by_starttls_with_a_password_and_not_without_them() {
         return missing("python3-aiosmtpd");
     }
     let mut world = World::new();
-    let certificate = rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
+    // CA:TRUE, as `openssl req -x509` creates it.
+    let mut params = rcgen::CertificateParams::new(["localhost".into()]).unwrap();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let signing_key = rcgen::KeyPair::generate().unwrap();
+    let certificate = rcgen::CertifiedKey { cert: params.self_signed(&signing_key).unwrap(), signing_key };
     world.write("cert.pem", &certificate.cert.pem());
     world.write("key.pem", &certificate.signing_key.serialize_pem());
     world.write("password", "s3cret\n");
@@ -188,7 +195,7 @@ fn a_mail_is_sent_by_starttls_with_a_password_and_not_without_them() {
             }
         }
     };
-    let port: u16 = next().parse().unwrap();
+    let (port, implicit_port) = (next(), next());
     let to = format!(
         "[alert.to.mail]\nkind = \"email\"\nserver = \"localhost:{port}\"\nroots = \"cert.pem\"\nuser = \"steerdns\"\n\
          password_file = \"password\"\nfrom = \"steerdns@example.com\"\nto = [\"a@example.com\", \"b@example.com\"]\n"
@@ -221,9 +228,11 @@ fn a_mail_is_sent_by_starttls_with_a_password_and_not_without_them() {
     let taken =
         ["a", "b"].map(|to| format!("mail ({to}@example.com): took the test alert and its resolution\n"));
     assert_eq!(said(&config), (true, taken.concat()));
+    let implicit = config.replace(&format!(":{port}\"\n"), &format!(":{implicit_port}\"\ntls = \"tls\"\n"));
+    assert_eq!(said(&implicit), (true, taken.concat()));
     // Nothing is sent without a trusted certificate, or if the password is wrong.
     let (taken, words) = said(&config.replace("roots = \"cert.pem\"\n", ""));
-    assert!(!taken && words.contains("UnknownIssuer"), "{words}");
+    assert!(!taken && words.contains("invalid peer certificate"), "{words}");
     world.write("password", "wrong\n");
     let (taken, words) = said(&config);
     assert!(!taken && words.contains("535"), "{words}");

@@ -31,6 +31,7 @@ mod installing;
 mod interop;
 mod key_files;
 mod learn;
+mod listeners;
 mod media_servers;
 mod packaging;
 mod page_browser;

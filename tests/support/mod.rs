@@ -5,6 +5,7 @@
 pub mod ask;
 pub mod busy;
 pub mod chance;
+pub mod checks;
 pub mod countries;
 pub mod desk;
 pub mod dice;

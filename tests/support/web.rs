@@ -59,7 +59,11 @@ impl Prober {
 
     /// Sets the contents of `key_file` and `passphrase_file`.
     pub(crate) fn knowing(mut self, key: Option<&str>, passphrase: Option<&str>) -> Prober {
-        let secrets = CheckSecrets { key: key.map(Into::into), passphrase: passphrase.map(Into::into) };
+        let secrets = CheckSecrets {
+            key: key.map(Into::into),
+            passphrase: passphrase.map(Into::into),
+            client_identity: None,
+        };
         Arc::make_mut(&mut self.aim.check).secrets = secrets;
         self
     }

@@ -169,6 +169,7 @@ pub(super) fn check(key: &str, kind: Kind, port: u16, (interval, timeout, fall):
         fall,
         rise: fall,
         hold_down: HoldDown::default(),
+        proxy_protocol: None,
         secrets: Default::default(),
     }
 }

@@ -1,5 +1,8 @@
 //! Checks over HTTP, as most sources have them: a URL, and what must come back.
 
+use url::{Position, Url};
+
+use crate::base::uri;
 use crate::health::check::{Http, HttpMethod, HttpVersion, Kind, Tls};
 
 /// The default of `expires_within`, which is why it is not written.
@@ -7,19 +10,14 @@ const EXPIRES_WITHIN: std::time::Duration = std::time::Duration::from_secs(14 * 
 
 /// The check that requests a URL, and its port; `None`: it is not an HTTP URL.
 pub(super) fn check(url: &str, status: (u16, u16), body: Option<&str>) -> Option<(Kind, u16)> {
-    let (scheme, rest) = url.split_once("://")?;
-    let is_encrypted = match scheme.to_ascii_lowercase().as_str() {
-        "http" => false,
-        "https" => true,
-        _ => return None,
-    };
-    let (host, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
-    let (host, port) =
-        match host.rsplit_once(':').filter(|(_, port)| port.bytes().all(|octet| octet.is_ascii_digit())) {
-            Some((host, port)) => (host, port.parse().ok()?),
-            None => (host, if is_encrypted { 443 } else { 80 }),
-        };
-    Some((kind(is_encrypted, Some(host), path, status, body), port))
+    let url = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"))?;
+    let path = &url[Position::BeforePath..Position::AfterQuery];
+    Some((kind(url.scheme() == "https", url.host_str(), path, status, body), url.port_or_known_default()?))
+}
+
+/// Whether a URL has a user or a password, which [`check`] leaves out.
+pub(super) fn has_credentials(url: &str) -> bool {
+    Url::parse(url).is_ok_and(|url| !url.username().is_empty() || url.password().is_some())
 }
 
 /// The check that requests a path. It does not verify certificates, since no source does: a node whose certificate is for another name must
@@ -31,11 +29,7 @@ pub(super) fn kind(
     status: (u16, u16),
     body: Option<&str>,
 ) -> Kind {
-    let path = path.trim_start_matches('/').bytes().map(|octet| match octet.is_ascii_graphic() {
-        true => char::from(octet).to_string(),
-        false => format!("%{octet:02X}"),
-    });
-    let path: String = path.collect();
+    let path = uri::encode(path.trim_start_matches('/'));
     let http = Http {
         version: HttpVersion::One,
         method: HttpMethod::Get,
@@ -56,6 +50,27 @@ pub(super) fn kind(
 
 /// What to call the check of a URL: its host.
 pub(super) fn called(url: &str) -> String {
-    let host = url.split("://").last().unwrap_or_default();
-    host.split(['/', ':']).next().unwrap_or_default().into()
+    Url::parse(url).ok().and_then(|url| url.host_str().map(String::from)).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_is_split_into_host_port_and_path() {
+        let cases = [
+            ("http://a.example?x=1", "a.example", 80, "/?x=1"),
+            ("HTTPS://me:pw@a.example:8443/ü p#top", "a.example", 8443, "/%C3%BC%20p"),
+            ("https://[2001:db8::1]/", "[2001:db8::1]", 443, "/"),
+            ("http://直播.example/", "xn--z6ut02b.example", 80, "/"),
+        ];
+        for (url, host, port, path) in cases {
+            let Some((Kind::Http(http) | Kind::Https(http, _), found)) = check(url, (200, 200), None) else {
+                panic!("{url}")
+            };
+            assert_eq!((http.host.as_deref(), found, &*http.path), (Some(host), port, path));
+            assert_eq!((&*called(url), has_credentials(url)), (host, url.contains('@')));
+        }
+    }
 }

@@ -13,6 +13,9 @@ const PROBES: &[&str] = &[
 const LAYERED: &[&str] = &["all", "any", "at-least"];
 /// The kinds that may use TLS.
 const ENCRYPTED: &[&str] = &["https", "tls", "rtmps", "hls", "flv", "whip", "grpc"];
+/// The kinds that may use TCP.
+const OVER_TCP: &[&str] =
+    &["tcp", "tls", "http", "https", "hls", "flv", "rtmp", "rtmps", "whip", "dns", "grpc", "agent"];
 const HTTP: &[&str] = &["http", "https"];
 const RTMP: &[&str] = &["rtmp", "rtmps"];
 const MEDIA: &[&str] = &["hls", "flv", "whip", "grpc"];
@@ -70,9 +73,10 @@ pub(super) static CHECK: Table = Table::of(&[
     key("hold_down_max", Duration("0s", "1d"), "10m", "The longest that a node is held down.").of(PROBES),
     need("of", Filled(&Text("check", "ping")), "The checks that it is made of, from the lowest layer up; at most 16.").of(LAYERED).eg(r#"["ping", "rtmp"]"#),
     need("least", Whole(1, 16), "How many of them must succeed.").of(&["at-least"]).eg("2"),
+    key("proxy_protocol", Word(&["v1", "v2"]), "", "The version of the PROXY protocol header that starts each connection.").of(OVER_TCP),
     key("method", Word(&["GET", "HEAD"]), "GET", "The request's method.").of(HTTP),
-    key("path", PATH, "/", "The path of the request.").of(HTTP),
-    need("path", PATH, "The path of the request.").of(&["hls", "flv", "whip"]).eg(r#""/live/stream.m3u8""#),
+    key("path", PATH, "/", "The path of the request. Spaces and non-ASCII characters are percent-encoded.").of(HTTP),
+    need("path", PATH, "The path of the request. Spaces and non-ASCII characters are percent-encoded.").of(&["hls", "flv", "whip"]).eg(r#""/live/stream.m3u8""#),
     key("host", HOST, "", "The Host of the request; without it the node's address.")
         .of(&["http", "https", "rtmp", "rtmps", "hls", "flv", "whip", "grpc"]),
     key("headers", HEADERS, "{}", "Headers of the request.").of(&["http", "https", "hls", "flv", "whip", "grpc"]),
@@ -83,7 +87,7 @@ pub(super) static CHECK: Table = Table::of(&[
     key("tls", Flag, "false", "Whether the probe uses TLS.").of(MEDIA),
     key("sni", HOST, "", "The name that its certificate must have; without it `host`, or the node's address.").of(ENCRYPTED),
     key("verify", Flag, "true", "Whether its certificate must be valid.").of(ENCRYPTED),
-    key("roots", Text("path", "ca.pem"), "", "Root certificates (PEM) that are trusted instead of those built in.")
+    key("roots", Text("path", "ca.pem"), "", "Root certificates, or the nodes' own certificates (PEM), that are trusted instead of the built-in roots.")
         .of(ENCRYPTED),
     key(
         "expires_within",
@@ -92,7 +96,12 @@ pub(super) static CHECK: Table = Table::of(&[
         "A certificate that expires within this time is an alert; `0s`: never.",
     )
     .of(ENCRYPTED),
+    key("client_certificate", Text("path", "probe.pem"), "", "The client certificate that the probe presents (PEM), followed by its chain.")
+        .of(ENCRYPTED),
+    key("client_key", Secret("path", "probe.key"), "", "The file of its private key (PEM, unencrypted); default: the `client_certificate` file.")
+        .of(ENCRYPTED),
     key("alpn", Filled(&Text("protocol", "h2")), "", "The protocols of ALPN, one of which the server must choose.").of(&["tls"]),
+    key("connect", Flag, "true", "Whether the probe connects to `app`. If false, it ends after the RTMP handshake.").of(RTMP),
     key("app", TEXT, "live", "The application that must accept the connection.").of(RTMP),
     key("play", STREAM, "", "A stream that must deliver audio or video.").of(RTMP),
     key(
@@ -149,7 +158,7 @@ pub(super) const JSON_VALUES: Form =
     Named("/status", &Either(&[TEXT, Number(f64::MIN, f64::MAX, &[]), Flag]));
 
 static EXPECT: Table = Table::of(&[
-    key("status", STATUS_CODES, "200-299", "The status: one, a range, or a list of both."),
+    key("status", STATUS_CODES, "200-299", "The status: one, a range, a list of both, or `\"any\"`."),
     key("body", Text("text", "alive"), "", "A text that the first 64 KiB of the body must contain."),
     key("header", Named("Server", &TEXT), "{}", "Headers, and the text that each must contain."),
     key("json", JSON_VALUES, "{}", "JSON pointers (RFC 6901), and the value that each must have."),

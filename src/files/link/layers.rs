@@ -57,7 +57,7 @@ pub(super) fn checks(world: &World, names: &Names<'_>, issues: &mut Vec<Issue>) 
 fn one(written: &WrittenCheck, world: &World, names: &Names<'_>, issues: &mut Vec<Issue>) -> Check {
     let mut check = Check { secrets: check_secrets(written, world, issues), ..written.check.clone() };
     if let (Some(tls), Some(path)) = (check.kind.tls_mut(), &written.roots) {
-        tls.roots = world.includes.roots.get(&path.value).cloned();
+        tls.roots = world.includes.certificates.get(&path.value).cloned();
     }
     if let Kind::Several(several) = &mut check.kind {
         let of = written.layers.iter().flat_map(|layers| &layers.of);

@@ -60,8 +60,8 @@ pub struct Includes {
     pub rtt: HashMap<PathBuf, Table>,
     /// Prefix files.
     pub prefixes: HashMap<PathBuf, Vec<Written<Prefix>>>,
-    /// Root certificates of checks, in PEM.
-    pub roots: HashMap<PathBuf, Arc<[u8]>>,
+    /// Root and client certificates of checks, in PEM.
+    pub certificates: HashMap<PathBuf, Arc<[u8]>>,
     /// Secrets of TSIG keys, cookies and checks, and tokens of the admin listener.
     pub secrets: HashMap<PathBuf, Vec<u8>>,
     /// The receivers of alerts, with their secrets.

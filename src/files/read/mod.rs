@@ -244,10 +244,12 @@ impl Reader<'_> {
             includes.prefixes.insert(path.value.clone(), networks::read(&source, &mut self.issues));
             self.issues.extend(unended(&source));
         }
-        for path in distinct(file.checks.iter().filter_map(|check| check.roots.as_ref())) {
+        let roots = file.checks.iter().filter_map(|check| check.roots.as_ref());
+        let identities = file.checks.iter().filter_map(|check| check.secrets.client_identity.as_ref());
+        for path in distinct(roots.chain(identities.map(|files| &files.certificate))) {
             match (self.disk.file)(&path.value) {
                 Ok(pem) if pem.windows(PEM_MARK.len()).any(|window| window == PEM_MARK) => {
-                    includes.roots.insert(path.value.clone(), pem.into());
+                    includes.certificates.insert(path.value.clone(), pem.into());
                 }
                 Ok(_) => {
                     let what = format!("`{}` holds no certificate", shown(&path.value.to_string_lossy()));

@@ -92,16 +92,25 @@ pub struct Tls {
     pub sni: Option<String>,
     /// Whether the certificate must be valid now and for the server name that is sent; default true.
     pub verify: bool,
-    /// Trusted root certificates in PEM, instead of the built-in ones.
+    /// Trusted root or server certificates in PEM, instead of the built-in ones.
     pub roots: Option<Arc<[u8]>>,
     /// A certificate that expires sooner causes a warning, never a verdict. 0 s (never) ..= 365 d, default 14 d.
     pub expires_within: Duration,
 }
 
+/// A version of HAProxy's PROXY protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProxyProtocol {
+    /// The text header.
+    V1,
+    /// The binary header.
+    V2,
+}
+
 /// What an RTMP probe connects to.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rtmp {
-    /// The application; default `live`.
+    /// The application; default `live`. Empty with `connect = false`: the probe ends after the handshake.
     pub app: String,
     /// The host of `tcUrl`; default: the probed address.
     pub host: Option<String>,

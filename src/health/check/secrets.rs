@@ -3,17 +3,21 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::base::tls_client::ClientIdentity;
+
 /// The placeholder of the content of `key_file`.
 pub const KEY: &str = "${KEY}";
 
-/// The contents of a check's `key_file` and `passphrase_file`. The check's other settings keep the placeholder [`KEY`], so that no
-/// message that repeats a setting has the key.
+/// The contents of a check's `key_file`, `passphrase_file` and `client_key`. The check's other settings keep the placeholder [`KEY`], so
+/// that no message that repeats a setting has the key.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct CheckSecrets {
     /// What [`KEY`] stands for: one word of visible ASCII.
     pub key: Option<Arc<str>>,
     /// The passphrase of SRT, 10 to 79 octets.
     pub passphrase: Option<Arc<str>>,
+    /// The client certificate for TLS, with its private key.
+    pub client_identity: Option<ClientIdentity>,
 }
 
 impl CheckSecrets {

@@ -47,7 +47,7 @@ pub(super) async fn post(
     let exchanged = async {
         let stream = connect(&hook.host, hook.port).await?;
         if hook.is_tls {
-            let stream = tls::handshake(stream, &hook.host, hook.roots.as_deref()).await?;
+            let stream = tls::handshake(stream, &hook.host, hook.roots.as_deref(), &["http/1.1"]).await?;
             exchange(stream, request, body_within, &mut response).await
         } else {
             exchange(stream, request, body_within, &mut response).await
@@ -78,7 +78,7 @@ fn request(hook: &Hook, path: &Secret, body: String) -> Result<Request<Full<Byte
 }
 
 /// Connects to the first address of a host that answers.
-async fn connect(host: &str, port: u16) -> Result<TcpStream, Failure> {
+pub(super) async fn connect(host: &str, port: u16) -> Result<TcpStream, Failure> {
     let found = lookup_host((host, port)).await;
     let found = found.map_err(|error| {
         Failure::Passing(format!("no address found for `{host}`: {}", io_error::words(&error)))

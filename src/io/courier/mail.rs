@@ -8,20 +8,19 @@ use std::time::Duration;
 use lettre::message::Mailbox;
 use lettre::transport::smtp;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
-use lettre::transport::smtp::client::{AsyncSmtpConnection, Certificate, CertificateStore, TlsParameters};
+use lettre::transport::smtp::client::AsyncSmtpConnection;
 use lettre::transport::smtp::commands;
 use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, Message};
 use tokio::time::timeout;
 
-use super::{Failure, tls, within};
+use super::smtp::connect;
+use super::{Failure, within};
 use crate::insight::alert::condition::one_line;
 use crate::insight::alert::message::{self, Letterhead};
 use crate::insight::alert::notification::Notification;
-use crate::insight::alert::receiver::{Mail, MailTls};
+use crate::insight::alert::receiver::Mail;
 
-/// The deadline for connecting to one address of the server.
-const CONNECT: Duration = Duration::from_secs(5);
 /// The deadline of each step before the mail itself (RFC 5321 §4.5.3.2): some servers are slow on purpose.
 const STEP: Duration = Duration::from_secs(300);
 /// The deadline for accepting the mail, filters included (RFC 5321 §4.5.3.2.6). A client that gives up sooner sends an accepted mail
@@ -44,15 +43,7 @@ pub(super) async fn send(
 
 /// Connects, starts TLS and logs in. Errors here have nothing to do with the mail.
 async fn connected(mail: &Mail) -> Result<AsyncSmtpConnection, Failure> {
-    let own = own_name(mail);
-    let tls = (mail.tls != MailTls::None).then(|| encrypted(mail)).transpose().map_err(Failure::Passing)?;
-    let (at_once, later) = if mail.tls == MailTls::Tls { (tls, None) } else { (None, tls) };
-    let at = (&*mail.host, mail.port);
-    let connected = AsyncSmtpConnection::connect_tokio1(at, Some(CONNECT), &own, at_once, None).await;
-    let mut connection = connected.map_err(passing)?;
-    if let Some(tls) = later {
-        connection.starttls(tls, &own).await.map_err(passing)?;
-    }
+    let mut connection = connect(mail, &own_name(mail)).await?;
     if let Some((user, password)) = &mail.login {
         let login = Credentials::new(user.clone(), password.0.clone());
         connection.auth(DEFAULT_MECHANISMS, &login).await.map_err(passing)?;
@@ -80,16 +71,6 @@ fn greeting(host: &str, from: &str) -> ClientId {
     let domain = from.rsplit('@').next().unwrap_or_default().trim_end_matches('>');
     let whole = [host.trim_end_matches('.'), domain].into_iter().find(is_whole);
     whole.map_or_else(ClientId::default, |name| ClientId::Domain(name.to_owned()))
-}
-
-fn encrypted(mail: &Mail) -> Result<TlsParameters, String> {
-    let mut parameters = TlsParameters::builder(mail.host.clone()).certificate_store(CertificateStore::None);
-    for certificate in tls::certificates(mail.roots.as_deref())? {
-        let certificate =
-            Certificate::from_der(certificate.as_ref().to_vec()).map_err(|error| error.to_string())?;
-        parameters = parameters.add_root_certificate(certificate);
-    }
-    parameters.build_rustls().map_err(|error| error.to_string())
 }
 
 /// A mail with its envelope.
@@ -143,7 +124,7 @@ impl Letter {
 }
 
 /// An error before RCPT concerns this server or the mail server, and can be corrected while the mail waits.
-fn passing(error: smtp::Error) -> Failure {
+pub(super) fn passing(error: smtp::Error) -> Failure {
     Failure::Passing(words(&error))
 }
 
@@ -184,6 +165,7 @@ mod tests {
     use tokio::time::{Instant, sleep};
 
     use super::*;
+    use crate::insight::alert::receiver::MailTls;
 
     /// An in-memory connection, which works with paused time.
     #[derive(Debug)]

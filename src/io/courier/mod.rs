@@ -8,7 +8,7 @@
 //!     robot   the request for DingTalk, Feishu or WeCom
 //!     http    one POST over a fresh connection     tls   its encryption     refusal   what the response means
 //!     exec    one run of a program                 secrets   hides ours in what a receiver says
-//!     mail    one mail to one mailbox
+//!     mail    one mail to one mailbox              smtp      its connection
 //! ```
 #![allow(clippy::disallowed_methods, reason = "this shell has a clock and sockets of its own")]
 
@@ -20,6 +20,7 @@ mod pace;
 mod refusal;
 mod robot;
 mod secrets;
+mod smtp;
 mod tls;
 
 use std::fmt;

@@ -20,10 +20,10 @@ use tokio::task::JoinSet;
 
 use super::deadline::Deadline;
 use super::fault::Fault;
-use super::{Probe, tcp, tls};
+use super::{Probe, reference, tcp, tls};
 use crate::base::io_error;
 use crate::base::lock::locked;
-use crate::health::check::HttpVersion;
+use crate::health::check::{HttpVersion, ProxyProtocol};
 use crate::health::note::Note;
 
 /// The default port of `http`.
@@ -49,10 +49,11 @@ pub(super) fn protocols(version: HttpVersion) -> Vec<Vec<u8>> {
 #[derive(Clone)]
 pub(super) struct Origin {
     to: SocketAddr,
+    proxy_protocol: Option<ProxyProtocol>,
     tls: Option<(tls::Usable, ServerName<'static>)>,
     version: HttpVersion,
     /// The Host header: the check's, else the address, with its port unless that is the scheme's default.
-    pub(super) authority: String,
+    authority: String,
 }
 
 /// An HTTP connection.
@@ -95,11 +96,22 @@ impl Origin {
             None => None,
         };
         let default_port = if tls.is_some() { DEFAULT_TLS_PORT } else { DEFAULT_PORT };
-        Ok(Origin { to, tls, version, authority: authority(host, to, default_port) })
+        let proxy_protocol = probe.aim.check.proxy_protocol;
+        Ok(Origin { to, proxy_protocol, tls, version, authority: authority(host, to, default_port) })
+    }
+
+    /// Resolves a reference in the document at `base` to a path on this server.
+    ///
+    /// # Errors
+    /// Why a probe cannot follow the reference.
+    pub(super) fn resolve(&self, reference: &[u8], base: &str) -> Result<String, &'static str> {
+        let server =
+            reference::Server { scheme: self.scheme(), authority: &self.authority, address: self.to };
+        reference::resolve(reference, base, &server)
     }
 
     /// `http` or `https`.
-    pub(super) fn scheme(&self) -> &'static str {
+    fn scheme(&self) -> &'static str {
         if self.tls.is_some() { "https" } else { "http" }
     }
 
@@ -109,7 +121,7 @@ impl Origin {
         deadline: &Deadline,
         notes: &mut Vec<Note>,
     ) -> Result<Conversation, Fault> {
-        let stream = tcp::connect(self.to, deadline).await?;
+        let stream = tcp::connect(self.to, self.proxy_protocol, deadline).await?;
         let Some((config, name)) = &self.tls else {
             return self.over(stream, self.version == HttpVersion::Two, deadline).await;
         };

@@ -1,21 +1,20 @@
 //! DNS probes: a query over UDP or TCP, and the judgement of its response.
 
 use std::io;
-use std::net::SocketAddr;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::deadline::Deadline;
 use super::fault::Fault;
-use super::{tcp, udp};
+use super::{Probe, udp};
 use crate::dns::wire::client::{Question, Response, Unread};
 use crate::health::check::{Dns, DnsOver, RCODES};
 
 const LAYER: &str = "answer";
 
 /// Sends the query and judges the response.
-pub(super) async fn ask(to: SocketAddr, dns: &Dns, deadline: &Deadline) -> Result<(), Fault> {
+pub(super) async fn ask(probe: &Probe<'_>, dns: &Dns) -> Result<(), Fault> {
+    let (to, deadline) = (probe.aim.probe, &probe.deadline);
     let id = super::random()?;
     let mut question = Question::new(&dns.name, dns.rtype, None);
     let query = question.octets(id).to_vec();
@@ -25,7 +24,7 @@ pub(super) async fn ask(to: SocketAddr, dns: &Dns, deadline: &Deadline) -> Resul
             asking.ask("query", &query, deadline, |octets| judged(octets, &question, dns)).await?
         }
         DnsOver::Tcp => {
-            let mut stream = tcp::connect(to, deadline).await?;
+            let mut stream = probe.connect().await?;
             let asked =
                 async { exchange(&mut stream, &query).await.map_err(|error| Fault::io("query", &error)) };
             let octets = deadline.step("query", asked).await?;

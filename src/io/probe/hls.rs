@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 
 use hyper::header::{self, HeaderMap};
 
+use super::Probe;
 use super::body::Reading;
 use super::conversation::{Origin, Question};
 use super::fault::Fault;
 use super::playlist::{self, Media, Playlist};
 use super::position::Positions;
-use super::{Probe, reference};
 use crate::base::lock::locked;
+use crate::base::uri;
 use crate::health::check::HttpVersion;
 use crate::health::note::Note;
 use crate::health::resource::Hls;
@@ -32,8 +33,9 @@ pub(super) async fn look(probe: &Probe<'_>, hls: &Hls, notes: &mut Vec<Note>) ->
         Playlist::Media(media) => media,
         Playlist::Master(variant) => {
             // The variant's URI may carry a session that the server began for this probe.
-            let path = reference::followed(variant, &fetched.path, origin.scheme(), &origin.authority)
-                .map_err(|why| Fault::at(LAYER, format!("the first variant is `{variant}`: {why}")))?;
+            let path = origin.resolve(variant, &fetched.path).map_err(|why| {
+                Fault::at(LAYER, format!("the first variant is `{}`: {why}", uri::encode(variant)))
+            })?;
             fetched = fetch(probe, hls, &origin, path, notes).await?;
             match read(&fetched.text)? {
                 Playlist::Media(media) => media,
@@ -70,8 +72,8 @@ async fn fetch(
         let status = response.status();
         let to = response.headers().get(header::LOCATION).filter(|_| status.is_redirection());
         if let Some(to) = to {
-            let to = String::from_utf8_lossy(to.as_bytes()).into_owned();
-            path = reference::followed(&to, &path, origin.scheme(), &origin.authority).map_err(|why| {
+            path = origin.resolve(to.as_bytes(), &path).map_err(|why| {
+                let to = uri::encode(to);
                 Fault::at("status", format!("{} for `{path}` leads to `{to}`: {why}", status.as_u16()))
             })?;
             continue;

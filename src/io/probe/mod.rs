@@ -71,6 +71,7 @@ use fault::Fault;
 pub use memory::Memory;
 use prepared::Prepared;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 
 use crate::health::check::{Kind, Rtmp};
 use crate::health::note::Note;
@@ -84,6 +85,13 @@ struct Probe<'p> {
     /// What earlier probes of the same target left.
     memory: &'p Memory,
     deadline: Deadline,
+}
+
+impl Probe<'_> {
+    /// Opens a TCP connection to the target.
+    async fn connect(&self) -> Result<TcpStream, Fault> {
+        tcp::connect(self.aim.probe, self.aim.check.proxy_protocol, &self.deadline).await
+    }
 }
 
 /// Makes one probe, and returns its outcome with the details that it learned.
@@ -128,31 +136,31 @@ async fn by_kind(probe: &Probe<'_>, notes: &mut Vec<Note>) -> Result<Duration, F
     let Probe { aim, deadline, .. } = probe;
     let ended = match &aim.check.kind {
         Kind::Tcp => {
-            let stream = tcp::connect(aim.probe, deadline).await?;
+            let stream = probe.connect().await?;
             probe.prepared.closings().close(stream);
             Ok(())
         }
         Kind::Http(http) | Kind::Https(http, _) => http::exchange(probe, http, notes).await,
         Kind::Rtmp(rtmp) => {
-            let stream = tcp::connect(aim.probe, deadline).await?;
+            let stream = probe.connect().await?;
             over_rtmp(stream, rtmp, rtmp::PLAIN, probe).await
         }
         Kind::Rtmps(rtmp, how) => {
             let config = probe.prepared.tls()?;
             let name = tls::server_name(how, rtmp.host.as_deref(), aim.probe.ip())?;
-            let stream = tcp::connect(aim.probe, deadline).await?;
+            let stream = probe.connect().await?;
             let stream = tls::handshake(stream, config, name, deadline, notes).await?;
             over_rtmp(stream, rtmp, rtmp::ENCRYPTED, probe).await
         }
         Kind::Srt(srt) => srt::shake(probe, srt).await,
         Kind::Stun => stun::bind(aim.probe, deadline).await,
-        Kind::Dns(dns) => dns::ask(aim.probe, dns, deadline).await,
+        Kind::Dns(dns) => dns::ask(probe, dns).await,
         Kind::Icmp(icmp) => {
             icmp::echo(aim.probe, icmp, probe.prepared.echoes(), probe.memory, deadline).await
         }
         Kind::Exec(exec) => exec::run(aim, exec, probe.prepared.slots(), probe.memory, notes, deadline).await,
         Kind::Agent => {
-            let stream = tcp::connect(aim.probe, deadline).await?;
+            let stream = probe.connect().await?;
             agent::hear(stream, notes, deadline).await
         }
         Kind::Tls(how, protocols) => tls::shake(probe, how, protocols, notes).await,
@@ -173,6 +181,9 @@ async fn over_rtmp(
     probe: &Probe<'_>,
 ) -> Result<(), Fault> {
     let (secrets, deadline) = (&probe.aim.check.secrets, &probe.deadline);
+    if rtmp.app.is_empty() {
+        return deadline.step("handshake", rtmp::handshake_only(stream)).await;
+    }
     let session = rtmp::connect(stream, rtmp, secrets, scheme, probe.aim.probe, deadline).await?;
     match (&rtmp.publish, &rtmp.play) {
         (Some(name), _) => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 #[derive(Debug, PartialEq)]
 pub(super) enum Playlist<'t> {
     /// A master playlist: the URI of its first variant.
-    Master(&'t str),
+    Master(&'t [u8]),
     /// A media playlist.
     Media(Media),
 }
@@ -33,17 +33,17 @@ impl Media {
     }
 }
 
-/// Parses a playlist. Tags without meaning for a probe are skipped, as unknown ones must be (RFC 8216 §6.3.1).
+/// Parses a playlist. Tags without meaning for a probe are skipped, as unknown ones must be (RFC 8216 §6.3.1). Names and
+/// titles need not be UTF-8: packagers write file names as they are, and players accept that.
 pub(super) fn read(text: &[u8]) -> Result<Playlist<'_>, &'static str> {
-    let text = str::from_utf8(text).map_err(|_| "not a playlist: it is not UTF-8")?;
-    let mut lines = text.lines().map(str::trim_end);
-    if lines.next() != Some("#EXTM3U") {
+    let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
+    if lines.next() != Some(b"#EXTM3U") {
         return Err("not a playlist: it does not begin with #EXTM3U");
     }
     let mut media = Media { sequence: 0, segments: 0, parts: 0, target: Duration::ZERO, ended: false };
     let (mut target, mut segment, mut variant) = (None, false, false);
     for line in lines.filter(|line| !line.is_empty()) {
-        if !line.starts_with('#') {
+        if !line.starts_with(b"#") {
             if variant {
                 return Ok(Playlist::Master(line));
             }
@@ -53,7 +53,8 @@ pub(super) fn read(text: &[u8]) -> Result<Playlist<'_>, &'static str> {
             }
             continue;
         }
-        let (tag, value) = line.split_once(':').unwrap_or((line, ""));
+        let line = String::from_utf8_lossy(line);
+        let (tag, value) = line.split_once(':').unwrap_or((&line, ""));
         match tag {
             "#EXTINF" => segment = true,
             "#EXT-X-PART" => media.parts += 1,
@@ -116,7 +117,7 @@ mod tests {
     fn a_master_playlist_tells_its_first_variant() {
         let text = "#EXTM3U\n#EXT-X-MEDIA:TYPE=AUDIO,GROUP-ID=\"a\",NAME=\"a\",URI=\"audio.m3u8\"\n\
                     #EXT-X-STREAM-INF:BANDWIDTH=1280000\nlow/a.m3u8\n#EXT-X-STREAM-INF:BANDWIDTH=7680000\nhi/a.m3u8\n";
-        assert_eq!(read(text.as_bytes()), Ok(Playlist::Master("low/a.m3u8")));
+        assert_eq!(read(text.as_bytes()), Ok(Playlist::Master(b"low/a.m3u8")));
     }
 
     #[test]
@@ -132,7 +133,12 @@ mod tests {
         for (text, error) in cases {
             assert_eq!(read(text.as_bytes()), Err(error), "{text}");
         }
-        assert_eq!(read(b"#EXTM3U\n\xFF"), Err("not a playlist: it is not UTF-8"));
+    }
+
+    #[test]
+    fn segment_names_and_titles_may_have_any_encoding() {
+        let text = b"#EXTM3U\n#EXT-X-TARGETDURATION:2\n#EXTINF:2,caf\xe9\n\xb8\xdf 1.ts\n";
+        assert!(matches!(read(text), Ok(Playlist::Media(Media { segments: 1, .. }))));
     }
 
     proptest! {

@@ -32,7 +32,8 @@ impl Prepared {
             Kind::Rtmps(..) => Vec::new(),
             _ => conversation::protocols(HttpVersion::One),
         };
-        let tls = check.kind.tls().map(|tls| tls::config(tls, protocols));
+        let identity = check.secrets.client_identity.as_ref();
+        let tls = check.kind.tls().map(|tls| tls::config(tls, identity, protocols));
         Prepared { tls, ..Prepared::default() }
     }
 

@@ -1,85 +1,51 @@
-//! Resolves URI references in fetched documents (RFC 3986 §5), as long as they stay on the same host.
+//! Resolves URI references in playlists and `Location` headers as browsers do (WHATWG URL Standard), if they stay on the probed server.
+//!
+//! The result is only a path, so a reference can never change where a probe connects to.
 
-/// The longest path that is requested, in octets.
+use std::net::SocketAddr;
+
+use url::{Position, Url};
+
+use crate::base::uri;
+
+/// The longest path that is requested, in bytes.
 const PATH_MAX: usize = 4096;
+const INVALID: &str = "not a valid URI";
 
-/// Resolves `reference` to a path with its query. `base` is the path and query of the document that contains it, fetched over `scheme`
-/// from `authority`.
+/// The server from which a document was fetched.
+pub(super) struct Server<'s> {
+    /// `http` or `https`.
+    pub(super) scheme: &'s str,
+    /// The Host header of the request.
+    pub(super) authority: &'s str,
+    /// The probed address.
+    pub(super) address: SocketAddr,
+}
+
+/// Resolves `reference` to a percent-encoded path with its query. `base` is the path and query of the document that contains it.
 ///
 /// # Errors
 /// Why a probe cannot follow the reference.
-pub(super) fn followed(
-    reference: &str,
-    base: &str,
-    scheme: &str,
-    authority: &str,
-) -> Result<String, &'static str> {
-    let reference = reference.split('#').next().unwrap_or_default();
-    let within = local(reference, scheme, authority)?;
-    let base_path = base.split('?').next().unwrap_or(base);
-    let (path, query) = match within.split_once('?') {
-        Some((path, query)) => (path, Some(query)),
-        None => (within, None),
-    };
-    // §5.2.2, §5.2.3
-    let path = match path {
-        "" if within.len() < reference.len() => "/".to_owned(),
-        "" if query.is_none() => return Ok(base.to_owned()),
-        "" => base_path.to_owned(),
-        absolute if absolute.starts_with('/') => without_dots(absolute),
-        relative => {
-            let directory = base_path.rfind('/').map_or("/", |at| &base_path[..=at]);
-            without_dots(&format!("{directory}{relative}"))
-        }
-    };
-    let whole = query.map_or(path.clone(), |query| format!("{path}?{query}"));
-    match whole.len() <= PATH_MAX && whole.bytes().all(|octet| octet.is_ascii_graphic()) {
-        true => Ok(whole),
-        false => Err("not a valid URI"),
+pub(super) fn resolve(reference: &[u8], base: &str, server: &Server<'_>) -> Result<String, &'static str> {
+    let url_at = |authority: &str| Url::parse(&format!("{}://{authority}{base}", server.scheme));
+    let by_address = url_at(&SocketAddr::new(server.address.ip(), server.address.port()).to_string());
+    let by_address = by_address.map_err(|_| INVALID)?;
+    // A Host header need not be valid in a URL.
+    let by_host = url_at(server.authority).unwrap_or_else(|_| by_address.clone());
+    // Encoded first, since `Url` takes only UTF-8 and servers also send legacy encodings.
+    let url = by_host.join(&uri::encode(reference.trim_ascii())).map_err(|_| INVALID)?;
+    if url.scheme() != server.scheme {
+        return Err("it has another scheme, which is not probed");
     }
-}
-
-/// The part of a reference after scheme and authority, which must be the given ones.
-fn local<'r>(reference: &'r str, scheme: &str, authority: &str) -> Result<&'r str, &'static str> {
-    let elsewhere = "it lies at another host, which is not probed";
-    let named = reference.split_once(':').filter(|(name, _)| {
-        name.starts_with(|c: char| c.is_ascii_alphabetic())
-            && name.bytes().all(|octet| octet.is_ascii_alphanumeric() || b"+-.".contains(&octet))
-    });
-    let rest = match named {
-        Some((name, rest)) if name.eq_ignore_ascii_case(scheme) => rest,
-        Some(_) => return Err("it has another scheme, which is not probed"),
-        None => reference,
-    };
-    let Some(behind) = rest.strip_prefix("//") else {
-        // `http:a` is no valid relative reference (§5.2.2, strict).
-        return if named.is_some() { Err("not a valid URI") } else { Ok(rest) };
-    };
-    let (host, path) = behind.split_at(behind.find(['/', '?']).unwrap_or(behind.len()));
-    let usual = if scheme == "https" { ":443" } else { ":80" };
-    let bare = |host: &str| host.strip_suffix(usual).unwrap_or(host).to_ascii_lowercase();
-    if bare(host) == bare(authority) { Ok(path) } else { Err(elsewhere) }
-}
-
-/// Removes the segments `.` and `..` (§5.2.4).
-fn without_dots(path: &str) -> String {
-    let steps: Vec<&str> = path.split('/').skip(1).collect();
-    let mut kept: Vec<&str> = Vec::new();
-    for (at, step) in steps.iter().enumerate() {
-        let last = at + 1 == steps.len();
-        match *step {
-            "." | ".." => {
-                if *step == ".." {
-                    kept.pop();
-                }
-                if last {
-                    kept.push("");
-                }
-            }
-            plain => kept.push(plain),
-        }
+    // In a redirect, nginx combines the name in the Host header with the port that it listens on.
+    let own = [&by_host, &by_address];
+    let is_own = own.iter().any(|own| own.host() == url.host())
+        && own.iter().any(|own| own.port_or_known_default() == url.port_or_known_default());
+    if !is_own {
+        return Err("it lies at another host, which is not probed");
     }
-    format!("/{}", kept.join("/"))
+    let path = &url[Position::BeforePath..Position::AfterQuery];
+    if path.len() <= PATH_MAX { Ok(path.into()) } else { Err(INVALID) }
 }
 
 #[cfg(test)]
@@ -89,7 +55,11 @@ mod tests {
     use super::*;
 
     fn from(base: &str, reference: &str) -> Result<String, &'static str> {
-        followed(reference, base, "http", "a")
+        resolve(reference.as_bytes(), base, &server("a"))
+    }
+
+    fn server(authority: &str) -> Server<'_> {
+        Server { scheme: "http", authority, address: "192.0.2.1:8080".parse().unwrap() }
     }
 
     /// The examples of RFC 3986 §5.4 for the base `http://a/b/c/d;p?q`, except those that lead to other hosts.
@@ -139,17 +109,39 @@ mod tests {
 
     #[test]
     fn the_same_host_may_be_named() {
-        for reference in ["http://a/x", "HTTP://A/x", "http://a:80/x", "//a/x"] {
+        for reference in
+            ["http://a/x", "HTTP://A/x", "http://a:80/x", "//a/x", "http://a:8080/x", "//192.0.2.1:8080/x"]
+        {
             assert_eq!(from("/b", reference).as_deref(), Ok("/x"), "{reference}");
         }
         assert_eq!(from("/b", "http://a").as_deref(), Ok("/"));
         assert_eq!(from("/b", "http://a?x").as_deref(), Ok("/?x"));
-        assert_eq!(followed("https://h:8443/x", "/", "https", "h:8443").as_deref(), Ok("/x"));
+        let encrypted = Server { scheme: "https", ..server("h:8443") };
+        assert_eq!(resolve(b"https://h:8443/x", "/", &encrypted).as_deref(), Ok("/x"));
+        let international = resolve("http://直播.example/x".as_bytes(), "/", &server("xn--z6ut02b.example"));
+        assert_eq!(international.as_deref(), Ok("/x"));
+    }
+
+    #[test]
+    fn spaces_and_non_ascii_names_are_encoded_once() {
+        assert_eq!(
+            from("/%C3%BC/i.m3u8", "高 清.m3u8?a=b c").unwrap(),
+            "/%C3%BC/%E9%AB%98%20%E6%B8%85.m3u8?a=b%20c"
+        );
+        assert_eq!(from("/b", " a%20b ").unwrap(), "/a%20b");
+        assert_eq!(resolve(b"caf\xe9", "/", &server("a")).unwrap(), "/caf%E9");
+    }
+
+    #[test]
+    fn a_host_header_that_is_invalid_in_a_url_does_not_affect_relative_references() {
+        assert_eq!(resolve(b"x", "/b/", &server("2001:db8::1")).unwrap(), "/b/x");
     }
 
     #[test]
     fn what_leads_elsewhere_is_not_followed() {
-        for reference in ["http://b/x", "//b/x", "http://a:81/x", "http://a@b/x"] {
+        for reference in
+            ["http://b/x", "//b/x", "http://a:81/x", "http://a@b/x", "\\\\b/x", "//192.0.2.2:8080/x"]
+        {
             assert_eq!(
                 from("/b", reference),
                 Err("it lies at another host, which is not probed"),
@@ -157,7 +149,7 @@ mod tests {
             );
         }
         assert_eq!(from("/b", "https://a/x"), Err("it has another scheme, which is not probed"));
-        for reference in ["http:g", "a b", "ü", &"x".repeat(5000)] {
+        for reference in ["http://[a/x", &"x".repeat(5000)] {
             assert_eq!(from("/b", reference), Err("not a valid URI"), "{reference}");
         }
     }
@@ -168,6 +160,7 @@ mod tests {
         fn a_path_comes_of_it(reference in "\\PC*|[a./?:#]{0,30}") {
             if let Ok(path) = from("/b/c?q", &reference) {
                 assert!(path.starts_with('/') && path.len() <= PATH_MAX);
+                assert!(path.parse::<hyper::Uri>().is_ok(), "{path}");
                 assert!(!path.split('?').next().unwrap().contains("/../"));
             }
         }

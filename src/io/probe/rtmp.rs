@@ -66,6 +66,15 @@ pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(session)
 }
 
+/// Completes the handshake, and closes the connection without sending a command.
+pub(super) async fn handshake_only(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Result<(), Fault> {
+    let c2 = handshake(&mut stream).await?;
+    // The server has responded; the rest only keeps errors out of its log.
+    let _ = stream.write_all(&c2).await;
+    let _ = stream.shutdown().await;
+    Ok(())
+}
+
 async fn handshake(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<Vec<u8>, Fault> {
     let io = |error| Fault::io("handshake", &error);
     let mut c0_c1 = vec![0; 1 + HANDSHAKE];

@@ -4,19 +4,44 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
+use proxy_header::{ProxiedAddress, ProxyHeader};
+use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::deadline::Deadline;
 use super::fault::Fault;
 use crate::base::io_error;
+use crate::health::check::ProxyProtocol;
 
 const LAYER: &str = "connect";
 
-/// Connects, which extends the deadline.
-pub(super) async fn connect(to: SocketAddr, deadline: &Deadline) -> Result<TcpStream, Fault> {
-    let stream = deadline.step(LAYER, over(socket(to), to)).await?;
+/// Connects, which extends the deadline, and sends the PROXY protocol header if the check has one.
+pub(super) async fn connect(
+    to: SocketAddr,
+    proxy_protocol: Option<ProxyProtocol>,
+    deadline: &Deadline,
+) -> Result<TcpStream, Fault> {
+    let mut stream = deadline.step(LAYER, over(socket(to), to)).await?;
     deadline.connected();
+    if let Some(version) = proxy_protocol {
+        let send = async {
+            send_proxy_header(&mut stream, version, to).await.map_err(|error| Fault::io(LAYER, &error))
+        };
+        deadline.step(LAYER, send).await?;
+    }
     Ok(stream)
+}
+
+/// Sends the connection's own addresses, so that the listener treats the probe like any client.
+async fn send_proxy_header(stream: &mut TcpStream, version: ProxyProtocol, to: SocketAddr) -> io::Result<()> {
+    let header = ProxyHeader::with_address(ProxiedAddress::stream(stream.local_addr()?, to));
+    let mut bytes = Vec::new();
+    let encoded = match version {
+        ProxyProtocol::V1 => header.encode_v1(&mut bytes),
+        ProxyProtocol::V2 => header.encode_v2(&mut bytes),
+    };
+    encoded.map_err(io::Error::other)?;
+    stream.write_all(&bytes).await
 }
 
 fn socket(to: SocketAddr) -> io::Result<TcpSocket> {

@@ -7,23 +7,24 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rustls::client::Resumption;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
-use tokio::io::AsyncWriteExt;
+use rustls::pki_types::ServerName;
+use rustls::{CertificateError, ClientConfig, Error, ProtocolVersion};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::Probe;
 use super::deadline::Deadline;
 use super::fault::Fault;
-use super::{Probe, tcp};
 use crate::base::expiry;
 use crate::base::io_error;
+use crate::base::tls_client::{ClientIdentity, ServerTrust, client_config};
 use crate::health::check::Tls;
 use crate::health::note::Note;
+
+/// The shortest wait for a server to reject the client certificate.
+const REJECTION_WAIT_MIN: Duration = Duration::from_millis(200);
 
 /// The TLS configuration that all probes of a check share; an error is one sentence for the operator.
 pub(super) type Config = Result<Usable, Arc<str>>;
@@ -31,37 +32,13 @@ pub(super) type Config = Result<Usable, Arc<str>>;
 pub(super) type Usable = Arc<ClientConfig>;
 
 /// Builds the TLS configuration of a check that offers these protocols (ALPN, RFC 7301).
-pub(super) fn config(tls: &Tls, protocols: Vec<Vec<u8>>) -> Config {
-    let provider = Arc::new(ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| Arc::from(error.to_string()))?;
-    let mut config = if tls.verify {
-        builder.with_root_certificates(roots(tls.roots.as_deref())?).with_no_client_auth()
-    } else {
-        let verifier = Arc::new(AnyCertificate(provider));
-        builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
-    };
+pub(super) fn config(tls: &Tls, identity: Option<&ClientIdentity>, protocols: Vec<Vec<u8>>) -> Config {
+    let trust = if tls.verify { ServerTrust::from_roots(tls.roots.as_deref()) } else { ServerTrust::Any };
+    let mut config = client_config(trust, identity)?;
     config.alpn_protocols = protocols;
     // No resumption: a resumed session shows no certificate.
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
-}
-
-fn roots(pem: Option<&[u8]>) -> Result<RootCertStore, Arc<str>> {
-    let mut roots = RootCertStore::empty();
-    let Some(pem) = pem else {
-        roots.add_parsable_certificates(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
-        return Ok(roots);
-    };
-    for certificate in CertificateDer::pem_slice_iter(pem) {
-        let certificate = certificate.map_err(|error| Arc::from(format!("roots: {error}")))?;
-        roots.add(certificate).map_err(|error| Arc::from(format!("roots: {error}")))?;
-    }
-    match roots.is_empty() {
-        true => Err("roots: the file contains no certificate".into()),
-        false => Ok(roots),
-    }
 }
 
 /// The server name (SNI) that is sent and verified: `sni`, else the Host header, else the address.
@@ -98,16 +75,32 @@ pub(super) async fn shake(
     let Probe { aim, deadline, .. } = probe;
     let config = probe.prepared.tls()?;
     let name = server_name(tls, None, aim.probe.ip())?;
-    let stream = tcp::connect(aim.probe, deadline).await?;
+    let stream = probe.connect().await?;
     let mut stream = handshake(stream, config, name, deadline, notes).await?;
     let chosen = stream.get_ref().1.alpn_protocol().is_some();
     // A proper close keeps the server's log free of errors. The outcome does not depend on it.
     let farewell =
         async { stream.shutdown().await.map_err(|error| Fault::at("tls", io_error::words(&error))) };
     let _ = deadline.step("tls", farewell).await;
+    let is_tls13 = stream.get_ref().1.protocol_version() == Some(ProtocolVersion::TLSv1_3);
+    if is_tls13 && aim.check.secrets.client_identity.is_some() {
+        wait_for_rejection(&mut stream, deadline).await?;
+    }
     match chosen || protocols.is_empty() {
         true => Ok(()),
         false => Err(Fault::at("tls", format!("the server chooses none of {}", protocols.join(", ")))),
+    }
+}
+
+/// Fails if the server sends an alert before it closes. In TLS 1.3 the client's handshake ends before the server has seen the client
+/// certificate, so a rejection arrives one round trip later; the probe's time so far is at least two.
+async fn wait_for_rejection(stream: &mut TlsStream<TcpStream>, deadline: &Deadline) -> Result<(), Fault> {
+    let wait = deadline.passed().max(REJECTION_WAIT_MIN).min(deadline.left() / 2);
+    match tokio::time::timeout(wait, stream.read(&mut [0])).await {
+        Ok(Err(error)) if matches!(tls_error(&error), Some(Error::AlertReceived(_))) => {
+            Err(Fault::at("tls", io_error::words(&error)))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -125,7 +118,7 @@ pub(super) async fn handshake(
             if has_ended(&error) {
                 notes.push(Note::Certificate { left: Duration::ZERO });
             }
-            Fault::at("tls", io_error::words(&error))
+            Fault::at("tls", describe(&error))
         })
     };
     let stream = deadline.step("tls", handshake).await?;
@@ -136,50 +129,25 @@ pub(super) async fn handshake(
     Ok(stream)
 }
 
+/// Describes a failed handshake, with a hint where rustls's message leaves open what to do.
+fn describe(error: &io::Error) -> String {
+    let hint = match tls_error(error) {
+        Some(Error::InvalidCertificate(CertificateError::Other(_))) => {
+            "; add the node's certificate to `roots`, or set `verify = false`"
+        }
+        _ => "",
+    };
+    format!("{}{hint}", io_error::words(error))
+}
+
 /// Whether a handshake failed because the certificate has expired.
 fn has_ended(error: &io::Error) -> bool {
-    let error = error.get_ref().and_then(|error| error.downcast_ref::<Error>());
-    let Some(Error::InvalidCertificate(fault)) = error else { return false };
+    let Some(Error::InvalidCertificate(fault)) = tls_error(error) else { return false };
     matches!(fault, CertificateError::Expired | CertificateError::ExpiredContext { .. })
 }
 
-/// Accepts any certificate; the server must still prove that it has the key.
-#[derive(Debug)]
-struct AnyCertificate(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.0.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
+fn tls_error(error: &io::Error) -> Option<&Error> {
+    error.get_ref()?.downcast_ref()
 }
 
 #[cfg(test)]
@@ -198,22 +166,5 @@ mod tests {
         for (host, name) in hosts {
             assert_eq!(without_port(host), name);
         }
-    }
-
-    #[test]
-    fn roots_without_a_certificate_are_an_error() {
-        let tls = |roots: &[u8]| {
-            let (roots, expires_within) = (Some(roots.into()), Duration::ZERO);
-            let how = Tls { sni: None, verify: true, roots, expires_within };
-            config(&how, Vec::new())
-        };
-        assert_eq!(tls(b"").unwrap_err().as_ref(), "roots: the file contains no certificate");
-        let broken = b"-----BEGIN CERTIFICATE-----\n????\n-----END CERTIFICATE-----\n";
-        assert!(tls(broken).unwrap_err().starts_with("roots: "));
-    }
-
-    #[test]
-    fn the_built_in_roots_are_there() {
-        assert!(roots(None).unwrap().len() > 100);
     }
 }

@@ -18,7 +18,8 @@ use super::deadline::Deadline;
 use super::fault::Fault;
 use super::ice::{self, Nonces};
 use super::sdp::{self, Credentials};
-use super::{Probe, random, reference};
+use super::{Probe, random};
+use crate::base::uri;
 use crate::health::check::HttpVersion;
 use crate::health::note::Note;
 use crate::health::resource::Whip;
@@ -67,11 +68,12 @@ async fn publish(
             format!("{} for `{}`, not 201", response.status().as_u16(), whip.at.path),
         ));
     }
-    let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
+    let location = response.headers().get(LOCATION);
     let location =
         location.ok_or_else(|| Fault::at("header", "no `location`: the session cannot be ended"))?;
-    let path = reference::followed(location, &whip.at.path, origin.scheme(), &origin.authority)
-        .map_err(|why| Fault::at("header", format!("`location` is `{location}`: {why}")))?;
+    let path = origin
+        .resolve(location.as_bytes(), &whip.at.path)
+        .map_err(|why| Fault::at("header", format!("`location` is `{}`: {why}", uri::encode(location))))?;
     // From here on, the session is ended whatever happens.
     let _session = Session { origin: origin.clone(), path, headers };
     let mut body = Reading::new(response.into_body(), BODY_MAX);

@@ -13,6 +13,8 @@ use steerdns::health::resource::{Flv, Hls, Resource};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
+use crate::support::checks::{CheckCase, until_cases_hold, write_cases};
+use crate::support::site::World;
 use crate::support::web::{Asked, Prober, acceptor, certificate, ok, probe, roots, status, tls, web};
 
 fn at(path: &str) -> Resource {
@@ -122,7 +124,40 @@ async fn the_first_variant_of_a_master_playlist_is_followed_at_the_same_host_alo
 
 /// Answers with a redirect.
 fn moved(to: &str) -> Response<Full<Bytes>> {
-    Response::builder().status(302).header("location", to).body(Full::default()).unwrap()
+    Response::builder().status(302).header("location", to.as_bytes()).body(Full::default()).unwrap()
+}
+
+#[tokio::test]
+async fn variants_and_redirects_may_have_spaces_and_non_ascii_names() {
+    let to = web(None, |asked: Asked| async move {
+        match asked.uri().to_string().as_str() {
+            "/index.m3u8" => moved("/直播 1/index.m3u8"),
+            "/%E7%9B%B4%E6%92%AD%201/index.m3u8" => {
+                ok("#EXTM3U\n#EXT-X-STREAM-INF:BANDWIDTH=1\n高清 a.m3u8\n")
+            }
+            "/%E7%9B%B4%E6%92%AD%201/%E9%AB%98%E6%B8%85%20a.m3u8" => {
+                ok(playlist(1).replace("live-", "片段 "))
+            }
+            _ => status(404, ""),
+        }
+    })
+    .await;
+    assert_eq!(probe(Kind::Hls(hls("/index.m3u8")), to).await, "succeeded");
+    let missing = probe(Kind::Hls(hls("/live/all.m3u8")), master("é.m3u8").await).await;
+    assert_eq!(missing, "status: 404 for `/live/%C3%A9.m3u8`");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_configured_path_is_percent_encoded() {
+    let to = web(None, |asked: Asked| async move {
+        if asked.uri() == "/%C3%A9%20a%20b?c=%22d%22" { ok(playlist(1)) } else { status(404, "") }
+    })
+    .await;
+    let path = "path = '/é a%20b?c=\"d\"'";
+    let cases = ["http", "whip", "hls"].map(|kind| CheckCase::passes(kind, path, to));
+    let world = World::new();
+    write_cases(&world, &cases);
+    until_cases_hold(&world.serve(), &cases);
 }
 
 /// MediaMTX since 1.18 redirects to the first playlist, and serves the others only for URIs with the session that it has begun.

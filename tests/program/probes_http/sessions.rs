@@ -52,7 +52,11 @@ impl Server {
                         candidate.replace("{port}", &port.to_string())
                     );
                     let body = Full::new(Bytes::from(text));
-                    Response::builder().status(201).header("location", "/session/1").body(body).unwrap()
+                    Response::builder()
+                        .status(201)
+                        .header("location", "/séance 1".as_bytes())
+                        .body(body)
+                        .unwrap()
                 }
                 _ => status(204, ""),
             };
@@ -78,7 +82,7 @@ impl Server {
         let text = String::from_utf8(offer.body().to_vec()).unwrap();
         assert!(text.contains("m=audio ") && text.contains("a=setup:actpass\r\n"), "{text}");
         let end = self.next().await;
-        assert_eq!((end.method(), end.uri().path()), (&Method::DELETE, "/session/1"));
+        assert_eq!((end.method(), end.uri().path()), (&Method::DELETE, "/s%C3%A9ance%201"));
         assert_eq!(end.headers()["authorization"], "Bearer t0ken");
     }
 }

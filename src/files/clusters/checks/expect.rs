@@ -128,8 +128,12 @@ fn statuses_of(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<(u16, u16)>
     range
 }
 
-/// Reads `200` or `200-299` as the first and the last status code.
+/// Reads `200`, `200-299` or `any` as the first and the last status code.
 pub(in crate::files) fn range(text: &str) -> Option<(u16, u16)> {
+    if text == "any" {
+        // Some servers use codes above 599.
+        return Some((100, 999));
+    }
     let code = |text: &str| text.trim().parse::<u16>().ok().filter(|code| (100..=599).contains(code));
     let (from, to) = text.split_once('-').unwrap_or((text, text));
     code(from).zip(code(to)).filter(|(from, to)| from <= to)

@@ -9,7 +9,7 @@ use crate::files::issue::Issue;
 use crate::health::resource::{Flv, Grpc, Hls, Resource, Whip};
 
 /// The keys that have no effect without TLS.
-const TLS_KEYS: [&str; 4] = ["sni", "verify", "roots", "expires_within"];
+const TLS_KEYS: [&str; 6] = ["sni", "verify", "roots", "expires_within", "client_certificate", "client_key"];
 /// The method of the health checking protocol of gRPC.
 const GRPC_PATH: &str = "/grpc.health.v1.Health/Check";
 

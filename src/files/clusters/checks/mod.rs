@@ -1,5 +1,6 @@
 //! `[check.…]` of clusters.toml: how nodes are probed.
 
+mod connection;
 mod dns;
 pub(in crate::files) mod exec;
 pub(in crate::files) mod expect;
@@ -16,6 +17,8 @@ mod srt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+pub use self::connection::ClientIdentityFiles;
+use self::connection::proxy_protocol;
 use self::dns::dns;
 use self::exec::exec;
 use self::http::{http, protocols, tls};
@@ -48,7 +51,7 @@ pub struct WrittenCheck {
     pub check: Check,
     /// The file of the root certificates that a probe trusts.
     pub roots: Option<Written<PathBuf>>,
-    /// The files of its key and its passphrase.
+    /// The files of its key, its passphrase and its client certificate.
     pub secrets: SecretFiles,
     /// The checks that this one is made of; `None` for a check with a probe of its own.
     pub layers: Option<WrittenLayers>,
@@ -142,6 +145,7 @@ pub fn check(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenCheck>
         _ => NO_PORT,
     };
     let (secrets, pushes) = (secret_files(&mut table, &kind, issues), kind.publishes());
+    let proxy_protocol = proxy_protocol(&mut table, &kind, issues);
     // A check that is made of others has no `interval` and the like: it gets their defaults, which nothing uses.
     let mut unwritten = value.unwritten();
     let pace = if made_of.is_some() { &mut unwritten } else { &mut table };
@@ -158,6 +162,7 @@ pub fn check(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenCheck>
         fall: pace.whole("fall", issues),
         rise: paced(pace, "rise", pushes.then_some(PUSH_RISE), |pace, key| pace.whole(key, issues)),
         hold_down: if made_of.is_some() { HoldDown::default() } else { hold_down(pace, issues) },
+        proxy_protocol,
         secrets: CheckSecrets::default(),
     };
     table.finish(issues);

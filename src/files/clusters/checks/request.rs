@@ -1,5 +1,6 @@
 //! Host, path and headers of a request.
 
+use crate::base::uri;
 use crate::files::document::Value;
 use crate::files::issue::Issue;
 use crate::files::text::words::{shown, without_query};
@@ -15,7 +16,7 @@ pub(super) fn host(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<String>
     Some(text.into())
 }
 
-/// A request target: `/`, then what may stand in a request line (RFC 9112 §3.2).
+/// A request target: it starts with `/`, and is percent-encoded where a request line requires it (RFC 9112 §3.2).
 pub(super) fn path(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<String> {
     let text = value.text(issues)?;
     if !text.starts_with('/') {
@@ -27,11 +28,7 @@ pub(super) fn path(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<String>
         issues.push(issue.remedy(format!("write `\"/{}\"`", shown(&without_query(path)))));
         return None;
     }
-    if !text.bytes().all(|octet| octet.is_ascii_graphic()) {
-        issues.push(value.unfit("a path without spaces and of ASCII alone").remedy("write others as `%20`"));
-        return None;
-    }
-    Some(text.into())
+    Some(uri::encode(text))
 }
 
 /// Request headers, in the order of the file.

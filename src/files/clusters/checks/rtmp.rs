@@ -7,7 +7,15 @@ use crate::files::issue::Issue;
 use crate::health::check::Rtmp;
 
 pub(super) fn rtmp(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> Rtmp {
-    let app = table.text("app", issues).value.into();
+    let connects = table.flag("connect", issues);
+    if !connects {
+        for key in ["app", "play", "publish"] {
+            let what = format!("`{key}` has no effect with `connect = false`");
+            table.refuse(key, &what, "remove one of them", issues);
+        }
+    }
+    let app = table.text("app", issues).value;
+    let app = if connects { app.into() } else { String::new() };
     let host = table.take("host").and_then(|value| host(&value, issues));
     let play = table.take("play").and_then(|value| value.filled(issues)).map(String::from);
     let written = table.take("publish");

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::connection::{ClientIdentityFiles, client_identity};
 use crate::files::document::{Table, Written};
 use crate::files::issue::Issue;
 use crate::health::check::{KEY, Kind};
@@ -13,17 +14,20 @@ pub struct SecretFiles {
     pub key: Option<Written<PathBuf>>,
     /// The file of SRT's passphrase.
     pub passphrase: Option<Written<PathBuf>>,
+    /// The files of the client certificate.
+    pub client_identity: Option<ClientIdentityFiles>,
 }
 
 impl SecretFiles {
-    /// The files that the check names.
+    /// The files that hold secrets. A certificate without its key is public.
     pub fn all(&self) -> impl Iterator<Item = &Written<PathBuf>> {
-        self.key.iter().chain(&self.passphrase)
+        self.key.iter().chain(&self.passphrase).chain(self.client_identity.iter().map(|files| &files.key))
     }
 }
 
 /// Reads the keys that name files of secrets, for kinds that have them.
 pub(super) fn secret_files(table: &mut Table<'_>, kind: &Kind, issues: &mut Vec<Issue>) -> SecretFiles {
+    let client_identity = client_identity(table, kind, issues);
     let (settings, places): (Vec<&String>, _) = match kind {
         Kind::Http(http) | Kind::Https(http, _) => {
             let values = http.headers.iter().map(|(_, value)| value);
@@ -33,7 +37,7 @@ pub(super) fn secret_files(table: &mut Table<'_>, kind: &Kind, issues: &mut Vec<
             (rtmp.publish.iter().chain(&rtmp.play).chain([&rtmp.app]).collect(), "`publish`, `play` or `app`")
         }
         Kind::Srt(srt) => (srt.publish.iter().chain(&srt.streamid).collect(), "`publish` or `streamid`"),
-        _ => return SecretFiles::default(),
+        _ => return SecretFiles { client_identity, ..SecretFiles::default() },
     };
     let is_used = settings.iter().any(|setting| setting.contains(KEY));
     let key = table.take("key_file");
@@ -54,5 +58,6 @@ pub(super) fn secret_files(table: &mut Table<'_>, kind: &Kind, issues: &mut Vec<
     SecretFiles {
         key: key.and_then(|value| value.path(issues)),
         passphrase: passphrase.and_then(|value| value.path(issues)),
+        client_identity,
     }
 }

@@ -240,6 +240,11 @@ impl Reader<'_> {
                 if let Kind::Http(http) | Kind::Https(http, _) = &mut kind {
                     http.headers = options.headers;
                 }
+                if web::has_credentials(url) {
+                    let what = format!("the credentials in the URL of `{name}` are not imported");
+                    let remedy = "add an `Authorization` header to its check in zones/clusters.toml";
+                    self.remarks.push(Issue::warning(self.entry.at.clone(), what).remedy(remedy));
+                }
                 (web::called(url), kind, port)
             }
             _ => return Err(format!("what `{name}` asks")),
