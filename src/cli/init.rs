@@ -40,7 +40,8 @@ pub(super) struct Init {
     #[arg(long = "place", value_name = "NAME=PLACE")]
     places: Vec<String>,
     /// A steered name in the zone, and how its nodes are checked; may be repeated. CHECK is `KIND[:PORT][/PATH]`, with the kinds tcp, tls, http,
-    /// https, hls, flv, rtmp, rtmps and srt [default: play=tcp:80]
+    /// https, hls, flv, rtmp, rtmps and srt, or just a port (80 and 8080: http, 443 and 8443: https, 1935: rtmp, others: tcp). Without a
+    /// PATH, any response and any certificate pass [default: play=http:80]
     #[arg(long = "service", value_name = "NAME[=CHECK]", value_parser = told::service)]
     services: Vec<StarterService>,
     /// The public addresses of the machines that will run steerdns, or their names in another zone. Commas separate machines, and `+` joins
@@ -170,6 +171,13 @@ impl Init {
         let rows: Vec<_> = starter.clusters.iter().map(row).collect();
         report += "\n";
         report.extend(lines(&rows, false).iter().map(|line| format!("  {line}\n")));
+        for service in starter.services.iter().filter(|service| service.kind == "tcp") {
+            let (name, port) = (&service.name, service.port);
+            report += &format!(
+                "\nThe `tcp` check of `{name}` does not detect a hung server. If port {port} speaks HTTP, HTTPS or RTMP,\n\
+                 name that protocol: `--service {name}=http:{port}`.\n"
+            );
+        }
         if !notes.is_empty() {
             report += &format!("\n{}", show::issues(&notes, show::Format::Short));
         }

@@ -26,7 +26,10 @@ pub(super) fn ask(starter: &mut Starter, keyboard: &mut impl BufRead) -> Result<
             "How its nodes are checked, such as http/healthz, https:8443/ok or rtmp [{}]",
             told::USUAL_CHECK
         );
-        let service = |check: &str| told::service(&format!("{name}={}", or(check, told::USUAL_CHECK)));
+        let service = |check: &str| match check {
+            "" => told::service(&name),
+            _ => told::service(&format!("{name}={check}")),
+        };
         starter.services.push(answer(keyboard, &question, service)?);
     }
     if starter.nameservers.is_empty() {

@@ -41,6 +41,7 @@ mod pushes;
 mod review;
 mod secondaries;
 mod secondaries_night;
+mod starter_checks;
 mod typed_zones;
 #[cfg(target_os = "linux")]
 mod xdp;

@@ -3,11 +3,12 @@
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::net::{IpAddr, TcpListener};
+use std::net::IpAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::support::ask::Question;
+use crate::support::hook::Hook;
 use crate::support::served::{Served, steerdns, without_age_note};
 
 const ZONE: &str = "--zone live.example.com";
@@ -92,8 +93,8 @@ fn check_notes_a_configuration_that_does_not_select_a_geoip_table() {
 
 #[test]
 fn five_cities_by_flags_answer_each_viewer_with_the_nearest() {
-    let (home, node) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
-    let probe = node.local_addr().unwrap();
+    let (home, node) = (tempfile::tempdir().unwrap(), Hook::start(&[]));
+    let probe = node.at;
     let cities = [
         ("Mumbai", "117.192.0.0/24"),
         ("gru1", "177.32.10.0/24"),
@@ -153,6 +154,33 @@ fn every_kind_of_check_and_nameserver_passes_with_chinese_comments_too() {
     {
         assert!(clusters.contains(part), "{part}: {clusters}");
     }
+}
+
+#[test]
+fn the_port_selects_a_check_that_accepts_any_response_unless_a_path_is_given() {
+    let (any_status, any_certificate) = ("expect = { status = \"any\" }", "verify = false");
+    let cases: [(&str, &str, &[&str]); 9] = [
+        ("", "http", &["port = 80", any_status]),
+        ("@10.0.0.1:443", "https", &["port = 443", any_status, any_certificate]),
+        ("@10.0.0.1:443 --service a=http", "http", &["port = 80", any_status]),
+        (" --service a=:8443", "https", &["port = 8443", any_status, any_certificate]),
+        (" --service a=1935", "rtmp", &["port = 1935", "connect = false"]),
+        (" --service a=rtmps", "rtmps", &["port = 443", "connect = false", any_certificate]),
+        (" --service a=443/ok", "https", &["port = 443", "path = \"/ok\""]),
+        (" --service a=9000/ok", "http", &["port = 9000", "path = \"/ok\""]),
+        (" --service a=9000", "tcp", &["port = 9000"]),
+    ];
+    let run = |(flags, kind, keys): (&str, &str, &[&str])| {
+        let home = tempfile::tempdir().unwrap();
+        let (code, output) = init(home.path(), &format!("{ZONE} --cluster sin=192.0.2.1{flags}"));
+        assert_eq!((code, output.contains("does not detect a hung server")), (0, kind == "tcp"), "{output}");
+        let clusters = read(home.path(), "zones/clusters.toml");
+        let check = clusters.lines().skip_while(|line| !line.starts_with("[check.")).skip(1);
+        let check = check.take_while(|line| !line.is_empty()).filter(|line| !line.starts_with("host"));
+        let check: Vec<_> = check.map(|line| line.split('#').next().unwrap().trim()).collect();
+        assert_eq!((check[0], &check[1..]), (&*format!("kind = \"{kind}\""), keys), "{flags}");
+    };
+    std::thread::scope(|scope| cases.into_iter().for_each(|case| _ = scope.spawn(move || run(case))));
 }
 
 #[test]

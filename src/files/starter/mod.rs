@@ -83,8 +83,10 @@ pub struct StarterService {
     pub kind: &'static str,
     /// The port of the check.
     pub port: u16,
-    /// The path of the check, for kinds that request one.
+    /// The path that the check requests. Without one, the check accepts any response and any certificate.
     pub path: Option<String>,
+    /// Whether the operator named no check.
+    pub has_default_check: bool,
 }
 
 /// A nameserver of starter files.

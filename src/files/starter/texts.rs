@@ -1,10 +1,11 @@
 //! Writes the texts of starter files, and of their delegation.
 
 use std::fmt::Display;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use super::comments::{CHINESE, Comments, ENGLISH};
+use super::told::kind_for_port;
 use super::{CommentLanguage, Starter, StarterCluster, StarterNameserver, StarterPlace, StarterService};
 use crate::files::clusters::place::{written, written_city};
 
@@ -69,24 +70,47 @@ impl Starter {
     }
 
     fn check(&self, service: &StarterService) -> String {
-        let mut kind = format!("kind = \"{}\"", service.kind);
-        if service.kind == "tcp" {
-            kind = commented(kind, self.comments().tcp);
-        }
-        let mut text = format!("[check.{}]\n{kind}\nport = {}\n", service.check_key(), service.port);
+        let says = self.comments();
+        let probed = self.probed_protocol().filter(|_| service.has_default_check);
+        let (kind, port) = probed.unwrap_or((service.kind, service.port));
+        let kind_line = format!("kind = \"{kind}\"");
+        let mut lines = vec![
+            format!("[check.{}]", service.check_key()),
+            if kind == "tcp" { commented(kind_line, says.tcp) } else { kind_line },
+            format!("port = {port}"),
+        ];
         // Web servers choose their site, and their certificate, by the name that players ask for.
-        match service.kind {
+        match kind {
             "http" | "https" | "hls" | "flv" | "rtmps" => {
-                text += &format!("host = \"{}\"\n", self.owner(service))
+                lines.push(format!("host = \"{}\"", self.owner(service)))
             }
-            "tls" => text += &format!("sni = \"{}\"\n", self.owner(service)),
+            "tls" => lines.push(format!("sni = \"{}\"", self.owner(service))),
             _ => {}
         }
-        if matches!((service.kind, service.port), ("hls" | "flv", 443)) {
-            text += "tls = true\n";
+        if matches!((kind, port), ("hls" | "flv", 443)) {
+            lines.push("tls = true".into());
         }
-        text.extend(service.path.iter().map(|path| format!("path = {}\n", quoted(path))));
-        text
+        match (&service.path, kind) {
+            (Some(path), _) => lines.push(format!("path = {}", quoted(path))),
+            (None, "http" | "https") => {
+                lines.push(commented("expect = { status = \"any\" }", says.any_status))
+            }
+            (None, "rtmp" | "rtmps") => lines.push(commented("connect = false", says.handshake_only)),
+            (None, _) => {}
+        }
+        if service.path.is_none() && matches!(kind, "https" | "tls" | "rtmps") {
+            lines.push(commented("verify = false", says.any_certificate));
+        }
+        lines.join("\n") + "\n"
+    }
+
+    /// The kind of check and its port, if all nodes are probed at well-known ports of one protocol.
+    fn probed_protocol(&self) -> Option<(&'static str, u16)> {
+        let nodes = self.clusters.iter().flat_map(|cluster| &cluster.nodes);
+        let mut ports = nodes.map(|node| Some(node.probe.as_ref()?.parse::<SocketAddr>().ok()?.port()));
+        let first = ports.next()??;
+        let kind = kind_for_port(first)?;
+        ports.all(|port| port.and_then(kind_for_port) == Some(kind)).then_some((kind, first))
     }
 
     fn cluster(&self, StarterCluster { key, place, nodes }: &StarterCluster) -> String {

@@ -30,8 +30,12 @@ const KINDS: [(&str, Option<u16>, Path); 9] = [
     ("srt", None, Path::Never),
 ];
 
-/// The check of a service that names none. Edges often refuse `/`, and would all be down under `http`.
-pub const USUAL_CHECK: &str = "tcp:80";
+/// The kind of check for each well-known port. Any other port gets `tcp`: a wrong guess at its protocol would fail on healthy nodes.
+const PORTS: [(u16, &str); 5] =
+    [(80, "http"), (8080, "http"), (443, "https"), (8443, "https"), (1935, "rtmp")];
+
+/// The check of a service that names none.
+pub const USUAL_CHECK: &str = "http:80";
 
 /// The name of a zone or a host: ASCII, lower case, without the final dot.
 ///
@@ -136,7 +140,12 @@ pub fn nameservers(text: &str, zone: &str) -> Result<Vec<StarterNameserver>, Str
     items(text).map(one).collect()
 }
 
-/// A service: `NAME[=KIND[:PORT][/PATH]]`.
+/// The kind of check for a well-known port.
+pub(super) fn kind_for_port(port: u16) -> Option<&'static str> {
+    PORTS.into_iter().find(|(known, _)| *known == port).map(|(_, kind)| kind)
+}
+
+/// A service: `NAME[=KIND[:PORT][/PATH]]` or `NAME=PORT[/PATH]`.
 ///
 /// # Errors
 /// The name is no label, or the check lacks something or has too much.
@@ -150,10 +159,17 @@ pub fn service(text: &str) -> Result<StarterService, String> {
     }
     let (front, path) = check.find('/').map_or((check, None), |at| (&check[..at], Some(&check[at..])));
     let (word, port) = front.split_once(':').map_or((front, None), |(kind, port)| (kind, Some(port)));
+    let (word, port) = match front.trim_start_matches(':') {
+        bare if !bare.is_empty() && bare.bytes().all(|byte| byte.is_ascii_digit()) => {
+            let fallback = if path.is_some() { "http" } else { "tcp" };
+            (bare.parse().ok().and_then(kind_for_port).unwrap_or(fallback), Some(bare))
+        }
+        _ => (word, port),
+    };
     let Some((kind, usual, wants)) = KINDS.into_iter().find(|(kind, ..)| kind.eq_ignore_ascii_case(word))
     else {
         let kinds = listed(&KINDS.map(|(kind, ..)| kind), "or");
-        return Err(format!("a check begins with {kinds}, not with `{}`", shown(word)));
+        return Err(format!("a check begins with a port or with {kinds}, not with `{}`", shown(word)));
     };
     let port = match port {
         Some(port) => port.parse().ok().filter(|port| *port != 0),
@@ -166,10 +182,16 @@ pub fn service(text: &str) -> Result<StarterService, String> {
         (Path::Required, None) => {
             return Err(format!("`{kind}` needs the path of a stream that always runs: `{kind}/live/…`"));
         }
-        (Path::Optional, None) => Some("/"),
         (_, path) => path,
     };
-    Ok(StarterService { name: name.to_ascii_lowercase(), kind, port, path: path.map(Into::into) })
+    let has_default_check = !text.contains('=');
+    Ok(StarterService {
+        name: name.to_ascii_lowercase(),
+        kind,
+        port,
+        path: path.map(Into::into),
+        has_default_check,
+    })
 }
 
 /// The addresses of one machine, joined by `+`.
