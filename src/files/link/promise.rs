@@ -182,6 +182,7 @@ mod tests {
             fall,
             rise: 5,
             hold_down: HoldDown::default(),
+            proxy_protocol: None,
             secrets: Default::default(),
         }
     }
