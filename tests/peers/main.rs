@@ -33,6 +33,7 @@ mod installing;
 mod interop;
 mod key_files;
 mod learn;
+mod listeners;
 mod media_servers;
 mod packaging;
 mod page_browser;
@@ -42,6 +43,7 @@ mod pushes;
 mod review;
 mod secondaries;
 mod secondaries_night;
+mod starter_checks;
 mod typed_zones;
 #[cfg(target_os = "linux")]
 mod xdp;
