@@ -56,8 +56,8 @@ fn assert_passes(directory: &Path) {
 
 #[test]
 fn each_us_coast_and_a_public_resolver_in_asia_get_their_nearest_cluster() {
-    let (home, node) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
-    let probe = node.local_addr().unwrap();
+    let (home, node) = (tempfile::tempdir().unwrap(), Hook::start(&[]));
+    let probe = node.at;
     let clusters = format!(
         "--cluster iad=192.0.2.1@{probe} --cluster sjc=192.0.2.2@{probe} --cluster sin=192.0.2.3@{probe}"
     );
