@@ -129,7 +129,7 @@ async fn measure(load: Load, port: u16, servers: &mut Child) {
                 Outcome::Late => late += 1,
                 Outcome::Failed(_) => failed += 1,
                 Outcome::Local(_) | Outcome::Unsent(_) | Outcome::Interrupted => local += 1,
-                Outcome::SucceededUntimed => late += 1,
+                Outcome::SucceededUntimed => succeeded += 1,
             }
         }
         let cpu = (cpu_ms() - cpu) / 10;

@@ -107,7 +107,7 @@ fn the_first_line_says_what_viewers_get_and_what_is_down() {
                 release broke all nodes: those of 2 clusters failed within 1 s, and there are no canaries to tell which";
     assert_eq!(line(&["sin", "fra"]), dead);
     let over_v4 = [&over_v4[..], &["fra/fra-1/192.0.2.21"]].concat();
-    let dead = "Viewers of play.live.example.com over IPv4 get dead addresses. No node of play.live.example.com over IPv4 is up";
+    let dead = "Viewers of play.live.example.com can connect only over IPv6. No node of play.live.example.com over IPv4 is up";
     assert_eq!(line(&over_v4), dead);
 }
 

@@ -122,16 +122,14 @@ fn ipv4_fails_open_while_the_health_of_ipv6_is_only_assumed() {
 
 #[test]
 fn status_and_explain_say_that_only_one_family_works() {
-    for (family, viewers, are_served) in
-        [(Family::V6, Viewers::Ipv4Only, true), (Family::V4, Viewers::Ipv6Only, false)]
-    {
+    for (family, viewers) in [(Family::V6, Viewers::Ipv4Only), (Family::V4, Viewers::Ipv6Only)] {
         let mut world = healthy_world("");
         let all = nodes(&world, family);
         fail_with(&mut world, &all, "refused");
         let conditions = of_snapshot(&world.snapshot, world.now, Duration::ZERO).unwrap();
         let account = Account::new(&world.snapshot, &conditions, &Default::default());
         let first = &account.wrong[0];
-        assert_eq!((&*first.alert, first.viewers, account.are_served()), ("AllDown", viewers, are_served));
+        assert_eq!((&*first.alert, first.viewers, account.are_served()), ("AllDown", viewers, false));
         let name = Name::parse(PLAY, None).unwrap();
         let route = world.snapshot.plan.steered(&name, family).unwrap();
         let explained =

@@ -50,11 +50,11 @@ fn a_service_whose_clusters_the_files_hold_down_is_told() {
     let all = one.replace("[cluster.fra.node]", &held("fra"));
     let told = said(&all, "");
     let wanted =
-        "the clients of `play.live.example.com.` get SERVFAIL for A: overrides in the files keep all";
+        "the clients of `play.live.example.com.` get no address for A: overrides in the files keep all";
     assert!(told.contains(wanted) && told.lines().count() == 1, "{told}");
     let rule = "[[policy.p.rule]]\nfrom = { continent = [\"AS\"] }\nonly = [\"sin\"]\n";
     let told = said(&format!("{one}{rule}"), "policy = \"p\"\n");
-    assert!(told.contains("some clients of `play.live.example.com.` get SERVFAIL"), "{told}");
+    assert!(told.contains("some clients of `play.live.example.com.` get no address"), "{told}");
 }
 
 #[test]

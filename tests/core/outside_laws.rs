@@ -76,7 +76,7 @@ proptest! {
     }
 
     // RFC 7871 §7.4: whether a name or type exists never depends on the client, nor on health. Every type of the service is the CNAME, and a
-    // name that steerdns made for a cluster has addresses as long as any node is up.
+    // name that steerdns made for a cluster has addresses as long as any node is up, except in a family that is down while the other one answers.
     #[test]
     fn what_exists_depends_neither_on_the_client_nor_on_health(
         setting in with_cdn(), life in life(), clients in prop::collection::vec(client(), 1..6),
@@ -90,10 +90,12 @@ proptest! {
             }
             for at in 0..setting.clusters.len() {
                 let made = format!("c{at}.s.steerdns.x.test.");
-                for (qtype, exists) in [("A", true), ("AAAA", true), ("TXT", false)] {
-                    let answer = ask(&world, &question(&made, qtype, client));
-                    let is_there = answer.status() == "SERVFAIL" || !answer.addresses().is_empty();
-                    prop_assert_eq!(is_there, exists, "{} {}: {}", made, qtype, answer.status());
+                let [a, aaaa, txt] = ["A", "AAAA", "TXT"].map(|qtype| ask(&world, &question(&made, qtype, client)));
+                prop_assert_eq!((&*txt.status(), txt.answers().len()), ("NOERROR aa", 0));
+                for (own, other) in [(&a, &aaaa), (&aaaa, &a)] {
+                    let is_family_down = own.status() == "NOERROR aa" && !other.addresses().is_empty();
+                    let is_there = own.status() == "SERVFAIL" || !own.addresses().is_empty();
+                    prop_assert!(is_there || is_family_down, "{}: {}", made, own.status());
                 }
             }
             let missing = ask(&world, &question("cdn.s.steerdns.x.test.", "A", client));

@@ -196,8 +196,12 @@ impl Scene<'_> {
         }
         let whose = match names.len() {
             0 => String::new(),
-            1 if worst == Viewers::Ipv6Only => {
-                format!(" of {}", names.first().map_or("", |name| name.trim_end_matches(" over IPv4")))
+            // The sentence names the family that works.
+            1 if matches!(worst, Viewers::Ipv4Only | Viewers::Ipv6Only) => {
+                format!(
+                    " of {}",
+                    names.first().and_then(|name| name.split(" over ").next()).unwrap_or_default()
+                )
             }
             1 => format!(" of {}", names.into_iter().next().unwrap_or_default()),
             several if worst == Viewers::Untrusted => format!(" of {several} zones"),

@@ -33,8 +33,6 @@ pub enum Viewers {
     Farther,
     /// Viewers get one cluster, then another, then the first again.
     ToAndFro,
-    /// IPv6 is down: only viewers without IPv4 cannot connect.
-    Ipv4Only,
     /// Viewers may get nodes that operators had taken out.
     TakenOut,
     /// Viewers get full nodes.
@@ -45,6 +43,8 @@ pub enum Viewers {
     PerhapsErrors,
     /// Some viewers may get no answer.
     PerhapsNothing,
+    /// IPv6 is down: viewers without IPv4 cannot connect.
+    Ipv4Only,
     /// Some viewers get dead nodes, since rules allow them no others.
     SomeDead,
     /// Some viewers get no answer, since rules allow them no other nodes.
@@ -68,12 +68,12 @@ impl Viewers {
         (Viewers::PerhapsFarther, "may be sent farther"),
         (Viewers::Farther, "are sent farther"),
         (Viewers::ToAndFro, "are sent to and fro"),
-        (Viewers::Ipv4Only, "can connect only over IPv4"),
         (Viewers::TakenOut, "may get nodes that operators had taken out"),
         (Viewers::Crowded, "may see streams stall"),
         (Viewers::PerhapsDead, "may get dead addresses"),
         (Viewers::PerhapsErrors, "may get errors"),
         (Viewers::PerhapsNothing, "may get no answer"),
+        (Viewers::Ipv4Only, "can connect only over IPv4"),
         (Viewers::SomeDead, "of some networks get dead addresses"),
         (Viewers::SomeUnanswered, "of some networks get no answer"),
         (Viewers::Ipv6Only, "can connect only over IPv6"),
@@ -163,8 +163,7 @@ impl<'s> Served<'s> {
         let inventory = &self.snapshot.plan.inventory;
         let groups = self.snapshot.plan.groups.iter().zip(&self.groups);
         let unserved = groups.filter(|(group, viewers)| {
-            **viewers >= Viewers::Ipv4Only
-                && group.candidates.iter().any(|id| *inventory.cluster(*id).key == *key)
+            !viewers.are_served() && group.candidates.iter().any(|id| *inventory.cluster(*id).key == *key)
         });
         unserved.map(|(_, viewers)| *viewers).max().unwrap_or(Viewers::Farther)
     }
