@@ -11,11 +11,13 @@ use serde_json::{Value, json};
 
 const PACKAGING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging");
 
-/// Lays out an example's first machine, with the test's own paths and port; nodes that are probed at the server's port are probed at that
-/// one.
+/// Lays out an example's first machine, with the test's own paths and ports. The example's nodes are probed at the admin listener.
 fn laid_out(server: &str, port: u16, zones: &[&str], directory: &Path) -> PathBuf {
-    let own = free_port();
-    let moved = |text: String| text.replace(&format!("127.0.0.1:{port}\""), &format!("{own}\""));
+    let (own, admin) = (free_port(), free_port());
+    let moved = |text: String| {
+        text.replace(&format!("127.0.0.1:{port}\""), &format!("{own}\""))
+            .replace("127.0.0.1:9353\"", &format!("{admin}\""))
+    };
     let text = fs::read_to_string(format!("{PACKAGING}/{server}")).unwrap();
     let text = text
         .replace("\"/zones\"", "\"zones\"")
@@ -30,7 +32,7 @@ fn laid_out(server: &str, port: u16, zones: &[&str], directory: &Path) -> PathBu
         fs::write(directory.join("zones").join(path.file_name().unwrap()), text).unwrap();
     }
     let config = directory.join("steerdns.toml");
-    fs::write(&config, moved(text).replace(":9353\"", ":0\"")).unwrap();
+    fs::write(&config, moved(text)).unwrap();
     config
 }
 

@@ -2,7 +2,7 @@
 
 use super::ground::Share;
 use super::result::{Move, Part, Spread};
-use super::seats::Seat;
+use super::seats::{DEAD_NODES, Seat};
 use crate::places::cluster::ClusterId;
 use crate::serving::plan::Plan;
 use crate::steering::kinds::RankedList;
@@ -39,6 +39,7 @@ impl Flow {
             from: key(self.from),
             to: key(self.to),
             gets: self.to.gets(),
+            outcome_class: if self.to == Seat::OtherFamily { DEAD_NODES } else { self.to.gets() },
             part,
             added_km: added_ms.filter(|_| estimated).map(|ms| ms.map(|ms| ms / estimate_ms(1.0))),
             added_ms,

@@ -92,7 +92,12 @@ pub struct Move {
     /// The new cluster; `null`: the clients get no answer.
     pub to: Option<String>,
     /// What the clients get: `answered`, `dead nodes`, `nodata` (only the other address family works) or `servfail`.
+    #[serde(rename = "answer")]
     pub gets: &'static str,
+    /// The same in the values that scripts know from the first release: `nodata` counts as `dead nodes`, since only dead nodes are left in
+    /// that family.
+    #[serde(rename = "gets")]
+    pub outcome_class: &'static str,
     /// The share of clients who make this move.
     #[serde(flatten)]
     pub part: Part,

@@ -11,6 +11,9 @@ use crate::steering::client::Whose;
 use crate::steering::kinds::RankedList;
 use crate::steering::slots::SLOTS;
 
+/// The word for [`Seat::Dead`].
+pub(super) const DEAD_NODES: &str = "dead nodes";
+
 /// What a client gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum Seat<C = ClusterId> {
@@ -47,7 +50,7 @@ impl<C> Seat<C> {
     pub(super) fn gets(&self) -> &'static str {
         match self {
             Seat::At(_) => "answered",
-            Seat::Dead(_) => "dead nodes",
+            Seat::Dead(_) => DEAD_NODES,
             Seat::OtherFamily => NoCluster::FamilyDown.word(),
             Seat::Nothing => NoCluster::AllDown.word(),
         }

@@ -150,9 +150,18 @@ fn pool_of(
     let Some(check) = kind.check_in(cluster) else {
         let pool = Pool { open: 0, standing: Standing::Withdrawn };
         let slots = vec![0; cluster.nodes.len()].into();
-        let (held_back, is_mostly_failing) = (None, false);
+        let (held_back, is_mostly_failing, is_forced_up) = (None, false, false);
         return (
-            LivePool { pool, sets: of_files(), resort, slots, held_back, is_mostly_failing, grades: None },
+            LivePool {
+                pool,
+                sets: of_files(),
+                resort,
+                slots,
+                held_back,
+                is_mostly_failing,
+                is_forced_up,
+                grades: None,
+            },
             None,
             None,
         );
@@ -205,6 +214,7 @@ fn pool_of(
         false => (0..SLOTS).filter(is_enough).fold(0, |enough, slot| enough | 1 << slot),
     };
     let is_mostly_failing = willing != 0 && willing & !(masks.failing & !members.overrides.forced) == 0;
+    let is_forced_up = up != 0 && up & (masks.up | masks.held) == 0;
     let is_relieved = is_mostly_failing && world.relief.is_there(id, number);
     let is_shut = held_back.is_some() || is_relieved;
     let open = if standing == Standing::Up && !is_shut { ramps.open(up) & enough } else { 0 };
@@ -235,8 +245,16 @@ fn pool_of(
     });
     let willing = if is_shut { 0 } else { willing };
     let slots = LivePool::slots_of(cluster, kind.family, |member| ramps.slots(willing, member));
-    let pool =
-        LivePool { pool: Pool { open, standing }, sets, resort, slots, held_back, is_mostly_failing, grades };
+    let pool = LivePool {
+        pool: Pool { open, standing },
+        sets,
+        resort,
+        slots,
+        held_back,
+        is_mostly_failing,
+        is_forced_up,
+        grades,
+    };
     (pool, ramps.next, name.map(|name| (name, strength)))
 }
 

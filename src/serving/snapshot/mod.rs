@@ -61,6 +61,8 @@ pub struct LivePool {
     /// Whether all nodes that could answer fail most of their probes: then the pool answers only if no other cluster
     /// can take its clients.
     pub is_mostly_failing: bool,
+    /// Whether the pool is up only because of an override `up`: none of its addresses in rotation passes its check.
+    pub is_forced_up: bool,
     /// The state of each address, where the cluster's nodes are written addresses: each name leads to only some of them.
     pub grades: Option<Box<Grades>>,
 }
@@ -186,6 +188,7 @@ impl Snapshot {
                     slots,
                     held_back: None,
                     is_mostly_failing: false,
+                    is_forced_up: false,
                     grades: cluster.writer.as_ref().map(|_| {
                         Box::new(Grades {
                             admitted: all,

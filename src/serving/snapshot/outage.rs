@@ -87,11 +87,12 @@ impl<P: Fn(&Route, ClusterId) -> Pool> Outage<'_, P> {
             .is_some_and(|other| self.allowed(other).iter().any(|id| self.works_in_other_family(*id)))
     }
 
-    /// Whether health checks show that a cluster works in the other family. They do not while this server may be cut off from that
-    /// family. And after a total outage, the family that recovers first must not take the other one out of DNS.
+    /// Whether health checks show that a cluster works in the other family. They do not while an operator overrules them, or
+    /// while this server may be cut off from that family. And after a total outage, the family that recovers first must not take the other one out of DNS.
     fn works_in_other_family(&self, id: ClusterId) -> bool {
         self.other_route().is_some_and(|other| {
             matches!((self.pool)(other, id).standing, Standing::Up | Standing::Short | Standing::Drained)
+                && !self.snapshot.pool(id, other).is_forced_up
                 && !self.snapshot.isolated[other.family as usize]
                 && !self.is_recovering(other)
         })
