@@ -36,6 +36,7 @@ use crate::insight::alert::flapping::Flapping;
 use crate::insight::alert::followed::of_repository;
 use crate::insight::alert::lane::Lane;
 use crate::insight::alert::losses::{Loss, of_losses};
+use crate::insight::alert::masked::MaskedNameMonitor;
 use crate::insight::alert::notification::{Alert, Event, Notification};
 use crate::insight::alert::receiver::Alerting;
 use crate::insight::alert::secondaries::{Earlier, of_old_tls, of_secondaries};
@@ -161,6 +162,7 @@ async fn run(shared: Shared, fleet: Joined, mut latest: watch::Receiver<Arc<Fact
     let mut tick = tokio::time::interval(LOOK);
     let (mut health, mut once, mut lane) = (Health::default(), Once::new(kept.incidents), Lane::default());
     let mut unlocated = UnlocatedMonitor::default();
+    let mut masked = MaskedNameMonitor::default();
     loop {
         tokio::select! {
             _ = tick.tick() => {}
@@ -176,6 +178,7 @@ async fn run(shared: Shared, fleet: Joined, mut latest: watch::Receiver<Arc<Fact
             let snapshot = arc_swap::Guard::into_inner(live.now());
             let mut others = others(&live, &stats, &facts, &mut lane, now);
             others.extend(unlocated.update(stats.answer_counts(), Instant::now(), now));
+            others.extend(masked.update(&snapshot, Instant::now(), now));
             others.extend(fleet.conditions(now));
             others.extend(earlier.still(&snapshot, &others, Instant::now()));
             let conditions = health.of(&snapshot, now);
@@ -231,6 +234,7 @@ fn others(live: &Live, stats: &Stats, facts: &Facts, lane: &mut Lane, now: Durat
         of_clock(clocks.ahead_s(instant), clocks.behind(instant, now), now)
     });
     standing.extend(of_secondaries(&stats.behind_secondaries(), Instant::now(), now));
+    standing.extend(stats.updates().conditions(Instant::now()));
     standing.extend(of_old_tls(&live.now(), Instant::now(), now));
     standing
 }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
+use super::auth_log::log_auth_failures;
 use super::writing::Writing;
 use crate::dns::wire::edns::{ExtendedError, OTHER};
 use crate::dns::wire::name::Name;
@@ -52,6 +53,7 @@ pub(super) async fn serve(
     writing: Writing,
     worker: Worker,
 ) {
+    tokio::spawn(log_auth_failures(Arc::clone(stats.auth_failures())));
     let tallies = Tallies { stats: Arc::clone(&stats), of: HashMap::new() };
     let (found, mut all_found) = mpsc::channel::<Found>(EXPLAINING_MAX + UPDATING_MAX);
     let explaining = Arc::new(Semaphore::new(EXPLAINING_MAX));

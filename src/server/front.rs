@@ -60,7 +60,7 @@ impl Answerers {
         live: &Arc<Live>,
         stats: &Stats,
     ) -> Result<Answerers, NotStarted> {
-        let (stop, mut showing) = (Arc::new(AtomicBool::new(false)), Showing::default());
+        let (stop, mut showing) = (Arc::new(AtomicBool::new(false)), Showing::new(stats.auth_failures()));
         let (lane, errands) = lane(cold_lane::ERRANDS);
         let (live, panics) = (Arc::clone(live), Arc::default());
         let answering = Answering { live, respond, lane, panics, stop: Arc::clone(&stop) };

@@ -38,6 +38,7 @@
 mod alerting;
 pub mod asked;
 #[cfg(unix)]
+mod auth_log;
 pub mod backup;
 mod balancing;
 

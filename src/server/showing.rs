@@ -19,6 +19,7 @@ use crate::files::server::logs::{Dnstap, Queries};
 use crate::io::dnstap::{self, Outbox, Sender};
 use crate::io::logs::QUERIES;
 use crate::server::stats::Stats;
+use crate::serving::answer::auth_failures::AuthFailures;
 use crate::serving::answer::line::Line;
 use crate::serving::answer::witness::{Exchange, Queue, Wanted, Watcher, Witness};
 use crate::serving::answer::worker::Worker;
@@ -36,6 +37,7 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 pub(super) struct Showing {
     wanted: Arc<Wanted>,
     queues: Vec<Queue>,
+    auth_failures: Arc<AuthFailures>,
 }
 
 /// The thread that empties the queues.
@@ -54,11 +56,20 @@ impl Shower {
 }
 
 impl Showing {
+    /// No queues yet. Workers report failed authentication to `auth_failures`.
+    pub(super) fn new(auth_failures: &Arc<AuthFailures>) -> Showing {
+        Showing { auth_failures: Arc::clone(auth_failures), ..Showing::default() }
+    }
+
     /// Adds a queue to a worker.
     pub(super) fn watched(&mut self, worker: Worker) -> Result<Worker, NotStarted> {
         let (witness, queue) = Witness::new(Arc::clone(&self.wanted), chance()?);
         self.queues.push(queue);
-        Ok(Worker { witness: Some(witness.into()), ..worker })
+        Ok(Worker {
+            witness: Some(witness.into()),
+            auth_failures: Some(Arc::clone(&self.auth_failures)),
+            ..worker
+        })
     }
 
     /// Starts the thread, which follows the settings in force.

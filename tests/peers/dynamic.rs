@@ -15,8 +15,7 @@ use crate::support::skipped;
 const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/peers/dynamic");
 /// Where `./check peers --install` puts octoDNS.
 const OCTODNS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/peers/python/bin/octodns-sync");
-/// The prefix with OpenTofu and Terraform's `dns` provider, which only conda-forge has. `./check` does not install them:
-/// `micromamba install --prefix target/peers/conda --channel conda-forge opentofu terraform-provider-dns`.
+/// Where `./check install` puts OpenTofu and Terraform's `dns` provider, if it has micromamba.
 const CONDA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/peers/conda");
 const NAMED: &str = "/usr/sbin/named";
 
@@ -62,11 +61,20 @@ fn nsupdate_knsupdate_octodns_certbot_lego_and_external_dns_leave_what_they_leav
 }
 
 #[test]
-fn terraform_leaves_what_it_leaves_in_bind_and_then_plans_nothing() {
+fn the_terraform_example_of_the_manual_works_and_terraform_leaves_what_it_leaves_in_bind() {
     if !Path::new(CONDA).join("bin/tofu").exists() {
         return skipped("OpenTofu is not installed (conda-forge: opentofu, terraform-provider-dns)");
     }
-    play("clients.py", &["terraform", CONDA], &[NAMED]);
+    thread::scope(|scope| {
+        scope.spawn(|| play("clients.py", &["terraform_example", CONDA], &[]));
+        play("clients.py", &["terraform", CONDA], &[NAMED]);
+    });
+}
+
+#[test]
+fn records_that_bind_cannot_parse_are_rejected_and_valid_ones_reach_a_secondary() {
+    let mutations = if std::env::var_os("STEERDNS_LONG").is_some() { "1000" } else { "20" };
+    play("record_types.py", &[mutations], &[NAMED, "/usr/bin/dig"]);
 }
 
 #[test]

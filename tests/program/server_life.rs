@@ -20,6 +20,7 @@ mod maps;
 mod orders;
 mod proving;
 mod receivers;
+mod rejected_updates;
 mod reloading;
 mod reporting;
 mod reused;

@@ -8,6 +8,7 @@ pub mod lowered;
 pub mod name;
 pub mod query;
 pub mod rdata;
+pub mod rdata_rules;
 pub mod response;
 pub mod suffixes;
 pub mod tsig;

@@ -108,6 +108,11 @@ impl TsigKey {
         u64::from_be_bytes(*mac.octets.first_chunk().expect("a MAC is longer"))
     }
 
+    /// The name of the key's algorithm, such as `hmac-sha256`.
+    pub fn algorithm_name(&self) -> &'static str {
+        Algorithm::ALL[self.algorithm as usize].0
+    }
+
     /// The greatest length of a TSIG record of this key.
     fn record_len(&self) -> usize {
         let rdata = self.algorithm.octets().len() + 16 + self.algorithm.mac_octets() + 6;
@@ -205,6 +210,23 @@ impl Record<'_> {
             other,
         })
     }
+}
+
+/// What a TSIG record says about its sender, unverified.
+#[derive(Clone, Debug)]
+pub struct TsigClaim {
+    /// The name of the key.
+    pub key: Name,
+    /// The name of the algorithm.
+    pub algorithm: Name,
+    /// The sender's clock, in seconds since 1970.
+    pub time_s: u64,
+}
+
+/// Reads the TSIG record that starts at `at` and ends `message`; `None` if it is malformed.
+pub fn read_claim(message: &[u8], at: usize) -> Option<TsigClaim> {
+    let Record { key, algorithm, time_s, .. } = Record::read(message, at)?;
+    Some(TsigClaim { key, algorithm, time_s })
 }
 
 /// Signs the answer to a query whose TSIG record was valid, or a query that this server sends.

@@ -17,6 +17,7 @@
 //! receivers     the regions that receivers of alerts choose
 //! signed        delegations and keys' records of signed zones
 //! secondaries   TSIG keys and their secrets; the secondaries of each zone
+//! replicas      dynamic zones whose other nameservers do not receive the records
 //! access        tokens of the admin listener, and their roles
 //! usage         warnings: unused checks and policies, clusters without clients, repeated addresses
 //! places        places in the sea, or with swapped numbers
@@ -62,6 +63,7 @@ mod policies;
 mod probes;
 mod promise;
 mod receivers;
+mod replicas;
 mod secondaries;
 mod services;
 mod shares;
@@ -132,6 +134,7 @@ pub fn link(mut world: World, issues: &mut Vec<Issue>) -> Option<Linked> {
         world.zones.iter().map(|zone| secondaries::of(&world, zone, &keys, issues)).collect();
     let challenges = challenges::resolve(&world, &keys, issues);
     let dynamic = dynamic::resolve(&world, &inventory, &keys, &secondaries, issues);
+    replicas::check(&world, &secondaries, issues);
     signed::check(&world, issues);
     if is_grave(issues) {
         return None;

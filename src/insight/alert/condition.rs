@@ -120,13 +120,17 @@ pub enum Kind {
     SecondaryOldTls,
     /// Most steered queries have no known location, so they all get the same cluster.
     ClientsUnlocated,
+    /// The UPDATEs of a key are rejected repeatedly.
+    UpdatesRejected,
+    /// A wildcard of a dynamic zone does not cover a name, because there are records below that name.
+    WildcardMasked,
     /// Nothing is wrong: an operator tests a receiver.
     Test,
 }
 
 impl Kind {
     /// All kinds but [`Kind::Test`].
-    pub const ALL: [Kind; 43] = [
+    pub const ALL: [Kind; 45] = [
         Kind::AllDown,
         Kind::NamesDown,
         Kind::VantageInDoubt,
@@ -170,6 +174,8 @@ impl Kind {
         Kind::SecondaryBehind,
         Kind::SecondaryOldTls,
         Kind::ClientsUnlocated,
+        Kind::UpdatesRejected,
+        Kind::WildcardMasked,
     ];
 
     /// The name of the kind in messages, metrics and Alertmanager's `alertname`. It never changes.
@@ -218,6 +224,8 @@ impl Kind {
             Kind::SecondaryBehind => "SecondaryBehind",
             Kind::SecondaryOldTls => "SecondaryOldTls",
             Kind::ClientsUnlocated => "ClientsUnlocated",
+            Kind::UpdatesRejected => "UpdatesRejected",
+            Kind::WildcardMasked => "WildcardMasked",
             Kind::Test => "Test",
         }
     }
@@ -263,6 +271,8 @@ impl Kind {
             | Kind::ReloadHeld
             | Kind::StateLost
             | Kind::ClientsUnlocated
+            | Kind::UpdatesRejected
+            | Kind::WildcardMasked
             | Kind::SecondaryBehind => Severity::Warning,
             Kind::OverrideExpiring
             | Kind::OverrideExpired
@@ -299,6 +309,7 @@ impl Kind {
                 | Kind::ReloadHeld
                 | Kind::StateLost
                 | Kind::ClientsUnlocated
+                | Kind::UpdatesRejected
                 | Kind::Test
         )
     }
@@ -342,6 +353,10 @@ pub enum Label {
     Difference,
     /// The address of a secondary.
     Secondary,
+    /// The name of a TSIG key.
+    Key,
+    /// A name in a dynamic zone.
+    Name,
 }
 
 impl Label {
@@ -362,6 +377,8 @@ impl Label {
             Label::Nameserver => "nameserver",
             Label::Difference => "difference",
             Label::Secondary => "secondary",
+            Label::Key => "key",
+            Label::Name => "name",
         }
     }
 }

@@ -212,6 +212,7 @@ impl<'s> Served<'s> {
             | Kind::SourceUnusable
             | Kind::ExpectationBroken => Viewers::PerhapsFarther,
             Kind::FleetDiffers => Viewers::Differently,
+            Kind::UpdatesRejected | Kind::WildcardMasked => Viewers::PerhapsNothing,
             Kind::NodeDown
             | Kind::OverrideExpiring
             | Kind::OverrideExpired

@@ -48,6 +48,8 @@ impl Stats {
         self.alerts.write(&mut text);
         self.write_followed(&mut text);
         self.write_shown(&mut text);
+        self.updates.write(&mut text);
+        self.auth_failures.write(&mut text);
         write_verdicts(&mut text, snapshot);
         write_overrides(&mut text, snapshot);
         write_records(&mut text, snapshot);

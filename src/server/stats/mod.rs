@@ -5,6 +5,7 @@ mod exposition;
 pub mod status;
 pub mod udp;
 pub mod unwritten;
+pub mod updates;
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -15,6 +16,7 @@ use std::time::{Duration, Instant};
 use self::encrypted::Encrypted;
 use self::udp::UdpStats;
 use self::unwritten::Unwritten;
+use self::updates::UpdateStats;
 use crate::base::lock::locked;
 use crate::base::metrics::Counter;
 use crate::health::clocks::Clocks;
@@ -37,6 +39,7 @@ use crate::io::net::identity::Identity;
 use crate::io::net::stream::Counts;
 use crate::places::cluster::{CountId, Family};
 use crate::serving::answer::accounts::Accounts;
+use crate::serving::answer::auth_failures::AuthFailures;
 use crate::serving::answer::tally::Tally;
 use crate::serving::answer::totals::Totals;
 use crate::serving::answer::worker::Transport;
@@ -101,6 +104,8 @@ pub struct Stats {
     dnstap: Arc<dnstap::Counts>,
     /// Queries for the log: logged, dropped.
     logged: [Counter; 2],
+    updates: UpdateStats,
+    auth_failures: Arc<AuthFailures>,
 }
 /// The balance of load and the paths to clusters, under one Plan.
 #[derive(Debug)]
@@ -155,6 +160,8 @@ impl Stats {
             events: Arc::default(),
             dnstap: Arc::default(),
             logged: Default::default(),
+            updates: UpdateStats::default(),
+            auth_failures: Arc::default(),
         }
     }
 
@@ -220,6 +227,16 @@ impl Stats {
     /// Counts of dnstap messages.
     pub fn dnstap(&self) -> &Arc<dnstap::Counts> {
         &self.dnstap
+    }
+
+    /// The results of authenticated UPDATEs.
+    pub fn updates(&self) -> &UpdateStats {
+        &self.updates
+    }
+
+    /// The requests that failed authentication.
+    pub fn auth_failures(&self) -> &Arc<AuthFailures> {
+        &self.auth_failures
     }
 
     /// Counts a logged query.

@@ -39,6 +39,7 @@ use crate::files::text::words::listed;
 use crate::files::zone::rdata::is_sound;
 use crate::io::admin::desk::By;
 use crate::io::clock::{ms, since_1970};
+use crate::server::stats::updates::UpdateAttempt;
 use crate::serving::answer::worker::Updated;
 use crate::serving::snapshot::Snapshot;
 use crate::serving::update::dynamic::{self, SignedUpdate};
@@ -70,6 +71,7 @@ impl Writing {
     pub(super) async fn update(&self, message: Box<[u8]>, key: Name, from: IpAddr) -> Updated {
         let by = By { who: format!("key {key}"), from: from.to_string(), token: None };
         let read = Update::read(&message);
+        let attempt = UpdateAttempt::new(&self.shared.live.now().plan, read.as_ref(), &key);
         let zone_of = |snapshot: &Snapshot, update: &Update| {
             snapshot.plan.apexes.get(&update.zone).copied().filter(|zone| snapshot.written(*zone).is_some())
         };
@@ -87,7 +89,10 @@ impl Writing {
             let now = Instant::now();
             Ok(proofs::writes(snapshot, &update::judge(snapshot, &message, &key, from, now)?, by, now))
         };
-        match self.change(if is_dynamic { "update" } else { "challenge" }, by, Value::Null, judge).await {
+        let result =
+            self.change(if is_dynamic { "update" } else { "challenge" }, by, Value::Null, judge).await;
+        telling::count_update(&self.shared.stats, attempt, result.as_ref().err());
+        match result {
             Ok(_) => Updated { rcode: rcode::NOERROR, error: None },
             Err(rejection) => rejection.updated,
         }

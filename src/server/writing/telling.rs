@@ -12,7 +12,10 @@ use crate::dns::dynamic::write::{Write, Writer};
 use crate::dns::wire::query::rcode;
 use crate::files::zone::rdata::{mnemonic, written};
 use crate::io::admin::desk::By;
+use crate::io::clock::since_1970;
 use crate::server::clerk::Clerk;
+use crate::server::stats::Stats;
+use crate::server::stats::updates::UpdateAttempt;
 use crate::serving::update::limits::Rejection;
 
 /// How often refusals of one client for one cause are logged, and the time for which a key has [`ENTRIES_MAX`].
@@ -119,6 +122,18 @@ impl Telling {
         log(what, false, &by, &words);
         let _ = self.clerk.written(what, by, asked, Err(words)).await;
     }
+}
+
+/// Records the result of an UPDATE for metrics and alerts; `rejection` is `None` if it was applied.
+pub(super) fn count_update(stats: &Stats, attempt: UpdateAttempt, rejection: Option<&Rejection>) {
+    let Some(rejection) = rejection else { return stats.updates().record_success(&attempt) };
+    stats.updates().record_error(
+        attempt,
+        rejection.updated.rcode,
+        in_words(rejection),
+        Instant::now(),
+        since_1970(),
+    );
 }
 
 /// The name under which refusals of a client are counted, which it cannot choose freely: its token, its key for an UPDATE, else its

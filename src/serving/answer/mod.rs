@@ -4,6 +4,7 @@ pub mod accounts;
 pub mod ahead;
 mod alias;
 pub mod asking;
+pub mod auth_failures;
 mod body;
 mod bound;
 mod dnskey;

@@ -18,6 +18,7 @@
 use std::net::IpAddr;
 
 use super::asking::{Asking, Beside, Room};
+use super::auth_failures::AuthFailure;
 use super::body::{Body, Head};
 use super::dnssec::Dnssec;
 use super::ending::{self, finish};
@@ -130,7 +131,8 @@ pub(super) fn unusual(
 ) -> Reply {
     let plan = &*snapshot.plan;
     let read = match read {
-        Err(Reject::Update { question_end, is_whole }) => match updated(plan, worker, signer, is_whole) {
+        Err(Reject::Update { question_end, is_whole }) => match updated(plan, worker, peer, signer, is_whole)
+        {
             Ok(Updated { rcode, error }) => Err(Reject::With { rcode, question_end, error }),
             Err(key) => return Reply::Later(Ask { query: buf[..len].into(), key: Some(key) }),
         },
@@ -387,9 +389,17 @@ fn before_addresses(
 fn updated(
     plan: &Plan,
     worker: &mut Worker,
+    peer: IpAddr,
     signer: Option<&TsigSigner>,
     is_whole: bool,
 ) -> Result<Updated, Name> {
+    if let Some(failures) = worker.auth_failures.as_ref().filter(|_| signer.is_none() && plan.takes_updates())
+    {
+        failures.record(match is_whole {
+            true => AuthFailure::unsigned_update(peer),
+            false => AuthFailure::malformed_update(peer),
+        });
+    }
     match (worker.updated.take(), signer) {
         (Some(updated), _) => Ok(updated),
         _ if !plan.takes_updates() => Ok(Updated { rcode: rcode::NOTIMP, error: Some(&OTHER_OPCODE) }),

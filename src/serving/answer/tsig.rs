@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use super::asking::{Asking, Beside, Room};
+use super::auth_failures::AuthFailure;
 use super::body::Body;
 use super::ending::end;
 use super::respond::unusual;
@@ -30,7 +31,13 @@ pub(super) fn respond(
     if let Err(Reject::Silently | Reject::With { rcode: rcode::FORMERR, error: None, .. }) = read {
         return unusual(snapshot, worker, now, buf, len, peer, transport, read, None);
     }
-    let mut signer = match tsig::verify(&snapshot.plan.settings.keys, &buf[..len], at, now.unix_s) {
+    let keys = &snapshot.plan.settings.keys;
+    let verified = tsig::verify(keys, &buf[..len], at, now.unix_s);
+    if let (Err(refusal), Some(failures)) = (&verified, &worker.auth_failures) {
+        let parsed = (&worker.question.query, &read);
+        failures.record(AuthFailure::from_refusal(refusal, keys, &buf[..len], parsed, peer, now.unix_s));
+    }
+    let mut signer = match verified {
         Ok(signer) => signer,
         Err(Refusal::Malformed) => {
             let reject = Reject::With {

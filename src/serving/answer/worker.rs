@@ -1,7 +1,9 @@
 //! The state of an answering thread, and the facts that it reports about each answer.
 
+use std::sync::Arc;
 use std::time::Instant;
 
+use super::auth_failures::AuthFailures;
 use super::limit::Limiter;
 use super::transfer::Transfer;
 use super::witness::Witness;
@@ -83,6 +85,8 @@ pub struct Worker {
     pub why: Option<Box<Why>>,
     /// Copies messages to observers; `None` where there can never be any.
     pub witness: Option<Box<Witness>>,
+    /// Collects requests that fail authentication; `None` outside a server.
+    pub auth_failures: Option<Arc<AuthFailures>>,
     /// The result of the current UPDATE, once the cold lane has processed it.
     pub updated: Option<Updated>,
     /// Whether the thread makes the signatures that an answer lacks. Other threads hand such a query to the cold lane.

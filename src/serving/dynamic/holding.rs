@@ -5,8 +5,10 @@
 
 use std::sync::Arc;
 
-use crate::dns::dynamic::write::{SET_OCTETS_MAX, Write, Writer, address};
+use super::screening::screen_record;
+use crate::dns::dynamic::write::{SET_OCTETS_MAX, Write, Writer};
 use crate::dns::wire::rdata::is_same;
+use crate::dns::wire::rdata_rules::is_singleton;
 use crate::dns::zone::compile::DYNAMIC_TTL_S_MAX;
 use crate::dns::zone::record::rtype;
 use crate::serving::plan::dynamic::Dynamic;
@@ -39,17 +41,19 @@ pub enum Unserved {
     Network,
     /// Another writer's records contradict the RRset.
     Contradicted,
+    /// A record is invalid for its type, and would stop transfers to secondaries.
+    Malformed,
 }
 
 impl Unserved {
     /// Why the files keep clients from getting a write; `None`: they do not.
     pub fn by_files(write: &Write, dynamic: Option<&Dynamic>) -> Option<Unserved> {
         let Some(dynamic) = dynamic else { return Some(Unserved::Zone) };
-        let key = write.subject.writer.cluster()?;
-        if dynamic.clusters.iter().all(|cluster| cluster.key != *key) {
+        let key = write.subject.writer.cluster();
+        if key.is_some_and(|key| dynamic.clusters.iter().all(|cluster| cluster.key != *key)) {
             return Some(Unserved::Cluster);
         }
-        write.addresses().any(|address| !dynamic.admits(address)).then_some(Unserved::Network)
+        write.rdatas.iter().find_map(|rdata| screen_record(&write.subject, rdata, dynamic))
     }
 
     /// The reason as a clause.
@@ -59,6 +63,7 @@ impl Unserved {
             Unserved::Cluster => "`[dynamic.from]` lacks the cluster",
             Unserved::Network => "`networks` lacks an address",
             Unserved::Contradicted => "another writer's records contradict it",
+            Unserved::Malformed => "a record is malformed",
         }
     }
 }
@@ -69,18 +74,21 @@ impl Holding {
     pub(super) fn of(written: Vec<Arc<Write>>, below: u32, dynamic: Option<&Dynamic>) -> Holding {
         let served = written.iter().filter_map(|write| match Unserved::by_files(write, dynamic) {
             None => Some(Arc::clone(write)),
-            Some(Unserved::Network) => within(write, dynamic?),
+            Some(Unserved::Network | Unserved::Malformed) => within(write, dynamic?),
             Some(_) => None,
         });
         let (aliases, others): (Vec<_>, Vec<_>) =
             served.partition(|write| write.subject.rtype == rtype::CNAME);
-        let alias = aliases
-            .into_iter()
-            .max_by(|one, other| one.rank().cmp(&other.rank()))
-            .filter(|_| others.is_empty());
+        let alias =
+            aliases.iter().max_by(|one, other| one.rank().cmp(&other.rank())).filter(|_| others.is_empty());
         let (steered, mut plain): (Vec<_>, Vec<_>) = others.into_iter().partition(|write| write.is_steered());
         plain.retain(|write| steered.iter().all(|of| of.subject.rtype != write.subject.rtype));
-        plain.extend(alias);
+        // Identical CNAMEs of several writers are joined like other records.
+        let is_identical = |other: &&Arc<Write>| {
+            let targets = alias.and_then(|alias| alias.rdatas.first()).zip(other.rdatas.first());
+            targets.is_some_and(|(one, other)| is_same(rtype::CNAME, one, other))
+        };
+        plain.extend(aliases.iter().filter(is_identical).cloned());
         let plain =
             plain.chunk_by(|one, other| one.subject.rtype == other.subject.rtype).map(joined).collect();
         Holding { written, plain, steered, below }
@@ -121,12 +129,10 @@ impl Holding {
     }
 }
 
-/// A cluster's RRset without the addresses that `networks` lacks; `None`: none is left.
+/// An RRset without the records that are not served; `None`: none is left.
 fn within(write: &Write, dynamic: &Dynamic) -> Option<Arc<Write>> {
     let mut within = write.clone();
-    within
-        .rdatas
-        .retain(|rdata| address(write.subject.rtype, rdata).is_some_and(|address| dynamic.admits(address)));
+    within.rdatas.retain(|rdata| screen_record(&write.subject, rdata, dynamic).is_none());
     (!within.rdatas.is_empty()).then(|| Arc::new(within))
 }
 
@@ -137,7 +143,8 @@ pub fn octets_in_message(write: &Write) -> usize {
 
 /// The records of all writers of one type, each once, with their least TTL (RFC 2181 §5.2).
 fn joined(writes: &[Arc<Write>]) -> Arc<Write> {
-    if writes.len() == 1 && writes[0].ttl_s <= DYNAMIC_TTL_S_MAX {
+    let has_one_record = is_singleton(writes[0].subject.rtype);
+    if writes.len() == 1 && writes[0].ttl_s <= DYNAMIC_TTL_S_MAX && !has_one_record {
         return Arc::clone(&writes[0]);
     }
     let mut all = Write { ttl_s: DYNAMIC_TTL_S_MAX, rdatas: Vec::new(), ..Write::clone(&writes[0]) };
@@ -151,6 +158,9 @@ fn joined(writes: &[Arc<Write>]) -> Arc<Write> {
                 all.rdatas.push(rdata.clone());
             }
         }
+    }
+    if has_one_record {
+        all.rdatas.truncate(1);
     }
     Arc::new(all)
 }

@@ -3,12 +3,17 @@
 //! ```text
 //! holding   one name: what each writer wrote there, and what everybody else gets
 //! zone      the names of one zone, the addresses of its clusters, its NSEC or NSEC3 chain
+//! parents   the names between the apex and each writer's records; masked: those that a wildcard would otherwise cover
+//! screening stored records that are not served: malformed ones, and addresses outside `networks`
 //! ```
 //!
 //! The maps here are persistent: a copy shares all but the changed paths with its original. So each Snapshot has records that never
 //! change, and a write costs the logarithm of the zone's size.
 
 pub mod holding;
+pub mod masked;
+pub mod parents;
+mod screening;
 pub mod zone;
 
 use std::collections::BTreeMap;

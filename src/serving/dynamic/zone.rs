@@ -8,6 +8,7 @@ use std::sync::Arc;
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use super::holding::Holding;
+use super::parents::ParentNames;
 use crate::dns::dynamic::write::{Write, Writer};
 use crate::dns::wire::lowered::Octets;
 use crate::dns::wire::name::Name;
@@ -38,6 +39,7 @@ pub struct DynamicZone {
     /// The steered names by their addresses.
     alike: RedBlackTreeMapSync<Leads, RedBlackTreeSetSync<Name>>,
     used: BTreeMap<Writer, Used>,
+    parents: ParentNames,
     /// The last names whose records or links changed, by the version that they made.
     touched: RedBlackTreeMapSync<u64, Name>,
     version: u64,
@@ -79,6 +81,7 @@ impl DynamicZone {
             addresses: RedBlackTreeMapSync::new_sync(),
             alike: RedBlackTreeMapSync::new_sync(),
             used: BTreeMap::new(),
+            parents: ParentNames::default(),
             touched: RedBlackTreeMapSync::new_sync(),
             version: 0,
             head: 0,
@@ -113,6 +116,11 @@ impl DynamicZone {
     /// How many names there are, empty non-terminals included.
     pub fn name_count(&self) -> usize {
         self.names.size()
+    }
+
+    /// The names between the apex and the records of each writer.
+    pub fn parents(&self) -> &ParentNames {
+        &self.parents
     }
 
     /// How much each writer has.
@@ -213,6 +221,7 @@ impl DynamicZone {
         for (name, holding) in self.names().filter(|(_, holding)| !holding.written.is_empty()) {
             fresh.put(name, holding.written.clone());
         }
+        fresh.parents = std::mem::take(&mut self.parents);
         let (used, touched) = (std::mem::take(&mut self.used), RedBlackTreeMapSync::new_sync());
         *self = DynamicZone { used, touched, version: self.version + 1, head: self.head, ..fresh };
     }
@@ -229,6 +238,11 @@ impl DynamicZone {
         }
         if !rdatas.is_empty() {
             written.insert(found.unwrap_or_else(|at| at), Arc::clone(write));
+        }
+        if before.is_none() {
+            self.parents.add(subject);
+        } else if rdatas.is_empty() {
+            self.parents.remove(subject);
         }
         let used = self.used.entry(subject.writer.clone()).or_default();
         used.records = used.records + rdatas.len() - before.as_ref().map_or(0, |before| before.rdatas.len());

@@ -64,7 +64,11 @@ pub fn judge(snapshot: &Snapshot, number: u32, signed: SignedUpdate<'_>) -> Resu
         return Err(Rejection::of(limits::OUTSIDE, entry));
     }
     own.hold(&update.prerequisites)?;
-    let is_unsound = |entry: &Entry| entry.class != class::ANY && !is_sound(entry.rtype, &entry.rdata);
+    let is_unsound = |entry: &Entry| {
+        entry.class != class::ANY
+            && !is_sound(entry.rtype, &entry.rdata)
+            && !limits::deletes_stored_record(zone, entry)
+    };
     if let Some(entry) = update.changes.iter().find(|entry| !is_well_formed(entry) || is_unsound(entry)) {
         return Err(Rejection::of(limits::MALFORMED, entry));
     }

@@ -6,7 +6,10 @@ use crate::dns::dynamic::write::{SET_OCTETS_MAX, SET_RECORDS_MAX, Write};
 use crate::dns::wire::edns::{ExtendedError, NOT_AUTHORITATIVE, NOT_SUPPORTED, OTHER, PROHIBITED};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
-use crate::dns::wire::update::Entry;
+use crate::dns::wire::rdata::is_same;
+use crate::dns::wire::rdata_rules::is_singleton;
+use crate::dns::wire::rdata_rules::svcb::{is_service_binding, target_name};
+use crate::dns::wire::update::{Entry, class};
 use crate::dns::zone::record::rtype;
 use crate::places::cluster::{FAMILY_ADDRESSES_MAX, Family};
 use crate::serving::answer::worker::Updated;
@@ -18,8 +21,12 @@ use crate::serving::plan::dynamic::Dynamic;
 const TYPES_MAX: usize = 32;
 /// The most octets of RDATA that one writer has in a zone.
 const WRITER_OCTETS_MAX: usize = 64 << 20;
-/// The most names of a zone, empty non-terminals included.
+/// The most names of a zone, empty non-terminals included. A writer that has less than an equal share of them may still add names.
 const NAMES_MAX: usize = 2_000_000;
+/// The parent names that a writer may have for each record of `max_records`. Ordinary names share most of their parents.
+const PARENTS_PER_RECORD: usize = 2;
+/// The parent names that a writer may have in addition, so that a low `max_records` does not restrict the depth of names.
+const PARENTS_EXTRA: usize = 20_000;
 
 /// Declares answers to an UPDATE, each with its RCODE and its extended error.
 macro_rules! answers {
@@ -36,13 +43,16 @@ answers! {
     MALFORMED = FORMERR, OTHER, "a record is malformed";
     OF_FILES = REFUSED, NOT_SUPPORTED, "UPDATE changes no SOA, NS, DNAME or DNSSEC record";
     NETWORK = REFUSED, PROHIBITED, "an address is outside `networks` of `[dynamic]`";
-    SHARED_ALIAS = REFUSED, PROHIBITED, "another key wrote this name, and a CNAME cannot be steered: it must stand alone";
+    SHARED_ALIAS = REFUSED, PROHIBITED, "another key wrote this name, and a CNAME cannot be steered: it must stand alone, or have the same target";
+    SHARED_BINDING = REFUSED, PROHIBITED, "another key wrote addresses at this name: the target of a cluster's HTTPS or SVCB record must be `.`";
+    SINGLETON = REFUSED, PROHIBITED, "a name has at most one record of this type";
     UNDER_ALIAS = REFUSED, PROHIBITED, "another key wrote a CNAME at this name, which must stand alone";
     STEERED = REFUSED, PROHIBITED, "clusters wrote addresses at this name: ordinary ones cannot stand beside them";
     ORDINARY = REFUSED, PROHIBITED, "an ordinary key wrote addresses at this name: steered ones cannot stand beside them";
     LARGE_SET = REFUSED, PROHIBITED, "an RRset has at most 256 records and 16 KiB, and 32 KiB with those of other keys";
     MANY_TYPES = REFUSED, PROHIBITED, "a name has at most 32 types";
     MANY_RECORDS = REFUSED, PROHIBITED, "this key has as many records as `max_records` of `[dynamic]` allows, or 64 MiB";
+    MANY_PARENTS = REFUSED, PROHIBITED, "the names of this key are nested too deeply: use fewer labels, or raise `max_records` of `[dynamic]`";
     MANY_NAMES = REFUSED, PROHIBITED, "a zone has at most 2,000,000 names";
     MANY_ADDRESSES = REFUSED, PROHIBITED, "the names of a cluster lead to at most 128 addresses of a family";
 }
@@ -77,6 +87,14 @@ pub(super) fn is_writable(rtype: u16) -> bool {
     !of_dnssec && !matches!(rtype, 0 | SOA | NS | DNAME | OPT | 128..=255)
 }
 
+/// Whether an entry deletes a record that the zone has. An earlier release may have accepted a record that counts as malformed now.
+pub(super) fn deletes_stored_record(zone: &DynamicZone, entry: &Entry) -> bool {
+    let has_record =
+        |write: &Arc<Write>| write.subject.rtype == entry.rtype && write.rdatas.contains(&entry.rdata);
+    entry.class == class::NONE
+        && zone.holding(entry.owner.octets()).is_some_and(|holding| holding.written.iter().any(has_record))
+}
+
 /// Checks the zone that would result from the writes of one writer. Writes that only take away always pass, so that a client can clean up
 /// after limits were lowered, or after nameservers that were apart accepted too much.
 pub(super) fn check(zone: &DynamicZone, dynamic: &Dynamic, writes: &[Write]) -> Result<(), Rejection> {
@@ -100,6 +118,10 @@ pub(super) fn check(zone: &DynamicZone, dynamic: &Dynamic, writes: &[Write]) -> 
     }
     let exceeds = |most: usize, count: &dyn Fn(&DynamicZone) -> usize| count(&after) > most.max(count(zone));
     let used = |zone: &DynamicZone| zone.used().get(writer).copied().unwrap_or_default();
+    let parents = |zone: &DynamicZone| zone.parents().count(writer);
+    let parents_max = dynamic.records_max.saturating_mul(PARENTS_PER_RECORD).saturating_add(PARENTS_EXTRA);
+    let share_of_names = NAMES_MAX / (dynamic.clusters.len() + usize::from(!dynamic.keys.is_empty())).max(1);
+    let is_over_share = used(&after).records + parents(&after) > share_of_names;
     let has_many = |family: Family| {
         let of = |zone: &DynamicZone, key| zone.addresses(key).filter(|ip| Family::of(*ip) == family).count();
         writer.cluster().is_some_and(|key| exceeds(FAMILY_ADDRESSES_MAX, &|zone| of(zone, key)))
@@ -107,7 +129,8 @@ pub(super) fn check(zone: &DynamicZone, dynamic: &Dynamic, writes: &[Write]) -> 
     Err(Rejection::from(match () {
         () if exceeds(dynamic.records_max, &|zone| used(zone).records) => MANY_RECORDS,
         () if exceeds(WRITER_OCTETS_MAX, &|zone| used(zone).octets) => MANY_RECORDS,
-        () if exceeds(NAMES_MAX, &DynamicZone::name_count) => MANY_NAMES,
+        () if exceeds(parents_max, &parents) => MANY_PARENTS,
+        () if is_over_share && exceeds(NAMES_MAX, &DynamicZone::name_count) => MANY_NAMES,
         () if Family::ALL.into_iter().any(has_many) => MANY_ADDRESSES,
         () => return Ok(()),
     }))
@@ -123,10 +146,27 @@ fn fault(write: &Write, holding: &Holding, dynamic: &Dynamic) -> Option<Updated>
     };
     let alike = || others().filter(|other| other.subject.rtype == rtype);
     let joined = || alike().map(|other| octets_in_message(other)).sum::<usize>() + octets_in_message(write);
+    let has = |write: &Write, rdata: &[u8]| write.rdatas.iter().any(|known| is_same(rtype, known, rdata));
+    let is_identical = |other: &Arc<Write>| {
+        other.subject.rtype == rtype && other.rdatas.iter().all(|rdata| has(write, rdata))
+    };
+    // Like a CNAME, another target would take the viewers of all writers elsewhere.
+    let redirects = |rdata: &[u8]| {
+        target_name(rdata).is_some_and(|target| target != Name::root() && target != write.subject.owner)
+            && others().any(|other| matches!(other.subject.rtype, rtype::A | rtype::AAAA))
+            && !alike().any(|other| has(other, rdata))
+    };
+    let is_cluster_binding = writer.cluster().is_some() && is_service_binding(rtype);
+    let unserved = Unserved::by_files(write, Some(dynamic));
     Some(match () {
-        () if Unserved::by_files(write, Some(dynamic)).is_some() => NETWORK,
-        () if rtype == rtype::CNAME && others().next().is_some() => SHARED_ALIAS,
-        () if others().any(|other| other.subject.rtype == rtype::CNAME) => UNDER_ALIAS,
+        () if unserved == Some(Unserved::Malformed) => MALFORMED,
+        () if unserved.is_some() => NETWORK,
+        () if rtype == rtype::CNAME && !others().all(is_identical) => SHARED_ALIAS,
+        () if rtype != rtype::CNAME && others().any(|other| other.subject.rtype == rtype::CNAME) => {
+            UNDER_ALIAS
+        }
+        () if is_cluster_binding && write.rdatas.iter().any(|rdata| redirects(rdata)) => SHARED_BINDING,
+        () if is_singleton(rtype) && (write.rdatas.len() > 1 || !alike().all(is_identical)) => SINGLETON,
         () if write.is_steered() && alike().any(|other| !other.is_steered()) => ORDINARY,
         () if !write.is_steered() && alike().any(|other| other.is_steered()) => STEERED,
         () if write.rdatas.len() > SET_RECORDS_MAX || write.octet_count() > SET_OCTETS_MAX => LARGE_SET,

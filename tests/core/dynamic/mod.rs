@@ -1,5 +1,6 @@
 //! Dynamic zones, in a server without sockets and disk.
 
+mod isolation;
 mod laws;
 mod steered;
 mod updates;

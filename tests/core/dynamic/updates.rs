@@ -67,7 +67,7 @@ fn a_refusal_names_its_cause_and_changes_nothing() {
         ),
         (
             "ams",
-            "add lb 60 CNAME elb.example.net.",
+            "add lb 60 CNAME other.example.net.",
             "REFUSED: another key wrote this name, and a CNAME cannot be steered",
         ),
         ("ams", "add lb 60 A 203.0.113.101", "REFUSED: another key wrote a CNAME at this name"),

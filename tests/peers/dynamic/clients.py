@@ -1,5 +1,9 @@
-"""Unmodified clients leave the same zone in steerdns as in BIND: `clients.py nsupdate | octodns PROGRAM | terraform PREFIX | acme`."""
+"""Unmodified clients leave the same zone in steerdns as in BIND, and the manual's Terraform example works.
+
+`clients.py nsupdate | octodns PROGRAM | terraform PREFIX | terraform_example PREFIX | acme`
+"""
 import json
+import shutil
 import socket
 import subprocess
 import sys
@@ -15,9 +19,11 @@ from stage import (
     ZONE,
     Ingress,
     Server,
+    Steerdns,
     free_port,
     run,
     same,
+    scratch,
     side_by_side,
     until,
     watched,
@@ -101,7 +107,7 @@ class Terraform:
         directory = server.directory / f"terraform-{self.key}"
         is_new = not directory.exists()
         directory.mkdir(exist_ok=True)
-        access = {"server": server.address, "port": server.port, "timeout": "60s", "key_name": f"{self.key}.",
+        access = {"server": server.address, "port": server.port, "transport": "tcp", "timeout": "60s", "key_name": f"{self.key}.",
                   "key_algorithm": "hmac-sha256", "key_secret": SECRET}
         resources = {kind: {name: {"zone": ZONE, "name": name, **values} for name, values in named.items()}
                      for kind, named in self.resources.items()}
@@ -145,6 +151,34 @@ def terraform(prefix: str) -> None:
         same(ours.data("app", "A", viewer=SINGAPORE), {FRA}, "viewers after sin has left")
 
 
+def terraform_example(prefix: str) -> None:
+    """Runs the example in docs/dynamic.md, with only the server's address and the key's name replaced."""
+    manual = (Path(__file__).parents[3] / "docs/dynamic.md").read_text()
+    example = manual.split("```hcl\n")[1].split("```")[0]
+    with scratch() as directory:
+        server = Steerdns(directory / "steerdns")
+        for printed, actual in ('"192.0.2.53"', f'"{server.address}"'), ("= 53\n", f"= {server.port}\n"), ('"ci.example.com."', '"ci."'):
+            same(example.count(printed), 1, f"{printed} in the example")
+            example = example.replace(printed, actual)
+        (directory / "main.tf").write_text(example)
+        # OpenTofu looks for `hashicorp/dns` under the name of its own registry.
+        shutil.copytree(Path(prefix) / "plugins/registry.terraform.io", directory / "plugins/registry.opentofu.org")
+
+        def tofu(*words: str) -> None:
+            run(Path(prefix) / "bin/tofu", f"-chdir={directory}", *words, "-no-color", "-input=false",
+                variables={"TF_VAR_tsig_secret": SECRET})
+
+        with watched(server):
+            server.start()
+            tofu("init", f"-plugin-dir={directory / 'plugins'}")
+            server.until_answering()
+            tofu("apply", "-auto-approve")
+            same(server.data("db", "A"), {"192.0.2.10"}, "the record of the example")
+            tofu("plan", "-detailed-exitcode")
+            tofu("destroy", "-auto-approve")
+            same(server.data("db", "A"), set(), "the record after `destroy`")
+
+
 def acme() -> None:
     def certify(server: Server) -> None:
         """Gets certificates for a name and its wildcard from pebble, which asks this server."""
@@ -180,5 +214,6 @@ def acme() -> None:
 
 
 if __name__ == "__main__":
-    SCENARIOS: dict[str, Callable[..., None]] = {"nsupdate": nsupdate, "octodns": octodns, "terraform": terraform, "acme": acme}
+    SCENARIOS: dict[str, Callable[..., None]] = {"nsupdate": nsupdate, "octodns": octodns, "terraform": terraform,
+                                                 "terraform_example": terraform_example, "acme": acme}
     SCENARIOS[sys.argv[1]](*sys.argv[2:])

@@ -98,7 +98,9 @@ def two_clusters(ours: Server, probed: int) -> None:
     sin, fra = Controller(ours, "sin", has_old_format=True), Controller(ours, "fra")
     of_sin: Endpoints = {("app", "A"): (60, {SIN_1}), ("*.apps", "A"): (60, {SIN_1}), ("local", "A"): (60, {SIN_1})}
     of_fra: Endpoints = {("app", "A"): (300, {FRA}), ("*.apps", "A"): (300, {FRA})}
-    same([sin.reconcile(of_sin), fra.reconcile(of_fra), sin.reconcile(of_sin), fra.reconcile(of_fra)], [3, 2, 0, 0], "changes")
+    for endpoints in of_sin, of_fra:
+        endpoints["www", "CNAME"] = (60, {f"app.{ZONE}"})
+    same([sin.reconcile(of_sin), fra.reconcile(of_fra), sin.reconcile(of_sin), fra.reconcile(of_fra)], [4, 3, 0, 0], "changes")
     same([line for line in ours.records("fra") if "owner=sin" in line or SIN_1 in line], [], "records of sin that fra sees")
     same([ours.data("app", "A", key, SINGAPORE) for key in ("sin", "fra", "ci")], [{SIN_1}, {FRA}, set()], "signed queries")
     until_viewers_get("app", SIN_1, FRA)
@@ -109,9 +111,10 @@ def two_clusters(ours: Server, probed: int) -> None:
     same(sin.reconcile(of_sin), 0, "changes of a cluster that is down")
     ingress[SIN_1] = Ingress(SIN_1, probed)
     until_viewers_get("app", SIN_1, FRA)
-    same(fra.reconcile({}), 2, "deletions")
+    same(fra.reconcile({}), 3, "deletions")
+    same(ours.data("www", "CNAME"), {f"app.{ZONE}"}, "the alias that sin still has")
     same(ours.data("app", "A", viewer=GERMANY), {SIN_1}, "app after fra has left")
-    same([sin.reconcile(of_sin), sin.reconcile({})], [0, 3], "changes after fra has left")
+    same([sin.reconcile(of_sin), sin.reconcile({})], [0, 4], "changes after fra has left")
     same(ours.send(question("app", "A")), "NXDOMAIN", "app after both have left")
 
 

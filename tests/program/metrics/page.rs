@@ -82,6 +82,7 @@ fn every_metric_is_explained_with_its_labels_and_nothing_else_is() {
         "steerdns_certificate_expiry_seconds",
         "steerdns_dynamic_records",
         "steerdns_fleet_heard",
+        "steerdns_updates_total",
         "steerdns_way_loss_ratio",
         "steerdns_way_rise_seconds",
     ];

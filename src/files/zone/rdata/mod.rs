@@ -25,6 +25,7 @@ use domain::rdata::ZoneRecordData;
 pub(in crate::files) use self::doubts::{doubt, names};
 pub(in crate::files) use self::types::{a, is_meta};
 pub use self::types::{mnemonic, rtype};
+use crate::dns::wire::rdata_rules::follows_type_rules;
 use crate::files::zone::lexer::{Fault, Token};
 use crate::files::zone::rdata::fields::Fields;
 use crate::files::zone::rdata::types::layout;
@@ -79,7 +80,7 @@ fn generic(rtype: u16, fields: &mut Fields<'_>) -> Result<Box<[u8]>, Fault> {
     if out.len() != len as usize {
         return Err(Fault::new(length, format!("the length says {len}, and {} octets follow", out.len())));
     }
-    if !is_sound(rtype, &out) {
+    if !matches_layout(rtype, &out) {
         let span = marker.unwrap_or(length);
         let fault = Fault::new(span, format!("these octets are no data of {}", a(rtype)));
         return Err(match types::form(rtype) {
@@ -90,8 +91,13 @@ fn generic(rtype: u16, fields: &mut Fields<'_>) -> Result<Box<[u8]>, Fault> {
     Ok(out.into())
 }
 
-/// Whether `wire` is valid RDATA of `rtype`. For an unknown type, all octets are.
+/// Whether `wire` is valid RDATA of `rtype`, which secondaries can parse. Any RDATA of an unassigned or private-use type is valid.
 pub fn is_sound(rtype: u16, wire: &[u8]) -> bool {
+    matches_layout(rtype, wire) && follows_type_rules(rtype, wire)
+}
+
+/// Whether `wire` has the fields of `rtype`, if these are known. Master files require only this.
+fn matches_layout(rtype: u16, wire: &[u8]) -> bool {
     let Some(layout) = layout(rtype) else { return true };
     layout.iter().try_fold(0, |at, (_, field)| field.end(wire, at)) == Some(wire.len())
 }

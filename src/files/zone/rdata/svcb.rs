@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use domain::utils::base64;
 
 use crate::dns::wire::name::wire_len;
+use crate::dns::wire::rdata_rules::svcb::parameters;
 use crate::files::zone::lexer::{Fault, decimal, shown};
 use crate::files::zone::rdata::fields::Fields;
 
@@ -89,11 +90,7 @@ pub(super) fn read(fields: &mut Fields<'_>, out: &mut Vec<u8>) -> Result<(), Fau
 
 /// Whether a valid record leaves a client no protocol: `no-default-alpn` without `alpn` (RFC 9460 §7.1.1).
 pub(super) fn lacks_protocol(rdata: &[u8]) -> bool {
-    let (mut wire, mut keys) = (params(rdata).unwrap_or_default(), Vec::new());
-    while let [k0, k1, l0, l1, rest @ ..] = wire {
-        keys.push(u16::from_be_bytes([*k0, *k1]));
-        wire = rest.get(usize::from(u16::from_be_bytes([*l0, *l1]))..).unwrap_or_default();
-    }
+    let keys: Vec<u16> = parameters(rdata).map(|(key, _)| key).collect();
     keys.contains(&NO_DEFAULT_ALPN) && !keys.contains(&ALPN)
 }
 

@@ -1,0 +1,184 @@
+//! Rules for RDATA that secondaries enforce when they parse a transfer. BIND aborts the whole transfer at the first record that breaks one,
+//! so dynamic zones neither accept nor serve such records.
+//!
+//! `files::zone::rdata` checks the field layout of the types that master files can spell out. This module has the constraints on the values
+//! of those fields, and the layouts of the remaining assigned types. `tests/peers/dynamic/record_types.py` compares both with BIND.
+
+mod naptr;
+pub mod svcb;
+
+use super::name::wire_len;
+
+/// RESINFO (RFC 9606).
+const RESINFO: u16 = 261;
+
+/// Whether uncompressed RDATA follows the rules of its type. Unassigned and private-use types have none (RFC 3597).
+pub fn follows_type_rules(rtype: u16, rdata: &[u8]) -> bool {
+    match (rtype, rdata) {
+        // WKS: the port bitmap has no trailing zero byte.
+        (11, [_, _, _, _, _, ports @ ..]) => ports.len() <= 8192 && ports.last() != Some(&0),
+        // X25 (RFC 1183 §3.1).
+        (19, [_, digits @ ..]) => digits.len() >= 4 && digits.iter().all(u8::is_ascii_digit),
+        // NSAP-PTR.
+        (23, _) => count_names(rdata) == Some(1),
+        // KEY: the flags do not say "no key" (RFC 2535 §3.1.2).
+        (25, [flags, _, _, algorithm, key @ ..]) => flags >> 6 != 3 && is_valid_key(*algorithm, key),
+        (29, [0, sizes_and_position @ ..]) => is_valid_location(sizes_and_position),
+        // EID, NIMLOC, HHIT, BRID.
+        (31 | 32 | 67 | 68, _) => !rdata.is_empty(),
+        // ATMA: format 1 is an E.164 number.
+        (34, [format, address @ ..]) => {
+            !address.is_empty() && (*format != 1 || address.iter().all(u8::is_ascii_digit))
+        }
+        (35, _) => naptr::has_valid_regexp(rdata),
+        (38, [prefix_len @ 0..=128, rest @ ..]) => is_valid_a6(*prefix_len, rest),
+        // SINK.
+        (40, _) => rdata.len() >= 3,
+        (42, _) => are_valid_prefixes(rdata),
+        // SSHFP with SHA-1 or SHA-256.
+        (44, [_, 1, digest @ ..]) => digest.len() == 20,
+        (44, [_, 2, digest @ ..]) => digest.len() == 32,
+        // IPSECKEY: BIND requires a key, although RFC 4025 §2.6 does not.
+        (45, [_, gateway_type, _, rest @ ..]) => {
+            gateway_len(*gateway_type, rest).is_some_and(|len| len < rest.len())
+        }
+        // HIP: host identity tag, public key, rendezvous servers (RFC 8005 §5).
+        (55, [tag_len @ 1..=255, _, high, low, rest @ ..]) => {
+            let key_len = usize::from(u16::from_be_bytes([*high, *low]));
+            key_len > 0 && rest.get(usize::from(*tag_len) + key_len..).and_then(count_names).is_some()
+        }
+        // RKEY: no flags are defined.
+        (57, [0, 0, _, algorithm, key @ ..]) => is_valid_key(*algorithm, key),
+        // TALINK.
+        (58, _) => count_names(rdata) == Some(2),
+        // CSYNC.
+        (62, [_, _, _, _, _, _, bitmap @ ..]) => is_minimal_type_bitmap(bitmap),
+        // ZONEMD with SHA-384, SHA-512 or another algorithm (RFC 8976 §2.2.4).
+        (63, [_, _, _, _, _, 1, digest @ ..]) => digest.len() == 48,
+        (63, [_, _, _, _, _, 2, digest @ ..]) => digest.len() == 64,
+        (63, [_, _, _, _, _, _, digest @ ..]) => digest.len() >= 12,
+        (64 | 65, _) => svcb::is_self_consistent(rdata),
+        // DSYNC: type, scheme, port, target.
+        (66, [_, _, _, _, _, target @ ..]) => count_names(target) == Some(1),
+        // CAA: the tag is not empty (RFC 8659 §4.1).
+        (257, [_, tag_len, ..]) => *tag_len > 0,
+        // DOA: enterprise, type, location, media type, data.
+        (259, _) => rdata.get(9..).and_then(split_string).is_some(),
+        // AMTRELAY: relays of unknown types are opaque (RFC 8777 §4.2.3).
+        (260, [_, relay_type, relay @ ..]) => {
+            relay_type & 0x7f > 3 || gateway_len(relay_type & 0x7f, relay) == Some(relay.len())
+        }
+        // CLA.
+        (263, _) => are_strings(rdata),
+        // IPN.
+        (264, _) => rdata.len() == 8,
+        // TA and DLV, which have the digests of DS.
+        (32768 | 32769, [_, _, _, digest_type, digest @ ..]) => match digest_type {
+            1 => digest.len() == 20,
+            2 | 3 | 5 | 6 => digest.len() == 32,
+            4 => digest.len() == 48,
+            _ => !digest.is_empty(),
+        },
+        // Too short for the patterns above, or with an invalid value in them.
+        (11 | 19 | 25 | 34 | 38 | 45 | 55 | 57 | 62 | 63 | 66 | 257 | 260 | 32768 | 32769, _) => false,
+        _ => true,
+    }
+}
+
+/// Whether an RRset of this type has at most one record. CNAME, SOA and DNAME have their own rules in an UPDATE, and are not included.
+pub fn is_singleton(rtype: u16) -> bool {
+    rtype == RESINFO
+}
+
+/// Splits a character-string from the bytes after it.
+fn split_string(wire: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (len, rest) = wire.split_first()?;
+    rest.split_at_checked(usize::from(*len))
+}
+
+/// Whether `wire` is one or more character-strings.
+fn are_strings(mut wire: &[u8]) -> bool {
+    while let Some((_, rest)) = split_string(wire) {
+        if rest.is_empty() {
+            return true;
+        }
+        wire = rest;
+    }
+    false
+}
+
+/// The number of uncompressed names that make up `wire`; `None` if it has anything else.
+fn count_names(mut wire: &[u8]) -> Option<usize> {
+    let mut count = 0;
+    while !wire.is_empty() {
+        wire = wire.get(wire_len(wire)?..)?;
+        count += 1;
+    }
+    Some(count)
+}
+
+/// The length of the IPSECKEY gateway or AMTRELAY relay at the start of `wire`.
+fn gateway_len(gateway_type: u8, wire: &[u8]) -> Option<usize> {
+    match gateway_type {
+        0 => Some(0),
+        1 => Some(4),
+        2 => Some(16),
+        3 => wire_len(wire),
+        _ => None,
+    }
+}
+
+/// Whether a public key has what its algorithm requires (RFC 4034 appendices A.1.1 and B.1).
+fn is_valid_key(algorithm: u8, key: &[u8]) -> bool {
+    match algorithm {
+        // RSAMD5 takes its key tag from the last three bytes.
+        1 => key.len() >= 3,
+        // PRIVATEDNS: a name, then the key.
+        253 => wire_len(key).is_some_and(|len| len < key.len()),
+        // PRIVATEOID: versions of BIND disagree about its encoding.
+        254 => false,
+        _ => !key.is_empty(),
+    }
+}
+
+/// Whether the fields of a version 0 LOC are in range (RFC 1876 §2).
+fn is_valid_location(fields: &[u8]) -> bool {
+    const MILLISECONDS_PER_DEGREE: u32 = 3_600_000;
+    let is_within = |at: usize, degrees: u32| {
+        let angle = fields.get(at..).and_then(<[u8]>::first_chunk).map(|bytes| u32::from_be_bytes(*bytes));
+        angle.is_some_and(|angle| angle.abs_diff(1 << 31) <= degrees * MILLISECONDS_PER_DEGREE)
+    };
+    // A size of zero has no exponent.
+    fields.iter().take(3).all(|size| *size == 0 || size >> 4 != 0) && is_within(3, 90) && is_within(7, 180)
+}
+
+/// Whether an A6 has an address suffix with zero padding, and a prefix name unless the prefix is empty (RFC 2874 §3.1.1).
+fn is_valid_a6(prefix_len: u8, wire: &[u8]) -> bool {
+    let Some((suffix, name)) = wire.split_at_checked(16 - usize::from(prefix_len / 8)) else { return false };
+    suffix.first().is_none_or(|first| first.leading_zeros() >= u32::from(prefix_len % 8))
+        && count_names(name) == Some(usize::from(prefix_len > 0))
+}
+
+/// Whether the IPv4 and IPv6 prefixes of an APL fit their address family (RFC 3123 §4).
+fn are_valid_prefixes(mut wire: &[u8]) -> bool {
+    while let [high, low, prefix_len, address_len, rest @ ..] = wire {
+        let address_len = address_len & 0x7f;
+        let fits = match u16::from_be_bytes([*high, *low]) {
+            1 => *prefix_len <= 32 && address_len <= 4,
+            2 => *prefix_len <= 128 && address_len <= 16,
+            _ => true,
+        };
+        let Some(rest) = rest.get(usize::from(address_len)..).filter(|_| fits) else { return false };
+        wire = rest;
+    }
+    wire.is_empty()
+}
+
+/// Whether no window of a type bitmap ends with a zero byte (RFC 4034 §4.1.2).
+fn is_minimal_type_bitmap(mut wire: &[u8]) -> bool {
+    while let [_, window @ ..] = wire {
+        let Some(([.., 1..=255], rest)) = split_string(window) else { return false };
+        wire = rest;
+    }
+    true
+}

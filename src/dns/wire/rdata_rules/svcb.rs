@@ -1,0 +1,77 @@
+//! SVCB and HTTPS records in wire format (RFC 9460): where they send clients, and whether their parameters agree with each other.
+
+use std::net::IpAddr;
+
+use crate::dns::wire::name::{Name, wire_len};
+
+const MANDATORY: u16 = 0;
+const ALPN: u16 = 1;
+const NO_DEFAULT_ALPN: u16 = 2;
+const IPV4HINT: u16 = 4;
+const IPV6HINT: u16 = 6;
+const DOHPATH: u16 = 7;
+
+/// Whether a type is SVCB or HTTPS.
+pub fn is_service_binding(rtype: u16) -> bool {
+    matches!(rtype, 64 | 65)
+}
+
+/// The TargetName; the root stands for the record's owner.
+pub fn target_name(rdata: &[u8]) -> Option<Name> {
+    Name::from_wire(rdata.get(2..)?)
+}
+
+/// The addresses in `ipv4hint` and `ipv6hint`.
+pub fn address_hints(rdata: &[u8]) -> impl Iterator<Item = IpAddr> {
+    parameters(rdata).flat_map(|(key, value)| {
+        let of = |wanted| if key == wanted { value } else { &[][..] };
+        let ipv4 = of(IPV4HINT).chunks_exact(4).filter_map(|bytes| <[u8; 4]>::try_from(bytes).ok());
+        let ipv6 = of(IPV6HINT).chunks_exact(16).filter_map(|bytes| <[u8; 16]>::try_from(bytes).ok());
+        ipv4.map(IpAddr::from).chain(ipv6.map(IpAddr::from))
+    })
+}
+
+/// The keys and values of the SvcParams, up to the first one that is cut off.
+pub fn parameters(rdata: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    let mut wire = rdata.get(2..).and_then(|target| target.get(wire_len(target)?..)).unwrap_or_default();
+    std::iter::from_fn(move || {
+        let (&[key_high, key_low, len_high, len_low], rest) = wire.split_first_chunk()?;
+        let (value, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes([len_high, len_low])))?;
+        wire = rest;
+        Some((u16::from_be_bytes([key_high, key_low]), value))
+    })
+}
+
+/// Whether a record has the parameters that its other parameters require (RFC 9460 §2.4.3), and a valid `dohpath`.
+pub(super) fn is_self_consistent(rdata: &[u8]) -> bool {
+    // Keys are in ascending order in a record with a valid layout.
+    let keys: Vec<u16> = parameters(rdata).map(|(key, _)| key).collect();
+    let has = |key: u16| keys.binary_search(&key).is_ok();
+    parameters(rdata).all(|(key, value)| match key {
+        MANDATORY => value.chunks_exact(2).all(|key| has(u16::from_be_bytes([key[0], key[1]]))),
+        NO_DEFAULT_ALPN => has(ALPN),
+        DOHPATH => std::str::from_utf8(value).is_ok_and(is_path_template),
+        _ => true,
+    })
+}
+
+/// Whether `text` is a relative URI template (RFC 9461 §5) whose expressions are lists of plain variables (RFC 6570 level 3).
+fn is_path_template(text: &str) -> bool {
+    let is_literal = |text: &str| {
+        let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+        !text.contains(|c: char| c.is_control() || " \"'<>\\^`|}".contains(c))
+            && text.split('%').skip(1).all(is_escape)
+    };
+    let is_expression = |text: &str| {
+        let mut variables = text.strip_prefix(['+', '#', '.', '/', ';', '?', '&']).unwrap_or(text).split(',');
+        variables.all(|name| {
+            !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+        })
+    };
+    let mut parts = text.split('{');
+    parts.next().is_some_and(|first| first.starts_with('/') && is_literal(first))
+        && parts.all(|part| {
+            part.split_once('}')
+                .is_some_and(|(expression, rest)| is_expression(expression) && is_literal(rest))
+        })
+}

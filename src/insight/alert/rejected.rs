@@ -1,0 +1,113 @@
+//! The alert for keys whose UPDATEs are rejected repeatedly. Clients such as external-dns retry a rejected batch forever, so one bad record
+//! blocks all other changes in it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::condition::{Condition, Identity, Kind, Label, one_line};
+use crate::dns::wire::name::Name;
+
+/// The number of rejections that raises the alert.
+const REJECTIONS_MIN: u64 = 3;
+/// A client has stopped trying after three times its longest pause between rejections, but no sooner than this. external-dns retries every
+/// minute by default.
+const QUIET_MIN: Duration = Duration::from_secs(180);
+/// Rejections that are further apart than this are unrelated.
+const QUIET_MAX: Duration = Duration::from_secs(1800);
+
+/// The sender of an UPDATE. All values come from the configuration, which bounds their number.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct UpdateSource {
+    /// The zone; `none` if it accepts no UPDATEs here.
+    pub zone: Arc<str>,
+    /// The name of the verified TSIG key.
+    pub key: Name,
+    /// The cluster for which the key writes, if any.
+    pub cluster: Option<Arc<str>>,
+}
+
+/// Tracks the rejections of each key in each zone.
+#[derive(Debug, Default)]
+pub struct RejectionMonitor(BTreeMap<UpdateSource, Streak>);
+
+#[derive(Debug)]
+struct Streak {
+    count: u64,
+    /// The time of the first rejection, since 1970.
+    since: Duration,
+    last: Instant,
+    longest_pause: Duration,
+    /// The record and the cause of the last rejection.
+    reason: String,
+    /// The names in the last rejected UPDATE.
+    names: BTreeSet<Name>,
+    /// Whether an accepted UPDATE has ended the streak. The same rejection resumes it.
+    is_resolved: bool,
+    /// Whether the streak was resumed: the client sends several batches, and only some are rejected.
+    is_interleaved: bool,
+}
+
+impl RejectionMonitor {
+    /// Records a rejected UPDATE that would have changed `names`. `now` and `unix` are the same moment.
+    pub fn record_rejected(
+        &mut self,
+        source: UpdateSource,
+        names: BTreeSet<Name>,
+        reason: String,
+        now: Instant,
+        unix: Duration,
+    ) {
+        let pause = |streak: &Streak| now.saturating_duration_since(streak.last);
+        let continues =
+            |streak: &Streak| pause(streak) < QUIET_MAX && (!streak.is_resolved || streak.reason == reason);
+        let earlier = self.0.remove(&source).filter(continues);
+        let earlier = earlier.as_ref();
+        let streak = Streak {
+            count: earlier.map_or(0, |earlier| earlier.count) + 1,
+            since: earlier.map_or(unix, |earlier| earlier.since),
+            last: now,
+            longest_pause: earlier
+                .map_or(Duration::ZERO, |earlier| earlier.longest_pause.max(pause(earlier))),
+            reason,
+            names,
+            is_resolved: false,
+            is_interleaved: earlier.is_some_and(|earlier| earlier.is_resolved || earlier.is_interleaved),
+        };
+        self.0.insert(source, streak);
+    }
+
+    /// Records an accepted UPDATE of `names`. It ends the key's streak, unless it is just another batch of a client that keeps retrying.
+    pub fn record_accepted(&mut self, source: &UpdateSource, names: &BTreeSet<Name>) {
+        if let Some(streak) = self.0.get_mut(source) {
+            streak.is_resolved |= !streak.is_interleaved || !streak.names.is_disjoint(names);
+        }
+    }
+
+    /// A condition for each key that is still being rejected.
+    pub fn conditions(&mut self, now: Instant) -> Vec<Condition> {
+        let quiet = |streak: &Streak| now.saturating_duration_since(streak.last);
+        self.0.retain(|_, streak| quiet(streak) < QUIET_MAX);
+        let active = self.0.iter().filter(|(_, streak)| {
+            streak.count >= REJECTIONS_MIN
+                && !streak.is_resolved
+                && quiet(streak) < QUIET_MIN.max(streak.longest_pause * 3)
+        });
+        active.map(|(source, streak)| condition(source, streak)).collect()
+    }
+}
+
+fn condition(UpdateSource { zone, key, cluster }: &UpdateSource, streak: &Streak) -> Condition {
+    let labels = vec![(Label::Zone, Arc::clone(zone)), (Label::Key, key.to_string().into())];
+    let sender = match cluster {
+        Some(cluster) => format!("cluster {cluster} (key {key})"),
+        None => format!("key {key}"),
+    };
+    Condition {
+        identity: Identity { kind: Kind::UpdatesRejected, labels },
+        summary: one_line(&format!("UPDATEs from {sender} are rejected in zone {zone}: {}", streak.reason)),
+        since: streak.since,
+        place: None,
+        is_inhibited: false,
+    }
+}

@@ -1,0 +1,124 @@
+//! The results of authenticated UPDATEs, for `/metrics` and the alert `UpdatesRejected`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use crate::base::lock::locked;
+use crate::base::metrics::{Exposition, Kind};
+use crate::dns::dynamic::write::Writer;
+use crate::dns::wire::name::Name;
+use crate::dns::wire::query::rcode;
+use crate::dns::wire::update::Update;
+use crate::insight::alert::condition::Condition;
+use crate::insight::alert::rejected::{RejectionMonitor, UpdateSource};
+use crate::serving::plan::Plan;
+
+/// The values of the metric's label `result`, in the order of [`UpdateResult`].
+const RESULT_LABELS: [&str; 4] = ["accepted", "rejected", "prerequisite_failed", "failed"];
+
+#[derive(Clone, Copy)]
+enum UpdateResult {
+    Accepted,
+    Rejected,
+    /// Clients use prerequisites to test for records, so this is not an error.
+    PrerequisiteFailed,
+    /// The server could not apply the UPDATE. The causes have their own alerts.
+    Failed,
+}
+
+/// Who sent an UPDATE, and what it would change.
+#[derive(Debug)]
+pub struct UpdateAttempt {
+    source: UpdateSource,
+    /// The metric's label `by`.
+    writer: Arc<str>,
+    names: BTreeSet<Name>,
+}
+
+impl UpdateAttempt {
+    /// Describes an UPDATE that `key` signed; `update` is `None` if it is malformed.
+    pub fn new(plan: &Plan, update: Option<&Update>, key: &Name) -> UpdateAttempt {
+        let served = update.and_then(|update| plan.served.get(*plan.apexes.get(&update.zone)? as usize));
+        let challenges = || {
+            plan.challenges()
+                .filter(|challenge| served.is_some_and(|zone| challenge.owner.is_within(&zone.origin)))
+        };
+        let served = served.filter(|zone| zone.dynamic.is_some() || challenges().next().is_some());
+        let writer = served.and_then(|zone| zone.dynamic.as_ref()?.writer(key));
+        let source = UpdateSource {
+            zone: served.map_or("none".into(), |zone| zone.origin.to_string().into()),
+            key: key.clone(),
+            cluster: writer.as_ref().and_then(Writer::cluster).cloned(),
+        };
+        let writer = match writer {
+            Some(Writer::Cluster(cluster)) => cluster,
+            Some(_) => "keys".into(),
+            None if challenges().any(|challenge| challenge.keys.contains(key)) => "acme".into(),
+            None => "none".into(),
+        };
+        let names = update.into_iter().flat_map(|update| &update.changes).map(|entry| entry.owner.clone());
+        UpdateAttempt { source, writer, names: names.collect() }
+    }
+}
+
+/// The values of the metric's labels `zone` and `by`.
+type ZoneAndWriter = (Arc<str>, Arc<str>);
+
+/// Counts UPDATEs, and tracks repeated rejections.
+#[derive(Debug, Default)]
+pub struct UpdateStats {
+    counts: Mutex<BTreeMap<ZoneAndWriter, [u64; RESULT_LABELS.len()]>>,
+    rejections: Mutex<RejectionMonitor>,
+}
+
+impl UpdateStats {
+    /// Records an UPDATE that was applied.
+    pub fn record_success(&self, attempt: &UpdateAttempt) {
+        self.count(attempt, UpdateResult::Accepted);
+        locked(&self.rejections).record_accepted(&attempt.source, &attempt.names);
+    }
+
+    /// Records an UPDATE that got an error code. `now` and `unix` are the same moment.
+    pub fn record_error(
+        &self,
+        attempt: UpdateAttempt,
+        code: u16,
+        reason: String,
+        now: Instant,
+        unix: Duration,
+    ) {
+        let result = match code {
+            rcode::NXDOMAIN | rcode::YXDOMAIN | rcode::NXRRSET | rcode::YXRRSET => {
+                UpdateResult::PrerequisiteFailed
+            }
+            rcode::SERVFAIL => UpdateResult::Failed,
+            _ => UpdateResult::Rejected,
+        };
+        self.count(&attempt, result);
+        if let UpdateResult::Rejected = result {
+            locked(&self.rejections).record_rejected(attempt.source, attempt.names, reason, now, unix);
+        }
+    }
+
+    /// A condition for each key whose UPDATEs are rejected repeatedly.
+    pub fn conditions(&self, now: Instant) -> Vec<Condition> {
+        locked(&self.rejections).conditions(now)
+    }
+
+    /// Writes the metric.
+    pub(super) fn write(&self, text: &mut Exposition) {
+        let help = "Authenticated UPDATEs, by zone, writer and result.";
+        let mut family = text.family("steerdns_updates_total", Kind::Counter, help);
+        for ((zone, writer), counts) in locked(&self.counts).iter() {
+            for (result, count) in RESULT_LABELS.into_iter().zip(counts) {
+                family.sample(&[("zone", &**zone), ("by", &**writer), ("result", result)], *count);
+            }
+        }
+    }
+
+    fn count(&self, attempt: &UpdateAttempt, result: UpdateResult) {
+        let labels = (Arc::clone(&attempt.source.zone), Arc::clone(&attempt.writer));
+        locked(&self.counts).entry(labels).or_default()[result as usize] += 1;
+    }
+}

@@ -1,0 +1,49 @@
+//! Finds host names that a wildcard would cover if there were no records below them. Such a name is an empty non-terminal, which no
+//! wildcard matches (RFC 4592 §2.2.2), so it has no address.
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::zone::DynamicZone;
+use crate::dns::wire::name::Name;
+
+/// The masked names of a zone, each with the wildcard that would cover it. The cost is proportional to the number of parent names.
+pub fn masked_names(zone: &DynamicZone) -> BTreeMap<&Name, Name> {
+    let mut known = HashMap::new();
+    // Names such as `_tcp` are not host names (RFC 8552).
+    let is_host = |name: &&Name| {
+        let mut own_labels =
+            name.labels().take(name.label_count().saturating_sub(zone.origin().label_count()));
+        !name.is_wildcard() && !own_labels.any(|label| label.starts_with(b"_"))
+    };
+    let mut masked = BTreeMap::new();
+    for name in zone.parents().all().filter(is_host) {
+        let wildcard = wildcard_parent(zone, name.octets(), &mut known)
+            .and_then(Name::from_wire)
+            .and_then(|parent| parent.below(b"*"));
+        masked.extend(wildcard.map(|wildcard| (name, wildcard)));
+    }
+    masked
+}
+
+/// If `name` is an empty non-terminal, the parent of the nearest wildcard above it, provided that only empty non-terminals lie between.
+/// `known` caches the results, so that each name is visited once.
+fn wildcard_parent<'n>(
+    zone: &DynamicZone,
+    name: &'n [u8],
+    known: &mut HashMap<&'n [u8], Option<&'n [u8]>>,
+) -> Option<&'n [u8]> {
+    let is_empty = zone.holding(name).is_some_and(|holding| holding.exists() && !holding.has_records());
+    if !is_empty || name.len() <= zone.origin().octets().len() {
+        return None;
+    }
+    if let Some(found) = known.get(name) {
+        return *found;
+    }
+    let parent = &name[1 + usize::from(name[0])..];
+    let found = match zone.holding(&[&b"\x01*"[..], parent].concat()).filter(|wildcard| wildcard.exists()) {
+        Some(wildcard) => wildcard.has_records().then_some(parent),
+        None => wildcard_parent(zone, parent, known),
+    };
+    known.insert(name, found);
+    found
+}

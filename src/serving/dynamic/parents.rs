@@ -1,0 +1,56 @@
+//! The names between the apex and the records of each writer. Each costs memory even if it has no records, so writers are charged for them.
+
+use std::collections::BTreeMap;
+
+use rpds::HashTrieMapSync;
+
+use crate::dns::dynamic::write::{Subject, Writer};
+use crate::dns::wire::name::Name;
+
+/// For each writer, the names below the apex that have RRsets of that writer somewhere below them. The value counts the RRsets and the
+/// parent names directly below.
+#[derive(Clone, Debug, Default)]
+pub struct ParentNames(BTreeMap<Writer, HashTrieMapSync<Name, u32>>);
+
+impl ParentNames {
+    /// The number of a writer's parent names.
+    pub fn count(&self, writer: &Writer) -> usize {
+        self.0.get(writer).map_or(0, HashTrieMapSync::size)
+    }
+
+    /// Accounts for a new RRset.
+    pub(super) fn add(&mut self, subject: &Subject) {
+        let names = self.0.entry(subject.writer.clone()).or_insert_with(HashTrieMapSync::new_sync);
+        for name in ancestors(subject) {
+            if let Some(children) = names.get_mut(&name) {
+                *children += 1;
+                return;
+            }
+            names.insert_mut(name, 1);
+        }
+    }
+
+    /// Accounts for a deleted RRset.
+    pub(super) fn remove(&mut self, subject: &Subject) {
+        let Some(names) = self.0.get_mut(&subject.writer) else { return };
+        for name in ancestors(subject) {
+            if let Some(children) = names.get_mut(&name).filter(|children| **children > 1) {
+                *children -= 1;
+                return;
+            }
+            names.remove_mut(&name);
+        }
+    }
+
+    /// The parent names of all writers. A name that several writers have is repeated.
+    pub(super) fn all(&self) -> impl Iterator<Item = &Name> {
+        self.0.values().flat_map(|names| names.keys())
+    }
+}
+
+/// The names between an RRset's owner and the apex, the longest first.
+fn ancestors(subject: &Subject) -> impl Iterator<Item = Name> {
+    let apex_len = subject.zone.octets().len();
+    std::iter::successors(subject.owner.parent(), Name::parent)
+        .take_while(move |name| name.octets().len() > apex_len)
+}
