@@ -23,8 +23,9 @@ const TYPES_MAX: usize = 32;
 const WRITER_OCTETS_MAX: usize = 64 << 20;
 /// The most names of a zone, empty non-terminals included. A writer that has less than an equal share of them may still add names.
 const NAMES_MAX: usize = 2_000_000;
-/// The parent names that a writer may have for each record of `max_records`. Ordinary names share most of their parents.
-const PARENTS_PER_RECORD: usize = 2;
+/// A writer may have one parent name for this many records of `max_records`. Ordinary names share most of their parents, and each parent
+/// takes up to 1 KiB of memory.
+const RECORDS_PER_PARENT: usize = 2;
 /// The parent names that a writer may have in addition, so that a low `max_records` does not restrict the depth of names.
 const PARENTS_EXTRA: usize = 20_000;
 
@@ -119,7 +120,7 @@ pub(super) fn check(zone: &DynamicZone, dynamic: &Dynamic, writes: &[Write]) -> 
     let exceeds = |most: usize, count: &dyn Fn(&DynamicZone) -> usize| count(&after) > most.max(count(zone));
     let used = |zone: &DynamicZone| zone.used().get(writer).copied().unwrap_or_default();
     let parents = |zone: &DynamicZone| zone.parents().count(writer);
-    let parents_max = dynamic.records_max.saturating_mul(PARENTS_PER_RECORD).saturating_add(PARENTS_EXTRA);
+    let parents_max = dynamic.records_max / RECORDS_PER_PARENT + PARENTS_EXTRA;
     let share_of_names = NAMES_MAX / (dynamic.clusters.len() + usize::from(!dynamic.keys.is_empty())).max(1);
     let is_over_share = used(&after).records + parents(&after) > share_of_names;
     let has_many = |family: Family| {

@@ -102,7 +102,7 @@ fn a_cluster_cannot_redirect_the_name_of_another_by_a_target_name() {
 #[test]
 fn deeply_nested_names_are_charged_to_their_writer() {
     let mut files = files();
-    files.put(TOML, &DYNAMIC.replace("[dynamic]\n", "[dynamic]\nmax_records = 300\n"));
+    files.put(TOML, &DYNAMIC.replace("[dynamic]\n", "[dynamic]\nmax_records = 1200\n"));
     let mut zone = Zone::of(&files);
     // Each has 100 parent names, and a writer may have 20,600.
     let deep = |number: usize| format!("{}{number}", "a.".repeat(100));
