@@ -208,6 +208,7 @@ pub(super) fn shown(status: &Value, is_coloured: bool) -> String {
             .to_vec(),
     ];
     let first = servers.first().cloned().unwrap_or_default();
+    let has_other_records = |server: &Value| server["heard"] == true && server["records"] != first["records"];
     for server in servers {
         let heard = match (server["heard"].as_bool(), server["heard_s_ago"].as_u64()) {
             (Some(true), _) => "up".to_owned(),
@@ -215,6 +216,7 @@ pub(super) fn shown(status: &Value, is_coloured: bool) -> String {
             _ => "never heard".into(),
         };
         let changes = match server["lacks"].as_u64() {
+            Some(0) if has_other_records(server) => "other records".to_owned(),
             Some(0) => "all".to_owned(),
             Some(count) => format!("lacks {count}"),
             None => String::new(),
@@ -241,6 +243,9 @@ pub(super) fn shown(status: &Value, is_coloured: bool) -> String {
             "this nameserver hears no other, and goes on with its own view".into()
         }
         (_, 0, 0, []) => format!("all {} nameservers have all changes, and agree", servers.len()),
+        (_, 0, 0, differ) if differ.contains(&"records") => {
+            format!("the {} nameservers differ in {}", servers.len(), differ.join(", "))
+        }
         (_, 0, 0, differ) => format!(
             "all {} nameservers have all changes; they differ in {}",
             servers.len(),

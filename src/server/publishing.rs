@@ -211,7 +211,7 @@ impl Publishing {
                 self.publisher.handle(Event::Written(writes, head), now);
                 after.written = Some(reply);
             }
-            Request::CaughtUp => self.publisher.handle(Event::CatchingUp(false), now),
+            Request::CatchingUp(is_waiting) => self.publisher.handle(Event::CatchingUp(is_waiting), now),
             Request::Drill(command, reply) => {
                 let _ =
                     reply.send(self.drilling.serve(&command, &self.publisher, &self.shared.live.now(), now));

@@ -45,8 +45,8 @@ pub(super) enum Request {
     Council(Arc<Council>),
     /// Put these writes in force, with which the journal has this head. The reply comes once they are.
     Write(Vec<Arc<Write>>, u64, Reply<()>),
-    /// The server has the records of its fleet, or waits for them no longer.
-    CaughtUp,
+    /// The server starts or stops waiting for the records of its fleet.
+    CatchingUp(bool),
     /// Begin, watch or end a drill.
     Drill(DrillCommand, Reply<Value>),
     /// Serve this edition of a zone with serials of its own to its secondaries.

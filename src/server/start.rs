@@ -120,7 +120,8 @@ pub fn start_behind(front: Option<Front>, first: First, loader: &Loader) -> Resu
     stats.located_by(sources, databases);
     stats.unusable(unusable.clone());
     let server = Arc::new(server);
-    let store = Store::open(&server.state, &stats);
+    let fleet_name = server.fleet.as_ref().map(|fleet| &*fleet.value.name);
+    let store = Store::open(&server.state, fleet_name, &stats);
     let (mut publisher, wall_clock) = restored(plan, &locked(&store.journal), &server, &stats);
     let now = Instant::now();
     let (snapshot, news) = publisher.publish(now);
@@ -279,7 +280,7 @@ fn spawn(
     if let Some(settings) = &server.fleet {
         let fetched_every = server.git.as_ref().map_or(Duration::ZERO, |git| git.value.interval);
         control.spawn(fleet::run(shared.clone(), fleet.clone(), settings.value.clone(), fetched_every));
-        control.spawn(catching_up::run(shared.clone(), fleet.clone()));
+        control.spawn(catching_up::run(shared.clone(), fleet.clone(), settings.value.peers.len()));
     }
     let sources = exporting::sources(addresses);
     control.spawn(secondaries::run(Arc::clone(live), Arc::clone(stats), sources, server.fleet.is_some()));

@@ -83,6 +83,7 @@ const DOORS: &[(&str, &[&str])] = &[
     ("prost::", &["dnstap"]),
     ("rtrb::", &["answer"]),
     ("rpds::", &["dynamic"]),
+    ("dson::", &["dns"]),
     ("tracing_subscriber::", &["logs"]),
     ("hmac::", &["courier", "wire", "probe"]),
     ("sha1::", &["dnssec", "probe", "zone"]),

@@ -1,11 +1,32 @@
-//! Records that machines write while the server runs: those of dynamic zones, and the proofs of ACME clients.
+//! Records that machines write while the server runs (dynamic zones and ACME challenges), and their replication.
+//!
+//! The records form an add-wins observed-remove set without tombstones (Bieniusa et al., "An optimized conflict-free replicated set",
+//! 2012), which is replicated by deltas (Almeida, Shoker and Baquero, "Delta state replicated data types", 2018). Each addition has a
+//! unique *dot*, and each server knows the dots that it has seen, its *causal context*. A dot that is in the context but has no record was
+//! deleted. The `dson` crate implements the contexts and the join.
 //!
 //! ```text
-//! write     one writer's RRset after a change; of two writes to one subject, the later one counts
-//! journal   the write that counts for each subject, in the order in which this server took them
-//! line      the writes of one change as a line of JSON, for the disk and for the other nameservers
+//! write      one writer's RRset, as the answering side gets it
+//! dots       sets of dots and their encoding
+//! replica    the identity under which this server issues dots
+//! rrset      the entries of one RRset, and the rules that resolve their conflicts
+//! delta      added entries and deleted dots: the unit of storage and replication
+//! journal    all RRsets and the causal context; applies deltas, and computes what a peer lacks
+//! draft      turns local changes into deltas
+//! line       deltas as JSON lines, and the lines of the legacy format
+//! sync       the protocol between two servers
+//! catch_up   whether a server may deny names and accept updates yet
 //! ```
+//!
+//! *Legacy* refers to releases that replicate whole RRsets, where the last writer wins.
 
+pub mod catch_up;
+pub mod delta;
+pub mod dots;
+pub mod draft;
 pub mod journal;
 pub mod line;
+pub mod replica;
+pub mod rrset;
+pub mod sync;
 pub mod write;

@@ -1,7 +1,5 @@
-//! Writes: the whole RRset that one writer has at a name after a change.
-//!
-//! A write holds the result of a change, not the change. So nameservers that have taken the same writes have the same records, in
-//! whichever order and however often the writes came.
+//! Writes: the whole RRset that one writer has at a name after a change. This is what the answering side gets; servers replicate
+//! [deltas](super::delta).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -99,7 +97,19 @@ impl Write {
         Write { subject, ttl_s: crate::dns::zone::challenge::TTL_S, rdatas, lease, by }
     }
 
-    /// Of two writes to one subject, the one with the greater rank counts.
+    /// The write of an RRset that was deleted.
+    pub fn deletion(subject: Subject, by: &Arc<Authorship>) -> Write {
+        Write { subject, ttl_s: 0, rdatas: Vec::new(), lease: None, by: Arc::clone(by) }
+    }
+
+    /// Converts the lease from the clock of a sender to that of this server, given the time on both in milliseconds since 1970.
+    pub fn convert_lease(&mut self, sender_ms: u64, now_ms: u64) {
+        if let Some(lease) = &mut self.lease {
+            lease.until_ms = lease.until_ms.saturating_add(now_ms).saturating_sub(sender_ms);
+        }
+    }
+
+    /// Orders writes by time. Under legacy rules, the write with the greater rank wins.
     pub fn rank(&self) -> (u64, &str) {
         (self.by.clock, &self.by.server)
     }

@@ -43,6 +43,8 @@ pub struct Facts {
     pub serials: BTreeMap<String, u32>,
     /// A digest of the verdicts in force.
     pub verdicts: String,
+    /// A digest of the dynamic records and ACME challenges; empty in legacy releases.
+    pub records: String,
 }
 
 /// What a server last told of itself. A value that cannot be read counts as none.

@@ -29,6 +29,9 @@ pub struct Life {
     /// The keys of values that the others have of this server, and that it must take back once their subjects are gone.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub told: BTreeSet<String>,
+    /// The members that are known to replicate single records. Any other may still run a legacy release.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub upgraded: BTreeSet<Arc<str>>,
 }
 
 /// Reads what is known of the last life; nothing if there is no file.

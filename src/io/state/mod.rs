@@ -47,7 +47,10 @@ pub use keys::{
 pub use offer::{KeptOffer, OFFER, read_offer, write_offer};
 pub use overrides::{OVERRIDES, read_overrides, write_overrides};
 pub use proofs::{KeptProof, PROOFS, read_proofs};
-pub use records::{KeptRecords, RECORDS, add_records, read_records, write_records};
+pub use records::{
+    KeptRecords, RECORDS, add_records, keep_legacy_records, read_head_limit, read_records, replica_seed,
+    write_head_limit, write_records,
+};
 pub use serials::{SERIALS, read_serials, write_serials};
 pub use trusted::{Trusted, read_trusted, write_trusted};
 pub use verdicts::{FILE, read_verdicts, write_verdicts};

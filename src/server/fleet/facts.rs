@@ -97,15 +97,30 @@ impl Fleet {
             databases: databases.collect(),
             serials: serials.map(|zone| (zone.origin.to_string(), zone.serial)).collect(),
             verdicts: format!("{:016x}", verdicts(&snapshot)),
+            records: format!("{:016x}", self.records_digest()),
         };
         let text = serde_json::to_string(&facts).unwrap_or_default();
         self.update(FACTS, &text, Haste::Usual);
         locked(&self.known).own = facts;
     }
 
+    /// The digest of this server's dynamic records, and those of the reachable servers whose digest is different or unknown.
+    fn differing_records(&self) -> (String, BTreeMap<Arc<str>, String>) {
+        let (direct, own) = (self.peer_digests(), format!("{:016x}", self.records_digest()));
+        let (is_heard, known) = (self.hearing(), locked(&self.known));
+        let digests =
+            known.members.all().filter(|(name, member)| is_heard(name, member)).map(|(name, member)| {
+                let direct = direct.get(name).map(|digest| format!("{digest:016x}"));
+                (Arc::clone(name), direct.unwrap_or_else(|| member.state.facts.records.clone()))
+            });
+        let differing = digests.filter(|(_, digest)| *digest != own).collect();
+        (own, differing)
+    }
+
     /// All servers, this one first, as JSON.
     pub(in crate::server) fn status(&self) -> Value {
         let (links, is_heard) = (self.mesh.links(), self.hearing());
+        let (records, differing) = self.differing_records();
         let (known, now) = (locked(&self.known), Instant::now());
         let row = |name: &str, region: &str, facts: &Facts| {
             let mut json = json!(facts);
@@ -115,11 +130,15 @@ impl Fleet {
         let mut first =
             row(&self.signer.name, self.settings.region.as_deref().unwrap_or_default(), &known.own);
         (first["heard"], first["lacks"], first["clock_ahead_s"]) = (true.into(), 0.into(), 0.0.into());
+        first["records"] = records.clone().into();
         let mut servers = vec![first];
         for (name, member) in known.members.all() {
             let region = member.value(views::REGION).map_or("", |region| region);
             let mut json = row(name, region, &member.state.facts);
             let lacks = known.book.all().filter(|word| !said::has(member, word));
+            if is_heard(name, member) {
+                json["records"] = differing.get(name).unwrap_or(&records).clone().into();
+            }
             json["heard"] = is_heard(name, member).into();
             json["heard_s_ago"] = member.heard.map(|at| now.saturating_duration_since(at).as_secs()).into();
             json["linked"] = links.iter().any(|(linked, _)| linked == name).into();
@@ -130,7 +149,7 @@ impl Fleet {
         json!({
             "server": &*self.signer.name,
             "alone": known.council.voices.is_empty(),
-            "differ": known.differ.keys().collect::<Vec<_>>(),
+            "differ": known.differ.keys().copied().chain((!differing.is_empty()).then_some("records")).collect::<Vec<_>>(),
             "certificate_days_left": locked(&self.credentials).left().as_secs() / 86_400,
             "servers": servers,
         })
@@ -138,6 +157,7 @@ impl Fleet {
 
     /// Writes the metrics of the fleet.
     pub(in crate::server) fn expose(&self, text: &mut Exposition) {
+        let (_, differing) = self.differing_records();
         let (known, now) = (locked(&self.known), Instant::now());
         let up = |member: &Member| u64::from(member.is_heard(now));
         let help = "Whether another nameserver of the fleet is heard.";
@@ -145,11 +165,12 @@ impl Fleet {
         for (name, member) in known.members.all() {
             family.sample(&[("server", name)], up(member));
         }
-        let help = "Whether the nameservers of the fleet serve different files, databases or verdicts.";
+        let help = "Whether the nameservers of the fleet serve different files, databases, verdicts or dynamic records.";
         let mut family = text.family("steerdns_fleet_differs", metrics::Kind::Gauge, help);
         for what in ["files", "databases", "verdicts"] {
             family.sample(&[("what", what)], u64::from(known.differ.contains_key(what)));
         }
+        family.sample(&[("what", "records")], u64::from(!differing.is_empty()));
         let help = "How long the certificate of this nameserver in its fleet still lasts.";
         let left = locked(&self.credentials).left().as_secs();
         text.family("steerdns_fleet_certificate_seconds", metrics::Kind::Gauge, help).sample(&[], left);
@@ -162,6 +183,7 @@ impl Fleet {
 
     /// What is wrong with the fleet.
     pub(in crate::server) fn conditions(&self, unix: Duration) -> Vec<Condition> {
+        let (_, differing) = self.differing_records();
         let (mut known, now) = (locked(&self.known), Instant::now());
         let condition = |kind, label, since: Duration, summary: String| Condition {
             identity: Identity { kind, labels: vec![label] },
@@ -197,6 +219,13 @@ impl Fleet {
                 found.push(condition(Kind::FleetDiffers, (Label::Difference, what.into()), since, summary));
             }
         }
+        if let Some((names, since)) = known.stale_ones(differing, now) {
+            let summary = format!(
+                "the dynamic records of {} differ from those of this nameserver",
+                listed(&names, "and")
+            );
+            found.push(condition(Kind::FleetDiffers, (Label::Difference, "records".into()), since, summary));
+        }
         let left = locked(&self.credentials).left();
         if left + RENEWAL_LATE < RENEWED_BEFORE {
             let days = left.as_secs() / 86_400;
@@ -220,6 +249,24 @@ impl Fleet {
 type Aspect = (&'static str, Duration, fn(&Facts) -> String);
 
 impl Known {
+    /// The servers whose dynamic records have differed for too long without changing, and for how long. A steady flow of updates makes
+    /// digests differ most of the time, which is not a fault.
+    fn stale_ones(
+        &mut self,
+        differing: BTreeMap<Arc<str>, String>,
+        now: Instant,
+    ) -> Option<(Vec<Arc<str>>, Duration)> {
+        self.stale_records.retain(|name, (digest, _)| differing.get(name) == Some(digest));
+        let mut stale = Vec::new();
+        for (name, digest) in differing.into_iter().filter(|(_, digest)| !digest.is_empty()) {
+            let (_, since) = self.stale_records.entry(Arc::clone(&name)).or_insert((digest, now));
+            let age = now.saturating_duration_since(*since);
+            stale.extend((age >= ROLLED_OUT_WITHIN).then_some((name, age)));
+        }
+        let longest = stale.iter().map(|(_, age)| *age).max()?;
+        Some((stale.into_iter().map(|(name, _)| name).collect(), longest))
+    }
+
     /// The aspects in which the servers that are heard differ, for how long they may, and the servers in the minority.
     /// Forgets differences that are over.
     fn odd_ones(

@@ -154,7 +154,7 @@ impl Fleet {
                 };
                 self.shared
                     .scribe
-                    .hear(vec![Write::proof(owner, &rdata.0, lease, Arc::new(by))])
+                    .import(vec![Write::proof(owner, &rdata.0, lease, Arc::new(by))])
                     .await
                     .ok_or(ENDING)?;
                 Ok("in force".into())

@@ -5,7 +5,7 @@
 //! an operator's change, once in force --Word (said)--> gossip --> the others' publishing, disks, audit logs (heard)
 //! facts    what each server serves, for /status, metrics and alerts    once    which server sends an alert
 //! keys     those of signed zones                                       loads   how much of its capacity each node uses
-//! histories   those of the others, fetched for a report                     records what machines wrote, by a stream to each server
+//! histories   those of the others, fetched for a report                     records what machines wrote, by pushes and pulls
 //! ```
 //!
 //! Without `[fleet]` none of this runs. Without credentials it waits
@@ -17,6 +17,7 @@ mod facts;
 mod heard;
 pub(super) mod histories;
 mod keys;
+mod legacy_records;
 mod loads;
 pub(super) mod once;
 mod outside;
@@ -83,7 +84,7 @@ pub(super) struct Fleet {
     /// Signals that values of other servers came, to whoever waits until all of them have an operator's change.
     news: watch::Sender<()>,
     troubles: Arc<Troubles>,
-    streams: records::Streams,
+    replication: records::Replication,
     /// Tells this life of the server from its others.
     life: u64,
     began: Instant,
@@ -111,6 +112,8 @@ struct Known {
     loads: HashMap<(Arc<str>, Arc<str>), (f64, Instant)>,
     /// Since when the servers of the fleet differ in their `files`, `databases` or `verdicts`.
     differ: HashMap<&'static str, Instant>,
+    /// The servers whose dynamic records differ from this one's: the digest of theirs, and since when they have had it.
+    stale_records: HashMap<Arc<str>, (String, Instant)>,
 }
 
 /// Joins the fleet, and stays in it until the server ends.
@@ -226,7 +229,7 @@ async fn live(
         writing_keys: Arc::default(),
         news: watch::channel(()).0,
         troubles: Arc::clone(&joined.troubles),
-        streams: records::Streams::default(),
+        replication: records::Replication::default(),
         life: clock,
         began: Instant::now(),
     });
@@ -234,6 +237,7 @@ async fn live(
     life.members.into_iter().for_each(|(name, its)| {
         locked(&fleet.known).members.expect(&name, Octets::parse(&its).unwrap_or_default())
     });
+    *locked(&fleet.replication.upgraded) = life.upgraded;
     fleet.introduce();
     fleet.recall().await;
     joined.enter(Arc::clone(&fleet));
@@ -257,8 +261,8 @@ async fn live(
                 fleet.vote(&mut own);
                 if pulsed.is_none_or(|at| at.elapsed() >= PULSE_EVERY) {
                     pulsed = Some(Instant::now());
+                    fleet.update_policy();
                     fleet.pulse(&mut own).await;
-                    fleet.streams();
                 }
                 // A pause follows however long that took: a tick that is always due would keep the others' values waiting.
                 tick.reset();
@@ -309,9 +313,13 @@ impl Fleet {
         while let Some(call) = calls.recv().await {
             let fleet = Arc::clone(&self);
             tokio::spawn(async move {
-                let reply = match call.question.strip_prefix(records::QUESTION.as_bytes()) {
-                    Some(writes) => fleet.take_writes(&call.from, writes).await.unwrap_or_default(),
-                    None => fleet.show_history(&call.question).await,
+                let after = |prefix: &str| call.question.strip_prefix(prefix.as_bytes());
+                let reply = if let Some(request) = after(records::REQUEST) {
+                    fleet.serve_sync(&fleet.peer(&call.from), request).await.unwrap_or_default()
+                } else if let Some(request) = after(legacy_records::REQUEST) {
+                    fleet.serve_legacy(&fleet.peer(&call.from), request).await.unwrap_or_default()
+                } else {
+                    fleet.show_history(&call.question).await
                 };
                 fleet.mesh.send(&call.from, call.reply(&reply));
             });
@@ -354,7 +362,7 @@ impl Fleet {
         self.gossip.write(CERTIFICATE, certificate, Haste::Usual);
         let region = self.settings.region.as_deref().unwrap_or_default();
         self.write(views::REGION, region, Haste::Usual);
-        self.write(records::TAKES_RECORDS, "1", Haste::Usual);
+        self.write(records::PROTOCOL_KEY, records::PROTOCOL_VERSION, Haste::Usual);
     }
 
     /// Says that this server lives, and what it serves. Looks after connections and certificates.
@@ -366,8 +374,10 @@ impl Fleet {
             own.renewed = Some(Instant::now());
             self.renew();
         }
-        if own.kept.is_none_or(|at| at.elapsed() >= KEPT_EVERY) {
-            own.kept = Some(Instant::now());
+        // After a restart, the rules for records depend on the members and their releases.
+        let members = (locked(&self.known).members.all().count(), locked(&self.replication.upgraded).clone());
+        if own.kept.is_none_or(|at| at.elapsed() >= KEPT_EVERY) || own.kept_members != members {
+            (own.kept, own.kept_members) = (Some(Instant::now()), members);
             self.keep_life();
         }
         let links = self.mesh.links();
@@ -388,11 +398,12 @@ impl Fleet {
 
     /// Saves in the state directory what the next life of this server must know of its fleet.
     fn keep_life(&self) {
+        let upgraded = locked(&self.replication.upgraded).clone();
         let life = {
             let known = locked(&self.known);
             let members =
                 known.members.all().map(|(name, its)| (Arc::clone(name), its.certificate().text())).collect();
-            state::Life { clock: known.clock, members, told: known.told.keys() }
+            state::Life { clock: known.clock, members, told: known.told.keys(), upgraded }
         };
         self.keep_file(state::LIFE, move |state| state::write_life(state, &life));
     }

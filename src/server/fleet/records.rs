@@ -1,144 +1,214 @@
-//! Brings written records to the fleet's other servers, by a stream of [calls](crate::io::fleet::calls) to each: gossip is made for few
-//! small values, and a zone may have a hundred thousand.
+//! Replicates written records to the fleet's other servers: drives the protocol of [`crate::dns::dynamic::sync`] over
+//! [calls](crate::io::fleet::calls). Gossip is made for few small values, and a zone may have a hundred thousand.
 //!
 //! ```text
-//! question = "records" JSON of Head "\n" lines of writes          reply = JSON of Taken
+//! request = "sync" JSON of SyncRequest "\n" body          reply = JSON of SyncReply "\n" body
 //! ```
 //!
-//! Fresh writes go at once, since a client waits for them. Beside them, a stream sends the journal from where the other server has got to,
-//! so writes also reach servers that were away, or have no link to their author. A server that has started anew gets the whole
-//! journal, unless its digest is the same: so nothing depends on what a disk remembers of the others. So does a server whose digest stays
-//! another one.
+//! Each peer has two tasks: one pushes the changes that clients wait for, the other pulls what this server lacks.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_blocking;
 
+use super::legacy_records::LegacyStream;
 use super::{Fleet, LOOK};
 use crate::base::lock::locked;
-use crate::dns::dynamic::line::{lines, parse};
-use crate::dns::dynamic::write::Write;
+use crate::dns::dynamic::catch_up::PeerProgress;
+use crate::dns::dynamic::draft::MergeRules;
+use crate::dns::dynamic::sync::{
+    DeltaTransfer, PAGE_BYTES, ReceivedTransfer, SyncReply, SyncRequest, SyncSession, TransferProgress,
+};
+use crate::dns::dynamic::write::Authorship;
 use crate::dns::wire::name::Name;
 use crate::io::clock::{ms, since_1970};
+use crate::io::fleet::members::Member;
+use crate::server::writing::scribe::Made;
+use crate::server::writing::store::ReplicationPolicy;
 use crate::serving::update::proofs::is_proof;
 
-/// The first octets of a question with writes.
-pub(super) const QUESTION: &str = "records";
-/// The key of the value by which a server says that it takes such questions.
-pub(super) const TAKES_RECORDS: &str = "records";
-/// The most octets of lines in a question: with its head, it fits into a frame of the mesh.
-const PAGE_MAX: usize = 60 << 10;
-/// The most writes that a stream takes from the journal at a time.
-const WRITES_MAX: usize = 256;
+/// The first bytes of a request.
+pub(super) const REQUEST: &str = "sync";
+/// The gossip key under which a server announces its version of the protocol.
+pub(super) const PROTOCOL_KEY: &str = "records";
+/// This release's version of the protocol.
+pub(super) const PROTOCOL_VERSION: &str = "2";
+/// How the reply of a legacy release to an unknown request begins.
+const UNKNOWN_REQUEST: &[u8] = br#"{"Err""#;
+/// The most changes that share a push.
+const PUSHED_MAX: usize = 256;
 /// How long a client waits for the other servers: a resolver or a CA asks any of them.
 pub(super) const SPREAD_WITHIN: Duration = Duration::from_secs(8);
-/// How often a stream that has nothing to send asks whether the other server has started anew.
-const ASK_EVERY: Duration = Duration::from_secs(1);
-/// How long two journals may differ without a change before one is sent again; twice as long after each attempt, up to the second.
-const MEND_AFTER: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(3600)];
+/// How often a server pulls from each peer while the journal has anything, or there is a dynamic zone.
+const PULL_EVERY: Duration = Duration::from_secs(1);
+/// How often a server pulls otherwise.
+const IDLE_PULL_EVERY: Duration = Duration::from_secs(5);
+/// How long the transfers of a peer without a link are kept.
+const TRANSFERS_KEPT: Duration = Duration::from_secs(120);
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
-struct Head {
-    /// The sender's clock, in milliseconds since 1970, by which its proofs expire.
-    now_ms: u64,
-    /// The digest of the sender's journal.
-    digest: u64,
-    /// The life of the receiver in which it has got all of the sender's journal, if it has.
-    whole_in: Option<u64>,
-}
+/// A change that a client waits for, and where to report whether the peer's disk has it.
+type Unconfirmed = (Made, oneshot::Sender<bool>);
 
-/// The reply to writes.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-struct Taken {
-    /// Another number after each start of the server.
-    life: u64,
-    /// The digest of the server's journal.
-    digest: u64,
-    /// Whether the writes are on the server's disk. They are in force in any case.
-    is_kept: bool,
-}
-
-/// Writes that a client waits for, and where to tell whether the other server's disk has them. Dropped if the server runs an
-/// earlier release.
-type Fresh = (Vec<Arc<Write>>, oneshot::Sender<bool>);
-
-/// The streams of records between this server and the others.
+/// The state of replication with the other servers.
 #[derive(Default)]
-pub(super) struct Streams {
-    /// Those to the others, by name.
-    outgoing: Mutex<HashMap<Arc<str>, mpsc::UnboundedSender<Fresh>>>,
-    /// The servers that have had no record that this one lacks, at some time since its start.
-    caught_up: Mutex<HashSet<Arc<str>>>,
+pub(super) struct Replication {
+    peers: Mutex<HashMap<Arc<str>, Arc<Peer>>>,
+    /// The members that were last known to run the current protocol.
+    pub(super) upgraded: Mutex<BTreeSet<Arc<str>>>,
 }
 
-/// How much of this server's journal another server has.
-#[derive(Debug, Default)]
-struct Progress {
-    /// The other server's life; `None`: it has not replied yet.
-    life: Option<u64>,
-    /// The number of the last write that it has in that life.
-    number: u64,
-    /// The two digests while they differ although all is sent, and since when.
-    apart: Option<([u64; 2], Instant)>,
-    /// How often the journal was sent again since the digests were last the same.
-    attempts: u32,
+/// Another server that has had a link to this one.
+pub(super) struct Peer {
+    pub(super) name: Arc<str>,
+    pushes: mpsc::UnboundedSender<Unconfirmed>,
+    state: Mutex<PeerState>,
 }
 
-impl Progress {
-    /// Takes the reply to the writes up to the number `sent`, of a journal with this head and digest.
-    fn note(&mut self, taken: &Taken, sent: Option<u64>, (head, digest): (u64, u64), now: Instant) {
-        let is_anew = self.life.replace(taken.life) != Some(taken.life);
-        let digests = [digest, taken.digest];
-        let since = self.apart.take().filter(|(last, _)| *last == digests).map_or(now, |(_, since)| since);
-        let patience = MEND_AFTER[0].saturating_mul(1 << self.attempts.min(16)).min(MEND_AFTER[1]);
-        match sent {
-            _ if taken.digest == digest => (self.number, self.attempts) = (head, 0),
-            _ if is_anew => self.number = 0,
-            Some(sent) => self.number = sent,
-            None if now >= since + patience => (self.number, self.attempts) = (0, self.attempts + 1),
-            None => self.apart = Some((digests, since)),
-        }
+struct PeerState {
+    session: SyncSession,
+    /// The rules of the peer's release; `None` until it has replied on the current link.
+    rules: Option<MergeRules>,
+    /// The last digest of the peer's journal on the current link, by its rules.
+    digest: Option<u64>,
+    /// Whether this server has all records of a legacy peer.
+    has_legacy_records: bool,
+    /// When the peer last sent records, or was last seen without a link.
+    progressed: Instant,
+}
+
+impl Peer {
+    /// Notes that the peer is sending records.
+    pub(super) fn note_progress(&self) {
+        locked(&self.state).progressed = Instant::now();
+    }
+
+    /// Notes a message in the legacy protocol.
+    pub(super) fn note_legacy(&self, digest: u64, has_all_records: bool) {
+        let mut state = locked(&self.state);
+        (state.rules, state.digest) = (Some(MergeRules::Legacy), Some(digest));
+        state.has_legacy_records |= has_all_records;
+    }
+
+    fn note_digest(&self, digest: u64) {
+        let mut state = locked(&self.state);
+        (state.rules, state.digest) = (Some(MergeRules::ObservedRemove), Some(digest));
+    }
+
+    fn is_legacy(&self) -> bool {
+        locked(&self.state).rules == Some(MergeRules::Legacy)
+    }
+
+    fn interrupt(&self) {
+        let mut state = locked(&self.state);
+        state.session.interrupt();
+        (state.rules, state.digest, state.has_legacy_records) = (None, None, false);
     }
 }
 
 impl Fleet {
-    /// The streams to all linked servers; starts those that are missing.
-    pub(super) fn streams(self: &Arc<Fleet>) -> Vec<(Arc<str>, mpsc::UnboundedSender<Fresh>)> {
-        let mut streams = locked(&self.streams.outgoing);
-        let of = |(name, _): (Arc<str>, _)| {
-            let stream = streams.entry(Arc::clone(&name)).or_insert_with(|| {
-                let (stream, fresh) = mpsc::unbounded_channel();
-                tokio::spawn(Arc::clone(self).stream(Arc::clone(&name), fresh));
-                stream
+    /// The peer with this name. Its tasks start on first use, and run until the server ends.
+    pub(super) fn peer(self: &Arc<Fleet>, name: &Arc<str>) -> Arc<Peer> {
+        let mut peers = locked(&self.replication.peers);
+        Arc::clone(peers.entry(Arc::clone(name)).or_insert_with(|| {
+            let (pushes, unconfirmed) = mpsc::unbounded_channel();
+            let state = Mutex::new(PeerState {
+                session: SyncSession::new(PAGE_BYTES),
+                rules: None,
+                digest: None,
+                has_legacy_records: false,
+                progressed: Instant::now(),
             });
-            (name, stream.clone())
-        };
-        self.mesh.links().into_iter().map(of).collect()
+            let peer = Arc::new(Peer { name: Arc::clone(name), pushes, state });
+            tokio::spawn(Arc::clone(self).push_changes(Arc::clone(&peer), unconfirmed));
+            tokio::spawn(Arc::clone(self).pull_changes(Arc::clone(&peer)));
+            peer
+        }))
     }
 
-    /// Brings writes to the other servers. Returns those that are reached, and lack them after all.
-    pub(in crate::server) async fn spread_writes(
-        self: &Arc<Fleet>,
-        writes: &[Arc<Write>],
-        who: &str,
-    ) -> Vec<Arc<str>> {
-        if writes.is_empty() {
+    /// The peers that have a link now.
+    pub(super) fn linked_peers(self: &Arc<Fleet>) -> Vec<Arc<Peer>> {
+        self.mesh.links().iter().map(|(name, _)| self.peer(name)).collect()
+    }
+
+    /// How far replication is from each server that is linked or known.
+    pub(in crate::server) fn progress(self: &Arc<Fleet>) -> Vec<PeerProgress> {
+        let linked = self.linked_peers();
+        let of_linked = |peer: &Arc<Peer>| {
+            let state = locked(&peer.state);
+            PeerProgress {
+                is_linked: true,
+                is_synced: state.session.is_synced() || state.has_legacy_records,
+                is_behind: state.session.is_behind(),
+                idle: state.progressed.elapsed(),
+            }
+        };
+        let is_unlinked = |name: &Arc<str>| linked.iter().all(|peer| peer.name != *name);
+        let unlinked = locked(&self.known).members.all().filter(|(name, _)| is_unlinked(name)).count();
+        linked.iter().map(of_linked).chain(std::iter::repeat_n(PeerProgress::default(), unlinked)).collect()
+    }
+
+    /// Sets the rules for local changes: legacy ones as long as any server of the fleet may need them, even one that is down.
+    pub(in crate::server) fn update_policy(self: &Arc<Fleet>) {
+        let announced = |(name, member): (&Arc<str>, &Member)| {
+            (Arc::clone(name), member.value(PROTOCOL_KEY).map(|version| &**version != "1"))
+        };
+        let mut servers: HashMap<Arc<str>, Option<bool>> =
+            locked(&self.known).members.all().map(announced).collect();
+        for peer in self.linked_peers() {
+            if let Some(rules) = locked(&peer.state).rules {
+                servers.insert(Arc::clone(&peer.name), Some(rules == MergeRules::ObservedRemove));
+            }
+        }
+        let progress = self.progress();
+        let has_all_dots = !progress.is_empty() && progress.iter().all(|peer| peer.is_synced);
+        let mut last = locked(&self.replication.upgraded);
+        let upgraded =
+            servers.iter().filter(|(name, is_upgraded)| is_upgraded.unwrap_or_else(|| last.contains(*name)));
+        let upgraded: BTreeSet<Arc<str>> = upgraded.map(|(name, _)| Arc::clone(name)).collect();
+        let rules =
+            if upgraded.len() == servers.len() { MergeRules::ObservedRemove } else { MergeRules::Legacy };
+        *last = upgraded;
+        *locked(&self.shared.scribe.policy) = ReplicationPolicy { rules, has_all_dots };
+    }
+
+    /// The digest of this server's records.
+    pub(super) fn records_digest(&self) -> u64 {
+        locked(&self.shared.scribe.journal).digest()
+    }
+
+    /// The digests of the linked peers' records, comparable to [`Fleet::records_digest`]. They are more recent than those from gossip.
+    pub(super) fn peer_digests(&self) -> HashMap<Arc<str>, u64> {
+        let peers: Vec<Arc<Peer>> = locked(&self.replication.peers).values().cloned().collect();
+        let comparable = |peer: &Arc<Peer>| {
+            let (is_legacy, digest) = (peer.is_legacy(), locked(&peer.state).digest?);
+            let mut journal = locked(&self.shared.scribe.journal);
+            let is_same = is_legacy && digest == journal.legacy_digest();
+            Some((Arc::clone(&peer.name), if is_same { journal.digest() } else { digest }))
+        };
+        peers.iter().filter_map(comparable).collect()
+    }
+
+    /// Sends a change to the other servers. Returns those that are reachable but did not confirm it.
+    pub(in crate::server) async fn replicate(self: &Arc<Fleet>, made: &Made, who: &str) -> Vec<Arc<str>> {
+        if made.delta.is_empty() {
             return Vec::new();
         }
-        let (end, streams) = (Instant::now() + SPREAD_WITHIN, self.streams());
-        let send = |(name, stream): &(Arc<str>, mpsc::UnboundedSender<Fresh>)| {
+        let (end, peers) = (Instant::now() + SPREAD_WITHIN, self.linked_peers());
+        let send = |peer: &Arc<Peer>| {
             let (reply, is_kept) = oneshot::channel();
-            let _ = stream.send((writes.to_vec(), reply));
-            (Arc::clone(name), is_kept)
+            let _ = peer.pushes.send((made.clone(), reply));
+            (Arc::clone(&peer.name), is_kept)
         };
-        let awaited: Vec<_> = streams.iter().map(send).collect();
+        let awaited: Vec<_> = peers.iter().map(send).collect();
         let proven: BTreeSet<&Name> =
-            writes.iter().filter(|write| is_proof(write)).map(|write| &write.subject.owner).collect();
+            made.writes.iter().filter(|write| is_proof(write)).map(|write| &write.subject.owner).collect();
         let mut lacking = Vec::new();
-        if !proven.is_empty() && self.needs_words(&streams) {
+        if !proven.is_empty() && self.needs_words(&peers) {
             lacking = self.turn().await.proven(&proven, who).await;
         }
         for (name, mut is_kept) in awaited {
@@ -162,132 +232,185 @@ impl Fleet {
         locked(&self.known).members.member(name).is_none_or(|member| is_heard(name, member))
     }
 
-    /// Whether proofs must go by gossip, too: a server runs a release without streams, or is heard only through others.
-    fn needs_words<T>(&self, streams: &[(Arc<str>, T)]) -> bool {
+    /// Whether proofs must go by gossip, too: a server runs a release without a journal, or is heard only through others.
+    fn needs_words(&self, peers: &[Arc<Peer>]) -> bool {
         let (is_heard, known) = (self.hearing(), locked(&self.known));
         known.members.all().any(|(name, member)| {
-            member.value(TAKES_RECORDS).is_none()
-                || is_heard(name, member) && streams.iter().all(|(linked, _)| linked != name)
+            member.value(PROTOCOL_KEY).is_none()
+                || is_heard(name, member) && peers.iter().all(|peer| peer.name != *name)
         })
     }
 
-    /// Whether this server has got the records of all servers that it is linked to, and of at least one.
-    pub(in crate::server) fn has_caught_up(self: &Arc<Fleet>) -> bool {
-        let (linked, caught_up) = (self.streams(), locked(&self.streams.caught_up));
-        !linked.is_empty() && linked.iter().all(|(name, _)| caught_up.contains(name))
-    }
-
-    /// Sends writes to one server, until this one ends.
-    async fn stream(self: Arc<Fleet>, to: Arc<str>, mut waiting: mpsc::UnboundedReceiver<Fresh>) {
-        let (mut progress, mut fresh) = (Progress::default(), Vec::<Fresh>::new());
-        let (mut pause, mut is_behind, mut whole_in) = (Duration::ZERO, false, None);
+    /// Pushes changes to a peer for as long as their clients wait. A legacy peer also gets the journal this way.
+    async fn push_changes(
+        self: Arc<Fleet>,
+        peer: Arc<Peer>,
+        mut waiting: mpsc::UnboundedReceiver<Unconfirmed>,
+    ) {
+        let (mut changes, mut legacy, mut pause) = (Vec::<Unconfirmed>::new(), LegacyStream::default(), LOOK);
         loop {
-            let _ = tokio::time::timeout(pause, waiting.recv_many(&mut fresh, WRITES_MAX)).await;
-            let (head, digest, page) = {
-                let journal = locked(&self.shared.scribe.journal);
-                let page = if is_behind { whole_changes(journal.since(progress.number)) } else { Vec::new() };
-                (journal.head(), journal.digest(), page)
+            let _ = tokio::time::timeout(pause, waiting.recv_many(&mut changes, PUSHED_MAX)).await;
+            let is_kept = if peer.is_legacy() {
+                let writes = changes.iter().flat_map(|(made, _)| &made.writes).cloned().collect();
+                self.send_legacy(&peer, &mut legacy, writes).await
+            } else if changes.is_empty() {
+                Some(true)
+            } else {
+                self.push(&peer, &changes).await
             };
-            let mut writes: Vec<Arc<Write>> = page.iter().map(|(_, write)| Arc::clone(write)).collect();
-            writes.extend(fresh.iter().flat_map(|(writes, _)| writes).cloned());
-            let is_silent = head == 0 && !self.shared.live.now().plan.has_dynamic_zone();
-            let question = Head { now_ms: 0, digest, whole_in };
-            let taken = if is_silent { None } else { self.send_writes(&to, question, &writes).await };
-            let Some(taken) = taken else {
+            if let Some(is_kept) = is_kept {
+                changes.drain(..).for_each(|(_, reply)| _ = reply.send(is_kept));
+            } else {
                 // A link that is replaced fails its calls. A client that still waits must not take that for a confirmation.
-                let is_earlier = locked(&self.known)
+                let has_no_journal = locked(&self.known)
                     .members
-                    .member(&to)
-                    .is_some_and(|member| member.value(TAKES_RECORDS).is_none());
-                fresh.retain(|(_, reply)| !is_earlier && !reply.is_closed());
-                (pause, is_behind) = (if fresh.is_empty() { ASK_EVERY } else { LOOK }, false);
-                continue;
+                    .member(&peer.name)
+                    .is_some_and(|member| member.value(PROTOCOL_KEY).is_none());
+                let is_pointless = has_no_journal && locked(&peer.state).digest.is_none();
+                changes.retain(|(_, reply)| !is_pointless && !reply.is_closed());
+            }
+            pause = match (std::mem::take(&mut legacy.has_more), changes.is_empty()) {
+                (true, _) => Duration::ZERO,
+                (false, true) => PULL_EVERY,
+                (false, false) => LOOK,
             };
-            fresh.drain(..).for_each(|(_, reply)| _ = reply.send(taken.is_kept));
-            if taken.digest == digest {
-                locked(&self.streams.caught_up).insert(Arc::clone(&to));
-            }
-            progress.note(&taken, page.last().map(|(last, _)| *last), (head, digest), Instant::now());
-            let next =
-                locked(&self.shared.scribe.journal).since(progress.number).next().map(|(next, _)| next);
-            is_behind = next.is_some_and(|next| next <= head);
-            let was_whole = whole_in == progress.life;
-            whole_in = if is_behind { whole_in } else { progress.life };
-            pause = if is_behind || !was_whole { Duration::ZERO } else { ASK_EVERY };
         }
     }
 
-    /// Sends writes to a server in as few questions as they need, and returns its last reply. `None`: it cannot be reached, or runs an
-    /// earlier release.
-    async fn send_writes(&self, to: &str, head: Head, writes: &[Arc<Write>]) -> Option<Taken> {
-        let mut pages = vec![String::new()];
-        for (_, line) in lines(writes, PAGE_MAX) {
-            match pages.last_mut() {
-                Some(page) if page.len() + line.len() <= PAGE_MAX => *page += &line,
-                _ => pages.push(line),
+    /// Returns whether the peer's disk has the changes; `None` if the push failed.
+    async fn push(&self, peer: &Peer, changes: &[Unconfirmed]) -> Option<bool> {
+        let deltas = changes.iter().map(|(made, _)| &*made.delta);
+        let transfer = DeltaTransfer::new(deltas, self.records_digest(), ms(since_1970()));
+        for (page, body) in transfer.pages(PAGE_BYTES) {
+            match self.call(peer, &SyncRequest::Push(page), body).await?.0 {
+                SyncReply::Continue => {}
+                SyncReply::Stored { is_durable, digest } => {
+                    peer.note_digest(digest);
+                    return Some(is_durable);
+                }
+                SyncReply::Page(_) | SyncReply::Restart => break,
             }
         }
-        let mut last: Option<Taken> = None;
-        for page in pages {
-            let head = serde_json::to_string(&Head { now_ms: ms(since_1970()), ..head }).ok()?;
-            let reply = self.mesh.call(to, format!("{QUESTION}{head}\n{page}").as_bytes()).await.ok()?;
-            let taken: Taken = serde_json::from_slice(&reply).ok()?;
-            last = Some(Taken { is_kept: taken.is_kept && last.is_none_or(|last| last.is_kept), ..taken });
-        }
-        last
+        None
     }
 
-    /// Takes the writes of a question, and returns the reply; `None`: the question is malformed, or this server is ending.
-    pub(super) async fn take_writes(&self, from: &Arc<str>, question: &[u8]) -> Option<Vec<u8>> {
-        let mut lines = question.split_inclusive(|octet| *octet == b'\n');
-        let Head { now_ms, digest: theirs, whole_in } = serde_json::from_slice(lines.next()?).ok()?;
-        let mut writes: Vec<Write> = lines.filter_map(parse).flatten().collect();
-        for lease in writes.iter_mut().filter_map(|write| write.lease.as_mut()) {
-            lease.until_ms = lease.until_ms.saturating_add(ms(since_1970())).saturating_sub(now_ms);
+    /// Pulls from a peer regularly. This also detects when a legacy peer is upgraded.
+    async fn pull_changes(self: Arc<Fleet>, peer: Arc<Peer>) {
+        let (mut due, mut linked) = (Instant::now(), Instant::now());
+        loop {
+            if self.mesh.links().iter().all(|(name, _)| *name != peer.name) {
+                peer.interrupt();
+                peer.note_progress();
+                if linked.elapsed() >= TRANSFERS_KEPT {
+                    locked(&peer.state).session = SyncSession::new(PAGE_BYTES);
+                }
+                due = Instant::now();
+            } else if Instant::now() >= due {
+                let pause = self.pull(&peer).await.unwrap_or(PULL_EVERY);
+                (due, linked) = (Instant::now() + pause, Instant::now());
+                continue;
+            }
+            tokio::time::sleep(LOOK).await;
         }
-        let scribe = &self.shared.scribe;
-        let mut is_kept = true;
-        if !writes.is_empty() {
-            let made = scribe.hear(writes).await?;
-            is_kept = made.is_kept;
-            tokio::spawn(scribe.clone().tell_heard(made.changed));
+    }
+
+    /// Makes one request of a pull. Returns the pause before the next one; `None` if it failed.
+    async fn pull(&self, peer: &Peer) -> Option<Duration> {
+        let request = {
+            let journal = locked(&self.shared.scribe.journal);
+            locked(&peer.state).session.pull(&journal)
+        };
+        let (reply, body) = self.call(peer, &request, &[]).await?;
+        if let SyncReply::Page(page) = reply {
+            peer.note_digest(page.digest);
+            peer.note_progress();
         }
-        let digest = locked(&scribe.journal).digest();
-        if theirs == digest || whole_in == Some(self.life) {
-            locked(&self.streams.caught_up).insert(Arc::clone(from));
+        let progress = locked(&peer.state).session.receive_pulled(reply, &body);
+        let received = match progress {
+            TransferProgress::Incomplete => return Some(Duration::ZERO),
+            TransferProgress::Failed => return Some(LOOK),
+            TransferProgress::Complete(received) => received,
+        };
+        let has_changes = !received.is_empty() && !self.apply_transfer(received).await?.writes.is_empty();
+        let is_idle = !self.shared.live.now().plan.has_dynamic_zone()
+            && locked(&self.shared.scribe.journal).count() == 0;
+        let mut state = locked(&peer.state);
+        state.session.finish_pull();
+        Some(match (state.session.is_synced(), has_changes, is_idle) {
+            (false, ..) => Duration::ZERO,
+            // The next pull shows the peer that both agree now.
+            (true, true, _) => 2 * LOOK,
+            (true, false, false) => PULL_EVERY,
+            (true, false, true) => IDLE_PULL_EVERY,
+        })
+    }
+
+    /// Sends a request; `None` if the peer is unreachable or runs a legacy release.
+    async fn call(&self, peer: &Peer, request: &SyncRequest, body: &[u8]) -> Option<(SyncReply, Vec<u8>)> {
+        match self.mesh.call(&peer.name, &encode(REQUEST, request, body)).await {
+            Ok(reply) if reply.starts_with(UNKNOWN_REQUEST) => {
+                locked(&peer.state).rules = Some(MergeRules::Legacy)
+            }
+            Ok(reply) => return decode(&reply).map(|(reply, body)| (reply, body.to_vec())),
+            Err(_) => peer.interrupt(),
         }
-        serde_json::to_vec(&Taken { life: self.life, digest, is_kept }).ok()
+        None
+    }
+
+    /// The reply to a peer's request; `None` if that is malformed, or this server is shutting down.
+    pub(super) async fn serve_sync(&self, peer: &Peer, request: &[u8]) -> Option<Vec<u8>> {
+        let (request, body) = decode(request)?;
+        let (reply, body) = match request {
+            SyncRequest::Pull { context, digest } => {
+                peer.note_digest(digest);
+                let (context, journal) = (context.decode()?, Arc::clone(&self.shared.scribe.journal));
+                let by = Arc::new(Authorship {
+                    server: self.name(),
+                    who: "replication".into(),
+                    ..Authorship::default()
+                });
+                let transfer = spawn_blocking(move || {
+                    let journal = locked(&journal);
+                    let (mut delta, own_digest) = (journal.delta_for(&context, digest), journal.digest());
+                    drop(journal);
+                    delta.by = by;
+                    DeltaTransfer::new([&delta], own_digest, ms(since_1970()))
+                });
+                let transfer = transfer.await.ok()?;
+                locked(&peer.state).session.offer(transfer)
+            }
+            SyncRequest::Fetch { transfer, offset } => locked(&peer.state).session.fetch(transfer, offset),
+            SyncRequest::Push(page) => {
+                peer.note_digest(page.digest);
+                let progress = locked(&peer.state).session.receive_pushed(page, body);
+                let reply = match progress {
+                    TransferProgress::Incomplete => SyncReply::Continue,
+                    TransferProgress::Failed => SyncReply::Restart,
+                    TransferProgress::Complete(received) => {
+                        let is_durable = self.apply_transfer(received).await?.is_kept;
+                        SyncReply::Stored { is_durable, digest: self.records_digest() }
+                    }
+                };
+                (reply, Vec::new())
+            }
+        };
+        Some(encode("", &reply, &body))
+    }
+
+    /// Applies a transfer, and logs its changes.
+    async fn apply_transfer(&self, received: ReceivedTransfer) -> Option<Made> {
+        let deltas = spawn_blocking(move || received.decode(ms(since_1970()))).await.ok()??;
+        let mut made = self.shared.scribe.apply(deltas).await?;
+        tokio::spawn(self.shared.scribe.clone().tell_heard(std::mem::take(&mut made.changed)));
+        Some(made)
     }
 }
 
-/// The first writes of the journal's rest, up to the end of a change, so that the other server takes each change at once.
-fn whole_changes<'j>(rest: impl Iterator<Item = (u64, &'j Arc<Write>)>) -> Vec<(u64, Arc<Write>)> {
-    let mut page: Vec<(u64, Arc<Write>)> = Vec::new();
-    for (number, write) in rest {
-        if page.len() >= WRITES_MAX && page.last().is_some_and(|(_, last)| last.by != write.by) {
-            break;
-        }
-        page.push((number, Arc::clone(write)));
-    }
-    page
+fn encode(prefix: &str, head: &impl Serialize, body: &[u8]) -> Vec<u8> {
+    [prefix.as_bytes(), &serde_json::to_vec(head).unwrap_or_default(), b"\n", body].concat()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_journal_that_stays_another_one_gets_all_again_ever_more_seldom() {
-        let (start, mut progress) = (Instant::now(), Progress::default());
-        let taken = Taken { life: 1, digest: 7, is_kept: true };
-        let mut again = Vec::new();
-        for second in 0..100 {
-            let sent = (progress.life.is_some() && progress.number == 0).then_some(5);
-            progress.note(&taken, sent, (5, 8), start + Duration::from_secs(second));
-            again.extend((progress.number == 0).then_some(second));
-        }
-        assert_eq!(again, [0, 12, 34, 76]);
-        progress.note(&Taken { digest: 8, ..taken }, None, (9, 8), start + Duration::from_secs(100));
-        assert_eq!((progress.number, progress.attempts), (9, 0));
-    }
+fn decode<Head: DeserializeOwned>(message: &[u8]) -> Option<(Head, &[u8])> {
+    let (head, body) = message.split_at(message.iter().position(|byte| *byte == b'\n')? + 1);
+    Some((serde_json::from_slice(head).ok()?, body))
 }

@@ -32,6 +32,8 @@ pub(super) struct Own {
     rolls: HashMap<Arc<str>, u64>,
     /// When the file of what the next start must know was last written.
     pub(super) kept: Option<Instant>,
+    /// The number of members when the state was last saved, and the upgraded ones.
+    pub(super) kept_members: (usize, std::collections::BTreeSet<Arc<str>>),
     /// When certificates were last looked at.
     pub(super) renewed: Option<Instant>,
     /// The version of each zone's key that was last told, by the key's name: when it was changed.

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::Writing;
 use super::telling::in_words;
+use crate::dns::dynamic::draft::RrSetEdit;
 use crate::dns::dynamic::write::Authorship;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::challenge::{Step, rdata};
@@ -58,7 +59,7 @@ impl Writing {
         let judge = move |snapshot: &Snapshot, by: &Arc<Authorship>| {
             let now = Instant::now();
             possible(snapshot, &steps, now)?;
-            Ok(proofs::writes(snapshot, &steps, by, now))
+            Ok(proofs::writes(snapshot, &steps, by, now).into_iter().map(RrSetEdit::replace).collect())
         };
         self.change("challenge", by, asked, judge).await.map_err(|rejection| in_words(&rejection))?;
         Ok(match request.stands {

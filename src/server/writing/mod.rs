@@ -9,7 +9,7 @@
 //! | --- | --- |
 //! | `scribe` | makes changes one after the other, and has all that wait share one write to the disk |
 //! | `store` | the journal and its file |
-//! | `catching_up` | the wait for the fleet's records after a start |
+//! | `catching_up` | the wait for the fleet's records after a start or a partition |
 //! | `challenges`, `records` | the requests of `steerdns challenge` and `steerdns records` |
 //! | `telling` | what the log and the audit log say of changes and refusals |
 #![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
@@ -30,7 +30,8 @@ use serde_json::Value;
 use self::scribe::Made;
 use super::fleet::Joined;
 use super::shared::Shared;
-use crate::dns::dynamic::write::{Authorship, Write};
+use crate::dns::dynamic::draft::RrSetEdit;
+use crate::dns::dynamic::write::Authorship;
 use crate::dns::wire::edns::{ExtendedError, OTHER};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
@@ -82,10 +83,13 @@ impl Writing {
             if let Some((update, zone)) =
                 read.as_ref().and_then(|update| Some((update, zone_of(snapshot, update)?)))
             {
-                return dynamic::judge(snapshot, zone, SignedUpdate { update, key: &key, by, is_sound });
+                let writes =
+                    dynamic::judge(snapshot, zone, SignedUpdate { update, key: &key, by, is_sound })?;
+                return Ok(dynamic::edits(update, writes));
             }
             let now = Instant::now();
-            Ok(proofs::writes(snapshot, &update::judge(snapshot, &message, &key, from, now)?, by, now))
+            let steps = update::judge(snapshot, &message, &key, from, now)?;
+            Ok(proofs::writes(snapshot, &steps, by, now).into_iter().map(RrSetEdit::replace).collect())
         };
         match self.change(if is_dynamic { "update" } else { "challenge" }, by, Value::Null, judge).await {
             Ok(_) => Updated { rcode: rcode::NOERROR, error: None },
@@ -100,7 +104,7 @@ impl Writing {
         what: &'static str,
         by: By,
         asked: Value,
-        judge: impl FnOnce(&Snapshot, &Arc<Authorship>) -> Result<Vec<Write>, Rejection> + Send + 'static,
+        judge: impl FnOnce(&Snapshot, &Arc<Authorship>) -> Result<Vec<RrSetEdit>, Rejection> + Send + 'static,
     ) -> Result<Made, Rejection> {
         let (Shared { scribe, .. }, fleet, now) = (&self.shared, self.fleet.get(), since_1970());
         let author = Arc::new(Authorship {
@@ -111,11 +115,14 @@ impl Writing {
             who: (&*by.who).into(),
             from: (&*by.from).into(),
         });
+        if let Some(fleet) = fleet {
+            fleet.update_policy();
+        }
         let mut done = scribe.make(move |snapshot| judge(snapshot, &author)).await;
         if let Ok(made) = &done {
             let spread = async {
                 let Some(fleet) = fleet else { return Vec::new() };
-                fleet.spread_writes(&made.writes, &by.who).await
+                fleet.replicate(made, &by.who).await
             };
             let (lacking, ()) =
                 tokio::join!(spread, scribe.telling.changed(what, &by, &asked, &made.changed));

@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::Writing;
 use super::telling::in_words;
 use crate::base::lock::locked;
+use crate::dns::dynamic::draft::RrSetEdit;
 use crate::dns::dynamic::write::{Authorship, Subject, Write, Writer};
 use crate::dns::wire::name::Name;
 use crate::files::text::words::{counted, listed};
@@ -149,6 +150,7 @@ impl Writing {
     /// Takes the records of one writer out. Gives the outcome as a sentence.
     pub(in crate::server) async fn remove(&self, asked: Value, by: By) -> Result<String, String> {
         let filter = RecordFilter::parse(|key| asked[key].as_str().map(str::to_owned))?;
+        super::catching_up::hold(&self.shared).await;
         let name = filter.name.clone().ok_or("say which name")?;
         let journal = Arc::clone(&self.shared.scribe.journal);
         let meant = move |filter: &RecordFilter| -> Vec<Arc<Write>> {
@@ -180,7 +182,8 @@ impl Writing {
                     holding.and_then(|holding| holding.written.iter().find(|of| of.subject == write.subject));
                 let mut rdatas = current.map(|current| current.rdatas.clone()).unwrap_or_default();
                 rdatas.retain(|rdata| !filter.has_data(write.subject.rtype, rdata));
-                Write { rdatas, lease: None, by: Arc::clone(by), ..Write::clone(&write) }
+                let result = Write { rdatas, lease: None, by: Arc::clone(by), ..Write::clone(&write) };
+                RrSetEdit { result, named: Vec::new(), is_replacement: filter.data.is_none() }
             };
             Ok(meant(&filter).into_iter().map(without).collect())
         };

@@ -1,18 +1,19 @@
 //! The scribe: makes changes of records one after the other, each on the result of those before it. All changes that wait share one write
 //! to the disk, and come into force only after it.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
 
-use super::store::Store;
+use super::store::{ReplicationPolicy, Store};
 use super::telling::Telling;
 use crate::base::lock::locked;
-use crate::dns::dynamic::journal::Journal;
-use crate::dns::dynamic::write::{Authorship, Subject, Write};
+use crate::dns::dynamic::delta::Delta;
+use crate::dns::dynamic::draft::{JournalDraft, RrSetEdit};
+use crate::dns::dynamic::journal::{AppliedDelta, Journal};
+use crate::dns::dynamic::write::{Authorship, Write};
 use crate::dns::wire::edns::{ExtendedError, OTHER};
 use crate::dns::wire::query::rcode;
 use crate::io::admin::desk::By;
@@ -41,22 +42,26 @@ const UNKEPT: Updated = Updated {
     }),
 };
 
-/// Derives the writes of a change from the records before it.
-type Judge = Box<dyn FnOnce(&Snapshot) -> Result<Vec<Write>, Rejection> + Send>;
+/// Derives the edits of a change from the records before it.
+type Judge = Box<dyn FnOnce(&Snapshot) -> Result<Vec<RrSetEdit>, Rejection> + Send>;
 type Reply = oneshot::Sender<Result<Made, Rejection>>;
 
 /// Where writes come from.
 enum Source {
     /// A client or an operator asks this server for a change.
     Own(Judge),
-    /// Another nameserver has made a change.
-    Heard(Vec<Write>),
+    /// Another nameserver has sent changes.
+    Remote(Vec<Delta>),
+    /// Another nameserver has sent whole RRsets, as legacy releases do.
+    Legacy(Vec<Write>),
 }
 
 /// The writes of a change that are in force.
 #[derive(Clone, Debug, Default)]
 pub(in crate::server) struct Made {
-    /// All writes that count.
+    /// The delta of a local change, for the other nameservers.
+    pub(in crate::server) delta: Arc<Delta>,
+    /// The resulting RRsets.
     pub(in crate::server) writes: Vec<Arc<Write>>,
     /// Those of them that leave other records than before.
     pub(in crate::server) changed: Vec<Arc<Write>>,
@@ -70,7 +75,18 @@ pub(in crate::server) struct Scribe {
     jobs: mpsc::Sender<(Source, Reply)>,
     /// The journal, which only the scribe changes.
     pub(in crate::server) journal: Arc<Mutex<Journal>>,
+    /// What the fleet permits for local changes.
+    pub(in crate::server) policy: Arc<Mutex<ReplicationPolicy>>,
     pub(super) telling: Arc<Telling>,
+}
+
+impl Made {
+    /// Adds the RRsets that a delta changed, and returns the part of the delta that was new.
+    fn add(&mut self, applied: AppliedDelta) -> Delta {
+        self.writes.extend(applied.writes);
+        self.changed.extend(applied.changed);
+        applied.delta
+    }
 }
 
 impl Scribe {
@@ -83,27 +99,38 @@ impl Scribe {
         clerk: &Arc<Clerk>,
     ) -> Scribe {
         let ((jobs, waiting), journal) = (mpsc::channel(WAITING_MAX), Arc::clone(&store.journal));
+        let policy = Arc::clone(&store.policy);
         control.spawn(run(waiting, store, Arc::clone(live), requests.clone()));
-        Scribe { jobs, journal, telling: Arc::new(Telling::new(clerk)) }
+        Scribe { jobs, journal, policy, telling: Arc::new(Telling::new(clerk)) }
     }
 
     /// A scribe that takes no changes.
     #[cfg(test)]
     pub(in crate::server) fn ended(clerk: &Arc<Clerk>) -> Scribe {
-        Scribe { jobs: mpsc::channel(1).0, journal: Arc::default(), telling: Arc::new(Telling::new(clerk)) }
+        Scribe {
+            jobs: mpsc::channel(1).0,
+            journal: Arc::default(),
+            policy: Arc::default(),
+            telling: Arc::new(Telling::new(clerk)),
+        }
     }
 
     /// Makes a change that is asked of this server.
     pub(super) async fn make(
         &self,
-        judge: impl FnOnce(&Snapshot) -> Result<Vec<Write>, Rejection> + Send + 'static,
+        judge: impl FnOnce(&Snapshot) -> Result<Vec<RrSetEdit>, Rejection> + Send + 'static,
     ) -> Result<Made, Rejection> {
         self.ask(Source::Own(Box::new(judge))).await
     }
 
-    /// Takes those writes of other nameservers that outrank this one's. `None`: the server is ending.
-    pub(in crate::server) async fn hear(&self, writes: Vec<Write>) -> Option<Made> {
-        self.ask(Source::Heard(writes)).await.ok()
+    /// Applies deltas of another nameserver. `None`: the server is shutting down.
+    pub(in crate::server) async fn apply(&self, deltas: Vec<Delta>) -> Option<Made> {
+        self.ask(Source::Remote(deltas)).await.ok()
+    }
+
+    /// Applies those legacy writes of another nameserver that outrank the current RRsets. `None`: the server is shutting down.
+    pub(in crate::server) async fn import(&self, writes: Vec<Write>) -> Option<Made> {
+        self.ask(Source::Legacy(writes)).await.ok()
     }
 
     /// Writes changes of other nameservers to the audit log, each with its author.
@@ -135,6 +162,8 @@ async fn run(
         if tokio::time::timeout(UPKEEP, waiting.recv_many(&mut jobs, WAITING_MAX)).await == Ok(0) {
             return;
         }
+        // `settle` needs the changes of other servers first.
+        jobs.sort_by_key(|(source, _)| matches!(source, Source::Own(_)));
         let (sources, replies): (Vec<Source>, Vec<Reply>) = jobs.into_iter().unzip();
         let (snapshot, storing) = (Snapshot::clone(&live.now()), Arc::clone(&store));
         // After a panic, the clients of these changes get SERVFAIL, and the next ones their turn.
@@ -154,78 +183,74 @@ async fn run(
     }
 }
 
-/// Judges changes and puts their writes into the journal. Returns the outcome of each, and the journal's head.
+/// Applies changes to the journal, and returns the outcome of each and the journal's head. Those of other servers come first, and take effect
+/// even if the disk fails. Local ones take effect only once they are on the disk.
 fn settle(
     sources: Vec<Source>,
-    snapshot: Snapshot,
+    mut snapshot: Snapshot,
     store: &mut Store,
 ) -> (Vec<Result<Made, Rejection>>, u64) {
-    let mut draft = Draft { snapshot, journal: Arc::clone(&store.journal), pending: HashMap::new() };
-    let are_own: Vec<bool> = sources.iter().map(|source| matches!(source, Source::Own(_))).collect();
-    let mut outcomes: Vec<_> = sources.into_iter().map(|source| draft.take(source)).collect();
-    let writes: Vec<Arc<Write>> = outcomes.iter().flatten().flat_map(|made| &made.writes).cloned().collect();
-    let is_kept = store.add(&writes);
-    let mut journal = locked(&store.journal);
-    for (outcome, is_own) in outcomes.iter_mut().zip(are_own) {
-        let Ok(made) = outcome else { continue };
-        if is_own && !is_kept && !made.writes.is_empty() {
-            *outcome = Err(UNKEPT.into());
-            continue;
+    let (journal, rules) = (Arc::clone(&store.journal), locked(&store.policy).rules);
+    let has_local = sources.iter().any(|source| matches!(source, Source::Own(_)));
+    let (mut draft, mut remote, mut outcomes) = (JournalDraft::default(), Vec::new(), Vec::new());
+    for source in sources {
+        let deltas = match source {
+            Source::Remote(deltas) => deltas,
+            Source::Legacy(writes) => {
+                vec![store.with_replica(|journal, replica| {
+                    JournalDraft::default().import(journal, replica, writes)
+                })]
+            }
+            Source::Own(judge) => {
+                outcomes.push(judge(&snapshot).map(|edits| {
+                    let subjects: Vec<_> = edits.iter().map(|edit| edit.result.subject.clone()).collect();
+                    let delta =
+                        store.with_replica(|journal, replica| draft.change(journal, replica, edits, rules));
+                    let journal = locked(&journal);
+                    let results = subjects.into_iter().map(|subject| {
+                        draft
+                            .current(&journal, &subject)
+                            .unwrap_or_else(|| Arc::new(Write::deletion(subject, &delta.by)))
+                    });
+                    preview(&mut snapshot, results, journal.head() + 1);
+                    Made { delta: Arc::new(delta), ..Made::default() }
+                }));
+                continue;
+            }
+        };
+        let (mut made, mut journal) = (Made::default(), locked(&journal));
+        remote.extend(deltas.iter().map(|delta| made.add(journal.apply(delta))));
+        if has_local {
+            preview(&mut snapshot, made.writes.iter().cloned(), journal.head());
         }
+        outcomes.push(Ok(made));
+    }
+    let local = outcomes.iter().flatten().map(|made| &*made.delta);
+    let deltas: Vec<&Delta> = remote.iter().chain(local).filter(|delta| !delta.is_empty()).collect();
+    let is_kept = store.add(&deltas);
+    let mut journal = locked(&journal);
+    // A change without effect may rest on an earlier one that the disk did not take.
+    let mut has_failed = false;
+    for outcome in &mut outcomes {
+        let Ok(made) = outcome else { continue };
+        has_failed |= !is_kept && !made.delta.is_empty();
         made.is_kept = is_kept;
-        made.writes.iter().for_each(|write| _ = journal.take(Arc::clone(write)));
+        if has_failed {
+            *outcome = Err(UNKEPT.into());
+        } else if !made.delta.is_empty() {
+            made.add(journal.apply(&made.delta));
+        }
     }
     (outcomes, journal.head())
 }
 
-/// The records with changes that are not on the disk yet.
-struct Draft {
-    snapshot: Snapshot,
-    journal: Arc<Mutex<Journal>>,
-    pending: HashMap<Subject, Arc<Write>>,
-}
-
-impl Draft {
-    fn current(&self, subject: &Subject) -> Option<Arc<Write>> {
-        self.pending.get(subject).cloned().or_else(|| locked(&self.journal).current(subject).cloned())
-    }
-
-    fn take(&mut self, source: Source) -> Result<Made, Rejection> {
-        let writes = match source {
-            Source::Own(judge) => self.stamped(judge(&self.snapshot)?),
-            Source::Heard(writes) => writes,
-        };
-        let (mut made, now, now_ms) = (Made::default(), Instant::now(), ms(since_1970()));
-        for write in writes {
-            let before = self.current(&write.subject);
-            if before.as_ref().is_some_and(|before| before.rank() >= write.rank()) {
-                continue;
-            }
-            let write = Arc::new(write);
-            match proofs::step(&write, now, now_ms) {
-                Some((owner, step)) => _ = Arc::make_mut(&mut self.snapshot.proofs).step(&owner, &step, now),
-                None => {
-                    let head = locked(&self.journal).head() + self.pending.len() as u64 + 1;
-                    Arc::make_mut(&mut self.snapshot.dynamic).take(&write, head);
-                }
-            }
-            made.changed.extend(write.changes(before.as_deref()).then(|| Arc::clone(&write)));
-            self.pending.insert(write.subject.clone(), Arc::clone(&write));
-            made.writes.push(write);
+/// Puts writes into the snapshot against which the next change is checked.
+fn preview(snapshot: &mut Snapshot, writes: impl Iterator<Item = Arc<Write>>, head: u64) {
+    let (now, now_ms) = (Instant::now(), ms(since_1970()));
+    for write in writes {
+        match proofs::step(&write, now, now_ms) {
+            Some((owner, step)) => _ = Arc::make_mut(&mut snapshot.proofs).step(&owner, &step, now),
+            None => _ = Arc::make_mut(&mut snapshot.dynamic).take(&write, head),
         }
-        Ok(made)
-    }
-
-    /// The writes of a change with a clock that outranks all that they replace, even those of a nameserver whose clock is ahead.
-    fn stamped(&self, mut writes: Vec<Write>) -> Vec<Write> {
-        let replaced = writes.iter().filter_map(|write| Some(self.current(&write.subject)?.by.clock)).max();
-        if let Some((first, replaced)) =
-            writes.first().zip(replaced).filter(|(first, clock)| *clock >= first.by.clock)
-        {
-            let by =
-                Arc::new(Authorship { clock: replaced.saturating_add(1), ..Authorship::clone(&first.by) });
-            writes.iter_mut().for_each(|write| write.by = Arc::clone(&by));
-        }
-        writes
     }
 }

@@ -6,65 +6,151 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::base::lock::locked;
+use crate::dns::dynamic::delta::Delta;
+use crate::dns::dynamic::draft::{JournalDraft, MergeRules, deletion, garbage};
 use crate::dns::dynamic::journal::Journal;
+use crate::dns::dynamic::replica::Replica;
 use crate::dns::dynamic::write::{Authorship, Lease, Write};
 use crate::io::clock::{ms, since_1970};
 use crate::io::state::{self, KeptProof, KeptRecords, RECORDS};
 use crate::server::stats::Stats;
 
-/// The file is written anew once it has this many writes more than twice the journal's last count, so that each write pays for at most two
+/// The file is compacted once it has this many entries more than twice the journal's last count, so that each entry pays for at most two
 /// copies.
 const OUTDATED_MAX: usize = 20_000;
-/// How often the journal forgets old deletions while few changes come.
+/// How often garbage is collected while few changes come.
 const TIDY_EVERY: Duration = Duration::from_secs(3600);
+/// How far the stored limit of the journal's head is ahead of it, so that it is rarely written.
+const HEAD_RESERVE: u64 = 1 << 16;
+/// How many entries of the audit log are searched for evidence of a journal that an earlier release wrote.
+const AUDIT_ENTRIES_MAX: usize = 1000;
+
+/// What the fleet permits for local changes.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::server) struct ReplicationPolicy {
+    /// The rules that all servers of the fleet understand.
+    pub(in crate::server) rules: MergeRules,
+    /// Whether the journal has every dot that any server of the fleet had after this one started.
+    pub(in crate::server) has_all_dots: bool,
+}
+
+impl Default for ReplicationPolicy {
+    fn default() -> ReplicationPolicy {
+        ReplicationPolicy { rules: MergeRules::ObservedRemove, has_all_dots: false }
+    }
+}
 
 /// The journal and its file.
 #[derive(Debug)]
 pub(in crate::server) struct Store {
     pub(in crate::server) journal: Arc<Mutex<Journal>>,
+    pub(super) policy: Arc<Mutex<ReplicationPolicy>>,
     directory: PathBuf,
+    /// This server's name in its fleet; empty outside one.
+    server: String,
     stats: Arc<Stats>,
-    /// How many more writes the file may get before it is written anew.
+    /// The identity of this run, from its first change on.
+    replica: Option<Replica>,
+    /// The identity that the file names, if it may be continued.
+    stored_replica: Option<Replica>,
+    /// The upper bound of the journal's head that is on the disk.
+    head_limit: Option<u64>,
+    /// How many more entries the file may get before it is compacted.
     room: usize,
-    /// Set while the file is damaged or lacks writes: when it may be written anew.
+    /// Set while the file must be replaced before it is appended to: when that may be tried.
     stale: Option<Instant>,
-    tidied: Instant,
+    /// When garbage was last collected, also in milliseconds since 1970.
+    tidied: (Instant, u64),
 }
 
 impl Store {
-    /// Reads the journal. A damaged file is kept aside and reported; its sound lines serve.
-    pub(in crate::server) fn open(directory: &Path, stats: &Arc<Stats>) -> Store {
-        let KeptRecords { mut journal, stored, damage, is_torn } = state::read_records(directory);
+    /// Reads the journal, and migrates a legacy one. A missing or damaged file is reported; the valid lines of a damaged one are served.
+    pub(in crate::server) fn open(directory: &Path, fleet_name: Option<&str>, stats: &Arc<Stats>) -> Store {
+        let KeptRecords { mut journal, exists, stored, damage, is_torn, is_legacy, creator, replica } =
+            state::read_records(directory);
+        let (server, head_limit) = (fleet_name.unwrap_or_default(), state::read_head_limit(directory));
+        let is_missing = !exists && (head_limit.is_some() || has_audited_update(directory));
         if let Some(what) = &damage {
             let (Ok(place) | Err(place)) = state::preserve(&directory.join(RECORDS));
             tracing::error!("{what}; {place}");
-            let what = "records that machines wrote may be missing until they write them again, or the fleet sends them";
-            stats.lose(
-                RECORDS,
-                &format!("{RECORDS} was damaged when this server started: {what}"),
-                since_1970(),
+            report_loss(stats, "damaged");
+        } else if is_missing {
+            tracing::error!(
+                "{} is missing; restore it from a backup, unless another server of the fleet has the records",
+                directory.join(RECORDS).display()
             );
+            report_loss(stats, "missing");
+        } else if is_legacy {
+            match state::keep_legacy_records(directory) {
+                Ok(name) => {
+                    tracing::info!("migrating `{RECORDS}` to a new format; the old file is kept as `{name}`")
+                }
+                Err(error) => {
+                    tracing::warn!("migrating `{RECORDS}` to a new format; cannot keep the old file: {error}")
+                }
+            }
         }
-        take_earlier_proofs(directory, &mut journal);
-        journal.tidy(ms(since_1970()));
-        let (room, now) = ((2 * journal.count() + OUTDATED_MAX).saturating_sub(stored), Instant::now());
-        let (journal, stale) = (Arc::new(Mutex::new(journal)), (damage.is_some() || is_torn).then_some(now));
-        Store { journal, directory: directory.to_owned(), stats: Arc::clone(stats), room, stale, tidied: now }
+        let is_intact = damage.is_none() && creator.as_deref() == Some(server);
+        if !is_intact {
+            // The file may be older than serials that were served from this directory.
+            journal.raise_head(head_limit.unwrap_or_default());
+        }
+        let (has_imported, now) = (import_earlier_proofs(directory, &mut journal), Instant::now());
+        let needs_rewrite =
+            is_missing || is_torn || has_imported || (exists || damage.is_some()) && !is_intact;
+        let mut store = Store {
+            room: (2 * journal.count() + OUTDATED_MAX).saturating_sub(stored),
+            journal: Arc::new(Mutex::new(journal)),
+            policy: Arc::new(Mutex::new(ReplicationPolicy {
+                has_all_dots: fleet_name.is_none(),
+                ..Default::default()
+            })),
+            directory: directory.to_owned(),
+            server: server.to_owned(),
+            stats: Arc::clone(stats),
+            replica: None,
+            stored_replica: replica.filter(|_| is_intact),
+            head_limit,
+            stale: needs_rewrite.then_some(now),
+            tidied: (now, 0),
+        };
+        store.add(&[]);
+        store
     }
 
-    /// Puts writes on the disk that the journal is about to take. Returns whether the disk then has all.
-    pub(super) fn add(&mut self, writes: &[Arc<Write>]) -> bool {
+    /// Makes a local delta under this run's identity.
+    pub(super) fn with_replica(&mut self, make: impl FnOnce(&Journal, &mut Replica) -> Delta) -> Delta {
+        let has_all_dots = locked(&self.policy).has_all_dots;
+        let (journal, previous) = (locked(&self.journal), self.stored_replica.filter(|_| has_all_dots));
+        let chosen = || Replica::choose(previous, journal.context(), state::replica_seed());
+        let mut replica = self.replica.unwrap_or_else(chosen);
+        let delta = make(&journal, &mut replica);
+        if !delta.is_empty() {
+            self.replica = Some(replica);
+        }
+        delta
+    }
+
+    /// Writes deltas to the disk. Returns whether the disk then has them and the whole journal.
+    pub(super) fn add(&mut self, deltas: &[&Delta]) -> bool {
         let began = Instant::now();
         let written = match self.stale {
-            None if writes.is_empty() => return true,
-            None => match state::add_records(&self.directory, writes) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => self.write_anew(writes),
+            None if deltas.is_empty() => return true,
+            None => match self.append(deltas) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => self.rewrite(deltas),
                 added => added,
             },
-            Some(again) if began < again => return false,
-            Some(_) => self.write_anew(writes),
+            Some(again) if began < again => {
+                self.abandon_replica();
+                return false;
+            }
+            Some(_) => self.rewrite(deltas),
         };
-        self.room = self.room.saturating_sub(writes.len());
+        match written {
+            Ok(()) => self.reserve_head(deltas),
+            Err(_) => self.abandon_replica(),
+        }
+        self.room = self.room.saturating_sub(deltas.iter().map(|delta| delta.weight()).sum());
         // A disk that fails slowly gets half of the scribe's time at most.
         self.stale = written.is_err().then(|| Instant::now() + began.elapsed());
         match &written {
@@ -81,46 +167,93 @@ impl Store {
         written.is_ok()
     }
 
-    /// Forgets old deletions, and writes the file anew once most of it is outdated.
+    /// Collects garbage, compacts the file once most of it is outdated, and replaces it if it was deleted.
     pub(super) fn keep_up(&mut self) {
-        if self.room == 0 || self.tidied.elapsed() >= TIDY_EVERY {
-            self.tidied = Instant::now();
-            let early = locked(&self.journal).tidy(ms(since_1970()));
-            if early > 0 {
-                tracing::warn!(
-                    "{early} deletions of records are forgotten early: a nameserver of the fleet that is away now must start without its `{RECORDS}`, or it brings them back"
-                );
+        if self.room == 0 || self.tidied.0.elapsed() >= TIDY_EVERY {
+            // The time of the last collection, so that a clock that has just jumped ahead removes no challenge in use.
+            let (_, then_ms) = std::mem::replace(&mut self.tidied, (Instant::now(), ms(since_1970())));
+            let rules = locked(&self.policy).rules;
+            let delta =
+                self.with_replica(|journal, replica| deletion(replica, garbage(journal, rules, then_ms)));
+            if !delta.is_empty() && self.add(&[&delta]) {
+                locked(&self.journal).apply(&delta);
             }
         }
-        if self.room == 0
-            && self.stale.is_none()
-            && let Err(error) = self.write_anew(&[])
+        if self.stale.is_some() {
+            return;
+        }
+        if self.head_limit.is_some() && !self.directory.join(RECORDS).exists() {
+            tracing::warn!("`{RECORDS}` was deleted while the server runs; writing it again");
+            self.stale = Some(Instant::now());
+            self.add(&[]);
+        } else if self.room == 0
+            && let Err(error) = self.rewrite(&[])
         {
-            tracing::warn!("`{RECORDS}` cannot be written anew, and keeps growing: {error}");
+            tracing::warn!("`{RECORDS}` cannot be compacted, and keeps growing: {error}");
             self.room = OUTDATED_MAX;
         }
     }
 
-    /// Replaces the file by one with the journal's writes, and `more` behind them.
-    fn write_anew(&mut self, more: &[Arc<Write>]) -> io::Result<()> {
-        let (before, writes) = {
-            let journal = locked(&self.journal);
-            (journal.head() - journal.count() as u64, journal.all().chain(more).cloned().collect::<Vec<_>>())
-        };
-        state::write_records(&self.directory, before, &writes)?;
-        self.room = writes.len() + OUTDATED_MAX;
+    fn append(&mut self, deltas: &[&Delta]) -> io::Result<()> {
+        let new =
+            self.replica.filter(|replica| self.stored_replica.is_none_or(|stored| !stored.is_same(replica)));
+        state::add_records(&self.directory, new, deltas)?;
+        self.stored_replica = new.or(self.stored_replica);
         Ok(())
+    }
+
+    /// Replaces the file by one with the journal and `deltas`.
+    fn rewrite(&mut self, deltas: &[&Delta]) -> io::Result<()> {
+        let (snapshot, replica) = (locked(&self.journal).snapshot(), self.replica.or(self.stored_replica));
+        state::write_records(&self.directory, &self.server, replica, &snapshot, deltas)?;
+        (self.room, self.stored_replica) = (snapshot.weight() + OUTDATED_MAX, replica);
+        Ok(())
+    }
+
+    /// Takes a new identity for the next change. The dots of a failed write may have reached the disk, so they cannot be issued again, and
+    /// skipping them would leave a gap in every causal context.
+    fn abandon_replica(&mut self) {
+        (self.replica, self.stored_replica) = (None, None);
+    }
+
+    /// Keeps the stored limit above the head that the journal has with `deltas`.
+    fn reserve_head(&mut self, deltas: &[&Delta]) {
+        let dots: u64 = deltas.iter().map(|delta| delta.added.len() as u64 + 1).sum();
+        let head = locked(&self.journal).head().saturating_add(dots);
+        let limit = head.saturating_add(HEAD_RESERVE);
+        // The limit matters only once the journal is lost, so a failure merely leaves it to the next change.
+        if self.head_limit.is_none_or(|limit| limit <= head)
+            && state::write_head_limit(&self.directory, limit).is_ok()
+        {
+            self.head_limit = Some(limit);
+        }
     }
 }
 
-/// Takes the proofs of the file in which releases without the journal kept them. Their clock is 0, so that every write outranks them.
-fn take_earlier_proofs(directory: &Path, journal: &mut Journal) {
+/// Raises the alert for a journal that is `damaged` or `missing`.
+fn report_loss(stats: &Stats, condition: &str) {
+    let what = "dynamic records may be missing until clients write them again, or the fleet sends them";
+    stats.lose(RECORDS, &format!("{RECORDS} was {condition} when this server started: {what}"), since_1970());
+}
+
+/// Whether the audit log shows that an UPDATE was stored.
+fn has_audited_update(directory: &Path) -> bool {
+    let audit = state::read_audit(directory, AUDIT_ENTRIES_MAX).unwrap_or_default();
+    audit.iter().any(|entry| entry["what"] == "update" && entry["done"] == true)
+}
+
+/// Imports the ACME challenges of releases without a journal, and returns whether any were new. Their clock is 0, so that every write
+/// outranks them.
+fn import_earlier_proofs(directory: &Path, journal: &mut Journal) -> bool {
     let (now_ms, kept) = (ms(since_1970()), state::read_proofs(directory, SystemTime::now()));
     let by =
         Arc::new(Authorship { at_ms: now_ms, who: "an earlier release".into(), ..Authorship::default() });
     let kept = kept.inspect_err(|error| tracing::warn!("{error}")).unwrap_or_default();
-    for KeptProof { owner, rdata, left } in kept.into_iter().filter(|kept| !kept.left.is_zero()) {
+    let write = |KeptProof { owner, rdata, left }| {
         let lease = Lease { until_ms: now_ms.saturating_add(ms(left)), client: None };
-        journal.take(Arc::new(Write::proof(owner, &rdata, Some(lease), Arc::clone(&by))));
-    }
+        Write::proof(owner, &rdata, Some(lease), Arc::clone(&by))
+    };
+    let writes = kept.into_iter().filter(|kept| !kept.left.is_zero()).map(write).collect();
+    let delta = JournalDraft::default().import(journal, &mut Replica::new(state::replica_seed()), writes);
+    !journal.apply(&delta).delta.is_empty()
 }

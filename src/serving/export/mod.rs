@@ -78,12 +78,20 @@ pub fn editions(
     let editions = editions.collect();
     let mut plan = Arc::into_inner(snapshot.plan).expect("the Snapshot was made here, and is gone");
     plan.editions = editions;
+    for zone in plan.served.iter_mut().filter(|zone| zone.dynamic.is_some() && zone.has_own_serials()) {
+        zone.initial_serial = Some(first_serial(zone.serial, kept(&zone.origin), unix_s));
+    }
     plan
 }
 
 /// The newer of two serials (RFC 1982).
 fn newer(a: u32, b: u32) -> u32 {
     if is_newer(b, a) { b } else { a }
+}
+
+/// The serial with which a zone with serials of its own starts.
+fn first_serial(of_file: u32, kept: Option<Mark>, unix_s: u64) -> u32 {
+    kept.map(|kept| kept.next_life(unix_s)).into_iter().fold(newer(unix_s as u32, of_file), newer)
 }
 
 /// The first edition since the server's start, of a zone with serials of its own; `kept` is what the state directory
@@ -96,9 +104,8 @@ pub fn first(
     now: Instant,
     unix_s: u64,
 ) -> Option<Edition> {
-    let kept = kept.map(|kept| kept.next_life(unix_s));
-    let of_file = snapshot.plan.served[zone as usize].serial;
-    let serial = kept.into_iter().fold(newer(unix_s as u32, of_file), newer);
+    let served = &snapshot.plan.served[zone as usize];
+    let serial = served.initial_serial.into_iter().fold(first_serial(served.serial, kept, unix_s), newer);
     let (soa, made) = content(snapshot, all_up, zone, serial, now, unix_s)?;
     Some(Edition::first(soa, serial, made).of_version(snapshot.written(zone).map(|zone| zone.version())))
 }

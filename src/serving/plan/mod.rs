@@ -393,6 +393,7 @@ impl Plan {
             apexes.insert(zone.origin.clone(), number);
             let wanted = !zone.secondaries.grants.is_empty();
             served.push(ServedZone {
+                initial_serial: None,
                 origin: zone.origin,
                 serial,
                 soa: soa.cloned(),

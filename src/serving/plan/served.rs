@@ -28,6 +28,8 @@ pub struct ServedZone {
     pub origin: Name,
     /// The serial in the zone's file.
     pub serial: u32,
+    /// The serial of a dynamic zone with serials of its own until it has an edition.
+    pub initial_serial: Option<u32>,
     /// The SOA record in the zone's file.
     pub soa: Option<Record>,
     /// Who may transfer the zone, and who gets a NOTIFY.

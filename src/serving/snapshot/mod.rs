@@ -213,7 +213,8 @@ impl Snapshot {
     /// The serial of a zone: its edition's, else its file's, which rises with each change of a dynamic zone.
     pub fn serial(&self, zone: u32) -> u32 {
         let changes = || self.written(zone).map_or(0, |written| written.head() as u32);
-        let of_file = || self.plan.served[zone as usize].serial.wrapping_add(changes());
+        let served = &self.plan.served[zone as usize];
+        let of_file = || served.initial_serial.unwrap_or_else(|| served.serial.wrapping_add(changes()));
         self.edition(zone).map_or_else(of_file, |edition| edition.serial())
     }
 

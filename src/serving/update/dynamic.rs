@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::limits::{self, NOT_WRITTEN, Rejection};
 use super::{bare, is_well_formed};
+use crate::dns::dynamic::draft::RrSetEdit;
 use crate::dns::dynamic::write::{Authorship, Subject, Write, Writer};
 use crate::dns::wire::lowered::Lowered;
 use crate::dns::wire::name::Name;
@@ -43,8 +44,8 @@ struct Own<'z> {
     names: BTreeMap<Name, Sets>,
 }
 
-/// The writes that an UPDATE of the dynamic zone with this number makes: one for each RRset that it names, even if that stays as it is, so
-/// that it outranks an earlier write at a nameserver that was out of reach.
+/// The writes that an UPDATE of the dynamic zone with this number makes: one for each RRset that it names, even if that stays as it is:
+/// adding a record again protects it from a concurrent deletion.
 ///
 /// # Errors
 /// Why the UPDATE changes nothing.
@@ -89,6 +90,21 @@ pub fn judge(snapshot: &Snapshot, number: u32, signed: SignedUpdate<'_>) -> Resu
     let writes: Vec<Write> = named.into_iter().map(write).collect();
     limits::check(zone, dynamic, &writes)?;
     Ok(writes)
+}
+
+/// Combines the writes that [`judge`] made of an UPDATE with what the client asked for, which decides how they merge with concurrent changes.
+pub fn edits(update: &Update, writes: Vec<Write>) -> Vec<RrSetEdit> {
+    let mut changes: BTreeMap<&Name, Vec<&Entry>> = BTreeMap::new();
+    update.changes.iter().for_each(|entry| changes.entry(&entry.owner).or_default().push(entry));
+    let edit = |result: Write| {
+        let at_name = changes.get(&result.subject.owner).into_iter().flatten().copied();
+        let (whole, single): (Vec<&Entry>, Vec<&Entry>) = at_name
+            .filter(|entry| [rtype::ANY, result.subject.rtype].contains(&entry.rtype))
+            .partition(|entry| entry.class == class::ANY);
+        let named = single.into_iter().map(|entry| entry.rdata.clone()).collect();
+        RrSetEdit { result, named, is_replacement: !whole.is_empty() }
+    };
+    writes.into_iter().map(edit).collect()
 }
 
 impl Own<'_> {
