@@ -113,6 +113,9 @@ class Primary:
         # Linux's clock of another process, as clock_getcpuclockid(3) gives it: /proc counts only hundredths of a second.
         return time.clock_gettime(~self.pid << 3 | 2)
 
+    def resident_mb(self) -> float:
+        return int(Path(f"/proc/{self.pid}/status").read_text().split("VmRSS:")[1].split()[0]) / 1024
+
     def steady(self) -> tuple[float, float]:
         """The changes a second that it takes of those offered, and its processor time for each in milliseconds."""
         before = self.processor_s()
@@ -152,7 +155,7 @@ def measure(what: str, primary: Primary, records: int) -> None:
         each_second, cost_ms = primary.steady()
         costs_ms.append(cost_ms)
         print(f"{what}, {count:,} records: takes {each_second:.0f} of {OFFERED} changes a second, at {cost_ms:.2f} ms of processor time "
-              f"each ({cost_ms / costs_ms[0]:.2f} times that at {FEW:,})", flush=True)
+              f"each ({cost_ms / costs_ms[0]:.2f} times that at {FEW:,}), in {primary.resident_mb():.0f} MiB", flush=True)
     if not primary.secondary:
         alone, beside, changes = primary.answers()
         print(f"{what}: {alone:,.0f} answers a second, and {beside:,.0f} beside {changes:.0f} changes ({beside / alone:.2f} times as many)")

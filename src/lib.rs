@@ -64,7 +64,7 @@
 //! theirs: `Event::Heard` has their votes, and [`health::council`] makes one verdict of all.
 //!
 //! An UPDATE goes from the cold lane to [`server::writing`]: [`serving::update`] judges it, the journal in the state directory keeps its
-//! writes, `Event::Written` puts them in force, and `server::fleet` streams them to the other nameservers before the client gets its answer.
+//! writes, `Event::Written` puts them in force, and `server::fleet` pushes them to the other nameservers before the client gets its answer.
 //!
 //! Reloads, overrides by command (`Event::Override`), and what probes learn beside their outcome (`Event::Noted`) are events for the
 //! Publisher, too. So a server's life can be replayed as a list of events with times. A reload and an override also change the
@@ -82,7 +82,7 @@
 //!   certificates. [`base::uri`]: percent-encoding of paths.
 //! - [`dns`]: the protocol. [`dns::wire`]: names, queries, EDNS, TSIG, headers of responses; octets in, octets out. [`dns::zone`]: all
 //!   names of all zones, and their answers as wire templates. [`dns::dnssec`]: keys, their rollover, and the signatures of answers.
-//!   [`dns::dynamic`]: the RRsets that machines wrote, and which of two writes is the later one.
+//!   [`dns::dynamic`]: the RRsets that machines wrote, and their replication.
 //! - [`places`]: [`places::geo`], the place of an address (databases, geofeeds, the built-in tables), and the prefix map;
 //!   [`places::cluster`]: clusters, nodes, their addresses.
 //! - [`health`]: checks; a state machine for each probed target; what the publisher knows of targets; the one-TTL promise.

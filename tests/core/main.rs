@@ -50,6 +50,7 @@ mod outside_laws;
 mod partly_failing;
 mod pathways;
 mod probe_laws;
+mod replication;
 mod scenarios;
 mod scheduled;
 mod secondaries;

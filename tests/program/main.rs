@@ -25,5 +25,6 @@ mod probes;
 mod probes_http;
 mod probes_net;
 mod readme;
+mod replication;
 mod server;
 mod server_life;

@@ -210,10 +210,13 @@ impl Store {
         Ok(())
     }
 
-    /// Takes a new identity for the next change. The dots of a failed write may have reached the disk, so they cannot be issued again, and
-    /// skipping them would leave a gap in every causal context.
+    /// Takes a new identity for the next change if this one has issued dots that the journal will not get. They may have reached the disk,
+    /// so they cannot be issued again, and skipping them would leave a gap in every causal context.
     fn abandon_replica(&mut self) {
-        (self.replica, self.stored_replica) = (None, None);
+        let Some(replica) = self.replica else { return };
+        if Replica::after(replica.peek(), locked(&self.journal).context()) != Some(replica) {
+            (self.replica, self.stored_replica) = (None, None);
+        }
     }
 
     /// Keeps the stored limit above the head that the journal has with `deltas`.

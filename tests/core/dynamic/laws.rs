@@ -7,7 +7,9 @@ use proptest::prelude::*;
 use steerdns::dns::dnssec::key::{DnssecKey, KSK};
 use steerdns::dns::dnssec::key_file::Times;
 use steerdns::dns::dnssec::signer::{HeldKey, Signing, ZoneSigner};
+use steerdns::dns::dynamic::draft::JournalDraft;
 use steerdns::dns::dynamic::journal::Journal;
+use steerdns::dns::dynamic::replica::Replica;
 use steerdns::dns::dynamic::write::{Authorship, Write};
 use steerdns::serving::answer::worker::Worker;
 use steerdns::serving::export::{self, dynamic::next_written};
@@ -206,7 +208,11 @@ proptest! {
         let signing = signing(&zones[0]);
         let answered = [[first.clone(), second.clone()], [second, first]].map(|writes| {
             let (mut zone, mut journal) = (zone(1), Journal::default());
-            zone.take(writes.concat().into_iter().filter(|write| journal.take(Arc::clone(write))).collect());
+            let mut replica = Replica::new(1);
+            for write in writes.concat() {
+                let delta = JournalDraft::default().import(&journal, &mut replica, vec![Write::clone(&write)]);
+                zone.take(journal.apply(&delta).writes);
+            }
             zone.probe("all", true);
             let mut answers = answers(&Snapshot { signing: Arc::clone(&signing), ..zone.desk.world.snapshot.clone() }, &zone);
             // Each nameserver has serials of its own.

@@ -1,6 +1,7 @@
 """Three nameservers take updates while they are killed, lose their disks and are cut apart. No confirmed update is lost, and all converge.
 
 Each argument is the address of a network namespace and the command that enters it. This process runs in the router between them.
+With `STEERDNS_OLDER`, ns3 runs that release until it is upgraded at the end.
 """
 import contextlib
 import json
@@ -32,6 +33,7 @@ from stage import (
 
 # The addresses of the clusters, which the router has.
 SIN, FRA = "10.97.0.1", "10.97.0.2"
+OLDER = os.environ.get("STEERDNS_OLDER")
 
 
 class Client:
@@ -175,19 +177,21 @@ def crashes(fleet: Fleet) -> None:
         fleet.start(ns1, ns2, ns3)
 
 
-def partition(fleet: Fleet) -> None:
+def partition(fleet: Fleet, is_mixed: bool) -> None:
+    """Concurrent replacements both stay, and a deletion removes only what it has seen. In a mixed fleet, the later change wins."""
     ns1, ns2, ns3 = fleet.servers
     fleet.until_linked(ns1, ns2, ns3)
-    ns1.write("ci", "deleted TXT before", "revived TXT before")
+    ns1.write("ci", "deleted TXT before", "revived TXT before", "minority TXT", "majority TXT")
     with fleet.updated("a partition"), cut(ns3, ns1, ns2):
         fleet.until_confirmed(ns1, ns2, ns3)
         ns1.write("ci", "minority TXT earlier", "deleted TXT earlier")
         ns3.write("ci", "minority TXT later", "majority TXT earlier", "deleted TXT", "revived TXT")
         ns2.write("ci", "majority TXT later", "revived TXT later")
         same([server.data("minority", "TXT") for server in (ns2, ns3)], [{'"earlier"'}, {'"later"'}], "while apart")
+    earlier, later = set() if is_mixed else {'"earlier"'}, {'"later"'}
     for server in fleet.servers:
         texts = [server.data(name, "TXT") for name in ("minority", "majority", "revived", "deleted")]
-        same(texts, [{'"later"'}] * 3 + [set()], f"after the partition at {server}")
+        same(texts, [earlier | later, earlier | later, later, earlier], f"after the partition at {server}")
 
 
 def stale_record(fleet: Fleet) -> None:
@@ -224,16 +228,24 @@ def main() -> None:
         with watched(*fleet.servers):
             for server in fleet.servers:
                 save(server, "empty")
+            ns3, current = fleet.servers[2], fleet.servers[2].words
+            if OLDER:
+                ns3.words = [OLDER if after == "serve" else word for word, after in zip(current, [*current[1:], ""], strict=True)]
             fleet.start(*fleet.servers)
             fleet.until_linked(*fleet.servers)
             fleet.servers[0].write("sin", f"app A {SIN}")
             fleet.servers[1].write("fra", f"app A {FRA}")
             crashes(fleet)
-            partition(fleet)
+            partition(fleet, is_mixed=bool(OLDER))
+            if OLDER:
+                with fleet.updated("the last server is upgraded"):
+                    ns3.kill()
+                    ns3.words = current
+                    fleet.start(ns3)
+                partition(fleet, is_mixed=False)
             until_steered(fleet, SIN, FRA)
             sin.close()
             until_steered(fleet, FRA, FRA)
-            # Servers wait for 10 s before they mend this.
             if "STEERDNS_LONG" in os.environ:
                 stale_record(fleet)
 

@@ -1,0 +1,194 @@
+//! What two servers make of particular concurrent changes, and what replication costs.
+
+use std::sync::Arc;
+
+use steerdns::dns::dynamic::delta::Delta;
+use steerdns::dns::dynamic::dots::{EncodedDots, ranges};
+use steerdns::dns::dynamic::draft::{JournalDraft, MergeRules, RrSetEdit, deletion, garbage};
+use steerdns::dns::dynamic::journal::Journal;
+use steerdns::dns::dynamic::replica::{REPLICAS_MAX, Replica};
+use steerdns::dns::dynamic::sync::{DeltaTransfer, PAGE_BYTES, SyncSession, TransferProgress};
+use steerdns::dns::dynamic::write::{Lease, Write};
+use steerdns::dns::wire::name::Name;
+
+use super::{TXT, author, rdata, subject, values, write};
+use crate::support::dice::Dice;
+
+#[derive(Clone)]
+struct Server {
+    journal: Journal,
+    replica: Replica,
+}
+
+impl Server {
+    fn new(seed: u64) -> Server {
+        Server { journal: Journal::default(), replica: Replica::new(Dice::new(seed).next()) }
+    }
+
+    fn commit(&mut self, edit: RrSetEdit) -> Delta {
+        let delta = JournalDraft::default().change(
+            &self.journal,
+            &mut self.replica,
+            vec![edit],
+            MergeRules::ObservedRemove,
+        );
+        self.journal.apply(&delta);
+        delta
+    }
+
+    /// Adds or deletes `named`, which leaves `result`.
+    fn edit(&mut self, name: u8, named: u8, ttl_s: u32, result: &[u8]) -> Delta {
+        let result = write(subject(name, TXT), ttl_s, result, &author(0, 1));
+        self.commit(RrSetEdit { result, named: vec![rdata(named)], is_replacement: false })
+    }
+
+    fn import(&mut self, clock: u64, values: &[u8]) {
+        let writes = vec![write(subject(0, TXT), 60, values, &author(9, clock))];
+        let delta = JournalDraft::default().import(&self.journal, &mut self.replica, writes);
+        self.journal.apply(&delta);
+    }
+
+    fn pull(&mut self, from: &Server) -> Delta {
+        let delta = from.journal.delta_for(self.journal.context(), self.journal.digest());
+        self.journal.apply(&delta);
+        delta
+    }
+
+    fn served(&self) -> (u32, Vec<u8>) {
+        let current = self.journal.current(&subject(0, TXT));
+        (current.map_or(0, |write| write.ttl_s), values(current))
+    }
+}
+
+/// Lets two servers exchange everything, and returns what both serve.
+fn merged(one: &mut Server, other: &mut Server) -> (u32, Vec<u8>) {
+    one.pull(other);
+    other.pull(one);
+    assert_eq!((one.served(), one.journal.digest()), (other.served(), other.journal.digest()));
+    one.served()
+}
+
+#[test]
+fn concurrent_additions_get_the_lower_ttl_and_a_later_ttl_outlives_its_record() {
+    let (mut one, mut other) = (Server::new(1), Server::new(2));
+    one.edit(0, 1, 300, &[1]);
+    other.edit(0, 2, 60, &[2]);
+    assert_eq!(merged(&mut one, &mut other), (60, vec![1, 2]));
+    one.edit(0, 3, 900, &[1, 2, 3]);
+    one.edit(0, 3, 900, &[1, 2]);
+    assert_eq!(merged(&mut one, &mut other), (900, vec![1, 2]));
+    one.edit(0, 1, 900, &[2]);
+    other.edit(0, 2, 900, &[1]);
+    assert!(merged(&mut one, &mut other).1.is_empty());
+    let delta = deletion(&mut one.replica, garbage(&one.journal, MergeRules::ObservedRemove, 0));
+    one.journal.apply(&delta);
+    assert_eq!(one.journal.count(), 0, "nothing remains of a deleted RRset");
+}
+
+#[test]
+fn a_merged_rrset_fits_into_a_response_and_keeps_the_excess() {
+    let mut servers = [1, 2, 3].map(Server::new);
+    let large = |number: u8, records: u8| {
+        let rdatas = (0..records).map(|record| [&[number, record][..], &[0; 3998]].concat().into()).collect();
+        RrSetEdit::replace(Write { rdatas, ..write(subject(0, TXT), 60, &[], &author(0, 1)) })
+    };
+    (0..).zip(&mut servers).for_each(|(number, server)| _ = server.commit(large(number, 4)));
+    let mut all = Server::new(4);
+    servers.iter().for_each(|server| _ = all.pull(server));
+    assert_eq!((all.served().1.len(), all.journal.count()), (8, 12));
+    all.commit(large(0, 0));
+    assert_eq!(all.journal.count(), 0);
+}
+
+#[test]
+fn a_returning_server_gets_only_what_it_missed_and_deletions_leave_no_history() {
+    let (mut one, mut other) = (Server::new(1), Server::new(2));
+    for round in 0..50 {
+        (0..20).for_each(|name| {
+            _ = one.commit(RrSetEdit::replace(write(subject(name, TXT), 60, &[round], &author(0, 1))))
+        });
+    }
+    assert_eq!(other.pull(&one).added.len(), 20);
+    assert_eq!((other.journal.count(), ranges(other.journal.context()).count()), (20, 1));
+    one.edit(3, 7, 60, &[7, 49]);
+    assert_eq!(other.pull(&one).added.len(), 1);
+    assert!(other.pull(&one).is_empty());
+    assert!(one.edit(21, 1, 0, &[]).is_empty(), "deleting what does not exist stores nothing");
+}
+
+#[test]
+fn a_legacy_journal_that_is_restored_later_undoes_no_deletion() {
+    let (mut one, mut restored) = (Server::new(1), Server::new(2));
+    one.import(5, &[1, 2]);
+    one.edit(0, 1, 60, &[2]);
+    restored.import(5, &[1, 2]);
+    assert_eq!(merged(&mut one, &mut restored), (60, vec![2]));
+    one.import(5, &[1, 2]);
+    assert_eq!((one.served().1, one.journal.count()), (vec![2], 1));
+    one.import(9, &[3]);
+    assert_eq!(merged(&mut one, &mut restored), (60, vec![3]), "a later legacy write replaces the RRset");
+}
+
+#[test]
+fn restarts_stop_growing_the_context_but_a_rolled_back_identity_is_not_continued() {
+    let (mut server, mut dice) = (Server::new(1), Dice::new(7));
+    let restart = |server: &mut Server, previous: Replica, random| {
+        server.replica = Replica::choose(Some(previous), server.journal.context(), random);
+    };
+    for _ in 0..REPLICAS_MAX + 20 {
+        server.edit(0, 1, 60, &[1]);
+        let previous = Replica::after(server.replica.peek(), server.journal.context()).unwrap();
+        restart(&mut server, previous, dice.next());
+    }
+    assert_eq!(ranges(server.journal.context()).count(), REPLICAS_MAX);
+    let mut snapshot = server.clone();
+    server.edit(0, 2, 60, &[1, 2]);
+    snapshot.pull(&server);
+    let previous = snapshot.replica;
+    restart(&mut snapshot, previous, dice.next());
+    assert!(!snapshot.replica.is_same(&previous));
+}
+
+#[test]
+fn a_server_whose_journal_lost_a_deletion_is_repaired() {
+    let (mut one, mut damaged) = (Server::new(1), Server::new(2));
+    damaged.journal.apply(&one.edit(0, 1, 60, &[1]));
+    let mut delta = one.edit(0, 1, 0, &[]);
+    delta.deleted.remove_dots_in(damaged.journal.context());
+    damaged.journal.apply(&delta);
+    let head = damaged.journal.head();
+    assert_eq!(merged(&mut damaged, &mut one), (0, vec![]));
+    assert!(damaged.journal.head() > head);
+}
+
+#[test]
+fn a_challenge_expires_by_the_clock_of_each_server_and_is_collected_later() {
+    let (mut one, mut other) = (Server::new(1), Server::new(2));
+    let lease = Some(Lease { until_ms: 1600, client: None });
+    let delta = one.commit(RrSetEdit::replace(Write::proof(Name::root(), &[1, 7], lease, Arc::default())));
+    let transfer = DeltaTransfer::new([&delta], 0, 1000);
+    let (page, body) = transfer.pages(PAGE_BYTES).next().unwrap();
+    let TransferProgress::Complete(received) = SyncSession::new(PAGE_BYTES).receive_pushed(page, body) else {
+        panic!("one page")
+    };
+    other.journal.apply(&received.decode(9000).unwrap()[0]);
+    assert_eq!(other.journal.all().next().unwrap().lease.as_ref().unwrap().until_ms, 9600);
+    assert_eq!(one.journal.digest(), other.journal.digest());
+    let collected = |now_ms| garbage(&one.journal, MergeRules::ObservedRemove, now_ms).len();
+    assert_eq!([collected(2000), collected(31 * 86_400_000)], [0, 1]);
+}
+
+#[test]
+fn invalid_sets_of_dots_are_rejected() {
+    let decode = |text: &str| serde_json::from_str::<EncodedDots>(text).unwrap().decode();
+    assert_eq!(decode("[[1024,[[1,3],[1,1]]]]").unwrap().dot_count(), 4);
+    for invalid in [
+        "[[1024,[]]]",
+        "[[1024,[[0,1]]]]",
+        "[[1024,[[1,0]]]]",
+        "[[1,[[1,1]]]]",
+        "[[1024,[[1,18446744073709551615]]]]",
+    ] {
+        assert!(decode(invalid).is_none(), "{invalid}");
+    }
+}
