@@ -111,7 +111,7 @@ struct Simulation {
 }
 
 /// Runs one seed.
-pub fn run(seed: u64) -> Outcome {
+pub(super) fn run(seed: u64) -> Outcome {
     let mut simulation = Simulation::new(seed);
     if simulation.dice.chance(40) {
         simulation.migrate()?;
