@@ -52,6 +52,7 @@ mod outside_laws;
 mod partly_failing;
 mod pathways;
 mod probe_laws;
+mod replication;
 mod scenarios;
 mod scheduled;
 mod secondaries;
