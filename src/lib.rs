@@ -92,6 +92,7 @@
 //!   - [`serving::plan`]: the compiled files; `placed` there looks up a client's ranked list, slot, and the ECS scope of its answer.
 //!     [`serving::snapshot`]: a Plan with the health of one instant. [`serving::publisher`]: the one writer of Snapshots.
 //!     [`serving::dynamic`]: the written records of each dynamic zone, in maps that Snapshots share, so that a change copies little.
+//!     [`serving::snapshot::view`]: a service from the files or a dynamic name, for answers and for all that evaluates them.
 //!   - [`serving::impact`]: the effect of a failure in numbers, from two Snapshots of one Plan; which cluster serves which places of the
 //!     world. [`serving::bending`]: the current order of ranked lists, after penalties for quality and the balance of load.
 //!   - [`serving::answer`]: packet -> Reply. [`serving::answer::tally`] declares the counters of a thread, [`serving::answer::totals`] adds

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::check::{Check, probing};
 use crate::dns::wire::name::Name;
 use crate::places::cluster::{CheckId, ClusterId, Family, Inventory};
+use crate::places::geo::place::Prefix;
 
 /// A target's index in the [`Board`](super::board::Board); it changes with each load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -45,6 +46,38 @@ pub struct ByName {
     pub name: Name,
     /// The resolvers to ask; empty: those of the system.
     pub resolvers: Arc<[SocketAddr]>,
+    /// If the name comes from a dynamic update: the only networks in which addresses that are not public may be probed.
+    pub private_networks: Option<Arc<[Prefix]>>,
+}
+
+impl ByName {
+    /// Whether probes may go to an address of the name.
+    pub fn may_probe(&self, ip: IpAddr) -> bool {
+        let ip = ip.to_canonical();
+        let is_listed = |networks: &Arc<[Prefix]>| networks.iter().any(|network| network.contains(ip));
+        is_public(ip) || self.private_networks.as_ref().is_none_or(is_listed)
+    }
+}
+
+/// Whether an address is neither private, loopback, link-local nor multicast. Documentation addresses count as public.
+fn is_public(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(v4) => {
+            // RFC 6890: "this network", shared address space, protocol assignments, benchmarking, multicast and reserved.
+            let is_special = matches!(
+                v4.octets(),
+                [0 | 224.., ..] | [100, 64..=127, ..] | [192, 0, 0, _] | [198, 18 | 19, ..]
+            );
+            !(is_special || v4.is_private() || v4.is_loopback() || v4.is_link_local())
+        }
+        IpAddr::V6(v6) => match v6.segments() {
+            // NAT64 (RFC 6052) and 6to4 (RFC 3056) lead to the IPv4 address within.
+            [0x64, 0xff9b, 0, 0, 0, 0, high, low] | [0x2002, high, low, ..] => {
+                is_public(IpAddr::V4((u32::from(high) << 16 | u32::from(low)).into()))
+            }
+            [first, ..] => first >> 13 == 1,
+        },
+    }
 }
 
 impl Aim {

@@ -6,7 +6,7 @@ use std::time::Instant;
 use crate::dns::wire::lowered::Lowered;
 use crate::dns::wire::query::{self, BUFFER_MIN};
 use crate::health::quality::Ways;
-use crate::insight::explain::{Beside, explain, written};
+use crate::insight::explain::{Beside, explain, explain_name};
 use crate::places::geo::vicinity::Vicinity;
 use crate::serving::answer::dynamic::why_written;
 use crate::serving::answer::respond::why_route;
@@ -34,12 +34,10 @@ pub fn why(
     let subnet = asked.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
     let told = known(plan.located_address(route, subnet, peer));
     let vicinity = told.as_ref().ok();
-    let explained = |snapshot: &Snapshot| {
-        explain(snapshot, route, subnet, peer, now, &Beside { vicinity, ways, unix: None })
-    };
+    let beside = Beside { vicinity, ways, unix: None };
     let mut explanation = match why_written(snapshot, &name) {
-        Some((name, _)) => written::explain(snapshot, route, &name, explained).ok()?,
-        None => explained(snapshot),
+        Some((name, service)) => explain_name(service, &name, subnet, peer, now, &beside),
+        None => explain(snapshot, route, subnet, peer, now, &beside),
     };
     explanation.unknown = told.err().unwrap_or_default();
     Some(Why { lines: explanation.short(), scope: explanation.scope })

@@ -16,6 +16,8 @@ pub const FAMILY_ADDRESSES_MAX: usize = 128;
 pub const WEIGHT_MAX: u32 = 1000;
 /// The key of the only node of a cluster that is reached by name.
 const TARGET_NODE: &str = "target";
+/// In the key of a node that is probed for one dynamic name, this separates the machine from that name.
+pub const HOST_SEPARATOR: char = '_';
 
 /// An index into [`Inventory::clusters`]. Each load assigns new ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -154,12 +156,16 @@ pub struct Address {
     pub probe_port: Option<u16>,
     /// Where single checks probe instead, by their keys: an address, and a port unless it is the check's.
     pub by_check: Vec<(Arc<str>, IpAddr, Option<u16>)>,
+    /// For a node that arrived at run time: the host name by which clients reach it. Then `ip` is a [`placeholder_address`].
+    pub target: Option<Name>,
+    /// For a node that arrived at run time: the name that probes send as HTTP Host and TLS SNI, unless the check has its own.
+    pub host: Option<Name>,
 }
 
 impl Address {
     /// An address that all checks probe itself, at their own ports.
     pub fn bare(ip: IpAddr) -> Address {
-        Address { ip, probe: ip, probe_port: None, by_check: Vec::new() }
+        Address { ip, probe: ip, probe_port: None, by_check: Vec::new(), target: None, host: None }
     }
 
     /// Where the check with this key and port probes.
@@ -210,7 +216,7 @@ impl OverrideKind {
 }
 
 /// Which members of a pool have overrides, as masks: bit n is member n, in the order of [`Cluster::members`].
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OverrideMasks {
     /// How many members there are.
     members: u32,
@@ -245,12 +251,17 @@ impl OverrideMasks {
 }
 
 impl Node {
-    /// The only node of a cluster that is reached by `target`. Its address is in no answer: it identifies the node's
-    /// probe targets, and lies in 0.0.0.0/8, where no host is.
+    /// The only node of a cluster that is reached by `target`.
     pub fn reached_by(target: &Name) -> Node {
-        let ip = IpAddr::V4(Ipv4Addr::from((digest([target.octets()]) >> 40) as u32));
-        Node { key: TARGET_NODE.into(), addresses: vec![Address::bare(ip)], weight: 1, pinned: None }
+        let addresses = vec![Address::bare(placeholder_address(target))];
+        Node { key: TARGET_NODE.into(), addresses, weight: 1, pinned: None }
     }
+}
+
+/// The address of a node that is reached by name. It is in no answer: it identifies the node's probe targets, and lies in 0.0.0.0/8, where
+/// no host is.
+pub fn placeholder_address(target: &Name) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::from((digest([target.octets()]) >> 40) as u32))
 }
 
 /// An address as people read it: `by name` instead of the made-up address of a cluster that is reached by name.

@@ -6,7 +6,7 @@ use std::time::Instant;
 use crate::dns::wire::edns::Subnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::Ways;
-use crate::insight::explain::{Beside, Explanation, explain, written};
+use crate::insight::explain::{Beside, Explanation, explain_name};
 use crate::io::clock::since_1970;
 use crate::places::cluster::Family;
 use crate::places::geo::vicinity::Vicinity;
@@ -76,13 +76,11 @@ impl Asked {
         now: Instant,
     ) -> Result<Explanation, String> {
         let plan = &*snapshot.plan;
-        let route = plan.steered(&self.name, self.family)?;
+        let service = snapshot.find_service(&self.name, self.family)?;
         let subnet = self.client.and_then(|(address, bits)| Subnet::new(address, bits));
-        let located = located(plan.located_address(route, subnet.as_ref(), self.resolver));
+        let located = located(plan.located_address(service.route, subnet.as_ref(), self.resolver));
         let beside = Beside { vicinity: located.as_ref().ok(), ways, unix: Some(since_1970()) };
-        let explained =
-            |snapshot: &Snapshot| explain(snapshot, route, subnet.as_ref(), self.resolver, now, &beside);
-        let explanation = written::explain(snapshot, route, &self.name, explained)?;
+        let explanation = explain_name(service, &self.name, subnet.as_ref(), self.resolver, now, &beside);
         Ok(Explanation { unknown: located.err().unwrap_or_default(), ..explanation })
     }
 

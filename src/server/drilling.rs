@@ -21,7 +21,7 @@ use crate::io::admin::events::Kind;
 use crate::io::probe::schedule::Drill;
 use crate::places::cluster::{Family, address_text};
 use crate::server::stats::Stats;
-use crate::serving::impact::clients::left;
+use crate::serving::impact::clients::{left, names_left};
 use crate::serving::plan::Route;
 use crate::serving::publisher::Publisher;
 use crate::serving::publisher::news::News;
@@ -155,7 +155,7 @@ impl Drilling {
             let owner = &plan.services[route.service.0 as usize].owner;
             format!("{owner} {}", route.rtype())
         };
-        let left: Vec<String> = left.iter().map(name).chain(before.names_left(&after)).collect();
+        let left: Vec<String> = left.iter().map(name).chain(names_left(before, &after)).collect();
         if !left.is_empty() && !request.force {
             return Err(format!(
                 "clients of {} would get no answer: choose fewer nodes, or use --force",

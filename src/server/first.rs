@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::alerting::since_1970;
 use super::following::{ASKED_WITHIN, GIT_WITHIN, follows, mirror};
-use super::offering::{Weighed, earlier};
+use super::offering::{Weighed, earlier, require_room, stored_records};
 use super::parents::unsigned_too_early;
 use super::pinned::kept_commits;
 use super::start::{Loader, NotStarted};
@@ -68,7 +68,7 @@ pub fn first(config: &Path, loader: &Loader) -> Result<First, NotStarted> {
     thrift();
     prepare(config, loader)?;
     let mut reading = loader(None);
-    reading.loaded = reading.loaded.and_then(|loaded| not_emptied(config, loaded));
+    reading.loaded = reading.loaded.and_then(|loaded| not_emptied(config, loaded)).and_then(has_room);
     let (refused, held, usable) = match reading.loaded {
         Err(refused) => (refused, None, None),
         Ok(loaded) => {
@@ -106,9 +106,19 @@ pub fn first(config: &Path, loader: &Loader) -> Result<First, NotStarted> {
 /// What the files would take away, if they must wait for an operator's word: as issues, and for the alert.
 fn waiting(loaded: &Loaded) -> Option<(Vec<Issue>, Loss)> {
     let kept = earlier(&loaded.server.state);
-    let mut weighed = Weighed::of(&kept, &loaded.plan);
+    let mut weighed = Weighed::at_start(&kept, loaded);
     let losses = weighed.allowed(&kept, &loaded.server, since_1970()).err()?;
     Some((losses, weighed.held?))
+}
+
+/// Requires that the stored dynamic records need no more probes than a cluster can have.
+fn has_room(loaded: Loaded) -> Result<Loaded, Vec<Issue>> {
+    let mut zones = loaded.plan.served.iter().filter_map(|zone| zone.dynamic.as_ref());
+    if !zones.any(|dynamic| dynamic.may_multiply_nodes()) {
+        return Ok(loaded);
+    }
+    let records = stored_records(&loaded.server.state);
+    require_room(loaded, &records)
 }
 
 /// Requires that no file was emptied since the last good ones were copied.

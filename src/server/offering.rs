@@ -16,7 +16,9 @@ use super::requests::Word;
 use crate::files::issue::Issue;
 use crate::files::server::{Losing, ServerFile};
 use crate::insight::alert::losses::{ACCEPT, Loss};
+use crate::io::load::Loaded;
 use crate::io::state::{self, KeptOffer, OFFER};
+use crate::serving::dynamic::DynamicZones;
 use crate::serving::impact::losses::{Losses, Offer};
 use crate::serving::plan::Plan;
 
@@ -30,10 +32,18 @@ pub(super) struct Weighed {
 }
 
 impl Weighed {
-    /// Compares the offer of new files with `kept`.
-    pub(super) fn of(kept: &KeptOffer, plan: &Plan) -> Weighed {
+    /// [`Weighed::of`] with the dynamic records of the state directory.
+    pub(super) fn at_start(kept: &KeptOffer, loaded: &Loaded) -> Weighed {
+        Weighed::of(kept, &loaded.plan, || Arc::new(stored_records(&loaded.server.state)))
+    }
+
+    /// Compares the offer of new files with `kept`. Calls `records` only if the files serve dynamic records differently.
+    pub(super) fn of(kept: &KeptOffer, plan: &Plan, records: impl FnOnce() -> Arc<DynamicZones>) -> Weighed {
         let offer = Offer::of(plan);
-        let losses = kept.offer.losses(&offer, plan);
+        let mut losses = kept.offer.losses(&offer, plan);
+        if kept.offer.filters_differently(&offer) {
+            kept.offer.record_losses(&offer, plan, &records(), &mut losses);
+        }
         // An equal offer shares the `Arc`: the publishing task, which has
         // no time to compare offers, sees that nothing changed.
         let is_same = offer == *kept.offer;
@@ -96,6 +106,22 @@ impl Offering {
         }
         Some(Loss { since: since?, what: lost?.into(), is_of_repository: server.git.is_some() })
     }
+}
+
+/// Rejects files under which the dynamic `records` would need more probes than a cluster can have.
+///
+/// # Errors
+/// An issue for each such cluster.
+pub(super) fn require_room(loaded: Loaded, records: &DynamicZones) -> Result<Loaded, Vec<Issue>> {
+    let remedy = "split the names among several `[dynamic.name]` patterns, each with a `check`";
+    let issue = |what| Issue::of_all(what).remedy(remedy);
+    let issues: Vec<Issue> = records.overflows(&loaded.plan).into_iter().map(issue).collect();
+    if issues.is_empty() { Ok(loaded) } else { Err(issues) }
+}
+
+/// The dynamic records of the state directory, before any files serve them.
+pub(super) fn stored_records(directory: &Path) -> DynamicZones {
+    DynamicZones::of(&state::read_records(directory).journal, &Plan::default())
 }
 
 /// The offer that an earlier life of the server kept to compare files with; an empty one if there is none.

@@ -27,6 +27,7 @@ use crate::io::admin::events::Kind;
 use crate::io::state::{self, OVERRIDES};
 use crate::places::cluster::OverrideKind;
 use crate::server::stats::Stats;
+use crate::serving::impact::clients::names_left;
 use crate::serving::impact::next::{Gets, Next, next};
 use crate::serving::plan::Group;
 use crate::serving::publisher::Publisher;
@@ -335,7 +336,7 @@ fn missed(publisher: &Publisher, given: &LiveOverride, [before, after]: &[Snapsh
         };
         format!("{first} {}{others}", family.rtype())
     };
-    let left: Vec<String> = groups.into_iter().map(name).chain(before.names_left(after)).collect();
+    let left: Vec<String> = groups.into_iter().map(name).chain(names_left(before, after)).collect();
     let then = match given.kind {
         OverrideKind::Drain => "these stay in the answers",
         _ => {

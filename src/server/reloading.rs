@@ -24,7 +24,7 @@ use super::cookies::OwnSecret;
 use super::exporting::{Ledger, edit};
 use super::following::Errand;
 use super::keeping::Keeper;
-use super::offering::{Offering, Weighed};
+use super::offering::{Offering, Weighed, require_room};
 use super::requests::{Broken, Reload, Reply, Request, Word};
 use super::shared::Shared;
 use super::signing::KeyHolder;
@@ -144,8 +144,9 @@ impl Reloading {
                 if reload.word == Word::Unsaid {
                     reading.loaded = reading.loaded.and_then(|of| of.not_emptied(|path| contents.held(path)));
                 }
+                reading.loaded = reading.loaded.and_then(|loaded| require_room(loaded, &last.dynamic));
                 if let Ok(loaded) = &reading.loaded {
-                    weighed = Weighed::of(&offered, &loaded.plan);
+                    weighed = Weighed::of(&offered, &loaded.plan, || Arc::clone(&last.dynamic));
                     if is_to_wait && let Err(losses) = weighed.allowed(&offered, &server, since_1970()) {
                         reading.loaded = Err(losses);
                     }

@@ -297,7 +297,7 @@ fn offered(
     keeper: &Arc<Keeper>,
 ) -> (Offering, Facts) {
     let mut offering = Offering::new(&loaded.server.state, keeper);
-    let weighed = Weighed::of(&offering.kept, &loaded.plan);
+    let weighed = Weighed::at_start(&offering.kept, loaded);
     let word = if held.is_some() { Word::LastGood } else { Word::Unsaid };
     let removed = offering.settle(weighed, word, &loaded.server, since_1970());
     if let Some(loss) = &removed {

@@ -4,7 +4,7 @@ use super::service::AllDown;
 use crate::places::cluster::ClusterId;
 
 /// The state of one cluster's addresses in the answer's family, under the service's check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Pool {
     /// Bit n is set while the pool accepts slot n. A slow start clears some bits. No bit is set during an outage, while
     /// clients wait for manual failback, or while the nodes fail most probes and other clusters have room.
@@ -22,7 +22,7 @@ impl Pool {
 }
 
 /// How usable a pool is, best first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Standing {
     /// Enough nodes are up (`min_nodes`). Suspect ones count, those that report themselves as draining do not.
     Up,

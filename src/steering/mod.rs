@@ -15,6 +15,7 @@
 //! slots       an address -> one of 64 slots, and one of 1000 parts
 //! deal        a slot -> the nodes of a pool
 //! ramp        slow start: how many slots a recovering cluster or node has regained
+//! pool        health checks, overrides and slow starts of a pool's members -> its state for a service
 //! client      the address that an answer is for: the query's client subnet, else the resolver's
 //! choose      ranked list, slot, state of the pools -> Choice
 //! census      how many clients each part of the address space counts for
@@ -35,7 +36,6 @@ pub mod client;
 pub mod compile;
 pub mod deal;
 pub mod exact;
-pub mod grades;
 pub mod idle;
 pub mod kinds;
 pub mod learn;
@@ -43,6 +43,7 @@ pub mod marks;
 mod measured;
 mod packed;
 mod pieces;
+pub mod pool;
 pub mod ramp;
 pub mod rank;
 pub mod ranker;

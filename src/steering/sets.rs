@@ -28,6 +28,11 @@ pub struct AddressSet<'s> {
 }
 
 impl<'s> AddressSet<'s> {
+    /// Concatenated addresses, and when the first suspect one among them is decided.
+    pub fn new(octets: &'s [u8], decided: Option<Instant>) -> AddressSet<'s> {
+        AddressSet { octets, decided }
+    }
+
     /// The addresses as concatenated octets.
     #[inline]
     pub fn octets(&self) -> &'s [u8] {
@@ -59,7 +64,7 @@ impl<'s> AddressSet<'s> {
 
 /// `ttl_s`, but no longer than until a verdict is `decided`: whole seconds, at least 1.
 #[inline]
-pub fn ttl_until(decided: Option<Instant>, ttl_s: u32, now: Instant) -> u32 {
+fn ttl_until(decided: Option<Instant>, ttl_s: u32, now: Instant) -> u32 {
     match decided {
         None => ttl_s,
         Some(decided) => (decided.saturating_duration_since(now).as_secs() as u32).clamp(1, ttl_s.max(1)),

@@ -8,6 +8,7 @@ mod backups;
 mod commits;
 mod disk;
 mod drilling;
+mod dynamic_guard;
 mod emptied;
 mod expecting;
 mod failing_back;

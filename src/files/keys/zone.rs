@@ -63,10 +63,42 @@ static DYNAMIC: Table = Table::of(&[
         "networks",
         Filled(&NETWORK),
         "",
-        "The networks of the addresses that clusters may write, and so of their probes. `from` needs it.",
+        "The networks of the addresses that clusters may write, and so of their probes. `from` needs it, or `load_balancers`.",
+    ),
+    key(
+        "load_balancers",
+        Filled(&Text("domain", "elb.amazonaws.com")),
+        "",
+        "A cluster's CNAME to a name in one of these domains is a load balancer: it is resolved, probed and steered.",
     ),
     key("max_records", Whole(1, 1_000_000), "200000", "The most records of each cluster, and of `keys`."),
     key("service", Form::Table(&WRITTEN), "", "How the names that clusters write are steered."),
+    key(
+        "name",
+        Named("app", &Form::Table(&PATTERN)),
+        "",
+        "Other settings for one name, relative to the zone, or with `\"*.apps\"` for all names below one. The most specific pattern applies.",
+    ),
+]);
+
+static PATTERN: Table = Table::of(&[
+    key(
+        "check",
+        Text("check", "ingress"),
+        "",
+        "The check of these names. Each name is probed separately, with the name as HTTP Host and TLS SNI. Without it, they share the \
+         probes of `[dynamic.service]`.",
+    ),
+    key("policy", Text("policy", "everywhere"), "", "The policy; without it, that of `[dynamic.service]`."),
+    key(
+        "clusters",
+        Filled(&CLUSTER),
+        "",
+        "The clusters that may serve these names; without it, all of `from`.",
+    ),
+    key("ttl", TTL, "", "The TTL of steered answers; without it, that of `[dynamic.service]`."),
+    key("detect_within", TTL, "", "As in `[dynamic.service]`."),
+    key("ipv6", Word(&["far", "off"]), "", "As in `[dynamic.service]`."),
 ]);
 
 static WRITTEN: Table = Table::of(&[
@@ -100,6 +132,13 @@ static WRITTEN: Table = Table::of(&[
         Word(&["serve-all", "servfail"]),
         "serve-all",
         "The answer while no address of a name is up in any family: those of the nearest cluster that wrote it, or SERVFAIL.",
+    ),
+    key(
+        "ipv6",
+        Word(&["far", "off"]),
+        "",
+        "`far` answers AAAA with the nearest cluster that wrote one; `off` accepts AAAA records but does not serve them. Without it, as \
+         `far`, and `status` lists names that have IPv6 in only some clusters.",
     ),
     key(
         "sticky",

@@ -1,7 +1,8 @@
 //! Dynamic zones: their keys, what their files may hold, and the clusters whose nodes are the written addresses.
 //!
 //! A cluster without `node` gets the addresses that it writes as its nodes. A cluster with nodes of its own keeps them for its services, and
-//! gets a twin at the same place for the written ones, so that no update moves a client of those services.
+//! gets a twin at the same place for the written ones, so that no update moves a client of those services. Each name pattern with its own check
+//! gets further twins, so that only its addresses are probed by that check.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
@@ -16,13 +17,18 @@ use crate::dns::wire::tsig::TsigKey;
 use crate::dns::zone::record::rtype;
 use crate::files::document::{Wholeness, Written};
 use crate::files::issue::{At, Issue};
+use crate::files::steering::WrittenService;
 use crate::files::steering::dynamic::{ClusterKeys, WrittenDynamic};
 use crate::files::text::words::shown;
-use crate::places::cluster::{Address, CLUSTERS_MAX, Cluster, ClusterId, Family, Inventory, Node};
-use crate::serving::plan::dynamic::{Dynamic, WritingCluster};
+use crate::health::check::{Check, probing};
+use crate::places::cluster::{
+    Address, CLUSTERS_MAX, Cluster, ClusterId, Family, Inventory, Node, placeholder_address,
+};
+use crate::serving::plan::dynamic::{Dynamic, DynamicService, WritingCluster};
 use crate::serving::plan::parts::Parts;
 use crate::serving::plan::served::Secondaries;
 use crate::steering::rules::{Order, Policy, PolicyId};
+use crate::steering::service::Service;
 
 /// The key of the node that stands for a cluster's written addresses until a server knows them.
 const STAND_IN: &str = "written";
@@ -53,7 +59,7 @@ pub(super) fn with_writers<'i>(world: &World, inventory: &'i Inventory) -> Cow<'
     marked
 }
 
-/// `[dynamic]` of each zone, with the ids that its clusters have in clusters.toml.
+/// `[dynamic]` of each zone. Its services have no clusters until [`seat`].
 pub(super) fn resolve(
     world: &World,
     inventory: &Inventory,
@@ -74,7 +80,8 @@ pub(super) fn resolve(
         };
         // The zone's service reports an unknown cluster.
         let cluster = |(key, names): &ClusterKeys| {
-            Some(WritingCluster { key: key.value.clone(), keys: known(names), id: inventory.id(&key.value)? })
+            let keys = known(names);
+            inventory.id(&key.value).map(|_| WritingCluster { key: key.value.clone(), keys })
         };
         let clusters: Vec<WritingCluster> = written.from.iter().filter_map(cluster).collect();
         let keys = known(&written.keys);
@@ -87,14 +94,23 @@ pub(super) fn resolve(
                 );
             }
         }
-        let WrittenDynamic { networks, records_max, .. } = written.clone();
+        let WrittenDynamic { networks, records_max, load_balancers, .. } = written.clone();
+        let service = |service: &WrittenService| DynamicService {
+            pattern: service.owner.value.clone(),
+            ipv6: service.ipv6,
+            has_own_check: written.checked_patterns.contains(&service.owner.value),
+            has_probes_per_name: false,
+            clusters: Vec::new(),
+            routes: [None; 2],
+        };
         Some(Dynamic {
             keys,
             clusters,
             networks,
             records_max,
             of_file: zone.records.clone(),
-            routes: [None; 2],
+            load_balancers,
+            services: zone.steering.services.iter().map(service).collect(),
         })
     };
     world.zones.iter().zip(secondaries).map(of).collect()
@@ -156,66 +172,110 @@ fn zones_below(world: &World, issues: &mut Vec<Issue>) {
     }
 }
 
-/// Gives each writing cluster its place in the inventory with a stand-in node, and each dynamic zone's service a policy over these.
+/// Gives each writing cluster its places in the inventory with a stand-in node, and each service of a dynamic zone a policy over these.
 pub(super) fn seat(parts: &mut Parts, issues: &mut Vec<Issue>) -> Option<()> {
-    let Parts { zones, inventory, policies, .. } = parts;
-    let all = inventory.clusters.iter().filter_map(|cluster| cluster.capacity).reduce(u64::saturating_add);
+    let Parts { zones, inventory, policies, checks, .. } = parts;
+    // As large as all others together, like a CDN: the load of written names is not known.
+    let capacity =
+        inventory.clusters.iter().filter_map(|cluster| cluster.capacity).reduce(u64::saturating_add);
     for zone in zones {
-        let (Some(dynamic), Some(steered)) = (&mut zone.dynamic, zone.services.first_mut()) else { continue };
-        let of = |family| {
-            dynamic.networks.iter().map(|network| network.address()).find(|ip| Family::of(*ip) == family)
-        };
-        let addresses: Vec<IpAddr> = Family::ALL.into_iter().filter_map(of).collect();
-        let addresses = addresses.into_iter().map(Address::bare).collect();
-        let stand_in = Node { key: STAND_IN.into(), addresses, weight: 1, pinned: None };
-        let mut seats = HashMap::new();
-        for cluster in &mut dynamic.clusters {
-            let of_file = inventory.cluster(cluster.id);
-            // As large as all others together, like a CDN: the load of written names is not known.
-            let mut seated = Cluster {
-                nodes: vec![stand_in.clone()],
-                writer: Some(cluster.key.clone()),
-                capacity: all,
-                ..of_file.clone()
+        let Some(dynamic) = &mut zone.dynamic else { continue };
+        let stand_in = stand_in(dynamic);
+        // The clusters of the default service by their ids in clusters.toml, and whether it has probes per name.
+        let (mut shared, mut is_shared_per_name) = (HashMap::new(), false);
+        for (number, (own, steered)) in dynamic.services.iter_mut().zip(&mut zone.services).enumerate() {
+            let is_sharing = number == 0 || !own.has_own_check;
+            let mut separate = HashMap::new();
+            let ids = if is_sharing { &mut shared } else { &mut separate };
+            let service = &mut steered.service;
+            own.has_probes_per_name = match own.has_own_check {
+                true => takes_host(service, checks),
+                false => is_shared_per_name,
             };
-            let id = if of_file.nodes.is_empty() {
-                cluster.id
-            } else {
-                ClusterId(inventory.clusters.len() as u16)
-            };
-            if id == cluster.id {
-                inventory.clusters[usize::from(id.0)] = seated;
-            } else if inventory.clusters.len() < CLUSTERS_MAX {
-                (seated.key, seated.min_nodes) = (twin_key(&cluster.key, &zone.origin, inventory), 1);
-                inventory.clusters.push(seated);
-            } else {
-                issues.push(Issue::of_all(format!(
-                    "with those that write dynamic zones, there are more than {CLUSTERS_MAX} clusters"
-                )));
-                return None;
+            is_shared_per_name |= number == 0 && own.has_probes_per_name;
+            for &of_file in &policies[usize::from(service.policy.0)].clusters {
+                let id = match ids.get(&of_file) {
+                    Some(id) => *id,
+                    None => {
+                        let name = if is_sharing { &zone.origin } else { &own.pattern };
+                        add_writer(inventory, of_file, name, (&stand_in, capacity), issues)?
+                    }
+                };
+                ids.insert(of_file, id);
+                own.clusters.push((Arc::clone(&inventory.cluster(of_file).key), id));
             }
-            seats.insert(std::mem::replace(&mut cluster.id, id), id);
-        }
-        let policy = renumbered(&policies[usize::from(steered.service.policy.0)], &seats);
-        if policy != policies[usize::from(steered.service.policy.0)] {
-            steered.service.policy = PolicyId(policies.len() as u16);
-            // An equal policy of another service may have lent its key.
-            let owner = steered.service.owner.to_string();
-            let key = if policy.key.ends_with(&owner) {
-                policy.key.clone()
-            } else {
-                format!("{} for {owner}", policy.key).into()
-            };
-            policies.push(Policy { key, ..policy });
+            renumber_policy(service, policies, ids);
         }
     }
     Some(())
 }
 
-/// The key of a cluster's twin for a zone: `sin-k8s` for `sin` and k8s.example.com, with a number where a cluster has that key.
-fn twin_key(cluster: &str, origin: &Name, inventory: &Inventory) -> Arc<str> {
-    let label =
-        origin.labels().next().unwrap_or_default().iter().filter(|octet| octet.is_ascii_alphanumeric());
+/// The node that a writing cluster has in the files, with an address of each family that the zone can serve.
+fn stand_in(dynamic: &Dynamic) -> Node {
+    let networks = dynamic.networks.iter().map(|network| network.address());
+    let all: Vec<IpAddr> = networks.chain(dynamic.load_balancers.iter().map(placeholder_address)).collect();
+    let of = |family| all.iter().copied().find(|ip| Family::of(*ip) == family);
+    let addresses = Family::ALL.into_iter().filter_map(of).map(Address::bare).collect();
+    Node { key: STAND_IN.into(), addresses, weight: 1, pinned: None }
+}
+
+/// Whether the probes of a service's check would differ by name: they send a host name, and the check sets none.
+fn takes_host(service: &Service, checks: &[Arc<Check>]) -> bool {
+    service.check.into_iter().flat_map(|check| probing(checks, check)).any(|id| {
+        let kind = &checks[usize::from(id.0)].kind;
+        let mut named = kind.clone();
+        named.name_host("host");
+        named != *kind
+    })
+}
+
+/// Gives a cluster of clusters.toml a place for written nodes: its own if it has no nodes, else a twin that is named after `name`.
+fn add_writer(
+    inventory: &mut Inventory,
+    id: ClusterId,
+    name: &Name,
+    (stand_in, capacity): (&Node, Option<u64>),
+    issues: &mut Vec<Issue>,
+) -> Option<ClusterId> {
+    let of_file = inventory.cluster(id);
+    let (nodes, writer) = (vec![stand_in.clone()], Some(Arc::clone(&of_file.key)));
+    let cluster = Cluster { nodes, writer, capacity, ..of_file.clone() };
+    if of_file.nodes.is_empty() {
+        inventory.clusters[usize::from(id.0)] = cluster;
+        return Some(id);
+    }
+    if inventory.clusters.len() >= CLUSTERS_MAX {
+        let what =
+            format!("with those that write dynamic zones, there are more than {CLUSTERS_MAX} clusters");
+        issues.push(Issue::of_all(what));
+        return None;
+    }
+    let key = twin_key(&cluster.key, name, inventory);
+    inventory.clusters.push(Cluster { key, min_nodes: 1, ..cluster });
+    Some(ClusterId(inventory.clusters.len() as u16 - 1))
+}
+
+/// Gives a service a policy whose clusters have other ids.
+fn renumber_policy(service: &mut Service, policies: &mut Vec<Policy>, ids: &HashMap<ClusterId, ClusterId>) {
+    let policy = renumbered(&policies[usize::from(service.policy.0)], ids);
+    if policy != policies[usize::from(service.policy.0)] {
+        service.policy = PolicyId(policies.len() as u16);
+        // An equal policy of another service may have lent its key.
+        let owner = service.owner.to_string();
+        let key = if policy.key.ends_with(&owner) {
+            policy.key.clone()
+        } else {
+            format!("{} for {owner}", policy.key).into()
+        };
+        policies.push(Policy { key, ..policy });
+    }
+}
+
+/// The key of a cluster's twin for a zone or a name pattern: `sin-k8s` for `sin` and k8s.example.com, with a number where a cluster has
+/// that key.
+fn twin_key(cluster: &str, name: &Name, inventory: &Inventory) -> Arc<str> {
+    let label = name.labels().find(|label| *label != b"*").unwrap_or_default();
+    let label = label.iter().filter(|octet| octet.is_ascii_alphanumeric());
     let key: String =
         cluster.chars().chain(['-']).chain(label.map(|octet| char::from(*octet))).take(58).collect();
     let keys = std::iter::once(key.clone()).chain((2..).map(|number| format!("{key}-{number}")));

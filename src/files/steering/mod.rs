@@ -144,7 +144,7 @@ fn root(mut table: Table<'_>, origin: &Name, issues: &mut Vec<Issue>) -> Steerin
         table.refuse(key, &format!("`{key}` is not a key of a dynamic zone"), remedy, issues);
     }
     let mut services = table.named("service", issues, |value, issues| service(value, origin, issues));
-    services.extend(of_clusters.flatten());
+    services.extend(of_clusters.unwrap_or_default());
     let policies = table.named("policy", issues, policy);
     for shared in ["cluster", "check"] {
         let what = format!("`{shared}` is not a key of a zone's file");

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::WORDS_MAX;
 use crate::health::target::Target;
-use crate::places::cluster::{Cluster, Inventory, Node};
+use crate::places::cluster::{Cluster, HOST_SEPARATOR, Inventory, Node};
 
 /// Selects nodes: `sin/sin-1`, `sin` (a whole cluster), `region:southeast-asia`. `*` matches any characters (`*/edge-*`).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl Selector {
     pub fn reaches(&self, cluster: &Cluster) -> bool {
         match self {
             Selector::Nodes { cluster: pattern, node } => {
-                is_called(pattern, cluster) && cluster.nodes.iter().any(|own| matches(node, &own.key))
+                is_called(pattern, cluster) && cluster.nodes.iter().any(|own| is_node_called(node, own))
             }
             Selector::Region(pattern) => {
                 cluster.region.as_ref().is_some_and(|region| matches(pattern, region))
@@ -61,7 +61,7 @@ impl Selector {
     pub fn matches(&self, cluster: &Cluster, node: &Node) -> bool {
         match self {
             Selector::Nodes { cluster: pattern, node: own } => {
-                is_called(pattern, cluster) && matches(own, &node.key)
+                is_called(pattern, cluster) && is_node_called(own, node)
             }
             Selector::Region(_) => self.reaches(cluster),
         }
@@ -110,6 +110,12 @@ impl fmt::Display for Selector {
 /// Whether a pattern matches a cluster's key, or that of the cluster that wrote its nodes' addresses.
 fn is_called(pattern: &str, cluster: &Cluster) -> bool {
     matches(pattern, &cluster.key) || cluster.writer.as_ref().is_some_and(|writer| matches(pattern, writer))
+}
+
+/// Whether a pattern matches a node's key, or the machine of a node that is probed for one dynamic name.
+fn is_node_called(pattern: &str, node: &Node) -> bool {
+    matches(pattern, &node.key)
+        || node.key.split_once(HOST_SEPARATOR).is_some_and(|(machine, _)| matches(pattern, machine))
 }
 
 /// Whether a pattern matches a text, whatever the case of letters; `*` matches any characters. Each `*` takes as few as

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::condition::{Condition, Identity, Kind, Label, Severity};
 use super::desk::Stage;
 use super::message::moment;
+use super::names::subject;
 use super::notification::Alert;
 use super::state::{Nodes, State, states};
 use super::viewers::{Served, Viewers};
-use super::written;
 use crate::health::verdict::Verdict;
 use crate::places::cluster::OverrideKind;
 use crate::serving::snapshot::Snapshot;
@@ -185,11 +185,17 @@ impl Scene<'_> {
             if one.alert == Kind::AllDown.name() {
                 names.extend(self.dead(|group| self.served.group(group) == worst));
             } else if one.alert == Kind::NamesDown.name() {
-                names.extend(
-                    self.served
-                        .names_down(one.label(Label::Zone), one.label(Label::Family))
-                        .map(written::named),
-                );
+                let down = self.served.names_down().filter(|(group, viewers)| {
+                    let origin = &self.snapshot.plan.served[group.route.zone as usize].origin;
+                    *viewers == worst && origin.to_string() == one.label(Label::Zone)
+                });
+                let groups: Vec<_> = down.map(|(group, _)| group).collect();
+                // Names that are down in both families must count once.
+                let family =
+                    groups.iter().map(|group| group.route.family).min().filter(|_| !worst.is_by_rule());
+                let of =
+                    |family| subject(groups.iter().copied().filter(|group| group.route.family == family)).0;
+                names.extend(family.map(of));
             } else {
                 names.extend(one.labels.get(Label::Zone.word()).map(|zone| plain(zone).to_owned()));
             }

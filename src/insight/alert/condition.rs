@@ -35,7 +35,7 @@ impl Severity {
 pub enum Kind {
     /// No cluster of a service has a node up, in one address family.
     AllDown,
-    /// Names that clusters wrote into a dynamic zone have no address of a family up.
+    /// Dynamic names have no address of a family up in any cluster that some of their viewers may use.
     NamesDown,
     /// This server's own network seems to have failed, and verdicts are frozen; or nothing can tell whether its network
     /// or all nodes failed.
@@ -56,6 +56,8 @@ pub enum Kind {
     ProbesBehind,
     /// This server cannot probe some targets of a check.
     CheckBlind,
+    /// Dynamic names have IPv6 in only some of their clusters, and `ipv6` is not set.
+    Ipv6Incomplete,
     /// A certificate expires within two days, or has expired.
     CertificateLastDays,
     /// A certificate expires within the check's `expires_within`.
@@ -126,7 +128,7 @@ pub enum Kind {
 
 impl Kind {
     /// All kinds but [`Kind::Test`].
-    pub const ALL: [Kind; 43] = [
+    pub const ALL: [Kind; 44] = [
         Kind::AllDown,
         Kind::NamesDown,
         Kind::VantageInDoubt,
@@ -138,6 +140,7 @@ impl Kind {
         Kind::NodePartlyFailing,
         Kind::ProbesBehind,
         Kind::CheckBlind,
+        Kind::Ipv6Incomplete,
         Kind::CertificateLastDays,
         Kind::CertificateExpiring,
         Kind::OverrideExpiring,
@@ -186,6 +189,7 @@ impl Kind {
             Kind::NodePartlyFailing => "NodePartlyFailing",
             Kind::ProbesBehind => "ProbesBehind",
             Kind::CheckBlind => "CheckBlind",
+            Kind::Ipv6Incomplete => "Ipv6Incomplete",
             Kind::CertificateLastDays => "CertificateLastDays",
             Kind::CertificateExpiring => "CertificateExpiring",
             Kind::OverrideExpiring => "OverrideExpiring",
@@ -266,6 +270,7 @@ impl Kind {
             | Kind::SecondaryBehind => Severity::Warning,
             Kind::OverrideExpiring
             | Kind::OverrideExpired
+            | Kind::Ipv6Incomplete
             | Kind::CommitPinned
             | Kind::SecondaryOldTls
             | Kind::Test => Severity::Info,

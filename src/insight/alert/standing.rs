@@ -10,9 +10,10 @@ use super::doubted::doubted;
 use super::held_back::held_back;
 use super::judged::{Judged, Member, retain_used};
 use super::message::date;
+use super::names::{ipv6_incomplete, names_down, subject};
 use super::overloaded::overloaded;
 use super::overridden::all_overridden;
-use super::written::names_down;
+use super::viewers::Served;
 use crate::health::lag::BEHIND_MAX;
 use crate::health::target::Aim;
 use crate::health::verdict::DRILL;
@@ -52,7 +53,7 @@ pub fn of_snapshot(snapshot: &Snapshot, now: Instant, unix: Duration) -> Option<
     let places = places(&snapshot.plan.inventory);
     let all: Vec<_> = Judged::all(snapshot).into_iter().filter(|judged| judged.is_used).collect();
     let lost: BTreeMap<_, _> = all.iter().filter_map(|judged| Some((judged.key(), lost(judged)?))).collect();
-    let mut found = Vec::new();
+    let (served, mut found) = (Served::new(snapshot), Vec::new());
     found.extend(capacity_short(snapshot, unix));
     found.extend(doubted(snapshot, now, unix));
     let groups = snapshot.plan.groups.iter().zip(&snapshot.all_down);
@@ -87,11 +88,12 @@ pub fn of_snapshot(snapshot: &Snapshot, now: Instant, unix: Duration) -> Option<
                 since: ago(since),
                 place: Some(place.clone()),
                 is_inhibited: lost.is_some(),
-                ..of_node(kind, judged, &member)
+                ..of_node(kind, judged, &member, &served)
             });
         }
     }
-    found.extend(names_down(snapshot, unix));
+    found.extend(names_down(snapshot, &served, unix));
+    found.extend(ipv6_incomplete(snapshot, &served, unix));
     found.extend(held_back(snapshot, &places, ago));
     found.extend(overloaded(snapshot, &places, unix));
     found.extend(all_overridden(snapshot, ago));
@@ -276,7 +278,7 @@ fn all_down(snapshot: &Snapshot, group: &Group, since: Duration) -> Condition {
 }
 
 /// An address that is down, or fails partly, under the check that services use. The caller adds place and time.
-fn of_node(kind: Kind, judged: &Judged<'_>, member: &Member<'_>) -> Condition {
+fn of_node(kind: Kind, judged: &Judged<'_>, member: &Member<'_>, served: &Served<'_>) -> Condition {
     let (cluster, check) = (&judged.cluster.key, judged.check_key());
     let layer = |held: &TargetState| {
         let cause = held.own.cause_now().map(|cause| match held.own.fails_partly() {
@@ -304,7 +306,14 @@ fn of_node(kind: Kind, judged: &Judged<'_>, member: &Member<'_>) -> Condition {
         Kind::NodePartlyFailing => ", but is still answered, since too few others are up",
         _ => "",
     };
-    let target = judged.cluster.target.as_ref();
+    let lost = match &served.names_without_cluster(judged.id, member.node)[..] {
+        [] => String::new(),
+        groups => {
+            let (names, have) = subject(groups);
+            format!(", so {names} {have} lost this cluster")
+        }
+    };
+    let target = judged.cluster.target.as_ref().or_else(|| member.node.addresses.first()?.target.as_ref());
     let (node, address) =
         (&member.node.key, target.map_or_else(|| member.address.to_string(), ToString::to_string));
     let labels = vec![
@@ -316,7 +325,7 @@ fn of_node(kind: Kind, judged: &Judged<'_>, member: &Member<'_>) -> Condition {
     Condition {
         identity: Identity { kind, labels },
         summary: one_line(&format!(
-            "{node} ({address}) in {cluster} {state}{answered} (check {check}{how}){causes}"
+            "{node} ({address}) in {cluster} {state}{answered}{lost} (check {check}{how}){causes}"
         )),
         since: Duration::ZERO,
         place: None,

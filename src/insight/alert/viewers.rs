@@ -7,12 +7,15 @@ use serde::{Deserialize, Serialize};
 use super::condition::{Identity, Kind, Label};
 use super::overridden;
 use crate::health::verdict::Verdict;
-use crate::places::cluster::{ClusterId, Family, OverrideKind};
+use crate::places::cluster::{ClusterId, Family, Node, OverrideKind};
+use crate::serving::dynamic::nodes::Endpoint;
 use crate::serving::plan::{ChoiceKey, Group, Placed, Route};
 use crate::serving::snapshot::Snapshot;
-use crate::serving::snapshot::written::NamesDown;
+use crate::serving::snapshot::names::{NameGroup, name_groups, name_groups_at};
+use crate::serving::snapshot::view::ServiceView;
 use crate::steering::choose::{NoCluster, Reason, Standing, choose};
 use crate::steering::kinds::RankedList;
+use crate::steering::rules::Order;
 
 /// What viewers notice, the least first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -95,6 +98,11 @@ impl Viewers {
         }
     }
 
+    /// Whether only those viewers are affected whom a rule keeps from the clusters that are up.
+    pub(super) fn is_by_rule(self) -> bool {
+        matches!(self, Viewers::SomeDead | Viewers::SomeUnanswered)
+    }
+
     /// Whether all viewers get answers that lead to nodes which are up.
     pub fn are_served(self) -> bool {
         self < Viewers::PerhapsDead
@@ -121,8 +129,10 @@ pub struct Served<'s> {
     groups: Vec<Viewers>,
     /// Nodes that an override holds up, by the keys of their clusters and their own.
     held_up: HashSet<(&'s str, &'s str)>,
-    /// The written names that have no address up.
-    names_down: Vec<NamesDown<'s>>,
+    /// All dynamic names.
+    names: Vec<NameGroup>,
+    /// The dynamic names that leave some viewers without a healthy address, with what those get.
+    names_down: Vec<(NameGroup, Viewers)>,
 }
 
 impl<'s> Served<'s> {
@@ -136,11 +146,14 @@ impl<'s> Served<'s> {
             forced.map(|(node, _)| (&*cluster.key, &*node.key))
         });
         let groups = 0..snapshot.plan.groups.len();
-        let (held_up, names_down) = (nodes.collect(), snapshot.names_down().collect());
+        let (held_up, names) = (nodes.collect(), name_groups(&[snapshot]));
+        let down = |group: &NameGroup| of_names(snapshot, group).map(|viewers| (group.clone(), viewers));
+        let names_down = names.iter().filter_map(down).collect();
         Served {
             snapshot,
             groups: groups.map(|number| of_group(snapshot, number)).collect(),
             held_up,
+            names,
             names_down,
         }
     }
@@ -150,11 +163,36 @@ impl<'s> Served<'s> {
         self.groups[number]
     }
 
-    /// The written names of a zone that have no address up in a family.
-    pub(super) fn names_down(&self, zone: &str, family: &str) -> Option<&NamesDown<'s>> {
-        self.names_down
-            .iter()
-            .find(|down| down.route.family.label() == family && down.zone.to_string() == zone)
+    /// All dynamic names.
+    pub(super) fn names(&self) -> &[NameGroup] {
+        &self.names
+    }
+
+    /// The dynamic names that leave some viewers without a healthy address, with what those get.
+    pub(super) fn names_down(&self) -> impl Iterator<Item = &(NameGroup, Viewers)> {
+        self.names_down.iter()
+    }
+
+    /// The dynamic names that use a node, and whose viewers its cluster no longer accepts.
+    pub(super) fn names_without_cluster(&self, id: ClusterId, node: &Node) -> Vec<NameGroup> {
+        let snapshot = self.snapshot;
+        let endpoint =
+            snapshot.plan.inventory.cluster(id).writer.as_ref().and_then(|_| Endpoint::of_node(node));
+        let mut groups = endpoint.map(|endpoint| name_groups_at(snapshot, id, &endpoint)).unwrap_or_default();
+        groups.retain(|group| {
+            let state = group.view(snapshot).state(&snapshot.pools, id);
+            state.pool.standing != Standing::Up || state.is_mostly_failing
+        });
+        groups
+    }
+
+    /// Whether `AllDown` or `ClusterDown` already reports that these viewers are without an address, for all names of the group's service.
+    pub(super) fn is_reported_for_all_names(&self, names: &NameGroup, viewers: Viewers) -> bool {
+        let number = usize::from(names.route.group);
+        let Some(group) = self.snapshot.plan.groups.get(number) else { return false };
+        let is_dead = |id: &ClusterId| self.snapshot.pool(*id, &names.route).pool.standing == Standing::Dead;
+        self.snapshot.all_down[number]
+            || self.groups[number] == viewers && group.candidates.iter().any(is_dead)
     }
 
     /// What viewers notice if a cluster is down: they are sent farther; or, where a service that may choose it has no
@@ -166,7 +204,30 @@ impl<'s> Served<'s> {
             **viewers >= Viewers::Ipv4Only
                 && group.candidates.iter().any(|id| *inventory.cluster(*id).key == *key)
         });
-        unserved.map(|(_, viewers)| *viewers).max().unwrap_or(Viewers::Farther)
+        let id = inventory.id(key);
+        let names = self.names_down().filter(|(group, _)| id.is_some_and(|id| self.is_at(group, id)));
+        let all = unserved.map(|(_, viewers)| *viewers).chain(names.map(|(_, viewers)| *viewers));
+        all.max().unwrap_or(Viewers::Farther)
+    }
+
+    /// Whether dynamic names have nodes in a cluster.
+    fn is_at(&self, group: &NameGroup, id: ClusterId) -> bool {
+        self.snapshot.plan.maps[usize::from(group.route.map)].candidates.contains(&id)
+            && group.view(self.snapshot).has_nodes(id)
+    }
+
+    /// What the viewers of dynamic names notice if a node is down; nothing, if the names have other nodes in its cluster.
+    fn without_node(&self, cluster: &str, node: &str) -> Viewers {
+        let inventory = &self.snapshot.plan.inventory;
+        let Some(id) = inventory.id(cluster).filter(|id| inventory.cluster(*id).writer.is_some()) else {
+            return Viewers::Nothing;
+        };
+        let node = inventory.cluster(id).nodes.iter().filter(|own| *own.key == *node);
+        let groups = node.flat_map(|node| self.names_without_cluster(id, node));
+        groups
+            .map(|group| of_names(self.snapshot, &group).unwrap_or(Viewers::Farther))
+            .max()
+            .unwrap_or_default()
     }
 
     /// Whether the viewers of a cluster are sent to others, since all of its nodes fail most requests.
@@ -181,11 +242,14 @@ impl<'s> Served<'s> {
         let label = |label| identity.label(label).map_or("", |value| value);
         match identity.kind {
             Kind::AllDown => self.service(label(Label::Service), label(Label::Family)),
-            Kind::NamesDown => match self.names_down(label(Label::Zone), label(Label::Family)) {
-                Some(down) if down.is_unanswered => Viewers::Unanswered,
-                Some(down) if down.has_other_family => Viewers::without_family(down.route.family),
-                _ => Viewers::Dead,
-            },
+            Kind::NamesDown => {
+                let down = self.names_down().filter(|(NameGroup { route, .. }, _)| {
+                    route.family.label() == label(Label::Family)
+                        && self.snapshot.plan.served[route.zone as usize].origin.to_string()
+                            == label(Label::Zone)
+                });
+                down.map(|(_, viewers)| *viewers).max().unwrap_or(Viewers::Dead)
+            }
             Kind::AllOverridden => overridden::viewers(self, self.snapshot, label(Label::Verdict)),
             Kind::NodeDown if self.held_up.contains(&(label(Label::Cluster), label(Label::Node))) => {
                 Viewers::PerhapsDead
@@ -212,8 +276,9 @@ impl<'s> Served<'s> {
             | Kind::SourceUnusable
             | Kind::ExpectationBroken => Viewers::PerhapsFarther,
             Kind::FleetDiffers => Viewers::Differently,
-            Kind::NodeDown
-            | Kind::OverrideExpiring
+            Kind::NodeDown => self.without_node(label(Label::Cluster), label(Label::Node)),
+            Kind::Ipv6Incomplete => Viewers::PerhapsFarther,
+            Kind::OverrideExpiring
             | Kind::OverrideExpired
             | Kind::ReloadRefused
             | Kind::ReloadHeld
@@ -249,32 +314,56 @@ fn of_group(snapshot: &Snapshot, number: usize) -> Viewers {
     let plan = &snapshot.plan;
     let group = &plan.groups[number];
     let pool = |id: ClusterId| snapshot.pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
-    let lists = &plan.maps[usize::from(group.map)].mapped.lists;
-    let unserved = || lists.iter().zip(0..).filter(|(list, _)| choose(&list.clusters, 0, 0, pool).is_none());
-    let is_up = |id: &ClusterId| pool(*id).standing == Standing::Up;
-    if group.candidates.iter().all(is_up) || unserved().next().is_none() {
+    if group.candidates.iter().all(|id| pool(*id).standing == Standing::Up) {
         return of_held_up(snapshot, group);
     }
     let routes = plan.routes.iter().filter(|route| usize::from(route.group) == number);
     let routes: HashMap<ChoiceKey, &Route> = routes.map(|route| (plan.choice_key(route), route)).collect();
+    let services: Vec<_> = routes.values().map(|route| snapshot.service(route)).collect();
+    of_outage(&services).unwrap_or_else(|| of_held_up(snapshot, group))
+}
+
+/// [`of_outage`] for dynamic names.
+fn of_names(snapshot: &Snapshot, group: &NameGroup) -> Option<Viewers> {
+    let (plan, service) = (&snapshot.plan, group.view(snapshot));
+    let policy = &plan.policies[usize::from(plan.services[group.route.service.0 as usize].policy.0)];
+    // Healthy names leave viewers without an address only if the policy excludes their clusters.
+    let is_served = !group.is_impaired
+        && policy.rules.iter().all(|rule| matches!(rule.order, Order::Prefer(_)))
+        && policy.clusters.iter().any(|id| service.has_nodes(*id));
+    if is_served { None } else { of_outage(&[service]) }
+}
+
+/// What those viewers get who have no usable cluster, of services with the same ranked lists and pools. `None`: there are no such viewers.
+fn of_outage(services: &[ServiceView<'_>]) -> Option<Viewers> {
+    let first = services.first()?;
+    let snapshot = first.snapshot;
+    let pool = |id: ClusterId| first.state(&snapshot.pools, id).pool;
+    let lists = &snapshot.plan.maps[usize::from(first.route.map)].mapped.lists;
     let of_list = |(list, number): (&RankedList, u32)| {
         let placed = Placed { list, number, slot: 0, scope: 0, tile_bits: 0 };
-        let each =
-            routes.values().map(|route| match snapshot.choose_among(&snapshot.pools, route, &placed) {
+        let each = services.iter().filter_map(|service| {
+            Some(match service.choose_among(&snapshot.pools, &placed) {
+                // These viewers never had this family.
+                Err(NoCluster::FamilyDown) if !list.clusters.iter().any(|id| service.has_nodes(*id)) => {
+                    return None;
+                }
                 Err(NoCluster::AllDown) => Viewers::Unanswered,
                 Ok(choice) if choice.reason == Reason::Fallback => Viewers::Farther,
                 Ok(choice) if choice.reason == Reason::ServeAll => Viewers::Dead,
                 // The only other choice is that of a CNAME, which leads to a cluster where the other family works.
-                Ok(_) | Err(NoCluster::FamilyDown) => Viewers::without_family(route.family),
-            });
-        each.max().unwrap_or(Viewers::Dead)
+                Ok(_) | Err(NoCluster::FamilyDown) => Viewers::without_family(service.route.family),
+            })
+        });
+        each.max()
     };
-    match unserved().map(of_list).max().unwrap_or_default() {
+    let unserved = || lists.iter().zip(0..).filter(|(list, _)| choose(&list.clusters, 0, 0, pool).is_none());
+    Some(match unserved().filter_map(of_list).max()? {
         // Other clusters are up, but rules keep these viewers from them.
         Viewers::Dead if unserved().count() < lists.len() => Viewers::SomeDead,
         Viewers::Unanswered if unserved().count() < lists.len() => Viewers::SomeUnanswered,
         viewers => viewers,
-    }
+    })
 }
 
 /// What viewers get of nodes that overrides hold up.

@@ -11,8 +11,9 @@ use crate::health::check::probing;
 use crate::health::overrides::EffectiveOverride;
 use crate::health::quality::Measure;
 use crate::places::cluster::ClusterId;
-use crate::serving::plan::{Placed, Route};
-use crate::serving::snapshot::{Snapshot, TargetState};
+use crate::serving::plan::Placed;
+use crate::serving::snapshot::TargetState;
+use crate::serving::snapshot::view::ServiceView;
 use crate::steering::bend::wanted_ms;
 use crate::steering::choose::Standing;
 use crate::steering::rank::Ranking;
@@ -126,13 +127,13 @@ impl ListedNode {
 }
 
 pub(super) fn listed(
-    snapshot: &Snapshot,
-    route: &Route,
+    service: ServiceView<'_>,
     placed: &Placed<'_>,
     ranking: Option<&Ranking>,
     way: impl Fn(ClusterId) -> Option<ListedWay>,
     now: Instant,
 ) -> Vec<Listed> {
+    let ServiceView { snapshot, route, .. } = service;
     let (clusters, _) = snapshot.list(route, placed);
     let vantage = snapshot.plan.maps[usize::from(route.map)].mapped.vantage(placed.number);
     let pools = snapshot.pools_for(route, placed);
@@ -155,7 +156,7 @@ pub(super) fn listed(
                 None => basis.into(),
             }
         });
-        let pool = &pools[usize::from(id.0)].pools[usize::from(route.kind)];
+        let pool = service.state(pools, *id);
         Listed {
             cluster: cluster.key.to_string(),
             cost_ms: cost(id),
@@ -165,6 +166,7 @@ pub(super) fn listed(
             why: why.unwrap_or_default(),
             held_back_s: pool.held_back.map(|since| now.saturating_duration_since(since).as_secs()),
             standing: match pool.pool.standing {
+                _ if service.nodes.is_some() && !service.has_nodes(*id) => "absent",
                 Standing::Up => "up",
                 Standing::Short => "short",
                 Standing::Unknown => "unknown",
@@ -172,20 +174,24 @@ pub(super) fn listed(
                 Standing::Dead => "dead",
                 Standing::Withdrawn => "withdrawn",
             },
-            nodes: nodes(snapshot, route, *id, now),
+            nodes: nodes(service, *id, now),
         }
     };
     clusters.iter().map(of).collect()
 }
 
-fn nodes(snapshot: &Snapshot, route: &Route, id: ClusterId, now: Instant) -> Vec<ListedNode> {
+fn nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<ListedNode> {
+    let (ServiceView { snapshot, route, .. }, members) = (service, service.members(id));
     let plan = &*snapshot.plan;
     let cluster = plan.inventory.cluster(id);
     let check = plan.kind(route).check_in(cluster);
     let checks = check.map(|check| probing(&plan.checks, check)).unwrap_or_default();
     let pools = &snapshot.pools[usize::from(id.0)];
-    let asked =
-        |held: &&TargetState| checks.contains(&held.target.check) && held.target.family() == route.family;
+    let asked = |held: &&TargetState| {
+        checks.contains(&held.target.check)
+            && held.target.family() == route.family
+            && members >> held.target.member & 1 == 1
+    };
     // Groups the layers of an address.
     let mut of: Vec<_> = pools.targets.iter().enumerate().filter(|(_, held)| asked(held)).collect();
     of.sort_by_key(|(_, held)| (held.target.member, checks.iter().position(|id| *id == held.target.check)));

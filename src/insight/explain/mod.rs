@@ -2,7 +2,6 @@
 
 mod followed;
 mod listed;
-pub mod written;
 
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
@@ -13,6 +12,7 @@ use serde::Serialize;
 use self::followed::followed;
 use self::listed::{Listed, ListedWay, listed};
 use crate::dns::wire::edns::Subnet;
+use crate::dns::wire::name::Name;
 use crate::health::quality::Ways;
 use crate::places::cluster::{ClusterId, Family};
 use crate::places::geo::place::{Place, Point};
@@ -20,6 +20,7 @@ use crate::places::geo::sources::Known;
 use crate::places::geo::vicinity::{Patch, Vicinity};
 use crate::serving::plan::{Placed, Plan, Route};
 use crate::serving::snapshot::Snapshot;
+use crate::serving::snapshot::view::ServiceView;
 use crate::steering::choose::{Choice, NoCluster};
 use crate::steering::client::{Client, Whose};
 use crate::steering::rank::{Ranking, rank};
@@ -98,15 +99,30 @@ pub fn explain(
     now: Instant,
     beside: &Beside<'_>,
 ) -> Explanation {
+    let owner = &snapshot.plan.services[route.service.0 as usize].owner;
+    explain_name(snapshot.service(route), owner, subnet, peer, now, beside)
+}
+
+/// Explains a client's answer for a name of a service.
+pub fn explain_name(
+    view: ServiceView<'_>,
+    name: &Name,
+    subnet: Option<&Subnet>,
+    peer: IpAddr,
+    now: Instant,
+    beside: &Beside<'_>,
+) -> Explanation {
+    let ServiceView { snapshot, route, nodes } = view;
     let plan = &*snapshot.plan;
     let service = &plan.services[route.service.0 as usize];
     let policy = &plan.policies[usize::from(service.policy.0)];
     let client = plan.client(route, subnet, peer);
     let placed = plan.place(route, &client);
     let locating_resolver = plan.locating_resolver(route, &client);
-    let outcome = snapshot.choose(route, &placed);
+    let outcome = view.choose(&placed);
     let choice = outcome.ok();
-    let set = choice.map(|choice| snapshot.addresses_for(route, &choice, &placed, client.whose, 0));
+    let (pools, buffer) = (snapshot.pools_for(route, &placed), &mut None);
+    let set = choice.map(|choice| view.addresses(pools, &choice, (placed.slot, client.whose, 0), buffer));
     let followed = beside.vicinity.map(|vicinity| {
         let having = |id: &ClusterId| plan.inventory.cluster(*id).has(route.family);
         let candidates: Vec<_> = policy.clusters.iter().copied().filter(having).collect();
@@ -128,15 +144,14 @@ pub fn explain(
         Err(NoCluster::FamilyDown) => plan.family_down_ttl_s(route),
         _ => set.map_or(0, |set| set.ttl_s(route.ttl_s, now)),
     };
-    let alias = plan.alias_of(route.service);
-    let target = alias.zip(choice).and_then(|(alias, choice)| alias.target(choice.cluster));
+    let target = choice.and_then(|choice| view.target(pools, &choice, placed.slot));
     let share = plan.share_of(route, &client).map(|(part, group)| {
         let (first, last) = (group.parts.start, group.parts.end - 1);
         format!("part {part} of 1000: {first} to {last} get `{}` first", group.name)
     });
     Explanation {
-        service: service.owner.to_string(),
-        family: route.rtype(),
+        service: if nodes.is_some() { name } else { &service.owner }.to_string(),
+        family: view.rtype(),
         share: share.unwrap_or_default(),
         target: target.map(ToString::to_string),
         policy: policy.key.to_string(),
@@ -152,7 +167,7 @@ pub fn explain(
         rule: ranking.map(|ranking| rule(plan, policy, ranking)).unwrap_or_default(),
         basis: ranking.map(|ranking| basis(policy, ranking, beside.unix)).unwrap_or_default(),
         unknown: String::new(),
-        list: listed(snapshot, route, &placed, ranking, way, now),
+        list: listed(view, &placed, ranking, way, now),
         slot: placed.slot,
         begins: snapshot.list(route, &placed).1,
         scope: if subnet.is_some() { placed.scope } else { 0 },

@@ -12,9 +12,12 @@ use crate::serving::impact::away::{Audience, Away, PassedOver, away};
 use crate::serving::plan::Map;
 use crate::serving::snapshot::Snapshot;
 use crate::steering::choose::Pool;
+use crate::steering::pool::PoolHealth;
 
 /// How often moves for load and quality are looked at. They may change each second, and would crowd outages out of the log.
 const BENDS_EVERY: Duration = Duration::from_secs(60);
+/// How often changes of dynamic records are looked at, since there may be hundreds a second.
+const RECORDS_EVERY: Duration = Duration::from_secs(5);
 /// The pause after each entry before moves are looked at again. While hundreds of clusters fall one after another, each fall moves the
 /// clients of all earlier ones.
 const PAUSE_EACH: Duration = Duration::from_millis(5);
@@ -28,14 +31,19 @@ const BENT_LEAST: f64 = 0.001;
 pub struct OpenMoves {
     /// The last Snapshot, and when it came in force.
     last: Option<(Arc<Snapshot>, BothClocks)>,
+    /// The audiences of services from the files, followed by those of dynamic names.
     audiences: Vec<Audience>,
-    /// What choices depend on in the last Snapshot: each pool, and whether it is held back.
-    pools: Vec<(Pool, bool)>,
+    /// How many audiences are from the files.
+    file_audiences: usize,
+    /// What choices depend on in the last Snapshot: each pool, whether it is held back, and the health of written nodes.
+    pools: Vec<(Pool, bool, Option<Arc<PoolHealth>>)>,
     answered_dead: AnsweredDead,
     /// When choices last changed, if moves were not looked at since.
     changed_ms: Option<u64>,
     /// Whether the order of ranked lists has changed since moves were looked at.
     is_bent: bool,
+    /// Whether dynamic records have changed since the audiences were made.
+    are_names_stale: bool,
     /// When moves were last looked at, and the pause after that.
     looked: Option<(Instant, Duration)>,
     /// The moves that go on, as they were last told.
@@ -67,17 +75,30 @@ impl OpenMoves {
         let last = last.filter(|last| Arc::ptr_eq(&last.plan, &snapshot.plan));
         if last.is_none() {
             self.audiences = Audience::all(&snapshot.plan);
+            self.file_audiences = self.audiences.len();
         }
         let clusters = snapshot.pools.iter().chain(snapshot.regional.iter().flatten());
-        let pools = clusters.flat_map(|of| &of.pools).map(|live| (live.pool, live.held_back.is_some()));
+        let pools = clusters
+            .flat_map(|of| &of.pools)
+            .map(|live| (live.pool, live.held_back.is_some(), live.health.clone()));
         let pools: Vec<_> = pools.collect();
         self.is_bent |= last.as_ref().is_some_and(|last| !Arc::ptr_eq(&last.bends, &snapshot.bends));
+        self.are_names_stale |=
+            last.as_ref().is_some_and(|last| !Arc::ptr_eq(&last.dynamic, &snapshot.dynamic));
         let is_alike =
             |last: Arc<Snapshot>| last.returning == snapshot.returning && last.warming == snapshot.warming;
         if last.is_some_and(is_alike) && pools == self.pools {
             return;
         }
         (self.pools, self.changed_ms) = (pools, Some(at.ms));
+        self.regroup(snapshot);
+    }
+
+    /// Groups the dynamic names again, and finds the pools whose dead nodes are answered.
+    fn regroup(&mut self, snapshot: &Snapshot) {
+        self.audiences.truncate(self.file_audiences);
+        self.audiences.extend(Audience::of_names(&[snapshot]));
+        self.are_names_stale = false;
         let dead = self.audiences.iter().flat_map(|audience| {
             audience.answered_dead(snapshot).into_iter().map(|cluster| (cluster, audience.route.kind))
         });
@@ -96,6 +117,7 @@ impl OpenMoves {
         match (self.looked, self.changed_ms) {
             (None, _) => Some(at.instant),
             (Some((looked, pause)), Some(_)) => Some(looked + pause),
+            (Some((looked, pause)), None) if self.are_names_stale => Some(looked + pause.max(RECORDS_EVERY)),
             (Some((looked, _)), None) => self.is_bent.then(|| looked + BENDS_EVERY),
         }
     }
@@ -104,6 +126,9 @@ impl OpenMoves {
     pub fn changes(&mut self, now: BothClocks) -> Vec<MoveChange> {
         let last = self.last.as_ref().filter(|_| self.due().is_some_and(|due| due <= now.instant));
         let Some(snapshot) = last.map(|(snapshot, _)| Arc::clone(snapshot)) else { return Vec::new() };
+        if self.are_names_stale {
+            self.regroup(&snapshot);
+        }
         let at_ms = self.changed_ms.take().unwrap_or(now.ms);
         let (mut ended, mut changes) = (std::mem::take(&mut self.open), Vec::new());
         for away in away(&snapshot, &self.audiences) {
@@ -142,7 +167,7 @@ fn key(snapshot: &Snapshot, audience: &Audience, away: &Away) -> MoveKey {
     MoveKey {
         services: audience.services.clone(),
         other_services: audience.others,
-        rtype: audience.route.rtype().into(),
+        rtype: audience.view(snapshot).rtype().into(),
         from: name(away.from),
         why: away.why,
         to: away.to.map(name),

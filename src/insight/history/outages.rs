@@ -203,7 +203,16 @@ impl Sighting<'_> {
         let (mut is_chosen, mut is_last_resort) = (false, false);
         for ((_, live), kind) in kinds {
             is_chosen |= !matches!(live.pool.standing, Standing::Dead | Standing::Withdrawn)
-                && (target.aim.by_name.is_some() || live.sets.holds(target.aim.key.address));
+                && match &live.health {
+                    // Several nodes may have this address, one for each dynamic name.
+                    Some(health) => {
+                        (health.state().working | health.overrides.drained & health.checked.up)
+                            >> target.member
+                            & 1
+                            == 1
+                    }
+                    None => target.aim.by_name.is_some() || live.sets.holds(target.aim.key.address),
+                };
             is_last_resort |= self.answered_dead.contains(&(target.cluster, kind)) && !self.is_taken_out();
         }
         Some(match (is_chosen, is_last_resort) {

@@ -71,7 +71,7 @@ impl Resolving {
         let resolver = self.resolver(&by.resolvers)?;
         let last = || locked(&memory.found).clone().filter(|found| found.at.elapsed() < STALE_MAX);
         // The lookup outlives a probe that does not wait for it: the next one has its answer.
-        let lookup = tokio::spawn(look_up(resolver, by.name.to_string(), Arc::clone(&memory.found)));
+        let lookup = tokio::spawn(look_up(resolver, by.clone(), Arc::clone(&memory.found)));
         let ended = match last() {
             Some(Found { answer: Ok(_), .. }) => {
                 tokio::time::timeout(RENEWED_WITHIN.min(deadline.left() / 2), lookup).await.ok()
@@ -95,12 +95,23 @@ impl Resolving {
 /// answer itself.
 async fn look_up(
     resolver: TokioResolver,
-    name: String,
+    by: ByName,
     found: Arc<Mutex<Option<Found>>>,
 ) -> Result<(), NetError> {
+    let name = by.name.to_string();
     let no_address = || Arc::from(format!("`{name}` has no address"));
     let answer = match resolver.lookup_ip(&*name).await {
-        Ok(all) => Some(usable(all.iter().collect())).filter(|some| !some.is_empty()).ok_or_else(no_address),
+        Ok(all) => {
+            let (allowed, denied): (Vec<IpAddr>, Vec<IpAddr>) = all.iter().partition(|ip| by.may_probe(*ip));
+            match (&allowed[..], denied.first()) {
+                ([], None) => Err(no_address()),
+                ([], Some(ip)) => Err(format!(
+                    "`{name}` resolves to {ip}, which is not public; add it to `networks` of `[dynamic]` to allow probes"
+                )
+                .into()),
+                _ => Ok(usable(allowed)),
+            }
+        }
         Err(NetError::Dns(DnsError::NoRecordsFound(none))) => Err(match u16::from(none.response_code) {
             0 => no_address(),
             _ => format!("`{name}`: {}", none.response_code).into(),

@@ -12,8 +12,9 @@ use crate::dns::wire::response::Header;
 use crate::dns::wire::suffixes::POINTER_REACH;
 use crate::dns::zone::record::rtype;
 use crate::serving::plan::steered::{Gathered, ServiceAlias};
+use crate::serving::snapshot::view::ServiceView;
 
-/// Writes the CNAME, and behind it the addresses of a cluster with nodes. With a client subnet the addresses are left to the next query,
+/// Writes the CNAME of a service from the files, and behind it the addresses of a cluster with nodes. With a client subnet the addresses are left to the next query,
 /// because they have a scope of their own (RFC 7871 §7.2.1).
 #[cold]
 pub(super) fn answer(
@@ -23,17 +24,34 @@ pub(super) fn answer(
     head: Head,
     turns: &mut [u32; 3],
 ) -> Body {
+    let service = asking.snapshot.service(asking.snapshot.plan.route(alias.route));
+    answer_service(asking, buf, service, Some(alias), head, turns)
+}
+
+/// Writes the CNAME of any service. `alias` has the targets of a service from the files; those of a dynamic name are its nodes.
+#[inline]
+pub(super) fn answer_service(
+    asking: &Asking<'_>,
+    buf: &mut [u8],
+    service: ServiceView<'_>,
+    alias: Option<&ServiceAlias>,
+    head: Head,
+    turns: &mut [u32; 3],
+) -> Body {
     let Asking { snapshot, query, peer, now, room, .. } = *asking;
-    let plan = &*snapshot.plan;
-    let route = plan.route(alias.route);
+    let (plan, route) = (&*snapshot.plan, service.route);
     let (client, placed) = asking.place(route);
     let pools = snapshot.pools_for(route, &placed);
-    let choice = snapshot.choose_among(pools, route, &placed).ok();
-    let Some((choice, target)) = choice.and_then(|choice| Some((choice, alias.target(choice.cluster)?)))
-    else {
+    let choice = service.choose_among(pools, &placed).ok();
+    let target = choice.and_then(|choice| match alias {
+        Some(alias) => alias.target(choice.cluster),
+        None => service.target(pools, &choice, placed.slot),
+    });
+    let Some((choice, target)) = choice.zip(target) else {
         return Body { scope: placed.scope, zone: route.zone, ..all_down(query) };
     };
-    let set = snapshot.addresses_among(pools, route, &choice, (placed.slot, client.whose, 0));
+    let mut buffer = None;
+    let set = service.addresses(pools, &choice, (placed.slot, client.whose, 0), &mut buffer);
     let (ttl_s, rdata) = (set.ttl_s(route.ttl_s, now.instant), target.octets());
     let fixed = Fixed { owner: head.owner, rtype: rtype::CNAME, ttl_s, rdata_len: rdata.len() as u16 };
     let (at, end) = (head.at + FIXED, head.at + FIXED + rdata.len());
@@ -56,8 +74,8 @@ pub(super) fn answer(
     buf[at..end].copy_from_slice(rdata);
     let alone = body(end, header.with_counts(head.answers + 1, 0, 0));
     let addresses = match query.qtype {
-        rtype::A => Some(alias.route),
-        rtype::AAAA => alias.aaaa,
+        rtype::A => alias.map(|alias| alias.route),
+        rtype::AAAA => alias.and_then(|alias| alias.aaaa),
         _ => None,
     };
     let is_own = plan.inventory.cluster(choice.cluster).target.is_none();

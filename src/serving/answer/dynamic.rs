@@ -1,15 +1,13 @@
 //! Answers names of a dynamic zone: a writer's key gets its own records, everybody else the nearest cluster that wrote the name and is up.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::alias;
 use super::asking::Asking;
 use super::body::{Body, Fixed, Head, Page};
-use super::outage::without_addresses;
 use super::respond::templated;
-use super::steered::{put_addresses, trouble_of};
+use super::steered::steer_service;
 use super::trouble;
-use super::worker::Steered;
 use crate::dns::dynamic::write::{Write, Writer};
 use crate::dns::wire::lowered::{Lowered, Octets};
 use crate::dns::wire::name::Name;
@@ -21,16 +19,10 @@ use crate::dns::zone::content::Content;
 use crate::dns::zone::edition::Edition;
 use crate::dns::zone::record::{Record, rtype};
 use crate::dns::zone::tree::RouteId;
-use crate::places::cluster::Family;
-use crate::serving::dynamic::holding::Holding;
 use crate::serving::dynamic::zone::DynamicZone;
-use crate::serving::plan::{Plan, Route};
+use crate::serving::plan::Plan;
 use crate::serving::snapshot::Snapshot;
-use crate::steering::deal::members;
-use crate::steering::sets::ttl_until;
-
-/// The most addresses in an answer: the greatest `answers`.
-const ANSWERS_MAX: usize = 64;
+use crate::serving::snapshot::view::ServiceView;
 
 /// Whose records a query's TSIG key sees in a zone; `None`: the key does not write there, or the query has none.
 pub(super) fn writer(plan: &Plan, zone: u32, signer: Option<&TsigSigner>) -> Option<Writer> {
@@ -72,7 +64,7 @@ pub(super) fn answer(
     head: Head,
     turns: &mut [u32; 3],
 ) -> Body {
-    let Asking { snapshot, query, name, room, beside, .. } = *asking;
+    let Asking { snapshot, query, name, room, beside, peer, now, .. } = *asking;
     let (plan, qtype) = (&*snapshot.plan, query.qtype);
     let mut octets: Octets = [0; _];
     let holding = snapshot.written(zone).and_then(|written| written.find(name.put(&mut octets)).holding);
@@ -92,9 +84,20 @@ pub(super) fn answer(
     let alias = || set(rtype::CNAME).filter(|_| !matches!(qtype, rtype::RRSIG | rtype::NSEC));
     let has_records =
         || writer.as_ref().map_or(holding.has_records(), |own| holding.of_writer(own).next().is_some());
-    let route = steered_route(plan, zone, holding, qtype).filter(|_| writer.is_none());
-    let body = match (route, set(qtype).or_else(alias)) {
-        (Some(route), _) => steer(asking, buf, plan.route(route), holding, head, turns),
+    let service = snapshot.dynamic_service(zone, holding, qtype).filter(|_| writer.is_none());
+    let body = match (service, set(qtype).or_else(alias)) {
+        (Some(service), _) if holding.is_steered(rtype::CNAME) => {
+            alias::answer_service(asking, buf, service, None, head, turns)
+        }
+        (Some(service), _) => steer_service(
+            service,
+            query,
+            Page { buf, at: head.at, limit: room.records },
+            peer,
+            turns,
+            now,
+            head,
+        ),
         (None, Some(Write { subject, ttl_s, rdatas, .. })) => {
             put(asking, buf, head, (subject.rtype, *ttl_s), rdatas.iter().map(|rdata| &**rdata))
         }
@@ -107,20 +110,21 @@ pub(super) fn answer(
     Body { zone, ..body }
 }
 
-/// The route of a name's A or AAAA answers, if clusters wrote such addresses there.
-pub fn steered_route(plan: &Plan, zone: u32, holding: &Holding, qtype: u16) -> Option<RouteId> {
-    plan.dynamic(zone)?.routes[usize::from(qtype == rtype::AAAA)].filter(|_| holding.is_steered(qtype))
-}
-
-/// The name and the route that a `_why` query in a dynamic zone is about: its A, or its AAAA where it has no A. `None`: no cluster wrote
+/// The name and the service that a `_why` query in a dynamic zone is about: its A, or its AAAA where it has no A. `None`: no cluster wrote
 /// the name, or somebody wrote the query's own name.
-pub fn why_written(snapshot: &Snapshot, name: &Lowered) -> Option<(Name, RouteId)> {
+pub fn why_written<'s>(snapshot: &'s Snapshot, name: &Lowered) -> Option<(Name, ServiceView<'s>)> {
     let zone = snapshot.plan.zone_of(name, rtype::TXT)?;
     let (written, name) = (snapshot.written(zone)?, Name::from_wire(&name.octets())?);
     let meant = name.parent().filter(|_| written.find(name.octets()).encloser > 0)?;
     let holding = written.find(meant.octets()).holding?;
-    let of = |qtype| steered_route(&snapshot.plan, zone, holding, qtype);
+    let of = |qtype| snapshot.dynamic_service(zone, holding, qtype);
     Some((meant, of(rtype::A).or_else(|| of(rtype::AAAA))?))
+}
+
+/// The route of [`why_written`].
+pub(super) fn why_route(snapshot: &Snapshot, name: &Lowered) -> Option<RouteId> {
+    let ServiceView { route, nodes, .. } = why_written(snapshot, name)?.1;
+    snapshot.plan.dynamic(route.zone)?.services[nodes?.service].routes[route.family as usize]
 }
 
 /// Writes an RRset behind the head of the answer: all of it, or nothing and TC.
@@ -141,59 +145,4 @@ fn put<'r>(
         Some(answers) => Body::unsteered(page.at, header.with_counts(answers, 0, 0)),
         None => Body::unsteered(asking.query.question_end, header.truncated()),
     }
-}
-
-/// Writes the addresses of the cluster that this client gets.
-fn steer(
-    asking: &Asking<'_>,
-    buf: &mut [u8],
-    route: &Route,
-    holding: &Holding,
-    head: Head,
-    turns: &mut [u32; 3],
-) -> Body {
-    let Asking { snapshot, query, now, room, .. } = *asking;
-    let (client, placed) = asking.place(route);
-    let next = &mut turns[route.family as usize];
-    let turn = *next;
-    *next = turn.wrapping_add(1);
-    let picked = match snapshot.pick(route, holding, &placed, client.whose, turn) {
-        Ok(picked) => picked,
-        Err(cause) => {
-            let page = Page { buf, at: head.at, limit: room.records };
-            return Body {
-                scope: placed.scope,
-                ..without_addresses(snapshot, query, page, head, route, cause)
-            };
-        }
-    };
-    let (mut octets, mut len) = ([0; 16 * ANSWERS_MAX], 0);
-    let mut add = |address: &[u8]| {
-        octets[len..len + address.len()].copy_from_slice(address);
-        len += address.len();
-    };
-    for member in members(picked.members).take(ANSWERS_MAX) {
-        match picked.addresses[usize::from(member)] {
-            IpAddr::V4(v4) => add(&v4.octets()),
-            IpAddr::V6(v6) => add(&v6.octets()),
-        }
-    }
-    let ttl_s = ttl_until(picked.decided, route.ttl_s, now.instant);
-    let fixed = |rtype, rdata_len| Fixed { owner: head.owner, rtype, ttl_s, rdata_len }.octets();
-    let laid = match route.family {
-        Family::V4 => {
-            put_addresses::<4>(buf, head.at, room.records, fixed(rtype::A, 4), &octets[..len], turn)
-        }
-        Family::V6 => {
-            put_addresses::<16>(buf, head.at, room.records, fixed(rtype::AAAA, 16), &octets[..len], turn)
-        }
-    };
-    let header = Header::new(rcode::NOERROR).authoritative();
-    let (end, header) = match laid {
-        Some((end, addresses)) => (end, header.with_counts(head.answers + addresses, 0, 0)),
-        None => (query.question_end, header.truncated()),
-    };
-    let (steered, error) =
-        (Some(Steered::of(&snapshot.plan, route, &placed, picked.choice)), trouble_of(picked.choice.reason));
-    Body { scope: placed.scope, steered, error, ..Body::unsteered(end, header) }
 }

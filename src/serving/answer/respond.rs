@@ -426,7 +426,7 @@ fn asks_why(snapshot: &Snapshot, name: &Lowered, found: Found, peer: IpAddr) -> 
 pub fn why_route(snapshot: &Snapshot, name: &Lowered) -> Option<RouteId> {
     let plan = &*snapshot.plan;
     let of = |qtype| plan.route_of(plan.zones.find_below_first_label(name, qtype));
-    of(rtype::A).or_else(|| of(rtype::AAAA)).or_else(|| Some(dynamic::why_written(snapshot, name)?.1))
+    of(rtype::A).or_else(|| of(rtype::AAAA)).or_else(|| dynamic::why_route(snapshot, name))
 }
 
 /// Hands a query to the cold lane.

@@ -13,6 +13,7 @@ use crate::dns::zone::record::rtype;
 use crate::places::cluster::Family;
 use crate::serving::plan::Route;
 use crate::serving::snapshot::Snapshot;
+use crate::serving::snapshot::view::ServiceView;
 use crate::steering::choose::Reason;
 use crate::steering::slots::SLOTS;
 
@@ -30,6 +31,21 @@ pub(super) fn steer(
     now: Now,
     head: Head,
 ) -> Body {
+    steer_service(snapshot.service(route), query, Page { buf, at: head.at, limit }, peer, turns, now, head)
+}
+
+/// [`steer`] for any service. It is inlined, so that services from the files pay nothing for dynamic names.
+#[inline(always)]
+pub(super) fn steer_service(
+    service: ServiceView<'_>,
+    query: &Query,
+    Page { buf, limit, .. }: Page<'_>,
+    peer: IpAddr,
+    turns: &mut [u32; 3],
+    now: Now,
+    head: Head,
+) -> Body {
+    let ServiceView { snapshot, route, .. } = service;
     let plan = &*snapshot.plan;
     let subnet = query.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
     let client = plan.client(route, subnet, peer);
@@ -38,7 +54,7 @@ pub(super) fn steer(
     let turn = *next;
     *next = turn.wrapping_add(1);
     let pools = snapshot.pools_for(route, &placed);
-    let choice = match snapshot.choose_among(pools, route, &placed) {
+    let choice = match service.choose_among(pools, &placed) {
         Ok(choice) => choice,
         Err(cause) => {
             let page = Page { buf, at: head.at, limit };
@@ -48,7 +64,8 @@ pub(super) fn steer(
             };
         }
     };
-    let set = snapshot.addresses_among(pools, route, &choice, (placed.slot, client.whose, turn));
+    let mut buffer = None;
+    let set = service.addresses(pools, &choice, (placed.slot, client.whose, turn), &mut buffer);
     let header = Header::new(rcode::NOERROR).authoritative();
     let mut fixed = Fixed {
         owner: head.owner,

@@ -5,11 +5,14 @@
 
 use std::sync::Arc;
 
+use super::nodes::NodeSet;
 use crate::dns::dynamic::write::{SET_OCTETS_MAX, Write, Writer, address};
+use crate::dns::wire::name::Name;
 use crate::dns::wire::rdata::is_same;
 use crate::dns::zone::compile::DYNAMIC_TTL_S_MAX;
 use crate::dns::zone::record::rtype;
 use crate::serving::plan::dynamic::Dynamic;
+use crate::steering::service::Ipv6;
 
 /// The most octets of the RRset that joins those of all writers, with the fixed part of each record: it fits a message with its
 /// signatures.
@@ -22,8 +25,12 @@ pub struct Holding {
     pub written: Vec<Arc<Write>>,
     /// The RRsets that all clients get alike, one for each type.
     pub plain: Vec<Arc<Write>>,
-    /// The A and AAAA RRsets of clusters, of which each client gets one.
+    /// The RRsets of which each client gets one: the A and AAAA of clusters, or their CNAMEs to load balancers.
     pub steered: Vec<Arc<Write>>,
+    /// The nodes of `steered`, and for a moment those that an update has just replaced.
+    pub nodes: Option<Arc<NodeSet>>,
+    /// Whether `ipv6 = "off"` hides an AAAA RRset. The name exists nevertheless.
+    pub(super) has_hidden_ipv6: bool,
     /// How many names directly below this one exist.
     pub(super) below: u32,
 }
@@ -39,6 +46,8 @@ pub enum Unserved {
     Network,
     /// Another writer's records contradict the RRset.
     Contradicted,
+    /// The name's service has `ipv6 = "off"`.
+    Ipv6Off,
 }
 
 impl Unserved {
@@ -59,14 +68,20 @@ impl Unserved {
             Unserved::Cluster => "`[dynamic.from]` lacks the cluster",
             Unserved::Network => "`networks` lacks an address",
             Unserved::Contradicted => "another writer's records contradict it",
+            Unserved::Ipv6Off => "`ipv6` is \"off\"",
         }
     }
 }
 
 impl Holding {
     /// The name with these RRsets, as `dynamic` serves them. Other records outrank a CNAME, the later CNAME outranks the earlier one, and
-    /// clusters' addresses outrank ordinary ones, since probes vouch for them.
-    pub(super) fn of(written: Vec<Arc<Write>>, below: u32, dynamic: Option<&Dynamic>) -> Holding {
+    /// steered records outrank ordinary ones, since probes vouch for them. The caller sets `nodes`.
+    pub(super) fn of(
+        name: &Name,
+        written: Vec<Arc<Write>>,
+        below: u32,
+        dynamic: Option<&Dynamic>,
+    ) -> Holding {
         let served = written.iter().filter_map(|write| match Unserved::by_files(write, dynamic) {
             None => Some(Arc::clone(write)),
             Some(Unserved::Network) => within(write, dynamic?),
@@ -74,21 +89,27 @@ impl Holding {
         });
         let (aliases, others): (Vec<_>, Vec<_>) =
             served.partition(|write| write.subject.rtype == rtype::CNAME);
-        let alias = aliases
-            .into_iter()
-            .max_by(|one, other| one.rank().cmp(&other.rank()))
-            .filter(|_| others.is_empty());
-        let (steered, mut plain): (Vec<_>, Vec<_>) = others.into_iter().partition(|write| write.is_steered());
-        plain.retain(|write| steered.iter().all(|of| of.subject.rtype != write.subject.rtype));
+        let aliases = aliases.into_iter().filter(|_| others.is_empty());
+        let (balancers, aliases): (Vec<_>, Vec<_>) =
+            aliases.partition(|write| dynamic.is_some_and(|dynamic| dynamic.is_load_balancer(write)));
+        let alias = aliases.into_iter().max_by(|one, other| one.rank().cmp(&other.rank()));
+        let (mut steered, mut plain): (Vec<_>, Vec<_>) =
+            others.into_iter().partition(|write| write.is_steered());
+        steered.extend(balancers);
         plain.extend(alias);
+        plain.retain(|write| steered.iter().all(|of| of.subject.rtype != write.subject.rtype));
+        let has_hidden_ipv6 = steered.iter().any(|write| write.subject.rtype == rtype::AAAA)
+            && dynamic.and_then(|dynamic| dynamic.services.get(dynamic.service_of(name))?.ipv6)
+                == Some(Ipv6::Off);
+        steered.retain(|write| !has_hidden_ipv6 || write.subject.rtype != rtype::AAAA);
         let plain =
             plain.chunk_by(|one, other| one.subject.rtype == other.subject.rtype).map(joined).collect();
-        Holding { written, plain, steered, below }
+        Holding { written, plain, steered, nodes: None, has_hidden_ipv6, below }
     }
 
     /// Whether clients get any record here.
     pub fn has_records(&self) -> bool {
-        !self.plain.is_empty() || !self.steered.is_empty()
+        !self.plain.is_empty() || !self.steered.is_empty() || self.has_hidden_ipv6
     }
 
     /// Whether the name exists for clients, if only because of names below it (RFC 4592 §2.2.2).
@@ -101,7 +122,7 @@ impl Holding {
         self.plain.iter().find(|write| write.subject.rtype == rtype).map(|write| &**write)
     }
 
-    /// Whether clusters wrote addresses of this type.
+    /// Whether the records of this type are steered.
     pub fn is_steered(&self, rtype: u16) -> bool {
         self.steered.iter().any(|write| write.subject.rtype == rtype)
     }
@@ -116,8 +137,10 @@ impl Holding {
         let rtype = write.subject.rtype;
         let has =
             |all: &Write| write.rdatas.iter().all(|own| all.rdatas.iter().any(|of| is_same(rtype, own, of)));
-        let is_served = write.is_steered() || self.plain(rtype).is_some_and(has);
-        Unserved::by_files(write, dynamic).or((!is_served).then_some(Unserved::Contradicted))
+        let is_steered = self.steered.iter().any(|steered| steered.subject == write.subject);
+        let is_served = is_steered || self.plain(rtype).is_some_and(has) && !write.is_steered();
+        let cause = if write.is_steered() { Unserved::Ipv6Off } else { Unserved::Contradicted };
+        Unserved::by_files(write, dynamic).or((!is_served).then_some(cause))
     }
 }
 

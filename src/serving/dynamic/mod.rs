@@ -2,13 +2,17 @@
 //!
 //! ```text
 //! holding   one name: what each writer wrote there, and what everybody else gets
-//! zone      the names of one zone, the addresses of its clusters, its NSEC or NSEC3 chain
+//! nodes     the nodes that clusters wrote for a name
+//! index     the steered names of a zone by their nodes
+//! zone      the names of one zone, and its NSEC or NSEC3 chain
 //! ```
 //!
 //! The maps here are persistent: a copy shares all but the changed paths with its original. So each Snapshot has records that never
 //! change, and a write costs the logarithm of the zone's size.
 
 pub mod holding;
+pub mod index;
+pub mod nodes;
 pub mod zone;
 
 use std::collections::BTreeMap;
@@ -19,8 +23,10 @@ use self::zone::DynamicZone;
 use crate::dns::dynamic::journal::Journal;
 use crate::dns::dynamic::write::{Write, Writer};
 use crate::dns::wire::name::Name;
+use crate::places::cluster::{FAMILY_ADDRESSES_MAX, Family};
 use crate::serving::plan::Plan;
 use crate::serving::plan::dynamic::Dynamic;
+use crate::serving::plan::runtime_nodes::RuntimeNodes;
 
 /// The written records of all zones, by apex. Records stay where the files no longer serve them, so that a revert brings them back.
 #[derive(Clone, Debug, Default)]
@@ -46,12 +52,17 @@ impl DynamicZones {
         self.zones.get(origin)
     }
 
+    /// [`DynamicZones::zone`], for changes.
+    pub fn zone_mut(&mut self, origin: &Name) -> Option<&mut DynamicZone> {
+        self.zones.get_mut(origin)
+    }
+
     /// The records of all zones.
     pub fn all(&self) -> impl Iterator<Item = &DynamicZone> {
         self.zones.values()
     }
 
-    /// Serves the records as a Plan says. Reads all records of a zone only if its clusters, networks or kind of proof changed.
+    /// Serves the records as a Plan says. Reads all records of a zone only if they are served differently now.
     pub fn follow(&mut self, plan: &Plan) {
         for served in plan.served.iter().filter(|served| served.dynamic.is_some()) {
             self.zones
@@ -96,9 +107,48 @@ impl DynamicZones {
 
     /// The Plan whose writing clusters have the written addresses as their nodes.
     pub fn seated(&self, plan: &Arc<Plan>) -> Arc<Plan> {
-        let written = |origin: &Name, cluster: &Arc<str>| {
-            self.zone(origin).map(|zone| zone.addresses(cluster).collect()).unwrap_or_default()
-        };
-        plan.with_written(written).map_or_else(|| Arc::clone(plan), Arc::new)
+        let mut changes = Vec::new();
+        for served in &plan.served {
+            let Some(dynamic) = served.dynamic.as_deref() else { continue };
+            let index = self.zone(&served.origin).map(DynamicZone::index);
+            for cluster in dynamic.inventory_clusters().into_keys() {
+                let all = index.map(|index| index.endpoints_in(dynamic, cluster)).unwrap_or_default();
+                // Nameservers that were apart may have accepted more than a pool holds.
+                let of =
+                    |family| all.iter().filter(move |own| own.family() == family).take(FAMILY_ADDRESSES_MAX);
+                let nodes =
+                    Family::ALL.into_iter().flat_map(of).map(|own| own.to_node(&served.origin)).collect();
+                changes.push(RuntimeNodes { cluster, nodes, networks: dynamic.networks.as_slice().into() });
+            }
+        }
+        plan.with_nodes(changes).map_or_else(|| Arc::clone(plan), Arc::new)
+    }
+
+    /// A sentence for each cluster whose records need more nodes under a Plan than a pool holds, if that Plan changes how they are served.
+    pub fn overflows(&self, plan: &Plan) -> Vec<String> {
+        let mut found = Vec::new();
+        for served in &plan.served {
+            let (Some(dynamic), Some(zone)) = (served.dynamic.as_deref(), self.zone(&served.origin)) else {
+                continue;
+            };
+            if !dynamic.may_multiply_nodes() {
+                continue;
+            }
+            let mut after = zone.clone();
+            after.follow(Some(served));
+            for cluster in dynamic.clusters.iter().filter(|_| after.version() != zone.version()) {
+                let sizes =
+                    Family::ALL.map(|family| after.index().largest_pool(dynamic, &cluster.key, family));
+                let count = sizes.into_iter().max().unwrap_or(0);
+                if count > FAMILY_ADDRESSES_MAX {
+                    found.push(format!(
+                        "the records that `{}` wrote into {} would need {count} probed nodes under one check; the limit is \
+                         {FAMILY_ADDRESSES_MAX}",
+                        cluster.key, served.origin
+                    ));
+                }
+            }
+        }
+        found
     }
 }

@@ -1,13 +1,14 @@
 //! The names of one dynamic zone, the addresses of its clusters, and its NSEC or NSEC3 chain.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
-use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
+use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 
 use super::holding::Holding;
+use super::index::NameIndex;
+use super::nodes::{Endpoint, NodeSet};
 use crate::dns::dynamic::write::{Write, Writer};
 use crate::dns::wire::lowered::Octets;
 use crate::dns::wire::name::Name;
@@ -18,9 +19,6 @@ use crate::serving::plan::served::ServedZone;
 
 /// How many changed names a zone remembers for the next edition of its secondaries. After more, that is made from all names.
 const TOUCHED_MAX: usize = 20_000;
-
-/// The steered addresses of a name, each with its cluster, in ascending order.
-type Leads = Vec<(Arc<str>, IpAddr)>;
 
 /// The written records of one zone.
 #[derive(Clone, Debug)]
@@ -33,10 +31,7 @@ pub struct DynamicZone {
     names: HashTrieMapSync<Name, Arc<Holding>>,
     /// The names that have an NSEC or NSEC3 record, by their [position](Proof::position).
     chain: RedBlackTreeMapSync<Box<[u8]>, Name>,
-    /// How many steered RRsets have each address of each cluster.
-    addresses: RedBlackTreeMapSync<(Arc<str>, IpAddr), u32>,
-    /// The steered names by their addresses.
-    alike: RedBlackTreeMapSync<Leads, RedBlackTreeSetSync<Name>>,
+    index: NameIndex,
     used: BTreeMap<Writer, Used>,
     /// The last names whose records or links changed, by the version that they made.
     touched: RedBlackTreeMapSync<u64, Name>,
@@ -76,8 +71,7 @@ impl DynamicZone {
             proof: None,
             names,
             chain: RedBlackTreeMapSync::new_sync(),
-            addresses: RedBlackTreeMapSync::new_sync(),
-            alike: RedBlackTreeMapSync::new_sync(),
+            index: NameIndex::default(),
             used: BTreeMap::new(),
             touched: RedBlackTreeMapSync::new_sync(),
             version: 0,
@@ -120,19 +114,9 @@ impl DynamicZone {
         &self.used
     }
 
-    /// The addresses to which a cluster's names lead, in ascending order.
-    pub fn addresses(&self, cluster: &Arc<str>) -> impl Iterator<Item = IpAddr> {
-        let all = self.addresses.range((Arc::clone(cluster), IpAddr::V4(Ipv4Addr::UNSPECIFIED))..);
-        all.map(|(key, _)| key).take_while(move |(key, _)| key == cluster).map(|(_, address)| *address)
-    }
-
-    /// For each set of steered names that lead to the same addresses: the first name, what it has, and the number of names. Thousands of
-    /// names share an ingress, so a look at their health costs far less than the zone's size.
-    pub fn alike(&self) -> impl Iterator<Item = (&Name, &Holding, usize)> {
-        self.alike.values().filter_map(|names| {
-            let first = names.first()?;
-            Some((first, self.holding(first.octets())?, names.size()))
-        })
+    /// The steered names by their nodes.
+    pub fn index(&self) -> &NameIndex {
+        &self.index
     }
 
     /// Searches for a name within the zone, given by its wire octets in lower case.
@@ -198,12 +182,11 @@ impl DynamicZone {
         let dynamic = served.and_then(|served| served.dynamic.clone());
         let proof =
             served.filter(|_| dynamic.is_some()).and_then(|served| Some(served.dnssec.as_ref()?.proof));
-        let terms = |dynamic: &Option<Arc<Dynamic>>| {
-            let clusters =
-                |of: &Dynamic| -> Vec<_> { of.clusters.iter().map(|of| Arc::clone(&of.key)).collect() };
-            dynamic.as_ref().map(|of| (clusters(of), of.networks.clone()))
+        let is_alike = match (&dynamic, &self.dynamic) {
+            (Some(new), Some(old)) => new.serves_like(old),
+            (new, old) => new.is_none() && old.is_none(),
         };
-        if (terms(&dynamic), proof) == (terms(&self.dynamic), self.proof) {
+        if is_alike && proof == self.proof {
             return;
         }
         let mut fresh = DynamicZone { dynamic, proof, ..DynamicZone::new(self.origin.clone()) };
@@ -245,8 +228,10 @@ impl DynamicZone {
     /// Gives a name these RRsets. Returns whether a cluster has other addresses now.
     fn put(&mut self, name: &Name, written: Vec<Arc<Write>>) -> bool {
         let before = self.names.get(name).cloned().unwrap_or_default();
-        let holding = Holding::of(written, before.below, self.dynamic.as_deref());
-        let are_other = self.lead(name, leads(&before), leads(&holding));
+        let mut holding = Holding::of(name, written, before.below, self.dynamic.as_deref());
+        let nodes = self.dynamic.as_ref().and_then(|dynamic| NodeSet::new(name, &holding.steered, dynamic));
+        let (nodes, are_other) = self.index.replace(name, before.nodes.as_ref(), nodes);
+        holding.nodes = nodes;
         let (mut name, mut existed, mut holding) = (name.clone(), before.exists(), holding);
         loop {
             let exists = holding.exists();
@@ -279,41 +264,26 @@ impl DynamicZone {
         }
     }
 
-    /// Gives a name other steered addresses. Returns whether a cluster has other addresses now.
-    fn lead(&mut self, name: &Name, before: Leads, after: Leads) -> bool {
-        if before == after {
-            return false;
-        }
-        // Additions come first, so that an address that stays is never without a name.
-        let are_other = self.count(&after, true) | self.count(&before, false);
-        if let Some(names) = self.alike.get_mut(&before) {
-            names.remove_mut(name);
-            if names.is_empty() {
-                self.alike.remove_mut(&before);
-            }
-        }
-        if let Some(names) = self.alike.get_mut(&after) {
-            names.insert_mut(name.clone());
-        } else if !after.is_empty() {
-            self.alike.insert_mut(after, RedBlackTreeSetSync::new_sync().insert(name.clone()));
-        }
-        are_other
+    /// Adds to the nodes of a name some that an update has just replaced, until its next write or [`DynamicZone::remove_replaced`].
+    pub fn keep_replaced(&mut self, name: &Name, replaced: &[(Arc<str>, Endpoint)]) {
+        let Some(mut holding) = self.holding(name.octets()).cloned() else { return };
+        let nodes = holding.nodes.as_ref().map(|nodes| nodes.with(replaced));
+        holding.nodes = self.index.replace(name, holding.nodes.as_ref(), nodes).0;
+        self.place(name, holding);
     }
 
-    /// Counts the steered addresses of a name up or down. Returns whether any came or went.
-    fn count(&mut self, leads: &Leads, is_added: bool) -> bool {
-        let mut are_other = false;
-        for key in leads {
-            let before = self.addresses.get(key).copied().unwrap_or(0);
-            let after = if is_added { before + 1 } else { before - 1 };
-            are_other |= before == 0 || after == 0;
-            if after == 0 {
-                self.addresses.remove_mut(key);
-            } else {
-                self.addresses.insert_mut(key.clone(), after);
-            }
+    /// Removes the replaced nodes of a name, unless a later update has replaced their `successors` too. Returns whether a cluster has
+    /// other addresses now.
+    pub fn remove_replaced(&mut self, name: &Name, successors: &NodeSet) -> bool {
+        let (Some(holding), Some(dynamic)) = (self.holding(name.octets()), &self.dynamic) else {
+            return false;
+        };
+        if NodeSet::new(name, &holding.steered, dynamic).as_ref() != Some(successors) {
+            return false;
         }
-        are_other
+        let written = holding.written.clone();
+        self.touch(name.clone());
+        self.put(name, written)
     }
 
     fn touch(&mut self, name: Name) {
@@ -323,14 +293,4 @@ impl DynamicZone {
             self.touched.remove_mut(&(self.version - TOUCHED_MAX as u64));
         }
     }
-}
-
-fn leads(holding: &Holding) -> Leads {
-    let mut leads = Leads::new();
-    for write in &holding.steered {
-        let Some(cluster) = write.subject.writer.cluster() else { continue };
-        leads.extend(write.addresses().map(|address| (Arc::clone(cluster), address)));
-    }
-    leads.sort_unstable();
-    leads
 }

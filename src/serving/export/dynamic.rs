@@ -1,7 +1,6 @@
 //! The content of a dynamic zone for its secondaries: what a client without a known place gets.
 
 use std::collections::HashSet;
-use std::net::IpAddr;
 use std::time::Instant;
 
 use super::signed::Signed;
@@ -11,11 +10,10 @@ use crate::dns::zone::content::Content;
 use crate::dns::zone::denial::without_type;
 use crate::dns::zone::edition::{Edition, with_serial};
 use crate::dns::zone::record::{Record, rtype};
-use crate::serving::answer::dynamic::steered_route;
 use crate::serving::dynamic::zone::DynamicZone;
 use crate::serving::snapshot::Snapshot;
+use crate::serving::snapshot::view::ServiceView;
 use crate::steering::choose::NoCluster;
-use crate::steering::deal::members;
 
 /// Makes the records of a dynamic zone's names.
 pub(super) struct Rows<'s> {
@@ -51,41 +49,44 @@ impl Rows<'_> {
             records
                 .extend(set.rdatas.iter().map(|rdata| record(set.subject.rtype, set.ttl_s, rdata.clone())));
         }
-        let plan = &*self.snapshots[0].plan;
         let mut types_down = Vec::new();
-        for rtype in [rtype::A, rtype::AAAA] {
-            let Some(route) = steered_route(plan, self.number, holding, rtype) else { continue };
-            let route = plan.route(route);
-            let client = plan.client(route, None, UNKNOWN);
-            let placed = plan.place(route, &client);
-            let mut picks = self.snapshots.iter().map(|of| of.pick(route, holding, &placed, client.whose, 0));
-            let picked = picks.find(|picked| !matches!(picked, Err(NoCluster::AllDown)));
-            let addresses: Vec<IpAddr> = match picked {
+        for rtype in [rtype::A, rtype::AAAA, rtype::CNAME] {
+            let Some(any) = holding.steered.iter().find(|write| write.subject.rtype == rtype) else {
+                continue;
+            };
+            let services =
+                self.snapshots.map(|snapshot| snapshot.dynamic_service(self.number, holding, rtype));
+            let [Some(current), Some(all_up)] = services else { continue };
+            let mut answers = [current, all_up].into_iter().map(|service| steered_rdatas(service, rtype));
+            let rdatas = match answers.find(|answer| *answer != Err(NoCluster::AllDown)) {
+                Some(Ok(rdatas)) => rdatas,
                 Some(Err(_)) => {
                     types_down.push(rtype);
                     continue;
                 }
-                Some(Ok(picked)) => {
-                    members(picked.members).map(|at| picked.addresses[usize::from(at)]).collect()
-                }
                 // A rule keeps this client from all clusters that wrote the name. The name must exist all the same.
-                None => holding
-                    .steered
-                    .iter()
-                    .filter(|of| of.subject.rtype == rtype)
-                    .take(1)
-                    .flat_map(|of| of.addresses())
-                    .collect(),
+                None => any.rdatas.clone(),
             };
-            records.extend(addresses.into_iter().map(|address| match address {
-                IpAddr::V4(v4) => record(rtype, route.ttl_s, v4.octets().into()),
-                IpAddr::V6(v6) => record(rtype, route.ttl_s, v6.octets().into()),
-            }));
+            records.extend(rdatas.into_iter().map(|rdata| record(rtype, current.route.ttl_s, rdata)));
         }
         let signed = self.signed.as_ref().filter(|_| self.zone.has_link(name));
         let link = signed.and_then(|signed| self.zone.link(name.octets(), signed.link_ttl_s()));
         records.extend(link.map(|link| types_down.into_iter().fold(link, without_type)));
     }
+}
+
+/// The RDATA of a steered RRset for a client without a known place.
+fn steered_rdatas(service: ServiceView<'_>, rtype: u16) -> Result<Vec<Box<[u8]>>, NoCluster> {
+    let ServiceView { snapshot, route, .. } = service;
+    let client = snapshot.plan.client(route, None, UNKNOWN);
+    let placed = snapshot.plan.place(route, &client);
+    let (pools, mut buffer) = (snapshot.pools_for(route, &placed), None);
+    let choice = service.choose_among(pools, &placed)?;
+    if let Some(target) = service.target(pools, &choice, placed.slot) {
+        return Ok(vec![target.octets().into()]);
+    }
+    let addresses = service.addresses(pools, &choice, (placed.slot, client.whose, 0), &mut buffer);
+    Ok(addresses.octets().chunks_exact(if rtype == rtype::AAAA { 16 } else { 4 }).map(Box::from).collect())
 }
 
 /// The next edition of a dynamic zone whose files and keys are those of `last`: makes and signs only the names that

@@ -2,6 +2,7 @@
 //!
 //! Like [`next`](super::next), this uses ranked lists only, since a running server keeps no places in memory.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -12,14 +13,17 @@ use super::ground::Share;
 use super::seats::{Chooser, Seat, chosen};
 use crate::health::verdict::{DRILL, Verdict};
 use crate::places::cluster::{ClusterId, Family};
+use crate::serving::dynamic::nodes::NodeSet;
 use crate::serving::plan::{Placed, Plan, Route};
+use crate::serving::snapshot::names::{LISTED_MAX, NameGroup, name_groups};
+use crate::serving::snapshot::view::ServiceView;
 use crate::serving::snapshot::{ClusterPools, Snapshot};
 use crate::steering::choose::Standing;
 use crate::steering::kinds::RankedList;
 use crate::steering::slots::SLOTS;
 
-/// How many services of an [`Audience`] are named; the others are counted.
-const NAMED_MAX: usize = 3;
+/// The most audiences of dynamic names. Beyond that the smallest are left out, so that an outage cannot flood the history.
+const NAME_AUDIENCES_MAX: usize = 256;
 
 /// Why a cluster does not get clients who prefer it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -58,29 +62,61 @@ pub struct Audience {
     pub services: Vec<String>,
     /// How many further services there are.
     pub others: usize,
+    /// The total demand of the services.
+    pub demand: f64,
+    /// For dynamic names, the nodes of one of them.
+    nodes: Option<Arc<NodeSet>>,
 }
 
 impl Audience {
-    /// All audiences of a Plan.
+    /// The audiences of a Plan's services, except in dynamic zones.
     pub fn all(plan: &Plan) -> Vec<Audience> {
         let (mut all, mut known) = (Vec::new(), HashMap::new());
-        for route in plan.routes.iter().filter(|route| route.steers()) {
+        for route in plan.routes.iter().filter(|route| route.steers() && plan.dynamic(route.zone).is_none()) {
             let at = *known.entry(plan.choice_key(route)).or_insert_with(|| {
-                all.push(Audience { route: *route, services: Vec::new(), others: 0 });
+                all.push(Audience {
+                    route: *route,
+                    services: Vec::new(),
+                    others: 0,
+                    demand: 0.0,
+                    nodes: None,
+                });
                 all.len() - 1
             });
+            let service = &plan.services[route.service.0 as usize];
+            all[at].demand += service.demand;
             match &mut all[at] {
-                full if full.services.len() == NAMED_MAX => full.others += 1,
-                own => own.services.push(plan.services[route.service.0 as usize].owner.to_string()),
+                full if full.services.len() == LISTED_MAX => full.others += 1,
+                own => own.services.push(service.owner.to_string()),
             }
         }
         all
     }
 
+    /// The audiences of dynamic names, which depend on health: see [`name_groups`].
+    pub fn of_names(snapshots: &[&Snapshot]) -> Vec<Audience> {
+        let mut groups = name_groups(snapshots);
+        let total: usize = groups.iter().map(|group| group.count).sum();
+        groups.sort_by_key(|group| Reverse((group.is_impaired, group.count)));
+        let audience = |NameGroup { route, nodes, names, count, .. }| Audience {
+            route,
+            services: names.iter().map(ToString::to_string).collect(),
+            others: count - names.len(),
+            demand: snapshots[0].plan.services[route.service.0 as usize].demand * count as f64 / total as f64,
+            nodes: Some(nodes),
+        };
+        groups.into_iter().take(NAME_AUDIENCES_MAX).map(audience).collect()
+    }
+
+    /// The services in a Snapshot.
+    pub fn view<'s>(&'s self, snapshot: &'s Snapshot) -> ServiceView<'s> {
+        ServiceView { snapshot, route: &self.route, nodes: self.nodes.as_deref() }
+    }
+
     /// The clusters whose dead nodes some of these clients get, since they may have no other cluster that is up.
     pub fn answered_dead(&self, snapshot: &Snapshot) -> BTreeSet<ClusterId> {
         let lists = snapshot.plan.maps[usize::from(self.route.map)].mapped.lists.iter().zip(0..);
-        let dead = lists.filter_map(|list| match chosen(snapshot, &self.route, list, 0).0 {
+        let dead = lists.filter_map(|list| match chosen(self.view(snapshot), list, 0).0 {
             Seat::Dead(cluster) => Some(cluster),
             Seat::At(_) | Seat::OtherFamily | Seat::Nothing => None,
         });
@@ -115,20 +151,16 @@ pub struct Away {
 pub fn away(snapshot: &Snapshot, audiences: &[Audience]) -> Vec<Away> {
     let clusters: Vec<Nodes> = snapshot.pools.iter().map(|pools| Nodes::of(pools)).collect();
     let mut all = BTreeMap::new();
-    for (audience, Audience { route, .. }) in audiences.iter().enumerate() {
-        let mapped = &snapshot.plan.maps[usize::from(route.map)].mapped;
-        let chooser = Chooser::new(snapshot, route);
+    for (audience, service) in audiences.iter().map(|audience| audience.view(snapshot)).enumerate() {
+        let mapped = &snapshot.plan.maps[usize::from(service.route.map)].mapped;
+        let chooser = Chooser::of(service);
         for (list, number) in mapped.lists.iter().zip(0..) {
             let part =
                 |family: Family| mapped.parts[family as usize].get(number as usize).map_or(0.0, |of| *of);
             let share = Share { v4: part(Family::V4), v6: part(Family::V6) }.of_all([true, true]);
-            // A cluster that writes a dynamic zone is on its lists before it has written an address.
-            let has_nodes = |id: &&ClusterId| {
-                let cluster = snapshot.plan.inventory.cluster(**id);
-                cluster.writer.is_none() || cluster.has(route.family)
-            };
+            let has_nodes = |id: &&ClusterId| service.has_nodes(**id);
             let Some(&from) = list.clusters.iter().find(has_nodes).filter(|_| share > 0.0) else { continue };
-            let clients = Clients::new(snapshot, route, (list, number), &clusters);
+            let clients = Clients::new(service, (list, number), &clusters);
             for (seat, slots) in clients.seats(&chooser, from) {
                 let slot = slots.trailing_zeros() as u8;
                 let (why, idle) = (clients.why(from, slot, seat), clients.idle(slot, seat));
@@ -173,8 +205,7 @@ impl Nodes {
 
 /// The clients of one ranked list.
 struct Clients<'s> {
-    snapshot: &'s Snapshot,
-    route: &'s Route,
+    service: ServiceView<'s>,
     placed: Placed<'s>,
     /// The pools as these clients get them.
     pools: &'s [Arc<ClusterPools>],
@@ -183,22 +214,22 @@ struct Clients<'s> {
 
 impl<'s> Clients<'s> {
     fn new(
-        snapshot: &'s Snapshot,
-        route: &'s Route,
+        service: ServiceView<'s>,
         (list, number): (&'s RankedList, u32),
         clusters: &'s [Nodes],
     ) -> Clients<'s> {
         let placed = Placed { list, number, slot: 0, scope: 0, tile_bits: 0 };
-        Clients { snapshot, route, pools: snapshot.pools_for(route, &placed), placed, clusters }
+        Clients { service, pools: service.snapshot.pools_for(service.route, &placed), placed, clusters }
     }
 
     /// The seats of the clients who are not at `home`, each with its slots (bit n: slot n).
     fn seats(&self, chooser: &Chooser<'_>, home: ClusterId) -> Vec<(Seat, u64)> {
-        let pool = self.pools[usize::from(home.0)].pools[usize::from(self.route.kind)].pool;
-        let is_bent = self.snapshot.bends.list(self.route.group, self.placed.number).is_some();
+        let ServiceView { snapshot, route, .. } = self.service;
+        let pool = self.service.state(self.pools, home).pool;
+        let is_bent = snapshot.bends.list(route.group, self.placed.number).is_some();
         let is_open = pool.standing == Standing::Up && pool.open == u64::MAX;
         let mut seats: Vec<(Seat, u64)> = Vec::new();
-        if is_open && !is_bent && self.snapshot.returning.is_empty() {
+        if is_open && !is_bent && snapshot.returning.is_empty() {
             return seats;
         }
         chooser.each((self.placed.list, self.placed.number), u64::MAX, |slot, seat, _| {
@@ -213,7 +244,7 @@ impl<'s> Clients<'s> {
 
     /// Why a slot gets `seat` instead of living nodes of this cluster.
     fn why(&self, id: ClusterId, slot: u8, seat: Seat) -> PassedOver {
-        let live = &self.pools[usize::from(id.0)].pools[usize::from(self.route.kind)];
+        let live = self.service.state(self.pools, id);
         let nodes = &self.clusters[usize::from(id.0)];
         match live.pool.standing {
             Standing::Dead | Standing::Short if nodes.is_drilled => PassedOver::Drill,
@@ -226,20 +257,26 @@ impl<'s> Clients<'s> {
             Standing::Up if live.held_back.is_some() => PassedOver::HeldBack,
             Standing::Up if live.is_mostly_failing && live.pool.open == 0 => PassedOver::Failing,
             Standing::Up if !live.pool.takes(slot) => PassedOver::SlowStart,
-            Standing::Up => match self.snapshot.list(self.route, &Placed { slot, ..self.placed }) {
-                (_, 0) => PassedOver::Quality,
-                _ => PassedOver::Load,
-            },
+            Standing::Up => {
+                match self.service.snapshot.list(self.service.route, &Placed { slot, ..self.placed }) {
+                    (_, 0) => PassedOver::Quality,
+                    _ => PassedOver::Load,
+                }
+            }
         }
     }
 
     /// The best cluster before `seat` in the list that has working nodes, and that neither load nor quality speaks against.
     fn idle(&self, slot: u8, seat: Seat) -> Option<(ClusterId, PassedOver)> {
         let nearer = self.placed.list.clusters.iter().take_while(|id| seat != Seat::At(**id));
-        nearer.map(|id| (*id, self.why(*id, slot, seat))).find(|(id, why)| match why {
-            PassedOver::Override => self.clusters[usize::from(id.0)].is_any_up[self.route.family as usize],
-            PassedOver::HeldBack | PassedOver::SlowStart | PassedOver::Waiting => true,
-            _ => false,
-        })
+        nearer.filter(|id| self.service.has_nodes(**id)).map(|id| (*id, self.why(*id, slot, seat))).find(
+            |(id, why)| match why {
+                PassedOver::Override => {
+                    self.clusters[usize::from(id.0)].is_any_up[self.service.route.family as usize]
+                }
+                PassedOver::HeldBack | PassedOver::SlowStart | PassedOver::Waiting => true,
+                _ => false,
+            },
+        )
     }
 }

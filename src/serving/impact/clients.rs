@@ -8,6 +8,8 @@ use crate::dns::wire::edns::{SUBNET_BITS, Subnet};
 use crate::places::cluster::Family;
 use crate::serving::plan::Route;
 use crate::serving::snapshot::Snapshot;
+use crate::serving::snapshot::names::{NameGroup, first_and_others, name_groups};
+use crate::serving::snapshot::view::ServiceView;
 use crate::steering::client::Whose;
 use crate::steering::compile::Mapped;
 use crate::steering::slots::SLOTS;
@@ -140,14 +142,6 @@ fn of_family(mapped: &Mapped, family: Family, gets: impl Fn(&Subnet) -> bool) ->
 /// Routes on which some clients get an answer in `before`, but none in `after`.
 pub fn left<'s>(before: &'s Snapshot, after: &Snapshot) -> Vec<&'s Route> {
     let mut judged: HashMap<_, bool> = HashMap::new();
-    let loses = |route: &Route| {
-        let lists = &before.plan.maps[usize::from(route.map)].mapped.lists;
-        // All slots of a list agree on whether any cluster answers.
-        lists.iter().zip(0..).any(|(list, number)| {
-            let seat = |snapshot| matches!(chosen(snapshot, route, (list, number), 0).0, Seat::At(_));
-            seat(before) && !seat(after)
-        })
-    };
     let mut left = Vec::new();
     for route in &before.plan.routes {
         // Skips routes that choose no cluster: the name of a cluster fixes it, or a CNAME has chosen it already.
@@ -155,9 +149,34 @@ pub fn left<'s>(before: &'s Snapshot, after: &Snapshot) -> Vec<&'s Route> {
             continue;
         }
         let alike = before.plan.choice_key(route);
-        if *judged.entry(alike).or_insert_with(|| loses(route)) {
+        if *judged.entry(alike).or_insert_with(|| loses_answer(before.service(route), after.service(route))) {
             left.push(route);
         }
     }
     left
+}
+
+/// The dynamic names for which some clients get an answer in `before`, but none in `after`: for each type, the first name and the number of
+/// the others.
+pub fn names_left(before: &Snapshot, after: &Snapshot) -> Vec<String> {
+    let mut groups = name_groups(&[before, after]);
+    groups.retain(|group| group.is_impaired && loses_answer(group.view(before), group.view(after)));
+    let describe = |rtype: &str| {
+        let is_of_type = |group: &&NameGroup| group.view(before).rtype() == rtype;
+        Some(match first_and_others(groups.iter().filter(is_of_type))? {
+            (name, 0) => format!("{name} {rtype}"),
+            (name, others) => format!("{name} {rtype} and {others} others"),
+        })
+    };
+    ["A", "AAAA", "CNAME"].into_iter().filter_map(describe).collect()
+}
+
+/// Whether some clients of a service get an answer `before`, but none `after`.
+fn loses_answer(before: ServiceView<'_>, after: ServiceView<'_>) -> bool {
+    let lists = &before.snapshot.plan.maps[usize::from(before.route.map)].mapped.lists;
+    // All slots of a list agree on whether any cluster answers.
+    lists.iter().zip(0..).any(|list| {
+        let [was, is] = [before, after].map(|service| matches!(chosen(service, list, 0).0, Seat::At(_)));
+        was && !is
+    })
 }

@@ -5,17 +5,25 @@
 //! Plan       -> Offer: services, and the addresses of their clusters
 //! two Offers -> Losses: the services that are gone, and which losses are great
 //! ```
+//!
+//! The names and nodes of a dynamic zone change all the time. So an Offer has only the settings that decide which of them are served, and
+//! both Offers are applied to the current records.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::dns::dynamic::write::Write;
 use crate::dns::wire::lowered::Lowered;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::lookup::Found;
 use crate::dns::zone::record::rtype;
 use crate::places::cluster::{ClusterId, Family};
+use crate::places::geo::place::Prefix;
+use crate::serving::dynamic::DynamicZones;
+use crate::serving::dynamic::zone::DynamicZone;
 use crate::serving::plan::Plan;
 
 /// A zone loses much if at least one in this many of its services is gone: a file that was cut off lacks the last ones.
@@ -30,6 +38,50 @@ pub struct Offer {
     pub services: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     /// The clusters that services use, with their numbers of IPv4 and IPv6 addresses. Host names count as addresses.
     pub clusters: BTreeMap<Arc<str>, [usize; 2]>,
+    /// Which records each dynamic zone serves.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub dynamic: BTreeMap<Arc<str>, RecordFilter>,
+}
+
+/// The settings of a dynamic zone that decide which of its records are served.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordFilter {
+    /// The keys of the clusters in `[dynamic.from]`.
+    clusters: BTreeSet<Arc<str>>,
+    /// `networks`.
+    networks: BTreeSet<String>,
+}
+
+/// The records of a dynamic zone that are served.
+#[derive(Default)]
+struct ServedRecords<'z> {
+    /// The names with addresses of clusters, and those with other records. They count apart, since a TXT record replaces no address.
+    names: [BTreeSet<&'z Name>; 2],
+    /// The addresses of each cluster.
+    addresses: BTreeMap<&'z Arc<str>, BTreeSet<IpAddr>>,
+}
+
+impl RecordFilter {
+    fn apply<'z>(&self, zone: &'z DynamicZone) -> ServedRecords<'z> {
+        let networks: Vec<Prefix> =
+            self.networks.iter().filter_map(|network| Prefix::parse(network)).collect();
+        let is_allowed = |ip: &IpAddr| networks.iter().any(|network| network.contains(*ip));
+        let mut served = ServedRecords::default();
+        for write in zone.names().flat_map(|(_, holding)| &holding.written) {
+            let Write { subject, .. } = &**write;
+            match subject.writer.cluster() {
+                Some(key) if !self.clusters.contains(key) => {}
+                Some(key) if write.is_steered() => {
+                    for ip in write.addresses().filter(is_allowed) {
+                        served.addresses.entry(key).or_default().insert(ip);
+                        served.names[0].insert(&subject.owner);
+                    }
+                }
+                _ => _ = served.names[1].insert(&subject.owner),
+            }
+        }
+        served
+    }
 }
 
 impl Offer {
@@ -42,6 +94,10 @@ impl Offer {
         // The routes of a service follow each other.
         for route in routes.filter(|route| last.replace(route.service) != Some(route.service)) {
             let service = &plan.services[route.service.0 as usize];
+            // Without a name pattern, its names fall back to the zone's default service.
+            if plan.dynamic(route.zone).is_some_and(|dynamic| dynamic.services[0].pattern != service.owner) {
+                continue;
+            }
             zones.entry(route.zone).or_default().insert(service.owner.to_string().into());
             used.extend(&plan.policies[usize::from(service.policy.0)].clusters);
             used.extend(service.all_down.fallback());
@@ -55,7 +111,49 @@ impl Offer {
             };
             offer.clusters.insert(Arc::clone(&cluster.key), Family::ALL.map(count));
         }
+        for served in &plan.served {
+            let Some(dynamic) = &served.dynamic else { continue };
+            let clusters = dynamic.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
+            let networks = dynamic.networks.iter().map(ToString::to_string).collect();
+            offer.dynamic.insert(served.origin.to_string().into(), RecordFilter { clusters, networks });
+        }
         offer
+    }
+
+    /// Whether `now` may serve fewer dynamic records, so that [`Offer::record_losses`] needs to read them.
+    pub fn filters_differently(&self, now: &Offer) -> bool {
+        self.dynamic.iter().any(|(zone, filter)| now.dynamic.get(zone) != Some(filter))
+    }
+
+    /// Adds to `losses` the great ones among dynamic records, by the same measures as for services and clusters.
+    pub fn record_losses(&self, now: &Offer, plan: &Plan, records: &DynamicZones, losses: &mut Losses) {
+        for zone in records.all() {
+            let origin = zone.origin().to_string();
+            let [Some(was), is] = [self, now].map(|offer| offer.dynamic.get(&*origin)) else { continue };
+            if is == Some(was) {
+                continue;
+            }
+            let (was, is) = (was.apply(zone), is.map(|filter| filter.apply(zone)).unwrap_or_default());
+            let mut gone = BTreeSet::new();
+            for (was, is) in was.names.iter().zip(&is.names) {
+                let names = was.difference(is).map(|name| Arc::<str>::from(name.to_string()));
+                let names: Vec<_> = names.filter(|name| !is_answered(plan, name)).collect();
+                if is_much_of(names.len(), was.len()) {
+                    gone.extend(names);
+                }
+            }
+            if !gone.is_empty() {
+                losses.much.push(format!("{} answered no more", named(&Vec::from_iter(gone))));
+            }
+            for (key, was) in &was.addresses {
+                let counts = |all: Option<&BTreeSet<IpAddr>>| {
+                    Family::ALL.map(|family| {
+                        all.into_iter().flatten().filter(|ip| Family::of(**ip) == family).count()
+                    })
+                };
+                losses.much.extend(fewer_addresses(key, counts(Some(was)), counts(is.addresses.get(key))));
+            }
+        }
     }
 
     /// What the files of `plan`, whose offer is `now`, take away.
@@ -65,7 +163,7 @@ impl Offer {
             let left = now.services.get(zone);
             let gone = names.iter().filter(|name| left.is_none_or(|left| !left.contains(*name)));
             let gone: Vec<&Arc<str>> = gone.filter(|name| !is_answered(plan, name)).collect();
-            is_much |= !gone.is_empty() && gone.len() * SERVICES_PART >= names.len();
+            is_much |= is_much_of(gone.len(), names.len());
             services.extend(gone.into_iter().cloned());
         }
         let mut much = Vec::new();
@@ -81,16 +179,22 @@ impl Offer {
             much.push(format!("{gone} of {was} clusters {is} gone ({})", listed(&keys)));
         }
         for (key, was) in &self.clusters {
-            let Some(is) = now.clusters.get(key) else { continue };
-            let fewer =
-                Family::ALL.into_iter().find(|family| is[*family as usize] * 2 < was[*family as usize]);
-            if let Some(family) = fewer {
-                let (is, was) = (is[family as usize], was[family as usize]);
-                much.push(format!("{key} has {is} of {was} {} addresses left", family.name()));
-            }
+            much.extend(now.clusters.get(key).and_then(|is| fewer_addresses(key, *was, *is)));
         }
         Losses { services, much }
     }
+}
+
+/// Whether the loss of `gone` of a zone's `all` names is great.
+fn is_much_of(gone: usize, all: usize) -> bool {
+    gone > 0 && gone * SERVICES_PART >= all
+}
+
+/// A clause if a cluster loses more than half of its addresses of a family.
+fn fewer_addresses(cluster: &str, was: [usize; 2], is: [usize; 2]) -> Option<String> {
+    let family = Family::ALL.into_iter().find(|family| is[*family as usize] * 2 < was[*family as usize])?;
+    let (is, was) = (is[family as usize], was[family as usize]);
+    Some(format!("{cluster} has {is} of {was} {} addresses left", family.name()))
 }
 
 /// Whether a name still has addresses or a CNAME, of its own or by a wildcard.
@@ -149,6 +253,7 @@ mod tests {
         Offer {
             services: BTreeMap::from([("x.test.".into(), services)]),
             clusters: clusters.iter().map(|(key, nodes)| (Arc::from(*key), [*nodes, 0])).collect(),
+            dynamic: BTreeMap::new(),
         }
     }
 

@@ -1,12 +1,12 @@
 //! Estimates where clients go right after nodes leave the answers. Uses ranked lists only, since a running server keeps no
 //! places in memory and must be fast.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
+use super::away::Audience;
 use super::ground::Share;
 use super::seats::{Chooser, Seat};
 use crate::places::cluster::{Cluster, ClusterId, Family};
-use crate::serving::plan::Route;
 use crate::serving::snapshot::{ClusterPools, Snapshot};
 use crate::steering::slots::SLOTS;
 
@@ -34,25 +34,17 @@ pub struct Gets {
 /// Where clients go when `before` becomes `after`, which must have the same Plan and fewer nodes in answers.
 pub fn next(before: &Snapshot, after: &Snapshot) -> Next {
     let plan = &*before.plan;
-    // Merges services with the same map and pools, since their clients are at the same clusters.
-    let mut alike: HashMap<_, (&Route, f64)> = HashMap::new();
-    for route in &plan.routes {
-        let service = &plan.services[route.service.0 as usize];
-        if route.steers() {
-            let key = plan.choice_key(route);
-            alike.entry(key).or_insert((route, 0.0)).1 += service.demand;
-        }
-    }
+    let audiences = [Audience::all(plan), Audience::of_names(&[before, after])].concat();
     let mut there = vec![0.0; plan.inventory.clusters.len()];
     let mut moves: BTreeMap<(ClusterId, ClusterId), f64> = BTreeMap::new();
-    for (route, demand) in alike.into_values() {
-        let mapped = &plan.maps[usize::from(route.map)].mapped;
-        let (was, is) = (Chooser::new(before, route), Chooser::new(after, route));
+    for audience in &audiences {
+        let mapped = &plan.maps[usize::from(audience.route.map)].mapped;
+        let (was, is) = (Chooser::of(audience.view(before)), Chooser::of(audience.view(after)));
         for (number, list) in (0..).zip(&mapped.lists) {
             let part =
                 |family: Family| mapped.parts[family as usize].get(number as usize).copied().unwrap_or(0.0);
             let share = Share { v4: part(Family::V4), v6: part(Family::V6) }.of_all([true, true]);
-            let of_slot = share * demand / f64::from(SLOTS);
+            let of_slot = share * audience.demand / f64::from(SLOTS);
             let mut from = [Seat::Nothing; SLOTS as usize];
             was.each((list, number), u64::MAX, |slot, seat, _| from[usize::from(slot)] = seat);
             is.each((list, number), u64::MAX, |slot, to, _| {

@@ -6,6 +6,7 @@ use super::ground::{Ground, Share};
 use crate::places::cluster::{Cluster, ClusterId};
 use crate::serving::plan::{Placed, Route};
 use crate::serving::snapshot::Snapshot;
+use crate::serving::snapshot::view::ServiceView;
 use crate::steering::choose::{Choice, NoCluster, Reason};
 use crate::steering::client::Whose;
 use crate::steering::kinds::RankedList;
@@ -56,13 +57,12 @@ impl<C> Seat<C> {
 
 /// The cluster that answers a slot of the list with this number. All simulations choose here, by the same code as for queries.
 pub(super) fn chosen(
-    snapshot: &Snapshot,
-    route: &Route,
+    service: ServiceView<'_>,
     (list, number): (&RankedList, u32),
     slot: u8,
 ) -> (Seat, Option<Choice>) {
     let placed = Placed { list, number, slot, scope: 0, tile_bits: 0 };
-    let choice = snapshot.choose(route, &placed);
+    let choice = service.choose(&placed);
     let seat = match choice {
         Err(NoCluster::FamilyDown) => Seat::OtherFamily,
         Err(NoCluster::AllDown) => Seat::Nothing,
@@ -74,16 +74,21 @@ pub(super) fn chosen(
 
 /// Determines who answers the slots of lists. Chooses only once for a list where all slots agree.
 pub(super) struct Chooser<'s> {
-    snapshot: &'s Snapshot,
-    route: &'s Route,
+    service: ServiceView<'s>,
     /// Whether each pool is open to all slots or to none.
     is_even: bool,
 }
 
 impl<'s> Chooser<'s> {
     pub(super) fn new(snapshot: &'s Snapshot, route: &'s Route) -> Chooser<'s> {
-        let mut pools = snapshot.pools.iter().map(|pools| &pools.pools[usize::from(route.kind)].pool);
-        Chooser { snapshot, route, is_even: pools.all(|pool| matches!(pool.open, 0 | u64::MAX)) }
+        Chooser::of(snapshot.service(route))
+    }
+
+    pub(super) fn of(service: ServiceView<'s>) -> Chooser<'s> {
+        let ServiceView { snapshot, route, .. } = service;
+        let candidates = snapshot.plan.maps[usize::from(route.map)].candidates.iter();
+        let mut open = candidates.map(|id| service.state(&snapshot.pools, *id).pool.open);
+        Chooser { service, is_even: open.all(|open| matches!(open, 0 | u64::MAX)) }
     }
 
     /// Calls `tell` with the choice for each of these slots (bit n: slot n) of a list.
@@ -93,10 +98,11 @@ impl<'s> Chooser<'s> {
         slots: u64,
         mut tell: impl FnMut(u8, Seat, Option<Choice>),
     ) {
-        let is_even = self.is_even && self.snapshot.bends.list(self.route.group, number).is_none();
+        let ServiceView { snapshot, route, .. } = self.service;
+        let is_even = self.is_even && snapshot.bends.list(route.group, number).is_none();
         let mut same = None;
         for slot in (0..SLOTS).filter(|slot| slots >> slot & 1 == 1) {
-            let choose = || chosen(self.snapshot, self.route, (list, number), slot);
+            let choose = || chosen(self.service, (list, number), slot);
             let (seat, choice) = if is_even { *same.get_or_insert_with(choose) } else { choose() };
             tell(slot, seat, choice);
         }

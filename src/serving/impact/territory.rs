@@ -238,7 +238,7 @@ fn unused(pool: &LivePool, is_best: bool) -> &'static str {
 fn seated(snapshot: &Snapshot, route: &Route, (list, number): (&RankedList, u32)) -> Sum {
     let (mut seated, slot_share) = (Sum::default(), 1.0 / f64::from(SLOTS));
     for slot in 0..SLOTS {
-        let who = match chosen(snapshot, route, (list, number), slot).0 {
+        let who = match chosen(snapshot.service(route), (list, number), slot).0 {
             Seat::At(cluster) => Some(cluster),
             Seat::Dead(_) => {
                 seated.dead += slot_share;

@@ -1,21 +1,21 @@
-//! Dynamic zones in a Plan: who writes them, and the addresses that clusters wrote as the nodes of these clusters.
+//! Dynamic zones in a Plan: who writes them, and the services that steer their names.
 //!
-//! As nodes, written addresses get probes, votes, overrides and alerts like all others. The files give each writing cluster one stand-in
-//! node with an address of each family. So maps, lists and scopes depend on no update, and `drill`, `diff` and expectations see a name
-//! that every cluster wrote. A server replaces the stand-ins: [`Plan::with_written`].
+//! The files give each writing cluster one placeholder node with an address of each family. So maps, lists and scopes depend on no update,
+//! and `drill`, `diff` and expectations see a name that every cluster wrote. A server replaces the placeholders: [`Plan::with_nodes`].
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::{Deal, NO_GROUP, Plan, Role, Route, groups, serve_all};
-use crate::dns::dynamic::write::Writer;
+use super::{Plan, Route};
+use crate::dns::dynamic::write::{Write, Writer};
+use crate::dns::wire::lowered::Lowered;
 use crate::dns::wire::name::Name;
-use crate::dns::zone::record::Record;
+use crate::dns::zone::record::{Record, rtype};
 use crate::dns::zone::tree::RouteId;
-use crate::health::target::targets;
-use crate::places::cluster::{Address, ClusterId, FAMILY_ADDRESSES_MAX, Family, Node};
+use crate::places::cluster::{ClusterId, Family};
 use crate::places::geo::place::Prefix;
-use crate::steering::deal::EarlierOrders;
+use crate::steering::service::Ipv6;
 
 /// `[dynamic]` of a zone.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -30,8 +30,43 @@ pub struct Dynamic {
     pub records_max: usize,
     /// The SOA and NS records of the master file.
     pub of_file: Vec<Record>,
-    /// The routes of A and AAAA answers; `None` where `networks` has none of the family. The compiler of the Plan sets them.
+    /// The domains below which the target of a cluster's CNAME is a load balancer, which is probed and steered.
+    pub load_balancers: Vec<Name>,
+    /// The services that steer what clusters write: first the default, then those of name patterns. Empty if no cluster writes.
+    pub services: Vec<DynamicService>,
+}
+
+/// How the names that match a pattern are steered.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DynamicService {
+    /// One name, or with a first label `*` all names below the rest.
+    pub pattern: Name,
+    /// `ipv6` as the operator set it.
+    pub ipv6: Option<Ipv6>,
+    /// Whether the pattern sets `check`. Otherwise it shares the nodes and probes of the default service.
+    pub has_own_check: bool,
+    /// Whether each name is probed separately, with the name as HTTP Host and TLS SNI.
+    pub has_probes_per_name: bool,
+    /// For each writer that the service may choose, its key and the cluster of the inventory that has its nodes.
+    pub clusters: Vec<(Arc<str>, ClusterId)>,
+    /// The routes of A and AAAA answers; `None` for a family that is not served. The compiler of the Plan sets them.
     pub routes: [Option<RouteId>; 2],
+}
+
+impl DynamicService {
+    /// The cluster of the inventory that has the nodes of a writer.
+    pub fn cluster(&self, writer: &str) -> Option<ClusterId> {
+        self.clusters.iter().find(|(key, _)| **key == *writer).map(|(_, id)| *id)
+    }
+
+    fn matches(&self, name: &Name) -> bool {
+        let Some(suffix) = self.pattern.octets().strip_prefix(b"\x01*") else { return *name == self.pattern };
+        let mut rest = name.octets();
+        while rest.len() > suffix.len() {
+            rest = &rest[1 + usize::from(rest[0])..];
+        }
+        rest == suffix && rest.len() < name.octets().len()
+    }
 }
 
 /// A cluster that writes into a dynamic zone.
@@ -41,8 +76,6 @@ pub struct WritingCluster {
     pub key: Arc<str>,
     /// The TSIG keys with which the cluster writes.
     pub keys: Vec<Name>,
-    /// The cluster of the inventory whose nodes are the written addresses.
-    pub id: ClusterId,
 }
 
 impl Dynamic {
@@ -64,8 +97,45 @@ impl Dynamic {
         ordinary
             .chain(of_clusters)
             .chain(networks)
+            .chain(self.load_balancers.iter().map(|suffix| format!("load balancers below {suffix}")))
             .chain([format!("max_records {}", self.records_max)])
             .collect()
+    }
+
+    /// The service of a name, as an index into [`Dynamic::services`]: that of the name itself, else of the longest pattern.
+    pub fn service_of(&self, name: &Name) -> usize {
+        let matching = self.services.iter().enumerate().skip(1).filter(|(_, service)| service.matches(name));
+        let best = matching.max_by_key(|(_, of)| (!of.pattern.is_wildcard(), of.pattern.octets().len()));
+        best.map_or(0, |(number, _)| number)
+    }
+
+    /// The clusters of the inventory whose nodes are written into this zone, each with the key of its writer.
+    pub fn inventory_clusters(&self) -> BTreeMap<ClusterId, &Arc<str>> {
+        self.services.iter().flat_map(|service| &service.clusters).map(|(key, id)| (*id, key)).collect()
+    }
+
+    /// Whether a write is a cluster's CNAME to a load balancer.
+    pub fn is_load_balancer(&self, write: &Write) -> bool {
+        let is_listed = |target: Name| self.load_balancers.iter().any(|suffix| target.is_within(suffix));
+        write.subject.writer.cluster().is_some() && cname_target(write).is_some_and(is_listed)
+    }
+
+    /// Whether name patterns or load balancers can make records need more nodes than they had when they were accepted.
+    pub fn may_multiply_nodes(&self) -> bool {
+        !self.load_balancers.is_empty() || self.services.iter().any(|service| service.has_probes_per_name)
+    }
+
+    /// Whether both serve the same records, with the same nodes for each name.
+    pub fn serves_like(&self, other: &Dynamic) -> bool {
+        let inputs = |of: &Dynamic| {
+            let writers: Vec<_> = of.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
+            let services = of.services.iter().map(|service| {
+                let is_off = service.ipv6 == Some(Ipv6::Off);
+                (service.pattern.clone(), is_off, service.has_own_check, service.has_probes_per_name)
+            });
+            (writers, services.collect::<Vec<_>>(), of.networks.clone(), of.load_balancers.clone())
+        };
+        inputs(self) == inputs(other)
     }
 
     /// Whether a cluster may write an address: it is in `networks`, and a host can have it.
@@ -80,10 +150,9 @@ impl Dynamic {
     }
 }
 
-/// The node of a written address. Its key is the address with hyphens, since a key is one label.
-fn node(address: IpAddr) -> Node {
-    let key = address.to_string().replace(['.', ':'], "-").into();
-    Node { key, addresses: vec![Address::bare(address)], weight: 1, pinned: None }
+/// The target of a CNAME; `None` for other types.
+pub fn cname_target(write: &Write) -> Option<Name> {
+    Name::from_wire(write.rdatas.first().filter(|_| write.subject.rtype == rtype::CNAME)?)
 }
 
 impl Plan {
@@ -103,62 +172,13 @@ impl Plan {
         Arc::ptr_eq(&self.zones, &other.zones)
     }
 
-    /// The route of the names that clusters write into a zone, in a family.
-    pub fn dynamic_route(&self, zone: u32, family: Family) -> Option<&Route> {
-        Some(self.route(self.dynamic(zone)?.routes[family as usize]?))
+    /// The route in a family of one of the [services](Dynamic::services) of a dynamic zone.
+    pub fn dynamic_route(&self, zone: u32, service: usize, family: Family) -> Option<&Route> {
+        Some(self.route(self.dynamic(zone)?.services.get(service)?.routes[family as usize]?))
     }
 
-    /// The Plan in which the nodes of each writing cluster are the addresses that `written` gives for a zone and the cluster's key, in
-    /// ascending order. `None`: this Plan has these nodes.
-    pub fn with_written(&self, written: impl Fn(&Name, &Arc<str>) -> Vec<IpAddr>) -> Option<Plan> {
-        let zones = || self.served.iter().filter_map(|zone| Some((&zone.origin, zone.dynamic.as_deref()?)));
-        let mut changed: Vec<(ClusterId, Vec<Node>, &Dynamic)> = Vec::new();
-        for (origin, dynamic) in zones() {
-            for WritingCluster { key, id, .. } in &dynamic.clusters {
-                let all = written(origin, key);
-                // Nameservers that were apart may have accepted more than a pool holds.
-                let of = |family| {
-                    all.iter().filter(move |ip| Family::of(**ip) == family).take(FAMILY_ADDRESSES_MAX)
-                };
-                let nodes: Vec<Node> = Family::ALL.into_iter().flat_map(of).map(|ip| node(*ip)).collect();
-                if nodes != self.inventory.cluster(*id).nodes {
-                    changed.push((*id, nodes, dynamic));
-                }
-            }
-        }
-        if changed.is_empty() {
-            return None;
-        }
-        let mut plan = self.clone();
-        for (id, nodes, dynamic) in changed {
-            plan.seat(id, nodes, dynamic);
-        }
-        plan.targets.sort_by_key(|target| target.cluster);
-        // A family in which no cluster wrote an address has no clients, and so no outage.
-        for (_, dynamic) in zones() {
-            for id in dynamic.routes.into_iter().flatten() {
-                let route = &mut plan.routes[id.0 as usize];
-                let has = |cluster: &WritingCluster| plan.inventory.cluster(cluster.id).has(route.family);
-                route.role = if dynamic.clusters.iter().any(has) { Role::Addresses } else { Role::Nothing };
-                route.group = NO_GROUP;
-            }
-        }
-        plan.groups =
-            groups(&plan.services, &mut plan.routes, &plan.maps, &plan.inventory, plan.balance.is_some());
-        Some(plan)
-    }
-
-    /// Gives a writing cluster other nodes, with their slots and targets.
-    fn seat(&mut self, id: ClusterId, nodes: Vec<Node>, dynamic: &Dynamic) {
-        let at = usize::from(id.0);
-        self.inventory.clusters[at].nodes = nodes;
-        let cluster = self.inventory.cluster(id);
-        self.deals[at] = Family::ALL.map(|family| Deal::new(cluster, family, &EarlierOrders::new()));
-        self.serve_all[at] = serve_all(&self.deals[at..=at], &self.kinds).concat();
-        let routes = dynamic.routes.into_iter().flatten().map(|route| self.route(route));
-        let pairs = routes.filter_map(|route| Some((id, self.kind(route).check_in(cluster)?)));
-        let own = targets(&self.inventory, &self.checks, pairs);
-        self.targets.retain(|target| target.cluster != id);
-        self.targets.extend(own);
+    /// The dynamic zone whose records answer a name; `None`: the files do.
+    pub fn dynamic_zone_at(&self, name: &Name) -> Option<u32> {
+        self.dynamic_zone(self.zones.find(&Lowered::of(name.octets()), &mut Lowered::default(), rtype::A))
     }
 }

@@ -10,7 +10,7 @@ use crate::dns::zone::record::rtype;
 use crate::dns::zone::template::TemplateId;
 use crate::dns::zone::tree::{RouteId, Way};
 use crate::places::cluster::Family;
-use crate::steering::service::ServiceId;
+use crate::steering::service::{Ipv6, ServiceId};
 
 impl Plan {
     /// The route by which a service answers, directly or through CNAMEs; `None` for names that steerdns made, and where nothing is steered.
@@ -60,8 +60,8 @@ impl Plan {
         })
     }
 
-    /// The route that answers a name in a family; that of its CNAME where it may lead outside; in a dynamic zone, that of all names that
-    /// clusters write.
+    /// The route that answers a name in a family; that of its CNAME where it may lead outside; in a dynamic zone, that of the pattern
+    /// which matches the name.
     ///
     /// # Errors
     /// A sentence that explains why the name is not steered.
@@ -72,10 +72,15 @@ impl Plan {
             return Ok(self.route(route));
         }
         if let Some(zone) = self.dynamic_zone(found) {
-            let none = || {
-                format!("`{name}` is in a dynamic zone into which no cluster may write an {}", family.rtype())
-            };
-            return self.dynamic_route(zone, family).ok_or_else(none);
+            let service = self.dynamic(zone).map_or(0, |dynamic| dynamic.service_of(name));
+            let ipv6 = self.dynamic(zone).and_then(|dynamic| dynamic.services.get(service)?.ipv6);
+            return self.dynamic_route(zone, service, family).ok_or_else(|| match (family, ipv6) {
+                (Family::V6, Some(Ipv6::Off)) => format!("`{name}` has no AAAA because of `ipv6 = \"off\"`"),
+                _ => format!(
+                    "`{name}` is in a dynamic zone into which no cluster may write an {}",
+                    family.rtype()
+                ),
+            });
         }
         match found {
             Found::Alias(_) => Err(format!("`{name}` is an alias whose target is not steered")),

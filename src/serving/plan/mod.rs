@@ -8,6 +8,7 @@ pub mod parts;
 mod placed;
 mod promises;
 pub mod router;
+pub mod runtime_nodes;
 pub mod served;
 pub mod steered;
 
@@ -352,16 +353,17 @@ impl Plan {
             let soa = zone.records.iter().find(|record| record.rtype == rtype::SOA);
             let serial = soa.and_then(|soa| serial_of(&soa.rdata)).unwrap_or(0);
             let number = served.len() as u32;
-            let first_route = layout.routes.len();
+            let (first_route, first_service) = (layout.routes.len(), layout.services.len());
             let names =
                 zone.services.into_iter().flat_map(|steered| layout.add(steered, number, &zone.origin));
             let mut steered: Vec<SteeredName> = names.collect();
             let mut dynamic = zone.dynamic;
             let written = dynamic.as_mut().map(|dynamic| {
-                // The zone's only service steers the names that clusters write, and has no name of its own.
+                // The zone's services steer the names that clusters write, and have no names of their own.
                 steered.clear();
                 for (route, at) in layout.routes.iter().zip(0..).skip(first_route) {
-                    dynamic.routes[route.family as usize] = Some(RouteId(at));
+                    let service = &mut dynamic.services[route.service.0 as usize - first_service];
+                    service.routes[route.family as usize] = Some(RouteId(at));
                 }
                 layout.bound.push(Bound::Dynamic(number));
                 BindingId(layout.bound.len() as u32 - 1)
@@ -473,7 +475,8 @@ fn reach_by_name(
             let host = service.owner.to_string().replace('*', "any");
             Arc::make_mut(&mut aim.check).kind.name_host(host.trim_end_matches('.'));
         }
-        aim.by_name = Some(Arc::new(ByName { name, resolvers: Arc::clone(resolvers) }));
+        aim.by_name =
+            Some(Arc::new(ByName { name, resolvers: Arc::clone(resolvers), private_networks: None }));
     }
 }
 

@@ -24,6 +24,7 @@ use self::fleet::Fleet;
 use self::news::News;
 use self::pools::{Made, World, pools_of};
 use self::relief::{Relief, needing};
+use self::written::Replacements;
 use crate::dns::dnssec::signer::Signing;
 use crate::dns::dynamic::journal::Journal;
 use crate::dns::dynamic::write::Write;
@@ -118,6 +119,8 @@ pub struct Publisher {
     proofs: Arc<Proofs>,
     /// The records of dynamic zones.
     dynamic: Arc<DynamicZones>,
+    /// Dynamic names that keep replaced addresses until the new ones have been probed.
+    replacements: Replacements,
     /// Clusters whose pools are out of date.
     dirty: BTreeSet<ClusterId>,
     /// Clusters whose displayed details changed but whose answers did not.
@@ -171,6 +174,7 @@ impl Publisher {
             bends: Arc::default(),
             proofs: Arc::default(),
             dynamic,
+            replacements: Replacements::new(),
             dirty: BTreeSet::new(),
             noted: BTreeSet::new(),
             look: now + LOOK,
@@ -234,10 +238,13 @@ impl Publisher {
         }
         self.warm(now);
         self.pass(now);
-        if !std::mem::take(&mut self.changed) {
+        if !self.changed {
             return (None, std::mem::take(&mut self.news));
         }
         std::mem::take(&mut self.dirty).into_iter().for_each(|cluster| self.remake(cluster, now));
+        self.finish_replacements(now);
+        std::mem::take(&mut self.dirty).into_iter().for_each(|cluster| self.remake(cluster, now));
+        self.changed = false;
         // Clusters whose nodes fail most probes come last, since they answer only if the others lack room.
         needing(&self.pools).into_iter().for_each(|cluster| self.remake(cluster, now));
         self.count_down(now);
@@ -375,6 +382,7 @@ impl Publisher {
         self.outdate_overridden(before);
         let due: Vec<_> = self.steps.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id).collect();
         self.changed |= !due.is_empty() || self.returning.values().any(|until| *until <= now);
+        self.changed |= self.replacements.values().any(|replacement| replacement.until <= now);
         self.returning.retain(|_, until| *until > now);
         self.dirty.extend(due);
     }

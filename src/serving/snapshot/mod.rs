@@ -1,7 +1,8 @@
 //! The Snapshot: a Plan with the health of one instant.
 
+pub mod names;
 mod outage;
-pub mod written;
+pub mod view;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -22,13 +23,14 @@ use crate::health::target::Target;
 use crate::health::verdict::{DatedVerdict, Verdict};
 use crate::places::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, Family, Node};
 use crate::serving::dynamic::DynamicZones;
+use crate::serving::dynamic::zone::DynamicZone;
 use crate::serving::plan::parts::Commit;
 use crate::serving::plan::{Placed, Plan, Role, Route};
 use crate::steering::bend::Bends;
 use crate::steering::choose::{self, Choice, NoCluster, Pool, Reason, Standing};
 use crate::steering::client::Whose;
-use crate::steering::grades::Grades;
 use crate::steering::kinds::RankedList;
+use crate::steering::pool::PoolHealth;
 use crate::steering::sets::{AddressSet, SlotSets};
 use crate::steering::slots::SLOTS;
 
@@ -61,8 +63,8 @@ pub struct LivePool {
     /// Whether all nodes that could answer fail most of their probes: then the pool answers only if no other cluster
     /// can take its clients.
     pub is_mostly_failing: bool,
-    /// The state of each address, where the cluster's nodes are written addresses: each name leads to only some of them.
-    pub grades: Option<Box<Grades>>,
+    /// The health of each member, where the cluster's nodes are written addresses: each name uses only some of them.
+    pub health: Option<Arc<PoolHealth>>,
 }
 
 impl ClusterPools {
@@ -186,16 +188,10 @@ impl Snapshot {
                     slots,
                     held_back: None,
                     is_mostly_failing: false,
-                    grades: cluster.writer.as_ref().map(|_| {
-                        Box::new(Grades {
-                            admitted: all,
-                            up: all,
-                            drained: deal.overrides.drained,
-                            open: vec![u64::MAX; deal.addresses.len()].into(),
-                            decided: vec![None; deal.addresses.len()].into(),
-                            ..Grades::default()
-                        })
-                    }),
+                    health: cluster
+                        .writer
+                        .as_ref()
+                        .map(|_| Arc::new(PoolHealth::all_up(deal.addresses.len(), deal.overrides))),
                 }
             });
             Arc::new(ClusterPools { pools: pools.collect(), targets: Vec::new(), overrides: Vec::new() })
@@ -203,6 +199,13 @@ impl Snapshot {
         let (pools, all_down) = (pools.collect(), vec![false; plan.groups.len()]);
         let (editions, signing) = (plan.editions.clone(), Arc::clone(&plan.signing));
         Snapshot { plan, pools, all_down, editions, signing, ..Snapshot::default() }
+    }
+
+    /// The written records of a zone, given as an index into the Plan's; `None`: the zone is not dynamic.
+    #[inline]
+    pub fn written(&self, zone: u32) -> Option<&DynamicZone> {
+        let served = self.plan.served.get(zone as usize).filter(|served| served.dynamic.is_some())?;
+        self.dynamic.zone(&served.origin)
     }
 
     /// The content that a zone's secondaries get.
@@ -237,10 +240,21 @@ impl Snapshot {
         route: &Route,
         placed: &Placed<'_>,
     ) -> Result<Choice, NoCluster> {
+        self.choose_from(route, placed, move |route, id| pool_in(pools, route, id))
+    }
+
+    /// Chooses a cluster, given the pool of each cluster on this route and on that of the other family.
+    #[inline(always)]
+    fn choose_from(
+        &self,
+        route: &Route,
+        placed: &Placed<'_>,
+        pool: impl Fn(&Route, ClusterId) -> Pool + Copy,
+    ) -> Result<Choice, NoCluster> {
         let (list, first) = self.list(route, placed);
-        match choose::choose(list, first, placed.slot, |id| pool_in(pools, route, id)) {
+        match choose::choose(list, first, placed.slot, |id| pool(route, id)) {
             Some(choice) if self.returning.is_empty() => Ok(choice),
-            choice => self.choose_around_outage(pools, route, placed.list, list, choice),
+            choice => self.choose_around_outage(pool, route, placed.list, list, choice),
         }
     }
 
@@ -248,13 +262,12 @@ impl Snapshot {
     #[cold]
     fn choose_around_outage(
         &self,
-        pools: &[Arc<ClusterPools>],
+        pool: impl Fn(&Route, ClusterId) -> Pool,
         route: &Route,
         ranked: &RankedList,
         list: &[ClusterId],
         usual: Option<Choice>,
     ) -> Result<Choice, NoCluster> {
-        let pool = |route: &Route, id| pool_in(pools, route, id);
         let outage = Outage { snapshot: self, route, ranked, list, pool };
         match usual {
             Some(choice) => Ok(outage.choice_during_recovery().unwrap_or(choice)),
@@ -283,16 +296,6 @@ impl Snapshot {
         if pool(route, home).standing == Standing::Up {
             return Ok(Choice { cluster: home, reason: Reason::First });
         }
-        self.choose_by(route, placed, pool)
-    }
-
-    /// Chooses a cluster for an address answer, given the pool of each cluster on this route and on that of the other family.
-    fn choose_by(
-        &self,
-        route: &Route,
-        placed: &Placed<'_>,
-        pool: impl Fn(&Route, ClusterId) -> Pool,
-    ) -> Result<Choice, NoCluster> {
         let (list, first) = self.list(route, placed);
         match choose::choose(list, first, placed.slot, |id| pool(route, id)) {
             Some(choice) => Ok(choice),
@@ -358,8 +361,7 @@ impl Snapshot {
         choice: &Choice,
         (slot, whose, turn): (u8, Whose, u32),
     ) -> AddressSet<'s> {
-        let moves = !route.sticky && !matches!(whose, Whose::Subnet { .. });
-        let slot = if moves { slot.wrapping_add(turn as u8) } else { slot };
+        let slot = rotated(route, slot, whose, turn);
         let pool = &pools[usize::from(choice.cluster.0)].pools[usize::from(route.kind)];
         match choice.reason {
             Reason::ServeAll => match &pool.resort {
@@ -376,6 +378,12 @@ impl Snapshot {
         if self.regional.is_empty() { &self.pools } else { self.pools_of_region(route, placed.number) }
     }
 
+    /// The pools of all clusters for most clients, and then for each vantage region that differs.
+    pub fn pools_of_all_regions(&self) -> impl Iterator<Item = &[Arc<ClusterPools>]> {
+        let regional = self.regional.iter().filter(|pools| !pools.is_empty());
+        std::iter::once(&self.pools).chain(regional).map(Vec::as_slice)
+    }
+
     #[cold]
     fn pools_of_region(&self, route: &Route, list: u32) -> &[Arc<ClusterPools>] {
         let region = self.plan.maps[usize::from(route.map)].mapped.vantage(list);
@@ -388,6 +396,13 @@ impl Snapshot {
     pub fn pool(&self, cluster: ClusterId, route: &Route) -> &LivePool {
         &self.pools[usize::from(cluster.0)].pools[usize::from(route.kind)]
     }
+}
+
+/// The slot whose addresses a client gets. Without a client subnet it changes with each turn, unless the route is sticky.
+#[inline(always)]
+fn rotated(route: &Route, slot: u8, whose: Whose, turn: u32) -> u8 {
+    let moves = !route.sticky && !matches!(whose, Whose::Subnet { .. });
+    if moves { slot.wrapping_add(turn as u8) } else { slot }
 }
 
 /// The pool of a cluster on a route.

@@ -44,7 +44,7 @@ answers! {
     MANY_TYPES = REFUSED, PROHIBITED, "a name has at most 32 types";
     MANY_RECORDS = REFUSED, PROHIBITED, "this key has as many records as `max_records` of `[dynamic]` allows, or 64 MiB";
     MANY_NAMES = REFUSED, PROHIBITED, "a zone has at most 2,000,000 names";
-    MANY_ADDRESSES = REFUSED, PROHIBITED, "the names of a cluster lead to at most 128 addresses of a family";
+    MANY_ADDRESSES = REFUSED, PROHIBITED, "the names of a cluster lead to at most 128 addresses of a family; under a pattern with a `check`, each name counts separately";
 }
 
 /// Why an UPDATE changes nothing.
@@ -101,7 +101,7 @@ pub(super) fn check(zone: &DynamicZone, dynamic: &Dynamic, writes: &[Write]) -> 
     let exceeds = |most: usize, count: &dyn Fn(&DynamicZone) -> usize| count(&after) > most.max(count(zone));
     let used = |zone: &DynamicZone| zone.used().get(writer).copied().unwrap_or_default();
     let has_many = |family: Family| {
-        let of = |zone: &DynamicZone, key| zone.addresses(key).filter(|ip| Family::of(*ip) == family).count();
+        let of = |zone: &DynamicZone, key: &str| zone.index().largest_pool(dynamic, key, family);
         writer.cluster().is_some_and(|key| exceeds(FAMILY_ADDRESSES_MAX, &|zone| of(zone, key)))
     };
     Err(Rejection::from(match () {
@@ -125,6 +125,9 @@ fn fault(write: &Write, holding: &Holding, dynamic: &Dynamic) -> Option<Updated>
     let joined = || alike().map(|other| octets_in_message(other)).sum::<usize>() + octets_in_message(write);
     Some(match () {
         () if Unserved::by_files(write, Some(dynamic)).is_some() => NETWORK,
+        () if dynamic.is_load_balancer(write) && others().all(|of| dynamic.is_load_balancer(of)) => {
+            return None;
+        }
         () if rtype == rtype::CNAME && others().next().is_some() => SHARED_ALIAS,
         () if others().any(|other| other.subject.rtype == rtype::CNAME) => UNDER_ALIAS,
         () if write.is_steered() && alike().any(|other| !other.is_steered()) => ORDINARY,

@@ -1,6 +1,8 @@
 //! Dynamic zones, in a server without sockets and disk.
 
+mod equivalence;
 mod laws;
+mod services;
 mod steered;
 mod updates;
 

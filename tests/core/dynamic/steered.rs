@@ -6,6 +6,7 @@ use std::time::Duration;
 use steerdns::health::target::Target;
 use steerdns::server::asked::Asked;
 use steerdns::serving::impact::away::{Audience, away};
+use steerdns::serving::impact::clients::names_left;
 use steerdns::serving::snapshot::LivePool;
 
 use super::{DYNAMIC, NEAR_AMS, NEAR_SIN, TOML, Zone, files};
@@ -217,10 +218,10 @@ fn guards_count_the_names_that_only_the_clusters_taken_out_wrote() {
     let world = &zone.desk.world;
     let left = |cluster: &str| {
         let after = world.publisher().without(|target| &*target.aim.key.cluster == cluster, world.now);
-        world.snapshot.names_left(&after)
+        names_left(&world.snapshot, &after)
     };
-    assert_eq!(left("sin-k8s").as_deref(), Some("solo.k8s.example.com. A"));
-    assert_eq!(left("ams"), None);
+    assert_eq!(left("sin-k8s"), ["solo.k8s.example.com. A"]);
+    assert_eq!(left("ams"), [""; 0]);
 }
 
 /// What `status` says of viewers, and the summaries of critical alerts.
@@ -275,7 +276,7 @@ fn a_cluster_that_has_written_nothing_can_be_drained_and_expected_and_is_no_outa
     let mut zone = Zone::of(&files);
     zone.write("sin", &["add app 60 A 203.0.113.1"]);
     let snapshot = &zone.desk.world.snapshot;
-    assert_eq!(away(snapshot, &Audience::all(&snapshot.plan)).len(), 0);
+    assert_eq!(away(snapshot, &Audience::of_names(&[snapshot])).len(), 0);
     zone.desk.world.order("drain", "ams", None).unwrap();
     zone.write("ams", &["add app 60 A 203.0.113.101"]);
     assert_eq!(zone.viewers("app"), ["203.0.113.1"; 2]);

@@ -9,6 +9,7 @@ use steerdns::health::check::Kind;
 use steerdns::health::target::{Aim, ByName};
 use steerdns::io::probe::Memory;
 use steerdns::io::probe::prepared::Prepared;
+use steerdns::places::geo::place::Prefix;
 use tokio::net::TcpListener;
 
 use super::fake::datagrams;
@@ -45,7 +46,8 @@ impl Named {
         let resolver = datagrams(move |_, heard| response(heard, now.load(Ordering::SeqCst))).await;
         let mut aim = aim(Kind::Tcp, ([0, 1, 2, 3], port).into());
         let name = Name::parse(NAME, None).unwrap();
-        aim.by_name = Some(Arc::new(ByName { name, resolvers: [resolver.at].into() }));
+        aim.by_name =
+            Some(Arc::new(ByName { name, resolvers: [resolver.at].into(), private_networks: None }));
         Named { prepared: Prepared::new(&aim.check), aim, memory: Memory::default(), mode }
     }
 
@@ -90,6 +92,18 @@ fn response(heard: &[u8], mode: u8) -> Vec<Vec<u8>> {
         octets.extend(address);
     }
     vec![octets]
+}
+
+#[tokio::test]
+async fn a_name_from_an_update_leads_probes_to_loopback_only_if_networks_has_it() {
+    let edge = TcpListener::bind(free_port()).await.unwrap();
+    for (network, expected) in [("127.0.0.0/8", "succeeded"), ("203.0.113.0/24", "which is not public")] {
+        let mut named = Named::new(edge.local_addr().unwrap().port()).await;
+        let by_name = Arc::make_mut(named.aim.by_name.as_mut().unwrap());
+        by_name.private_networks = Some([Prefix::parse(network).unwrap()].into());
+        let outcome = named.probe().await;
+        assert!(outcome.contains(expected), "{outcome}");
+    }
 }
 
 #[tokio::test]

@@ -156,7 +156,8 @@ impl<'s> Seating<'s> {
         let found = known.entry((of, sides[of].snapshot.plan.choice_key(route))).or_insert_with(|| {
             let snapshot = sides[of].snapshot;
             let lists = &snapshot.plan.maps[usize::from(route.map)].mapped.lists;
-            let place = |list| chosen(snapshot, route, list, 0).0.map(|id| numbers[of][usize::from(id.0)]);
+            let place =
+                |list| chosen(snapshot.service(route), list, 0).0.map(|id| numbers[of][usize::from(id.0)]);
             lists.iter().zip(0..).map(place).collect()
         });
         Rc::clone(found)
