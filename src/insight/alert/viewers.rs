@@ -1,5 +1,6 @@
 //! What viewers notice of a condition.
 
+use std::cell::OnceCell;
 use std::collections::{HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
@@ -125,8 +126,8 @@ impl From<String> for Viewers {
 #[derive(Debug)]
 pub struct Served<'s> {
     snapshot: &'s Snapshot,
-    /// What viewers of each group of services get.
-    groups: Vec<Viewers>,
+    /// What viewers of each group of services get; computed on first use.
+    groups: OnceCell<Vec<Viewers>>,
     /// Nodes that an override holds up, by the keys of their clusters and their own.
     held_up: HashSet<(&'s str, &'s str)>,
     /// All dynamic names.
@@ -145,22 +146,20 @@ impl<'s> Served<'s> {
                 nodes.filter(|(_, own)| own.as_ref().is_some_and(|own| own.kind == OverrideKind::Up));
             forced.map(|(node, _)| (&*cluster.key, &*node.key))
         });
-        let groups = 0..snapshot.plan.groups.len();
         let (held_up, names) = (nodes.collect(), name_groups(&[snapshot]));
         let down = |group: &NameGroup| of_names(snapshot, group).map(|viewers| (group.clone(), viewers));
         let names_down = names.iter().filter_map(down).collect();
-        Served {
-            snapshot,
-            groups: groups.map(|number| of_group(snapshot, number)).collect(),
-            held_up,
-            names,
-            names_down,
-        }
+        Served { snapshot, groups: OnceCell::new(), held_up, names, names_down }
+    }
+
+    fn groups(&self) -> &[Viewers] {
+        let numbers = 0..self.snapshot.plan.groups.len();
+        self.groups.get_or_init(|| numbers.map(|number| of_group(self.snapshot, number)).collect())
     }
 
     /// What viewers of a group of services get.
     pub(super) fn group(&self, number: usize) -> Viewers {
-        self.groups[number]
+        self.groups()[number]
     }
 
     /// All dynamic names.
@@ -192,14 +191,14 @@ impl<'s> Served<'s> {
         let Some(group) = self.snapshot.plan.groups.get(number) else { return false };
         let is_dead = |id: &ClusterId| self.snapshot.pool(*id, &names.route).pool.standing == Standing::Dead;
         self.snapshot.all_down[number]
-            || self.groups[number] == viewers && group.candidates.iter().any(is_dead)
+            || self.groups()[number] == viewers && group.candidates.iter().any(is_dead)
     }
 
     /// What viewers notice if a cluster is down: they are sent farther; or, where a service that may choose it has no
     /// node up for some of them, what these get.
     fn without(&self, key: &str) -> Viewers {
         let inventory = &self.snapshot.plan.inventory;
-        let groups = self.snapshot.plan.groups.iter().zip(&self.groups);
+        let groups = self.snapshot.plan.groups.iter().zip(self.groups());
         let unserved = groups.filter(|(group, viewers)| {
             **viewers >= Viewers::Ipv4Only
                 && group.candidates.iter().any(|id| *inventory.cluster(*id).key == *key)
@@ -301,7 +300,7 @@ impl<'s> Served<'s> {
     /// What viewers of a service get over a family.
     fn service(&self, service: &str, family: &str) -> Viewers {
         let plan = &self.snapshot.plan;
-        let groups = plan.groups.iter().zip(&self.groups).filter(|(group, _)| {
+        let groups = plan.groups.iter().zip(self.groups()).filter(|(group, _)| {
             plan.kinds[usize::from(group.kind)].family.label() == family
                 && plan.services[group.services[0].0 as usize].owner.to_string() == service
         });

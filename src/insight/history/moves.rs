@@ -9,9 +9,9 @@ use super::outages::AnsweredDead;
 use super::period::BothClocks;
 use crate::places::cluster::ClusterId;
 use crate::serving::impact::away::{Audience, Away, PassedOver, away};
-use crate::serving::plan::Map;
-use crate::serving::snapshot::Snapshot;
-use crate::steering::choose::Pool;
+use crate::serving::plan::{Map, Plan};
+use crate::serving::snapshot::{ClusterPools, Snapshot, TargetState};
+use crate::steering::choose::{Pool, Standing};
 use crate::steering::pool::PoolHealth;
 
 /// How often moves for load and quality are looked at. They may change each second, and would crowd outages out of the log.
@@ -35,8 +35,8 @@ pub struct OpenMoves {
     audiences: Vec<Audience>,
     /// How many audiences are from the files.
     file_audiences: usize,
-    /// What choices depend on in the last Snapshot: each pool, whether it is held back, and the health of written nodes.
-    pools: Vec<(Pool, bool, Option<Arc<PoolHealth>>)>,
+    /// The pools of the last Snapshot.
+    pools: Vec<PoolSummary>,
     answered_dead: AnsweredDead,
     /// When choices last changed, if moves were not looked at since.
     changed_ms: Option<u64>,
@@ -48,6 +48,30 @@ pub struct OpenMoves {
     looked: Option<(Instant, Duration)>,
     /// The moves that go on, as they were last told.
     open: BTreeMap<MoveKey, MoveState>,
+}
+
+/// Everything about a pool that moves depend on.
+#[derive(Debug, PartialEq)]
+struct PoolSummary {
+    pool: Pool,
+    is_held_back: bool,
+    /// Whether an override keeps healthy nodes out of the answers.
+    is_idle: bool,
+    health: Option<Arc<PoolHealth>>,
+}
+
+impl PoolSummary {
+    fn all<'p>(plan: &'p Plan, cluster: &'p ClusterPools) -> impl Iterator<Item = PoolSummary> {
+        let is_overridden = cluster.overrides.iter().any(Option::is_some);
+        plan.kinds.iter().zip(&cluster.pools).map(move |(kind, live)| PoolSummary {
+            pool: live.pool,
+            is_held_back: live.held_back.is_some(),
+            is_idle: is_overridden
+                && matches!(live.pool.standing, Standing::Drained | Standing::Withdrawn)
+                && cluster.members_where(kind.family, TargetState::is_up) != 0,
+            health: live.health.clone(),
+        })
+    }
 }
 
 /// A move that began, changed or ended.
@@ -78,10 +102,7 @@ impl OpenMoves {
             self.file_audiences = self.audiences.len();
         }
         let clusters = snapshot.pools.iter().chain(snapshot.regional.iter().flatten());
-        let pools = clusters
-            .flat_map(|of| &of.pools)
-            .map(|live| (live.pool, live.held_back.is_some(), live.health.clone()));
-        let pools: Vec<_> = pools.collect();
+        let pools: Vec<_> = clusters.flat_map(|pools| PoolSummary::all(&snapshot.plan, pools)).collect();
         self.is_bent |= last.as_ref().is_some_and(|last| !Arc::ptr_eq(&last.bends, &snapshot.bends));
         self.are_names_stale |=
             last.as_ref().is_some_and(|last| !Arc::ptr_eq(&last.dynamic, &snapshot.dynamic));

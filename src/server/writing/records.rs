@@ -108,7 +108,7 @@ impl RecordFilter {
                     ttl_s: write.ttl_s,
                     data: written(*rtype, rdata),
                     by: called(writer).into(),
-                    steered: write.is_steered(),
+                    steered: write.is_steered() || dynamic.is_some_and(|zone| zone.is_load_balancer(write)),
                     unserved: unserved.map(|why| why.words().into()),
                     who: by.who.to_string(),
                     from: by.from.to_string(),

@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 use super::flow::added_ms;
 use super::ground::Share;
 use super::seats::{Chooser, Seat, chosen};
-use crate::health::verdict::{DRILL, Verdict};
+use crate::health::verdict::DRILL;
 use crate::places::cluster::{ClusterId, Family};
 use crate::serving::dynamic::nodes::NodeSet;
 use crate::serving::plan::{Placed, Plan, Route};
 use crate::serving::snapshot::names::{LISTED_MAX, NameGroup, name_groups};
 use crate::serving::snapshot::view::ServiceView;
-use crate::serving::snapshot::{ClusterPools, Snapshot};
+use crate::serving::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::steering::choose::Standing;
 use crate::steering::kinds::RankedList;
 use crate::steering::slots::SLOTS;
@@ -184,21 +184,21 @@ pub fn away(snapshot: &Snapshot, audiences: &[Audience]) -> Vec<Away> {
 
 /// What a cluster's pools do not tell of its nodes.
 struct Nodes {
-    is_drilled: bool,
     is_overridden: bool,
-    /// For each family, whether any target is up.
-    is_any_up: [bool; 2],
+    /// For each family, the members that a drill lets fail.
+    drilled: [u128; 2],
+    /// For each family, the members that pass any check.
+    up: [u128; 2],
 }
 
 impl Nodes {
     fn of(pools: &ClusterPools) -> Nodes {
-        let mut causes = pools.targets.iter().filter_map(|state| state.own.cause_now());
-        let up =
-            || pools.targets.iter().filter(|of| matches!(of.standing, Verdict::Up | Verdict::Suspect { .. }));
+        let is_drilled =
+            |state: &TargetState| state.own.cause_now().is_some_and(|cause| cause.layer == DRILL);
         Nodes {
-            is_drilled: causes.any(|cause| cause.layer == DRILL),
             is_overridden: pools.overrides.iter().any(Option::is_some),
-            is_any_up: Family::ALL.map(|family| up().any(|state| state.target.family() == family)),
+            drilled: Family::ALL.map(|family| pools.members_where(family, is_drilled)),
+            up: Family::ALL.map(|family| pools.members_where(family, TargetState::is_up)),
         }
     }
 }
@@ -242,12 +242,17 @@ impl<'s> Clients<'s> {
         seats
     }
 
+    /// Whether the service uses any of these members of a cluster, which are given for each family.
+    fn uses_any(&self, id: ClusterId, members: [u128; 2]) -> bool {
+        members[self.service.route.family as usize] & self.service.members(id) != 0
+    }
+
     /// Why a slot gets `seat` instead of living nodes of this cluster.
     fn why(&self, id: ClusterId, slot: u8, seat: Seat) -> PassedOver {
         let live = self.service.state(self.pools, id);
         let nodes = &self.clusters[usize::from(id.0)];
         match live.pool.standing {
-            Standing::Dead | Standing::Short if nodes.is_drilled => PassedOver::Drill,
+            Standing::Dead | Standing::Short if self.uses_any(id, nodes.drilled) => PassedOver::Drill,
             Standing::Drained | Standing::Withdrawn if nodes.is_overridden => PassedOver::Override,
             // Without an override, a pool is drained for a region whose nameservers find its nodes down.
             Standing::Dead | Standing::Drained | Standing::Withdrawn => PassedOver::Down,
@@ -271,9 +276,7 @@ impl<'s> Clients<'s> {
         let nearer = self.placed.list.clusters.iter().take_while(|id| seat != Seat::At(**id));
         nearer.filter(|id| self.service.has_nodes(**id)).map(|id| (*id, self.why(*id, slot, seat))).find(
             |(id, why)| match why {
-                PassedOver::Override => {
-                    self.clusters[usize::from(id.0)].is_any_up[self.service.route.family as usize]
-                }
+                PassedOver::Override => self.uses_any(*id, self.clusters[usize::from(id.0)].up),
                 PassedOver::HeldBack | PassedOver::SlowStart | PassedOver::Waiting => true,
                 _ => false,
             },

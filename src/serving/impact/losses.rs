@@ -40,12 +40,12 @@ pub struct Offer {
     pub clusters: BTreeMap<Arc<str>, [usize; 2]>,
     /// Which records each dynamic zone serves.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub dynamic: BTreeMap<Arc<str>, RecordFilter>,
+    pub dynamic: BTreeMap<Arc<str>, DynamicFilter>,
 }
 
 /// The settings of a dynamic zone that decide which of its records are served.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecordFilter {
+pub struct DynamicFilter {
     /// The keys of the clusters in `[dynamic.from]`.
     clusters: BTreeSet<Arc<str>>,
     /// `networks`.
@@ -61,7 +61,7 @@ struct ServedRecords<'z> {
     addresses: BTreeMap<&'z Arc<str>, BTreeSet<IpAddr>>,
 }
 
-impl RecordFilter {
+impl DynamicFilter {
     fn apply<'z>(&self, zone: &'z DynamicZone) -> ServedRecords<'z> {
         let networks: Vec<Prefix> =
             self.networks.iter().filter_map(|network| Prefix::parse(network)).collect();
@@ -115,7 +115,7 @@ impl Offer {
             let Some(dynamic) = &served.dynamic else { continue };
             let clusters = dynamic.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
             let networks = dynamic.networks.iter().map(ToString::to_string).collect();
-            offer.dynamic.insert(served.origin.to_string().into(), RecordFilter { clusters, networks });
+            offer.dynamic.insert(served.origin.to_string().into(), DynamicFilter { clusters, networks });
         }
         offer
     }

@@ -68,6 +68,12 @@ pub struct LivePool {
 }
 
 impl ClusterPools {
+    /// The members of a family that have a target which `is_meant` accepts: bit n is member n.
+    pub fn members_where(&self, family: Family, is_meant: impl Fn(&TargetState) -> bool) -> u128 {
+        let meant = self.targets.iter().filter(|state| state.target.family() == family && is_meant(state));
+        meant.fold(0, |all, state| all | 1u128.checked_shl(state.target.member.into()).unwrap_or(0))
+    }
+
     /// When the first of the cluster's [held back](LivePool::held_back) pools failed; `None`: no pool is held back.
     pub fn held_back(&self) -> Option<Instant> {
         self.pools.iter().filter_map(|pool| pool.held_back).min()
@@ -112,6 +118,13 @@ pub struct TargetState {
     pub certificate: Option<Certificate>,
     /// What the node last reported about itself.
     pub says: SelfReport,
+}
+
+impl TargetState {
+    /// Whether the target counts as up, regardless of overrides.
+    pub fn is_up(&self) -> bool {
+        matches!(self.standing, Verdict::Up | Verdict::Suspect { .. })
+    }
 }
 
 /// What queries are answered from: a Plan with the health of one instant. Immutable.

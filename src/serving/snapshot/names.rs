@@ -51,7 +51,7 @@ pub fn first_and_others<'g>(groups: impl IntoIterator<Item = &'g NameGroup>) -> 
 pub fn name_groups(snapshots: &[&Snapshot]) -> Vec<NameGroup> {
     let mut groups = Vec::new();
     for zone in zones(snapshots) {
-        let impaired = zone.sets_with(|service, id, endpoint| zone.is_impaired(service, id, endpoint));
+        let impaired = zone.sets_with(None, |service, id, endpoint| zone.is_impaired(service, id, endpoint));
         let mut counts: BTreeMap<Footprint, usize> = BTreeMap::new();
         for ((footprint, _), alike) in zone.by_state(&impaired) {
             *counts.entry(footprint).or_default() += alike.count;
@@ -72,7 +72,7 @@ pub fn name_groups(snapshots: &[&Snapshot]) -> Vec<NameGroup> {
 pub fn name_groups_at(snapshot: &Snapshot, cluster: ClusterId, node: &Endpoint) -> Vec<NameGroup> {
     let mut groups = Vec::new();
     for zone in zones(&[snapshot]) {
-        let sets = zone.sets_with(|_, id, endpoint| id == cluster && endpoint == node);
+        let sets = zone.sets_with(Some(cluster), |_, _, endpoint| endpoint == node);
         groups.extend(zone.by_state(&sets).values().flat_map(|alike| zone.groups(alike, true)));
     }
     groups.retain(|group| group.route.family == node.family());
@@ -123,14 +123,16 @@ impl<'s> Alike<'s> {
 }
 
 impl<'s> ZoneNames<'s> {
-    /// The sets that contain an endpoint which `is_meant` accepts.
+    /// The sets that contain an endpoint which `is_meant` accepts, in one cluster or in any.
     fn sets_with(
         &self,
+        cluster: Option<ClusterId>,
         is_meant: impl Fn(&DynamicService, ClusterId, &Endpoint) -> bool,
     ) -> BTreeSet<&'s Arc<NodeSet>> {
         let mut found = BTreeSet::new();
         for (number, service) in self.dynamic.services.iter().enumerate() {
-            for (key, id) in &service.clusters {
+            for (key, id) in service.clusters.iter().filter(|(_, id)| cluster.is_none_or(|only| only == *id))
+            {
                 let meant = self.index.endpoints(number, key).filter(|(own, _)| is_meant(service, *id, own));
                 found.extend(meant.flat_map(|(_, sets)| sets));
             }

@@ -273,6 +273,7 @@ fn the_most_specific_pattern_sets_ttl_policy_and_ipv6_without_more_probes() {
     });
     assert_eq!(seen, ["203.0.113.1 25 1", "203.0.113.101 30 1", "203.0.113.1 25 0", "203.0.113.1 40 1"]);
     zone.probe("203.0.113.101", false);
+    zone.probe("2001:db8:9::101", false);
     assert_eq!(
         [zone.viewers("eu"), zone.viewers("a.eu")].map(|[_, de]| de),
         ["203.0.113.1", "203.0.113.101"]
