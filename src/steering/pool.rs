@@ -60,6 +60,8 @@ pub struct PoolState {
     pub held_back: Option<Instant>,
     /// Whether all members that could answer fail most of their probes.
     pub is_mostly_failing: bool,
+    /// Whether the pool is up only because of an override `up`: none of its members in rotation passes its check.
+    pub is_forced_up: bool,
     /// The members that count as up.
     pub working: u128,
     /// The members that get new clients.
@@ -129,6 +131,7 @@ impl PoolHealth {
             // Nodes that an operator forces up get their clients at once.
             held_back: self.failed_at.filter(|_| standing == Standing::Up && up & forced == 0),
             is_mostly_failing: accepting != 0 && accepting & !(checked.failing & !forced) == 0,
+            is_forced_up: up != 0 && up & (checked.up | checked.held) == 0,
             working,
             accepting,
             answering,

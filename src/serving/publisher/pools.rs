@@ -139,9 +139,18 @@ fn pool_of(
     let Some(check) = kind.check_in(cluster) else {
         let pool = Pool { open: 0, standing: Standing::Withdrawn };
         let slots = vec![0; cluster.nodes.len()].into();
-        let (held_back, is_mostly_failing) = (None, false);
+        let (held_back, is_mostly_failing, is_forced_up) = (None, false, false);
         return (
-            LivePool { pool, sets: of_files(), resort, slots, held_back, is_mostly_failing, health: None },
+            LivePool {
+                pool,
+                sets: of_files(),
+                resort,
+                slots,
+                held_back,
+                is_mostly_failing,
+                is_forced_up,
+                health: None,
+            },
             None,
             None,
         );
@@ -178,6 +187,7 @@ fn pool_of(
         slots: LivePool::slots_of(cluster, kind.family, |member| health.slot_count(&state, member)),
         held_back: state.held_back,
         is_mostly_failing: state.is_mostly_failing,
+        is_forced_up: state.is_forced_up,
         health: cluster.writer.is_some().then(|| Arc::new(health)),
     };
     (pool, next_step, strength)

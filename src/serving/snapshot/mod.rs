@@ -23,6 +23,7 @@ use crate::health::target::Target;
 use crate::health::verdict::{DatedVerdict, Verdict};
 use crate::places::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, Family, Node};
 use crate::serving::dynamic::DynamicZones;
+use crate::serving::dynamic::nodes::NodeSet;
 use crate::serving::dynamic::zone::DynamicZone;
 use crate::serving::plan::parts::Commit;
 use crate::serving::plan::{Placed, Plan, Role, Route};
@@ -63,6 +64,8 @@ pub struct LivePool {
     /// Whether all nodes that could answer fail most of their probes: then the pool answers only if no other cluster
     /// can take its clients.
     pub is_mostly_failing: bool,
+    /// Whether the pool is up only because of an override `up`: none of its addresses in rotation passes its check.
+    pub is_forced_up: bool,
     /// The health of each member, where the cluster's nodes are written addresses: each name uses only some of them.
     pub health: Option<Arc<PoolHealth>>,
 }
@@ -201,6 +204,7 @@ impl Snapshot {
                     slots,
                     held_back: None,
                     is_mostly_failing: false,
+                    is_forced_up: false,
                     health: cluster
                         .writer
                         .as_ref()
@@ -253,21 +257,22 @@ impl Snapshot {
         route: &Route,
         placed: &Placed<'_>,
     ) -> Result<Choice, NoCluster> {
-        self.choose_from(route, placed, move |route, id| pool_in(pools, route, id))
+        self.choose_from(route, None, placed, move |route, id| pool_in(pools, route, id))
     }
 
-    /// Chooses a cluster, given the pool of each cluster on this route and on that of the other family.
+    /// Chooses a cluster, given the pool of each cluster on this route and on that of the other family. `nodes` are those of a dynamic name.
     #[inline(always)]
     fn choose_from(
         &self,
         route: &Route,
+        nodes: Option<&NodeSet>,
         placed: &Placed<'_>,
         pool: impl Fn(&Route, ClusterId) -> Pool + Copy,
     ) -> Result<Choice, NoCluster> {
         let (list, first) = self.list(route, placed);
         match choose::choose(list, first, placed.slot, |id| pool(route, id)) {
             Some(choice) if self.returning.is_empty() => Ok(choice),
-            choice => self.choose_around_outage(pool, route, placed.list, list, choice),
+            choice => self.choose_around_outage(pool, route, nodes, placed.list, list, choice),
         }
     }
 
@@ -277,11 +282,12 @@ impl Snapshot {
         &self,
         pool: impl Fn(&Route, ClusterId) -> Pool,
         route: &Route,
+        nodes: Option<&NodeSet>,
         ranked: &RankedList,
         list: &[ClusterId],
         usual: Option<Choice>,
     ) -> Result<Choice, NoCluster> {
-        let outage = Outage { snapshot: self, route, ranked, list, pool };
+        let outage = Outage { snapshot: self, route, nodes, ranked, list, pool };
         match usual {
             Some(choice) => Ok(outage.choice_during_recovery().unwrap_or(choice)),
             None if route.role == Role::Alias => outage.alias_choice(),
@@ -312,7 +318,8 @@ impl Snapshot {
         let (list, first) = self.list(route, placed);
         match choose::choose(list, first, placed.slot, |id| pool(route, id)) {
             Some(choice) => Ok(choice),
-            None => Outage { snapshot: self, route, ranked: placed.list, list, pool }.address_choice(),
+            None => Outage { snapshot: self, route, nodes: None, ranked: placed.list, list, pool }
+                .address_choice(),
         }
     }
 

@@ -7,7 +7,9 @@
 //! | is down too, was never reached, or does not exist | what the service's `all_down` says |
 
 use super::Snapshot;
+use super::view::ServiceView;
 use crate::places::cluster::{ClusterId, Family};
+use crate::serving::dynamic::nodes::NodeSet;
 use crate::serving::plan::Route;
 use crate::steering::choose::{Choice, NoCluster, Pool, Reason, Standing, last_resort};
 use crate::steering::kinds::{AllowedClusters, RankedList};
@@ -19,6 +21,8 @@ pub(super) struct Outage<'s, P> {
     pub(super) snapshot: &'s Snapshot,
     /// The route of the queried family.
     pub(super) route: &'s Route,
+    /// The nodes of a dynamic name.
+    pub(super) nodes: Option<&'s NodeSet>,
     /// The client's ranked list as compiled.
     pub(super) ranked: &'s RankedList,
     /// The clusters of that list in their current order.
@@ -87,11 +91,13 @@ impl<P: Fn(&Route, ClusterId) -> Pool> Outage<'_, P> {
             .is_some_and(|other| self.allowed(other).iter().any(|id| self.works_in_other_family(*id)))
     }
 
-    /// Whether health checks show that a cluster works in the other family. They do not while this server may be cut off from that
-    /// family. And after a total outage, the family that recovers first must not take the other one out of DNS.
+    /// Whether health checks show that a cluster works in the other family. They do not while an operator overrules them, or
+    /// while this server may be cut off from that family. And after a total outage, the family that recovers first must not take the other one out of DNS.
     fn works_in_other_family(&self, id: ClusterId) -> bool {
         self.other_route().is_some_and(|other| {
+            let service = ServiceView { snapshot: self.snapshot, route: other, nodes: self.nodes };
             matches!((self.pool)(other, id).standing, Standing::Up | Standing::Short | Standing::Drained)
+                && !service.state(&self.snapshot.pools, id).is_forced_up
                 && !self.snapshot.isolated[other.family as usize]
                 && !self.is_recovering(other)
         })

@@ -46,6 +46,8 @@ pub struct ClusterState {
     pub held_back: Option<Instant>,
     /// See [`LivePool::is_mostly_failing`](super::LivePool::is_mostly_failing).
     pub is_mostly_failing: bool,
+    /// See [`LivePool::is_forced_up`](super::LivePool::is_forced_up).
+    pub is_forced_up: bool,
 }
 
 impl Snapshot {
@@ -131,15 +133,15 @@ impl<'s> ServiceView<'s> {
     /// The state of a cluster among a client's pools: see [`Snapshot::pools_for`].
     pub fn state(&self, pools: &[Arc<ClusterPools>], id: ClusterId) -> ClusterState {
         let live = &pools[usize::from(id.0)].pools[usize::from(self.route.kind)];
-        let (pool, held_back, is_mostly_failing) = match (self.nodes, &live.health) {
-            (None, _) => (live.pool, live.held_back, live.is_mostly_failing),
-            (Some(_), None) => (Pool { open: 0, standing: Standing::Withdrawn }, None, false),
+        let (pool, held_back, is_mostly_failing, is_forced_up) = match (self.nodes, &live.health) {
+            (None, _) => (live.pool, live.held_back, live.is_mostly_failing, live.is_forced_up),
+            (Some(_), None) => (Pool { open: 0, standing: Standing::Withdrawn }, None, false, false),
             (Some(_), Some(health)) => {
                 let state = health.state_of(self.members(id));
-                (state.pool, state.held_back, state.is_mostly_failing)
+                (state.pool, state.held_back, state.is_mostly_failing, state.is_forced_up)
             }
         };
-        ClusterState { pool, held_back, is_mostly_failing }
+        ClusterState { pool, held_back, is_mostly_failing, is_forced_up }
     }
 
     /// Chooses the cluster that answers a client.
@@ -160,7 +162,7 @@ impl<'s> ServiceView<'s> {
         if nodes.is_none() {
             return snapshot.choose_among(pools, route, placed);
         }
-        snapshot.choose_from(route, placed, |route, id| {
+        snapshot.choose_from(route, nodes, placed, |route, id| {
             ServiceView { snapshot, route, nodes }.state(pools, id).pool
         })
     }

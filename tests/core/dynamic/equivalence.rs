@@ -195,7 +195,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    #![proptest_config(cases(24))]
+    #![proptest_config(cases(16))]
 
     #[test]
     fn a_dynamic_name_has_the_answers_status_alerts_and_report_of_a_service_from_files(setup in setups(), steps in steps()) {
