@@ -99,8 +99,8 @@ impl Setup {
                     targets.iter().find(|of| of.aim.address() == all[address % all.len()]).unwrap().clone();
                 zone.desk.world.suspect(&target, Duration::from_secs(3));
             }
-            // Only dynamic names raise an alert if `down` removes the one cluster that a rule allows.
-            Step::Override { word: "hold-down", .. } if self.has_rule => {}
+            // Only dynamic names raise an alert if an override removes the one cluster that a rule allows.
+            Step::Override { word: "hold-down" | "drain", cluster: 1 } if self.has_rule => {}
             Step::Override { word, cluster } => {
                 zone.desk.world.order(word, CLUSTERS[cluster].0, None).unwrap()
             }
