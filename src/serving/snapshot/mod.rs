@@ -1,7 +1,8 @@
 //! The Snapshot: a Plan with the health of one instant.
 
+pub mod names;
 mod outage;
-pub mod written;
+pub mod view;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -22,13 +23,15 @@ use crate::health::target::Target;
 use crate::health::verdict::{DatedVerdict, Verdict};
 use crate::places::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, Family, Node};
 use crate::serving::dynamic::DynamicZones;
+use crate::serving::dynamic::nodes::NodeSet;
+use crate::serving::dynamic::zone::DynamicZone;
 use crate::serving::plan::parts::Commit;
 use crate::serving::plan::{Placed, Plan, Role, Route};
 use crate::steering::bend::Bends;
 use crate::steering::choose::{self, Choice, NoCluster, Pool, Reason, Standing};
 use crate::steering::client::Whose;
-use crate::steering::grades::Grades;
 use crate::steering::kinds::RankedList;
+use crate::steering::pool::PoolHealth;
 use crate::steering::sets::{AddressSet, SlotSets};
 use crate::steering::slots::SLOTS;
 
@@ -63,11 +66,17 @@ pub struct LivePool {
     pub is_mostly_failing: bool,
     /// Whether the pool is up only because of an override `up`: none of its addresses in rotation passes its check.
     pub is_forced_up: bool,
-    /// The state of each address, where the cluster's nodes are written addresses: each name leads to only some of them.
-    pub grades: Option<Box<Grades>>,
+    /// The health of each member, where the cluster's nodes are written addresses: each name uses only some of them.
+    pub health: Option<Arc<PoolHealth>>,
 }
 
 impl ClusterPools {
+    /// The members of a family that have a target which `is_meant` accepts: bit n is member n.
+    pub fn members_where(&self, family: Family, is_meant: impl Fn(&TargetState) -> bool) -> u128 {
+        let meant = self.targets.iter().filter(|state| state.target.family() == family && is_meant(state));
+        meant.fold(0, |all, state| all | 1u128.checked_shl(state.target.member.into()).unwrap_or(0))
+    }
+
     /// When the first of the cluster's [held back](LivePool::held_back) pools failed; `None`: no pool is held back.
     pub fn held_back(&self) -> Option<Instant> {
         self.pools.iter().filter_map(|pool| pool.held_back).min()
@@ -112,6 +121,13 @@ pub struct TargetState {
     pub certificate: Option<Certificate>,
     /// What the node last reported about itself.
     pub says: SelfReport,
+}
+
+impl TargetState {
+    /// Whether the target counts as up, regardless of overrides.
+    pub fn is_up(&self) -> bool {
+        matches!(self.standing, Verdict::Up | Verdict::Suspect { .. })
+    }
 }
 
 /// What queries are answered from: a Plan with the health of one instant. Immutable.
@@ -189,16 +205,10 @@ impl Snapshot {
                     held_back: None,
                     is_mostly_failing: false,
                     is_forced_up: false,
-                    grades: cluster.writer.as_ref().map(|_| {
-                        Box::new(Grades {
-                            admitted: all,
-                            up: all,
-                            drained: deal.overrides.drained,
-                            open: vec![u64::MAX; deal.addresses.len()].into(),
-                            decided: vec![None; deal.addresses.len()].into(),
-                            ..Grades::default()
-                        })
-                    }),
+                    health: cluster
+                        .writer
+                        .as_ref()
+                        .map(|_| Arc::new(PoolHealth::all_up(deal.addresses.len(), deal.overrides))),
                 }
             });
             Arc::new(ClusterPools { pools: pools.collect(), targets: Vec::new(), overrides: Vec::new() })
@@ -206,6 +216,13 @@ impl Snapshot {
         let (pools, all_down) = (pools.collect(), vec![false; plan.groups.len()]);
         let (editions, signing) = (plan.editions.clone(), Arc::clone(&plan.signing));
         Snapshot { plan, pools, all_down, editions, signing, ..Snapshot::default() }
+    }
+
+    /// The written records of a zone, given as an index into the Plan's; `None`: the zone is not dynamic.
+    #[inline]
+    pub fn written(&self, zone: u32) -> Option<&DynamicZone> {
+        let served = self.plan.served.get(zone as usize).filter(|served| served.dynamic.is_some())?;
+        self.dynamic.zone(&served.origin)
     }
 
     /// The content that a zone's secondaries get.
@@ -241,10 +258,22 @@ impl Snapshot {
         route: &Route,
         placed: &Placed<'_>,
     ) -> Result<Choice, NoCluster> {
+        self.choose_from(route, None, placed, move |route, id| pool_in(pools, route, id))
+    }
+
+    /// Chooses a cluster, given the pool of each cluster on this route and on that of the other family. `nodes` are those of a dynamic name.
+    #[inline(always)]
+    fn choose_from(
+        &self,
+        route: &Route,
+        nodes: Option<&NodeSet>,
+        placed: &Placed<'_>,
+        pool: impl Fn(&Route, ClusterId) -> Pool + Copy,
+    ) -> Result<Choice, NoCluster> {
         let (list, first) = self.list(route, placed);
-        match choose::choose(list, first, placed.slot, |id| pool_in(pools, route, id)) {
+        match choose::choose(list, first, placed.slot, |id| pool(route, id)) {
             Some(choice) if self.returning.is_empty() => Ok(choice),
-            choice => self.choose_around_outage(pools, route, placed.list, list, choice),
+            choice => self.choose_around_outage(pool, route, nodes, placed.list, list, choice),
         }
     }
 
@@ -252,14 +281,14 @@ impl Snapshot {
     #[cold]
     fn choose_around_outage(
         &self,
-        pools: &[Arc<ClusterPools>],
+        pool: impl Fn(&Route, ClusterId) -> Pool,
         route: &Route,
+        nodes: Option<&NodeSet>,
         ranked: &RankedList,
         list: &[ClusterId],
         usual: Option<Choice>,
     ) -> Result<Choice, NoCluster> {
-        let pool = |route: &Route, id| pool_in(pools, route, id);
-        let outage = Outage { snapshot: self, route, ranked, list, pool };
+        let outage = Outage { snapshot: self, route, nodes, ranked, list, pool };
         match usual {
             Some(choice) => Ok(outage.choice_during_recovery().unwrap_or(choice)),
             None if route.role == Role::Alias => outage.alias_choice(),
@@ -287,20 +316,11 @@ impl Snapshot {
         if pool(route, home).standing == Standing::Up {
             return Ok(Choice { cluster: home, reason: Reason::First });
         }
-        self.choose_by(route, placed, pool)
-    }
-
-    /// Chooses a cluster for an address answer, given the pool of each cluster on this route and on that of the other family.
-    fn choose_by(
-        &self,
-        route: &Route,
-        placed: &Placed<'_>,
-        pool: impl Fn(&Route, ClusterId) -> Pool,
-    ) -> Result<Choice, NoCluster> {
         let (list, first) = self.list(route, placed);
         match choose::choose(list, first, placed.slot, |id| pool(route, id)) {
             Some(choice) => Ok(choice),
-            None => Outage { snapshot: self, route, ranked: placed.list, list, pool }.address_choice(),
+            None => Outage { snapshot: self, route, nodes: None, ranked: placed.list, list, pool }
+                .address_choice(),
         }
     }
 
@@ -362,8 +382,7 @@ impl Snapshot {
         choice: &Choice,
         (slot, whose, turn): (u8, Whose, u32),
     ) -> AddressSet<'s> {
-        let moves = !route.sticky && !matches!(whose, Whose::Subnet { .. });
-        let slot = if moves { slot.wrapping_add(turn as u8) } else { slot };
+        let slot = rotated(route, slot, whose, turn);
         let pool = &pools[usize::from(choice.cluster.0)].pools[usize::from(route.kind)];
         match choice.reason {
             Reason::ServeAll => match &pool.resort {
@@ -380,6 +399,12 @@ impl Snapshot {
         if self.regional.is_empty() { &self.pools } else { self.pools_of_region(route, placed.number) }
     }
 
+    /// The pools of all clusters for most clients, and then for each vantage region that differs.
+    pub fn pools_of_all_regions(&self) -> impl Iterator<Item = &[Arc<ClusterPools>]> {
+        let regional = self.regional.iter().filter(|pools| !pools.is_empty());
+        std::iter::once(&self.pools).chain(regional).map(Vec::as_slice)
+    }
+
     #[cold]
     fn pools_of_region(&self, route: &Route, list: u32) -> &[Arc<ClusterPools>] {
         let region = self.plan.maps[usize::from(route.map)].mapped.vantage(list);
@@ -392,6 +417,13 @@ impl Snapshot {
     pub fn pool(&self, cluster: ClusterId, route: &Route) -> &LivePool {
         &self.pools[usize::from(cluster.0)].pools[usize::from(route.kind)]
     }
+}
+
+/// The slot whose addresses a client gets. Without a client subnet it changes with each turn, unless the route is sticky.
+#[inline(always)]
+fn rotated(route: &Route, slot: u8, whose: Whose, turn: u32) -> u8 {
+    let moves = !route.sticky && !matches!(whose, Whose::Subnet { .. });
+    if moves { slot.wrapping_add(turn as u8) } else { slot }
 }
 
 /// The pool of a cluster on a route.

@@ -55,7 +55,7 @@ answers! {
     MANY_RECORDS = REFUSED, PROHIBITED, "this key has as many records as `max_records` of `[dynamic]` allows, or 64 MiB";
     MANY_PARENTS = REFUSED, PROHIBITED, "the names of this key are nested too deeply: use fewer labels, or raise `max_records` of `[dynamic]`";
     MANY_NAMES = REFUSED, PROHIBITED, "a zone has at most 2,000,000 names";
-    MANY_ADDRESSES = REFUSED, PROHIBITED, "the names of a cluster lead to at most 128 addresses of a family";
+    MANY_ADDRESSES = REFUSED, PROHIBITED, "the names of a cluster lead to at most 128 addresses of a family; under a pattern with a `check`, each name counts separately";
 }
 
 /// Why an UPDATE changes nothing.
@@ -124,7 +124,7 @@ pub(super) fn check(zone: &DynamicZone, dynamic: &Dynamic, writes: &[Write]) -> 
     let share_of_names = NAMES_MAX / (dynamic.clusters.len() + usize::from(!dynamic.keys.is_empty())).max(1);
     let is_over_share = used(&after).records + parents(&after) > share_of_names;
     let has_many = |family: Family| {
-        let of = |zone: &DynamicZone, key| zone.addresses(key).filter(|ip| Family::of(*ip) == family).count();
+        let of = |zone: &DynamicZone, key: &str| zone.index().largest_pool(dynamic, key, family);
         writer.cluster().is_some_and(|key| exceeds(FAMILY_ADDRESSES_MAX, &|zone| of(zone, key)))
     };
     Err(Rejection::from(match () {
@@ -162,6 +162,9 @@ fn fault(write: &Write, holding: &Holding, dynamic: &Dynamic) -> Option<Updated>
     Some(match () {
         () if unserved == Some(Unserved::Malformed) => MALFORMED,
         () if unserved.is_some() => NETWORK,
+        () if dynamic.is_load_balancer(write) && others().all(|of| dynamic.is_load_balancer(of)) => {
+            return None;
+        }
         () if rtype == rtype::CNAME && !others().all(is_identical) => SHARED_ALIAS,
         () if rtype != rtype::CNAME && others().any(|other| other.subject.rtype == rtype::CNAME) => {
             UNDER_ALIAS

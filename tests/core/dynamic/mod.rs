@@ -1,7 +1,9 @@
 //! Dynamic zones, in a server without sockets and disk.
 
+mod equivalence;
 mod isolation;
 mod laws;
+mod services;
 mod steered;
 mod updates;
 
