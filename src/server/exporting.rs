@@ -33,7 +33,7 @@ use crate::io::state::{self, SERIALS};
 use crate::server::stats::Stats;
 use crate::serving::export::dynamic::next_written;
 use crate::serving::export::notice::Notice;
-use crate::serving::export::{editions, first, next};
+use crate::serving::export::{editions, first, first_serial, next};
 use crate::serving::plan::Plan;
 use crate::serving::plan::served::Notified;
 use crate::serving::snapshot::{Live, Snapshot};
@@ -111,6 +111,11 @@ pub(super) fn edit(loaded: &mut Loaded, last: Option<&Snapshot>, ledger: &Ledger
     let kept = |origin: &Name| ledger.mark(origin);
     let plan = std::mem::take(&mut loaded.plan);
     loaded.plan = editions(plan, &of, &kept, Instant::now(), unix_s());
+    // A dynamic zone gets its first edition later, and its serial must not go backwards meanwhile.
+    for zone in loaded.plan.served.iter_mut().filter(|zone| zone.dynamic.is_some() && zone.has_own_serials())
+    {
+        zone.initial_serial = Some(first_serial(zone.serial, kept(&zone.origin), unix_s()));
+    }
     let mut words = Vec::new();
     let made = loaded.plan.editions.iter().zip(&loaded.plan.served);
     let made = made.filter_map(|(edition, zone)| Some((edition.as_ref()?, zone.has_own_serials())));

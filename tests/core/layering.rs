@@ -92,7 +92,7 @@ const DOORS: &[(&str, &[&str])] = &[
     ("sha2::", &["wire", "backup", "dnssec"]),
     ("tar::", &["backup", "load"]),
     ("sd_notify::", &["cli"]),
-    ("siphasher::", &["wire", "steering", "load", "health", "fleet"]),
+    ("siphasher::", &["dns", "wire", "steering", "load", "health", "fleet"]),
     ("base64::", &["courier", "files", "admin", "fleet", "dnssec", "net"]),
     ("form_urlencoded::", &["alert", "courier", "probe", "admin", "asked", "cli", "net", "server"]),
     ("nix::", &["server", "processes", "backup"]),

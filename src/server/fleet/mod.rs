@@ -375,7 +375,8 @@ impl Fleet {
             self.renew();
         }
         // After a restart, the rules for records depend on the members and their releases.
-        let members = (locked(&self.known).members.all().count(), locked(&self.replication.upgraded).clone());
+        let upgraded = locked(&self.replication.upgraded).clone();
+        let members = (locked(&self.known).members.all().count(), upgraded);
         if own.kept.is_none_or(|at| at.elapsed() >= KEPT_EVERY) || own.kept_members != members {
             (own.kept, own.kept_members) = (Some(Instant::now()), members);
             self.keep_life();

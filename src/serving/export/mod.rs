@@ -78,9 +78,6 @@ pub fn editions(
     let editions = editions.collect();
     let mut plan = Arc::into_inner(snapshot.plan).expect("the Snapshot was made here, and is gone");
     plan.editions = editions;
-    for zone in plan.served.iter_mut().filter(|zone| zone.dynamic.is_some() && zone.has_own_serials()) {
-        zone.initial_serial = Some(first_serial(zone.serial, kept(&zone.origin), unix_s));
-    }
     plan
 }
 
@@ -90,7 +87,7 @@ fn newer(a: u32, b: u32) -> u32 {
 }
 
 /// The serial with which a zone with serials of its own starts.
-fn first_serial(of_file: u32, kept: Option<Mark>, unix_s: u64) -> u32 {
+pub fn first_serial(of_file: u32, kept: Option<Mark>, unix_s: u64) -> u32 {
     kept.map(|kept| kept.next_life(unix_s)).into_iter().fold(newer(unix_s as u32, of_file), newer)
 }
 
