@@ -414,7 +414,9 @@ proptest! {
                     let answer = ask(&world, question);
                     // SERVFAIL means that the data exists but cannot be given now.
                     let word = answer.status().replace("SERVFAIL", "NOERROR aa");
-                    let soa = answer.authorities().iter().any(|line| line.contains(" SOA "));
+                    // So does NODATA with the short TTL of an address family that is down, instead of the zone's 300 s.
+                    let is_family_down = |line: &String| ["A", "AAAA"].contains(&qtype) && line.split_whitespace().nth(1) == Some("5");
+                    let soa = answer.authorities().iter().any(|line| line.contains(" SOA ") && !is_family_down(line));
                     (word, soa)
                 };
                 let mut all: Vec<_> =
