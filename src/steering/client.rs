@@ -153,10 +153,8 @@ pub fn unroutable(address: IpAddr) -> Option<u8> {
     match address {
         IpAddr::V4(v4) => {
             let bits = u32::from(v4);
-            // Fast path for nearly every client: no block begins with another octet.
-            let first = (bits >> 24) as u8;
-            let may = first >= 224 || matches!(first, 0 | 10 | 100 | 127 | 169 | 172 | 192 | 198 | 203);
-            if !may {
+            // Fast path for nearly every client.
+            if !HAS_UNROUTABLE_V4[(bits >> 24) as usize] {
                 return None;
             }
             let blocks = UNROUTABLE_V4.iter();
@@ -212,6 +210,22 @@ const UNROUTABLE_V4: [(Ipv4Addr, u8); 14] = [
     (Ipv4Addr::new(224, 0, 0, 0), 4),
     (Ipv4Addr::new(240, 0, 0, 0), 4),
 ];
+
+/// For each /8, whether it overlaps a block of [`UNROUTABLE_V4`].
+static HAS_UNROUTABLE_V4: [bool; 256] = {
+    let (mut table, mut block) = ([false; 256], 0);
+    while block < UNROUTABLE_V4.len() {
+        let (network, len) = UNROUTABLE_V4[block];
+        let mut first_byte = network.octets()[0] as usize;
+        let end = first_byte + (1 << 8u8.saturating_sub(len));
+        while first_byte < end {
+            table[first_byte] = true;
+            first_byte += 1;
+        }
+        block += 1;
+    }
+    table
+};
 
 /// Specific blocks first, then the eighths of the address space that are not global unicast (2000::/3). 6to4 is absent: its
 /// embedded IPv4 address counts.

@@ -49,7 +49,7 @@ pub(super) fn steer_service(
     let plan = &*snapshot.plan;
     let subnet = query.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
     let client = plan.client(route, subnet, peer);
-    let placed = plan.place(route, &client);
+    let placed = plan.place_with_peer(route, &client, &peer);
     let next = &mut turns[route.family as usize];
     let turn = *next;
     *next = turn.wrapping_add(1);

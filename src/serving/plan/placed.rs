@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use super::{Plan, Route};
 use crate::dns::wire::edns::Subnet;
 use crate::steering::client::{Client, Whose, plain};
-use crate::steering::compile::{Mapped, Tile};
+use crate::steering::compile::Mapped;
 use crate::steering::kinds::RankedList;
 use crate::steering::shares::ShareGroup;
 use crate::steering::slots;
@@ -49,6 +49,12 @@ impl Plan {
     /// Looks up a client on a route's map.
     #[inline]
     pub fn place(&self, route: &Route, client: &Client) -> Placed<'_> {
+        self.place_with_peer(route, client, &client.peer)
+    }
+
+    /// [`Plan::place`] with the query's own source address, which saves the fast path a copy of it.
+    #[inline]
+    pub fn place_with_peer(&self, route: &Route, client: &Client, peer: &IpAddr) -> Placed<'_> {
         let mapped = &self.maps[usize::from(route.map)].mapped;
         match client.whose {
             Whose::Resolver | Whose::Unroutable(_) => {
@@ -68,16 +74,14 @@ impl Plan {
                     IpAddr::V4(v4) => slots::slot_v4(v4.into(), tile.scope),
                     IpAddr::V6(v6) => slots::slot_v6((u128::from(v6) >> 64) as u64, tile.scope),
                 };
-                let number = mapped.list_for(list_of_subnet(mapped, tile, client.peer), || {
-                    slots::part(client.address, tile.scope)
-                });
-                Placed {
-                    list: &mapped.lists[number as usize],
-                    number,
-                    slot,
-                    scope: before + tile.scope.max(least),
-                    tile_bits: tile.bits,
+                let part = || slots::part(client.address, tile.scope);
+                let mut number = mapped.list_for(tile.list, part);
+                let mut list = &mapped.lists[number as usize];
+                if list.is_unlocated {
+                    number = mapped.list_for(list_of_subnet(mapped, tile.list, peer), part);
+                    list = &mapped.lists[number as usize];
                 }
+                Placed { list, number, slot, scope: before + tile.scope.max(least), tile_bits: tile.bits }
             }
         }
     }
@@ -87,7 +91,7 @@ impl Plan {
         let mapped = &self.maps[usize::from(route.map)].mapped;
         let tile = matches!(client.whose, Whose::Subnet { .. }).then(|| mapped.tile(client.address))?;
         let resolver = Client { address: plain(client.peer), whose: Whose::Resolver, peer: client.peer };
-        (list_of_subnet(mapped, tile, client.peer) != tile.list).then_some(resolver)
+        (list_of_subnet(mapped, tile.list, &client.peer) != tile.list).then_some(resolver)
     }
 
     /// The address whose location determines the ranked list for a query.
@@ -103,7 +107,7 @@ impl Plan {
         let (list, part) = match client.whose {
             Whose::Subnet { .. } => {
                 let tile = mapped.tile(client.address);
-                (list_of_subnet(mapped, tile, client.peer), slots::part(client.address, tile.scope))
+                (list_of_subnet(mapped, tile.list, &client.peer), slots::part(client.address, tile.scope))
             }
             _ => (mapped.list_of_resolver(client.address), slots::part_of_resolver(client.address)),
         };
@@ -115,17 +119,9 @@ impl Plan {
 
 /// The ranked list of a client subnet: its tile's, or the resolver's if only the resolver has a known location. Slot, share and scope
 /// still follow the subnet, so that the clients of a large resolver stay spread over the nodes.
-#[inline]
-fn list_of_subnet(mapped: &Mapped, tile: Tile, peer: IpAddr) -> u32 {
-    if mapped.lists[tile.list as usize].is_unlocated {
-        located_list(mapped, peer).unwrap_or(tile.list)
-    } else {
-        tile.list
-    }
-}
-
-/// The ranked list of a resolver; `None` if it has no known location.
 #[cold]
-fn located_list(mapped: &Mapped, peer: IpAddr) -> Option<u32> {
-    Some(mapped.list_of_resolver(plain(peer))).filter(|list| !mapped.lists[*list as usize].is_unlocated)
+#[inline(never)]
+fn list_of_subnet(mapped: &Mapped, of_tile: u32, peer: &IpAddr) -> u32 {
+    let is_located = |list: &u32| !mapped.lists[*list as usize].is_unlocated;
+    [of_tile, mapped.list_of_resolver(plain(*peer))].into_iter().find(is_located).unwrap_or(of_tile)
 }
