@@ -119,12 +119,28 @@ pub(super) fn put_addresses<const WIDTH: usize>(
     }
     // Shifts by one more after each round over all slots. Otherwise a slot would always begin with the same address.
     let turn = turn.wrapping_add(turn / u32::from(SLOTS)) as usize;
+    // With a constant length, the loop is unrolled and needs no division.
+    if let Ok(four) = <&[[u8; WIDTH]; 4]>::try_from(addresses) {
+        put_rotated(&mut buf[at..][..4 * (FIXED + WIDTH)], fixed, four, turn);
+    } else {
+        put_rotated(&mut buf[at..end], fixed, addresses, turn);
+    }
+    Some((end, addresses.len() as u16))
+}
+
+/// Fills `records` with one record for each address, beginning with the address at `turn`.
+#[inline(always)]
+fn put_rotated<const WIDTH: usize>(
+    records: &mut [u8],
+    fixed: [u8; FIXED],
+    addresses: &[[u8; WIDTH]],
+    turn: usize,
+) {
     let mut next = turn.checked_rem(addresses.len()).unwrap_or(0);
-    for record in buf[at..end].chunks_exact_mut(FIXED + WIDTH) {
+    for record in records.chunks_exact_mut(FIXED + WIDTH) {
         let (front, rdata) = record.split_at_mut(FIXED);
         front.copy_from_slice(&fixed);
         rdata.copy_from_slice(&addresses[next]);
         next = if next + 1 == addresses.len() { 0 } else { next + 1 };
     }
-    Some((end, addresses.len() as u16))
 }
