@@ -64,7 +64,7 @@
 //! theirs: `Event::Heard` has their votes, and [`health::council`] makes one verdict of all.
 //!
 //! An UPDATE goes from the cold lane to [`server::writing`]: [`serving::update`] judges it, the journal in the state directory keeps its
-//! writes, `Event::Written` puts them in force, and `server::fleet` pushes them to the other nameservers before the client gets its answer.
+//! writes, `Event::Written` applies them, and `server::fleet` pushes them to the other nameservers before the client gets its answer.
 //!
 //! Reloads, overrides by command (`Event::Override`), and what probes learn beside their outcome (`Event::Noted`) are events for the
 //! Publisher, too. So a server's life can be replayed as a list of events with times. A reload and an override also change the

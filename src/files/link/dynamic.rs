@@ -175,7 +175,7 @@ fn zones_below(world: &World, issues: &mut Vec<Issue>) {
 /// Gives each writing cluster its places in the inventory with a stand-in node, and each service of a dynamic zone a policy over these.
 pub(super) fn seat(parts: &mut Parts, issues: &mut Vec<Issue>) -> Option<()> {
     let Parts { zones, inventory, policies, checks, .. } = parts;
-    // As large as all others together, like a CDN: the load of written names is not known.
+    // As large as all others together, like a CDN: the load of dynamic names is not known.
     let capacity =
         inventory.clusters.iter().filter_map(|cluster| cluster.capacity).reduce(u64::saturating_add);
     for zone in zones {

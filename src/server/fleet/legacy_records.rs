@@ -47,7 +47,7 @@ struct Taken {
     life: u64,
     /// The digest of the server's journal.
     digest: u64,
-    /// Whether the writes are on the server's disk. They are in force in any case.
+    /// Whether the writes are on the server's disk. They are in effect either way.
     is_kept: bool,
 }
 
