@@ -1,12 +1,13 @@
-//! I/O errors of connections in an operator's words.
+//! Short, operator-facing descriptions of connection errors.
 
 use std::io;
 
-/// The text for a refused connection, which proves that the host is reachable.
+/// The description of a refused connection, which shows that the host is reachable.
 pub const REFUSED: &str = "refused";
 
-/// What an error means, e.g. `refused`. Rare ones have the system's own text.
-pub fn words(error: &io::Error) -> String {
+/// Returns a short description of an I/O error, such as `refused`. Uncommon errors use the operating system's
+/// message.
+pub fn describe_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => REFUSED.into(),
         io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => "reset".into(),

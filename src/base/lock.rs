@@ -1,8 +1,8 @@
-//! Mutexes whose data is valid at all times, so that a panic while one is locked does no harm.
+//! Locks mutexes without regard to poisoning, for data that stays valid even if a lock holder panics.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Locks a mutex, even if another thread has panicked while it held the lock.
-pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+/// Locks a mutex, even if another thread panicked while holding it.
+pub fn lock_ignore_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,10 +1,13 @@
-//! Escapes text of files, nodes and operators, so that it stays text in Markdown as GitHub and GitLab render it.
+//! Escapes text from the configuration, nodes and operators so that GitHub and GitLab do not render it as
+//! Markdown.
 
-/// A zero-width space. Behind an `@` it keeps a forge from notifying the user of that name, which a backslash does not at GitHub.
-const NO_MENTION: &str = "@&#8203;";
+/// An `@` followed by a zero-width space, which stops the Git host from notifying the named user. On GitHub,
+/// a backslash does not.
+const AT_WITHOUT_MENTION: &str = "@&#8203;";
 
-/// Escapes all markup of a text, and replaces control characters by spaces, so that the text is also safe on a terminal.
-pub fn escaped(text: &str) -> String {
+/// Escapes all markup and replaces control characters with spaces, so the result is also safe to print on a
+/// terminal.
+pub fn escape_markup(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
         if "\\`*_[]<|&~$".contains(character) {
@@ -15,18 +18,21 @@ pub fn escaped(text: &str) -> String {
     out
 }
 
-/// Escapes a sentence for a comment at a forge: its values in backticks become code, and nothing else becomes markup, mentions a user, or
-/// begins a quick action of GitLab (`/close`). The result may begin a line, or fill the cell of a table.
-pub fn sentence(text: &str) -> String {
-    let prose = |text: &str| escaped(text).replace('@', NO_MENTION);
+/// Escapes a sentence for a comment on a Git host. Values in backticks become code spans; nothing else
+/// becomes markup, a user mention or a GitLab quick action (`/close`). The result is safe at the start of a
+/// line and in a table cell.
+pub fn escape_sentence(text: &str) -> String {
+    let escape_prose = |text: &str| escape_markup(text).replace('@', AT_WITHOUT_MENTION);
     let parts: Vec<&str> = text.split('`').collect();
-    // A `|` ends the cell of a table even within code.
+    // A `|` ends a table cell even inside a code span.
     let is_code = |part: &&str| !part.is_empty() && !part.contains(|c: char| c == '|' || c.is_control());
     let out = if parts.len() % 2 == 1 && parts.iter().skip(1).step_by(2).all(is_code) {
-        let each = |(at, part): (usize, &&str)| if at % 2 == 1 { format!("`{part}`") } else { prose(part) };
-        parts.iter().enumerate().map(each).collect()
+        let escape_part = |(index, part): (usize, &&str)| {
+            if index % 2 == 1 { format!("`{part}`") } else { escape_prose(part) }
+        };
+        parts.iter().enumerate().map(escape_part).collect()
     } else {
-        prose(text)
+        escape_prose(text)
     };
     if out.starts_with(['/', '#', '>', '+', '-']) { format!("\\{out}") } else { out }
 }

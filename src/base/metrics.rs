@@ -1,8 +1,9 @@
-//! Counters and histograms, and the text format in which Prometheus reads them.
+//! Counters, histograms and the Prometheus text exposition format.
 //!
-//! A counter has **one writer**: its owner adds by a plain load and store, which costs no more than adding to an integer of its own. Any
-//! number of threads may read meanwhile. If several threads count one thing, each has a counter of its own, and the reader sums them; where
-//! events are rare, all of them use [`Counter::bump_shared`].
+//! A counter has **a single writer**, which increments it with a plain load and store, as cheap as
+//! incrementing a local integer. Any number of threads may read it concurrently. When several threads count
+//! the same event, each has its own counter and the reader sums them. For rare events, they can instead all
+//! use [`Counter::increment_shared`].
 
 use std::collections::HashSet;
 use std::fmt::Write;
@@ -10,44 +11,49 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A count with many readers and one writer, or several that all use [`Counter::bump_shared`].
+/// A counter with many readers and either a single writer or several writers that all use
+/// [`Counter::increment_shared`].
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Adds one. Only the owning thread may call it: two writers would lose counts.
+    /// Adds one. Only the owning thread may call this: concurrent writers would lose counts.
     #[inline]
-    pub fn bump(&self) {
+    pub fn increment(&self) {
         self.add(1);
     }
 
-    /// Adds `n`. Only the owning thread may call it: two writers would lose counts.
+    /// Adds `n`. Only the owning thread may call this: concurrent writers would lose counts.
     #[inline]
     pub fn add(&self, n: u64) {
         self.0.store(self.0.load(Ordering::Relaxed).wrapping_add(n), Ordering::Relaxed);
     }
 
-    /// Adds one to a counter whose writers all use this method, from any thread.
-    pub fn bump_shared(&self) {
+    /// Atomically adds one from any thread. All writers of the counter must use this method.
+    pub fn increment_shared(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The current count.
+    /// Returns the current count.
     pub fn count(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// Adds up the counters of all threads; `counters` gives those of one thread.
-pub fn sums<T, const N: usize>(threads: &[Arc<T>], counters: impl Fn(&T) -> &[Counter; N]) -> [u64; N] {
-    std::array::from_fn(|at| threads.iter().map(|thread| counters(thread)[at].count()).sum())
+/// Sums each counter across all threads. `counters` returns the counters of one thread.
+pub fn sum_counters<T, const N: usize>(
+    threads: &[Arc<T>],
+    counters: impl Fn(&T) -> &[Counter; N],
+) -> [u64; N] {
+    std::array::from_fn(|index| threads.iter().map(|thread| counters(thread)[index].count()).sum())
 }
 
-/// Declares counters and their metrics in one table: an enum that indexes arrays of `LEN` counters, and `write` for their
-/// sums.
+/// Declares counters and their metrics in one table. Generates an enum that indexes arrays of `LEN` counters,
+/// and a `write` function that exports their sums.
 ///
-/// A row has the counters of a metric, each with its own label if there are several, then the metric's name and help text.
-/// To add a counter, add a row, and `counts[Enum::Counter].bump()` where the event happens.
+/// Each row lists the counters of one metric (each with its own label if there are several), then the
+/// metric's name and help text. To add a counter, add a row and call `counts[Enum::Counter].increment()`
+/// where the event occurs.
 macro_rules! counters {
     ($(#[$doc:meta])* $vis:vis enum $Counts:ident {
         $($($Counter:ident $({$label:ident = $value:literal})?),+: $name:literal, $help:literal;)+
@@ -62,7 +68,8 @@ macro_rules! counters {
             /// The number of counters.
             $vis const LEN: usize = [$($($Counts::$Counter),+),+].len();
 
-            /// Writes the sums of all `sets`, each with the labels of its set. `prefix` begins the metrics' names.
+            /// Writes the sums of all `sets`, each with its own labels. `prefix` is prepended to the metric
+            /// names.
             $vis fn write<const N: usize>(
                 text: &mut $crate::base::metrics::Exposition,
                 prefix: &str,
@@ -70,11 +77,11 @@ macro_rules! counters {
             ) {
                 $(
                     let name = [prefix, $name].concat();
-                    let mut family = text.family(&name, $crate::base::metrics::Kind::Counter, $help);
+                    let mut family = text.family(&name, $crate::base::metrics::MetricKind::Counter, $help);
                     for (labels, sums) in sets {
                         $(
                             let own: &[(&str, &str)] = &[$((stringify!($label), $value))?];
-                            family.sample(&[labels, own].concat(), sums[$Counts::$Counter]);
+                            family.add_sample(&[labels, own].concat(), sums[$Counts::$Counter]);
                         )+
                     }
                 )+
@@ -93,200 +100,210 @@ macro_rules! counters {
 }
 pub(crate) use counters;
 
-/// The number of bounds in [`DOUBLING`].
-pub const BUCKETS: usize = 29;
+/// The number of bounds in [`DEFAULT_BOUNDS`].
+pub const DEFAULT_BOUND_COUNT: usize = 29;
 
-/// Durations by size, with one writer and many readers.
+/// A histogram of durations, with a single writer and many readers.
 #[derive(Debug)]
 pub struct Histogram {
     /// Upper bounds of the buckets, ascending.
     bounds: &'static [Duration],
-    /// Counts per bucket; the last one, without a bound, takes whatever is longer.
+    /// The count in each bucket. The last bucket is unbounded.
     buckets: Box<[Counter]>,
     sum_ns: Counter,
 }
 
-/// Upper bounds that double: 1 µs, 2 µs, 4 µs … 268 s.
-pub static DOUBLING: [Duration; BUCKETS] = {
-    let mut bounds = [Duration::ZERO; BUCKETS];
-    let mut at = 0;
-    while at < BUCKETS {
-        bounds[at] = Duration::from_micros(1 << at);
-        at += 1;
+/// The default bucket bounds, which double at each step: 1 µs, 2 µs, 4 µs … 268 s.
+pub static DEFAULT_BOUNDS: [Duration; DEFAULT_BOUND_COUNT] = {
+    let mut bounds = [Duration::ZERO; DEFAULT_BOUND_COUNT];
+    let mut index = 0;
+    while index < DEFAULT_BOUND_COUNT {
+        bounds[index] = Duration::from_micros(1 << index);
+        index += 1;
     }
     bounds
 };
 
 impl Default for Histogram {
     fn default() -> Histogram {
-        Histogram::new(&DOUBLING)
+        Histogram::new(&DEFAULT_BOUNDS)
     }
 }
 
 impl Histogram {
-    /// A histogram with these upper bounds, ascending.
+    /// Creates a histogram with the given upper bounds, which must be ascending.
     pub fn new(bounds: &'static [Duration]) -> Histogram {
         let buckets = (0..=bounds.len()).map(|_| Counter::default()).collect();
         Histogram { bounds, buckets, sum_ns: Counter::default() }
     }
 
-    /// Counts one duration. Only the owning thread may call it.
-    pub fn observe(&self, took: Duration) {
-        self.buckets[self.bounds.partition_point(|bound| *bound < took)].bump();
-        self.sum_ns.add(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
+    /// Records one duration. Only the owning thread may call this.
+    pub fn observe(&self, duration: Duration) {
+        self.buckets[self.bounds.partition_point(|bound| *bound < duration)].increment();
+        self.sum_ns.add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX));
     }
 
-    /// How many durations were counted.
+    /// Returns the number of recorded durations.
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(Counter::count).sum()
     }
 
-    /// The sum of all durations.
+    /// Returns the sum of all recorded durations.
     pub fn sum(&self) -> Duration {
         Duration::from_nanos(self.sum_ns.count())
     }
 }
 
-/// How Prometheus reads a family's samples.
+/// The Prometheus type of a metric family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// A total that only grows, from the start of the process.
+pub enum MetricKind {
+    /// A total that only increases over the lifetime of the process.
     Counter,
-    /// A value that goes up and down.
+    /// A value that can go up and down.
     Gauge,
 }
 
-/// A sample's value; whole numbers keep every digit.
+/// The value of a sample. Integers keep their full precision.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Value {
+pub enum MetricValue {
     /// A count.
-    Whole(u64),
-    /// A measure; NaN where it is unknown.
-    Real(f64),
+    Integer(u64),
+    /// A measurement; NaN if unknown.
+    Float(f64),
 }
 
-impl From<u64> for Value {
-    fn from(value: u64) -> Value {
-        Value::Whole(value)
+impl From<u64> for MetricValue {
+    fn from(value: u64) -> MetricValue {
+        MetricValue::Integer(value)
     }
 }
 
-impl From<usize> for Value {
-    fn from(value: usize) -> Value {
-        Value::Whole(value as u64)
+impl From<usize> for MetricValue {
+    fn from(value: usize) -> MetricValue {
+        MetricValue::Integer(value as u64)
     }
 }
 
-impl From<f64> for Value {
-    fn from(value: f64) -> Value {
-        Value::Real(value)
+impl From<f64> for MetricValue {
+    fn from(value: f64) -> MetricValue {
+        MetricValue::Float(value)
     }
 }
 
-/// Metrics in Prometheus's text format 0.0.4: the body of `/metrics`.
+/// Metrics in the Prometheus text format 0.0.4: the body of `/metrics`.
 ///
-/// Callers may add to one family in several places as long as its samples stand together, as the format demands;
-/// [`Exposition::family`] writes the head of each family once.
+/// Callers may add to a family from several places as long as its samples stay contiguous, as the format
+/// requires. [`Exposition::family`] writes each family's header only once.
 #[derive(Debug, Default)]
 pub struct Exposition {
     text: String,
-    headed: HashSet<String>,
+    declared_families: HashSet<String>,
 }
 
 impl Exposition {
     /// The media type of the text.
     pub const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-    /// Begins a family of counters or gauges. `name` has letters, digits and underscores only.
-    pub fn family<'a>(&'a mut self, name: &'a str, kind: Kind, help: &str) -> Family<'a> {
-        let word = match kind {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
+    /// Starts a family of counters or gauges. `name` may contain only letters, digits and underscores.
+    pub fn family<'a>(&'a mut self, name: &'a str, kind: MetricKind, help: &str) -> MetricFamily<'a> {
+        let type_name = match kind {
+            MetricKind::Counter => "counter",
+            MetricKind::Gauge => "gauge",
         };
-        self.head(name, word, help);
-        Family { text: &mut self.text, name }
+        self.write_header(name, type_name, help);
+        MetricFamily { text: &mut self.text, name }
     }
 
-    /// Writes one histogram, in seconds.
-    pub fn histogram(&mut self, name: &str, help: &str, labels: &[(&str, &str)], histogram: &Histogram) {
-        let Histogram { bounds, buckets, .. } = histogram;
-        let bounded = bounds.iter().zip(buckets).map(|(bound, count)| (bound.as_secs_f64(), count.count()));
-        let beyond = buckets.last().map_or(0, Counter::count);
-        self.buckets(name, help, labels, bounded, beyond, histogram.sum().as_secs_f64());
-    }
-
-    /// Writes one histogram of any unit. `bounded` gives each bucket's upper bound, ascending, and the count in that bucket
-    /// alone; `beyond` counts the values above all bounds; `sum` is the sum of all values.
-    pub fn buckets(
+    /// Writes a histogram of durations, in seconds.
+    pub fn write_histogram(
         &mut self,
         name: &str,
         help: &str,
         labels: &[(&str, &str)],
-        bounded: impl IntoIterator<Item = (f64, u64)>,
-        beyond: u64,
-        sum: f64,
+        histogram: &Histogram,
     ) {
-        self.head(name, "histogram", help);
-        let bucket_name = format!("{name}_bucket");
-        let mut below = 0;
-        for (bound, count) in bounded.into_iter().chain([(f64::INFINITY, beyond)]) {
-            below += count;
-            let le = if bound.is_infinite() { "+Inf".to_owned() } else { bound.to_string() };
-            let labels: Vec<_> = labels.iter().copied().chain([("le", le.as_str())]).collect();
-            sample(&mut self.text, &bucket_name, &labels, below.into());
-        }
-        sample(&mut self.text, &format!("{name}_sum"), labels, sum.into());
-        sample(&mut self.text, &format!("{name}_count"), labels, below.into());
+        let Histogram { bounds, buckets, .. } = histogram;
+        let finite_buckets =
+            bounds.iter().zip(buckets).map(|(bound, count)| (bound.as_secs_f64(), count.count()));
+        let overflow_count = buckets.last().map_or(0, Counter::count);
+        self.write_buckets(name, help, labels, finite_buckets, overflow_count, histogram.sum().as_secs_f64());
     }
 
-    /// The whole text.
+    /// Writes a histogram of any unit. `finite_buckets` yields each bucket's upper bound, in ascending order,
+    /// and its non-cumulative count. `overflow_count` is the number of values above all bounds, and `sum` is
+    /// the sum of all values.
+    pub fn write_buckets(
+        &mut self,
+        name: &str,
+        help: &str,
+        labels: &[(&str, &str)],
+        finite_buckets: impl IntoIterator<Item = (f64, u64)>,
+        overflow_count: u64,
+        sum: f64,
+    ) {
+        self.write_header(name, "histogram", help);
+        let bucket_name = format!("{name}_bucket");
+        let mut cumulative = 0;
+        for (bound, count) in finite_buckets.into_iter().chain([(f64::INFINITY, overflow_count)]) {
+            cumulative += count;
+            let le = if bound.is_infinite() { "+Inf".to_owned() } else { bound.to_string() };
+            let labels: Vec<_> = labels.iter().copied().chain([("le", le.as_str())]).collect();
+            write_sample(&mut self.text, &bucket_name, &labels, cumulative.into());
+        }
+        write_sample(&mut self.text, &format!("{name}_sum"), labels, sum.into());
+        write_sample(&mut self.text, &format!("{name}_count"), labels, cumulative.into());
+    }
+
+    /// Returns the finished text.
     pub fn into_text(self) -> String {
         self.text
     }
 
-    fn head(&mut self, name: &str, kind: &str, help: &str) {
-        if self.headed.insert(name.to_owned()) {
+    /// Writes the `HELP` and `TYPE` lines of a family, unless they were already written.
+    fn write_header(&mut self, name: &str, kind: &str, help: &str) {
+        if self.declared_families.insert(name.to_owned()) {
             let help = help.replace('\\', "\\\\").replace('\n', "\\n");
-            append(&mut self.text, format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
+            append_formatted(&mut self.text, format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
         }
     }
 }
 
-/// The samples of one name.
+/// Writes the samples of one metric name.
 #[derive(Debug)]
-pub struct Family<'a> {
+pub struct MetricFamily<'a> {
     text: &'a mut String,
     name: &'a str,
 }
 
-impl Family<'_> {
-    /// Adds one sample; label values may hold any text.
-    pub fn sample(&mut self, labels: &[(&str, &str)], value: impl Into<Value>) -> &mut Self {
-        sample(self.text, self.name, labels, value.into());
+impl MetricFamily<'_> {
+    /// Adds one sample. Label values may contain any text.
+    pub fn add_sample(&mut self, labels: &[(&str, &str)], value: impl Into<MetricValue>) -> &mut Self {
+        write_sample(self.text, self.name, labels, value.into());
         self
     }
 }
 
-fn sample(text: &mut String, name: &str, labels: &[(&str, &str)], value: Value) {
+/// Appends one sample line to `text`, escaping the label values.
+fn write_sample(text: &mut String, name: &str, labels: &[(&str, &str)], value: MetricValue) {
     text.push_str(name);
     for (i, (label, value)) in labels.iter().enumerate() {
         let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-        append(text, format_args!("{}{label}=\"{value}\"", if i == 0 { '{' } else { ',' }));
+        append_formatted(text, format_args!("{}{label}=\"{value}\"", if i == 0 { '{' } else { ',' }));
     }
     if !labels.is_empty() {
         text.push('}');
     }
     match value {
-        Value::Whole(value) => append(text, format_args!(" {value}\n")),
-        Value::Real(value) if value.is_infinite() => {
+        MetricValue::Integer(value) => append_formatted(text, format_args!(" {value}\n")),
+        MetricValue::Float(value) if value.is_infinite() => {
             text.push_str(if value > 0.0 { " +Inf\n" } else { " -Inf\n" });
         }
-        Value::Real(value) => append(text, format_args!(" {value}\n")),
+        MetricValue::Float(value) => append_formatted(text, format_args!(" {value}\n")),
     }
 }
 
-fn append(text: &mut String, what: std::fmt::Arguments) {
-    text.write_fmt(what).expect("a String takes all that is written");
+fn append_formatted(text: &mut String, args: std::fmt::Arguments) {
+    text.write_fmt(args).expect("a String takes all that is written");
 }
 
 #[cfg(test)]
@@ -295,13 +312,15 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_family_is_headed_once_and_its_samples_follow() {
+    fn family_header_is_written_once_before_its_samples() {
         let mut text = Exposition::default();
-        text.family("steerdns_dns_requests_total", Kind::Counter, "Queries.")
-            .sample(&[("proto", "udp")], 3_u64);
-        text.family("steerdns_dns_requests_total", Kind::Counter, "Queries.")
-            .sample(&[("proto", "tcp")], 1_u64);
-        text.family("steerdns_up", Kind::Gauge, "One.").sample(&[], 1.5).sample(&[("x", "y")], f64::NAN);
+        text.family("steerdns_dns_requests_total", MetricKind::Counter, "Queries.")
+            .add_sample(&[("proto", "udp")], 3_u64);
+        text.family("steerdns_dns_requests_total", MetricKind::Counter, "Queries.")
+            .add_sample(&[("proto", "tcp")], 1_u64);
+        text.family("steerdns_up", MetricKind::Gauge, "One.")
+            .add_sample(&[], 1.5)
+            .add_sample(&[("x", "y")], f64::NAN);
         assert_eq!(
             text.into_text(),
             "# HELP steerdns_dns_requests_total Queries.\n\
@@ -316,14 +335,14 @@ mod tests {
     }
 
     #[test]
-    fn a_histogram_is_cumulative_and_ends_with_all() {
+    fn histogram_is_cumulative_and_ends_with_inf_bucket() {
         let histogram = Histogram::default();
-        for took in [0, 1, 2, 3, 1_000_000] {
-            histogram.observe(Duration::from_micros(took));
+        for micros in [0, 1, 2, 3, 1_000_000] {
+            histogram.observe(Duration::from_micros(micros));
         }
         histogram.observe(Duration::from_secs(1000));
         let mut text = Exposition::default();
-        text.histogram("h", "H.", &[("a", "b")], &histogram);
+        text.write_histogram("h", "H.", &[("a", "b")], &histogram);
         let text = text.into_text();
         for line in [
             "# TYPE h histogram",
@@ -342,16 +361,16 @@ mod tests {
     }
 
     #[test]
-    fn infinities_are_spelt_as_the_format_wants() {
+    fn infinities_use_prometheus_spelling() {
         let mut text = Exposition::default();
-        text.family("g", Kind::Gauge, "\\ and\nline")
-            .sample(&[], f64::INFINITY)
-            .sample(&[], f64::NEG_INFINITY);
+        text.family("g", MetricKind::Gauge, "\\ and\nline")
+            .add_sample(&[], f64::INFINITY)
+            .add_sample(&[], f64::NEG_INFINITY);
         assert_eq!(text.into_text(), "# HELP g \\\\ and\\nline\n# TYPE g gauge\ng +Inf\ng -Inf\n");
     }
 
-    /// The original of an escaped label value.
-    fn unescaped(value: &str) -> String {
+    /// Reverses the escaping of a label value.
+    fn unescape_label(value: &str) -> String {
         let mut out = String::new();
         let mut chars = value.chars();
         while let Some(c) = chars.next() {
@@ -368,26 +387,26 @@ mod tests {
     }
 
     proptest! {
-        // A label value comes back as it went in, on one line.
+        // A label value round-trips and stays on one line.
         #[test]
-        fn any_label_value_survives(value in any::<String>()) {
+        fn any_label_value_round_trips(value in any::<String>()) {
             let mut text = Exposition::default();
-            text.family("g", Kind::Gauge, "G.").sample(&[("l", &value)], 1_u64);
+            text.family("g", MetricKind::Gauge, "G.").add_sample(&[("l", &value)], 1_u64);
             let text = text.into_text();
             let line = text.split('\n').nth(2).expect("the sample's line");
             let inner = line.strip_prefix("g{l=\"").and_then(|l| l.strip_suffix("\"} 1")).expect("its shape");
-            prop_assert_eq!(unescaped(inner), value);
+            prop_assert_eq!(unescape_label(inner), value);
         }
 
-        // A duration lands in the first bucket that is wide enough.
+        // A duration is counted in the first bucket whose bound is large enough.
         #[test]
-        fn the_bucket_is_the_first_wide_enough(ns in any::<u64>()) {
-            let took = Duration::from_nanos(ns);
+        fn duration_lands_in_first_bucket_that_fits(ns in any::<u64>()) {
+            let duration = Duration::from_nanos(ns);
             let histogram = Histogram::default();
-            histogram.observe(took);
+            histogram.observe(duration);
             let i = histogram.buckets.iter().position(|bucket| bucket.count() == 1).unwrap();
-            prop_assert!(i == BUCKETS || took <= DOUBLING[i]);
-            prop_assert!(i == 0 || took > DOUBLING[i - 1]);
+            prop_assert!(i == DEFAULT_BOUND_COUNT || duration <= DEFAULT_BOUNDS[i]);
+            prop_assert!(i == 0 || duration > DEFAULT_BOUNDS[i - 1]);
         }
     }
 }

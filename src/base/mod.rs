@@ -1,12 +1,13 @@
-//! Tools that know nothing of DNS: two threads, dates and other fields of certificates, connection errors, locks, Markdown, metrics,
-//! private directories, processes, TLS clients, percent-encoding.
+//! General utilities that do not depend on DNS: parallel execution, certificate fields and expiry, I/O error
+//! messages, locks, Markdown escaping, metrics, private directories, child processes, TLS clients and
+//! percent-encoding.
 
-pub mod both;
-pub mod expiry;
+pub mod cert_expiry;
 pub mod io_error;
 pub mod lock;
 pub mod markdown;
 pub mod metrics;
+pub mod parallel;
 pub mod private_dir;
 pub mod processes;
 pub mod tls_client;

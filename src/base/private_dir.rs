@@ -1,12 +1,13 @@
-//! Makes directories that only the server's user may open: its state directory, and those within it.
-#![allow(clippy::disallowed_methods)] // A shell: it makes directories.
+//! Creates directories that only the server's user can access: the state directory and its subdirectories.
+#![allow(clippy::disallowed_methods)] // This module does I/O: it creates directories.
 
 use std::fs::DirBuilder;
 use std::io;
 use std::path::Path;
 
-/// Makes a directory and its missing parents, with mode 700 whatever the umask. An existing directory keeps its mode.
-pub fn make(directory: &Path) -> io::Result<()> {
+/// Creates a directory and any missing parents with mode 700, regardless of the umask. An existing directory
+/// keeps its mode.
+pub fn create_private_dir(directory: &Path) -> io::Result<()> {
     let mut builder = DirBuilder::new();
     builder.recursive(true);
     #[cfg(unix)]

@@ -1,34 +1,36 @@
-//! Commands of operators: their environment, and their process groups, in which all processes that they start are killed together.
+//! Support for running operator-defined commands: their environment, and process groups that kill a command
+//! with all its children.
 
 use std::path::PathBuf;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::{Pid, Uid, User};
 
-/// The `PATH` of commands, whatever that of the server is.
-pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// The `PATH` that commands run with, regardless of the server's own.
+pub const COMMAND_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// The home of the user that this process is now. `HOME` still names that of root after a change of the user.
-pub fn home() -> Option<PathBuf> {
+/// Returns the home directory of the effective user. `HOME` still points to root's after the server switches
+/// users.
+pub fn effective_home_dir() -> Option<PathBuf> {
     Some(User::from_uid(Uid::effective()).ok()??.dir)
 }
 
-/// Kills the process group of a command when dropped. The kernel does not reuse the group's number while one of its processes
-/// lives or has not been waited for.
+/// Kills a command's process group when dropped. The kernel does not reuse the group ID while any of its
+/// processes is running or has not been reaped.
 #[derive(Debug)]
-pub struct Group(Option<Pid>);
+pub struct ProcessGroupGuard(Option<Pid>);
 
-impl Group {
-    /// The group of a command that was started as its leader, by the command's process id.
-    pub fn led_by(process: Option<u32>) -> Group {
-        Group(process.and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw))
+impl ProcessGroupGuard {
+    /// Creates a guard from the process ID of a command that was started as a group leader.
+    pub fn from_leader(pid: Option<u32>) -> ProcessGroupGuard {
+        ProcessGroupGuard(pid.and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw))
     }
 }
 
-impl Drop for Group {
+impl Drop for ProcessGroupGuard {
     fn drop(&mut self) {
         if let Some(group) = self.0 {
-            // An error means that no process is left.
+            // An error means that no processes remain.
             let _ = killpg(group, Signal::SIGKILL);
         }
     }

@@ -1,4 +1,5 @@
-//! TLS client configuration for health checks and alert receivers: which servers are trusted, and the client certificate.
+//! TLS client configuration for health checks and alert receivers: server verification and client
+//! certificates.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -18,10 +19,11 @@ use rustls::{
 };
 use webpki::RawPublicKeyEntity;
 
-use super::expiry;
+use super::cert_expiry;
 use super::x509::{CertificateFields, SubjectName};
 
-/// Which server certificates a client accepts. In any case the server must sign the handshake with the certificate's key.
+/// Which server certificates a client accepts. The server must always sign the handshake with the
+/// certificate's key.
 #[derive(Clone, Copy, Debug)]
 pub enum ServerTrust<'r> {
     /// Any certificate.
@@ -42,7 +44,7 @@ impl<'r> ServerTrust<'r> {
 /// Builds a client configuration for TLS 1.2 and 1.3.
 ///
 /// # Errors
-/// The roots are invalid, as a message for the operator.
+/// Returns a message for the operator if the roots are invalid.
 pub fn client_config(
     trust: ServerTrust<'_>,
     identity: Option<&ClientIdentity>,
@@ -50,10 +52,12 @@ pub fn client_config(
     let provider = Arc::new(ring::default_provider());
     let roots = match trust {
         ServerTrust::Any => None,
-        ServerTrust::BuiltInRoots => Some(TrustedRoots::built_in()),
-        ServerTrust::Roots(pem) => Some(TrustedRoots::parse(pem).map_err(|why| format!("roots: {why}"))?),
+        ServerTrust::BuiltInRoots => Some(TrustedRoots::load_built_in()),
+        ServerTrust::Roots(pem) => {
+            Some(TrustedRoots::parse(pem).map_err(|reason| format!("roots: {reason}"))?)
+        }
     };
-    let verifier = Arc::new(Verifier { roots, algorithms: provider.signature_verification_algorithms });
+    let verifier = Arc::new(ServerVerifier { roots, algorithms: provider.signature_verification_algorithms });
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
@@ -69,7 +73,7 @@ pub fn client_config(
 #[derive(Clone)]
 pub struct ClientIdentity(Arc<CertifiedKey>);
 
-/// Why two files are not a client certificate and its key. No variant holds file content.
+/// Why a client certificate and key were rejected. No variant contains file contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientIdentityError {
     /// The certificate file has no well-formed PEM certificate.
@@ -83,10 +87,11 @@ pub enum ClientIdentityError {
 }
 
 impl ClientIdentity {
-    /// Parses a PEM certificate chain, leaf first, and a PEM private key. The certificate may have any X.509 version.
+    /// Parses a PEM certificate chain, leaf first, and a PEM private key. The certificate may have any X.509
+    /// version.
     ///
     /// # Errors
-    /// One of them is invalid, or they do not match.
+    /// Fails if either is invalid, or if they do not match.
     pub fn parse(chain: &[u8], key: &[u8]) -> Result<ClientIdentity, ClientIdentityError> {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
         let chain = chain.map_err(|_| ClientIdentityError::InvalidCertificate)?;
@@ -116,15 +121,16 @@ impl fmt::Debug for ClientIdentity {
     }
 }
 
+/// The root certificates that a server's certificate is verified against.
 #[derive(Debug)]
 struct TrustedRoots {
     anchors: RootCertStore,
-    /// The operator's certificates, which a server may also present as its own.
+    /// The certificates that the operator listed, which a server may also present as its own.
     listed: Vec<CertificateDer<'static>>,
 }
 
 impl TrustedRoots {
-    fn built_in() -> TrustedRoots {
+    fn load_built_in() -> TrustedRoots {
         let mut anchors = RootCertStore::empty();
         anchors.add_parsable_certificates(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
         TrustedRoots { anchors, listed: Vec::new() }
@@ -145,15 +151,16 @@ impl TrustedRoots {
     }
 }
 
-/// Verifies servers. Unlike rustls's verifier, it parses a certificate with webpki only to build a chain.
+/// Verifies server certificates. Unlike the rustls verifier, it parses a certificate with webpki only to
+/// build a chain.
 #[derive(Debug)]
-struct Verifier {
-    /// `None`: any certificate is accepted.
+struct ServerVerifier {
+    /// If `None`, any certificate is accepted.
     roots: Option<TrustedRoots>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -165,7 +172,7 @@ impl ServerCertVerifier for Verifier {
         match &self.roots {
             None => {}
             Some(roots) if roots.listed.iter().any(|listed| **listed == **leaf) => {
-                verify_listed(leaf, name, now)?;
+                verify_listed_certificate(leaf, name, now)?;
             }
             Some(TrustedRoots { anchors, .. }) => {
                 let leaf = ParsedCertificate::try_from(leaf)?;
@@ -188,13 +195,13 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let public_key = public_key(certificate)?;
+        let public_key = extract_public_key(certificate)?;
         let key = RawPublicKeyEntity::try_from(&public_key).map_err(|_| CertificateError::BadEncoding)?;
         // In TLS 1.2 a scheme does not name the curve, so it has several candidates.
         let scheme = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
         let (_, candidates) = scheme.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
         let mut results =
-            candidates.iter().map(|each| key.verify_signature(*each, message, signed.signature()));
+            candidates.iter().map(|algorithm| key.verify_signature(*algorithm, message, signed.signature()));
         match results.any(|result| result.is_ok()) {
             true => Ok(HandshakeSignatureValid::assertion()),
             false => Err(CertificateError::BadSignature.into()),
@@ -207,7 +214,12 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature_with_raw_key(message, &public_key(certificate)?, signed, &self.algorithms)
+        verify_tls13_signature_with_raw_key(
+            message,
+            &extract_public_key(certificate)?,
+            signed,
+            &self.algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -215,14 +227,19 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-fn public_key<'c>(certificate: &'c [u8]) -> Result<SubjectPublicKeyInfoDer<'c>, CertificateError> {
+fn extract_public_key<'c>(certificate: &'c [u8]) -> Result<SubjectPublicKeyInfoDer<'c>, CertificateError> {
     let fields = CertificateFields::parse(certificate).ok_or(CertificateError::BadEncoding)?;
     Ok(fields.public_key.into())
 }
 
-/// Verifies a certificate that the operator listed in `roots`: it needs no issuer, but must be valid now and for `name`.
-fn verify_listed(der: &[u8], name: &ServerName<'_>, now: UnixTime) -> Result<(), CertificateError> {
-    let validity = expiry::validity(der).ok_or(CertificateError::BadEncoding)?;
+/// Verifies a certificate that the operator listed in `roots`: it needs no issuer, but must be valid now and
+/// for `name`.
+fn verify_listed_certificate(
+    der: &[u8],
+    name: &ServerName<'_>,
+    now: UnixTime,
+) -> Result<(), CertificateError> {
+    let validity = cert_expiry::validity_period(der).ok_or(CertificateError::BadEncoding)?;
     let now = Duration::from_secs(now.as_secs());
     if now < *validity.start() {
         return Err(CertificateError::NotValidYet);
@@ -230,24 +247,25 @@ fn verify_listed(der: &[u8], name: &ServerName<'_>, now: UnixTime) -> Result<(),
     if now > *validity.end() {
         return Err(CertificateError::Expired);
     }
-    let names = CertificateFields::parse(der).and_then(|fields| fields.names());
+    let names = CertificateFields::parse(der).and_then(|fields| fields.subject_names());
     let names = names.ok_or(CertificateError::BadEncoding)?;
-    if names.iter().any(|presented| is_match(presented, name)) {
+    if names.iter().any(|presented| matches_server_name(presented, name)) {
         return Ok(());
     }
-    let presented = names.iter().filter_map(name_text).collect();
+    let presented = names.iter().filter_map(format_subject_name).collect();
     Err(CertificateError::NotValidForNameContext { expected: name.to_owned(), presented })
 }
 
-fn is_match(presented: &SubjectName<'_>, expected: &ServerName<'_>) -> bool {
-    let Some(text) = name_text(presented) else { return false };
+/// Returns whether a name in a certificate matches the expected host name or IP address.
+fn matches_server_name(presented: &SubjectName<'_>, expected: &ServerName<'_>) -> bool {
+    let Some(text) = format_subject_name(presented) else { return false };
     match (presented, expected) {
         (SubjectName::Ip(_) | SubjectName::Common(_), ServerName::IpAddress(address)) => {
             text.parse() == Ok(IpAddr::from(*address))
         }
         (SubjectName::Dns(_) | SubjectName::Common(_), ServerName::DnsName(host)) => {
             let host = host.as_ref().trim_end_matches('.');
-            // A wildcard stands for exactly one label (RFC 6125 §6.4.3).
+            // A wildcard matches exactly one label (RFC 6125 §6.4.3).
             match text.strip_prefix("*.") {
                 Some(domain) => {
                     host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain))
@@ -259,7 +277,7 @@ fn is_match(presented: &SubjectName<'_>, expected: &ServerName<'_>) -> bool {
     }
 }
 
-fn name_text(name: &SubjectName<'_>) -> Option<String> {
+fn format_subject_name(name: &SubjectName<'_>) -> Option<String> {
     match *name {
         SubjectName::Dns(text) | SubjectName::Common(text) => str::from_utf8(text).ok().map(String::from),
         SubjectName::Ip(bytes) => {
@@ -287,7 +305,7 @@ mod tests {
         (params.not_before, params.not_after) = (date_time_ymd(2030, 1, 1), date_time_ymd(2031, 1, 1));
         let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
         let now = UnixTime::since_unix_epoch(Duration::from_secs(now));
-        verify_listed(certificate.der(), &name.try_into().unwrap(), now)
+        verify_listed_certificate(certificate.der(), &name.try_into().unwrap(), now)
     }
 
     #[test]
@@ -311,9 +329,9 @@ mod tests {
 
     #[test]
     fn a_listed_certificate_must_be_valid_now() {
-        let at = |now| verify("a.example", &[], "a.example", now);
-        assert_eq!(at(NOW - 365 * 86_400), Err(CertificateError::NotValidYet));
-        assert_eq!(at(NOW + 365 * 86_400), Err(CertificateError::Expired));
+        let verify_at = |now| verify("a.example", &[], "a.example", now);
+        assert_eq!(verify_at(NOW - 365 * 86_400), Err(CertificateError::NotValidYet));
+        assert_eq!(verify_at(NOW + 365 * 86_400), Err(CertificateError::Expired));
     }
 
     #[test]
@@ -327,18 +345,18 @@ mod tests {
 
     #[test]
     fn the_built_in_roots_are_loaded() {
-        assert!(TrustedRoots::built_in().anchors.len() > 100);
+        assert!(TrustedRoots::load_built_in().anchors.len() > 100);
     }
 
     #[test]
     fn a_client_identity_needs_a_certificate_and_its_key() {
-        let [one, other] = [(); 2].map(|()| generate_simple_self_signed(["probe".into()]).unwrap());
-        let (certificate, key) = (one.cert.pem(), one.signing_key.serialize_pem());
+        let [first, second] = [(); 2].map(|()| generate_simple_self_signed(["probe".into()]).unwrap());
+        let (certificate, key) = (first.cert.pem(), first.signing_key.serialize_pem());
         let error = |chain: &str, key: &str| ClientIdentity::parse(chain.as_bytes(), key.as_bytes()).err();
         assert_eq!(error(&certificate, &key), None);
         assert_eq!(error(&key, &key), Some(ClientIdentityError::InvalidCertificate));
         assert_eq!(error(&certificate, &certificate), Some(ClientIdentityError::MissingKey));
-        assert_eq!(error(&other.cert.pem(), &key), Some(ClientIdentityError::KeyMismatch));
+        assert_eq!(error(&second.cert.pem(), &key), Some(ClientIdentityError::KeyMismatch));
         let garbage = certificate.replace("CERTIFICATE", "PRIVATE KEY");
         assert_eq!(error(&certificate, &garbage), Some(ClientIdentityError::UnsupportedKey));
     }

@@ -1,7 +1,7 @@
-//! Reads single fields of X.509 certificates of any version (RFC 5280 §4.1).
+//! Reads individual fields of X.509 certificates of any version (RFC 5280 §4.1).
 //!
-//! webpki rejects a whole certificate for its version or for an unknown critical extension. Here a field is only decoded when it is
-//! needed, so the others cannot cause an error.
+//! webpki rejects an entire certificate because of its version or an unknown critical extension. This module
+//! decodes a field only when it is needed, so other fields cannot cause an error.
 
 use der::asn1::AnyRef;
 use der::{Decode, Reader, SliceReader, Tag, Tagged};
@@ -34,9 +34,9 @@ pub(super) enum SubjectName<'c> {
 }
 
 impl<'c> CertificateFields<'c> {
-    /// Splits a DER certificate into its fields; `None` if it is malformed.
+    /// Splits a DER certificate into its fields. Returns `None` if it is malformed.
     pub(super) fn parse(der: &'c [u8]) -> Option<CertificateFields<'c>> {
-        let fields = children(children(der)?.first()?)?;
+        let fields = der_children(der_children(der)?.first()?)?;
         // Version 1 has no version field.
         let has_version = AnyRef::from_der(fields.first()?).ok()?.tag() != Tag::Integer;
         let [_serial, _signature, _issuer, validity, subject, public_key, optional @ ..] =
@@ -48,13 +48,14 @@ impl<'c> CertificateFields<'c> {
         Some(CertificateFields { validity, subject, public_key, extensions })
     }
 
-    /// The encoded dates notBefore and notAfter.
-    pub(super) fn dates(&self) -> Option<[&'c [u8]; 2]> {
-        children(self.validity)?.try_into().ok()
+    /// Returns the encoded notBefore and notAfter dates.
+    pub(super) fn validity_dates(&self) -> Option<[&'c [u8]; 2]> {
+        der_children(self.validity)?.try_into().ok()
     }
 
-    /// The host names and addresses in subjectAltName, or the common names if there are none (RFC 6125 §6.4.4).
-    pub(super) fn names(&self) -> Option<Vec<SubjectName<'c>>> {
+    /// Returns the host names and addresses in subjectAltName, or the common names if there are none
+    /// (RFC 6125 §6.4.4).
+    pub(super) fn subject_names(&self) -> Option<Vec<SubjectName<'c>>> {
         let names = self.alternative_names()?;
         if names.is_empty() { self.common_names() } else { Some(names) }
     }
@@ -62,12 +63,12 @@ impl<'c> CertificateFields<'c> {
     fn alternative_names(&self) -> Option<Vec<SubjectName<'c>>> {
         let mut names = Vec::new();
         let Some(extensions) = self.extensions else { return Some(names) };
-        for extension in children(content(extensions)?)? {
-            let [SUBJECT_ALT_NAME, .., value] = children(extension)?[..] else { continue };
-            for name in children(content(value)?)? {
+        for extension in der_children(der_content(extensions)?)? {
+            let [SUBJECT_ALT_NAME, .., value] = der_children(extension)?[..] else { continue };
+            for name in der_children(der_content(value)?)? {
                 match *name.first()? {
-                    DNS_NAME => names.push(SubjectName::Dns(content(name)?)),
-                    IP_ADDRESS => names.push(SubjectName::Ip(content(name)?)),
+                    DNS_NAME => names.push(SubjectName::Dns(der_content(name)?)),
+                    IP_ADDRESS => names.push(SubjectName::Ip(der_content(name)?)),
                     _ => {}
                 }
             }
@@ -77,10 +78,10 @@ impl<'c> CertificateFields<'c> {
 
     fn common_names(&self) -> Option<Vec<SubjectName<'c>>> {
         let mut names = Vec::new();
-        for set in children(self.subject)? {
-            for attribute in children(set)? {
-                if let [COMMON_NAME, value] = children(attribute)?[..] {
-                    names.push(SubjectName::Common(content(value)?));
+        for set in der_children(self.subject)? {
+            for attribute in der_children(set)? {
+                if let [COMMON_NAME, value] = der_children(attribute)?[..] {
+                    names.push(SubjectName::Common(der_content(value)?));
                 }
             }
         }
@@ -88,14 +89,14 @@ impl<'c> CertificateFields<'c> {
     }
 }
 
-/// The content of a DER value, without tag and length.
-fn content(der: &[u8]) -> Option<&[u8]> {
+/// Returns the content of a DER value, without its tag and length.
+fn der_content(der: &[u8]) -> Option<&[u8]> {
     AnyRef::from_der(der).ok().map(AnyRef::value)
 }
 
-/// The encoded elements of a SEQUENCE or SET.
-fn children(der: &[u8]) -> Option<Vec<&[u8]>> {
-    let mut reader = SliceReader::new(content(der)?).ok()?;
+/// Returns the encoded elements of a SEQUENCE or SET.
+fn der_children(der: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut reader = SliceReader::new(der_content(der)?).ok()?;
     let mut elements = Vec::new();
     while !reader.is_finished() {
         elements.push(reader.tlv_bytes().ok()?);
@@ -111,10 +112,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_corrupted_certificate_causes_no_panic(at in 0..300usize, byte in any::<u8>()) {
+        fn a_corrupted_certificate_causes_no_panic(index in 0..300usize, byte in any::<u8>()) {
             let mut der = rcgen::generate_simple_self_signed(["a.example".into()]).unwrap().cert.der().to_vec();
-            der[at] = byte;
-            let _ = CertificateFields::parse(&der).map(|fields| (fields.dates(), fields.names()));
+            der[index] = byte;
+            let _ = CertificateFields::parse(&der).map(|fields| (fields.validity_dates(), fields.subject_names()));
         }
     }
 }

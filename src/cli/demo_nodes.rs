@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::runtime::Runtime;
 
 use super::demo_node::{Life, Node};
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::places::cluster::{Address, Inventory};
 
 /// The keys of a cluster and of its node.
@@ -66,6 +66,6 @@ impl Nodes {
     }
 
     fn all(&self) -> MutexGuard<'_, BTreeMap<Key, Node>> {
-        locked(&self.all)
+        lock_ignore_poison(&self.all)
     }
 }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use super::rounds::TargetOutcome;
 use super::target::Aim;
 use super::verdict::{Death, Outcome, Verdict};
-use crate::base::lock::locked;
-use crate::base::metrics::{Counter, Exposition, Histogram, Kind};
+use crate::base::lock::lock_ignore_poison;
+use crate::base::metrics::{Counter, Exposition, Histogram, MetricKind};
 
 /// Buckets for the time from a death to its removal from the answers: fine enough to tell 2 s from 3 s.
 static REMOVAL: [Duration; 25] = {
@@ -85,7 +85,7 @@ impl Default for HealthStats {
 impl HealthStats {
     /// Sets the promises that later deaths are compared with.
     pub fn promise(&self, promises: HashMap<Arc<str>, Duration>) {
-        *locked(&self.promises) = promises;
+        *lock_ignore_poison(&self.promises) = promises;
     }
 
     /// Counts an outcome.
@@ -101,7 +101,7 @@ impl HealthStats {
             Outcome::Late => 2,
             Outcome::Local(_) | Outcome::Unsent(_) | Outcome::Interrupted => 3,
         };
-        of.probes[outcome].bump();
+        of.probes[outcome].increment();
     }
 
     /// Counts a verdict that changed, and the death if it was one. `now` is when the answers changed.
@@ -112,7 +112,7 @@ impl HealthStats {
             Verdict::Down => 2,
             Verdict::Unknown => 3,
         };
-        self.cluster(&aim.key.cluster).transitions[at].bump();
+        self.cluster(&aim.key.cluster).transitions[at].increment();
         if let Some(death) = death {
             self.died(aim, death, now);
         }
@@ -126,42 +126,43 @@ impl HealthStats {
             self.unseen.observe(since(alive));
         }
         let unseen = since(death.last_success.unwrap_or(death.first_failure));
-        if locked(&self.promises).get(&aim.key.check).is_some_and(|promise| unseen > *promise) {
-            self.broken.bump();
+        if lock_ignore_poison(&self.promises).get(&aim.key.check).is_some_and(|promise| unseen > *promise) {
+            self.broken.increment();
         }
     }
 
     /// Writes the metrics.
     pub fn write(&self, text: &mut Exposition) {
-        let clusters = locked(&self.clusters).clone();
+        let clusters = lock_ignore_poison(&self.clusters).clone();
         let help = "Outcomes of probes: `late` is a probe that is still running, `local` one that this server could not make.";
-        let mut probes = text.family("steerdns_probes_total", Kind::Counter, help);
+        let mut probes = text.family("steerdns_probes_total", MetricKind::Counter, help);
         for (cluster, of) in &clusters {
             for (word, count) in OUTCOMES.into_iter().zip(&of.probes) {
-                probes.sample(&[("cluster", cluster), ("outcome", word)], count.count());
+                probes.add_sample(&[("cluster", cluster), ("outcome", word)], count.count());
             }
         }
         let help = "The duration of successful probes.";
         for (cluster, of) in &clusters {
-            text.histogram("steerdns_probe_duration_seconds", help, &[("cluster", cluster)], &of.took);
+            text.write_histogram("steerdns_probe_duration_seconds", help, &[("cluster", cluster)], &of.took);
         }
         let help = "Changed verdicts on addresses, by the new verdict.";
-        let mut transitions = text.family("steerdns_health_transitions_total", Kind::Counter, help);
+        let mut transitions = text.family("steerdns_health_transitions_total", MetricKind::Counter, help);
         for (cluster, of) in &clusters {
             for (word, count) in VERDICTS.into_iter().zip(&of.transitions) {
-                transitions.sample(&[("cluster", cluster), ("to", word)], count.count());
+                transitions.add_sample(&[("cluster", cluster), ("to", word)], count.count());
             }
         }
         let help = "Time from the start of the first failed probe of a dead address until the answers were without it.";
-        text.histogram("steerdns_removal_seconds", help, &[], &self.removal);
+        text.write_histogram("steerdns_removal_seconds", help, &[], &self.removal);
         let help = "Time from the last successful probe of a dead address until the answers were without it: it died in between.";
-        text.histogram("steerdns_death_to_removal_seconds", help, &[], &self.unseen);
+        text.write_histogram("steerdns_death_to_removal_seconds", help, &[], &self.unseen);
         let help = "Dead addresses that stayed in answers for longer than the TTL of a service, or its `detect_within`.";
-        text.family("steerdns_promises_broken_total", Kind::Counter, help).sample(&[], self.broken.count());
+        text.family("steerdns_promises_broken_total", MetricKind::Counter, help)
+            .add_sample(&[], self.broken.count());
     }
 
     fn cluster(&self, key: &Arc<str>) -> Arc<OfCluster> {
-        let mut clusters = locked(&self.clusters);
+        let mut clusters = lock_ignore_poison(&self.clusters);
         match clusters.get(key) {
             Some(of) => Arc::clone(of),
             None => Arc::clone(clusters.entry(Arc::clone(key)).or_default()),

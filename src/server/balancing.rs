@@ -10,7 +10,7 @@ use super::fleet::Joined;
 use super::keeping::Keeper;
 use super::requests::Request;
 use super::shared::Shared;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::health::quality::{Quality, measure};
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
@@ -32,7 +32,7 @@ pub(super) type Senses = Arc<Mutex<Quality>>;
 
 /// Locks the measurements. They stay usable after a panic.
 pub(super) fn senses(senses: &Senses) -> std::sync::MutexGuard<'_, Quality> {
-    locked(senses)
+    lock_ignore_poison(senses)
 }
 
 /// Measurements that begin with the usual latencies of the state directory.

@@ -10,7 +10,7 @@ use super::alerting::since_1970;
 use super::history::Historian;
 use super::keeping::Keeper;
 use super::requests::{Request, Requests, Word};
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::io::admin::desk::By;
 use crate::io::admin::guard::Misuse;
 use crate::io::state::{self, AUDIT};
@@ -39,7 +39,7 @@ impl Clerk {
         let change = by.entry(since_1970(), what, asked, outcome);
         self.historian.changed(&change);
         {
-            let mut waiting = locked(&self.waiting);
+            let mut waiting = lock_ignore_poison(&self.waiting);
             waiting.push_back(change.clone());
             let beyond = waiting.len().saturating_sub(WAITING_MAX);
             waiting.drain(..beyond);
@@ -48,10 +48,10 @@ impl Clerk {
         let write = move || {
             loop {
                 // The lock is not held while the disk is written.
-                let next = locked(&waiting).front().cloned();
+                let next = lock_ignore_poison(&waiting).front().cloned();
                 let Some(next) = next else { return Ok(()) };
                 state::add_audit(&directory, &next).map_err(|error| error.to_string())?;
-                locked(&waiting).pop_front();
+                lock_ignore_poison(&waiting).pop_front();
             }
         };
         if self.keeper.wait(AUDIT, write).is_err() {

@@ -173,7 +173,7 @@ impl Desk {
                 errand.answer(&buf[..len]);
             }
             Ok(Reply::Later(_)) => return Some(errand),
-            Ok(Reply::Limited) => tally.counts[QueryCount::Limited].bump(),
+            Ok(Reply::Limited) => tally.counts[QueryCount::Limited].increment(),
             Ok(Reply::Drop | Reply::Stream(_)) => {}
             Err(_) => tally.panicked(),
         }
@@ -192,7 +192,7 @@ impl Tallies {
     /// Drops a question that needs an explanation, since too many wait. Questions that lack only a
     /// signature must not wait for them.
     fn drop(&mut self, errand: Errand) {
-        self.of(errand.ends.transport, errand.ends.peer.ip()).counts[QueryCount::LateDropped].bump();
+        self.of(errand.ends.transport, errand.ends.peer.ip()).counts[QueryCount::LateDropped].increment();
     }
 
     fn of(&mut self, transport: Transport, peer: IpAddr) -> &Tally {

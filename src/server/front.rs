@@ -22,7 +22,7 @@ use super::listening::{Listening, chance};
 use super::showing::Showing;
 use super::start::NotStarted;
 use super::threads::named;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::files::server::ServerFile;
 use crate::io::admin::control;
 use crate::io::load::without_geography;
@@ -169,7 +169,7 @@ impl Opening {
     /// To be called once all is loaded. Gives the Front, if one was opened.
     pub fn end(self) -> Option<Front> {
         drop(self.loading);
-        let mut front = locked(&self.front);
+        let mut front = lock_ignore_poison(&self.front);
         std::mem::replace(&mut *front, Err(())).ok().flatten()
     }
 }
@@ -179,7 +179,7 @@ fn open(config: PathBuf, loaded: &Receiver<()>, opened: &Mutex<Result<Option<Fro
         return;
     }
     let Some((server, plan)) = without_geography(&config) else { return };
-    let mut opened = locked(opened);
+    let mut opened = lock_ignore_poison(opened);
     if opened.is_ok() {
         *opened = Ok(Front::open(server, plan));
     }

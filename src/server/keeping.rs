@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use super::alerting::since_1970;
 use super::requests::ENDING;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::server::stats::Stats;
 
 /// The pause after the first failed write, which doubles with each further failure; and the longest pause.
@@ -62,7 +62,7 @@ struct File {
 
 impl Files {
     fn lock(&self) -> MutexGuard<'_, Waiting> {
-        locked(&self.waiting)
+        lock_ignore_poison(&self.waiting)
     }
 }
 
@@ -136,7 +136,7 @@ impl Keeper {
     pub(super) fn end(&self) {
         self.files.lock().is_ending = true;
         self.files.changed.notify_one();
-        let thread = locked(&self.thread).take();
+        let thread = lock_ignore_poison(&self.thread).take();
         if let Some(thread) = thread {
             let _ = thread.join();
         }

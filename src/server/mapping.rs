@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, TryLockError};
 use std::time::{Duration, Instant};
 
 use super::alerting::since_1970;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::dns::wire::name::Name;
 use crate::io::admin::desk::MapOf;
 use crate::places::cluster::Family;
@@ -74,7 +74,7 @@ impl Mapper {
 
     /// The places of a route's clients. Concurrent calls wait for the one that reads them.
     fn known(&self, snapshot: &Snapshot, route: &Route) -> Result<Clients, String> {
-        let mut known = locked(&self.known);
+        let mut known = lock_ignore_poison(&self.known);
         let plan = &snapshot.plan;
         if known.as_ref().is_none_or(|known| !known.plan.is_of_same_load(plan)) {
             *known = None;

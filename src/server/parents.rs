@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::alerting::since_1970;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::dns::dnssec::roll::Parent;
 use crate::dns::dnssec::signer::{Signing, SigningPolicy, ZoneSigner};
 use crate::dns::wire::name::Name;
@@ -60,7 +60,7 @@ struct Kept {
 }
 
 impl Kept {
-    /// Notes whether the parent has DS records for a zone. Those that it had stay in caches for `ttl_s`.
+    /// Notes whether the parent has DS records for a zone. Those that it had stay in caches for `ttl_secs`.
     fn learn(&mut self, origin: &Name, has_ds: bool, ttl_s: u32, now: u64) {
         let known = self.zones.get(origin).copied();
         let next = match known {
@@ -95,20 +95,21 @@ impl Parents {
 
     /// What the parent of a zone last said.
     pub(super) fn of(&self, origin: &Name) -> Option<Arc<Parent>> {
-        locked(&self.said).get(origin).map(|(_, parent)| Arc::clone(parent))
+        lock_ignore_poison(&self.said).get(origin).map(|(_, parent)| Arc::clone(parent))
     }
 
     /// Whether validators may have DS records of a zone.
     pub(super) fn have_ds(&self, origin: &Name) -> bool {
-        let is_said = locked(&self.said).get(origin).is_some_and(|(_, parent)| !parent.any.is_empty());
-        is_said || has_ds(locked(&self.trusted).zones.get(origin), since_1970().as_secs())
+        let is_said =
+            lock_ignore_poison(&self.said).get(origin).is_some_and(|(_, parent)| !parent.any.is_empty());
+        is_said || has_ds(lock_ignore_poison(&self.trusted).zones.get(origin), since_1970().as_secs())
     }
 
     /// Whether nobody knows if the parent of a zone has DS records.
     pub(super) fn are_unknown(&self, origin: &Name) -> bool {
         let is_fresh = |(asked, _): &(Instant, Arc<Parent>)| asked.elapsed() < ASK_WAITING;
-        !locked(&self.trusted).zones.contains_key(origin)
-            && !locked(&self.said).get(origin).is_some_and(is_fresh)
+        !lock_ignore_poison(&self.trusted).zones.contains_key(origin)
+            && !lock_ignore_poison(&self.said).get(origin).is_some_and(is_fresh)
     }
 
     /// Asks the parents of zones that a Plan would serve unsigned and that are signed in `last`. A sentence for each that must stay signed.
@@ -118,14 +119,14 @@ impl Parents {
         let ending: Vec<&ServedZone> = ending.collect();
         self.ask_at_once(&ending, &plan.settings.resolvers);
         let ending: HashSet<&Name> = ending.iter().map(|zone| &zone.origin).collect();
-        let mut trusted = locked(&self.trusted).zones.clone();
+        let mut trusted = lock_ignore_poison(&self.trusted).zones.clone();
         trusted.retain(|origin, _| ending.contains(origin));
         unsigned_too_early(plan, &trusted, since_1970().as_secs())
     }
 
     /// Forgets the zones that the Plan in force does not sign.
     pub(super) fn settle(&self, in_force: &Plan) {
-        let mut trusted = locked(&self.trusted);
+        let mut trusted = lock_ignore_poison(&self.trusted);
         let before = trusted.zones.len();
         let is_signed =
             |origin: &Name| in_force.apexes.contains_key(origin) && !is_unsigned(in_force, origin);
@@ -167,21 +168,21 @@ impl Parents {
         let asked = Instant::now();
         match ds(origin, &policy.parent, resolvers).await {
             Ok(parent) => {
-                if locked(&self.silent).remove(origin) {
+                if lock_ignore_poison(&self.silent).remove(origin) {
                     tracing::info!(zone = %origin, "the parent zone of {origin} answers again");
                 }
-                let mut said = locked(&self.said);
+                let mut said = lock_ignore_poison(&self.said);
                 if said.get(origin).is_some_and(|(later, _)| *later > asked) {
                     return true; // A later question was answered before.
                 }
                 let has_ds = !parent.any.is_empty();
                 let last = said.insert(origin.clone(), (asked, parent.into())).map(|(_, last)| last);
                 let ttl_s = last.filter(|last| !last.any.is_empty()).map_or(DS_TTL_S, |last| last.ttl_s);
-                locked(&self.trusted).learn(origin, has_ds, ttl_s, since_1970().as_secs());
+                lock_ignore_poison(&self.trusted).learn(origin, has_ds, ttl_s, since_1970().as_secs());
                 true
             }
             // Logged once, though a rollover waits for the parent and asks for as long as it is silent.
-            Err(what) if locked(&self.silent).insert(origin.clone()) => {
+            Err(what) if lock_ignore_poison(&self.silent).insert(origin.clone()) => {
                 tracing::warn!(zone = %origin, "{what}");
                 false
             }
@@ -191,7 +192,7 @@ impl Parents {
 
     /// Keeps for the next start which zones have DS records, if that has changed.
     pub(super) fn keep(&self) {
-        let mut trusted = locked(&self.trusted);
+        let mut trusted = lock_ignore_poison(&self.trusted);
         if std::mem::take(&mut trusted.is_new)
             && let Err(error) = write_trusted(&self.state, &trusted.zones)
         {
@@ -211,7 +212,7 @@ impl Parents {
                     |parent: &Parent| signer.entries().iter().any(|key| !parent.trusts(&zone.origin, key));
                 parent.is_some_and(|parent| policy.withdraws || is_new(&parent))
             });
-            let is_silent = locked(&self.silent).contains(&zone.origin);
+            let is_silent = lock_ignore_poison(&self.silent).contains(&zone.origin);
             let pause = if waits || is_silent { ASK_WAITING } else { ASK };
             if asked.get(&zone.origin).and_then(|at| now.checked_sub(*at)).is_some_and(|since| since < pause)
             {
@@ -226,7 +227,7 @@ impl Parents {
 
     /// The zones whose parents have DS records that lead to none of their keys.
     pub(super) fn untrusted(&self, signing: &Signing, plan: &Plan) -> Vec<ZoneFault> {
-        let said = locked(&self.said);
+        let said = lock_ignore_poison(&self.said);
         let zones = plan.served.iter().zip(&signing.zones).filter(|(zone, _)| zone.dnssec.is_some());
         let is_broken = |origin: &Name, signer: &Option<Arc<ZoneSigner>>| {
             let ds = said.get(origin).map(|(_, ds)| ds).filter(|ds| !ds.any.is_empty());

@@ -114,7 +114,7 @@ impl Post {
         let courier = &carried.courier;
         for gone in carried.mailbox.push(notification) {
             let name = courier.name();
-            self.current.receiver(&courier.receiver.name)[NotificationCount::Dropped].bump_shared();
+            self.current.receiver(&courier.receiver.name)[NotificationCount::Dropped].increment_shared();
             receipts::dropped(&self.historian, &name, &gone);
             tracing::error!(receiver = %name, summary = %gone.summary, "the mailbox of {name} is full: a notification is lost");
         }

@@ -30,27 +30,28 @@ pub(super) fn write(text: &mut Exposition) {
     use nix::sys::resource::{UsageWho, getrusage};
     use nix::sys::time::TimeValLike;
 
-    use crate::base::metrics::Kind;
+    use crate::base::metrics::MetricKind;
 
     if let Ok(used) = getrusage(UsageWho::RUSAGE_SELF) {
         let seconds = (used.user_time() + used.system_time()).num_microseconds() as f64 / 1e6;
         let help = "Processor time used.";
-        text.family("process_cpu_seconds_total", Kind::Counter, help).sample(&[], seconds);
+        text.family("process_cpu_seconds_total", MetricKind::Counter, help).add_sample(&[], seconds);
     }
     // proc(5): the second number of statm is the resident set, in pages.
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     if let Some(pages) = statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok()) {
         let octets = pages * rustix::param::page_size() as u64;
-        text.family("process_resident_memory_bytes", Kind::Gauge, "Memory in use.").sample(&[], octets);
+        text.family("process_resident_memory_bytes", MetricKind::Gauge, "Memory in use.")
+            .add_sample(&[], octets);
     }
     if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
         let help = "Open files: connections, probes and sockets each are one.";
-        text.family("process_open_fds", Kind::Gauge, help).sample(&[], open.count());
+        text.family("process_open_fds", MetricKind::Gauge, help).add_sample(&[], open.count());
     }
     if let Ok((most, _)) = rlimit::Resource::NOFILE.get()
         && most != rlimit::INFINITY
     {
-        text.family("process_max_fds", Kind::Gauge, "Files that may be open.").sample(&[], most);
+        text.family("process_max_fds", MetricKind::Gauge, "Files that may be open.").add_sample(&[], most);
     }
 }
 

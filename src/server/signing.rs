@@ -12,7 +12,7 @@ use super::fleet::Joined;
 use super::parents::Parents;
 use super::requests::Request;
 use super::shared::Shared;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::dns::dnssec::key::{DnssecKey, DsDigest, KSK, ZSK};
 use crate::dns::dnssec::key_file::{Times, ds_text};
 use crate::dns::dnssec::roll::{self, Parent};
@@ -96,7 +96,7 @@ impl KeyHolder {
 
     /// Forgets the keys that were read if any file has changed since.
     fn look(&self) -> Result<(), String> {
-        let (listed, mut known) = (list_keys(&self.state)?, locked(&self.known));
+        let (listed, mut known) = (list_keys(&self.state)?, lock_ignore_poison(&self.known));
         if known.listed != listed {
             *known = Known { listed, held: HashMap::new() };
         }
@@ -105,7 +105,7 @@ impl KeyHolder {
 
     /// The keys of a zone.
     fn keys(&self, origin: &Name) -> Result<Vec<HeldKey>, String> {
-        let mut known = locked(&self.known);
+        let mut known = lock_ignore_poison(&self.known);
         if let Some(held) = known.held.get(origin) {
             return Ok(held.clone());
         }
@@ -173,7 +173,7 @@ impl KeyHolder {
         }
         if held.is_empty() && may_make {
             held = make_keys(&self.state, origin, policy, now)?;
-            locked(&self.known).held.insert(origin.clone(), held.clone());
+            lock_ignore_poison(&self.known).held.insert(origin.clone(), held.clone());
             let entry = held.iter().find(|held| held.key.public().is_entry());
             if let Some(ds) = entry.map(|held| ds_text(origin, held.key.public(), DsDigest::Sha256)) {
                 tracing::info!(zone = %origin, "{origin} has a new key; validators trust it once its parent zone has this record: {ds}");
@@ -211,7 +211,7 @@ impl KeyHolder {
     /// Whether a key may be removed: its time has been over for a day, and the parent says that it has no DS record for
     /// it. A clock that is months ahead for a moment must not cost a key.
     fn is_spent(&self, origin: &Name, key: &DnssecKey, is_over: bool) -> bool {
-        let mut over = locked(&self.over);
+        let mut over = lock_ignore_poison(&self.over);
         if !is_over {
             if !over.is_empty() {
                 over.remove(&(origin.clone(), key.tag()));

@@ -55,7 +55,7 @@ use super::writing::catching_up;
 use super::writing::scribe::Scribe;
 use super::writing::store::Store;
 use super::xdp::drop_capabilities;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::journal::Journal;
 use crate::files::issue::show;
 use crate::files::issue::{Issue, Severity};
@@ -122,7 +122,7 @@ pub fn start_behind(front: Option<Front>, first: First, loader: &Loader) -> Resu
     let server = Arc::new(server);
     let fleet_name = server.fleet.as_ref().map(|fleet| &*fleet.value.name);
     let store = Store::open(&server.state, fleet_name, &stats);
-    let (mut publisher, wall_clock) = restored(plan, &locked(&store.journal), &server, &stats);
+    let (mut publisher, wall_clock) = restored(plan, &lock_ignore_poison(&store.journal), &server, &stats);
     let now = Instant::now();
     let (snapshot, news) = publisher.publish(now);
     live.replace(Arc::new(snapshot.unwrap_or_default()));

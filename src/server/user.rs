@@ -147,7 +147,7 @@ pub fn become_keeper(server: &server::ServerFile) -> Result<PathBuf, String> {
 /// Gives a directory and all that is in it to a user.
 #[allow(clippy::disallowed_methods, reason = "the state directory is ours to make")]
 pub(super) fn own(directory: &Path, uid: Uid, gid: Gid) -> io::Result<()> {
-    private_dir::make(directory)?;
+    private_dir::create_private_dir(directory)?;
     // This follows a link, since the operator named it.
     give(File::open(directory)?, uid, gid)
 }

@@ -18,7 +18,7 @@ use super::pieces::{each_piece, last_address};
 use super::ranker::{Grain, NO_VANTAGE, Ranker};
 use super::rules::{Policy, Spread};
 use super::shares::Divided;
-use crate::base::both::both;
+use crate::base::parallel::join;
 use crate::places::cluster::{ClusterId, Family, Inventory};
 use crate::places::geo::place::Prefix;
 use crate::places::geo::places::Places;
@@ -158,7 +158,7 @@ pub fn compile(policy: &Policy, candidates: &[ClusterId], inventory: &Inventory,
     let list_of = kinds.lists(&list_of);
     let clients = Clients { policy, places, marks: &marks, list_of: &list_of, lists: lists.len() };
     let ((v4, exact_v4, parts_v4), (v6, exact_v6, parts_v6)) =
-        both(|| clients.mapped::<SHIFT_V4>(), || clients.mapped::<SHIFT_V6>());
+        join(|| clients.mapped::<SHIFT_V4>(), || clients.mapped::<SHIFT_V6>());
     let exact = Exact::new(exact_v4, exact_v6);
     let (parts, spread) = ([parts_v4, parts_v6], policy.spread);
     let vantages = if policy.vantages.is_empty() { Arc::default() } else { vantages.into() };
@@ -209,7 +209,7 @@ impl Clients<'_> {
         let (start, list) = open.expect("there is a piece at 0");
         cells.add(start, last_address(family), list);
         let parts = || parts(self.lists, family, cells.keys(), &placed(family, self.places));
-        let (parts, map) = both(parts, || PrefixMap::new(cells.keys(), cells.bits));
+        let (parts, map) = join(parts, || PrefixMap::new(cells.keys(), cells.bits));
         (map, cells.exact, parts.into())
     }
 }

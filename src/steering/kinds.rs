@@ -5,7 +5,7 @@ use hashbrown::HashMap;
 use super::marks::Marks;
 use super::pieces::{Piece, each_piece};
 use super::ranker::{Class, Grain, Ranker, Weighed};
-use crate::base::both::both;
+use crate::base::parallel::join;
 use crate::places::cluster::{ClusterId, Family};
 use crate::places::geo::place::Place;
 use crate::places::geo::places::Places;
@@ -90,7 +90,7 @@ impl<'a> Kinds<'a> {
     /// Collects the kinds of all pieces.
     pub(super) fn new(places: &'a Places, marks: &Marks) -> Kinds<'a> {
         let counted = |family| move || Numbers::counted(family, places, marks);
-        let (v4, v6) = both(counted(Family::V4), counted(Family::V6));
+        let (v4, v6) = join(counted(Family::V4), counted(Family::V6));
         let mut kinds: Vec<(u32, u32, u32)> = Vec::with_capacity(places.known.len());
         let mut kind = |place: u32, mark: u32, pieces: u32| {
             kinds.push((place, mark, pieces));
@@ -137,7 +137,7 @@ impl<'a> Kinds<'a> {
     fn classed(&self, ranker: &Ranker<'_>, marks: &Marks, grain: Grain, most: usize) -> Option<Ranked> {
         let classed = |kinds| move || Classed::new(ranker, marks, grain, self.places, kinds, most);
         let (first, second) = self.kinds.split_at(self.kinds.len() / 2);
-        let (first, second) = both(classed(first), classed(second));
+        let (first, second) = join(classed(first), classed(second));
         let (mut first, second) = (first?, second?);
         first.extend(second);
         if first.sums.len() > most {

@@ -54,15 +54,15 @@ impl<'s> AddressSet<'s> {
         }
     }
 
-    /// The TTL of these addresses: `ttl_s`, but while one of them is suspect, no longer than until its verdict is due (whole
-    /// seconds, at least 1).
+    /// The TTL of these addresses: `ttl_secs`, but while one of them is suspect, no longer than until its
+    /// verdict is due (whole seconds, at least 1).
     #[inline]
     pub fn ttl_s(&self, ttl_s: u32, now: Instant) -> u32 {
         ttl_until(self.decided, ttl_s, now)
     }
 }
 
-/// `ttl_s`, but no longer than until a verdict is `decided`: whole seconds, at least 1.
+/// `ttl_secs`, but no longer than until a verdict is `decided`: whole seconds, at least 1.
 #[inline]
 fn ttl_until(decided: Option<Instant>, ttl_s: u32, now: Instant) -> u32 {
     match decided {

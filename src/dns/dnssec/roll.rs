@@ -52,7 +52,8 @@ impl Parent {
     }
 }
 
-/// How long a step waits until caches have lost all records, DNSKEY included, of a zone whose greatest TTL is `ttl_s`.
+/// How long a step waits until caches have lost all records, DNSKEY included, of a zone whose greatest TTL is
+/// `ttl_secs`.
 fn longest(ttl_s: u32) -> u64 {
     u64::from(ttl_s.max(KEYS_TTL_S)) + SAFETY_S
 }
@@ -95,8 +96,9 @@ pub fn after_signing(times: Times, ttl_s: u32, now: u64) -> Times {
     if known <= now { times } else { Times { sync_publish: times.sync_publish.max(Some(known)), ..times } }
 }
 
-/// Begins a rollover: gives the times of the new key, and changes those of the keys that it replaces. In a zone where
-/// one key signs everything, a new zone-signing key takes over the data. `ttl_s` is the greatest TTL of the zone.
+/// Begins a rollover: gives the times of the new key, and changes those of the keys that it replaces. In a
+/// zone where one key signs everything, a new zone-signing key takes over the data. `ttl_secs` is the
+/// greatest TTL of the zone.
 ///
 /// # Errors
 /// A sentence: a rollover is under way, or the zone has no keys.
@@ -133,8 +135,8 @@ pub fn begin(held: &mut [HeldKey], new: &DnssecKey, ttl_s: u32, now: u64) -> Res
     Ok(Times { publish: Some(now), activate: Some(now), sync_publish: Some(now + longest), ..fresh })
 }
 
-/// Lets the key-signing key sign the data too, in place of the zone-signing keys, which leave the zone. `ttl_s` is the
-/// greatest TTL of the zone.
+/// Lets the key-signing key sign the data too, in place of the zone-signing keys, which leave the zone.
+/// `ttl_secs` is the greatest TTL of the zone.
 ///
 /// # Errors
 /// A sentence: a rollover is under way, or the zone has no zone-signing key.

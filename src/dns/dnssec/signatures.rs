@@ -11,7 +11,7 @@ use hashbrown::HashTable;
 
 use super::key::SIGNATURE_OCTETS;
 use super::rrset::Print;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::Counter;
 
 /// How many parts [`Signatures`] has. Adding a signature copies one part, so each is small.
@@ -70,8 +70,8 @@ impl Signatures {
     /// Keeps a signature, in place of an earlier one with the same print. Drops the expired signatures of its part and,
     /// if that is full, the half that expires first.
     pub fn keep(&self, print: Print, signature: Signature, unix_s: u64) {
-        let _making = locked(&self.making);
-        self.made.bump();
+        let _making = lock_ignore_poison(&self.making);
+        self.made.increment();
         let part = self.part(print);
         let mut next = Part::clone(&part.load());
         next.retain(|(known, of)| *known != print && u64::from(of.expiration) > unix_s);

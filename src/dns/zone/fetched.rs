@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 
 /// The most addresses that are remembered: anybody may be allowed to transfer a zone.
 const ADDRESSES_MAX: usize = 1000;
@@ -27,7 +27,7 @@ struct Fetch {
 impl Fetched {
     /// Takes a transfer that was sent completely. `is_old_tls`: over a TLS connection that RFC 9103 does not allow.
     pub fn add(&self, by: IpAddr, serial: u32, now: Instant, is_old_tls: bool) {
-        let mut last = locked(&self.0);
+        let mut last = lock_ignore_poison(&self.0);
         let before = last.get(&by).map(|fetch| fetch.old_tls);
         if last.len() >= ADDRESSES_MAX && before.is_none() {
             // Strangers who were first must not hide a secondary.
@@ -40,12 +40,12 @@ impl Fetched {
 
     /// The last serial that an address fetched, and when.
     pub fn last(&self, by: IpAddr) -> Option<(u32, Instant)> {
-        locked(&self.0).get(&by).map(|fetch| (fetch.serial, fetch.at))
+        lock_ignore_poison(&self.0).get(&by).map(|fetch| (fetch.serial, fetch.at))
     }
 
     /// The addresses that still transferred over TLS connections that RFC 9103 does not allow after `recent`, and since when they do.
     pub fn by_old_tls(&self, recent: Option<Instant>) -> Vec<(IpAddr, Instant)> {
-        let last = locked(&self.0);
+        let last = lock_ignore_poison(&self.0);
         let is_recent = |fetch: &Fetch| recent.is_none_or(|recent| fetch.at >= recent);
         last.iter()
             .filter_map(|(by, fetch)| Some((*by, fetch.old_tls.filter(|_| is_recent(fetch))?)))
@@ -68,6 +68,6 @@ mod tests {
             fetched.add(IpAddr::V4(number.into()), number, now, false);
         }
         assert_eq!(fetched.last(IpAddr::V4(2999.into())).unwrap().0, 2999);
-        assert_eq!(locked(&fetched.0).len(), ADDRESSES_MAX);
+        assert_eq!(lock_ignore_poison(&fetched.0).len(), ADDRESSES_MAX);
     }
 }

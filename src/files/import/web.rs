@@ -29,7 +29,7 @@ pub(super) fn kind(
     status: (u16, u16),
     body: Option<&str>,
 ) -> Kind {
-    let path = uri::encode(path.trim_start_matches('/'));
+    let path = uri::encode_target(path.trim_start_matches('/'));
     let http = Http {
         version: HttpVersion::One,
         method: HttpMethod::Get,

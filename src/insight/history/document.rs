@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::base::markdown::escaped;
+use crate::base::markdown::escape_markup;
 
 /// A report for people. No text in it is markup.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -42,12 +42,12 @@ pub struct ReportRow {
 impl ReportDocument {
     /// The report in Markdown, with tables as GitHub and GitLab have them.
     pub fn markdown(&self) -> String {
-        let mut out = format!("# {}\n\n", escaped(&self.title));
+        let mut out = format!("# {}\n\n", escape_markup(&self.title));
         for finding in &self.findings {
-            let _ = writeln!(out, "- {}", escaped(finding));
+            let _ = writeln!(out, "- {}", escape_markup(finding));
         }
         for section in &self.sections {
-            let _ = writeln!(out, "\n## {}", escaped(&section.title));
+            let _ = writeln!(out, "\n## {}", escape_markup(&section.title));
             if !section.rows.is_empty() {
                 let _ = writeln!(
                     out,
@@ -57,11 +57,11 @@ impl ReportDocument {
                 );
             }
             for row in &section.rows {
-                let cells: Vec<String> = row.cells.iter().map(|cell| escaped(cell)).collect();
+                let cells: Vec<String> = row.cells.iter().map(|cell| escape_markup(cell)).collect();
                 let _ = writeln!(out, "| {} |", cells.join(" | "));
             }
             for remark in &section.remarks {
-                let _ = writeln!(out, "\n{}", escaped(remark));
+                let _ = writeln!(out, "\n{}", escape_markup(remark));
             }
         }
         out

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::{Mutex as Turns, oneshot};
 
 use super::problem::Problem;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 
 /// The niceness of threads that build replies: on a busy processor, each gets half the time of a usual thread. It is
 /// not greater, since an operator who looks why the machine is busy needs the reply.
@@ -90,7 +90,7 @@ impl Shelf {
     }
 
     fn made(&self) -> MutexGuard<'_, HashMap<&'static str, (u64, Bytes)>> {
-        locked(&self.made)
+        lock_ignore_poison(&self.made)
     }
 }
 

@@ -49,7 +49,7 @@ pub enum Unbound {
 pub async fn bind(path: &Path) -> Result<UnixListener, Unbound> {
     let directory = path.parent().unwrap_or(Path::new("."));
     let shown = directory.display();
-    private_dir::make(directory).map_err(|error| match error.kind() {
+    private_dir::create_private_dir(directory).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
             Unbound::Wrong(format!("`state`: `{shown}` is no directory"))
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::insight::alert::message::moment;
 
 /// Octets of events that are kept: some 6000 verdicts.
@@ -198,7 +198,7 @@ impl Events {
     }
 
     fn ring(&self) -> std::sync::MutexGuard<'_, Ring> {
-        locked(&self.ring)
+        lock_ignore_poison(&self.ring)
     }
 }
 

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use axum::http::{StatusCode, header};
 
 use super::problem::Problem;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::serving::plan::access::{Access, Role};
 
 /// How many wrong tokens a client may send at once. Further ones get status 429, and are neither counted nor logged.
@@ -112,7 +112,7 @@ impl Guard {
     }
 
     fn wrong(&self) -> std::sync::MutexGuard<'_, Wrong> {
-        locked(&self.wrong)
+        lock_ignore_poison(&self.wrong)
     }
 }
 

@@ -66,7 +66,7 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
-    use crate::base::metrics::{Exposition, Kind};
+    use crate::base::metrics::{Exposition, MetricKind};
     use crate::dns::wire::digest::Token;
     use crate::insight::status::{Status, Target};
     use crate::io::admin::desk::{Refused, Whose};
@@ -92,7 +92,7 @@ mod tests {
             events: Arc::default(),
             metrics: Arc::new(|| {
                 let mut text = Exposition::default();
-                text.family("steerdns_up", Kind::Gauge, "One.").sample(&[], 1_u64);
+                text.family("steerdns_up", MetricKind::Gauge, "One.").add_sample(&[], 1_u64);
                 text
             }),
             ready: Arc::new(|| Err("it warms up".into())),

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::secrets::Secrets;
 use super::{Failure, SAID_MAX, refusal};
-use crate::base::processes::{Group, PATH, home};
+use crate::base::processes::{COMMAND_PATH, ProcessGroupGuard, effective_home_dir};
 use crate::insight::alert::receiver::Notifier;
 
 /// The exit status by which a program says that it will never deliver this message: `EX_DATAERR` of sysexits.h.
@@ -69,7 +69,7 @@ async fn ended(
     let program = notifier.command.first().map_or("", |word| &word.0);
     let failure = |what: &str, error: io::Error| Failure::Passing(format!("`{program}` {what}: {error}"));
     let mut child = command(program, notifier).spawn().map_err(|error| failure("does not start", error))?;
-    let group = Group::led_by(child.id());
+    let group = ProcessGroupGuard::from_leader(child.id());
     let pipes = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     let (Some(mut stdin), Some(stdout), Some(stderr)) = pipes else { unreachable!("all three are piped") };
     // A program need not read its input: the exit status alone counts.
@@ -96,7 +96,11 @@ fn command(program: &str, notifier: &Notifier) -> Command {
     let mut command = std::process::Command::new(program);
     command.args(notifier.command.iter().skip(1).map(|word| &word.0));
     // The tools of cloud providers keep files in the home, and alerts are UTF-8.
-    command.env_clear().env("PATH", PATH).env("LC_ALL", "C.UTF-8").envs(home().map(|home| ("HOME", home)));
+    command
+        .env_clear()
+        .env("PATH", COMMAND_PATH)
+        .env("LC_ALL", "C.UTF-8")
+        .envs(effective_home_dir().map(|home| ("HOME", home)));
     command.envs(notifier.environment.iter().map(|(name, value)| (name, &value.0)));
     command.current_dir("/").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.process_group(0);

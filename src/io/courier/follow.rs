@@ -94,7 +94,7 @@ async fn keep_reporting<Posting: Future<Output = Result<(), Failure>>>(
         let wait = match posted {
             Ok(()) => {
                 if !is_empty {
-                    sent[NotificationCount::Delivered].bump_shared();
+                    sent[NotificationCount::Delivered].increment_shared();
                     attempts.succeeded();
                 }
                 ended.values_mut().for_each(|ended| _ = ended.taken.get_or_insert_with(Instant::now));
@@ -102,7 +102,7 @@ async fn keep_reporting<Posting: Future<Output = Result<(), Failure>>>(
                 AGAIN
             }
             Err(failure) => {
-                sent[NotificationCount::Failed].bump_shared();
+                sent[NotificationCount::Failed].increment_shared();
                 attempts.failed(&failure)
             }
         };

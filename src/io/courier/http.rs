@@ -81,13 +81,15 @@ fn request(hook: &Hook, path: &Secret, body: String) -> Result<Request<Full<Byte
 pub(super) async fn connect(host: &str, port: u16) -> Result<TcpStream, Failure> {
     let found = lookup_host((host, port)).await;
     let found = found.map_err(|error| {
-        Failure::Passing(format!("no address found for `{host}`: {}", io_error::words(&error)))
+        Failure::Passing(format!("no address found for `{host}`: {}", io_error::describe_error(&error)))
     })?;
     let mut failure = Failure::Passing(format!("`{host}` has no address"));
     for address in found.take(ADDRESSES_MAX) {
         match timeout(CONNECT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => failure = Failure::Passing(format!("{address}: {}", io_error::words(&error))),
+            Ok(Err(error)) => {
+                failure = Failure::Passing(format!("{address}: {}", io_error::describe_error(&error)))
+            }
             Err(_) => {
                 failure = Failure::Passing(format!("{address}: no answer within {} s", CONNECT.as_secs()))
             }
@@ -148,7 +150,7 @@ async fn read(mut body: Incoming, read: &mut Vec<u8>) {
 fn words(error: &hyper::Error) -> Failure {
     let io = error.source().and_then(|source| source.downcast_ref::<io::Error>());
     Failure::Passing(match io {
-        Some(io) => one_line(&io_error::words(io)),
+        Some(io) => one_line(&io_error::describe_error(io)),
         None if error.is_parse() => format!("not HTTP/1.1: {error}"),
         None if error.is_incomplete_message() || error.is_closed() => {
             "closed before the end of the answer".into()

@@ -34,7 +34,7 @@ use tokio::time::{sleep, timeout};
 pub use follow::follow;
 
 use self::pace::Pace;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::insight::alert::current::{NotificationCount, Sent};
 use crate::insight::alert::message::{self, Letterhead, RAW};
 use crate::insight::alert::notification::{Alert, Event, Notification};
@@ -165,7 +165,7 @@ impl Mailbox {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        locked(&self.queue)
+        lock_ignore_poison(&self.queue)
     }
 }
 
@@ -184,12 +184,12 @@ pub async fn carry(courier: Courier, mailbox: Arc<Mailbox>, sent: Arc<Sent>, rec
         receipts(Attempted::Notification(&notification), &delivered);
         let ended = match delivered {
             Ok(()) => {
-                sent[NotificationCount::Delivered].bump_shared();
+                sent[NotificationCount::Delivered].increment_shared();
                 attempts.succeeded();
                 true
             }
             Err(Failure::Lasting(words)) => {
-                sent[NotificationCount::Refused].bump_shared();
+                sent[NotificationCount::Refused].increment_shared();
                 tracing::error!(
                     target: "steerdns::courier",
                     receiver = %name, summary = %notification.summary, "{name} rejects a notification, which is dropped: {words}"
@@ -197,7 +197,7 @@ pub async fn carry(courier: Courier, mailbox: Arc<Mailbox>, sent: Arc<Sent>, rec
                 true
             }
             Err(failure) => {
-                sent[NotificationCount::Failed].bump_shared();
+                sent[NotificationCount::Failed].increment_shared();
                 sleep(attempts.failed(&failure)).await;
                 false
             }

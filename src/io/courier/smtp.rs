@@ -43,7 +43,7 @@ async fn open(
 
 /// Sends EHLO and STARTTLS, and returns the connection ready for the handshake. Any further plaintext that was read is discarded.
 async fn request_tls(stream: TcpStream, hello: &ClientId) -> Result<TcpStream, Failure> {
-    let failed = |error| Failure::Passing(format!("cannot start TLS: {}", io_error::words(&error)));
+    let failed = |error| Failure::Passing(format!("cannot start TLS: {}", io_error::describe_error(&error)));
     // lettre does not give a stream back, so it gets a duplicate of the socket.
     let socket = stream.into_std().map_err(failed)?;
     let duplicate = socket.try_clone().and_then(TcpStream::from_std).map_err(failed)?;

@@ -24,5 +24,5 @@ pub(super) async fn handshake(
     let name = ServerName::try_from(host.to_owned());
     let name = name.map_err(|_| Failure::Passing(format!("`{host}` is not a valid server name for TLS")))?;
     let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
-    connected.map_err(|error| Failure::Passing(format!("tls: {}", io_error::words(&error))))
+    connected.map_err(|error| Failure::Passing(format!("tls: {}", io_error::describe_error(&error))))
 }

@@ -126,7 +126,7 @@ impl Sender {
             frame.encode(frames).expect("a Vec takes all that is written");
         });
         if !is_put {
-            self.counts.dropped.bump();
+            self.counts.dropped.increment();
         }
     }
 }

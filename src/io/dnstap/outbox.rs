@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::Notify;
 
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::Counter;
 
 /// The most octets that wait. A reader that pauses for a tenth of a second misses nothing at 100,000 queries a second.
@@ -83,6 +83,6 @@ impl Outbox {
     }
 
     fn lock(&self) -> MutexGuard<'_, Frames> {
-        locked(&self.waiting)
+        lock_ignore_poison(&self.waiting)
     }
 }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 
 /// The first octets of a question. chitchat's messages begin with others.
 const CALL: &[u8] = b"call";
@@ -58,7 +58,7 @@ impl Calls {
     /// The frame with a question to a server, and its future reply.
     pub(super) fn ask(&self, to: &str, question: &[u8]) -> (Vec<u8>, oneshot::Receiver<Vec<u8>>) {
         let (number, (sender, reply)) = (self.next.fetch_add(1, Ordering::Relaxed), oneshot::channel());
-        let mut awaited = locked(&self.awaited);
+        let mut awaited = lock_ignore_poison(&self.awaited);
         awaited.retain(|_, sender| !sender.is_closed());
         awaited.insert((to.into(), number), sender);
         ([CALL, &number.to_be_bytes(), question].concat(), reply)
@@ -76,8 +76,9 @@ impl Calls {
                 .get()
                 .map(|asked| asked.try_send(Call { from: Arc::clone(from), question, number }));
         } else if let Some((number, reply)) = after(BACK) {
-            let _ =
-                locked(&self.awaited).remove(&(Arc::clone(from), number)).map(|sender| sender.send(reply));
+            let _ = lock_ignore_poison(&self.awaited)
+                .remove(&(Arc::clone(from), number))
+                .map(|sender| sender.send(reply));
         } else {
             return false;
         }

@@ -24,7 +24,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
 use serde::{Deserialize, Serialize};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
-use crate::base::expiry;
+use crate::base::cert_expiry;
 
 /// How long a certificate lasts.
 pub const LASTS: Duration = Duration::from_secs(365 * DAY_S);
@@ -163,7 +163,7 @@ impl Credentials {
     /// Renews the certificate of a server, if that is due and this server has the authority's key.
     pub fn renew(&self, certificate: &Octets) -> Option<Octets> {
         self.authority_key.as_ref()?;
-        let left = expiry::left(&certificate.0, std::time::SystemTime::now())?;
+        let left = cert_expiry::remaining_validity(&certificate.0, std::time::SystemTime::now())?;
         if left > RENEWED_BEFORE {
             return None;
         }
@@ -175,7 +175,9 @@ impl Credentials {
 
     /// Takes a renewed certificate, if it is for this server's key and lasts longer than the present one.
     pub fn take(&mut self, renewed: &Octets) -> bool {
-        let left = |certificate: &Octets| expiry::left(&certificate.0, std::time::SystemTime::now());
+        let left = |certificate: &Octets| {
+            cert_expiry::remaining_validity(&certificate.0, std::time::SystemTime::now())
+        };
         let own = self.member_at(&self.certificate, None);
         let is_own = own.is_some() && self.member_at(renewed, None) == own;
         let is_better = is_own && left(renewed) > left(&self.certificate);
@@ -187,7 +189,7 @@ impl Credentials {
 
     /// How long the certificate still lasts.
     pub fn left(&self) -> Duration {
-        expiry::left(&self.certificate.0, std::time::SystemTime::now()).unwrap_or_default()
+        cert_expiry::remaining_validity(&self.certificate.0, std::time::SystemTime::now()).unwrap_or_default()
     }
 
     /// The server to which the authority gave a certificate; `None`: it is a stranger's, expired, or of a removed server.
@@ -209,7 +211,7 @@ impl Credentials {
             Some(at) => at,
             // A minute before its end.
             None => UnixTime::since_unix_epoch(
-                expiry::ends(&certificate.0)?.saturating_sub(Duration::from_secs(60)),
+                cert_expiry::expiry_time(&certificate.0)?.saturating_sub(Duration::from_secs(60)),
             ),
         };
         let (anchor, certificate) =

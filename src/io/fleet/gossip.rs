@@ -30,7 +30,7 @@ use tokio::sync::{Mutex, mpsc};
 use super::direct;
 use super::mesh::Message;
 use super::stuck::Stuck;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::dns::wire::digest::digest;
 
 /// The most octets of a key and its value together. A message has 64 KiB, of which a digest of 200 servers with long names takes 23.
@@ -164,7 +164,7 @@ async fn run(
                 continue;
             }
         };
-        *locked(&wires.0.engine) = Some(engine.chitchat());
+        *lock_ignore_poison(&wires.0.engine) = Some(engine.chitchat());
         let listener = {
             let (heard, name) = (heard.gossip.clone(), Arc::clone(&name));
             engine.chitchat().lock().await.subscribe_event("", move |event| {
@@ -324,20 +324,20 @@ struct Shared {
 impl Shared {
     fn know(&self, name: &Arc<str>) -> SocketAddr {
         let address = address(name);
-        locked(&self.names).entry(address).or_insert_with(|| Arc::clone(name));
+        lock_ignore_poison(&self.names).entry(address).or_insert_with(|| Arc::clone(name));
         address
     }
 
     fn known(&self) -> Vec<Arc<str>> {
-        locked(&self.names).values().cloned().collect()
+        lock_ignore_poison(&self.names).values().cloned().collect()
     }
 
     /// Steps over a value of another server that is too long to pass, and asks for the next ones.
     fn unblock(&self, from: &Arc<str>, message: &ChitchatMessage) {
-        let engine = locked(&self.engine).clone();
+        let engine = lock_ignore_poison(&self.engine).clone();
         // If the engine is busy, the next message is as good.
         let Some(Ok(mut engine)) = engine.as_ref().map(|engine| engine.try_lock()) else { return };
-        if locked(&self.stuck).see(from, message, &mut engine)
+        if lock_ignore_poison(&self.stuck).see(from, message, &mut engine)
             && let Some(requests) = self.requests.upgrade()
         {
             let _ = requests.send(Request::Greet(Arc::clone(from)));
@@ -357,7 +357,7 @@ impl Transport for Frames {
 #[async_trait]
 impl Socket for Ends {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        let name = locked(&self.0.names).get(&to).cloned();
+        let name = lock_ignore_poison(&self.0.names).get(&to).cloned();
         if let Some(name) = name {
             (self.0.send)(&name, message.serialize_to_vec());
         }

@@ -24,7 +24,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use super::calls::Calls;
 use super::credentials::{Credentials, Octets, Tls};
 use crate::base::io_error;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 
 /// The longest message, in octets: more than any of chitchat's.
 pub(super) const FRAME_MAX: u32 = 70_000;
@@ -148,7 +148,7 @@ impl Mesh {
 
     /// Sends a message to a server, if there is a link with room.
     pub fn send(&self, to: &str, message: Vec<u8>) {
-        let outbox = locked(&self.links).get(to).map(|link| link.outbox.clone());
+        let outbox = lock_ignore_poison(&self.links).get(to).map(|link| link.outbox.clone());
         if let Some(outbox) = outbox {
             let _ = outbox.try_send(message.into());
         }
@@ -157,7 +157,7 @@ impl Mesh {
     /// Sends a message with direct values to all servers that are linked. Returns those that do not get it: their queue is full, or they run
     /// an earlier release.
     pub fn tell(&self, message: Vec<u8>) -> Vec<Arc<str>> {
-        let (message, links) = (Arc::<[u8]>::from(message), locked(&self.links));
+        let (message, links) = (Arc::<[u8]>::from(message), lock_ignore_poison(&self.links));
         let gets = |link: &Link| link.takes_direct && link.outbox.try_send(Arc::clone(&message)).is_ok();
         links.iter().filter(|(_, link)| !gets(link)).map(|(name, _)| Arc::clone(name)).collect()
     }
@@ -167,8 +167,9 @@ impl Mesh {
     /// # Errors
     /// Why there is no reply, in a sentence.
     pub async fn call(&self, to: &str, question: &[u8]) -> Result<Vec<u8>, String> {
-        let link =
-            locked(&self.links).get(to).map(|link| (link.number, link.takes_calls, link.outbox.clone()));
+        let link = lock_ignore_poison(&self.links)
+            .get(to)
+            .map(|link| (link.number, link.takes_calls, link.outbox.clone()));
         let (number, takes_calls, outbox) = link.ok_or("this server has no connection to it")?;
         if !takes_calls {
             return Err("it runs an earlier release".into());
@@ -179,7 +180,7 @@ impl Mesh {
             // A link that `cut` removes ends only once its queue has no sender.
             drop(outbox);
             let has_ended = async {
-                while locked(&self.links).get(to).is_some_and(|link| link.number == number) {
+                while lock_ignore_poison(&self.links).get(to).is_some_and(|link| link.number == number) {
                     sleep(LINKED_LOOK).await;
                 }
             };
@@ -195,14 +196,14 @@ impl Mesh {
 
     /// Closes the connection of a server that sent something wrong.
     pub fn cut(&self, from: &str, what: &str) {
-        let Some(link) = locked(&self.links).remove(from) else { return };
+        let Some(link) = lock_ignore_poison(&self.links).remove(from) else { return };
         let address = link.address.map_or(IpAddr::from([0, 0, 0, 0]), |address| address.ip());
         self.refuse(address, &format!("{from}: {what}"));
     }
 
     /// The servers to which there are links, and where they accept connections.
     pub fn links(&self) -> Vec<(Arc<str>, Option<SocketAddr>)> {
-        locked(&self.links).iter().map(|(name, link)| (Arc::clone(name), link.address)).collect()
+        lock_ignore_poison(&self.links).iter().map(|(name, link)| (Arc::clone(name), link.address)).collect()
     }
 
     /// Accepts connections, until the task is dropped.
@@ -226,7 +227,7 @@ impl Mesh {
                 let acceptor = TlsAcceptor::from(Arc::clone(&mesh.tls().server));
                 let greeted = timeout(GREETED_WITHIN, async {
                     let _ = stream.set_nodelay(true);
-                    acceptor.accept(stream).await.map_err(|error| io_error::words(&error))
+                    acceptor.accept(stream).await.map_err(|error| io_error::describe_error(&error))
                 });
                 let stream = match greeted.await {
                     Ok(Ok(stream)) => stream,
@@ -242,7 +243,7 @@ impl Mesh {
     /// Connects to an address again and again while there is no link to its server. Each address gets one task, however often it is
     /// named.
     pub fn dial(self: &Arc<Mesh>, address: &str) {
-        if locked(&self.dialled).insert(address.to_owned(), None).is_some() {
+        if lock_ignore_poison(&self.dialled).insert(address.to_owned(), None).is_some() {
             return;
         }
         let (mesh, address) = (Arc::downgrade(self), address.to_owned());
@@ -250,10 +251,10 @@ impl Mesh {
             let mut pause = AGAIN.0;
             let mut last = String::new();
             while let Some(mesh) = mesh.upgrade() {
-                let whose = locked(&mesh.dialled).get(&address).cloned().flatten();
-                let is_linked = whose
-                    .as_ref()
-                    .is_some_and(|name| *name == mesh.name || locked(&mesh.links).contains_key(name));
+                let whose = lock_ignore_poison(&mesh.dialled).get(&address).cloned().flatten();
+                let is_linked = whose.as_ref().is_some_and(|name| {
+                    *name == mesh.name || lock_ignore_poison(&mesh.links).contains_key(name)
+                });
                 if !is_linked {
                     match mesh.connect(&address).await {
                         Ok(()) => (pause, last) = (AGAIN.0, String::new()),
@@ -282,21 +283,21 @@ impl Mesh {
                 let stream = match TcpStream::connect(to).await {
                     Ok(stream) => stream,
                     Err(error) => {
-                        what = io_error::words(&error);
+                        what = io_error::describe_error(&error);
                         continue;
                     }
                 };
                 let _ = stream.set_nodelay(true);
                 let Tls { client, name, .. } = self.tls();
                 let stream = TlsConnector::from(client).connect(name, stream).await;
-                return Ok((stream.map_err(|error| io_error::words(&error))?, to));
+                return Ok((stream.map_err(|error| io_error::describe_error(&error))?, to));
             }
             Err(what)
         });
         let (stream, to) = greeted.await.map_err(|_| "no answer within 10 s".to_owned())??;
         let stream = TlsStream::from(stream);
         let whose = self.member(&stream).ok_or("its certificate is not of this fleet")?;
-        locked(&self.dialled).insert(address.to_owned(), Some(whose));
+        lock_ignore_poison(&self.dialled).insert(address.to_owned(), Some(whose));
         self.talk(stream, to, true).await;
         Ok(())
     }
@@ -384,7 +385,7 @@ impl Mesh {
             () = sending => {}
             () = receiving => {}
         }
-        let mut links = locked(&self.links);
+        let mut links = lock_ignore_poison(&self.links);
         if links.get(&peer).is_some_and(|link| link.number == number) {
             links.remove(&peer);
         }
@@ -392,7 +393,7 @@ impl Mesh {
 
     /// Makes the link to a server. Returns whether it did: a better one may live.
     fn link(&self, peer: &Arc<str>, link: Link) -> bool {
-        let mut links = locked(&self.links);
+        let mut links = lock_ignore_poison(&self.links);
         let is_better = links.get(peer).is_none_or(|last| link.is_preferred || !last.is_preferred);
         if is_better {
             links.insert(Arc::clone(peer), link);
@@ -402,7 +403,7 @@ impl Mesh {
 
     /// Logs why a connection is closed: at most one line for an address in [`LOG_EVERY`].
     fn refuse(&self, from: IpAddr, what: &str) {
-        let mut logged = locked(&self.logged);
+        let mut logged = lock_ignore_poison(&self.logged);
         let now = Instant::now();
         if logged.len() >= LOGGED_MAX {
             logged.retain(|_, at| now.saturating_duration_since(*at) < LOG_EVERY);

@@ -78,7 +78,7 @@ impl Mirror {
     /// Makes the directories, for their owner alone.
     fn make(&self) -> io::Result<()> {
         for directory in [self.settings.directory.clone(), self.bare(), self.trees()] {
-            private_dir::make(&directory)?;
+            private_dir::create_private_dir(&directory)?;
             self.give(&directory)?;
         }
         if let Some(user) = &self.user

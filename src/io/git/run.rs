@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::base::lock::locked;
-use crate::base::processes::Group;
+use crate::base::lock::lock_ignore_poison;
+use crate::base::processes::ProcessGroupGuard;
 
 /// The most octets that are read of each output; more ends the run.
 const OUTPUT_MAX: usize = 16 << 20;
@@ -137,7 +137,7 @@ impl Git {
         // A process group of its own, so that its children (ssh, helpers) end with it.
         self.0.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let child = self.0.spawn().map_err(not_run)?;
-        let group = Group::led_by(Some(child.id()));
+        let group = ProcessGroupGuard::from_leader(Some(child.id()));
         let (done, ended) = mpsc::channel();
         thread::spawn(move || done.send(finish(child)));
         let until = Instant::now() + limit.within;
@@ -163,7 +163,7 @@ impl Git {
     pub fn talk(mut self) -> Result<Talk, Failed> {
         self.0.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut child = self.0.spawn().map_err(not_run)?;
-        let group = Group::led_by(Some(child.id()));
+        let group = ProcessGroupGuard::from_leader(Some(child.id()));
         let pipes = child.stdin.take().zip(child.stdout.take());
         let (questions, answers) = pipes.ok_or_else(|| Failed::System(io::ErrorKind::BrokenPipe.into()))?;
         Ok(Talk { questions, answers: BufReader::new(answers), child, group: Some(group) })
@@ -193,7 +193,7 @@ pub struct Talk {
     /// Git's standard output.
     pub answers: BufReader<ChildStdout>,
     child: Child,
-    group: Option<Group>,
+    group: Option<ProcessGroupGuard>,
 }
 
 impl Drop for Talk {
@@ -227,7 +227,7 @@ impl Gathered {
         thread::spawn(move || {
             let mut part = [0; 1 << 14];
             while let Ok(count @ 1..) = from.read(&mut part) {
-                let mut octets = locked(&octets);
+                let mut octets = lock_ignore_poison(&octets);
                 octets.extend_from_slice(&part[..count]);
                 if octets.len() > OUTPUT_MAX {
                     break;
@@ -241,7 +241,7 @@ impl Gathered {
     /// The whole output; or what is there after a while, if a process that outlives the run (a shared ssh) holds the pipe open.
     fn taken(self) -> Vec<u8> {
         let _ = self.all.recv_timeout(REST_WITHIN);
-        std::mem::take(&mut locked(&self.octets))
+        std::mem::take(&mut lock_ignore_poison(&self.octets))
     }
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::disk::whole;
 use super::kept::{self, KnownDatabase, Looks};
 use super::unpack::unpacked;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::files;
 use crate::files::document::Written;
 use crate::files::issue::{Issue, Source};
@@ -245,7 +245,7 @@ impl Sources {
         &self,
         database: impl Fn(&str, Vec<u8>) -> Result<Database, DatabaseError>,
     ) -> Result<Vec<Database>, String> {
-        let _turn = locked(&self.turn);
+        let _turn = lock_ignore_poison(&self.turn);
         let read = |known: &FileRead| {
             let (path, name) = (&known.path, known.path.to_string_lossy());
             let octets = whole(path).map_err(|error| format!("`{name}` cannot be read: {error}"))?;

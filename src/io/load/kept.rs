@@ -24,7 +24,7 @@ use siphasher::sip::SipHasher13;
 use super::disk::{read_to, regular};
 use super::geography::{FileRead, Geography, ReadGeofeed};
 use super::parsed::ParsedClusters;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::base::private_dir;
 use crate::files::document::Written;
 use crate::insight::alert::standing::Dated;
@@ -100,7 +100,7 @@ impl KeptMaps {
         paths: &[Written<PathBuf>],
         before: bool,
     ) -> Option<Vec<KnownDatabase>> {
-        let mut known = locked(&self.known);
+        let mut known = lock_ignore_poison(&self.known);
         let all = known.databases.get_or_insert_with(|| kept_databases(state).unwrap_or_default());
         let looking = paths.iter().map(|path| {
             let database = all.iter().find(|known| known.read.path == path.value)?;
@@ -112,7 +112,8 @@ impl KeptMaps {
 
     /// The map with this fingerprint. Its clusters are indices among the candidates: see [`numbered`].
     pub(super) fn find(&self, state: &Path, print: u128) -> Option<Mapped> {
-        let in_force = locked(&self.known).in_force.iter().find(|map| map.print == Some(print)).cloned();
+        let in_force =
+            lock_ignore_poison(&self.known).in_force.iter().find(|map| map.print == Some(print)).cloned();
         match in_force {
             Some(map) => Some(numbered(&map.mapped, &map.candidates)),
             None => sealed(&file_of(state, print, MAP), MAGIC, Mapped::unpack),
@@ -121,17 +122,17 @@ impl KeptMaps {
 
     /// The geofeeds in force.
     pub(super) fn geofeeds(&self) -> Vec<Arc<ReadGeofeed>> {
-        locked(&self.known).geofeeds.clone()
+        lock_ignore_poison(&self.known).geofeeds.clone()
     }
 
     /// The orders of nodes in force.
     pub(super) fn orders(&self) -> EarlierOrders {
-        locked(&self.known).orders.clone()
+        lock_ignore_poison(&self.known).orders.clone()
     }
 
     /// Records which maps and orders are in force, and the databases and geofeeds from which they were made.
     pub(super) fn take(&self, plan: &Plan, databases: &[KnownDatabase], geofeeds: &[Arc<ReadGeofeed>]) {
-        let mut known = locked(&self.known);
+        let mut known = lock_ignore_poison(&self.known);
         known.geofeeds = geofeeds.to_vec();
         known.in_force.clone_from(&plan.maps);
         let orders = plan.deals.iter().flatten().map(|deal| (deal.dealt.print(), Arc::clone(&deal.dealt)));
@@ -141,7 +142,7 @@ impl KeptMaps {
 
     /// Forgets a database whose contents turned out to be different.
     fn forget(&self, path: &Path) {
-        if let Some(databases) = &mut locked(&self.known).databases {
+        if let Some(databases) = &mut lock_ignore_poison(&self.known).databases {
             databases.retain(|known| known.read.path != path);
         }
     }
@@ -265,7 +266,7 @@ impl Upkeep {
 
     fn write(&self) -> io::Result<()> {
         let directory = self.state.join(DIRECTORY);
-        private_dir::make(&directory)?;
+        private_dir::create_private_dir(&directory)?;
         let (mut octets, mut wanted) = (0, HashSet::new());
         for map in &self.maps {
             let Some(print) = map.print.filter(|print| !wanted.contains(print)) else { continue };

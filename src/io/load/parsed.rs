@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::files::clusters::{self, ClustersFile};
 use crate::files::issue::{Issue, Source};
 
@@ -20,7 +20,7 @@ struct Parsed {
 impl ParsedClusters {
     /// Parses the file, or returns what the same text gave last time.
     pub(super) fn read(&self, source: &Arc<Source>, issues: &mut Vec<Issue>) -> ClustersFile {
-        let mut last = locked(&self.0);
+        let mut last = lock_ignore_poison(&self.0);
         let is_same = |last: &Parsed| (&last.source.path, &last.source.text) == (&source.path, &source.text);
         let parsed = match last.take() {
             Some(last) if is_same(&last) => last,

@@ -132,7 +132,7 @@ impl<R: Respond> Answering<R> {
         ends: Ends,
     ) -> Action {
         let Some(saved) = Saved::of(buf, len) else {
-            tally.counts[QueryCount::Dropped].bump();
+            tally.counts[QueryCount::Dropped].increment();
             return Action::Nothing;
         };
         let is_watched = worker.witness.as_mut().is_some_and(|witness| witness.look(&buf[..len]));
@@ -155,11 +155,11 @@ impl<R: Respond> Answering<R> {
                 (Action::Transfer(transfer), Fate::Transferred)
             }
             Ok(Reply::Limited) => {
-                tally.counts[QueryCount::Limited].bump();
+                tally.counts[QueryCount::Limited].increment();
                 (Action::Nothing, Fate::Limited)
             }
             Ok(Reply::Drop) => {
-                tally.counts[QueryCount::Dropped].bump();
+                tally.counts[QueryCount::Dropped].increment();
                 (Action::Nothing, Fate::Dropped)
             }
             Err(_) => {

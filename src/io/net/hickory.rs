@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use super::answering::{Action, Answering, Clocks, Respond};
 use super::errand::Errand;
 use super::portable::BUFFER;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::serving::answer::tally::{QueryCount, Tally};
 use crate::serving::answer::witness::Ends;
 use crate::serving::answer::worker::{Transport, Worker};
@@ -74,7 +74,7 @@ impl<R: Respond> Bridge<R> {
     async fn answer(&self, query: &[u8], peer: SocketAddr) -> Option<Vec<u8>> {
         let ends = Ends { peer, local: self.local, transport: Transport::Udp };
         let ask = {
-            let mut desk = locked(&self.desk);
+            let mut desk = lock_ignore_poison(&self.desk);
             let (worker, clocks, buf) = &mut *desk;
             buf.get_mut(..query.len())?.copy_from_slice(query);
             let now = clocks.now();
@@ -91,7 +91,7 @@ impl<R: Respond> Bridge<R> {
             let _ = sender.send(message.to_vec());
         };
         if self.answering.lane.put(Errand::new(ask, ends, way)) {
-            self.tally.counts[QueryCount::Late].bump();
+            self.tally.counts[QueryCount::Late].increment();
             timeout(LATE, answer).await.ok()?.ok()
         } else {
             self.tally.lane_full();

@@ -15,8 +15,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use crate::base::expiry;
-use crate::base::lock::locked;
+use crate::base::cert_expiry;
+use crate::base::lock::lock_ignore_poison;
 
 /// The certificate in use, and the files that it comes from.
 pub struct Identity {
@@ -40,7 +40,7 @@ impl Identity {
     /// use. Readable files are an error once, not again until they change.
     pub fn refresh(&self) -> Result<bool, String> {
         let now = octets(&self.files)?;
-        let mut last = locked(&self.last);
+        let mut last = lock_ignore_poison(&self.last);
         if *last == now {
             return Ok(false);
         }
@@ -52,12 +52,12 @@ impl Identity {
 
     /// For how long the certificate is still valid.
     pub fn left(&self) -> Duration {
-        self.read(|der| expiry::left(der, SystemTime::now()))
+        self.read(|der| cert_expiry::remaining_validity(der, SystemTime::now()))
     }
 
     /// For how long the certificate is valid in all.
     pub fn lasts(&self) -> Duration {
-        self.read(expiry::lasts)
+        self.read(cert_expiry::total_lifetime)
     }
 
     /// A term of the certificate; zero: there is none.

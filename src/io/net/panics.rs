@@ -7,7 +7,7 @@ use std::fmt::Write;
 use std::panic::{self, PanicHookInfo};
 use std::sync::{Mutex, Once};
 
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 
 /// How many octets at the end of a packet are kept while it is answered. They include its OPT record in nearly all cases.
 const TAIL: usize = 64;
@@ -76,7 +76,7 @@ impl Panics {
     #[cold]
     pub(super) fn tell(&self, packet: &Saved, buf: &[u8]) {
         let words = LAST.take().unwrap_or_else(|| "at a place that was not noted".into());
-        let mut logged = locked(&self.0);
+        let mut logged = lock_ignore_poison(&self.0);
         // By the place alone: a message may hold numbers of the packet, and a flood of them would hide bugs at other places.
         let place = words.split(": ").next().unwrap_or_default();
         if logged.len() < PLACES && logged.insert(place.to_owned()) {

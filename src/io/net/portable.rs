@@ -39,14 +39,14 @@ pub fn serve<R: Respond>(
             Err(error) => {
                 use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
                 if !matches!(error.kind(), WouldBlock | TimedOut | Interrupted) {
-                    tally.counts[QueryCount::ReceiveFailed].bump();
+                    tally.counts[QueryCount::ReceiveFailed].increment();
                     thread::park_timeout(PAUSE);
                 }
                 continue;
             }
         };
         if len > BUFFER || peer.port() == 0 || peer.port() == local.port() {
-            tally.counts[QueryCount::Dropped].bump();
+            tally.counts[QueryCount::Dropped].increment();
             continue;
         }
         let now = clocks.now();
@@ -57,7 +57,7 @@ pub fn serve<R: Respond>(
             Action::Nothing | Action::Transfer(_) => {} // there is no transfer over UDP
             Action::Answer(len) => {
                 if socket.send_to(&buf[..len], peer).is_err() {
-                    tally.counts[QueryCount::SendFailed].bump();
+                    tally.counts[QueryCount::SendFailed].increment();
                 }
             }
             Action::Later(ask) => {
@@ -67,7 +67,7 @@ pub fn serve<R: Respond>(
                     let _ = socket.send_to(message, peer);
                 };
                 if answering.lane.put(Errand::new(ask, ends, way)) {
-                    tally.counts[QueryCount::Late].bump();
+                    tally.counts[QueryCount::Late].increment();
                 } else {
                     tally.lane_full();
                 }

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use super::answering::{Answering, Respond};
 use super::stream::{Desk, HANDSHAKE, Limits, answer, client};
-use crate::base::metrics::{Counter, Exposition, Kind};
+use crate::base::metrics::{Counter, Exposition, MetricKind};
 use crate::dns::wire::lowered::Lowered;
 use crate::dns::wire::query::{BUFFER_MIN, Query, read_into};
 use crate::serving::answer::tally::Tally;
@@ -55,11 +55,14 @@ impl Counts {
         let sum = |field: fn(&Counts) -> &Counter| all.iter().map(|c| field(c).count()).sum::<u64>();
         let closed = sum(|c| &c.closed);
         let open = sum(|c| &c.accepted).saturating_sub(closed);
-        text.family("steerdns_quic_connections", Kind::Gauge, "Connections open now.").sample(&[], open);
+        text.family("steerdns_quic_connections", MetricKind::Gauge, "Connections open now.")
+            .add_sample(&[], open);
         let help = "Connections accepted.";
-        text.family("steerdns_quic_accepted_total", Kind::Counter, help).sample(&[], sum(|c| &c.accepted));
+        text.family("steerdns_quic_accepted_total", MetricKind::Counter, help)
+            .add_sample(&[], sum(|c| &c.accepted));
         let help = "Connections refused, since there were too many, or too many of one client.";
-        text.family("steerdns_quic_refused_total", Kind::Counter, help).sample(&[], sum(|c| &c.refused));
+        text.family("steerdns_quic_refused_total", MetricKind::Counter, help)
+            .add_sample(&[], sum(|c| &c.refused));
     }
 }
 
@@ -158,7 +161,7 @@ async fn accept<R: Respond>(endpoint: Endpoint, house: Rc<House<R>>) {
         if is_crowded && !incoming.remote_address_validated() {
             let _ = incoming.retry();
         } else if open >= connections || own >= per_client {
-            house.counts.refused.bump();
+            house.counts.refused.increment();
             incoming.refuse();
         } else {
             spawn_local(converse(incoming, Seat::new(&house, client)));
@@ -175,14 +178,14 @@ struct Seat<R> {
 impl<R> Seat<R> {
     fn new(house: &Rc<House<R>>, client: u128) -> Seat<R> {
         *house.clients.borrow_mut().entry(client).or_default() += 1;
-        house.counts.accepted.bump();
+        house.counts.accepted.increment();
         Seat { house: Rc::clone(house), client }
     }
 }
 
 impl<R> Drop for Seat<R> {
     fn drop(&mut self) {
-        self.house.counts.closed.bump();
+        self.house.counts.closed.increment();
         if let Entry::Occupied(mut own) = self.house.clients.borrow_mut().entry(self.client) {
             *own.get_mut() -= 1;
             if *own.get() == 0 {

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::health::stalls::{FailureKind, Stalls};
 
 /// A clock that also counts the time for which this nameserver was stalled. Without heartbeats, it counts none.
@@ -22,24 +22,24 @@ pub(super) struct ClockReading {
 impl StallClock {
     /// Reads the clock.
     pub(super) fn read(&self) -> ClockReading {
-        let (mut stalls, at) = (locked(&self.0), Instant::now());
+        let (mut stalls, at) = (lock_ignore_poison(&self.0), Instant::now());
         ClockReading { at, stalled: stalls.total(at) }
     }
 
     /// Records a heartbeat, and reads the clock.
     pub(super) fn beat(&self) -> ClockReading {
-        let (mut stalls, at) = (locked(&self.0), Instant::now());
+        let (mut stalls, at) = (lock_ignore_poison(&self.0), Instant::now());
         stalls.beat(at);
         ClockReading { at, stalled: stalls.total(at) }
     }
 
     /// Stops counting stalls until the next heartbeat.
     pub(super) fn suspend(&self) {
-        locked(&self.0).suspend();
+        lock_ignore_poison(&self.0).suspend();
     }
 
     /// Whether a stall since `started` may have caused a failure.
     pub(super) fn may_have_caused(&self, failure: FailureKind, started: Instant) -> bool {
-        locked(&self.0).may_have_caused(failure, started, Instant::now())
+        lock_ignore_poison(&self.0).may_have_caused(failure, started, Instant::now())
     }
 }

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 
 /// How many connections of a check end in order within a second; further ones are reset. Each stays in the kernel's TIME_WAIT for a minute,
 /// and Linux has room for some 260,000.
@@ -42,7 +42,7 @@ impl Closings {
     }
 
     fn has_room(&self, now: Instant) -> bool {
-        let mut second = locked(&self.0);
+        let mut second = lock_ignore_poison(&self.0);
         let last = second.filter(|(began, _)| now.saturating_duration_since(*began) < Duration::from_secs(1));
         let (began, count) = last.unwrap_or((now, 0));
         *second = Some((began, count.saturating_add(1)));

@@ -22,7 +22,7 @@ use super::deadline::Deadline;
 use super::fault::Fault;
 use super::{Probe, reference, tcp, tls};
 use crate::base::io_error;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::health::check::{HttpVersion, ProxyProtocol};
 use crate::health::note::Note;
 
@@ -230,7 +230,7 @@ impl Driving {
         let ended = async {
             let _ = connection.await;
         };
-        locked(&self.0).spawn(ended);
+        lock_ignore_poison(&self.0).spawn(ended);
     }
 
     fn executor(&self) -> Beside {
@@ -241,7 +241,7 @@ impl Driving {
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Beside {
     fn execute(&self, future: F) {
         if let Some(driving) = self.0.upgrade() {
-            locked(&driving).spawn(future);
+            lock_ignore_poison(&driving).spawn(future);
         }
     }
 }
@@ -249,7 +249,7 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Beside {
 /// Describes an error of hyper in an operator's words.
 pub(super) fn words(layer: &'static str, error: &hyper::Error) -> Fault {
     if let Some(io) = error.source().and_then(|source| source.downcast_ref::<io::Error>()) {
-        return Fault::at(layer, io_error::words(io));
+        return Fault::at(layer, io_error::describe_error(io));
     }
     if error.is_incomplete_message() || error.is_closed() || error.is_canceled() {
         return Fault::at(layer, "closed before the end of the answer");

@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use super::deadline::Deadline;
 use super::fault::Fault;
 use super::{Memory, perfdata, stderr};
-use crate::base::processes::{Group, PATH};
+use crate::base::processes::{COMMAND_PATH, ProcessGroupGuard};
 use crate::health::check::Exec;
 use crate::health::note::Note;
 use crate::health::target::Aim;
@@ -31,7 +31,7 @@ const SUMMARY_MAX: usize = 70;
 /// How long to wait for remaining output after the command's end: a process that left its group may hold the pipe open.
 const REST_WITHIN: Duration = Duration::from_millis(100);
 /// The environment of commands, beside [`VARIABLES`](crate::health::check::VARIABLES).
-const ENVIRONMENT: [(&str, &str); 2] = [("PATH", PATH), ("LC_ALL", "C")];
+const ENVIRONMENT: [(&str, &str); 2] = [("PATH", COMMAND_PATH), ("LC_ALL", "C")];
 
 /// The slots for a check's commands.
 #[derive(Debug)]
@@ -130,7 +130,7 @@ async fn ran(aim: &Aim, exec: &Exec, output: &mut Output) -> Result<ExitStatus, 
         let program = exec.command.first().map_or("", String::as_str);
         ours(&format!("`{program}` does not start: {error}"))
     })?;
-    let group = Group::led_by(child.id());
+    let group = ProcessGroupGuard::from_leader(child.id());
     let (stdout, stderr) = child.stdout.take().zip(child.stderr.take()).expect("both are piped");
     // Both pipes are read at once, since a command blocks when either is full.
     let mut reading = pin!(async {

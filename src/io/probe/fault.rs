@@ -30,7 +30,7 @@ impl Fault {
     pub(super) fn io(layer: &'static str, error: &io::Error) -> Fault {
         match error.raw_os_error() {
             Some(libc::ENOBUFS | libc::ENOMEM) => Fault::Local(one_line(&error.to_string())),
-            _ => Fault::at(layer, io_error::words(error)),
+            _ => Fault::at(layer, io_error::describe_error(error)),
         }
     }
 }

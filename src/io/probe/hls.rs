@@ -11,7 +11,7 @@ use super::conversation::{Origin, Question};
 use super::fault::Fault;
 use super::playlist::{self, Media, Playlist};
 use super::position::Positions;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::base::uri;
 use crate::health::check::HttpVersion;
 use crate::health::note::Note;
@@ -34,7 +34,7 @@ pub(super) async fn look(probe: &Probe<'_>, hls: &Hls, notes: &mut Vec<Note>) ->
         Playlist::Master(variant) => {
             // The variant's URI may carry a session that the server began for this probe.
             let path = origin.resolve(variant, &fetched.path).map_err(|why| {
-                Fault::at(LAYER, format!("the first variant is `{}`: {why}", uri::encode(variant)))
+                Fault::at(LAYER, format!("the first variant is `{}`: {why}", uri::encode_target(variant)))
             })?;
             fetched = fetch(probe, hls, &origin, path, notes).await?;
             match read(&fetched.text)? {
@@ -45,7 +45,7 @@ pub(super) async fn look(probe: &Probe<'_>, hls: &Hls, notes: &mut Vec<Note>) ->
             }
         }
     };
-    let mut last = locked(&probe.memory.playlist);
+    let mut last = lock_ignore_poison(&probe.memory.playlist);
     last.discount_stall(probe.deadline.stalled());
     judge(hls, &media, fetched.age, &mut last, Instant::now())
 }
@@ -74,7 +74,7 @@ async fn fetch(
         let to = response.headers().get(header::LOCATION).filter(|_| status.is_redirection());
         if let Some(to) = to {
             path = origin.resolve(to.as_bytes(), &path).map_err(|why| {
-                let to = uri::encode(to);
+                let to = uri::encode_target(to);
                 Fault::at("status", format!("{} for `{path}` leads to `{to}`: {why}", status.as_u16()))
             })?;
             continue;

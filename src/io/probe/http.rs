@@ -12,7 +12,7 @@ use super::body::{BODY_MAX, EXPOSITION_MAX, Reading, position};
 use super::conversation::{Origin, Question};
 use super::fault::Fault;
 use super::{Memory, Probe, load};
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::health::check::{CheckSecrets, Http, HttpMethod, KEY, Wanted};
 use crate::health::load::Figure;
 use crate::health::note::Note;
@@ -66,7 +66,7 @@ fn clock(headers: &HeaderMap, memory: &Memory) -> Option<Note> {
     let date = headers.get(header::DATE)?.to_str().ok()?;
     let there = httpdate::parse_http_date(date).ok()?.duration_since(UNIX_EPOCH).ok()?;
     let ahead_s = there.as_secs() as i64 - since_1970().as_secs() as i64;
-    let (mut last, now) = (locked(&memory.clock), Instant::now());
+    let (mut last, now) = (lock_ignore_poison(&memory.clock), Instant::now());
     let is_told = |(told_s, at): &(i64, Instant)| {
         told_s.abs_diff(ahead_s) < SAME_S && now.saturating_duration_since(*at) < AGAIN
     };

@@ -14,7 +14,7 @@ use super::deadline::Deadline;
 use super::fault::Fault;
 use super::memory::Memory;
 use super::tcp;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::health::check::Icmp;
 
 const LAYER: &str = "echo";
@@ -93,7 +93,7 @@ impl Echoes {
     /// The socket for an address's family; it is opened if there is none or the last one failed.
     fn port(&self, ip: IpAddr) -> Result<Arc<Port>, Fault> {
         let slot = if ip.is_ipv4() { &self.v4 } else { &self.v6 };
-        let mut slot = locked(slot);
+        let mut slot = lock_ignore_poison(slot);
         if let Some(port) = slot.as_ref().filter(|port| !port.hearing.is_finished()) {
             return Ok(port.clone());
         }
@@ -123,7 +123,7 @@ impl Port {
 
     fn await_echo(&self, token: Token, from: IpAddr) -> Awaited<'_> {
         let (arrived, heard) = oneshot::channel();
-        locked(&self.waiting).insert(token, (from.to_canonical(), arrived));
+        lock_ignore_poison(&self.waiting).insert(token, (from.to_canonical(), arrived));
         Awaited { port: self, token, heard }
     }
 }
@@ -143,7 +143,7 @@ struct Awaited<'p> {
 
 impl Drop for Awaited<'_> {
     fn drop(&mut self) {
-        locked(&self.port.waiting).remove(&self.token);
+        lock_ignore_poison(&self.port.waiting).remove(&self.token);
     }
 }
 
@@ -163,7 +163,7 @@ async fn hear(socket: Arc<UdpSocket>, waiting: Arc<Waiting>) {
     while let Ok((len, from)) = socket.recv_from(&mut octets).await {
         let from = from.ip().to_canonical();
         let Some(token) = replied(from, &octets[..len]) else { continue };
-        let mut waiting = locked(&waiting);
+        let mut waiting = lock_ignore_poison(&waiting);
         // Only the probed address may reply.
         if waiting.get(&token).is_some_and(|(awaited, _)| *awaited == from)
             && let Some((_, arrived)) = waiting.remove(&token)
@@ -172,7 +172,7 @@ async fn hear(socket: Arc<UdpSocket>, waiting: Arc<Waiting>) {
             let _ = arrived.send(());
         }
     }
-    locked(&waiting).clear();
+    lock_ignore_poison(&waiting).clear();
 }
 
 /// An echo request with this token. Unprivileged sockets overwrite the identifier, and the kernel computes the checksum of ICMPv6.

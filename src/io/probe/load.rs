@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::Probe;
 use super::body::Reading;
 use super::fault::{Fault, one_line};
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::health::load::{Figure, LoadSource, Series};
 use crate::health::note::Note;
 
@@ -43,7 +43,7 @@ pub(super) async fn read(probe: &Probe<'_>, source: &LoadSource, body: &mut Read
             false => Some(number),
             true if probe.deadline.stalled() > STALL_MAX => None,
             true => {
-                let mut last = locked(&probe.memory.load);
+                let mut last = lock_ignore_poison(&probe.memory.load);
                 rate(&mut last, Sample { number, at: Instant::now() })
             }
         };

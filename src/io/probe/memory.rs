@@ -11,7 +11,7 @@ use super::fault::Fault;
 use super::load::Sample;
 use super::position::Positions;
 use super::resolve::Found;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::health::check::{Icmp, StreamSuffix};
 use crate::health::stalls::FailureKind;
 use crate::health::tracker::Tracker;
@@ -95,7 +95,7 @@ impl Memory {
     }
 
     fn echoes(&self) -> MutexGuard<'_, VecDeque<bool>> {
-        locked(&self.echoes)
+        lock_ignore_poison(&self.echoes)
     }
 }
 

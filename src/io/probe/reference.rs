@@ -33,7 +33,7 @@ pub(super) fn resolve(reference: &[u8], base: &str, server: &Server<'_>) -> Resu
     // A Host header need not be valid in a URL.
     let by_host = url_at(server.authority).unwrap_or_else(|_| by_address.clone());
     // Encoded first, since `Url` takes only UTF-8 and servers also send legacy encodings.
-    let url = by_host.join(&uri::encode(reference.trim_ascii())).map_err(|_| INVALID)?;
+    let url = by_host.join(&uri::encode_target(reference.trim_ascii())).map_err(|_| INVALID)?;
     if url.scheme() != server.scheme {
         return Err("it has another scheme, which is not probed");
     }

@@ -17,7 +17,7 @@ use super::deadline::Deadline;
 use super::fault::Fault;
 use super::memory::Memory;
 use super::tcp;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::health::target::ByName;
 
 const LAYER: &str = "resolve";
@@ -52,7 +52,7 @@ pub(super) struct Found {
 impl Resolving {
     /// The resolver for these addresses; without any, the system's.
     fn resolver(&self, of: &Arc<[SocketAddr]>) -> Result<TokioResolver, Fault> {
-        let mut known = locked(&self.0);
+        let mut known = lock_ignore_poison(&self.0);
         if let Some((_, resolver)) = known.as_ref().filter(|(addresses, _)| addresses == of) {
             return Ok(resolver.clone());
         }
@@ -69,7 +69,8 @@ impl Resolving {
         deadline: &Deadline,
     ) -> Result<IpAddr, Fault> {
         let resolver = self.resolver(&by.resolvers)?;
-        let last = || locked(&memory.found).clone().filter(|found| found.at.elapsed() < STALE_MAX);
+        let last =
+            || lock_ignore_poison(&memory.found).clone().filter(|found| found.at.elapsed() < STALE_MAX);
         // The lookup outlives a probe that does not wait for it: the next one has its answer.
         let lookup = tokio::spawn(look_up(resolver, by.clone(), Arc::clone(&memory.found)));
         let ended = match last() {
@@ -118,7 +119,7 @@ async fn look_up(
         }),
         Err(error) => return Err(error),
     };
-    *locked(&found) = Some(Found { answer, at: Instant::now() });
+    *lock_ignore_poison(&found) = Some(Found { answer, at: Instant::now() });
     Ok(())
 }
 

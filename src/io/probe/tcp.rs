@@ -80,7 +80,7 @@ pub(super) fn sort(error: &io::Error, to: SocketAddr) -> Fault {
     };
     match is_unsent {
         true => Fault::Unsent(what()),
-        false => Fault::at(LAYER, io_error::words(error)),
+        false => Fault::at(LAYER, io_error::describe_error(error)),
     }
 }
 

@@ -17,7 +17,7 @@ use tokio_rustls::client::TlsStream;
 use super::Probe;
 use super::deadline::Deadline;
 use super::fault::Fault;
-use crate::base::expiry;
+use crate::base::cert_expiry;
 use crate::base::io_error;
 use crate::base::tls_client::{ClientIdentity, ServerTrust, client_config};
 use crate::health::check::Tls;
@@ -80,7 +80,7 @@ pub(super) async fn shake(
     let chosen = stream.get_ref().1.alpn_protocol().is_some();
     // A proper close keeps the server's log free of errors. The outcome does not depend on it.
     let farewell =
-        async { stream.shutdown().await.map_err(|error| Fault::at("tls", io_error::words(&error))) };
+        async { stream.shutdown().await.map_err(|error| Fault::at("tls", io_error::describe_error(&error))) };
     let _ = deadline.step("tls", farewell).await;
     let is_tls13 = stream.get_ref().1.protocol_version() == Some(ProtocolVersion::TLSv1_3);
     if is_tls13 && aim.check.secrets.client_identity.is_some() {
@@ -98,7 +98,7 @@ async fn wait_for_rejection(stream: &mut TlsStream<TcpStream>, deadline: &Deadli
     let wait = deadline.passed().max(REJECTION_WAIT_MIN).min(deadline.left() / 2);
     match tokio::time::timeout(wait, stream.read(&mut [0])).await {
         Ok(Err(error)) if matches!(tls_error(&error), Some(Error::AlertReceived(_))) => {
-            Err(Fault::at("tls", io_error::words(&error)))
+            Err(Fault::at("tls", io_error::describe_error(&error)))
         }
         _ => Ok(()),
     }
@@ -123,7 +123,7 @@ pub(super) async fn handshake(
     };
     let stream = deadline.step("tls", handshake).await?;
     let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    if let Some(left) = shown.and_then(|leaf| expiry::left(leaf, SystemTime::now())) {
+    if let Some(left) = shown.and_then(|leaf| cert_expiry::remaining_validity(leaf, SystemTime::now())) {
         notes.push(Note::Certificate { left });
     }
     Ok(stream)
@@ -137,7 +137,7 @@ fn describe(error: &io::Error) -> String {
         }
         _ => "",
     };
-    format!("{}{hint}", io_error::words(error))
+    format!("{}{hint}", io_error::describe_error(error))
 }
 
 /// Whether a handshake failed because the certificate has expired.

@@ -71,9 +71,9 @@ async fn publish(
     let location = response.headers().get(LOCATION);
     let location =
         location.ok_or_else(|| Fault::at("header", "no `location`: the session cannot be ended"))?;
-    let path = origin
-        .resolve(location.as_bytes(), &whip.at.path)
-        .map_err(|why| Fault::at("header", format!("`location` is `{}`: {why}", uri::encode(location))))?;
+    let path = origin.resolve(location.as_bytes(), &whip.at.path).map_err(|why| {
+        Fault::at("header", format!("`location` is `{}`: {why}", uri::encode_target(location)))
+    })?;
     // From here on, the session is ended whatever happens.
     let _session = Session { origin: origin.clone(), path, headers };
     let mut body = Reading::new(response.into_body(), BODY_MAX);

@@ -21,7 +21,7 @@ pub fn add_audit(directory: &Path, change: &Value) -> io::Result<()> {
     let path = directory.join(FILE);
     let mut line = change.to_string();
     line.push('\n');
-    private_dir::make(directory)?;
+    private_dir::create_private_dir(directory)?;
     let mut file = open(&path)?;
     let mut size = file.metadata()?.len();
     if size > 0 && size + line.len() as u64 > SIZE_MAX {

@@ -56,7 +56,7 @@ fn segments(directory: &Path) -> io::Result<Vec<Segment>> {
 /// Appends whole lines to the history in `directory`, and removes from `lines` those that are written. `header` begins each new file;
 /// `now` is the time since 1970.
 pub fn add_history(directory: &Path, header: &[u8], lines: &mut Vec<u8>, now: Duration) -> io::Result<()> {
-    private_dir::make(directory)?;
+    private_dir::create_private_dir(directory)?;
     while !lines.is_empty() {
         let mut all = segments(directory)?;
         let next = all.last().map_or(1, |newest| newest.number.saturating_add(1));

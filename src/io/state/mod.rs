@@ -163,7 +163,7 @@ pub fn write_cookie_secret(directory: &Path, secret: &[u8; SECRET_OCTETS]) -> io
 
 /// Replaces a file atomically. Only the server's user can read it.
 fn replace(directory: &Path, name: &str, octets: &[u8]) -> io::Result<()> {
-    private_dir::make(directory)?;
+    private_dir::create_private_dir(directory)?;
     let (path, fresh) = (directory.join(name), directory.join(format!("{name}.new")));
     let mut file = private(&fresh)?;
     file.write_all(octets)?;

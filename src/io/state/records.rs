@@ -232,7 +232,7 @@ pub fn write_records(
     snapshot: &Delta,
     deltas: &[&Delta],
 ) -> io::Result<()> {
-    private_dir::make(directory)?;
+    private_dir::create_private_dir(directory)?;
     let fresh = directory.join(format!("{RECORDS}.new"));
     let write = || {
         let file = private(&fresh)?;

@@ -11,7 +11,7 @@ use super::places::{Catalogue, Places, Stretch, extend};
 use super::record::Record;
 use super::subdivisions::Names;
 use super::tree::{self, Leaf, Tree, Walk};
-use crate::base::both::both;
+use crate::base::parallel::join;
 
 /// The place of every address by one database. A file of IPv4 has no places for IPv6. A file of both families stores IPv4 at ::/96,
 /// but the record of a wider IPv6 network around ::/96 does not apply to IPv4.
@@ -82,7 +82,7 @@ impl Database {
     /// Reads a whole file. `name` identifies it to operators.
     pub fn new(name: &str, bytes: Vec<u8>) -> Result<Database, DatabaseError> {
         let database = Database::walked(name, &bytes, |tree| {
-            let (v4, v6) = both(|| tree.v4(), || tree.v6());
+            let (v4, v6) = join(|| tree.v4(), || tree.v6());
             Ok([v4?, v6?])
         })?;
         let About { kind, ipv4, ipv6, .. } = database.about();
@@ -132,7 +132,7 @@ impl Database {
             leaf => id(leaf),
         };
         let stretched_v4 = || stretches(&v4, at, |key| (key >> 32) as u32);
-        let (stretches_v4, stretches_v6) = both(stretched_v4, || stretches(&v6, at, |key| key));
+        let (stretches_v4, stretches_v6) = join(stretched_v4, || stretches(&v6, at, |key| key));
         let knows = |walk: &Walk| walk.records.iter().any(|record| id(Leaf::Record(record.0)) != 0);
         let (ipv4, ipv6) = (knows(&v4), knows(&v6));
         let kind = metadata.database_type.clone();
@@ -193,7 +193,7 @@ fn decoded(reader: &Reader<&[u8]>, records: &[IpAddr]) -> Result<Vec<Place>, Max
     };
     let places = |records: &[IpAddr]| records.iter().map(place).collect::<Result<Vec<_>, _>>();
     let (first, second) = records.split_at(records.len() / 2);
-    let (first, second) = both(|| places(first), || places(second));
+    let (first, second) = join(|| places(first), || places(second));
     let mut first = first?;
     first.extend(second?);
     Ok(first)

@@ -9,7 +9,7 @@ use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 
 use super::place::{Place, Prefix};
 use super::vicinity::cell;
-use crate::base::both::both;
+use crate::base::parallel::join;
 
 /// Consecutive addresses with one place, from `start` up to the next stretch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,7 +125,7 @@ impl Places {
             // All places are still distinct, so the stretches stay valid.
             return Places { known, v4: Arc::clone(&self.v4), v6: Arc::clone(&self.v6) };
         }
-        let (v4, v6) = both(|| relabelled(&self.v4, &ids), || relabelled(&self.v6, &ids));
+        let (v4, v6) = join(|| relabelled(&self.v4, &ids), || relabelled(&self.v6, &ids));
         Places { known, v4: v4.into(), v6: v6.into() }
     }
 }

@@ -14,7 +14,7 @@
 use super::packed::{Packed, Unpacking};
 use super::place::{Continent, Country, Place, Point, Subdivision};
 use super::places::{Places, Stretch};
-use crate::base::both::both;
+use crate::base::parallel::join;
 
 /// Bits of the mask of known fields.
 const CONTINENT: u8 = 1;
@@ -48,7 +48,7 @@ impl Places {
         }
         let v4 =
             || Some((unpacked_places(known, count)?, v4.stretches(count, |start| start.try_into().ok())?));
-        let (first, v6) = both(v4, || v6.stretches(count, Some));
+        let (first, v6) = join(v4, || v6.stretches(count, Some));
         let ((known, v4), v6) = (first?, v6?);
         Some(Places { known, v4: v4.into(), v6: v6.into() })
     }

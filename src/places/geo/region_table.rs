@@ -17,7 +17,7 @@ use super::place::{Country, Place, Point, Subdivision};
 use super::places::{Places, Stretch};
 use super::table_file::{leb128, next_frame, split};
 use super::vicinity::{CELL_BITS_V4, CELL_BITS_V6};
-use crate::base::both::both;
+use crate::base::parallel::join;
 
 /// The prefix length of the smallest IPv4 range.
 pub const UNIT_BITS_V4: u32 = CELL_BITS_V4 as u32;
@@ -52,7 +52,7 @@ pub fn decode(table: &[u8]) -> Option<Places> {
     }
     let mut columns = || Some([next_frame(&mut frames)?, next_frame(&mut frames)?, next_frame(&mut frames)?]);
     let (v4, v6, count) = (columns()?, columns()?, known.len());
-    let (v4, v6) = both(|| stretches(&v4, &firsts, count), || stretches(&v6, &firsts, count));
+    let (v4, v6) = join(|| stretches(&v4, &firsts, count), || stretches(&v6, &firsts, count));
     Some(Places { known, v4: v4?.into(), v6: v6?.into() })
 }
 

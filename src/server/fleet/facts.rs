@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::{Fleet, Known, said, views};
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{self, Exposition};
 use crate::dns::wire::digest::digest;
 use crate::files::text::words::listed;
@@ -101,13 +101,13 @@ impl Fleet {
         };
         let text = serde_json::to_string(&facts).unwrap_or_default();
         self.update(FACTS, &text, Haste::Usual);
-        locked(&self.known).own = facts;
+        lock_ignore_poison(&self.known).own = facts;
     }
 
     /// The digest of this server's dynamic records, and those of the reachable servers whose digest is different or unknown.
     fn differing_records(&self) -> (String, BTreeMap<Arc<str>, String>) {
         let (direct, own) = (self.peer_digests(), format!("{:016x}", self.records_digest()));
-        let (is_heard, known) = (self.hearing(), locked(&self.known));
+        let (is_heard, known) = (self.hearing(), lock_ignore_poison(&self.known));
         let digests =
             known.members.all().filter(|(name, member)| is_heard(name, member)).map(|(name, member)| {
                 let direct = direct.get(name).map(|digest| format!("{digest:016x}"));
@@ -121,7 +121,7 @@ impl Fleet {
     pub(in crate::server) fn status(&self) -> Value {
         let (links, is_heard) = (self.mesh.links(), self.hearing());
         let (records, differing) = self.differing_records();
-        let (known, now) = (locked(&self.known), Instant::now());
+        let (known, now) = (lock_ignore_poison(&self.known), Instant::now());
         let row = |name: &str, region: &str, facts: &Facts| {
             let mut json = json!(facts);
             (json["server"], json["region"]) = (name.into(), region.into());
@@ -150,7 +150,7 @@ impl Fleet {
             "server": &*self.signer.name,
             "alone": known.council.voices.is_empty(),
             "differ": known.differ.keys().copied().chain((!differing.is_empty()).then_some("records")).collect::<Vec<_>>(),
-            "certificate_days_left": locked(&self.credentials).left().as_secs() / 86_400,
+            "certificate_days_left": lock_ignore_poison(&self.credentials).left().as_secs() / 86_400,
             "servers": servers,
         })
     }
@@ -158,33 +158,35 @@ impl Fleet {
     /// Writes the metrics of the fleet.
     pub(in crate::server) fn expose(&self, text: &mut Exposition) {
         let (_, differing) = self.differing_records();
-        let (known, now) = (locked(&self.known), Instant::now());
+        let (known, now) = (lock_ignore_poison(&self.known), Instant::now());
         let up = |member: &Member| u64::from(member.is_heard(now));
         let help = "Whether another nameserver of the fleet is heard.";
-        let mut family = text.family("steerdns_fleet_heard", metrics::Kind::Gauge, help);
+        let mut family = text.family("steerdns_fleet_heard", metrics::MetricKind::Gauge, help);
         for (name, member) in known.members.all() {
-            family.sample(&[("server", name)], up(member));
+            family.add_sample(&[("server", name)], up(member));
         }
         let help = "Whether the nameservers of the fleet serve different files, databases, verdicts or dynamic records.";
-        let mut family = text.family("steerdns_fleet_differs", metrics::Kind::Gauge, help);
+        let mut family = text.family("steerdns_fleet_differs", metrics::MetricKind::Gauge, help);
         for what in ["files", "databases", "verdicts"] {
-            family.sample(&[("what", what)], u64::from(known.differ.contains_key(what)));
+            family.add_sample(&[("what", what)], u64::from(known.differ.contains_key(what)));
         }
-        family.sample(&[("what", "records")], u64::from(!differing.is_empty()));
+        family.add_sample(&[("what", "records")], u64::from(!differing.is_empty()));
         let help = "How long the certificate of this nameserver in its fleet still lasts.";
-        let left = locked(&self.credentials).left().as_secs();
-        text.family("steerdns_fleet_certificate_seconds", metrics::Kind::Gauge, help).sample(&[], left);
+        let left = lock_ignore_poison(&self.credentials).left().as_secs();
+        text.family("steerdns_fleet_certificate_seconds", metrics::MetricKind::Gauge, help)
+            .add_sample(&[], left);
         for (way, octets) in ["sent", "received"].into_iter().zip(&self.mesh.octets) {
             let help = format!("Octets that this nameserver {way} in its fleet.");
             let name = format!("steerdns_fleet_{way}_bytes_total");
-            text.family(&name, metrics::Kind::Counter, &help).sample(&[], octets.load(Ordering::Relaxed));
+            text.family(&name, metrics::MetricKind::Counter, &help)
+                .add_sample(&[], octets.load(Ordering::Relaxed));
         }
     }
 
     /// What is wrong with the fleet.
     pub(in crate::server) fn conditions(&self, unix: Duration) -> Vec<Condition> {
         let (_, differing) = self.differing_records();
-        let (mut known, now) = (locked(&self.known), Instant::now());
+        let (mut known, now) = (lock_ignore_poison(&self.known), Instant::now());
         let condition = |kind, label, since: Duration, summary: String| Condition {
             identity: Identity { kind, labels: vec![label] },
             summary: one_line(&summary),
@@ -226,7 +228,7 @@ impl Fleet {
             );
             found.push(condition(Kind::FleetDiffers, (Label::Difference, "records".into()), since, summary));
         }
-        let left = locked(&self.credentials).left();
+        let left = lock_ignore_poison(&self.credentials).left();
         if left + RENEWAL_LATE < RENEWED_BEFORE {
             let days = left.as_secs() / 86_400;
             let what = format!(

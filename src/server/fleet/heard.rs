@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Fleet;
 use super::outside::Trouble;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::write::{Authorship, Lease, Write};
 use crate::dns::wire::name::Name;
 use crate::health::overrides::{Beginning, LiveOverride, OverrideChange, Reach, Selector, Stamp};
@@ -32,12 +32,12 @@ impl Fleet {
             tracing::error!("{what}");
             Vec::new()
         });
-        let credentials = Arc::clone(&locked(&self.credentials));
+        let credentials = Arc::clone(&lock_ignore_poison(&self.credentials));
         let words: Vec<Word> =
             words.iter().filter_map(|word| Word::parse(word, &credentials, since_1970())).collect();
         for word in words {
             let spoken = word.spoken.clone();
-            locked(&self.known).book.hear(word.clone());
+            lock_ignore_poison(&self.known).book.hear(word.clone());
             self.pass_on(&word);
             if !self.is_in_force(&spoken) {
                 let _ = self.apply(&spoken).await;
@@ -79,7 +79,7 @@ impl Fleet {
     /// Makes the changes of other servers' words, until this server ends.
     pub(super) async fn attend(self: Arc<Fleet>, mut said: mpsc::UnboundedReceiver<Arc<str>>) {
         while let Some(sealed) = said.recv().await {
-            let credentials = Arc::clone(&locked(&self.credentials));
+            let credentials = Arc::clone(&lock_ignore_poison(&self.credentials));
             if let Some(word) = Word::parse(&sealed, &credentials, since_1970()) {
                 self.listen_to(word).await;
             }
@@ -90,7 +90,7 @@ impl Fleet {
     async fn listen_to(&self, word: Word) {
         let _turn = self.turn.lock().await;
         let spoken = word.spoken.clone();
-        let heard = locked(&self.known).book.hear(word.clone());
+        let heard = lock_ignore_poison(&self.known).book.hear(word.clone());
         let counts = match &heard {
             Heard::Nothing => return,
             Heard::New => true,
@@ -216,7 +216,7 @@ impl Fleet {
     /// Refuses the certificate of a server that was removed, and forgets what it wrote.
     pub(super) fn shut_out(&self, server: &Arc<str>, key: &Octets) {
         let credentials = {
-            let mut own = locked(&self.credentials);
+            let mut own = lock_ignore_poison(&self.credentials);
             if own.key_of(&own.certificate).as_ref() == Some(key) {
                 return self.troubles.begin(Trouble::Outside, &self.signer.name, "it was removed");
             }
@@ -228,7 +228,7 @@ impl Fleet {
         if let Err(what) = self.mesh.renew(Arc::clone(&credentials)) {
             self.troubles.begin(Trouble::Certificate, &self.signer.name, &what);
         }
-        let mut known = locked(&self.known);
+        let mut known = lock_ignore_poison(&self.known);
         // Another server may have the name by now.
         let has_come =
             known.members.member(server).is_some_and(|its| credentials.member(its.certificate()).is_some());
@@ -246,7 +246,7 @@ impl Fleet {
 
     /// How far the clock of a word's author is ahead of ours; 0 if that server was never heard.
     fn ahead_ms(&self, spoken: &Spoken) -> i64 {
-        locked(&self.known).members.member(&spoken.author).map_or(0, |member| member.ahead_ms)
+        lock_ignore_poison(&self.known).members.member(&spoken.author).map_or(0, |member| member.ahead_ms)
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Fleet;
 use super::views::Own;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::io::clock::since_1970;
 use crate::io::fleet::gossip::Haste;
 use crate::io::fleet::members::Member;
@@ -45,7 +45,7 @@ impl Fleet {
     /// Replaces a damaged key by that of another server, if any has told one.
     async fn mend_key(&self, name: &str) {
         let told: Vec<(Arc<str>, KeptKey)> = {
-            let known = locked(&self.known);
+            let known = lock_ignore_poison(&self.known);
             let key = format!("{KEYS}{name}");
             let of = |(owner, member): (&Arc<str>, &Member)| {
                 Some((Arc::clone(owner), serde_json::from_str(member.value(&key)?).ok()?))
@@ -56,7 +56,7 @@ impl Fleet {
             let (state, damaged, writing) =
                 (self.shared.state.clone(), name.to_owned(), Arc::clone(&self.writing_keys));
             let mend = move || {
-                let _writing = locked(&writing);
+                let _writing = lock_ignore_poison(&writing);
                 state::mend_key(&state, &damaged, &whole)
             };
             // Otherwise it is tried again in a second, and the alert `KeysUnusable` stands.
@@ -83,7 +83,7 @@ impl Fleet {
                 let (name, owner) = (key.name.clone(), &owner);
                 let take = move || {
                     // Of two versions of a key the newer one must be written last.
-                    let _writing = locked(&writing);
+                    let _writing = lock_ignore_poison(&writing);
                     state::take_key(&state, &key)
                 };
                 match tokio::task::spawn_blocking(take).await {
@@ -102,7 +102,7 @@ impl Fleet {
     /// Whether this server may make the first key of a zone: it must be the first by name of all servers that it knows,
     /// silent ones included, and the others must have had [`ALONE`] to tell their keys.
     pub(in crate::server) fn makes_keys(&self) -> bool {
-        let known = locked(&self.known);
+        let known = lock_ignore_poison(&self.known);
         let is_first = known.members.all().all(|(name, _)| *self.signer.name < **name);
         is_first && self.began.elapsed() > ALONE
     }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Fleet;
 use super::records::Peer;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::line::{legacy_lines, parse_legacy};
 use crate::dns::dynamic::sync::PAGE_BYTES;
 use crate::dns::dynamic::write::Write;
@@ -102,7 +102,7 @@ impl Fleet {
         let was_behind = std::mem::take(&mut stream.is_behind);
         stream.has_more = false;
         let (revision, digest, page) = {
-            let mut journal = locked(&self.shared.scribe.journal);
+            let mut journal = lock_ignore_poison(&self.shared.scribe.journal);
             let page =
                 if was_behind { whole_changes(journal.since(stream.progress.number)) } else { Vec::new() };
             (journal.revision(), journal.legacy_digest(), page)
@@ -113,7 +113,10 @@ impl Fleet {
         peer.note_legacy(taken.digest, taken.digest == digest);
         let progress = &mut stream.progress;
         progress.note(&taken, page.last().map(|(last, _)| *last), (revision, digest), Instant::now());
-        let next = locked(&self.shared.scribe.journal).since(progress.number).next().map(|(next, _)| next);
+        let next = lock_ignore_poison(&self.shared.scribe.journal)
+            .since(progress.number)
+            .next()
+            .map(|(next, _)| next);
         stream.is_behind = next.is_some_and(|next| next <= revision);
         stream.has_more = stream.is_behind || stream.whole_in != progress.life;
         if !stream.is_behind {
@@ -156,7 +159,7 @@ impl Fleet {
             is_kept = made.is_kept;
             tokio::spawn(scribe.clone().tell_heard(made.changed));
         }
-        let digest = locked(&scribe.journal).legacy_digest();
+        let digest = lock_ignore_poison(&scribe.journal).legacy_digest();
         peer.note_legacy(head.digest, head.digest == digest || head.whole_in == Some(self.life));
         serde_json::to_vec(&Taken { life: self.life, digest, is_kept }).ok()
     }

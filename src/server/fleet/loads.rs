@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Fleet;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::health::council::EYES;
 use crate::health::quality::Load;
 use crate::io::clock::{ms, since_1970};
@@ -30,7 +30,7 @@ impl Fleet {
     pub(in crate::server) fn tell_read(&self, loads: &[Load], now: Instant) {
         let mut fresh = Vec::new();
         {
-            let mut known = locked(&self.known);
+            let mut known = lock_ignore_poison(&self.known);
             if known.council.sharers.len() <= EYES {
                 return;
             }
@@ -51,7 +51,7 @@ impl Fleet {
     pub(super) fn take_load(&self, owner: &str, node: &str, value: &str, now: Instant) -> Option<()> {
         let ((cluster, node), (used, at_ms)) = (node.split_once('/')?, value.split_once(' ')?);
         let (used, at_ms): (f64, u64) = (used.parse().ok()?, at_ms.parse().ok()?);
-        let ahead_ms = locked(&self.known).members.member(owner)?.ahead_ms;
+        let ahead_ms = lock_ignore_poison(&self.known).members.member(owner)?.ahead_ms;
         let age_ms = ms(since_1970()).saturating_add_signed(ahead_ms).saturating_sub(at_ms);
         let at = now.checked_sub(Duration::from_millis(age_ms))?;
         if (0.0..=USED_MAX).contains(&used) {

@@ -40,7 +40,7 @@ pub(super) use self::outside::Joined;
 use self::outside::{Trouble, Troubles};
 use super::requests::Request;
 use super::shared::Shared;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::files::server::fleet as files;
 use crate::health::council::Council;
 use crate::io::clock::{ms, since_1970};
@@ -235,9 +235,9 @@ async fn live(
     });
     let (words, said) = mpsc::unbounded_channel();
     life.members.into_iter().for_each(|(name, its)| {
-        locked(&fleet.known).members.expect(&name, Octets::parse(&its).unwrap_or_default())
+        lock_ignore_poison(&fleet.known).members.expect(&name, Octets::parse(&its).unwrap_or_default())
     });
-    *locked(&fleet.replication.upgraded) = life.upgraded;
+    *lock_ignore_poison(&fleet.replication.upgraded) = life.upgraded;
     fleet.introduce();
     fleet.recall().await;
     joined.enter(Arc::clone(&fleet));
@@ -339,7 +339,7 @@ impl Fleet {
     /// hours ahead does not outrank for hours all changes at others.
     pub(super) fn word_clock(&self) -> u64 {
         let (now, now_us) = (Instant::now(), u64::try_from(since_1970().as_micros()).unwrap_or(u64::MAX));
-        let mut known = locked(&self.known);
+        let mut known = lock_ignore_poison(&self.known);
         let heard = known.members.all().filter(|(_, member)| member.is_heard(now));
         let mut ahead: Vec<i64> = heard.map(|(_, member)| member.ahead_ms).chain([0]).collect();
         ahead.sort_unstable();
@@ -351,14 +351,14 @@ impl Fleet {
     /// The stamp of the next value: microseconds since 1970, but greater than the last one.
     fn tick(&self) -> u64 {
         let now = u64::try_from(since_1970().as_micros()).unwrap_or(u64::MAX);
-        let mut known = locked(&self.known);
+        let mut known = lock_ignore_poison(&self.known);
         known.clock = now.max(known.clock.saturating_add(1));
         known.clock
     }
 
     /// Writes this server's certificate, by which others check all of its other values, and its region.
     fn introduce(&self) {
-        let certificate = locked(&self.credentials).certificate.text();
+        let certificate = lock_ignore_poison(&self.credentials).certificate.text();
         self.gossip.write(CERTIFICATE, certificate, Haste::Usual);
         let region = self.settings.region.as_deref().unwrap_or_default();
         self.write(views::REGION, region, Haste::Usual);
@@ -375,8 +375,8 @@ impl Fleet {
             self.renew();
         }
         // After a restart, the rules for records depend on the members and their releases.
-        let upgraded = locked(&self.replication.upgraded).clone();
-        let members = (locked(&self.known).members.all().count(), upgraded);
+        let upgraded = lock_ignore_poison(&self.replication.upgraded).clone();
+        let members = (lock_ignore_poison(&self.known).members.all().count(), upgraded);
         if own.kept.is_none_or(|at| at.elapsed() >= KEPT_EVERY) || own.kept_members != members {
             (own.kept, own.kept_members) = (Some(Instant::now()), members);
             self.keep_life();
@@ -386,7 +386,7 @@ impl Fleet {
             links.iter().filter_map(|(name, address)| Some((name, (*address)?))).collect();
         let reached = serde_json::to_string(&reached).unwrap_or_default();
         self.update(LINKS, &reached, Haste::Usual);
-        let mut known = locked(&self.known);
+        let mut known = lock_ignore_poison(&self.known);
         known.members.tidy(self.began, Instant::now());
         let reached = known.members.all().flat_map(|(_, member)| &member.state.links);
         let missing = reached.filter(|(name, _)| {
@@ -399,9 +399,9 @@ impl Fleet {
 
     /// Saves in the state directory what the next life of this server must know of its fleet.
     fn keep_life(&self) {
-        let upgraded = locked(&self.replication.upgraded).clone();
+        let upgraded = lock_ignore_poison(&self.replication.upgraded).clone();
         let life = {
-            let known = locked(&self.known);
+            let known = lock_ignore_poison(&self.known);
             let members =
                 known.members.all().map(|(name, its)| (Arc::clone(name), its.certificate().text())).collect();
             state::Life { clock: known.clock, members, told: known.told.keys(), upgraded }
@@ -419,19 +419,22 @@ impl Fleet {
     /// asks for. [`Members`] keeps what it tells of that server.
     fn hear(&self, written: &Written, words: &mpsc::UnboundedSender<Arc<str>>) {
         let (owner, now) = (&written.owner, Instant::now());
-        let credentials = Arc::clone(&locked(&self.credentials));
-        let taken = locked(&self.known).members.take(&credentials, written, ms(since_1970()), now);
+        let credentials = Arc::clone(&lock_ignore_poison(&self.credentials));
+        let taken =
+            lock_ignore_poison(&self.known).members.take(&credentials, written, ms(since_1970()), now);
         let Some((key, value)) = taken else { return };
         match kind_and_subject(&key) {
             (CERTIFICATE, _) => {
-                let early = locked(&self.known).members.early(owner);
+                let early = lock_ignore_poison(&self.known).members.early(owner);
                 for (key, value) in early {
                     self.hear(&Written { key, value, ..written.clone() }, words);
                 }
             }
             (said::WORD, subject) => {
-                let is_known =
-                    locked(&self.known).book.word(subject).is_some_and(|word| word.sealed == value);
+                let is_known = lock_ignore_poison(&self.known)
+                    .book
+                    .word(subject)
+                    .is_some_and(|word| word.sealed == value);
                 if !is_known {
                     let _ = words.send(value);
                 }
@@ -447,7 +450,7 @@ impl Fleet {
 
     /// Takes a renewed certificate.
     fn take_certificate(&self, renewed: &Octets) {
-        let mut fresh = (**locked(&self.credentials)).clone();
+        let mut fresh = (**lock_ignore_poison(&self.credentials)).clone();
         if !fresh.take(renewed) {
             return;
         }
@@ -456,7 +459,7 @@ impl Fleet {
             return self.troubles.begin(Trouble::Certificate, &self.signer.name, &what);
         }
         self.troubles.end(Trouble::Certificate);
-        *locked(&self.credentials) = Arc::clone(&fresh);
+        *lock_ignore_poison(&self.credentials) = Arc::clone(&fresh);
         tracing::info!("the certificate of this server in its fleet is renewed");
         let text = serde_json::to_string_pretty(&*fresh).unwrap_or_default();
         self.keep_file(state::CREDENTIALS, move |state| state::write_credentials(state, &text));
@@ -465,12 +468,12 @@ impl Fleet {
 
     /// Renews all certificates for which it is time, where this server has the authority's key.
     fn renew(&self) {
-        let credentials = Arc::clone(&locked(&self.credentials));
+        let credentials = Arc::clone(&lock_ignore_poison(&self.credentials));
         if let Some(renewed) = credentials.renew(&credentials.certificate) {
             self.take_certificate(&renewed);
         }
         let certificates: Vec<(Arc<str>, Octets)> = {
-            let known = locked(&self.known);
+            let known = lock_ignore_poison(&self.known);
             known.members.all().map(|(name, its)| (Arc::clone(name), its.certificate().clone())).collect()
         };
         for (name, certificate) in certificates {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::Fleet;
 use super::earlier::Earlier;
 use super::sent::{KEPT, Sent};
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::insight::alert::notification::{Event, Notification};
 use crate::io::fleet::delivered::{self, Found, Report, Reports};
 use crate::io::fleet::gossip::Haste;
@@ -164,7 +164,7 @@ impl Once {
 impl Fleet {
     /// How many servers have their turn before this one.
     fn before_us(&self) -> u32 {
-        let known = locked(&self.known);
+        let known = lock_ignore_poison(&self.known);
         let before = known.council.voices.iter().filter(|voice| voice.name < self.signer.name);
         u32::try_from(before.count()).unwrap_or(u32::MAX)
     }
@@ -172,7 +172,7 @@ impl Fleet {
     /// The notifications that the other servers send. Those of a silent server count for [`KEPT`].
     fn reports(&self, now: Instant) -> (Reports, Earlier) {
         let (mut reports, mut earlier) = (Vec::new(), Earlier::default());
-        let known = locked(&self.known);
+        let known = lock_ignore_poison(&self.known);
         let is_near =
             |member: &Member| member.heard.is_some_and(|heard| now.saturating_duration_since(heard) < KEPT);
         for (name, member) in known.members.all().filter(|(_, member)| is_near(member)) {
@@ -190,7 +190,7 @@ impl Fleet {
 
     /// Whether a server that is heard runs the previous release.
     fn has_earlier(&self) -> bool {
-        let (known, now) = (locked(&self.known), Instant::now());
+        let (known, now) = (lock_ignore_poison(&self.known), Instant::now());
         known.members.all().any(|(_, member)| member.is_heard(now) && member.state.delivered.is_none())
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::Fleet;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::insight::alert::condition::{Condition, Identity, Kind, Label, one_line};
 use crate::insight::alert::message::moment;
 use crate::io::clock::since_1970;
@@ -46,7 +46,7 @@ struct Lasting {
 impl Troubles {
     /// Keeps a trouble of this server until it ends, and logs it once.
     pub(super) fn begin(&self, trouble: Trouble, server: &Arc<str>, what: &str) {
-        let mut all = locked(&self.0);
+        let mut all = lock_ignore_poison(&self.0);
         let last = all.get(&trouble);
         if last.is_some_and(|last| last.what == what) {
             return;
@@ -59,13 +59,13 @@ impl Troubles {
 
     /// Ends a trouble.
     pub(super) fn end(&self, trouble: Trouble) {
-        if locked(&self.0).remove(&trouble).is_some() {
+        if lock_ignore_poison(&self.0).remove(&trouble).is_some() {
             tracing::info!("this server is in its fleet as it should be");
         }
     }
 
     fn outside(&self) -> Option<Lasting> {
-        locked(&self.0).get(&Trouble::Outside).cloned()
+        lock_ignore_poison(&self.0).get(&Trouble::Outside).cloned()
     }
 }
 
@@ -117,7 +117,7 @@ impl Joined {
     /// What is wrong with the fleet, as far as this server sees.
     pub(in crate::server) fn conditions(&self, unix: Duration) -> Vec<Condition> {
         let mut found: Vec<Condition> = Vec::new();
-        for (trouble, lasting) in &*locked(&self.troubles.0) {
+        for (trouble, lasting) in &*lock_ignore_poison(&self.troubles.0) {
             let kind = match trouble {
                 Trouble::Outside | Trouble::Closed => Kind::NameserverAlone,
                 Trouble::Certificate => Kind::FleetCertificate,

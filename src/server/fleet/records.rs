@@ -18,7 +18,7 @@ use tokio::task::spawn_blocking;
 
 use super::legacy_records::LegacyStream;
 use super::{Fleet, LOOK};
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::catch_up::PeerProgress;
 use crate::dns::dynamic::draft::MergeRules;
 use crate::dns::dynamic::sync::{
@@ -84,27 +84,27 @@ struct PeerState {
 impl Peer {
     /// Notes that the peer is sending records.
     pub(super) fn note_progress(&self) {
-        locked(&self.state).progressed = Instant::now();
+        lock_ignore_poison(&self.state).progressed = Instant::now();
     }
 
     /// Notes a message in the legacy protocol.
     pub(super) fn note_legacy(&self, digest: u64, has_all_records: bool) {
-        let mut state = locked(&self.state);
+        let mut state = lock_ignore_poison(&self.state);
         (state.rules, state.digest) = (Some(MergeRules::Legacy), Some(digest));
         state.has_legacy_records |= has_all_records;
     }
 
     fn note_digest(&self, digest: u64) {
-        let mut state = locked(&self.state);
+        let mut state = lock_ignore_poison(&self.state);
         (state.rules, state.digest) = (Some(MergeRules::ObservedRemove), Some(digest));
     }
 
     fn is_legacy(&self) -> bool {
-        locked(&self.state).rules == Some(MergeRules::Legacy)
+        lock_ignore_poison(&self.state).rules == Some(MergeRules::Legacy)
     }
 
     fn interrupt(&self) {
-        let mut state = locked(&self.state);
+        let mut state = lock_ignore_poison(&self.state);
         state.session.interrupt();
         (state.rules, state.digest, state.has_legacy_records) = (None, None, false);
     }
@@ -113,7 +113,7 @@ impl Peer {
 impl Fleet {
     /// The peer with this name. Its tasks start on first use, and run until the server ends.
     pub(super) fn peer(self: &Arc<Fleet>, name: &Arc<str>) -> Arc<Peer> {
-        let mut peers = locked(&self.replication.peers);
+        let mut peers = lock_ignore_poison(&self.replication.peers);
         Arc::clone(peers.entry(Arc::clone(name)).or_insert_with(|| {
             let (pushes, unconfirmed) = mpsc::unbounded_channel();
             let state = Mutex::new(PeerState {
@@ -139,7 +139,7 @@ impl Fleet {
     pub(in crate::server) fn progress(self: &Arc<Fleet>) -> Vec<PeerProgress> {
         let linked = self.linked_peers();
         let of_linked = |peer: &Arc<Peer>| {
-            let state = locked(&peer.state);
+            let state = lock_ignore_poison(&peer.state);
             PeerProgress {
                 is_linked: true,
                 is_synced: state.session.is_synced() || state.has_legacy_records,
@@ -148,7 +148,8 @@ impl Fleet {
             }
         };
         let is_unlinked = |name: &Arc<str>| linked.iter().all(|peer| peer.name != *name);
-        let unlinked = locked(&self.known).members.all().filter(|(name, _)| is_unlinked(name)).count();
+        let unlinked =
+            lock_ignore_poison(&self.known).members.all().filter(|(name, _)| is_unlinked(name)).count();
         linked.iter().map(of_linked).chain(std::iter::repeat_n(PeerProgress::default(), unlinked)).collect()
     }
 
@@ -158,35 +159,35 @@ impl Fleet {
             (Arc::clone(name), member.value(PROTOCOL_KEY).map(|version| &**version != "1"))
         };
         let mut servers: HashMap<Arc<str>, Option<bool>> =
-            locked(&self.known).members.all().map(announced).collect();
+            lock_ignore_poison(&self.known).members.all().map(announced).collect();
         for peer in self.linked_peers() {
-            if let Some(rules) = locked(&peer.state).rules {
+            if let Some(rules) = lock_ignore_poison(&peer.state).rules {
                 servers.insert(Arc::clone(&peer.name), Some(rules == MergeRules::ObservedRemove));
             }
         }
         let progress = self.progress();
         let has_all_dots = !progress.is_empty() && progress.iter().all(|peer| peer.is_synced);
-        let mut last = locked(&self.replication.upgraded);
+        let mut last = lock_ignore_poison(&self.replication.upgraded);
         let upgraded =
             servers.iter().filter(|(name, is_upgraded)| is_upgraded.unwrap_or_else(|| last.contains(*name)));
         let upgraded: BTreeSet<Arc<str>> = upgraded.map(|(name, _)| Arc::clone(name)).collect();
         let rules =
             if upgraded.len() == servers.len() { MergeRules::ObservedRemove } else { MergeRules::Legacy };
         *last = upgraded;
-        *locked(&self.shared.scribe.policy) = ReplicationPolicy { rules, has_all_dots };
+        *lock_ignore_poison(&self.shared.scribe.policy) = ReplicationPolicy { rules, has_all_dots };
     }
 
     /// The digest of this server's records.
     pub(super) fn records_digest(&self) -> u64 {
-        locked(&self.shared.scribe.journal).digest()
+        lock_ignore_poison(&self.shared.scribe.journal).digest()
     }
 
     /// The digests of the linked peers' records, comparable to [`Fleet::records_digest`]. They are more recent than those from gossip.
     pub(super) fn peer_digests(&self) -> HashMap<Arc<str>, u64> {
-        let peers: Vec<Arc<Peer>> = locked(&self.replication.peers).values().cloned().collect();
+        let peers: Vec<Arc<Peer>> = lock_ignore_poison(&self.replication.peers).values().cloned().collect();
         let comparable = |peer: &Arc<Peer>| {
-            let (is_legacy, digest) = (peer.is_legacy(), locked(&peer.state).digest?);
-            let mut journal = locked(&self.shared.scribe.journal);
+            let (is_legacy, digest) = (peer.is_legacy(), lock_ignore_poison(&peer.state).digest?);
+            let mut journal = lock_ignore_poison(&self.shared.scribe.journal);
             let is_same = is_legacy && digest == journal.legacy_digest();
             Some((Arc::clone(&peer.name), if is_same { journal.digest() } else { digest }))
         };
@@ -229,12 +230,12 @@ impl Fleet {
 
     fn is_heard(&self, name: &Arc<str>) -> bool {
         let is_heard = self.hearing();
-        locked(&self.known).members.member(name).is_none_or(|member| is_heard(name, member))
+        lock_ignore_poison(&self.known).members.member(name).is_none_or(|member| is_heard(name, member))
     }
 
     /// Whether proofs must go by gossip, too: a server runs a release without a journal, or is heard only through others.
     fn needs_words(&self, peers: &[Arc<Peer>]) -> bool {
-        let (is_heard, known) = (self.hearing(), locked(&self.known));
+        let (is_heard, known) = (self.hearing(), lock_ignore_poison(&self.known));
         known.members.all().any(|(name, member)| {
             member.value(PROTOCOL_KEY).is_none()
                 || is_heard(name, member) && peers.iter().all(|peer| peer.name != *name)
@@ -262,11 +263,11 @@ impl Fleet {
                 changes.drain(..).for_each(|(_, reply)| _ = reply.send(is_kept));
             } else {
                 // A link that is replaced fails its calls. A client that still waits must not take that for a confirmation.
-                let has_no_journal = locked(&self.known)
+                let has_no_journal = lock_ignore_poison(&self.known)
                     .members
                     .member(&peer.name)
                     .is_some_and(|member| member.value(PROTOCOL_KEY).is_none());
-                let is_pointless = has_no_journal && locked(&peer.state).digest.is_none();
+                let is_pointless = has_no_journal && lock_ignore_poison(&peer.state).digest.is_none();
                 changes.retain(|(_, reply)| !is_pointless && !reply.is_closed());
             }
             pause = match (std::mem::take(&mut legacy.has_more), changes.is_empty()) {
@@ -302,7 +303,7 @@ impl Fleet {
                 peer.interrupt();
                 peer.note_progress();
                 if linked.elapsed() >= TRANSFERS_KEPT {
-                    locked(&peer.state).session = SyncSession::new(PAGE_BYTES);
+                    lock_ignore_poison(&peer.state).session = SyncSession::new(PAGE_BYTES);
                 }
                 due = Instant::now();
             } else if Instant::now() >= due {
@@ -317,15 +318,15 @@ impl Fleet {
     /// Makes one request of a pull. Returns the pause before the next one; `None` if it failed.
     async fn pull(&self, peer: &Peer) -> Option<Duration> {
         let request = {
-            let journal = locked(&self.shared.scribe.journal);
-            locked(&peer.state).session.pull(&journal)
+            let journal = lock_ignore_poison(&self.shared.scribe.journal);
+            lock_ignore_poison(&peer.state).session.pull(&journal)
         };
         let (reply, body) = self.call(peer, &request, &[]).await?;
         if let SyncReply::Page(page) = reply {
             peer.note_digest(page.digest);
             peer.note_progress();
         }
-        let progress = locked(&peer.state).session.receive_pulled(reply, &body);
+        let progress = lock_ignore_poison(&peer.state).session.receive_pulled(reply, &body);
         let received = match progress {
             TransferProgress::Incomplete => return Some(Duration::ZERO),
             TransferProgress::Failed => return Some(LOOK),
@@ -333,8 +334,8 @@ impl Fleet {
         };
         let has_changes = !received.is_empty() && !self.apply_transfer(received).await?.writes.is_empty();
         let is_idle = !self.shared.live.now().plan.has_dynamic_zone()
-            && locked(&self.shared.scribe.journal).count() == 0;
-        let mut state = locked(&peer.state);
+            && lock_ignore_poison(&self.shared.scribe.journal).count() == 0;
+        let mut state = lock_ignore_poison(&peer.state);
         state.session.finish_pull();
         Some(match (state.session.is_synced(), has_changes, is_idle) {
             (false, ..) => Duration::ZERO,
@@ -349,7 +350,7 @@ impl Fleet {
     async fn call(&self, peer: &Peer, request: &SyncRequest, body: &[u8]) -> Option<(SyncReply, Vec<u8>)> {
         match self.mesh.call(&peer.name, &encode(REQUEST, request, body)).await {
             Ok(reply) if reply.starts_with(UNKNOWN_REQUEST) => {
-                locked(&peer.state).rules = Some(MergeRules::Legacy)
+                lock_ignore_poison(&peer.state).rules = Some(MergeRules::Legacy)
             }
             Ok(reply) => return decode(&reply).map(|(reply, body)| (reply, body.to_vec())),
             Err(_) => peer.interrupt(),
@@ -370,19 +371,21 @@ impl Fleet {
                     ..Authorship::default()
                 });
                 let transfer = spawn_blocking(move || {
-                    let journal = locked(&journal);
+                    let journal = lock_ignore_poison(&journal);
                     let (mut delta, own_digest) = (journal.delta_for(&context, digest), journal.digest());
                     drop(journal);
                     delta.by = by;
                     DeltaTransfer::new([&delta], own_digest, ms(since_1970()))
                 });
                 let transfer = transfer.await.ok()?;
-                locked(&peer.state).session.offer(transfer)
+                lock_ignore_poison(&peer.state).session.offer(transfer)
             }
-            SyncRequest::Fetch { transfer, offset } => locked(&peer.state).session.fetch(transfer, offset),
+            SyncRequest::Fetch { transfer, offset } => {
+                lock_ignore_poison(&peer.state).session.fetch(transfer, offset)
+            }
             SyncRequest::Push(page) => {
                 peer.note_digest(page.digest);
-                let progress = locked(&peer.state).session.receive_pushed(page, body);
+                let progress = lock_ignore_poison(&peer.state).session.receive_pushed(page, body);
                 let reply = match progress {
                     TransferProgress::Incomplete => SyncReply::Continue,
                     TransferProgress::Failed => SyncReply::Restart,

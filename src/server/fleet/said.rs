@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{Fleet, LOOK, records};
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::challenge::Proof;
 use crate::files::text::words::listed;
@@ -58,8 +58,8 @@ impl Fleet {
         let turn = self.turn().await;
         let (name, key) = {
             // Two statements, so that the first lock is free before the second is taken: others take them in the other order.
-            let credentials = Arc::clone(&locked(&self.credentials));
-            let known = locked(&self.known);
+            let credentials = Arc::clone(&lock_ignore_poison(&self.credentials));
+            let known = lock_ignore_poison(&self.known);
             let all: Vec<_> = known.members.all().map(|(name, _)| name).collect();
             let found = known.members.all().find(|(name, _)| ***name == *server);
             let (name, member) = found.ok_or_else(|| match all.len() {
@@ -96,7 +96,7 @@ impl Fleet {
     }
 
     fn words(&self) -> Vec<Arc<str>> {
-        let mut known = locked(&self.known);
+        let mut known = lock_ignore_poison(&self.known);
         known.book.tidy(since_1970());
         known.book.all().map(|word| Arc::clone(&word.sealed)).collect()
     }
@@ -116,7 +116,7 @@ impl Fleet {
 
     /// The servers that are heard and do not have these words.
     fn lacking(&self, subjects: &[String]) -> Vec<Arc<str>> {
-        let (is_heard, known) = (self.hearing(), locked(&self.known));
+        let (is_heard, known) = (self.hearing(), lock_ignore_poison(&self.known));
         let words: Vec<&Word> = subjects.iter().filter_map(|subject| known.book.word(subject)).collect();
         let has_all = |member: &Member| words.iter().all(|word| has(member, word));
         let lacking = known.members.all().filter(|(name, member)| is_heard(name, member) && !has_all(member));
@@ -126,7 +126,7 @@ impl Fleet {
     /// A line on which servers have a change.
     async fn reached(&self, subjects: &[String]) -> String {
         let mut lacking = self.spread(subjects, SPREAD_WITHIN).await;
-        let (is_heard, known) = (self.hearing(), locked(&self.known));
+        let (is_heard, known) = (self.hearing(), lock_ignore_poison(&self.known));
         let silent = known.members.all().filter(|(name, member)| !is_heard(name, member));
         let silent: Vec<&Arc<str>> = silent.map(|(name, _)| name).collect();
         // One may have fallen silent since.
@@ -191,7 +191,8 @@ impl Turn<'_> {
 
     /// The words that clear a target: one for the override that began at once, and one for each that was given for a set time.
     fn cleared(&self, target: &str) -> Vec<Said> {
-        let (known, now_ms, clear) = (locked(&self.fleet.known), ms(since_1970()), || "clear".to_owned());
+        let (known, now_ms, clear) =
+            (lock_ignore_poison(&self.fleet.known), ms(since_1970()), || "clear".to_owned());
         let scheduled = known.book.all().filter_map(|word| match &word.spoken.said {
             Said::Scheduled { target: its, verdict, from_ms, until_ms }
                 if its == target && verdict != "clear" && until_ms.is_none_or(|until| until > now_ms) =>
@@ -217,7 +218,7 @@ impl Turn<'_> {
                 Said::Proof { name, rdata, until_ms, unless_removed_ms, client }
             };
             let changed: Vec<Said> = {
-                let known = locked(&self.fleet.known);
+                let known = lock_ignore_poison(&self.fleet.known);
                 // What the others were told of this name: each record, and until when it stands.
                 let told = known.book.all().filter_map(|word| match &word.spoken.said {
                     Said::Proof { name: its, rdata, until_ms, .. } if *its == name => {
@@ -261,8 +262,11 @@ impl Turn<'_> {
     async fn say(&self, said: Said, clock: u64, who: &str, why: &str) -> String {
         let fleet = self.fleet;
         let subject = said.subject();
-        let knew =
-            locked(&fleet.known).book.word(&subject).map(|word| word.spoken.known()).unwrap_or_default();
+        let knew = lock_ignore_poison(&fleet.known)
+            .book
+            .word(&subject)
+            .map(|word| word.spoken.known())
+            .unwrap_or_default();
         let spoken = Spoken {
             subject: subject.clone(),
             clock,
@@ -273,8 +277,8 @@ impl Turn<'_> {
             why: why.into(),
             said,
         };
-        let word = Word::sign(spoken, &locked(&fleet.credentials).clone(), &fleet.signer);
-        let _ = locked(&fleet.known).book.hear(word.clone());
+        let word = Word::sign(spoken, &lock_ignore_poison(&fleet.credentials).clone(), &fleet.signer);
+        let _ = lock_ignore_poison(&fleet.known).book.hear(word.clone());
         let (state, words, keeper) =
             (fleet.shared.state.clone(), fleet.words(), Arc::clone(&fleet.shared.keeper));
         let write = move || state::write_words(&state, &words).map_err(|error| error.to_string());

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Fleet, keys};
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::io::fleet::gossip::Haste;
 use crate::io::fleet::member_state::{FAILBACKS, VOTES, WAYS};
 
@@ -46,7 +46,7 @@ impl Told {
 impl Fleet {
     /// Writes a value for all others if it has changed.
     pub(super) fn update(&self, key: &str, value: &str, haste: Haste) {
-        let has_changed = locked(&self.known).told.note(key, value);
+        let has_changed = lock_ignore_poison(&self.known).told.note(key, value);
         if has_changed {
             self.write(key, value, haste);
         }
@@ -54,10 +54,10 @@ impl Fleet {
 
     /// Takes back the values with this prefix about things that are gone; `is_there` is asked with the rest of each key.
     pub(super) fn take_back(&self, prefix: &str, is_there: impl Fn(&str) -> bool) {
-        let gone = locked(&self.known).told.gone(prefix, is_there);
+        let gone = lock_ignore_poison(&self.known).told.gone(prefix, is_there);
         for key in gone {
             self.write(&key, NOTHING, Haste::Soon);
-            locked(&self.known).told.0.remove(&key);
+            lock_ignore_poison(&self.known).told.0.remove(&key);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Fleet;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::health::council::{Ballot, Council, Voice, roll};
 use crate::health::failback::Memories;
 use crate::health::quality::{Measure, Ways};
@@ -110,7 +110,7 @@ impl Fleet {
             let was_there = |since: Instant| since.saturating_duration_since(self.began) < MEETING;
             member.is_settled(now) || member.since().map_or(is_new, was_there)
         };
-        let mut known = locked(&self.known);
+        let mut known = lock_ignore_poison(&self.known);
         let region: Arc<str> = self.settings.region.as_deref().unwrap_or_default().into();
         let (mut voices, mut sharers) = (Vec::new(), vec![Arc::clone(&self.signer.name)]);
         for (name, member) in known.members.all() {
@@ -156,7 +156,7 @@ impl Fleet {
         for (cluster, ways) in plan.inventory.clusters.iter().zip(own) {
             self.update(&format!("{WAYS}{}", cluster.key), &risen(ways), Haste::Usual);
         }
-        let known = locked(&self.known);
+        let known = lock_ignore_poison(&self.known);
         let council = &known.council;
         let of_region = |region: &Arc<str>| -> Vec<Ways> {
             let voices = council.voices.iter().filter(|voice| voice.region == *region);

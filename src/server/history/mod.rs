@@ -20,7 +20,7 @@ use serde_json::Value;
 
 use super::keeping::Keeper;
 use super::threads::{courteous, named};
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::files::server::ServerFile;
 use crate::insight::alert::condition::one_line;
 use crate::insight::alert::message::since_1970_at;
@@ -138,7 +138,7 @@ impl Historian {
 
     fn push(&self, entry: &HistoryEntry) {
         let line = entry.line();
-        let mut waiting = locked(&self.waiting);
+        let mut waiting = lock_ignore_poison(&self.waiting);
         if waiting.dropped.is_some() || waiting.lines.len() + line.len() > WAITING_MAX {
             waiting.dropped.get_or_insert((entry.ms, 0)).1 += 1;
             return;
@@ -148,7 +148,7 @@ impl Historian {
     }
 
     fn written(&self) -> Written {
-        locked(&self.waiting).written
+        lock_ignore_poison(&self.waiting).written
     }
 
     /// Has all entries written that wait.
@@ -162,10 +162,10 @@ impl Historian {
 impl Files {
     /// Writes what an earlier attempt has left, and then all that waits.
     fn write(&self, waiting: &Mutex<Waiting>) -> std::io::Result<()> {
-        let mut writing = locked(&self.writing);
+        let mut writing = lock_ignore_poison(&self.writing);
         loop {
             if writing.is_empty() {
-                *writing = locked(waiting).take();
+                *writing = lock_ignore_poison(waiting).take();
             }
             if writing.is_empty() {
                 return Ok(());
@@ -222,7 +222,7 @@ mod tests {
         let historian = Historian::default();
         let long = || Happening::Event { of: "drill".into(), what: "x".repeat(1 << 20) };
         historian.add_all((0..20).map(|_| long()).chain([Happening::Alive]));
-        assert!(locked(&historian.waiting).lines.len() <= WAITING_MAX);
+        assert!(lock_ignore_poison(&historian.waiting).lines.len() <= WAITING_MAX);
         let directory = tempfile::tempdir().unwrap();
         let files =
             Files { directory: directory.path().into(), name: "ns1".into(), writing: Mutex::default() };

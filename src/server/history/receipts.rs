@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use super::Historian;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::insight::alert::condition::{Identity, one_line};
 use crate::insight::alert::notification::{Alert, Event, Notification};
 use crate::insight::history::entry::{Alerted, Delivery, DeliveryOutcome, Happening};
@@ -16,7 +16,7 @@ use crate::io::courier::{Attempted, Courier, Failure, Receipts};
 pub(in crate::server) fn receipts(historian: &Arc<Historian>, courier: &Courier) -> Receipts {
     let (historian, receiver, told) = (Arc::clone(historian), courier.name(), Mutex::<Told>::default());
     Arc::new(move |attempted: Attempted<'_>, outcome: &Result<(), Failure>| {
-        let mut told = locked(&told);
+        let mut told = lock_ignore_poison(&told);
         let (fate, why) = match outcome {
             Ok(()) => (DeliveryOutcome::Delivered, None),
             Err(failure @ Failure::Lasting(_)) => {

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use super::countries::Locator;
 use super::{Historian, Written};
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::files::server::ServerFile;
 use crate::health::target::Aim;
 use crate::health::verdict::Death;
@@ -91,7 +91,7 @@ impl Recording {
     pub(in crate::server) fn published(&self, snapshot: Arc<Snapshot>, news: &News) {
         let deaths = news.turned.iter().filter_map(|turned| Some((Arc::clone(&turned.aim), turned.death?)));
         let mut turn = Turn { snapshot, at: now(), deaths: deaths.collect(), skipped_ms: None };
-        let mut waiting = locked(&self.inbox.waiting);
+        let mut waiting = lock_ignore_poison(&self.inbox.waiting);
         let is_full = waiting.turns.len() >= SNAPSHOTS_MAX;
         if let Some(skipped) = is_full.then(|| waiting.turns.pop_back()).flatten() {
             let newer = std::mem::replace(&mut turn.deaths, skipped.deaths);
@@ -105,9 +105,9 @@ impl Recording {
 
     /// Records the Snapshots that wait, and ends the history of this life.
     pub(in crate::server) fn end(&self) {
-        locked(&self.inbox.waiting).is_ending = true;
+        lock_ignore_poison(&self.inbox.waiting).is_ending = true;
         self.inbox.changed.notify_one();
-        let thread = locked(&self.thread).take();
+        let thread = lock_ignore_poison(&self.thread).take();
         if let Some(thread) = thread {
             let _ = thread.join();
         }
@@ -138,7 +138,7 @@ impl Recorder {
                 .map_or(alive, |due| due.min(alive))
                 .saturating_duration_since(Instant::now());
             let is_idle = |waiting: &mut Waiting| waiting.turns.is_empty() && !waiting.is_ending;
-            let waited = inbox.changed.wait_timeout_while(locked(&inbox.waiting), left, is_idle);
+            let waited = inbox.changed.wait_timeout_while(lock_ignore_poison(&inbox.waiting), left, is_idle);
             let (mut waiting, _) = waited.unwrap_or_else(PoisonError::into_inner);
             let (turn, is_ending) = (waiting.turns.pop_front(), waiting.is_ending);
             drop(waiting);
@@ -186,7 +186,7 @@ impl Recorder {
         let moves = self.moves.open().map(|state| Happening::Move(state.clone().into()));
         self.historian.add_all([Happening::Restating].into_iter().chain(moves).chain(outages));
         // If this alone overflows the queue, the gap that it leaves must not cause the next time.
-        let overflowed = u64::from(locked(&self.historian.waiting).dropped.is_some());
+        let overflowed = u64::from(lock_ignore_poison(&self.historian.waiting).dropped.is_some());
         let written = self.historian.written();
         self.restated = (now, Written { gaps: written.gaps + overflowed, ..written });
     }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::metrics::{Exposition, Kind};
+use crate::base::metrics::{Exposition, MetricKind};
 use crate::insight::status;
 use crate::io::net::http::players::Players;
 use crate::io::net::identity::Identity;
@@ -37,7 +37,8 @@ impl Encrypted {
         if let Some(identity) = &self.identity {
             let help = "For how long the certificate of the encrypted listeners is still valid.";
             let left = identity.left().as_secs();
-            text.family("steerdns_tls_certificate_left_seconds", Kind::Gauge, help).sample(&[], left);
+            text.family("steerdns_tls_certificate_left_seconds", MetricKind::Gauge, help)
+                .add_sample(&[], left);
         }
         self.players.write(text);
     }

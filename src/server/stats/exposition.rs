@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use super::{Reloads, Stats, Today, all_down};
-use crate::base::lock::locked;
-use crate::base::metrics::{Exposition, Kind};
+use crate::base::lock::lock_ignore_poison;
+use crate::base::metrics::{Exposition, MetricKind};
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
 use crate::insight::alert::standing::Dated;
@@ -21,21 +21,21 @@ impl Stats {
     pub fn exposition(&self, snapshot: &Snapshot, now: Instant) -> Exposition {
         let mut text = Exposition::default();
         let version = env!("CARGO_PKG_VERSION");
-        text.family("steerdns_build_info", Kind::Gauge, "1; what runs.")
-            .sample(&[("version", version)], 1u64);
+        text.family("steerdns_build_info", MetricKind::Gauge, "1; what runs.")
+            .add_sample(&[("version", version)], 1u64);
         if let Some(commit) = &snapshot.commit {
             let labels =
                 [("commit", &*commit.id), ("modified", if commit.is_modified { "true" } else { "false" })];
-            text.family("steerdns_commit_info", Kind::Gauge, "1; the commit of the files in force.")
-                .sample(&labels, 1u64);
+            text.family("steerdns_commit_info", MetricKind::Gauge, "1; the commit of the files in force.")
+                .add_sample(&labels, 1u64);
         }
         let help = "When the process started, in seconds since 1970.";
-        text.family("process_start_time_seconds", Kind::Gauge, help)
-            .sample(&[], self.unix(self.started).as_secs_f64());
-        let totals = Totals::of(&locked(&self.tallies));
-        let accounts = locked(&self.accounts).clone();
+        text.family("process_start_time_seconds", MetricKind::Gauge, help)
+            .add_sample(&[], self.unix(self.started).as_secs_f64());
+        let totals = Totals::of(&lock_ignore_poison(&self.tallies));
+        let accounts = lock_ignore_poison(&self.accounts).clone();
         totals.write(&mut text, &accounts);
-        Counts::write(&locked(&self.streams), "steerdns_tcp_", &mut text);
+        Counts::write(&lock_ignore_poison(&self.streams), "steerdns_tcp_", &mut text);
         if let Some(encrypted) = self.encrypted.get() {
             encrypted.write(&mut text);
         }
@@ -44,7 +44,7 @@ impl Stats {
         self.health.write(&mut text);
         self.write_reloads(&mut text);
         let builtin = self.sources().builtin();
-        write_databases(&mut text, &locked(&self.databases), builtin);
+        write_databases(&mut text, &lock_ignore_poison(&self.databases), builtin);
         self.alerts.write(&mut text);
         self.write_followed(&mut text);
         self.write_shown(&mut text);
@@ -55,82 +55,85 @@ impl Stats {
         write_records(&mut text, snapshot);
         write_failbacks(&mut text, snapshot);
         write_certificates(&mut text, snapshot, now);
-        let today = locked(&self.today).clone();
+        let today = lock_ignore_poison(&self.today).clone();
         if let Some(today) = today {
             write_today(&mut text, &today);
         }
         let help = "The delay of probes and verdicts: the worst of the last 10 s.";
-        text.family("steerdns_probes_behind_seconds", Kind::Gauge, help)
-            .sample(&[], self.behind(now).as_secs_f64());
+        text.family("steerdns_probes_behind_seconds", MetricKind::Gauge, help)
+            .add_sample(&[], self.behind(now).as_secs_f64());
         let help = "Whether the server doubts its own network and has frozen the verdicts.";
         let doubting = u64::from(snapshot.doubting.is_some());
-        text.family("steerdns_vantage_in_doubt", Kind::Gauge, help).sample(&[], doubting);
+        text.family("steerdns_vantage_in_doubt", MetricKind::Gauge, help).add_sample(&[], doubting);
         let help = "Services without a node up in one of their address families.";
-        text.family("steerdns_services_all_down", Kind::Gauge, help).sample(&[], all_down(snapshot).len());
+        text.family("steerdns_services_all_down", MetricKind::Gauge, help)
+            .add_sample(&[], all_down(snapshot).len());
         let help = "DNSSEC signatures that were made; answers use each again until it is renewed.";
-        text.family("steerdns_signatures_total", Kind::Counter, help)
-            .sample(&[], snapshot.signing.signatures.made.count());
+        text.family("steerdns_signatures_total", MetricKind::Counter, help)
+            .add_sample(&[], snapshot.signing.signatures.made.count());
         let mut serials =
-            text.family("steerdns_zone_serial", Kind::Gauge, "The SOA serial of a zone in force.");
+            text.family("steerdns_zone_serial", MetricKind::Gauge, "The SOA serial of a zone in force.");
         // Only zones that are counted by name: there may be thousands.
         let counted =
             |number: &u32| snapshot.plan.counted_zones.get(*number as usize) != Some(&ZoneCount::OTHER);
         for (zone, number) in snapshot.plan.served.iter().zip(0..).filter(|(_, number)| counted(number)) {
-            serials.sample(&[("zone", &zone.origin.to_string())], u64::from(snapshot.serial(number)));
+            serials.add_sample(&[("zone", &zone.origin.to_string())], u64::from(snapshot.serial(number)));
         }
         text
     }
 
     fn write_reloads(&self, text: &mut Exposition) {
         let Reloads { counts, refused, loaded } = &self.reloads;
-        let mut reloads = text.family("steerdns_reloads_total", Kind::Counter, "Reloads, taken and refused.");
+        let mut reloads =
+            text.family("steerdns_reloads_total", MetricKind::Counter, "Reloads, taken and refused.");
         for (word, count) in ["taken", "refused"].into_iter().zip(counts) {
-            reloads.sample(&[("outcome", word)], count.count());
+            reloads.add_sample(&[("outcome", word)], count.count());
         }
         let help = "Whether the last reload was refused: earlier files are in force.";
         let refused = u64::from(refused.load(Ordering::Relaxed));
-        text.family("steerdns_reload_refused", Kind::Gauge, help).sample(&[], refused);
+        text.family("steerdns_reload_refused", MetricKind::Gauge, help).add_sample(&[], refused);
         let help = "When the files in force were read, in seconds since 1970.";
-        let loaded = self.unix(*locked(loaded)).as_secs_f64();
-        text.family("steerdns_loaded_timestamp_seconds", Kind::Gauge, help).sample(&[], loaded);
+        let loaded = self.unix(*lock_ignore_poison(loaded)).as_secs_f64();
+        text.family("steerdns_loaded_timestamp_seconds", MetricKind::Gauge, help).add_sample(&[], loaded);
     }
 
     fn write_followed(&self, text: &mut Exposition) {
         let Some(followed) = self.followed() else { return };
         let help = "Fetches of the repository, by outcome.";
-        let mut fetches = text.family("steerdns_git_fetches_total", Kind::Counter, help);
+        let mut fetches = text.family("steerdns_git_fetches_total", MetricKind::Counter, help);
         for (outcome, count) in ["good", "failed"].iter().zip(&self.fetches) {
-            fetches.sample(&[("outcome", outcome)], count.count());
+            fetches.add_sample(&[("outcome", outcome)], count.count());
         }
         let help = "Whether the newest commit of the repository is refused.";
         let refused = u64::from(followed.refused.is_some());
-        text.family("steerdns_git_refused", Kind::Gauge, help).sample(&[], refused);
+        text.family("steerdns_git_refused", MetricKind::Gauge, help).add_sample(&[], refused);
         let help = "Whether an operator has pinned a commit.";
-        text.family("steerdns_git_pinned", Kind::Gauge, help).sample(&[], u64::from(followed.pin.is_some()));
+        text.family("steerdns_git_pinned", MetricKind::Gauge, help)
+            .add_sample(&[], u64::from(followed.pin.is_some()));
     }
 
     fn write_shown(&self, text: &mut Exposition) {
         let help = "Messages for the dnstap reader: sent, or dropped because it was too slow or not there.";
-        text.family("steerdns_dnstap_messages_total", Kind::Counter, help)
-            .sample(&[("outcome", "sent")], self.dnstap.sent.count())
-            .sample(&[("outcome", "dropped")], self.dnstap.dropped.count());
+        text.family("steerdns_dnstap_messages_total", MetricKind::Counter, help)
+            .add_sample(&[("outcome", "sent")], self.dnstap.sent.count())
+            .add_sample(&[("outcome", "dropped")], self.dnstap.dropped.count());
         let help = "Queries for the log: logged, or dropped for lack of room.";
-        text.family("steerdns_logged_queries_total", Kind::Counter, help)
-            .sample(&[("outcome", "logged")], self.logged[0].count())
-            .sample(&[("outcome", "dropped")], self.logged[1].count());
+        text.family("steerdns_logged_queries_total", MetricKind::Counter, help)
+            .add_sample(&[("outcome", "logged")], self.logged[0].count())
+            .add_sample(&[("outcome", "dropped")], self.logged[1].count());
     }
 
     #[cfg(target_os = "linux")]
     fn write_kernel_drops(&self, text: &mut Exposition) {
-        let sockets = locked(&self.sockets).clone();
+        let sockets = lock_ignore_poison(&self.sockets).clone();
         let drops: u64 = sockets
             .iter()
             .filter_map(|socket| crate::io::net::udp::options::kernel_drops(socket))
             .map(u64::from)
             .sum();
         let help = "Queries that the kernel dropped because the sockets' queues were full.";
-        text.family("steerdns_udp_kernel_drops_total", Kind::Counter, help)
-            .sample(&[], drops + self.udp.dropped());
+        text.family("steerdns_udp_kernel_drops_total", MetricKind::Counter, help)
+            .add_sample(&[], drops + self.udp.dropped());
     }
 
     #[cfg(not(target_os = "linux"))]
@@ -140,12 +143,12 @@ impl Stats {
 /// The build times of GeoIP databases.
 fn write_databases(text: &mut Exposition, databases: &[Dated], builtin: Option<BuiltinTable>) {
     let help = "When a GeoIP database in force was built, in seconds since 1970.";
-    let mut built = text.family("steerdns_geoip_build_timestamp_seconds", Kind::Gauge, help);
+    let mut built = text.family("steerdns_geoip_build_timestamp_seconds", MetricKind::Gauge, help);
     for database in databases {
-        built.sample(&[("database", &database.name)], database.built.as_secs());
+        built.add_sample(&[("database", &database.name)], database.built.as_secs());
     }
     if let Some(table) = builtin {
-        built.sample(&[("database", "built-in")], table.about().build_epoch);
+        built.add_sample(&[("database", "built-in")], table.about().build_epoch);
     }
 }
 
@@ -160,38 +163,38 @@ fn write_today(text: &mut Exposition, today: &Today) {
     };
     let mut rise = text.family(
         "steerdns_way_rise_seconds",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "The rise of a cluster's latency and loss over the usual, minus the rise common to all clusters.",
     );
     for (labels, way) in ways() {
-        rise.sample(&labels, f64::from(way.rise_ms) / 1000.0);
+        rise.add_sample(&labels, f64::from(way.rise_ms) / 1000.0);
     }
     let mut loss = text.family(
         "steerdns_way_loss_ratio",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "The share of a cluster's probes that lost a packet.",
     );
     for (labels, way) in ways() {
-        loss.sample(&labels, f64::from(way.loss));
+        loss.add_sample(&labels, f64::from(way.loss));
     }
     let shares = || clusters().zip(&today.bends.shares);
     let help = "The load that the balance assigns to a cluster, in units of capacity.";
-    let mut assigned = text.family("steerdns_load_assigned", Kind::Gauge, help);
+    let mut assigned = text.family("steerdns_load_assigned", MetricKind::Gauge, help);
     for (cluster, share) in shares() {
-        assigned.sample(&[("cluster", &cluster.key)], share.assigned);
+        assigned.add_sample(&[("cluster", &cluster.key)], share.assigned);
     }
     let help = "The capacity of a cluster's nodes that are up.";
-    let mut capacity = text.family("steerdns_load_capacity", Kind::Gauge, help);
+    let mut capacity = text.family("steerdns_load_capacity", MetricKind::Gauge, help);
     for (cluster, share) in shares() {
-        capacity.sample(&[("cluster", &cluster.key)], share.capacity);
+        capacity.add_sample(&[("cluster", &cluster.key)], share.capacity);
     }
     let help = "The demand that exceeds the capacity of all clusters.";
-    text.family("steerdns_capacity_short", Kind::Gauge, help).sample(&[], today.bends.short);
+    text.family("steerdns_capacity_short", MetricKind::Gauge, help).add_sample(&[], today.bends.short);
 }
 
 fn write_verdicts(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "1: up or suspect; 0: down; not a number: unknown.";
-    let mut states = text.family("steerdns_health_up", Kind::Gauge, help);
+    let mut states = text.family("steerdns_health_up", MetricKind::Gauge, help);
     for held in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
         let up = match held.own.verdict {
             Verdict::Up | Verdict::Suspect { .. } => 1.0,
@@ -199,49 +202,49 @@ fn write_verdicts(text: &mut Exposition, snapshot: &Snapshot) {
             Verdict::Unknown => f64::NAN,
         };
         let address = held.target.aim.address();
-        states.sample(&labels(&held.target.aim.key, &address), up);
+        states.add_sample(&labels(&held.target.aim.key, &address), up);
     }
 }
 
 fn write_overrides(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "1: an override is in force for a node, whatever its probes say.";
-    let mut overrides = text.family("steerdns_override", Kind::Gauge, help);
+    let mut overrides = text.family("steerdns_override", MetricKind::Gauge, help);
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
         for (node, said) in cluster.nodes.iter().zip(&pools.overrides) {
             let Some(said) = said else { continue };
             let labels = [("cluster", &*cluster.key), ("node", &node.key), ("verdict", said.kind.word())];
-            overrides.sample(&labels, 1u64);
+            overrides.add_sample(&labels, 1u64);
         }
     }
 }
 
 fn write_records(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "The records that a cluster, or the `keys`, wrote into a dynamic zone.";
-    let mut records = text.family("steerdns_dynamic_records", Kind::Gauge, help);
+    let mut records = text.family("steerdns_dynamic_records", MetricKind::Gauge, help);
     for zone in snapshot.dynamic.all() {
         for (writer, used) in zone.used() {
             let by = writer.cluster().map_or("keys", |key| key);
-            records.sample(&[("zone", &zone.origin().to_string()), ("by", by)], used.records);
+            records.add_sample(&[("zone", &zone.origin().to_string()), ("by", by)], used.records);
         }
     }
 }
 
 fn write_failbacks(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "1: a cluster is up again, but its clients wait for an operator (`failback`).";
-    let mut held_back = text.family("steerdns_cluster_held_back", Kind::Gauge, help);
+    let mut held_back = text.family("steerdns_cluster_held_back", MetricKind::Gauge, help);
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
-        held_back.sample(&[("cluster", &cluster.key)], u64::from(pools.held_back().is_some()));
+        held_back.add_sample(&[("cluster", &cluster.key)], u64::from(pools.held_back().is_some()));
     }
 }
 
 fn write_certificates(text: &mut Exposition, snapshot: &Snapshot, now: Instant) {
     let help = "The time until the certificate that the address last presented expires; 0: it has.";
-    let mut left = text.family("steerdns_certificate_expiry_seconds", Kind::Gauge, help);
+    let mut left = text.family("steerdns_certificate_expiry_seconds", MetricKind::Gauge, help);
     for held in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
         let Some(certificate) = held.certificate else { continue };
         let address = held.target.aim.address();
         let seconds = certificate.ends().saturating_duration_since(now).as_secs();
-        left.sample(&labels(&held.target.aim.key, &address), seconds);
+        left.add_sample(&labels(&held.target.aim.key, &address), seconds);
     }
 }
 

@@ -17,7 +17,7 @@ use self::encrypted::Encrypted;
 use self::udp::UdpStats;
 use self::unwritten::Unwritten;
 use self::updates::UpdateStats;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::Counter;
 use crate::health::clocks::Clocks;
 use crate::health::lag::Lag;
@@ -167,12 +167,12 @@ impl Stats {
 
     /// What is wrong with signed zones.
     pub fn zone_faults(&self) -> Vec<ZoneFault> {
-        locked(&self.zone_faults).clone()
+        lock_ignore_poison(&self.zone_faults).clone()
     }
 
     /// Sets what is wrong with signed zones; what was so before keeps its time.
     pub fn find_zone_faults(&self, mut faults: Vec<ZoneFault>) {
-        let mut known = locked(&self.zone_faults);
+        let mut known = lock_ignore_poison(&self.zone_faults);
         for fault in &mut faults {
             let last = known.iter().find(|last| (&last.zone, last.kind) == (&fault.zone, fault.kind));
             fault.since = last.map_or(fault.since, |last| last.since);
@@ -182,23 +182,23 @@ impl Stats {
 
     /// What secondaries have of each zone.
     pub fn secondaries(&self) -> MutexGuard<'_, Secondaries> {
-        locked(&self.secondaries)
+        lock_ignore_poison(&self.secondaries)
     }
 
     /// The secondaries that are behind.
     pub fn behind_secondaries(&self) -> Vec<Behind> {
-        locked(&self.behind).clone()
+        lock_ignore_poison(&self.behind).clone()
     }
 
     /// Sets the secondaries that are behind.
     pub fn find_behind(&self, behind: Vec<Behind>) {
-        *locked(&self.behind) = behind;
+        *lock_ignore_poison(&self.behind) = behind;
     }
 
     /// How many steered answers each counter has.
     pub fn steered(&self) -> HashMap<CountId, u64> {
         let mut counts = HashMap::new();
-        for (id, _, count) in Totals::of(&locked(&self.tallies)).steered() {
+        for (id, _, count) in Totals::of(&lock_ignore_poison(&self.tallies)).steered() {
             *counts.entry(id).or_default() += count;
         }
         counts
@@ -241,7 +241,7 @@ impl Stats {
 
     /// Counts a logged query.
     pub fn logged(&self) {
-        self.logged[0].bump();
+        self.logged[0].increment();
     }
 
     /// Counts queries that were dropped for lack of room, for dnstap (each with its answer) and for the log.
@@ -252,24 +252,24 @@ impl Stats {
 
     /// The cluster whose answers are counted under this id.
     pub fn key(&self, id: CountId) -> Option<Arc<str>> {
-        locked(&self.accounts).account(id).map(|account| account.cluster.into())
+        lock_ignore_poison(&self.accounts).account(id).map(|account| account.cluster.into())
     }
 
     /// Prepares a Plan: its answers are counted by zone, service and cluster, and deaths are compared with its promises.
     pub fn count(&self, plan: &mut Plan) {
-        locked(&self.accounts).open(plan);
+        lock_ignore_poison(&self.accounts).open(plan);
         self.health.promise(plan.promises());
     }
 
     /// Stores the databases and geofeeds in force, and the age of the databases.
     pub fn located_by(&self, sources: Sources, databases: Vec<Dated>) {
-        *locked(&self.located_by) = sources.into();
-        *locked(&self.databases) = databases;
+        *lock_ignore_poison(&self.located_by) = sources.into();
+        *lock_ignore_poison(&self.databases) = databases;
     }
 
     /// Stores the unusable third-party files of a load, and returns them with the time at which each became unusable.
     pub fn unusable(&self, mut sources: Vec<FileFault>) -> Vec<FileFault> {
-        let mut last = locked(&self.sources);
+        let mut last = lock_ignore_poison(&self.sources);
         for source in &mut sources {
             let earlier = last.iter().find(|earlier| earlier.file == source.file);
             source.since = earlier.map_or(source.since, |earlier| earlier.since);
@@ -280,7 +280,7 @@ impl Stats {
 
     /// The databases in use, with their age.
     pub fn databases(&self) -> Vec<Dated> {
-        locked(&self.databases).clone()
+        lock_ignore_poison(&self.databases).clone()
     }
 
     /// State files that cannot be written.
@@ -290,42 +290,42 @@ impl Stats {
 
     /// State files that were damaged at the start, with what was lost.
     pub fn lost(&self) -> Vec<FileFault> {
-        locked(&self.lost).clone()
+        lock_ignore_poison(&self.lost).clone()
     }
 
     /// Adds a state file that was damaged at the start; `what` says which file, and what is lost with it.
     pub fn lose(&self, file: &str, what: &str, now: Duration) {
-        locked(&self.lost).push(FileFault { file: file.into(), since: now, what: what.into() });
+        lock_ignore_poison(&self.lost).push(FileFault { file: file.into(), since: now, what: what.into() });
     }
 
     /// Stores the current balance of load, and the paths to clusters.
     pub fn bent(&self, plan: &Arc<Plan>, bends: &Arc<Bends>, ways: Vec<Ways>) {
         let today = Today { plan: Arc::clone(plan), bends: Arc::clone(bends), ways };
-        *locked(&self.today) = Some(Arc::new(today));
+        *lock_ignore_poison(&self.today) = Some(Arc::new(today));
     }
 
     /// The paths to the clusters of a Plan, in order; empty if nothing was measured under it yet.
     pub fn ways(&self, plan: &Arc<Plan>) -> Vec<Ways> {
-        let today = locked(&self.today);
+        let today = lock_ignore_poison(&self.today);
         let today = today.as_ref().filter(|today| Arc::ptr_eq(&today.plan, plan));
         today.map(|today| today.ways.clone()).unwrap_or_default()
     }
 
     /// The databases and geofeeds in force.
     pub fn sources(&self) -> Arc<Sources> {
-        Arc::clone(&locked(&self.located_by))
+        Arc::clone(&lock_ignore_poison(&self.located_by))
     }
 
     /// A tally for another answering thread.
     pub fn tally(&self, transport: Transport, family: Family) -> Arc<Tally> {
         let tally = Arc::new(Tally::new(transport, family));
-        locked(&self.tallies).push(Arc::clone(&tally));
+        lock_ignore_poison(&self.tallies).push(Arc::clone(&tally));
         tally
     }
 
     /// Where steered queries of the last minutes came from: one address of each client's network, as far as threads remember them.
     pub fn asked_of_late(&self, minutes: u16, unix_s: u64) -> Vec<IpAddr> {
-        let tallies = locked(&self.tallies).clone();
+        let tallies = lock_ignore_poison(&self.tallies).clone();
         tallies
             .iter()
             .flat_map(|tally| tally.recent.of_last(minutes, unix_s).map(|seen| seen.network))
@@ -334,7 +334,7 @@ impl Stats {
 
     /// Adds a UDP socket whose kernel drops are reported.
     pub fn socket(&self, socket: &Arc<UdpSocket>) {
-        locked(&self.sockets).push(Arc::clone(socket));
+        lock_ignore_poison(&self.sockets).push(Arc::clone(socket));
     }
 
     /// The engine that answers UDP.
@@ -344,12 +344,12 @@ impl Stats {
 
     /// Adds the connection counts of another thread.
     pub fn streams(&self, counts: &Arc<Counts>) {
-        locked(&self.streams).push(Arc::clone(counts));
+        lock_ignore_poison(&self.streams).push(Arc::clone(counts));
     }
 
     /// The numbers of steered answers, and of those without a known location.
     pub fn answer_counts(&self) -> AnswerCounts {
-        let tallies = locked(&self.tallies);
+        let tallies = lock_ignore_poison(&self.tallies);
         let [located, unlocated] =
             [0, 1].map(|at| tallies.iter().map(|tally| tally.by_location[at].count()).sum::<u64>());
         AnswerCounts { steered: located + unlocated, unlocated }
@@ -357,7 +357,7 @@ impl Stats {
 
     /// How many questions the cold lane refused.
     pub fn refused_by_lane(&self) -> u64 {
-        locked(&self.tallies).iter().map(|tally| tally.refused_by_lane()).sum()
+        lock_ignore_poison(&self.tallies).iter().map(|tally| tally.refused_by_lane()).sum()
     }
 
     /// Adds the encrypted listeners.
@@ -373,7 +373,7 @@ impl Stats {
 
     /// What nodes and the files of the state directory say of this machine's clock.
     pub fn clocks(&self) -> MutexGuard<'_, Clocks> {
-        locked(&self.clocks)
+        lock_ignore_poison(&self.clocks)
     }
 
     /// Why addresses of the encrypted listeners are closed, and since when.
@@ -388,12 +388,12 @@ impl Stats {
 
     /// Takes a report of the prober, sent `at`, about the delay of its probes.
     pub fn pulse(&self, at: Instant, behind: Duration, now: Instant) {
-        locked(&self.lag).hear(at, behind, now);
+        lock_ignore_poison(&self.lag).hear(at, behind, now);
     }
 
     /// How late probes and verdicts are: the worst of the last seconds.
     pub fn behind(&self, now: Instant) -> Duration {
-        locked(&self.lag).worst(now)
+        lock_ignore_poison(&self.lag).worst(now)
     }
 
     /// Counts an outcome.
@@ -414,26 +414,26 @@ impl Stats {
 
     /// Counts a reload, taken or refused.
     pub fn reloaded(&self, taken: bool, now: Instant) {
-        self.reloads.counts[usize::from(!taken)].bump();
+        self.reloads.counts[usize::from(!taken)].increment();
         self.reloads.refused.store(!taken, Ordering::Relaxed);
         if taken {
-            *locked(&self.reloads.loaded) = now;
+            *lock_ignore_poison(&self.reloads.loaded) = now;
         }
     }
 
     /// Stores the state of the followed repository.
     pub fn follows(&self, followed: Followed) {
-        *locked(&self.followed) = Some(Arc::new(followed));
+        *lock_ignore_poison(&self.followed) = Some(Arc::new(followed));
     }
 
     /// The followed repository, if any.
     pub fn followed(&self) -> Option<Arc<Followed>> {
-        locked(&self.followed).clone()
+        lock_ignore_poison(&self.followed).clone()
     }
 
     /// Counts a fetch of the repository.
     pub fn fetched(&self, is_good: bool) {
-        self.fetches[usize::from(!is_good)].bump();
+        self.fetches[usize::from(!is_good)].increment();
     }
 }
 

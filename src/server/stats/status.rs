@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{Stats, all_down};
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::health::certificate::Certificate;
 use crate::health::lag::BEHIND_MAX;
 use crate::health::overrides::{LiveOverride, Selector};
@@ -30,8 +30,8 @@ impl Stats {
     /// `/status`, but for the fleet.
     pub fn status(&self, snapshot: &Snapshot, now: Instant) -> Status {
         let plan = &snapshot.plan;
-        let totals = Totals::of(&locked(&self.tallies));
-        let accounts = locked(&self.accounts).clone();
+        let totals = Totals::of(&lock_ignore_poison(&self.tallies));
+        let accounts = lock_ignore_poison(&self.accounts).clone();
         let behind = self.behind(now);
         let served = Served::new(snapshot);
         let alert = |(alert, stage): (Alert, Stage)| Wrong::of(&alert, stage, served.notice(&alert.identity));
@@ -47,7 +47,7 @@ impl Stats {
                 .map(Into::into),
             version: plan.settings.version.to_string(),
             uptime_s: now.saturating_duration_since(self.started).as_secs(),
-            loaded_s_ago: now.saturating_duration_since(*locked(&self.reloads.loaded)).as_secs(),
+            loaded_s_ago: now.saturating_duration_since(*lock_ignore_poison(&self.reloads.loaded)).as_secs(),
             commit: snapshot.commit.as_ref().map(commit),
             repository: self.followed().map(|followed| repository(&followed)),
             warming: snapshot.warming,
@@ -71,13 +71,13 @@ impl Stats {
             capacity_short: snapshot.bends.short,
             overrides: self.overrides(snapshot, now),
             unwritten: files(&self.unwritten().faults()),
-            unusable: files(&locked(&self.sources)),
+            unusable: files(&lock_ignore_poison(&self.sources)),
             fleet: serde_json::Value::Null,
         }
     }
 
     fn clusters(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::Cluster> {
-        let today = locked(&self.today).clone();
+        let today = lock_ignore_poison(&self.today).clone();
         let today = today.as_ref().filter(|today| Arc::ptr_eq(&today.plan, &snapshot.plan));
         let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools).zip(states(snapshot));
         let cluster = |(at, ((cluster, pools), nodes)): (usize, ((&Cluster, &Arc<ClusterPools>), Nodes))| {

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::base::lock::locked;
-use crate::base::metrics::{Exposition, Kind};
+use crate::base::lock::lock_ignore_poison;
+use crate::base::metrics::{Exposition, MetricKind};
 use crate::insight::status::UdpEngine;
 use crate::io::net::xdp::QueueCounts;
 
@@ -18,44 +18,44 @@ pub struct UdpStats {
 impl UdpStats {
     /// Sets the engine that reads the sockets.
     pub fn sockets_answer(&self, engine: &'static str) {
-        locked(&self.engine).engine = engine.into();
+        lock_ignore_poison(&self.engine).engine = engine.into();
     }
 
     /// Notes that XDP answers, on which interface and in which mode.
     pub fn xdp_answers(&self, how: String) {
-        locked(&self.engine).xdp = Some(how);
+        lock_ignore_poison(&self.engine).xdp = Some(how);
     }
 
     /// Notes why XDP does not answer although the files ask for it.
     pub fn xdp_fails(&self, why: String) {
-        let mut engine = locked(&self.engine);
+        let mut engine = lock_ignore_poison(&self.engine);
         (engine.xdp, engine.why_not_xdp) = (None, Some(why));
     }
 
     /// Adds the counters of a receive queue.
     pub fn add_queue(&self, counts: &Arc<QueueCounts>) {
-        locked(&self.queues).push(Arc::clone(counts));
+        lock_ignore_poison(&self.queues).push(Arc::clone(counts));
     }
 
     /// The engine, for `/status`.
     pub(super) fn engine(&self) -> UdpEngine {
-        let engine = locked(&self.engine).clone();
+        let engine = lock_ignore_poison(&self.engine).clone();
         if engine.xdp.is_some() { UdpEngine { engine: "xdp".into(), ..engine } } else { engine }
     }
 
     /// The queries that the kernel dropped because a queue of XDP was full.
     #[cfg(target_os = "linux")]
     pub(super) fn dropped(&self) -> u64 {
-        locked(&self.queues).iter().map(|queue| queue.dropped.count()).sum()
+        lock_ignore_poison(&self.queues).iter().map(|queue| queue.dropped.count()).sum()
     }
 
     /// Writes the metrics of XDP.
     pub(super) fn write(&self, text: &mut Exposition) {
         let is_failing = self.engine().why_not_xdp.is_some();
         let help = "Whether sockets answer UDP although the files ask for XDP.";
-        text.family("steerdns_xdp_fallback", Kind::Gauge, help).sample(&[], u64::from(is_failing));
-        let received: u64 = locked(&self.queues).iter().map(|queue| queue.received.count()).sum();
+        text.family("steerdns_xdp_fallback", MetricKind::Gauge, help).add_sample(&[], u64::from(is_failing));
+        let received: u64 = lock_ignore_poison(&self.queues).iter().map(|queue| queue.received.count()).sum();
         let help = "Packets that XDP took in front of the sockets.";
-        text.family("steerdns_xdp_packets_total", Kind::Counter, help).sample(&[], received);
+        text.family("steerdns_xdp_packets_total", MetricKind::Counter, help).add_sample(&[], received);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::insight::alert::file_faults::FileFault;
 
 /// The state files by name. A file that is missing here was never written by this process.
@@ -22,7 +22,7 @@ struct Standing {
 impl Unwritten {
     /// Records that the state as of `taken` is on the disk. `true` if writing had failed before.
     pub fn written(&self, file: &'static str, taken: Instant) -> bool {
-        let mut files = locked(&self.0);
+        let mut files = lock_ignore_poison(&self.0);
         let standing = files.entry(file).or_default();
         standing.written = Some(taken);
         standing.fault.take().is_some()
@@ -30,7 +30,7 @@ impl Unwritten {
 
     /// Records that a file cannot be written, at `now` since 1970. `true` if it could be before.
     pub fn failed(&self, file: &'static str, what: &str, now: Duration) -> bool {
-        let mut files = locked(&self.0);
+        let mut files = lock_ignore_poison(&self.0);
         let standing = files.entry(file).or_default();
         let since = standing.fault.as_ref().map(|(since, _)| *since);
         standing.fault = Some((since.unwrap_or(now), what.into()));
@@ -43,12 +43,12 @@ impl Unwritten {
             let (since, what) = standing.fault.clone()?;
             Some(FileFault { file: (*file).into(), since, what })
         };
-        locked(&self.0).iter().filter_map(fault).collect()
+        lock_ignore_poison(&self.0).iter().filter_map(fault).collect()
     }
 
     /// Whether a change made `at` this time is missing in a file.
     pub fn lacks(&self, file: &str, at: Instant) -> bool {
-        let files = locked(&self.0);
+        let files = lock_ignore_poison(&self.0);
         let standing = files.get(file).filter(|standing| standing.fault.is_some());
         standing.is_some_and(|standing| standing.written.is_none_or(|written| at > written))
     }

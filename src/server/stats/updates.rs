@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::base::lock::locked;
-use crate::base::metrics::{Exposition, Kind};
+use crate::base::lock::lock_ignore_poison;
+use crate::base::metrics::{Exposition, MetricKind};
 use crate::dns::dynamic::write::Writer;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
@@ -76,7 +76,7 @@ impl UpdateStats {
     /// Records an UPDATE that was applied.
     pub fn record_success(&self, attempt: &UpdateAttempt) {
         self.count(attempt, UpdateResult::Accepted);
-        locked(&self.rejections).record_accepted(&attempt.source, &attempt.names);
+        lock_ignore_poison(&self.rejections).record_accepted(&attempt.source, &attempt.names);
     }
 
     /// Records an UPDATE that got an error code. `now` and `unix` are the same moment.
@@ -97,28 +97,34 @@ impl UpdateStats {
         };
         self.count(&attempt, result);
         if let UpdateResult::Rejected = result {
-            locked(&self.rejections).record_rejected(attempt.source, attempt.names, reason, now, unix);
+            lock_ignore_poison(&self.rejections).record_rejected(
+                attempt.source,
+                attempt.names,
+                reason,
+                now,
+                unix,
+            );
         }
     }
 
     /// A condition for each key whose UPDATEs are rejected repeatedly.
     pub fn conditions(&self, now: Instant) -> Vec<Condition> {
-        locked(&self.rejections).conditions(now)
+        lock_ignore_poison(&self.rejections).conditions(now)
     }
 
     /// Writes the metric.
     pub(super) fn write(&self, text: &mut Exposition) {
         let help = "Authenticated UPDATEs, by zone, writer and result.";
-        let mut family = text.family("steerdns_updates_total", Kind::Counter, help);
-        for ((zone, writer), counts) in locked(&self.counts).iter() {
+        let mut family = text.family("steerdns_updates_total", MetricKind::Counter, help);
+        for ((zone, writer), counts) in lock_ignore_poison(&self.counts).iter() {
             for (result, count) in RESULT_LABELS.into_iter().zip(counts) {
-                family.sample(&[("zone", &**zone), ("by", &**writer), ("result", result)], *count);
+                family.add_sample(&[("zone", &**zone), ("by", &**writer), ("result", result)], *count);
             }
         }
     }
 
     fn count(&self, attempt: &UpdateAttempt, result: UpdateResult) {
         let labels = (Arc::clone(&attempt.source.zone), Arc::clone(&attempt.writer));
-        locked(&self.counts).entry(labels).or_default()[result as usize] += 1;
+        lock_ignore_poison(&self.counts).entry(labels).or_default()[result as usize] += 1;
     }
 }

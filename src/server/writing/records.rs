@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::Writing;
 use super::telling::in_words;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::draft::RrSetEdit;
 use crate::dns::dynamic::write::{Authorship, Subject, Write, Writer};
 use crate::dns::wire::name::Name;
@@ -143,7 +143,8 @@ impl Writing {
                 .map(|(_, value)| value.into())
         };
         let (filter, snapshot) = (RecordFilter::parse(value)?, self.shared.live.now());
-        let writes: Vec<Arc<Write>> = locked(&self.shared.scribe.journal).all().cloned().collect();
+        let writes: Vec<Arc<Write>> =
+            lock_ignore_poison(&self.shared.scribe.journal).all().cloned().collect();
         Ok(filter.list(&writes, &snapshot.dynamic, &snapshot.plan))
     }
 
@@ -154,7 +155,7 @@ impl Writing {
         let name = filter.name.clone().ok_or("say which name")?;
         let journal = Arc::clone(&self.shared.scribe.journal);
         let meant = move |filter: &RecordFilter| -> Vec<Arc<Write>> {
-            locked(&journal).all().filter(|write| filter.has(write)).cloned().collect()
+            lock_ignore_poison(&journal).all().filter(|write| filter.has(write)).cloned().collect()
         };
         let found = meant(&filter);
         let mut writers: Vec<&str> = found.iter().map(|write| called(&write.subject.writer)).collect();

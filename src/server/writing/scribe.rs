@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::store::{ReplicationPolicy, Store};
 use super::telling::Telling;
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::delta::Delta;
 use crate::dns::dynamic::draft::{JournalDraft, RrSetEdit};
 use crate::dns::dynamic::journal::{AppliedDelta, Journal};
@@ -168,7 +168,8 @@ async fn run(
         let (snapshot, storing) = (Snapshot::clone(&live.now()), Arc::clone(&store));
         // After a panic, the clients of these changes get SERVFAIL, and the next ones their turn.
         let Ok((outcomes, head)) =
-            tokio::task::spawn_blocking(move || settle(sources, snapshot, &mut locked(&storing))).await
+            tokio::task::spawn_blocking(move || settle(sources, snapshot, &mut lock_ignore_poison(&storing)))
+                .await
         else {
             continue;
         };
@@ -179,7 +180,7 @@ async fn run(
         }
         replies.into_iter().zip(outcomes).for_each(|(reply, outcome)| _ = reply.send(outcome));
         let storing = Arc::clone(&store);
-        let _ = tokio::task::spawn_blocking(move || locked(&storing).keep_up()).await;
+        let _ = tokio::task::spawn_blocking(move || lock_ignore_poison(&storing).keep_up()).await;
     }
 }
 
@@ -190,7 +191,7 @@ fn settle(
     mut snapshot: Snapshot,
     store: &mut Store,
 ) -> (Vec<Result<Made, Rejection>>, u64) {
-    let (journal, rules) = (Arc::clone(&store.journal), locked(&store.policy).rules);
+    let (journal, rules) = (Arc::clone(&store.journal), lock_ignore_poison(&store.policy).rules);
     let has_local = sources.iter().any(|source| matches!(source, Source::Own(_)));
     let (mut draft, mut remote, mut outcomes) = (JournalDraft::default(), Vec::new(), Vec::new());
     for source in sources {
@@ -206,7 +207,7 @@ fn settle(
                     let subjects: Vec<_> = edits.iter().map(|edit| edit.result.subject.clone()).collect();
                     let delta =
                         store.with_replica(|journal, replica| draft.change(journal, replica, edits, rules));
-                    let journal = locked(&journal);
+                    let journal = lock_ignore_poison(&journal);
                     let results = subjects.into_iter().map(|subject| {
                         draft
                             .current(&journal, &subject)
@@ -218,7 +219,7 @@ fn settle(
                 continue;
             }
         };
-        let (mut made, mut journal) = (Made::default(), locked(&journal));
+        let (mut made, mut journal) = (Made::default(), lock_ignore_poison(&journal));
         remote.extend(deltas.iter().map(|delta| made.add(journal.apply(delta))));
         if has_local {
             preview(&mut snapshot, made.writes.iter().cloned(), journal.head());
@@ -228,7 +229,7 @@ fn settle(
     let local = outcomes.iter().flatten().map(|made| &*made.delta);
     let deltas: Vec<&Delta> = remote.iter().chain(local).filter(|delta| !delta.is_empty()).collect();
     let is_kept = store.add(&deltas);
-    let mut journal = locked(&journal);
+    let mut journal = lock_ignore_poison(&journal);
     // A change without effect may rest on an earlier one that the disk did not take.
     let mut has_failed = false;
     for outcome in &mut outcomes {

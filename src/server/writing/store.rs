@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::delta::Delta;
 use crate::dns::dynamic::draft::{JournalDraft, MergeRules, deletion, garbage};
 use crate::dns::dynamic::journal::Journal;
@@ -120,8 +120,9 @@ impl Store {
 
     /// Makes a local delta under this run's identity.
     pub(super) fn with_replica(&mut self, make: impl FnOnce(&Journal, &mut Replica) -> Delta) -> Delta {
-        let has_all_dots = locked(&self.policy).has_all_dots;
-        let (journal, previous) = (locked(&self.journal), self.stored_replica.filter(|_| has_all_dots));
+        let has_all_dots = lock_ignore_poison(&self.policy).has_all_dots;
+        let (journal, previous) =
+            (lock_ignore_poison(&self.journal), self.stored_replica.filter(|_| has_all_dots));
         let chosen = || Replica::choose(previous, journal.context(), state::replica_seed());
         let mut replica = self.replica.unwrap_or_else(chosen);
         let delta = make(&journal, &mut replica);
@@ -172,11 +173,11 @@ impl Store {
         if self.room == 0 || self.tidied.0.elapsed() >= TIDY_EVERY {
             // The time of the last collection, so that a clock that has just jumped ahead removes no challenge in use.
             let (_, then_ms) = std::mem::replace(&mut self.tidied, (Instant::now(), ms(since_1970())));
-            let rules = locked(&self.policy).rules;
+            let rules = lock_ignore_poison(&self.policy).rules;
             let delta =
                 self.with_replica(|journal, replica| deletion(replica, garbage(journal, rules, then_ms)));
             if !delta.is_empty() && self.add(&[&delta]) {
-                locked(&self.journal).apply(&delta);
+                lock_ignore_poison(&self.journal).apply(&delta);
             }
         }
         if self.stale.is_some() {
@@ -204,7 +205,8 @@ impl Store {
 
     /// Replaces the file by one with the journal and `deltas`.
     fn rewrite(&mut self, deltas: &[&Delta]) -> io::Result<()> {
-        let (snapshot, replica) = (locked(&self.journal).snapshot(), self.replica.or(self.stored_replica));
+        let (snapshot, replica) =
+            (lock_ignore_poison(&self.journal).snapshot(), self.replica.or(self.stored_replica));
         state::write_records(&self.directory, &self.server, replica, &snapshot, deltas)?;
         (self.room, self.stored_replica) = (snapshot.weight() + OUTDATED_MAX, replica);
         Ok(())
@@ -214,7 +216,7 @@ impl Store {
     /// so they cannot be issued again, and skipping them would leave a gap in every causal context.
     fn abandon_replica(&mut self) {
         let Some(replica) = self.replica else { return };
-        if Replica::after(replica.peek(), locked(&self.journal).context()) != Some(replica) {
+        if Replica::after(replica.peek(), lock_ignore_poison(&self.journal).context()) != Some(replica) {
             (self.replica, self.stored_replica) = (None, None);
         }
     }
@@ -222,7 +224,7 @@ impl Store {
     /// Keeps the stored limit above the head that the journal has with `deltas`.
     fn reserve_head(&mut self, deltas: &[&Delta]) {
         let dots: u64 = deltas.iter().map(|delta| delta.added.len() as u64 + 1).sum();
-        let head = locked(&self.journal).head().saturating_add(dots);
+        let head = lock_ignore_poison(&self.journal).head().saturating_add(dots);
         let limit = head.saturating_add(HEAD_RESERVE);
         // The limit matters only once the journal is lost, so a failure merely leaves it to the next change.
         if self.head_limit.is_none_or(|limit| limit <= head)

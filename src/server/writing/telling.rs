@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::base::lock::locked;
+use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::write::{Write, Writer};
 use crate::dns::wire::query::rcode;
 use crate::files::zone::rdata::{mnemonic, written};
@@ -90,14 +90,14 @@ impl Telling {
 
     /// Counts an update. Returns whether it gets an entry of its own.
     fn has_room(self: &Arc<Telling>, by: &By) -> bool {
-        let mut updates = locked(&self.updates);
+        let mut updates = lock_ignore_poison(&self.updates);
         let count = updates.entry(by.who.clone()).or_default();
         *count += 1;
         if *count == 1 {
             let (own, by) = (Arc::clone(self), by.clone());
             tokio::spawn(async move {
                 tokio::time::sleep(LOG_EVERY).await;
-                let count = locked(&own.updates).remove(&by.who).unwrap_or_default();
+                let count = lock_ignore_poison(&own.updates).remove(&by.who).unwrap_or_default();
                 if count > ENTRIES_MAX {
                     let words = format!(
                         "{} more updates in 10 minutes: the server's log has each",
@@ -113,7 +113,7 @@ impl Telling {
     /// Tells of a change that was refused, unless the same client was lately refused for the same cause.
     pub(super) async fn refused(&self, what: &'static str, by: By, asked: Value, rejection: &Rejection) {
         let cause = format!("{} {:?}", whose(&by, &asked), rejection.updated);
-        let times = locked(&self.refusals).count(&cause, Instant::now());
+        let times = lock_ignore_poison(&self.refusals).count(&cause, Instant::now());
         let words = match times {
             0 => return,
             1 => in_words(rejection),

@@ -5,8 +5,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
-use crate::base::lock::locked;
-use crate::base::metrics::{Counter, Exposition, Kind};
+use crate::base::lock::lock_ignore_poison;
+use crate::base::metrics::{Counter, Exposition, MetricKind};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::{Query, Reject};
 use crate::dns::wire::tsig::{self, Refusal, TsigClaim, TsigKey, error};
@@ -173,7 +173,7 @@ impl AuthFailures {
     /// Counts a failure, and keeps it if it adds something to the samples of this period. Never waits for another thread.
     #[cold]
     pub(super) fn record(&self, failure: AuthFailure) {
-        self.counts[failure.cause as usize].bump_shared();
+        self.counts[failure.cause as usize].increment_shared();
         let Ok(mut samples) = self.samples.try_lock() else { return };
         let similar = || samples.failures.iter().filter(|sample| sample.is_similar(&failure));
         if samples.failures.len() < SAMPLES_MAX
@@ -186,7 +186,7 @@ impl AuthFailures {
 
     /// The samples that no earlier call returned.
     pub fn take_samples(&self) -> Vec<AuthFailure> {
-        let mut samples = locked(&self.samples);
+        let mut samples = lock_ignore_poison(&self.samples);
         let new = samples.failures[samples.taken..].to_vec();
         samples.taken = samples.failures.len();
         new
@@ -194,7 +194,7 @@ impl AuthFailures {
 
     /// Starts a new period, in which the failures that were taken can be sampled again.
     pub fn start_period(&self) {
-        let mut samples = locked(&self.samples);
+        let mut samples = lock_ignore_poison(&self.samples);
         let taken = std::mem::take(&mut samples.taken);
         samples.failures.drain(..taken);
     }
@@ -207,9 +207,9 @@ impl AuthFailures {
     /// Writes the metric.
     pub fn write(&self, text: &mut Exposition) {
         let help = "Requests that failed TSIG authentication, and unsigned UPDATEs.";
-        let mut family = text.family("steerdns_tsig_failures_total", Kind::Counter, help);
+        let mut family = text.family("steerdns_tsig_failures_total", MetricKind::Counter, help);
         for (cause, count) in CAUSE_LABELS.into_iter().zip(&self.counts) {
-            family.sample(&[("cause", cause)], count.count());
+            family.add_sample(&[("cause", cause)], count.count());
         }
     }
 }

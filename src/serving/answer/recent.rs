@@ -56,7 +56,7 @@ impl Recent {
         };
         let at = self.next.count() as usize % KNOWN;
         self.seen[at].store(network | ((unix_s / 60) & MINUTES), Ordering::Relaxed);
-        self.next.bump();
+        self.next.increment();
     }
 
     /// The networks seen in the last `minutes`.

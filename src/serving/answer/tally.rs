@@ -134,8 +134,8 @@ impl Zone {
     #[inline]
     fn answered(&self, qtype: u16, rcode: u16) {
         let cell = TYPE_CELLS.get(usize::from(qtype)).copied().unwrap_or(TYPES.len() as u8);
-        self.types[usize::from(cell)].bump();
-        self.rcodes[usize::from(rcode).min(RCODES.len())].bump();
+        self.types[usize::from(cell)].increment();
+        self.rcodes[usize::from(rcode).min(RCODES.len())].increment();
     }
 }
 
@@ -159,20 +159,20 @@ impl Tally {
     pub fn answered(&self, fact: &Fact) {
         self.zones[usize::from(fact.zone.0) % ZONES_MAX].answered(fact.qtype, fact.rcode);
         if fact.truncated {
-            self.counts[QueryCount::Truncated].bump();
+            self.counts[QueryCount::Truncated].increment();
         }
         if let Some(Scope { ipv6, prefix_length }) = fact.ecs {
-            self.scopes[usize::from(ipv6)][usize::from(prefix_length).min(SCOPES - 1)].bump();
+            self.scopes[usize::from(ipv6)][usize::from(prefix_length).min(SCOPES - 1)].increment();
         }
         if fact.slipped {
-            self.counts[QueryCount::Slipped].bump();
+            self.counts[QueryCount::Slipped].increment();
         }
         if let Some(sender) = fact.sender {
-            self.counts[QueryCount::KnownSender as usize + sender as usize].bump();
+            self.counts[QueryCount::KnownSender as usize + sender as usize].increment();
         }
         if let Some(Steered { counted, reason, is_unlocated, .. }) = fact.steered {
-            self.by_location[usize::from(is_unlocated)].bump();
-            self.steered[usize::from(counted.0) % COUNTS][reason as usize].bump();
+            self.by_location[usize::from(is_unlocated)].increment();
+            self.steered[usize::from(counted.0) % COUNTS][reason as usize].increment();
         }
     }
 
@@ -185,15 +185,15 @@ impl Tally {
     /// Counts a panic while answering; the client got SERVFAIL.
     #[cold]
     pub fn panicked(&self) {
-        self.counts[QueryCount::Panicked].bump();
+        self.counts[QueryCount::Panicked].increment();
         self.zones[0].answered(0, SERVFAIL);
     }
 
     /// Counts a question that the cold lane refused because it was full.
     #[cold]
     pub fn lane_full(&self) {
-        self.counts[QueryCount::LateDropped].bump();
-        self.lane_full.bump();
+        self.counts[QueryCount::LateDropped].increment();
+        self.lane_full.increment();
     }
 
     /// How many questions the cold lane refused because it was full.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::accounts::{Account, Accounts, COUNTS, ZONES_MAX};
 use super::tally::{QueryCount, RCODES, TYPES, Tally};
-use crate::base::metrics::{Exposition, Kind, sums};
+use crate::base::metrics::{Exposition, MetricKind, sum_counters};
 use crate::places::cluster::{CountId, Family};
 use crate::steering::choose::Reason;
 
@@ -21,21 +21,21 @@ impl Path {
 
     /// The sums of all counters.
     pub fn counts(&self) -> [u64; QueryCount::LEN] {
-        let mut counts = sums(&self.0, |tally| &tally.counts);
-        let scopes = [0, 1].map(|family| sums(&self.0, |tally| &tally.scopes[family]));
+        let mut counts = sum_counters(&self.0, |tally| &tally.counts);
+        let scopes = [0, 1].map(|family| sum_counters(&self.0, |tally| &tally.scopes[family]));
         counts[QueryCount::Ecs as usize] = scopes.as_flattened().iter().sum();
-        counts[QueryCount::Unlocated as usize] = sums(&self.0, |tally| &tally.by_location)[1];
+        counts[QueryCount::Unlocated as usize] = sum_counters(&self.0, |tally| &tally.by_location)[1];
         counts
     }
 
     /// Answered queries of a zone by name of their type, without zeros.
     fn by_type(&self, zone: usize) -> impl Iterator<Item = (&'static str, u64)> + use<> {
-        named(TYPES.map(|(_, name)| name), sums(&self.0, |tally| &tally.zones[zone].types))
+        named(TYPES.map(|(_, name)| name), sum_counters(&self.0, |tally| &tally.zones[zone].types))
     }
 
     /// Answers of a zone by name of their response code, without zeros.
     fn by_rcode(&self, zone: usize) -> impl Iterator<Item = (&'static str, u64)> + use<> {
-        named(RCODES, sums(&self.0, |tally| &tally.zones[zone].rcodes))
+        named(RCODES, sum_counters(&self.0, |tally| &tally.zones[zone].rcodes))
     }
 }
 
@@ -74,7 +74,7 @@ impl Totals {
     /// Steered answers by counter and reason, without zeros.
     pub fn steered(&self) -> impl Iterator<Item = (CountId, Reason, u64)> {
         (0..COUNTS).flat_map(|at| {
-            let counts = sums(&self.tallies, |tally| &tally.steered[at]);
+            let counts = sum_counters(&self.tallies, |tally| &tally.steered[at]);
             let reasons = Reason::ALL.into_iter().zip(counts).filter(|(_, count)| *count > 0);
             reasons.map(move |(reason, count)| (CountId(at as u16), reason, count))
         })
@@ -106,12 +106,12 @@ impl Totals {
         QueryCount::write(text, "", &counts);
         self.write_scopes(text);
         let help = "Steered answers, by service, by the cluster that was answered, and why that one.";
-        let mut family = text.family("steerdns_answers_total", Kind::Counter, help);
+        let mut family = text.family("steerdns_answers_total", MetricKind::Counter, help);
         for (id, reason, count) in self.steered() {
             if let Some(Account { service, cluster, region }) = accounts.account(id) {
                 let of = [("service", service), ("cluster", cluster), ("region", region)];
                 let [service, cluster, region] = of;
-                family.sample(&[service, cluster, region, ("reason", reason.word())], count);
+                family.add_sample(&[service, cluster, region, ("reason", reason.word())], count);
             }
         }
     }
@@ -125,12 +125,12 @@ impl Totals {
         label: &str,
         counts: impl Fn(&Path, usize) -> Names,
     ) {
-        let mut family = text.family(name, Kind::Counter, help);
+        let mut family = text.family(name, MetricKind::Counter, help);
         for path in &self.paths {
             let [proto, ip] = path.0[0].labels;
             for (number, zone) in accounts.zones().iter().enumerate() {
                 for (name, count) in counts(path, number) {
-                    family.sample(&[("zone", zone), proto, ip, (label, name)], count);
+                    family.add_sample(&[("zone", zone), proto, ip, (label, name)], count);
                 }
             }
         }
@@ -139,7 +139,7 @@ impl Totals {
     fn write_scopes(&self, text: &mut Exposition) {
         let help = "For whom answers to queries with a client subnet hold, by the subnet's family: SCOPE PREFIX-LENGTH.";
         for (at, family) in Family::ALL.into_iter().enumerate() {
-            let scopes = sums(&self.tallies, |tally| &tally.scopes[at]);
+            let scopes = sum_counters(&self.tallies, |tally| &tally.scopes[at]);
             let mut from = 0;
             let buckets = SCOPE_BOUNDS.map(|bound| {
                 let count = scopes[from..=bound].iter().sum();
@@ -149,7 +149,14 @@ impl Totals {
             let beyond = scopes[from..].iter().sum();
             let sum: u64 = (0..).zip(scopes).map(|(scope, count)| scope * count).sum();
             let labels = [("subnet", family.label())];
-            text.buckets("steerdns_ecs_scope_prefix_length", help, &labels, buckets, beyond, sum as f64);
+            text.write_buckets(
+                "steerdns_ecs_scope_prefix_length",
+                help,
+                &labels,
+                buckets,
+                beyond,
+                sum as f64,
+            );
         }
     }
 }
@@ -188,7 +195,7 @@ mod tests {
         let third = Tally::new(Transport::Tcp, Family::V6);
         third.answered(&Fact { truncated: true, ..fact(65280, 4095) });
         let second = udp(&[fact(28, 3)]);
-        second.counts[QueryCount::Dropped].bump();
+        second.counts[QueryCount::Dropped].increment();
         let totals = Totals::of(&[udp(&[fact(1, 0)]), second, Arc::new(third)]);
         assert_eq!(totals.paths.len(), 2);
         assert_eq!(totals.answered(), 3);

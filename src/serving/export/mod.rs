@@ -38,9 +38,9 @@ const UNKNOWN: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 /// Gives an edition to each zone that secondaries may transfer: the next one after `last`, if there was one.
 ///
-/// A zone with serials of its own (it follows health, or is signed) begins as if all nodes were up. Its serial is the
-/// newest of `unix_s`, the serial of its file, which secondaries may have from before, and the one that follows the
-/// serial that was `kept`.
+/// A zone with serials of its own (it follows health, or is signed) begins as if all nodes were up. Its
+/// serial is the newest of `unix_secs`, the serial of its file, which secondaries may have from before, and
+/// the one that follows the serial that was `kept`.
 pub fn editions(
     plan: Plan,
     last: &dyn Fn(&Name) -> Option<Arc<Edition>>,
@@ -107,8 +107,8 @@ pub fn first(
     Some(Edition::first(soa, serial, made).of_version(snapshot.written(zone).map(|zone| zone.version())))
 }
 
-/// The next edition of a zone with serials of its own: if its content changed, or in any case where `whatever` is set. Its serial
-/// is `unix_s`, but newer than that of the last edition.
+/// The next edition of a zone with serials of its own: if its content changed, or in any case where
+/// `whatever` is set. Its serial is `unix_secs`, but newer than that of the last edition.
 pub fn next(
     snapshot: &Snapshot,
     all_up: &Snapshot,

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::result::{Affected, Carried, Impact, Move, Part, Queries, Spread, Thinned};
-use crate::base::markdown::sentence;
+use crate::base::markdown::escape_sentence;
 use crate::steering::choose::NoCluster;
 
 /// The most names of services to list; the rest is only counted.
@@ -83,7 +83,7 @@ impl Impact {
 
     /// The report for a ticket.
     pub fn markdown(&self) -> String {
-        let mut out = format!("### {}\n", sentence(&self.summary()));
+        let mut out = format!("### {}\n", escape_sentence(&self.summary()));
         if !self.services.is_empty() {
             let (title, line) =
                 if self.queries.is_some() { (" of the queries |", " ---: |") } else { ("", "") };
@@ -95,7 +95,7 @@ impl Impact {
         for alike in alike(&self.services) {
             let affected = alike[0];
             let headings: Vec<String> = alike.iter().map(|affected| heading_of(affected)).collect();
-            let heading = sentence(&headings.join("; "));
+            let heading = escape_sentence(&headings.join("; "));
             for of in &affected.moves {
                 let [from, to] = [&of.from, &of.to].map(|key| key.as_deref().unwrap_or("nobody"));
                 let (share, added) =

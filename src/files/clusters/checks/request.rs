@@ -28,7 +28,7 @@ pub(super) fn path(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<String>
         issues.push(issue.remedy(format!("write `\"/{}\"`", shown(&without_query(path)))));
         return None;
     }
-    Some(uri::encode(text))
+    Some(uri::encode_target(text))
 }
 
 /// Request headers, in the order of the file.

@@ -87,7 +87,7 @@ pub(super) fn whole_weights(weights: &[f64]) -> Vec<u32> {
     weights.iter().map(|weight| ((weight * scale).round() as u32).max(u32::from(*weight > 0.0))).collect()
 }
 
-/// A check of the source that fails after `fall` probes, `interval_s` apart.
+/// A check of the source that fails after `fall` probes, `interval_secs` apart.
 pub(super) fn probe(
     kind: Kind,
     port: u16,

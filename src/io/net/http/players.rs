@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use crate::base::lock::locked;
-use crate::base::metrics::{Exposition, Kind};
+use crate::base::lock::lock_ignore_poison;
+use crate::base::metrics::{Exposition, MetricKind};
 use crate::places::geo::embedded::BuiltinTable;
 use crate::places::geo::place::Country;
 use crate::places::geo::places::Places;
@@ -69,7 +69,7 @@ impl Players {
         let bits_per_s = bits_per_s.filter(|speed| (0.0..=BITS_MAX).contains(speed));
         let one =
             Sum { reports: 1, measured: bits_per_s.is_some().into(), bits_per_s: bits_per_s.unwrap_or(0.0) };
-        let mut seen = locked(&self.seen);
+        let mut seen = lock_ignore_poison(&self.seen);
         let mut key = (Arc::clone(cluster), country);
         if seen.len() >= PAIRS_MAX && !seen.contains_key(&key) {
             key.1 = None;
@@ -87,7 +87,7 @@ impl Players {
     /// The reports of the last 5 to 10 minutes, by cluster and country.
     pub fn lately(&self, unix_s: u64) -> Vec<(Arc<str>, Option<Country>, Sum)> {
         let now = unix_s / WINDOW_S;
-        let seen = locked(&self.seen);
+        let seen = lock_ignore_poison(&self.seen);
         let lately = seen.iter().filter_map(|((cluster, country), seen)| {
             let mut sum = Sum::default();
             seen.windows.iter().filter(|(number, _)| number + 1 >= now).for_each(|(_, own)| sum.add(*own));
@@ -98,12 +98,12 @@ impl Players {
 
     /// Writes all reports as metrics.
     pub fn write(&self, text: &mut Exposition) {
-        let seen = locked(&self.seen).clone();
+        let seen = lock_ignore_poison(&self.seen).clone();
         let mut write = |name: &str, help: &str, value: &dyn Fn(&Sum) -> f64| {
-            let mut family = text.family(name, Kind::Counter, help);
+            let mut family = text.family(name, MetricKind::Counter, help);
             for ((cluster, country), seen) in &seen {
                 let country = country.as_ref().map_or("unknown", Country::code);
-                family.sample(&[("cluster", cluster), ("country", country)], value(&seen.all));
+                family.add_sample(&[("cluster", cluster), ("country", country)], value(&seen.all));
             }
         };
         let help = "Reports of players, by the cluster that they play from.";

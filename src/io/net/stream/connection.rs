@@ -383,7 +383,7 @@ impl<R: Respond, S: AsyncRead + AsyncWrite + Unpin> Connection<R, S> {
     fn later(&mut self, answering: &Answering<R>, ask: Ask, ends: Ends, buf: &mut [u8]) -> Option<usize> {
         let query = header(&ask.query, ask.query.len())?;
         if self.late >= LATE {
-            self.tally.counts[QueryCount::LateDropped].bump();
+            self.tally.counts[QueryCount::LateDropped].increment();
         } else {
             let errands = self.errands.get_or_insert_with(|| {
                 let (put, take) = mpsc::channel(LATE);
@@ -393,7 +393,7 @@ impl<R: Respond, S: AsyncRead + AsyncWrite + Unpin> Connection<R, S> {
             self.late += 1; // until `back` reports the outcome, also of a question that the lane refuses
             let way = |message: &[u8]| back.tell(message);
             if answering.lane.put(Errand::new(ask, ends, way)) {
-                self.tally.counts[QueryCount::Late].bump();
+                self.tally.counts[QueryCount::Late].increment();
                 return None;
             }
             self.tally.lane_full();

@@ -57,7 +57,7 @@ impl<R: Respond> Desk<R> {
                 let (put, take) = oneshot::channel();
                 let way = |message: &[u8]| _ = put.send(message.to_vec());
                 if answering.lane.put(Errand::new(ask, ends, way)) {
-                    tally.counts[QueryCount::Late].bump();
+                    tally.counts[QueryCount::Late].increment();
                     return Answered::Later(take);
                 }
                 tally.lane_full();

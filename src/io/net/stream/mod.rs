@@ -29,7 +29,7 @@ use self::seats::Seats;
 pub(super) use self::seats::client;
 use super::answering::{Answering, Respond};
 use super::proxied::is_among;
-use crate::base::metrics::{Counter, Exposition, Kind, counters, sums};
+use crate::base::metrics::{Counter, Exposition, MetricKind, counters, sum_counters};
 use crate::serving::answer::tally::Tally;
 use crate::serving::answer::witness::Ends;
 use crate::serving::answer::worker::{Transport, Worker};
@@ -94,14 +94,14 @@ impl Counts {
     pub fn open(all: &[Arc<Counts>]) -> u64 {
         // Reads `ended` first, so that a connection that opens meanwhile cannot make the difference negative.
         let ended: u64 = all.iter().map(|thread| thread.ended.count()).sum();
-        sums(all, |thread| &thread.events)[ConnectionCount::Accepted].saturating_sub(ended)
+        sum_counters(all, |thread| &thread.events)[ConnectionCount::Accepted].saturating_sub(ended)
     }
 
     /// Writes the sums over all threads as metrics, whose names begin with `prefix`.
     pub fn write(all: &[Arc<Counts>], prefix: &str, text: &mut Exposition) {
-        text.family(&format!("{prefix}connections"), Kind::Gauge, "Connections open now.")
-            .sample(&[], Counts::open(all));
-        ConnectionCount::write(text, prefix, &[([], sums(all, |thread| &thread.events))]);
+        text.family(&format!("{prefix}connections"), MetricKind::Gauge, "Connections open now.")
+            .add_sample(&[], Counts::open(all));
+        ConnectionCount::write(text, prefix, &[([], sum_counters(all, |thread| &thread.events))]);
     }
 }
 
@@ -177,7 +177,7 @@ async fn accept<R: Respond>(
             Ok(accepted) => accepted,
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
             Err(_) => {
-                counts.events[ConnectionCount::AcceptFailed].bump();
+                counts.events[ConnectionCount::AcceptFailed].increment();
                 let idlest = seats.borrow_mut().idlest();
                 evict(idlest, counts).await;
                 sleep(REST).await;
@@ -198,9 +198,9 @@ async fn accept<R: Respond>(
         let (tally, protocol, own) = (Arc::clone(&tally), protocol.clone(), Rc::clone(&house));
         seats::seat(seats, peer.ip(), now(), counts, |seat| async move {
             match encrypted::run(socket, ends, protocol, tally, &own, &seat).await {
-                End::Idle => seat.counts()[ConnectionCount::Idle].bump(),
-                End::Stalled => seat.counts()[ConnectionCount::Stalled].bump(),
-                End::Failed => seat.counts()[ConnectionCount::Failed].bump(),
+                End::Idle => seat.counts()[ConnectionCount::Idle].increment(),
+                End::Stalled => seat.counts()[ConnectionCount::Stalled].increment(),
+                End::Failed => seat.counts()[ConnectionCount::Failed].increment(),
                 End::Theirs | End::Drained => {}
             }
         });
@@ -217,6 +217,6 @@ async fn evict(connection: Option<JoinHandle<()>>, counts: &Counts) {
     if let Some(connection) = connection {
         connection.abort();
         let _ = connection.await;
-        counts.events[ConnectionCount::Evicted].bump();
+        counts.events[ConnectionCount::Evicted].increment();
     }
 }

@@ -115,7 +115,7 @@ pub(super) fn seat<F>(
     let mut table = seats.borrow_mut();
     let id = table.next;
     table.next += 1;
-    counts.events[ConnectionCount::Accepted].bump();
+    counts.events[ConnectionCount::Accepted].increment();
     let seat = Seat { active: Rc::clone(&active), id, seats: Rc::clone(seats), counts: Arc::clone(counts) };
     let task = spawn_local(run(seat));
     table.add(id, Taken { client: client(peer), noted: now, active, task });
@@ -131,7 +131,7 @@ impl Seat {
 impl Drop for Seat {
     fn drop(&mut self) {
         self.seats.borrow_mut().remove(self.id);
-        self.counts.ended.bump();
+        self.counts.ended.increment();
     }
 }
 

@@ -151,7 +151,7 @@ impl<const BUFFER: usize> Batch<BUFFER> {
                     }
                     _ => {
                         // No route, no memory, a firewall: only this one fails.
-                        tally.counts[QueryCount::SendFailed].bump();
+                        tally.counts[QueryCount::SendFailed].increment();
                         sent += 1;
                     }
                 },

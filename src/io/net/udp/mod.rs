@@ -67,7 +67,7 @@ fn run<R: Respond, const BUFFER: usize>(
             Ok(received) => received,
             Err(error) => {
                 if !matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) {
-                    tally.counts[QueryCount::ReceiveFailed].bump();
+                    tally.counts[QueryCount::ReceiveFailed].increment();
                     thread::park_timeout(PAUSE);
                 }
                 continue;
@@ -151,12 +151,12 @@ fn answer<R: Respond>(
         let rest = AssertUnwindSafe(|| {
             while at < received {
                 let Some((peer, len, buf)) = batch.query(at) else {
-                    tally.counts[QueryCount::Dropped].bump();
+                    tally.counts[QueryCount::Dropped].increment();
                     at += 1;
                     continue;
                 };
                 let Some(packet) = Saved::of(buf, len) else {
-                    tally.counts[QueryCount::Dropped].bump();
+                    tally.counts[QueryCount::Dropped].increment();
                     at += 1;
                     continue;
                 };
@@ -171,10 +171,10 @@ fn answer<R: Respond>(
                         }
                         batch.keep(at, len);
                     }
-                    Reply::Drop => tally.counts[QueryCount::Dropped].bump(),
-                    Reply::Limited => tally.counts[QueryCount::Limited].bump(),
+                    Reply::Drop => tally.counts[QueryCount::Dropped].increment(),
+                    Reply::Limited => tally.counts[QueryCount::Limited].increment(),
                     Reply::Later(ask) => later(batch, at, ask, socket, answering, tally),
-                    Reply::Stream(_) => tally.counts[QueryCount::Dropped].bump(), // there is none over UDP
+                    Reply::Stream(_) => tally.counts[QueryCount::Dropped].increment(), // there is none over UDP
                 }
                 at += 1;
             }
@@ -206,7 +206,7 @@ fn answer_watched<R: Respond>(
     for at in 0..received {
         let ends = batch.ends(at);
         let (Some(ends), Some((_, len, buf))) = (ends, batch.query(at)) else {
-            tally.counts[QueryCount::Dropped].bump();
+            tally.counts[QueryCount::Dropped].increment();
             continue;
         };
         match answering.answer(&snapshot, worker, tally, now, buf, len, ends) {
@@ -231,7 +231,7 @@ fn later<R: Respond>(
     // An answer that cannot be sent is lost like any datagram: the client retries.
     let way = move |message: &[u8]| drop(send_one(&socket, ends.peer, &control, message));
     if answering.lane.put(Errand::new(ask, ends, way)) {
-        tally.counts[QueryCount::Late].bump();
+        tally.counts[QueryCount::Late].increment();
     } else {
         tally.lane_full();
     }

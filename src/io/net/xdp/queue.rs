@@ -158,7 +158,7 @@ impl XdpQueue {
                 self.queries.push(Query { frame, datagram, listener, answer: None });
             }
             _ => {
-                listeners[listener.unwrap_or(0)].tally.counts[QueryCount::Dropped].bump();
+                listeners[listener.unwrap_or(0)].tally.counts[QueryCount::Dropped].increment();
                 self.socket.discard(frame);
             }
         }
@@ -186,7 +186,7 @@ impl XdpQueue {
                 )
                 .is_err()
                 {
-                    tally.counts[QueryCount::SendFailed].bump();
+                    tally.counts[QueryCount::SendFailed].increment();
                 }
                 self.socket.discard(frame);
                 continue;

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::{Change, Changed, How, Moved, Moves, Places};
-use crate::base::markdown::sentence;
+use crate::base::markdown::escape_sentence;
 use crate::serving::impact::text::{NOTHING as NO_SHARE, heading, percent, share, three, way};
 
 /// The most records, services, clusters and zones to list; the rest is only counted. JSON has all of them.
@@ -94,10 +94,10 @@ impl Change {
 
     /// The report for a pull request. Text of the files is escaped, or follows a `+` or `-` in a block of code, which it thus cannot close.
     pub fn markdown(&self) -> String {
-        let mut out = format!("### {}\n", sentence(&self.summary()));
+        let mut out = format!("### {}\n", escape_sentence(&self.summary()));
         if !self.broken.is_empty() {
             out.push_str("\n**Broken promises**\n\n");
-            self.broken.iter().for_each(|broken| _ = writeln!(out, "- {}", sentence(broken)));
+            self.broken.iter().for_each(|broken| _ = writeln!(out, "- {}", escape_sentence(broken)));
         }
         if !self.moves.is_empty() {
             let (title, rule) =
@@ -109,7 +109,7 @@ impl Change {
             );
         }
         for of in &self.moves {
-            let heading = sentence(&heading(&of.services, &of.types.join(" and "), &of.policy));
+            let heading = escape_sentence(&heading(&of.services, &of.types.join(" and "), &of.policy));
             let (listed, others) = listed(&of.moves);
             for of in listed {
                 let [from, to] = [&of.from, &of.to].map(|key| key.as_deref().unwrap_or("nobody"));
@@ -117,7 +117,7 @@ impl Change {
                 let queries = of.part.queries.map(|queries| format!(" {} |", percent(queries)));
                 let (queries, added) =
                     (queries.unwrap_or_default(), of.added_ms.map_or("-".into(), |ms| three(ms, "")));
-                let (share, who) = (percent(of.part.share), sentence(&places(of)));
+                let (share, who) = (percent(of.part.share), escape_sentence(&places(of)));
                 let _ =
                     writeln!(out, "| {heading} | {from} | {to}{gets} | {share} |{queries} {added} | {who} |");
             }
@@ -127,7 +127,7 @@ impl Change {
             }
         }
         for (of, because) in self.moves.iter().filter_map(|of| Some((of, of.because.as_ref()?))) {
-            let _ = writeln!(out, "\n{}", sentence(&format!("{}: {because}", named(&of.services))));
+            let _ = writeln!(out, "\n{}", escape_sentence(&format!("{}: {because}", named(&of.services))));
         }
         for (title, changed) in self.lists() {
             let _ = writeln!(out, "\n<details><summary>{title}: {}</summary>\n\n```diff", changed.len());
