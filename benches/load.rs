@@ -137,7 +137,7 @@ fn run(kind: &str, directory: Option<&Path>) {
             format!("{} lists, {v4} + {v6} tiles, {mb:.1} MB", mapped.lists.len())
         })
         .collect();
-    let zones = plan.zones.bytes() as f64 / 1e6;
+    let zones = plan.zones.memory_bytes() as f64 / 1e6;
     println!(
         "{} {} {} {resident} {peak};maps: {}; {} names, {zones:.1} MB",
         seconds[0],

@@ -18,7 +18,7 @@ use std::time::Instant;
 
 use rounds::row;
 use steerdns::dns::wire::name::Name;
-use steerdns::dns::wire::tsig::{Algorithm, TsigKey, TsigSigner};
+use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
 use steerdns::serving::answer::respond::respond;
 use steerdns::serving::answer::worker::{Reply, Transport, Worker};
 use support::ask::{Question, at};
@@ -77,11 +77,11 @@ fn rare() {
     let with =
         |options: &[(u16, &[u8])]| desk::edns("live.example.com.", "SOA", &desk::opt(1232, 0, 0, options));
     let long = format!("{}live.example.com.", "a.".repeat(40));
-    let key = TsigKey::new(name("test."), Algorithm::Sha256, desk::SECRET);
+    let key = TsigKey::new(name("test."), TsigAlgorithm::Sha256, desk::SECRET);
     let mut signed = soa();
     let len = signed.len();
     signed.resize(len + 200, 0);
-    let len = TsigSigner::of_query(key.into(), [0xab, 0xcd]).sign(&mut signed, len, desk::NOW_S);
+    let len = TsigSigner::for_query(key.into(), [0xab, 0xcd]).sign(&mut signed, len, desk::NOW_S);
     signed.truncate(len);
     let queries = [
         ("SOA", soa()),

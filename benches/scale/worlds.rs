@@ -263,7 +263,7 @@ fn put(text: &mut String, line: std::fmt::Arguments<'_>) {
 /// An A query with EDNS, and with a client subnet where one is given.
 fn query(name: &str, subnet: Option<[u8; 3]>) -> Vec<u8> {
     let mut query = vec![0x12, 0x34, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1];
-    name::encode(name.as_bytes(), None, &mut query).expect("a name");
+    name::encode_name(name.as_bytes(), None, &mut query).expect("a name");
     query.extend([0, 1, 0, 1]);
     query.extend([0, 0, 41, 0x04, 0xd0, 0, 0, 0, 0]);
     match subnet {

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use steerdns::dns::dnssec::key::{DnssecKey, KSK};
-use steerdns::dns::dnssec::key_file::Times;
-use steerdns::dns::dnssec::signer::{HeldKey, Signing, ZoneSigner};
+use steerdns::dns::dnssec::key_file::KeyTiming;
+use steerdns::dns::dnssec::signer::{SigningState, ZoneKey, ZoneSigner};
 use steerdns::dns::wire::name;
 use steerdns::files::read::Disk;
 use steerdns::io::load::{Loaded, Loading};
@@ -157,12 +157,13 @@ impl World {
 }
 
 /// What signs the example's zone.
-fn signing(snapshot: &Snapshot) -> Signing {
+fn signing(snapshot: &Snapshot) -> SigningState {
     let zone = &snapshot.plan.served[0];
     let policy = zone.dnssec.clone().expect("it is to be signed");
     let key = Arc::new(DnssecKey::generate(policy.algorithm, KSK, &[]).expect("there are random numbers"));
-    let signer = ZoneSigner::new(&zone.origin, &[HeldKey { key, times: Times::default() }], &policy, UNIX_S);
-    Signing { zones: vec![signer.map(Arc::new)], ..Signing::default() }
+    let signer =
+        ZoneSigner::new(&zone.origin, &[ZoneKey { key, times: KeyTiming::default() }], &policy, UNIX_S);
+    SigningState { zones: vec![signer.map(Arc::new)], ..SigningState::default() }
 }
 
 /// Asks one question repeatedly, in one buffer, like an answering thread.
@@ -179,7 +180,7 @@ pub struct Asker<'w> {
 /// The octets of a question, and the offset of its client subnet's address.
 pub fn query(kind: Kind) -> (Vec<u8>, Option<usize>) {
     let mut query = vec![0x12, 0x34, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1];
-    name::encode(kind.qname.as_bytes(), None, &mut query).expect("a name");
+    name::encode_name(kind.qname.as_bytes(), None, &mut query).expect("a name");
     query.extend(kind.qtype.to_be_bytes());
     query.extend([0, 1]);
     query.extend([0, 0, 41, 0x04, 0xd0, 0, 0, if kind.signed { 0x80 } else { 0 }, 0]);

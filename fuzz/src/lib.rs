@@ -313,7 +313,7 @@ pub fn database(octets: &[u8]) {
 fn packets() -> Vec<Vec<u8>> {
     let name = |text: &str| {
         let mut octets = Vec::new();
-        steerdns::dns::wire::name::encode(text.as_bytes(), None, &mut octets).expect("a name");
+        steerdns::dns::wire::name::encode_name(text.as_bytes(), None, &mut octets).expect("a name");
         octets
     };
     let query = |text: &str, qtype: u16, counts: [u8; 3], behind: &[u8]| {

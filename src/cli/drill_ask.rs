@@ -9,7 +9,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 use crate::dns::wire::client;
-use crate::dns::wire::edns::Subnet;
+use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 use crate::io::probe::dns::exchange;
@@ -23,7 +23,7 @@ pub(super) struct Question {
     pub(super) name: Name,
     /// The client subnet, as the server wrote it.
     pub(super) client: Option<String>,
-    message: client::Question,
+    message: client::OutgoingQuery,
 }
 
 /// The addresses of an answer.
@@ -43,11 +43,11 @@ impl Question {
         let subnet = match &client {
             Some(client) => {
                 let (address, bits) = client.split_once('/')?;
-                Some(Subnet::new(address.parse().ok()?, bits.parse().ok()?)?)
+                Some(ClientSubnet::new(address.parse().ok()?, bits.parse().ok()?)?)
             }
             None => None,
         };
-        let message = client::Question::new(&name, rtype, subnet.as_ref());
+        let message = client::OutgoingQuery::new(&name, rtype, subnet.as_ref());
         Some(Question { name, client, message })
     }
 }
@@ -85,8 +85,8 @@ impl Resolver {
             Some(stream) => stream,
             none => none.insert(connect(self.to).await?),
         };
-        let octets = exchange(stream, message.octets(self.id.to_be_bytes())).await?;
-        let response = message.response(&octets);
+        let octets = exchange(stream, message.encode_with_id(self.id.to_be_bytes())).await?;
+        let response = message.parse_response(&octets);
         let response = response.map_err(|_| io::Error::other("no response to this question"))?;
         let address = |rdata: &[u8]| match rdata.len() {
             4 => rdata.first_chunk::<4>().map(|v4| IpAddr::from(*v4)),
@@ -94,7 +94,7 @@ impl Resolver {
         };
         Ok((response.rcode == 0).then(|| Answer {
             addresses: response.records.iter().filter_map(|record| address(record.rdata)).collect(),
-            ttl_s: response.records.first().map_or(0, |record| record.ttl_s),
+            ttl_s: response.records.first().map_or(0, |record| record.ttl_secs),
         }))
     }
 }

@@ -95,7 +95,7 @@ impl Explain {
         let journal = plan
             .takes_updates()
             .then(|| state::read_records(&server.state).journal)
-            .filter(|journal| journal.count() > 0);
+            .filter(|journal| journal.entry_count() > 0);
         let dynamic = journal.map(|journal| DynamicZones::of(&journal, &plan)).unwrap_or_default();
         if dynamic.all().next().is_some() {
             plan = dynamic.seated(&plan);

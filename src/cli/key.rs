@@ -9,9 +9,9 @@ use std::sync::Arc;
 use super::table::{age, is_coloured, lines};
 use super::{Config, failed, keeper, key_files, print, wait};
 use crate::dns::dnssec::key::{DnssecKey, DsDigest, KSK, ZSK};
-use crate::dns::dnssec::key_file::{ds_text, public_text};
-use crate::dns::dnssec::roll::{self, Parent};
-use crate::dns::dnssec::signer::{HeldKey, SigningPolicy};
+use crate::dns::dnssec::key_file::{format_ds_record, format_public_key_file};
+use crate::dns::dnssec::rollover::{self, ParentDs};
+use crate::dns::dnssec::signer::{SigningPolicy, ZoneKey};
 use crate::dns::wire::name::Name;
 use crate::files::server::ServerFile;
 use crate::io::clock::since_1970;
@@ -116,7 +116,7 @@ impl Of {
         let named = self.zone.as_ref().map(|name| Name::parse(name, Some(&Name::root())));
         let named = named.transpose().map_err(|error| error.to_string())?;
         let zone = |(number, zone): (u32, &ServedZone)| {
-            let ttl_s = plan.zones.denial(number)?.greatest_ttl_s;
+            let ttl_s = plan.zones.denial_chain(number)?.max_ttl_secs;
             let (policy, origin) = (zone.dnssec.clone()?, zone.origin.clone());
             let resolvers = Arc::clone(&plan.settings.resolvers);
             Some(Zone { origin, policy, ttl_s, server: Arc::clone(&server), resolvers })
@@ -151,11 +151,11 @@ impl Of {
 }
 
 impl Zone {
-    fn keys(&self) -> Result<Vec<HeldKey>, String> {
+    fn keys(&self) -> Result<Vec<ZoneKey>, String> {
         self.keys_in(&self.server.state)
     }
 
-    fn keys_in(&self, state: &Path) -> Result<Vec<HeldKey>, String> {
+    fn keys_in(&self, state: &Path) -> Result<Vec<ZoneKey>, String> {
         let keys = read_keys(state, &self.origin)?;
         match keys.is_empty() {
             false => Ok(keys),
@@ -167,8 +167,8 @@ impl Zone {
     }
 
     /// The DS records in the parent zone; `None` where it cannot be asked.
-    fn parent(&self) -> Option<Parent> {
-        wait(ds(&self.origin, &self.policy.parent, &self.resolvers)).ok()?.ok()
+    fn parent(&self) -> Option<ParentDs> {
+        wait(ds(&self.origin, &self.policy.parent_servers, &self.resolvers)).ok()?.ok()
     }
 }
 
@@ -185,17 +185,25 @@ fn list(zones: &[Zone]) -> Result<String, String> {
             }
         };
         let parent = zone.parent();
-        let is_split = keys.iter().any(|held| !held.key.public().is_entry() && held.times.is_active(now));
-        for HeldKey { key, times } in &keys {
-            let public = key.public();
-            let signs = match (public.is_entry(), is_split) {
+        let is_split = keys.iter().any(|held| !held.key.public_key().is_ksk() && held.times.is_active(now));
+        for ZoneKey { key, times } in &keys {
+            let public = key.public_key();
+            let signs = match (public.is_ksk(), is_split) {
                 (true, false) => "everything",
                 (true, true) => "keys",
                 (false, _) => "data",
             };
-            let state = roll::state(&zone.origin, public, times, parent.as_ref(), zone.policy.withdraws, now);
-            let next = roll::next_s(times, now).map_or("-".into(), |seconds| format!("in {}", age(seconds)));
-            let (zone, tag) = (zone.origin.to_string(), key.tag().to_string());
+            let state = rollover::describe_key_state(
+                &zone.origin,
+                public,
+                times,
+                parent.as_ref(),
+                zone.policy.withdraw_ds,
+                now,
+            );
+            let next = rollover::secs_until_next_step(times, now)
+                .map_or("-".into(), |seconds| format!("in {}", age(seconds)));
+            let (zone, tag) = (zone.origin.to_string(), key.key_tag().to_string());
             let algorithm = public.algorithm.mnemonic().into();
             rows.push(vec![zone, tag, algorithm, signs.into(), next, state.into()]);
         }
@@ -205,25 +213,25 @@ fn list(zones: &[Zone]) -> Result<String, String> {
 
 fn for_parent(zone: &Zone) -> Result<String, String> {
     let now = since_1970().as_secs();
-    if zone.policy.withdraws {
+    if zone.policy.withdraw_ds {
         return Ok(format!(
             "; {} goes unsigned (`withdraw = true`): remove all of its DS records\n",
             zone.origin
         ));
     }
     let mut text = String::new();
-    for HeldKey { key, times } in zone.keys()? {
-        let public = key.public();
-        if !public.is_entry() || !times.is_synced(now) {
+    for ZoneKey { key, times } in zone.keys()? {
+        let public = key.public_key();
+        if !public.is_ksk() || !times.is_cds_published(now) {
             continue;
         }
-        let dnskey = public_text(&zone.origin, public);
+        let dnskey = format_public_key_file(&zone.origin, public);
         let dnskey = dnskey.lines().last().unwrap_or_default();
         for digest in [DsDigest::Sha256, DsDigest::Sha384] {
-            let _ = writeln!(text, "{}", ds_text(&zone.origin, public, digest));
+            let _ = writeln!(text, "{}", format_ds_record(&zone.origin, public, digest));
         }
         let _ = writeln!(text, "{dnskey}");
-        let (tag, number) = (public.tag(), public.algorithm.number());
+        let (tag, number) = (public.key_tag(), public.algorithm.number());
         let _ = writeln!(
             text,
             "; forms ask for: key tag {tag}, algorithm {number}, digest type 2, and the digest of the first line"
@@ -238,8 +246,8 @@ fn generate(zone: &Zone) -> Result<String, String> {
         return Err(format!("{} has keys already: `steerdns key roll` replaces one", zone.origin));
     }
     let keys = make_keys(&state, &zone.origin, &zone.policy, since_1970().as_secs())?;
-    let entry = keys.iter().map(|held| held.key.public()).find(|key| key.is_entry());
-    let ds = entry.map(|key| ds_text(&zone.origin, key, DsDigest::Sha256)).unwrap_or_default();
+    let entry = keys.iter().map(|held| held.key.public_key()).find(|key| key.is_ksk());
+    let ds = entry.map(|key| format_ds_record(&zone.origin, key, DsDigest::Sha256)).unwrap_or_default();
     Ok(format!(
         "{} has keys now. Give its parent zone this record once all nameservers sign:\n{ds}\n",
         zone.origin
@@ -256,38 +264,39 @@ fn import(files: &[PathBuf], dnskey: Option<&Path>, config: &Config) -> Result<S
     };
     let state = keeper(&server)?;
     for (origin, new) in &keys {
-        let name = |held: &HeldKey| (held.key.tag(), held.key.public().algorithm);
-        let is_like = |held: &&HeldKey| {
-            new.iter().any(|new| name(new) == name(held) && new.key.public() != held.key.public())
+        let name = |held: &ZoneKey| (held.key.key_tag(), held.key.public_key().algorithm);
+        let is_like = |held: &&ZoneKey| {
+            new.iter().any(|new| name(new) == name(held) && new.key.public_key() != held.key.public_key())
         };
         if let Some(like) = read_keys(&state, origin)?.iter().find(is_like) {
             // Files are named by tag and algorithm, and validators would have to try both keys.
             return Err(format!(
                 "{origin} has another key {} of the same algorithm: replace that one first, with `steerdns key roll`",
-                like.key.tag()
+                like.key.key_tag()
             ));
         }
     }
     let now = since_1970().as_secs();
     for (origin, mut new) in keys {
-        let is_known = |held: &HeldKey| new.iter().any(|new| new.key.public() == held.key.public());
+        let is_known = |held: &ZoneKey| new.iter().any(|new| new.key.public_key() == held.key.public_key());
         let mut held = read_keys(&state, &origin)?;
         held.retain(|held| !is_known(held));
         let from = held.len();
         let number = plan.apexes.get(&origin).copied();
-        let ttl_s = number.and_then(|zone| plan.zones.denial(zone)).map_or(86_400, |of| of.greatest_ttl_s);
+        let ttl_s =
+            number.and_then(|zone| plan.zones.denial_chain(zone)).map_or(86_400, |of| of.max_ttl_secs);
         let is_in_service = from > 0;
-        for HeldKey { key, times } in new.iter_mut().filter(|_| is_in_service) {
-            *times = match key.public().is_entry() {
-                true => roll::after_signing(*times, ttl_s, now),
-                false => roll::after_publication(*times, now),
+        for ZoneKey { key, times } in new.iter_mut().filter(|_| is_in_service) {
+            *times = match key.public_key().is_ksk() {
+                true => rollover::schedule_new_ksk(*times, ttl_s, now),
+                false => rollover::schedule_new_zsk(*times, now),
             };
         }
         let policy = number.and_then(|zone| plan.served[zone as usize].dnssec.as_ref());
-        let at = policy.map_or(&[][..], |policy| &policy.parent);
+        let at = policy.map_or(&[][..], |policy| &policy.parent_servers);
         let parent = wait(ds(&origin, at, &plan.settings.resolvers)).ok().and_then(Result::ok);
-        let is_split = new.iter().any(|held| !held.key.public().is_entry());
-        if is_split && policy.is_some_and(|policy| !policy.is_split) {
+        let is_split = new.iter().any(|held| !held.key.public_key().is_ksk());
+        if is_split && policy.is_some_and(|policy| !policy.has_separate_zsk) {
             let _ = writeln!(
                 words,
                 "{origin} has a key for data alone: write `keys = \"two\"` into its `[dnssec]` to keep it so"
@@ -295,13 +304,13 @@ fn import(files: &[PathBuf], dnskey: Option<&Path>, config: &Config) -> Result<S
         }
         new.sort_by_key(|held| held.times.created);
         held.extend(new);
-        roll::adopt(&mut held, &origin, parent.as_ref(), now);
-        for HeldKey { key, times } in &held[from..] {
+        rollover::adopt_imported_keys(&mut held, &origin, parent.as_ref(), now);
+        for ZoneKey { key, times } in &held[from..] {
             write_key(&state, &origin, key, times).map_err(|error| {
                 let directory = server.state.join(KEYS);
-                format!("key {} cannot be kept in `{}`: {error}", key.tag(), directory.display())
+                format!("key {} cannot be kept in `{}`: {error}", key.key_tag(), directory.display())
             })?;
-            let _ = writeln!(words, "{origin} has key {} now", key.tag());
+            let _ = writeln!(words, "{origin} has key {} now", key.key_tag());
         }
     }
     Ok(words)
@@ -314,9 +323,9 @@ fn begin(zone: &Zone, data: bool) -> Result<String, String> {
     let kept = |error: std::io::Error| {
         format!("the keys cannot be kept in `{}`: {error}", zone.server.state.display())
     };
-    if data && !zone.policy.is_split {
-        roll::join(&mut held, zone.ttl_s, now).map_err(wrong)?;
-        for HeldKey { key, times } in &held {
+    if data && !zone.policy.has_separate_zsk {
+        rollover::retire_zsks(&mut held, zone.ttl_s, now).map_err(wrong)?;
+        for ZoneKey { key, times } in &held {
             write_key(&state, &zone.origin, key, times).map_err(kept)?;
         }
         return Ok(format!(
@@ -326,18 +335,19 @@ fn begin(zone: &Zone, data: bool) -> Result<String, String> {
     }
     let flags = if data { ZSK } else { KSK };
     // A zone-signing key gets the algorithm of the key-signing key, or some validators would find no signature.
-    let entry = held.iter().rfind(|held| held.key.public().is_entry() && held.times.is_active(now));
-    let algorithm = entry.filter(|_| data).map_or(zone.policy.algorithm, |held| held.key.public().algorithm);
+    let entry = held.iter().rfind(|held| held.key.public_key().is_ksk() && held.times.is_active(now));
+    let algorithm =
+        entry.filter(|_| data).map_or(zone.policy.algorithm, |held| held.key.public_key().algorithm);
     let new = DnssecKey::generate(algorithm, flags, &held).map_err(|error| error.to_string())?;
-    let times = roll::begin(&mut held, &new, zone.ttl_s, now).map_err(wrong)?;
+    let times = rollover::start_rollover(&mut held, &new, zone.ttl_s, now).map_err(wrong)?;
     write_key(&state, &zone.origin, &new, &times).map_err(kept)?;
-    for HeldKey { key, times } in &held {
+    for ZoneKey { key, times } in &held {
         write_key(&state, &zone.origin, key, times).map_err(kept)?;
     }
     let mut words =
-        format!("{} gets key {}; `steerdns key list` shows how far it is\n", zone.origin, new.tag());
+        format!("{} gets key {}; `steerdns key list` shows how far it is\n", zone.origin, new.key_tag());
     if !data {
-        let ds = ds_text(&zone.origin, new.public(), DsDigest::Sha256);
+        let ds = format_ds_record(&zone.origin, new.public_key(), DsDigest::Sha256);
         // With double DS, the new key comes into the zone only when the parent has both DS records.
         let what = match times.is_published(now) {
             true => "needs this DS record in place of the old one, once `steerdns key ds` prints it",

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::dns::dnssec::key::{DnssecKey, PublicKey};
-use crate::dns::dnssec::key_file::{Times, read_private, read_public};
-use crate::dns::dnssec::pem::{is_pem, read_secret};
-use crate::dns::dnssec::signer::HeldKey;
+use crate::dns::dnssec::key_file::{KeyTiming, parse_private_key_file, parse_public_key_file};
+use crate::dns::dnssec::pem::{is_pem, parse_private_key};
+use crate::dns::dnssec::signer::ZoneKey;
 use crate::dns::wire::name::Name;
 use crate::io::load::disk::whole;
 
 /// Keys by their zones.
-type Keys = BTreeMap<Name, Vec<HeldKey>>;
+type Keys = BTreeMap<Name, Vec<ZoneKey>>;
 
 /// Reads `.private` files, each with the `.key` file beside it.
 pub(super) fn pairs(files: &[PathBuf]) -> Result<Keys, String> {
@@ -28,9 +28,9 @@ pub(super) fn pairs(files: &[PathBuf]) -> Result<Keys, String> {
         }
         let public = text(&beside)
             .map_err(|what| format!("{what}; `--dnskey FILE` names the DNSKEY records instead"))?;
-        let (origin, public) = read_public(&public).map_err(|what| wrong(&beside, &what))?;
-        let (key, times) = read_private(&private, public).map_err(|what| wrong(file, &what))?;
-        keys.entry(origin).or_default().push(HeldKey { key: Arc::new(key), times });
+        let (origin, public) = parse_public_key_file(&public).map_err(|what| wrong(&beside, &what))?;
+        let (key, times) = parse_private_key_file(&private, public).map_err(|what| wrong(file, &what))?;
+        keys.entry(origin).or_default().push(ZoneKey { key: Arc::new(key), times });
     }
     Ok(keys)
 }
@@ -42,16 +42,19 @@ pub(super) fn matched(files: &[PathBuf], records: &Path, words: &mut String) -> 
     let (mut keys, mut others) = (Keys::new(), 0);
     for file in files {
         let text = text(file)?;
-        let secret = if is_pem(&text) { read_secret(&text).map_err(|what| wrong(file, what))? } else { None };
+        let secret =
+            if is_pem(&text) { parse_private_key(&text).map_err(|what| wrong(file, what))? } else { None };
         let pair = |public: &PublicKey| match secret {
-            Some(secret) => DnssecKey::of(public.clone(), secret).map(|key| (key, Times::default())),
-            None => read_private(&text, public.clone()).ok(),
+            Some(secret) => {
+                DnssecKey::from_parts(public.clone(), secret).map(|key| (key, KeyTiming::default()))
+            }
+            None => parse_private_key_file(&text, public.clone()).ok(),
         };
         let before = wanted.len();
         // Zones may share a key.
         wanted.retain(|(origin, public)| {
             let Some((key, times)) = pair(public) else { return true };
-            keys.entry(origin.clone()).or_default().push(HeldKey { key: Arc::new(key), times });
+            keys.entry(origin.clone()).or_default().push(ZoneKey { key: Arc::new(key), times });
             false
         });
         others += usize::from(wanted.len() == before);
@@ -60,7 +63,7 @@ pub(super) fn matched(files: &[PathBuf], records: &Path, words: &mut String) -> 
         // Caches may hold signatures of any published key, and the parent a DS record of it.
         return Err(format!(
             "none of these files has the private half of key {} of {origin}: name all keys of the zone",
-            public.tag()
+            public.key_tag()
         ));
     }
     if others > 0 {
@@ -97,7 +100,8 @@ fn published(text: &str) -> Result<Vec<(Name, PublicKey)>, String> {
             if !owner.ends_with('.') {
                 return Err("has a DNSKEY record without the whole name of its zone".into());
             }
-            let key = read_public(&format!("{owner} DNSKEY {}", words.collect::<Vec<_>>().join(" ")))?;
+            let key =
+                parse_public_key_file(&format!("{owner} DNSKEY {}", words.collect::<Vec<_>>().join(" ")))?;
             if !keys.contains(&key) {
                 keys.push(key);
             }

@@ -80,7 +80,7 @@ impl Records {
                 let value = |key: &str| {
                     self.meant().into_iter().find(|(name, _)| *name == key).map(|(_, value)| value.into())
                 };
-                let writes: Vec<_> = kept.journal.all().map(Arc::clone).collect();
+                let writes: Vec<_> = kept.journal.rrsets().map(Arc::clone).collect();
                 Ok(RecordFilter::parse(value)?.list(&writes, &DynamicZones::of(&kept.journal, &plan), &plan))
             }
         }

@@ -1,4 +1,4 @@
-//! The protocol: names, messages, zones and DNSSEC.
+//! The DNS protocol: names, messages, zones and DNSSEC.
 
 pub mod dnssec;
 pub mod dynamic;

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::time::Instant;
 
-use crate::dns::wire::lowered::Lowered;
-use crate::dns::wire::query::{self, BUFFER_MIN};
+use crate::dns::wire::qname::QueryName;
+use crate::dns::wire::query::{self, BUFFER_LEN_MIN};
 use crate::health::quality::Ways;
 use crate::insight::explain::{Beside, explain, explain_name};
 use crate::places::geo::vicinity::Vicinity;
@@ -26,9 +26,9 @@ pub fn why(
     known: impl Fn(IpAddr) -> Result<Vicinity, String>,
 ) -> Option<Why> {
     let mut message = query.to_vec();
-    message.resize(query.len().max(BUFFER_MIN), 0);
-    let mut name = Lowered::default();
-    let asked = query::read(&message, query.len(), &mut name).ok()?;
+    message.resize(query.len().max(BUFFER_LEN_MIN), 0);
+    let mut name = QueryName::default();
+    let asked = query::parse_query(&message, query.len(), &mut name).ok()?;
     let plan = &*snapshot.plan;
     let route = plan.route(why_route(snapshot, &name)?);
     let subnet = asked.edns.as_ref().and_then(|edns| edns.subnet.as_ref());

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::dns::wire::digest::digest;
+use crate::dns::wire::digest::stable_digest;
 use crate::dns::wire::name::Name;
 use crate::places::geo::place::Point;
 
@@ -261,7 +261,7 @@ impl Node {
 /// The address of a node that is reached by name. It is in no answer: it identifies the node's probe targets, and lies in 0.0.0.0/8, where
 /// no host is.
 pub fn placeholder_address(target: &Name) -> IpAddr {
-    IpAddr::V4(Ipv4Addr::from((digest([target.octets()]) >> 40) as u32))
+    IpAddr::V4(Ipv4Addr::from((stable_digest([target.as_wire()]) >> 40) as u32))
 }
 
 /// An address as people read it: `by name` instead of the made-up address of a cluster that is reached by name.

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Instant;
 
-use crate::dns::wire::edns::Subnet;
+use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::Ways;
 use crate::insight::explain::{Beside, Explanation, explain_name};
@@ -77,7 +77,7 @@ impl Asked {
     ) -> Result<Explanation, String> {
         let plan = &*snapshot.plan;
         let service = snapshot.find_service(&self.name, self.family)?;
-        let subnet = self.client.and_then(|(address, bits)| Subnet::new(address, bits));
+        let subnet = self.client.and_then(|(address, bits)| ClientSubnet::new(address, bits));
         let located = located(plan.located_address(service.route, subnet.as_ref(), self.resolver));
         let beside = Beside { vicinity: located.as_ref().ok(), ways, unix: Some(since_1970()) };
         let explanation = explain_name(service, &self.name, subnet.as_ref(), self.resolver, now, &beside);

@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::auth_log::log_auth_failures;
 use super::writing::Writing;
-use crate::dns::wire::edns::{ExtendedError, OTHER};
+use crate::dns::wire::edns::{EDE_OTHER, ExtendedError};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
 use crate::insight::why::why;
@@ -40,7 +40,7 @@ const UPDATING_MAX: usize = 512;
 /// The answer to an UPDATE beyond [`UPDATING_MAX`].
 const BUSY: Updated = Updated {
     rcode: rcode::SERVFAIL,
-    error: Some(&ExtendedError { code: OTHER, text: "too many UPDATEs are under way: try again" }),
+    error: Some(&ExtendedError { code: EDE_OTHER, text: "too many UPDATEs are under way: try again" }),
 };
 /// The longest DNS message.
 const MESSAGE: usize = 65_535;

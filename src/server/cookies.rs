@@ -1,14 +1,14 @@
 //! The secret of DNS cookies where no file names one: this server's own, which survives a restart.
 
 use super::keeping::Keeper;
-use crate::dns::wire::cookie::{SECRET_OCTETS, Secrets};
+use crate::dns::wire::cookie::{COOKIE_SECRET_LEN, CookieSecrets};
 use crate::files::server::ServerFile;
 use crate::io::load::Loaded;
 use crate::io::state::{self, COOKIE};
 
 /// The server's own secret; `None`: there are no random numbers, and cookies are off.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct OwnSecret(Option<[u8; SECRET_OCTETS]>);
+pub(super) struct OwnSecret(Option<[u8; COOKIE_SECRET_LEN]>);
 
 impl OwnSecret {
     /// Reads the secret from the state directory, or makes one and has it written there.
@@ -16,7 +16,7 @@ impl OwnSecret {
         if let Some(kept) = state::read_cookie_secret(&server.state) {
             return OwnSecret(Some(kept));
         }
-        let mut fresh = [0; SECRET_OCTETS];
+        let mut fresh = [0; COOKIE_SECRET_LEN];
         if let Err(error) = getrandom::fill(&mut fresh) {
             tracing::error!("DNS cookies are off: no random numbers: {error}");
             return OwnSecret(None);
@@ -33,7 +33,7 @@ impl OwnSecret {
     pub(super) fn add_to(&self, loaded: &mut Loaded) {
         let cookies = &loaded.server.cookies;
         if cookies.enabled && cookies.secret_file.is_none() {
-            loaded.plan.settings.cookies = Secrets::new(self.0.into_iter().collect());
+            loaded.plan.settings.cookies = CookieSecrets::new(self.0.into_iter().collect());
         }
     }
 }

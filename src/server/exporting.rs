@@ -23,9 +23,9 @@ use tokio::task::JoinHandle;
 
 use super::keeping::Keeper;
 use super::requests::{Request, Requests};
-use crate::dns::dnssec::signer::Signing;
+use crate::dns::dnssec::signer::SigningState;
 use crate::dns::wire::name::Name;
-use crate::dns::zone::edition::{Edition, Mark, is_newer};
+use crate::dns::zone::version::{ZoneCheckpoint, ZoneVersion, is_newer_serial};
 use crate::io::clock::since_1970;
 use crate::io::load::Loaded;
 use crate::io::notify;
@@ -58,7 +58,7 @@ pub(super) fn unix_s() -> u64 {
 pub(super) struct Ledger {
     state: PathBuf,
     keeper: Arc<Keeper>,
-    marks: Mutex<HashMap<Name, Mark>>,
+    marks: Mutex<HashMap<Name, ZoneCheckpoint>>,
 }
 
 impl Ledger {
@@ -70,23 +70,23 @@ impl Ledger {
         Ledger { state, keeper, marks: Mutex::new(marks) }
     }
 
-    fn mark(&self, origin: &Name) -> Option<Mark> {
+    fn mark(&self, origin: &Name) -> Option<ZoneCheckpoint> {
         self.marks.lock().ok()?.get(origin).copied()
     }
 
     /// Records the serials of editions; of zones with serials of their own (`true`) only newer ones.
-    fn keep<'e>(&self, editions: impl Iterator<Item = (&'e Edition, bool)>) {
+    fn keep<'e>(&self, editions: impl Iterator<Item = (&'e ZoneVersion, bool)>) {
         let Ok(mut marks) = self.marks.lock() else { return };
         let mut changed = false;
         for (edition, of_health) in editions {
             let given_unix_s = of_health.then(unix_s);
-            let (mark, last) = (Mark { given_unix_s, ..edition.mark() }, marks.get(edition.origin()));
-            let is_news =
-                last.is_none_or(
-                    |last| {
-                        if of_health { is_newer(mark.serial, last.serial) } else { *last != mark }
-                    },
-                );
+            let (mark, last) = (
+                ZoneCheckpoint { assigned_unix_secs: given_unix_s, ..edition.checkpoint() },
+                marks.get(edition.origin()),
+            );
+            let is_news = last.is_none_or(|last| {
+                if of_health { is_newer_serial(mark.serial, last.serial) } else { *last != mark }
+            });
             if is_news {
                 marks.insert(edition.origin().clone(), mark);
                 changed = true;
@@ -123,14 +123,14 @@ pub(super) fn edit(loaded: &mut Loaded, last: Option<&Snapshot>, ledger: &Ledger
         let before = match of(edition.origin()) {
             Some(before) if Arc::ptr_eq(&before, edition) => continue,
             Some(before) => before.serial(),
-            None => match kept(edition.origin()).filter(|mark| edition.contradicts(*mark)) {
+            None => match kept(edition.origin()).filter(|mark| edition.conflicts_with(*mark)) {
                 Some(mark) => mark.serial,
                 None => continue,
             },
         };
         let (zone, serial) = (edition.origin(), edition.serial());
-        let what = match edition.hidden_by() {
-            _ if !is_newer(serial, before) => format!("before {before}"),
+        let what = match edition.shadowing_serial() {
+            _ if !is_newer_serial(serial, before) => format!("before {before}"),
             Some(spent) => format!("and up to {spent} they stood for something else"),
             None => continue,
         };
@@ -147,7 +147,7 @@ pub(super) async fn run(live: Arc<Live>, changed: Arc<Notify>, requests: Request
     // Verdicts of the state directory may be in force already: then no change may follow for long.
     changed.notify_one();
     // After a start, the first edition is made even without a change, since secondaries get their first NOTIFY with it.
-    let mut last: Option<(Arc<Plan>, Arc<Signing>, u64)> = None;
+    let mut last: Option<(Arc<Plan>, Arc<SigningState>, u64)> = None;
     loop {
         // Signatures are renewed without any change.
         let is_changed = tokio::time::timeout(LOOK, changed.notified()).await.is_ok();
@@ -202,7 +202,7 @@ enum Due {
     Whatever,
 }
 
-fn of_all(snapshot: &Snapshot, due: Due, ledger: &Ledger) -> Vec<Arc<Edition>> {
+fn of_all(snapshot: &Snapshot, due: Due, ledger: &Ledger) -> Vec<Arc<ZoneVersion>> {
     let (signing, dynamic) = (Arc::clone(&snapshot.signing), Arc::clone(&snapshot.dynamic));
     let all_up = Snapshot { signing, dynamic, ..Snapshot::all_up(Arc::clone(&snapshot.plan)) };
     let zones = (0..).zip(&snapshot.plan.served).filter(|(_, zone)| zone.has_own_serials());
@@ -263,7 +263,7 @@ impl Noticing {
     }
 
     /// Sends NOTIFY for new editions, in place of any still under way for the same zones.
-    pub(super) fn tell(&mut self, editions: &[Arc<Edition>], snapshot: &Snapshot) {
+    pub(super) fn tell(&mut self, editions: &[Arc<ZoneVersion>], snapshot: &Snapshot) {
         self.under_way.retain(|_, task| !task.is_finished());
         for edition in editions {
             let Some(&zone) = snapshot.plan.apexes.get(edition.origin()) else { continue };
@@ -273,7 +273,7 @@ impl Noticing {
         }
     }
 
-    fn begin(&mut self, edition: &Arc<Edition>, notified: &Notified) {
+    fn begin(&mut self, edition: &Arc<ZoneVersion>, notified: &Notified) {
         let to = notified.address;
         let (edition, notified, stats) = (Arc::clone(edition), notified.clone(), Arc::clone(&self.stats));
         let (zone, sources) = (edition.origin().clone(), sources_to(to, &self.sources));
@@ -331,7 +331,7 @@ impl Noticing {
 
 /// Sends NOTIFY from the first source address; if the secondary does not take it, from the next one, since secondaries
 /// know their primary by an address of their own files. Returns whether the secondary took it.
-pub(super) async fn tell(edition: &Edition, notified: &Notified, sources: Vec<Option<IpAddr>>) -> bool {
+pub(super) async fn tell(edition: &ZoneVersion, notified: &Notified, sources: Vec<Option<IpAddr>>) -> bool {
     let (zone, serial, to) = (edition.origin(), edition.serial(), notified.address);
     for source in sources {
         let mut id = [0; 2];

@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 
 use super::alerting::since_1970;
 use crate::base::lock::lock_ignore_poison;
-use crate::dns::dnssec::roll::Parent;
-use crate::dns::dnssec::signer::{Signing, SigningPolicy, ZoneSigner};
+use crate::dns::dnssec::rollover::ParentDs;
+use crate::dns::dnssec::signer::{SigningPolicy, SigningState, ZoneSigner};
 use crate::dns::wire::name::Name;
 use crate::insight::alert::condition::Kind;
 use crate::insight::alert::message::moment;
@@ -43,7 +43,7 @@ const ASKED_AGAIN: Duration = Duration::from_millis(500);
 pub(super) struct Parents {
     state: PathBuf,
     /// What the parent of each zone said, and when it was asked.
-    said: Mutex<HashMap<Name, (Instant, Arc<Parent>)>>,
+    said: Mutex<HashMap<Name, (Instant, Arc<ParentDs>)>>,
     /// The zones whose parents did not answer the last time.
     silent: Mutex<HashSet<Name>>,
     trusted: Mutex<Kept>,
@@ -94,20 +94,21 @@ impl Parents {
     }
 
     /// What the parent of a zone last said.
-    pub(super) fn of(&self, origin: &Name) -> Option<Arc<Parent>> {
+    pub(super) fn of(&self, origin: &Name) -> Option<Arc<ParentDs>> {
         lock_ignore_poison(&self.said).get(origin).map(|(_, parent)| Arc::clone(parent))
     }
 
     /// Whether validators may have DS records of a zone.
     pub(super) fn have_ds(&self, origin: &Name) -> bool {
-        let is_said =
-            lock_ignore_poison(&self.said).get(origin).is_some_and(|(_, parent)| !parent.any.is_empty());
+        let is_said = lock_ignore_poison(&self.said)
+            .get(origin)
+            .is_some_and(|(_, parent)| !parent.on_any_server.is_empty());
         is_said || has_ds(lock_ignore_poison(&self.trusted).zones.get(origin), since_1970().as_secs())
     }
 
     /// Whether nobody knows if the parent of a zone has DS records.
     pub(super) fn are_unknown(&self, origin: &Name) -> bool {
-        let is_fresh = |(asked, _): &(Instant, Arc<Parent>)| asked.elapsed() < ASK_WAITING;
+        let is_fresh = |(asked, _): &(Instant, Arc<ParentDs>)| asked.elapsed() < ASK_WAITING;
         !lock_ignore_poison(&self.trusted).zones.contains_key(origin)
             && !lock_ignore_poison(&self.said).get(origin).is_some_and(is_fresh)
     }
@@ -166,7 +167,7 @@ impl Parents {
     async fn ask(&self, origin: &Name, policy: &SigningPolicy, resolvers: &[SocketAddr]) -> bool {
         let _seat = self.asking.acquire().await;
         let asked = Instant::now();
-        match ds(origin, &policy.parent, resolvers).await {
+        match ds(origin, &policy.parent_servers, resolvers).await {
             Ok(parent) => {
                 if lock_ignore_poison(&self.silent).remove(origin) {
                     tracing::info!(zone = %origin, "the parent zone of {origin} answers again");
@@ -175,9 +176,10 @@ impl Parents {
                 if said.get(origin).is_some_and(|(later, _)| *later > asked) {
                     return true; // A later question was answered before.
                 }
-                let has_ds = !parent.any.is_empty();
+                let has_ds = !parent.on_any_server.is_empty();
                 let last = said.insert(origin.clone(), (asked, parent.into())).map(|(_, last)| last);
-                let ttl_s = last.filter(|last| !last.any.is_empty()).map_or(DS_TTL_S, |last| last.ttl_s);
+                let ttl_s =
+                    last.filter(|last| !last.on_any_server.is_empty()).map_or(DS_TTL_S, |last| last.ttl_secs);
                 lock_ignore_poison(&self.trusted).learn(origin, has_ds, ttl_s, since_1970().as_secs());
                 true
             }
@@ -207,10 +209,11 @@ impl Parents {
             let Some(policy) = &zone.dnssec else { continue };
             // A rollover waits, or a withdrawal.
             let waits = snapshot.signing.signer(number).is_some_and(|signer| {
-                let parent = self.of(&zone.origin).filter(|parent| !parent.any.is_empty());
-                let is_new =
-                    |parent: &Parent| signer.entries().iter().any(|key| !parent.trusts(&zone.origin, key));
-                parent.is_some_and(|parent| policy.withdraws || is_new(&parent))
+                let parent = self.of(&zone.origin).filter(|parent| !parent.on_any_server.is_empty());
+                let is_new = |parent: &ParentDs| {
+                    signer.cds_keys().iter().any(|key| !parent.has_ds_on_all_servers(&zone.origin, key))
+                };
+                parent.is_some_and(|parent| policy.withdraw_ds || is_new(&parent))
             });
             let is_silent = lock_ignore_poison(&self.silent).contains(&zone.origin);
             let pause = if waits || is_silent { ASK_WAITING } else { ASK };
@@ -226,12 +229,14 @@ impl Parents {
     }
 
     /// The zones whose parents have DS records that lead to none of their keys.
-    pub(super) fn untrusted(&self, signing: &Signing, plan: &Plan) -> Vec<ZoneFault> {
+    pub(super) fn untrusted(&self, signing: &SigningState, plan: &Plan) -> Vec<ZoneFault> {
         let said = lock_ignore_poison(&self.said);
         let zones = plan.served.iter().zip(&signing.zones).filter(|(zone, _)| zone.dnssec.is_some());
         let is_broken = |origin: &Name, signer: &Option<Arc<ZoneSigner>>| {
-            let ds = said.get(origin).map(|(_, ds)| ds).filter(|ds| !ds.any.is_empty());
-            ds.is_some_and(|ds| signer.as_ref().is_none_or(|signer| !signer.is_led_to(&ds.any)))
+            let ds = said.get(origin).map(|(_, ds)| ds).filter(|ds| !ds.on_any_server.is_empty());
+            ds.is_some_and(|ds| {
+                signer.as_ref().is_none_or(|signer| !signer.matches_any_ds(&ds.on_any_server))
+            })
         };
         let broken = zones.filter(|(zone, signer)| is_broken(&zone.origin, signer));
         let fault = |zone: &ServedZone| {

@@ -9,9 +9,9 @@ use tokio::sync::{mpsc, oneshot};
 use super::drill_requests::DrillCommand;
 use super::offering::Weighed;
 use super::overrides::Effect;
-use crate::dns::dnssec::signer::Signing;
-use crate::dns::dynamic::write::Write;
-use crate::dns::zone::edition::Edition;
+use crate::dns::dnssec::signer::SigningState;
+use crate::dns::dynamic::rrset_write::RrsetWrite;
+use crate::dns::zone::version::ZoneVersion;
 use crate::files::server::ServerFile;
 use crate::health::council::Council;
 use crate::health::overrides::OverrideChange;
@@ -44,15 +44,15 @@ pub(super) enum Request {
     /// Count these votes of the other nameservers.
     Council(Arc<Council>),
     /// Put these writes in force, with which the journal has this head. The reply comes once they are.
-    Write(Vec<Arc<Write>>, u64, Reply<()>),
+    Write(Vec<Arc<RrsetWrite>>, u64, Reply<()>),
     /// The server starts or stops waiting for the records of its fleet.
     CatchingUp(bool),
     /// Begin, watch or end a drill.
     Drill(DrillCommand, Reply<Value>),
     /// Serve this edition of a zone with serials of its own to its secondaries.
-    Edition(Arc<Edition>),
+    Edition(Arc<ZoneVersion>),
     /// Sign the zones of this Plan by these keys.
-    Keyed(Arc<Plan>, Arc<Signing>),
+    Keyed(Arc<Plan>, Arc<SigningState>),
     /// Bend the ranked lists of this Plan.
     Bend(Arc<Plan>, Arc<Bends>),
     /// The files in force, which this steerdns.toml names, now belong to this commit.

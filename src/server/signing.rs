@@ -14,10 +14,10 @@ use super::requests::Request;
 use super::shared::Shared;
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::dnssec::key::{DnssecKey, DsDigest, KSK, ZSK};
-use crate::dns::dnssec::key_file::{Times, ds_text};
-use crate::dns::dnssec::roll::{self, Parent};
-use crate::dns::dnssec::signatures::Signatures;
-use crate::dns::dnssec::signer::{HeldKey, Signing, SigningPolicy, ZoneSigner};
+use crate::dns::dnssec::key_file::{KeyTiming, format_ds_record};
+use crate::dns::dnssec::rollover::{self, ParentDs};
+use crate::dns::dnssec::signature_cache::SignatureCache;
+use crate::dns::dnssec::signer::{SigningPolicy, SigningState, ZoneKey, ZoneSigner};
 use crate::dns::wire::name::Name;
 use crate::files::server::ServerFile;
 use crate::insight::alert::condition::Kind;
@@ -37,7 +37,7 @@ const SPENT: Duration = Duration::from_secs(86_400);
 #[derive(Clone, Debug)]
 pub(super) struct KeyHolder {
     state: PathBuf,
-    signatures: Arc<Signatures>,
+    signatures: Arc<SignatureCache>,
     parents: Arc<Parents>,
     /// Whether other servers may have the keys, so that none is made before they were heard.
     is_in_fleet: bool,
@@ -51,7 +51,7 @@ pub(super) struct KeyHolder {
 struct Known {
     listed: Vec<KeyFile>,
     /// The keys that were read from these files so far, by zone.
-    held: HashMap<Name, Vec<HeldKey>>,
+    held: HashMap<Name, Vec<ZoneKey>>,
 }
 
 impl KeyHolder {
@@ -104,7 +104,7 @@ impl KeyHolder {
     }
 
     /// The keys of a zone.
-    fn keys(&self, origin: &Name) -> Result<Vec<HeldKey>, String> {
+    fn keys(&self, origin: &Name) -> Result<Vec<ZoneKey>, String> {
         let mut known = lock_ignore_poison(&self.known);
         if let Some(held) = known.held.get(origin) {
             return Ok(held.clone());
@@ -122,7 +122,7 @@ impl KeyHolder {
         plan: &Plan,
         may_make: bool,
         last: Option<&Snapshot>,
-    ) -> (Signing, Vec<(Name, String)>) {
+    ) -> (SigningState, Vec<(Name, String)>) {
         let mut wrong = Vec::new();
         if let Err(what) = self.look() {
             wrong.push((Name::root(), what));
@@ -153,7 +153,7 @@ impl KeyHolder {
         if plan.served.iter().all(|zone| zone.dnssec.is_none()) {
             zones.clear();
         }
-        (Signing { zones, signatures: Arc::clone(&self.signatures) }, wrong)
+        (SigningState { zones, cache: Arc::clone(&self.signatures) }, wrong)
     }
 
     fn signer(
@@ -174,17 +174,19 @@ impl KeyHolder {
         if held.is_empty() && may_make {
             held = make_keys(&self.state, origin, policy, now)?;
             lock_ignore_poison(&self.known).held.insert(origin.clone(), held.clone());
-            let entry = held.iter().find(|held| held.key.public().is_entry());
-            if let Some(ds) = entry.map(|held| ds_text(origin, held.key.public(), DsDigest::Sha256)) {
+            let entry = held.iter().find(|held| held.key.public_key().is_ksk());
+            if let Some(ds) =
+                entry.map(|held| format_ds_record(origin, held.key.public_key(), DsDigest::Sha256))
+            {
                 tracing::info!(zone = %origin, "{origin} has a new key; validators trust it once its parent zone has this record: {ds}");
             }
         }
         if held.is_empty() {
             return Ok(None);
         }
-        let behind_s = self.signatures.behind_s();
+        let behind_s = self.signatures.clock_lag_secs();
         if behind_s > 0 {
-            held.iter_mut().for_each(|held| held.times = held.times.with_those_of(now + behind_s));
+            held.iter_mut().for_each(|held| held.times = held.times.with_early_start(now + behind_s));
         }
         ZoneSigner::new(origin, &held, policy, now)
             .map(Some)
@@ -193,7 +195,7 @@ impl KeyHolder {
 
     /// Notes by how much this machine's clock may be behind: new signatures hold for so much longer.
     pub(super) fn look_at_clock(&self, stats: &Stats) {
-        self.signatures.reckon_with(stats.clocks().behind(Instant::now(), since_1970()));
+        self.signatures.set_clock_lag(stats.clocks().behind(Instant::now(), since_1970()));
     }
 
     /// A sentence if a key of the zone was made over a day from now by this machine's clock, which must be behind then:
@@ -202,7 +204,7 @@ impl KeyHolder {
         let (now, held) = (since_1970().as_secs(), self.keys(origin).ok()?);
         let made = held.iter().filter_map(|held| held.times.created).max()?;
         let may_be = || stats.clocks().may_be(Duration::from_secs(made), Instant::now(), since_1970());
-        (made > now + self.signatures.behind_s() + 86_400 && may_be()).then(|| {
+        (made > now + self.signatures.clock_lag_secs() + 86_400 && may_be()).then(|| {
             let days = (made - now) / 86_400;
             format!("one was made {days} days from now, by this machine's clock: set it, or validators refuse all signatures")
         })
@@ -214,34 +216,34 @@ impl KeyHolder {
         let mut over = lock_ignore_poison(&self.over);
         if !is_over {
             if !over.is_empty() {
-                over.remove(&(origin.clone(), key.tag()));
+                over.remove(&(origin.clone(), key.key_tag()));
             }
             return false;
         }
-        let lacks_ds = |parent: Arc<Parent>| !parent.has_ds(origin, key.public());
-        let since = *over.entry((origin.clone(), key.tag())).or_insert_with(Instant::now);
+        let lacks_ds = |parent: Arc<ParentDs>| !parent.has_ds_on_any_server(origin, key.public_key());
+        let since = *over.entry((origin.clone(), key.key_tag())).or_insert_with(Instant::now);
         // Only key-signing keys have DS records.
         since.elapsed() >= SPENT
-            && (!key.public().is_entry() || self.parents.of(origin).is_some_and(lacks_ds))
+            && (!key.public_key().is_ksk() || self.parents.of(origin).is_some_and(lacks_ds))
     }
 
     /// Goes on with the rollovers of a zone.
     fn roll(&self, origin: &Name) -> Result<(), String> {
         let (now, mut held) = (since_1970().as_secs(), self.keys(origin)?);
-        let before: Vec<Times> = held.iter().map(|held| held.times).collect();
+        let before: Vec<KeyTiming> = held.iter().map(|held| held.times).collect();
         if let Some(parent) = self.parents.of(origin) {
-            roll::go_on(&mut held, origin, &parent, now);
+            rollover::advance_rollovers(&mut held, origin, &parent, now);
         }
-        for (HeldKey { key, times }, before) in held.iter().zip(before) {
-            let done = match self.is_spent(origin, key, roll::is_over(times, now)) {
-                true => remove_key(&self.state, origin, key.public()),
+        for (ZoneKey { key, times }, before) in held.iter().zip(before) {
+            let done = match self.is_spent(origin, key, rollover::is_purgeable(times, now)) {
+                true => remove_key(&self.state, origin, key.public_key()),
                 false if *times == before => continue,
                 false => {
-                    tracing::info!(zone = %origin, key = key.tag(), "the rollover of {origin} goes on with key {}", key.tag());
+                    tracing::info!(zone = %origin, key = key.key_tag(), "the rollover of {origin} goes on with key {}", key.key_tag());
                     write_key(&self.state, origin, key, times)
                 }
             };
-            done.map_err(|error| format!("its key {} cannot be kept: {error}", key.tag()))?;
+            done.map_err(|error| format!("its key {} cannot be kept: {error}", key.key_tag()))?;
         }
         Ok(())
     }
@@ -256,15 +258,15 @@ pub fn make_keys(
     origin: &Name,
     policy: &SigningPolicy,
     now: u64,
-) -> Result<Vec<HeldKey>, String> {
-    let roles = if policy.is_split { &[KSK, ZSK][..] } else { &[KSK] };
-    let mut held: Vec<HeldKey> = Vec::new();
+) -> Result<Vec<ZoneKey>, String> {
+    let roles = if policy.has_separate_zsk { &[KSK, ZSK][..] } else { &[KSK] };
+    let mut held: Vec<ZoneKey> = Vec::new();
     for flags in roles {
         let key = DnssecKey::generate(policy.algorithm, *flags, &held).map_err(|error| error.to_string())?;
-        let times = Times { created: Some(now), ..Times::default() };
+        let times = KeyTiming { created: Some(now), ..KeyTiming::default() };
         let written = write_key(state, origin, &key, &times);
         written.map_err(|error| format!("its new key cannot be kept in `{}`: {error}", state.display()))?;
-        held.push(HeldKey { key: key.into(), times });
+        held.push(ZoneKey { key: key.into(), times });
     }
     Ok(held)
 }

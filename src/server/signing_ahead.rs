@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use super::alerting::since_1970;
 use super::start::NotStarted;
 use super::threads::background;
-use crate::dns::dnssec::signer::{Covered, ZoneSigner};
+use crate::dns::dnssec::signer::{CoveredRrset, ZoneSigner};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 use crate::places::cluster::{CountId, Family};
@@ -41,7 +41,7 @@ fn run(live: &Live, stats: &Stats, changes: &Receiver<()>) {
     let mut asked = HashMap::new();
     while changes.recv().is_ok() {
         let snapshot = arc_swap::Guard::into_inner(live.now());
-        if snapshot.signing.is_on() && !snapshot.warming {
+        if snapshot.signing.is_enabled() && !snapshot.warming {
             let is_outdated = || !Arc::ptr_eq(&snapshot, &live.now());
             sign(&snapshot, &by_demand(&snapshot, stats, &mut asked), &is_outdated);
         }
@@ -71,7 +71,7 @@ fn by_demand(snapshot: &Snapshot, stats: &Stats, last: &mut HashMap<CountId, u64
 
 /// Signs until all is done, or enough, or another Snapshot is in force.
 fn sign(snapshot: &Snapshot, routes: &[usize], is_outdated: &dyn Fn() -> bool) {
-    let (plan, made) = (&snapshot.plan, &snapshot.signing.signatures.made);
+    let (plan, made) = (&snapshot.plan, &snapshot.signing.cache.generated);
     let before = made.count();
     for route in routes
         .iter()
@@ -98,9 +98,16 @@ fn sign(snapshot: &Snapshot, routes: &[usize], is_outdated: &dyn Fn() -> bool) {
     // The names of a dynamic zone are signed when they are asked for.
     for (zone, signer) in (0..).zip(&snapshot.signing.zones).filter(|(zone, _)| plan.dynamic(*zone).is_none())
     {
-        let (Some(signer), Some(denial)) = (signer, plan.zones.denial(zone)) else { continue };
-        for link in denial.links().take(AHEAD_MAX) {
-            make(snapshot, signer, &denial.owner(link), denial.rtype(), denial.ttl_s, &[&denial.rdata(link)]);
+        let (Some(signer), Some(denial)) = (signer, plan.zones.denial_chain(zone)) else { continue };
+        for link in denial.ids().take(AHEAD_MAX) {
+            make(
+                snapshot,
+                signer,
+                &denial.owner(link),
+                denial.rtype(),
+                denial.ttl_secs,
+                &[&denial.rdata(link)],
+            );
             if is_outdated() {
                 return;
             }
@@ -110,6 +117,6 @@ fn sign(snapshot: &Snapshot, routes: &[usize], is_outdated: &dyn Fn() -> bool) {
 
 /// Has an RRset signed, anew if that is due. Without random numbers the cold lane reports it.
 fn make(snapshot: &Snapshot, signer: &ZoneSigner, owner: &Name, rtype: u16, ttl_s: u32, rdatas: &[&[u8]]) {
-    let (covered, now) = (Covered::new(owner, rtype, ttl_s), since_1970().as_secs());
-    let _ = signer.sign(&snapshot.signing.signatures, &covered, rdatas, now, true);
+    let (covered, now) = (CoveredRrset::new(owner, rtype, ttl_s), since_1970().as_secs());
+    let _ = signer.sign_rrset(&snapshot.signing.cache, &covered, rdatas, now, true);
 }

@@ -56,7 +56,7 @@ use super::writing::scribe::Scribe;
 use super::writing::store::Store;
 use super::xdp::drop_capabilities;
 use crate::base::lock::lock_ignore_poison;
-use crate::dns::dynamic::journal::Journal;
+use crate::dns::dynamic::journal::RecordJournal;
 use crate::files::issue::show;
 use crate::files::issue::{Issue, Severity};
 use crate::files::server::ServerFile;
@@ -333,7 +333,12 @@ fn warn(loaded: &Loaded) -> bool {
 
 /// A publisher with the verdicts, overrides, failed clusters and written records of the state directory; and a
 /// `WallClock`, which detects when this machine's clock is set, since restored overrides end by it.
-fn restored(plan: Plan, journal: &Journal, server: &ServerFile, stats: &Stats) -> (Publisher, WallClock) {
+fn restored(
+    plan: Plan,
+    journal: &RecordJournal,
+    server: &ServerFile,
+    stats: &Stats,
+) -> (Publisher, WallClock) {
     let kept = state::read_verdicts(&server.state, SystemTime::now()).unwrap_or_else(|error| {
         tracing::warn!("{error}");
         Vec::new()
@@ -355,7 +360,7 @@ fn restored(plan: Plan, journal: &Journal, server: &ServerFile, stats: &Stats) -
         Ok(kept) => publisher.restore_failbacks(kept, now),
         Err(error) => tracing::error!("{error}"),
     }
-    let steps = journal.all().filter_map(|write| proofs::step(write, now, ms(since_1970())));
+    let steps = journal.rrsets().filter_map(|write| proofs::step(write, now, ms(since_1970())));
     publisher.handle(Event::Proven(steps.collect()), now);
     (publisher, wall_clock)
 }

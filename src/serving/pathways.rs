@@ -6,10 +6,10 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use crate::dns::wire::edns::Subnet;
-use crate::dns::wire::lowered::Lowered;
+use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
-use crate::dns::zone::lookup::Found;
+use crate::dns::wire::qname::QueryName;
+use crate::dns::zone::lookup::LookupResult;
 use crate::dns::zone::record::rtype;
 use crate::places::cluster::{ClusterId, OverrideKind};
 use crate::serving::answer::worker::Now;
@@ -40,7 +40,7 @@ pub struct Player {
     /// The player's address.
     pub address: IpAddr,
     /// The network that counts as the query's client subnet; `None`: the player's address counts, like a resolver's.
-    pub network: Option<Subnet>,
+    pub network: Option<ClientSubnet>,
     /// The cluster that the player uses now, and when it last asked, in seconds since 1970; `None`: it begins, or uses
     /// none of the clusters.
     pub at: Option<(ClusterId, u64)>,
@@ -68,9 +68,9 @@ pub fn pathways(
     now: Now,
 ) -> Result<Pathways, Unsteered> {
     let plan = &*snapshot.plan;
-    let name = Lowered::of(service.octets());
+    let name = QueryName::from_wire(service.as_wire());
     let types = if player.address.is_ipv4() { [rtype::A, rtype::AAAA] } else { [rtype::AAAA, rtype::A] };
-    let routes = types.map(|rtype| plan.route_of(plan.zones.find(&name, &mut Lowered::default(), rtype)));
+    let routes = types.map(|rtype| plan.route_of(plan.zones.lookup(&name, &mut QueryName::default(), rtype)));
     let mut found =
         routes.into_iter().flatten().map(|route| along(snapshot, plan.route(route), player, drain, now));
     let first = found.next().unwrap_or(Err(Unsteered::Unknown));
@@ -146,15 +146,16 @@ fn along(
 /// CNAME: a CDN knows its customers by their own names, and not by the one that it gave them. `None` where the zone
 /// lacks the name; the answer of a wildcard does not count.
 fn host(plan: &Plan, route: &Route, id: ClusterId) -> Option<Name> {
-    let name = plan.served[route.zone as usize].origin.below(plan.inventory.cluster(id).key.as_bytes())?;
-    let lowered = Lowered::of(name.octets());
-    if !plan.zones.owns(&lowered) {
+    let name =
+        plan.served[route.zone as usize].origin.prepend_label(plan.inventory.cluster(id).key.as_bytes())?;
+    let lowered = QueryName::from_wire(name.as_wire());
+    if !plan.zones.has_exact_name(&lowered) {
         return None;
     }
-    let exists = |rtype| match plan.zones.find(&lowered, &mut Lowered::default(), rtype) {
-        Found::Template(template) => plan.zones.template(template).header().answers() > 0,
-        Found::Dname(_) | Found::Outside => false,
-        Found::Steered(_) | Found::Bound(_) | Found::Alias(_) => true,
+    let exists = |rtype| match plan.zones.lookup(&lowered, &mut QueryName::default(), rtype) {
+        LookupResult::Template(template) => plan.zones.template(template).header().answer_count() > 0,
+        LookupResult::Dname(_) | LookupResult::OutOfZone => false,
+        LookupResult::Steered(_) | LookupResult::Binding(_) | LookupResult::Alias(_) => true,
     };
     [rtype::A, rtype::AAAA].into_iter().any(exists).then_some(name)
 }

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::dns::wire::edns::Subnet;
+use crate::dns::wire::edns::ClientSubnet;
 use crate::places::geo::place::Prefix;
 
 /// The address for which an answer is chosen.
@@ -37,8 +37,8 @@ pub enum Whose {
 impl Client {
     /// The client of a query from `peer`. `placed` are the special-purpose networks that an operator placed.
     #[inline]
-    pub fn new(subnet: Option<&Subnet>, peer: IpAddr, placed: &PlacedNetworks) -> Client {
-        let Some(address) = subnet.and_then(Subnet::address) else {
+    pub fn new(subnet: Option<&ClientSubnet>, peer: IpAddr, placed: &PlacedNetworks) -> Client {
+        let Some(address) = subnet.and_then(ClientSubnet::address) else {
             return Client { address: plain(peer), whose: Whose::Resolver, peer };
         };
         let (inner, before) = match six_to_four(address) {
@@ -253,7 +253,7 @@ mod tests {
     }
 
     fn client(subnet: &str, source: u8, placed: &[&str]) -> Client {
-        let subnet = Subnet::new(ip(subnet), source).unwrap();
+        let subnet = ClientSubnet::new(ip(subnet), source).unwrap();
         let placed = PlacedNetworks::new(placed.iter().map(|network| Prefix::parse(network).unwrap()));
         Client::new(Some(&subnet), ip("9.9.9.9"), &placed)
     }

@@ -57,9 +57,11 @@ pub fn made_name(owner: &Name, origin: &Name, cluster: &str) -> Option<Name> {
     let relative = owner.label_count() - origin.label_count();
     let mut labels: Vec<&[u8]> = owner.labels().take(relative).collect();
     labels.iter_mut().filter(|label| **label == b"*").for_each(|label| *label = b"any");
-    let above =
-        labels.into_iter().rev().try_fold(origin.below(MADE.as_bytes())?, |above, label| above.below(label));
-    above?.below(cluster.as_bytes())
+    let above = labels
+        .into_iter()
+        .rev()
+        .try_fold(origin.prepend_label(MADE.as_bytes())?, |above, label| above.prepend_label(label));
+    above?.prepend_label(cluster.as_bytes())
 }
 
 /// What a service answers when all nodes of the whole list are down.

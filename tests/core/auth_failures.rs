@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use steerdns::dns::wire::name::Name;
-use steerdns::dns::wire::tsig::{Algorithm, TsigKey, TsigSigner};
+use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
 use steerdns::serving::answer::auth_failures::AuthFailures;
 use steerdns::serving::answer::worker::Reply;
 
@@ -21,10 +21,10 @@ fn server() -> (Desk, Arc<AuthFailures>) {
     (desk, failures)
 }
 
-fn signed_by_ci(algorithm: Algorithm, secret: &[u8], message: &[u8]) -> Vec<u8> {
+fn signed_by_ci(algorithm: TsigAlgorithm, secret: &[u8], message: &[u8]) -> Vec<u8> {
     let key = Arc::new(TsigKey::new(Name::parse("ci.", None).unwrap(), algorithm, secret));
     let mut buf = [message, &[0; 500]].concat();
-    let len = TsigSigner::of_query(key, [message[0], message[1]]).sign(&mut buf, message.len(), NOW_S);
+    let len = TsigSigner::for_query(key, [message[0], message[1]]).sign(&mut buf, message.len(), NOW_S);
     buf.truncate(len);
     buf
 }
@@ -53,15 +53,15 @@ fn each_cause_is_reported_with_client_and_key() {
         (message[..message.len() - 1].to_vec(), "UPDATE", "malformed"),
         (signed("typo", &message, NOW_S), "UPDATE", "unknown TSIG key `typo`"),
         (
-            signed_by_ci(Algorithm::Sha512, SECRET, &message),
+            signed_by_ci(TsigAlgorithm::Sha512, SECRET, &message),
             "UPDATE",
             "`ci` uses hmac-sha256, but the client used hmac-sha512",
         ),
-        (signed_by_ci(Algorithm::Sha256, b"old", &message), "UPDATE", "`ci` (BADSIG)"),
+        (signed_by_ci(TsigAlgorithm::Sha256, b"old", &message), "UPDATE", "`ci` (BADSIG)"),
         (signed("ci", &message, NOW_S - 900), "UPDATE", "`ci` is 900 s behind"),
         (with_short_mac(&message, 16), "UPDATE", "`ci` (BADTRUNC)"),
         (with_short_mac(&message, 4), "UPDATE", "malformed signature for TSIG key `ci`"),
-        (signed_by_ci(Algorithm::Sha256, b"old", &query(K8S, "AXFR")), "transfer", "`ci` (BADSIG)"),
+        (signed_by_ci(TsigAlgorithm::Sha256, b"old", &query(K8S, "AXFR")), "transfer", "`ci` (BADSIG)"),
         (signed("ci", &query(K8S, "SOA"), NOW_S + 900), "query", "900 s ahead of"),
     ] {
         assert!(matches!(desk.reply(&packet).0, Reply::Done(..)), "{cause}: it needs no slow path");
@@ -91,7 +91,7 @@ fn a_flood_gets_few_lines_and_does_not_hide_a_configured_key() {
     let flood = lines(&failures);
     assert_eq!((flood.len(), failures.total()), (8, 512));
     assert!(!flood.concat().contains('\n'));
-    let stale = signed_by_ci(Algorithm::Sha256, b"old", &message);
+    let stale = signed_by_ci(TsigAlgorithm::Sha256, b"old", &message);
     let mut lines_of_retry = || {
         desk.reply(&stale);
         lines(&failures).len()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::world::{Files, World};
-use steerdns::dns::wire::edns::Subnet;
+use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::health::note::Note;
 use steerdns::health::quality::{Load, Measure, Ways};
 use steerdns::insight::explain::{Beside, explain};
@@ -98,7 +98,7 @@ fn counts(world: &World, first: u8) -> BTreeMap<String, u32> {
     let route = world.snapshot.plan.routes[0];
     for network in 0..4096u32 {
         let address = IpAddr::V4(Ipv4Addr::from(u32::from(first) << 24 | network << 16));
-        let subnet = Subnet::new(address, 24).unwrap();
+        let subnet = ClientSubnet::new(address, 24).unwrap();
         let client = world.snapshot.plan.client(&route, Some(&subnet), address);
         let placed = world.snapshot.plan.place(&route, &client);
         assert_eq!(placed.scope, 16, "scopes never move");
@@ -179,7 +179,7 @@ fn explain_tells_what_is_held_against_a_cluster() {
     let mut world = world("quality = {}\n", "[balance]\nenabled = false\n");
     steps(&mut world, &mut Bending::default(), &ways([0.0, 60.0, 0.0, 0.0]), 31);
     let route = world.snapshot.plan.routes[0];
-    let subnet = Subnet::new("65.1.0.0".parse().unwrap(), 16).unwrap();
+    let subnet = ClientSubnet::new("65.1.0.0".parse().unwrap(), 16).unwrap();
     let peer = "192.0.2.53".parse().unwrap();
     let measured = ways([-0.08, 60.0, -0.08, -0.08]);
     let beside = Beside { ways: &measured.ways, ..Beside::default() };

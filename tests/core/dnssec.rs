@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use ring::signature::{ECDSA_P256_SHA256_FIXED, ED25519, UnparsedPublicKey, VerificationAlgorithm};
 use steerdns::dns::dnssec::key::{DnssecKey, KSK, PublicKey, ZSK};
-use steerdns::dns::dnssec::key_file::Times;
-use steerdns::dns::dnssec::signer::{HeldKey, Signing, ZoneSigner};
-use steerdns::dns::wire::name::{Name, read_octets};
-use steerdns::dns::wire::suffixes::compressible;
-use steerdns::dns::zone::denial::Proof;
+use steerdns::dns::dnssec::key_file::KeyTiming;
+use steerdns::dns::dnssec::signer::{SigningState, ZoneKey, ZoneSigner};
+use steerdns::dns::wire::compression::compressible_name_layout;
+use steerdns::dns::wire::name::{Name, decompress_name};
+use steerdns::dns::zone::denial::DenialMethod;
 use steerdns::dns::zone::record::{Record, rtype};
 use steerdns::serving::answer::respond::respond;
 use steerdns::serving::answer::worker::{Now, Reply, Transport, Worker};
@@ -34,15 +34,15 @@ fn signed(dnssec: &str) -> (Snapshot, Vec<PublicKey>) {
 
 fn signed_of(plan: Plan) -> (Snapshot, Vec<PublicKey>) {
     let policy = plan.served[0].dnssec.clone().unwrap();
-    let roles = if policy.is_split { &[KSK, ZSK][..] } else { &[KSK] };
-    let held = roles.iter().map(|flags| HeldKey {
+    let roles = if policy.has_separate_zsk { &[KSK, ZSK][..] } else { &[KSK] };
+    let held = roles.iter().map(|flags| ZoneKey {
         key: Arc::new(DnssecKey::generate(policy.algorithm, *flags, &[]).unwrap()),
-        times: Times::default(),
+        times: KeyTiming::default(),
     });
-    let held: Vec<HeldKey> = held.collect();
+    let held: Vec<ZoneKey> = held.collect();
     let signer = ZoneSigner::new(&plan.served[0].origin, &held, &policy, BEGUN).unwrap();
-    let signing = Signing { zones: vec![Some(Arc::new(signer))], ..Signing::default() };
-    let keys = held.iter().map(|held| held.key.public().clone()).collect();
+    let signing = SigningState { zones: vec![Some(Arc::new(signer))], ..SigningState::default() };
+    let keys = held.iter().map(|held| held.key.public_key().clone()).collect();
     (Snapshot { signing: Arc::new(signing), ..Snapshot::all_up(Arc::new(plan)) }, keys)
 }
 
@@ -76,18 +76,18 @@ fn question(name: &str, rtype: &str) -> Question {
 fn records(message: &[u8]) -> Vec<Record> {
     let count = |at: usize| usize::from(u16::from_be_bytes([message[at], message[at + 1]]));
     let mut at = 12;
-    Name::read(message, &mut at).unwrap();
+    Name::from_message(message, &mut at).unwrap();
     at += 4;
     let record = |_| {
-        let owner = Name::read(message, &mut at).unwrap();
+        let owner = Name::from_message(message, &mut at).unwrap();
         let (rtype, len, start) = (count(at) as u16, count(at + 8), at + 10);
         let ttl_s = u32::from_be_bytes(message[at + 4..at + 8].try_into().unwrap());
-        let (fixed, names) = compressible(rtype, &message[start..start + len]);
+        let (fixed, names) = compressible_name_layout(rtype, &message[start..start + len]);
         let (mut rdata, mut here) = (message[start..start + fixed].to_vec(), start + fixed);
-        (0..names).for_each(|_| rdata.extend(read_octets(message, &mut here).unwrap()));
+        (0..names).for_each(|_| rdata.extend(decompress_name(message, &mut here).unwrap()));
         at = start + len;
         rdata.extend(&message[here..at]);
-        Record { owner, rtype, ttl_s, rdata: rdata.into() }
+        Record { owner, rtype, ttl_secs: ttl_s, rdata: rdata.into() }
     };
     (0..count(6) + count(8)).map(record).collect()
 }
@@ -111,7 +111,7 @@ fn left_s(message: &[u8], keys: &[PublicKey], unix_s: u64) -> u64 {
         }
         let covers = |rrsig: &&&Record| rrsig.owner == *owner && rrsig.rdata[..2] == rtype.to_be_bytes();
         let rrsig = rrsigs.iter().find(covers).unwrap_or_else(|| panic!("{owner} {rtype} is not signed"));
-        assert_eq!(rrsig.ttl_s, set[0].ttl_s, "{owner} {rtype}");
+        assert_eq!(rrsig.ttl_secs, set[0].ttl_secs, "{owner} {rtype}");
         let (head, signature) = rrsig.rdata.split_at(rrsig.rdata.len() - 64);
         let number = |at: usize| u64::from(u32::from_be_bytes(head[at..at + 4].try_into().unwrap()));
         let (expiration, inception) = (number(8), number(12));
@@ -120,8 +120,11 @@ fn left_s(message: &[u8], keys: &[PublicKey], unix_s: u64) -> u64 {
         let mut source = owner.clone();
         while source.label_count() > usize::from(head[3]) {
             let above = source.parent().unwrap();
-            source =
-                if above.label_count() == usize::from(head[3]) { above.below(b"*").unwrap() } else { above };
+            source = if above.label_count() == usize::from(head[3]) {
+                above.prepend_label(b"*").unwrap()
+            } else {
+                above
+            };
             if source.is_wildcard() {
                 break;
             }
@@ -130,14 +133,14 @@ fn left_s(message: &[u8], keys: &[PublicKey], unix_s: u64) -> u64 {
         rdatas.sort_unstable();
         let fixed = [&rtype.to_be_bytes()[..], &[0, 1], &head[4..8]].concat();
         let one =
-            |rdata: &&[u8]| [source.octets(), &fixed, &(rdata.len() as u16).to_be_bytes(), rdata].concat();
+            |rdata: &&[u8]| [source.as_wire(), &fixed, &(rdata.len() as u16).to_be_bytes(), rdata].concat();
         let octets = [head.to_vec(), rdatas.iter().flat_map(one).collect()].concat();
         let is_valid = |key: &PublicKey| {
             let (algorithm, front): (&dyn VerificationAlgorithm, &[u8]) = match head[2] {
                 13 => (&ECDSA_P256_SHA256_FIXED, &[4]),
                 _ => (&ED25519, &[]),
             };
-            let key = UnparsedPublicKey::new(algorithm, [front, &key.octets].concat());
+            let key = UnparsedPublicKey::new(algorithm, [front, &key.bytes].concat());
             key.verify(&octets, signature).is_ok()
         };
         assert!(keys.iter().any(is_valid), "{owner} {rtype}: no key made this signature");
@@ -172,13 +175,13 @@ fn a_signature_is_made_once_and_by_the_cold_lane_alone() {
         let asked = ask(&snapshot, &mut worker, &question, BEGUN).unwrap_err();
         assert_eq!(asked, question.octets(), "the whole query");
         let made = ask(&snapshot, &mut lane, &question, BEGUN).unwrap();
-        let count = snapshot.signing.signatures.count();
+        let count = snapshot.signing.cache.count();
         let mut known = records(&ask(&snapshot, &mut worker, &question, BEGUN).unwrap());
         let mut made = records(&made);
         known.sort_by(|a, b| (a.rtype, &a.rdata).cmp(&(b.rtype, &b.rdata)));
         made.sort_by(|a, b| (a.rtype, &a.rdata).cmp(&(b.rtype, &b.rdata)));
         assert_eq!(known, made, "{name} {rtype}");
-        assert_eq!(snapshot.signing.signatures.count(), count);
+        assert_eq!(snapshot.signing.cache.count(), count);
     }
 }
 
@@ -253,7 +256,7 @@ fn a_cname_that_a_dname_implies_is_signed_for_nobody() {
     for name in ["y1.twice.twice.", "y2.twice.twice.twice."] {
         let answer = ask(&snapshot, &mut lane, &question(name, "A"), BEGUN).unwrap();
         left_s(&answer, &keys, BEGUN);
-        let made = snapshot.signing.signatures.count();
+        let made = snapshot.signing.cache.count();
         assert_eq!(*count.get_or_insert(made), made, "{name}");
     }
 }
@@ -278,8 +281,8 @@ fn a_name_made_for_a_cluster_needs_no_new_signature_for_each_ttl() {
         }
         let answer = ask(&world.snapshot, &mut lane, &question("fra.tv.steerdns.", "AAAA"), BEGUN).unwrap();
         left_s(&answer, &keys, BEGUN);
-        ttls.push(records(&answer)[0].ttl_s);
-        assert_eq!(world.snapshot.signing.signatures.count(), 1, "{ttls:?}");
+        ttls.push(records(&answer)[0].ttl_secs);
+        assert_eq!(world.snapshot.signing.cache.count(), 1, "{ttls:?}");
     }
     assert!(ttls[1] < ttls[0], "{ttls:?}");
 }
@@ -378,7 +381,7 @@ fn address_types(proof: &Record) -> (bool, bool) {
     let at = if proof.rtype == rtype::NSEC3 {
         26
     } else {
-        Name::read(&proof.rdata, &mut 0).unwrap().octets().len()
+        Name::from_message(&proof.rdata, &mut 0).unwrap().as_wire().len()
     };
     let has = |rtype: usize| {
         proof.rdata.get(at + 2 + rtype / 8).is_some_and(|byte| byte & 0x80 >> (rtype % 8) != 0)
@@ -388,7 +391,9 @@ fn address_types(proof: &Record) -> (bool, bool) {
 
 #[test]
 fn a_family_that_is_down_gets_a_signed_short_lived_proof_without_its_type() {
-    for (dnssec, proof) in [("sign = true", Proof::Nsec), ("sign = true\nproof = \"nsec3\"", Proof::Nsec3)] {
+    for (dnssec, proof) in
+        [("sign = true", DenialMethod::Nsec), ("sign = true\nproof = \"nsec3\"", DenialMethod::Nsec3)]
+    {
         let (snapshot, keys) = signed_without_ipv6(files(dnssec).load().unwrap().plan);
         let absolute = |name: &str| Name::parse(&format!("{name}{ORIGIN}"), None).unwrap();
         for (name, owner) in [
@@ -401,15 +406,15 @@ fn a_family_that_is_down_gets_a_signed_short_lived_proof_without_its_type() {
         ] {
             let answer = ask(&snapshot, &mut lane(), &question(name, "AAAA"), BEGUN).unwrap();
             assert!(left_s(&answer, &keys, BEGUN) > DAY);
-            let (records, owner) = (records(&answer), proof.owner(&absolute(""), &absolute(owner)));
+            let (records, owner) = (records(&answer), proof.record_owner(&absolute(""), &absolute(owner)));
             let is_proof = |record: &&Record| {
                 record.owner == owner && [rtype::NSEC, rtype::NSEC3].contains(&record.rtype)
             };
             let proofs: Vec<_> =
-                records.iter().filter(is_proof).map(|of| (address_types(of), of.ttl_s)).collect();
+                records.iter().filter(is_proof).map(|of| (address_types(of), of.ttl_secs)).collect();
             assert_eq!(proofs, [((true, false), 5)], "{dnssec}: {name}");
             let soa = records.iter().find(|record| record.rtype == rtype::SOA);
-            assert_eq!(soa.map(|soa| soa.ttl_s), Some(5), "{dnssec}: {name}");
+            assert_eq!(soa.map(|soa| soa.ttl_secs), Some(5), "{dnssec}: {name}");
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::support::dice::Dice;
 use crate::support::world::{Files, World};
-use steerdns::dns::wire::edns::Subnet;
+use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::places::geo::places::Places;
 use steerdns::serving::bending::{Bending, Measured};
 use steerdns::serving::plan::Route;
@@ -42,7 +42,7 @@ fn clients(dice: &mut Dice) -> Vec<IpAddr> {
 
 /// The cluster that a client gets, and the addresses.
 fn answer(snapshot: &Snapshot, route: &Route, client: IpAddr) -> (String, Vec<u8>) {
-    let subnet = Subnet::new(client, if client.is_ipv4() { 24 } else { 56 }).unwrap();
+    let subnet = ClientSubnet::new(client, if client.is_ipv4() { 24 } else { 56 }).unwrap();
     let of = snapshot.plan.client(route, Some(&subnet), client);
     let placed = snapshot.plan.place(route, &of);
     let choice = snapshot.choose(route, &placed).unwrap();

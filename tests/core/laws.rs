@@ -11,7 +11,7 @@ use crate::support::ask::{Answer, Question, at};
 use crate::support::scenario::answer;
 use crate::support::world::{Files, World};
 use proptest::prelude::*;
-use steerdns::dns::wire::edns::Subnet;
+use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::health::verdict::{Cause, Outcome, Verdict};
 use steerdns::places::geo::place::Prefix;
 use steerdns::serving::answer::ahead::Ahead;
@@ -197,7 +197,8 @@ pub(crate) fn client() -> impl Strategy<Value = Client> {
 
 /// Whether the client subnet decides the answer: it is on the public internet, as far as known.
 pub(crate) fn decides((address, bits): Client) -> bool {
-    let client = By::new(Subnet::new(address, bits).as_ref(), IpAddr::V4(v4(0)), &PlacedNetworks::default());
+    let client =
+        By::new(ClientSubnet::new(address, bits).as_ref(), IpAddr::V4(v4(0)), &PlacedNetworks::default());
     matches!(client.whose, Whose::Subnet { .. })
 }
 

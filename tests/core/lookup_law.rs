@@ -6,14 +6,14 @@ use std::sync::Arc;
 use crate::support::ask::at;
 use crate::support::message::{Rr, Said};
 use proptest::prelude::*;
-use steerdns::dns::wire::lowered::Lowered;
 use steerdns::dns::wire::name::Name;
-use steerdns::dns::zone::chain::CHAIN_MAX;
-use steerdns::dns::zone::compile::Extras;
-use steerdns::dns::zone::lookup::{AliasEnd, Found, Zones};
+use steerdns::dns::wire::qname::QueryName;
+use steerdns::dns::zone::cname_chain::CNAME_CHAIN_MAX;
+use steerdns::dns::zone::compile::AdditionalRecords;
+use steerdns::dns::zone::lookup::{AliasEnd, CompiledZones, LookupResult};
+use steerdns::dns::zone::precompiled::TemplateId;
 use steerdns::dns::zone::record::{Record, rtype};
-use steerdns::dns::zone::template::TemplateId;
-use steerdns::dns::zone::tree::{RouteId, SteeredName, Way, ZoneRecords};
+use steerdns::dns::zone::tree::{RouteId, SteeredKind, SteeredName, ZoneRecords};
 use steerdns::places::geo::places::Places;
 use steerdns::serving::answer::respond::respond;
 use steerdns::serving::answer::worker::{Reply, Transport, Worker};
@@ -96,14 +96,15 @@ impl Naive {
             };
             asked.push(if asked.is_empty() { source.unwrap() } else { name });
             chain.push(alias);
-            if asked.contains(&target) || chain.len() == CHAIN_MAX {
+            if asked.contains(&target) || chain.len() == CNAME_CHAIN_MAX {
                 return message(0, true, chain, vec![]);
             }
             name = target;
         }
     }
 
-    /// The complete answer, through DNAMEs, too (RFC 6672 §3.2): each name once, at most [`CHAIN_MAX`] of them.
+    /// The complete answer, through DNAMEs, too (RFC 6672 §3.2): each name once, at most [`CNAME_CHAIN_MAX`]
+    /// of them.
     fn whole(&self, name: &Name, qtype: u16) -> Told {
         let (mut chain, mut seen, mut name) = (Vec::new(), Vec::new(), name.clone());
         loop {
@@ -116,15 +117,15 @@ impl Naive {
             let last = links.iter().find(|link| !owners.contains(&named(&link.rdata)));
             name = last.map_or(name, |link| named(&link.rdata));
             chain.extend(links);
-            if seen.contains(&name) || seen.len() == CHAIN_MAX {
+            if seen.contains(&name) || seen.len() == CNAME_CHAIN_MAX {
                 return message(0, true, chain, vec![]);
             }
             let zone = self.nearest(Some(owner.clone())).unwrap();
             let dname = zone.rrs(&owner, &owner, rtype::DNAME).remove(0);
-            let kept = name.octets().len() - owner.octets().len();
-            let renamed = [&name.octets()[..kept], &dname.rdata].concat();
+            let kept = name.as_wire().len() - owner.as_wire().len();
+            let renamed = [&name.as_wire()[..kept], &dname.rdata].concat();
             let cname =
-                Rr { owner: name.octets().to_vec(), rtype: rtype::CNAME, rdata: renamed, ..dname.clone() };
+                Rr { owner: name.as_wire().to_vec(), rtype: rtype::CNAME, rdata: renamed, ..dname.clone() };
             if !chain.contains(&dname) {
                 chain.push(dname);
             }
@@ -170,7 +171,7 @@ impl Naive {
         } else {
             let encloser =
                 std::iter::successors(name.parent(), Name::parent).find(|at| zone.exists(at)).unwrap();
-            let wildcard = encloser.below(b"*").unwrap();
+            let wildcard = encloser.prepend_label(b"*").unwrap();
             if !zone.exists(&wildcard) {
                 return end(message(3, true, vec![], zone.soa()));
             }
@@ -182,7 +183,7 @@ impl Naive {
         }
         let owned = TYPES.iter().any(|rtype| zone.has(&source, *rtype)) || steered.is_some();
         let hinfo = Rr {
-            owner: name.octets().to_vec(),
+            owner: name.as_wire().to_vec(),
             rtype: rtype::HINFO,
             class: 1,
             rdata: b"\x07RFC8482\0".into(),
@@ -231,7 +232,7 @@ impl Zone {
     /// The records of `source`, owned by `owner`.
     fn rrs(&self, source: &Name, owner: &Name, rtype: u16) -> Vec<Rr> {
         let there = self.records.iter().filter(|record| record.owner == *source && record.rtype == rtype);
-        there.map(|record| rr(owner, rtype, &record.rdata, record.ttl_s)).collect()
+        there.map(|record| rr(owner, rtype, &record.rdata, record.ttl_secs)).collect()
     }
 
     fn soa(&self) -> Vec<Rr> {
@@ -241,7 +242,7 @@ impl Zone {
 }
 
 fn rr(owner: &Name, rtype: u16, rdata: &[u8], ttl_s: u32) -> Rr {
-    Rr { owner: owner.octets().to_vec(), rtype, class: 1, rdata: rdata.to_vec(), ttl_s }
+    Rr { owner: owner.as_wire().to_vec(), rtype, class: 1, rdata: rdata.to_vec(), ttl_s }
 }
 
 fn message(rcode: u16, authoritative: bool, answer: Vec<Rr>, authority: Vec<Rr>) -> Told {
@@ -272,23 +273,23 @@ fn downwards(name: &Name, origin: &Name) -> Vec<Name> {
 }
 
 /// The result of the real lookup, in the form of the naive scan.
-fn looked_up(zones: &Zones, name: &Name, qtype: u16) -> Told {
-    let lowered = Lowered::of(name.octets());
-    match zones.find(&lowered, &mut Lowered::default(), qtype) {
-        Found::Outside => Told::Outside,
-        Found::Steered(route) => Told::Steered(BTreeSet::new(), route),
-        Found::Alias(alias) => {
+fn looked_up(zones: &CompiledZones, name: &Name, qtype: u16) -> Told {
+    let lowered = QueryName::from_wire(name.as_wire());
+    match zones.lookup(&lowered, &mut QueryName::default(), qtype) {
+        LookupResult::OutOfZone => Told::Outside,
+        LookupResult::Steered(route) => Told::Steered(BTreeSet::new(), route),
+        LookupResult::Alias(alias) => {
             let alias = zones.alias(alias);
             let Told::Message { answer, .. } = read(zones, alias.chain, name) else { panic!() };
             match alias.end {
-                AliasEnd::Steered(Way::Addresses(route)) => Told::Steered(answer, route),
+                AliasEnd::Steered(SteeredKind::Addresses(route)) => Told::Steered(answer, route),
                 AliasEnd::Steered(way) => panic!("{way:?}"),
-                AliasEnd::Renamed(dname) => Told::Renamed(answer, named(&zones.dname(dname).owner)),
+                AliasEnd::Dname(dname) => Told::Renamed(answer, named(&zones.dname(dname).owner)),
             }
         }
-        Found::Dname(dname) => Told::Renamed(BTreeSet::new(), named(&zones.dname(dname).owner)),
-        Found::Template(template) => read(zones, template, name),
-        Found::Bound(binding) => panic!("{binding:?}"),
+        LookupResult::Dname(dname) => Told::Renamed(BTreeSet::new(), named(&zones.dname(dname).owner)),
+        LookupResult::Template(template) => read(zones, template, name),
+        LookupResult::Binding(binding) => panic!("{binding:?}"),
     }
 }
 
@@ -297,17 +298,17 @@ fn named(octets: &[u8]) -> Name {
 }
 
 /// Parses a template as the answer to this question.
-fn read(zones: &Zones, id: TemplateId, name: &Name) -> Told {
+fn read(zones: &CompiledZones, id: TemplateId, name: &Name) -> Told {
     let template = zones.template(id);
-    let mut body = zones.templates().octets(template).to_vec();
-    let delta = (name.octets().len() as u16).wrapping_sub(u16::from(template.name_len));
+    let mut body = zones.templates().body(template).to_vec();
+    let delta = (name.as_wire().len() as u16).wrapping_sub(u16::from(template.name_len));
     for at in zones.templates().fixups(template).iter().map(|at| usize::from(*at)) {
         let shifted = u16::from_be_bytes([body[at], body[at + 1]]).wrapping_add(delta);
         body[at..at + 2].copy_from_slice(&shifted.to_be_bytes());
     }
     let mut octets = vec![0; 12];
-    template.header().write(&mut octets);
-    octets.extend(name.octets());
+    template.header().write_to(&mut octets);
+    octets.extend(name.as_wire());
     octets.extend([0, 1, 0, 1]);
     octets.extend(body);
     let said = Said::read(&octets).unwrap();
@@ -325,7 +326,7 @@ fn zones(apexes: &[bool], written: &[(usize, Name, Kind, Name)]) -> Vec<Zone> {
     let present = APEXES.iter().zip(apexes).filter(|(_, there)| **there).map(|(apex, _)| parse(apex));
     let mut zones: Vec<Zone> = present
         .map(|origin| {
-            let soa = [origin.octets(), b"\x01h\0", &[0; 16], &NEGATIVE_TTL_S.to_be_bytes()].concat();
+            let soa = [origin.as_wire(), b"\x01h\0", &[0; 16], &NEGATIVE_TTL_S.to_be_bytes()].concat();
             let records =
                 vec![record(&origin, rtype::SOA, soa), record(&origin, rtype::NS, b"\x02ns\0".into())];
             Zone { origin, records, steered: Vec::new() }
@@ -338,9 +339,9 @@ fn zones(apexes: &[bool], written: &[(usize, Name, Kind, Name)]) -> Vec<Zone> {
             let (rtype, rdata) = match kind {
                 Kind::A => (rtype::A, vec![192, 0, 2, route as u8]),
                 Kind::Txt => (rtype::TXT, vec![1, route as u8]),
-                Kind::Ns => (rtype::NS, target.octets().to_vec()),
-                Kind::Cname => (rtype::CNAME, target.octets().to_vec()),
-                Kind::Dname => (rtype::DNAME, target.octets().to_vec()),
+                Kind::Ns => (rtype::NS, target.as_wire().to_vec()),
+                Kind::Cname => (rtype::CNAME, target.as_wire().to_vec()),
+                Kind::Dname => (rtype::DNAME, target.as_wire().to_vec()),
                 Kind::Ds => (rtype::DS, vec![0, 1, 5, 1, route as u8]),
                 Kind::Steered => {
                     zone.steered.push((owner.clone(), RouteId(route as u32)));
@@ -390,14 +391,14 @@ fn drop_hidden_services(zone: &mut Zone) {
 }
 
 fn record(owner: &Name, rtype: u16, rdata: Vec<u8>) -> Record {
-    Record { owner: owner.clone(), rtype, ttl_s: TTL_S, rdata: rdata.into() }
+    Record { owner: owner.clone(), rtype, ttl_secs: TTL_S, rdata: rdata.into() }
 }
 
 fn steered_name(owner: &Name, route: RouteId) -> SteeredName {
     SteeredName {
         owner: owner.clone(),
-        ttl_s: TTL_S,
-        types: vec![(rtype::A, Way::Addresses(route))],
+        ttl_secs: TTL_S,
+        types: vec![(rtype::A, SteeredKind::Addresses(route))],
         alias: None,
     }
 }
@@ -411,8 +412,10 @@ fn universe() -> Vec<Name> {
     let mut names = vec![parse("z.")];
     let mut last = names.clone();
     for _ in 0..3 {
-        last =
-            last.iter().flat_map(|name| LABELS.map(|label| name.below(label.as_bytes()).unwrap())).collect();
+        last = last
+            .iter()
+            .flat_map(|name| LABELS.map(|label| name.prepend_label(label.as_bytes()).unwrap()))
+            .collect();
         names.extend(last.iter().cloned());
     }
     names.extend(["a.b.a.b.z.", "abcde.b.z.", "c.a.*.a.z.", "y.", "."].map(parse));
@@ -446,9 +449,9 @@ proptest! {
         let loaded = naive.0.iter().map(|zone| {
             let steered = zone.steered.iter();
             let steered = steered.map(|(owner, route)| steered_name(owner, *route));
-            ZoneRecords { records: zone.records.clone(), steered: steered.collect(), own_serial: false, proof: None, dynamic: None }
+            ZoneRecords { records: zone.records.clone(), steered: steered.collect(), uses_managed_serial: false, denial_method: None, dynamic: None }
         });
-        let zones = Zones::new(loaded.collect(), Extras::Addresses).unwrap();
+        let zones = CompiledZones::new(loaded.collect(), AdditionalRecords::Addresses).unwrap();
         for name in universe() {
             for qtype in TYPES {
                 let (expected, found) = (naive.resolve(&name, qtype), looked_up(&zones, &name, qtype));
@@ -488,7 +491,7 @@ proptest! {
 /// The answer over TCP.
 fn answered(snapshot: &Snapshot, name: &Name, qtype: u16) -> Told {
     let query =
-        [&b"\xab\xcd\0\0\0\x01\0\0\0\0\0\0"[..], name.octets(), &qtype.to_be_bytes(), &[0, 1]].concat();
+        [&b"\xab\xcd\0\0\0\x01\0\0\0\0\0\0"[..], name.as_wire(), &qtype.to_be_bytes(), &[0, 1]].concat();
     let mut buf = vec![0xaa; 65_535];
     buf[..query.len()].copy_from_slice(&query);
     let (worker, peer) = (&mut Worker::default(), "192.0.2.53".parse().unwrap());

@@ -55,7 +55,7 @@ fn records(lines: &str) -> Vec<String> {
     assert!(issues.is_empty(), "{lines}: {:?}", issues.iter().map(told).collect::<Vec<_>>());
     zone.records[2..]
         .iter()
-        .map(|record| format!("{} {} {} {}", record.owner, record.ttl_s, record.rtype, hex(&record.rdata)))
+        .map(|record| format!("{} {} {} {}", record.owner, record.ttl_secs, record.rtype, hex(&record.rdata)))
         .collect()
 }
 
@@ -729,7 +729,7 @@ fn names_in_data_are_absolute_and_keep_their_case() {
 
 #[test]
 fn the_ttl_is_the_records_own_or_the_default_or_the_last_or_the_minimum() {
-    let ttls = |text: &str| read(text).0.records.iter().map(|record| record.ttl_s).collect::<Vec<_>>();
+    let ttls = |text: &str| read(text).0.records.iter().map(|record| record.ttl_secs).collect::<Vec<_>>();
     assert_eq!(ttls("@ SOA a b 1 2 3 4 5\n@ NS a\na 60 A 192.0.2.1\nb A 192.0.2.1"), [5, 5, 60, 5]);
     assert_eq!(ttls("@ 9 SOA a b 1 2 3 4 5\n@ NS a\na 60 A 192.0.2.1\nb A 192.0.2.1"), [9, 9, 60, 60]);
     assert_eq!(ttls("$TTL 7\n@ 9 SOA a b 1 2 3 4 5\n@ NS a\na 60 A 192.0.2.1\nb A 192.0.2.1"), [9, 7, 60, 7]);
@@ -765,7 +765,7 @@ fn a_record_knows_where_it_stands() {
 fn a_record_that_stands_twice_counts_once() {
     let (zone, issues) = read(&format!("{HEAD}a MX 1 b\nA MX 1 B\na 60 IN MX 1 b\n"));
     assert_eq!((zone.records.len(), issues.len()), (3, 2));
-    assert_eq!(zone.records[2].ttl_s, 60, "the lowest TTL counts");
+    assert_eq!(zone.records[2].ttl_secs, 60, "the lowest TTL counts");
     assert!(issues.iter().all(|issue| issue.severity == Severity::Warning));
 }
 
@@ -975,7 +975,7 @@ fn through_generic_form(text: &str) -> (Vec<Record>, Vec<Record>, Option<String>
 }
 
 fn generic(record: &Record) -> String {
-    let Record { owner, rtype, ttl_s, rdata } = record;
+    let Record { owner, rtype, ttl_secs: ttl_s, rdata } = record;
     format!("{owner} {ttl_s} IN TYPE{rtype} \\# {} {}\n", rdata.len(), hex(rdata))
 }
 

@@ -71,7 +71,7 @@ fn records(source: &Arc<Source>, origin: &Name, _: &mut Vec<Issue>) -> (Vec<Reco
                 _ => rtype::TXT,
             };
             let Ok(owner) = Name::parse(owner, Some(origin)) else { continue };
-            records.push(Record { owner, rtype, ttl_s: 3600, rdata: Box::new([]) });
+            records.push(Record { owner, rtype, ttl_secs: 3600, rdata: Box::new([]) });
             places.push(At { source: source.clone(), span: start..start + line.trim_end().len() });
         }
         start += line.len();

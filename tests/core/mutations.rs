@@ -12,7 +12,7 @@ use crate::support::desk::{Desk, NOW_S, Told, edns, files, header, name, opt, pl
 use crate::support::dice::Dice;
 use crate::support::peers::dnspython;
 use hickory_proto::op::Message;
-use steerdns::dns::wire::tsig::{Algorithm, TsigKey, TsigSigner};
+use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
 use steerdns::serving::answer::worker::{Reply, Transport};
 
 const COUNT: usize = 100_000;
@@ -134,13 +134,16 @@ fn real(dice: &mut Dice) -> Vec<u8> {
 /// Signs a packet with a key of this name: validly for `test.`, until the mutation breaks it.
 fn signed(packet: Vec<u8>, key: &str) -> Vec<u8> {
     let secret = b"12345678901234567890123456789012";
-    let key =
-        TsigKey::new(steerdns::dns::wire::name::Name::parse(key, None).unwrap(), Algorithm::Sha256, secret);
+    let key = TsigKey::new(
+        steerdns::dns::wire::name::Name::parse(key, None).unwrap(),
+        TsigAlgorithm::Sha256,
+        secret,
+    );
     let len = packet.len();
     let mut buf = packet;
     let id = [buf[0], buf[1]];
     buf.resize(len + 512, 0);
-    let end = TsigSigner::of_query(key.into(), id).sign(&mut buf, len, NOW_S);
+    let end = TsigSigner::for_query(key.into(), id).sign(&mut buf, len, NOW_S);
     buf.truncate(end);
     buf
 }

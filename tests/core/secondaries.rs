@@ -57,7 +57,7 @@ impl Site {
     /// The secondary fetches the current edition.
     fn fetch(&self) {
         let edition = self.world.snapshot.edition(0).unwrap();
-        edition.fetched().add(Site::secondary().ip(), edition.serial(), self.world.now, false);
+        edition.transfers().record_transfer(Site::secondary().ip(), edition.serial(), self.world.now, false);
     }
 
     /// Lets time pass, while the secondary says this each time that it is asked. Returns what is wrong with it at any time.
@@ -216,7 +216,12 @@ fn one_with_old_tls_is_named_until_it_transfers_by_another_or_not_for_days_also_
     let (begun, unix) = (site.world.now, 100 * DAY);
     let fetch = |site: &Site, is_old_tls| {
         let edition = site.world.snapshot.edition(0).unwrap();
-        edition.fetched().add(Site::secondary().ip(), edition.serial(), site.world.now, is_old_tls);
+        edition.transfers().record_transfer(
+            Site::secondary().ip(),
+            edition.serial(),
+            site.world.now,
+            is_old_tls,
+        );
     };
     let named = |site: &Site| -> Vec<Condition> {
         let passed = site.world.now.duration_since(begun);

@@ -32,7 +32,9 @@ fn records(lines: &str) -> Vec<String> {
     let origin = Name::parse("example.com.", None).unwrap();
     let file = zone::read(&source, &origin, &mut |_, _| Err(String::new()), &mut Vec::new());
     let shown = file.records[2..].iter().map(|record| (record, show::record(record)));
-    shown.map(|(record, (rtype, data))| format!("{} {} {rtype} {data}", record.owner, record.ttl_s)).collect()
+    shown
+        .map(|(record, (rtype, data))| format!("{} {} {rtype} {data}", record.owner, record.ttl_secs))
+        .collect()
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::probing::{Dice, Dying, HTTP, Loss, Path, TCP, check};
 use crate::support::world::{Files, World};
-use steerdns::dns::wire::edns::Subnet;
+use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::health::quality::{Measure, Quality, measure};
 use steerdns::health::rounds::TargetOutcome;
 use steerdns::health::target::{Target, TargetKey};
@@ -265,7 +265,7 @@ impl Life {
         let snapshot = &self.world.snapshot;
         let route = snapshot.plan.routes[0];
         let of = |address| {
-            let subnet = Subnet::new(address, 24).unwrap();
+            let subnet = ClientSubnet::new(address, 24).unwrap();
             let placed = snapshot.plan.place(&route, &snapshot.plan.client(&route, Some(&subnet), address));
             let choice = snapshot.choose(&route, &placed).expect("everybody is answered");
             snapshot.plan.inventory.cluster(choice.cluster).key.to_string()

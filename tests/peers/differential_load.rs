@@ -429,7 +429,7 @@ fn ours(path: &str, octets: &[u8]) -> (bool, Vec<Row>, String) {
         .iter()
         // The peers print names in RDATA in the case of their first occurrence.
         .map(|record| {
-            (record.owner.to_string(), record.rtype, record.ttl_s, record.rdata.to_ascii_lowercase())
+            (record.owner.to_string(), record.rtype, record.ttl_secs, record.rdata.to_ascii_lowercase())
         })
         .collect();
     rows.sort();

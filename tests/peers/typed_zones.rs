@@ -18,7 +18,10 @@ fn records(text: String) -> BTreeSet<(Name, u16, u32, Box<[u8]>)> {
     let (source, origin) =
         (Arc::new(Source { path: "a.zone".into(), text }), Name::parse("example.com.", None).unwrap());
     let file = zone::read(&source, &origin, &mut |_, _| Err(String::new()), &mut Vec::new());
-    file.records.into_iter().map(|record| (record.owner, record.rtype, record.ttl_s, record.rdata)).collect()
+    file.records
+        .into_iter()
+        .map(|record| (record.owner, record.rtype, record.ttl_secs, record.rdata))
+        .collect()
 }
 
 #[test]

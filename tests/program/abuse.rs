@@ -187,7 +187,7 @@ fn bursts_of_notify_and_update_change_nothing() {
     let before = axfr();
     let socket = from([127, 0, 0, 1], served.addresses[0]);
     let mut delete = Vec::new();
-    name::encode(b"ns1.live.example.com.", None, &mut delete).unwrap();
+    name::encode_name(b"ns1.live.example.com.", None, &mut delete).unwrap();
     let update = [&soa()[..], &delete, &[0, 1, 0, 255, 0, 0, 0, 0, 0, 0]].concat();
     for at in 0..2000 {
         let (mut packet, opcode) = if at % 2 == 0 { (soa(), 4) } else { (update.clone(), 5) };

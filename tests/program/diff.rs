@@ -12,7 +12,7 @@ use std::sync::Arc;
 use crate::support::dice::Dice;
 use nix::unistd::Uid;
 use serde_json::{Value, json};
-use steerdns::dns::wire::edns::Subnet;
+use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::files::issue::show;
 use steerdns::io::load::Loading;
 use steerdns::places::geo::places::Places;
@@ -524,7 +524,7 @@ fn answers(snapshot: &Snapshot, address: Ipv4Addr) -> Arc<str> {
     let plan: &Plan = &snapshot.plan;
     let route =
         plan.routes.iter().find(|route| route.family == steerdns::places::cluster::Family::V4).unwrap();
-    let subnet = Subnet::new(IpAddr::V4(address), 24).unwrap();
+    let subnet = ClientSubnet::new(IpAddr::V4(address), 24).unwrap();
     let client = plan.client(route, Some(&subnet), IpAddr::V4(address));
     let choice = snapshot.choose(route, &plan.place(route, &client)).unwrap();
     Arc::clone(&plan.inventory.cluster(choice.cluster).key)

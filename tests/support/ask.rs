@@ -81,7 +81,7 @@ impl Question {
         let low = u8::from(self.authentic_data) << 5 | u8::from(self.checking_disabled) << 4;
         let edns = self.edns.is_some();
         let mut octets = vec![0xab, 0xcd, flags, low, 0, 1, 0, 0, 0, 0, 0, u8::from(edns)];
-        name::encode(self.name.as_bytes(), None, &mut octets).unwrap();
+        name::encode_name(self.name.as_bytes(), None, &mut octets).unwrap();
         octets.extend(self.qtype.to_be_bytes());
         octets.extend(self.qclass.to_be_bytes());
         if let Some(payload) = self.edns {

@@ -266,7 +266,7 @@ impl Told {
 /// The wire octets of a name.
 pub(crate) fn name(text: &str) -> Vec<u8> {
     let mut octets = Vec::new();
-    name::encode(text.as_bytes(), None, &mut octets).unwrap();
+    name::encode_name(text.as_bytes(), None, &mut octets).unwrap();
     octets
 }
 

@@ -283,7 +283,7 @@ impl Peer {
         self.udp.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
         for origin in origins {
             let mut query = vec![0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1];
-            name::encode(origin.as_bytes(), None, &mut query).unwrap();
+            name::encode_name(origin.as_bytes(), None, &mut query).unwrap();
             query.extend([0, 6, 0, 1]);
             // EDNS with 4096 octets: a SOA of long names is more than 512.
             query.extend([0, 0, 41, 16, 0, 0, 0, 0, 0, 0, 0]);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use steerdns::dns::wire::name::Name;
-use steerdns::dns::wire::tsig::{Algorithm, TsigKey, TsigSigner};
+use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
 use steerdns::dns::zone::record::Record;
 
 use super::ask::type_number;
@@ -30,7 +30,7 @@ pub fn whole(owner: &str) -> String {
 /// The RDATA of a type as a master file has it.
 pub fn rdata(rtype: &str, data: &str) -> Box<[u8]> {
     if let Some(digits) = data.strip_prefix("0x") {
-        return steerdns::dns::dynamic::line::octets(digits).unwrap();
+        return steerdns::dns::dynamic::journal_entry::decode_hex(digits).unwrap();
     }
     let records = super::zone(K8S, &format!("{K8S_ZONE}x {rtype} {data}\n")).records;
     let Record { rdata, .. } = records.into_iter().find(|record| record.owner.label_count() == 4).unwrap();
@@ -64,9 +64,9 @@ pub fn update(lines: &[impl AsRef<str>]) -> Vec<u8> {
 /// A message with the TSIG of one of the [`keys`].
 pub fn signed(key: &str, message: &[u8], unix_s: u64) -> Vec<u8> {
     let key =
-        Arc::new(TsigKey::new(Name::parse(key, Some(&Name::root())).unwrap(), Algorithm::Sha256, SECRET));
+        Arc::new(TsigKey::new(Name::parse(key, Some(&Name::root())).unwrap(), TsigAlgorithm::Sha256, SECRET));
     let mut buf = [message, &[0; 500]].concat();
-    let len = TsigSigner::of_query(key, [message[0], message[1]]).sign(&mut buf, message.len(), unix_s);
+    let len = TsigSigner::for_query(key, [message[0], message[1]]).sign(&mut buf, message.len(), unix_s);
     buf.truncate(len);
     buf
 }

@@ -7,267 +7,272 @@ use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyP
 use sha1::Sha1;
 use sha2::{Digest as _, Sha256, Sha384};
 
-use super::signer::HeldKey;
+use super::signer::ZoneKey;
 use crate::dns::wire::name::Name;
 
-/// Octets of a private key, whichever the algorithm.
-pub const SECRET_OCTETS: usize = 32;
-/// Octets of a signature, whichever the algorithm.
-pub const SIGNATURE_OCTETS: usize = 64;
+/// Length of a private key in bytes, for all supported algorithms.
+pub const PRIVATE_KEY_LEN: usize = 32;
+/// Length of a signature in bytes, for all supported algorithms.
+pub const SIGNATURE_LEN: usize = 64;
 
-/// The flags of a key that signs data only (ZSK).
+/// DNSKEY flags of a zone-signing key (ZSK), which signs only zone data.
 pub const ZSK: u16 = 256;
-/// The flags of a key to which the parent's DS leads (KSK, and CSK, which signs everything).
+/// DNSKEY flags of a key that the parent's DS record points to: a KSK, or a CSK, which signs everything.
 pub const KSK: u16 = 257;
 
-/// A signing algorithm of DNSSEC.
+/// A DNSSEC signing algorithm.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Algorithm {
-    /// ECDSA with the curve P-256 and SHA-256: every validator knows it.
+pub enum DnssecAlgorithm {
+    /// ECDSA with curve P-256 and SHA-256, which every validator supports.
     #[default]
     EcdsaP256,
     /// Ed25519.
     Ed25519,
 }
 
-impl Algorithm {
-    /// All algorithms, with their names in files and commands.
-    pub const ALL: [(&str, Algorithm); 2] =
-        [("ecdsa-p256", Algorithm::EcdsaP256), ("ed25519", Algorithm::Ed25519)];
+impl DnssecAlgorithm {
+    /// All algorithms, with the names used in the configuration and on the command line.
+    pub const ALL: [(&str, DnssecAlgorithm); 2] =
+        [("ecdsa-p256", DnssecAlgorithm::EcdsaP256), ("ed25519", DnssecAlgorithm::Ed25519)];
 
-    /// The algorithm's number in DNSKEY, DS and RRSIG records.
+    /// Returns the algorithm number used in DNSKEY, DS and RRSIG records.
     pub fn number(self) -> u8 {
         match self {
-            Algorithm::EcdsaP256 => 13,
-            Algorithm::Ed25519 => 15,
+            DnssecAlgorithm::EcdsaP256 => 13,
+            DnssecAlgorithm::Ed25519 => 15,
         }
     }
 
-    /// The algorithm of a number; `None`: steerdns does not sign with it.
-    pub fn of(number: u8) -> Option<Algorithm> {
-        Algorithm::ALL.into_iter().map(|(_, algorithm)| algorithm).find(|of| of.number() == number)
+    /// Returns the algorithm with this number, or `None` if steerdns cannot sign with it.
+    pub fn from_number(number: u8) -> Option<DnssecAlgorithm> {
+        DnssecAlgorithm::ALL
+            .into_iter()
+            .map(|(_, algorithm)| algorithm)
+            .find(|candidate| candidate.number() == number)
     }
 
-    /// The algorithm's mnemonic, as key files have it.
+    /// Returns the algorithm's mnemonic, as used in key files.
     pub fn mnemonic(self) -> &'static str {
         match self {
-            Algorithm::EcdsaP256 => "ECDSAP256SHA256",
-            Algorithm::Ed25519 => "ED25519",
+            DnssecAlgorithm::EcdsaP256 => "ECDSAP256SHA256",
+            DnssecAlgorithm::Ed25519 => "ED25519",
         }
     }
 
-    fn public_octets(self) -> usize {
+    fn public_key_len(self) -> usize {
         match self {
-            Algorithm::EcdsaP256 => 64,
-            Algorithm::Ed25519 => 32,
+            DnssecAlgorithm::EcdsaP256 => 64,
+            DnssecAlgorithm::Ed25519 => 32,
         }
     }
 }
 
-/// The public half of a key, as its DNSKEY record has it.
+/// A public key, as published in a DNSKEY record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicKey {
     /// [`ZSK`] or [`KSK`].
     pub flags: u16,
     /// The algorithm.
-    pub algorithm: Algorithm,
+    pub algorithm: DnssecAlgorithm,
     /// The public key, encoded as its algorithm requires (RFC 6605 §4, RFC 8080 §3).
-    pub octets: Box<[u8]>,
+    pub bytes: Box<[u8]>,
 }
 
 impl PublicKey {
-    /// The RDATA of the key's DNSKEY record.
-    pub fn rdata(&self) -> Box<[u8]> {
-        [&self.flags.to_be_bytes()[..], &[3, self.algorithm.number()], &self.octets].concat().into()
+    /// Returns the RDATA of the key's DNSKEY record.
+    pub fn to_rdata(&self) -> Box<[u8]> {
+        [&self.flags.to_be_bytes()[..], &[3, self.algorithm.number()], &self.bytes].concat().into()
     }
 
-    /// The key of a DNSKEY's RDATA.
+    /// Parses the RDATA of a DNSKEY record.
     ///
     /// # Errors
-    /// A sentence without its subject: why steerdns cannot use the key.
-    pub fn of_rdata(rdata: &[u8]) -> Result<PublicKey, String> {
-        let [high, low, 3, number, octets @ ..] = rdata else { return Err("is no DNSKEY record".into()) };
+    /// Returns why steerdns cannot use the key, as a sentence without a subject.
+    pub fn from_rdata(rdata: &[u8]) -> Result<PublicKey, String> {
+        let [high, low, 3, number, bytes @ ..] = rdata else { return Err("is no DNSKEY record".into()) };
         let flags = u16::from_be_bytes([*high, *low]);
-        let Some(algorithm) = Algorithm::of(*number) else {
+        let Some(algorithm) = DnssecAlgorithm::from_number(*number) else {
             return Err(format!(
                 "has algorithm {number}; steerdns signs with 13 (ECDSA P-256) and 15 (Ed25519)"
             ));
         };
-        if octets.len() != algorithm.public_octets() || ![ZSK, KSK].contains(&flags) {
+        if bytes.len() != algorithm.public_key_len() || ![ZSK, KSK].contains(&flags) {
             return Err("is no DNSKEY of a zone".into());
         }
-        Ok(PublicKey { flags, algorithm, octets: octets.into() })
+        Ok(PublicKey { flags, algorithm, bytes: bytes.into() })
     }
 
-    /// Whether the parent's DS record should lead to this key.
-    pub fn is_entry(&self) -> bool {
+    /// Returns whether this is a KSK or CSK, which the parent's DS record should point to.
+    pub fn is_ksk(&self) -> bool {
         self.flags == KSK
     }
 
-    /// The key tag (RFC 4034 appendix B).
-    pub fn tag(&self) -> u16 {
-        let sum: u32 = self.rdata().iter().enumerate().fold(0, |sum, (at, octet)| {
-            sum + if at % 2 == 0 { u32::from(*octet) << 8 } else { u32::from(*octet) }
+    /// Computes the key tag (RFC 4034 appendix B).
+    pub fn key_tag(&self) -> u16 {
+        let sum: u32 = self.to_rdata().iter().enumerate().fold(0, |sum, (index, byte)| {
+            sum + if index % 2 == 0 { u32::from(*byte) << 8 } else { u32::from(*byte) }
         });
         (sum + (sum >> 16)) as u16
     }
 
-    /// The RDATA of a DS record for this key of the zone `origin`.
-    pub fn ds(&self, origin: &Name, digest: DsDigest) -> Box<[u8]> {
-        let subject = [origin.octets(), &self.rdata()].concat();
-        let digested = match digest {
-            DsDigest::Sha1 => Sha1::digest(subject).to_vec(),
-            DsDigest::Sha256 => Sha256::digest(subject).to_vec(),
-            DsDigest::Sha384 => Sha384::digest(subject).to_vec(),
+    /// Returns the RDATA of a DS record for this key in the zone `origin`.
+    pub fn ds_rdata(&self, origin: &Name, digest: DsDigest) -> Box<[u8]> {
+        let input = [origin.as_wire(), &self.to_rdata()].concat();
+        let hash = match digest {
+            DsDigest::Sha1 => Sha1::digest(input).to_vec(),
+            DsDigest::Sha256 => Sha256::digest(input).to_vec(),
+            DsDigest::Sha384 => Sha384::digest(input).to_vec(),
         };
-        let head = [&self.tag().to_be_bytes()[..], &[self.algorithm.number(), digest as u8]].concat();
-        [head, digested].concat().into()
+        let header = [&self.key_tag().to_be_bytes()[..], &[self.algorithm.number(), digest as u8]].concat();
+        [header, hash].concat().into()
     }
 
-    /// Whether the parent's DS record with this RDATA leads to this key of the zone `origin`. `false` for digests other
-    /// than SHA-1, SHA-256 and SHA-384.
-    pub fn is_meant_by(&self, origin: &Name, ds: &[u8]) -> bool {
+    /// Returns whether the DS RDATA `ds` refers to this key in the zone `origin`. Always `false` for digest
+    /// types other than SHA-1, SHA-256 and SHA-384.
+    pub fn matches_ds(&self, origin: &Name, ds: &[u8]) -> bool {
         let digests = [DsDigest::Sha1, DsDigest::Sha256, DsDigest::Sha384];
         let digest = digests.into_iter().find(|digest| ds.get(3) == Some(&(*digest as u8)));
-        digest.is_some_and(|digest| *self.ds(origin, digest) == *ds)
+        digest.is_some_and(|digest| *self.ds_rdata(origin, digest) == *ds)
     }
 }
 
-/// The digest of a DS record, by its number.
+/// The digest type of a DS record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DsDigest {
-    /// SHA-1, which DS records of some parents still have.
+    /// SHA-1, which some parents still use.
     Sha1 = 1,
-    /// SHA-256, which every parent takes (RFC 8624 §3.3).
+    /// SHA-256, which every parent accepts (RFC 8624 §3.3).
     Sha256 = 2,
-    /// SHA-384, for parents that ask for it.
+    /// SHA-384, for parents that require it.
     Sha384 = 4,
 }
 
-/// A private key, which its `Debug` text does not reveal.
+/// A private key. Its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret([u8; SECRET_OCTETS]);
+pub struct PrivateKey([u8; PRIVATE_KEY_LEN]);
 
-impl Secret {
-    /// The octets of the private key, for its file.
-    pub fn octets(&self) -> &[u8; SECRET_OCTETS] {
+impl PrivateKey {
+    /// Returns the raw private key, for writing to its key file.
+    pub fn as_bytes(&self) -> &[u8; PRIVATE_KEY_LEN] {
         &self.0
     }
 }
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for PrivateKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a secret")
     }
 }
 
-/// A key that signs.
+/// A DNSSEC key pair that can sign.
 #[derive(Debug)]
 pub struct DnssecKey {
     public: PublicKey,
     tag: u16,
-    secret: Secret,
-    pair: Pair,
+    private: PrivateKey,
+    pair: SigningKeyPair,
 }
 
 #[derive(Debug)]
-enum Pair {
+enum SigningKeyPair {
     Ecdsa(EcdsaKeyPair),
     Ed25519(Ed25519KeyPair),
 }
 
-/// There are no random numbers.
+/// The system's random number generator failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NoRandomNumbers;
+pub struct RngError;
 
-impl fmt::Display for NoRandomNumbers {
+impl fmt::Display for RngError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the system gives no random numbers")
     }
 }
 
 impl DnssecKey {
-    /// A new key for the zone that has the keys `held`. Its key tag differs from theirs, since files and DS records
-    /// name a key by its tag.
+    /// Generates a key whose key tag differs from those of the zone's `existing_keys`, since key files and DS
+    /// records identify a key by its tag.
     ///
     /// # Errors
-    /// There are no random numbers.
+    /// Fails if the random number generator does.
     pub fn generate(
-        algorithm: Algorithm,
+        algorithm: DnssecAlgorithm,
         flags: u16,
-        held: &[HeldKey],
-    ) -> Result<DnssecKey, NoRandomNumbers> {
+        existing_keys: &[ZoneKey],
+    ) -> Result<DnssecKey, RngError> {
         loop {
-            let key = DnssecKey::any(algorithm, flags)?;
-            if held.iter().all(|held| held.key.tag() != key.tag()) {
+            let key = DnssecKey::generate_random(algorithm, flags)?;
+            if existing_keys.iter().all(|existing| existing.key.key_tag() != key.key_tag()) {
                 return Ok(key);
             }
         }
     }
 
-    fn any(algorithm: Algorithm, flags: u16) -> Result<DnssecKey, NoRandomNumbers> {
-        let mut secret = [0; SECRET_OCTETS];
-        getrandom::fill(&mut secret).map_err(|_| NoRandomNumbers)?;
-        let octets: Box<[u8]> = match algorithm {
-            Algorithm::Ed25519 => {
-                let pair = Ed25519KeyPair::from_seed_unchecked(&secret).map_err(|_| NoRandomNumbers)?;
+    /// Generates a key without checking for key tag collisions.
+    fn generate_random(algorithm: DnssecAlgorithm, flags: u16) -> Result<DnssecKey, RngError> {
+        let mut secret = [0; PRIVATE_KEY_LEN];
+        getrandom::fill(&mut secret).map_err(|_| RngError)?;
+        let bytes: Box<[u8]> = match algorithm {
+            DnssecAlgorithm::Ed25519 => {
+                let pair = Ed25519KeyPair::from_seed_unchecked(&secret).map_err(|_| RngError)?;
                 pair.public_key().as_ref().into()
             }
-            Algorithm::EcdsaP256 => {
-                // ring makes pairs in PKCS #8 only, which has the private key behind 36 octets and ends with the public one.
+            DnssecAlgorithm::EcdsaP256 => {
+                // ring generates key pairs only as PKCS #8, which has the private key at offset 36 and ends
+                // with the public key.
                 let pair =
                     EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new());
-                let pair = pair.map_err(|_| NoRandomNumbers)?;
+                let pair = pair.map_err(|_| RngError)?;
                 let document = pair.as_ref();
-                secret = document.get(36..).and_then(<[u8]>::first_chunk).copied().ok_or(NoRandomNumbers)?;
-                document.get(document.len().saturating_sub(64)..).ok_or(NoRandomNumbers)?.into()
+                secret = document.get(36..).and_then(<[u8]>::first_chunk).copied().ok_or(RngError)?;
+                document.get(document.len().saturating_sub(64)..).ok_or(RngError)?.into()
             }
         };
-        DnssecKey::of(PublicKey { flags, algorithm, octets }, secret).ok_or(NoRandomNumbers)
+        DnssecKey::from_parts(PublicKey { flags, algorithm, bytes }, secret).ok_or(RngError)
     }
 
-    /// The key of two halves; `None` where they are not of one pair.
-    pub fn of(public: PublicKey, secret: [u8; SECRET_OCTETS]) -> Option<DnssecKey> {
+    /// Combines a public and a private key. Returns `None` if they are not a pair.
+    pub fn from_parts(public: PublicKey, secret: [u8; PRIVATE_KEY_LEN]) -> Option<DnssecKey> {
         let pair = match public.algorithm {
-            Algorithm::EcdsaP256 => {
-                let uncompressed = [&[4], &*public.octets].concat();
-                let (algorithm, chance) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+            DnssecAlgorithm::EcdsaP256 => {
+                let uncompressed = [&[4], &*public.bytes].concat();
+                let (algorithm, rng) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
                 let pair =
-                    EcdsaKeyPair::from_private_key_and_public_key(algorithm, &secret, &uncompressed, &chance);
-                Pair::Ecdsa(pair.ok()?)
+                    EcdsaKeyPair::from_private_key_and_public_key(algorithm, &secret, &uncompressed, &rng);
+                SigningKeyPair::Ecdsa(pair.ok()?)
             }
-            Algorithm::Ed25519 => {
-                Pair::Ed25519(Ed25519KeyPair::from_seed_and_public_key(&secret, &public.octets).ok()?)
-            }
+            DnssecAlgorithm::Ed25519 => SigningKeyPair::Ed25519(
+                Ed25519KeyPair::from_seed_and_public_key(&secret, &public.bytes).ok()?,
+            ),
         };
-        Some(DnssecKey { tag: public.tag(), public, secret: Secret(secret), pair })
+        Some(DnssecKey { tag: public.key_tag(), public, private: PrivateKey(secret), pair })
     }
 
-    /// The public half of the key.
-    pub fn public(&self) -> &PublicKey {
+    /// Returns the public key.
+    pub fn public_key(&self) -> &PublicKey {
         &self.public
     }
 
-    /// The key tag (RFC 4034 appendix B).
-    pub fn tag(&self) -> u16 {
+    /// Returns the key tag (RFC 4034 appendix B).
+    pub fn key_tag(&self) -> u16 {
         self.tag
     }
 
-    /// The private half of the key.
-    pub fn secret(&self) -> &Secret {
-        &self.secret
+    /// Returns the private key.
+    pub fn private_key(&self) -> &PrivateKey {
+        &self.private
     }
 
-    /// Signs octets.
+    /// Signs `message`.
     ///
     /// # Errors
-    /// There are no random numbers.
-    pub fn sign(&self, octets: &[u8]) -> Result<[u8; SIGNATURE_OCTETS], NoRandomNumbers> {
+    /// Fails if the random number generator does.
+    pub fn sign(&self, message: &[u8]) -> Result<[u8; SIGNATURE_LEN], RngError> {
         let signature = match &self.pair {
-            Pair::Ecdsa(pair) => pair.sign(&SystemRandom::new(), octets).map_err(|_| NoRandomNumbers)?,
-            Pair::Ed25519(pair) => pair.sign(octets),
+            SigningKeyPair::Ecdsa(pair) => pair.sign(&SystemRandom::new(), message).map_err(|_| RngError)?,
+            SigningKeyPair::Ed25519(pair) => pair.sign(message),
         };
-        signature.as_ref().try_into().map_err(|_| NoRandomNumbers)
+        signature.as_ref().try_into().map_err(|_| RngError)
     }
 }
 
@@ -276,10 +281,11 @@ mod tests {
     use super::*;
     use base64::prelude::{BASE64_STANDARD, Engine as _};
 
-    /// RFC 8080 §6.1: the key tag and the DS record of an Ed25519 key. The P-256 key is only encoded and decoded.
+    /// RFC 8080 §6.1: the key tag and the DS record of an Ed25519 key. The P-256 key is only encoded and
+    /// decoded.
     #[test]
-    fn tags_and_ds_records_are_those_of_the_standards() {
-        let (p256, ed25519) = (Algorithm::EcdsaP256, Algorithm::Ed25519);
+    fn key_tags_and_ds_records_match_rfc_examples() {
+        let (p256, ed25519) = (DnssecAlgorithm::EcdsaP256, DnssecAlgorithm::Ed25519);
         let cases = [
             (
                 p256,
@@ -293,30 +299,30 @@ mod tests {
             ),
         ];
         let origin = Name::parse("example.com.", None).unwrap();
-        for (algorithm, text, wanted) in cases {
-            let octets = BASE64_STANDARD.decode(text).unwrap().into();
-            let key = PublicKey { flags: KSK, algorithm, octets };
-            assert_eq!(PublicKey::of_rdata(&key.rdata()).as_ref(), Ok(&key));
-            let Some((tag, digest)) = wanted else { continue };
-            let ds = key.ds(&origin, DsDigest::Sha256);
-            assert_eq!((key.tag(), &ds[..4]), (tag, &[(tag >> 8) as u8, tag as u8, 15, 2][..]));
-            let hex: String = ds[4..].iter().map(|octet| format!("{octet:02x}")).collect();
+        for (algorithm, text, expected) in cases {
+            let bytes = BASE64_STANDARD.decode(text).unwrap().into();
+            let key = PublicKey { flags: KSK, algorithm, bytes };
+            assert_eq!(PublicKey::from_rdata(&key.to_rdata()).as_ref(), Ok(&key));
+            let Some((tag, digest)) = expected else { continue };
+            let ds = key.ds_rdata(&origin, DsDigest::Sha256);
+            assert_eq!((key.key_tag(), &ds[..4]), (tag, &[(tag >> 8) as u8, tag as u8, 15, 2][..]));
+            let hex: String = ds[4..].iter().map(|byte| format!("{byte:02x}")).collect();
             assert_eq!(hex, digest);
         }
     }
 
     #[test]
-    fn a_key_is_made_of_its_halves_again_and_of_no_others() {
-        for (_, algorithm) in Algorithm::ALL {
+    fn key_is_rebuilt_only_from_matching_parts() {
+        for (_, algorithm) in DnssecAlgorithm::ALL {
             let key = DnssecKey::generate(algorithm, KSK, &[]).unwrap();
             assert!(key.sign(b"a").is_ok());
-            let (public, secret) = (key.public().clone(), *key.secret().octets());
-            assert!(DnssecKey::of(public.clone(), secret).is_some());
+            let (public, secret) = (key.public_key().clone(), *key.private_key().as_bytes());
+            assert!(DnssecKey::from_parts(public.clone(), secret).is_some());
             let other = DnssecKey::generate(algorithm, KSK, &[]).unwrap();
-            assert!(DnssecKey::of(public, *other.secret().octets()).is_none());
-            let shown = format!("{key:?}");
-            let hex: String = secret.iter().map(|octet| format!("{octet:02x}")).collect();
-            assert!(!shown.contains(&hex) && !shown.contains(&format!("{secret:?}")), "{shown}");
+            assert!(DnssecKey::from_parts(public, *other.private_key().as_bytes()).is_none());
+            let debug = format!("{key:?}");
+            let hex: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
+            assert!(!debug.contains(&hex) && !debug.contains(&format!("{secret:?}")), "{debug}");
         }
     }
 }

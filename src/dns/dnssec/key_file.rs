@@ -1,5 +1,6 @@
-//! Key files as BIND has them: `K<zone>+<algorithm>+<tag>.key` with the DNSKEY record, `.private` with the private key and its times.
-//! `dnssec-keygen` makes them, and so do Knot and others, so that keys move in and out as they are.
+//! Reads and writes key files in BIND format: `K<zone>+<algorithm>+<tag>.key` holds the DNSKEY record, and
+//! `.private` holds the private key and its timing metadata. `dnssec-keygen`, Knot and others produce this
+//! format, so keys can be imported and exported unchanged.
 
 use std::fmt::Write as _;
 
@@ -8,33 +9,33 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-use super::key::{Algorithm, DnssecKey, DsDigest, PublicKey, SECRET_OCTETS};
+use super::key::{DnssecAlgorithm, DnssecKey, DsDigest, PRIVATE_KEY_LEN, PublicKey};
 use crate::dns::wire::name::Name;
 
-/// When a key is published, signs, and leaves the zone, in seconds since 1970. `None`: from the beginning on for
-/// `publish` and `activate`, never for `inactive` and `delete`.
+/// When a key is published, signs and is removed from the zone, as Unix times in seconds. `None` means
+/// "always" for `publish` and `activate`, and "never" for `inactive` and `delete`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Times {
-    /// When the key was made; `None`: unknown.
+pub struct KeyTiming {
+    /// When the key was created; `None` if unknown.
     pub created: Option<u64>,
-    /// From when on the key's DNSKEY record is in the zone.
+    /// When the key's DNSKEY record is added to the zone.
     pub publish: Option<u64>,
-    /// From when on the key signs.
+    /// When the key starts signing.
     pub activate: Option<u64>,
-    /// From when on the key no longer signs.
+    /// When the key stops signing.
     pub inactive: Option<u64>,
-    /// From when on the key's DNSKEY record is no longer in the zone.
+    /// When the key's DNSKEY record is removed from the zone.
     pub delete: Option<u64>,
-    /// From when on the key's CDS and CDNSKEY records are in the zone, which ask the parent for a DS record of the key;
-    /// `None`: as `activate`.
+    /// When the key's CDS and CDNSKEY records, which request a DS record from the parent, are added to the
+    /// zone. Defaults to `activate`.
     pub sync_publish: Option<u64>,
-    /// From when on the key's CDS and CDNSKEY records are no longer in the zone; `None`: as `inactive`.
+    /// When the key's CDS and CDNSKEY records are removed from the zone. Defaults to `inactive`.
     pub sync_delete: Option<u64>,
 }
 
-impl Times {
-    /// The times with their names in files.
-    fn named(&mut self) -> [(&'static str, &mut Option<u64>); 7] {
+impl KeyTiming {
+    /// Returns each timestamp with its field name in key files.
+    fn named_fields_mut(&mut self) -> [(&'static str, &mut Option<u64>); 7] {
         [
             ("Created", &mut self.created),
             ("Publish", &mut self.publish),
@@ -46,144 +47,159 @@ impl Times {
         ]
     }
 
-    /// Whether the key's DNSKEY record is in the zone.
-    pub fn is_published(&self, unix_s: u64) -> bool {
-        is_between(self.publish, self.delete, unix_s)
+    /// Returns whether the key's DNSKEY record is in the zone at `unix_secs`.
+    pub fn is_published(&self, unix_secs: u64) -> bool {
+        is_between(self.publish, self.delete, unix_secs)
     }
 
-    /// Whether the key signs.
-    pub fn is_active(&self, unix_s: u64) -> bool {
-        self.is_published(unix_s) && is_between(self.activate, self.inactive, unix_s)
+    /// Returns whether the key signs at `unix_secs`.
+    pub fn is_active(&self, unix_secs: u64) -> bool {
+        self.is_published(unix_secs) && is_between(self.activate, self.inactive, unix_secs)
     }
 
-    /// These times, but whatever the key does at `later` begins at once, in case the clock is behind. The ends stay.
-    pub fn with_those_of(self, later: u64) -> Times {
-        let already = |is: bool, at: Option<u64>| if is { Some(0) } else { at };
-        Times {
-            publish: already(self.is_published(later), self.publish),
-            activate: already(self.is_active(later), self.activate),
-            sync_publish: already(self.is_synced(later), self.sync_publish.or(self.activate)),
+    /// Returns a copy in which every state that the key has at `later_unix_secs` starts immediately, in case
+    /// the clock is behind. End times are unchanged.
+    pub fn with_early_start(self, later_unix_secs: u64) -> KeyTiming {
+        let start_now_if = |condition: bool, time: Option<u64>| if condition { Some(0) } else { time };
+        KeyTiming {
+            publish: start_now_if(self.is_published(later_unix_secs), self.publish),
+            activate: start_now_if(self.is_active(later_unix_secs), self.activate),
+            sync_publish: start_now_if(
+                self.is_cds_published(later_unix_secs),
+                self.sync_publish.or(self.activate),
+            ),
             ..self
         }
     }
 
-    /// Whether CDS and CDNSKEY records ask the parent for a DS record of the key.
-    pub fn is_synced(&self, unix_s: u64) -> bool {
-        is_between(self.sync_publish.or(self.activate), self.sync_delete.or(self.inactive), unix_s)
+    /// Returns whether CDS and CDNSKEY records request a DS record for the key at `unix_secs`.
+    pub fn is_cds_published(&self, unix_secs: u64) -> bool {
+        is_between(self.sync_publish.or(self.activate), self.sync_delete.or(self.inactive), unix_secs)
     }
 }
 
-fn is_between(from: Option<u64>, to: Option<u64>, unix_s: u64) -> bool {
-    from.is_none_or(|from| from <= unix_s) && to.is_none_or(|to| unix_s < to)
+/// Returns whether `unix_secs` is in the half-open range `from..to`, where `None` is unbounded.
+fn is_between(from: Option<u64>, to: Option<u64>, unix_secs: u64) -> bool {
+    from.is_none_or(|from| from <= unix_secs) && to.is_none_or(|to| unix_secs < to)
 }
 
-/// What the names of all key files of a zone begin with. The slash of a classless reverse zone is `\047`, as in names of zone files.
-pub fn front(origin: &Name) -> String {
+/// Returns the common prefix of a zone's key file names. The slash in a classless reverse zone becomes
+/// `\047`, as in zone file names.
+pub fn file_prefix(origin: &Name) -> String {
     format!("K{origin}+").replace('/', "\\047")
 }
 
-/// The name of a key's files, without `.key` and `.private`.
-pub fn stem(origin: &Name, key: &PublicKey) -> String {
-    format!("{}{:03}+{:05}", front(origin), key.algorithm.number(), key.tag())
+/// Returns the name of a key's files, without the `.key` or `.private` extension.
+pub fn file_stem(origin: &Name, key: &PublicKey) -> String {
+    format!("{}{:03}+{:05}", file_prefix(origin), key.algorithm.number(), key.key_tag())
 }
 
-/// The text of a key's `.key` file.
-pub fn public_text(origin: &Name, key: &PublicKey) -> String {
-    let what = if key.is_entry() { "key-signing" } else { "zone-signing" };
-    let (tag, octets) = (key.tag(), BASE64_STANDARD.encode(&key.octets));
+/// Formats the contents of a key's `.key` file.
+pub fn format_public_key_file(origin: &Name, key: &PublicKey) -> String {
+    let role = if key.is_ksk() { "key-signing" } else { "zone-signing" };
+    let (tag, encoded) = (key.key_tag(), BASE64_STANDARD.encode(&key.bytes));
     let (flags, number) = (key.flags, key.algorithm.number());
     format!(
-        "; This is a {what} key, keyid {tag}, for {origin}\n{origin} IN DNSKEY {flags} 3 {number} {octets}\n"
+        "; This is a {role} key, keyid {tag}, for {origin}\n{origin} IN DNSKEY {flags} 3 {number} {encoded}\n"
     )
 }
 
-/// The DS record of a key, as text for the parent zone.
-pub fn ds_text(origin: &Name, key: &PublicKey, digest: DsDigest) -> String {
-    let rdata = key.ds(origin, digest);
-    let (head, digested) = rdata.split_at(4);
-    let hex = digested.iter().fold(String::new(), |hex, octet| format!("{hex}{octet:02X}"));
-    format!("{origin} IN DS {} {} {} {hex}", key.tag(), head[2], head[3])
+/// Formats a key's DS record for the parent zone.
+pub fn format_ds_record(origin: &Name, key: &PublicKey, digest: DsDigest) -> String {
+    let rdata = key.ds_rdata(origin, digest);
+    let (header, hash) = rdata.split_at(4);
+    let hex = hash.iter().fold(String::new(), |hex, byte| format!("{hex}{byte:02X}"));
+    format!("{origin} IN DS {} {} {} {hex}", key.key_tag(), header[2], header[3])
 }
 
-/// The text of a key's `.private` file.
-pub fn private_text(key: &DnssecKey, times: &Times) -> String {
-    let algorithm = key.public().algorithm;
+/// Formats the contents of a key's `.private` file.
+pub fn format_private_key_file(key: &DnssecKey, times: &KeyTiming) -> String {
+    let algorithm = key.public_key().algorithm;
     let mut text = format!(
         "Private-key-format: v1.3\nAlgorithm: {} ({})\nPrivateKey: {}\n",
         algorithm.number(),
         algorithm.mnemonic(),
-        BASE64_STANDARD.encode(key.secret().octets())
+        BASE64_STANDARD.encode(key.private_key().as_bytes())
     );
-    for (name, at) in times.clone().named() {
-        let at = at.and_then(|at| Timestamp::from_second(at.cast_signed()).ok());
-        if let Some(at) = at {
-            let _ = writeln!(text, "{name}: {}", at.strftime("%Y%m%d%H%M%S"));
+    for (name, time) in times.clone().named_fields_mut() {
+        let time = time.and_then(|time| Timestamp::from_second(time.cast_signed()).ok());
+        if let Some(time) = time {
+            let _ = writeln!(text, "{name}: {}", time.strftime("%Y%m%d%H%M%S"));
         }
     }
     text
 }
 
-/// Reads a `.key` file: the owner and the public key.
+/// Parses a `.key` file into the owner name and the public key.
 ///
 /// # Errors
-/// What is wrong with the file, in a sentence without its subject.
-pub fn read_public(text: &str) -> Result<(Name, PublicKey), String> {
+/// Returns what is wrong with the file, as a sentence without a subject.
+pub fn parse_public_key_file(text: &str) -> Result<(Name, PublicKey), String> {
     let lines =
         text.trim_start_matches('\u{feff}').lines().map(|line| line.split(';').next().unwrap_or_default());
-    let words: Vec<&str> =
-        lines.flat_map(str::split_whitespace).filter(|word| !["(", ")"].contains(word)).collect();
-    let at = words.iter().position(|word| word.eq_ignore_ascii_case("DNSKEY"));
-    let (Some(owner), Some(at)) = (words.first(), at) else { return Err("has no DNSKEY record".into()) };
+    let tokens: Vec<&str> =
+        lines.flat_map(str::split_whitespace).filter(|token| !["(", ")"].contains(token)).collect();
+    let type_index = tokens.iter().position(|token| token.eq_ignore_ascii_case("DNSKEY"));
+    let (Some(owner), Some(type_index)) = (tokens.first(), type_index) else {
+        return Err("has no DNSKEY record".into());
+    };
     let owner = Name::parse(owner, Some(&Name::root()))
         .map_err(|error| format!("has an owner that is no name: {error}"))?;
-    let [flags, protocol, algorithm, key @ ..] = &words[at + 1..] else {
+    let [flags, protocol, algorithm, key @ ..] = &tokens[type_index + 1..] else {
         return Err("has a DNSKEY record that is cut off".into());
     };
-    let number =
-        |word: &str| word.parse::<u16>().map_err(|_| format!("has `{}` for a number", word.escape_default()));
-    let octets = BASE64_STANDARD.decode(key.concat()).map_err(|_| "has a key that is not in Base64")?;
-    let algorithm =
-        match Algorithm::ALL.into_iter().find(|(_, of)| of.mnemonic().eq_ignore_ascii_case(algorithm)) {
-            Some((_, algorithm)) => u16::from(algorithm.number()),
-            None => number(algorithm)?,
-        };
-    let head = [&number(flags)?.to_be_bytes()[..], &[number(protocol)? as u8, algorithm as u8]].concat();
-    Ok((owner, PublicKey::of_rdata(&[&head[..], &octets].concat())?))
+    let parse_number = |token: &str| {
+        token.parse::<u16>().map_err(|_| format!("has `{}` for a number", token.escape_default()))
+    };
+    let bytes = BASE64_STANDARD.decode(key.concat()).map_err(|_| "has a key that is not in Base64")?;
+    let algorithm = match DnssecAlgorithm::ALL
+        .into_iter()
+        .find(|(_, candidate)| candidate.mnemonic().eq_ignore_ascii_case(algorithm))
+    {
+        Some((_, algorithm)) => u16::from(algorithm.number()),
+        None => parse_number(algorithm)?,
+    };
+    let header =
+        [&parse_number(flags)?.to_be_bytes()[..], &[parse_number(protocol)? as u8, algorithm as u8]].concat();
+    Ok((owner, PublicKey::from_rdata(&[&header[..], &bytes].concat())?))
 }
 
-/// Reads the `.private` file of this public key.
+/// Parses the `.private` file that belongs to `public`.
 ///
 /// # Errors
-/// What is wrong with the file, in a sentence without its subject, which reveals nothing of the key.
-pub fn read_private(text: &str, public: PublicKey) -> Result<(DnssecKey, Times), String> {
-    let (mut secret, mut times) = (None, Times::default());
+/// Returns what is wrong with the file, as a sentence without a subject. The message never contains key
+/// material.
+pub fn parse_private_key_file(text: &str, public: PublicKey) -> Result<(DnssecKey, KeyTiming), String> {
+    let (mut secret, mut times) = (None, KeyTiming::default());
     for line in text.trim_start_matches('\u{feff}').lines() {
         let Some((name, value)) = line.split_once(':') else { continue };
         let (name, value) = (name.trim(), value.trim());
         if name.eq_ignore_ascii_case("PrivateKey") {
-            let octets =
+            let bytes =
                 BASE64_STANDARD.decode(value).map_err(|_| "has a private key that is not in Base64")?;
-            let missing = SECRET_OCTETS.checked_sub(octets.len());
-            // BIND writes an ECDSA key as a number, without the zeros before it: one of 256 keys is shorter.
-            let missing = missing.filter(|count| *count == 0 || public.algorithm == Algorithm::EcdsaP256);
+            let missing = PRIVATE_KEY_LEN.checked_sub(bytes.len());
+            // BIND writes an ECDSA key as an integer without leading zeros, so one key in 256 is shorter.
+            let missing =
+                missing.filter(|count| *count == 0 || public.algorithm == DnssecAlgorithm::EcdsaP256);
             let missing = missing.ok_or("has a private key of another length than its algorithm's")?;
-            let mut padded = [0; SECRET_OCTETS];
-            padded[missing..].copy_from_slice(&octets);
+            let mut padded = [0; PRIVATE_KEY_LEN];
+            padded[missing..].copy_from_slice(&bytes);
             secret = Some(padded);
-        } else if let Some((_, at)) =
-            times.named().into_iter().find(|(named, _)| named.eq_ignore_ascii_case(name))
+        } else if let Some((_, field)) =
+            times.named_fields_mut().into_iter().find(|(field_name, _)| field_name.eq_ignore_ascii_case(name))
         {
             // BIND adds a readable form in parentheses to some times.
-            let word = value.split_whitespace().next().unwrap_or_default();
-            let time = DateTime::strptime("%Y%m%d%H%M%S", word).and_then(|time| time.to_zoned(TimeZone::UTC));
+            let token = value.split_whitespace().next().unwrap_or_default();
+            let time =
+                DateTime::strptime("%Y%m%d%H%M%S", token).and_then(|time| time.to_zoned(TimeZone::UTC));
             let time = time.map_err(|_| {
-                format!("has `{}` for `{name}`, not a time such as 20261231235959", word.escape_default())
+                format!("has `{}` for `{name}`, not a time such as 20261231235959", token.escape_default())
             })?;
-            *at = Some(time.timestamp().as_second().max(0).cast_unsigned());
+            *field = Some(time.timestamp().as_second().max(0).cast_unsigned());
         }
     }
     let secret = secret.ok_or("has no `PrivateKey`")?;
-    DnssecKey::of(public, secret)
+    DnssecKey::from_parts(public, secret)
         .map(|key| (key, times))
         .ok_or_else(|| "does not fit the public key beside it".into())
 }
@@ -194,73 +210,79 @@ mod tests {
     use crate::dns::dnssec::key::KSK;
 
     #[test]
-    fn files_are_read_as_they_were_written() {
+    fn key_files_round_trip() {
         let origin = Name::parse("live.example.com.", None).unwrap();
-        for (_, algorithm) in Algorithm::ALL {
+        for (_, algorithm) in DnssecAlgorithm::ALL {
             let key = DnssecKey::generate(algorithm, KSK, &[]).unwrap();
-            let times =
-                Times { created: Some(1_790_000_000), inactive: Some(1_800_000_001), ..Times::default() };
-            let (public, private) = (public_text(&origin, key.public()), private_text(&key, &times));
+            let times = KeyTiming {
+                created: Some(1_790_000_000),
+                inactive: Some(1_800_000_001),
+                ..KeyTiming::default()
+            };
+            let (public, private) =
+                (format_public_key_file(&origin, key.public_key()), format_private_key_file(&key, &times));
             let windows = format!("\u{feff}{}", public.replace('\n', "\r\n"));
             for text in [&public, &windows] {
-                assert_eq!(read_public(text), Ok((origin.clone(), key.public().clone())));
+                assert_eq!(parse_public_key_file(text), Ok((origin.clone(), key.public_key().clone())));
             }
-            let (again, known) = read_private(&private.replace('\n', "\r\n"), key.public().clone()).unwrap();
-            assert_eq!((again.secret(), known), (key.secret(), times));
+            let (parsed_key, parsed_times) =
+                parse_private_key_file(&private.replace('\n', "\r\n"), key.public_key().clone()).unwrap();
+            assert_eq!((parsed_key.private_key(), parsed_times), (key.private_key(), times));
             let other = DnssecKey::generate(algorithm, KSK, &[]).unwrap();
-            let wrong = read_private(&private, other.public().clone()).unwrap_err();
-            assert_eq!(wrong, "does not fit the public key beside it");
+            let error = parse_private_key_file(&private, other.public_key().clone()).unwrap_err();
+            assert_eq!(error, "does not fit the public key beside it");
         }
     }
 
     #[test]
-    fn a_key_is_read_without_the_zeros_before_it() {
-        let made = |_| DnssecKey::generate(Algorithm::EcdsaP256, KSK, &[]).unwrap();
-        let key = (0..).map(made).find(|key| key.secret().octets()[0] == 0).unwrap();
-        let text =
-            |from: usize| format!("PrivateKey: {}\n", BASE64_STANDARD.encode(&key.secret().octets()[from..]));
+    fn parses_private_key_without_leading_zeros() {
+        let generate = |_| DnssecKey::generate(DnssecAlgorithm::EcdsaP256, KSK, &[]).unwrap();
+        let key = (0..).map(generate).find(|key| key.private_key().as_bytes()[0] == 0).unwrap();
+        let text = |from: usize| {
+            format!("PrivateKey: {}\n", BASE64_STANDARD.encode(&key.private_key().as_bytes()[from..]))
+        };
         let read = |text: &str| {
-            read_private(text, key.public().clone())
-                .map(|(read, _)| read.secret().octets() == key.secret().octets())
+            parse_private_key_file(text, key.public_key().clone())
+                .map(|(read, _)| read.private_key().as_bytes() == key.private_key().as_bytes())
         };
         assert_eq!([read(&text(1)), read(&text(0))], [Ok(true), Ok(true)]);
-        let other = DnssecKey::generate(Algorithm::Ed25519, KSK, &[]).unwrap();
-        let wrong = read_private(&text(1), other.public().clone()).unwrap_err();
-        assert_eq!(wrong, "has a private key of another length than its algorithm's");
+        let other = DnssecKey::generate(DnssecAlgorithm::Ed25519, KSK, &[]).unwrap();
+        let error = parse_private_key_file(&text(1), other.public_key().clone()).unwrap_err();
+        assert_eq!(error, "has a private key of another length than its algorithm's");
     }
 
     #[test]
-    fn what_dnssec_keygen_writes_is_read() {
+    fn parses_dnssec_keygen_output() {
         let text = "; This is a key-signing key, keyid 3613, for example.com.\n; Created: 20200101000000 (Wed Jan  1 00:00:00 2020)\n\
                     example.com. 3600 IN DNSKEY 257 3 15 l02Woi0iS8Aa25FQkUd9RMzZHJp BoRQwAQEX1SxZJA4=\n";
-        let (owner, key) = read_public(text).unwrap();
-        assert_eq!((owner.to_string(), key.tag()), ("example.com.".into(), 3613));
-        assert_eq!(stem(&owner, &key), "Kexample.com.+015+03613");
+        let (owner, key) = parse_public_key_file(text).unwrap();
+        assert_eq!((owner.to_string(), key.key_tag()), ("example.com.".into(), 3613));
+        assert_eq!(file_stem(&owner, &key), "Kexample.com.+015+03613");
         let rsa = text.replace(" 15 ", " 8 ");
-        assert!(read_public(&rsa).unwrap_err().starts_with("has algorithm 8;"));
+        assert!(parse_public_key_file(&rsa).unwrap_err().starts_with("has algorithm 8;"));
     }
 
     #[test]
-    fn a_key_does_what_its_times_say() {
-        let times = Times {
+    fn key_state_follows_its_timing() {
+        let times = KeyTiming {
             publish: Some(10),
             activate: Some(20),
             inactive: Some(30),
             delete: Some(40),
-            ..Times::default()
+            ..KeyTiming::default()
         };
-        let says = |at| (times.is_published(at), times.is_active(at), times.is_synced(at));
-        let wanted = [(9, (false, false, false)), (10, (true, false, false)), (20, (true, true, true))];
-        wanted.into_iter().for_each(|(at, wanted)| assert_eq!(says(at), wanted, "{at}"));
-        assert_eq!((says(30), says(40)), ((true, false, false), (false, false, false)));
-        assert!(Times::default().is_active(0));
+        let state_at = |time| (times.is_published(time), times.is_active(time), times.is_cds_published(time));
+        let expected = [(9, (false, false, false)), (10, (true, false, false)), (20, (true, true, true))];
+        expected.into_iter().for_each(|(time, expected)| assert_eq!(state_at(time), expected, "{time}"));
+        assert_eq!((state_at(30), state_at(40)), ((true, false, false), (false, false, false)));
+        assert!(KeyTiming::default().is_active(0));
     }
     #[test]
-    fn a_key_of_today_signs_though_the_clock_is_behind_and_an_old_one_goes_on() {
-        let new = Times { publish: Some(10), activate: Some(20), ..Times::default() };
-        let old = Times { inactive: Some(20), delete: Some(40), ..Times::default() };
-        let sign = |now, later| [new, old].map(|times| times.with_those_of(later).is_active(now));
+    fn new_and_old_keys_both_sign_when_clock_is_behind() {
+        let new = KeyTiming { publish: Some(10), activate: Some(20), ..KeyTiming::default() };
+        let old = KeyTiming { inactive: Some(20), delete: Some(40), ..KeyTiming::default() };
+        let sign = |now, later| [new, old].map(|times| times.with_early_start(later).is_active(now));
         assert_eq!([sign(5, 5), sign(5, 25), sign(25, 25)], [[false, true], [true, true], [true, false]]);
-        assert!(new.with_those_of(25).is_synced(5) && !new.with_those_of(15).is_active(5));
+        assert!(new.with_early_start(25).is_cds_published(5) && !new.with_early_start(15).is_active(5));
     }
 }

@@ -1,18 +1,19 @@
-//! Signs zones (DNSSEC, RFC 4033 to 4035): keys, signatures, and the zone's side of a signed answer.
+//! DNSSEC zone signing (RFC 4033 to 4035): keys, signatures, and the zone data for signed answers.
 //!
 //! ```text
-//! state directory/keys --server::signing--> Signing in the Snapshot: a ZoneSigner for each signed zone; Signatures
-//! answer::dnssec   takes the signatures of an answer's RRsets from there
-//!                  \--one is missing--> Reply::Later: the cold lane makes it, keeps it, and answers
+//! keys in the state directory -> SigningState in the Snapshot: a ZoneSigner per signed zone, and the SignatureCache
+//! query path                  -> looks up the signatures of an answer's RRsets in the cache
+//! cache miss                  -> the query is deferred: the slow path signs, caches the signature, and answers
 //! ```
 //!
-//! [`Signatures`](signatures::Signatures) are found by the content that they sign. So neither a reload nor a verdict costs a signature that
-//! was made before, and an answer that was given once is signed as fast as it is copied.
+//! The [signature cache](signature_cache::SignatureCache) is keyed by the signed content. Reloads and health
+//! changes therefore never invalidate a signature, and an answer that was served before is signed as fast as
+//! it is copied.
 
 pub mod key;
 pub mod key_file;
 pub mod pem;
-pub mod roll;
+pub mod rollover;
 pub mod rrset;
-pub mod signatures;
+pub mod signature_cache;
 pub mod signer;

@@ -1,333 +1,380 @@
-//! The signers of zones: which keys sign what now, and the signatures that they made.
+//! Zone signers: select the keys that currently sign each RRset, and produce RRSIG records.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::key::{Algorithm, DnssecKey, DsDigest, NoRandomNumbers, PublicKey, SIGNATURE_OCTETS};
-use super::key_file::Times;
-use super::rrset::{Print, Printing, signed_octets};
-use super::signatures::{Signature, Signatures};
-use crate::dns::wire::lowered::Lowered;
+use super::key::{DnssecAlgorithm, DnssecKey, DsDigest, PublicKey, RngError, SIGNATURE_LEN};
+use super::key_file::KeyTiming;
+use super::rrset::{RrsetFingerprint, RrsetHasher, build_signed_data};
+use super::signature_cache::{RrsetSignature, SignatureCache};
 use crate::dns::wire::name::Name;
-use crate::dns::zone::denial::Proof;
+use crate::dns::wire::qname::QueryName;
+use crate::dns::zone::denial::DenialMethod;
 use crate::dns::zone::record::rtype;
 
 /// How long signatures are valid.
-const VALID_S: u64 = 14 * 86_400;
-/// Signatures expire up to this much earlier, each at a time of its own, so that not all are made anew at once.
-const JITTER_S: u64 = 2 * 86_400;
-/// A signature with less time left is made anew: validators with a clock that is off, and secondaries, still have days.
-pub const LEFT_S: u64 = 5 * 86_400;
-/// Once a signature has less than [`LEFT_S`] left, the cold lane must make it anew. While it has more than this left,
-/// answering threads still send it, and pass queries to the cold lane only in one second of [`RENEWING_S`]. So a cold
-/// lane that a flood has filled costs few answers.
-const SERVED_S: u64 = 86_400;
-const RENEWING_S: u64 = 16;
-/// The inception of a signature is this long before it was made: for validators whose clocks are behind, and because
-/// this machine's clock may be hours ahead after a start, where the hardware's has local time.
-const BEHIND_S: u64 = 86_400;
+const VALIDITY_SECS: u64 = 14 * 86_400;
+/// Each signature expires up to this much earlier, so that they are not all renewed at once.
+const JITTER_SECS: u64 = 2 * 86_400;
+/// A signature with less validity left is renewed. This leaves days of margin for secondaries and for
+/// validators with skewed clocks.
+pub const RENEW_BEFORE_EXPIRY_SECS: u64 = 5 * 86_400;
+/// Once a signature has less than [`RENEW_BEFORE_EXPIRY_SECS`] left, the slow path must renew it. While it
+/// has more than this left, query threads keep serving it and defer queries to the slow path during only one
+/// second in every [`RENEWAL_PERIOD_SECS`]. That way, few answers are lost when a flood saturates the slow
+/// path.
+const MIN_SERVED_VALIDITY_SECS: u64 = 86_400;
+const RENEWAL_PERIOD_SECS: u64 = 16;
+/// How far a signature's inception is backdated. This allows for validators whose clocks are behind, and for
+/// this machine's clock being hours ahead after boot if the hardware clock uses local time.
+const INCEPTION_BACKDATE_SECS: u64 = 86_400;
 /// The TTL of DNSKEY, CDS and CDNSKEY records.
-pub const KEYS_TTL_S: u32 = 3600;
-/// Octets of an RRSIG's RDATA before the signer's name.
-const RRSIG_FIXED: usize = 18;
+pub const DNSKEY_TTL_SECS: u32 = 3600;
+/// Length in bytes of the RRSIG RDATA before the signer's name.
+const RRSIG_FIXED_LEN: usize = 18;
 
 /// How a zone is signed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SigningPolicy {
-    /// The algorithm of new keys.
-    pub algorithm: Algorithm,
-    /// Whether one key signs the keys, and another one the data; else one signs everything.
-    pub is_split: bool,
-    /// Which records prove what does not exist.
-    pub proof: Proof,
-    /// The nameservers of the parent zone that are asked for its DS records; empty: the system's resolvers.
-    pub parent: Vec<SocketAddr>,
-    /// Whether the parent is asked to remove its DS records, before the zone goes unsigned (RFC 8078 §4).
-    pub withdraws: bool,
+    /// The algorithm for new keys.
+    pub algorithm: DnssecAlgorithm,
+    /// Whether the zone uses a separate KSK and ZSK. Otherwise, a single key signs everything.
+    pub has_separate_zsk: bool,
+    /// The record type used for denial of existence.
+    pub denial_method: DenialMethod,
+    /// The parent zone's nameservers to query for DS records. If empty, the system's resolvers are used.
+    pub parent_servers: Vec<SocketAddr>,
+    /// Whether to ask the parent to remove its DS records before the zone goes unsigned (RFC 8078 §4).
+    pub withdraw_ds: bool,
 }
 
-/// A key of a zone.
+/// One of a zone's keys, with its timing.
 #[derive(Clone, Debug)]
-pub struct HeldKey {
-    /// The key.
+pub struct ZoneKey {
+    /// The key pair.
     pub key: Arc<DnssecKey>,
-    /// When the key is published, signs, and leaves the zone.
-    pub times: Times,
+    /// When the key is published, signs and is removed from the zone.
+    pub times: KeyTiming,
 }
 
-/// The signers of all zones, and the signatures that they made.
+/// The signers of all zones, and their shared signature cache.
 #[derive(Debug, Default)]
-pub struct Signing {
-    /// The signer of each zone, by its number; `None` where it is not signed. Empty: none is.
+pub struct SigningState {
+    /// The signer of each zone by zone index, or `None` for an unsigned zone. Empty if no zone is signed.
     pub zones: Vec<Option<Arc<ZoneSigner>>>,
-    /// The signatures of all zones.
-    pub signatures: Arc<Signatures>,
+    /// The cached signatures of all zones.
+    pub cache: Arc<SignatureCache>,
 }
 
-impl Signing {
-    /// Whether any zone is signed.
+impl SigningState {
+    /// Returns whether any zone is signed.
     #[inline]
-    pub fn is_on(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         !self.zones.is_empty()
     }
 
-    /// The signer of a zone.
+    /// Returns the signer for a zone index, or `None` if the zone is unsigned.
     pub fn signer(&self, zone: u32) -> Option<&Arc<ZoneSigner>> {
         self.zones.get(zone as usize)?.as_ref()
     }
 }
 
-/// The keys of one zone at one time, by what they sign.
+/// A zone's keys at one point in time, grouped by what they sign.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ZoneSigner {
-    /// The apex.
+    /// The zone apex.
     pub origin: Name,
-    data: Vec<Signs>,
-    keys: Vec<Signs>,
+    data_signers: Vec<SigningKey>,
+    dnskey_signers: Vec<SigningKey>,
     dnskeys: Vec<Box<[u8]>>,
-    synced: Vec<PublicKey>,
-    withdraws: bool,
-    /// Identifies the keys that sign data, so that proofs of nonexistence
-    /// which earlier keys signed are not sent from memory.
+    cds_keys: Vec<PublicKey>,
+    withdraw_ds: bool,
+    /// Identifies the keys that sign zone data, so that cached denial proofs signed by earlier keys are not
+    /// served.
     pub salt: u64,
 }
 
-/// A key that signs, and the salt by which its signatures are found.
+/// An active key, and the salt that identifies its signatures in the cache.
 #[derive(Clone, Debug)]
-pub struct Signs {
+pub struct SigningKey {
     key: Arc<DnssecKey>,
-    /// Part of the [`Print`] of each signature of this key: other keys sign the same RRsets.
+    /// Mixed into the [`RrsetFingerprint`] of each of this key's signatures, since other keys sign the same
+    /// RRsets.
     pub salt: u64,
 }
 
-impl Signs {
-    fn new(key: &Arc<DnssecKey>) -> Signs {
-        let mut salt = Printing::new(0, key.tag(), u32::from(key.public().algorithm.number()));
-        salt.add(&key.public().octets);
-        Signs { key: Arc::clone(key), salt: salt.of(0).0 }
+impl SigningKey {
+    fn new(key: &Arc<DnssecKey>) -> SigningKey {
+        let mut hasher = RrsetHasher::new(0, key.key_tag(), u32::from(key.public_key().algorithm.number()));
+        hasher.add_rdata(&key.public_key().bytes);
+        SigningKey { key: Arc::clone(key), salt: hasher.finish(0).0 }
     }
 
-    /// The public half of the key.
-    pub fn public(&self) -> &PublicKey {
-        self.key.public()
-    }
-}
-
-impl PartialEq for Signs {
-    fn eq(&self, other: &Signs) -> bool {
-        self.key.public() == other.key.public()
+    /// Returns the public key.
+    pub fn public_key(&self) -> &PublicKey {
+        self.key.public_key()
     }
 }
 
-impl Eq for Signs {}
+impl PartialEq for SigningKey {
+    fn eq(&self, other: &SigningKey) -> bool {
+        self.key.public_key() == other.key.public_key()
+    }
+}
 
-/// An RRset lacks an RRSIG record, and this thread may not make it, or has no random numbers for it.
+impl Eq for SigningKey {}
+
+/// An RRset has no cached signature, and either this thread may not sign or the random number generator
+/// failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Missing;
+pub struct MissingSignatureError;
 
-/// An RRset, as the zone has it.
+/// The owner, type and TTL of an RRset to be signed, as they appear in the zone.
 #[derive(Clone, Copy, Debug)]
-pub struct Covered<'r> {
-    /// The [hash](Lowered::hash) of the owner.
-    pub hash: u64,
-    /// The owner in the zone: `*.example.com.` where a wildcard matched, though the answer has the name of the query.
+pub struct CoveredRrset<'r> {
+    /// The [hash](QueryName::hash) of the owner.
+    pub owner_hash: u64,
+    /// The owner in the zone. For a wildcard match this is `*.example.com.`, although the answer uses the
+    /// query name.
     pub owner: &'r Name,
     /// The type of the RRset.
     pub rtype: u16,
-    /// The TTL in the zone; an answer may have a lesser one.
-    pub ttl_s: u32,
+    /// The TTL in the zone; an answer may use a lower one.
+    pub ttl_secs: u32,
 }
 
-/// What an RRSIG record says of its RRset.
+/// The RRSIG fields that describe the covered RRset.
 #[derive(Clone, Copy, Debug)]
-pub struct CoveredFixed {
-    /// The type.
+pub struct RrsigFields {
+    /// The type covered.
     pub rtype: u16,
-    /// How many labels the owner has; the `*` of a wildcard does not count (RFC 4034 §3.1.3).
+    /// The number of labels in the owner, not counting a wildcard's `*` (RFC 4034 §3.1.3).
     pub labels: u8,
-    /// The TTL in the zone.
-    pub ttl_s: u32,
+    /// The original TTL.
+    pub ttl_secs: u32,
 }
 
-impl<'r> Covered<'r> {
-    /// An RRset with this owner, type and TTL.
-    pub fn new(owner: &'r Name, rtype: u16, ttl_s: u32) -> Covered<'r> {
-        Covered { hash: Lowered::of(owner.octets()).hash(), owner, rtype, ttl_s }
+impl<'r> CoveredRrset<'r> {
+    /// Describes an RRset with the given owner, type and TTL.
+    pub fn new(owner: &'r Name, rtype: u16, ttl_secs: u32) -> CoveredRrset<'r> {
+        CoveredRrset { owner_hash: QueryName::from_wire(owner.as_wire()).hash(), owner, rtype, ttl_secs }
     }
 
-    fn fixed(&self) -> CoveredFixed {
+    fn rrsig_fields(&self) -> RrsigFields {
         let labels = self.owner.label_count() - usize::from(self.owner.is_wildcard());
-        CoveredFixed { rtype: self.rtype, labels: labels as u8, ttl_s: self.ttl_s }
+        RrsigFields { rtype: self.rtype, labels: labels as u8, ttl_secs: self.ttl_secs }
     }
 }
 
 impl ZoneSigner {
-    /// The signer of a zone with these keys at this time; `None`: no key signs.
-    pub fn new(origin: &Name, held: &[HeldKey], policy: &SigningPolicy, unix_s: u64) -> Option<ZoneSigner> {
-        let held_if = |is: &dyn Fn(&HeldKey) -> bool| -> Vec<&Arc<DnssecKey>> {
-            held.iter().filter(|held| is(held)).map(|held| &held.key).collect()
+    /// Creates the signer for a zone's keys at `unix_secs`. Returns `None` if no key is active.
+    pub fn new(
+        origin: &Name,
+        zone_keys: &[ZoneKey],
+        policy: &SigningPolicy,
+        unix_secs: u64,
+    ) -> Option<ZoneSigner> {
+        let keys_where = |predicate: &dyn Fn(&ZoneKey) -> bool| -> Vec<&Arc<DnssecKey>> {
+            zone_keys.iter().filter(|entry| predicate(entry)).map(|entry| &entry.key).collect()
         };
-        let active = held_if(&|held| held.times.is_active(unix_s));
-        // RFC 4035 §2.2: each algorithm signs everything. If an algorithm has no active key for a role, those of the
-        // other role sign in its place.
-        let of_role = |is_entry: bool| -> Vec<Signs> {
-            let is_for = |key: &PublicKey| key.is_entry() == is_entry;
-            let has_own = |algorithm| {
-                active.iter().any(|key| key.public().algorithm == algorithm && is_for(key.public()))
+        let active = keys_where(&|entry| entry.times.is_active(unix_secs));
+        // RFC 4035 §2.2: every algorithm must sign everything. If an algorithm has no active key for a role,
+        // its keys of the other role sign instead.
+        let signers_for_role = |is_ksk: bool| -> Vec<SigningKey> {
+            let has_role = |key: &PublicKey| key.is_ksk() == is_ksk;
+            let has_key_for_role = |algorithm| {
+                active.iter().any(|key| key.public_key().algorithm == algorithm && has_role(key.public_key()))
             };
-            let signing =
-                active.iter().filter(|key| is_for(key.public()) || !has_own(key.public().algorithm));
-            signing.map(|key| Signs::new(key)).collect()
+            let signing = active
+                .iter()
+                .filter(|key| has_role(key.public_key()) || !has_key_for_role(key.public_key().algorithm));
+            signing.map(|key| SigningKey::new(key)).collect()
         };
-        let (data, keys) = (of_role(false), of_role(true));
-        let published = held_if(&|held| held.times.is_published(unix_s));
-        let dnskeys = published.into_iter().map(|key| key.public().rdata()).collect();
-        let synced = held_if(&|held| held.key.public().is_entry() && held.times.is_synced(unix_s));
-        let synced = synced.into_iter().map(|key| key.public().clone()).collect();
-        let salt = data.iter().fold(data.len() as u64, |salt, signs| salt.rotate_left(1) ^ signs.salt);
-        (!data.is_empty()).then(|| ZoneSigner {
+        let (data_signers, dnskey_signers) = (signers_for_role(false), signers_for_role(true));
+        let published = keys_where(&|entry| entry.times.is_published(unix_secs));
+        let dnskeys = published.into_iter().map(|key| key.public_key().to_rdata()).collect();
+        let cds_keys =
+            keys_where(&|entry| entry.key.public_key().is_ksk() && entry.times.is_cds_published(unix_secs));
+        let cds_keys = cds_keys.into_iter().map(|key| key.public_key().clone()).collect();
+        let salt = data_signers
+            .iter()
+            .fold(data_signers.len() as u64, |salt, signing_key| salt.rotate_left(1) ^ signing_key.salt);
+        (!data_signers.is_empty()).then(|| ZoneSigner {
             salt,
             origin: origin.clone(),
-            data,
-            keys,
+            data_signers,
+            dnskey_signers,
             dnskeys,
-            synced,
-            withdraws: policy.withdraws,
+            cds_keys,
+            withdraw_ds: policy.withdraw_ds,
         })
     }
 
-    /// The keys to which the parent's DS records should lead.
-    pub fn entries(&self) -> &[PublicKey] {
-        &self.synced
+    /// Returns the keys that the parent's DS records should point to.
+    pub fn cds_keys(&self) -> &[PublicKey] {
+        &self.cds_keys
     }
 
-    /// Whether any of these DS records, given by their RDATA, leads to a key that signs the keys.
-    pub fn is_led_to(&self, ds: &[Box<[u8]>]) -> bool {
-        self.keys.iter().any(|signs| ds.iter().any(|ds| signs.public().is_meant_by(&self.origin, ds)))
+    /// Returns whether any of the DS RDATA in `ds` refers to a key that signs the DNSKEY RRset.
+    pub fn matches_any_ds(&self, ds: &[Box<[u8]>]) -> bool {
+        self.dnskey_signers
+            .iter()
+            .any(|signing_key| ds.iter().any(|ds| signing_key.public_key().matches_ds(&self.origin, ds)))
     }
 
-    /// The RDATA of DNSKEY, CDS or CDNSKEY records.
-    pub fn records(&self, rtype: u16) -> Vec<Box<[u8]>> {
+    /// Returns the RDATA of the zone's DNSKEY, CDS, CDNSKEY or NSEC3PARAM records. Empty for other types.
+    pub fn apex_rdatas(&self, rtype: u16) -> Vec<Box<[u8]>> {
         match rtype {
             rtype::DNSKEY => self.dnskeys.clone(),
             // SHA-1, no flags, no iterations, no salt.
             rtype::NSEC3PARAM => vec![[1, 0, 0, 0, 0].into()],
             // RFC 8078 §4.
-            rtype::CDS if self.withdraws => vec![[0; 5].into()],
-            rtype::CDNSKEY if self.withdraws => vec![[0, 0, 3, 0, 0].into()],
-            rtype::CDNSKEY => self.synced.iter().map(PublicKey::rdata).collect(),
-            rtype::CDS => self.synced.iter().map(|key| key.ds(&self.origin, DsDigest::Sha256)).collect(),
+            rtype::CDS if self.withdraw_ds => vec![[0; 5].into()],
+            rtype::CDNSKEY if self.withdraw_ds => vec![[0, 0, 3, 0, 0].into()],
+            rtype::CDNSKEY => self.cds_keys.iter().map(PublicKey::to_rdata).collect(),
+            rtype::CDS => {
+                self.cds_keys.iter().map(|key| key.ds_rdata(&self.origin, DsDigest::Sha256)).collect()
+            }
             _ => Vec::new(),
         }
     }
 
-    /// The keys that sign an RRset of this type.
+    /// Returns the keys that sign RRsets of this type.
     #[inline]
-    pub fn of_type(&self, rtype: u16) -> &[Signs] {
-        if matches!(rtype, rtype::DNSKEY | rtype::CDS | rtype::CDNSKEY) { &self.keys } else { &self.data }
+    pub fn keys_for_type(&self, rtype: u16) -> &[SigningKey] {
+        if matches!(rtype, rtype::DNSKEY | rtype::CDS | rtype::CDNSKEY) {
+            &self.dnskey_signers
+        } else {
+            &self.data_signers
+        }
     }
 
-    /// The signature of an RRset by one of its keys, if it was made already and still holds for days. `may_make`:
-    /// whether the caller would make it anew.
+    /// Returns the cached signature with this fingerprint, unless it is due for renewal. `may_sign` is
+    /// whether the caller can renew it; a caller that cannot usually still gets a signature that has more
+    /// than a day left.
     #[inline]
-    pub fn known(
+    pub fn cached_signature(
         &self,
-        signatures: &Signatures,
-        print: Print,
-        unix_s: u64,
-        may_make: bool,
-    ) -> Option<Signature> {
-        let holds = |known: &Signature| {
-            let left_s = u64::from(known.expiration).saturating_sub(unix_s);
-            let serves_on =
-                || !may_make && left_s > SERVED_S && !(print.0 ^ unix_s).is_multiple_of(RENEWING_S);
-            // After a clock that was ahead, signatures may begin in the future.
-            u64::from(known.inception) <= unix_s && (left_s > LEFT_S || serves_on())
+        cache: &SignatureCache,
+        fingerprint: RrsetFingerprint,
+        unix_secs: u64,
+        may_sign: bool,
+    ) -> Option<RrsetSignature> {
+        let is_usable = |cached: &RrsetSignature| {
+            let remaining_secs = u64::from(cached.expiration).saturating_sub(unix_secs);
+            let can_serve_stale = || {
+                !may_sign
+                    && remaining_secs > MIN_SERVED_VALIDITY_SECS
+                    && !(fingerprint.0 ^ unix_secs).is_multiple_of(RENEWAL_PERIOD_SECS)
+            };
+            // If the clock was ahead earlier, a signature's inception may be in the future.
+            u64::from(cached.inception) <= unix_secs
+                && (remaining_secs > RENEW_BEFORE_EXPIRY_SECS || can_serve_stale())
         };
-        signatures.get(print).filter(holds)
+        cache.get(fingerprint).filter(is_usable)
     }
 
-    /// Makes a signature, and keeps it.
+    /// Signs an RRset with one key and caches the signature.
     ///
     /// # Errors
-    /// There are no random numbers.
-    pub fn make(
+    /// Fails if the random number generator fails and no unexpired signature is cached.
+    pub fn sign_and_cache(
         &self,
-        signatures: &Signatures,
-        signs: &Signs,
-        print: Print,
-        covered: &Covered<'_>,
+        cache: &SignatureCache,
+        signing_key: &SigningKey,
+        fingerprint: RrsetFingerprint,
+        rrset: &CoveredRrset<'_>,
         rdatas: &[&[u8]],
-        unix_s: u64,
-    ) -> Result<Signature, NoRandomNumbers> {
-        let expiration = (unix_s + signatures.behind_s() + VALID_S - print.0 % JITTER_S) as u32;
-        let mut signature =
-            Signature { inception: unix_s.saturating_sub(BEHIND_S) as u32, expiration, octets: [0; _] };
-        let mut head = vec![0; self.rrsig_len() - SIGNATURE_OCTETS];
-        self.put_head(&mut head, signs, &covered.fixed(), &signature);
-        let octets = signed_octets(&head, covered.owner, covered.rtype, covered.ttl_s, rdatas);
-        signature.octets = match signs.key.sign(&octets) {
-            Ok(octets) => octets,
-            // Without random numbers, the last signature serves on while it is valid.
-            Err(NoRandomNumbers) => {
-                let last = signatures.get(print).filter(|last| u64::from(last.expiration) > unix_s);
-                return last.ok_or(NoRandomNumbers);
+        unix_secs: u64,
+    ) -> Result<RrsetSignature, RngError> {
+        let expiration =
+            (unix_secs + cache.clock_lag_secs() + VALIDITY_SECS - fingerprint.0 % JITTER_SECS) as u32;
+        let mut signature = RrsetSignature {
+            inception: unix_secs.saturating_sub(INCEPTION_BACKDATE_SECS) as u32,
+            expiration,
+            bytes: [0; _],
+        };
+        let mut header = vec![0; self.rrsig_len() - SIGNATURE_LEN];
+        self.write_rrsig_header(&mut header, signing_key, &rrset.rrsig_fields(), &signature);
+        let data = build_signed_data(&header, rrset.owner, rrset.rtype, rrset.ttl_secs, rdatas);
+        signature.bytes = match signing_key.key.sign(&data) {
+            Ok(bytes) => bytes,
+            // Without random numbers, keep using the previous signature while it is valid.
+            Err(RngError) => {
+                let last = cache.get(fingerprint).filter(|last| u64::from(last.expiration) > unix_secs);
+                return last.ok_or(RngError);
             }
         };
-        signatures.keep(print, signature, unix_s);
+        cache.insert(fingerprint, signature, unix_secs);
         Ok(signature)
     }
 
-    /// Octets of the RDATA of each of its RRSIG records.
+    /// Returns the RDATA length in bytes of this zone's RRSIG records.
     #[inline]
     pub fn rrsig_len(&self) -> usize {
-        RRSIG_FIXED + self.origin.octets().len() + SIGNATURE_OCTETS
+        RRSIG_FIXED_LEN + self.origin.as_wire().len() + SIGNATURE_LEN
     }
 
     /// Writes the RDATA of an RRSIG record (RFC 4034 §3.1) up to the signature.
     #[inline]
-    fn put_head(&self, into: &mut [u8], signs: &Signs, covered: &CoveredFixed, signature: &Signature) {
-        let (fixed, origin) = into.split_at_mut(RRSIG_FIXED);
-        fixed[..2].copy_from_slice(&covered.rtype.to_be_bytes());
-        fixed[2..4].copy_from_slice(&[signs.key.public().algorithm.number(), covered.labels]);
-        fixed[4..8].copy_from_slice(&covered.ttl_s.to_be_bytes());
+    fn write_rrsig_header(
+        &self,
+        out: &mut [u8],
+        signing_key: &SigningKey,
+        fields: &RrsigFields,
+        signature: &RrsetSignature,
+    ) {
+        let (fixed, origin) = out.split_at_mut(RRSIG_FIXED_LEN);
+        fixed[..2].copy_from_slice(&fields.rtype.to_be_bytes());
+        fixed[2..4].copy_from_slice(&[signing_key.key.public_key().algorithm.number(), fields.labels]);
+        fixed[4..8].copy_from_slice(&fields.ttl_secs.to_be_bytes());
         fixed[8..12].copy_from_slice(&signature.expiration.to_be_bytes());
         fixed[12..16].copy_from_slice(&signature.inception.to_be_bytes());
-        fixed[16..].copy_from_slice(&signs.key.tag().to_be_bytes());
-        origin.copy_from_slice(self.origin.octets());
+        fixed[16..].copy_from_slice(&signing_key.key.key_tag().to_be_bytes());
+        origin.copy_from_slice(self.origin.as_wire());
     }
 
-    /// Writes the RDATA of an RRSIG record: [`ZoneSigner::rrsig_len`] octets.
+    /// Writes the RDATA of an RRSIG record into `out`, which must be [`ZoneSigner::rrsig_len`] bytes long.
     #[inline]
-    pub fn put_rrsig(&self, into: &mut [u8], signs: &Signs, covered: &CoveredFixed, signature: &Signature) {
-        let (head, octets) = into.split_at_mut(into.len() - SIGNATURE_OCTETS);
-        self.put_head(head, signs, covered, signature);
-        octets.copy_from_slice(&signature.octets);
+    pub fn write_rrsig(
+        &self,
+        out: &mut [u8],
+        signing_key: &SigningKey,
+        fields: &RrsigFields,
+        signature: &RrsetSignature,
+    ) {
+        let (header, signature_out) = out.split_at_mut(out.len() - SIGNATURE_LEN);
+        self.write_rrsig_header(header, signing_key, fields, signature);
+        signature_out.copy_from_slice(&signature.bytes);
     }
 
-    /// The RDATA of an RRset's RRSIG records.
+    /// Returns the RDATA of an RRset's RRSIG records. Uncached signatures are generated only if `may_sign` is
+    /// set.
     ///
     /// # Errors
-    /// One is missing; where `may_make` is set it is made, unless there are no random numbers.
-    pub fn sign(
+    /// Fails if a signature is not cached and either `may_sign` is unset or the random number generator
+    /// fails.
+    pub fn sign_rrset(
         &self,
-        signatures: &Signatures,
-        covered: &Covered<'_>,
+        cache: &SignatureCache,
+        rrset: &CoveredRrset<'_>,
         rdatas: &[&[u8]],
-        unix_s: u64,
-        may_make: bool,
-    ) -> Result<Vec<Box<[u8]>>, Missing> {
-        let mut printing = Printing::new(covered.hash, covered.rtype, covered.ttl_s);
-        rdatas.iter().for_each(|rdata| printing.add(rdata));
-        let of = |signs: &Signs| {
-            let print = printing.of(signs.salt);
-            let known = self.known(signatures, print, unix_s, may_make);
-            let make = || self.make(signatures, signs, print, covered, rdatas, unix_s).ok();
-            let signature = known.or_else(|| if may_make { make() } else { None }).ok_or(Missing)?;
+        unix_secs: u64,
+        may_sign: bool,
+    ) -> Result<Vec<Box<[u8]>>, MissingSignatureError> {
+        let mut hasher = RrsetHasher::new(rrset.owner_hash, rrset.rtype, rrset.ttl_secs);
+        rdatas.iter().for_each(|rdata| hasher.add_rdata(rdata));
+        let rrsig_for = |signing_key: &SigningKey| {
+            let fingerprint = hasher.finish(signing_key.salt);
+            let cached = self.cached_signature(cache, fingerprint, unix_secs, may_sign);
+            let generate =
+                || self.sign_and_cache(cache, signing_key, fingerprint, rrset, rdatas, unix_secs).ok();
+            let signature =
+                cached.or_else(|| if may_sign { generate() } else { None }).ok_or(MissingSignatureError)?;
             let mut rdata = vec![0; self.rrsig_len()];
-            self.put_rrsig(&mut rdata, signs, &covered.fixed(), &signature);
+            self.write_rrsig(&mut rdata, signing_key, &rrset.rrsig_fields(), &signature);
             Ok(rdata.into())
         };
-        self.of_type(covered.rtype).iter().map(of).collect()
+        self.keys_for_type(rrset.rtype).iter().map(rrsig_for).collect()
     }
 }

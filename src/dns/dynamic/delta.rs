@@ -3,30 +3,30 @@
 use std::sync::Arc;
 
 use super::dots::{CausalContext, Dot};
-use super::rrset::SetEntry;
-use super::write::Authorship;
+use super::rrset::RrsetEntry;
+use super::rrset_write::ChangeAuthor;
 
-/// One UPDATE, or everything that a peer lacks. It is stored and applied as a whole.
+/// One UPDATE, or everything that a peer is missing. It is stored and applied atomically.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Delta {
+pub struct JournalDelta {
     /// The new entries.
-    pub added: Vec<(Dot, SetEntry)>,
-    /// The dots that have no entry (any more). A change that deletes entries also has a dot of its own here, so a server that missed the
-    /// deletion can be recognized by its context.
+    pub added: Vec<(Dot, RrsetEntry)>,
+    /// The dots that have no entry, or no longer have one. A change that deletes entries also adds a dot of
+    /// its own here, so the context reveals whether a server missed the deletion.
     pub deleted: CausalContext,
-    /// A lower bound for the offset of the [journal's head](super::journal::Journal::head).
+    /// A lower bound for the offset of the [journal's head](super::journal::RecordJournal::head).
     pub head_offset: u64,
-    /// Who the audit log names for RRsets that the delta deletes.
-    pub by: Arc<Authorship>,
+    /// The author that the audit log records for RRsets that the delta deletes.
+    pub author: Arc<ChangeAuthor>,
 }
 
-impl Delta {
-    /// The number of entries, plus one for any deletions: a measure of its size on the disk.
-    pub fn weight(&self) -> usize {
+impl JournalDelta {
+    /// Returns the number of entries, plus one if there are deletions, as a measure of the size on disk.
+    pub fn storage_weight(&self) -> usize {
         self.added.len() + usize::from(!self.deleted.is_empty())
     }
 
-    /// Whether applying the delta can have no effect.
+    /// Returns whether applying the delta can have no effect.
     pub fn is_empty(&self) -> bool {
         self.added.is_empty() && self.deleted.is_empty() && self.head_offset == 0
     }

@@ -7,7 +7,7 @@ use dson::Identifier;
 pub use dson::{CausalContext, Dot};
 use serde::{Deserialize, Serialize};
 
-/// The greatest valid sequence number. It leaves room to count past any dot without overflow.
+/// The maximum valid sequence number. It leaves headroom to count past any dot without overflow.
 const SEQUENCE_MAX: u64 = u64::MAX >> 1;
 
 /// A dot in JSON: its identifier and its sequence number.
@@ -20,9 +20,9 @@ impl EncodedDot {
         EncodedDot(dot.actor().bits(), dot.sequence().get())
     }
 
-    /// The dot; `None` if it is invalid.
+    /// Decodes the dot. Returns `None` if it is invalid.
     pub fn decode(self) -> Option<Dot> {
-        Some(Dot::from((Identifier::try_from(self.0).ok()?, sequence(self.1)?)))
+        Some(Dot::from((Identifier::try_from(self.0).ok()?, validate_sequence(self.1)?)))
     }
 }
 
@@ -33,12 +33,12 @@ pub struct EncodedDots(Vec<(u32, Vec<(u64, u64)>)>);
 impl EncodedDots {
     /// Encodes a set.
     pub fn new(dots: &CausalContext) -> EncodedDots {
-        EncodedDots::from_ranges(ranges(dots))
+        EncodedDots::from_ranges(dot_ranges(dots))
     }
 
     /// Encodes the `count` longest ranges of a set.
-    pub fn longest(dots: &CausalContext, count: usize) -> EncodedDots {
-        let mut ranges: Vec<_> = ranges(dots).collect();
+    pub fn from_longest_ranges(dots: &CausalContext, count: usize) -> EncodedDots {
+        let mut ranges: Vec<_> = dot_ranges(dots).collect();
         if ranges.len() > count {
             ranges.sort_by_key(|range| {
                 u64::MAX - (range.end().sequence().get() - range.start().sequence().get())
@@ -63,36 +63,37 @@ impl EncodedDots {
         EncodedDots(encoded)
     }
 
-    /// Whether the set has no dots.
+    /// Returns whether the set has no dots.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The set; `None` if the encoding is invalid.
+    /// Decodes the set. Returns `None` if the encoding is invalid.
     pub fn decode(&self) -> Option<CausalContext> {
-        let mut all = Vec::new();
+        let mut decoded = Vec::new();
         for (id, runs) in &self.0 {
             let (mut intervals, mut end) = (Vec::new(), 0_u64);
             for &(gap, len) in runs {
                 let first = end.checked_add(NonZeroU64::new(gap)?.get())?;
                 end = first.checked_add(NonZeroU64::new(len)?.get())?;
-                let last = sequence(end - 1)?;
-                intervals.push((sequence(first)?, (len > 1).then_some(last)));
+                let last = validate_sequence(end - 1)?;
+                intervals.push((validate_sequence(first)?, (len > 1).then_some(last)));
             }
             intervals.first()?;
-            all.push((Identifier::try_from(*id).ok()?, intervals));
+            decoded.push((Identifier::try_from(*id).ok()?, intervals));
         }
-        CausalContext::from_intervals(all).ok()
+        CausalContext::from_intervals(decoded).ok()
     }
 }
 
-/// The runs of consecutive dots in a set, in ascending order.
-pub fn ranges(dots: &CausalContext) -> impl Iterator<Item = RangeInclusive<Dot>> {
+/// Returns the runs of consecutive dots in a set, in ascending order.
+pub fn dot_ranges(dots: &CausalContext) -> impl Iterator<Item = RangeInclusive<Dot>> {
     dots.intervals().flat_map(|(id, intervals)| {
         intervals.map(move |(first, last)| Dot::from((id, first))..=Dot::from((id, last.unwrap_or(first))))
     })
 }
 
-fn sequence(number: u64) -> Option<NonZeroU64> {
+/// Returns `number` as a sequence number, or `None` if it is zero or too large.
+fn validate_sequence(number: u64) -> Option<NonZeroU64> {
     NonZeroU64::new(number).filter(|_| number <= SEQUENCE_MAX)
 }

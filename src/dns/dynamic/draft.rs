@@ -1,129 +1,144 @@
-//! Turns local changes into deltas. A draft sees its own earlier changes but leaves the journal alone, so that nothing takes effect before
-//! it is on the disk.
+//! Turns local changes into deltas. A draft sees its own earlier changes but does not modify the journal, so
+//! nothing takes effect before it is on disk.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use dson::DotFun;
 
-use super::delta::Delta;
+use super::delta::JournalDelta;
 use super::dots::{CausalContext, Dot};
-use super::journal::Journal;
-use super::replica::Replica;
-use super::rrset::{RrSet, SetEntry, SetEntryKind};
-use super::write::{Authorship, Subject, Write, Writer};
-use crate::dns::wire::rdata::is_same;
+use super::journal::RecordJournal;
+use super::replica::DotIssuer;
+use super::rrset::{ReplicatedRrset, RrsetEntry, RrsetEntryKind};
+use super::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
+use crate::dns::wire::rdata::is_same_rdata;
 use crate::dns::zone::record::rtype;
 
-/// How long an ACME challenge is kept after it expired or was removed, in milliseconds: 30 days, as in legacy releases.
-const EXPIRED_KEPT_MS: u64 = 30 * 86_400_000;
-/// The most deleted RRsets that are remembered under legacy rules.
+/// How long an ACME challenge is retained after it expires or is removed, in milliseconds: 30 days, as in
+/// legacy releases.
+const EXPIRED_RETENTION_MS: u64 = 30 * 86_400_000;
+/// The maximum number of deleted RRsets remembered under legacy rules.
 const LEGACY_DELETIONS_MAX: usize = 200_000;
 
 /// The rules by which a change is replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MergeRules {
-    /// Each record is added and deleted on its own.
+    /// Records are added and deleted individually.
     ObservedRemove,
-    /// A change replaces whole RRsets, because a server of the fleet runs a legacy release.
+    /// A change replaces entire RRsets, because a server in the fleet runs a legacy release.
     Legacy,
 }
 
-/// A change of one RRset.
+/// A change to one RRset.
 #[derive(Clone, Debug)]
 pub struct RrSetEdit {
     /// The resulting RRset.
-    pub result: Write,
-    /// The RDATA that the client added or deleted explicitly. Adding a record that exists renews it, so that it survives a concurrent
-    /// deletion. Records that are not named keep their dots, so that a concurrent deletion removes them.
-    pub named: Vec<Box<[u8]>>,
-    /// Whether the client deleted the whole RRset, before any additions.
+    pub result: RrsetWrite,
+    /// The RDATA that the client explicitly added or deleted. Adding an existing record renews it, so that it
+    /// survives a concurrent deletion. Other records keep their dots, so that a concurrent deletion removes
+    /// them.
+    pub explicit_rdatas: Vec<Box<[u8]>>,
+    /// Whether the client deleted the entire RRset before any additions.
     pub is_replacement: bool,
 }
 
 impl RrSetEdit {
-    /// An edit that replaces the RRset.
-    pub fn replace(result: Write) -> RrSetEdit {
-        RrSetEdit { result, named: Vec::new(), is_replacement: true }
+    /// Creates an edit that replaces the entire RRset.
+    pub fn from_replacement(result: RrsetWrite) -> RrSetEdit {
+        RrSetEdit { result, explicit_rdatas: Vec::new(), is_replacement: true }
     }
 }
 
 /// Changes that are not in the journal yet.
 #[derive(Debug, Default)]
 pub struct JournalDraft {
-    pending: HashMap<Subject, RrSet>,
+    pending: HashMap<RrsetKey, ReplicatedRrset>,
 }
 
 impl JournalDraft {
-    /// The RRset of a subject, with the changes so far.
-    pub fn current(&self, journal: &Journal, subject: &Subject) -> Option<Arc<Write>> {
-        self.pending.get(subject).map_or_else(|| journal.current(subject).cloned(), RrSet::resolve)
+    /// Returns the RRset for `key`, including the changes drafted so far.
+    pub fn current_rrset(&self, journal: &RecordJournal, key: &RrsetKey) -> Option<Arc<RrsetWrite>> {
+        self.pending.get(key).map_or_else(|| journal.current_rrset(key).cloned(), ReplicatedRrset::resolve)
     }
 
-    /// The delta for the edits of one change, which have the same author and different subjects.
-    pub fn change(
+    /// Adds the edits of one change to the draft and returns their delta. The edits must have the same author
+    /// and different RRset keys.
+    pub fn stage_edits(
         &mut self,
-        journal: &Journal,
-        replica: &mut Replica,
+        journal: &RecordJournal,
+        replica: &mut DotIssuer,
         edits: Vec<RrSetEdit>,
         rules: MergeRules,
-    ) -> Delta {
-        let Some(mut by) = edits.first().map(|edit| Arc::clone(&edit.result.by)) else {
-            return Delta::default();
+    ) -> JournalDelta {
+        let Some(mut author) = edits.first().map(|edit| Arc::clone(&edit.result.author)) else {
+            return JournalDelta::default();
         };
-        // Legacy releases accept only a write that outranks the one that it replaces.
+        // Legacy releases accept a write only if it outranks the one it replaces.
         let clocks =
-            edits.iter().filter_map(|edit| Some(self.current(journal, &edit.result.subject)?.by.clock));
-        if let Some(replaced) = clocks.max().filter(|clock| *clock >= by.clock) {
-            by = Arc::new(Authorship { clock: replaced.saturating_add(1), ..Authorship::clone(&by) });
+            edits.iter().filter_map(|edit| Some(self.current_rrset(journal, &edit.result.key)?.author.clock));
+        if let Some(replaced) = clocks.max().filter(|clock| *clock >= author.clock) {
+            author =
+                Arc::new(ChangeAuthor { clock: replaced.saturating_add(1), ..ChangeAuthor::clone(&author) });
         }
-        let mut builder = Builder::new(replica, &by);
+        let mut builder = DeltaBuilder::new(replica, &author);
         for mut edit in edits {
-            edit.result.by = Arc::clone(&by);
-            let set = self.rrset(journal, &edit.result.subject);
-            let step = match rules {
-                MergeRules::ObservedRemove => edit_records(set, &edit),
-                MergeRules::Legacy => replace_whole(set, edit.result),
+            edit.result.author = Arc::clone(&author);
+            let set = self.pending_rrset_mut(journal, &edit.result.key);
+            let change = match rules {
+                MergeRules::ObservedRemove => diff_records(set, &edit),
+                MergeRules::Legacy => replace_rrset(set, edit.result),
             };
-            builder.add(set, step);
+            builder.apply_changes(set, change);
         }
         builder.finish()
     }
 
-    /// The delta for those writes of a legacy release that outrank the current RRsets.
-    pub fn import(&mut self, journal: &Journal, replica: &mut Replica, writes: Vec<Write>) -> Delta {
-        let mut builder =
-            Builder::new(replica, &writes.last().map(|write| Arc::clone(&write.by)).unwrap_or_default());
+    /// Adds the writes from a legacy release that outrank the current RRsets to the draft, and returns their
+    /// delta.
+    pub fn stage_legacy_writes(
+        &mut self,
+        journal: &RecordJournal,
+        replica: &mut DotIssuer,
+        writes: Vec<RrsetWrite>,
+    ) -> JournalDelta {
+        let mut builder = DeltaBuilder::new(
+            replica,
+            &writes.last().map(|write| Arc::clone(&write.author)).unwrap_or_default(),
+        );
         for write in writes {
-            if self.current(journal, &write.subject).is_none_or(|current| current.rank() < write.rank()) {
-                let set = self.rrset(journal, &write.subject);
-                let step = replace_whole(set, write);
-                builder.add(set, step);
+            if self.current_rrset(journal, &write.key).is_none_or(|current| current.rank() < write.rank()) {
+                let set = self.pending_rrset_mut(journal, &write.key);
+                let change = replace_rrset(set, write);
+                builder.apply_changes(set, change);
             }
         }
         builder.finish()
     }
 
-    fn rrset(&mut self, journal: &Journal, subject: &Subject) -> &mut RrSet {
+    /// Returns the draft's copy of an RRset, cloning it from the journal on first use.
+    fn pending_rrset_mut(&mut self, journal: &RecordJournal, key: &RrsetKey) -> &mut ReplicatedRrset {
         self.pending
-            .entry(subject.clone())
-            .or_insert_with(|| journal.rrset(subject).cloned().unwrap_or_default())
+            .entry(key.clone())
+            .or_insert_with(|| journal.replicated_rrset(key).cloned().unwrap_or_default())
     }
 }
 
-/// The dots of entries that no longer serve a purpose: ACME challenges that ended long before `now_ms`, TTLs of RRsets without records, and
-/// under legacy rules the oldest of too many deletions.
-pub fn garbage(journal: &Journal, rules: MergeRules, now_ms: u64) -> Vec<Dot> {
+/// Returns the dots of entries that are no longer needed: ACME challenges that ended long before `now_ms`,
+/// TTL entries of empty RRsets and, under legacy rules, the oldest deletions beyond the limit.
+pub fn find_obsolete_dots(journal: &RecordJournal, rules: MergeRules, now_ms: u64) -> Vec<Dot> {
     let (mut dots, mut deletions) = (Vec::new(), Vec::new());
-    for write in journal.all() {
-        let is_challenge = matches!(write.subject.writer, Writer::Proof(_));
-        let ended_ms = write.lease.as_ref().map_or(write.by.at_ms, |lease| lease.until_ms);
-        let is_expired = is_challenge && ended_ms.saturating_add(EXPIRED_KEPT_MS) < now_ms;
+    for write in journal.rrsets() {
+        let is_challenge = matches!(write.key.writer, RrsetWriter::AcmeChallenge(_));
+        let ended_ms = write.lease.as_ref().map_or(write.author.at_ms, |lease| lease.until_ms);
+        let is_expired = is_challenge && ended_ms.saturating_add(EXPIRED_RETENTION_MS) < now_ms;
         if !is_expired && !write.rdatas.is_empty() {
             continue;
         }
-        for (dot, entry) in journal.rrset(&write.subject).into_iter().flat_map(RrSet::entries) {
-            if is_expired || entry.origin().is_none() {
+        for (dot, entry) in
+            journal.replicated_rrset(&write.key).into_iter().flat_map(ReplicatedRrset::entries)
+        {
+            if is_expired || entry.legacy_origin().is_none() {
                 dots.push(dot);
             } else if rules == MergeRules::Legacy && entry.write.rdatas.is_empty() {
                 deletions.push(dot);
@@ -135,95 +150,119 @@ pub fn garbage(journal: &Journal, rules: MergeRules, now_ms: u64) -> Vec<Dot> {
     dots
 }
 
-/// The delta that deletes the entries with these dots.
-pub fn deletion(replica: &mut Replica, dots: Vec<Dot>) -> Delta {
-    Builder { deleted: dots, ..Builder::new(replica, &Arc::default()) }.finish()
+/// Builds the delta that deletes the entries with these dots.
+pub fn build_deletion_delta(replica: &mut DotIssuer, dots: Vec<Dot>) -> JournalDelta {
+    DeltaBuilder { deleted: dots, ..DeltaBuilder::new(replica, &Arc::default()) }.finish()
 }
 
-/// The entries that a change adds to one RRset, and the dots that it deletes there.
+/// The entries that a change adds to one RRset, and the dots that it deletes from it.
 #[derive(Default)]
-struct Step {
-    added: Vec<SetEntry>,
+struct EntryChanges {
+    added: Vec<RrsetEntry>,
     deleted: Vec<Dot>,
 }
 
-fn replace_whole(set: &RrSet, write: Write) -> Step {
-    let deleted = set.entries().filter(|(_, entry)| entry.origin().is_none()).map(|(dot, _)| dot).collect();
-    Step { added: vec![SetEntry::legacy(Arc::new(write))], deleted }
+/// Computes the changes that replace all of `set` with `write`, under legacy rules.
+fn replace_rrset(set: &ReplicatedRrset, write: RrsetWrite) -> EntryChanges {
+    let deleted =
+        set.entries().filter(|(_, entry)| entry.legacy_origin().is_none()).map(|(dot, _)| dot).collect();
+    EntryChanges { added: vec![RrsetEntry::from_legacy_write(Arc::new(write))], deleted }
 }
 
-fn edit_records(set: &RrSet, RrSetEdit { result, named, is_replacement }: &RrSetEdit) -> Step {
-    let rtype = result.subject.rtype;
-    let has = |all: &[Box<[u8]>], rdata: &[u8]| all.iter().any(|known| is_same(rtype, known, rdata));
+/// Computes the per-record additions and deletions that apply an edit to `set`, under observed-remove rules.
+fn diff_records(
+    set: &ReplicatedRrset,
+    RrSetEdit { result, explicit_rdatas, is_replacement }: &RrSetEdit,
+) -> EntryChanges {
+    let rtype = result.key.rtype;
+    let contains =
+        |list: &[Box<[u8]>], rdata: &[u8]| list.iter().any(|existing| is_same_rdata(rtype, existing, rdata));
     let before = set.resolve();
     let served = before.as_ref().map_or(&[][..], |before| &before.rdatas);
-    let is_added = |rdata: &[u8]| *is_replacement || has(named, rdata) || !has(served, rdata);
-    let is_deleted = |rdata: &[u8]| match (has(served, rdata), has(&result.rdatas, rdata)) {
+    let is_added =
+        |rdata: &[u8]| *is_replacement || contains(explicit_rdatas, rdata) || !contains(served, rdata);
+    let is_deleted = |rdata: &[u8]| match (contains(served, rdata), contains(&result.rdatas, rdata)) {
         (_, true) => is_added(rdata),
         (true, false) => true,
-        // A CNAME that lost a conflict, or a record beyond the limit of merged RRsets.
-        (false, false) => *is_replacement || rtype == rtype::CNAME || has(named, rdata),
+        // A CNAME that lost a conflict, or a record beyond the size limit of merged RRsets.
+        (false, false) => *is_replacement || rtype == rtype::CNAME || contains(explicit_rdatas, rdata),
     };
-    let with = |rdatas: Vec<Box<[u8]>>, ttl_s| {
+    let new_write = |rdatas: Vec<Box<[u8]>>, ttl_secs| {
         let lease = result.lease.clone().filter(|_| !rdatas.is_empty());
-        Arc::new(Write { subject: result.subject.clone(), ttl_s, rdatas, lease, by: Arc::clone(&result.by) })
+        Arc::new(RrsetWrite {
+            key: result.key.clone(),
+            ttl_secs,
+            rdatas,
+            lease,
+            author: Arc::clone(&result.author),
+        })
     };
     let version = set.entries().map(|(_, entry)| entry.version()).max().unwrap_or_default();
-    let records = || set.entries().filter(|(_, entry)| entry.origin().is_none());
+    let records = || set.entries().filter(|(_, entry)| entry.legacy_origin().is_none());
 
-    let mut step = Step::default();
+    let mut change = EntryChanges::default();
     for rdata in result.rdatas.iter().filter(|rdata| is_added(rdata)) {
-        let kind = SetEntryKind::Record { version: version.saturating_add(1) };
-        step.added.push(SetEntry { write: with(vec![rdata.clone()], result.ttl_s), kind });
+        let kind = RrsetEntryKind::Record { version: version.saturating_add(1) };
+        change.added.push(RrsetEntry { write: new_write(vec![rdata.clone()], result.ttl_secs), kind });
     }
     let deleted = records().filter(|(_, entry)| entry.write.rdatas.iter().any(|rdata| is_deleted(rdata)));
-    step.deleted.extend(deleted.map(|(dot, _)| dot));
-    if !step.added.is_empty() || !step.deleted.is_empty() {
-        step.deleted.extend(records().filter(|(_, entry)| entry.write.rdatas.is_empty()).map(|(dot, _)| dot));
-        if step.added.is_empty() && !result.rdatas.is_empty() {
-            step.added.push(SetEntry {
-                write: with(Vec::new(), result.ttl_s),
-                kind: SetEntryKind::Record { version },
+    change.deleted.extend(deleted.map(|(dot, _)| dot));
+    if !change.added.is_empty() || !change.deleted.is_empty() {
+        change
+            .deleted
+            .extend(records().filter(|(_, entry)| entry.write.rdatas.is_empty()).map(|(dot, _)| dot));
+        if change.added.is_empty() && !result.rdatas.is_empty() {
+            change.added.push(RrsetEntry {
+                write: new_write(Vec::new(), result.ttl_secs),
+                kind: RrsetEntryKind::Record { version },
             });
         }
     }
-    if let Some((_, legacy)) = set.legacy().next()
-        && set.records(legacy).any(is_deleted)
+    if let Some((_, legacy)) = set.legacy_entries().next()
+        && set.live_records(legacy).any(is_deleted)
     {
-        let kept = set.records(legacy).filter(|rdata| !is_deleted(rdata)).map(Box::from).collect();
-        step.added.push(SetEntry { write: with(kept, legacy.write.ttl_s), kind: legacy.kind.clone() });
+        let remaining = set.live_records(legacy).filter(|rdata| !is_deleted(rdata)).map(Box::from).collect();
+        change.added.push(RrsetEntry {
+            write: new_write(remaining, legacy.write.ttl_secs),
+            kind: legacy.kind.clone(),
+        });
     }
-    step
+    change
 }
 
-/// Collects the steps of a change into a delta.
-struct Builder<'r> {
-    replica: &'r mut Replica,
-    delta: Delta,
+/// Collects the changes to individual RRsets into a delta.
+struct DeltaBuilder<'r> {
+    replica: &'r mut DotIssuer,
+    delta: JournalDelta,
     deleted: Vec<Dot>,
 }
 
-impl<'r> Builder<'r> {
-    fn new(replica: &'r mut Replica, by: &Arc<Authorship>) -> Builder<'r> {
-        Builder { replica, delta: Delta { by: Arc::clone(by), ..Delta::default() }, deleted: Vec::new() }
+impl<'r> DeltaBuilder<'r> {
+    fn new(replica: &'r mut DotIssuer, author: &Arc<ChangeAuthor>) -> DeltaBuilder<'r> {
+        DeltaBuilder {
+            replica,
+            delta: JournalDelta { author: Arc::clone(author), ..JournalDelta::default() },
+            deleted: Vec::new(),
+        }
     }
 
-    fn add(&mut self, set: &mut RrSet, step: Step) {
+    /// Issues dots for the added entries, applies `change` to `set`, and records it in the delta.
+    fn apply_changes(&mut self, set: &mut ReplicatedRrset, change: EntryChanges) {
         let mut added = DotFun::default();
-        for entry in step.added {
-            let dot = self.replica.issue();
+        for entry in change.added {
+            let dot = self.replica.issue_dot();
             added.set(dot, entry.clone());
             self.delta.added.push((dot, entry));
         }
-        set.join(&CausalContext::new(), added, &step.deleted.iter().copied().collect());
-        self.deleted.extend(step.deleted);
+        set.join(&CausalContext::new(), added, &change.deleted.iter().copied().collect());
+        self.deleted.extend(change.deleted);
     }
 
-    fn finish(mut self) -> Delta {
+    fn finish(mut self) -> JournalDelta {
         if !self.deleted.is_empty() {
-            self.deleted.push(self.replica.issue());
+            self.deleted.push(self.replica.issue_dot());
         }
         self.deleted.sort_unstable();
-        Delta { deleted: self.deleted.into_iter().collect(), ..self.delta }
+        JournalDelta { deleted: self.deleted.into_iter().collect(), ..self.delta }
     }
 }

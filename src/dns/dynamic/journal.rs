@@ -1,4 +1,4 @@
-//! The journal: this server's replica of all written records.
+//! The journal: this server's replica of all dynamic records.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::Hasher;
@@ -8,33 +8,33 @@ use std::sync::Arc;
 use dson::DotFun;
 use siphasher::sip::SipHasher13;
 
-use super::delta::Delta;
-use super::dots::{CausalContext, Dot, ranges};
+use super::delta::JournalDelta;
+use super::dots::{CausalContext, Dot, dot_ranges};
 use super::replica::fill_gaps;
-use super::rrset::{RrSet, SetEntry};
-use super::write::{Subject, Write};
-use crate::dns::wire::digest::digest;
+use super::rrset::{ReplicatedRrset, RrsetEntry};
+use super::rrset_write::{RrsetKey, RrsetWrite};
+use crate::dns::wire::digest::stable_digest;
 
 /// The default size of the deletion log, in bytes: at least 30,000 deletions.
 const LOG_BYTES_MAX: usize = 1 << 20;
-/// The number of segments that the deletion log is divided into. A peer gets each segment whole or not at all.
+/// The number of segments in the deletion log. A peer receives each segment entirely or not at all.
 const LOG_SEGMENTS: usize = 1024;
 
-/// All RRsets, and the dots that this server has seen.
+/// All dynamic RRsets, and the dots that this server has seen.
 #[derive(Clone, Debug, Default)]
-pub struct Journal {
+pub struct RecordJournal {
     context: CausalContext,
     /// The entries of each RRset, and its key in `resolved`.
-    sets: HashMap<Subject, (RrSet, u64)>,
+    sets: HashMap<RrsetKey, (ReplicatedRrset, u64)>,
     /// The write of each live dot, to find its RRset.
-    index: BTreeMap<Dot, Arc<Write>>,
-    /// The RRsets as they are served, by the revision that last changed them.
-    resolved: BTreeMap<u64, Arc<Write>>,
+    index: BTreeMap<Dot, Arc<RrsetWrite>>,
+    /// The RRsets as served, keyed by the revision that last changed them.
+    resolved: BTreeMap<u64, Arc<RrsetWrite>>,
     revision: u64,
     head_offset: u64,
     /// The XOR of the hashes of all entries.
     entries_digest: u64,
-    /// Maintained from its first use on.
+    /// Computed on first use and maintained incrementally afterward.
     legacy_digest: Option<u64>,
     log: DeletionLog,
 }
@@ -43,20 +43,24 @@ pub struct Journal {
 #[derive(Debug, Default)]
 pub struct AppliedDelta {
     /// The part of the delta that was new.
-    pub delta: Delta,
-    /// The resulting RRsets that differ from before, if only in their author; empty for those that are gone.
-    pub writes: Vec<Arc<Write>>,
-    /// Those of `writes` whose records, TTL or lease changed.
-    pub changed: Vec<Arc<Write>>,
+    pub delta: JournalDelta,
+    /// The resulting RRsets that differ from before, even if only in their author. Deleted RRsets are empty.
+    pub writes: Vec<Arc<RrsetWrite>>,
+    /// The subset of `writes` whose records, TTL or lease changed.
+    pub changed: Vec<Arc<RrsetWrite>>,
 }
 
-impl Journal {
-    /// An empty journal whose deletion log has another size than the default.
-    pub fn with_log_size(bytes: usize) -> Journal {
-        Journal { log: DeletionLog { bytes_max: bytes, ..DeletionLog::default() }, ..Journal::default() }
+impl RecordJournal {
+    /// Creates an empty journal whose deletion log holds up to `bytes`.
+    pub fn with_log_size(bytes: usize) -> RecordJournal {
+        RecordJournal {
+            log: DeletionLog { bytes_max: bytes, ..DeletionLog::default() },
+            ..RecordJournal::default()
+        }
     }
 
-    /// A number that rises with each change, survives restarts, and is the same at servers that agree. SOA serials are based on it.
+    /// Returns a number that increases with each change, survives restarts, and is equal on servers that are
+    /// in sync. SOA serials are based on it.
     pub fn head(&self) -> u64 {
         self.head_offset.saturating_add(self.context.dot_count())
     }
@@ -66,89 +70,90 @@ impl Journal {
         self.head_offset += head.saturating_sub(self.head());
     }
 
-    /// The dots that this server has seen.
+    /// Returns the dots that this server has seen.
     pub fn context(&self) -> &CausalContext {
         &self.context
     }
 
-    /// The number of entries.
-    pub fn count(&self) -> usize {
+    /// Returns the number of entries.
+    pub fn entry_count(&self) -> usize {
         self.index.len()
     }
 
-    /// A digest of the replicated state. Servers with equal digests have nothing to exchange.
+    /// Returns a digest of the replicated state. Servers with equal digests have nothing to exchange.
     pub fn digest(&self) -> u64 {
         let mut hasher = SipHasher13::new();
         hasher.write(&self.head_offset.to_be_bytes());
-        for range in ranges(&self.context) {
+        for range in dot_ranges(&self.context) {
             hash_dot(&mut hasher, *range.start());
             hash_dot(&mut hasher, *range.end());
         }
         hasher.finish() ^ self.entries_digest
     }
 
-    /// The digest that a legacy release has if it serves the same RRsets.
+    /// Returns the digest that a legacy release would have if it served the same RRsets.
     pub fn legacy_digest(&mut self) -> u64 {
-        let all = || self.resolved.values().fold(0, |digest, write| digest ^ legacy_hash(write));
-        *self.legacy_digest.get_or_insert_with(all)
+        let compute = || self.resolved.values().fold(0, |digest, write| digest ^ legacy_hash(write));
+        *self.legacy_digest.get_or_insert_with(compute)
     }
 
-    /// The RRset of a subject.
-    pub fn current(&self, subject: &Subject) -> Option<&Arc<Write>> {
-        self.resolved.get(&self.sets.get(subject)?.1)
+    /// Returns the RRset that is served for `key`.
+    pub fn current_rrset(&self, key: &RrsetKey) -> Option<&Arc<RrsetWrite>> {
+        self.resolved.get(&self.sets.get(key)?.1)
     }
 
-    /// All RRsets, the least recently changed first. Some may be empty.
-    pub fn all(&self) -> impl Iterator<Item = &Arc<Write>> {
+    /// Returns all RRsets, least recently changed first. Some may be empty.
+    pub fn rrsets(&self) -> impl Iterator<Item = &Arc<RrsetWrite>> {
         self.resolved.values()
     }
 
-    /// The number of changes of RRsets since the journal was loaded.
+    /// Returns the number of RRset changes since the journal was loaded.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// The RRsets that changed after a revision, each with its own.
-    pub fn since(&self, revision: u64) -> impl Iterator<Item = (u64, &Arc<Write>)> {
+    /// Returns the RRsets that changed after `revision`, each with its own revision.
+    pub fn changed_since(&self, revision: u64) -> impl Iterator<Item = (u64, &Arc<RrsetWrite>)> {
         let later = self.resolved.range((Bound::Excluded(revision), Bound::Unbounded));
         later.map(|(revision, write)| (*revision, write))
     }
 
-    pub(super) fn rrset(&self, subject: &Subject) -> Option<&RrSet> {
-        self.sets.get(subject).map(|(set, _)| set)
+    /// Returns the unresolved entries of the RRset for `key`.
+    pub(super) fn replicated_rrset(&self, key: &RrsetKey) -> Option<&ReplicatedRrset> {
+        self.sets.get(key).map(|(set, _)| set)
     }
 
-    /// Applies a delta.
-    pub fn apply(&mut self, delta: &Delta) -> AppliedDelta {
+    /// Applies a delta and returns its effect.
+    pub fn apply(&mut self, delta: &JournalDelta) -> AppliedDelta {
         let head = self.head();
         let mut applied = AppliedDelta::default();
-        applied.delta.by = Arc::clone(&delta.by);
-        let mut learned = &delta.deleted - &self.context;
-        let mut deleted = learned.clone();
+        applied.delta.author = Arc::clone(&delta.author);
+        let mut new_dots = &delta.deleted - &self.context;
+        let mut deleted = new_dots.clone();
 
-        let killed: Vec<(Dot, Arc<Write>)> = ranges(&delta.deleted)
+        let deleted_entries: Vec<(Dot, Arc<RrsetWrite>)> = dot_ranges(&delta.deleted)
             .flat_map(|range| self.index.range(range))
             .map(|(dot, write)| (*dot, Arc::clone(write)))
             .collect();
-        let mut touched = Touched::default();
+        let mut touched = TouchedRrsets::default();
         for (dot, entry) in &delta.added {
-            if !self.context.dot_in(*dot) && !learned.dot_in(*dot) {
-                learned.insert_dot(*dot);
-                touched.additions(&entry.write.subject).set(*dot, entry.clone());
+            if !self.context.dot_in(*dot) && !new_dots.dot_in(*dot) {
+                new_dots.insert_dot(*dot);
+                touched.additions_mut(&entry.write.key).set(*dot, entry.clone());
                 applied.delta.added.push((*dot, entry.clone()));
                 self.entries_digest ^= entry_hash(*dot, &entry.write);
                 self.index.insert(*dot, Arc::clone(&entry.write));
             }
         }
-        killed.iter().for_each(|(_, write)| _ = touched.additions(&write.subject));
+        deleted_entries.iter().for_each(|(_, write)| _ = touched.additions_mut(&write.key));
 
         let mut removed = Vec::new();
-        for (subject, added) in touched.sets {
-            let (subject, (mut set, revision)) =
-                self.sets.remove_entry(subject).unwrap_or_else(|| (subject.clone(), Default::default()));
+        for (key, added) in touched.sets {
+            let (key, (mut set, revision)) =
+                self.sets.remove_entry(key).unwrap_or_else(|| (key.clone(), Default::default()));
             removed.extend(set.join(&self.context, added, &delta.deleted));
-            if let Some(revision) = self.publish(&set, revision, &mut applied) {
-                self.sets.insert(subject, (set, revision));
+            if let Some(revision) = self.publish_rrset(&set, revision, &mut applied) {
+                self.sets.insert(key, (set, revision));
             }
         }
         removed.sort_unstable();
@@ -156,22 +161,28 @@ impl Journal {
             self.entries_digest ^= self.index.remove(dot).map_or(0, |write| entry_hash(*dot, &write));
         }
         deleted.union(&removed.into_iter().collect());
-        self.context.union(&learned);
-        self.log.push(&learned, &deleted);
+        self.context.union(&new_dots);
+        self.log.push(&new_dots, &deleted);
         applied.delta.deleted = deleted;
 
         let offset = self.head_offset;
         self.head_offset = offset.max(delta.head_offset);
         if !applied.changed.is_empty() {
-            // A repair deletes records without bringing new dots.
+            // A repair deletes records without adding new dots.
             self.raise_head(head.saturating_add(1));
         }
         applied.delta.head_offset = if self.head_offset > offset { self.head_offset } else { 0 };
         applied
     }
 
-    /// Resolves an RRset that was last published under `revision`. Returns its new revision; `None` if it has no entries.
-    fn publish(&mut self, set: &RrSet, revision: u64, applied: &mut AppliedDelta) -> Option<u64> {
+    /// Resolves an RRset that was last published at `revision`, and records any change in `applied`. Returns
+    /// its new revision, or `None` if it has no entries.
+    fn publish_rrset(
+        &mut self,
+        set: &ReplicatedRrset,
+        revision: u64,
+        applied: &mut AppliedDelta,
+    ) -> Option<u64> {
         let after = set.resolve();
         if let (Some(before), Some(after)) = (self.resolved.get_mut(&revision), &after)
             && before == after
@@ -184,83 +195,86 @@ impl Journal {
             before.iter().chain(&after).for_each(|write| *digest ^= legacy_hash(write));
         }
         let deletion =
-            || Some(Arc::new(Write::deletion(before.as_ref()?.subject.clone(), &applied.delta.by)));
+            || Some(Arc::new(RrsetWrite::new_deletion(before.as_ref()?.key.clone(), &applied.delta.author)));
         let write = after.clone().or_else(deletion)?;
-        applied.changed.extend(write.changes(before.as_deref()).then(|| Arc::clone(&write)));
+        applied.changed.extend(write.differs_from(before.as_deref()).then(|| Arc::clone(&write)));
         applied.writes.push(write);
         self.revision += 1;
         self.resolved.insert(self.revision, after?);
         Some(self.revision)
     }
 
-    /// What a peer with this context and digest lacks.
-    pub fn delta_for(&self, context: &CausalContext, digest: u64) -> Delta {
+    /// Returns what a peer with this context and digest is missing.
+    pub fn delta_for_peer(&self, context: &CausalContext, digest: u64) -> JournalDelta {
         if digest == self.digest() {
-            return Delta::default();
+            return JournalDelta::default();
         }
         let missing = &self.context - context;
-        let mut delta = self.subset(&missing);
-        // With equal contexts, the journals can differ only after one of them was damaged.
-        match self.log.deletions(&missing).filter(|_| self.context != *context) {
+        let mut delta = self.delta_for_dots(&missing);
+        // With equal contexts, the journals can differ only if one of them was corrupted.
+        match self.log.missed_deletions(&missing).filter(|_| self.context != *context) {
             Some(deleted) => delta.deleted.union(&deleted),
             None => delta.deleted = &self.context - &self.index.keys().copied().collect(),
         }
         delta
     }
 
-    /// The whole journal as a delta.
-    pub fn snapshot(&self) -> Delta {
-        self.subset(&self.context)
+    /// Returns the entire journal as a delta.
+    pub fn snapshot(&self) -> JournalDelta {
+        self.delta_for_dots(&self.context)
     }
 
-    fn subset(&self, dots: &CausalContext) -> Delta {
-        let entry =
-            |(dot, write): (&Dot, &Arc<Write>)| Some((*dot, self.rrset(&write.subject)?.get(*dot)?.clone()));
-        let added: Vec<(Dot, SetEntry)> =
-            ranges(dots).flat_map(|range| self.index.range(range)).filter_map(entry).collect();
+    /// Returns a delta that adds the live entries among `dots` and deletes the rest.
+    fn delta_for_dots(&self, dots: &CausalContext) -> JournalDelta {
+        let entry = |(dot, write): (&Dot, &Arc<RrsetWrite>)| {
+            Some((*dot, self.replicated_rrset(&write.key)?.get(*dot)?.clone()))
+        };
+        let added: Vec<(Dot, RrsetEntry)> =
+            dot_ranges(dots).flat_map(|range| self.index.range(range)).filter_map(entry).collect();
         let deleted = dots - &added.iter().map(|(dot, _)| *dot).collect();
-        Delta { added, deleted, head_offset: self.head_offset, by: Arc::default() }
+        JournalDelta { added, deleted, head_offset: self.head_offset, author: Arc::default() }
     }
 }
 
-/// The RRsets that a delta concerns, in order of appearance, each with its new entries.
+/// The RRsets that a delta affects, in order of appearance, each with its new entries.
 #[derive(Default)]
-struct Touched<'d> {
-    positions: HashMap<&'d Subject, usize>,
-    sets: Vec<(&'d Subject, DotFun<SetEntry>)>,
+struct TouchedRrsets<'d> {
+    positions: HashMap<&'d RrsetKey, usize>,
+    sets: Vec<(&'d RrsetKey, DotFun<RrsetEntry>)>,
 }
 
-impl<'d> Touched<'d> {
-    fn additions(&mut self, subject: &'d Subject) -> &mut DotFun<SetEntry> {
-        let position = *self.positions.entry(subject).or_insert_with(|| {
-            self.sets.push((subject, DotFun::default()));
+impl<'d> TouchedRrsets<'d> {
+    /// Returns the new entries of an RRset, and marks it as affected.
+    fn additions_mut(&mut self, key: &'d RrsetKey) -> &mut DotFun<RrsetEntry> {
+        let position = *self.positions.entry(key).or_insert_with(|| {
+            self.sets.push((key, DotFun::default()));
             self.sets.len() - 1
         });
         &mut self.sets[position].1
     }
 }
 
-/// Recent deletions, so that a peer gets only those that it missed. This is only an optimization: a peer that missed more gets all deleted
-/// dots, as the ranges between the live ones.
+/// Recent deletions, so that a peer receives only the ones it missed. This is only an optimization: a peer
+/// that missed more receives all deleted dots, as the ranges between the live ones.
 #[derive(Clone, Debug)]
 struct DeletionLog {
-    segments: VecDeque<Segment>,
-    /// The dots that were learned together with deletions that have left the log.
+    segments: VecDeque<LogSegment>,
+    /// The dots that arrived together with deletions that have been evicted from the log.
     evicted: CausalContext,
     bytes: usize,
     bytes_max: usize,
 }
 
-/// Consecutive deltas with deletions. A peer that has all of `learned` has applied all of `deleted`.
+/// Consecutive deltas with deletions. A peer that has all of `new_dots` has applied all of `deleted`.
 #[derive(Clone, Debug, Default)]
-struct Segment {
-    learned: CausalContext,
+struct LogSegment {
+    new_dots: CausalContext,
     deleted: CausalContext,
 }
 
-impl Segment {
-    fn bytes(&self) -> usize {
-        self.learned.size() + self.deleted.size()
+impl LogSegment {
+    fn size_bytes(&self) -> usize {
+        self.new_dots.size() + self.deleted.size()
     }
 }
 
@@ -276,31 +290,35 @@ impl Default for DeletionLog {
 }
 
 impl DeletionLog {
-    fn push(&mut self, learned: &CausalContext, deleted: &CausalContext) {
+    /// Logs a delta's deletions together with its new dots, and evicts the oldest segments beyond the size
+    /// limit.
+    fn push(&mut self, new_dots: &CausalContext, deleted: &CausalContext) {
         if deleted.is_empty() {
             return;
         }
-        let has_room = self.segments.back().is_some_and(|last| last.bytes() < self.bytes_max / LOG_SEGMENTS);
-        let open = has_room.then(|| self.segments.pop_back()).flatten();
-        self.bytes -= open.as_ref().map_or(0, Segment::bytes);
+        let has_space =
+            self.segments.back().is_some_and(|last| last.size_bytes() < self.bytes_max / LOG_SEGMENTS);
+        let open = has_space.then(|| self.segments.pop_back()).flatten();
+        self.bytes -= open.as_ref().map_or(0, LogSegment::size_bytes);
         let mut segment = open.unwrap_or_default();
-        segment.learned.union(learned);
+        segment.new_dots.union(new_dots);
         segment.deleted.union(deleted);
-        self.bytes += segment.bytes();
+        self.bytes += segment.size_bytes();
         self.segments.push_back(segment);
         while self.bytes > self.bytes_max
             && let Some(oldest) = self.segments.pop_front()
         {
-            self.bytes -= oldest.bytes();
-            self.evicted.union(&oldest.learned);
+            self.bytes -= oldest.size_bytes();
+            self.evicted.union(&oldest.new_dots);
             // The gaps between evicted deltas would otherwise grow with the history.
             self.evicted = fill_gaps(&self.evicted);
         }
     }
 
-    /// The deletions that a peer may have missed if it lacks these dots; `None` if the log does not reach back that far.
-    fn deletions(&self, missing: &CausalContext) -> Option<CausalContext> {
-        let missed = self.segments.iter().filter(|segment| segment.learned.any_dot_in(missing));
+    /// Returns the deletions that a peer without the `missing` dots may have missed, or `None` if the log
+    /// does not reach back that far.
+    fn missed_deletions(&self, missing: &CausalContext) -> Option<CausalContext> {
+        let missed = self.segments.iter().filter(|segment| segment.new_dots.any_dot_in(missing));
         (!self.evicted.any_dot_in(missing)).then(|| {
             missed.fold(CausalContext::new(), |mut all, segment| {
                 all.union(&segment.deleted);
@@ -315,20 +333,27 @@ fn hash_dot(hasher: &mut SipHasher13, dot: Dot) {
     hasher.write(&dot.sequence().get().to_be_bytes());
 }
 
-/// An entry's part of the digest. It omits the lease, which each server keeps by its own clock.
-fn entry_hash(dot: Dot, write: &Write) -> u64 {
+/// Returns an entry's contribution to the digest. It omits the lease, which each server tracks by its own
+/// clock.
+fn entry_hash(dot: Dot, write: &RrsetWrite) -> u64 {
     let mut hasher = SipHasher13::new();
     hash_dot(&mut hasher, dot);
-    hasher.write(write.subject.owner.octets());
-    hasher.write(&write.subject.rtype.to_be_bytes());
-    hasher.write(&write.ttl_s.to_be_bytes());
+    hasher.write(write.key.owner.as_wire());
+    hasher.write(&write.key.rtype.to_be_bytes());
+    hasher.write(&write.ttl_secs.to_be_bytes());
     write.rdatas.iter().for_each(|rdata| hasher.write(rdata));
     hasher.finish()
 }
 
-/// An RRset's part of the legacy digest; 0 for a deletion.
-fn legacy_hash(write: &Write) -> u64 {
-    let Write { subject: Subject { owner, rtype, .. }, rdatas, by, .. } = write;
+/// Returns an RRset's contribution to the legacy digest, or 0 for a deletion.
+fn legacy_hash(write: &RrsetWrite) -> u64 {
+    let RrsetWrite { key: RrsetKey { owner, rtype, .. }, rdatas, author, .. } = write;
     let Some(first) = rdatas.first() else { return 0 };
-    digest([owner.octets(), &rtype.to_be_bytes(), first, &by.clock.to_be_bytes(), by.server.as_bytes()])
+    stable_digest([
+        owner.as_wire(),
+        &rtype.to_be_bytes(),
+        first,
+        &author.clock.to_be_bytes(),
+        author.server.as_bytes(),
+    ])
 }

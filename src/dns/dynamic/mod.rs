@@ -1,32 +1,34 @@
-//! Records that machines write while the server runs (dynamic zones and ACME challenges), and their replication.
+//! Dynamic records (dynamic zones and ACME challenges), which clients update while the server runs, and their
+//! replication.
 //!
-//! The records form an add-wins observed-remove set without tombstones (Bieniusa et al., "An optimized conflict-free replicated set",
-//! 2012), which is replicated by deltas (Almeida, Shoker and Baquero, "Delta state replicated data types", 2018). Each addition has a
-//! unique *dot*, and each server knows the dots that it has seen, its *causal context*. A dot that is in the context but has no record was
-//! deleted. The `dson` crate implements the contexts and the join.
+//! The records form an add-wins observed-remove set without tombstones (Bieniusa et al., "An optimized
+//! conflict-free replicated set", 2012), which is replicated by deltas (Almeida, Shoker and Baquero, "Delta
+//! state replicated data types", 2018). Each addition has a unique *dot*, and each server tracks the dots
+//! that it has seen, its *causal context*. A dot that is in the context but has no record was deleted. The
+//! `dson` crate implements the contexts and the join.
 //!
 //! ```text
-//! write      one writer's RRset, as the answering side gets it
-//! dots       sets of dots and their encoding
-//! replica    the identity under which this server issues dots
-//! rrset      the entries of one RRset, and the rules that resolve their conflicts
-//! delta      added entries and deleted dots: the unit of storage and replication
-//! journal    all RRsets and the causal context; applies deltas, and computes what a peer lacks
-//! draft      turns local changes into deltas
-//! line       deltas as JSON lines, and the lines of the legacy format
-//! sync       the protocol between two servers
-//! catch_up   whether a server may deny names and accept updates yet
+//! rrset_write     one writer's RRset, as the query path receives it
+//! dots            sets of dots and their encoding
+//! replica         the identity under which this server issues dots
+//! rrset           the entries of one RRset, and their conflict resolution rules
+//! delta           added entries and deleted dots: the unit of storage and replication
+//! journal         all RRsets and the causal context; applies deltas and computes what a peer is missing
+//! draft           turns local changes into deltas
+//! journal_entry   deltas as JSON lines, and the legacy line format
+//! sync            the protocol between two servers
+//! catch_up        whether a server may return negative answers and accept updates yet
 //! ```
 //!
-//! *Legacy* refers to releases that replicate whole RRsets, where the last writer wins.
+//! *Legacy* refers to releases that replicate entire RRsets, where the last writer wins.
 
 pub mod catch_up;
 pub mod delta;
 pub mod dots;
 pub mod draft;
 pub mod journal;
-pub mod line;
+pub mod journal_entry;
 pub mod replica;
 pub mod rrset;
+pub mod rrset_write;
 pub mod sync;
-pub mod write;

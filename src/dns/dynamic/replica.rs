@@ -1,69 +1,74 @@
 //! The identity under which a server issues dots.
 //!
-//! A dot must never be issued twice, and a server cannot detect that its disk was rolled back to a snapshot. So each run takes a new random
-//! identity, which adds one range to the causal context once the run accepts a change. To bound the context, a server continues its previous
-//! identity when there are [`REPLICAS_MAX`] ranges, provided that the whole fleet confirms that it has seen no later dot of it.
+//! A dot must never be issued twice, and a server cannot detect that its disk was rolled back to a snapshot.
+//! So each run takes a new random identity, which adds one range to the causal context once the run accepts a
+//! change. To bound the context, a server reuses its previous identity once there are [`REPLICAS_MAX`]
+//! ranges, provided that the entire fleet confirms it has seen no later dot from that identity.
 
 use std::num::NonZeroU64;
 
 use dson::Identifier;
 
-use super::dots::{CausalContext, Dot, ranges};
+use super::dots::{CausalContext, Dot, dot_ranges};
 
-/// The number of ranges in the causal context from which servers try to continue their previous identity.
+/// The number of ranges in the causal context at which servers start trying to reuse their previous identity.
 pub const REPLICAS_MAX: usize = 256;
-/// The low bits of a sequence number, which count the dots of one identity. `dson`'s identifiers have only 20 bits, so the high bits of the
-/// sequence number hold 27 more random bits.
+/// The low bits of a sequence number, which count the dots of one identity. `dson`'s identifiers have only 20
+/// bits, so the high bits of the sequence number hold 27 more random bits.
 const COUNTER_BITS: u32 = 36;
 
 /// A source of unique dots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Replica {
+pub struct DotIssuer {
     next: Dot,
 }
 
-impl Replica {
-    /// A new identity.
-    pub fn new(random: u64) -> Replica {
+impl DotIssuer {
+    /// Creates a new identity from random bits.
+    pub fn new(random: u64) -> DotIssuer {
         let id = Identifier::new(random as u8, (random >> 8) as u16 & 0xfff);
-        Replica { next: Dot::mint(id, (random >> 37 << COUNTER_BITS) + 1) }
+        DotIssuer { next: Dot::mint(id, (random >> 37 << COUNTER_BITS) + 1) }
     }
 
-    /// The identity that `dot` belongs to, positioned after its last dot in `context`; `None` if the context has none of its dots.
-    pub fn after(dot: Dot, context: &CausalContext) -> Option<Replica> {
-        let last =
-            ranges(context).map(|range| *range.end()).filter(|end| identity(*end) == identity(dot)).last()?;
-        Some(Replica { next: last.successor() })
+    /// Resumes the identity that `dot` belongs to, after its last dot in `context`. Returns `None` if the
+    /// context has none of its dots.
+    pub fn resume(dot: Dot, context: &CausalContext) -> Option<DotIssuer> {
+        let last = dot_ranges(context)
+            .map(|range| *range.end())
+            .filter(|end| dot_identity(*end) == dot_identity(dot))
+            .last()?;
+        Some(DotIssuer { next: last.successor() })
     }
 
-    /// Chooses the identity of a run, before its first change. Pass the `previous` one only if the journal is intact and not a copy, and
-    /// `context` includes the contexts of all other servers of the fleet.
-    pub fn choose(previous: Option<Replica>, context: &CausalContext, random: u64) -> Replica {
-        let is_unused = |previous: &Replica| Replica::after(previous.next, context) == Some(*previous);
+    /// Chooses the identity for a run, before its first change. Pass `previous` only if the journal is intact
+    /// and not a copy, and `context` includes the contexts of all other servers in the fleet.
+    pub fn resume_or_create(previous: Option<DotIssuer>, context: &CausalContext, random: u64) -> DotIssuer {
+        let is_unused = |previous: &DotIssuer| DotIssuer::resume(previous.next, context) == Some(*previous);
         let previous =
-            previous.filter(|previous| ranges(context).count() >= REPLICAS_MAX && is_unused(previous));
-        previous.unwrap_or_else(|| Replica::new(random))
+            previous.filter(|previous| dot_ranges(context).count() >= REPLICAS_MAX && is_unused(previous));
+        previous.unwrap_or_else(|| DotIssuer::new(random))
     }
 
-    /// The dot that will be issued next.
-    pub fn peek(&self) -> Dot {
+    /// Returns the dot that will be issued next.
+    pub fn peek_dot(&self) -> Dot {
         self.next
     }
 
-    /// Whether both have the same identity, whatever their positions.
-    pub fn is_same(&self, other: &Replica) -> bool {
-        identity(self.next) == identity(other.next)
+    /// Returns whether both have the same identity, regardless of their positions.
+    pub fn has_same_identity(&self, other: &DotIssuer) -> bool {
+        dot_identity(self.next) == dot_identity(other.next)
     }
 
-    /// Issues a dot.
-    pub fn issue(&mut self) -> Dot {
+    /// Issues the next dot.
+    pub fn issue_dot(&mut self) -> Dot {
         let dot = self.next;
         self.next = dot.successor();
         dot
     }
 }
 
-/// The set with the gaps between the dots of each identity filled in, so that it has one range per identity.
+/// Returns the set with the gaps between each identity's dots filled in, so that it has one range per
+/// identity.
 pub(super) fn fill_gaps(dots: &CausalContext) -> CausalContext {
     let filled = dots.intervals().map(|(id, intervals)| {
         let mut spans: Vec<(NonZeroU64, Option<NonZeroU64>)> = Vec::new();
@@ -80,6 +85,7 @@ pub(super) fn fill_gaps(dots: &CausalContext) -> CausalContext {
     CausalContext::from_intervals(filled).unwrap_or_else(|_| dots.clone())
 }
 
-fn identity(dot: Dot) -> (Identifier, u64) {
+/// Returns the identity that issued a dot: its identifier and the random bits of its sequence number.
+fn dot_identity(dot: Dot) -> (Identifier, u64) {
     (dot.actor(), dot.sequence().get() >> COUNTER_BITS)
 }

@@ -1,140 +1,143 @@
-//! Queries as a resolver sends them, and the responses that come back: for probes of DNS servers and for drills.
+//! The client side of DNS, for DNS health checks and drills: builds queries and parses responses.
 
-use super::edns::{self, OPT, Subnet};
+use super::edns::{self, ClientSubnet, OPT};
 use super::name::Name;
-use super::query::HEADER;
+use super::query::HEADER_LEN;
 
-/// The largest answer that a query permits, in octets of UDP payload: enough for a check. With IP and UDP headers it fits the
-/// least MTU of IPv6, 1280 octets, so that no answer arrives in fragments (RFC 9715).
-const PAYLOAD: u16 = 1232;
-/// Room for the OPT record of a query; one with an IPv6 client subnet takes 35 octets.
-const OPT_MAX: usize = 64;
+/// The advertised UDP payload size in bytes, which is enough for a health check. With IP and UDP headers it
+/// fits the minimum IPv6 MTU of 1280 bytes, so responses are never fragmented (RFC 9715).
+const UDP_PAYLOAD_SIZE: u16 = 1232;
+/// Buffer size for a query's OPT record. One with an IPv6 client subnet takes 35 bytes.
+const OPT_LEN_MAX: usize = 64;
 const CLASS_IN: u16 = 1;
 
-/// A query with an OPT record, without RD, since it goes to an authoritative server.
+/// A query with an OPT record. RD is clear, since it is sent to an authoritative server.
 #[derive(Clone, Debug)]
-pub struct Question {
+pub struct OutgoingQuery {
     name: Name,
     rtype: u16,
-    octets: Vec<u8>,
+    bytes: Vec<u8>,
 }
 
-/// A response, as far as probes and drills read it.
+/// The parts of a response that probes and drills use.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Response<'m> {
+pub struct ParsedResponse<'m> {
     /// The RCODE, with its upper bits from the OPT record (RFC 6891 §6.1.3).
     pub rcode: u16,
-    /// AA.
+    /// The AA flag.
     pub authoritative: bool,
-    /// TC.
+    /// The TC flag.
     pub truncated: bool,
-    /// The records of the answer section that have the type of the question.
-    pub records: Vec<Record<'m>>,
+    /// The records in the answer section that have the query type.
+    pub records: Vec<AnswerRecord<'m>>,
 }
 
-/// A record of an answer.
+/// A record in the answer section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Record<'m> {
+pub struct AnswerRecord<'m> {
     /// How long the record may be cached, in seconds.
-    pub ttl_s: u32,
+    pub ttl_secs: u32,
     /// RDATA.
     pub rdata: &'m [u8],
 }
 
-/// Why a message is no response to a question.
+/// Why a message is not a valid response to a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unread {
-    /// The message is no response, or its ID or its question is not that of our query.
-    Stranger,
-    /// The message answers our query, but does not hold all the records that its header counts.
+pub enum ResponseParseError {
+    /// The message is not a response, or its ID or question does not match the query.
+    Unrelated,
+    /// The message matches the query, but has fewer records than its header claims.
     Malformed,
 }
 
-impl Question {
-    /// Asks for a type of a name, for clients of `subnet` if there is one (RFC 7871).
-    pub fn new(name: &Name, rtype: u16, subnet: Option<&Subnet>) -> Question {
-        let mut octets = vec![0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1];
-        octets.extend(name.octets());
-        octets.extend(rtype.to_be_bytes());
-        octets.extend(CLASS_IN.to_be_bytes());
-        let mut opt = [0; OPT_MAX];
-        let length = edns::write(&mut opt, PAYLOAD, 0, false, subnet.map(|subnet| (subnet, 0)));
-        octets.extend(&opt[..length]);
-        Question { name: name.clone(), rtype, octets }
+impl OutgoingQuery {
+    /// Builds a query for `name` and `rtype`, with an optional client subnet (RFC 7871).
+    pub fn new(name: &Name, rtype: u16, subnet: Option<&ClientSubnet>) -> OutgoingQuery {
+        let mut bytes = vec![0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1];
+        bytes.extend(name.as_wire());
+        bytes.extend(rtype.to_be_bytes());
+        bytes.extend(CLASS_IN.to_be_bytes());
+        let mut opt = [0; OPT_LEN_MAX];
+        let length = edns::write_opt(&mut opt, UDP_PAYLOAD_SIZE, 0, false, subnet.map(|subnet| (subnet, 0)));
+        bytes.extend(&opt[..length]);
+        OutgoingQuery { name: name.clone(), rtype, bytes }
     }
 
-    /// The message with this ID; at most 306 octets.
-    pub fn octets(&mut self, id: [u8; 2]) -> &[u8] {
-        self.octets[..2].copy_from_slice(&id);
-        &self.octets
+    /// Sets the message ID and returns the encoded query, which is at most 306 bytes.
+    pub fn encode_with_id(&mut self, id: [u8; 2]) -> &[u8] {
+        self.bytes[..2].copy_from_slice(&id);
+        &self.bytes
     }
 
-    /// Reads the response to the message that [`Question::octets`] gave last.
+    /// Parses the response to the query that [`OutgoingQuery::encode_with_id`] last returned.
     ///
     /// # Errors
-    /// The message is no response, or none to this question.
-    pub fn response<'m>(&self, message: &'m [u8]) -> Result<Response<'m>, Unread> {
-        let header = message.first_chunk::<HEADER>().ok_or(Unread::Stranger)?;
-        let count = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
+    /// Fails if the message is not a response to this query, or is malformed.
+    pub fn parse_response<'m>(&self, message: &'m [u8]) -> Result<ParsedResponse<'m>, ResponseParseError> {
+        let header = message.first_chunk::<HEADER_LEN>().ok_or(ResponseParseError::Unrelated)?;
+        let count = |offset: usize| u16::from_be_bytes([header[offset], header[offset + 1]]);
         let is_response = header[2] & 0x80 != 0 && header[2] & 0x78 == 0;
-        if header[..2] != self.octets[..2] || !is_response {
-            return Err(Unread::Stranger);
+        if header[..2] != self.bytes[..2] || !is_response {
+            return Err(ResponseParseError::Unrelated);
         }
-        let mut at = HEADER;
-        let is_ours = match count(4) {
-            1 => owner(message, &mut at).is_some_and(|(name, rtype, class)| {
+        let mut offset = HEADER_LEN;
+        let matches_question = match count(4) {
+            1 => read_name_type_class(message, &mut offset).is_some_and(|(name, rtype, class)| {
                 (rtype, class) == (self.rtype, CLASS_IN) && name == self.name
             }),
-            // A server that cannot read the question repeats none in its error (RFC 1035 §4.1.1). NOERROR without one is not ours.
+            // A server that cannot parse the question omits it from its error response (RFC 1035 §4.1.1).
+            // NOERROR without a question is unrelated.
             0 => header[3] & 0x0F != 0,
             _ => false,
         };
-        if !is_ours {
-            return Err(Unread::Stranger);
+        if !matches_question {
+            return Err(ResponseParseError::Unrelated);
         }
         let sections = [count(6), count(8), count(10)];
-        let (records, extended) = self.records(message, at, sections).ok_or(Unread::Malformed)?;
-        Ok(Response {
-            rcode: u16::from(header[3] & 0x0F) | extended << 4,
+        let (records, extended_rcode) =
+            self.parse_records(message, offset, sections).ok_or(ResponseParseError::Malformed)?;
+        Ok(ParsedResponse {
+            rcode: u16::from(header[3] & 0x0F) | extended_rcode << 4,
             authoritative: header[2] & 4 != 0,
             truncated: header[2] & 2 != 0,
             records,
         })
     }
 
-    /// The records of the answer section that have our type, and the upper bits of the RCODE.
-    fn records<'m>(
+    /// Parses the records from `offset` on, given the count of each section. Returns the answer records that
+    /// have the query type, and the upper bits of the RCODE.
+    fn parse_records<'m>(
         &self,
         message: &'m [u8],
-        mut at: usize,
+        mut offset: usize,
         sections: [u16; 3],
-    ) -> Option<(Vec<Record<'m>>, u16)> {
-        let (mut found, mut extended) = (Vec::new(), 0);
+    ) -> Option<(Vec<AnswerRecord<'m>>, u16)> {
+        let (mut answers, mut extended_rcode) = (Vec::new(), 0);
         for (section, count) in sections.into_iter().enumerate() {
             for _ in 0..count {
-                let (owner, rtype, _) = owner(message, &mut at)?;
-                let (ttl, rest) = message.get(at..)?.split_first_chunk::<4>()?;
+                let (owner, rtype, _) = read_name_type_class(message, &mut offset)?;
+                let (ttl, rest) = message.get(offset..)?.split_first_chunk::<4>()?;
                 let (length, rest) = rest.split_first_chunk::<2>()?;
                 let rdata = rest.get(..usize::from(u16::from_be_bytes(*length)))?;
-                at += 6 + rdata.len();
+                offset += 6 + rdata.len();
                 match section {
                     0 if rtype == self.rtype => {
-                        found.push(Record { ttl_s: u32::from_be_bytes(*ttl), rdata });
+                        answers.push(AnswerRecord { ttl_secs: u32::from_be_bytes(*ttl), rdata });
                     }
-                    2 if rtype == OPT && owner == Name::root() => extended = u16::from(ttl[0]),
+                    2 if rtype == OPT && owner == Name::root() => extended_rcode = u16::from(ttl[0]),
                     _ => {}
                 }
             }
         }
-        Some((found, extended))
+        Some((answers, extended_rcode))
     }
 }
 
-/// The name, the type and the class with which a question and a record begin.
-fn owner(message: &[u8], at: &mut usize) -> Option<(Name, u16, u16)> {
-    let name = Name::read(message, at)?;
-    let [a, b, c, d] = *message.get(*at..)?.first_chunk::<4>()?;
-    *at += 4;
+/// Reads the name, type and class that start a question or record, and advances `offset`.
+fn read_name_type_class(message: &[u8], offset: &mut usize) -> Option<(Name, u16, u16)> {
+    let name = Name::from_message(message, offset)?;
+    let [a, b, c, d] = *message.get(*offset..)?.first_chunk::<4>()?;
+    *offset += 4;
     Some((name, u16::from_be_bytes([a, b]), u16::from_be_bytes([c, d])))
 }
 
@@ -146,70 +149,70 @@ mod tests {
 
     const A: [u8; 16] = [0xC0, 12, 0, 1, 0, 1, 0, 0, 0, 20, 0, 4, 192, 0, 2, 1];
 
-    fn question(subnet: Option<&Subnet>) -> Question {
-        let mut question = Question::new(&Name::parse("play.example.com.", None).unwrap(), 1, subnet);
-        question.octets([1, 2]);
-        question
+    fn build_query(subnet: Option<&ClientSubnet>) -> OutgoingQuery {
+        let mut query = OutgoingQuery::new(&Name::parse("play.example.com.", None).unwrap(), 1, subnet);
+        query.encode_with_id([1, 2]);
+        query
     }
 
-    /// A response to our question: its flags, how many records each section has, and the records.
-    fn answer(flags: [u8; 2], sections: [u16; 3], records: &[u8]) -> Vec<u8> {
-        let octets = question(None).octets;
+    /// Builds a response to the test query from its flags, section counts and records.
+    fn build_response(flags: [u8; 2], sections: [u16; 3], records: &[u8]) -> Vec<u8> {
+        let bytes = build_query(None).bytes;
         let counts = sections.map(u16::to_be_bytes).concat();
-        let asked = &octets[HEADER..octets.len() - edns::OPT_EMPTY];
-        [&[1, 2], &flags[..], &[0, 1], &counts, asked, records].concat()
+        let question_section = &bytes[HEADER_LEN..bytes.len() - edns::EMPTY_OPT_LEN];
+        [&[1, 2], &flags[..], &[0, 1], &counts, question_section, records].concat()
     }
 
     #[test]
-    fn a_question_names_the_clients_subnet() {
-        let subnet = Subnet::new("203.0.113.7".parse().unwrap(), 24).unwrap();
+    fn query_includes_client_subnet() {
+        let subnet = ClientSubnet::new("203.0.113.7".parse().unwrap(), 24).unwrap();
         let end = [0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 11, 0, 8, 0, 7, 0, 1, 24, 0, 203, 0, 113];
-        assert!(question(Some(&subnet)).octets.ends_with(&end));
-        assert!(question(None).octets.ends_with(&[0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 0]));
+        assert!(build_query(Some(&subnet)).bytes.ends_with(&end));
+        assert!(build_query(None).bytes.ends_with(&[0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 0]));
     }
 
     #[test]
-    fn another_id_another_question_and_our_own_query_are_strangers() {
-        let good = answer([0x80, 0], [1, 0, 0], &A);
-        let question = question(None);
-        let altered = |at: usize, octet: u8| {
-            let mut octets = good.clone();
-            octets[at] = octet;
-            question.response(&octets).err()
+    fn wrong_id_wrong_question_and_own_query_are_unrelated() {
+        let good = build_response([0x80, 0], [1, 0, 0], &A);
+        let query = build_query(None);
+        let altered = |offset: usize, byte: u8| {
+            let mut bytes = good.clone();
+            bytes[offset] = byte;
+            query.parse_response(&bytes).err()
         };
-        for (at, octet, what) in [
+        for (offset, byte, case) in [
             (1, 3, "another id"),
             (13, b'q', "another name"),
             (31, 28, "another type"),
             (2, 0, "no response"),
         ] {
-            assert_eq!(altered(at, octet), Some(Unread::Stranger), "{what}");
+            assert_eq!(altered(offset, byte), Some(ResponseParseError::Unrelated), "{case}");
         }
         assert_eq!(altered(13, b'P'), None, "the case of letters does not count");
     }
 
     #[test]
-    fn records_that_are_not_there_make_a_response_malformed() {
-        let question = question(None);
+    fn missing_records_make_response_malformed() {
+        let query = build_query(None);
         let response = |count, records: &[u8]| {
-            let octets = answer([0x80, 0], [count, 0, 0], records);
-            question.response(&octets).map(|response| response.records.len())
+            let bytes = build_response([0x80, 0], [count, 0, 0], records);
+            query.parse_response(&bytes).map(|response| response.records.len())
         };
         assert_eq!(response(1, &A), Ok(1));
-        assert_eq!(response(2, &A), Err(Unread::Malformed));
-        assert_eq!(response(1, &A[..15]), Err(Unread::Malformed));
+        assert_eq!(response(2, &A), Err(ResponseParseError::Malformed));
+        assert_eq!(response(1, &A[..15]), Err(ResponseParseError::Malformed));
     }
 
     proptest! {
-        // Reading never panics.
+        // Parsing never panics.
         #[test]
-        fn garbage_is_borne(
+        fn arbitrary_bytes_do_not_panic(
             sections in any::<[u16; 3]>(),
             records in prop::collection::vec(any::<u8>(), 0..80),
             cut in 0usize..120,
         ) {
-            let octets = answer([0x80, 0], sections, &records);
-            let _ = question(None).response(&octets[..cut.min(octets.len())]);
+            let bytes = build_response([0x80, 0], sections, &records);
+            let _ = build_query(None).parse_response(&bytes[..cut.min(bytes.len())]);
         }
     }
 }

@@ -1,15 +1,15 @@
-//! Wire format: names, queries, EDNS, cookies, responses, UPDATE, TSIG, and digests of octets.
+//! The DNS wire format: names, queries, EDNS, cookies, responses, UPDATE, TSIG and digests.
 
 pub mod client;
+pub mod compression;
 pub mod cookie;
 pub mod digest;
 pub mod edns;
-pub mod lowered;
 pub mod name;
+pub mod qname;
 pub mod query;
 pub mod rdata;
 pub mod rdata_rules;
 pub mod response;
-pub mod suffixes;
 pub mod tsig;
 pub mod update;

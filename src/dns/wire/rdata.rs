@@ -1,12 +1,13 @@
-//! The names within RDATA: where they stand, without compression, and in lower case.
+//! Locates, decompresses and lowercases the domain names embedded in RDATA.
 
 use std::ops::Range;
 
-use super::name::{read_octets, wire_len};
+use super::name::{decompress_name, wire_len};
 
-/// How many octets precede the names in RDATA, and how many names follow: in the types that RFC 4034 §6.2 lists, less those that RFC 6840
-/// §5.1 takes out. Senders compress names in these types only (RFC 3597 §4).
-fn names(rtype: u16, rdata: &[u8]) -> (usize, usize) {
+/// Returns the offset of the first name in RDATA and the number of consecutive names. Covers the types listed
+/// in RFC 4034 §6.2, except those removed by RFC 6840 §5.1. Senders compress names only in these types
+/// (RFC 3597 §4).
+fn embedded_name_layout(rtype: u16, rdata: &[u8]) -> (usize, usize) {
     match rtype {
         // NS, MD, MF, CNAME, MB, MG, MR, PTR, DNAME.
         2..=5 | 7..=9 | 12 | 39 => (0, 1),
@@ -19,46 +20,48 @@ fn names(rtype: u16, rdata: &[u8]) -> (usize, usize) {
         // SRV.
         33 => (6, 1),
         // NAPTR.
-        35 => (strings_end(rdata, 4, 3), 1),
+        35 => (skip_character_strings(rdata, 4, 3), 1),
         _ => (rdata.len(), 0),
     }
 }
 
-/// Where `count` character strings end that begin at `at`.
-fn strings_end(rdata: &[u8], at: usize, count: usize) -> usize {
-    (0..count).fold(at, |at, _| at + 1 + usize::from(rdata.get(at).copied().unwrap_or_default()))
+/// Returns the offset just past `count` character-strings that start at `offset`.
+fn skip_character_strings(rdata: &[u8], offset: usize, count: usize) -> usize {
+    (0..count)
+        .fold(offset, |offset, _| offset + 1 + usize::from(rdata.get(offset).copied().unwrap_or_default()))
 }
 
-/// RDATA with its names in lower case (RFC 4034 §6.2), as it is signed and compared.
-pub fn canonical(rtype: u16, rdata: &[u8]) -> Vec<u8> {
-    let (mut at, names) = names(rtype, rdata);
+/// Returns the RDATA with its names in lowercase (RFC 4034 §6.2), the form used for signing and comparison.
+pub fn canonicalize_rdata(rtype: u16, rdata: &[u8]) -> Vec<u8> {
+    let (mut offset, name_count) = embedded_name_layout(rtype, rdata);
     let mut canonical = rdata.to_vec();
-    for _ in 0..names {
-        let Some(len) = canonical.get(at..).and_then(wire_len) else { break };
-        canonical[at..at + len].make_ascii_lowercase();
-        at += len;
+    for _ in 0..name_count {
+        let Some(len) = canonical.get(offset..).and_then(wire_len) else { break };
+        canonical[offset..offset + len].make_ascii_lowercase();
+        offset += len;
     }
     canonical
 }
 
-/// Whether two RDATA of a type are equal but for the case of their names (RFC 2136 §1.1.1).
-pub fn is_same(rtype: u16, one: &[u8], other: &[u8]) -> bool {
-    one == other || one.eq_ignore_ascii_case(other) && canonical(rtype, one) == canonical(rtype, other)
+/// Returns whether two RDATA values of the same type are equal, ignoring the case of embedded names
+/// (RFC 2136 §1.1.1).
+pub fn is_same_rdata(rtype: u16, a: &[u8], b: &[u8]) -> bool {
+    a == b || a.eq_ignore_ascii_case(b) && canonicalize_rdata(rtype, a) == canonicalize_rdata(rtype, b)
 }
 
-/// The RDATA at `span` of a message, without compression; `None` where a name in it is malformed. Empty RDATA stays empty, since it has
-/// a meaning of its own in an UPDATE.
-pub fn uncompressed(message: &[u8], rtype: u16, span: Range<usize>) -> Option<Box<[u8]>> {
-    let (message, written) = (message.get(..span.end)?, message.get(span.clone())?);
-    if written.is_empty() {
+/// Returns the decompressed RDATA at `span` in a message, or `None` if it contains a malformed name. Empty
+/// RDATA stays empty, since it has a special meaning in an UPDATE.
+pub fn decompress_rdata(message: &[u8], rtype: u16, span: Range<usize>) -> Option<Box<[u8]>> {
+    let (message, raw) = (message.get(..span.end)?, message.get(span.clone())?);
+    if raw.is_empty() {
         return Some(Box::default());
     }
-    let (before, names) = names(rtype, written);
-    let (mut rdata, mut at) = (written.get(..before)?.to_vec(), span.start + before);
-    for _ in 0..names {
-        rdata.extend(read_octets(message, &mut at)?);
+    let (prefix_len, name_count) = embedded_name_layout(rtype, raw);
+    let (mut rdata, mut offset) = (raw.get(..prefix_len)?.to_vec(), span.start + prefix_len);
+    for _ in 0..name_count {
+        rdata.extend(decompress_name(message, &mut offset)?);
     }
-    rdata.extend(message.get(at..)?);
+    rdata.extend(message.get(offset..)?);
     Some(rdata.into())
 }
 
@@ -67,14 +70,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_target_of_an_srv_that_dnspython_compressed_is_read_whole() {
+    fn decompresses_srv_target_as_sent_by_dnspython() {
         let message = b"\x07Example\0\0\x01\0\x02\0\x03\x01a\xc0\0";
-        assert_eq!(*uncompressed(message, 33, 9..19).unwrap(), *b"\0\x01\0\x02\0\x03\x01a\x07Example\0");
-        assert_eq!(uncompressed(message, 33, 9..18), None, "a name ends within its RDATA");
+        assert_eq!(*decompress_rdata(message, 33, 9..19).unwrap(), *b"\0\x01\0\x02\0\x03\x01a\x07Example\0");
+        assert_eq!(decompress_rdata(message, 33, 9..18), None, "a name ends within its RDATA");
     }
 
     #[test]
-    fn case_counts_in_texts_and_not_in_names() {
-        assert!(is_same(5, b"\x01A\0", b"\x01a\0") && !is_same(16, b"\x01A", b"\x01a"));
+    fn comparison_is_case_sensitive_for_txt_but_not_names() {
+        assert!(is_same_rdata(5, b"\x01A\0", b"\x01a\0") && !is_same_rdata(16, b"\x01A", b"\x01a"));
     }
 }

@@ -1,9 +1,9 @@
-//! Transaction signatures (RFC 8945): a shared secret proves who sent a query, and that the answer is ours.
+//! Transaction signatures (RFC 8945): authenticates queries and responses with a shared secret.
 //!
 //! ```text
-//! query with TSIG -> verify: key, MAC, time, length of the MAC, in this order (§5.2)
-//!   TsigSigner   signs the answer, or each message of a transfer: over the last MAC, the message, key and time (§4.3)
-//!   Refusal      NOTAUTH with BADKEY, BADSIG (unsigned), BADTIME, BADTRUNC (signed); FORMERR without TSIG
+//! query with TSIG -> verify_query: checks the key, MAC, time and MAC length, in that order (§5.2)
+//!   TsigSigner   signs the response, or each message of a transfer, over the previous MAC, message, key and time (§4.3)
+//!   TsigError    NOTAUTH with BADKEY or BADSIG (unsigned), BADTIME or BADTRUNC (signed); FORMERR without a TSIG record
 //! ```
 
 use std::fmt;
@@ -13,17 +13,17 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Sha256, Sha384, Sha512};
 
 use super::name::Name;
-use super::query::{HEADER, TSIG, rcode};
+use super::query::{HEADER_LEN, TSIG, rcode};
 
-/// The clock difference that our signatures allow, in seconds (RFC 8945 §10 recommends 300).
-const FUDGE_S: u16 = 300;
-/// The shortest MAC that is verified at all: a shorter one, or one of less than half the algorithm's length, gets FORMERR (RFC 8945
-/// §5.2.2.1).
-const MAC_OCTETS_MIN: usize = 10;
-/// The longest MAC.
-const MAC_OCTETS_MAX: usize = 64;
+/// The clock skew that our signatures allow, in seconds (RFC 8945 §10 recommends 300).
+const FUDGE_SECS: u16 = 300;
+/// The minimum MAC length in bytes. A MAC shorter than this, or than half the algorithm's output, gets
+/// FORMERR (RFC 8945 §5.2.2.1).
+const MAC_LEN_MIN: usize = 10;
+/// The maximum MAC length in bytes.
+const MAC_LEN_MAX: usize = 64;
 
-/// Errors of a TSIG record (RFC 8945 §3).
+/// TSIG error codes (RFC 8945 §3).
 pub mod error {
     #![allow(missing_docs)]
     pub const NONE: u16 = 0;
@@ -35,7 +35,7 @@ pub mod error {
 
 /// The HMAC algorithm of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Algorithm {
+pub enum TsigAlgorithm {
     /// hmac-sha256, the default.
     Sha256,
     /// hmac-sha384.
@@ -44,28 +44,28 @@ pub enum Algorithm {
     Sha512,
 }
 
-impl Algorithm {
-    /// All algorithms, with the names that operators write.
-    pub const ALL: [(&str, Algorithm); 3] = [
-        ("hmac-sha256", Algorithm::Sha256),
-        ("hmac-sha384", Algorithm::Sha384),
-        ("hmac-sha512", Algorithm::Sha512),
+impl TsigAlgorithm {
+    /// All algorithms, with the names that operators use for them.
+    pub const ALL: [(&str, TsigAlgorithm); 3] = [
+        ("hmac-sha256", TsigAlgorithm::Sha256),
+        ("hmac-sha384", TsigAlgorithm::Sha384),
+        ("hmac-sha512", TsigAlgorithm::Sha512),
     ];
 
-    fn octets(self) -> &'static [u8] {
+    fn wire_name(self) -> &'static [u8] {
         match self {
-            Algorithm::Sha256 => b"\x0bhmac-sha256\0",
-            Algorithm::Sha384 => b"\x0bhmac-sha384\0",
-            Algorithm::Sha512 => b"\x0bhmac-sha512\0",
+            TsigAlgorithm::Sha256 => b"\x0bhmac-sha256\0",
+            TsigAlgorithm::Sha384 => b"\x0bhmac-sha384\0",
+            TsigAlgorithm::Sha512 => b"\x0bhmac-sha512\0",
         }
     }
 
-    /// Length of an untruncated MAC.
-    fn mac_octets(self) -> usize {
+    /// Returns the length of an untruncated MAC in bytes.
+    fn mac_len(self) -> usize {
         match self {
-            Algorithm::Sha256 => 32,
-            Algorithm::Sha384 => 48,
-            Algorithm::Sha512 => 64,
+            TsigAlgorithm::Sha256 => 32,
+            TsigAlgorithm::Sha384 => 48,
+            TsigAlgorithm::Sha512 => 64,
         }
     }
 }
@@ -73,50 +73,50 @@ impl Algorithm {
 /// A key shared with a client or a secondary: a secret and its name.
 #[derive(Clone)]
 pub struct TsigKey {
-    /// The key's name, which must be equal on both sides.
+    /// The key's name, which must match on both sides.
     pub name: Name,
-    algorithm: Algorithm,
-    keyed: Hash,
+    algorithm: TsigAlgorithm,
+    keyed_hmac: HmacState,
 }
 
-/// An HMAC that is initialised with the secret.
+/// An HMAC initialized with the secret.
 #[derive(Clone)]
-enum Hash {
+enum HmacState {
     Sha256(Hmac<Sha256>),
     Sha384(Hmac<Sha384>),
     Sha512(Hmac<Sha512>),
 }
 
 impl TsigKey {
-    /// A key with a secret of any length.
-    pub fn new(name: Name, algorithm: Algorithm, secret: &[u8]) -> TsigKey {
-        const ANY: &str = "HMAC takes a key of any length";
-        let keyed = match algorithm {
-            Algorithm::Sha256 => Hash::Sha256(Hmac::new_from_slice(secret).expect(ANY)),
-            Algorithm::Sha384 => Hash::Sha384(Hmac::new_from_slice(secret).expect(ANY)),
-            Algorithm::Sha512 => Hash::Sha512(Hmac::new_from_slice(secret).expect(ANY)),
+    /// Creates a key from a secret of any length.
+    pub fn new(name: Name, algorithm: TsigAlgorithm, secret: &[u8]) -> TsigKey {
+        const ANY_KEY_LEN: &str = "HMAC takes a key of any length";
+        let keyed_hmac = match algorithm {
+            TsigAlgorithm::Sha256 => HmacState::Sha256(Hmac::new_from_slice(secret).expect(ANY_KEY_LEN)),
+            TsigAlgorithm::Sha384 => HmacState::Sha384(Hmac::new_from_slice(secret).expect(ANY_KEY_LEN)),
+            TsigAlgorithm::Sha512 => HmacState::Sha512(Hmac::new_from_slice(secret).expect(ANY_KEY_LEN)),
         };
-        TsigKey { name, algorithm, keyed }
+        TsigKey { name, algorithm, keyed_hmac }
     }
 
-    /// A hash of name, algorithm and secret, to see whether a key has changed.
+    /// Returns a hash of the name, algorithm and secret, to detect whether a key has changed.
     pub fn fingerprint(&self) -> u64 {
-        let mut hash = self.keyed.clone();
-        hash.update(self.algorithm.octets());
-        hash.update(self.name.octets());
-        let mac = hash.mac();
-        u64::from_be_bytes(*mac.octets.first_chunk().expect("a MAC is longer"))
+        let mut hmac = self.keyed_hmac.clone();
+        hmac.update(self.algorithm.wire_name());
+        hmac.update(self.name.as_wire());
+        let mac = hmac.finalize();
+        u64::from_be_bytes(*mac.bytes.first_chunk().expect("a MAC is longer"))
     }
 
-    /// The name of the key's algorithm, such as `hmac-sha256`.
+    /// Returns the name of the key's algorithm, such as `hmac-sha256`.
     pub fn algorithm_name(&self) -> &'static str {
-        Algorithm::ALL[self.algorithm as usize].0
+        TsigAlgorithm::ALL[self.algorithm as usize].0
     }
 
-    /// The greatest length of a TSIG record of this key.
-    fn record_len(&self) -> usize {
-        let rdata = self.algorithm.octets().len() + 16 + self.algorithm.mac_octets() + 6;
-        self.name.octets().len() + 10 + rdata
+    /// Returns the maximum length of a TSIG record for this key.
+    fn max_record_len(&self) -> usize {
+        let rdata_len = self.algorithm.wire_name().len() + 16 + self.algorithm.mac_len() + 6;
+        self.name.as_wire().len() + 10 + rdata_len
     }
 }
 
@@ -126,331 +126,358 @@ impl fmt::Debug for TsigKey {
     }
 }
 
-impl Hash {
-    fn update(&mut self, octets: &[u8]) {
+impl HmacState {
+    fn update(&mut self, bytes: &[u8]) {
         match self {
-            Hash::Sha256(hash) => hash.update(octets),
-            Hash::Sha384(hash) => hash.update(octets),
-            Hash::Sha512(hash) => hash.update(octets),
+            HmacState::Sha256(hmac) => hmac.update(bytes),
+            HmacState::Sha384(hmac) => hmac.update(bytes),
+            HmacState::Sha512(hmac) => hmac.update(bytes),
         }
     }
 
-    fn mac(self) -> Code {
+    fn finalize(self) -> TsigMac {
         match self {
-            Hash::Sha256(hash) => Code::new(&hash.finalize().into_bytes()),
-            Hash::Sha384(hash) => Code::new(&hash.finalize().into_bytes()),
-            Hash::Sha512(hash) => Code::new(&hash.finalize().into_bytes()),
+            HmacState::Sha256(hmac) => TsigMac::new(&hmac.finalize().into_bytes()),
+            HmacState::Sha384(hmac) => TsigMac::new(&hmac.finalize().into_bytes()),
+            HmacState::Sha512(hmac) => TsigMac::new(&hmac.finalize().into_bytes()),
         }
     }
 
-    /// Whether the MAC begins with `mac`; compares in constant time.
-    fn begins_with(self, mac: &[u8]) -> bool {
+    /// Returns whether the computed MAC starts with `mac`. Compares in constant time.
+    fn verify_prefix(self, mac: &[u8]) -> bool {
         match self {
-            Hash::Sha256(hash) => hash.verify_truncated_left(mac).is_ok(),
-            Hash::Sha384(hash) => hash.verify_truncated_left(mac).is_ok(),
-            Hash::Sha512(hash) => hash.verify_truncated_left(mac).is_ok(),
+            HmacState::Sha256(hmac) => hmac.verify_truncated_left(mac).is_ok(),
+            HmacState::Sha384(hmac) => hmac.verify_truncated_left(mac).is_ok(),
+            HmacState::Sha512(hmac) => hmac.verify_truncated_left(mac).is_ok(),
         }
     }
 }
 
 /// A message authentication code.
 #[derive(Clone, Copy, Debug)]
-struct Code {
-    octets: [u8; MAC_OCTETS_MAX],
+struct TsigMac {
+    bytes: [u8; MAC_LEN_MAX],
     len: usize,
 }
 
-impl Code {
-    const NONE: Code = Code { octets: [0; MAC_OCTETS_MAX], len: 0 };
+impl TsigMac {
+    const NONE: TsigMac = TsigMac { bytes: [0; MAC_LEN_MAX], len: 0 };
 
-    fn new(mac: &[u8]) -> Code {
-        let mut octets = [0; MAC_OCTETS_MAX];
-        octets[..mac.len()].copy_from_slice(mac);
-        Code { octets, len: mac.len() }
+    fn new(mac: &[u8]) -> TsigMac {
+        let mut bytes = [0; MAC_LEN_MAX];
+        bytes[..mac.len()].copy_from_slice(mac);
+        TsigMac { bytes, len: mac.len() }
     }
 
-    fn octets(&self) -> &[u8] {
-        &self.octets[..self.len]
+    fn as_bytes(&self) -> &[u8] {
+        &self.bytes[..self.len]
     }
 }
 
-/// A TSIG record that was read.
-struct Record<'m> {
+/// A parsed TSIG record.
+struct TsigRecord<'m> {
     key: Name,
     algorithm: Name,
-    time_s: u64,
-    fudge_s: u16,
+    time_secs: u64,
+    fudge_secs: u16,
     mac: &'m [u8],
     original_id: [u8; 2],
     error: u16,
-    other: &'m [u8],
+    other_data: &'m [u8],
 }
 
-impl Record<'_> {
-    /// Reads the record that begins at `at` and ends the message.
-    fn read(message: &[u8], at: usize) -> Option<Record<'_>> {
-        let mut at = at;
-        let key = Name::read(message, &mut at)?;
-        at += 10; // type, class, TTL, RDLENGTH: `query` has checked them
-        let algorithm = Name::read(message, &mut at)?;
+impl TsigRecord<'_> {
+    /// Parses the record that starts at `offset` and ends the message.
+    fn parse(message: &[u8], offset: usize) -> Option<TsigRecord<'_>> {
+        let mut offset = offset;
+        let key = Name::from_message(message, &mut offset)?;
+        offset += 10; // type, class, TTL and RDLENGTH, which the query parser has checked
+        let algorithm = Name::from_message(message, &mut offset)?;
         let (&[a, b, c, d, e, f, fudge_high, fudge_low, mac_high, mac_low], rest) =
-            message.get(at..)?.split_first_chunk()?;
+            message.get(offset..)?.split_first_chunk()?;
         let (mac, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes([mac_high, mac_low])))?;
-        let (&[id_high, id_low, error_high, error_low, other_high, other_low], other) =
+        let (&[id_high, id_low, error_high, error_low, other_high, other_low], other_data) =
             rest.split_first_chunk()?;
-        let whole = other.len() == usize::from(u16::from_be_bytes([other_high, other_low]));
-        whole.then_some(Record {
+        let is_complete = other_data.len() == usize::from(u16::from_be_bytes([other_high, other_low]));
+        is_complete.then_some(TsigRecord {
             key,
             algorithm,
-            time_s: u64::from_be_bytes([0, 0, a, b, c, d, e, f]),
-            fudge_s: u16::from_be_bytes([fudge_high, fudge_low]),
+            time_secs: u64::from_be_bytes([0, 0, a, b, c, d, e, f]),
+            fudge_secs: u16::from_be_bytes([fudge_high, fudge_low]),
             mac,
             original_id: [id_high, id_low],
             error: u16::from_be_bytes([error_high, error_low]),
-            other,
+            other_data,
         })
     }
 }
 
-/// What a TSIG record says about its sender, unverified.
+/// The unverified claims that a TSIG record makes about its sender.
 #[derive(Clone, Debug)]
 pub struct TsigClaim {
     /// The name of the key.
     pub key: Name,
     /// The name of the algorithm.
     pub algorithm: Name,
-    /// The sender's clock, in seconds since 1970.
-    pub time_s: u64,
+    /// The sender's clock, as Unix time in seconds.
+    pub time_secs: u64,
 }
 
-/// Reads the TSIG record that starts at `at` and ends `message`; `None` if it is malformed.
-pub fn read_claim(message: &[u8], at: usize) -> Option<TsigClaim> {
-    let Record { key, algorithm, time_s, .. } = Record::read(message, at)?;
-    Some(TsigClaim { key, algorithm, time_s })
+/// Parses the TSIG record that starts at `offset` and ends `message`. Returns `None` if it is malformed.
+pub fn parse_claim(message: &[u8], offset: usize) -> Option<TsigClaim> {
+    let TsigRecord { key, algorithm, time_secs, .. } = TsigRecord::parse(message, offset)?;
+    Some(TsigClaim { key, algorithm, time_secs })
 }
 
-/// Signs the answer to a query whose TSIG record was valid, or a query that this server sends.
+/// Signs the response to a query with a valid TSIG record, or a query that this server sends.
 #[derive(Clone, Debug)]
 pub struct TsigSigner {
     key: Arc<TsigKey>,
     id: [u8; 2],
-    /// The query's MAC, then that of the last signed message.
-    last: Code,
-    /// Whether a message was signed already: the signatures of later ones leave out the key's name (RFC 8945 §5.3.1).
-    begun: bool,
+    /// The MAC of the query, and then of the last signed message.
+    previous_mac: TsigMac,
+    /// Whether a message has been signed already. Later signatures omit the key name (RFC 8945 §5.3.1).
+    has_signed: bool,
 }
 
-/// Why a TSIG record is refused.
+/// Why a TSIG record was rejected.
 #[derive(Debug)]
-pub enum Refusal {
-    /// The TSIG record cannot be read: FORMERR, without a TSIG record.
+pub enum TsigError {
+    /// The TSIG record cannot be parsed. Respond with FORMERR and no TSIG record.
     Malformed,
-    /// NOTAUTH, with a TSIG record that has the error.
-    NotAuth(Box<Refused>),
+    /// Respond with NOTAUTH and a TSIG record that carries the error.
+    NotAuth(Box<TsigRejection>),
 }
 
-/// A refused TSIG record, and the contents of the TSIG record that the answer gets.
+/// A rejected TSIG record, with the contents of the TSIG record for the response.
 #[derive(Debug)]
-pub struct Refused {
+pub struct TsigRejection {
     /// The reason: one of the codes in [`error`].
     pub error: u16,
     key: Name,
     algorithm: Name,
-    time_s: u64,
-    fudge_s: u16,
+    time_secs: u64,
+    fudge_secs: u16,
     id: [u8; 2],
     /// Our time, sent only with BADTIME.
-    ours_s: Option<u64>,
-    /// Signs the refusal, where the key is known and the MAC valid.
+    server_time_secs: Option<u64>,
+    /// Signs the error response, if the key is known and the MAC is valid.
     signer: Option<TsigSigner>,
 }
 
-/// Checks the TSIG record that begins at `at` and ends `message` (RFC 8945 §5.2), and returns a signer for the answer.
-pub fn verify(keys: &[Arc<TsigKey>], message: &[u8], at: usize, unix_s: u64) -> Result<TsigSigner, Refusal> {
-    let record = Record::read(message, at).ok_or(Refusal::Malformed)?;
-    let refuse = |error, ours_s, signer| {
-        Refusal::NotAuth(Box::new(Refused {
+/// Verifies the TSIG record that starts at `offset` and ends `message` (RFC 8945 §5.2), and returns a signer
+/// for the response.
+pub fn verify_query(
+    keys: &[Arc<TsigKey>],
+    message: &[u8],
+    offset: usize,
+    unix_secs: u64,
+) -> Result<TsigSigner, TsigError> {
+    let record = TsigRecord::parse(message, offset).ok_or(TsigError::Malformed)?;
+    let reject = |error, server_time_secs, signer| {
+        TsigError::NotAuth(Box::new(TsigRejection {
             error,
             key: record.key.clone(),
             algorithm: record.algorithm.clone(),
-            time_s: record.time_s,
-            fudge_s: record.fudge_s,
+            time_secs: record.time_secs,
+            fudge_secs: record.fudge_secs,
             id: record.original_id,
-            ours_s,
+            server_time_secs,
             signer,
         }))
     };
-    let named =
-        |key: &&Arc<TsigKey>| key.name == record.key && key.algorithm.octets() == record.algorithm.octets();
-    let Some(key) = keys.iter().find(named) else { return Err(refuse(error::BADKEY, None, None)) };
-    let whole = key.algorithm.mac_octets();
-    if !((whole / 2).max(MAC_OCTETS_MIN)..=whole).contains(&record.mac.len()) {
-        return Err(Refusal::Malformed); // RFC 8945 §5.2.2.1
+    let is_requested_key = |key: &&Arc<TsigKey>| {
+        key.name == record.key && key.algorithm.wire_name() == record.algorithm.as_wire()
+    };
+    let Some(key) = keys.iter().find(is_requested_key) else { return Err(reject(error::BADKEY, None, None)) };
+    let full_len = key.algorithm.mac_len();
+    if !((full_len / 2).max(MAC_LEN_MIN)..=full_len).contains(&record.mac.len()) {
+        return Err(TsigError::Malformed); // RFC 8945 §5.2.2.1
     }
-    let mut hash = key.keyed.clone();
-    let [_, _, between @ .., ar_high, ar_low] = message.first_chunk::<HEADER>().ok_or(Refusal::Malformed)?;
+    let mut hmac = key.keyed_hmac.clone();
+    let [_, _, flags_and_counts @ .., ar_high, ar_low] =
+        message.first_chunk::<HEADER_LEN>().ok_or(TsigError::Malformed)?;
     let additionals = u16::from_be_bytes([*ar_high, *ar_low]).wrapping_sub(1);
-    for part in [&record.original_id[..], between, &additionals.to_be_bytes(), &message[HEADER..at]] {
-        hash.update(part);
+    for part in
+        [&record.original_id[..], flags_and_counts, &additionals.to_be_bytes(), &message[HEADER_LEN..offset]]
+    {
+        hmac.update(part);
     }
-    variables(&mut hash, key, record.time_s, record.fudge_s, record.error, record.other);
-    if !hash.begins_with(record.mac) {
-        return Err(refuse(error::BADSIG, None, None));
+    hash_variables(&mut hmac, key, record.time_secs, record.fudge_secs, record.error, record.other_data);
+    if !hmac.verify_prefix(record.mac) {
+        return Err(reject(error::BADSIG, None, None));
     }
     let signer = TsigSigner {
         key: Arc::clone(key),
         id: record.original_id,
-        last: Code::new(record.mac),
-        begun: false,
+        previous_mac: TsigMac::new(record.mac),
+        has_signed: false,
     };
-    if record.time_s.abs_diff(unix_s) > record.fudge_s.into() {
-        return Err(refuse(error::BADTIME, Some(unix_s), Some(signer)));
+    if record.time_secs.abs_diff(unix_secs) > record.fudge_secs.into() {
+        return Err(reject(error::BADTIME, Some(unix_secs), Some(signer)));
     }
-    // Refuses every truncated MAC: no client needs one of 32 octets cut, and a shorter MAC is easier to guess.
-    if record.mac.len() < whole {
-        return Err(refuse(error::BADTRUNC, None, Some(signer)));
+    // Reject all truncated MACs: no client needs to shorten a 32-byte MAC, and a shorter one is easier to
+    // guess.
+    if record.mac.len() < full_len {
+        return Err(reject(error::BADTRUNC, None, Some(signer)));
     }
     Ok(signer)
 }
 
 impl TsigSigner {
-    /// The name of the key.
-    pub fn key(&self) -> &Name {
+    /// Returns the name of the key.
+    pub fn key_name(&self) -> &Name {
         &self.key.name
     }
 
-    /// The greatest length of what [`TsigSigner::sign`] appends.
-    pub fn record_len(&self) -> usize {
-        self.key.record_len()
+    /// Returns the maximum number of bytes that [`TsigSigner::sign`] appends.
+    pub fn max_record_len(&self) -> usize {
+        self.key.max_record_len()
     }
 
-    /// A signer for a query that we send. [`TsigSigner::is_answer`] then checks the answer.
-    pub fn of_query(key: Arc<TsigKey>, id: [u8; 2]) -> TsigSigner {
-        TsigSigner { key, id, last: Code::NONE, begun: false }
+    /// Creates a signer for an outgoing query with message ID `id`. [`TsigSigner::verify_response`] then
+    /// verifies the response.
+    pub fn for_query(key: Arc<TsigKey>, id: [u8; 2]) -> TsigSigner {
+        TsigSigner { key, id, previous_mac: TsigMac::NONE, has_signed: false }
     }
 
-    /// Appends a TSIG record to the message in the first `len` octets of `buf`, which must have room for it; returns the new
-    /// length.
-    pub fn sign(&mut self, buf: &mut [u8], len: usize, unix_s: u64) -> usize {
-        let mut hash = self.key.keyed.clone();
-        if self.last.len > 0 {
-            hash.update(&(self.last.len as u16).to_be_bytes());
-            hash.update(self.last.octets());
+    /// Appends a TSIG record to the message in the first `len` bytes of `buf`, which must have space for it.
+    /// Returns the new length.
+    pub fn sign(&mut self, buf: &mut [u8], len: usize, unix_secs: u64) -> usize {
+        let mut hmac = self.key.keyed_hmac.clone();
+        if self.previous_mac.len > 0 {
+            hmac.update(&(self.previous_mac.len as u16).to_be_bytes());
+            hmac.update(self.previous_mac.as_bytes());
         }
-        // RFC 8945 §4.3.2: hashes the client's original ID, which a forwarder may have replaced.
-        hash.update(&self.id);
-        hash.update(&buf[2..len]);
-        if self.begun {
-            timers(&mut hash, unix_s, FUDGE_S);
+        // RFC 8945 §4.3.2: hash the client's original ID, which a forwarder may have replaced.
+        hmac.update(&self.id);
+        hmac.update(&buf[2..len]);
+        if self.has_signed {
+            hash_timers(&mut hmac, unix_secs, FUDGE_SECS);
         } else {
-            variables(&mut hash, &self.key, unix_s, FUDGE_S, error::NONE, &[]);
+            hash_variables(&mut hmac, &self.key, unix_secs, FUDGE_SECS, error::NONE, &[]);
         }
-        self.begun = true;
-        self.last = hash.mac();
+        self.has_signed = true;
+        self.previous_mac = hmac.finalize();
         let TsigKey { name, algorithm, .. } = &*self.key;
-        let written = Written {
-            key: name.octets(),
-            algorithm: algorithm.octets(),
-            time_s: unix_s,
-            fudge_s: FUDGE_S,
-            mac: self.last.octets(),
+        let record = OutgoingTsigRecord {
+            key: name.as_wire(),
+            algorithm: algorithm.wire_name(),
+            time_secs: unix_secs,
+            fudge_secs: FUDGE_SECS,
+            mac: self.previous_mac.as_bytes(),
             id: self.id,
             error: error::NONE,
-            other: &[],
+            other_data: &[],
         };
-        written.append(buf, len)
+        record.append_to_message(buf, len)
     }
 
-    /// Whether `message`, with its TSIG record at `at`, is the signed answer to the query that was signed last.
-    pub fn is_answer(&self, message: &[u8], at: usize, unix_s: u64) -> bool {
-        let Some(record) = Record::read(message, at) else { return false };
-        let TsigKey { name, algorithm, keyed } = &*self.key;
-        let Some([_, _, between @ .., ar_high, ar_low]) = message.first_chunk::<HEADER>() else {
+    /// Returns whether `message`, with its TSIG record at `offset`, is a validly signed response to the last
+    /// signed query.
+    pub fn verify_response(&self, message: &[u8], offset: usize, unix_secs: u64) -> bool {
+        let Some(record) = TsigRecord::parse(message, offset) else { return false };
+        let TsigKey { name, algorithm, keyed_hmac } = &*self.key;
+        let Some([_, _, flags_and_counts @ .., ar_high, ar_low]) = message.first_chunk::<HEADER_LEN>() else {
             return false;
         };
-        let mut hash = keyed.clone();
-        hash.update(&(self.last.len as u16).to_be_bytes());
-        hash.update(self.last.octets());
+        let mut hmac = keyed_hmac.clone();
+        hmac.update(&(self.previous_mac.len as u16).to_be_bytes());
+        hmac.update(self.previous_mac.as_bytes());
         let additionals = u16::from_be_bytes([*ar_high, *ar_low]).wrapping_sub(1);
-        for part in [&record.original_id[..], between, &additionals.to_be_bytes(), &message[HEADER..at]] {
-            hash.update(part);
+        for part in [
+            &record.original_id[..],
+            flags_and_counts,
+            &additionals.to_be_bytes(),
+            &message[HEADER_LEN..offset],
+        ] {
+            hmac.update(part);
         }
-        variables(&mut hash, &self.key, record.time_s, record.fudge_s, record.error, record.other);
+        hash_variables(
+            &mut hmac,
+            &self.key,
+            record.time_secs,
+            record.fudge_secs,
+            record.error,
+            record.other_data,
+        );
         record.key == *name
-            && record.algorithm.octets() == algorithm.octets()
-            && record.mac.len() == algorithm.mac_octets()
-            && record.time_s.abs_diff(unix_s) <= record.fudge_s.into()
-            && hash.begins_with(record.mac)
+            && record.algorithm.as_wire() == algorithm.wire_name()
+            && record.mac.len() == algorithm.mac_len()
+            && record.time_secs.abs_diff(unix_secs) <= record.fudge_secs.into()
+            && hmac.verify_prefix(record.mac)
     }
 }
 
-impl Refused {
-    /// The greatest length of what [`Refused::sign`] appends.
-    pub fn record_len(&self) -> usize {
-        let mac = self.signer.as_ref().map_or(0, |signer| signer.key.algorithm.mac_octets());
-        self.key.octets().len() + 10 + self.algorithm.octets().len() + 16 + mac + 6
+impl TsigRejection {
+    /// Returns the maximum number of bytes that [`TsigRejection::append_record`] appends.
+    pub fn max_record_len(&self) -> usize {
+        let mac_len = self.signer.as_ref().map_or(0, |signer| signer.key.algorithm.mac_len());
+        self.key.as_wire().len() + 10 + self.algorithm.as_wire().len() + 16 + mac_len + 6
     }
 
-    /// Appends the TSIG record of the refusal to the message in the first `len` octets of `buf`; returns the new length.
+    /// Appends the TSIG error record to the message in the first `len` bytes of `buf`, and returns the new
+    /// length.
     ///
-    /// With BADTIME it has the client's time and fudge, and our time as other data (RFC 8945 §5.2.3).
-    pub fn sign(&self, buf: &mut [u8], len: usize) -> usize {
-        let ours = self.ours_s.map(time);
-        let other = ours.as_ref().map_or(&[][..], |ours| ours);
-        let mac = self.signer.as_ref().map_or(Code::NONE, |signer| {
-            let mut hash = signer.key.keyed.clone();
-            hash.update(&(signer.last.len as u16).to_be_bytes());
-            hash.update(signer.last.octets());
-            hash.update(&self.id);
-            hash.update(&buf[2..len]);
-            variables(&mut hash, &signer.key, self.time_s, self.fudge_s, self.error, other);
-            hash.mac()
+    /// For BADTIME, it carries the client's time and fudge, with our time as Other Data (RFC 8945 §5.2.3).
+    pub fn append_record(&self, buf: &mut [u8], len: usize) -> usize {
+        let server_time = self.server_time_secs.map(encode_time);
+        let other_data = server_time.as_ref().map_or(&[][..], |server_time| server_time);
+        let mac = self.signer.as_ref().map_or(TsigMac::NONE, |signer| {
+            let mut hmac = signer.key.keyed_hmac.clone();
+            hmac.update(&(signer.previous_mac.len as u16).to_be_bytes());
+            hmac.update(signer.previous_mac.as_bytes());
+            hmac.update(&self.id);
+            hmac.update(&buf[2..len]);
+            hash_variables(&mut hmac, &signer.key, self.time_secs, self.fudge_secs, self.error, other_data);
+            hmac.finalize()
         });
-        let written = Written {
-            key: self.key.octets(),
-            algorithm: self.algorithm.octets(),
-            time_s: self.time_s,
-            fudge_s: self.fudge_s,
-            mac: mac.octets(),
+        let record = OutgoingTsigRecord {
+            key: self.key.as_wire(),
+            algorithm: self.algorithm.as_wire(),
+            time_secs: self.time_secs,
+            fudge_secs: self.fudge_secs,
+            mac: mac.as_bytes(),
             id: self.id,
             error: self.error,
-            other,
+            other_data,
         };
-        written.append(buf, len)
+        record.append_to_message(buf, len)
     }
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for TsigRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let word = match self.error {
+        let error_name = match self.error {
             error::BADKEY => "BADKEY",
             error::BADSIG => "BADSIG",
             error::BADTIME => "BADTIME",
             _ => "BADTRUNC",
         };
-        write!(f, "{word} of key `{}`", self.key)
+        write!(f, "{error_name} of key `{}`", self.key)
     }
 }
 
-/// RCODE of an answer whose TSIG record has an error.
-pub const REFUSED_RCODE: u16 = rcode::NOTAUTH;
+/// The RCODE of a response whose TSIG record carries an error.
+pub const TSIG_ERROR_RCODE: u16 = rcode::NOTAUTH;
 
 /// A TSIG record to be written.
-struct Written<'w> {
+struct OutgoingTsigRecord<'w> {
     key: &'w [u8],
     algorithm: &'w [u8],
-    time_s: u64,
-    fudge_s: u16,
+    time_secs: u64,
+    fudge_secs: u16,
     mac: &'w [u8],
     id: [u8; 2],
     error: u16,
-    other: &'w [u8],
+    other_data: &'w [u8],
 }
 
-impl Written<'_> {
-    /// Appends the record to a message and raises ARCOUNT.
-    fn append(&self, buf: &mut [u8], len: usize) -> usize {
-        let rdata_len = self.algorithm.len() + 16 + self.mac.len() + self.other.len();
+impl OutgoingTsigRecord<'_> {
+    /// Appends the record to the message in the first `len` bytes of `buf` and increments ARCOUNT. Returns
+    /// the new length.
+    fn append_to_message(&self, buf: &mut [u8], len: usize) -> usize {
+        let rdata_len = self.algorithm.len() + 16 + self.mac.len() + self.other_data.len();
         let mut end = len;
         let parts: [&[u8]; 13] = [
             self.key,
@@ -458,44 +485,51 @@ impl Written<'_> {
             &[0, 255, 0, 0, 0, 0],
             &(rdata_len as u16).to_be_bytes(),
             self.algorithm,
-            &time(self.time_s),
-            &self.fudge_s.to_be_bytes(),
+            &encode_time(self.time_secs),
+            &self.fudge_secs.to_be_bytes(),
             &(self.mac.len() as u16).to_be_bytes(),
             self.mac,
             &self.id,
             &self.error.to_be_bytes(),
-            &(self.other.len() as u16).to_be_bytes(),
-            self.other,
+            &(self.other_data.len() as u16).to_be_bytes(),
+            self.other_data,
         ];
         for part in parts {
             buf[end..end + part.len()].copy_from_slice(part);
             end += part.len();
         }
         let additionals = u16::from_be_bytes([buf[10], buf[11]]).wrapping_add(1);
-        buf[10..HEADER].copy_from_slice(&additionals.to_be_bytes());
+        buf[10..HEADER_LEN].copy_from_slice(&additionals.to_be_bytes());
         end
     }
 }
 
 /// Hashes the TSIG variables that follow a message (RFC 8945 §4.3.3).
-fn variables(hash: &mut Hash, key: &TsigKey, time_s: u64, fudge_s: u16, error: u16, other: &[u8]) {
-    for part in [key.name.octets(), &[0, 255, 0, 0, 0, 0], key.algorithm.octets()] {
-        hash.update(part);
+fn hash_variables(
+    hmac: &mut HmacState,
+    key: &TsigKey,
+    time_secs: u64,
+    fudge_secs: u16,
+    error: u16,
+    other_data: &[u8],
+) {
+    for part in [key.name.as_wire(), &[0, 255, 0, 0, 0, 0], key.algorithm.wire_name()] {
+        hmac.update(part);
     }
-    timers(hash, time_s, fudge_s);
-    for part in [&error.to_be_bytes()[..], &(other.len() as u16).to_be_bytes(), other] {
-        hash.update(part);
+    hash_timers(hmac, time_secs, fudge_secs);
+    for part in [&error.to_be_bytes()[..], &(other_data.len() as u16).to_be_bytes(), other_data] {
+        hmac.update(part);
     }
 }
 
-/// Hashes the TSIG timers that follow each further message of a transfer (RFC 8945 §5.3.1).
-fn timers(hash: &mut Hash, time_s: u64, fudge_s: u16) {
-    hash.update(&time(time_s));
-    hash.update(&fudge_s.to_be_bytes());
+/// Hashes the TSIG timers that follow each subsequent message of a transfer (RFC 8945 §5.3.1).
+fn hash_timers(hmac: &mut HmacState, time_secs: u64, fudge_secs: u16) {
+    hmac.update(&encode_time(time_secs));
+    hmac.update(&fudge_secs.to_be_bytes());
 }
 
-/// Seconds since 1970 in 48 bits.
-fn time(unix_s: u64) -> [u8; 6] {
-    let [_, _, octets @ ..] = unix_s.to_be_bytes();
-    octets
+/// Encodes a Unix time in seconds as 48 bits.
+fn encode_time(unix_secs: u64) -> [u8; 6] {
+    let [_, _, bytes @ ..] = unix_secs.to_be_bytes();
+    bytes
 }

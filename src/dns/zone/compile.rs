@@ -1,473 +1,543 @@
-//! [`Tree`] -> [`Zones`]: makes the answer of each name and type, once per load.
+//! Compiles a [`NameTree`] into [`CompiledZones`]: precomputes the answer for each name and type, once per
+//! load.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 
-use super::chain::{self, End, Link};
-use super::denial::{Denial, members};
-use super::lookup::{Alias, AliasEnd, AliasId, Any, Dname, DnameId, NO_ZONE, Node, Set, What, Zones};
+use super::cname_chain::{self, ChainEnd, CnameLink};
+use super::denial::{DenialChain, chain_members_by_zone};
+use super::lookup::{
+    AliasEnd, AliasId, AnyAnswer, CompiledNode, CompiledZones, DnameId, DnameRecord, NO_ZONE, NodeAnswer,
+    PartialChain, TypeAnswer,
+};
+use super::precompiled::{AnswerTooLargeError, TemplateBuilder, TemplateId, TemplateScope, TemplateStore};
 use super::record::rtype;
-use super::template::{Composer, For, TemplateId, Templates, TooLarge};
-use super::tree::{Cover, RrSet, SteeredName, Tree, TreeNode, TreeZone, ZoneRecords, target};
+use super::tree::{
+    NameOcclusion, NameTree, RrSet, SteeredName, TreeNode, TreeZone, ZoneRecords, additional_target,
+};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
 
-/// The most names whose addresses go into the additional section, besides required glue. More would cost more than they
-/// help (CVE-2024-11187).
+/// The maximum number of names whose addresses go in the additional section, apart from required glue. More
+/// would cost more than they help (CVE-2024-11187).
 const ADDITIONAL_NAMES_MAX: usize = 13;
 /// TTL of the HINFO record that answers ANY (RFC 8482).
-pub const ANY_TTL_S: u32 = 3600;
+pub const ANY_TTL_SECS: u32 = 3600;
 /// RDATA of the HINFO record that answers ANY.
 pub const ANY_RDATA: &[u8] = b"\x07RFC8482\0";
 
-/// The longest TTL in answers of a dynamic zone, in seconds. Rollovers of keys must know for how long caches keep signatures.
+/// The maximum TTL in a dynamic zone's answers, in seconds. Key rollovers need to know how long caches keep
+/// signatures.
 pub const DYNAMIC_TTL_S_MAX: u32 = 86_400;
 
-/// An RRset that does not fit a DNS message.
+/// An RRset does not fit in a DNS message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TooLargeSet {
+pub struct RrsetTooLargeError {
     /// The owner of the RRset.
     pub owner: Name,
 }
 
-impl fmt::Display for TooLargeSet {
+impl fmt::Display for RrsetTooLargeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "an answer for `{}` would not fit a message of 65,535 octets", self.owner)
     }
 }
 
-/// Which optional records answers have in the additional section.
+/// Which optional records go in the additional section.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Extras {
-    /// The addresses of hosts that records point to, where our zones have them.
+pub enum AdditionalRecords {
+    /// The addresses of hosts that records point to, if they are in our zones.
     #[default]
     Addresses,
-    /// None: addresses appear only as glue of referrals.
+    /// None. Addresses appear only as glue in referrals.
     None,
 }
 
-impl Zones {
-    /// Makes all answers of `zones`.
-    pub fn new(zones: Vec<ZoneRecords>, extras: Extras) -> Result<Zones, TooLargeSet> {
-        let tree = Tree::new(zones);
-        let mut templates = Templates::default();
-        let mut any = Composer::new(&mut templates, NO_ZONE, &Name::root(), For::Exactly);
-        any.record(&Name::root(), rtype::HINFO, ANY_TTL_S, ANY_RDATA);
-        let any = any.finish(0, true, false).expect("some twenty octets");
-        let mut compiler = Compiler {
+impl CompiledZones {
+    /// Precompiles all answers for `zones`.
+    pub fn new(
+        zones: Vec<ZoneRecords>,
+        additional: AdditionalRecords,
+    ) -> Result<CompiledZones, RrsetTooLargeError> {
+        let tree = NameTree::new(zones);
+        let mut templates = TemplateStore::default();
+        let mut any_builder =
+            TemplateBuilder::new(&mut templates, NO_ZONE, &Name::root(), TemplateScope::Exact);
+        any_builder.add_record(&Name::root(), rtype::HINFO, ANY_TTL_SECS, ANY_RDATA);
+        let any_template = any_builder.finish(0, true, false).expect("some twenty octets");
+        let mut compiler = ZoneCompiler {
             tree: &tree,
-            extras,
-            zones: Zones::empty(templates, any),
+            additional,
+            zones: CompiledZones::empty(templates, any_template),
             negative: Vec::new(),
-            cuts: HashMap::new(),
+            referrals: HashMap::new(),
             dnames: HashMap::new(),
         };
-        compiler.compile().map_err(|(owner, TooLarge)| TooLargeSet { owner })?;
-        let members =
-            if tree.zones.iter().any(|zone| zone.proof.is_some()) { members(&tree) } else { Vec::new() };
+        compiler.compile_all().map_err(|(owner, AnswerTooLargeError)| RrsetTooLargeError { owner })?;
+        let members = if tree.zones.iter().any(|zone| zone.denial_method.is_some()) {
+            chain_members_by_zone(&tree)
+        } else {
+            Vec::new()
+        };
         let zones = tree.zones.iter().zip(0..);
         compiler.zones.denials = zones
-            .map(|(zone, number)| Some(Denial::new(&tree, number, zone.proof?, &members[number as usize])))
+            .map(|(zone, zone_index)| {
+                Some(DenialChain::new(&tree, zone_index, zone.denial_method?, &members[zone_index as usize]))
+            })
             .collect();
         compiler.zones.negative = compiler.negative;
-        Ok(Zones::assemble(compiler.zones))
+        Ok(CompiledZones::build_index(compiler.zones))
     }
 }
 
-struct Compiler<'t> {
-    tree: &'t Tree,
-    extras: Extras,
-    zones: Zones,
+struct ZoneCompiler<'t> {
+    tree: &'t NameTree,
+    additional: AdditionalRecords,
+    zones: CompiledZones,
     /// The NODATA and NXDOMAIN answers of each zone.
     negative: Vec<[TemplateId; 2]>,
-    /// The referral of each delegation, by its node.
-    cuts: HashMap<u32, TemplateId>,
-    /// The DNAME entry of each owner.
+    /// The referral for each delegation, by node.
+    referrals: HashMap<u32, TemplateId>,
+    /// The DNAME entry for each owner.
     dnames: HashMap<Name, DnameId>,
 }
 
-impl<'t> Compiler<'t> {
-    fn compile(&mut self) -> Result<(), (Name, TooLarge)> {
+impl<'t> ZoneCompiler<'t> {
+    /// Compiles the negative answers of each zone, then every node. On failure, returns the name whose answer
+    /// is too large.
+    fn compile_all(&mut self) -> Result<(), (Name, AnswerTooLargeError)> {
         let tree = self.tree;
-        for (zone, number) in tree.zones.iter().zip(0..) {
+        for (zone, zone_index) in tree.zones.iter().zip(0..) {
             let mut pair = [TemplateId(0); 2];
             for (id, code) in pair.iter_mut().zip([rcode::NOERROR, rcode::NXDOMAIN]) {
-                let mut composer = Composer::new(&mut self.zones.templates, number, &zone.origin, For::Below);
-                put_soa(&mut composer, zone, number);
+                let mut builder = TemplateBuilder::new(
+                    &mut self.zones.templates,
+                    zone_index,
+                    &zone.origin,
+                    TemplateScope::Subtree,
+                );
+                add_negative_soa(&mut builder, zone, zone_index);
                 *id =
-                    composer.finish(code as u8, true, false).map_err(|large| (zone.origin.clone(), large))?;
+                    builder.finish(code as u8, true, false).map_err(|error| (zone.origin.clone(), error))?;
             }
             self.negative.push(pair);
         }
         for (node, id) in tree.nodes.iter().zip(0u32..) {
-            self.node(node, id).map_err(|large| (node.name.clone(), large))?;
+            self.compile_node(node, id).map_err(|error| (node.name.clone(), error))?;
         }
         for (node, id) in tree.nodes.iter().zip(0u32..) {
-            if let Some(wildcard) = node.wildcard.filter(|wildcard| tree.is_cut(*wildcard)) {
-                self.stand_in(id, wildcard).map_err(|large| (node.name.clone(), large))?;
+            if let Some(wildcard) = node.wildcard.filter(|wildcard| tree.is_delegation(*wildcard)) {
+                self.compile_delegated_wildcard(id, wildcard).map_err(|error| (node.name.clone(), error))?;
             }
         }
         Ok(())
     }
 
-    /// Makes a nameless node that answers for the names that a delegated wildcard matches, and lets `above`, the
-    /// wildcard's parent, lead there. A wildcard with NS records is a delegation at its own name only: the names that
-    /// it matches have its records, NS included, as plain data. RFC 4592 §4.2 leaves this open; this follows RFC 1034
-    /// §4.3.2 to the letter, as NSD does.
-    fn stand_in(&mut self, above: u32, wildcard: u32) -> Result<(), TooLarge> {
-        if !matches!(self.zones.nodes[above as usize].below, What::Wildcard(_)) {
+    /// Adds a nameless node that answers for the names matched by a delegated wildcard, and links the
+    /// wildcard's `parent` to it. A wildcard with NS records is a delegation only at its own name: the names
+    /// that it matches get its records, including NS, as plain data. RFC 4592 §4.2 leaves this undefined;
+    /// like NSD, this follows RFC 1034 §4.3.2 to the letter.
+    fn compile_delegated_wildcard(&mut self, parent: u32, wildcard: u32) -> Result<(), AnswerTooLargeError> {
+        if !matches!(self.zones.nodes[parent as usize].below, NodeAnswer::Wildcard(_)) {
             return Ok(());
         }
-        let sets_at = self.zones.sets.len();
-        let (other, any) = self.own_sets_of(&self.tree.nodes[wildcard as usize])?;
-        self.zones.nodes[above as usize].below = What::Wildcard(self.zones.nodes.len() as u32);
-        self.push(&[], sets_at, any, other, other)
+        let sets_start = self.zones.sets.len();
+        let (fallback, any) = self.compile_authoritative_rrsets(&self.tree.nodes[wildcard as usize])?;
+        self.zones.nodes[parent as usize].below = NodeAnswer::Wildcard(self.zones.nodes.len() as u32);
+        self.push_node(&[], sets_start, any, fallback, fallback)
     }
 
-    fn node(&mut self, node: &'t TreeNode, id: u32) -> Result<(), TooLarge> {
-        let sets_at = self.zones.sets.len();
-        let (other, any) = self.sets_of(node, id)?;
-        let dynamic = self.tree.zones[node.zone as usize].dynamic.map(What::Bound);
-        let other = dynamic.unwrap_or(other);
-        let below = match (node.cover, node.wildcard) {
-            _ if dynamic.is_some() => other,
-            (Cover::None, _) if self.tree.is_cut(id) => other,
-            (Cover::None, _) if node.set(rtype::DNAME).is_some() => What::Dname(self.dname(node)),
-            (Cover::None, Some(wildcard)) => What::Wildcard(wildcard),
-            (Cover::None, None) => What::Template(self.negative[node.zone as usize][1]),
-            _ => other,
+    /// Compiles the answers for one name, and for nonexistent names below it.
+    fn compile_node(&mut self, node: &'t TreeNode, id: u32) -> Result<(), AnswerTooLargeError> {
+        let sets_start = self.zones.sets.len();
+        let (fallback, any) = self.compile_rrsets(node, id)?;
+        let dynamic = self.tree.zones[node.zone as usize].dynamic.map(NodeAnswer::Binding);
+        let fallback = dynamic.unwrap_or(fallback);
+        let below = match (node.occlusion, node.wildcard) {
+            _ if dynamic.is_some() => fallback,
+            (NameOcclusion::None, _) if self.tree.is_delegation(id) => fallback,
+            (NameOcclusion::None, _) if node.rrset(rtype::DNAME).is_some() => {
+                NodeAnswer::Dname(self.intern_dname(node))
+            }
+            (NameOcclusion::None, Some(wildcard)) => NodeAnswer::Wildcard(wildcard),
+            (NameOcclusion::None, None) => NodeAnswer::Template(self.negative[node.zone as usize][1]),
+            _ => fallback,
         };
         self.zones.labels_max = self.zones.labels_max.max(node.name.label_count());
-        self.push(node.name.octets(), sets_at, any, other, below)
+        self.push_node(node.name.as_wire(), sets_start, any, fallback, below)
     }
 
-    fn push(
+    /// Appends a compiled node that owns the RRsets from `sets_start` on. `fallback` answers other types, and
+    /// `below` answers nonexistent names below it.
+    fn push_node(
         &mut self,
         name: &[u8],
-        sets_at: usize,
-        any: Any,
-        other: What,
-        below: What,
-    ) -> Result<(), TooLarge> {
-        // The node itself holds its first set, so this takes it out of the list again.
-        let none = Set { rtype: 0, what: other };
-        let first = if self.zones.sets.len() > sets_at { self.zones.sets.remove(sets_at) } else { none };
-        self.zones.nodes.push(Node {
+        sets_start: usize,
+        any: AnyAnswer,
+        fallback: NodeAnswer,
+        below: NodeAnswer,
+    ) -> Result<(), AnswerTooLargeError> {
+        // The node stores its first RRset inline, so remove it from the list.
+        let placeholder = TypeAnswer { rtype: 0, answer: fallback };
+        let first =
+            if self.zones.sets.len() > sets_start { self.zones.sets.remove(sets_start) } else { placeholder };
+        self.zones.nodes.push(CompiledNode {
             first,
-            name_at: u32::try_from(self.zones.words.len()).map_err(|_| TooLarge)?,
+            name_offset: u32::try_from(self.zones.name_words.len()).map_err(|_| AnswerTooLargeError)?,
             name_len: name.len() as u8,
             any,
-            sets: u16::try_from(self.zones.sets.len() - sets_at).map_err(|_| TooLarge)?,
-            sets_at: u32::try_from(sets_at).map_err(|_| TooLarge)?,
-            other,
+            extra_set_count: u16::try_from(self.zones.sets.len() - sets_start)
+                .map_err(|_| AnswerTooLargeError)?,
+            sets_start: u32::try_from(sets_start).map_err(|_| AnswerTooLargeError)?,
+            fallback,
             below,
         });
         for chunk in name.chunks(8) {
             let mut word = [0; 8];
             word[..chunk.len()].copy_from_slice(chunk);
-            self.zones.words.push(u64::from_le_bytes(word));
+            self.zones.name_words.push(u64::from_le_bytes(word));
         }
         Ok(())
     }
 
-    /// Adds the RRsets of a node; returns the answer to types that the node lacks, and to ANY.
-    fn sets_of(&mut self, node: &'t TreeNode, id: u32) -> Result<(What, Any), TooLarge> {
-        match node.cover {
-            Cover::Cut(cut) => return Ok((What::Template(self.referral(cut)?), Any::Other)),
-            Cover::Dname(dname) => {
-                let dname = self.dname(&self.tree.nodes[dname as usize]);
-                return Ok((What::Dname(dname), Any::Other));
+    /// Compiles a node's RRsets. Returns the answers for types that the node lacks, and for ANY.
+    fn compile_rrsets(
+        &mut self,
+        node: &'t TreeNode,
+        id: u32,
+    ) -> Result<(NodeAnswer, AnyAnswer), AnswerTooLargeError> {
+        match node.occlusion {
+            NameOcclusion::Delegation(cut) => {
+                return Ok((NodeAnswer::Template(self.compile_referral(cut)?), AnyAnswer::Fallback));
             }
-            Cover::None => {}
+            NameOcclusion::Dname(dname) => {
+                let dname = self.intern_dname(&self.tree.nodes[dname as usize]);
+                return Ok((NodeAnswer::Dname(dname), AnyAnswer::Fallback));
+            }
+            NameOcclusion::None => {}
         }
-        let nodata = What::Template(self.negative[node.zone as usize][0]);
-        if self.tree.is_cut(id) {
-            let referral = What::Template(self.referral(id)?);
-            let ds = match node.set(rtype::DS) {
-                Some(ds) => What::Template(self.positive(node, ds)?),
+        let nodata = NodeAnswer::Template(self.negative[node.zone as usize][0]);
+        if self.tree.is_delegation(id) {
+            let referral = NodeAnswer::Template(self.compile_referral(id)?);
+            let ds = match node.rrset(rtype::DS) {
+                Some(ds) => NodeAnswer::Template(self.compile_positive_answer(node, ds)?),
                 None => nodata, // RFC 4035 §3.1.4.1: the parent answers DS queries.
             };
-            self.put(rtype::DS, ds);
-            return Ok((referral, Any::Other));
+            self.add_answer(rtype::DS, ds);
+            return Ok((referral, AnyAnswer::Fallback));
         }
-        self.own_sets_of(node)
+        self.compile_authoritative_rrsets(node)
     }
 
-    /// `sets_of` for a node that neither a delegation nor a DNAME hides, and that is not itself a delegation.
-    fn own_sets_of(&mut self, node: &'t TreeNode) -> Result<(What, Any), TooLarge> {
-        let nodata = What::Template(self.negative[node.zone as usize][0]);
-        if node.alias().is_some() {
-            let other = self.alias(node)?;
-            // RFC 4035 §2.5: RRSIG and NSEC may stand beside a CNAME, so a query for them does not follow it.
-            self.put(rtype::RRSIG, nodata);
-            self.put(rtype::NSEC, nodata);
-            return Ok((other, Any::Cname));
+    /// Does the work of `compile_rrsets` for a node that is not a delegation and is not occluded by a
+    /// delegation or DNAME.
+    fn compile_authoritative_rrsets(
+        &mut self,
+        node: &'t TreeNode,
+    ) -> Result<(NodeAnswer, AnyAnswer), AnswerTooLargeError> {
+        let nodata = NodeAnswer::Template(self.negative[node.zone as usize][0]);
+        if node.cname_target().is_some() {
+            let fallback = self.compile_cname(node)?;
+            // RFC 4035 §2.5: RRSIG and NSEC may coexist with a CNAME, so queries for them do not follow it.
+            self.add_answer(rtype::RRSIG, nodata);
+            self.add_answer(rtype::NSEC, nodata);
+            return Ok((fallback, AnyAnswer::Cname));
         }
         if let Some(alias) = node.steered.as_ref().and_then(|steered| steered.alias) {
-            // RFC 4035 §2.5: RRSIG and NSEC may stand beside the CNAME of a service, too.
-            self.put(rtype::RRSIG, nodata);
-            self.put(rtype::NSEC, nodata);
-            return Ok((What::of(alias), Any::Other));
+            // RFC 4035 §2.5: RRSIG and NSEC may also coexist with a service's CNAME.
+            self.add_answer(rtype::RRSIG, nodata);
+            self.add_answer(rtype::NSEC, nodata);
+            return Ok((NodeAnswer::from_steered(alias), AnyAnswer::Fallback));
         }
-        for set in &node.sets {
+        for set in &node.rrsets {
             if set.rtype == rtype::DS && node.parent_ds.is_some() {
                 continue; // RFC 4035 §2.4: a zone has no DS at its own apex; the parent zone's DS answers.
             }
-            let template = self.positive(node, set)?;
-            self.put(set.rtype, What::Template(template));
+            let template = self.compile_positive_answer(node, set)?;
+            self.add_answer(set.rtype, NodeAnswer::Template(template));
         }
         if let Some(steered) = &node.steered {
-            for &(rtype, way) in &steered.types {
-                self.put(rtype, What::of(way));
+            for &(rtype, steered_kind) in &steered.types {
+                self.add_answer(rtype, NodeAnswer::from_steered(steered_kind));
             }
         }
         if let Some((parent, ds)) = &node.parent_ds {
-            let what = match (self.tree.between(&node.name), ds) {
-                (Some(Cover::Cut(cut)), _) => What::Template(self.referral(cut)?),
-                (Some(Cover::Dname(dname)), _) => What::Dname(self.dname(&self.tree.nodes[dname as usize])),
-                (_, Some(ds)) => What::Template(self.positive(node, ds)?),
-                (_, None) => What::Template(self.negative[*parent as usize][0]),
+            let answer = match (self.tree.find_occlusion_above(&node.name), ds) {
+                (Some(NameOcclusion::Delegation(cut)), _) => {
+                    NodeAnswer::Template(self.compile_referral(cut)?)
+                }
+                (Some(NameOcclusion::Dname(dname)), _) => {
+                    NodeAnswer::Dname(self.intern_dname(&self.tree.nodes[dname as usize]))
+                }
+                (_, Some(ds)) => NodeAnswer::Template(self.compile_positive_answer(node, ds)?),
+                (_, None) => NodeAnswer::Template(self.negative[*parent as usize][0]),
             };
-            self.put(rtype::DS, what);
+            self.add_answer(rtype::DS, answer);
         }
-        Ok((nodata, if node.is_empty() { Any::Other } else { Any::Hinfo }))
+        Ok((nodata, if node.is_empty() { AnyAnswer::Fallback } else { AnyAnswer::Hinfo }))
     }
 
-    fn put(&mut self, rtype: u16, what: What) {
-        self.zones.sets.push(Set { rtype, what });
+    /// Adds the answer for `rtype` to the node that is being compiled.
+    fn add_answer(&mut self, rtype: u16, answer: NodeAnswer) {
+        self.zones.sets.push(TypeAnswer { rtype, answer });
     }
 
-    fn composer(&mut self, node: &TreeNode) -> Composer<'_> {
-        let kind = if node.name.is_wildcard() { For::Wildcard } else { For::Exactly };
-        Composer::new(&mut self.zones.templates, node.zone, &node.name, kind)
+    fn start_template(&mut self, node: &TreeNode) -> TemplateBuilder<'_> {
+        let kind = if node.name.is_wildcard() { TemplateScope::Wildcard } else { TemplateScope::Exact };
+        TemplateBuilder::new(&mut self.zones.templates, node.zone, &node.name, kind)
     }
 
-    fn positive(&mut self, node: &TreeNode, set: &RrSet) -> Result<TemplateId, TooLarge> {
-        let (tree, extras) = (self.tree, self.extras);
-        let mut composer = self.composer(node);
-        put_data(&mut composer, tree, node, &node.name, set);
-        composer.additional();
-        if extras == Extras::Addresses {
-            put_addresses(&mut composer, tree, &node.name, set);
+    fn compile_positive_answer(
+        &mut self,
+        node: &TreeNode,
+        set: &RrSet,
+    ) -> Result<TemplateId, AnswerTooLargeError> {
+        let (tree, additional) = (self.tree, self.additional);
+        let mut builder = self.start_template(node);
+        add_answer_rrset(&mut builder, tree, node, &node.name, set);
+        builder.start_additional();
+        if additional == AdditionalRecords::Addresses {
+            add_target_addresses(&mut builder, tree, &node.name, set);
         }
-        composer.finish(0, true, false)
+        builder.finish(0, true, false)
     }
 
-    fn referral(&mut self, cut: u32) -> Result<TemplateId, TooLarge> {
-        if let Some(template) = self.cuts.get(&cut) {
+    /// Returns the referral for the delegation at node `cut`, compiling it on first use.
+    fn compile_referral(&mut self, cut: u32) -> Result<TemplateId, AnswerTooLargeError> {
+        if let Some(template) = self.referrals.get(&cut) {
             return Ok(*template);
         }
         let tree = self.tree;
         let node = &tree.nodes[cut as usize];
-        let mut composer = Composer::new(&mut self.zones.templates, node.zone, &node.name, For::Below);
-        composer.authority();
-        let glue = put_referral(&mut composer, tree, node);
-        let template = composer.finish(0, false, glue)?;
-        self.cuts.insert(cut, template);
+        let mut builder =
+            TemplateBuilder::new(&mut self.zones.templates, node.zone, &node.name, TemplateScope::Subtree);
+        builder.start_authority();
+        let has_glue = add_referral(&mut builder, tree, node);
+        let template = builder.finish(0, false, has_glue)?;
+        self.referrals.insert(cut, template);
         Ok(template)
     }
 
-    fn dname(&mut self, node: &TreeNode) -> DnameId {
-        let set = node.set(rtype::DNAME).expect("asked only where one stands");
+    /// Returns the ID of the DNAME at `node`, registering it on first use.
+    fn intern_dname(&mut self, node: &TreeNode) -> DnameId {
+        let set = node.rrset(rtype::DNAME).expect("asked only where one stands");
         if let Some(id) = self.dnames.get(&node.name) {
             return *id;
         }
         let id = DnameId(self.zones.dnames.len() as u32);
-        let owner: Box<[u8]> = node.name.octets().into();
-        let (target, ttl_s) = (set.rdatas[0].clone(), set.ttl_s);
-        self.zones.dnames.push(Dname { zone: node.zone, owner, target, ttl_s });
+        let owner: Box<[u8]> = node.name.as_wire().into();
+        let (target, ttl_secs) = (set.rdatas[0].clone(), set.ttl_secs);
+        self.zones.dnames.push(DnameRecord { zone: node.zone, owner, target, ttl_secs });
         self.dnames.insert(node.name.clone(), id);
         id
     }
 
-    /// Adds the answers of a CNAME's owner for each type at the end of its chain; returns the answer to other types.
-    fn alias(&mut self, node: &'t TreeNode) -> Result<What, TooLarge> {
-        let (links, end) = chain::follow(self.tree, node);
+    /// Compiles a CNAME owner's answers for each type at the end of its chain. Returns the answer for all
+    /// other types.
+    fn compile_cname(&mut self, node: &'t TreeNode) -> Result<NodeAnswer, AnswerTooLargeError> {
+        let (links, end) = cname_chain::follow_cnames(self.tree, node);
         let tree = self.tree;
-        let mut composer = self.composer(node);
-        put_links(&mut composer, &links[..1]);
-        let first = composer.finish(0, true, false)?;
-        self.put(rtype::CNAME, What::Template(first));
-        self.alias_ds(node, &links, first, &end)?;
-        let mut composer = self.composer(node);
-        put_links(&mut composer, &links);
-        let (code, negative) = match end {
-            End::Stop => return Ok(What::Template(composer.finish(0, true, false)?)),
-            End::Cut(cut, _) => {
-                composer.authority();
-                let glue = put_referral(&mut composer, tree, &tree.nodes[cut as usize]);
-                return Ok(What::Template(composer.finish(0, true, glue)?));
+        let mut builder = self.start_template(node);
+        add_cnames(&mut builder, &links[..1]);
+        let first = builder.finish(0, true, false)?;
+        self.add_answer(rtype::CNAME, NodeAnswer::Template(first));
+        self.compile_cname_ds(node, &links, first, &end)?;
+        let mut builder = self.start_template(node);
+        add_cnames(&mut builder, &links);
+        let (code, soa_zone) = match end {
+            ChainEnd::Unresolved => return Ok(NodeAnswer::Template(builder.finish(0, true, false)?)),
+            ChainEnd::Delegation(cut, _) => {
+                builder.start_authority();
+                let has_glue = add_referral(&mut builder, tree, &tree.nodes[cut as usize]);
+                return Ok(NodeAnswer::Template(builder.finish(0, true, has_glue)?));
             }
             // RFC 6604 §3: the RCODE is that of the last name.
-            End::Missing(zone) => (rcode::NXDOMAIN, zone),
-            End::Dname(dname, ref owner) => {
-                drop(composer);
-                let end = AliasEnd::Renamed(self.dname(&tree.nodes[dname as usize]));
-                return Ok(match self.open_alias(node, &links, first, owner, end)? {
-                    Some(alias) => What::Alias(alias),
-                    None => What::Template(first),
+            ChainEnd::NxDomain(zone) => (rcode::NXDOMAIN, zone),
+            ChainEnd::Dname(dname, ref owner) => {
+                drop(builder);
+                let end = AliasEnd::Dname(self.intern_dname(&tree.nodes[dname as usize]));
+                return Ok(match self.compile_partial_chain(node, &links, first, owner, end)? {
+                    Some(alias) => NodeAnswer::Alias(alias),
+                    None => NodeAnswer::Template(first),
                 });
             }
-            End::Node(TreeNode { steered: Some(SteeredName { alias: Some(way), .. }), .. }, ref owner) => {
-                drop(composer);
-                let alias = self.open_alias(node, &links, first, owner, AliasEnd::Steered(*way))?;
-                return Ok(alias.map_or(What::Template(first), What::Alias));
+            ChainEnd::Node(
+                TreeNode { steered: Some(SteeredName { alias: Some(steered_kind), .. }), .. },
+                ref owner,
+            ) => {
+                drop(builder);
+                let alias =
+                    self.compile_partial_chain(node, &links, first, owner, AliasEnd::Steered(*steered_kind))?;
+                return Ok(alias.map_or(NodeAnswer::Template(first), NodeAnswer::Alias));
             }
-            End::Node(end, ref owner) => {
-                drop(composer);
-                for set in end.sets.iter().filter(|set| set.rtype != rtype::CNAME) {
-                    let mut composer = self.composer(node);
-                    put_links(&mut composer, &links);
-                    composer.leads_to(end.zone);
-                    put_data(&mut composer, tree, end, owner, set);
-                    let template = composer.finish(0, true, false)?;
-                    self.put(set.rtype, What::Template(template));
+            ChainEnd::Node(end, ref owner) => {
+                drop(builder);
+                for set in end.rrsets.iter().filter(|set| set.rtype != rtype::CNAME) {
+                    let mut builder = self.start_template(node);
+                    add_cnames(&mut builder, &links);
+                    builder.set_zone(end.zone);
+                    add_answer_rrset(&mut builder, tree, end, owner, set);
+                    let template = builder.finish(0, true, false)?;
+                    self.add_answer(set.rtype, NodeAnswer::Template(template));
                 }
                 if let Some(steered) = &end.steered {
-                    for &(rtype, way) in &steered.types {
-                        let end = AliasEnd::Steered(way);
-                        let alias = self.open_alias(node, &links, first, owner, end)?.ok_or(TooLarge)?;
-                        self.put(rtype, What::Alias(alias));
+                    for &(rtype, steered_kind) in &steered.types {
+                        let end = AliasEnd::Steered(steered_kind);
+                        let alias = self
+                            .compile_partial_chain(node, &links, first, owner, end)?
+                            .ok_or(AnswerTooLargeError)?;
+                        self.add_answer(rtype, NodeAnswer::Alias(alias));
                     }
                 }
-                composer = self.composer(node);
-                put_links(&mut composer, &links);
+                builder = self.start_template(node);
+                add_cnames(&mut builder, &links);
                 (rcode::NOERROR, end.zone)
             }
         };
-        put_soa(&mut composer, &tree.zones[negative as usize], negative);
-        Ok(What::Template(composer.finish(code as u8, true, false)?))
+        add_negative_soa(&mut builder, &tree.zones[soa_zone as usize], soa_zone);
+        Ok(NodeAnswer::Template(builder.finish(code as u8, true, false)?))
     }
 
-    /// Answers DS where the chain ends at the apex of a child zone: the data is the parent's (RFC 4035 §3.1.4.1).
-    fn alias_ds(
+    /// Compiles the DS answer for a chain that ends at the apex of a child zone, where the data belongs to
+    /// the parent (RFC 4035 §3.1.4.1).
+    fn compile_cname_ds(
         &mut self,
         node: &'t TreeNode,
-        links: &[Link],
+        links: &[CnameLink],
         first: TemplateId,
-        end: &End<'t>,
-    ) -> Result<(), TooLarge> {
+        end: &ChainEnd<'t>,
+    ) -> Result<(), AnswerTooLargeError> {
         let tree = self.tree;
         let (zone, ds, owner) = match end {
-            End::Cut(cut, owner) if tree.nodes[*cut as usize].name == *owner => {
+            ChainEnd::Delegation(cut, owner) if tree.nodes[*cut as usize].name == *owner => {
                 let cut = &tree.nodes[*cut as usize];
-                (cut.zone, cut.set(rtype::DS), owner)
+                (cut.zone, cut.rrset(rtype::DS), owner)
             }
-            End::Node(TreeNode { parent_ds: Some((zone, ds)), .. }, owner) => (*zone, ds.as_ref(), owner),
+            ChainEnd::Node(TreeNode { parent_ds: Some((zone, ds)), .. }, owner) => {
+                (*zone, ds.as_ref(), owner)
+            }
             _ => return Ok(()),
         };
-        let between = if let End::Node(end, _) = end { tree.between(&end.name) } else { None };
-        if let Some(Cover::Dname(dname)) = between {
-            let end = AliasEnd::Renamed(self.dname(&tree.nodes[dname as usize]));
-            if let Some(alias) = self.open_alias(node, links, first, owner, end)? {
-                self.put(rtype::DS, What::Alias(alias));
+        let occlusion =
+            if let ChainEnd::Node(end, _) = end { tree.find_occlusion_above(&end.name) } else { None };
+        if let Some(NameOcclusion::Dname(dname)) = occlusion {
+            let end = AliasEnd::Dname(self.intern_dname(&tree.nodes[dname as usize]));
+            if let Some(alias) = self.compile_partial_chain(node, links, first, owner, end)? {
+                self.add_answer(rtype::DS, NodeAnswer::Alias(alias));
             }
             return Ok(());
         }
-        let mut composer = self.composer(node);
-        put_links(&mut composer, links);
-        let mut glue = false;
-        match (between, ds) {
-            (Some(Cover::Cut(cut)), _) => {
-                composer.authority();
-                glue = put_referral(&mut composer, tree, &tree.nodes[cut as usize]);
+        let mut builder = self.start_template(node);
+        add_cnames(&mut builder, links);
+        let mut has_glue = false;
+        match (occlusion, ds) {
+            (Some(NameOcclusion::Delegation(cut)), _) => {
+                builder.start_authority();
+                has_glue = add_referral(&mut builder, tree, &tree.nodes[cut as usize]);
             }
-            (_, Some(ds)) => put_set(&mut composer, owner, ds),
-            (_, None) => put_soa(&mut composer, &tree.zones[zone as usize], zone),
+            (_, Some(ds)) => add_rrset(&mut builder, owner, ds),
+            (_, None) => add_negative_soa(&mut builder, &tree.zones[zone as usize], zone),
         }
-        let template = composer.finish(0, true, glue)?;
-        self.put(rtype::DS, What::Template(template));
+        let template = builder.finish(0, true, has_glue)?;
+        self.add_answer(rtype::DS, NodeAnswer::Template(template));
         Ok(())
     }
 
-    /// An alias whose end is resolved at query time; `None` where no compression pointer reaches the last name.
-    fn open_alias(
+    /// Compiles a CNAME chain whose end is resolved at query time. Returns `None` if no compression pointer
+    /// can reach the last target, `owner`.
+    fn compile_partial_chain(
         &mut self,
         node: &TreeNode,
-        links: &[Link],
+        links: &[CnameLink],
         first: TemplateId,
         owner: &Name,
         end: AliasEnd,
-    ) -> Result<Option<AliasId>, TooLarge> {
-        let mut composer = self.composer(node);
-        put_links(&mut composer, links);
-        if !composer.knows(owner) {
+    ) -> Result<Option<AliasId>, AnswerTooLargeError> {
+        let mut builder = self.start_template(node);
+        add_cnames(&mut builder, links);
+        if !builder.can_point_to(owner) {
             return Ok(None);
         }
-        let pointer = composer.pointer_to(owner);
-        let chain = composer.finish(0, true, false)?;
+        let pointer = builder.pointer_to(owner);
+        let chain = builder.finish(0, true, false)?;
         let id = AliasId(self.zones.aliases.len() as u32);
-        self.zones.aliases.push(Alias { chain, first, owner: pointer, end });
+        self.zones.aliases.push(PartialChain { chain, first, target_pointer: pointer, end });
         Ok(Some(id))
     }
 }
 
-fn put_links(composer: &mut Composer<'_>, links: &[Link]) {
+fn add_cnames(builder: &mut TemplateBuilder<'_>, links: &[CnameLink]) {
     for link in links {
-        composer.record(&link.owner, rtype::CNAME, link.ttl_s, &link.rdata);
+        builder.add_record(&link.owner, rtype::CNAME, link.ttl_secs, &link.rdata);
     }
 }
 
 /// Adds the SOA of a negative answer (RFC 2308 §3).
-fn put_soa(composer: &mut Composer<'_>, zone: &TreeZone, number: u32) {
-    composer.authority();
-    composer.leads_to(number);
-    composer.record(&zone.origin, rtype::SOA, zone.negative_ttl_s(), &zone.soa);
-    if zone.own_serial {
-        composer.serial_is_of_edition();
+fn add_negative_soa(builder: &mut TemplateBuilder<'_>, zone: &TreeZone, zone_index: u32) {
+    builder.start_authority();
+    builder.set_zone(zone_index);
+    builder.add_record(&zone.origin, rtype::SOA, zone.negative_ttl_secs(), &zone.soa);
+    if zone.uses_managed_serial {
+        builder.mark_serial_for_patching();
     }
 }
 
-/// Adds an RRset of `node` under the name `owner`; a SOA gets the serial in force.
-fn put_data(composer: &mut Composer<'_>, tree: &Tree, node: &TreeNode, owner: &Name, set: &RrSet) {
-    put_set(composer, owner, set);
-    if set.rtype == rtype::SOA && tree.zones[node.zone as usize].own_serial {
-        composer.serial_is_of_edition();
+/// Adds one of `node`'s RRsets under the name `owner`. A SOA record gets the current serial.
+fn add_answer_rrset(
+    builder: &mut TemplateBuilder<'_>,
+    tree: &NameTree,
+    node: &TreeNode,
+    owner: &Name,
+    set: &RrSet,
+) {
+    add_rrset(builder, owner, set);
+    if set.rtype == rtype::SOA && tree.zones[node.zone as usize].uses_managed_serial {
+        builder.mark_serial_for_patching();
     }
 }
 
-fn put_set(composer: &mut Composer<'_>, owner: &Name, set: &RrSet) {
+fn add_rrset(builder: &mut TemplateBuilder<'_>, owner: &Name, set: &RrSet) {
     for rdata in &set.rdatas {
-        composer.record(owner, set.rtype, set.ttl_s, rdata);
+        builder.add_record(owner, set.rtype, set.ttl_secs, rdata);
     }
 }
 
-/// Adds the addresses of hosts that an RRset points to, where our zones have them and they are not steered.
-fn put_addresses(composer: &mut Composer<'_>, tree: &Tree, owner: &Name, set: &RrSet) {
+/// Adds the addresses of the hosts that an RRset points to, if they are in our zones and not steered.
+fn add_target_addresses(builder: &mut TemplateBuilder<'_>, tree: &NameTree, owner: &Name, set: &RrSet) {
     let mut seen: Vec<Name> = Vec::new();
-    for name in set.rdatas.iter().filter_map(|rdata| target(owner, set.rtype, rdata)) {
+    for name in set.rdatas.iter().filter_map(|rdata| additional_target(owner, set.rtype, rdata)) {
         if seen.contains(&name) || seen.len() == ADDITIONAL_NAMES_MAX {
             continue;
         }
-        put_addresses_of(composer, tree, &name);
+        add_host_addresses(builder, tree, &name);
         seen.push(name);
     }
 }
 
-/// Adds the NS records of a delegation and its glue. Returns whether any glue is required (RFC 9471 §2.1), which must
-/// not be left out.
-fn put_referral(composer: &mut Composer<'_>, tree: &Tree, cut: &TreeNode) -> bool {
-    let ns = cut.set(rtype::NS).expect("a delegation has NS");
-    composer.leads_to(cut.zone);
-    put_set(composer, &cut.name, ns);
-    composer.additional();
+/// Adds a delegation's NS records and glue. Returns whether any glue is required (RFC 9471 §2.1) and so must
+/// not be omitted.
+fn add_referral(builder: &mut TemplateBuilder<'_>, tree: &NameTree, cut: &TreeNode) -> bool {
+    let ns = cut.rrset(rtype::NS).expect("a delegation has NS");
+    builder.set_zone(cut.zone);
+    add_rrset(builder, &cut.name, ns);
+    builder.start_additional();
     let hosts: BTreeSet<Name> =
-        ns.rdatas.iter().filter_map(|rdata| target(&cut.name, rtype::NS, rdata)).collect();
-    let (needed, others): (Vec<_>, Vec<_>) = hosts.iter().partition(|host| host.is_within(&cut.name));
-    let is_there = |any, host| put_addresses_of(composer, tree, host) || any;
-    let any = needed.into_iter().fold(false, is_there);
+        ns.rdatas.iter().filter_map(|rdata| additional_target(&cut.name, rtype::NS, rdata)).collect();
+    let (in_domain, others): (Vec<_>, Vec<_>) = hosts.iter().partition(|host| host.is_within(&cut.name));
+    let add_glue = |has_glue, host| add_host_addresses(builder, tree, host) || has_glue;
+    let has_glue = in_domain.into_iter().fold(false, add_glue);
     for host in others.into_iter().take(ADDITIONAL_NAMES_MAX) {
-        put_addresses_of(composer, tree, host);
+        add_host_addresses(builder, tree, host);
     }
-    any
+    has_glue
 }
 
-/// Adds the addresses of a host; returns whether there are any.
-fn put_addresses_of(composer: &mut Composer<'_>, tree: &Tree, host: &Name) -> bool {
-    let mut any = false;
-    for set in tree.addresses(host) {
-        put_set(composer, host, set);
-        any = true;
+/// Adds the addresses of a host, and returns whether it has any.
+fn add_host_addresses(builder: &mut TemplateBuilder<'_>, tree: &NameTree, host: &Name) -> bool {
+    let mut has_addresses = false;
+    for set in tree.host_addresses(host) {
+        add_rrset(builder, host, set);
+        has_addresses = true;
     }
-    any
+    has_addresses
 }

@@ -1,7 +1,7 @@
-//! Proofs that names and types do not exist (RFC 4035 §3.1.3, RFC 5155 §7.2), from records that a signed zone has for them.
+//! Authenticated denial of existence with NSEC and NSEC3 records (RFC 4035 §3.1.3, RFC 5155 §7.2).
 //!
-//! Names and their types depend on no client and no health, so these records are made at load, for steered names too. The one
-//! exception is an address family that is down: see [`without_type`].
+//! Names and their types depend on neither the client nor health, so these records are built at load time,
+//! even for steered names. The only exception is an address family that is down; see [`remove_type`].
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -10,296 +10,317 @@ use arc_swap::ArcSwapOption;
 use hashbrown::HashMap;
 
 use super::compile::DYNAMIC_TTL_S_MAX;
-use super::nsec::{self, Chain};
-use super::nsec3::{self, HashedChain};
+use super::nsec::{self, NsecChain};
+use super::nsec3::{self, Nsec3Chain};
 use super::record::{Record, rtype};
-use super::tree::{Cover, RrSet, Tree, TreeNode};
+use super::tree::{NameOcclusion, NameTree, RrSet, TreeNode};
 use crate::dns::wire::name::Name;
 
-/// The records by which a signed zone proves that a name or a type does not exist.
+/// The record type with which a signed zone proves that a name or type does not exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Proof {
-    /// NSEC: small and fast; whoever wants to can list all names of the zone.
+pub enum DenialMethod {
+    /// NSEC: small and fast, but anyone can enumerate the zone.
     #[default]
     Nsec,
-    /// NSEC3 without salt and iterations (RFC 9276): names are hashed.
+    /// NSEC3 without salt or extra iterations (RFC 9276): names are hashed.
     Nsec3,
 }
 
-impl Proof {
-    /// All kinds, with their names in files.
-    pub const ALL: [(&str, Proof); 2] = [("nsec", Proof::Nsec), ("nsec3", Proof::Nsec3)];
+impl DenialMethod {
+    /// All methods, with their names in the configuration.
+    pub const ALL: [(&str, DenialMethod); 2] = [("nsec", DenialMethod::Nsec), ("nsec3", DenialMethod::Nsec3)];
 
-    /// Octets that sort a name, given by its wire octets in lower case, as the chain does: its canonical order, or its hash.
-    pub fn position(self, name: &[u8]) -> Box<[u8]> {
+    /// Returns the key that orders a lowercase wire-format name in the chain: canonical order for NSEC, and
+    /// the hash for NSEC3.
+    pub fn sort_key(self, name: &[u8]) -> Box<[u8]> {
         match self {
-            Proof::Nsec => nsec::position(name),
-            Proof::Nsec3 => nsec3::hash(name).into(),
+            DenialMethod::Nsec => nsec::canonical_sort_key(name),
+            DenialMethod::Nsec3 => nsec3::hash_name(name).into(),
         }
     }
 
-    /// The owner of a name's NSEC or NSEC3 record in the zone with this apex.
-    pub fn owner(self, origin: &Name, name: &Name) -> Name {
+    /// Returns the owner of the NSEC or NSEC3 record for `name` in the zone `origin`.
+    pub fn record_owner(self, origin: &Name, name: &Name) -> Name {
         match self {
-            Proof::Nsec => name.clone(),
-            Proof::Nsec3 => nsec3::owner(origin, &nsec3::hash(name.octets())),
+            DenialMethod::Nsec => name.clone(),
+            DenialMethod::Nsec3 => nsec3::hashed_owner(origin, &nsec3::hash_name(name.as_wire())),
         }
     }
 
-    /// The NSEC or NSEC3 record of a name that has data of these types, and is followed by `next` in the chain.
-    pub fn record(self, origin: &Name, name: &Name, next: &Name, types: BTreeSet<u16>, ttl_s: u32) -> Record {
-        let types = bitmap(with_signatures(types, self));
+    /// Builds the NSEC or NSEC3 record for `name`, which has data of the given `types` and is followed by
+    /// `next` in the chain.
+    pub fn build_record(
+        self,
+        origin: &Name,
+        name: &Name,
+        next: &Name,
+        types: BTreeSet<u16>,
+        ttl_secs: u32,
+    ) -> Record {
+        let types = encode_bitmap(add_dnssec_types(types, self));
         let (rtype, rdata) = match self {
-            Proof::Nsec => (rtype::NSEC, [next.octets(), &types].concat()),
-            Proof::Nsec3 => (rtype::NSEC3, nsec3::rdata(&nsec3::hash(next.octets()), &types)),
+            DenialMethod::Nsec => (rtype::NSEC, [next.as_wire(), &types].concat()),
+            DenialMethod::Nsec3 => {
+                (rtype::NSEC3, nsec3::build_rdata(&nsec3::hash_name(next.as_wire()), &types))
+            }
         };
-        Record { owner: self.owner(origin, name), rtype, ttl_s, rdata: rdata.into() }
+        Record { owner: self.record_owner(origin, name), rtype, ttl_secs, rdata: rdata.into() }
     }
 }
 
-/// A link: an NSEC or NSEC3 record of a zone, by its index in the zone's chain.
+/// The index of an NSEC or NSEC3 record in a zone's chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct LinkId(pub u32);
+pub struct NsecId(pub u32);
 
-/// The links (NSEC or NSEC3 records) that an answer needs: at most three, each once.
+/// The NSEC or NSEC3 records that an answer needs: at most three, without duplicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Proofs {
-    links: [u32; 3],
+pub struct DenialProof {
+    ids: [u32; 3],
     count: usize,
 }
 
-impl Proofs {
-    pub(super) fn of(links: impl IntoIterator<Item = LinkId>) -> Proofs {
-        links.into_iter().fold(Proofs::default(), Proofs::with)
+impl DenialProof {
+    pub(super) fn from_ids(ids: impl IntoIterator<Item = NsecId>) -> DenialProof {
+        ids.into_iter().fold(DenialProof::default(), DenialProof::with_id)
     }
 
-    fn with(mut self, LinkId(link): LinkId) -> Proofs {
-        if self.count < self.links.len() && !self.links[..self.count].contains(&link) {
-            self.links[self.count] = link;
+    /// Adds a record, unless it is already present or the proof is full.
+    fn with_id(mut self, NsecId(id): NsecId) -> DenialProof {
+        if self.count < self.ids.len() && !self.ids[..self.count].contains(&id) {
+            self.ids[self.count] = id;
             self.count += 1;
         }
         self
     }
 
-    /// The links.
-    pub fn links(self) -> impl Iterator<Item = LinkId> {
-        self.links.into_iter().take(self.count).map(LinkId)
+    /// Returns the IDs of the records.
+    pub fn ids(self) -> impl Iterator<Item = NsecId> {
+        self.ids.into_iter().take(self.count).map(NsecId)
     }
 }
 
-/// The NSEC or NSEC3 records of a zone. Names are given by their wire octets in lower case.
+/// The NSEC or NSEC3 records of a zone. Names passed as bytes must be in lowercase wire format.
 #[derive(Debug)]
-pub struct Denial {
-    /// The TTL of the NSEC or NSEC3 records: that of negative answers (RFC 9077).
-    pub ttl_s: u32,
+pub struct DenialChain {
+    /// The TTL of the NSEC or NSEC3 records, which equals that of negative answers (RFC 9077).
+    pub ttl_secs: u32,
     /// The TTL of the SOA record itself, which its signature covers.
-    pub soa_ttl_s: u32,
-    /// The greatest TTL of the zone: for so long, caches may keep answers from before a change.
-    pub greatest_ttl_s: u32,
-    kind: Kind,
-    /// Each link's record with its signatures, ready for answers; empty until one needs it.
-    pieces: Box<[ArcSwapOption<Piece>]>,
+    pub soa_ttl_secs: u32,
+    /// The zone's maximum TTL: how long caches may keep answers from before a change.
+    pub max_ttl_secs: u32,
+    kind: ChainKind,
+    /// Each record with its signatures, ready to serve; empty until first needed.
+    signed_records: Box<[ArcSwapOption<PresignedRecord>]>,
     /// The signatures of the SOA record.
-    soa: ArcSwapOption<Piece>,
+    signed_soa: ArcSwapOption<PresignedRecord>,
 }
 
-/// Signed records, ready to be copied into an answer.
+/// A record and its signatures, ready to be copied into a response.
 #[derive(Debug)]
-pub struct Piece {
+pub struct PresignedRecord {
     /// The salt of the `ZoneSigner` whose keys signed the records.
     pub salt: u64,
-    /// When answers may have these signatures, in seconds since 1970. At the end, they must be renewed.
-    pub holds: Range<u64>,
-    /// The serial of the SOA record that is signed; 0 for other records.
+    /// When these signatures may be served, as Unix times in seconds. They must be renewed afterward.
+    pub usable_period: Range<u64>,
+    /// The serial of the signed SOA record; 0 for other records.
     pub serial: u32,
-    /// The labels of the owner in front of the apex.
-    pub labels: Box<[u8]>,
-    /// The record from its type on; none for a SOA, which the answer has.
+    /// The labels of the owner that precede the apex.
+    pub owner_prefix: Box<[u8]>,
+    /// The record, starting at its type field. Empty for a SOA, which the response already contains.
     pub record: Box<[u8]>,
-    /// The RRSIG records, each from its type on.
+    /// The RRSIG records, each starting at its type field.
     pub rrsigs: Vec<Box<[u8]>>,
 }
 
 #[derive(Debug)]
-enum Kind {
-    Nsec(Chain),
-    Nsec3(HashedChain),
+enum ChainKind {
+    Nsec(NsecChain),
+    Nsec3(Nsec3Chain),
 }
 
-/// A name of a zone: its types, and the DS records of a delegation.
-pub(super) struct Denied<'t> {
+/// A name in a zone's chain, with its types and, for a delegation, its DS records.
+pub(super) struct ChainName<'t> {
     pub(super) name: &'t Name,
     pub(super) types: BTreeSet<u16>,
     pub(super) ds: Option<&'t RrSet>,
 }
 
-/// The types at each link, and the DS records of delegations.
+/// The type bitmap of each record in a chain, and the DS records of delegations.
 #[derive(Debug, Default)]
-pub(super) struct Links {
+pub(super) struct TypeBitmaps {
     bitmaps: Vec<u8>,
     ends: Vec<u32>,
     ds: HashMap<u32, RrSet>,
 }
 
-impl Links {
+impl TypeBitmaps {
     pub(super) fn push(&mut self, types: BTreeSet<u16>, ds: Option<&RrSet>) {
         if let Some(set) = ds {
             self.ds.insert(self.ends.len() as u32, set.clone());
         }
-        self.bitmaps.extend(bitmap(types));
+        self.bitmaps.extend(encode_bitmap(types));
         self.ends.push(self.bitmaps.len() as u32);
     }
 
-    pub(super) fn types(&self, at: usize) -> &[u8] {
-        let start = at.checked_sub(1).map_or(0, |last| self.ends[last]);
-        &self.bitmaps[start as usize..self.ends[at] as usize]
+    pub(super) fn bitmap_at(&self, index: usize) -> &[u8] {
+        let start = index.checked_sub(1).map_or(0, |last| self.ends[last]);
+        &self.bitmaps[start as usize..self.ends[index] as usize]
     }
 }
 
-impl Denial {
-    /// The NSEC or NSEC3 records of the zone with this number.
-    pub(super) fn new(tree: &Tree, number: u32, proof: Proof, members: &[u32]) -> Denial {
-        let zone = &tree.zones[number as usize];
+impl DenialChain {
+    /// Builds the chain for the zone at `zone_index` from the tree nodes in `members`.
+    pub(super) fn new(
+        tree: &NameTree,
+        zone_index: u32,
+        method: DenialMethod,
+        members: &[u32],
+    ) -> DenialChain {
+        let zone = &tree.zones[zone_index as usize];
         let nodes = || members.iter().map(|id| (&tree.nodes[*id as usize], *id));
-        let names = nodes().filter_map(|(node, id)| match node.zone == number {
-            true => own(tree, node, id, proof),
-            false => delegated(tree, node, number, proof),
+        let names = nodes().filter_map(|(node, id)| match node.zone == zone_index {
+            true => chain_name_for_node(tree, node, id, method),
+            false => chain_name_for_child_zone(tree, node, zone_index, method),
         });
-        let names: Vec<Denied<'_>> = names.collect();
-        let kind = match proof {
-            Proof::Nsec => Kind::Nsec(Chain::new(names)),
-            Proof::Nsec3 => Kind::Nsec3(HashedChain::new(zone.origin.clone(), names)),
+        let names: Vec<ChainName<'_>> = names.collect();
+        let kind = match method {
+            DenialMethod::Nsec => ChainKind::Nsec(NsecChain::new(names)),
+            DenialMethod::Nsec3 => ChainKind::Nsec3(Nsec3Chain::new(zone.origin.clone(), names)),
         };
-        let own_ttls = nodes().filter(|(node, _)| node.zone == number).flat_map(|(node, _)| {
-            let steered = node.steered.as_ref().map(|steered| steered.ttl_s);
-            node.sets.iter().map(|set| set.ttl_s).chain(steered)
+        let own_ttls = nodes().filter(|(node, _)| node.zone == zone_index).flat_map(|(node, _)| {
+            let steered = node.steered.as_ref().map(|steered| steered.ttl_secs);
+            node.rrsets.iter().map(|set| set.ttl_secs).chain(steered)
         });
-        // The DS records of zones that are ours, too, belong to the zone above them.
-        let delegated = nodes().filter_map(|(node, _)| match &node.parent_ds {
-            Some((parent, Some(ds))) if *parent == number => Some(ds.ttl_s),
+        // The DS records of child zones that we also serve belong to the parent zone.
+        let ds_ttls = nodes().filter_map(|(node, _)| match &node.parent_ds {
+            Some((parent, Some(ds))) if *parent == zone_index => Some(ds.ttl_secs),
             _ => None,
         });
-        let ttls = own_ttls.chain(delegated).chain(zone.dynamic.map(|_| DYNAMIC_TTL_S_MAX));
-        let greatest_ttl_s = ttls.max().unwrap_or_default();
-        let mut denial = Denial {
-            ttl_s: zone.negative_ttl_s(),
-            soa_ttl_s: zone.soa_ttl_s,
-            greatest_ttl_s,
+        let ttls = own_ttls.chain(ds_ttls).chain(zone.dynamic.map(|_| DYNAMIC_TTL_S_MAX));
+        let max_ttl_secs = ttls.max().unwrap_or_default();
+        let mut denial = DenialChain {
+            ttl_secs: zone.negative_ttl_secs(),
+            soa_ttl_secs: zone.soa_ttl_secs,
+            max_ttl_secs,
             kind,
-            pieces: Box::default(),
-            soa: ArcSwapOption::empty(),
+            signed_records: Box::default(),
+            signed_soa: ArcSwapOption::empty(),
         };
-        denial.pieces = denial.links().map(|_| ArcSwapOption::empty()).collect();
+        denial.signed_records = denial.ids().map(|_| ArcSwapOption::empty()).collect();
         denial
     }
 
-    /// Where the signed records of a link are kept for answers; `None`: the signatures of the SOA record.
+    /// Returns the cache slot for the signed record `id`, or for the SOA's signatures if `id` is `None`.
     #[inline]
-    pub fn piece(&self, link: Option<LinkId>) -> &ArcSwapOption<Piece> {
-        link.map_or(&self.soa, |LinkId(link)| &self.pieces[link as usize])
+    pub fn cache_slot(&self, id: Option<NsecId>) -> &ArcSwapOption<PresignedRecord> {
+        id.map_or(&self.signed_soa, |NsecId(id)| &self.signed_records[id as usize])
     }
 
-    /// The type of the zone's proofs: NSEC or NSEC3.
+    /// Returns the type of the chain's records: NSEC or NSEC3.
     pub fn rtype(&self) -> u16 {
         match self.kind {
-            Kind::Nsec(_) => rtype::NSEC,
-            Kind::Nsec3(_) => rtype::NSEC3,
+            ChainKind::Nsec(_) => rtype::NSEC,
+            ChainKind::Nsec3(_) => rtype::NSEC3,
         }
     }
 
-    /// The owner of a link's record.
-    pub fn owner(&self, link: LinkId) -> Name {
+    /// Returns the owner of a record.
+    pub fn owner(&self, id: NsecId) -> Name {
         match &self.kind {
-            Kind::Nsec(chain) => chain.owner(link),
-            Kind::Nsec3(chain) => chain.owner(link),
+            ChainKind::Nsec(chain) => chain.owner(id),
+            ChainKind::Nsec3(chain) => chain.owner(id),
         }
     }
 
-    /// The NSEC or NSEC3 record of a link.
-    pub fn record(&self, link: LinkId) -> Record {
+    /// Returns an NSEC or NSEC3 record.
+    pub fn record(&self, id: NsecId) -> Record {
         Record {
-            owner: self.owner(link),
+            owner: self.owner(id),
             rtype: self.rtype(),
-            ttl_s: self.ttl_s,
-            rdata: self.rdata(link).into(),
+            ttl_secs: self.ttl_secs,
+            rdata: self.rdata(id).into(),
         }
     }
 
-    /// The RDATA of a link's record.
-    pub fn rdata(&self, link: LinkId) -> Vec<u8> {
+    /// Returns the RDATA of a record.
+    pub fn rdata(&self, id: NsecId) -> Vec<u8> {
         match &self.kind {
-            Kind::Nsec(chain) => chain.rdata(link),
-            Kind::Nsec3(chain) => chain.rdata(link),
+            ChainKind::Nsec(chain) => chain.rdata(id),
+            ChainKind::Nsec3(chain) => chain.rdata(id),
         }
     }
 
-    fn named(&self) -> &Links {
+    fn type_bitmaps(&self) -> &TypeBitmaps {
         match &self.kind {
-            Kind::Nsec(chain) => &chain.links,
-            Kind::Nsec3(chain) => &chain.links,
+            ChainKind::Nsec(chain) => &chain.bitmaps,
+            ChainKind::Nsec3(chain) => &chain.bitmaps,
         }
     }
 
-    /// The DS records of the delegation at a link.
-    pub fn ds(&self, LinkId(link): LinkId) -> Option<&RrSet> {
-        self.named().ds.get(&link)
+    /// Returns the DS RRset of the delegation that a record describes, if any.
+    pub fn ds_rrset(&self, NsecId(id): NsecId) -> Option<&RrSet> {
+        self.type_bitmaps().ds.get(&id)
     }
 
-    /// The link that says which types a name has.
-    pub fn link(&self, name: &[u8]) -> Option<LinkId> {
+    /// Returns the record that lists the types at `name`, if there is one.
+    pub fn find_matching(&self, name: &[u8]) -> Option<NsecId> {
         match &self.kind {
-            Kind::Nsec(chain) => chain.link(name),
-            Kind::Nsec3(chain) => chain.link(name),
+            ChainKind::Nsec(chain) => chain.find_matching(name),
+            ChainKind::Nsec3(chain) => chain.find_matching(name),
         }
     }
 
-    /// For a name that does not exist, but matches a wildcard: how many of its octets the `*` stands for, and the link
-    /// that proves that the name does not exist (RFC 4035 §3.1.3.3, RFC 5155 §7.2.6).
-    pub fn wildcard(&self, name: &[u8]) -> Option<(usize, LinkId)> {
+    /// Matches a nonexistent name against the zone's wildcards. Returns the number of leading bytes that the
+    /// `*` replaces, and the record that proves that the name does not exist (RFC 4035 §3.1.3.3,
+    /// RFC 5155 §7.2.6).
+    pub fn match_wildcard(&self, name: &[u8]) -> Option<(usize, NsecId)> {
         let found = match &self.kind {
-            Kind::Nsec(chain) => chain.wildcard(name),
-            Kind::Nsec3(chain) => chain.wildcard(name),
+            ChainKind::Nsec(chain) => chain.match_wildcard(name),
+            ChainKind::Nsec3(chain) => chain.match_wildcard(name),
         };
-        // The name above a wildcard exists, though without records.
+        // A wildcard's parent exists, even if it has no records.
         found.filter(|(replaced, _)| *replaced > 0)
     }
 
-    /// The wildcard that a nonexistent name matches, and the link that proves that the name does not exist.
-    pub fn source(&self, name: &Name) -> Option<(Name, LinkId)> {
-        let (replaced, link) = self.wildcard(name.octets())?;
-        Some((Name::from_wire(&[b"\x01*", &name.octets()[replaced..]].concat())?, link))
+    /// Returns the wildcard that a nonexistent name matches, and the record that proves that the name does
+    /// not exist.
+    pub fn find_wildcard_source(&self, name: &Name) -> Option<(Name, NsecId)> {
+        let (replaced, id) = self.match_wildcard(name.as_wire())?;
+        Some((Name::from_wire(&[b"\x01*", &name.as_wire()[replaced..]].concat())?, id))
     }
 
-    /// Whether the name of a link has a type.
-    pub fn has(&self, LinkId(link): LinkId, rtype: u16) -> bool {
-        has(self.named().types(link as usize), rtype)
+    /// Returns whether a record's type bitmap includes `rtype`.
+    pub fn has_type(&self, NsecId(id): NsecId, rtype: u16) -> bool {
+        bitmap_has_type(self.type_bitmaps().bitmap_at(id as usize), rtype)
     }
 
-    /// The links that prove that a name does not exist, nor a wildcard for it (RFC 4035 §3.1.3.2, RFC 5155 §7.2.2).
-    pub fn denies(&self, name: &[u8]) -> Proofs {
+    /// Returns the records that prove that neither `name` nor a matching wildcard exists (RFC 4035 §3.1.3.2,
+    /// RFC 5155 §7.2.2).
+    pub fn prove_nxdomain(&self, name: &[u8]) -> DenialProof {
         match &self.kind {
-            Kind::Nsec(chain) => chain.denies(name),
-            Kind::Nsec3(chain) => chain.denies(name),
+            ChainKind::Nsec(chain) => chain.prove_nxdomain(name),
+            ChainKind::Nsec3(chain) => chain.prove_nxdomain(name),
         }
     }
 
-    /// The links that prove that a name, or the wildcard for it, has no records of the type asked for (RFC 4035 §3.1.3.1, §3.1.3.4; RFC 5155
-    /// §7.2.3 to §7.2.5).
-    pub fn lacks(&self, name: &[u8]) -> Proofs {
+    /// Returns the records that prove that `name`, or the wildcard that it matches, has no records of the
+    /// query type (RFC 4035 §3.1.3.1, §3.1.3.4; RFC 5155 §7.2.3 to §7.2.5).
+    pub fn prove_nodata(&self, name: &[u8]) -> DenialProof {
         match &self.kind {
-            Kind::Nsec(chain) => chain.lacks(name),
-            Kind::Nsec3(chain) => chain.lacks(name),
+            ChainKind::Nsec(chain) => chain.prove_nodata(name),
+            ChainKind::Nsec3(chain) => chain.prove_nodata(name),
         }
     }
 
-    /// All links.
-    pub fn links(&self) -> impl Iterator<Item = LinkId> + use<> {
-        (0..self.named().ends.len() as u32).map(LinkId)
+    /// Returns the IDs of all records in the chain.
+    pub fn ids(&self) -> impl Iterator<Item = NsecId> + use<> {
+        (0..self.type_bitmaps().ends.len() as u32).map(NsecId)
     }
 }
 
-/// For each zone, the nodes that its proofs may need: its own, and the apexes of zones of ours that it delegates.
-pub(super) fn members(tree: &Tree) -> Vec<Vec<u32>> {
+/// Returns, for each zone, the nodes that its chain may need: its own, and the apexes of child zones that we
+/// also serve.
+pub(super) fn chain_members_by_zone(tree: &NameTree) -> Vec<Vec<u32>> {
     let mut members = vec![Vec::new(); tree.zones.len()];
     for (node, id) in tree.nodes.iter().zip(0u32..) {
         members[node.zone as usize].push(id);
@@ -310,61 +331,78 @@ pub(super) fn members(tree: &Tree) -> Vec<Vec<u32>> {
     members
 }
 
-/// A name of the zone itself; `None` where a delegation or DNAME hides it, and for an empty non-terminal with NSEC.
-fn own<'t>(tree: &'t Tree, node: &'t TreeNode, id: u32, proof: Proof) -> Option<Denied<'t>> {
-    if node.cover != Cover::None || node.is_empty() && proof == Proof::Nsec {
+/// Returns the chain entry for one of the zone's own names. Returns `None` if a delegation or DNAME occludes
+/// it, or for an empty non-terminal with NSEC.
+fn chain_name_for_node<'t>(
+    tree: &'t NameTree,
+    node: &'t TreeNode,
+    id: u32,
+    method: DenialMethod,
+) -> Option<ChainName<'t>> {
+    if node.occlusion != NameOcclusion::None || node.is_empty() && method == DenialMethod::Nsec {
         return None;
     }
-    if tree.is_cut(id) {
-        return Some(of_cut(&node.name, node.set(rtype::DS), proof));
+    if tree.is_delegation(id) {
+        return Some(chain_name_for_delegation(&node.name, node.rrset(rtype::DS), method));
     }
     let is_own = |rtype: &u16| *rtype != rtype::DS || node.parent_ds.is_none();
-    let mut types: BTreeSet<u16> = node.sets.iter().map(|set| set.rtype).filter(is_own).collect();
+    let mut types: BTreeSet<u16> = node.rrsets.iter().map(|set| set.rtype).filter(is_own).collect();
     match &node.steered {
         Some(steered) if steered.alias.is_some() => _ = types.insert(rtype::CNAME),
         Some(steered) => types.extend(steered.types.iter().map(|(rtype, _)| *rtype)),
         None => {}
     }
-    Some(Denied { name: &node.name, types: with_signatures(types, proof), ds: None })
+    Some(ChainName { name: &node.name, types: add_dnssec_types(types, method), ds: None })
 }
 
-/// The types at a name of a signed zone whose data has these.
-fn with_signatures(mut types: BTreeSet<u16>, proof: Proof) -> BTreeSet<u16> {
+/// Adds RRSIG and NSEC, where they apply, to the data types at a name in a signed zone.
+fn add_dnssec_types(mut types: BTreeSet<u16>, method: DenialMethod) -> BTreeSet<u16> {
     if !types.is_empty() {
         types.insert(rtype::RRSIG);
     }
-    types.extend((proof == Proof::Nsec).then_some(rtype::NSEC));
+    types.extend((method == DenialMethod::Nsec).then_some(rtype::NSEC));
     types
 }
 
-/// The delegation to a zone that is ours too, in the zone above it.
-fn delegated<'t>(tree: &Tree, node: &'t TreeNode, zone: u32, proof: Proof) -> Option<Denied<'t>> {
+/// Returns the entry in the chain of `zone` for the delegation to a child zone that we also serve.
+fn chain_name_for_child_zone<'t>(
+    tree: &NameTree,
+    node: &'t TreeNode,
+    zone: u32,
+    method: DenialMethod,
+) -> Option<ChainName<'t>> {
     let (parent, ds) = node.parent_ds.as_ref()?;
-    (*parent == zone && tree.between(&node.name).is_none()).then(|| of_cut(&node.name, ds.as_ref(), proof))
+    (*parent == zone && tree.find_occlusion_above(&node.name).is_none())
+        .then(|| chain_name_for_delegation(&node.name, ds.as_ref(), method))
 }
 
-fn of_cut<'t>(name: &'t Name, ds: Option<&'t RrSet>, proof: Proof) -> Denied<'t> {
+fn chain_name_for_delegation<'t>(
+    name: &'t Name,
+    ds: Option<&'t RrSet>,
+    method: DenialMethod,
+) -> ChainName<'t> {
     let mut types = BTreeSet::from([rtype::NS]);
     types.extend(ds.map(|_| rtype::DS));
-    // Only NSEC and DS records are signed here: NSEC3 records have names of their own.
-    types.extend((ds.is_some() || proof == Proof::Nsec).then_some(rtype::RRSIG));
-    types.extend((proof == Proof::Nsec).then_some(rtype::NSEC));
-    Denied { name, types, ds }
+    // Only NSEC and DS records are signed at a delegation; NSEC3 records have their own owner names.
+    types.extend((ds.is_some() || method == DenialMethod::Nsec).then_some(rtype::RRSIG));
+    types.extend((method == DenialMethod::Nsec).then_some(rtype::NSEC));
+    ChainName { name, types, ds }
 }
 
-/// An NSEC or NSEC3 record without one of its types: the proof that a name lacks an address family while that is down.
-pub fn without_type(proof: Record, removed: u16) -> Record {
-    let bitmaps_at = match proof.rtype {
-        rtype::NSEC3 => nsec3::BITMAPS_AT,
-        _ => Name::read(&proof.rdata, &mut 0).map_or(0, |next| next.octets().len()),
+/// Removes one type from an NSEC or NSEC3 record, to prove that a name has no addresses of a family while
+/// that family is down.
+pub fn remove_type(record: Record, removed: u16) -> Record {
+    let bitmaps_offset = match record.rtype {
+        rtype::NSEC3 => nsec3::BITMAPS_OFFSET,
+        _ => Name::from_message(&record.rdata, &mut 0).map_or(0, |next| next.as_wire().len()),
     };
-    let (fixed, bitmaps) = proof.rdata.split_at(bitmaps_at.min(proof.rdata.len()));
-    let rest = bitmap(types(bitmaps).filter(|rtype| *rtype != removed).collect());
-    Record { rdata: [fixed, &rest].concat().into(), ..proof }
+    let (fixed, bitmaps) = record.rdata.split_at(bitmaps_offset.min(record.rdata.len()));
+    let rest = encode_bitmap(decode_bitmap(bitmaps).filter(|rtype| *rtype != removed).collect());
+    Record { rdata: [fixed, &rest].concat().into(), ..record }
 }
 
-/// The types in type bitmaps.
-fn types(mut bitmaps: &[u8]) -> impl Iterator<Item = u16> {
+/// Returns the types that are set in type bitmaps.
+fn decode_bitmap(mut bitmaps: &[u8]) -> impl Iterator<Item = u16> {
     let windows = std::iter::from_fn(move || {
         let [window, len, rest @ ..] = bitmaps else { return None };
         let bits;
@@ -378,38 +416,38 @@ fn types(mut bitmaps: &[u8]) -> impl Iterator<Item = u16> {
     })
 }
 
-/// Whether type bitmaps have a type.
-fn has(mut bitmaps: &[u8], rtype: u16) -> bool {
+/// Returns whether `rtype` is set in type bitmaps.
+fn bitmap_has_type(mut bitmaps: &[u8], rtype: u16) -> bool {
     let [high, low] = rtype.to_be_bytes();
     while let [window, len, rest @ ..] = bitmaps {
-        let (bits, behind) = rest.split_at(usize::from(*len).min(rest.len()));
+        let (bits, tail) = rest.split_at(usize::from(*len).min(rest.len()));
         if *window == high {
-            return bits.get(usize::from(low / 8)).is_some_and(|octet| octet & 0x80 >> (low % 8) != 0);
+            return bits.get(usize::from(low / 8)).is_some_and(|byte| byte & 0x80 >> (low % 8) != 0);
         }
-        bitmaps = behind;
+        bitmaps = tail;
     }
     false
 }
 
-/// Type bitmaps (RFC 4034 §4.1.2).
-fn bitmap(types: BTreeSet<u16>) -> Vec<u8> {
-    let mut octets: Vec<u8> = Vec::new();
+/// Encodes types as type bitmaps (RFC 4034 §4.1.2).
+fn encode_bitmap(types: BTreeSet<u16>) -> Vec<u8> {
+    let mut bytes: Vec<u8> = Vec::new();
     let mut window: Option<(u8, usize)> = None;
     for rtype in types {
         let [high, low] = rtype.to_be_bytes();
         let start = match window {
-            Some((of, start)) if of == high => start,
+            Some((current, start)) if current == high => start,
             _ => {
-                octets.extend([high, 0]);
-                octets.len()
+                bytes.extend([high, 0]);
+                bytes.len()
             }
         };
         window = Some((high, start));
-        octets.resize(start + usize::from(low / 8) + 1, 0);
-        octets[start + usize::from(low / 8)] |= 0x80 >> (low % 8);
-        octets[start - 1] = low / 8 + 1;
+        bytes.resize(start + usize::from(low / 8) + 1, 0);
+        bytes[start + usize::from(low / 8)] |= 0x80 >> (low % 8);
+        bytes[start - 1] = low / 8 + 1;
     }
-    octets
+    bytes
 }
 
 #[cfg(test)]
@@ -418,13 +456,13 @@ mod tests {
 
     /// RFC 4034 §4.3: A, MX, RRSIG, NSEC, TYPE1234.
     #[test]
-    fn a_bitmap_is_that_of_the_standard() {
-        let mut wanted = vec![0, 6, 0x40, 1, 0, 0, 0, 3, 4, 0x1b];
-        wanted.extend([0; 26]);
-        wanted.push(0x20);
+    fn bitmap_matches_rfc_example() {
+        let mut expected = vec![0, 6, 0x40, 1, 0, 0, 0, 3, 4, 0x1b];
+        expected.extend([0; 26]);
+        expected.push(0x20);
         let types = [1, 15, 46, 47, 1234];
-        assert_eq!(bitmap(types.into()), wanted);
-        assert_eq!((0..2000).filter(|rtype| has(&wanted, *rtype)).collect::<Vec<_>>(), types);
-        assert_eq!(super::types(&wanted).collect::<Vec<_>>(), types);
+        assert_eq!(encode_bitmap(types.into()), expected);
+        assert_eq!((0..2000).filter(|rtype| bitmap_has_type(&expected, *rtype)).collect::<Vec<_>>(), types);
+        assert_eq!(super::decode_bitmap(&expected).collect::<Vec<_>>(), types);
     }
 }

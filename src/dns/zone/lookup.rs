@@ -1,66 +1,67 @@
-//! Name and type of a question -> its answer. Takes one hash probe, and one more for each label that does not exist.
+//! Looks up the answer for a query name and type. Takes one hash probe, plus one for each label that does not
+//! exist.
 
 use std::iter;
 
-use super::denial::Denial;
-use super::template::{Pointer, Template, TemplateId, Templates};
-use super::tree::{BindingId, RouteId, Way};
-use crate::dns::wire::lowered::Lowered;
+use super::denial::DenialChain;
+use super::precompiled::{OwnerPointer, ResponseTemplate, TemplateId, TemplateStore};
+use super::tree::{BindingId, RouteId, SteeredKind};
+use crate::dns::wire::qname::QueryName;
 use crate::dns::zone::record::rtype;
 
-/// The answer to a name and a type.
+/// The result of looking up a name and type.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Found {
-    /// A template, ready to copy: data, NODATA, NXDOMAIN, a referral, or a CNAME chain that ends at static data.
+pub enum LookupResult {
+    /// A precompiled answer: data, NODATA, NXDOMAIN, a referral, or a CNAME chain that ends at static data.
     Template(TemplateId),
     /// Addresses of a steered service.
     Steered(RouteId),
-    /// Other records of a steered service: HTTPS, SVCB, SRV, CNAME, addresses of several clusters.
-    Bound(BindingId),
+    /// Other records of a steered service: HTTPS, SVCB, SRV, CNAME, or addresses from several clusters.
+    Binding(BindingId),
     /// A CNAME chain whose end is resolved at query time.
     Alias(AliasId),
     /// A name below a DNAME.
     Dname(DnameId),
-    /// In none of our zones.
-    Outside,
+    /// The name is not in any of our zones.
+    OutOfZone,
 }
 
-/// An early guess at a question's answer, used to prefetch it. The name itself was not compared yet.
+/// An early guess at a query's answer, used for prefetching. The name has not been compared yet.
 #[derive(Clone, Copy, Debug)]
-pub struct Glimpse {
+pub struct PrefetchHint {
     node: u32,
-    name_at: u32,
+    name_offset: u32,
     /// The likely answer.
-    pub found: Found,
+    pub result: LookupResult,
 }
 
-impl Default for Glimpse {
-    fn default() -> Glimpse {
-        Glimpse { node: EMPTY, name_at: u32::MAX, found: Found::Outside }
+impl Default for PrefetchHint {
+    fn default() -> PrefetchHint {
+        PrefetchHint { node: EMPTY_SLOT, name_offset: u32::MAX, result: LookupResult::OutOfZone }
     }
 }
 
-/// Stands for the zone of an answer that belongs to none.
+/// The zone index of an answer that belongs to no zone.
 pub const NO_ZONE: u32 = u32::MAX;
 
-/// An index for [`Zones::alias`].
+/// An index for [`CompiledZones::alias`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AliasId(pub u32);
 
-/// An index for [`Zones::dname`].
+/// An index for [`CompiledZones::dname`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DnameId(pub u32);
 
 /// A CNAME chain whose end is resolved at query time.
 #[derive(Clone, Copy, Debug)]
-pub struct Alias {
-    /// All CNAMEs of the chain.
+pub struct PartialChain {
+    /// All CNAMEs in the chain.
     pub chain: TemplateId,
-    /// The first CNAME only: the answer to a query with ECS (RFC 7871 §7.2.1).
+    /// Only the first CNAME, which is the answer to a query with ECS (RFC 7871 §7.2.1).
     pub first: TemplateId,
     /// The compression pointer to the last target, for the records that are added at query time.
-    pub owner: Pointer,
-    /// What answers for the last target.
+    pub target_pointer: OwnerPointer,
+    /// How the last target is answered.
     pub end: AliasEnd,
 }
 
@@ -68,210 +69,219 @@ pub struct Alias {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AliasEnd {
     /// A steered service.
-    Steered(Way),
+    Steered(SteeredKind),
     /// A name below a DNAME.
-    Renamed(DnameId),
+    Dname(DnameId),
 }
 
 /// A DNAME, which redirects all names below its owner (RFC 6672).
 #[derive(Clone, Debug)]
-pub struct Dname {
-    /// The zone that holds the DNAME, by its number.
+pub struct DnameRecord {
+    /// The index of the zone that contains the DNAME.
     pub zone: u32,
-    /// The owner's wire octets.
+    /// The owner in wire format.
     pub owner: Box<[u8]>,
-    /// The target's wire octets.
+    /// The target in wire format.
     pub target: Box<[u8]>,
-    /// The TTL of the CNAME that is synthesised (RFC 6672 §3.1: the DNAME's).
-    pub ttl_s: u32,
+    /// The TTL of the synthesized CNAME, which is that of the DNAME (RFC 6672 §3.1).
+    pub ttl_secs: u32,
 }
 
-/// The answer of a node to a type, or to names below it.
+/// How a node answers a type, or the names below it.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum What {
+pub(super) enum NodeAnswer {
     Template(TemplateId),
     Steered(RouteId),
-    Bound(BindingId),
+    Binding(BindingId),
     Alias(AliasId),
     Dname(DnameId),
-    /// The answers of the wildcard at this node.
+    /// Use the answers of the wildcard node with this index.
     Wildcard(u32),
 }
 
-impl What {
-    pub(super) fn of(way: Way) -> What {
-        match way {
-            Way::Addresses(route) => What::Steered(route),
-            Way::Binding(binding) => What::Bound(binding),
+impl NodeAnswer {
+    pub(super) fn from_steered(kind: SteeredKind) -> NodeAnswer {
+        match kind {
+            SteeredKind::Addresses(route) => NodeAnswer::Steered(route),
+            SteeredKind::Binding(binding) => NodeAnswer::Binding(binding),
         }
     }
 }
 
+/// A name and its answers, in the compact form used at query time.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Node {
-    pub(super) name_at: u32,
-    /// 0 for a node without a name, to which only the `below` of another node leads.
+pub(super) struct CompiledNode {
+    pub(super) name_offset: u32,
+    /// 0 for a nameless node, which is reachable only through another node's `below`.
     pub(super) name_len: u8,
     /// The answer to ANY (RFC 8482).
-    pub(super) any: Any,
-    /// How many sets the node has beside `first`.
-    pub(super) sets: u16,
-    pub(super) sets_at: u32,
-    /// The node's first set, the only one of most names. Type 0 stands for an empty set, with `other` as its answer.
-    pub(super) first: Set,
-    /// The answer to types without a set.
-    pub(super) other: What,
-    /// The answer to names that do not exist and whose closest encloser is this node.
-    pub(super) below: What,
+    pub(super) any: AnyAnswer,
+    /// The number of RRsets in addition to `first`.
+    pub(super) extra_set_count: u16,
+    pub(super) sets_start: u32,
+    /// The node's first RRset, which for most names is the only one. Type 0 means that there is none, and its
+    /// answer is `fallback`.
+    pub(super) first: TypeAnswer,
+    /// The answer for types without an RRset.
+    pub(super) fallback: NodeAnswer,
+    /// The answer for nonexistent names whose closest encloser is this node.
+    pub(super) below: NodeAnswer,
 }
 
+/// How a node answers a query for type ANY.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Any {
+pub(super) enum AnyAnswer {
     /// HINFO, since the name has records (RFC 8482 §4.2).
     Hinfo,
     /// The CNAME.
     Cname,
-    /// The answer to types without a set: the name has no records here, or a CNAME that depends on the client.
-    Other,
+    /// The answer for types without an RRset, because the name has no records here or has a client-dependent
+    /// CNAME.
+    Fallback,
 }
 
+/// A node's answer for one record type.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Set {
+pub(super) struct TypeAnswer {
     pub(super) rtype: u16,
-    pub(super) what: What,
+    pub(super) answer: NodeAnswer,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Slot {
+struct HashSlot {
     /// The upper half of the name's hash.
     tag: u32,
-    /// The node, or [`EMPTY`].
+    /// The node, or [`EMPTY_SLOT`].
     node: u32,
 }
 
-const EMPTY: u32 = u32::MAX;
+const EMPTY_SLOT: u32 = u32::MAX;
 
-/// All zones, ready to answer.
+/// All zones, compiled for answering queries.
 #[derive(Debug, Default)]
-pub struct Zones {
-    slots: Box<[Slot]>,
-    pub(super) nodes: Vec<Node>,
-    pub(super) words: Vec<u64>,
-    pub(super) sets: Vec<Set>,
-    pub(super) templates: Templates,
-    pub(super) aliases: Vec<Alias>,
-    pub(super) dnames: Vec<Dname>,
-    pub(super) any: TemplateId,
+pub struct CompiledZones {
+    slots: Box<[HashSlot]>,
+    pub(super) nodes: Vec<CompiledNode>,
+    pub(super) name_words: Vec<u64>,
+    pub(super) sets: Vec<TypeAnswer>,
+    pub(super) templates: TemplateStore,
+    pub(super) aliases: Vec<PartialChain>,
+    pub(super) dnames: Vec<DnameRecord>,
+    pub(super) any_template: TemplateId,
     pub(super) labels_max: usize,
-    /// The NSEC or NSEC3 records of each zone, by its number; `None` where the zone is not signed.
-    pub(super) denials: Vec<Option<Denial>>,
+    /// The NSEC or NSEC3 records of each zone by zone index; `None` for an unsigned zone.
+    pub(super) denials: Vec<Option<DenialChain>>,
     /// The NODATA and NXDOMAIN answers of each zone.
     pub(super) negative: Vec<[TemplateId; 2]>,
 }
 
-impl Zones {
+impl CompiledZones {
     /// Builds the hash table over all nodes.
-    pub(super) fn assemble(mut zones: Zones) -> Zones {
+    pub(super) fn build_index(mut zones: CompiledZones) -> CompiledZones {
         let size = (zones.nodes.len() * 2).next_power_of_two().max(2);
-        let mut slots = vec![Slot { tag: 0, node: EMPTY }; size].into_boxed_slice();
+        let mut slots = vec![HashSlot { tag: 0, node: EMPTY_SLOT }; size].into_boxed_slice();
         for (node, id) in zones.nodes.iter().zip(0u32..).filter(|(node, _)| node.name_len > 0) {
-            let words = &zones.words[node.name_at as usize..][..usize::from(node.name_len).div_ceil(8)];
-            let octets: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
-            let hash = Lowered::of(&octets[..usize::from(node.name_len)]).hash();
-            let mut at = hash as usize & (size - 1);
-            while slots[at].node != EMPTY {
-                at = (at + 1) & (size - 1);
+            let words =
+                &zones.name_words[node.name_offset as usize..][..usize::from(node.name_len).div_ceil(8)];
+            let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
+            let hash = QueryName::from_wire(&bytes[..usize::from(node.name_len)]).hash();
+            let mut index = hash as usize & (size - 1);
+            while slots[index].node != EMPTY_SLOT {
+                index = (index + 1) & (size - 1);
             }
-            slots[at] = Slot { tag: (hash >> 32) as u32, node: id };
+            slots[index] = HashSlot { tag: (hash >> 32) as u32, node: id };
         }
         zones.slots = slots;
-        zones.templates.shrink();
+        zones.templates.shrink_to_fit();
         zones
     }
 
-    /// Zones without any name.
-    pub(super) fn empty(templates: Templates, any: TemplateId) -> Zones {
-        Zones {
+    /// Creates an instance without any names.
+    pub(super) fn empty(templates: TemplateStore, any_template: TemplateId) -> CompiledZones {
+        CompiledZones {
             slots: Box::new([]),
             nodes: Vec::new(),
-            words: Vec::new(),
+            name_words: Vec::new(),
             sets: Vec::new(),
             templates,
             aliases: Vec::new(),
             dnames: Vec::new(),
-            any,
+            any_template,
             labels_max: 0,
             denials: Vec::new(),
             negative: Vec::new(),
         }
     }
 
-    /// The answer to a question (RFC 1034 §4.3.2). Overwrites `scratch`.
+    /// Looks up the answer to a query (RFC 1034 §4.3.2). Overwrites `scratch`.
     #[inline]
-    pub fn find(&self, name: &Lowered, scratch: &mut Lowered, qtype: u16) -> Found {
-        match self.probe(name) {
-            Some(node) => self.say(node, qtype),
-            None => self.find_below(name, scratch, qtype),
+    pub fn lookup(&self, name: &QueryName, scratch: &mut QueryName, qtype: u16) -> LookupResult {
+        match self.find_node(name) {
+            Some(node) => self.answer_for_type(node, qtype),
+            None => self.lookup_closest_encloser(name, scratch, qtype),
         }
     }
 
-    /// The answer to a name that does not exist: its closest encloser decides (RFC 4592 §3.3.1).
-    fn find_below(&self, name: &Lowered, scratch: &mut Lowered, qtype: u16) -> Found {
-        let mut at = 0;
+    /// Looks up the answer for a nonexistent name, which its closest encloser determines (RFC 4592 §3.3.1).
+    fn lookup_closest_encloser(&self, name: &QueryName, scratch: &mut QueryName, qtype: u16) -> LookupResult {
+        let mut offset = 0;
         let mut labels = name.label_count();
         while labels > 0 {
-            at += 1 + usize::from(name.octet(at));
+            offset += 1 + usize::from(name.byte_at(offset));
             labels -= 1;
             if labels > self.labels_max {
                 continue;
             }
-            name.suffix(at, scratch);
-            if let Some(node) = self.probe(scratch) {
+            name.copy_suffix(offset, scratch);
+            if let Some(node) = self.find_node(scratch) {
                 return match node.below {
-                    What::Wildcard(wildcard) => self.say(&self.nodes[wildcard as usize], qtype),
-                    what => found(what),
+                    NodeAnswer::Wildcard(wildcard) => {
+                        self.answer_for_type(&self.nodes[wildcard as usize], qtype)
+                    }
+                    answer => to_lookup_result(answer),
                 };
             }
         }
-        Found::Outside
+        LookupResult::OutOfZone
     }
 
     #[inline]
-    fn say(&self, node: &Node, qtype: u16) -> Found {
+    fn answer_for_type(&self, node: &CompiledNode, qtype: u16) -> LookupResult {
         if node.first.rtype == qtype {
-            return found(node.first.what);
+            return to_lookup_result(node.first.answer);
         }
-        let sets = &self.sets[node.sets_at as usize..][..usize::from(node.sets)];
+        let sets = &self.sets[node.sets_start as usize..][..usize::from(node.extra_set_count)];
         if let Some(set) = sets.iter().find(|set| set.rtype == qtype) {
-            return found(set.what);
+            return to_lookup_result(set.answer);
         }
         match (qtype, node.any) {
-            (rtype::ANY, Any::Hinfo) => Found::Template(self.any),
-            (rtype::ANY, Any::Cname) => self.say(node, rtype::CNAME),
-            _ => found(node.other),
+            (rtype::ANY, AnyAnswer::Hinfo) => LookupResult::Template(self.any_template),
+            (rtype::ANY, AnyAnswer::Cname) => self.answer_for_type(node, rtype::CNAME),
+            _ => to_lookup_result(node.fallback),
         }
     }
 
+    /// Returns the node with exactly this name.
     #[inline]
-    fn probe(&self, name: &Lowered) -> Option<&Node> {
-        self.alike(name.hash()).map(|node| &self.nodes[node as usize]).find(|node| {
-            let own = &self.words[node.name_at as usize..];
-            // A name has few words, so comparing them here costs less than a call of memcmp.
-            let mut pairs = own.iter().zip(name.words());
-            usize::from(node.name_len) == name.octet_count() && pairs.all(|(a, b)| a == b)
+    fn find_node(&self, name: &QueryName) -> Option<&CompiledNode> {
+        self.candidate_nodes(name.hash()).map(|node| &self.nodes[node as usize]).find(|node| {
+            let stored = &self.name_words[node.name_offset as usize..];
+            // A name has few words, so comparing them inline is cheaper than calling memcmp.
+            let mut pairs = stored.iter().zip(name.words());
+            usize::from(node.name_len) == name.wire_len() && pairs.all(|(a, b)| a == b)
         })
     }
 
-    /// The nodes whose names may have this hash, by its upper half: nearly always one or none.
+    /// Returns the nodes whose tag matches the upper half of `hash`. There is almost always at most one.
     #[inline]
-    fn alike(&self, hash: u64) -> impl Iterator<Item = u32> {
+    fn candidate_nodes(&self, hash: u64) -> impl Iterator<Item = u32> {
         let tag = (hash >> 32) as u32;
         let mask = self.slots.len().wrapping_sub(1);
-        let mut at = hash as usize & mask;
+        let mut index = hash as usize & mask;
         iter::from_fn(move || {
             loop {
-                let slot = self.slots.get(at).filter(|slot| slot.node != EMPTY)?;
-                at = (at + 1) & mask;
+                let slot = self.slots.get(index).filter(|slot| slot.node != EMPTY_SLOT)?;
+                index = (index + 1) & mask;
                 if slot.tag == tag {
                     return Some(slot.node);
                 }
@@ -279,101 +289,105 @@ impl Zones {
         })
     }
 
-    /// First step of prefetching: the node that most likely has the name with this hash.
+    /// Finds the node that most likely has the name with this hash. This is the first prefetch step.
     #[inline]
-    pub fn glimpse(&self, hash: u64) -> Glimpse {
-        Glimpse { node: self.alike(hash).next().unwrap_or(EMPTY), ..Glimpse::default() }
-    }
-
-    /// Second step of prefetching: the node's answer to a type.
-    #[inline]
-    pub fn look(&self, glimpse: &mut Glimpse, qtype: u16) {
-        if let Some(node) = self.nodes.get(glimpse.node as usize) {
-            (glimpse.name_at, glimpse.found) = (node.name_at, self.say(node, qtype));
+    pub fn prefetch_slot(&self, hash: u64) -> PrefetchHint {
+        PrefetchHint {
+            node: self.candidate_nodes(hash).next().unwrap_or(EMPTY_SLOT),
+            ..PrefetchHint::default()
         }
     }
 
-    /// Last step of prefetching: reads the name and the template. The returned number only keeps the compiler from removing the
-    /// reads.
+    /// Stores the node's answer for `qtype` in `hint`. This is the second prefetch step.
     #[inline]
-    pub fn touch(&self, glimpse: &Glimpse) -> u64 {
-        let template = match glimpse.found {
-            Found::Template(template) => u64::from(self.template(template).end),
+    pub fn prefetch_node(&self, hint: &mut PrefetchHint, qtype: u16) {
+        if let Some(node) = self.nodes.get(hint.node as usize) {
+            (hint.name_offset, hint.result) = (node.name_offset, self.answer_for_type(node, qtype));
+        }
+    }
+
+    /// Reads the name and the template into the CPU cache. This is the last prefetch step. The result only
+    /// keeps the compiler from optimizing the reads away.
+    #[inline]
+    pub fn prefetch_answer(&self, hint: &PrefetchHint) -> u64 {
+        let template = match hint.result {
+            LookupResult::Template(template) => u64::from(self.template(template).body_len),
             _ => 0,
         };
-        self.words.get(glimpse.name_at as usize).map_or(0, |word| word ^ template)
+        self.name_words.get(hint.name_offset as usize).map_or(0, |word| word ^ template)
     }
 
-    /// The answer to the name without its first label: that of `<name>` for `_why.<name>`.
-    pub fn find_below_first_label(&self, name: &Lowered, qtype: u16) -> Found {
+    /// Looks up the name without its first label, such as `<name>` for `_why.<name>`.
+    pub fn lookup_without_first_label(&self, name: &QueryName, qtype: u16) -> LookupResult {
         if name.label_count() < 2 {
-            return Found::Outside;
+            return LookupResult::OutOfZone;
         }
-        let below = name.octets().split_off(1 + usize::from(name.octet(0)));
-        self.find(&Lowered::of(&below), &mut Lowered::default(), qtype)
+        let parent = name.to_vec().split_off(1 + usize::from(name.byte_at(0)));
+        self.lookup(&QueryName::from_wire(&parent), &mut QueryName::default(), qtype)
     }
 
-    /// Whether the name exists, wildcards apart.
-    pub fn owns(&self, name: &Lowered) -> bool {
-        self.probe(name).is_some()
+    /// Returns whether the name exists, ignoring wildcard matches.
+    pub fn has_exact_name(&self, name: &QueryName) -> bool {
+        self.find_node(name).is_some()
     }
 
-    /// A template.
+    /// Returns the template with this ID.
     #[inline]
-    pub fn template(&self, id: TemplateId) -> &Template {
+    pub fn template(&self, id: TemplateId) -> &ResponseTemplate {
         self.templates.get(id)
     }
 
-    /// The negative answer of a zone: NODATA for a name that exists, else NXDOMAIN.
-    pub fn negative(&self, zone: u32, exists: bool) -> TemplateId {
+    /// Returns a zone's negative answer: NODATA if the name `exists`, otherwise NXDOMAIN.
+    pub fn negative_template(&self, zone: u32, exists: bool) -> TemplateId {
         self.negative[zone as usize][usize::from(!exists)]
     }
 
-    /// All templates.
+    /// Returns all templates.
     #[inline]
-    pub fn templates(&self) -> &Templates {
+    pub fn templates(&self) -> &TemplateStore {
         &self.templates
     }
 
-    /// An alias.
+    /// Returns the partial CNAME chain with this ID.
     #[inline]
-    pub fn alias(&self, id: AliasId) -> &Alias {
+    pub fn alias(&self, id: AliasId) -> &PartialChain {
         &self.aliases[id.0 as usize]
     }
 
-    /// The proofs of a signed zone.
-    pub fn denial(&self, zone: u32) -> Option<&Denial> {
+    /// Returns a zone's NSEC or NSEC3 chain, or `None` if the zone is unsigned.
+    pub fn denial_chain(&self, zone: u32) -> Option<&DenialChain> {
         self.denials.get(zone as usize)?.as_ref()
     }
 
-    /// A DNAME.
-    pub fn dname(&self, id: DnameId) -> &Dname {
+    /// Returns the DNAME with this ID.
+    pub fn dname(&self, id: DnameId) -> &DnameRecord {
         &self.dnames[id.0 as usize]
     }
 
-    /// How many names exist, empty non-terminals included.
+    /// Returns the number of names, including empty non-terminals.
     pub fn name_count(&self) -> usize {
         self.nodes.iter().filter(|node| node.name_len > 0).count()
     }
 
-    /// How many octets the hash table, the nodes and the templates take: what most answers need.
-    pub fn bytes(&self) -> usize {
+    /// Returns the memory used by the hash table, nodes and templates, which is the data that most answers
+    /// need.
+    pub fn memory_bytes(&self) -> usize {
         size_of_val(&*self.slots)
-            + self.nodes.capacity() * size_of::<Node>()
-            + self.words.capacity() * 8
-            + self.sets.capacity() * size_of::<Set>()
-            + self.templates.bytes()
+            + self.nodes.capacity() * size_of::<CompiledNode>()
+            + self.name_words.capacity() * 8
+            + self.sets.capacity() * size_of::<TypeAnswer>()
+            + self.templates.memory_bytes()
     }
 }
 
 #[inline]
-fn found(what: What) -> Found {
-    match what {
-        What::Template(template) => Found::Template(template),
-        What::Steered(route) => Found::Steered(route),
-        What::Bound(binding) => Found::Bound(binding),
-        What::Alias(alias) => Found::Alias(alias),
-        What::Dname(dname) => Found::Dname(dname),
-        What::Wildcard(_) => unreachable!("a wildcard's own sets hold no wildcard"),
+fn to_lookup_result(answer: NodeAnswer) -> LookupResult {
+    match answer {
+        NodeAnswer::Template(template) => LookupResult::Template(template),
+        NodeAnswer::Steered(route) => LookupResult::Steered(route),
+        NodeAnswer::Binding(binding) => LookupResult::Binding(binding),
+        NodeAnswer::Alias(alias) => LookupResult::Alias(alias),
+        NodeAnswer::Dname(dname) => LookupResult::Dname(dname),
+        NodeAnswer::Wildcard(_) => unreachable!("a wildcard's own sets hold no wildcard"),
     }
 }

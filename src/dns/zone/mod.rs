@@ -1,15 +1,15 @@
-//! Zones: their names and records, and the ready-made answer of each name and type.
+//! Zones: their names and records, and the precompiled answer for each name and type.
 
-pub mod chain;
-pub mod challenge;
+pub mod acme_challenge;
+pub mod cname_chain;
 pub mod compile;
-pub mod content;
 pub mod denial;
-pub mod edition;
-pub mod fetched;
 pub mod lookup;
 mod nsec;
 mod nsec3;
+pub mod precompiled;
 pub mod record;
-pub mod template;
+pub mod transfer_data;
+pub mod transfer_status;
 pub mod tree;
+pub mod version;

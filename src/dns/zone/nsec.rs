@@ -2,121 +2,124 @@
 
 use std::cmp::Ordering;
 
-use super::denial::{Denied, LinkId, Links, Proofs};
-use crate::dns::wire::name::{NAME_OCTETS_MAX, Name};
+use super::denial::{ChainName, DenialProof, NsecId, TypeBitmaps};
+use crate::dns::wire::name::{NAME_LEN_MAX, Name};
 
-/// Octets of the longest [`Place`]: those of the longest name, twice.
-const PLACE_MAX: usize = 2 * NAME_OCTETS_MAX;
+/// The maximum length of a [`CanonicalKey`] in bytes: twice that of the longest name.
+const SORT_KEY_LEN_MAX: usize = 2 * NAME_LEN_MAX;
 
-/// A name in canonical order (RFC 4034 §6.1): its labels from the right, each ended by a 0, so that octets compare as names do. In a label, 0
-/// and 1 become two octets.
-struct Place {
-    octets: [u8; PLACE_MAX],
+/// A name encoded so that bytewise comparison gives canonical order (RFC 4034 §6.1): its labels from right to
+/// left, each terminated by 0. Within a label, 0 and 1 are escaped as two bytes.
+struct CanonicalKey {
+    bytes: [u8; SORT_KEY_LEN_MAX],
     len: usize,
 }
 
-impl Place {
-    /// The place of a name, given by its wire octets in lower case.
-    fn of(name: &[u8]) -> Place {
-        let (mut starts, mut count, mut at) = ([0u8; NAME_OCTETS_MAX / 2 + 1], 0, 0);
-        while let Some(&len) = name.get(at).filter(|len| **len > 0) {
-            (starts[count], count, at) = (at as u8, count + 1, at + 1 + usize::from(len));
+impl CanonicalKey {
+    /// Builds the key for a lowercase wire-format name.
+    fn from_wire(name: &[u8]) -> CanonicalKey {
+        let (mut starts, mut count, mut offset) = ([0u8; NAME_LEN_MAX / 2 + 1], 0, 0);
+        while let Some(&len) = name.get(offset).filter(|len| **len > 0) {
+            (starts[count], count, offset) = (offset as u8, count + 1, offset + 1 + usize::from(len));
         }
-        let mut place = Place { octets: [0; PLACE_MAX], len: 0 };
+        let mut key = CanonicalKey { bytes: [0; SORT_KEY_LEN_MAX], len: 0 };
         for start in starts[..count].iter().rev().map(|start| usize::from(*start)) {
-            for octet in &name[start + 1..][..usize::from(name[start])] {
-                if *octet <= 1 {
-                    place.push(1);
+            for byte in &name[start + 1..][..usize::from(name[start])] {
+                if *byte <= 1 {
+                    key.push(1);
                 }
-                place.push(octet + u8::from(*octet <= 1));
+                key.push(byte + u8::from(*byte <= 1));
             }
-            place.push(0);
+            key.push(0);
         }
-        place
+        key
     }
 
     #[inline]
-    fn push(&mut self, octet: u8) {
-        self.octets[self.len] = octet;
+    fn push(&mut self, byte: u8) {
+        self.bytes[self.len] = byte;
         self.len += 1;
     }
 
-    fn octets(&self) -> &[u8] {
-        &self.octets[..self.len]
+    fn as_bytes(&self) -> &[u8] {
+        &self.bytes[..self.len]
     }
 
-    /// The place of the wildcard below the name whose place has the first `encloser` octets.
-    fn wildcard(&self, encloser: usize) -> Place {
-        let mut wildcard = Place { octets: self.octets, len: encloser };
+    /// Returns the key of the wildcard under the ancestor whose key is the first `encloser_len` bytes of this
+    /// one.
+    fn wildcard_key(&self, encloser_len: usize) -> CanonicalKey {
+        let mut wildcard = CanonicalKey { bytes: self.bytes, len: encloser_len };
         wildcard.push(b'*');
         wildcard.push(0);
         wildcard
     }
 }
 
-/// The octets of the [`Place`] of a name.
-pub(super) fn position(name: &[u8]) -> Box<[u8]> {
-    Place::of(name).octets().into()
+/// Returns the bytes of a name's [`CanonicalKey`].
+pub(super) fn canonical_sort_key(name: &[u8]) -> Box<[u8]> {
+    CanonicalKey::from_wire(name).as_bytes().into()
 }
 
-/// The name at a place.
-fn name_at(place: &[u8]) -> Name {
-    let labels = place.split_inclusive(|octet| *octet == 0);
-    labels.fold(Name::root(), |above, label| {
-        let mut plain = Vec::with_capacity(label.len());
-        let mut octets = label[..label.len() - 1].iter();
-        while let Some(&octet) = octets.next() {
-            plain.push(if octet == 1 { octets.next().map_or(0, |octet| octet - 1) } else { octet });
+/// Converts a sort key back into its name.
+fn decode_key(key: &[u8]) -> Name {
+    let labels = key.split_inclusive(|byte| *byte == 0);
+    labels.fold(Name::root(), |parent, label| {
+        let mut unescaped = Vec::with_capacity(label.len());
+        let mut bytes = label[..label.len() - 1].iter();
+        while let Some(&byte) = bytes.next() {
+            unescaped.push(if byte == 1 { bytes.next().map_or(0, |byte| byte - 1) } else { byte });
         }
-        above.below(&plain).unwrap_or(above)
+        parent.prepend_label(&unescaped).unwrap_or(parent)
     })
 }
 
-/// Octets of the labels that two places have in common.
-fn common(one: &[u8], other: &[u8]) -> usize {
-    let same = one.iter().zip(other).take_while(|(a, b)| a == b).count();
-    one[..same].iter().rposition(|octet| *octet == 0).map_or(0, |end| end + 1)
+/// Returns the length in bytes of the leading labels that two keys share.
+fn common_labels_len(a: &[u8], b: &[u8]) -> usize {
+    let prefix_len = a.iter().zip(b).take_while(|(x, y)| x == y).count();
+    a[..prefix_len].iter().rposition(|byte| *byte == 0).map_or(0, |end| end + 1)
 }
 
-/// The NSEC records of a zone, in canonical order: the first one is the apex's.
+/// The NSEC records of a zone in canonical order, starting with the apex.
 #[derive(Debug, Default)]
-pub(super) struct Chain {
-    /// The places of all links.
-    octets: Vec<u8>,
+pub(super) struct NsecChain {
+    /// The concatenated sort keys of all records.
+    keys: Vec<u8>,
     ends: Vec<u32>,
-    pub(super) links: Links,
+    pub(super) bitmaps: TypeBitmaps,
 }
 
-impl Chain {
-    pub(super) fn new(names: Vec<Denied<'_>>) -> Chain {
-        let places = names.iter().map(|denied| Place::of(denied.name.octets()).octets().to_vec());
-        let places: Vec<Vec<u8>> = places.collect();
-        let mut names: Vec<_> = places.into_iter().zip(names).collect();
+impl NsecChain {
+    pub(super) fn new(names: Vec<ChainName<'_>>) -> NsecChain {
+        let keys =
+            names.iter().map(|entry| CanonicalKey::from_wire(entry.name.as_wire()).as_bytes().to_vec());
+        let keys: Vec<Vec<u8>> = keys.collect();
+        let mut names: Vec<_> = keys.into_iter().zip(names).collect();
         names.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-        let mut chain = Chain::default();
-        for (place, Denied { types, ds, .. }) in names {
-            chain.octets.extend(place);
-            chain.ends.push(chain.octets.len() as u32);
-            chain.links.push(types, ds);
+        let mut chain = NsecChain::default();
+        for (key, ChainName { types, ds, .. }) in names {
+            chain.keys.extend(key);
+            chain.ends.push(chain.keys.len() as u32);
+            chain.bitmaps.push(types, ds);
         }
         chain
     }
 
-    fn place(&self, at: usize) -> &[u8] {
-        let start = at.checked_sub(1).map_or(0, |last| self.ends[last]);
-        &self.octets[start as usize..self.ends[at] as usize]
+    fn key_at(&self, index: usize) -> &[u8] {
+        let start = index.checked_sub(1).map_or(0, |last| self.ends[last]);
+        &self.keys[start as usize..self.ends[index] as usize]
     }
 
-    fn after(&self, at: usize) -> &[u8] {
-        self.place((at + 1) % self.ends.len())
+    /// Returns the key that follows the one at `index`, wrapping around at the end of the chain.
+    fn next_key(&self, index: usize) -> &[u8] {
+        self.key_at((index + 1) % self.ends.len())
     }
 
-    /// The link of a place; `Err`: the one before it.
-    fn find(&self, place: &[u8]) -> Result<usize, usize> {
+    /// Returns the index of `key`, or `Err` with the index of its predecessor.
+    fn search(&self, key: &[u8]) -> Result<usize, usize> {
         let (mut low, mut high) = (0, self.ends.len());
         while low < high {
             let middle = low.midpoint(high);
-            match self.place(middle).cmp(place) {
+            match self.key_at(middle).cmp(key) {
                 Ordering::Equal => return Ok(middle),
                 Ordering::Less => low = middle + 1,
                 Ordering::Greater => high = middle,
@@ -125,59 +128,61 @@ impl Chain {
         Err(low.saturating_sub(1))
     }
 
-    pub(super) fn owner(&self, LinkId(link): LinkId) -> Name {
-        name_at(self.place(link as usize))
+    pub(super) fn owner(&self, NsecId(id): NsecId) -> Name {
+        decode_key(self.key_at(id as usize))
     }
 
-    pub(super) fn rdata(&self, LinkId(link): LinkId) -> Vec<u8> {
-        let next = name_at(self.after(link as usize));
-        [next.octets(), self.links.types(link as usize)].concat()
+    pub(super) fn rdata(&self, NsecId(id): NsecId) -> Vec<u8> {
+        let next = decode_key(self.next_key(id as usize));
+        [next.as_wire(), self.bitmaps.bitmap_at(id as usize)].concat()
     }
 
-    pub(super) fn link(&self, name: &[u8]) -> Option<LinkId> {
-        self.find(Place::of(name).octets()).ok().map(|at| LinkId(at as u32))
+    pub(super) fn find_matching(&self, name: &[u8]) -> Option<NsecId> {
+        self.search(CanonicalKey::from_wire(name).as_bytes()).ok().map(|index| NsecId(index as u32))
     }
 
-    /// How many octets the place of a missing name shares with that of its closest encloser (RFC 4592 §3.3.1), given
-    /// the link before it.
-    fn encloser(&self, place: &[u8], before: usize) -> usize {
-        common(place, self.place(before)).max(common(place, self.after(before)))
+    /// Returns the key length of a nonexistent name's closest encloser (RFC 4592 §3.3.1), given the index of
+    /// the `previous` record.
+    fn closest_encloser_len(&self, key: &[u8], previous: usize) -> usize {
+        common_labels_len(key, self.key_at(previous)).max(common_labels_len(key, self.next_key(previous)))
     }
 
-    pub(super) fn wildcard(&self, name: &[u8]) -> Option<(usize, LinkId)> {
-        let place = Place::of(name);
-        let before = self.find(place.octets()).err()?;
-        let encloser = self.encloser(place.octets(), before);
-        self.find(place.wildcard(encloser).octets()).ok()?;
-        let ends = |octets: &[u8]| octets.iter().filter(|octet| **octet == 0).count();
-        let missing = ends(place.octets()) - ends(&place.octets()[..encloser]);
-        let replaced = (0..missing).fold(0, |at, _| at + 1 + usize::from(name[at]));
-        Some((replaced, LinkId(before as u32)))
+    /// Returns how many leading bytes of a nonexistent name a wildcard replaces, and the record that covers
+    /// the name.
+    pub(super) fn match_wildcard(&self, name: &[u8]) -> Option<(usize, NsecId)> {
+        let key = CanonicalKey::from_wire(name);
+        let previous = self.search(key.as_bytes()).err()?;
+        let encloser_len = self.closest_encloser_len(key.as_bytes(), previous);
+        self.search(key.wildcard_key(encloser_len).as_bytes()).ok()?;
+        let count_labels = |bytes: &[u8]| bytes.iter().filter(|byte| **byte == 0).count();
+        let missing = count_labels(key.as_bytes()) - count_labels(&key.as_bytes()[..encloser_len]);
+        let replaced = (0..missing).fold(0, |offset, _| offset + 1 + usize::from(name[offset]));
+        Some((replaced, NsecId(previous as u32)))
     }
 
-    pub(super) fn denies(&self, name: &[u8]) -> Proofs {
-        let place = Place::of(name);
-        let Err(before) = self.find(place.octets()) else { return Proofs::default() };
-        self.without(&place, before)
+    pub(super) fn prove_nxdomain(&self, name: &[u8]) -> DenialProof {
+        let key = CanonicalKey::from_wire(name);
+        let Err(previous) = self.search(key.as_bytes()) else { return DenialProof::default() };
+        self.prove_name_and_wildcard(&key, previous)
     }
 
-    pub(super) fn lacks(&self, name: &[u8]) -> Proofs {
-        let place = Place::of(name);
-        match self.find(place.octets()) {
-            Ok(own) => Proofs::of([LinkId(own as u32)]),
+    pub(super) fn prove_nodata(&self, name: &[u8]) -> DenialProof {
+        let key = CanonicalKey::from_wire(name);
+        match self.search(key.as_bytes()) {
+            Ok(matching) => DenialProof::from_ids([NsecId(matching as u32)]),
             // An empty non-terminal: the next name is below it (RFC 4592 §2.2.2).
-            Err(before) if self.after(before).starts_with(place.octets()) => {
-                Proofs::of([LinkId(before as u32)])
+            Err(previous) if self.next_key(previous).starts_with(key.as_bytes()) => {
+                DenialProof::from_ids([NsecId(previous as u32)])
             }
-            Err(before) => self.without(&place, before),
+            Err(previous) => self.prove_name_and_wildcard(&key, previous),
         }
     }
 
-    /// The links that prove that a name does not exist, and what its wildcard has.
-    fn without(&self, place: &Place, before: usize) -> Proofs {
-        let wildcard = place.wildcard(self.encloser(place.octets(), before));
-        let wildcard = self.find(wildcard.octets()).unwrap_or_else(|before| before);
-        Proofs::of([before, wildcard].map(|link| LinkId(link as u32)))
+    /// Returns the record that covers a nonexistent name, and the one that matches or covers its wildcard.
+    fn prove_name_and_wildcard(&self, key: &CanonicalKey, previous: usize) -> DenialProof {
+        let wildcard = key.wildcard_key(self.closest_encloser_len(key.as_bytes(), previous));
+        let wildcard = self.search(wildcard.as_bytes()).unwrap_or_else(|previous| previous);
+        DenialProof::from_ids([previous, wildcard].map(|id| NsecId(id as u32)))
     }
 }
 
@@ -188,7 +193,7 @@ mod tests {
 
     /// RFC 4034 §6.1.
     #[test]
-    fn names_stand_in_canonical_order() {
+    fn keys_sort_in_canonical_order() {
         let names = [
             "example.",
             "a.example.",
@@ -201,15 +206,15 @@ mod tests {
             "\\200.z.example.",
         ];
         let names = names.map(|name| Name::parse(name, None).unwrap());
-        let places = names.iter().map(|name| Place::of(name.octets()).octets().to_vec());
-        assert!(places.is_sorted_by(|a, b| a < b));
+        let keys = names.iter().map(|name| CanonicalKey::from_wire(name.as_wire()).as_bytes().to_vec());
+        assert!(keys.is_sorted_by(|a, b| a < b));
     }
 
     proptest! {
         #[test]
-        fn a_place_is_that_of_one_name(labels in prop::collection::vec(prop::collection::vec(0u8..4, 1..4), 0..4)) {
-            let name = labels.iter().fold(Name::root(), |above, label| above.below(label).unwrap());
-            prop_assert_eq!(name_at(Place::of(name.octets()).octets()), name);
+        fn key_round_trips_to_its_name(labels in prop::collection::vec(prop::collection::vec(0u8..4, 1..4), 0..4)) {
+            let name = labels.iter().fold(Name::root(), |parent, label| parent.prepend_label(label).unwrap());
+            prop_assert_eq!(decode_key(CanonicalKey::from_wire(name.as_wire()).as_bytes()), name);
         }
     }
 }

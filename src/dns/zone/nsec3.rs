@@ -1,130 +1,135 @@
-//! The NSEC3 chain of a zone (RFC 5155), without salt, iterations and opt-out, as RFC 9276 wants it.
+//! The NSEC3 chain of a zone (RFC 5155), without salt, extra iterations or opt-out, as RFC 9276 recommends.
 
 use sha1::{Digest as _, Sha1};
 
-use super::denial::{Denied, LinkId, Links, Proofs};
+use super::denial::{ChainName, DenialProof, NsecId, TypeBitmaps};
 use crate::dns::wire::name::Name;
 
-/// Octets of a hash.
-const HASH: usize = 20;
+/// Length of a hash in bytes.
+const HASH_LEN: usize = 20;
 
-type Hash = [u8; HASH];
+type Nsec3Hash = [u8; HASH_LEN];
 
-pub(super) fn hash(name: &[u8]) -> Hash {
+pub(super) fn hash_name(name: &[u8]) -> Nsec3Hash {
     Sha1::digest(name).into()
 }
 
-/// A name without its first label; `None` for the root.
-fn parent(name: &[u8]) -> Option<&[u8]> {
+/// Returns a wire-format name without its first label, or `None` for the root.
+fn parent_name(name: &[u8]) -> Option<&[u8]> {
     let len = usize::from(*name.first()?);
     if len == 0 { None } else { name.get(1 + len..) }
 }
 
-/// The wildcard below a name.
-fn wildcard_of(name: &[u8]) -> Vec<u8> {
+/// Returns the wildcard directly under a wire-format name.
+fn wildcard_under(name: &[u8]) -> Vec<u8> {
     [b"\x01*", name].concat()
 }
 
-/// A hash as the label of an owner: Base32 with the extended hex alphabet, without padding (RFC 4648 §7).
-fn label(hash: &Hash) -> [u8; 32] {
+/// Encodes a hash as an owner label: Base32 with the extended hex alphabet and no padding (RFC 4648 §7).
+fn encode_label(hash: &Nsec3Hash) -> [u8; 32] {
     const ALPHABET: &[u8; 32] = b"0123456789abcdefghijklmnopqrstuv";
     let mut label = [0; 32];
-    for (five, eight) in hash.chunks_exact(5).zip(label.chunks_exact_mut(8)) {
-        let bits = five.iter().fold(0u64, |bits, octet| bits << 8 | u64::from(*octet));
-        for (at, letter) in eight.iter_mut().enumerate() {
-            *letter = ALPHABET[(bits >> (35 - 5 * at)) as usize & 31];
+    for (input, output) in hash.chunks_exact(5).zip(label.chunks_exact_mut(8)) {
+        let bits = input.iter().fold(0u64, |bits, byte| bits << 8 | u64::from(*byte));
+        for (index, letter) in output.iter_mut().enumerate() {
+            *letter = ALPHABET[(bits >> (35 - 5 * index)) as usize & 31];
         }
     }
     label
 }
 
-/// The owner of the NSEC3 record for a hash.
-pub(super) fn owner(origin: &Name, hash: &Hash) -> Name {
-    origin.below(&label(hash)).unwrap_or_else(|| origin.clone())
+/// Returns the owner of the NSEC3 record for a hash.
+pub(super) fn hashed_owner(origin: &Name, hash: &Nsec3Hash) -> Name {
+    origin.prepend_label(&encode_label(hash)).unwrap_or_else(|| origin.clone())
 }
 
-/// The RDATA of an NSEC3 record with these type bitmaps: SHA-1, no flags, no iterations, no salt.
-pub(super) fn rdata(next: &Hash, types: &[u8]) -> Vec<u8> {
-    [&[1, 0, 0, 0, 0, HASH as u8][..], next, types].concat()
+/// Builds NSEC3 RDATA with the given type bitmaps: SHA-1, no flags, no iterations and no salt.
+pub(super) fn build_rdata(next: &Nsec3Hash, types: &[u8]) -> Vec<u8> {
+    [&[1, 0, 0, 0, 0, HASH_LEN as u8][..], next, types].concat()
 }
 
-/// Where the type bitmaps begin in [`rdata`].
-pub(super) const BITMAPS_AT: usize = 6 + HASH;
+/// The offset of the type bitmaps in the result of [`build_rdata`].
+pub(super) const BITMAPS_OFFSET: usize = 6 + HASH_LEN;
 
-/// The NSEC3 records of a zone, in the order of their hashes.
+/// The NSEC3 records of a zone, in hash order.
 #[derive(Debug)]
-pub(super) struct HashedChain {
+pub(super) struct Nsec3Chain {
     origin: Name,
-    hashes: Vec<Hash>,
-    pub(super) links: Links,
+    hashes: Vec<Nsec3Hash>,
+    pub(super) bitmaps: TypeBitmaps,
 }
 
-impl HashedChain {
-    pub(super) fn new(origin: Name, names: Vec<Denied<'_>>) -> HashedChain {
+impl Nsec3Chain {
+    pub(super) fn new(origin: Name, names: Vec<ChainName<'_>>) -> Nsec3Chain {
         let mut names: Vec<_> =
-            names.into_iter().map(|denied| (hash(denied.name.octets()), denied)).collect();
+            names.into_iter().map(|entry| (hash_name(entry.name.as_wire()), entry)).collect();
         names.sort_unstable_by_key(|(hash, _)| *hash);
         let mut chain =
-            HashedChain { origin, hashes: Vec::with_capacity(names.len()), links: Links::default() };
-        for (hash, Denied { types, ds, .. }) in names {
+            Nsec3Chain { origin, hashes: Vec::with_capacity(names.len()), bitmaps: TypeBitmaps::default() };
+        for (hash, ChainName { types, ds, .. }) in names {
             chain.hashes.push(hash);
-            chain.links.push(types, ds);
+            chain.bitmaps.push(types, ds);
         }
         chain
     }
 
-    pub(super) fn owner(&self, LinkId(link): LinkId) -> Name {
-        owner(&self.origin, &self.hashes[link as usize])
+    pub(super) fn owner(&self, NsecId(id): NsecId) -> Name {
+        hashed_owner(&self.origin, &self.hashes[id as usize])
     }
 
-    pub(super) fn rdata(&self, LinkId(link): LinkId) -> Vec<u8> {
-        let next = &self.hashes[(link as usize + 1) % self.hashes.len()];
-        rdata(next, self.links.types(link as usize))
+    pub(super) fn rdata(&self, NsecId(id): NsecId) -> Vec<u8> {
+        let next = &self.hashes[(id as usize + 1) % self.hashes.len()];
+        build_rdata(next, self.bitmaps.bitmap_at(id as usize))
     }
 
-    pub(super) fn link(&self, name: &[u8]) -> Option<LinkId> {
-        self.hashes.binary_search(&hash(name)).ok().map(|at| LinkId(at as u32))
+    pub(super) fn find_matching(&self, name: &[u8]) -> Option<NsecId> {
+        self.hashes.binary_search(&hash_name(name)).ok().map(|index| NsecId(index as u32))
     }
 
-    /// The link that covers the hash of a missing name.
-    fn cover(&self, name: &[u8]) -> LinkId {
-        let hash = hash(name);
-        let next = self.hashes.partition_point(|known| *known <= hash);
-        LinkId(next.checked_sub(1).unwrap_or(self.hashes.len() - 1) as u32)
+    /// Returns the record that covers the hash of a nonexistent name.
+    fn find_covering(&self, name: &[u8]) -> NsecId {
+        let hash = hash_name(name);
+        let next = self.hashes.partition_point(|existing| *existing <= hash);
+        NsecId(next.checked_sub(1).unwrap_or(self.hashes.len() - 1) as u32)
     }
 
-    /// The closest encloser of a missing name, its link, and the next closer name (RFC 5155 §1.3).
-    fn encloser<'n>(&self, name: &'n [u8]) -> Option<(&'n [u8], LinkId, &'n [u8])> {
-        let mut next = name;
+    /// Returns the closest encloser of a nonexistent name, its record, and the next closer name
+    /// (RFC 5155 §1.3).
+    fn closest_encloser<'n>(&self, name: &'n [u8]) -> Option<(&'n [u8], NsecId, &'n [u8])> {
+        let mut next_closer = name;
         loop {
-            let above = parent(next)?;
-            if let Some(link) = self.link(above) {
-                return Some((above, link, next));
+            let encloser = parent_name(next_closer)?;
+            if let Some(id) = self.find_matching(encloser) {
+                return Some((encloser, id, next_closer));
             }
-            next = above;
+            next_closer = encloser;
         }
     }
 
-    pub(super) fn wildcard(&self, name: &[u8]) -> Option<(usize, LinkId)> {
-        if self.link(name).is_some() {
+    /// Returns how many leading bytes of a nonexistent name a wildcard replaces, and the record that covers
+    /// the next closer name.
+    pub(super) fn match_wildcard(&self, name: &[u8]) -> Option<(usize, NsecId)> {
+        if self.find_matching(name).is_some() {
             return None;
         }
-        let (above, _, next) = self.encloser(name)?;
-        self.link(&wildcard_of(above))?;
-        Some((name.len() - above.len(), self.cover(next)))
+        let (encloser, _, next_closer) = self.closest_encloser(name)?;
+        self.find_matching(&wildcard_under(encloser))?;
+        Some((name.len() - encloser.len(), self.find_covering(next_closer)))
     }
 
-    pub(super) fn denies(&self, name: &[u8]) -> Proofs {
-        let Some((above, link, next)) = self.encloser(name) else { return Proofs::default() };
-        let wildcard = wildcard_of(above);
-        let wildcard = self.link(&wildcard).unwrap_or_else(|| self.cover(&wildcard));
-        Proofs::of([link, self.cover(next), wildcard])
+    pub(super) fn prove_nxdomain(&self, name: &[u8]) -> DenialProof {
+        let Some((encloser, id, next_closer)) = self.closest_encloser(name) else {
+            return DenialProof::default();
+        };
+        let wildcard = wildcard_under(encloser);
+        let wildcard = self.find_matching(&wildcard).unwrap_or_else(|| self.find_covering(&wildcard));
+        DenialProof::from_ids([id, self.find_covering(next_closer), wildcard])
     }
 
-    pub(super) fn lacks(&self, name: &[u8]) -> Proofs {
-        match self.link(name) {
-            Some(own) => Proofs::of([own]),
-            None => self.denies(name),
+    pub(super) fn prove_nodata(&self, name: &[u8]) -> DenialProof {
+        match self.find_matching(name) {
+            Some(matching) => DenialProof::from_ids([matching]),
+            None => self.prove_nxdomain(name),
         }
     }
 }
@@ -133,11 +138,11 @@ impl HashedChain {
 mod tests {
     use super::*;
 
-    /// RFC 4648 §10: `foobar` and its beginnings, here padded by zeros.
+    /// RFC 4648 §10: the test vector `fooba`, padded with zeros.
     #[test]
-    fn a_label_is_in_base32() {
-        let mut hash = [0; HASH];
+    fn label_is_base32hex() {
+        let mut hash = [0; HASH_LEN];
         hash[..5].copy_from_slice(b"fooba");
-        assert_eq!(label(&hash)[..8], *b"cpnmuoj1");
+        assert_eq!(encode_label(&hash)[..8], *b"cpnmuoj1");
     }
 }

@@ -1,8 +1,8 @@
-//! Resource records of zone files.
+//! Resource records and their type numbers.
 
 use crate::dns::wire::name::Name;
 
-/// A resource record of class IN: its RDATA is wire octets without compression.
+/// A resource record of class IN, with its RDATA in uncompressed wire format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The owner name.
@@ -10,15 +10,15 @@ pub struct Record {
     /// The type.
     pub rtype: u16,
     /// The TTL, in seconds; at most 2^31 - 1 (RFC 2181 §8).
-    pub ttl_s: u32,
-    /// The RDATA, uncompressed, names in the case in which they were written.
+    pub ttl_secs: u32,
+    /// The uncompressed RDATA. Embedded names keep their original case.
     pub rdata: Box<[u8]>,
 }
 
 /// The class IN, the only one in zone files.
 pub const CLASS_IN: u16 = 1;
 
-/// Numbers of the resource record types that the code names.
+/// The numbers of the record types that the code refers to.
 pub mod rtype {
     #![allow(missing_docs)]
     pub const A: u16 = 1;
@@ -52,7 +52,7 @@ pub mod rtype {
     pub const ANY: u16 = 255;
 }
 
-/// The TTL of a negative answer (RFC 2308 §5): the lesser of the SOA's TTL and its MINIMUM field.
-pub fn negative_ttl_s(soa_ttl_s: u32, soa_rdata: &[u8]) -> u32 {
-    soa_ttl_s.min(soa_rdata.last_chunk().map_or(0, |minimum| u32::from_be_bytes(*minimum)))
+/// Returns the TTL of a negative answer (RFC 2308 §5): the lower of the SOA's TTL and its MINIMUM field.
+pub fn negative_ttl_secs(soa_ttl_secs: u32, soa_rdata: &[u8]) -> u32 {
+    soa_ttl_secs.min(soa_rdata.last_chunk().map_or(0, |minimum| u32::from_be_bytes(*minimum)))
 }

@@ -1,31 +1,31 @@
-//! All names of all zones at load: which exist, what hides them, and where CNAMEs lead.
+//! The names of all zones at load time: which exist, which are occluded, and where CNAMEs lead.
 
 use hashbrown::HashMap;
 
-use super::denial::Proof;
+use super::denial::DenialMethod;
 use super::record::{Record, rtype};
 use crate::dns::wire::name::Name;
 
-/// An index into the Plan's routes. A route answers one service in one family.
+/// An index into the plan's routes. A route answers one service in one address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RouteId(pub u32);
 
-/// An index into the Plan's bindings. A binding answers one service in HTTPS, SVCB or SRV.
+/// An index into the plan's bindings. A binding answers HTTPS, SVCB or SRV queries for one service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BindingId(pub u32);
 
-/// A zone as it is loaded.
+/// A zone as loaded from the configuration.
 #[derive(Clone, Debug, Default)]
 pub struct ZoneRecords {
-    /// The zone's records, with exactly one SOA, at the apex, as the files' checks ensure.
+    /// The zone's records. Configuration validation ensures exactly one SOA, at the apex.
     pub records: Vec<Record>,
     /// The zone's steered names.
     pub steered: Vec<SteeredName>,
-    /// Whether answers have the serial of the zone's edition instead of the file's.
-    pub own_serial: bool,
-    /// Whether NSEC or NSEC3 records prove what does not exist; `None`: the zone is not signed.
-    pub proof: Option<Proof>,
-    /// What answers all other names and types than those of the apex; `None`: the zone is not dynamic.
+    /// Whether answers use the current zone version's serial instead of the zone file's.
+    pub uses_managed_serial: bool,
+    /// The denial of existence method; `None` if the zone is unsigned.
+    pub denial_method: Option<DenialMethod>,
+    /// The binding that answers everything except the apex's own records; `None` if the zone is not dynamic.
     pub dynamic: Option<BindingId>,
 }
 
@@ -34,46 +34,46 @@ pub struct ZoneRecords {
 pub struct SteeredName {
     /// The owner.
     pub owner: Name,
-    /// The TTL of the answers, which may be lowered while health is in doubt.
-    pub ttl_s: u32,
+    /// The TTL of the answers, which may be lowered while health is uncertain.
+    pub ttl_secs: u32,
     /// How each steered type is answered.
-    pub types: Vec<(u16, Way)>,
-    /// How every type is answered, where that is a CNAME whose target depends on the client; the name then has no other
-    /// types.
-    pub alias: Option<Way>,
+    pub types: Vec<(u16, SteeredKind)>,
+    /// Set if all types are answered with a CNAME whose target depends on the client. The name then has no
+    /// other types.
+    pub alias: Option<SteeredKind>,
 }
 
 impl SteeredName {
-    /// The owner, the TTL, and the types that are steered.
-    pub fn of_types(&self) -> (Name, u32, Vec<u16>) {
+    /// Returns the owner, the TTL and the steered types.
+    pub fn owner_ttl_and_types(&self) -> (Name, u32, Vec<u16>) {
         let types = self.types.iter().map(|(rtype, _)| *rtype).chain(self.alias.map(|_| rtype::CNAME));
-        (self.owner.clone(), self.ttl_s, types.collect())
+        (self.owner.clone(), self.ttl_secs, types.collect())
     }
 }
 
 /// How a steered type is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
-    /// With the addresses of nodes: A and AAAA.
+pub enum SteeredKind {
+    /// With node addresses: A and AAAA.
     Addresses(RouteId),
-    /// With records that are made in another way: HTTPS, SVCB, SRV, CNAME, addresses of several clusters.
+    /// With records built by a binding: HTTPS, SVCB, SRV, CNAME, or addresses from several clusters.
     Binding(BindingId),
 }
 
 /// All names of all zones.
 #[derive(Debug, Default)]
-pub struct Tree {
+pub struct NameTree {
     /// The names.
     pub nodes: Vec<TreeNode>,
     /// The zones.
     pub zones: Vec<TreeZone>,
-    /// Addresses that a zone has below the apex of another one of ours: usable only as glue.
+    /// Addresses that a zone has below the apex of another zone that we serve. They are usable only as glue.
     glue: HashMap<Name, Vec<RrSet>>,
     by_name: HashMap<Name, u32>,
     apexes: HashMap<Name, u32>,
 }
 
-/// A zone, with what its negative answers need.
+/// A zone, with the data that its negative answers need.
 #[derive(Debug)]
 pub struct TreeZone {
     /// The apex.
@@ -81,99 +81,100 @@ pub struct TreeZone {
     /// The SOA's RDATA.
     pub soa: Box<[u8]>,
     /// The SOA record's own TTL.
-    pub soa_ttl_s: u32,
-    /// Whether answers have the serial of the zone's edition instead of the file's.
-    pub own_serial: bool,
-    /// Whether NSEC or NSEC3 records prove what does not exist; `None`: the zone is not signed.
-    pub proof: Option<Proof>,
-    /// What answers all other names and types than those of the apex; `None`: the zone is not dynamic.
+    pub soa_ttl_secs: u32,
+    /// Whether answers use the current zone version's serial instead of the zone file's.
+    pub uses_managed_serial: bool,
+    /// The denial of existence method; `None` if the zone is unsigned.
+    pub denial_method: Option<DenialMethod>,
+    /// The binding that answers everything except the apex's own records; `None` if the zone is not dynamic.
     pub dynamic: Option<BindingId>,
 }
 
 impl TreeZone {
-    /// TTL of a negative answer in this zone.
-    pub fn negative_ttl_s(&self) -> u32 {
-        super::record::negative_ttl_s(self.soa_ttl_s, &self.soa)
+    /// Returns the TTL of negative answers in this zone.
+    pub fn negative_ttl_secs(&self) -> u32 {
+        super::record::negative_ttl_secs(self.soa_ttl_secs, &self.soa)
     }
 }
 
-/// A name that exists, even if only because of names below it (RFC 4592 §2.2.2).
+/// A name that exists, possibly as an empty non-terminal (RFC 4592 §2.2.2).
 #[derive(Debug)]
 pub struct TreeNode {
     /// The name.
     pub name: Name,
-    /// The zone that answers for the name, by its number.
+    /// The index of the zone that is authoritative for the name.
     pub zone: u32,
     /// The name's RRsets, one for each type.
-    pub sets: Vec<RrSet>,
+    pub rrsets: Vec<RrSet>,
     /// The name's steered types.
     pub steered: Option<SteeredName>,
-    /// For the apex of a zone whose parent zone is ours too: the parent's number, and the DS RRset that the parent has.
+    /// For the apex of a zone whose parent we also serve: the parent's zone index, and its DS RRset for this
+    /// zone.
     pub parent_ds: Option<(u32, Option<RrSet>)>,
     /// The wildcard directly below the name.
     pub wildcard: Option<u32>,
-    /// The delegation or DNAME above the name that hides it.
-    pub cover: Cover,
+    /// The delegation or DNAME above the name that occludes it.
+    pub occlusion: NameOcclusion,
 }
 
-/// The delegation or DNAME that hides a name.
+/// The delegation or DNAME that occludes a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cover {
-    /// No delegation or DNAME hides the name.
+pub enum NameOcclusion {
+    /// The name is not occluded.
     None,
-    /// The delegation at this node hides the name.
-    Cut(u32),
-    /// The DNAME at this node hides the name.
+    /// The delegation at this node occludes the name.
+    Delegation(u32),
+    /// The DNAME at this node occludes the name.
     Dname(u32),
 }
 
-/// Records of one owner and type.
+/// The records with one owner and type.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RrSet {
     /// The type.
     pub rtype: u16,
-    /// The least TTL of the records.
-    pub ttl_s: u32,
+    /// The lowest TTL among the records.
+    pub ttl_secs: u32,
     /// The RDATA of each record.
     pub rdatas: Vec<Box<[u8]>>,
 }
 
 impl TreeNode {
-    /// The RRset of a type.
-    pub fn set(&self, rtype: u16) -> Option<&RrSet> {
-        self.sets.iter().find(|set| set.rtype == rtype)
+    /// Returns the RRset of type `rtype`.
+    pub fn rrset(&self, rtype: u16) -> Option<&RrSet> {
+        self.rrsets.iter().find(|set| set.rtype == rtype)
     }
 
-    /// Whether the name is an empty non-terminal.
+    /// Returns whether the name is an empty non-terminal.
     pub fn is_empty(&self) -> bool {
-        self.sets.is_empty() && self.steered.is_none()
+        self.rrsets.is_empty() && self.steered.is_none()
     }
 
-    /// The target of the name's CNAME.
-    pub fn alias(&self) -> Option<Name> {
-        Name::from_wire(self.set(rtype::CNAME)?.rdatas.first()?)
+    /// Returns the target of the name's CNAME, if it has one.
+    pub fn cname_target(&self) -> Option<Name> {
+        Name::from_wire(self.rrset(rtype::CNAME)?.rdatas.first()?)
     }
 }
 
-/// The node that answers for a name, whatever the type.
+/// The node that answers for a name, regardless of type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reached {
+pub enum TreeMatch {
     /// The name itself, or the wildcard that matches it.
     Node(u32),
     /// The name is at or below the delegation at this node.
-    Cut(u32),
+    Delegation(u32),
     /// The name is below the DNAME at this node.
     Dname(u32),
-    /// The name does not exist in the zone with this number.
-    Missing(u32),
-    /// The name is in no zone of ours, or in a dynamic one, whose names no load knows.
-    Outside,
+    /// The name does not exist in the zone with this index.
+    NxDomain(u32),
+    /// The name is outside our zones, or in a dynamic zone, whose names are unknown at load time.
+    OutOfZone,
 }
 
-impl Tree {
+impl NameTree {
     /// Collects the names of `zones`. A name belongs to the deepest zone that contains it.
-    pub fn new(zones: Vec<ZoneRecords>) -> Tree {
-        let mut tree = Tree::default();
+    pub fn new(zones: Vec<ZoneRecords>) -> NameTree {
+        let mut tree = NameTree::default();
         for zone in &zones {
             let soa = zone.records.iter().find(|record| record.rtype == rtype::SOA);
             let soa = soa.expect("a zone without SOA is refused by the files' checks");
@@ -181,208 +182,216 @@ impl Tree {
             tree.zones.push(TreeZone {
                 origin: soa.owner.clone(),
                 soa: soa.rdata.clone(),
-                soa_ttl_s: soa.ttl_s,
-                own_serial: zone.own_serial,
-                proof: zone.proof,
+                soa_ttl_secs: soa.ttl_secs,
+                uses_managed_serial: zone.uses_managed_serial,
+                denial_method: zone.denial_method,
                 dynamic: zone.dynamic,
             });
         }
-        for (at, zone) in zones.into_iter().enumerate() {
-            tree.fill(at as u32, zone);
+        for (index, zone) in zones.into_iter().enumerate() {
+            tree.insert_zone(index as u32, zone);
         }
-        tree.link();
+        tree.compute_occlusion();
         tree
     }
 
-    /// The node of exactly this name.
-    pub fn node(&self, name: &Name) -> Option<u32> {
+    /// Returns the index of the node with exactly this name.
+    pub fn find_node(&self, name: &Name) -> Option<u32> {
         self.by_name.get(name).copied()
     }
 
     /// Finds the node that answers for a name (RFC 1034 §4.3.2 step 3, RFC 4592 §3.3).
-    pub fn reach(&self, name: &Name) -> Reached {
-        let mut exact = true;
-        let mut at = Some(name.clone());
-        while let Some(candidate) = at {
-            if let Some(node) = self.node(&candidate) {
-                return self.reach_from(node, exact);
+    pub fn resolve_name(&self, name: &Name) -> TreeMatch {
+        let mut is_exact = true;
+        let mut current = Some(name.clone());
+        while let Some(candidate) = current {
+            if let Some(node) = self.find_node(&candidate) {
+                return self.resolve_at_node(node, is_exact);
             }
-            exact = false;
-            at = candidate.parent();
+            is_exact = false;
+            current = candidate.parent();
         }
-        Reached::Outside
+        TreeMatch::OutOfZone
     }
 
-    /// The addresses of a nameserver or another host: its own, a matching wildcard's, or glue (RFC 1034 §4.3.2 step 3b).
-    pub fn addresses(&self, host: &Name) -> impl Iterator<Item = &RrSet> {
-        let known = self.host(host).map_or(&[][..], |node| &node.sets);
+    /// Returns the addresses of a nameserver or other host: its own, a matching wildcard's, or glue
+    /// (RFC 1034 §4.3.2 step 3b).
+    pub fn host_addresses(&self, host: &Name) -> impl Iterator<Item = &RrSet> {
+        let own_sets = self.find_node_or_wildcard(host).map_or(&[][..], |node| &node.rrsets);
         let is_address = |set: &&RrSet| matches!(set.rtype, rtype::A | rtype::AAAA);
         let glue = || self.glue.get(host).map_or(&[][..], |sets| sets);
-        let sets = if known.iter().any(|set| is_address(&set)) { known } else { glue() };
+        let sets = if own_sets.iter().any(|set| is_address(&set)) { own_sets } else { glue() };
         sets.iter().filter(is_address)
     }
 
-    fn host(&self, name: &Name) -> Option<&TreeNode> {
-        if let Some(node) = self.node(name) {
+    /// Returns the node for `name` or the wildcard that matches it, ignoring occlusion.
+    fn find_node_or_wildcard(&self, name: &Name) -> Option<&TreeNode> {
+        if let Some(node) = self.find_node(name) {
             return Some(&self.nodes[node as usize]);
         }
-        let mut at = name.parent();
-        while let Some(above) = at {
-            if let Some(node) = self.node(&above) {
+        let mut current = name.parent();
+        while let Some(ancestor) = current {
+            if let Some(node) = self.find_node(&ancestor) {
                 return self.nodes[node as usize].wildcard.map(|wildcard| &self.nodes[wildcard as usize]);
             }
-            at = above.parent();
+            current = ancestor.parent();
         }
         None
     }
 
-    fn reach_from(&self, id: u32, exact: bool) -> Reached {
+    /// Resolves a name at node `id`, which is the name itself if `is_exact`, and otherwise its closest
+    /// encloser.
+    fn resolve_at_node(&self, id: u32, is_exact: bool) -> TreeMatch {
         let node = &self.nodes[id as usize];
         if self.zones[node.zone as usize].dynamic.is_some() {
-            return Reached::Outside;
+            return TreeMatch::OutOfZone;
         }
-        match node.cover {
-            Cover::Cut(cut) => return Reached::Cut(cut),
-            Cover::Dname(dname) => return Reached::Dname(dname),
-            Cover::None => {}
+        match node.occlusion {
+            NameOcclusion::Delegation(cut) => return TreeMatch::Delegation(cut),
+            NameOcclusion::Dname(dname) => return TreeMatch::Dname(dname),
+            NameOcclusion::None => {}
         }
-        if self.is_cut(id) {
-            return Reached::Cut(id);
+        if self.is_delegation(id) {
+            return TreeMatch::Delegation(id);
         }
-        match (exact, node.set(rtype::DNAME), node.wildcard) {
-            (true, _, _) => Reached::Node(id),
-            (false, Some(_), _) => Reached::Dname(id),
+        match (is_exact, node.rrset(rtype::DNAME), node.wildcard) {
+            (true, _, _) => TreeMatch::Node(id),
+            (false, Some(_), _) => TreeMatch::Dname(id),
             // RFC 4592 §4.2: names that match a delegated wildcard are not delegated.
-            (false, None, Some(wildcard)) => Reached::Node(wildcard),
-            (false, None, None) => Reached::Missing(node.zone),
+            (false, None, Some(wildcard)) => TreeMatch::Node(wildcard),
+            (false, None, None) => TreeMatch::NxDomain(node.zone),
         }
     }
 
-    /// Whether a delegation begins at this node.
-    pub fn is_cut(&self, id: u32) -> bool {
+    /// Returns whether this node is a delegation point.
+    pub fn is_delegation(&self, id: u32) -> bool {
         let node = &self.nodes[id as usize];
-        node.set(rtype::NS).is_some() && node.name != self.zones[node.zone as usize].origin
+        node.rrset(rtype::NS).is_some() && node.name != self.zones[node.zone as usize].origin
     }
 
-    /// The deepest zone of ours that contains a name.
-    fn zone_of(&self, name: &Name) -> Option<u32> {
-        let mut at = Some(name.clone());
-        while let Some(candidate) = at {
+    /// Returns the index of the deepest zone that contains `name`.
+    fn find_zone(&self, name: &Name) -> Option<u32> {
+        let mut current = Some(name.clone());
+        while let Some(candidate) = current {
             if let Some(zone) = self.apexes.get(&candidate) {
                 return Some(*zone);
             }
-            at = candidate.parent();
+            current = candidate.parent();
         }
         None
     }
 
-    fn fill(&mut self, zone: u32, from: ZoneRecords) {
+    /// Inserts the records and steered names of the zone with index `zone`.
+    fn insert_zone(&mut self, zone: u32, data: ZoneRecords) {
         let origin = self.zones[zone as usize].origin.clone();
-        self.exist(&origin, zone);
-        if let Some(parent) = origin.parent().and_then(|parent| self.zone_of(&parent)) {
-            let apex = self.exist(&origin, zone);
+        self.ensure_node(&origin, zone);
+        if let Some(parent) = origin.parent().and_then(|parent| self.find_zone(&parent)) {
+            let apex = self.ensure_node(&origin, zone);
             self.nodes[apex as usize].parent_ds.get_or_insert((parent, None));
         }
-        for record in from.records {
-            match self.zone_of(&record.owner) {
-                Some(holder) if holder == zone => {
-                    let node = self.exist(&record.owner, zone);
-                    add(&mut self.nodes[node as usize].sets, record);
+        for record in data.records {
+            match self.find_zone(&record.owner) {
+                Some(owning_zone) if owning_zone == zone => {
+                    let node = self.ensure_node(&record.owner, zone);
+                    add_to_rrsets(&mut self.nodes[node as usize].rrsets, record);
                 }
-                // RFC 4035 §3.1.4.1: the parent answers DS queries for a child zone, even where both are ours.
-                Some(child) if record.rtype == rtype::DS && self.is_parent(zone, child, &record.owner) => {
-                    let apex = self.exist(&record.owner, child);
+                // RFC 4035 §3.1.4.1: the parent answers DS queries for a child zone, even if we serve both.
+                Some(child)
+                    if record.rtype == rtype::DS && self.is_parent_zone(zone, child, &record.owner) =>
+                {
+                    let apex = self.ensure_node(&record.owner, child);
                     let (_, ds) = self.nodes[apex as usize].parent_ds.get_or_insert((zone, None));
                     let mut sets: Vec<RrSet> = ds.take().into_iter().collect();
                     let owner = record.owner.clone();
-                    add(&mut sets, record);
+                    add_to_rrsets(&mut sets, record);
                     *ds = sets.pop();
-                    self.exist_above(&owner, zone);
+                    self.ensure_ancestor(&owner, zone);
                 }
-                // A deeper zone of ours hides the record. The names above that zone's apex exist here all the same.
+                // A deeper zone that we serve occludes the record. The names above that zone's apex still
+                // exist here.
                 _ => {
-                    self.exist_above(&record.owner, zone);
+                    self.ensure_ancestor(&record.owner, zone);
                     if matches!(record.rtype, rtype::A | rtype::AAAA) {
-                        add(self.glue.entry(record.owner.clone()).or_default(), record);
+                        add_to_rrsets(self.glue.entry(record.owner.clone()).or_default(), record);
                     }
                 }
             }
         }
-        for steered in from.steered {
-            if self.zone_of(&steered.owner) == Some(zone) {
-                let node = self.exist(&steered.owner, zone);
-                let own = &mut self.nodes[node as usize].steered;
-                match own {
-                    Some(own) => own.types.extend(steered.types),
-                    None => *own = Some(steered),
+        for steered in data.steered {
+            if self.find_zone(&steered.owner) == Some(zone) {
+                let node = self.ensure_node(&steered.owner, zone);
+                let existing = &mut self.nodes[node as usize].steered;
+                match existing {
+                    Some(existing) => existing.types.extend(steered.types),
+                    None => *existing = Some(steered),
                 }
             } else {
-                self.exist_above(&steered.owner, zone);
+                self.ensure_ancestor(&steered.owner, zone);
             }
         }
     }
 
-    /// Whether `apex` is that of `child`, and `zone` is the closest of our zones above it.
-    fn is_parent(&self, zone: u32, child: u32, apex: &Name) -> bool {
-        let above = || apex.parent().and_then(|parent| self.zone_of(&parent));
-        self.zones[child as usize].origin == *apex && above() == Some(zone)
+    /// Returns whether `apex` is the apex of `child`, and `zone` is the closest served zone above it.
+    fn is_parent_zone(&self, zone: u32, child: u32, apex: &Name) -> bool {
+        let parent_zone = || apex.parent().and_then(|parent| self.find_zone(&parent));
+        self.zones[child as usize].origin == *apex && parent_zone() == Some(zone)
     }
 
-    /// Creates this zone's node above a name that a deeper zone contains (RFC 4592 §2.2.2).
-    fn exist_above(&mut self, name: &Name, zone: u32) {
-        let mut at = name.parent();
-        while let Some(above) = at {
-            if self.zone_of(&above) == Some(zone) {
-                self.exist(&above, zone);
+    /// Creates the closest ancestor in `zone` of a name that belongs to a deeper zone (RFC 4592 §2.2.2).
+    fn ensure_ancestor(&mut self, name: &Name, zone: u32) {
+        let mut current = name.parent();
+        while let Some(ancestor) = current {
+            if self.find_zone(&ancestor) == Some(zone) {
+                self.ensure_node(&ancestor, zone);
                 return;
             }
-            at = above.parent();
+            current = ancestor.parent();
         }
     }
 
-    /// The delegation or DNAME that stands between an apex of ours and the zone above it.
-    pub fn between(&self, apex: &Name) -> Option<Cover> {
+    /// Returns the delegation or DNAME, if any, between `apex` and the apex of the served zone above it.
+    pub fn find_occlusion_above(&self, apex: &Name) -> Option<NameOcclusion> {
         let parent = apex.parent()?;
-        match self.reach(&parent) {
-            Reached::Cut(cut) => Some(Cover::Cut(cut)),
-            Reached::Dname(dname) => Some(Cover::Dname(dname)),
-            Reached::Node(id) => {
+        match self.resolve_name(&parent) {
+            TreeMatch::Delegation(cut) => Some(NameOcclusion::Delegation(cut)),
+            TreeMatch::Dname(dname) => Some(NameOcclusion::Dname(dname)),
+            TreeMatch::Node(id) => {
                 let node = &self.nodes[id as usize];
-                let renames = node.name == parent && node.set(rtype::DNAME).is_some();
-                renames.then_some(Cover::Dname(id))
+                let has_dname = node.name == parent && node.rrset(rtype::DNAME).is_some();
+                has_dname.then_some(NameOcclusion::Dname(id))
             }
-            Reached::Missing(_) | Reached::Outside => None,
+            TreeMatch::NxDomain(_) | TreeMatch::OutOfZone => None,
         }
     }
 
-    /// The node of a name; creates it, and those between it and the apex, where missing.
-    fn exist(&mut self, name: &Name, zone: u32) -> u32 {
-        if let Some(node) = self.node(name) {
+    /// Returns the node for a name, creating it and any missing ancestors up to the apex.
+    fn ensure_node(&mut self, name: &Name, zone: u32) -> u32 {
+        if let Some(node) = self.find_node(name) {
             return node;
         }
         let id = self.nodes.len() as u32;
         self.nodes.push(TreeNode {
             name: name.clone(),
             zone,
-            sets: Vec::new(),
+            rrsets: Vec::new(),
             steered: None,
             parent_ds: None,
             wildcard: None,
-            cover: Cover::None,
+            occlusion: NameOcclusion::None,
         });
         self.by_name.insert(name.clone(), id);
         if *name != self.zones[zone as usize].origin {
             let parent = name.parent().expect("below its apex, so not the root");
-            let above = self.exist(&parent, zone);
+            let parent_id = self.ensure_node(&parent, zone);
             if name.is_wildcard() {
-                self.nodes[above as usize].wildcard = Some(id);
+                self.nodes[parent_id as usize].wildcard = Some(id);
             }
         }
         id
     }
 
-    /// Finds what hides each name, from the apexes downwards.
-    fn link(&mut self) {
+    /// Determines what occludes each name, working down from the apexes.
+    fn compute_occlusion(&mut self) {
         let mut order: Vec<(usize, u32)> =
             self.nodes.iter().zip(0u32..).map(|(node, id)| (node.name.label_count(), id)).collect();
         order.sort_unstable();
@@ -391,51 +400,57 @@ impl Tree {
             if node.name == self.zones[node.zone as usize].origin {
                 continue;
             }
-            let parent = node.name.parent().and_then(|parent| self.node(&parent));
+            let parent = node.name.parent().and_then(|parent| self.find_node(&parent));
             let parent = parent.expect("names between a name and its apex exist");
-            let above = &self.nodes[parent as usize];
-            let cover = match above.cover {
-                Cover::None if self.is_cut(parent) => Cover::Cut(parent),
-                Cover::None if above.set(rtype::DNAME).is_some() => Cover::Dname(parent),
-                cover => cover,
+            let parent_node = &self.nodes[parent as usize];
+            let occlusion = match parent_node.occlusion {
+                NameOcclusion::None if self.is_delegation(parent) => NameOcclusion::Delegation(parent),
+                NameOcclusion::None if parent_node.rrset(rtype::DNAME).is_some() => {
+                    NameOcclusion::Dname(parent)
+                }
+                inherited => inherited,
             };
-            self.nodes[id as usize].cover = cover;
+            self.nodes[id as usize].occlusion = occlusion;
         }
     }
 }
 
-fn add(sets: &mut Vec<RrSet>, record: Record) {
+/// Adds a record to the RRset of its type, skipping duplicates and keeping the lowest TTL.
+fn add_to_rrsets(sets: &mut Vec<RrSet>, record: Record) {
     match sets.iter_mut().find(|set| set.rtype == record.rtype) {
         Some(set) => {
-            set.ttl_s = set.ttl_s.min(record.ttl_s);
+            set.ttl_secs = set.ttl_secs.min(record.ttl_secs);
             if !set.rdatas.contains(&record.rdata) {
                 set.rdatas.push(record.rdata);
             }
         }
         None => {
-            let set = RrSet { rtype: record.rtype, ttl_s: record.ttl_s, rdatas: vec![record.rdata] };
+            let set = RrSet { rtype: record.rtype, ttl_secs: record.ttl_secs, rdatas: vec![record.rdata] };
             sets.push(set);
         }
     }
 }
 
-/// The host that an NS, MX or SRV record names; it must not be an alias (RFC 2181 §10.3, RFC 2782).
-pub fn named_host(record: &Record) -> Option<Name> {
+/// Returns the host that an NS, MX or SRV record names, which must not be an alias (RFC 2181 §10.3,
+/// RFC 2782).
+pub fn non_alias_target(record: &Record) -> Option<Name> {
     let names_host = matches!(record.rtype, rtype::NS | rtype::MX | rtype::SRV);
-    if names_host { target(&record.owner, record.rtype, &record.rdata) } else { None }
+    if names_host { additional_target(&record.owner, record.rtype, &record.rdata) } else { None }
 }
 
-/// The host that RDATA of this type points to, if its addresses belong into the additional section (RFC 1034 §3.7, RFC 2782,
-/// RFC 9460 §4.1). `owner` is the record's owner.
-pub fn target(owner: &Name, rtype: u16, rdata: &[u8]) -> Option<Name> {
-    let at = match rtype {
+/// Returns the host that the RDATA points to, if its addresses belong in the additional section
+/// (RFC 1034 §3.7, RFC 2782, RFC 9460 §4.1). `owner` is the record's owner.
+pub fn additional_target(owner: &Name, rtype: u16, rdata: &[u8]) -> Option<Name> {
+    let offset = match rtype {
         rtype::NS => 0,
         rtype::MX | rtype::SVCB | rtype::HTTPS => 2,
         rtype::SRV => 6,
         _ => return None,
     };
-    let target = Name::from_wire(rdata.get(at..)?)?;
-    // RFC 9460 §2.5: `.` means the owner itself in ServiceMode, and that the service does not exist in AliasMode.
-    let own = matches!(rtype, rtype::SVCB | rtype::HTTPS) && target == Name::root() && rdata[..2] != [0, 0];
-    Some(if own { owner.clone() } else { target })
+    let target = Name::from_wire(rdata.get(offset..)?)?;
+    // RFC 9460 §2.5: `.` means the owner itself in ServiceMode, and that the service does not exist in
+    // AliasMode.
+    let means_owner =
+        matches!(rtype, rtype::SVCB | rtype::HTTPS) && target == Name::root() && rdata[..2] != [0, 0];
+    Some(if means_owner { owner.clone() } else { target })
 }

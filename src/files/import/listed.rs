@@ -81,10 +81,12 @@ impl Listed {
     /// The zone. It gets a SOA and a nameserver if the source leaves them to its provider, with a remark.
     pub(super) fn zone(mut self, remarks: &mut Vec<Issue>) -> Option<Zone> {
         let (origin, at) = (self.origin.clone(), self.at.clone());
-        let below = |label: &[u8]| origin.below(label).unwrap_or_else(|| origin.clone());
+        let below = |label: &[u8]| origin.prepend_label(label).unwrap_or_else(|| origin.clone());
         // A nameserver's name must not be steered: it could answer CNAME.
         let is_steered = |label: &str| {
-            self.services.iter().any(|own| origin.below(label.as_bytes()).as_ref() == Some(&own.owner))
+            self.services
+                .iter()
+                .any(|own| origin.prepend_label(label.as_bytes()).as_ref() == Some(&own.owner))
         };
         let label = distinct("ns1", is_steered);
         let server = below(label.as_bytes());

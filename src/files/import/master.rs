@@ -298,7 +298,7 @@ pub(super) fn text(zone: &Zone, made: &str) -> Result<String, Issue> {
 fn written(zone: &Zone, made: &str) -> String {
     let Zone { origin, records, .. } = zone;
     let mut counts: BTreeMap<u32, usize> = BTreeMap::new();
-    records.iter().for_each(|record| *counts.entry(record.ttl_s).or_default() += 1);
+    records.iter().for_each(|record| *counts.entry(record.ttl_secs).or_default() += 1);
     let usual = counts.iter().rev().max_by_key(|(_, count)| **count).map_or(3600, |(ttl_s, _)| *ttl_s);
     let mut sorted: Vec<&Record> = records.iter().collect();
     sorted.sort_by_key(|record| (record.rtype != rtype::SOA, record.owner != *origin));
@@ -306,7 +306,7 @@ fn written(zone: &Zone, made: &str) -> String {
     let width = owners.iter().map(String::len).filter(|len| *len <= 40).max().unwrap_or(1).max(8);
     let mut out = format!("; {made}\n\n$ORIGIN {origin}\n$TTL {usual}\n\n");
     for (record, owner) in sorted.into_iter().zip(&owners) {
-        let ttl = if record.ttl_s == usual { String::new() } else { record.ttl_s.to_string() };
+        let ttl = if record.ttl_secs == usual { String::new() } else { record.ttl_secs.to_string() };
         let (kind, data) = spelt(record);
         let fields: Vec<&str> = data.split(' ').collect();
         let data = match fields[..] {

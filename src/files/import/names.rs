@@ -81,7 +81,7 @@ impl Known {
             }
             let address = master::address(record);
             if address.is_some() || said.alias.is_some() {
-                said.ttl_s = Some(said.ttl_s.unwrap_or(u32::MAX).min(record.ttl_s));
+                said.ttl_s = Some(said.ttl_s.unwrap_or(u32::MAX).min(record.ttl_secs));
             }
             said.addresses.extend(address);
         }
@@ -130,7 +130,7 @@ impl Known {
         while !self.names.keys().any(|own| own.is_within(&encloser)) {
             encloser = encloser.parent()?;
         }
-        self.names.get(&encloser.below(b"*")?)
+        self.names.get(&encloser.prepend_label(b"*")?)
     }
 
     /// Replaces the names in a service's nodes by addresses, and leaves out names to which no CNAME can lead, with a remark.

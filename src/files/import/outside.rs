@@ -8,7 +8,7 @@ use super::draft::{Fate, Node, Rule, Service, Site, Zone};
 use super::master::remove;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::Record;
-use crate::dns::zone::tree::named_host;
+use crate::dns::zone::tree::non_alias_target;
 use crate::files::issue::show;
 use crate::files::issue::{At, Issue};
 use crate::files::text::words::shown;
@@ -38,7 +38,7 @@ pub(super) fn make_room(zones: &mut [Zone], remarks: &mut Vec<Issue>) {
     }
     for zone in zones {
         let makes = aliases.iter().find(|(owner, _)| owner.is_within(&zone.origin));
-        let made = makes.and_then(|(_, at)| Some((zone.origin.below(MADE.as_bytes())?, at)));
+        let made = makes.and_then(|(_, at)| Some((zone.origin.prepend_label(MADE.as_bytes())?, at)));
         let mut found = Vec::new();
         for at in (0..zone.records.len()).rev() {
             let Some((what, remedy, service)) = fault(&zone.records[at], &aliases, made.as_ref()) else {
@@ -80,7 +80,7 @@ fn fault<'a>(
         );
         return Some((what, "left out: move the record to another name", service));
     }
-    if let Some((to, service)) = named_host(record).and_then(|to| aliases.get_key_value(&to)) {
+    if let Some((to, service)) = non_alias_target(record).and_then(|to| aliases.get_key_value(&to)) {
         let what = format!("the {kind} of `{owner}` leads to `{to}`, which answers CNAME (RFC 2181 §10.3)");
         return Some((what, "left out: name a host with addresses", service));
     }

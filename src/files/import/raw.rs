@@ -60,7 +60,7 @@ pub(super) fn lines(records: &[Record]) -> String {
     let mut text = String::new();
     for record in records {
         let (kind, data) = master::spelt(record);
-        writeln!(text, "{} {} {kind} {data}", record.owner, record.ttl_s).expect("a String takes all");
+        writeln!(text, "{} {} {kind} {data}", record.owner, record.ttl_secs).expect("a String takes all");
     }
     text
 }
@@ -80,7 +80,12 @@ fn records(mut octets: Octets<'_>) -> Option<Vec<Record>> {
         let (ttl_s, count) = (set.u32()?, set.u32()?);
         let owner = Name::from_wire(set.counted()?)?;
         for _ in 0..count {
-            records.push(Record { owner: owner.clone(), rtype, ttl_s, rdata: set.counted()?.into() });
+            records.push(Record {
+                owner: owner.clone(),
+                rtype,
+                ttl_secs: ttl_s,
+                rdata: set.counted()?.into(),
+            });
         }
     }
     Some(records)

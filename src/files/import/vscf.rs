@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::sources::Sources;
 use super::tree::{DEPTH_MAX, Entry, Form, Value};
-use crate::dns::wire::name::unescape;
+use crate::dns::wire::name::parse_escape;
 use crate::files::issue::{At, Issue, Source};
 
 /// What ends an unquoted text, beside blanks.
@@ -168,7 +168,7 @@ impl Reader<'_> {
         while let Some(&octet) = octets.get(self.at) {
             match octet {
                 b'\\' => {
-                    let Some((octet, behind)) = unescape(&octets[self.at + 1..]) else {
+                    let Some((octet, behind)) = parse_escape(&octets[self.at + 1..]) else {
                         let what = "a `\\` must be followed by a character or by three digits up to 255";
                         return Err(Issue::error(self.here(1), what));
                     };

@@ -3,7 +3,7 @@
 use super::alerts;
 use super::key::Form::{Duration, Either, Filled, Flag, List, Named, Number, Secret, Text, Whole, Word};
 use super::key::{Form, Table, key, need, unless, words};
-use crate::dns::wire::tsig::Algorithm;
+use crate::dns::wire::tsig::TsigAlgorithm;
 use crate::files::server::Losing;
 use crate::files::server::https::ClientHeader;
 use crate::places::geo::embedded::BuiltinTable;
@@ -338,7 +338,7 @@ static COOKIES: Table = Table::of(&[
 static KEY: Table = Table::of(&[
     key(
         "algorithm",
-        Word(&words(&Algorithm::ALL)),
+        Word(&words(&TsigAlgorithm::ALL)),
         "hmac-sha256",
         "The algorithm of the signatures. Without this key, the one that `secret_file` names comes before the default.",
     ),

@@ -1,7 +1,7 @@
 //! Who may do what at the admin listener.
 
 use super::world::World;
-use crate::dns::wire::digest::Token;
+use crate::dns::wire::digest::HashedToken;
 use crate::files::issue::Issue;
 use crate::files::read::secrets;
 use crate::files::server::access::WrittenToken;
@@ -16,7 +16,7 @@ pub(super) fn access(world: &World, issues: &mut Vec<Issue>) -> Access {
         let Some(octets) = world.includes.secrets.get(&one.file.value) else { continue };
         let file = shown(&one.file.value.to_string_lossy());
         let token = match secrets::token(octets) {
-            Ok(token) => Token::new(&token),
+            Ok(token) => HashedToken::new(&token),
             Err(wrong) => {
                 issues.push(Issue::error(one.file.at.clone(), format!("`{file}` {wrong}")));
                 continue;

@@ -10,13 +10,17 @@ use super::services::{Standing, nested};
 use super::world::{World, WrittenZone};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::tsig::TsigKey;
-use crate::dns::zone::challenge::Challenge;
+use crate::dns::zone::acme_challenge::ChallengeName;
 use crate::dns::zone::record::rtype;
 use crate::files::issue::Issue;
 use crate::files::steering::challenge::WrittenChallenge;
 
 /// The challenge names of each zone.
-pub(super) fn resolve(world: &World, keys: &[Arc<TsigKey>], issues: &mut Vec<Issue>) -> Vec<Vec<Challenge>> {
+pub(super) fn resolve(
+    world: &World,
+    keys: &[Arc<TsigKey>],
+    issues: &mut Vec<Issue>,
+) -> Vec<Vec<ChallengeName>> {
     let origins = world.zones.iter().enumerate().map(|(at, zone)| (&zone.origin, at)).collect();
     (0..).zip(&world.zones).map(|(at, zone)| of_zone(world, at, zone, &origins, keys, issues)).collect()
 }
@@ -28,7 +32,7 @@ fn of_zone(
     origins: &HashMap<&Name, usize>,
     keys: &[Arc<TsigKey>],
     issues: &mut Vec<Issue>,
-) -> Vec<Challenge> {
+) -> Vec<ChallengeName> {
     if zone.steering.challenges.is_empty() {
         return Vec::new();
     }
@@ -50,7 +54,7 @@ fn of_zone(
         }
         let known = written.keys.iter().filter_map(|key| secondaries::known(key, keys, issues));
         let keys = known.map(|key| key.name.clone()).collect();
-        Challenge { owner: owner.value.clone(), keys, lasts: written.lasts }
+        ChallengeName { owner: owner.value.clone(), keys, token_lifetime: written.lasts }
     };
     zone.steering.challenges.iter().map(challenge).collect()
 }
@@ -75,7 +79,8 @@ fn hiding(written: &WrittenChallenge, existing: &HashSet<Name>) -> Option<Issue>
     let proven = written.owner.value.parent()?;
     let above = std::iter::successors(Some(proven.clone()), Name::parent);
     let closest = above.into_iter().find(|name| existing.contains(name))?;
-    let wildcard = closest.below(b"*").filter(|wildcard| closest != proven && existing.contains(wildcard))?;
+    let wildcard =
+        closest.prepend_label(b"*").filter(|wildcard| closest != proven && existing.contains(wildcard))?;
     let what = format!("`{proven}` is answered by `{wildcard}`, which a challenge below it would end");
     let issue = Issue::error(written.owner.at.clone(), what);
     Some(issue.remedy(format!("a certificate for the wildcard is proven at `{closest}`")))

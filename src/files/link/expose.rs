@@ -120,7 +120,7 @@ impl Made {
             issues.push(issue.remedy("name that of the service whose players use these names"));
         }
         let below = |above: &Name, key: &str, issues: &mut Vec<Issue>| {
-            let name = above.below(key.as_bytes());
+            let name = above.prepend_label(key.as_bytes());
             if name.is_none() {
                 let what = format!("`{key}.{above}` would be longer than 255 octets");
                 issues.push(Issue::error(expose.at.clone(), what));
@@ -220,7 +220,7 @@ fn record(owner: Name, ttl_s: u32, stands: Stands) -> Record {
     let (rtype, rdata) = match stands {
         Stands::Address(IpAddr::V4(v4)) => (rtype::A, v4.octets().into()),
         Stands::Address(IpAddr::V6(v6)) => (rtype::AAAA, v6.octets().into()),
-        Stands::Alias(target) => (rtype::CNAME, target.octets().into()),
+        Stands::Alias(target) => (rtype::CNAME, target.as_wire().into()),
     };
-    Record { owner, rtype, ttl_s, rdata }
+    Record { owner, rtype, ttl_secs: ttl_s, rdata }
 }

@@ -27,10 +27,10 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use crate::dns::wire::cookie::{SECRET_OCTETS, Secrets};
+use crate::dns::wire::cookie::{COOKIE_SECRET_LEN, CookieSecrets};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::tsig::TsigKey;
-use crate::dns::zone::compile::Extras;
+use crate::dns::zone::compile::AdditionalRecords;
 use crate::files::clusters::ClustersFile;
 use crate::files::clusters::checks::WrittenCheck;
 use crate::files::document::Wholeness;
@@ -216,7 +216,7 @@ fn region(world: &World, issues: &mut Vec<Issue>) {
 fn settings(
     server: &ServerFile,
     keys: Vec<Arc<TsigKey>>,
-    cookies: Vec<[u8; SECRET_OCTETS]>,
+    cookies: Vec<[u8; COOKIE_SECRET_LEN]>,
     access: Access,
 ) -> parts::Settings {
     let rrl = &server.rrl;
@@ -227,12 +227,12 @@ fn settings(
         payload_max: server.edns_size,
         ecs_distrust: server.ecs_distrust.clone(),
         why: server.explain_allow.clone(),
-        cookies: Secrets::new(cookies),
+        cookies: CookieSecrets::new(cookies),
         rates: (rrl.rate > 0).then(|| Rates::new(rrl.rate, rrl.slip, rrl.ipv4, rrl.ipv6, rrl.allow.clone())),
         keepalive_100ms: u16::try_from(server.tcp.idle.as_millis() / 100).unwrap_or(u16::MAX),
         keys,
         access: Arc::new(access),
-        extras: if server.minimal_responses { Extras::None } else { Extras::Addresses },
+        extras: if server.minimal_responses { AdditionalRecords::None } else { AdditionalRecords::Addresses },
         vantages: Vec::new(),
         resolvers: server.resolvers.as_slice().into(),
     }

@@ -7,7 +7,7 @@ use super::services::{Resolved, called};
 use super::world::World;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
-use crate::dns::zone::tree::named_host;
+use crate::dns::zone::tree::non_alias_target;
 use crate::files::issue::{At, Issue};
 use crate::files::zone::rdata::mnemonic;
 use crate::places::cluster::{ClusterId, Family, Inventory};
@@ -118,7 +118,7 @@ fn own_clusters(
 /// records at or below `steerdns.<zone>`, where steerdns makes names for clusters.
 fn records(world: &World, aliases: &HashMap<&Name, &At>, issues: &mut Vec<Issue>) {
     for zone in &world.zones {
-        let made = zone.origin.below(MADE.as_bytes());
+        let made = zone.origin.prepend_label(MADE.as_bytes());
         let makes = aliases.keys().any(|owner| owner.is_within(&zone.origin));
         for (record, at) in zone.records.iter().zip(&zone.records_at) {
             let word = mnemonic(record.rtype);
@@ -136,7 +136,7 @@ fn records(world: &World, aliases: &HashMap<&Name, &At>, issues: &mut Vec<Issue>
                 let what = format!("`{}` is among the names that steerdns makes for clusters", record.owner);
                 issues.push(Issue::error(at.clone(), what).remedy("move the record to another name"));
             }
-            if let Some((to, service)) = named_host(record).and_then(|to| aliases.get_key_value(&to)) {
+            if let Some((to, service)) = non_alias_target(record).and_then(|to| aliases.get_key_value(&to)) {
                 let what = format!("this {word} leads to `{to}`, which answers CNAME (RFC 2181 §10.3)");
                 let issue = Issue::error(at.clone(), what).also((*service).clone(), "the service");
                 issues.push(issue.remedy("name a host with addresses"));

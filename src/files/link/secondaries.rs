@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::world::{World, WrittenZone};
-use crate::dns::wire::cookie::SECRET_OCTETS;
+use crate::dns::wire::cookie::COOKIE_SECRET_LEN;
 use crate::dns::wire::name::Name;
-use crate::dns::wire::tsig::{Algorithm, TsigKey};
+use crate::dns::wire::tsig::{TsigAlgorithm, TsigKey};
 use crate::dns::zone::record::rtype;
 use crate::files::document::Written;
 use crate::files::issue::Issue;
@@ -51,7 +51,7 @@ fn in_file(
     path: &Written<PathBuf>,
     octets: &[u8],
     issues: &mut Vec<Issue>,
-) -> Option<(Algorithm, Vec<u8>)> {
+) -> Option<(TsigAlgorithm, Vec<u8>)> {
     let (file, own) = (shown(&path.value.to_string_lossy()), &written.name.value);
     let read = secrets::key_file(octets, own);
     let read =
@@ -64,20 +64,23 @@ fn in_file(
         issues.push(note.remedy("both sides must use the same name"));
     }
     let Some(named) = read.algorithm else { return Some((written.algorithm, read.secret)) };
-    let known = Algorithm::ALL.into_iter().find(|(word, _)| *word == named.trim_end_matches('.'));
+    let known = TsigAlgorithm::ALL.into_iter().find(|(word, _)| *word == named.trim_end_matches('.'));
     let remedy = match known {
         Some((_, algorithm)) if written.algorithm_at.is_none() || algorithm == written.algorithm => {
             return Some((algorithm, read.secret));
         }
         Some(_) => "leave out `algorithm`: that of the file then holds".into(),
         None => {
-            format!("steerdns has {}: make a new key", listed(&Algorithm::ALL.map(|(word, _)| word), "and"))
+            format!(
+                "steerdns has {}: make a new key",
+                listed(&TsigAlgorithm::ALL.map(|(word, _)| word), "and")
+            )
         }
     };
     // What follows `algorithm` in a damaged file may be the secret.
     let named =
         if named.starts_with("hmac-") { format!("`{}`", shown(&named)) } else { "another algorithm".into() };
-    let (used, _) = Algorithm::ALL.into_iter().find(|(_, algorithm)| *algorithm == written.algorithm)?;
+    let (used, _) = TsigAlgorithm::ALL.into_iter().find(|(_, algorithm)| *algorithm == written.algorithm)?;
     let at = written.algorithm_at.clone().unwrap_or_else(|| path.at.clone());
     issues.push(
         Issue::note(at, format!("`{file}` names {named}, but the key is used with `{used}`")).remedy(remedy),
@@ -86,7 +89,7 @@ fn in_file(
 }
 
 /// The secrets of DNS cookies. Empty if cookies are disabled, or if `secret_file` is not set, missing or invalid.
-pub(super) fn cookies(world: &World, issues: &mut Vec<Issue>) -> Vec<[u8; SECRET_OCTETS]> {
+pub(super) fn cookies(world: &World, issues: &mut Vec<Issue>) -> Vec<[u8; COOKIE_SECRET_LEN]> {
     let path = world.server.cookies.secret_file.as_ref().filter(|_| world.server.cookies.enabled);
     let octets = path.and_then(|path| Some((path, world.includes.secrets.get(&path.value)?)));
     let Some((path, octets)) = octets else { return Vec::new() };

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use hashbrown::HashMap;
 
 use super::world::{World, WrittenZone};
-use crate::dns::dnssec::signer::LEFT_S;
+use crate::dns::dnssec::signer::RENEW_BEFORE_EXPIRY_SECS;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 use crate::files::issue::Issue;
@@ -27,11 +27,11 @@ pub(super) fn check(world: &World, issues: &mut Vec<Issue>) {
 
 const DAY_S: u32 = 86_400;
 
-/// The longest `expire` that secondaries of a signed zone get. When the primary fails, its signatures are valid for
-/// [`LEFT_S`] at least. Caches may keep answers for another day, or for the zone's greatest TTL. One day remains in any
-/// case, since validators keep no answer beyond its signature.
+/// The longest `expire` that secondaries of a signed zone get. When the primary fails, its signatures are
+/// valid for [`RENEW_BEFORE_EXPIRY_SECS`] at least. Caches may keep answers for another day, or for the
+/// zone's greatest TTL. One day remains in any case, since validators keep no answer beyond its signature.
 fn expire_s_max(ttl_s_max: u32) -> u32 {
-    (LEFT_S as u32).saturating_sub(ttl_s_max.max(DAY_S)).max(DAY_S)
+    (RENEW_BEFORE_EXPIRY_SECS as u32).saturating_sub(ttl_s_max.max(DAY_S)).max(DAY_S)
 }
 
 /// Shortens `expire` in the SOA of signed zones that have secondaries. A secondary that answers with expired signatures
@@ -46,7 +46,7 @@ pub(super) fn shorten_expire(world: &mut World, issues: &mut Vec<Issue>) {
             continue;
         }
         let expire_s_max =
-            expire_s_max(zone.records.iter().map(|record| record.ttl_s).max().unwrap_or_default());
+            expire_s_max(zone.records.iter().map(|record| record.ttl_secs).max().unwrap_or_default());
         let mut records = zone.records.iter_mut().zip(&zone.records_at);
         let Some((soa, at)) = records.find(|(record, _)| record.rtype == rtype::SOA) else { continue };
         // RFC 1035 §3.3.13: the last five fields are the serial, refresh, retry, expire and minimum.

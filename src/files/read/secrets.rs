@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::dns::wire::cookie::SECRET_OCTETS;
+use crate::dns::wire::cookie::COOKIE_SECRET_LEN;
 use crate::dns::wire::name::Name;
 
 /// The shortest secret of a key and the shortest token, in octets: a shorter one can be guessed.
@@ -102,13 +102,13 @@ fn words(mut text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The secrets of server cookies from a file: 32 hexadecimal digits a line, `#` begins a comment.
-pub(in crate::files) fn cookies(octets: &[u8]) -> Result<Vec<[u8; SECRET_OCTETS]>, String> {
+pub(in crate::files) fn cookies(octets: &[u8]) -> Result<Vec<[u8; COOKIE_SECRET_LEN]>, String> {
     let text = std::str::from_utf8(octets).map_err(|_| "is not text".to_owned())?;
     let mut secrets = Vec::new();
     for (line, number) in text.lines().zip(1..) {
         let digits = line.split('#').next().unwrap_or_default().trim();
         if !digits.is_empty() {
-            let wrong = || format!("line {number} is not {} hexadecimal digits", SECRET_OCTETS * 2);
+            let wrong = || format!("line {number} is not {} hexadecimal digits", COOKIE_SECRET_LEN * 2);
             secrets.push(hex(digits).ok_or_else(wrong)?);
         }
     }
@@ -165,10 +165,10 @@ fn line(octets: &[u8]) -> Result<&str, String> {
     if text.contains(char::is_control) { Err("holds more than one line".into()) } else { Ok(text) }
 }
 
-fn hex(digits: &str) -> Option<[u8; SECRET_OCTETS]> {
+fn hex(digits: &str) -> Option<[u8; COOKIE_SECRET_LEN]> {
     let digits = digits.as_bytes();
-    let mut octets = [0; SECRET_OCTETS];
-    if digits.len() != SECRET_OCTETS * 2 {
+    let mut octets = [0; COOKIE_SECRET_LEN];
+    if digits.len() != COOKIE_SECRET_LEN * 2 {
         return None;
     }
     for (octet, pair) in octets.iter_mut().zip(digits.chunks_exact(2)) {

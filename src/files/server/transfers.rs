@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use crate::dns::wire::name::Name;
-use crate::dns::wire::tsig::Algorithm;
+use crate::dns::wire::tsig::TsigAlgorithm;
 use crate::files::document::{Table, Value, Written};
 use crate::files::issue::{At, Issue};
 use crate::files::read::secrets;
@@ -21,7 +21,7 @@ pub struct WrittenKey {
     /// The key's name, the same on both sides.
     pub name: Written<Name>,
     /// The algorithm of its MACs, or the default.
-    pub algorithm: Algorithm,
+    pub algorithm: TsigAlgorithm,
     /// Where the algorithm is written; `None`: the file of the secret may name it.
     pub algorithm_at: Option<At>,
     /// The key's secret.
@@ -85,7 +85,7 @@ pub fn key(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenKey> {
     let name = name(value.key, &value.key_at, issues);
     let mut table = value.named("key", issues)?;
     let algorithm_at = table.peek("algorithm").map(|value| value.at);
-    let algorithm = table.word("algorithm", &Algorithm::ALL, issues);
+    let algorithm = table.word("algorithm", &TsigAlgorithm::ALL, issues);
     let here = table.take("secret");
     let file = table.take("secret_file");
     let secret = match (&here, &file) {

@@ -76,7 +76,7 @@ fn service(rtype: u16, value: &Value<'_>, owner: &Name, issues: &mut Vec<Issue>)
         param(&mut params, PORT, &port.to_be_bytes());
     }
     // RFC 9460 §2.5.2: the target `.` is the record's owner, and an owner like `_8443._https.play` has no addresses.
-    let target: Box<[u8]> = if prefix.is_none() { [0].into() } else { owner.octets().into() };
+    let target: Box<[u8]> = if prefix.is_none() { [0].into() } else { owner.as_wire().into() };
     let form = Form::Service { target, params: params.into() };
     Some(WrittenBinding { owner: at?, rtype, form, next })
 }

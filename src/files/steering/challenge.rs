@@ -45,7 +45,7 @@ pub fn challenge(value: &Value<'_>, origin: &Name, issues: &mut Vec<Issue>) -> O
         issues.push(fault("is where a proof stands: the name that is proven is wanted", proven.parent()));
         return None;
     }
-    let owner = proven.below(LABEL.as_bytes());
+    let owner = proven.prepend_label(LABEL.as_bytes());
     if owner.is_none() {
         issues.push(fault("is too long for a name below it", None));
     }

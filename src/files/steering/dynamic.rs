@@ -234,7 +234,7 @@ fn service(
     let failback = table.word("failback", &Failback::ALL, issues);
     let ipv6 = table.take("ipv6").and_then(|value| value.word(&IPV6, issues));
     table.finish(issues);
-    let owner = Written { value: origin.below(b"*")?, at };
+    let owner = Written { value: origin.prepend_label(b"*")?, at };
     let named = named.map(|named| named.map_or(ServicePolicy::Unread, ServicePolicy::Named));
     let (policy, clusters) = policy_among(named, clusters?, &owner);
     Some(WrittenService {

@@ -12,10 +12,10 @@ use self::bindings::WrittenBinding;
 use self::challenge::{WrittenChallenge, challenge};
 use self::dynamic::{WrittenDynamic, dynamic};
 use self::expose::{WrittenExpose, expose};
-use crate::dns::dnssec::key::Algorithm;
+use crate::dns::dnssec::key::DnssecAlgorithm;
 use crate::dns::dnssec::signer::SigningPolicy;
 use crate::dns::wire::name::Name;
-use crate::dns::zone::denial::Proof;
+use crate::dns::zone::denial::DenialMethod;
 use crate::files::clusters::policies::{self, WrittenPolicy, policy};
 use crate::files::document::{Table, Value, Wholeness, Written, read as read_document, same_keys};
 use crate::files::issue::{Issue, Source};
@@ -174,14 +174,22 @@ fn root(mut table: Table<'_>, origin: &Name, issues: &mut Vec<Issue>) -> Steerin
 fn dnssec(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Written<SigningPolicy>> {
     let mut table = value.table("`[dnssec]`", issues)?;
     let sign = table.flag("sign", issues);
-    let algorithm = table.word("algorithm", &Algorithm::ALL, issues);
+    let algorithm = table.word("algorithm", &DnssecAlgorithm::ALL, issues);
     let is_split = table.word("keys", &[("one", false), ("two", true)], issues);
-    let proof = table.word("proof", &Proof::ALL, issues);
+    let proof = table.word("proof", &DenialMethod::ALL, issues);
     let parent = table.take("parent").map(|value| value.list(issues)).unwrap_or_default();
     let parent = parent.iter().filter_map(|element| address(element, issues)).collect();
     let withdraws = table.flag("withdraw", issues);
     table.finish(issues);
-    sign.then(|| value.written(SigningPolicy { algorithm, is_split, proof, parent, withdraws }))
+    sign.then(|| {
+        value.written(SigningPolicy {
+            algorithm,
+            has_separate_zsk: is_split,
+            denial_method: proof,
+            parent_servers: parent,
+            withdraw_ds: withdraws,
+        })
+    })
 }
 
 fn service(value: &Value<'_>, origin: &Name, issues: &mut Vec<Issue>) -> Option<WrittenService> {

@@ -1,7 +1,7 @@
 //! `$ORIGIN`, `$TTL`, `$INCLUDE` and `$GENERATE`.
 
 use super::{GENERATED_RECORDS_MAX, Here, INCLUDE_DEPTH_MAX, INCLUDE_FILES_MAX, Line, Origin, Owner, Reader};
-use crate::dns::wire::name::{Name, encode};
+use crate::dns::wire::name::{Name, encode_name};
 use crate::files::zone::generate::Template;
 use crate::files::zone::lexer::{Fault, Lexer, Token, shown};
 use crate::files::zone::targets::looks_whole;
@@ -138,8 +138,8 @@ fn origin_of(line: &Line<'_>, token: Token, before: &Origin) -> Result<Origin, F
         return Err(Fault::new(token.span(), what));
     }
     let name = head::name(line.text, token, &before.name)?;
-    let mut spelt = Vec::with_capacity(name.octets().len());
-    encode(token.written(line.text).as_bytes(), Some(&before.spelt), &mut spelt)
+    let mut spelt = Vec::with_capacity(name.as_wire().len());
+    encode_name(token.written(line.text).as_bytes(), Some(&before.spelt), &mut spelt)
         .expect("the same text was a name the line before");
     Ok(Origin { name, spelt: spelt.into() })
 }

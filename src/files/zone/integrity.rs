@@ -7,8 +7,8 @@ use hashbrown::hash_map::Entry;
 use hashbrown::{HashMap, HashSet};
 
 use crate::dns::wire::name::{Name, wire_len};
+use crate::dns::zone::precompiled::BODY_LEN_MAX;
 use crate::dns::zone::record::{Record, rtype};
-use crate::dns::zone::template::BODY_MAX;
 use crate::files::issue::{At, Issue, Source};
 use crate::files::zone::file::ZoneFile;
 use crate::files::zone::findings::{Cause, Findings};
@@ -101,7 +101,7 @@ fn drop_duplicates(zone: &mut ZoneFile, findings: &mut Findings<'_>) {
         return;
     }
     for &(index, known) in &again {
-        zone.records[known].ttl_s = zone.records[known].ttl_s.min(zone.records[index].ttl_s);
+        zone.records[known].ttl_secs = zone.records[known].ttl_secs.min(zone.records[index].ttl_secs);
     }
     let again: HashSet<usize> = again.into_iter().map(|(index, _)| index).collect();
     keep(&mut zone.records, &again);
@@ -131,7 +131,7 @@ fn check_sizes(zone: &ZoneFile, findings: &mut Findings<'_>) {
         };
         let (octets, first) = sizes.entry((&record.owner, record.rtype)).or_insert((0, index));
         let before = std::mem::replace(octets, *octets + RECORD_HEAD + rdata);
-        if before <= BODY_MAX && *octets > BODY_MAX {
+        if before <= BODY_LEN_MAX && *octets > BODY_LEN_MAX {
             let (of, owner) = (mnemonic(record.rtype), &record.owner);
             let what =
                 format!("the {of} records of `{owner}` are more than a message of 65,535 octets can hold");
@@ -146,10 +146,10 @@ fn level_ttls(zone: &mut ZoneFile, findings: &mut Findings<'_>) {
     let mut lowest: HashMap<(&Name, u16), (u32, usize)> = HashMap::new();
     let mut uneven = Vec::new();
     for (index, record) in zone.records.iter().enumerate() {
-        let (ttl_s, first) = lowest.entry((&record.owner, record.rtype)).or_insert((record.ttl_s, index));
-        if *ttl_s != record.ttl_s {
+        let (ttl_s, first) = lowest.entry((&record.owner, record.rtype)).or_insert((record.ttl_secs, index));
+        if *ttl_s != record.ttl_secs {
             uneven.push((index, *first));
-            *ttl_s = record.ttl_s.min(*ttl_s);
+            *ttl_s = record.ttl_secs.min(*ttl_s);
         }
     }
     if uneven.is_empty() {
@@ -159,27 +159,27 @@ fn level_ttls(zone: &mut ZoneFile, findings: &mut Findings<'_>) {
     drop(lowest);
     for (index, first) in uneven {
         let (record, ttl_s) = (&zone.records[index], ttls[index]);
-        if record.ttl_s == zone.records[first].ttl_s {
+        if record.ttl_secs == zone.records[first].ttl_secs {
             continue;
         }
         let (of, owner) = (mnemonic(record.rtype), &record.owner);
         let what = format!(
             "the {of} records of `{owner}` have TTLs of {} and {}; the lowest, {ttl_s}, is used for all",
-            zone.records[first].ttl_s, record.ttl_s
+            zone.records[first].ttl_secs, record.ttl_secs
         );
         let issue =
             Issue::warning(zone.at[index].clone(), what).remedy("give all records of a set the same TTL");
         findings.tell(issue.also(zone.at[first].clone(), "the first of them"));
     }
     for (record, ttl_s) in zone.records.iter_mut().zip(ttls) {
-        record.ttl_s = ttl_s;
+        record.ttl_secs = ttl_s;
     }
 }
 
 /// Warns of TTLs of 1 in an export of Cloudflare, where 1 means "automatic".
 fn doubt_ttls(zone: &ZoneFile, findings: &mut Findings<'_>) {
     const MARK: &str = "cf_tags=";
-    let short = zone.records.iter().zip(&zone.at).filter(|(record, _)| record.ttl_s == 1);
+    let short = zone.records.iter().zip(&zone.at).filter(|(record, _)| record.ttl_secs == 1);
     let mut short = short.map(|(_, at)| at).peekable();
     if !short.peek().is_some_and(|at| at.source.text.contains(MARK)) {
         return;
@@ -247,7 +247,7 @@ fn owners<'a>(zone: &'a ZoneFile, wrong: &mut Wrong<'_, '_>) -> HashMap<&'a [u8]
     let mut owners: HashMap<&[u8], Owner> = HashMap::with_capacity(zone.records.len());
     for (index, record) in zone.records.iter().enumerate() {
         let name = &record.owner;
-        let owner = owners.entry(name.octets()).or_default();
+        let owner = owners.entry(name.as_wire()).or_default();
         let mut tell = |what: String, other: usize, also: &str, remedy: &str| {
             let issue = Issue::error(zone.at[index].clone(), what).remedy(remedy);
             wrong.tell(index, issue.also(zone.at[other].clone(), also));
@@ -309,7 +309,7 @@ fn check_hidden(zone: &ZoneFile, owners: &HashMap<&[u8], Owner>, wrong: &mut Wro
         let (mut cut, mut dname) = (None, None);
         for (octets, itself) in upwards(name, &zone.origin) {
             let Some(owner) = owners.get(octets) else { continue };
-            if octets != zone.origin.octets() {
+            if octets != zone.origin.as_wire() {
                 cut = owner.ns.map(|ns| (ns, itself)).or(cut);
             }
             dname = owner.dname.filter(|_| !itself).or(dname);
@@ -341,7 +341,7 @@ fn the(record: &Record) -> String {
 
 /// The octets of `name` and of all above it up to `origin`, each with whether it is `name` itself.
 fn upwards<'a>(name: &'a Name, origin: &Name) -> impl Iterator<Item = (&'a [u8], bool)> + use<'a> {
-    let (octets, end) = (name.octets(), origin.octets().len());
+    let (octets, end) = (name.as_wire(), origin.as_wire().len());
     let mut at = Some(0);
     std::iter::from_fn(move || {
         let here = at?;

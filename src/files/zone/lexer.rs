@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::dns::wire::name::unescape;
+use crate::dns::wire::name::parse_escape;
 use crate::files::zone::findings::Cause;
 
 /// One word or quoted string of an entry: octets of the text that it was cut from.
@@ -54,7 +54,7 @@ impl Token {
         std::iter::from_fn(move || {
             let (&octet, behind) = rest.split_first()?;
             if octet == b'\\'
-                && let Some((octet, behind)) = unescape(behind)
+                && let Some((octet, behind)) = parse_escape(behind)
             {
                 rest = behind;
                 return Some((octet, true));
@@ -244,7 +244,7 @@ impl<'a> Lexer<'a> {
                     .remedy("write it as `\\\\`; lines are joined by parentheses"))
             }
             b'\\' => {
-                let Some((_, behind)) = unescape(rest) else {
+                let Some((_, behind)) = parse_escape(rest) else {
                     let digits = rest.iter().take(3).take_while(|digit| digit.is_ascii_digit()).count();
                     return Err(Fault::new(
                         self.at..self.at + 1 + digits,

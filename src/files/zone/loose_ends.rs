@@ -90,7 +90,7 @@ impl<'a> Ends<'a> {
         let mut marks: HashMap<&[u8], Marks> = HashMap::with_capacity(zone.records.len());
         let mut exist = HashSet::with_capacity(zone.records.len());
         for (index, record) in zone.records.iter().enumerate() {
-            let marks = marks.entry(record.owner.octets()).or_default();
+            let marks = marks.entry(record.owner.as_wire()).or_default();
             match record.rtype {
                 rtype::A | rtype::AAAA => marks.address = true,
                 rtype::CNAME => marks.cname = Some(index),
@@ -98,8 +98,8 @@ impl<'a> Ends<'a> {
                 rtype::NS => marks.ns = true,
                 _ => {}
             }
-            let mut octets = record.owner.octets();
-            while exist.insert(octets) && octets.len() > zone.origin.octets().len() {
+            let mut octets = record.owner.as_wire();
+            while exist.insert(octets) && octets.len() > zone.origin.as_wire().len() {
                 octets = &octets[1 + usize::from(octets[0])..];
             }
         }
@@ -142,7 +142,7 @@ impl<'a> Ends<'a> {
     /// What is odd about a name in the field `role` of a record, and the remedy. A wildcard may answer the name, and hide the slip.
     fn slip(&self, record: &Record, role: &str, name: &Name) -> Option<(String, String)> {
         let zone = &self.zone.origin;
-        if self.exist.contains(name.octets()) {
+        if self.exist.contains(name.as_wire()) {
             return None;
         }
         let other = no_name(record, name, zone);
@@ -170,19 +170,19 @@ impl<'a> Ends<'a> {
 
     /// What a query for the addresses of `name` would find.
     fn found(&self, name: &Name) -> Found {
-        let origin = self.zone.origin.octets().len();
+        let origin = self.zone.origin.as_wire().len();
         if !name.is_within(&self.zone.origin) {
             return Found::Well;
         }
         // From the apex down: the first cut or DNAME on the way decides.
         let mut starts: Vec<usize> = vec![0];
-        let octets = name.octets();
+        let octets = name.as_wire();
         while let Some(&start) = starts.last()
             && octets.len() - start > origin
         {
             starts.push(start + 1 + usize::from(octets[start]));
         }
-        let mut encloser = self.zone.origin.octets();
+        let mut encloser = self.zone.origin.as_wire();
         for &start in starts.iter().rev() {
             let here = &octets[start..];
             if self.exist.contains(here) {

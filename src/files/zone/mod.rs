@@ -115,7 +115,7 @@ pub fn read_dialect(
         outside: Outside::default(),
         entry_end: 0,
     };
-    reader.file(source, Origin { name: origin.clone(), spelt: origin.octets().into() }, Owner::Unwritten);
+    reader.file(source, Origin { name: origin.clone(), spelt: origin.as_wire().into() }, Owner::Unwritten);
     let Reader { mut zone, mut findings, foreign, outside, .. } = reader;
     outside.tell(&zone, zone.records.is_empty() && foreign.is_empty(), &mut findings);
     integrity::check(&mut zone, source, &mut findings);
@@ -323,7 +323,7 @@ impl Reader<'_> {
         if !indented {
             self.doubt_owner(line, tokens[0], &owner, rtype);
         }
-        self.zone.records.push(Record { owner, rtype, ttl_s, rdata: data });
+        self.zone.records.push(Record { owner, rtype, ttl_secs: ttl_s, rdata: data });
         self.zone.at.push(line.at(tokens[0].start()..at.end));
         Ok(())
     }

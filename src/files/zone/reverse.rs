@@ -13,7 +13,7 @@ const NIBBLES: usize = 32;
 
 /// Whether a name lies in `in-addr.arpa` or `ip6.arpa`.
 pub(in crate::files) fn is_reverse(name: &Name) -> bool {
-    name.octets().ends_with(IPV4) || name.octets().ends_with(IPV6)
+    name.as_wire().ends_with(IPV4) || name.as_wire().ends_with(IPV6)
 }
 
 /// The reverse name of the whole octets (IPv6: hexadecimal digits) of a prefix, without the dot at its end.
@@ -31,7 +31,7 @@ pub(in crate::files) fn name_of(prefix: Prefix) -> String {
 
 /// Why no client asks for the owner of a PTR in `zone`, and the remedy. `written` is the owner as it stands in the file.
 pub(super) fn unasked(written: &str, owner: &Name, zone: &Name) -> Option<(String, String)> {
-    let is_of_address = match owner.octets() {
+    let is_of_address = match owner.as_wire() {
         v4 if v4.ends_with(IPV4) => owner.label_count() <= 4 + 2,
         v6 if v6.ends_with(IPV6) => owner.label_count() == NIBBLES + 2,
         _ => true,
@@ -53,5 +53,5 @@ pub(super) fn unasked(written: &str, owner: &Name, zone: &Name) -> Option<(Strin
         "an IPv6 address has {NIBBLES} labels of one digit each, and this name has {}",
         counted(digits, "label")
     );
-    (is_of_digits && owner.octets().ends_with(IPV6)).then_some((what, remedy))
+    (is_of_digits && owner.as_wire().ends_with(IPV6)).then_some((what, remedy))
 }

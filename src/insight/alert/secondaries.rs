@@ -26,9 +26,10 @@ pub fn of_secondaries(behind: &[Behind], now: Instant, unix: Duration) -> impl I
 pub fn of_old_tls(snapshot: &Snapshot, now: Instant, unix: Duration) -> impl Iterator<Item = Condition> {
     let mut found: BTreeMap<IpAddr, Vec<(&Name, Instant)>> = BTreeMap::new();
     for (number, zone) in (0..).zip(&snapshot.plan.served) {
-        let fetched = snapshot.edition(number).map(|edition| edition.fetched());
-        for (address, since) in
-            fetched.into_iter().flat_map(|fetched| fetched.by_old_tls(now.checked_sub(OLD_TLS_STANDS)))
+        let fetched = snapshot.edition(number).map(|edition| edition.transfers());
+        for (address, since) in fetched
+            .into_iter()
+            .flat_map(|fetched| fetched.noncompliant_tls_peers(now.checked_sub(OLD_TLS_STANDS)))
         {
             found.entry(address).or_default().push((&zone.origin, since));
         }
@@ -102,5 +103,5 @@ fn is_notified(snapshot: &Snapshot, address: &str) -> bool {
 fn has_fetched(snapshot: &Snapshot, address: &str) -> bool {
     let Ok(address) = address.parse::<IpAddr>() else { return false };
     let mut editions = (0..).zip(&snapshot.plan.served).filter_map(|(number, _)| snapshot.edition(number));
-    editions.any(|edition| edition.fetched().last(address).is_some())
+    editions.any(|edition| edition.transfers().last_transfer(address).is_some())
 }

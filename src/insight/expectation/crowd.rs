@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::spec::is_of_places;
-use crate::dns::wire::edns::SUBNET_BITS;
+use crate::dns::wire::edns::ECS_PREFIX_LEN_MAX;
 use crate::places::cluster::Family;
 use crate::places::geo::place::Prefix;
 use crate::places::geo::places::Places;
@@ -16,7 +16,7 @@ use crate::steering::slots::{PARTS, part};
 
 /// The length of the client subnets that resolvers send (RFC 7871 §11.1). An answer is for all clients of the subnet.
 pub(super) fn subnet_bits(family: Family) -> u8 {
-    SUBNET_BITS[family as usize]
+    ECS_PREFIX_LEN_MAX[family as usize]
 }
 
 /// A range of keys, first and last: the leading 64 bits of addresses.

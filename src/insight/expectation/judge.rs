@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use super::crowd::{Crowd, Party, subnet_bits};
 use super::spec::{Clients, Expectation, Gets};
-use crate::dns::wire::edns::Subnet;
+use crate::dns::wire::edns::ClientSubnet;
 use crate::health::overrides::Selector;
 use crate::insight::explain::{Beside, Explanation, addresses, explain};
 use crate::places::cluster::Family;
@@ -255,9 +255,9 @@ fn subnet_of(client: IpAddr) -> Prefix {
 
 /// The client subnet and the resolver of a simulated query. The resolver has the client's address, for policies that ignore
 /// client subnets.
-fn asking(by: KnownBy, client: IpAddr) -> (Option<Subnet>, IpAddr) {
+fn asking(by: KnownBy, client: IpAddr) -> (Option<ClientSubnet>, IpAddr) {
     match by {
-        KnownBy::Subnets => (Subnet::new(client, subnet_of(client).bits()), client),
+        KnownBy::Subnets => (ClientSubnet::new(client, subnet_of(client).bits()), client),
         KnownBy::Resolvers => (None, client),
     }
 }

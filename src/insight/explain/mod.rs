@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use self::followed::followed;
 use self::listed::{Listed, ListedWay, listed};
-use crate::dns::wire::edns::Subnet;
+use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::Ways;
 use crate::places::cluster::{ClusterId, Family};
@@ -94,7 +94,7 @@ pub struct Beside<'b> {
 pub fn explain(
     snapshot: &Snapshot,
     route: &Route,
-    subnet: Option<&Subnet>,
+    subnet: Option<&ClientSubnet>,
     peer: IpAddr,
     now: Instant,
     beside: &Beside<'_>,
@@ -107,7 +107,7 @@ pub fn explain(
 pub fn explain_name(
     view: ServiceView<'_>,
     name: &Name,
-    subnet: Option<&Subnet>,
+    subnet: Option<&ClientSubnet>,
     peer: IpAddr,
     now: Instant,
     beside: &Beside<'_>,
@@ -180,11 +180,11 @@ pub fn explain_name(
     }
 }
 
-fn whose(client: &Client, subnet: Option<&Subnet>, policy: &Policy, is_distrusted: bool) -> String {
+fn whose(client: &Client, subnet: Option<&ClientSubnet>, policy: &Policy, is_distrusted: bool) -> String {
     let address = client.address;
     match (client.whose, subnet) {
         (Whose::Subnet { before: 0, .. }, Some(subnet)) => {
-            format!("{address}/{}, the client subnet", subnet.source())
+            format!("{address}/{}, the client subnet", subnet.source_len())
         }
         (Whose::Subnet { .. }, _) => format!("{address}, within the 6to4 client subnet"),
         (Whose::Unroutable(_), _) => {
@@ -258,7 +258,7 @@ fn rule(plan: &Plan, policy: &Policy, ranking: &Ranking) -> String {
     format!("rule {} of `{}`: {word} {}", at + 1, policy.key, keys.join(", "))
 }
 
-fn scope_why(client: &Client, subnet: Option<&Subnet>, placed: &Placed<'_>) -> String {
+fn scope_why(client: &Client, subnet: Option<&ClientSubnet>, placed: &Placed<'_>) -> String {
     let scope = placed.scope;
     match (client.whose, subnet) {
         (_, None) => "no client subnet in the query".into(),

@@ -154,11 +154,11 @@ impl Wrong {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dns::wire::digest::Token;
+    use crate::dns::wire::digest::HashedToken;
     use crate::serving::plan::access::Granted;
 
     fn guard(is_closed: bool, told: &Arc<Mutex<Vec<Misuse>>>) -> Guard {
-        let granted = |name: &str, role| Granted { name: name.into(), role, token: Token::new(name) };
+        let granted = |name: &str, role| Granted { name: name.into(), role, token: HashedToken::new(name) };
         let tokens =
             vec![granted("ana", Role::Operate), granted("eye", Role::Read), granted("srs", Role::Push)];
         let (access, told) = (Arc::new(Access { tokens, is_closed }), Arc::clone(told));

@@ -67,7 +67,7 @@ mod tests {
 
     use super::*;
     use crate::base::metrics::{Exposition, MetricKind};
-    use crate::dns::wire::digest::Token;
+    use crate::dns::wire::digest::HashedToken;
     use crate::insight::status::{Status, Target};
     use crate::io::admin::desk::{Refused, Whose};
     use crate::io::admin::events;
@@ -83,7 +83,7 @@ mod tests {
     }
 
     fn desk() -> Desk {
-        let granted = |name: &str, role| Granted { name: name.into(), role, token: Token::new(name) };
+        let granted = |name: &str, role| Granted { name: name.into(), role, token: HashedToken::new(name) };
         let tokens = vec![granted("secret", Role::Push), granted("ana", Role::Operate)];
         let access = Arc::new(Access { tokens, is_closed: false });
         Desk {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::dns::wire::digest::digest;
+use crate::dns::wire::digest::stable_digest;
 use crate::insight::alert::notification::{Event, LISTED_MAX, Notification};
 
 /// The prefix of the keys of notices.
@@ -49,12 +49,16 @@ pub struct Delivered {
 
 /// The number by which servers know a courier.
 pub fn courier(name: &str) -> u32 {
-    digest([name.as_bytes()]) as u32
+    stable_digest([name.as_bytes()]) as u32
 }
 
 /// The numbers by which servers know the listed alerts of a notification.
 pub fn alerts(notification: &Notification) -> Vec<u64> {
-    notification.alerts.iter().map(|alert| digest([format!("{:?}", alert.identity).as_bytes()])).collect()
+    notification
+        .alerts
+        .iter()
+        .map(|alert| stable_digest([format!("{:?}", alert.identity).as_bytes()]))
+        .collect()
 }
 
 /// Whether a receiver has a notification from another server.

@@ -31,7 +31,7 @@ use super::direct;
 use super::mesh::Message;
 use super::stuck::Stuck;
 use crate::base::lock::lock_ignore_poison;
-use crate::dns::wire::digest::digest;
+use crate::dns::wire::digest::stable_digest;
 
 /// The most octets of a key and its value together. A message has 64 KiB, of which a digest of 200 servers with long names takes 23.
 pub const VALUE_MAX: usize = 32 << 10;
@@ -137,7 +137,7 @@ impl Gossip {
 /// The address by which chitchat knows a server. None is ever connected to: names decide, so that a server may change its address, or have
 /// none.
 fn address(name: &str) -> SocketAddr {
-    let [a, b, c, d] = [48, 32, 16, 0].map(|shift| (digest([name.as_bytes()]) >> shift) as u16);
+    let [a, b, c, d] = [48, 32, 16, 0].map(|shift| (stable_digest([name.as_bytes()]) >> shift) as u16);
     SocketAddr::new(Ipv6Addr::new(0xfd00, 0, 0, 0, a, b, c, d).into(), 1)
 }
 

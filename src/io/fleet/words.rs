@@ -14,7 +14,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::credentials::{Credentials, FleetSigner, Octets};
-use crate::dns::wire::digest::digest;
+use crate::dns::wire::digest::stable_digest;
 
 /// The longest text of a change, in octets. Other servers reject a longer one, so its author shortens the reason.
 const TEXT_MAX: usize = 4096;
@@ -90,10 +90,10 @@ impl Said {
         match self {
             Said::Override { target, .. } => format!("override {target}"),
             Said::Scheduled { target, from_ms, .. } => format!("scheduled {from_ms} {target}"),
-            Said::Proof { name, rdata, .. } => format!("proof {name} {:016x}", digest([&rdata.0[..]])),
+            Said::Proof { name, rdata, .. } => format!("proof {name} {:016x}", stable_digest([&rdata.0[..]])),
             Said::Commit { .. } => "commit".into(),
             Said::Removed { server, key } => {
-                format!("server {server} {:016x}", digest([&key.0[..]]))
+                format!("server {server} {:016x}", stable_digest([&key.0[..]]))
             }
             Said::Unknown => "unknown".into(),
         }

@@ -20,8 +20,8 @@ use tokio::time::{sleep, timeout};
 use super::answering::{Answering, Respond};
 use super::stream::{Desk, HANDSHAKE, Limits, answer, client};
 use crate::base::metrics::{Counter, Exposition, MetricKind};
-use crate::dns::wire::lowered::Lowered;
-use crate::dns::wire::query::{BUFFER_MIN, Query, read_into};
+use crate::dns::wire::qname::QueryName;
+use crate::dns::wire::query::{BUFFER_LEN_MIN, Query, parse_query_into};
 use crate::serving::answer::tally::Tally;
 use crate::serving::answer::witness::Ends;
 use crate::serving::answer::worker::{Transport, Worker};
@@ -265,9 +265,9 @@ fn whole(octets: &[u8]) -> Option<&[u8]> {
 }
 
 fn wants_keepalive(octets: &[u8]) -> bool {
-    let (mut name, mut query) = (Lowered::default(), Query::default());
+    let (mut name, mut query) = (QueryName::default(), Query::default());
     let mut buf = octets.to_vec();
-    buf.resize(octets.len().max(BUFFER_MIN), 0);
-    let read = read_into(&buf, octets.len(), &mut name, &mut query);
-    read.is_ok() && query.edns.is_some_and(|edns| edns.wants.keepalive())
+    buf.resize(octets.len().max(BUFFER_LEN_MIN), 0);
+    let read = parse_query_into(&buf, octets.len(), &mut name, &mut query);
+    read.is_ok() && query.edns.is_some_and(|edns| edns.requested.has_keepalive())
 }

@@ -6,7 +6,7 @@
 
 use std::net::Ipv4Addr;
 
-use crate::dns::wire::query::HEADER;
+use crate::dns::wire::query::HEADER_LEN;
 use crate::dns::zone::record::rtype;
 use crate::serving::answer::witness::Ends;
 
@@ -26,7 +26,7 @@ fn takes_rights(query: &[u8]) -> Option<bool> {
     if query.get(2)? & OPCODE != 0 {
         return Some(true);
     }
-    let mut at = HEADER;
+    let mut at = HEADER_LEN;
     let first = query.get(at + 1..at + 1 + usize::from(*query.get(at)?))?;
     while *query.get(at)? != 0 {
         at += 1 + usize::from(query[at]);

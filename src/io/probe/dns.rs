@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 
 use super::fault::Fault;
 use super::{Probe, udp};
-use crate::dns::wire::client::{Question, Response, Unread};
+use crate::dns::wire::client::{OutgoingQuery, ParsedResponse, ResponseParseError};
 use crate::health::check::{Dns, DnsOver, RCODES};
 
 const LAYER: &str = "answer";
@@ -16,8 +16,8 @@ const LAYER: &str = "answer";
 pub(super) async fn ask(probe: &Probe<'_>, dns: &Dns) -> Result<(), Fault> {
     let (to, deadline) = (probe.aim.probe, &probe.deadline);
     let id = super::random()?;
-    let mut question = Question::new(&dns.name, dns.rtype, None);
-    let query = question.octets(id).to_vec();
+    let mut question = OutgoingQuery::new(&dns.name, dns.rtype, None);
+    let query = question.encode_with_id(id).to_vec();
     match dns.over {
         DnsOver::Udp => {
             let asking = udp::connect(to).await?;
@@ -47,15 +47,15 @@ pub async fn exchange(stream: &mut TcpStream, query: &[u8]) -> io::Result<Vec<u8
 }
 
 /// Judges a message; `None` where it answers another question.
-fn judged(message: &[u8], question: &Question, dns: &Dns) -> Option<Result<(), Fault>> {
-    match question.response(message) {
+fn judged(message: &[u8], question: &OutgoingQuery, dns: &Dns) -> Option<Result<(), Fault>> {
+    match question.parse_response(message) {
         Ok(response) => Some(judge(&response, dns)),
-        Err(Unread::Malformed) => Some(Err(Fault::at(LAYER, "the response is malformed"))),
-        Err(Unread::Stranger) => None,
+        Err(ResponseParseError::Malformed) => Some(Err(Fault::at(LAYER, "the response is malformed"))),
+        Err(ResponseParseError::Unrelated) => None,
     }
 }
 
-fn judge(answer: &Response<'_>, dns: &Dns) -> Result<(), Fault> {
+fn judge(answer: &ParsedResponse<'_>, dns: &Dns) -> Result<(), Fault> {
     let word = |rcode: u16| match RCODES.iter().find(|(_, known)| *known == rcode) {
         Some((word, _)) => (*word).into(),
         None => format!("RCODE {rcode}"),
@@ -80,16 +80,16 @@ fn judge(answer: &Response<'_>, dns: &Dns) -> Result<(), Fault> {
 mod tests {
     use super::*;
     use crate::dns::wire::name::Name;
-    use crate::dns::wire::query::HEADER;
+    use crate::dns::wire::query::HEADER_LEN;
 
     fn dns() -> Dns {
         let name = Name::parse("play.example.com.", None).unwrap();
         Dns { name, rtype: 1, over: DnsOver::Udp, rcode: 0, answers: 1, authoritative: false }
     }
 
-    fn question() -> (Question, Vec<u8>) {
-        let mut question = Question::new(&dns().name, 1, None);
-        let octets = question.octets([1, 2]).to_vec();
+    fn question() -> (OutgoingQuery, Vec<u8>) {
+        let mut question = OutgoingQuery::new(&dns().name, 1, None);
+        let octets = question.encode_with_id([1, 2]).to_vec();
         (question, octets)
     }
 
@@ -97,7 +97,7 @@ mod tests {
     fn answer(flags: [u8; 2], sections: [u16; 3], records: &[u8]) -> Vec<u8> {
         let (_, query) = question();
         let counts = sections.map(u16::to_be_bytes).concat();
-        [&[1, 2], &flags[..], &[0, 1], &counts, &query[HEADER..query.len() - 11], records].concat()
+        [&[1, 2], &flags[..], &[0, 1], &counts, &query[HEADER_LEN..query.len() - 11], records].concat()
     }
 
     const A: [u8; 16] = [0xC0, 12, 0, 1, 0, 1, 0, 0, 0, 20, 0, 4, 192, 0, 2, 1];

@@ -7,7 +7,7 @@ use hickory_resolver::proto::rr::rdata::SOA;
 use hickory_resolver::proto::rr::{RData, Record, RecordType};
 
 use super::resolve::made;
-use crate::dns::dnssec::roll::Parent;
+use crate::dns::dnssec::rollover::ParentDs;
 use crate::dns::wire::name::Name;
 
 /// The TTL of DS records where it is not known: a resolver says only for how long it still keeps them itself.
@@ -18,8 +18,8 @@ pub const DS_TTL_S: u32 = 86_400;
 ///
 /// # Errors
 /// A sentence: a nameserver or the resolvers do not answer, or know nothing of the parent zone.
-pub async fn ds(zone: &Name, at: &[SocketAddr], resolvers: &[SocketAddr]) -> Result<Parent, String> {
-    let (mut parent, mut is_first) = (Parent::default(), true);
+pub async fn ds(zone: &Name, at: &[SocketAddr], resolvers: &[SocketAddr]) -> Result<ParentDs, String> {
+    let (mut parent, mut is_first) = (ParentDs::default(), true);
     let asked: Vec<&[SocketAddr]> = if at.is_empty() { vec![resolvers] } else { at.chunks(1).collect() };
     for whom in asked {
         let resolver = made(whom).map_err(|error| format!("no resolver: {error}"))?;
@@ -30,7 +30,7 @@ pub async fn ds(zone: &Name, at: &[SocketAddr], resolvers: &[SocketAddr]) -> Res
                 for record in lookup.answers() {
                     if let RData::Unknown { code: RecordType::DS, rdata } = &record.data {
                         found.push(rdata.anything.as_slice().into());
-                        parent.ttl_s = parent.ttl_s.max(record.ttl);
+                        parent.ttl_secs = parent.ttl_secs.max(record.ttl);
                     }
                 }
             }
@@ -45,14 +45,14 @@ pub async fn ds(zone: &Name, at: &[SocketAddr], resolvers: &[SocketAddr]) -> Res
             Err(error) => return Err(format!("the DS records of {zone} cannot be looked up: {error}")),
         }
         match std::mem::take(&mut is_first) {
-            true => parent.common.clone_from(&found),
-            false => parent.common.retain(|ds| found.contains(ds)),
+            true => parent.on_all_servers.clone_from(&found),
+            false => parent.on_all_servers.retain(|ds| found.contains(ds)),
         }
-        found.retain(|ds| !parent.any.contains(ds));
-        parent.any.append(&mut found);
+        found.retain(|ds| !parent.on_any_server.contains(ds));
+        parent.on_any_server.append(&mut found);
     }
     if at.is_empty() {
-        parent.ttl_s = parent.ttl_s.max(DS_TTL_S);
+        parent.ttl_secs = parent.ttl_secs.max(DS_TTL_S);
     }
     Ok(parent)
 }

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use super::{
-    ALERTS, COMMITS, COOKIE, FAILBACKS, FILE, LIFE, PROOFS, SECRET_OCTETS, SERIALS, WORDS, load, read_alerts,
-    read_commits, read_cookie_secret, read_failbacks, read_life, read_proofs, read_serials, read_trusted,
-    read_verdicts, read_words, trusted, ways,
+    ALERTS, COMMITS, COOKIE, COOKIE_SECRET_LEN, FAILBACKS, FILE, LIFE, PROOFS, SERIALS, WORDS, load,
+    read_alerts, read_commits, read_cookie_secret, read_failbacks, read_life, read_proofs, read_serials,
+    read_trusted, read_verdicts, read_words, trusted, ways,
 };
 
 /// A damaged file.
@@ -63,7 +63,7 @@ const CHECKED: [(&str, Reads, Option<&str>); 12] = [
         COOKIE,
         |state, _| match read_cookie_secret(state) {
             None if state.join(COOKIE).exists() => {
-                Err(format!("{}: not {SECRET_OCTETS} octets", state.join(COOKIE).display()))
+                Err(format!("{}: not {COOKIE_SECRET_LEN} octets", state.join(COOKIE).display()))
             }
             _ => Ok(()),
         },

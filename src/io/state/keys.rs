@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 use super::{bounded, preserve, replace};
 use crate::dns::dnssec::key::{DnssecKey, PublicKey};
 use crate::dns::dnssec::key_file::{
-    Times, front, private_text, public_text, read_private, read_public, stem,
+    KeyTiming, file_prefix, file_stem, format_private_key_file, format_public_key_file,
+    parse_private_key_file, parse_public_key_file,
 };
-use crate::dns::dnssec::signer::HeldKey;
+use crate::dns::dnssec::signer::ZoneKey;
 use crate::dns::wire::name::Name;
 use crate::io::clock::ms;
 
@@ -64,7 +65,7 @@ fn changed(about: &fs::Metadata) -> (i64, i64) {
 ///
 /// # Errors
 /// A sentence about the first file that cannot be used: a zone is signed by all of its keys or not at all.
-pub fn read_keys(state: &Path, origin: &Name) -> Result<Vec<HeldKey>, String> {
+pub fn read_keys(state: &Path, origin: &Name) -> Result<Vec<ZoneKey>, String> {
     read_listed(state, origin, &list_keys(state)?)
 }
 
@@ -72,8 +73,8 @@ pub fn read_keys(state: &Path, origin: &Name) -> Result<Vec<HeldKey>, String> {
 ///
 /// # Errors
 /// Those of [`read_keys`].
-pub fn read_listed(state: &Path, origin: &Name, listed: &[KeyFile]) -> Result<Vec<HeldKey>, String> {
-    let (directory, front) = (state.join(KEYS), front(origin));
+pub fn read_listed(state: &Path, origin: &Name, listed: &[KeyFile]) -> Result<Vec<ZoneKey>, String> {
+    let (directory, front) = (state.join(KEYS), file_prefix(origin));
     let is_own = |name: &str| name.get(..front.len()).is_some_and(|own| own.eq_ignore_ascii_case(&front));
     let mut held = Vec::new();
     for name in listed.iter().map(|file| &file.name).filter(|name| is_own(name)) {
@@ -81,13 +82,13 @@ pub fn read_listed(state: &Path, origin: &Name, listed: &[KeyFile]) -> Result<Ve
         let wrong = |path: &Path, what: String| format!("key `{}` {what}", path.display());
         only_ours(&path).map_err(|what| wrong(&path, what))?;
         let beside = path.with_extension("key");
-        let public = text(&beside).and_then(|text| read_public(&text)).and_then(|(owner, key)| {
+        let public = text(&beside).and_then(|text| parse_public_key_file(&text)).and_then(|(owner, key)| {
             if owner == *origin { Ok(key) } else { Err(format!("is for `{owner}`")) }
         });
         let public = public.map_err(|what| wrong(&beside, what + RESTORE))?;
-        let private = text(&path).and_then(|text| read_private(&text, public));
+        let private = text(&path).and_then(|text| parse_private_key_file(&text, public));
         let (key, times) = private.map_err(|what| wrong(&path, what + RESTORE))?;
-        held.push(HeldKey { key: Arc::new(key), times });
+        held.push(ZoneKey { key: Arc::new(key), times });
     }
     held.sort_by_key(|held| held.times.created);
     Ok(held)
@@ -119,11 +120,11 @@ fn only_ours(path: &Path) -> Result<(), String> {
 ///
 /// # Errors
 /// Why the disk does not take them.
-pub fn write_key(state: &Path, origin: &Name, key: &DnssecKey, times: &Times) -> io::Result<()> {
-    let (directory, stem) = (state.join(KEYS), stem(origin, key.public()));
+pub fn write_key(state: &Path, origin: &Name, key: &DnssecKey, times: &KeyTiming) -> io::Result<()> {
+    let (directory, stem) = (state.join(KEYS), file_stem(origin, key.public_key()));
     // The private half last: a key counts once that is there.
-    replace(&directory, &format!("{stem}.key"), public_text(origin, key.public()).as_bytes())?;
-    replace(&directory, &format!("{stem}.private"), private_text(key, times).as_bytes())
+    replace(&directory, &format!("{stem}.key"), format_public_key_file(origin, key.public_key()).as_bytes())?;
+    replace(&directory, &format!("{stem}.private"), format_private_key_file(key, times).as_bytes())
 }
 
 /// A key in the form in which the servers of a fleet pass it on.
@@ -139,9 +140,9 @@ pub struct KeptKey {
 
 impl KeptKey {
     /// The key itself, with its owner; checks all of it.
-    fn read(&self) -> Result<(Name, DnssecKey, Times), String> {
-        let (origin, public) = read_public(&self.public)?;
-        let (key, times) = read_private(&self.private, public)?;
+    fn read(&self) -> Result<(Name, DnssecKey, KeyTiming), String> {
+        let (origin, public) = parse_public_key_file(&self.public)?;
+        let (key, times) = parse_private_key_file(&self.private, public)?;
         Ok((origin, key, times))
     }
 
@@ -176,7 +177,7 @@ fn changed_ms(path: &Path) -> Option<u64> {
 pub fn take_key(state: &Path, kept: &KeptKey) -> Result<bool, String> {
     let (origin, key, _) = kept.read()?;
     // The path is made of the key itself: the name that the sender gives might lead elsewhere.
-    let path = state.join(KEYS).join(format!("{}.private", stem(&origin, key.public())));
+    let path = state.join(KEYS).join(format!("{}.private", file_stem(&origin, key.public_key())));
     if changed_ms(&path).is_some_and(|own| own >= kept.changed_ms) {
         return Ok(false);
     }
@@ -191,7 +192,7 @@ pub fn take_key(state: &Path, kept: &KeptKey) -> Result<bool, String> {
 /// not take it.
 pub fn mend_key(state: &Path, damaged: &str, kept: &KeptKey) -> Result<(), String> {
     let (origin, key, _) = kept.read()?;
-    if stem(&origin, key.public()) != damaged {
+    if file_stem(&origin, key.public_key()) != damaged {
         return Err("is another one".into());
     }
     for end in ["key", "private"] {
@@ -204,7 +205,7 @@ pub fn mend_key(state: &Path, damaged: &str, kept: &KeptKey) -> Result<(), Strin
 /// Writes a key of another server, with the date that its private file has there: [`KeptKey::changed_ms`].
 fn keep_key(state: &Path, kept: &KeptKey) -> Result<(), String> {
     let (origin, key, times) = kept.read()?;
-    let path = state.join(KEYS).join(format!("{}.private", stem(&origin, key.public())));
+    let path = state.join(KEYS).join(format!("{}.private", file_stem(&origin, key.public_key())));
     let written = write_key(state, &origin, &key, &times).and_then(|()| {
         File::options()
             .write(true)
@@ -225,7 +226,7 @@ pub fn is_key(path: &str) -> bool {
 /// # Errors
 /// Why the disk keeps them.
 pub fn remove_key(state: &Path, origin: &Name, key: &PublicKey) -> io::Result<()> {
-    let stem = state.join(KEYS).join(stem(origin, key));
+    let stem = state.join(KEYS).join(file_stem(origin, key));
     // The name ends with numbers behind dots, which `with_extension` would take for an ending.
     ["private", "key"].iter().try_for_each(|end| fs::remove_file(format!("{}.{end}", stem.display())))
 }
@@ -233,27 +234,27 @@ pub fn remove_key(state: &Path, origin: &Name, key: &PublicKey) -> io::Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dns::dnssec::key::{Algorithm, KSK};
+    use crate::dns::dnssec::key::{DnssecAlgorithm, KSK};
 
     #[test]
     fn keys_are_read_as_they_were_written_unless_others_can_read_them() {
         let directory = tempfile::tempdir().unwrap();
         let (state, origin) = (directory.path(), Name::parse("live.example.com.", None).unwrap());
         assert!(read_keys(state, &origin).unwrap().is_empty());
-        let key = DnssecKey::generate(Algorithm::EcdsaP256, KSK, &[]).unwrap();
-        let times = Times { created: Some(1_790_000_000), ..Times::default() };
+        let key = DnssecKey::generate(DnssecAlgorithm::EcdsaP256, KSK, &[]).unwrap();
+        let times = KeyTiming { created: Some(1_790_000_000), ..KeyTiming::default() };
         write_key(state, &origin, &key, &times).unwrap();
         let held = read_keys(state, &origin).unwrap();
         assert_eq!(held.len(), 1);
-        assert_eq!((held[0].key.public(), held[0].times), (key.public(), times));
+        assert_eq!((held[0].key.public_key(), held[0].times), (key.public_key(), times));
         assert!(read_keys(state, &Name::parse("example.com.", None).unwrap()).unwrap().is_empty());
         let other = tempfile::tempdir().unwrap();
         for kept in kept_keys(state) {
             assert!(is_key(&format!("{KEYS}/{}.private", kept.name)));
             assert_eq!([take_key(other.path(), &kept), take_key(other.path(), &kept)], [Ok(true), Ok(false)]);
         }
-        assert_eq!(read_keys(other.path(), &origin).unwrap()[0].key.public(), key.public());
-        let private = state.join(KEYS).join(format!("{}.private", stem(&origin, key.public())));
+        assert_eq!(read_keys(other.path(), &origin).unwrap()[0].key.public_key(), key.public_key());
+        let private = state.join(KEYS).join(format!("{}.private", file_stem(&origin, key.public_key())));
         #[cfg(unix)]
         {
             use std::os::unix::fs::PermissionsExt;
@@ -267,10 +268,10 @@ mod tests {
         assert!(!damaged.is_sound() && whole.is_sound());
         assert!(mend_key(state, &damaged.name, &damaged).is_err());
         mend_key(state, &damaged.name, &whole).unwrap();
-        assert_eq!(read_keys(state, &origin).unwrap()[0].key.public(), key.public());
+        assert_eq!(read_keys(state, &origin).unwrap()[0].key.public_key(), key.public_key());
         let aside = private.with_file_name(format!("{}.private.unusable", damaged.name));
         assert_eq!(fs::read_to_string(aside).unwrap(), "Algorithm: 13");
-        remove_key(state, &origin, key.public()).unwrap();
+        remove_key(state, &origin, key.public_key()).unwrap();
         assert!(read_keys(state, &origin).unwrap().is_empty());
     }
 }

@@ -56,7 +56,7 @@ pub use trusted::{Trusted, read_trusted, write_trusted};
 pub use verdicts::{FILE, read_verdicts, write_verdicts};
 
 use crate::base::private_dir;
-use crate::dns::wire::cookie::SECRET_OCTETS;
+use crate::dns::wire::cookie::COOKIE_SECRET_LEN;
 use crate::health::known::KEPT_MAX;
 use crate::health::target::TargetKey;
 use crate::io::clock::ms;
@@ -152,12 +152,12 @@ fn too_large() -> String {
 pub const COOKIE: &str = "cookie.secret";
 
 /// Reads the generated secret for DNS cookies, if it is complete.
-pub fn read_cookie_secret(directory: &Path) -> Option<[u8; SECRET_OCTETS]> {
+pub fn read_cookie_secret(directory: &Path) -> Option<[u8; COOKIE_SECRET_LEN]> {
     octets(&directory.join(COOKIE)).ok()??.try_into().ok()
 }
 
 /// Writes the secret for DNS cookies, which then survive a restart.
-pub fn write_cookie_secret(directory: &Path, secret: &[u8; SECRET_OCTETS]) -> io::Result<()> {
+pub fn write_cookie_secret(directory: &Path, secret: &[u8; COOKIE_SECRET_LEN]) -> io::Result<()> {
     replace(directory, COOKIE, secret)
 }
 
@@ -248,7 +248,7 @@ mod tests {
 
     use super::*;
     use crate::dns::wire::name::Name;
-    use crate::dns::zone::edition::Mark;
+    use crate::dns::zone::version::ZoneCheckpoint;
 
     fn at(seconds: u64) -> SystemTime {
         UNIX_EPOCH + Duration::from_secs(1_800_000_000 + seconds)
@@ -259,18 +259,18 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let state = directory.path().join("state");
         assert_eq!(read_serials(&state).unwrap(), HashMap::new());
-        let mark = Mark {
+        let mark = ZoneCheckpoint {
             serial: 1_795_000_000,
             digest: u64::MAX,
-            spent: Some(7),
-            given_unix_s: Some(1_795_000_001),
+            tainted_serial: Some(7),
+            assigned_unix_secs: Some(1_795_000_001),
         };
         let serials = HashMap::from([(Name::parse("live.example.com.", None).unwrap(), mark)]);
         write_serials(&state, &serials).unwrap();
         assert_eq!(read_serials(&state).unwrap(), serials);
         assert_eq!(read_cookie_secret(&state), None);
-        write_cookie_secret(&state, &[7; SECRET_OCTETS]).unwrap();
-        assert_eq!(read_cookie_secret(&state), Some([7; SECRET_OCTETS]));
+        write_cookie_secret(&state, &[7; COOKIE_SECRET_LEN]).unwrap();
+        assert_eq!(read_cookie_secret(&state), Some([7; COOKIE_SECRET_LEN]));
         fs::write(state.join(COOKIE), [1; 3]).unwrap();
         assert_eq!(read_cookie_secret(&state), None, "one that is cut off is none");
         fs::write(state.join(SERIALS), "[").unwrap();

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use serde::Deserialize;
 
 use super::{left, read_json};
-use crate::dns::dynamic::line::octets;
+use crate::dns::dynamic::journal_entry::decode_hex;
 use crate::dns::wire::name::Name;
 
 /// The file of challenge records.
@@ -38,7 +38,7 @@ struct Row {
 /// Why the file is unusable, in a sentence.
 pub fn read_proofs(directory: &Path, now: SystemTime) -> Result<Vec<KeptProof>, String> {
     let proof = |row: Row| {
-        let rdata = octets(&row.rdata)?;
+        let rdata = decode_hex(&row.rdata)?;
         Some(KeptProof {
             owner: Name::parse(&row.name, None).ok()?,
             rdata,

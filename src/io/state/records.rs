@@ -13,13 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{SIZE_MAX, private, read_json, write_json};
 use crate::base::private_dir;
-use crate::dns::dynamic::delta::Delta;
+use crate::dns::dynamic::delta::JournalDelta;
 use crate::dns::dynamic::dots::EncodedDot;
 use crate::dns::dynamic::draft::JournalDraft;
-use crate::dns::dynamic::journal::Journal;
-use crate::dns::dynamic::line::{DeltaDecoder, encode, encode_snapshot, parse_legacy};
-use crate::dns::dynamic::replica::Replica;
-use crate::dns::dynamic::write::{Subject, Write};
+use crate::dns::dynamic::journal::RecordJournal;
+use crate::dns::dynamic::journal_entry::{DeltaDecoder, encode_delta, encode_snapshot, parse_legacy};
+use crate::dns::dynamic::replica::DotIssuer;
+use crate::dns::dynamic::rrset_write::{RrsetKey, RrsetWrite};
 
 /// The file of written records.
 pub const RECORDS: &str = "records.jsonl";
@@ -57,7 +57,7 @@ struct ReplicaLine {
 #[derive(Debug, Default)]
 pub struct KeptRecords {
     /// The result of all valid lines.
-    pub journal: Journal,
+    pub journal: RecordJournal,
     /// Whether there is a file.
     pub exists: bool,
     /// How many entries and deletions the file has, outdated ones included.
@@ -71,7 +71,7 @@ pub struct KeptRecords {
     /// The fleet name of the server that created the file; `None` if it is a copy, such as a restored one.
     pub creator: Option<String>,
     /// The identity under which the last local change was made.
-    pub replica: Option<Replica>,
+    pub replica: Option<DotIssuer>,
 }
 
 /// Reads all valid lines of the journal; it is empty if there is no file.
@@ -141,7 +141,7 @@ struct Replay {
     replica: Option<EncodedDot>,
     /// The last legacy write of each subject, and its position. A write was appended only if it won, so the later line counts, whatever
     /// its timestamp.
-    legacy: HashMap<Subject, (u64, Write)>,
+    legacy: HashMap<RrsetKey, (u64, RrsetWrite)>,
     legacy_head: u64,
 }
 
@@ -149,9 +149,9 @@ impl Replay {
     /// Reads a line, and returns whether it is valid.
     fn read(&mut self, line: &[u8], kept: &mut KeptRecords) -> bool {
         if self.version != Some(LEGACY_VERSION) {
-            if let Ok(delta) = self.decoder.read(line) {
+            if let Ok(delta) = self.decoder.decode_line(line) {
                 if let Some(delta) = delta {
-                    kept.stored += delta.weight();
+                    kept.stored += delta.storage_weight();
                     kept.journal.apply(&delta);
                 }
                 return true;
@@ -164,7 +164,7 @@ impl Replay {
         let Some(writes) = parse_legacy(line).filter(|_| self.version != Some(VERSION)) else { return false };
         for write in writes {
             self.legacy_head = self.legacy_head.saturating_add(1);
-            self.legacy.insert(write.subject.clone(), (self.legacy_head, write));
+            self.legacy.insert(write.key.clone(), (self.legacy_head, write));
         }
         true
     }
@@ -175,21 +175,21 @@ impl Replay {
         if !damaged.is_empty() {
             kept.journal.apply(&incomplete);
         }
-        let mut writes: Vec<(u64, Write)> = self.legacy.into_values().collect();
+        let mut writes: Vec<(u64, RrsetWrite)> = self.legacy.into_values().collect();
         writes.sort_unstable_by_key(|(position, _)| *position);
         let (mut writes, mut replica) =
-            (writes.into_iter().map(|(_, write)| write), Replica::new(replica_seed()));
+            (writes.into_iter().map(|(_, write)| write), DotIssuer::new(replica_seed()));
         while writes.len() > 0 {
             let batch = writes.by_ref().take(1024).collect();
-            let delta = JournalDraft::default().import(&kept.journal, &mut replica, batch);
+            let delta = JournalDraft::default().stage_legacy_writes(&kept.journal, &mut replica, batch);
             kept.journal.apply(&delta);
         }
         kept.journal.raise_head(self.legacy_head);
-        kept.replica = self.replica.and_then(|dot| Replica::after(dot.decode()?, kept.journal.context()));
+        kept.replica = self.replica.and_then(|dot| DotIssuer::resume(dot.decode()?, kept.journal.context()));
     }
 }
 
-/// A random number for a new [`Replica`].
+/// A random number for a new [`DotIssuer`].
 pub fn replica_seed() -> u64 {
     getrandom::u64().unwrap_or_else(|_| RandomState::new().hash_one(std::time::SystemTime::now()))
 }
@@ -205,18 +205,18 @@ fn file_identity(metadata: &Metadata) -> String {
 }
 
 /// The lines of deltas, after one that names `replica`, if given.
-fn lines(replica: Option<Replica>, deltas: &[&Delta]) -> io::Result<String> {
-    let replica = replica.map(|replica| ReplicaLine { replica: EncodedDot::new(replica.peek()) });
+fn lines(replica: Option<DotIssuer>, deltas: &[&JournalDelta]) -> io::Result<String> {
+    let replica = replica.map(|replica| ReplicaLine { replica: EncodedDot::new(replica.peek_dot()) });
     let mut text = replica
         .map(|line| serde_json::to_string(&line))
         .transpose()?
         .map_or_else(String::new, |line| line + "\n");
-    text.extend(deltas.iter().flat_map(|delta| encode(delta)));
+    text.extend(deltas.iter().flat_map(|delta| encode_delta(delta)));
     Ok(text)
 }
 
 /// Appends deltas to the file, which must exist, and this server's `replica` if it is new. When this returns, they are on the disk.
-pub fn add_records(directory: &Path, replica: Option<Replica>, deltas: &[&Delta]) -> io::Result<()> {
+pub fn add_records(directory: &Path, replica: Option<DotIssuer>, deltas: &[&JournalDelta]) -> io::Result<()> {
     let mut file = File::options().append(true).open(directory.join(RECORDS))?;
     let (size, text) = (file.metadata()?.len(), lines(replica, deltas)?);
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_data());
@@ -228,9 +228,9 @@ pub fn add_records(directory: &Path, replica: Option<Replica>, deltas: &[&Delta]
 pub fn write_records(
     directory: &Path,
     server: &str,
-    replica: Option<Replica>,
-    snapshot: &Delta,
-    deltas: &[&Delta],
+    replica: Option<DotIssuer>,
+    snapshot: &JournalDelta,
+    deltas: &[&JournalDelta],
 ) -> io::Result<()> {
     private_dir::create_private_dir(directory)?;
     let fresh = directory.join(format!("{RECORDS}.new"));

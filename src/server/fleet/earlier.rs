@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::sent::Sending;
-use crate::dns::wire::digest::digest;
+use crate::dns::wire::digest::stable_digest;
 use crate::insight::alert::notification::{Alert, Event, Notification};
 use crate::io::fleet::members::Member;
 
@@ -19,7 +19,7 @@ const TOLD_MAX: usize = 400;
 
 /// The number of an alert at a courier: a digest of the courier's name, the alert's identity and the event.
 fn known_by(courier: &str, alert: &Alert, event: Option<Event>) -> u64 {
-    digest([format!("{courier} {event:?} {:?}", alert.identity).as_bytes()])
+    stable_digest([format!("{courier} {event:?} {:?}", alert.identity).as_bytes()])
 }
 
 /// The values that tell servers of the previous release which alerts this server has delivered.

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{Fleet, Known, said, views};
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{self, Exposition};
-use crate::dns::wire::digest::digest;
+use crate::dns::wire::digest::stable_digest;
 use crate::files::text::words::listed;
 use crate::health::verdict::Verdict;
 use crate::insight::alert::condition::{Condition, Identity, Kind, Label, one_line};
@@ -50,7 +50,7 @@ fn digest_of(plan: &Plan) -> u64 {
         }
     }
     let vantages = plan.policies.first().map(|policy| &policy.vantages);
-    digest([format!("{json} {:?} {vantages:?}", plan.settings.vantages).as_bytes()])
+    stable_digest([format!("{json} {:?} {vantages:?}", plan.settings.vantages).as_bytes()])
 }
 
 /// A digest of the verdicts that answers use. Suspect counts as up.
@@ -61,7 +61,7 @@ fn verdicts(snapshot: &Snapshot) -> u64 {
         Verdict::Unknown => b'n',
     };
     let letters: Vec<u8> = snapshot.pools.iter().flat_map(|pools| pools.targets.iter().map(letter)).collect();
-    digest([&letters[..]])
+    stable_digest([&letters[..]])
 }
 
 impl Fleet {
@@ -93,7 +93,7 @@ impl Fleet {
             version: plan.settings.version.clone(),
             commit: snapshot.commit.as_ref().map(ToString::to_string),
             files: format!("{files:016x}"),
-            geoip: format!("{:016x}", digest([format!("{geoip:?}").as_bytes()])),
+            geoip: format!("{:016x}", stable_digest([format!("{geoip:?}").as_bytes()])),
             databases: databases.collect(),
             serials: serials.map(|zone| (zone.origin.to_string(), zone.serial)).collect(),
             verdicts: format!("{:016x}", verdicts(&snapshot)),

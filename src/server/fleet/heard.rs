@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::Fleet;
 use super::outside::Trouble;
 use crate::base::lock::lock_ignore_poison;
-use crate::dns::dynamic::write::{Authorship, Lease, Write};
+use crate::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite};
 use crate::dns::wire::name::Name;
 use crate::health::overrides::{Beginning, LiveOverride, OverrideChange, Reach, Selector, Stamp};
 use crate::insight::alert::message::{in_utc, moment};
@@ -142,10 +142,10 @@ impl Fleet {
             Said::Proof { name, rdata, until_ms, client, .. } => {
                 let owner = Name::parse(name, None).map_err(|error| error.to_string())?;
                 let left = until_ms.map(|until| self.until(until, spoken)).filter(|left| !left.is_zero());
-                let lease =
-                    left.map(|left| Lease { until_ms: ms(since_1970() + left), client: client.clone() });
+                let lease = left
+                    .map(|left| ChallengeLease { until_ms: ms(since_1970() + left), client: client.clone() });
                 let (server, who) = (Arc::clone(&spoken.author), (&*spoken.who).into());
-                let by = Authorship {
+                let by = ChangeAuthor {
                     clock: spoken.clock,
                     server,
                     at_ms: spoken.at_ms,
@@ -154,7 +154,7 @@ impl Fleet {
                 };
                 self.shared
                     .scribe
-                    .import(vec![Write::proof(owner, &rdata.0, lease, Arc::new(by))])
+                    .import(vec![RrsetWrite::from_acme_challenge(owner, &rdata.0, lease, Arc::new(by))])
                     .await
                     .ok_or(ENDING)?;
                 Ok("in force".into())

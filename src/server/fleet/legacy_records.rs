@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 use super::Fleet;
 use super::records::Peer;
 use crate::base::lock::lock_ignore_poison;
-use crate::dns::dynamic::line::{legacy_lines, parse_legacy};
+use crate::dns::dynamic::journal_entry::{encode_legacy, parse_legacy};
+use crate::dns::dynamic::rrset_write::RrsetWrite;
 use crate::dns::dynamic::sync::PAGE_BYTES;
-use crate::dns::dynamic::write::Write;
 use crate::io::clock::{ms, since_1970};
 
 /// The first bytes of a request.
@@ -97,24 +97,28 @@ impl Fleet {
         &self,
         peer: &Peer,
         stream: &mut LegacyStream,
-        fresh: Vec<Arc<Write>>,
+        fresh: Vec<Arc<RrsetWrite>>,
     ) -> Option<bool> {
         let was_behind = std::mem::take(&mut stream.is_behind);
         stream.has_more = false;
         let (revision, digest, page) = {
             let mut journal = lock_ignore_poison(&self.shared.scribe.journal);
-            let page =
-                if was_behind { whole_changes(journal.since(stream.progress.number)) } else { Vec::new() };
+            let page = if was_behind {
+                whole_changes(journal.changed_since(stream.progress.number))
+            } else {
+                Vec::new()
+            };
             (journal.revision(), journal.legacy_digest(), page)
         };
-        let writes: Vec<Arc<Write>> = page.iter().map(|(_, write)| Arc::clone(write)).chain(fresh).collect();
+        let writes: Vec<Arc<RrsetWrite>> =
+            page.iter().map(|(_, write)| Arc::clone(write)).chain(fresh).collect();
         let head = Head { now_ms: 0, digest, whole_in: stream.whole_in, is_upgraded: true };
         let taken = self.send_writes(&peer.name, head, &writes).await?;
         peer.note_legacy(taken.digest, taken.digest == digest);
         let progress = &mut stream.progress;
         progress.note(&taken, page.last().map(|(last, _)| *last), (revision, digest), Instant::now());
         let next = lock_ignore_poison(&self.shared.scribe.journal)
-            .since(progress.number)
+            .changed_since(progress.number)
             .next()
             .map(|(next, _)| next);
         stream.is_behind = next.is_some_and(|next| next <= revision);
@@ -127,9 +131,9 @@ impl Fleet {
 
     /// Sends writes to a server in as few requests as they need, and returns its last reply. `None`: it cannot be reached, or runs an
     /// earlier release.
-    async fn send_writes(&self, to: &str, head: Head, writes: &[Arc<Write>]) -> Option<Taken> {
+    async fn send_writes(&self, to: &str, head: Head, writes: &[Arc<RrsetWrite>]) -> Option<Taken> {
         let mut pages = vec![String::new()];
-        for line in legacy_lines(writes, PAGE_BYTES) {
+        for line in encode_legacy(writes, PAGE_BYTES) {
             match pages.last_mut() {
                 Some(page) if page.len() + line.len() <= PAGE_BYTES => *page += &line,
                 _ => pages.push(line),
@@ -149,7 +153,7 @@ impl Fleet {
     pub(super) async fn serve_legacy(&self, peer: &Peer, request: &[u8]) -> Option<Vec<u8>> {
         let mut lines = request.split_inclusive(|byte| *byte == b'\n');
         let head = serde_json::from_slice(lines.next()?).ok().filter(|head: &Head| !head.is_upgraded)?;
-        let mut writes: Vec<Write> = lines.filter_map(parse_legacy).flatten().collect();
+        let mut writes: Vec<RrsetWrite> = lines.filter_map(parse_legacy).flatten().collect();
         writes.iter_mut().for_each(|write| write.convert_lease(head.now_ms, ms(since_1970())));
         let scribe = &self.shared.scribe;
         let mut is_kept = true;
@@ -166,10 +170,10 @@ impl Fleet {
 }
 
 /// The first writes of the journal's rest, up to the end of a change, so that the other server takes each change at once.
-fn whole_changes<'j>(rest: impl Iterator<Item = (u64, &'j Arc<Write>)>) -> Vec<(u64, Arc<Write>)> {
-    let mut page: Vec<(u64, Arc<Write>)> = Vec::new();
+fn whole_changes<'j>(rest: impl Iterator<Item = (u64, &'j Arc<RrsetWrite>)>) -> Vec<(u64, Arc<RrsetWrite>)> {
+    let mut page: Vec<(u64, Arc<RrsetWrite>)> = Vec::new();
     for (number, write) in rest {
-        if page.len() >= WRITES_MAX && page.last().is_some_and(|(_, last)| last.by != write.by) {
+        if page.len() >= WRITES_MAX && page.last().is_some_and(|(_, last)| last.author != write.author) {
             break;
         }
         page.push((number, Arc::clone(write)));

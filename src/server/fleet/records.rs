@@ -21,10 +21,10 @@ use super::{Fleet, LOOK};
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::catch_up::PeerProgress;
 use crate::dns::dynamic::draft::MergeRules;
+use crate::dns::dynamic::rrset_write::ChangeAuthor;
 use crate::dns::dynamic::sync::{
     DeltaTransfer, PAGE_BYTES, ReceivedTransfer, SyncReply, SyncRequest, SyncSession, TransferProgress,
 };
-use crate::dns::dynamic::write::Authorship;
 use crate::dns::wire::name::Name;
 use crate::io::clock::{ms, since_1970};
 use crate::io::fleet::members::Member;
@@ -105,7 +105,7 @@ impl Peer {
 
     fn interrupt(&self) {
         let mut state = lock_ignore_poison(&self.state);
-        state.session.interrupt();
+        state.session.mark_interrupted();
         (state.rules, state.digest, state.has_legacy_records) = (None, None, false);
     }
 }
@@ -141,9 +141,9 @@ impl Fleet {
         let of_linked = |peer: &Arc<Peer>| {
             let state = lock_ignore_poison(&peer.state);
             PeerProgress {
-                is_linked: true,
+                is_connected: true,
                 is_synced: state.session.is_synced() || state.has_legacy_records,
-                is_behind: state.session.is_behind(),
+                has_backlog: state.session.has_backlog(),
                 idle: state.progressed.elapsed(),
             }
         };
@@ -207,7 +207,7 @@ impl Fleet {
         };
         let awaited: Vec<_> = peers.iter().map(send).collect();
         let proven: BTreeSet<&Name> =
-            made.writes.iter().filter(|write| is_proof(write)).map(|write| &write.subject.owner).collect();
+            made.writes.iter().filter(|write| is_proof(write)).map(|write| &write.key.owner).collect();
         let mut lacking = Vec::new();
         if !proven.is_empty() && self.needs_words(&peers) {
             lacking = self.turn().await.proven(&proven, who).await;
@@ -319,7 +319,7 @@ impl Fleet {
     async fn pull(&self, peer: &Peer) -> Option<Duration> {
         let request = {
             let journal = lock_ignore_poison(&self.shared.scribe.journal);
-            lock_ignore_poison(&peer.state).session.pull(&journal)
+            lock_ignore_poison(&peer.state).session.next_pull_request(&journal)
         };
         let (reply, body) = self.call(peer, &request, &[]).await?;
         if let SyncReply::Page(page) = reply {
@@ -334,7 +334,7 @@ impl Fleet {
         };
         let has_changes = !received.is_empty() && !self.apply_transfer(received).await?.writes.is_empty();
         let is_idle = !self.shared.live.now().plan.has_dynamic_zone()
-            && lock_ignore_poison(&self.shared.scribe.journal).count() == 0;
+            && lock_ignore_poison(&self.shared.scribe.journal).entry_count() == 0;
         let mut state = lock_ignore_poison(&peer.state);
         state.session.finish_pull();
         Some(match (state.session.is_synced(), has_changes, is_idle) {
@@ -365,23 +365,24 @@ impl Fleet {
             SyncRequest::Pull { context, digest } => {
                 peer.note_digest(digest);
                 let (context, journal) = (context.decode()?, Arc::clone(&self.shared.scribe.journal));
-                let by = Arc::new(Authorship {
+                let by = Arc::new(ChangeAuthor {
                     server: self.name(),
                     who: "replication".into(),
-                    ..Authorship::default()
+                    ..ChangeAuthor::default()
                 });
                 let transfer = spawn_blocking(move || {
                     let journal = lock_ignore_poison(&journal);
-                    let (mut delta, own_digest) = (journal.delta_for(&context, digest), journal.digest());
+                    let (mut delta, own_digest) =
+                        (journal.delta_for_peer(&context, digest), journal.digest());
                     drop(journal);
-                    delta.by = by;
+                    delta.author = by;
                     DeltaTransfer::new([&delta], own_digest, ms(since_1970()))
                 });
                 let transfer = transfer.await.ok()?;
-                lock_ignore_poison(&peer.state).session.offer(transfer)
+                lock_ignore_poison(&peer.state).session.start_pull_reply(transfer)
             }
             SyncRequest::Fetch { transfer, offset } => {
-                lock_ignore_poison(&peer.state).session.fetch(transfer, offset)
+                lock_ignore_poison(&peer.state).session.handle_fetch(transfer, offset)
             }
             SyncRequest::Push(page) => {
                 peer.note_digest(page.digest);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::{Fleet, LOOK, records};
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::wire::name::Name;
-use crate::dns::zone::challenge::Proof;
+use crate::dns::zone::acme_challenge::ChallengeToken;
 use crate::files::text::words::listed;
 use crate::health::overrides::{OverrideChange, Reach, Stamp};
 use crate::insight::alert::followed::Pin;
@@ -212,7 +212,7 @@ impl Turn<'_> {
         let mut subjects = Vec::new();
         for owner in owners {
             let (name, now, unix) = (owner.to_string(), Instant::now(), since_1970());
-            let standing = self.fleet.shared.live.now().proofs.of(owner).to_vec();
+            let standing = self.fleet.shared.live.now().proofs.tokens_for(owner).to_vec();
             let proof = |rdata, until_ms, unless_removed_ms, client| {
                 let name = name.clone();
                 Said::Proof { name, rdata, until_ms, unless_removed_ms, client }
@@ -228,7 +228,7 @@ impl Turn<'_> {
                 });
                 let mut told: BTreeMap<&Octets, Option<u64>> = told.collect();
                 let mut changed = Vec::new();
-                for Proof { rdata, until, client } in standing {
+                for ChallengeToken { rdata, expires_at: until, client } in standing {
                     let rdata = Octets(rdata.to_vec());
                     let until_ms = ms(unix + until.saturating_duration_since(now));
                     // The end is computed anew each time, and may differ by a little.

@@ -70,7 +70,7 @@ impl Stats {
             .add_sample(&[], all_down(snapshot).len());
         let help = "DNSSEC signatures that were made; answers use each again until it is renewed.";
         text.family("steerdns_signatures_total", MetricKind::Counter, help)
-            .add_sample(&[], snapshot.signing.signatures.made.count());
+            .add_sample(&[], snapshot.signing.cache.generated.count());
         let mut serials =
             text.family("steerdns_zone_serial", MetricKind::Gauge, "The SOA serial of a zone in force.");
         // Only zones that are counted by name: there may be thousands.

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{Exposition, MetricKind};
-use crate::dns::dynamic::write::Writer;
+use crate::dns::dynamic::rrset_write::RrsetWriter;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
-use crate::dns::wire::update::Update;
+use crate::dns::wire::update::UpdateMessage;
 use crate::insight::alert::condition::Condition;
 use crate::insight::alert::rejected::{RejectionMonitor, UpdateSource};
 use crate::serving::plan::Plan;
@@ -38,7 +38,7 @@ pub struct UpdateAttempt {
 
 impl UpdateAttempt {
     /// Describes an UPDATE that `key` signed; `update` is `None` if it is malformed.
-    pub fn new(plan: &Plan, update: Option<&Update>, key: &Name) -> UpdateAttempt {
+    pub fn new(plan: &Plan, update: Option<&UpdateMessage>, key: &Name) -> UpdateAttempt {
         let served = update.and_then(|update| plan.served.get(*plan.apexes.get(&update.zone)? as usize));
         let challenges = || {
             plan.challenges()
@@ -49,10 +49,10 @@ impl UpdateAttempt {
         let source = UpdateSource {
             zone: served.map_or("none".into(), |zone| zone.origin.to_string().into()),
             key: key.clone(),
-            cluster: writer.as_ref().and_then(Writer::cluster).cloned(),
+            cluster: writer.as_ref().and_then(RrsetWriter::cluster).cloned(),
         };
         let writer = match writer {
-            Some(Writer::Cluster(cluster)) => cluster,
+            Some(RrsetWriter::Cluster(cluster)) => cluster,
             Some(_) => "keys".into(),
             None if challenges().any(|challenge| challenge.keys.contains(key)) => "acme".into(),
             None => "none".into(),

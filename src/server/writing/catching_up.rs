@@ -1,9 +1,9 @@
-//! Makes a server in a fleet wait for the records that it lacks, as [`CatchUp`] decides. Meanwhile it denies no name of a dynamic zone, and
-//! holds UPDATEs.
+//! Makes a server in a fleet wait for the records that it lacks, as [`CatchUpState`] decides. Meanwhile it
+//! denies no name of a dynamic zone, and holds UPDATEs.
 
 use std::time::{Duration, Instant};
 
-use crate::dns::dynamic::catch_up::CatchUp;
+use crate::dns::dynamic::catch_up::CatchUpState;
 use crate::server::fleet::Joined;
 use crate::server::requests::Request;
 use crate::server::shared::Shared;
@@ -19,7 +19,7 @@ const HELD_MAX: Duration = Duration::from_secs(8);
 
 /// Starts and ends the wait, until the server shuts down. `peer_count` is the number of addresses in `peers`.
 pub(in crate::server) async fn run(shared: Shared, fleet: Joined, peer_count: usize) {
-    let mut catch_up = CatchUp::new(if peer_count == 0 { ACCEPT_TIMEOUT } else { DIAL_TIMEOUT });
+    let mut catch_up = CatchUpState::new(if peer_count == 0 { ACCEPT_TIMEOUT } else { DIAL_TIMEOUT });
     let (began, mut was_waiting) = (Instant::now(), shared.live.now().dynamic.is_catching_up);
     loop {
         let peers = fleet.get().map(|fleet| fleet.progress()).unwrap_or_default();

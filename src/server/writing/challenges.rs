@@ -9,9 +9,9 @@ use serde_json::Value;
 use super::Writing;
 use super::telling::in_words;
 use crate::dns::dynamic::draft::RrSetEdit;
-use crate::dns::dynamic::write::Authorship;
+use crate::dns::dynamic::rrset_write::ChangeAuthor;
 use crate::dns::wire::name::Name;
-use crate::dns::zone::challenge::{Step, rdata};
+use crate::dns::zone::acme_challenge::{TokenChange, encode_txt_rdata};
 use crate::files::text::duration;
 use crate::io::admin::desk::By;
 use crate::serving::snapshot::Snapshot;
@@ -48,18 +48,21 @@ impl Writing {
         let request = request.map_err(|error| format!("not a change of a challenge: {error}"))?;
         let found = find(&self.shared.live.now(), &request.name);
         let (name, lasts) = found.ok_or("no `[challenge]` of a zone's file names this")?;
-        let rdata = rdata(&request.text).filter(|_| !request.text.is_empty());
+        let rdata = encode_txt_rdata(&request.text).filter(|_| !request.text.is_empty());
         let step = match (request.stands, rdata) {
-            (true, Some(rdata)) => Step::Add(rdata, None),
-            (false, Some(rdata)) => Step::Remove(rdata),
-            (false, None) if request.text.is_empty() => Step::Clear,
+            (true, Some(rdata)) => TokenChange::Add(rdata, None),
+            (false, Some(rdata)) => TokenChange::Remove(rdata),
+            (false, None) if request.text.is_empty() => TokenChange::Clear,
             (_, None) => return Err("a proof is a text of 1 to 255 octets".into()),
         };
         let steps = [(name.clone(), step)];
-        let judge = move |snapshot: &Snapshot, by: &Arc<Authorship>| {
+        let judge = move |snapshot: &Snapshot, by: &Arc<ChangeAuthor>| {
             let now = Instant::now();
             possible(snapshot, &steps, now)?;
-            Ok(proofs::writes(snapshot, &steps, by, now).into_iter().map(RrSetEdit::replace).collect())
+            Ok(proofs::writes(snapshot, &steps, by, now)
+                .into_iter()
+                .map(RrSetEdit::from_replacement)
+                .collect())
         };
         self.change("challenge", by, asked, judge).await.map_err(|rejection| in_words(&rejection))?;
         Ok(match request.stands {
@@ -72,9 +75,9 @@ impl Writing {
 /// The challenge name for a name, and how long a proof lasts there.
 fn find(snapshot: &Snapshot, text: &str) -> Option<(Name, Duration)> {
     let name = Name::parse(text.trim_start_matches("*."), Some(&Name::root())).ok()?;
-    let below = name.below(b"_acme-challenge");
+    let below = name.prepend_label(b"_acme-challenge");
     let mut all = snapshot.plan.challenges();
     let challenge =
         all.find(|challenge| challenge.owner == name || Some(&challenge.owner) == below.as_ref())?;
-    Some((challenge.owner.clone(), challenge.lasts))
+    Some((challenge.owner.clone(), challenge.token_lifetime))
 }

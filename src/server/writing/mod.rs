@@ -31,11 +31,11 @@ use self::scribe::Made;
 use super::fleet::Joined;
 use super::shared::Shared;
 use crate::dns::dynamic::draft::RrSetEdit;
-use crate::dns::dynamic::write::Authorship;
-use crate::dns::wire::edns::{ExtendedError, OTHER};
+use crate::dns::dynamic::rrset_write::ChangeAuthor;
+use crate::dns::wire::edns::{EDE_OTHER, ExtendedError};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
-use crate::dns::wire::update::Update;
+use crate::dns::wire::update::UpdateMessage;
 use crate::files::text::words::listed;
 use crate::files::zone::rdata::is_sound;
 use crate::io::admin::desk::By;
@@ -51,7 +51,7 @@ use crate::serving::update::{self, proofs};
 const UNSPREAD: Updated = Updated {
     rcode: rcode::SERVFAIL,
     error: Some(&ExtendedError {
-        code: OTHER,
+        code: EDE_OTHER,
         text: "another nameserver of the fleet does not have it yet: try again",
     }),
 };
@@ -71,9 +71,9 @@ impl Writing {
     /// Processes an UPDATE that `key` has signed, and returns the answer.
     pub(super) async fn update(&self, message: Box<[u8]>, key: Name, from: IpAddr) -> Updated {
         let by = By { who: format!("key {key}"), from: from.to_string(), token: None };
-        let read = Update::read(&message);
+        let read = UpdateMessage::parse(&message);
         let attempt = UpdateAttempt::new(&self.shared.live.now().plan, read.as_ref(), &key);
-        let zone_of = |snapshot: &Snapshot, update: &Update| {
+        let zone_of = |snapshot: &Snapshot, update: &UpdateMessage| {
             snapshot.plan.apexes.get(&update.zone).copied().filter(|zone| snapshot.written(*zone).is_some())
         };
         let is_dynamic =
@@ -81,7 +81,7 @@ impl Writing {
         if is_dynamic {
             catching_up::hold(&self.shared).await;
         }
-        let judge = move |snapshot: &Snapshot, by: &Arc<Authorship>| {
+        let judge = move |snapshot: &Snapshot, by: &Arc<ChangeAuthor>| {
             if let Some((update, zone)) =
                 read.as_ref().and_then(|update| Some((update, zone_of(snapshot, update)?)))
             {
@@ -91,7 +91,10 @@ impl Writing {
             }
             let now = Instant::now();
             let steps = update::judge(snapshot, &message, &key, from, now)?;
-            Ok(proofs::writes(snapshot, &steps, by, now).into_iter().map(RrSetEdit::replace).collect())
+            Ok(proofs::writes(snapshot, &steps, by, now)
+                .into_iter()
+                .map(RrSetEdit::from_replacement)
+                .collect())
         };
         let result =
             self.change(if is_dynamic { "update" } else { "challenge" }, by, Value::Null, judge).await;
@@ -109,10 +112,10 @@ impl Writing {
         what: &'static str,
         by: By,
         asked: Value,
-        judge: impl FnOnce(&Snapshot, &Arc<Authorship>) -> Result<Vec<RrSetEdit>, Rejection> + Send + 'static,
+        judge: impl FnOnce(&Snapshot, &Arc<ChangeAuthor>) -> Result<Vec<RrSetEdit>, Rejection> + Send + 'static,
     ) -> Result<Made, Rejection> {
         let (Shared { scribe, .. }, fleet, now) = (&self.shared, self.fleet.get(), since_1970());
-        let author = Arc::new(Authorship {
+        let author = Arc::new(ChangeAuthor {
             clock: fleet
                 .map_or(u64::try_from(now.as_micros()).unwrap_or(u64::MAX), |fleet| fleet.word_clock()),
             server: fleet.map(|fleet| fleet.name()).unwrap_or_default(),

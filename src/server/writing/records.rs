@@ -10,7 +10,7 @@ use super::Writing;
 use super::telling::in_words;
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::draft::RrSetEdit;
-use crate::dns::dynamic::write::{Authorship, Subject, Write, Writer};
+use crate::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
 use crate::dns::wire::name::Name;
 use crate::files::text::words::{counted, listed};
 use crate::files::zone::rdata::{mnemonic, rtype, written};
@@ -80,8 +80,8 @@ impl RecordFilter {
         })
     }
 
-    fn has(&self, write: &Write) -> bool {
-        let Subject { owner, rtype, writer, .. } = &write.subject;
+    fn has(&self, write: &RrsetWrite) -> bool {
+        let RrsetKey { owner, rtype, writer, .. } = &write.key;
         self.name.as_ref().is_none_or(|name| owner == name || self.is_below && owner.is_within(name))
             && self.rtype.is_none_or(|own| own == *rtype)
             && self.by.as_ref().is_none_or(|by| by.eq_ignore_ascii_case(called(writer)))
@@ -95,18 +95,18 @@ impl RecordFilter {
     }
 
     /// The records of these writes that the request means, sorted by name, type and writer.
-    pub fn list(&self, writes: &[Arc<Write>], zones: &DynamicZones, plan: &Plan) -> Vec<ListedRecord> {
+    pub fn list(&self, writes: &[Arc<RrsetWrite>], zones: &DynamicZones, plan: &Plan) -> Vec<ListedRecord> {
         let mut records: Vec<ListedRecord> = Vec::new();
         for write in writes.iter().filter(|write| self.has(write)) {
-            let (Subject { zone, owner, rtype, writer }, by) = (&write.subject, &write.by);
+            let (RrsetKey { zone, owner, rtype, writer }, by) = (&write.key, &write.author);
             let dynamic = plan.apexes.get(zone).and_then(|number| plan.dynamic(*number));
-            let holding = zones.zone(zone).and_then(|zone| zone.holding(owner.octets()));
+            let holding = zones.zone(zone).and_then(|zone| zone.holding(owner.as_wire()));
             let unserved = holding.and_then(|holding| holding.unserved(write, dynamic));
             records.extend(write.rdatas.iter().filter(|rdata| self.has_data(*rtype, rdata)).map(|rdata| {
                 ListedRecord {
                     name: owner.to_string(),
                     rtype: mnemonic(*rtype).to_string(),
-                    ttl_s: write.ttl_s,
+                    ttl_s: write.ttl_secs,
                     data: written(*rtype, rdata),
                     by: called(writer).into(),
                     steered: write.is_steered() || dynamic.is_some_and(|zone| zone.is_load_balancer(write)),
@@ -126,11 +126,11 @@ impl RecordFilter {
 }
 
 /// A writer's name in requests and lists.
-fn called(writer: &Writer) -> &str {
+fn called(writer: &RrsetWriter) -> &str {
     match writer {
-        Writer::Keys => "keys",
-        Writer::Cluster(key) => key,
-        Writer::Proof(_) => "acme",
+        RrsetWriter::ZoneKeys => "keys",
+        RrsetWriter::Cluster(key) => key,
+        RrsetWriter::AcmeChallenge(_) => "acme",
     }
 }
 
@@ -143,8 +143,8 @@ impl Writing {
                 .map(|(_, value)| value.into())
         };
         let (filter, snapshot) = (RecordFilter::parse(value)?, self.shared.live.now());
-        let writes: Vec<Arc<Write>> =
-            lock_ignore_poison(&self.shared.scribe.journal).all().cloned().collect();
+        let writes: Vec<Arc<RrsetWrite>> =
+            lock_ignore_poison(&self.shared.scribe.journal).rrsets().cloned().collect();
         Ok(filter.list(&writes, &snapshot.dynamic, &snapshot.plan))
     }
 
@@ -154,11 +154,11 @@ impl Writing {
         super::catching_up::hold(&self.shared).await;
         let name = filter.name.clone().ok_or("say which name")?;
         let journal = Arc::clone(&self.shared.scribe.journal);
-        let meant = move |filter: &RecordFilter| -> Vec<Arc<Write>> {
-            lock_ignore_poison(&journal).all().filter(|write| filter.has(write)).cloned().collect()
+        let meant = move |filter: &RecordFilter| -> Vec<Arc<RrsetWrite>> {
+            lock_ignore_poison(&journal).rrsets().filter(|write| filter.has(write)).cloned().collect()
         };
         let found = meant(&filter);
-        let mut writers: Vec<&str> = found.iter().map(|write| called(&write.subject.writer)).collect();
+        let mut writers: Vec<&str> = found.iter().map(|write| called(&write.key.writer)).collect();
         writers.sort_unstable();
         writers.dedup();
         let writer = match writers[..] {
@@ -166,25 +166,26 @@ impl Writing {
             [only] if !filter.is_below || filter.by.is_some() => only,
             _ => return Err(format!("say whose records, with --by: {}", listed(&writers, "or"))),
         };
-        let matching = |write: &Arc<Write>| {
-            write.rdatas.iter().filter(|of| filter.has_data(write.subject.rtype, of)).count()
+        let matching = |write: &Arc<RrsetWrite>| {
+            write.rdatas.iter().filter(|of| filter.has_data(write.key.rtype, of)).count()
         };
         let words =
             format!("{} of `{writer}` taken out", counted(found.iter().map(matching).sum(), "record"));
         let filter = RecordFilter { by: Some(writer.to_owned()), ..filter };
-        let judge = move |snapshot: &Snapshot, by: &Arc<Authorship>| {
-            let without = |write: Arc<Write>| {
+        let judge = move |snapshot: &Snapshot, by: &Arc<ChangeAuthor>| {
+            let without = |write: Arc<RrsetWrite>| {
                 // An update that shares this write to the disk may have added to the RRset.
                 let holding = snapshot
                     .dynamic
-                    .zone(&write.subject.zone)
-                    .and_then(|zone| zone.holding(write.subject.owner.octets()));
+                    .zone(&write.key.zone)
+                    .and_then(|zone| zone.holding(write.key.owner.as_wire()));
                 let current =
-                    holding.and_then(|holding| holding.written.iter().find(|of| of.subject == write.subject));
+                    holding.and_then(|holding| holding.written.iter().find(|of| of.key == write.key));
                 let mut rdatas = current.map(|current| current.rdatas.clone()).unwrap_or_default();
-                rdatas.retain(|rdata| !filter.has_data(write.subject.rtype, rdata));
-                let result = Write { rdatas, lease: None, by: Arc::clone(by), ..Write::clone(&write) };
-                RrSetEdit { result, named: Vec::new(), is_replacement: filter.data.is_none() }
+                rdatas.retain(|rdata| !filter.has_data(write.key.rtype, rdata));
+                let result =
+                    RrsetWrite { rdatas, lease: None, author: Arc::clone(by), ..RrsetWrite::clone(&write) };
+                RrSetEdit { result, explicit_rdatas: Vec::new(), is_replacement: filter.data.is_none() }
             };
             Ok(meant(&filter).into_iter().map(without).collect())
         };

@@ -10,11 +10,11 @@ use tokio::sync::{mpsc, oneshot};
 use super::store::{ReplicationPolicy, Store};
 use super::telling::Telling;
 use crate::base::lock::lock_ignore_poison;
-use crate::dns::dynamic::delta::Delta;
+use crate::dns::dynamic::delta::JournalDelta;
 use crate::dns::dynamic::draft::{JournalDraft, RrSetEdit};
-use crate::dns::dynamic::journal::{AppliedDelta, Journal};
-use crate::dns::dynamic::write::{Authorship, Write};
-use crate::dns::wire::edns::{ExtendedError, OTHER};
+use crate::dns::dynamic::journal::{AppliedDelta, RecordJournal};
+use crate::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
+use crate::dns::wire::edns::{EDE_OTHER, ExtendedError};
 use crate::dns::wire::query::rcode;
 use crate::io::admin::desk::By;
 use crate::io::clock::{ms, since_1970};
@@ -31,13 +31,15 @@ const WAITING_MAX: usize = 256;
 const UPKEEP: Duration = Duration::from_secs(5);
 
 /// The reply while the server ends.
-const ENDING: Updated =
-    Updated { rcode: rcode::SERVFAIL, error: Some(&ExtendedError { code: OTHER, text: requests::ENDING }) };
+const ENDING: Updated = Updated {
+    rcode: rcode::SERVFAIL,
+    error: Some(&ExtendedError { code: EDE_OTHER, text: requests::ENDING }),
+};
 /// The reply if the disk fails; then nothing changes (RFC 2136 §3.5).
 const UNKEPT: Updated = Updated {
     rcode: rcode::SERVFAIL,
     error: Some(&ExtendedError {
-        code: OTHER,
+        code: EDE_OTHER,
         text: "it cannot be kept on the disk: the server's log says why",
     }),
 };
@@ -51,20 +53,20 @@ enum Source {
     /// A client or an operator asks this server for a change.
     Own(Judge),
     /// Another nameserver has sent changes.
-    Remote(Vec<Delta>),
+    Remote(Vec<JournalDelta>),
     /// Another nameserver has sent whole RRsets, as legacy releases do.
-    Legacy(Vec<Write>),
+    Legacy(Vec<RrsetWrite>),
 }
 
 /// The writes of a change that are in force.
 #[derive(Clone, Debug, Default)]
 pub(in crate::server) struct Made {
     /// The delta of a local change, for the other nameservers.
-    pub(in crate::server) delta: Arc<Delta>,
+    pub(in crate::server) delta: Arc<JournalDelta>,
     /// The resulting RRsets.
-    pub(in crate::server) writes: Vec<Arc<Write>>,
+    pub(in crate::server) writes: Vec<Arc<RrsetWrite>>,
     /// Those of them that leave other records than before.
-    pub(in crate::server) changed: Vec<Arc<Write>>,
+    pub(in crate::server) changed: Vec<Arc<RrsetWrite>>,
     /// Whether the disk has the whole journal. Another nameserver's writes come into force without it.
     pub(in crate::server) is_kept: bool,
 }
@@ -74,7 +76,7 @@ pub(in crate::server) struct Made {
 pub(in crate::server) struct Scribe {
     jobs: mpsc::Sender<(Source, Reply)>,
     /// The journal, which only the scribe changes.
-    pub(in crate::server) journal: Arc<Mutex<Journal>>,
+    pub(in crate::server) journal: Arc<Mutex<RecordJournal>>,
     /// What the fleet permits for local changes.
     pub(in crate::server) policy: Arc<Mutex<ReplicationPolicy>>,
     pub(super) telling: Arc<Telling>,
@@ -82,7 +84,7 @@ pub(in crate::server) struct Scribe {
 
 impl Made {
     /// Adds the RRsets that a delta changed, and returns the part of the delta that was new.
-    fn add(&mut self, applied: AppliedDelta) -> Delta {
+    fn add(&mut self, applied: AppliedDelta) -> JournalDelta {
         self.writes.extend(applied.writes);
         self.changed.extend(applied.changed);
         applied.delta
@@ -124,19 +126,19 @@ impl Scribe {
     }
 
     /// Applies deltas of another nameserver. `None`: the server is shutting down.
-    pub(in crate::server) async fn apply(&self, deltas: Vec<Delta>) -> Option<Made> {
+    pub(in crate::server) async fn apply(&self, deltas: Vec<JournalDelta>) -> Option<Made> {
         self.ask(Source::Remote(deltas)).await.ok()
     }
 
     /// Applies those legacy writes of another nameserver that outrank the current RRsets. `None`: the server is shutting down.
-    pub(in crate::server) async fn import(&self, writes: Vec<Write>) -> Option<Made> {
+    pub(in crate::server) async fn import(&self, writes: Vec<RrsetWrite>) -> Option<Made> {
         self.ask(Source::Legacy(writes)).await.ok()
     }
 
     /// Writes changes of other nameservers to the audit log, each with its author.
-    pub(in crate::server) async fn tell_heard(self, changed: Vec<Arc<Write>>) {
-        for change in changed.chunk_by(|one, other| one.by == other.by) {
-            let Authorship { who, server, .. } = &*change[0].by;
+    pub(in crate::server) async fn tell_heard(self, changed: Vec<Arc<RrsetWrite>>) {
+        for change in changed.chunk_by(|one, other| one.author == other.author) {
+            let ChangeAuthor { who, server, .. } = &*change[0].author;
             let by = By { who: who.to_string(), from: format!("server {server}"), token: None };
             let what = if proofs::is_proof(&change[0]) { "challenge" } else { "update" };
             self.telling.changed(what, &by, &serde_json::Value::Null, change).await;
@@ -173,7 +175,7 @@ async fn run(
         else {
             continue;
         };
-        let writes: Vec<Arc<Write>> =
+        let writes: Vec<Arc<RrsetWrite>> =
             outcomes.iter().flatten().flat_map(|made| &made.writes).cloned().collect();
         if !writes.is_empty() && requests.reply(|reply| Request::Write(writes, head, reply)).await.is_none() {
             return;
@@ -199,19 +201,19 @@ fn settle(
             Source::Remote(deltas) => deltas,
             Source::Legacy(writes) => {
                 vec![store.with_replica(|journal, replica| {
-                    JournalDraft::default().import(journal, replica, writes)
+                    JournalDraft::default().stage_legacy_writes(journal, replica, writes)
                 })]
             }
             Source::Own(judge) => {
                 outcomes.push(judge(&snapshot).map(|edits| {
-                    let subjects: Vec<_> = edits.iter().map(|edit| edit.result.subject.clone()).collect();
-                    let delta =
-                        store.with_replica(|journal, replica| draft.change(journal, replica, edits, rules));
+                    let subjects: Vec<_> = edits.iter().map(|edit| edit.result.key.clone()).collect();
+                    let delta = store
+                        .with_replica(|journal, replica| draft.stage_edits(journal, replica, edits, rules));
                     let journal = lock_ignore_poison(&journal);
                     let results = subjects.into_iter().map(|subject| {
                         draft
-                            .current(&journal, &subject)
-                            .unwrap_or_else(|| Arc::new(Write::deletion(subject, &delta.by)))
+                            .current_rrset(&journal, &subject)
+                            .unwrap_or_else(|| Arc::new(RrsetWrite::new_deletion(subject, &delta.author)))
                     });
                     preview(&mut snapshot, results, journal.head() + 1);
                     Made { delta: Arc::new(delta), ..Made::default() }
@@ -227,7 +229,7 @@ fn settle(
         outcomes.push(Ok(made));
     }
     let local = outcomes.iter().flatten().map(|made| &*made.delta);
-    let deltas: Vec<&Delta> = remote.iter().chain(local).filter(|delta| !delta.is_empty()).collect();
+    let deltas: Vec<&JournalDelta> = remote.iter().chain(local).filter(|delta| !delta.is_empty()).collect();
     let is_kept = store.add(&deltas);
     let mut journal = lock_ignore_poison(&journal);
     // A change without effect may rest on an earlier one that the disk did not take.
@@ -246,11 +248,11 @@ fn settle(
 }
 
 /// Puts writes into the snapshot against which the next change is checked.
-fn preview(snapshot: &mut Snapshot, writes: impl Iterator<Item = Arc<Write>>, head: u64) {
+fn preview(snapshot: &mut Snapshot, writes: impl Iterator<Item = Arc<RrsetWrite>>, head: u64) {
     let (now, now_ms) = (Instant::now(), ms(since_1970()));
     for write in writes {
         match proofs::step(&write, now, now_ms) {
-            Some((owner, step)) => _ = Arc::make_mut(&mut snapshot.proofs).step(&owner, &step, now),
+            Some((owner, step)) => _ = Arc::make_mut(&mut snapshot.proofs).apply_change(&owner, &step, now),
             None => _ = Arc::make_mut(&mut snapshot.dynamic).take(&write, head),
         }
     }

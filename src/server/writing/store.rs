@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::base::lock::lock_ignore_poison;
-use crate::dns::dynamic::delta::Delta;
-use crate::dns::dynamic::draft::{JournalDraft, MergeRules, deletion, garbage};
-use crate::dns::dynamic::journal::Journal;
-use crate::dns::dynamic::replica::Replica;
-use crate::dns::dynamic::write::{Authorship, Lease, Write};
+use crate::dns::dynamic::delta::JournalDelta;
+use crate::dns::dynamic::draft::{JournalDraft, MergeRules, build_deletion_delta, find_obsolete_dots};
+use crate::dns::dynamic::journal::RecordJournal;
+use crate::dns::dynamic::replica::DotIssuer;
+use crate::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite};
 use crate::io::clock::{ms, since_1970};
 use crate::io::state::{self, KeptProof, KeptRecords, RECORDS};
 use crate::server::stats::Stats;
@@ -43,16 +43,16 @@ impl Default for ReplicationPolicy {
 /// The journal and its file.
 #[derive(Debug)]
 pub(in crate::server) struct Store {
-    pub(in crate::server) journal: Arc<Mutex<Journal>>,
+    pub(in crate::server) journal: Arc<Mutex<RecordJournal>>,
     pub(super) policy: Arc<Mutex<ReplicationPolicy>>,
     directory: PathBuf,
     /// This server's name in its fleet; empty outside one.
     server: String,
     stats: Arc<Stats>,
     /// The identity of this run, from its first change on.
-    replica: Option<Replica>,
+    replica: Option<DotIssuer>,
     /// The identity that the file names, if it may be continued.
-    stored_replica: Option<Replica>,
+    stored_replica: Option<DotIssuer>,
     /// The upper bound of the journal's head that is on the disk.
     head_limit: Option<u64>,
     /// How many more entries the file may get before it is compacted.
@@ -99,7 +99,7 @@ impl Store {
         let needs_rewrite =
             is_missing || is_torn || has_imported || (exists || damage.is_some()) && !is_intact;
         let mut store = Store {
-            room: (2 * journal.count() + OUTDATED_MAX).saturating_sub(stored),
+            room: (2 * journal.entry_count() + OUTDATED_MAX).saturating_sub(stored),
             journal: Arc::new(Mutex::new(journal)),
             policy: Arc::new(Mutex::new(ReplicationPolicy {
                 has_all_dots: fleet_name.is_none(),
@@ -119,11 +119,14 @@ impl Store {
     }
 
     /// Makes a local delta under this run's identity.
-    pub(super) fn with_replica(&mut self, make: impl FnOnce(&Journal, &mut Replica) -> Delta) -> Delta {
+    pub(super) fn with_replica(
+        &mut self,
+        make: impl FnOnce(&RecordJournal, &mut DotIssuer) -> JournalDelta,
+    ) -> JournalDelta {
         let has_all_dots = lock_ignore_poison(&self.policy).has_all_dots;
         let (journal, previous) =
             (lock_ignore_poison(&self.journal), self.stored_replica.filter(|_| has_all_dots));
-        let chosen = || Replica::choose(previous, journal.context(), state::replica_seed());
+        let chosen = || DotIssuer::resume_or_create(previous, journal.context(), state::replica_seed());
         let mut replica = self.replica.unwrap_or_else(chosen);
         let delta = make(&journal, &mut replica);
         if !delta.is_empty() {
@@ -133,7 +136,7 @@ impl Store {
     }
 
     /// Writes deltas to the disk. Returns whether the disk then has them and the whole journal.
-    pub(super) fn add(&mut self, deltas: &[&Delta]) -> bool {
+    pub(super) fn add(&mut self, deltas: &[&JournalDelta]) -> bool {
         let began = Instant::now();
         let written = match self.stale {
             None if deltas.is_empty() => return true,
@@ -151,7 +154,7 @@ impl Store {
             Ok(()) => self.reserve_head(deltas),
             Err(_) => self.abandon_replica(),
         }
-        self.room = self.room.saturating_sub(deltas.iter().map(|delta| delta.weight()).sum());
+        self.room = self.room.saturating_sub(deltas.iter().map(|delta| delta.storage_weight()).sum());
         // A disk that fails slowly gets half of the scribe's time at most.
         self.stale = written.is_err().then(|| Instant::now() + began.elapsed());
         match &written {
@@ -174,8 +177,9 @@ impl Store {
             // The time of the last collection, so that a clock that has just jumped ahead removes no challenge in use.
             let (_, then_ms) = std::mem::replace(&mut self.tidied, (Instant::now(), ms(since_1970())));
             let rules = lock_ignore_poison(&self.policy).rules;
-            let delta =
-                self.with_replica(|journal, replica| deletion(replica, garbage(journal, rules, then_ms)));
+            let delta = self.with_replica(|journal, replica| {
+                build_deletion_delta(replica, find_obsolete_dots(journal, rules, then_ms))
+            });
             if !delta.is_empty() && self.add(&[&delta]) {
                 lock_ignore_poison(&self.journal).apply(&delta);
             }
@@ -195,20 +199,21 @@ impl Store {
         }
     }
 
-    fn append(&mut self, deltas: &[&Delta]) -> io::Result<()> {
-        let new =
-            self.replica.filter(|replica| self.stored_replica.is_none_or(|stored| !stored.is_same(replica)));
+    fn append(&mut self, deltas: &[&JournalDelta]) -> io::Result<()> {
+        let new = self
+            .replica
+            .filter(|replica| self.stored_replica.is_none_or(|stored| !stored.has_same_identity(replica)));
         state::add_records(&self.directory, new, deltas)?;
         self.stored_replica = new.or(self.stored_replica);
         Ok(())
     }
 
     /// Replaces the file by one with the journal and `deltas`.
-    fn rewrite(&mut self, deltas: &[&Delta]) -> io::Result<()> {
+    fn rewrite(&mut self, deltas: &[&JournalDelta]) -> io::Result<()> {
         let (snapshot, replica) =
             (lock_ignore_poison(&self.journal).snapshot(), self.replica.or(self.stored_replica));
         state::write_records(&self.directory, &self.server, replica, &snapshot, deltas)?;
-        (self.room, self.stored_replica) = (snapshot.weight() + OUTDATED_MAX, replica);
+        (self.room, self.stored_replica) = (snapshot.storage_weight() + OUTDATED_MAX, replica);
         Ok(())
     }
 
@@ -216,13 +221,14 @@ impl Store {
     /// so they cannot be issued again, and skipping them would leave a gap in every causal context.
     fn abandon_replica(&mut self) {
         let Some(replica) = self.replica else { return };
-        if Replica::after(replica.peek(), lock_ignore_poison(&self.journal).context()) != Some(replica) {
+        if DotIssuer::resume(replica.peek_dot(), lock_ignore_poison(&self.journal).context()) != Some(replica)
+        {
             (self.replica, self.stored_replica) = (None, None);
         }
     }
 
     /// Keeps the stored limit above the head that the journal has with `deltas`.
-    fn reserve_head(&mut self, deltas: &[&Delta]) {
+    fn reserve_head(&mut self, deltas: &[&JournalDelta]) {
         let dots: u64 = deltas.iter().map(|delta| delta.added.len() as u64 + 1).sum();
         let head = lock_ignore_poison(&self.journal).head().saturating_add(dots);
         let limit = head.saturating_add(HEAD_RESERVE);
@@ -249,16 +255,20 @@ fn has_audited_update(directory: &Path) -> bool {
 
 /// Imports the ACME challenges of releases without a journal, and returns whether any were new. Their clock is 0, so that every write
 /// outranks them.
-fn import_earlier_proofs(directory: &Path, journal: &mut Journal) -> bool {
+fn import_earlier_proofs(directory: &Path, journal: &mut RecordJournal) -> bool {
     let (now_ms, kept) = (ms(since_1970()), state::read_proofs(directory, SystemTime::now()));
     let by =
-        Arc::new(Authorship { at_ms: now_ms, who: "an earlier release".into(), ..Authorship::default() });
+        Arc::new(ChangeAuthor { at_ms: now_ms, who: "an earlier release".into(), ..ChangeAuthor::default() });
     let kept = kept.inspect_err(|error| tracing::warn!("{error}")).unwrap_or_default();
     let write = |KeptProof { owner, rdata, left }| {
-        let lease = Lease { until_ms: now_ms.saturating_add(ms(left)), client: None };
-        Write::proof(owner, &rdata, Some(lease), Arc::clone(&by))
+        let lease = ChallengeLease { until_ms: now_ms.saturating_add(ms(left)), client: None };
+        RrsetWrite::from_acme_challenge(owner, &rdata, Some(lease), Arc::clone(&by))
     };
     let writes = kept.into_iter().filter(|kept| !kept.left.is_zero()).map(write).collect();
-    let delta = JournalDraft::default().import(journal, &mut Replica::new(state::replica_seed()), writes);
+    let delta = JournalDraft::default().stage_legacy_writes(
+        journal,
+        &mut DotIssuer::new(state::replica_seed()),
+        writes,
+    );
     !journal.apply(&delta).delta.is_empty()
 }

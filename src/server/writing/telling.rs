@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::base::lock::lock_ignore_poison;
-use crate::dns::dynamic::write::{Write, Writer};
+use crate::dns::dynamic::rrset_write::{RrsetWrite, RrsetWriter};
 use crate::dns::wire::query::rcode;
 use crate::files::zone::rdata::{mnemonic, written};
 use crate::io::admin::desk::By;
@@ -72,7 +72,7 @@ impl Telling {
         what: &'static str,
         by: &By,
         asked: &Value,
-        changed: &[Arc<Write>],
+        changed: &[Arc<RrsetWrite>],
     ) {
         if changed.is_empty() {
             return;
@@ -161,9 +161,9 @@ pub(super) fn in_words(Rejection { updated, record }: &Rejection) -> String {
 }
 
 /// A write as text.
-fn shown(Write { subject, rdatas, .. }: &Write) -> String {
+fn shown(RrsetWrite { key: subject, rdatas, .. }: &RrsetWrite) -> String {
     let (owner, rtype) = (&subject.owner, subject.rtype);
-    if let Writer::Proof(rdata) = &subject.writer {
+    if let RrsetWriter::AcmeChallenge(rdata) = &subject.writer {
         let (text, more) = (
             rdata.get(1..).unwrap_or_default().escape_ascii(),
             if rdatas.is_empty() { " no more" } else { "" },

@@ -13,7 +13,7 @@ use std::mem;
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::worker::{Question, Worker};
-use crate::dns::zone::lookup::{Found, Glimpse};
+use crate::dns::zone::lookup::{LookupResult, PrefetchHint};
 use crate::serving::plan::Plan;
 
 /// The size of names and templates below which they stay in a core's caches between batches, so that prefetching costs more
@@ -25,7 +25,7 @@ const CACHED: usize = 256 * 1024;
 #[expect(clippy::vec_box, reason = "a question changes places with the worker's by its pointer")]
 pub struct Ahead {
     questions: Vec<Box<Question>>,
-    glimpses: Vec<Glimpse>,
+    glimpses: Vec<PrefetchHint>,
     /// Whether any question has a client subnet.
     subnets: bool,
 }
@@ -34,7 +34,7 @@ impl Ahead {
     /// For batches of at most this size.
     pub fn of(batch: usize) -> Ahead {
         let questions = (0..batch).map(|_| Box::default()).collect();
-        Ahead { questions, glimpses: vec![Glimpse::default(); batch], subnets: false }
+        Ahead { questions, glimpses: vec![PrefetchHint::default(); batch], subnets: false }
     }
 
     /// Reads the question at `at`, in the first `len` octets of `buf`.
@@ -49,7 +49,7 @@ impl Ahead {
     #[inline]
     pub fn look(&mut self, plan: &Plan, count: usize) {
         let subnets = mem::take(&mut self.subnets);
-        if count > 1 && (subnets || plan.zones.bytes() > CACHED) {
+        if count > 1 && (subnets || plan.zones.memory_bytes() > CACHED) {
             self.fetch(plan, count);
         }
     }
@@ -58,17 +58,17 @@ impl Ahead {
         let questions = &self.questions[..count];
         let glimpses = &mut self.glimpses[..count];
         for (question, glimpse) in questions.iter().zip(&mut *glimpses) {
-            *glimpse = plan.zones.glimpse(question.name.hash());
+            *glimpse = plan.zones.prefetch_slot(question.name.hash());
         }
         for (question, glimpse) in questions.iter().zip(&mut *glimpses) {
-            plan.zones.look(glimpse, question.query.qtype);
+            plan.zones.prefetch_node(glimpse, question.query.qtype);
         }
         for glimpse in &*glimpses {
-            black_box(plan.zones.touch(glimpse));
+            black_box(plan.zones.prefetch_answer(glimpse));
         }
         for (question, glimpse) in questions.iter().zip(&*glimpses) {
             let subnet = question.query.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
-            if let (Found::Steered(route), Some(subnet)) = (glimpse.found, subnet) {
+            if let (LookupResult::Steered(route), Some(subnet)) = (glimpse.result, subnet) {
                 let route = plan.route(route);
                 let client = plan.client(route, Some(subnet), IpAddr::V4(Ipv4Addr::UNSPECIFIED));
                 black_box(plan.place(route, &client).list.clusters.first());

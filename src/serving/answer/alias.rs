@@ -7,9 +7,9 @@ use super::outage::all_down;
 use super::respond::has_subnet;
 use super::steered::trouble_of;
 use super::worker::Steered;
+use crate::dns::wire::compression::POINTER_OFFSET_MAX;
 use crate::dns::wire::query::rcode;
-use crate::dns::wire::response::Header;
-use crate::dns::wire::suffixes::POINTER_REACH;
+use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
 use crate::serving::plan::steered::{Gathered, ServiceAlias};
 use crate::serving::snapshot::view::ServiceView;
@@ -52,11 +52,11 @@ pub(super) fn answer_service(
     };
     let mut buffer = None;
     let set = service.addresses(pools, &choice, (placed.slot, client.whose, 0), &mut buffer);
-    let (ttl_s, rdata) = (set.ttl_s(route.ttl_s, now.instant), target.octets());
+    let (ttl_s, rdata) = (set.ttl_s(route.ttl_s, now.instant), target.as_wire());
     let fixed = Fixed { owner: head.owner, rtype: rtype::CNAME, ttl_s, rdata_len: rdata.len() as u16 };
     let (at, end) = (head.at + FIXED, head.at + FIXED + rdata.len());
     let steered = Steered::of(plan, route, &placed, choice);
-    let header = Header::new(rcode::NOERROR).authoritative();
+    let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
     let error = trouble_of(choice.reason);
     let body = |end, header| Body {
         end,
@@ -68,7 +68,7 @@ pub(super) fn answer_service(
         error,
     };
     if end > room.records {
-        return body(query.question_end, header.truncated());
+        return body(query.question_end, header.with_truncated());
     }
     buf[head.at..at].copy_from_slice(&fixed.octets());
     buf[at..end].copy_from_slice(rdata);
@@ -79,7 +79,7 @@ pub(super) fn answer_service(
         _ => None,
     };
     let is_own = plan.inventory.cluster(choice.cluster).target.is_none();
-    match addresses.filter(|_| is_own && !has_subnet(plan, query, peer) && at <= POINTER_REACH) {
+    match addresses.filter(|_| is_own && !has_subnet(plan, query, peer) && at <= POINTER_OFFSET_MAX) {
         None => alone,
         Some(route) => {
             let owner = (0xc000 | at as u16).to_be_bytes();

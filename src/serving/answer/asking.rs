@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use super::dnssec::Dnssec;
 use super::worker::{Now, Transport};
-use crate::dns::wire::cookie::{COOKIE_OCTETS, Sender};
-use crate::dns::wire::edns::{self, Wants};
-use crate::dns::wire::lowered::Lowered;
+use crate::dns::wire::cookie::{COOKIE_LEN, CookieStatus};
+use crate::dns::wire::edns::{self, RequestedOptions};
+use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::Query;
 use crate::dns::wire::tsig::TsigSigner;
 use crate::serving::plan::{Placed, Plan, Route};
@@ -23,7 +23,7 @@ pub const STREAM_MAX: usize = 65_535;
 pub(super) struct Asking<'q> {
     pub(super) snapshot: &'q Snapshot,
     pub(super) query: &'q Query,
-    pub(super) name: &'q Lowered,
+    pub(super) name: &'q QueryName,
     pub(super) now: Now,
     pub(super) peer: IpAddr,
     pub(super) transport: Transport,
@@ -45,9 +45,9 @@ impl<'q> Asking<'q> {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Beside<'q> {
     /// Options that the client asks for.
-    pub(super) wants: Wants,
+    pub(super) wants: RequestedOptions,
     /// What the query's cookie proves about the client, and the cookie for the answer.
-    pub(super) cookie: Option<(Sender, [u8; COOKIE_OCTETS])>,
+    pub(super) cookie: Option<(CookieStatus, [u8; COOKIE_LEN])>,
     /// The TSIG signer for the answer, if the query has a valid TSIG.
     pub(super) tsig: Option<&'q TsigSigner>,
     /// The length of the answer's TSIG record; 0 without one.
@@ -66,23 +66,23 @@ impl<'q> Beside<'q> {
         tsig: Option<&'q TsigSigner>,
         dnssec: Option<Dnssec>,
     ) -> Beside<'q> {
-        let tsig_len = tsig.map_or(0, TsigSigner::record_len);
+        let tsig_len = tsig.map_or(0, TsigSigner::max_record_len);
         let own = Beside { tsig, tsig_len, dnssec, ..Beside::default() };
         let Some(edns) = &query.edns else { return own };
-        let check = |cookie| plan.settings.cookies.check(cookie, peer, now.unix_s);
-        Beside { wants: edns.wants, cookie: edns.cookie().and_then(check), ..own }
+        let check = |cookie| plan.settings.cookies.verify_cookie(cookie, peer, now.unix_s);
+        Beside { wants: edns.requested, cookie: edns.cookie().and_then(check), ..own }
     }
 
     /// What the query's cookie proves about the client.
     #[inline]
-    pub(super) fn sender(&self) -> Option<Sender> {
+    pub(super) fn sender(&self) -> Option<CookieStatus> {
         self.cookie.map(|(sender, _)| sender)
     }
 
     /// Whether rate limits apply: streams, TSIG and valid cookies prove that the address is not spoofed.
     #[inline]
     pub(super) fn is_counted(&self, transport: Transport) -> bool {
-        transport == Transport::Udp && self.tsig.is_none() && self.sender() != Some(Sender::Known)
+        transport == Transport::Udp && self.tsig.is_none() && self.sender() != Some(CookieStatus::Valid)
     }
 }
 
@@ -108,9 +108,9 @@ impl Room {
         let (taken, opt) = match &query.edns {
             None => (PLAIN_MAX, 0),
             Some(edns) => {
-                let rare = if beside.wants.is_none() { 0 } else { rare_len(plan, beside.wants) };
-                let opt = edns::answer_len(edns.subnet.as_ref()) + rare;
-                (usize::from(edns.payload.min(plan.settings.payload_max)), opt)
+                let rare = if beside.wants.is_empty() { 0 } else { rare_len(plan, beside.wants) };
+                let opt = edns::response_opt_len(edns.subnet.as_ref()) + rare;
+                (usize::from(edns.payload_size.min(plan.settings.payload_max)), opt)
             }
         };
         let taken = if transport == Transport::Udp { taken } else { STREAM_MAX };
@@ -121,12 +121,12 @@ impl Room {
 
 /// The greatest length of the options that the client asks for.
 #[cold]
-fn rare_len(plan: &Plan, wants: Wants) -> usize {
-    let rare = edns::RareOptions {
-        nsid: if wants.nsid() { &plan.settings.nsid } else { &[] },
-        cookie: wants.cookie().then_some([0; _]),
-        keepalive: wants.keepalive().then_some(0),
-        zone_version: wants.zone_version().then_some((0, 0)),
+fn rare_len(plan: &Plan, wants: RequestedOptions) -> usize {
+    let rare = edns::ResponseOptions {
+        nsid: if wants.has_nsid() { &plan.settings.nsid } else { &[] },
+        cookie: wants.has_cookie().then_some([0; _]),
+        keepalive: wants.has_keepalive().then_some(0),
+        zone_version: wants.has_zone_version().then_some((0, 0)),
         error: None,
     };
     rare.len()

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{Counter, Exposition, MetricKind};
 use crate::dns::wire::name::Name;
-use crate::dns::wire::query::{Query, Reject};
-use crate::dns::wire::tsig::{self, Refusal, TsigClaim, TsigKey, error};
+use crate::dns::wire::query::{Query, QueryRejection};
+use crate::dns::wire::tsig::{self, TsigClaim, TsigError, TsigKey, error};
 use crate::dns::zone::record::rtype;
 
 /// The most samples in one period.
@@ -71,18 +71,18 @@ impl AuthFailure {
 
     /// A request whose TSIG record was refused. `query` and `read` are the results of parsing `message`.
     pub(super) fn from_refusal(
-        refusal: &Refusal,
+        refusal: &TsigError,
         keys: &[Arc<TsigKey>],
         message: &[u8],
-        (query, read): (&Query, &Result<(), Reject>),
+        (query, read): (&Query, &Result<(), QueryRejection>),
         client: IpAddr,
         unix_s: u64,
     ) -> AuthFailure {
-        let claim = tsig::read_claim(message, usize::from(query.tsig_at));
+        let claim = tsig::parse_claim(message, usize::from(query.tsig_offset));
         let key = claim.as_ref().and_then(|claim| keys.iter().find(|key| key.name == claim.key)).cloned();
         let cause = match refusal {
-            Refusal::Malformed => Cause::Malformed,
-            Refusal::NotAuth(refused) => match refused.error {
+            TsigError::Malformed => Cause::Malformed,
+            TsigError::NotAuth(refused) => match refused.error {
                 error::BADKEY if key.is_some() => Cause::WrongAlgorithm,
                 error::BADKEY => Cause::UnknownKey,
                 error::BADSIG => Cause::WrongSecret,
@@ -91,7 +91,7 @@ impl AuthFailure {
             },
         };
         let request = match (read, query.qtype) {
-            (Err(Reject::Update { .. }), _) => "UPDATE",
+            (Err(QueryRejection::Update { .. }), _) => "UPDATE",
             (Ok(()), rtype::AXFR | rtype::IXFR) => "transfer",
             _ => "query",
         };
@@ -140,8 +140,8 @@ impl fmt::Display for AuthFailure {
             (Cause::ClockSkew, _) => write!(
                 f,
                 "the time signed with TSIG key `{key}` is {} s {} this server's clock (BADTIME); synchronize the clocks",
-                claim.time_s.abs_diff(self.unix_s),
-                if claim.time_s > self.unix_s { "ahead of" } else { "behind" }
+                claim.time_secs.abs_diff(self.unix_s),
+                if claim.time_secs > self.unix_s { "ahead of" } else { "behind" }
             ),
             (Cause::TruncatedMac, _) => {
                 write!(

@@ -2,8 +2,8 @@
 
 use super::worker::Steered;
 use crate::dns::wire::edns::ExtendedError;
-use crate::dns::wire::query::{HEADER, Query};
-use crate::dns::wire::response::Header;
+use crate::dns::wire::query::{HEADER_LEN, Query};
+use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::lookup::NO_ZONE;
 use crate::dns::zone::record::CLASS_IN;
 
@@ -12,7 +12,7 @@ use crate::dns::zone::record::CLASS_IN;
 pub(super) struct Body {
     /// Where the records end.
     pub(super) end: usize,
-    pub(super) header: Header,
+    pub(super) header: ResponseHeader,
     /// The upper eight bits of the RCODE, which stand in the OPT (RFC 6891 §6.1.3).
     pub(super) extended: u8,
     /// SCOPE PREFIX-LENGTH of the answer.
@@ -27,16 +27,16 @@ impl Body {
     /// An answer with an RCODE and no records.
     #[cold]
     pub(super) fn bare(query: &Query, rcode: u16) -> Body {
-        let header = Header::new(rcode);
+        let header = ResponseHeader::new(rcode);
         // Echoes no question where there was none, or none that could be read.
-        let header = if query.question_end == HEADER { header.without_question() } else { header };
+        let header = if query.question_end == HEADER_LEN { header.without_question() } else { header };
         let body = Body::unsteered(query.question_end, header);
         Body { extended: (rcode >> 4) as u8, ..body }
     }
 
     /// Sets scope 0, for an answer that is equal for all clients.
     #[inline]
-    pub(super) fn unsteered(end: usize, header: Header) -> Body {
+    pub(super) fn unsteered(end: usize, header: ResponseHeader) -> Body {
         Body { end, header, extended: 0, scope: 0, steered: None, zone: NO_ZONE, error: None }
     }
 

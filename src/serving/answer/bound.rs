@@ -12,7 +12,7 @@ use super::steered::trouble_of;
 use super::worker::Steered;
 use super::{alias, dynamic, gathered};
 use crate::dns::wire::query::rcode;
-use crate::dns::wire::response::Header;
+use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
 use crate::dns::zone::tree::BindingId;
 use crate::places::cluster::{Address, Cluster, ClusterId, Family};
@@ -143,10 +143,10 @@ pub(super) fn answer(
         }
         Form::Nodes { port } => put_nodes(&mut page, fixed, bound, &sides, &ranks, snapshot, turn, *port),
     };
-    let header = Header::new(rcode::NOERROR).authoritative();
+    let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
     let (end, header) = match laid {
         Some((answers, additionals)) => (page.at, header.with_counts(head.answers + answers, 0, additionals)),
-        None => (query.question_end, header.truncated()),
+        None => (query.question_end, header.with_truncated()),
     };
     let steered = each().next().map(|side| Steered::of(plan, side.route, &side.placed, choice));
     let error = trouble_of(choice.reason);

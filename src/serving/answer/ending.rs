@@ -7,10 +7,10 @@ use super::body::Body;
 use super::dnssec::sign;
 use super::limit::{Kind, Limiter, Verdict};
 use super::worker::{Ask, Fact, Reply, Scope, Transport};
-use crate::dns::dnssec::signer::Missing;
-use crate::dns::wire::edns::{self, ExtendedError, RareOptions};
-use crate::dns::wire::lowered::Lowered;
-use crate::dns::wire::query::{HEADER, Query, rcode};
+use crate::dns::dnssec::signer::MissingSignatureError;
+use crate::dns::wire::edns::{self, ExtendedError, ResponseOptions};
+use crate::dns::wire::qname::QueryName;
+use crate::dns::wire::query::{HEADER_LEN, Query, rcode};
 use crate::dns::zone::record::CLASS_IN;
 use crate::serving::snapshot::Snapshot;
 
@@ -38,7 +38,7 @@ pub(super) fn slip(asking: &Asking<'_>, buf: &mut [u8], zone: u32) -> Reply {
         Some(_) => Body::bare(query, rcode::BADCOOKIE),
         None => {
             let bare = Body::bare(query, rcode::NOERROR);
-            Body { header: bare.header.truncated(), ..bare }
+            Body { header: bare.header.with_truncated(), ..bare }
         }
     };
     match finish::<true>(snapshot, query, name, buf, Body { zone, ..body }, transport, &beside) {
@@ -52,7 +52,7 @@ pub(super) fn slip(asking: &Asking<'_>, buf: &mut [u8], zone: u32) -> Reply {
 pub(super) fn finish<const DNSSEC: bool>(
     snapshot: &Snapshot,
     query: &Query,
-    name: &Lowered,
+    name: &QueryName,
     buf: &mut [u8],
     body: Body,
     transport: Transport,
@@ -61,7 +61,7 @@ pub(super) fn finish<const DNSSEC: bool>(
     let mut body = body;
     if DNSSEC && let Some(dnssec) = beside.dnssec {
         let limit = Room::of(&snapshot.plan, query, buf.len(), transport, beside).records;
-        if let Err(Missing) = sign(snapshot, query, name, buf, limit, &mut body, dnssec) {
+        if let Err(MissingSignatureError) = sign(snapshot, query, name, buf, limit, &mut body, dnssec) {
             return Reply::Later(Ask::default()); // `respond` adds the query
         }
     }
@@ -71,16 +71,16 @@ pub(super) fn finish<const DNSSEC: bool>(
         ecs = edns.subnet.as_ref().map(|subnet| Scope { ipv6: subnet.is_ipv6(), prefix_length: scope });
         let subnet = edns.subnet.as_ref().map(|subnet| (subnet, scope));
         let (start, payload) = (end, snapshot.plan.settings.payload_max);
-        end += edns::write(&mut buf[start..], payload, body.rcode(), edns.dnssec_ok, subnet);
-        if !beside.wants.is_none() || error.is_some() {
+        end += edns::write_opt(&mut buf[start..], payload, body.rcode(), edns.dnssec_ok, subnet);
+        if !beside.wants.is_empty() || error.is_some() {
             end = tell(snapshot, query, name, buf, start..end, (body.rcode(), error), transport, beside);
         }
         if transport.is_encrypted() && beside.tsig.is_none() {
-            end = edns::pad(buf, start..end);
+            end = edns::pad_message(buf, start..end);
         }
         header.add_additional();
     }
-    header.write(buf);
+    header.write_to(buf);
     let (rcode, truncated, sender) = (body.rcode(), header.is_truncated(), beside.sender());
     let zone = snapshot.plan.counted_zones.get(zone as usize).copied().unwrap_or_default();
     Reply::Done(
@@ -96,7 +96,7 @@ pub(super) fn finish<const DNSSEC: bool>(
 fn tell(
     snapshot: &Snapshot,
     query: &Query,
-    name: &Lowered,
+    name: &QueryName,
     buf: &mut [u8],
     opt: Range<usize>,
     (rcode, error): (u16, Option<&'static ExtendedError>),
@@ -105,22 +105,22 @@ fn tell(
 ) -> usize {
     let settings = &snapshot.plan.settings;
     let wants = beside.wants;
-    let rare = RareOptions {
-        nsid: if wants.nsid() { &settings.nsid } else { &[] },
+    let rare = ResponseOptions {
+        nsid: if wants.has_nsid() { &settings.nsid } else { &[] },
         cookie: beside.cookie.map(|(_, cookie)| cookie),
         // RFC 7828 §3.2.1: the option has no meaning over UDP. Encrypted connections have another limit.
-        keepalive: (wants.keepalive() && transport == Transport::Tcp).then_some(settings.keepalive_100ms),
-        zone_version: wants.zone_version().then(|| zone_version(snapshot, query, name, rcode)).flatten(),
+        keepalive: (wants.has_keepalive() && transport == Transport::Tcp).then_some(settings.keepalive_100ms),
+        zone_version: wants.has_zone_version().then(|| zone_version(snapshot, query, name, rcode)).flatten(),
         error,
     };
     let most = Room::of(&snapshot.plan, query, buf.len(), transport, beside).all;
-    opt.start + rare.append(&mut buf[opt.start..most.max(opt.end)], opt.len())
+    opt.start + rare.append_to_opt(&mut buf[opt.start..most.max(opt.end)], opt.len())
 }
 
 /// RFC 9660 §3.2: the version of the zone that contains the name, even for a referral, a negative answer or a SERVFAIL.
-fn zone_version(snapshot: &Snapshot, query: &Query, name: &Lowered, rcode: u16) -> Option<(u8, u32)> {
+fn zone_version(snapshot: &Snapshot, query: &Query, name: &QueryName, rcode: u16) -> Option<(u8, u32)> {
     let of_zone = [rcode::NOERROR, rcode::NXDOMAIN, rcode::YXDOMAIN, rcode::SERVFAIL].contains(&rcode);
-    if query.qclass != CLASS_IN || query.question_end == HEADER || !of_zone {
+    if query.qclass != CLASS_IN || query.question_end == HEADER_LEN || !of_zone {
         return None;
     }
     let zone = snapshot.plan.zone_of(name, query.qtype)?;

@@ -4,9 +4,9 @@ use super::asking::Asking;
 use super::body::{Body, FIXED, Fixed};
 use super::worker::Why;
 use crate::dns::wire::query::rcode;
-use crate::dns::wire::response::Header;
+use crate::dns::wire::response::ResponseHeader;
+use crate::dns::zone::precompiled::OwnerPointer;
 use crate::dns::zone::record::rtype;
-use crate::dns::zone::template::Pointer;
 
 /// The longest TXT string.
 const STRING_MAX: usize = 255;
@@ -23,14 +23,14 @@ pub(super) fn explained(asking: &Asking<'_>, buf: &mut [u8], why: &Why) -> Body 
         if end > asking.room.records {
             break;
         }
-        let (owner, rdata_len) = (Pointer::QUESTION.octets, text.len() as u16 + 1);
+        let (owner, rdata_len) = (OwnerPointer::QUESTION.bytes, text.len() as u16 + 1);
         let fixed = Fixed { owner, rtype: rtype::TXT, ttl_s: 0, rdata_len }.octets();
         buf[at..at + FIXED].copy_from_slice(&fixed);
         buf[at + FIXED] = text.len() as u8;
         buf[at + FIXED + 1..end].copy_from_slice(text);
         (at, laid) = (end, laid + 1);
     }
-    let header = Header::new(rcode::NOERROR).authoritative().with_counts(laid, 0, 0);
-    let header = if usize::from(laid) < why.lines.len() { header.truncated() } else { header };
+    let header = ResponseHeader::new(rcode::NOERROR).with_authoritative().with_counts(laid, 0, 0);
+    let header = if usize::from(laid) < why.lines.len() { header.with_truncated() } else { header };
     Body { scope: why.scope, ..Body::unsteered(at, header) }
 }

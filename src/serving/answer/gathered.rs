@@ -6,7 +6,7 @@ use super::outage::without_addresses;
 use super::steered::{put_addresses, trouble_of};
 use super::worker::Steered;
 use crate::dns::wire::query::rcode;
-use crate::dns::wire::response::Header;
+use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
 use crate::places::cluster::Family;
 use crate::serving::plan::steered::Gathered;
@@ -70,10 +70,10 @@ pub(super) fn answer(
         }?;
         Some((end, answers + more))
     });
-    let header = Header::new(rcode::NOERROR).authoritative();
+    let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
     let (end, header) = match laid {
         Some((end, answers)) => (end, header.with_counts(answers, 0, 0)),
-        None => (query.question_end, header.truncated()),
+        None => (query.question_end, header.with_truncated()),
     };
     // The CNAME that led here was counted already.
     let steered = gathered.home.is_none().then(|| Steered::of(plan, route, &placed, choice));

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use crate::dns::wire::query::rcode;
-use crate::dns::wire::response::Header;
+use crate::dns::wire::response::ResponseHeader;
 use crate::serving::plan::parts::Rates;
 
 /// Pairs of cells of one answering thread: 256 KiB, for 32,768 combinations of network and kind at a time.
@@ -30,9 +30,9 @@ pub enum Kind {
 impl Kind {
     /// The kind of an answer with this header.
     #[inline]
-    pub fn of(header: &Header) -> Kind {
+    pub fn of(header: &ResponseHeader) -> Kind {
         match header.rcode() {
-            rcode::NOERROR if header.answers() == 0 => Kind::Nothing,
+            rcode::NOERROR if header.answer_count() == 0 => Kind::Nothing,
             rcode::NOERROR => Kind::Data,
             rcode::NXDOMAIN => Kind::NoSuchName,
             _ => Kind::Error,

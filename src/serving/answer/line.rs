@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use super::tally::{RCODES, TYPES};
 use super::witness::{Exchange, Fate};
 use super::worker::Fact;
-use crate::dns::wire::edns::SUBNET_BITS;
-use crate::dns::wire::lowered::Lowered;
+use crate::dns::wire::edns::ECS_PREFIX_LEN_MAX;
 use crate::dns::wire::name::Name;
-use crate::dns::wire::query::{self, BUFFER_MIN, rcode};
+use crate::dns::wire::qname::QueryName;
+use crate::dns::wire::query::{self, BUFFER_LEN_MIN, rcode};
 use crate::places::cluster::CountId;
 use crate::places::geo::place::Prefix;
 
@@ -39,16 +39,16 @@ impl Line {
     /// The line for an exchange. `cut` reduces addresses to their networks.
     pub fn of(exchange: &Exchange<'_>, cut: bool) -> Line {
         let mut message = exchange.query.to_vec();
-        message.resize(message.len().max(BUFFER_MIN), 0);
-        let mut name = Lowered::default();
-        let query = query::read(&message, exchange.query.len(), &mut name).ok();
+        message.resize(message.len().max(BUFFER_LEN_MIN), 0);
+        let mut name = QueryName::default();
+        let query = query::parse_query(&message, exchange.query.len(), &mut name).ok();
         let subnet = query.as_ref().and_then(|query| query.edns.as_ref()?.subnet);
         let network = |address: IpAddr, bits: u8| {
-            let most = if cut { SUBNET_BITS[usize::from(address.is_ipv6())] } else { u8::MAX };
+            let most = if cut { ECS_PREFIX_LEN_MAX[usize::from(address.is_ipv6())] } else { u8::MAX };
             Prefix::around(address, bits.min(most))
         };
         let resolver = network(exchange.ends.peer.ip().to_canonical(), u8::MAX);
-        let client = subnet.and_then(|subnet| Some(network(subnet.address()?, subnet.source())));
+        let client = subnet.and_then(|subnet| Some(network(subnet.address()?, subnet.source_len())));
         let (rcode, steered, reason) = match exchange.fate {
             Fate::Answered(Fact { rcode, steered, slipped, .. }) => {
                 let reason = match steered {
@@ -70,7 +70,7 @@ impl Line {
             resolver,
             transport: exchange.ends.transport.word(),
             qtype: query.as_ref().map_or(Cow::Borrowed(""), |query| type_word(query.qtype)),
-            name: query.and_then(|_| Name::from_wire(&name.octets())),
+            name: query.and_then(|_| Name::from_wire(&name.to_vec())),
             rcode: rcode.map(rcode_word),
             cluster: steered.map(|steered| steered.counted),
             reason,

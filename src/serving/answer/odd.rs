@@ -4,8 +4,8 @@ use super::asking::Asking;
 use super::body::Body;
 use super::worker::Reply;
 use super::{transfer, trouble};
-use crate::dns::wire::query::{HEADER, Query, rcode};
-use crate::dns::wire::response::Header;
+use crate::dns::wire::query::{HEADER_LEN, Query, rcode};
+use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::{CLASS_IN, rtype};
 
 const CLASS_CHAOS: u16 = 3;
@@ -33,14 +33,14 @@ pub(super) fn odd(asking: &Asking<'_>, buf: &mut [u8], len: usize) -> Result<Bod
 /// Answers CHAOS TXT queries with the server's identity (RFC 4892), or the commit of its files.
 fn chaos(asking: &Asking<'_>, buf: &mut [u8]) -> Body {
     let Asking { snapshot, query, name, .. } = *asking;
-    let is = |names: [&[u8]; 2]| names.iter().any(|octets| name.is(octets));
+    let is = |names: [&[u8]; 2]| names.iter().any(|octets| name.equals_wire(octets));
     let settings = &snapshot.plan.settings;
     let commit;
     let text: &[u8] = if is([b"\x07version\x04bind\0", b"\x07version\x06server\0"]) {
         settings.version.as_bytes()
     } else if is([b"\x08hostname\x04bind\0", b"\x02id\x06server\0"]) {
         &settings.nsid
-    } else if name.is(b"\x06commit\x06server\0") {
+    } else if name.equals_wire(b"\x06commit\x06server\0") {
         commit = snapshot.commit.as_ref().map(ToString::to_string).unwrap_or_default();
         commit.as_bytes()
     } else {
@@ -53,7 +53,7 @@ fn chaos(asking: &Asking<'_>, buf: &mut [u8]) -> Body {
     let at = query.question_end;
     let fixed = [
         0xc0,
-        HEADER as u8,
+        HEADER_LEN as u8,
         0,
         rtype::TXT as u8,
         0,
@@ -69,5 +69,5 @@ fn chaos(asking: &Asking<'_>, buf: &mut [u8]) -> Body {
     buf[at..at + fixed.len()].copy_from_slice(&fixed);
     let end = at + fixed.len() + len;
     buf[at + fixed.len()..end].copy_from_slice(&text[..len]);
-    Body::unsteered(end, Header::new(rcode::NOERROR).authoritative().with_counts(1, 0, 0))
+    Body::unsteered(end, ResponseHeader::new(rcode::NOERROR).with_authoritative().with_counts(1, 0, 0))
 }

@@ -3,7 +3,7 @@
 use super::body::{Body, Fixed, Head, Page};
 use super::trouble;
 use crate::dns::wire::query::{Query, rcode};
-use crate::dns::wire::response::Header;
+use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::{Record, rtype};
 use crate::serving::plan::Route;
 use crate::serving::snapshot::Snapshot;
@@ -27,11 +27,11 @@ pub(super) fn without_addresses(
     let (NoCluster::FamilyDown, Some(soa)) = (cause, soa) else {
         return Body { zone: route.zone, ..all_down(query) };
     };
-    let header = Header::new(rcode::NOERROR).authoritative();
+    let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
     let (serial, ttl_s) = (snapshot.serial(route.zone), snapshot.plan.family_down_ttl_s(route));
     let body = match put_soa(&mut page, soa, serial, ttl_s) {
         Some(()) => Body::unsteered(page.at, header.with_counts(head.answers, 1, 0)),
-        None => Body::unsteered(query.question_end, header.truncated()),
+        None => Body::unsteered(query.question_end, header.with_truncated()),
     };
     Body { zone: route.zone, ..body }.because(&trouble::FAMILY_DOWN)
 }
@@ -57,6 +57,6 @@ fn put_soa(page: &mut Page<'_>, soa: &Record, serial: u32, ttl_s: u32) -> Option
     let (names, numbers) = soa.rdata.split_at(soa.rdata.len().checked_sub(SOA_NUMBERS_LEN)?);
     let serial = serial.to_be_bytes();
     let header = fixed.octets();
-    let parts = [soa.owner.octets(), &header[fixed.owner.len()..], names, &serial, &numbers[serial.len()..]];
+    let parts = [soa.owner.as_wire(), &header[fixed.owner.len()..], names, &serial, &numbers[serial.len()..]];
     parts.into_iter().try_for_each(|part| page.put(part))
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::worker::Worker;
 use crate::base::metrics::Counter;
-use crate::dns::wire::edns::Subnet;
+use crate::dns::wire::edns::ClientSubnet;
 use crate::serving::plan::Plan;
 
 /// How many networks each answering thread remembers: 8 KB.
@@ -46,7 +46,7 @@ impl Recent {
     pub fn asked(&self, plan: &Plan, worker: &Worker, resolver: IpAddr, unix_s: u64) {
         let subnet = worker.question.query.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
         let subnet = subnet.filter(|_| !plan.distrusts_subnets_of(resolver));
-        self.note(subnet.and_then(Subnet::address).unwrap_or(resolver), unix_s);
+        self.note(subnet.and_then(ClientSubnet::address).unwrap_or(resolver), unix_s);
     }
 
     fn note(&self, client: IpAddr, unix_s: u64) {

@@ -9,22 +9,22 @@ use super::body::{Body, Fixed, Head};
 use super::bound;
 use super::respond::{cut, has_subnet, put_serial};
 use super::steered::steer;
-use crate::dns::wire::lowered::Lowered;
-use crate::dns::wire::name::{LABEL_OCTETS_MAX, NAME_OCTETS_MAX};
-use crate::dns::wire::query::{HEADER, rcode};
-use crate::dns::wire::response::Header;
-use crate::dns::wire::suffixes::{POINTER_REACH, compressible};
-use crate::dns::zone::chain::CHAIN_MAX;
-use crate::dns::zone::lookup::{AliasEnd, Dname, DnameId, Found};
+use crate::dns::wire::compression::{POINTER_OFFSET_MAX, compressible_name_layout};
+use crate::dns::wire::name::{LABEL_LEN_MAX, NAME_LEN_MAX};
+use crate::dns::wire::qname::QueryName;
+use crate::dns::wire::query::{HEADER_LEN, rcode};
+use crate::dns::wire::response::ResponseHeader;
+use crate::dns::zone::cname_chain::CNAME_CHAIN_MAX;
+use crate::dns::zone::lookup::{AliasEnd, DnameId, DnameRecord, LookupResult};
+use crate::dns::zone::precompiled::TemplateId;
 use crate::dns::zone::record::rtype;
-use crate::dns::zone::template::TemplateId;
-use crate::dns::zone::tree::Way;
+use crate::dns::zone::tree::SteeredKind;
 
 /// Answers the name to which `head` leads, which is below a DNAME.
 #[cold]
 pub(super) fn renamed(
     asking: &Asking<'_>,
-    scratch: &mut Lowered,
+    scratch: &mut QueryName,
     turns: &mut [u32; 3],
     buf: &mut [u8],
     head: Head,
@@ -34,11 +34,11 @@ pub(super) fn renamed(
     let zones = &snapshot.plan.zones;
     let has_subnet = has_subnet(&snapshot.plan, query, peer);
     let mut laid = Laid { end: head.at, answers: head.answers };
-    let (mut met, mut dname) = ([None; CHAIN_MAX], dname);
+    let (mut met, mut dname) = ([None; CNAME_CHAIN_MAX], dname);
     let Some(mut name) = Standing::at(buf, usize::from(u16::from_be_bytes(head.owner) & 0x3fff)) else {
         return laid.body(rcode::NOERROR);
     };
-    for hop in 0..CHAIN_MAX {
+    for hop in 0..CNAME_CHAIN_MAX {
         let again = met[..hop].contains(&Some(dname));
         met[hop] = Some(dname);
         name = match laid.rename(asking, buf, &name, zones.dname(dname), again) {
@@ -48,37 +48,37 @@ pub(super) fn renamed(
         };
         // The CNAME that a DNAME implies answers CNAME and ANY queries, like any other CNAME.
         let had = matches!(query.qtype, rtype::CNAME | rtype::ANY);
-        if had || laid.holds(buf, query.question_end, rtype::CNAME, &name) || name.at > POINTER_REACH {
+        if had || laid.holds(buf, query.question_end, rtype::CNAME, &name) || name.at > POINTER_OFFSET_MAX {
             break;
         }
-        let lowered = Lowered::of(name.octets());
-        match zones.find(&lowered, scratch, query.qtype) {
-            Found::Dname(further) => dname = further,
-            Found::Outside => break,
+        let lowered = QueryName::from_wire(name.octets());
+        match zones.lookup(&lowered, scratch, query.qtype) {
+            LookupResult::Dname(further) => dname = further,
+            LookupResult::OutOfZone => break,
             // The resolver asks for a written name itself, as for the target of any CNAME that leads there.
             found if snapshot.plan.dynamic_zone(found).is_some() => break,
-            Found::Template(template) => return laid.graft(asking, buf, &name, template).0,
-            Found::Steered(_) | Found::Bound(_) if has_subnet => break, // RFC 7871 §7.2.1
-            Found::Steered(route) => {
-                return laid.steer(asking, turns, buf, Way::Addresses(route), name.at);
+            LookupResult::Template(template) => return laid.graft(asking, buf, &name, template).0,
+            LookupResult::Steered(_) | LookupResult::Binding(_) if has_subnet => break, // RFC 7871 §7.2.1
+            LookupResult::Steered(route) => {
+                return laid.steer(asking, turns, buf, SteeredKind::Addresses(route), name.at);
             }
-            Found::Bound(binding) => {
-                return laid.steer(asking, turns, buf, Way::Binding(binding), name.at);
+            LookupResult::Binding(binding) => {
+                return laid.steer(asking, turns, buf, SteeredKind::Binding(binding), name.at);
             }
-            Found::Alias(alias) => {
+            LookupResult::Alias(alias) => {
                 let alias = zones.alias(alias);
                 let (body, delta) = laid.graft(asking, buf, &name, alias.chain);
                 if body.header.is_truncated() {
                     return body;
                 }
-                let to = usize::from(u16::from_be_bytes(alias.owner.shifted(delta)) & 0x3fff);
+                let to = usize::from(u16::from_be_bytes(alias.target_pointer.shift_by(delta)) & 0x3fff);
                 let target = moved(to, &name, laid.end);
-                laid = Laid { end: body.end, answers: body.header.answers() };
+                laid = Laid { end: body.end, answers: body.header.answer_count() };
                 let Some(target) = target else { break };
                 match alias.end {
                     AliasEnd::Steered(_) if has_subnet => break,
                     AliasEnd::Steered(way) => return laid.steer(asking, turns, buf, way, target),
-                    AliasEnd::Renamed(further) => {
+                    AliasEnd::Dname(further) => {
                         let Some(standing) = Standing::at(buf, target) else { break };
                         (name, dname) = (standing, further);
                         if laid.holds(buf, query.question_end, rtype::CNAME, &name) {
@@ -97,7 +97,7 @@ pub(super) fn renamed(
 struct Standing {
     /// The name's offset in the message.
     at: usize,
-    octets: [u8; NAME_OCTETS_MAX],
+    octets: [u8; NAME_LEN_MAX],
     len: usize,
     /// Whether the message has the name uncompressed.
     whole: bool,
@@ -108,10 +108,10 @@ struct Standing {
 impl Standing {
     /// The name at an offset; `None` where there is none.
     fn at(buf: &[u8], at: usize) -> Option<Standing> {
-        let (mut octets, mut len, mut here, mut pointed) = ([0; NAME_OCTETS_MAX], 0, at, None);
+        let (mut octets, mut len, mut here, mut pointed) = ([0; NAME_LEN_MAX], 0, at, None);
         loop {
             let label = usize::from(*buf.get(here)?);
-            if label > LABEL_OCTETS_MAX {
+            if label > LABEL_LEN_MAX {
                 let pointer = u16::from_be_bytes(*buf.get(here..)?.first_chunk()?);
                 let to = usize::from(pointer & 0x3fff);
                 pointed.get_or_insert(here + 2);
@@ -159,24 +159,24 @@ impl Laid {
         asking: &Asking<'_>,
         buf: &mut [u8],
         from: &Standing,
-        dname: &Dname,
+        dname: &DnameRecord,
         again: bool,
     ) -> Renamed {
         let kept = from.len - dname.owner.len();
         let owner = (0xc000 | from.at as u16).to_be_bytes();
         if !again {
             let pointer = (0xc000 | (from.at + kept) as u16).to_be_bytes();
-            let pointed = from.whole && from.at + kept <= POINTER_REACH;
+            let pointed = from.whole && from.at + kept <= POINTER_OFFSET_MAX;
             let owner = if pointed { &pointer[..] } else { &dname.owner };
-            if self.put(asking, buf, [owner, &dname.target, &[]], rtype::DNAME, dname.ttl_s).is_none() {
+            if self.put(asking, buf, [owner, &dname.target, &[]], rtype::DNAME, dname.ttl_secs).is_none() {
                 return Renamed::NoRoom;
             }
         }
-        if kept + dname.target.len() > NAME_OCTETS_MAX {
+        if kept + dname.target.len() > NAME_LEN_MAX {
             return Renamed::TooLong;
         }
         let parts = [&owner, &from.octets[..kept], &*dname.target];
-        match self.put(asking, buf, parts, rtype::CNAME, dname.ttl_s) {
+        match self.put(asking, buf, parts, rtype::CNAME, dname.ttl_secs) {
             Some(at) => Standing::at(buf, at).map_or(Renamed::NoRoom, Renamed::To),
             None => Renamed::NoRoom,
         }
@@ -213,7 +213,10 @@ impl Laid {
 
     /// The finished answer, with the records written so far.
     fn body(self, rcode: u16) -> Body {
-        Body::unsteered(self.end, Header::new(rcode).authoritative().with_counts(self.answers, 0, 0))
+        Body::unsteered(
+            self.end,
+            ResponseHeader::new(rcode).with_authoritative().with_counts(self.answers, 0, 0),
+        )
     }
 
     /// Appends the addresses of a service, with the name at that offset as owner.
@@ -222,18 +225,18 @@ impl Laid {
         asking: &Asking<'_>,
         turns: &mut [u32; 3],
         buf: &mut [u8],
-        way: Way,
+        way: SteeredKind,
         owner: usize,
     ) -> Body {
         let Asking { snapshot, query, peer, now, room, .. } = *asking;
         let owner = (0xc000 | owner as u16).to_be_bytes();
         let head = Head { at: self.end, answers: self.answers, owner };
         match way {
-            Way::Addresses(route) => {
+            SteeredKind::Addresses(route) => {
                 let route = snapshot.plan.route(route);
                 steer(snapshot, query, buf, room.records, route, peer, turns, now, head)
             }
-            Way::Binding(binding) => bound::answer(asking, buf, binding, head, turns),
+            SteeredKind::Binding(binding) => bound::answer(asking, buf, binding, head, turns),
         }
     }
 
@@ -244,7 +247,7 @@ impl Laid {
         let zones = &snapshot.plan.zones;
         let template = zones.template(id);
         let delta = (name.len as u16).wrapping_sub(u16::from(template.name_len));
-        let (mut len, mut header) = (usize::from(template.end), template.header());
+        let (mut len, mut header) = (usize::from(template.body_len), template.header());
         if self.end + len > room.records {
             (len, header) = cut(template, room.records.saturating_sub(self.end));
             if len == 0 && header.is_truncated() {
@@ -252,7 +255,7 @@ impl Laid {
             }
         }
         let (at, end) = (self.end, self.end + len);
-        buf[at..end].copy_from_slice(&zones.templates().octets(template)[..len]);
+        buf[at..end].copy_from_slice(&zones.templates().body(template)[..len]);
         if delta != 0 {
             for &fixup in zones.templates().fixups(template) {
                 let Some(pointer) = buf[at..end][usize::from(fixup).min(len)..].first_chunk_mut() else {
@@ -264,20 +267,20 @@ impl Laid {
         if repoint(&mut buf[at..end], at, name).is_none() {
             return (self.body(rcode::NOERROR), delta); // beyond the reach of pointers: the client must query the target
         }
-        if template.serial_at != 0 {
+        if template.serial_offset != 0 {
             put_serial(snapshot, &mut buf[at..end], template);
         }
         // A query for the DNAME itself: the answer has it already.
-        let last = records(buf, at, header.answers()).last();
+        let last = records(buf, at, header.answer_count()).last();
         if let Some((start, owner, rtype::DNAME)) = last
             && self.holds(buf, asking.query.question_end, rtype::DNAME, &owner)
         {
-            let laid = Laid { end: start, answers: self.answers + header.answers() - 1 };
+            let laid = Laid { end: start, answers: self.answers + header.answer_count() - 1 };
             return (laid.body(rcode::NOERROR), delta);
         }
-        let answers = self.answers + header.answers();
-        let header = header.with_counts(answers, header.authorities(), header.additionals());
-        (Body::unsteered(end, header.authoritative()), delta)
+        let answers = self.answers + header.answer_count();
+        let header = header.with_counts(answers, header.authority_count(), header.additional_count());
+        (Body::unsteered(end, header.with_authoritative()), delta)
     }
 }
 
@@ -294,16 +297,16 @@ fn records(buf: &[u8], start: usize, count: u16) -> impl Iterator<Item = (usize,
 
 /// An answer with TC, so that the client retries over TCP.
 fn truncated(asking: &Asking<'_>) -> Body {
-    let header = Header::new(rcode::NOERROR).authoritative().truncated();
+    let header = ResponseHeader::new(rcode::NOERROR).with_authoritative().with_truncated();
     Body::unsteered(asking.query.question_end, header)
 }
 
 /// The new target of a pointer in records that were copied to `at` to answer for `name`. `to` is the old target, in a message
 /// whose question had that name. `None` where a pointer cannot reach it.
 fn moved(to: usize, name: &Standing, at: usize) -> Option<usize> {
-    let behind_question = HEADER + name.len + 4;
-    let moved = if to < behind_question { name.at + to - HEADER } else { at + to - behind_question };
-    (moved <= POINTER_REACH).then_some(moved)
+    let behind_question = HEADER_LEN + name.len + 4;
+    let moved = if to < behind_question { name.at + to - HEADER_LEN } else { at + to - behind_question };
+    (moved <= POINTER_OFFSET_MAX).then_some(moved)
 }
 
 /// Adjusts every pointer in `records`, which begin at offset `at`; `None` where one cannot reach its target.
@@ -315,7 +318,7 @@ fn repoint(records: &mut [u8], at: usize, name: &Standing) -> Option<()> {
         let rdata_len = usize::from(u16::from_be_bytes([len_high, len_low]));
         here += 10;
         let rdata = records.get(here..here + rdata_len)?;
-        let (fixed, names) = compressible(u16::from_be_bytes([type_high, type_low]), rdata);
+        let (fixed, names) = compressible_name_layout(u16::from_be_bytes([type_high, type_low]), rdata);
         let mut in_rdata = here + fixed;
         for _ in 0..names {
             in_rdata = repoint_name(records, in_rdata, at, name)?;

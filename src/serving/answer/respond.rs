@@ -29,23 +29,23 @@ use super::renamed::renamed;
 use super::steered::steer;
 use super::worker::{Ask, Now, Question, Reply, Transport, Updated, Worker};
 use super::{bound, dynamic, trouble, tsig};
-use crate::dns::wire::lowered::Lowered;
 use crate::dns::wire::name::Name;
-use crate::dns::wire::query::{OTHER_OPCODE, Query, Reject, rcode};
-use crate::dns::wire::response::Header;
+use crate::dns::wire::qname::QueryName;
+use crate::dns::wire::query::{Query, QueryRejection, UNSUPPORTED_OPCODE_ERROR, rcode};
+use crate::dns::wire::response::ResponseHeader;
 use crate::dns::wire::tsig::TsigSigner;
-use crate::dns::zone::lookup::{Alias, AliasEnd, AliasId, DnameId, Found, NO_ZONE};
+use crate::dns::zone::lookup::{AliasEnd, AliasId, DnameId, LookupResult, NO_ZONE, PartialChain};
+use crate::dns::zone::precompiled::{OwnerPointer, ResponseTemplate, TemplateId};
 use crate::dns::zone::record::rtype;
-use crate::dns::zone::template::{Pointer, Template, TemplateId};
-use crate::dns::zone::tree::{RouteId, Way};
+use crate::dns::zone::tree::{RouteId, SteeredKind};
 use crate::serving::plan::Plan;
 use crate::serving::snapshot::Snapshot;
 
-/// Answers the query in the first `len` octets of `buf`, in place: the question stays, and the answer's records follow
-/// it.
+/// Answers the query in the first `len` octets of `buf`, in place: the question stays, and the answer's
+/// records follow it.
 ///
-/// `buf` holds at least [`BUFFER_MIN`](crate::dns::wire::query::BUFFER_MIN) octets, and as many as the longest answer
-/// of the transport.
+/// `buf` holds at least [`BUFFER_LEN_MIN`](crate::dns::wire::query::BUFFER_LEN_MIN) octets, and as many as
+/// the longest answer of the transport.
 #[inline(always)]
 pub fn respond(
     snapshot: &Snapshot,
@@ -56,7 +56,7 @@ pub fn respond(
     peer: IpAddr,
     transport: Transport,
 ) -> Reply {
-    match snapshot.signing.is_on() {
+    match snapshot.signing.is_enabled() {
         true => respond_signed(snapshot, worker, now, buf, len, peer, transport),
         false => respond_as::<false>(snapshot, worker, now, buf, len, peer, transport),
     }
@@ -107,7 +107,7 @@ fn respond_as<const DNSSEC: bool>(
         }
         return answer::<DNSSEC>(snapshot, worker, now, buf, len, peer, transport, &Beside::default());
     }
-    if query.tsig_at != 0 {
+    if query.tsig_offset != 0 {
         return tsig::respond(snapshot, worker, now, buf, len, peer, transport, read);
     }
     unusual(snapshot, worker, now, buf, len, peer, transport, read, None)
@@ -126,21 +126,22 @@ pub(super) fn unusual(
     len: usize,
     peer: IpAddr,
     transport: Transport,
-    read: Result<(), Reject>,
+    read: Result<(), QueryRejection>,
     signer: Option<&TsigSigner>,
 ) -> Reply {
     let plan = &*snapshot.plan;
     let read = match read {
-        Err(Reject::Update { question_end, is_whole }) => match updated(plan, worker, peer, signer, is_whole)
-        {
-            Ok(Updated { rcode, error }) => Err(Reject::With { rcode, question_end, error }),
-            Err(key) => return Reply::Later(Ask { query: buf[..len].into(), key: Some(key) }),
-        },
+        Err(QueryRejection::Update { question_end, is_well_formed: is_whole }) => {
+            match updated(plan, worker, peer, signer, is_whole) {
+                Ok(Updated { rcode, error }) => Err(QueryRejection::Respond { rcode, question_end, error }),
+                Err(key) => return Reply::Later(Ask { query: buf[..len].into(), key: Some(key) }),
+            }
+        }
         read => read,
     };
     let dnssec = Dnssec::of(&worker.question.query, now, worker.may_sign);
     // Transfers are not signed here: their records include the RRSIGs.
-    let dnssec = dnssec.filter(|_| snapshot.signing.is_on() && !is_odd(&worker.question.query));
+    let dnssec = dnssec.filter(|_| snapshot.signing.is_enabled() && !is_odd(&worker.question.query));
     // Nor are a writer's own records: a signature would let anybody pass them off as the zone's.
     let is_writer = || {
         plan.zone_of(&worker.question.name, 0)
@@ -186,8 +187,8 @@ fn answer<const DNSSEC: bool>(
             &Asking { snapshot, query, name, now, peer, transport, room, beside: *beside }
         };
     }
-    let found = plan.zones.find(name, scratch, query.qtype);
-    if query.qtype == rtype::TXT && name.starts_with_why() && asks_why(snapshot, name, found, peer) {
+    let found = plan.zones.lookup(name, scratch, query.qtype);
+    if query.qtype == rtype::TXT && name.has_why_label() && asks_why(snapshot, name, found, peer) {
         let Some(why) = why.take() else { return later(buf, len) };
         let zone = why_route(snapshot, name).map_or(NO_ZONE, |route| plan.route(route).zone);
         let body = Body { zone, ..explained(asking!(), buf, &why) };
@@ -197,26 +198,31 @@ fn answer<const DNSSEC: bool>(
     }
     let limit = room.records;
     let steered = match found {
-        Found::Template(template) => Err(template),
+        LookupResult::Template(template) => Err(template),
         // RFC 7871 §7.2.1: the records behind the first CNAME have a scope of their own.
-        Found::Alias(alias) if ends_steered(plan, alias) && has_subnet(plan, query, peer) => {
+        LookupResult::Alias(alias) if ends_steered(plan, alias) && has_subnet(plan, query, peer) => {
             Err(plan.zones.alias(alias).first)
         }
-        Found::Steered(_) | Found::Bound(_) | Found::Alias(_) | Found::Dname(_) if snapshot.warming => {
+        LookupResult::Steered(_)
+        | LookupResult::Binding(_)
+        | LookupResult::Alias(_)
+        | LookupResult::Dname(_)
+            if snapshot.warming =>
+        {
             return later(buf, len);
         }
-        Found::Steered(route) => {
-            Ok((route, Head { at: query.question_end, answers: 0, owner: Pointer::QUESTION.octets }))
+        LookupResult::Steered(route) => {
+            Ok((route, Head { at: query.question_end, answers: 0, owner: OwnerPointer::QUESTION.bytes }))
         }
-        Found::Alias(alias) => match before_addresses(plan, name, query, buf, limit, alias) {
-            Ok((AliasEnd::Steered(Way::Addresses(route)), head)) => Ok((route, head)),
+        LookupResult::Alias(alias) => match before_addresses(plan, name, query, buf, limit, alias) {
+            Ok((AliasEnd::Steered(SteeredKind::Addresses(route)), head)) => Ok((route, head)),
             Ok((end, head)) => {
                 let body = behind(asking!(), scratch, turns, buf, head, end);
                 return ending::end(asking!(), limiter, buf, body);
             }
             Err(template) => Err(template),
         },
-        Found::Bound(_) | Found::Dname(_) | Found::Outside => {
+        LookupResult::Binding(_) | LookupResult::Dname(_) | LookupResult::OutOfZone => {
             let body = elsewhere(asking!(), scratch, turns, buf, found);
             return ending::end(asking!(), limiter, buf, body);
         }
@@ -239,20 +245,20 @@ fn answer<const DNSSEC: bool>(
 #[cold]
 fn behind(
     asking: &Asking<'_>,
-    scratch: &mut Lowered,
+    scratch: &mut QueryName,
     turns: &mut [u32; 3],
     buf: &mut [u8],
     head: Head,
     end: AliasEnd,
 ) -> Body {
     match end {
-        AliasEnd::Steered(Way::Binding(binding)) => bound::answer(asking, buf, binding, head, turns),
-        AliasEnd::Steered(Way::Addresses(route)) => {
+        AliasEnd::Steered(SteeredKind::Binding(binding)) => bound::answer(asking, buf, binding, head, turns),
+        AliasEnd::Steered(SteeredKind::Addresses(route)) => {
             let Asking { snapshot, query, peer, now, room, .. } = *asking;
             let route = snapshot.plan.route(route);
             steer(snapshot, query, buf, room.records, route, peer, turns, now, head)
         }
-        AliasEnd::Renamed(dname) => below(asking, scratch, turns, buf, head, dname),
+        AliasEnd::Dname(dname) => below(asking, scratch, turns, buf, head, dname),
     }
 }
 
@@ -261,15 +267,15 @@ fn behind(
 #[cold]
 fn elsewhere(
     asking: &Asking<'_>,
-    scratch: &mut Lowered,
+    scratch: &mut QueryName,
     turns: &mut [u32; 3],
     buf: &mut [u8],
-    found: Found,
+    found: LookupResult,
 ) -> Body {
-    let head = Head { at: asking.query.question_end, answers: 0, owner: Pointer::QUESTION.octets };
+    let head = Head { at: asking.query.question_end, answers: 0, owner: OwnerPointer::QUESTION.bytes };
     match found {
-        Found::Bound(binding) => bound::answer(asking, buf, binding, head, turns),
-        Found::Dname(dname) => below(asking, scratch, turns, buf, head, dname),
+        LookupResult::Binding(binding) => bound::answer(asking, buf, binding, head, turns),
+        LookupResult::Dname(dname) => below(asking, scratch, turns, buf, head, dname),
         _ => Body::bare(asking.query, rcode::REFUSED).because(&trouble::NOT_SERVED),
     }
 }
@@ -277,7 +283,7 @@ fn elsewhere(
 /// Answers names below a DNAME.
 fn below(
     asking: &Asking<'_>,
-    scratch: &mut Lowered,
+    scratch: &mut QueryName,
     turns: &mut [u32; 3],
     buf: &mut [u8],
     head: Head,
@@ -303,7 +309,7 @@ pub(super) fn has_subnet(plan: &Plan, query: &Query, peer: IpAddr) -> bool {
 #[inline]
 pub(super) fn templated(
     snapshot: &Snapshot,
-    name: &Lowered,
+    name: &QueryName,
     query: &Query,
     buf: &mut [u8],
     limit: usize,
@@ -311,14 +317,14 @@ pub(super) fn templated(
 ) -> Body {
     let plan = &*snapshot.plan;
     let template = plan.zones.template(id);
-    let (mut len, mut header) = (usize::from(template.end), template.header());
+    let (mut len, mut header) = (usize::from(template.body_len), template.header());
     let at = query.question_end;
     if at + len > limit {
         (len, header) = cut(template, limit.saturating_sub(at));
     }
-    let delta = (name.octet_count() as u16).wrapping_sub(u16::from(template.name_len));
+    let delta = (name.wire_len() as u16).wrapping_sub(u16::from(template.name_len));
     let end = copy(plan, buf, at, template, len, delta);
-    if template.serial_at != 0 {
+    if template.serial_offset != 0 {
         put_serial(snapshot, &mut buf[at..end], template);
     }
     Body { zone: template.zone, ..Body::unsteered(end, header) }
@@ -326,32 +332,41 @@ pub(super) fn templated(
 
 /// Replaces the file's serial with that of the zone's edition.
 #[cold]
-pub(super) fn put_serial(snapshot: &Snapshot, body: &mut [u8], template: &Template) {
+pub(super) fn put_serial(snapshot: &Snapshot, body: &mut [u8], template: &ResponseTemplate) {
     // The SOA may be missing because it did not fit.
-    if let Some(octets) = body.get_mut(usize::from(template.serial_at)..).and_then(<[u8]>::first_chunk_mut) {
+    if let Some(octets) =
+        body.get_mut(usize::from(template.serial_offset)..).and_then(<[u8]>::first_chunk_mut)
+    {
         *octets = snapshot.serial(template.zone).to_be_bytes();
     }
 }
 
 /// How many octets of a template fit into `room`, which is too small for all of it, and the header for those.
 #[cold]
-pub(super) fn cut(template: &Template, room: usize) -> (usize, Header) {
+pub(super) fn cut(template: &ResponseTemplate, room: usize) -> (usize, ResponseHeader) {
     let (header, authority_end) = (template.header(), usize::from(template.authority_end));
     if authority_end <= room {
         // RFC 9471 §3: only glue that a referral requires must not be missing; other additional records may.
-        let header = header.with_counts(header.answers(), header.authorities(), 0);
-        (authority_end, if template.glue { header.truncated() } else { header })
+        let header = header.with_counts(header.answer_count(), header.authority_count(), 0);
+        (authority_end, if template.has_required_glue { header.with_truncated() } else { header })
     } else {
-        (0, header.with_counts(0, 0, 0).truncated())
+        (0, header.with_counts(0, 0, 0).with_truncated())
     }
 }
 
 /// Copies the first `len` octets of a template to `at`; returns where they end.
 #[inline(always)]
-fn copy(plan: &Plan, buf: &mut [u8], at: usize, template: &Template, len: usize, delta: u16) -> usize {
+fn copy(
+    plan: &Plan,
+    buf: &mut [u8],
+    at: usize,
+    template: &ResponseTemplate,
+    len: usize,
+    delta: u16,
+) -> usize {
     let templates = plan.zones.templates();
     let body = &mut buf[at..at + len];
-    body.copy_from_slice(&templates.octets(template)[..len]);
+    body.copy_from_slice(&templates.body(template)[..len]);
     if delta != 0 {
         for &fixup in templates.fixups(template) {
             let Some(pointer) = body[usize::from(fixup).min(len)..].first_chunk_mut() else { break };
@@ -366,21 +381,21 @@ fn copy(plan: &Plan, buf: &mut [u8], at: usize, template: &Template, len: usize,
 #[inline]
 fn before_addresses(
     plan: &Plan,
-    name: &Lowered,
+    name: &QueryName,
     query: &Query,
     buf: &mut [u8],
     limit: usize,
     alias: AliasId,
 ) -> Result<(AliasEnd, Head), TemplateId> {
-    let &Alias { chain: id, owner, end, .. } = plan.zones.alias(alias);
+    let &PartialChain { chain: id, target_pointer: owner, end, .. } = plan.zones.alias(alias);
     let chain = plan.zones.template(id);
-    let delta = (name.octet_count() - usize::from(chain.name_len)) as u16;
+    let delta = (name.wire_len() - usize::from(chain.name_len)) as u16;
     let at = query.question_end;
-    if at + usize::from(chain.end) > limit {
+    if at + usize::from(chain.body_len) > limit {
         return Err(id);
     }
-    let at = copy(plan, buf, at, chain, usize::from(chain.end), delta);
-    Ok((end, Head { at, answers: chain.header().answers(), owner: owner.shifted(delta) }))
+    let at = copy(plan, buf, at, chain, usize::from(chain.body_len), delta);
+    Ok((end, Head { at, answers: chain.header().answer_count(), owner: owner.shift_by(delta) }))
 }
 
 /// The result of an UPDATE that the cold lane has processed, or that is refused at once; `Err` hands the UPDATE to the
@@ -402,17 +417,19 @@ fn updated(
     }
     match (worker.updated.take(), signer) {
         (Some(updated), _) => Ok(updated),
-        _ if !plan.takes_updates() => Ok(Updated { rcode: rcode::NOTIMP, error: Some(&OTHER_OPCODE) }),
+        _ if !plan.takes_updates() => {
+            Ok(Updated { rcode: rcode::NOTIMP, error: Some(&UNSUPPORTED_OPCODE_ERROR) })
+        }
         _ if !is_whole => Ok(Updated { rcode: rcode::FORMERR, error: None }),
         (None, None) => Ok(Updated { rcode: rcode::REFUSED, error: Some(&trouble::UNSIGNED) }),
-        (None, Some(signer)) => Err(signer.key().clone()),
+        (None, Some(signer)) => Err(signer.key_name().clone()),
     }
 }
 
 /// Answers a packet that was rejected; `None`: nothing is sent.
 #[cold]
-fn rejected(query: &mut Query, reject: Reject) -> Option<Body> {
-    let Reject::With { rcode, question_end, error } = reject else { return None };
+fn rejected(query: &mut Query, reject: QueryRejection) -> Option<Body> {
+    let QueryRejection::Respond { rcode, question_end, error } = reject else { return None };
     (query.qtype, query.question_end) = (0, question_end);
     if let Some(edns) = &mut query.edns {
         edns.subnet = None; // RFC 7871 §7.2.2: a malformed subnet is not echoed
@@ -423,19 +440,20 @@ fn rejected(query: &mut Query, reject: Reject) -> Option<Body> {
 /// Whether the query is a `_why.<service>` TXT query: no record of the zone has that name, and the client is permitted
 /// to ask.
 #[cold]
-fn asks_why(snapshot: &Snapshot, name: &Lowered, found: Found, peer: IpAddr) -> bool {
+fn asks_why(snapshot: &Snapshot, name: &QueryName, found: LookupResult, peer: IpAddr) -> bool {
     let plan = &*snapshot.plan;
     let free =
-        matches!(found, Found::Template(_) | Found::Steered(_) | Found::Bound(_)) && !plan.zones.owns(name);
+        matches!(found, LookupResult::Template(_) | LookupResult::Steered(_) | LookupResult::Binding(_))
+            && !plan.zones.has_exact_name(name);
     let allowed = plan.settings.why.iter().any(|network| network.contains(peer.to_canonical()));
     free && allowed && why_route(snapshot, name).is_some()
 }
 
 /// The route that a `_why` query is about: the service's A, or AAAA where it has no A; that of its CNAME where it may
 /// lead outside.
-pub fn why_route(snapshot: &Snapshot, name: &Lowered) -> Option<RouteId> {
+pub fn why_route(snapshot: &Snapshot, name: &QueryName) -> Option<RouteId> {
     let plan = &*snapshot.plan;
-    let of = |qtype| plan.route_of(plan.zones.find_below_first_label(name, qtype));
+    let of = |qtype| plan.route_of(plan.zones.lookup_without_first_label(name, qtype));
     of(rtype::A).or_else(|| of(rtype::AAAA)).or_else(|| dynamic::why_route(snapshot, name))
 }
 

@@ -6,18 +6,18 @@ use std::ops::Range;
 use super::body::Body;
 use super::dnssec::{Asked, Dnssec, Ending, Signed, records, truncated};
 use super::transfer::write;
-use crate::dns::dnssec::signer::{Covered, KEYS_TTL_S, Missing};
-use crate::dns::wire::lowered::Lowered;
+use crate::dns::dnssec::signer::{CoveredRrset, DNSKEY_TTL_SECS, MissingSignatureError};
+use crate::dns::wire::compression::NameCompressor;
 use crate::dns::wire::name::Name;
-use crate::dns::wire::query::HEADER;
-use crate::dns::wire::response::Header;
-use crate::dns::wire::suffixes::Suffixes;
-use crate::dns::zone::challenge;
-use crate::dns::zone::compile::{ANY_RDATA, ANY_TTL_S};
-use crate::dns::zone::content::{Row, octets};
-use crate::dns::zone::denial::{LinkId, without_type};
-use crate::dns::zone::lookup::Found;
+use crate::dns::wire::qname::QueryName;
+use crate::dns::wire::query::HEADER_LEN;
+use crate::dns::wire::response::ResponseHeader;
+use crate::dns::zone::acme_challenge;
+use crate::dns::zone::compile::{ANY_RDATA, ANY_TTL_SECS};
+use crate::dns::zone::denial::{NsecId, remove_type};
+use crate::dns::zone::lookup::LookupResult;
 use crate::dns::zone::record::{Record, rtype};
+use crate::dns::zone::transfer_data::{WireRecord, encode_record};
 use crate::serving::plan::{Bound, Plan};
 
 /// The records of each section, and the links to the NSEC and NSEC3 records that the answer needs, each once.
@@ -26,11 +26,11 @@ pub(super) struct Sections {
     pub(super) answer: Vec<Record>,
     pub(super) authority: Vec<Record>,
     additional: Vec<Record>,
-    proofs: Vec<(u32, LinkId)>,
+    proofs: Vec<(u32, NsecId)>,
 }
 
 impl Sections {
-    fn prove(&mut self, zone: u32, link: LinkId) {
+    fn prove(&mut self, zone: u32, link: NsecId) {
         if !self.proofs.contains(&(zone, link)) {
             self.proofs.push((zone, link));
         }
@@ -42,15 +42,23 @@ impl<'q> Asked<'q> {
     ///
     /// # Errors
     /// A signature is missing, and this thread makes none.
-    pub(super) fn rewrite(&self, buf: &mut [u8], limit: usize, body: &Body) -> Result<Ending, Missing> {
+    pub(super) fn rewrite(
+        &self,
+        buf: &mut [u8],
+        limit: usize,
+        body: &Body,
+    ) -> Result<Ending, MissingSignatureError> {
         let (header, start) = (body.header, self.query.question_end);
         let as_it_is = (body.end, header);
         let mut at = start;
         let mut section = |count: u16| records(&buf[..body.end], &mut at, count);
-        let sections =
-            [section(header.answers()), section(header.authorities()), section(header.additionals())];
+        let sections = [
+            section(header.answer_count()),
+            section(header.authority_count()),
+            section(header.additional_count()),
+        ];
         let [Some(answer), Some(authority), Some(additional)] = sections else { return Ok(as_it_is) };
-        let Some(asked) = Name::from_wire(&self.name.octets()) else { return Ok(as_it_is) };
+        let Some(asked) = Name::from_wire(&self.name.to_vec()) else { return Ok(as_it_is) };
         let mut sections = Sections::default();
         let last = self.answered(&answer, &asked, &mut sections)?;
         let is_signed = self.authority(&authority, &last, body.rcode(), &mut sections)?;
@@ -61,9 +69,9 @@ impl<'q> Asked<'q> {
             let Some(signed) = self.signed(zone) else { continue };
             let mut proof = signed.denial.record(link);
             if let Some(soa) = authority.first().filter(|_| body.is_family_down() && zone == body.zone) {
-                let source = signed.denial.source(&last).map(|(wildcard, _)| wildcard);
-                if signed.denial.link(source.as_ref().unwrap_or(&last).octets()) == Some(link) {
-                    proof = Record { ttl_s: soa.ttl_s, ..without_type(proof, self.query.qtype) };
+                let source = signed.denial.find_wildcard_source(&last).map(|(wildcard, _)| wildcard);
+                if signed.denial.find_matching(source.as_ref().unwrap_or(&last).as_wire()) == Some(link) {
+                    proof = Record { ttl_secs: soa.ttl_secs, ..remove_type(proof, self.query.qtype) };
                 }
             }
             let rrsigs = self.rrsigs(signed, std::slice::from_ref(&proof), None)?;
@@ -78,12 +86,17 @@ impl<'q> Asked<'q> {
 
     /// The zone that holds a record, if it is signed.
     fn home(&self, owner: &Name, rtype: u16) -> Option<(u32, Signed<'q>)> {
-        let zone = self.snapshot.plan.zone_of(&Lowered::of(owner.octets()), rtype)?;
+        let zone = self.snapshot.plan.zone_of(&QueryName::from_wire(owner.as_wire()), rtype)?;
         Some((zone, self.signed(zone)?))
     }
 
     /// Signs the answer section. Returns the name to which its CNAMEs lead.
-    fn answered(&self, answer: &[Record], asked: &Name, into: &mut Sections) -> Result<Name, Missing> {
+    fn answered(
+        &self,
+        answer: &[Record],
+        asked: &Name,
+        into: &mut Sections,
+    ) -> Result<Name, MissingSignatureError> {
         let mut last = asked.clone();
         let mut dnames: Vec<&Name> = Vec::new();
         for set in sets(answer) {
@@ -96,7 +109,7 @@ impl<'q> Asked<'q> {
             }
             dnames.extend((*rtype == rtype::DNAME).then_some(owner));
             let Some((zone, signed)) = self.home(owner, *rtype).filter(|_| !is_implied) else { continue };
-            let (source, proof) = signed.denial.source(owner).unzip();
+            let (source, proof) = signed.denial.find_wildcard_source(owner).unzip();
             into.answer.extend(self.rrsigs(signed, set, source.as_ref())?);
             proof.into_iter().for_each(|link| into.prove(zone, link));
         }
@@ -110,7 +123,7 @@ impl<'q> Asked<'q> {
         last: &Name,
         code: u16,
         into: &mut Sections,
-    ) -> Result<bool, Missing> {
+    ) -> Result<bool, MissingSignatureError> {
         let Some(Record { owner, rtype, .. }) = authority.first() else { return Ok(false) };
         into.authority.extend(authority.iter().cloned());
         let zone = match *rtype {
@@ -120,11 +133,12 @@ impl<'q> Asked<'q> {
         };
         let Some((zone, signed)) = zone else { return Ok(false) };
         if *rtype == rtype::NS {
-            let Some(link) = signed.denial.link(owner.octets()) else { return Ok(true) };
-            match signed.denial.ds(link) {
+            let Some(link) = signed.denial.find_matching(owner.as_wire()) else { return Ok(true) };
+            match signed.denial.ds_rrset(link) {
                 Some(ds) => {
-                    let ttl_s = ds.ttl_s;
-                    let record = |rdata| Record { owner: owner.clone(), rtype: rtype::DS, ttl_s, rdata };
+                    let ttl_s = ds.ttl_secs;
+                    let record =
+                        |rdata| Record { owner: owner.clone(), rtype: rtype::DS, ttl_secs: ttl_s, rdata };
                     let ds: Vec<Record> = ds.rdatas.iter().cloned().map(record).collect();
                     let rrsigs = self.rrsigs(signed, &ds, None)?;
                     into.authority.extend(ds.into_iter().chain(rrsigs));
@@ -142,7 +156,7 @@ impl<'q> Asked<'q> {
             return Ok(false);
         }
         into.authority.extend(self.rrsigs(signed, authority, None)?);
-        signed.proofs(last.octets(), code).links().for_each(|link| into.prove(zone, link));
+        signed.proofs(last.as_wire(), code).ids().for_each(|link| into.prove(zone, link));
         Ok(true)
     }
 
@@ -154,18 +168,18 @@ impl<'q> Asked<'q> {
         signed: Signed<'_>,
         last: &Name,
         into: &mut Sections,
-    ) -> Result<bool, Missing> {
+    ) -> Result<bool, MissingSignatureError> {
         let denial = signed.denial;
-        let (source, proof) = denial.source(last).unzip();
-        let holder = denial.link(source.as_ref().unwrap_or(last).octets());
-        let Some(link) = holder.filter(|link| denial.has(*link, rtype::RRSIG)) else { return Ok(false) };
+        let (source, proof) = denial.find_wildcard_source(last).unzip();
+        let holder = denial.find_matching(source.as_ref().unwrap_or(last).as_wire());
+        let Some(link) = holder.filter(|link| denial.has_type(*link, rtype::RRSIG)) else { return Ok(false) };
         let (rtype, ttl_s, rdata) = match (denial.rtype(), self.query.qtype) {
-            (rtype::NSEC, _) => (rtype::NSEC, denial.ttl_s, denial.rdata(link).into()),
+            (rtype::NSEC, _) => (rtype::NSEC, denial.ttl_secs, denial.rdata(link).into()),
             // NSEC3 records have names of their own. The record that stands for all of a name in answers to ANY does so here, too.
-            (_, rtype::RRSIG) => (rtype::HINFO, ANY_TTL_S, ANY_RDATA.into()),
+            (_, rtype::RRSIG) => (rtype::HINFO, ANY_TTL_SECS, ANY_RDATA.into()),
             _ => return Ok(false),
         };
-        let record = Record { owner: last.clone(), rtype, ttl_s, rdata };
+        let record = Record { owner: last.clone(), rtype, ttl_secs: ttl_s, rdata };
         let rrsigs = self.rrsigs(signed, std::slice::from_ref(&record), source.as_ref())?;
         into.authority.clear();
         into.answer.extend((rtype == self.query.qtype).then_some(record).into_iter().chain(rrsigs));
@@ -179,22 +193,23 @@ impl<'q> Asked<'q> {
         signed: Signed<'_>,
         set: &[Record],
         wildcard: Option<&Name>,
-    ) -> Result<Vec<Record>, Missing> {
+    ) -> Result<Vec<Record>, MissingSignatureError> {
         if !self.wants() && self.query.qtype != rtype::RRSIG {
             return Ok(Vec::new());
         }
-        let Record { owner, rtype, ttl_s, .. } = &set[0];
+        let Record { owner, rtype, ttl_secs: ttl_s, .. } = &set[0];
         let in_zone_s = match *rtype {
-            rtype::SOA => signed.denial.soa_ttl_s,
+            rtype::SOA => signed.denial.soa_ttl_secs,
             rtype::NSEC | rtype::NSEC3 => *ttl_s,
-            _ => ttl_in_zone(&self.snapshot.plan, &Lowered::of(owner.octets()), *rtype).unwrap_or(*ttl_s),
+            _ => ttl_in_zone(&self.snapshot.plan, &QueryName::from_wire(owner.as_wire()), *rtype)
+                .unwrap_or(*ttl_s),
         };
-        let covered = Covered::new(wildcard.unwrap_or(owner), *rtype, in_zone_s);
+        let covered = CoveredRrset::new(wildcard.unwrap_or(owner), *rtype, in_zone_s);
         let rdatas: Vec<&[u8]> = set.iter().map(|record| &*record.rdata).collect();
         let Dnssec { unix_s, may_make } = self.dnssec;
         let rrsigs =
-            signed.signer.sign(&self.snapshot.signing.signatures, &covered, &rdatas, unix_s, may_make)?;
-        let record = |rdata| Record { owner: owner.clone(), rtype: rtype::RRSIG, ttl_s: *ttl_s, rdata };
+            signed.signer.sign_rrset(&self.snapshot.signing.cache, &covered, &rdatas, unix_s, may_make)?;
+        let record = |rdata| Record { owner: owner.clone(), rtype: rtype::RRSIG, ttl_secs: *ttl_s, rdata };
         Ok(rrsigs.into_iter().map(record).collect())
     }
 
@@ -203,13 +218,13 @@ impl<'q> Asked<'q> {
         &self,
         buf: &mut [u8],
         space: Range<usize>,
-        header: Header,
+        header: ResponseHeader,
         sections: &Sections,
     ) -> Ending {
         let Sections { answer, authority, additional, .. } = sections;
-        let (mut octets, mut suffixes) = (Vec::new(), Suffixes::default());
+        let (mut octets, mut suffixes) = (Vec::new(), NameCompressor::default());
         let name_end = self.query.question_end - 4;
-        suffixes.stands(&buf[HEADER..name_end], HEADER);
+        suffixes.register_name(&buf[HEADER_LEN..name_end], HEADER_LEN);
         let mut put = |records: &[Record]| {
             records.iter().for_each(|record| put(record, &mut octets, &mut suffixes, space.start));
             octets.len()
@@ -225,13 +240,13 @@ impl<'q> Asked<'q> {
         buf[space.start..space.start + end].copy_from_slice(&octets[..end]);
         let [answers, authorities] = [answer.len() as u16, authority.len() as u16];
         let header = header.with_counts(answers, authorities, additionals as u16);
-        let header = if is_whole { header } else { header.truncated() };
+        let header = if is_whole { header } else { header.with_truncated() };
         (space.start + end, header)
     }
 }
 
-fn put(record: &Record, into: &mut Vec<u8>, suffixes: &mut Suffixes, before: usize) {
-    write(Row::of(&octets(record)), into, suffixes, before);
+fn put(record: &Record, into: &mut Vec<u8>, suffixes: &mut NameCompressor, before: usize) {
+    write(WireRecord::from_wire(&encode_record(record)), into, suffixes, before);
 }
 
 /// The RRsets of a section, whose records stand together.
@@ -240,15 +255,15 @@ fn sets(records: &[Record]) -> impl Iterator<Item = &[Record]> {
 }
 
 /// The TTL that the zone has for records made at query time, whose TTL in an answer may be lower; `None` for others.
-pub(super) fn ttl_in_zone(plan: &Plan, owner: &Lowered, rtype: u16) -> Option<u32> {
-    let route = match plan.zones.find(owner, &mut Lowered::default(), rtype) {
-        Found::Steered(route) => route,
-        Found::Bound(binding) => match plan.bound(binding) {
+pub(super) fn ttl_in_zone(plan: &Plan, owner: &QueryName, rtype: u16) -> Option<u32> {
+    let route = match plan.zones.lookup(owner, &mut QueryName::default(), rtype) {
+        LookupResult::Steered(route) => route,
+        LookupResult::Binding(binding) => match plan.bound(binding) {
             Bound::Service(bound) => bound.routes.into_iter().flatten().next()?,
             Bound::Alias(alias) => alias.route,
             Bound::Gathered(gathered) => gathered.route,
-            Bound::Challenge(..) => return Some(challenge::TTL_S),
-            Bound::Keys(_) => return Some(KEYS_TTL_S),
+            Bound::Challenge(..) => return Some(acme_challenge::CHALLENGE_TTL_SECS),
+            Bound::Keys(_) => return Some(DNSKEY_TTL_SECS),
             Bound::Dynamic(_) => return None,
         },
         _ => return None,

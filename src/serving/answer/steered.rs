@@ -8,7 +8,7 @@ use super::trouble;
 use super::worker::{Now, Steered};
 use crate::dns::wire::edns::ExtendedError;
 use crate::dns::wire::query::{Query, rcode};
-use crate::dns::wire::response::Header;
+use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
 use crate::places::cluster::Family;
 use crate::serving::plan::Route;
@@ -66,7 +66,7 @@ pub(super) fn steer_service(
     };
     let mut buffer = None;
     let set = service.addresses(pools, &choice, (placed.slot, client.whose, turn), &mut buffer);
-    let header = Header::new(rcode::NOERROR).authoritative();
+    let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
     let mut fixed = Fixed {
         owner: head.owner,
         rtype: rtype::A,
@@ -82,7 +82,7 @@ pub(super) fn steer_service(
     };
     let (end, header) = match laid {
         Some((end, addresses)) => (end, header.with_counts(head.answers + addresses, 0, 0)),
-        None => (query.question_end, header.truncated()),
+        None => (query.question_end, header.with_truncated()),
     };
     let steered = Steered::of(plan, route, &placed, choice);
     let error = trouble_of(choice.reason);

@@ -9,20 +9,20 @@ use super::asking::{Asking, Beside};
 use super::body::Body;
 use super::worker::{Reply, Transport};
 use super::{dynamic, trouble};
-use crate::dns::dynamic::write::Write;
+use crate::dns::dynamic::rrset_write::RrsetWrite;
+use crate::dns::wire::compression::{NameCompressor, POINTER_OFFSET_MAX, compressible_name_layout};
 use crate::dns::wire::edns;
 use crate::dns::wire::name::Name;
-use crate::dns::wire::query::{HEADER, Query, rcode};
-use crate::dns::wire::response::Header;
-use crate::dns::wire::suffixes::{POINTER_REACH, Suffixes, compressible};
+use crate::dns::wire::query::{HEADER_LEN, Query, rcode};
+use crate::dns::wire::response::ResponseHeader;
 use crate::dns::wire::tsig::TsigSigner;
-use crate::dns::zone::content::{self, Content, Row};
-use crate::dns::zone::edition::{Edition, Step, is_newer, serial_of};
 use crate::dns::zone::record::rtype;
+use crate::dns::zone::transfer_data::{self, WireRecord, WireRecordList};
+use crate::dns::zone::version::{ZoneDiff, ZoneVersion, is_newer_serial, read_soa_serial};
 
 /// A message is sent once its records have this many octets. Pointers reach no farther (RFC 5936 §3.4), and other connections
 /// of the thread wait no longer than for one message.
-const ENOUGH: usize = POINTER_REACH;
+const ENOUGH: usize = POINTER_OFFSET_MAX;
 /// The longest message.
 const MESSAGE_MAX: usize = 65_535;
 
@@ -88,20 +88,20 @@ pub(super) fn answer(asking: &Asking<'_>, buf: &mut [u8], len: usize) -> Result<
         let count = rows.put_all(buf, whole.clone());
         let alone = || Rows::new(vec![soa_of(edition)]).put_all(buf, whole);
         let Some((end, count)) = count.or_else(alone) else {
-            let header = Header::new(rcode::NOERROR).authoritative().truncated();
+            let header = ResponseHeader::new(rcode::NOERROR).with_authoritative().with_truncated();
             return Ok(Body::unsteered(query.question_end, header));
         };
-        let header = Header::new(rcode::NOERROR).authoritative().with_counts(count, 0, 0);
+        let header = ResponseHeader::new(rcode::NOERROR).with_authoritative().with_counts(count, 0, 0);
         return Ok(Body::unsteered(end, header));
     }
-    let mut header = [0; HEADER];
-    header.copy_from_slice(&buf[..HEADER]);
+    let mut header = [0; HEADER_LEN];
+    header.copy_from_slice(&buf[..HEADER_LEN]);
     Err(Reply::Stream(Box::new(Transfer {
         rows,
         qtype: query.qtype,
         edition: Arc::clone(edition),
         header,
-        question: buf[HEADER..query.question_end].into(),
+        question: buf[HEADER_LEN..query.question_end].into(),
         opt: query.edns.as_ref().map(|edns| (plan.settings.payload_max, edns.dnssec_ok)),
         signer: None,
         begun: false,
@@ -114,30 +114,31 @@ fn their_serial(message: &[u8], query: &Query) -> Option<u32> {
         return None;
     }
     let mut at = query.question_end;
-    let owner = Name::read(message, &mut at)?;
-    let mut of_question = HEADER;
+    let owner = Name::from_message(message, &mut at)?;
+    let mut of_question = HEADER_LEN;
     let fixed = message.get(at..at + 10)?;
     let rdata_len = usize::from(u16::from_be_bytes([fixed[8], fixed[9]]));
-    let is_soa = fixed[..2] == rtype::SOA.to_be_bytes() && Name::read(message, &mut of_question)? == owner;
-    serial_of(message.get(at + 10..at + 10 + rdata_len)?).filter(|_| is_soa)
+    let is_soa =
+        fixed[..2] == rtype::SOA.to_be_bytes() && Name::from_message(message, &mut of_question)? == owner;
+    read_soa_serial(message.get(at + 10..at + 10 + rdata_len)?).filter(|_| is_soa)
 }
 
-fn soa_of(edition: &Edition) -> Part {
-    Part::Soa(content::octets(edition.soa()).into())
+fn soa_of(edition: &ZoneVersion) -> Part {
+    Part::Soa(transfer_data::encode_record(edition.soa()).into())
 }
 
 /// The whole zone, between two copies of its SOA (RFC 5936 §2.2).
-fn whole(edition: &Arc<Edition>) -> Vec<Part> {
-    vec![soa_of(edition), Part::Content(Arc::clone(edition.content())), soa_of(edition)]
+fn whole(edition: &Arc<ZoneVersion>) -> Vec<Part> {
+    vec![soa_of(edition), Part::Content(Arc::clone(edition.records())), soa_of(edition)]
 }
 
 /// The changes since a serial, step by step (RFC 1995 §4); the whole zone where they are not kept; the SOA alone where
 /// the serial is the newest.
-fn since(edition: &Arc<Edition>, theirs: u32) -> Vec<Part> {
-    if !is_newer(edition.serial(), theirs) {
+fn since(edition: &Arc<ZoneVersion>, theirs: u32) -> Vec<Part> {
+    if !is_newer_serial(edition.serial(), theirs) {
         return vec![soa_of(edition)];
     }
-    let Some(steps) = edition.steps_from(theirs) else { return whole(edition) };
+    let Some(steps) = edition.diffs_since(theirs) else { return whole(edition) };
     let steps = steps.iter().map(|step| Part::Step(Arc::clone(step)));
     [soa_of(edition)].into_iter().chain(steps).chain([soa_of(edition)]).collect()
 }
@@ -149,18 +150,18 @@ const WRITES_A_PART: usize = 256;
 #[derive(Debug)]
 enum Part {
     Soa(Box<[u8]>),
-    Content(Arc<Content>),
-    Step(Arc<Step>),
+    Content(Arc<WireRecordList>),
+    Step(Arc<ZoneDiff>),
     /// Becomes content when the transfer gets there, so that a large zone holds up no other connection of the thread.
-    Written(Vec<Arc<Write>>),
+    Written(Vec<Arc<RrsetWrite>>),
 }
 
 impl Part {
-    fn row(&self, at: usize) -> Option<Row<'_>> {
+    fn row(&self, at: usize) -> Option<WireRecord<'_>> {
         match self {
-            Part::Soa(octets) => (at == 0).then(|| Row::of(octets)),
-            Part::Content(content) => (at < content.len()).then(|| content.row(at)),
-            Part::Step(step) => step.row(at),
+            Part::Soa(octets) => (at == 0).then(|| WireRecord::from_wire(octets)),
+            Part::Content(content) => (at < content.len()).then(|| content.record_at(at)),
+            Part::Step(step) => step.record_at(at),
             Part::Written(_) => None,
         }
     }
@@ -173,16 +174,16 @@ struct Rows {
     /// The next record: its part, and its row there.
     next: (usize, usize),
     body: Vec<u8>,
-    suffixes: Suffixes,
+    suffixes: NameCompressor,
 }
 
 impl Rows {
     /// `parts` begins with a SOA.
     fn new(parts: Vec<Part>) -> Rows {
-        Rows { parts, next: (0, 0), body: Vec::new(), suffixes: Suffixes::exact() }
+        Rows { parts, next: (0, 0), body: Vec::new(), suffixes: NameCompressor::new_case_sensitive() }
     }
 
-    fn row(&self) -> Option<Row<'_>> {
+    fn row(&self) -> Option<WireRecord<'_>> {
         self.parts.get(self.next.0)?.row(self.next.1)
     }
 
@@ -198,7 +199,7 @@ impl Rows {
         while self.body.len() < enough && count < u16::MAX {
             let Some(row) = self.parts.get(self.next.0).and_then(|part| part.row(self.next.1)) else { break };
             // Checks the uncompressed length; the record may get shorter.
-            if self.body.len() + row.octets.len() > room {
+            if self.body.len() + row.bytes.len() > room {
                 break;
             }
             write(row, &mut self.body, &mut self.suffixes, before);
@@ -222,8 +223,8 @@ impl Rows {
     /// Writes all records behind the question in `buf` if they fit; returns where they end and how many there are.
     fn put_all(&mut self, buf: &mut [u8], room: std::ops::Range<usize>) -> Option<(usize, u16)> {
         self.suffixes.clear();
-        let (name, _) = buf.get(HEADER..room.start)?.split_at_checked(room.start - HEADER - 4)?;
-        self.suffixes.stands(name, HEADER);
+        let (name, _) = buf.get(HEADER_LEN..room.start)?.split_at_checked(room.start - HEADER_LEN - 4)?;
+        self.suffixes.register_name(name, HEADER_LEN);
         let count = self.fill(room.start, room.len(), usize::MAX);
         let end = room.start + self.body.len();
         if !self.is_over() {
@@ -235,15 +236,15 @@ impl Rows {
 }
 
 /// Writes a record with compressed names.
-pub(super) fn write(row: Row<'_>, body: &mut Vec<u8>, suffixes: &mut Suffixes, before: usize) {
+pub(super) fn write(row: WireRecord<'_>, body: &mut Vec<u8>, suffixes: &mut NameCompressor, before: usize) {
     let mut name = |octets: &[u8], body: &mut Vec<u8>| {
-        suffixes.write(octets, body, before, POINTER_REACH);
+        suffixes.write_name(octets, body, before, POINTER_OFFSET_MAX);
     };
     name(row.owner(), body);
-    body.extend(row.fixed());
+    body.extend(row.type_class_ttl());
     let len_at = body.len();
     body.extend([0, 0]);
-    let (fixed, names) = compressible(row.rtype(), row.rdata());
+    let (fixed, names) = compressible_name_layout(row.rtype(), row.rdata());
     let (front, mut rest) = row.rdata().split_at(fixed);
     body.extend(front);
     for _ in 0..names {
@@ -261,10 +262,10 @@ pub(super) fn write(row: Row<'_>, body: &mut Vec<u8>, suffixes: &mut Suffixes, b
 #[derive(Debug)]
 pub struct Transfer {
     rows: Rows,
-    edition: Arc<Edition>,
+    edition: Arc<ZoneVersion>,
     qtype: u16,
     /// The header of the query.
-    header: [u8; HEADER],
+    header: [u8; HEADER_LEN],
     question: Box<[u8]>,
     /// Payload size and DO for the OPT record of the first message.
     opt: Option<(u16, bool)>,
@@ -279,7 +280,7 @@ impl Transfer {
     }
 
     /// The edition that the client gets.
-    pub fn edition(&self) -> &Edition {
+    pub fn edition(&self) -> &ZoneVersion {
         &self.edition
     }
 
@@ -298,22 +299,22 @@ impl Transfer {
         if self.rows.is_over() {
             return None;
         }
-        buf[..HEADER].copy_from_slice(&self.header);
+        buf[..HEADER_LEN].copy_from_slice(&self.header);
         self.rows.suffixes.clear();
-        let mut at = HEADER;
-        let mut header = Header::new(rcode::NOERROR).authoritative();
+        let mut at = HEADER_LEN;
+        let mut header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
         // RFC 5936 §2.2.1, §2.2.5: only the first message has the question and an OPT.
         let opt = if self.begun { None } else { self.opt };
         if self.begun {
             header = header.without_question();
         } else {
             at += self.question.len();
-            buf[HEADER..at].copy_from_slice(&self.question);
-            self.rows.suffixes.stands(&self.question[..self.question.len() - 4], HEADER);
+            buf[HEADER_LEN..at].copy_from_slice(&self.question);
+            self.rows.suffixes.register_name(&self.question[..self.question.len() - 4], HEADER_LEN);
         }
         self.begun = true;
-        let kept =
-            opt.map_or(0, |_| edns::OPT_EMPTY) + self.signer.as_ref().map_or(0, TsigSigner::record_len);
+        let kept = opt.map_or(0, |_| edns::EMPTY_OPT_LEN)
+            + self.signer.as_ref().map_or(0, TsigSigner::max_record_len);
         let room = buf.len().min(MESSAGE_MAX).saturating_sub(at + kept);
         let count = self.rows.fill(at, room, ENOUGH);
         if count == 0 {
@@ -325,10 +326,10 @@ impl Transfer {
         buf[at..end].copy_from_slice(&self.rows.body);
         header = header.with_counts(count, 0, 0);
         if let Some((payload, dnssec_ok)) = opt {
-            end += edns::write(&mut buf[end..], payload, rcode::NOERROR, dnssec_ok, None);
+            end += edns::write_opt(&mut buf[end..], payload, rcode::NOERROR, dnssec_ok, None);
             header.add_additional();
         }
-        header.write(buf);
+        header.write_to(buf);
         if let Some(signer) = &mut self.signer {
             end = signer.sign(buf, end, unix_s);
         }

@@ -7,11 +7,11 @@ use super::auth_failures::AuthFailures;
 use super::limit::Limiter;
 use super::transfer::Transfer;
 use super::witness::Witness;
-use crate::dns::wire::cookie::Sender;
+use crate::dns::wire::cookie::CookieStatus;
 use crate::dns::wire::edns::ExtendedError;
-use crate::dns::wire::lowered::Lowered;
 use crate::dns::wire::name::Name;
-use crate::dns::wire::query::{self, Query, Reject};
+use crate::dns::wire::qname::QueryName;
+use crate::dns::wire::query::{self, Query, QueryRejection};
 use crate::places::cluster::{ClusterId, CountId};
 use crate::serving::plan::served::ZoneCount;
 use crate::serving::plan::{Placed, Plan, Route};
@@ -75,7 +75,7 @@ pub struct Worker {
     /// The current question.
     pub question: Box<Question>,
     /// Scratch space for suffixes of the question's name.
-    pub scratch: Lowered,
+    pub scratch: QueryName,
     /// Counters of steered answers with A, with AAAA, and with HTTPS, SVCB or SRV. They rotate records, and the address sets of clients
     /// without ECS. With a common counter, a client that alternates between A and AAAA would see only every second rotation.
     pub turns: [u32; 3],
@@ -108,9 +108,9 @@ pub struct Question {
     /// The query, but for its name.
     pub query: Query,
     /// The queried name.
-    pub name: Lowered,
+    pub name: QueryName,
     /// The result of reading the question ahead of time; `None` if it is yet to be read.
-    read: Option<Result<(), Reject>>,
+    read: Option<Result<(), QueryRejection>>,
     /// The whole query, where zones are signed.
     pub(super) asked: Vec<u8>,
 }
@@ -118,10 +118,10 @@ pub struct Question {
 impl Question {
     /// Reads the question from the first `len` octets of `buf`, unless it was read ahead of time.
     #[inline]
-    pub(super) fn read(&mut self, buf: &[u8], len: usize) -> Result<(), Reject> {
+    pub(super) fn read(&mut self, buf: &[u8], len: usize) -> Result<(), QueryRejection> {
         match self.read.take() {
             Some(read) => read,
-            None => query::read_into(buf, len, &mut self.name, &mut self.query),
+            None => query::parse_query_into(buf, len, &mut self.name, &mut self.query),
         }
     }
 
@@ -129,7 +129,7 @@ impl Question {
     #[inline]
     pub(super) fn read_ahead(&mut self, buf: &[u8], len: usize) {
         self.read = None;
-        self.read = Some(query::read_into(buf, len, &mut self.name, &mut self.query));
+        self.read = Some(query::parse_query_into(buf, len, &mut self.name, &mut self.query));
     }
 
     /// Discards what was read ahead of time.
@@ -194,7 +194,7 @@ pub struct Fact {
     /// The answer's scope; `None` where the query had no valid ECS option.
     pub ecs: Option<Scope>,
     /// What the query's cookie proved about the client; `None` without one.
-    pub sender: Option<Sender>,
+    pub sender: Option<CookieStatus>,
     /// The steering decision; `None` where the answer was not steered.
     pub steered: Option<Steered>,
 }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use super::nodes::NodeSet;
 use super::screening::screen_record;
-use crate::dns::dynamic::write::{SET_OCTETS_MAX, Write, Writer};
+use crate::dns::dynamic::rrset_write::{RRSET_BYTES_MAX, RrsetWrite, RrsetWriter};
 use crate::dns::wire::name::Name;
-use crate::dns::wire::rdata::is_same;
+use crate::dns::wire::rdata::is_same_rdata;
 use crate::dns::wire::rdata_rules::is_singleton;
 use crate::dns::zone::compile::DYNAMIC_TTL_S_MAX;
 use crate::dns::zone::record::rtype;
@@ -18,17 +18,17 @@ use crate::steering::service::Ipv6;
 
 /// The most octets of the RRset that joins those of all writers, with the fixed part of each record: it fits a message with its
 /// signatures.
-pub const JOINED_OCTETS_MAX: usize = 2 * SET_OCTETS_MAX;
+pub const JOINED_OCTETS_MAX: usize = 2 * RRSET_BYTES_MAX;
 
 /// The records at one name.
 #[derive(Clone, Debug, Default)]
 pub struct Holding {
     /// The RRsets of all writers as they wrote them, sorted by type and writer.
-    pub written: Vec<Arc<Write>>,
+    pub written: Vec<Arc<RrsetWrite>>,
     /// The RRsets that all clients get alike, one for each type.
-    pub plain: Vec<Arc<Write>>,
+    pub plain: Vec<Arc<RrsetWrite>>,
     /// The RRsets of which each client gets one: the A and AAAA of clusters, or their CNAMEs to load balancers.
-    pub steered: Vec<Arc<Write>>,
+    pub steered: Vec<Arc<RrsetWrite>>,
     /// The nodes of `steered`, and for a moment those that an update has just replaced.
     pub nodes: Option<Arc<NodeSet>>,
     /// Whether `ipv6 = "off"` hides an AAAA RRset. The name exists nevertheless.
@@ -56,13 +56,13 @@ pub enum Unserved {
 
 impl Unserved {
     /// Why the files keep clients from getting a write; `None`: they do not.
-    pub fn by_files(write: &Write, dynamic: Option<&Dynamic>) -> Option<Unserved> {
+    pub fn by_files(write: &RrsetWrite, dynamic: Option<&Dynamic>) -> Option<Unserved> {
         let Some(dynamic) = dynamic else { return Some(Unserved::Zone) };
-        let key = write.subject.writer.cluster();
+        let key = write.key.writer.cluster();
         if key.is_some_and(|key| dynamic.clusters.iter().all(|cluster| cluster.key != *key)) {
             return Some(Unserved::Cluster);
         }
-        write.rdatas.iter().find_map(|rdata| screen_record(&write.subject, rdata, dynamic))
+        write.rdatas.iter().find_map(|rdata| screen_record(&write.key, rdata, dynamic))
     }
 
     /// The reason as a clause.
@@ -83,7 +83,7 @@ impl Holding {
     /// steered records outrank ordinary ones, since probes vouch for them. The caller sets `nodes`.
     pub(super) fn of(
         name: &Name,
-        written: Vec<Arc<Write>>,
+        written: Vec<Arc<RrsetWrite>>,
         below: u32,
         dynamic: Option<&Dynamic>,
     ) -> Holding {
@@ -92,8 +92,7 @@ impl Holding {
             Some(Unserved::Network | Unserved::Malformed) => within(write, dynamic?),
             Some(_) => None,
         });
-        let (aliases, others): (Vec<_>, Vec<_>) =
-            served.partition(|write| write.subject.rtype == rtype::CNAME);
+        let (aliases, others): (Vec<_>, Vec<_>) = served.partition(|write| write.key.rtype == rtype::CNAME);
         let aliases = aliases.into_iter().filter(|_| others.is_empty());
         let (balancers, aliases): (Vec<_>, Vec<_>) =
             aliases.partition(|write| dynamic.is_some_and(|dynamic| dynamic.is_load_balancer(write)));
@@ -102,18 +101,17 @@ impl Holding {
             others.into_iter().partition(|write| write.is_steered());
         steered.extend(balancers);
         // Identical CNAMEs of several writers are joined like other records.
-        let is_identical = |other: &&Arc<Write>| {
+        let is_identical = |other: &&Arc<RrsetWrite>| {
             let targets = alias.and_then(|alias| alias.rdatas.first()).zip(other.rdatas.first());
-            targets.is_some_and(|(one, other)| is_same(rtype::CNAME, one, other))
+            targets.is_some_and(|(one, other)| is_same_rdata(rtype::CNAME, one, other))
         };
         plain.extend(aliases.iter().filter(is_identical).cloned());
-        plain.retain(|write| steered.iter().all(|of| of.subject.rtype != write.subject.rtype));
-        let has_hidden_ipv6 = steered.iter().any(|write| write.subject.rtype == rtype::AAAA)
+        plain.retain(|write| steered.iter().all(|of| of.key.rtype != write.key.rtype));
+        let has_hidden_ipv6 = steered.iter().any(|write| write.key.rtype == rtype::AAAA)
             && dynamic.and_then(|dynamic| dynamic.services.get(dynamic.service_of(name))?.ipv6)
                 == Some(Ipv6::Off);
-        steered.retain(|write| !has_hidden_ipv6 || write.subject.rtype != rtype::AAAA);
-        let plain =
-            plain.chunk_by(|one, other| one.subject.rtype == other.subject.rtype).map(joined).collect();
+        steered.retain(|write| !has_hidden_ipv6 || write.key.rtype != rtype::AAAA);
+        let plain = plain.chunk_by(|one, other| one.key.rtype == other.key.rtype).map(joined).collect();
         Holding { written, plain, steered, nodes: None, has_hidden_ipv6, below }
     }
 
@@ -128,26 +126,27 @@ impl Holding {
     }
 
     /// The RRset of a type that all clients get.
-    pub fn plain(&self, rtype: u16) -> Option<&Write> {
-        self.plain.iter().find(|write| write.subject.rtype == rtype).map(|write| &**write)
+    pub fn plain(&self, rtype: u16) -> Option<&RrsetWrite> {
+        self.plain.iter().find(|write| write.key.rtype == rtype).map(|write| &**write)
     }
 
     /// Whether the records of this type are steered.
     pub fn is_steered(&self, rtype: u16) -> bool {
-        self.steered.iter().any(|write| write.subject.rtype == rtype)
+        self.steered.iter().any(|write| write.key.rtype == rtype)
     }
 
     /// The RRsets of one writer.
-    pub fn of_writer<'h>(&'h self, writer: &Writer) -> impl Iterator<Item = &'h Arc<Write>> {
-        self.written.iter().filter(move |write| write.subject.writer == *writer)
+    pub fn of_writer<'h>(&'h self, writer: &RrsetWriter) -> impl Iterator<Item = &'h Arc<RrsetWrite>> {
+        self.written.iter().filter(move |write| write.key.writer == *writer)
     }
 
     /// Why clients do not get all of one of the written RRsets; `None`: they do.
-    pub fn unserved(&self, write: &Write, dynamic: Option<&Dynamic>) -> Option<Unserved> {
-        let rtype = write.subject.rtype;
-        let has =
-            |all: &Write| write.rdatas.iter().all(|own| all.rdatas.iter().any(|of| is_same(rtype, own, of)));
-        let is_steered = self.steered.iter().any(|steered| steered.subject == write.subject);
+    pub fn unserved(&self, write: &RrsetWrite, dynamic: Option<&Dynamic>) -> Option<Unserved> {
+        let rtype = write.key.rtype;
+        let has = |all: &RrsetWrite| {
+            write.rdatas.iter().all(|own| all.rdatas.iter().any(|of| is_same_rdata(rtype, own, of)))
+        };
+        let is_steered = self.steered.iter().any(|steered| steered.key == write.key);
         let is_served = is_steered || self.plain(rtype).is_some_and(has) && !write.is_steered();
         let cause = if write.is_steered() { Unserved::Ipv6Off } else { Unserved::Contradicted };
         Unserved::by_files(write, dynamic).or((!is_served).then_some(cause))
@@ -155,31 +154,32 @@ impl Holding {
 }
 
 /// An RRset without the records that are not served; `None`: none is left.
-fn within(write: &Write, dynamic: &Dynamic) -> Option<Arc<Write>> {
+fn within(write: &RrsetWrite, dynamic: &Dynamic) -> Option<Arc<RrsetWrite>> {
     let mut within = write.clone();
-    within.rdatas.retain(|rdata| screen_record(&write.subject, rdata, dynamic).is_none());
+    within.rdatas.retain(|rdata| screen_record(&write.key, rdata, dynamic).is_none());
     (!within.rdatas.is_empty()).then(|| Arc::new(within))
 }
 
 /// The octets that records take in a message, without their owners' names.
-pub fn octets_in_message(write: &Write) -> usize {
-    write.octet_count() + 12 * write.rdatas.len()
+pub fn octets_in_message(write: &RrsetWrite) -> usize {
+    write.rdata_bytes() + 12 * write.rdatas.len()
 }
 
 /// The records of all writers of one type, each once, with their least TTL (RFC 2181 §5.2).
-fn joined(writes: &[Arc<Write>]) -> Arc<Write> {
-    let has_one_record = is_singleton(writes[0].subject.rtype);
-    if writes.len() == 1 && writes[0].ttl_s <= DYNAMIC_TTL_S_MAX && !has_one_record {
+fn joined(writes: &[Arc<RrsetWrite>]) -> Arc<RrsetWrite> {
+    let has_one_record = is_singleton(writes[0].key.rtype);
+    if writes.len() == 1 && writes[0].ttl_secs <= DYNAMIC_TTL_S_MAX && !has_one_record {
         return Arc::clone(&writes[0]);
     }
-    let mut all = Write { ttl_s: DYNAMIC_TTL_S_MAX, rdatas: Vec::new(), ..Write::clone(&writes[0]) };
+    let mut all =
+        RrsetWrite { ttl_secs: DYNAMIC_TTL_S_MAX, rdatas: Vec::new(), ..RrsetWrite::clone(&writes[0]) };
     for write in writes {
         if octets_in_message(&all) + octets_in_message(write) > JOINED_OCTETS_MAX {
             continue;
         }
-        all.ttl_s = all.ttl_s.min(write.ttl_s);
+        all.ttl_secs = all.ttl_secs.min(write.ttl_secs);
         for rdata in &write.rdatas {
-            if !all.rdatas.iter().any(|known| is_same(write.subject.rtype, known, rdata)) {
+            if !all.rdatas.iter().any(|known| is_same_rdata(write.key.rtype, known, rdata)) {
                 all.rdatas.push(rdata.clone());
             }
         }

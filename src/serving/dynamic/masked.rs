@@ -17,9 +17,9 @@ pub fn masked_names(zone: &DynamicZone) -> BTreeMap<&Name, Name> {
     };
     let mut masked = BTreeMap::new();
     for name in zone.parents().all().filter(is_host) {
-        let wildcard = wildcard_parent(zone, name.octets(), &mut known)
+        let wildcard = wildcard_parent(zone, name.as_wire(), &mut known)
             .and_then(Name::from_wire)
-            .and_then(|parent| parent.below(b"*"));
+            .and_then(|parent| parent.prepend_label(b"*"));
         masked.extend(wildcard.map(|wildcard| (name, wildcard)));
     }
     masked
@@ -33,7 +33,7 @@ fn wildcard_parent<'n>(
     known: &mut HashMap<&'n [u8], Option<&'n [u8]>>,
 ) -> Option<&'n [u8]> {
     let is_empty = zone.holding(name).is_some_and(|holding| holding.exists() && !holding.has_records());
-    if !is_empty || name.len() <= zone.origin().octets().len() {
+    if !is_empty || name.len() <= zone.origin().as_wire().len() {
         return None;
     }
     if let Some(found) = known.get(name) {

@@ -25,8 +25,8 @@ use std::sync::Arc;
 
 use self::holding::Unserved;
 use self::zone::DynamicZone;
-use crate::dns::dynamic::journal::Journal;
-use crate::dns::dynamic::write::{Write, Writer};
+use crate::dns::dynamic::journal::RecordJournal;
+use crate::dns::dynamic::rrset_write::{RrsetWrite, RrsetWriter};
 use crate::dns::wire::name::Name;
 use crate::places::cluster::{FAMILY_ADDRESSES_MAX, Family};
 use crate::serving::plan::Plan;
@@ -43,10 +43,10 @@ pub struct DynamicZones {
 
 impl DynamicZones {
     /// The records of a journal, as a Plan serves them.
-    pub fn of(journal: &Journal, plan: &Plan) -> DynamicZones {
+    pub fn of(journal: &RecordJournal, plan: &Plan) -> DynamicZones {
         let mut zones = DynamicZones::default();
         zones.follow(plan);
-        journal.all().for_each(|write| _ = zones.take(write, journal.head()));
+        journal.rrsets().for_each(|write| _ = zones.take(write, journal.head()));
         zones.zones.values_mut().for_each(|zone| zone.begin_at(journal.head()));
         zones
     }
@@ -80,9 +80,9 @@ impl DynamicZones {
     }
 
     /// Takes a write that counts, which is among the first `head` of the journal. Returns whether a cluster has other addresses now.
-    pub fn take(&mut self, write: &Arc<Write>, head: u64) -> bool {
-        let origin = &write.subject.zone;
-        if let Writer::Proof(_) = write.subject.writer {
+    pub fn take(&mut self, write: &Arc<RrsetWrite>, head: u64) -> bool {
+        let origin = &write.key.zone;
+        if let RrsetWriter::AcmeChallenge(_) = write.key.writer {
             return false;
         }
         self.zones.entry(origin.clone()).or_insert_with(|| DynamicZone::new(origin.clone())).take(write, head)
@@ -90,7 +90,7 @@ impl DynamicZones {
 
     /// The records that clients get by the files of `before` and not by those of `after`: a sentence for each zone, writer and cause.
     pub fn lost(&self, before: &Plan, after: &Plan) -> Vec<String> {
-        let mut counts: BTreeMap<(&Name, &Writer, Unserved), usize> = BTreeMap::new();
+        let mut counts: BTreeMap<(&Name, &RrsetWriter, Unserved), usize> = BTreeMap::new();
         for (origin, zone) in &self.zones {
             let [was, is] = [before, after].map(|plan| plan.dynamic(*plan.apexes.get(origin)?));
             if was.map(Dynamic::terms) == is.map(Dynamic::terms) {
@@ -98,11 +98,11 @@ impl DynamicZones {
             }
             for write in zone.names().flat_map(|(_, holding)| &holding.written) {
                 if let (None, Some(why)) = (Unserved::by_files(write, was), Unserved::by_files(write, is)) {
-                    *counts.entry((origin, &write.subject.writer, why)).or_default() += 1;
+                    *counts.entry((origin, &write.key.writer, why)).or_default() += 1;
                 }
             }
         }
-        let sentence = |((origin, writer, why), count): ((&Name, &Writer, Unserved), usize)| {
+        let sentence = |((origin, writer, why), count): ((&Name, &RrsetWriter, Unserved), usize)| {
             let (sets, are) = if count == 1 { ("RRset", "is") } else { ("RRsets", "are") };
             let by = writer.cluster().map_or("its `keys`".into(), |key| format!("`{key}`"));
             format!("{count} {sets} that {by} wrote into {origin} {are} answered no more: {}", why.words())

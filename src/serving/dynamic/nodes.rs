@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::dns::dynamic::write::Write;
-use crate::dns::wire::digest::digest;
+use crate::dns::dynamic::rrset_write::RrsetWrite;
+use crate::dns::wire::digest::stable_digest;
 use crate::dns::wire::name::Name;
 use crate::places::cluster::{Address, Cluster, Family, HOST_SEPARATOR, Node, placeholder_address};
 use crate::serving::plan::dynamic::{Dynamic, cname_target};
@@ -52,7 +52,7 @@ impl Endpoint {
             // Clouds begin the host name with that of the load balancer.
             Some(target) => {
                 let label = key_part(target.labels().take(1), 24);
-                format!("{label}-{:06x}", digest([target.octets()]) >> 40)
+                format!("{label}-{:06x}", stable_digest([target.as_wire()]) >> 40)
             }
             None => self.ip.to_string().replace(['.', ':'], "-"),
         };
@@ -66,7 +66,11 @@ impl Endpoint {
             if labels().all(is_plain) && name.len() < room {
                 key += &name;
             } else {
-                key += &format!("{}-{:06x}", key_part(labels(), room - 7), digest([host.octets()]) >> 40);
+                key += &format!(
+                    "{}-{:06x}",
+                    key_part(labels(), room - 7),
+                    stable_digest([host.as_wire()]) >> 40
+                );
             }
         }
         let address =
@@ -93,12 +97,12 @@ pub struct NodeSet {
 
 impl NodeSet {
     /// The nodes of a name with these steered RRsets; `None` if there are none.
-    pub(super) fn new(name: &Name, steered: &[Arc<Write>], dynamic: &Dynamic) -> Option<NodeSet> {
+    pub(super) fn new(name: &Name, steered: &[Arc<RrsetWrite>], dynamic: &Dynamic) -> Option<NodeSet> {
         let service = dynamic.service_of(name);
         let host = dynamic.services.get(service)?.has_probes_per_name.then_some(name);
         let mut endpoints = Vec::new();
         for write in steered {
-            let Some(cluster) = write.subject.writer.cluster() else { continue };
+            let Some(cluster) = write.key.writer.cluster() else { continue };
             let by_name = cname_target(write).map(|target| (placeholder_address(&target), Some(target)));
             for (ip, target) in write.addresses().map(|ip| (ip, None)).chain(by_name) {
                 endpoints.push((Arc::clone(cluster), Endpoint { ip, target, host: host.cloned() }));

@@ -4,22 +4,22 @@ use std::collections::BTreeMap;
 
 use rpds::HashTrieMapSync;
 
-use crate::dns::dynamic::write::{Subject, Writer};
+use crate::dns::dynamic::rrset_write::{RrsetKey, RrsetWriter};
 use crate::dns::wire::name::Name;
 
 /// For each writer, the names below the apex that have RRsets of that writer somewhere below them. The value counts the RRsets and the
 /// parent names directly below.
 #[derive(Clone, Debug, Default)]
-pub struct ParentNames(BTreeMap<Writer, HashTrieMapSync<Name, u32>>);
+pub struct ParentNames(BTreeMap<RrsetWriter, HashTrieMapSync<Name, u32>>);
 
 impl ParentNames {
     /// The number of a writer's parent names.
-    pub fn count(&self, writer: &Writer) -> usize {
+    pub fn count(&self, writer: &RrsetWriter) -> usize {
         self.0.get(writer).map_or(0, HashTrieMapSync::size)
     }
 
     /// Accounts for a new RRset.
-    pub(super) fn add(&mut self, subject: &Subject) {
+    pub(super) fn add(&mut self, subject: &RrsetKey) {
         let names = self.0.entry(subject.writer.clone()).or_insert_with(HashTrieMapSync::new_sync);
         for name in ancestors(subject) {
             if let Some(children) = names.get_mut(&name) {
@@ -31,7 +31,7 @@ impl ParentNames {
     }
 
     /// Accounts for a deleted RRset.
-    pub(super) fn remove(&mut self, subject: &Subject) {
+    pub(super) fn remove(&mut self, subject: &RrsetKey) {
         let Some(names) = self.0.get_mut(&subject.writer) else { return };
         for name in ancestors(subject) {
             if let Some(children) = names.get_mut(&name).filter(|children| **children > 1) {
@@ -49,8 +49,8 @@ impl ParentNames {
 }
 
 /// The names between an RRset's owner and the apex, the longest first.
-fn ancestors(subject: &Subject) -> impl Iterator<Item = Name> {
-    let apex_len = subject.zone.octets().len();
+fn ancestors(subject: &RrsetKey) -> impl Iterator<Item = Name> {
+    let apex_len = subject.zone.as_wire().len();
     std::iter::successors(subject.owner.parent(), Name::parent)
-        .take_while(move |name| name.octets().len() > apex_len)
+        .take_while(move |name| name.as_wire().len() > apex_len)
 }

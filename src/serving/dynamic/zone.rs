@@ -10,10 +10,10 @@ use super::holding::Holding;
 use super::index::NameIndex;
 use super::nodes::{Endpoint, NodeSet};
 use super::parents::ParentNames;
-use crate::dns::dynamic::write::{Write, Writer};
-use crate::dns::wire::lowered::Octets;
+use crate::dns::dynamic::rrset_write::{RrsetWrite, RrsetWriter};
 use crate::dns::wire::name::Name;
-use crate::dns::zone::denial::Proof;
+use crate::dns::wire::qname::NameBuffer;
+use crate::dns::zone::denial::DenialMethod;
 use crate::dns::zone::record::{Record, rtype};
 use crate::serving::plan::dynamic::Dynamic;
 use crate::serving::plan::served::ServedZone;
@@ -28,12 +28,12 @@ pub struct DynamicZone {
     /// `None`: the files do not serve the zone.
     dynamic: Option<Arc<Dynamic>>,
     /// `None`: the zone is not signed.
-    proof: Option<Proof>,
+    proof: Option<DenialMethod>,
     names: HashTrieMapSync<Name, Arc<Holding>>,
-    /// The names that have an NSEC or NSEC3 record, by their [position](Proof::position).
+    /// The names that have an NSEC or NSEC3 record, by their [position](DenialMethod::sort_key).
     chain: RedBlackTreeMapSync<Box<[u8]>, Name>,
     index: NameIndex,
-    used: BTreeMap<Writer, Used>,
+    used: BTreeMap<RrsetWriter, Used>,
     parents: ParentNames,
     /// The last names whose records or links changed, by the version that they made.
     touched: RedBlackTreeMapSync<u64, Name>,
@@ -118,7 +118,7 @@ impl DynamicZone {
     }
 
     /// How much each writer has.
-    pub fn used(&self) -> &BTreeMap<Writer, Used> {
+    pub fn used(&self) -> &BTreeMap<RrsetWriter, Used> {
         &self.used
     }
 
@@ -134,10 +134,10 @@ impl DynamicZone {
             return Matched { holding: Some(holding), encloser: 0, closer: 0 };
         }
         let (mut closer, mut encloser) = (0, 1 + usize::from(name[0]));
-        while name.len() - encloser > self.origin.octets().len() && existing(&name[encloser..]).is_none() {
+        while name.len() - encloser > self.origin.as_wire().len() && existing(&name[encloser..]).is_none() {
             (closer, encloser) = (encloser, encloser + 1 + usize::from(name[encloser]));
         }
-        let (mut wildcard, len): (Octets, _) = ([0; _], 2 + name.len() - encloser);
+        let (mut wildcard, len): (NameBuffer, _) = ([0; _], 2 + name.len() - encloser);
         wildcard[..2].copy_from_slice(b"\x01*");
         wildcard[2..len].copy_from_slice(&name[encloser..]);
         Matched { holding: existing(&wildcard[..len]), encloser, closer }
@@ -146,27 +146,27 @@ impl DynamicZone {
     /// The NSEC or NSEC3 record that matches a name, or else covers it; `None`: the zone is not signed.
     pub fn link(&self, name: &[u8], ttl_s: u32) -> Option<Record> {
         let proof = self.proof?;
-        let (position, name) = self.at_or_before(&proof.position(name))?;
+        let (position, name) = self.at_or_before(&proof.sort_key(name))?;
         let next =
             self.chain.range::<[u8], _>((Excluded(position), Unbounded)).next().or(self.chain.first())?;
-        let holding = self.holding(name.octets())?;
+        let holding = self.holding(name.as_wire())?;
         let mut types: BTreeSet<u16> =
-            holding.plain.iter().chain(&holding.steered).map(|of| of.subject.rtype).collect();
+            holding.plain.iter().chain(&holding.steered).map(|of| of.key.rtype).collect();
         if *name == self.origin {
             types.extend([rtype::SOA, rtype::NS, rtype::DNSKEY, rtype::CDS, rtype::CDNSKEY]);
-            types.extend((proof == Proof::Nsec3).then_some(rtype::NSEC3PARAM));
+            types.extend((proof == DenialMethod::Nsec3).then_some(rtype::NSEC3PARAM));
         }
-        Some(proof.record(&self.origin, name, next.1, types, ttl_s))
+        Some(proof.build_record(&self.origin, name, next.1, types, ttl_s))
     }
 
     /// Whether a name has an NSEC or NSEC3 record of its own.
     pub fn has_link(&self, name: &Name) -> bool {
         let has = |holding: &Holding| match self.proof {
-            Some(Proof::Nsec) => holding.has_records() || *name == self.origin,
-            Some(Proof::Nsec3) => holding.exists(),
+            Some(DenialMethod::Nsec) => holding.has_records() || *name == self.origin,
+            Some(DenialMethod::Nsec3) => holding.exists(),
             None => false,
         };
-        self.holding(name.octets()).is_some_and(has)
+        self.holding(name.as_wire()).is_some_and(has)
     }
 
     fn at_or_before(&self, position: &[u8]) -> Option<(&[u8], &Name)> {
@@ -188,8 +188,9 @@ impl DynamicZone {
     /// Serves the records as the files say; `None`: they have no such zone.
     pub(super) fn follow(&mut self, served: Option<&ServedZone>) {
         let dynamic = served.and_then(|served| served.dynamic.clone());
-        let proof =
-            served.filter(|_| dynamic.is_some()).and_then(|served| Some(served.dnssec.as_ref()?.proof));
+        let proof = served
+            .filter(|_| dynamic.is_some())
+            .and_then(|served| Some(served.dnssec.as_ref()?.denial_method));
         let is_alike = match (&dynamic, &self.dynamic) {
             (Some(new), Some(old)) => new.serves_like(old),
             (new, old) => new.is_none() && old.is_none(),
@@ -199,7 +200,7 @@ impl DynamicZone {
         }
         let mut fresh = DynamicZone { dynamic, proof, ..DynamicZone::new(self.origin.clone()) };
         if let Some(proof) = proof {
-            fresh.chain.insert_mut(proof.position(self.origin.octets()), self.origin.clone());
+            fresh.chain.insert_mut(proof.sort_key(self.origin.as_wire()), self.origin.clone());
         }
         for (name, holding) in self.names().filter(|(_, holding)| !holding.written.is_empty()) {
             fresh.put(name, holding.written.clone());
@@ -210,11 +211,11 @@ impl DynamicZone {
     }
 
     /// Takes a write that counts, which is among the first `head` of the journal. Returns whether a cluster has other addresses now.
-    pub fn take(&mut self, write: &Arc<Write>, head: u64) -> bool {
-        let Write { subject, rdatas, .. } = &**write;
+    pub fn take(&mut self, write: &Arc<RrsetWrite>, head: u64) -> bool {
+        let RrsetWrite { key: subject, rdatas, .. } = &**write;
         let mut written =
-            self.holding(subject.owner.octets()).map(|of| of.written.clone()).unwrap_or_default();
-        let found = written.binary_search_by(|other| other.subject.cmp(subject));
+            self.holding(subject.owner.as_wire()).map(|of| of.written.clone()).unwrap_or_default();
+        let found = written.binary_search_by(|other| other.key.cmp(subject));
         let before = found.ok().map(|at| written.remove(at));
         if before.is_none() && rdatas.is_empty() {
             return false;
@@ -230,9 +231,9 @@ impl DynamicZone {
         let used = self.used.entry(subject.writer.clone()).or_default();
         used.records = used.records + rdatas.len() - before.as_ref().map_or(0, |before| before.rdatas.len());
         used.octets =
-            used.octets + write.octet_count() - before.as_ref().map_or(0, |before| before.octet_count());
+            used.octets + write.rdata_bytes() - before.as_ref().map_or(0, |before| before.rdata_bytes());
         // A repeated CNAME may outrank another writer's.
-        if write.changes(before.as_deref()) || subject.rtype == rtype::CNAME && written.len() > 1 {
+        if write.differs_from(before.as_deref()) || subject.rtype == rtype::CNAME && written.len() > 1 {
             self.head = head;
             self.touch(subject.owner.clone());
         }
@@ -240,7 +241,7 @@ impl DynamicZone {
     }
 
     /// Gives a name these RRsets. Returns whether a cluster has other addresses now.
-    fn put(&mut self, name: &Name, written: Vec<Arc<Write>>) -> bool {
+    fn put(&mut self, name: &Name, written: Vec<Arc<RrsetWrite>>) -> bool {
         let before = self.names.get(name).cloned().unwrap_or_default();
         let mut holding = Holding::of(name, written, before.below, self.dynamic.as_deref());
         let nodes = self.dynamic.as_ref().and_then(|dynamic| NodeSet::new(name, &holding.steered, dynamic));
@@ -251,7 +252,7 @@ impl DynamicZone {
             let exists = holding.exists();
             self.place(&name, holding);
             let Some(parent) = name.parent().filter(|_| exists != existed) else { return are_other };
-            holding = self.holding(parent.octets()).cloned().unwrap_or_default();
+            holding = self.holding(parent.as_wire()).cloned().unwrap_or_default();
             (name, existed) = (parent, holding.exists());
             holding.below = if exists { holding.below + 1 } else { holding.below - 1 };
         }
@@ -266,7 +267,7 @@ impl DynamicZone {
             self.names.remove_mut(name);
         }
         let Some(proof) = self.proof.filter(|_| had_link != self.has_link(name)) else { return };
-        let position = proof.position(name.octets());
+        let position = proof.sort_key(name.as_wire());
         self.chain.remove_mut(&position);
         // The link before this one names the next.
         if let Some(before) = self.at_or_before(&position).map(|(_, before)| before.clone()) {
@@ -280,7 +281,7 @@ impl DynamicZone {
 
     /// Adds to the nodes of a name some that an update has just replaced, until its next write or [`DynamicZone::remove_replaced`].
     pub fn keep_replaced(&mut self, name: &Name, replaced: &[(Arc<str>, Endpoint)]) {
-        let Some(mut holding) = self.holding(name.octets()).cloned() else { return };
+        let Some(mut holding) = self.holding(name.as_wire()).cloned() else { return };
         let nodes = holding.nodes.as_ref().map(|nodes| nodes.with(replaced));
         holding.nodes = self.index.replace(name, holding.nodes.as_ref(), nodes).0;
         self.place(name, holding);
@@ -289,7 +290,7 @@ impl DynamicZone {
     /// Removes the replaced nodes of a name, unless a later update has replaced their `successors` too. Returns whether a cluster has
     /// other addresses now.
     pub fn remove_replaced(&mut self, name: &Name, successors: &NodeSet) -> bool {
-        let (Some(holding), Some(dynamic)) = (self.holding(name.octets()), &self.dynamic) else {
+        let (Some(holding), Some(dynamic)) = (self.holding(name.as_wire()), &self.dynamic) else {
             return false;
         };
         if NodeSet::new(name, &holding.steered, dynamic).as_ref() != Some(successors) {

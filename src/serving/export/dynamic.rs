@@ -6,10 +6,10 @@ use std::time::Instant;
 use super::signed::Signed;
 use super::{UNKNOWN, newer, of_files};
 use crate::dns::wire::name::Name;
-use crate::dns::zone::content::Content;
-use crate::dns::zone::denial::without_type;
-use crate::dns::zone::edition::{Edition, with_serial};
+use crate::dns::zone::denial::remove_type;
 use crate::dns::zone::record::{Record, rtype};
+use crate::dns::zone::transfer_data::WireRecordList;
+use crate::dns::zone::version::{ZoneVersion, with_serial};
 use crate::serving::dynamic::zone::DynamicZone;
 use crate::serving::snapshot::Snapshot;
 use crate::serving::snapshot::view::ServiceView;
@@ -31,27 +31,26 @@ impl Rows<'_> {
         &self,
         names: impl Iterator<Item = &'n Name>,
         of_files: Vec<Record>,
-    ) -> Content {
+    ) -> WireRecordList {
         let mut records = of_files;
         for name in names {
             self.add(name, &mut records);
         }
         match &self.signed {
             Some(signed) => signed.with_rrsigs(records, |_| true),
-            None => Content::new(records),
+            None => WireRecordList::new(records),
         }
     }
 
     fn add(&self, name: &Name, records: &mut Vec<Record>) {
-        let Some(holding) = self.zone.holding(name.octets()) else { return };
-        let record = |rtype, ttl_s, rdata| Record { owner: name.clone(), rtype, ttl_s, rdata };
+        let Some(holding) = self.zone.holding(name.as_wire()) else { return };
+        let record = |rtype, ttl_s, rdata| Record { owner: name.clone(), rtype, ttl_secs: ttl_s, rdata };
         for set in &holding.plain {
-            records
-                .extend(set.rdatas.iter().map(|rdata| record(set.subject.rtype, set.ttl_s, rdata.clone())));
+            records.extend(set.rdatas.iter().map(|rdata| record(set.key.rtype, set.ttl_secs, rdata.clone())));
         }
         let mut types_down = Vec::new();
         for rtype in [rtype::A, rtype::AAAA, rtype::CNAME] {
-            let Some(any) = holding.steered.iter().find(|write| write.subject.rtype == rtype) else {
+            let Some(any) = holding.steered.iter().find(|write| write.key.rtype == rtype) else {
                 continue;
             };
             let services =
@@ -70,8 +69,8 @@ impl Rows<'_> {
             records.extend(rdatas.into_iter().map(|rdata| record(rtype, current.route.ttl_s, rdata)));
         }
         let signed = self.signed.as_ref().filter(|_| self.zone.has_link(name));
-        let link = signed.and_then(|signed| self.zone.link(name.octets(), signed.link_ttl_s()));
-        records.extend(link.map(|link| types_down.into_iter().fold(link, without_type)));
+        let link = signed.and_then(|signed| self.zone.link(name.as_wire(), signed.link_ttl_s()));
+        records.extend(link.map(|link| types_down.into_iter().fold(link, remove_type)));
     }
 }
 
@@ -83,7 +82,7 @@ fn steered_rdatas(service: ServiceView<'_>, rtype: u16) -> Result<Vec<Box<[u8]>>
     let (pools, mut buffer) = (snapshot.pools_for(route, &placed), None);
     let choice = service.choose_among(pools, &placed)?;
     if let Some(target) = service.target(pools, &choice, placed.slot) {
-        return Ok(vec![target.octets().into()]);
+        return Ok(vec![target.as_wire().into()]);
     }
     let addresses = service.addresses(pools, &choice, (placed.slot, client.whose, 0), &mut buffer);
     Ok(addresses.octets().chunks_exact(if rtype == rtype::AAAA { 16 } else { 4 }).map(Box::from).collect())
@@ -94,22 +93,23 @@ fn steered_rdatas(service: ServiceView<'_>, rtype: u16) -> Result<Vec<Box<[u8]>>
 pub fn next_written(
     all_up: &Snapshot,
     number: u32,
-    last: &Edition,
+    last: &ZoneVersion,
     now: Instant,
     unix_s: u64,
-) -> Option<Edition> {
-    let zone = all_up.written(number).filter(|zone| Some(zone.version()) != last.version())?;
-    let Some(mut names) = last.version().and_then(|version| zone.touched_since(version)) else {
+) -> Option<ZoneVersion> {
+    let zone = all_up.written(number).filter(|zone| Some(zone.version()) != last.dynamic_version())?;
+    let Some(mut names) = last.dynamic_version().and_then(|version| zone.touched_since(version)) else {
         return super::next(all_up, all_up, number, last, true, now, unix_s);
     };
     names.insert(zone.origin());
     let serial = newer(unix_s as u32, last.serial().wrapping_add(1));
     let (soa, mut records, signed) = of_files(all_up, all_up, number, now, unix_s)?;
     records.push(with_serial(soa.clone(), serial));
-    let proof = all_up.plan.served[number as usize].dnssec.as_ref().map(|policy| policy.proof);
-    let links: Vec<Name> = names.iter().filter_map(|name| Some(proof?.owner(zone.origin(), name))).collect();
-    let owners: HashSet<&[u8]> = names.iter().copied().chain(&links).map(Name::octets).collect();
+    let proof = all_up.plan.served[number as usize].dnssec.as_ref().map(|policy| policy.denial_method);
+    let links: Vec<Name> =
+        names.iter().filter_map(|name| Some(proof?.record_owner(zone.origin(), name))).collect();
+    let owners: HashSet<&[u8]> = names.iter().copied().chain(&links).map(Name::as_wire).collect();
     let rows = Rows { snapshots: [all_up; 2], number, zone, signed };
-    let content = last.content().replaced(&owners, &rows.content(names.into_iter(), records));
-    Some(last.next(soa, serial, content).of_version(Some(zone.version())))
+    let content = last.records().replace_owners(&owners, &rows.content(names.into_iter(), records));
+    Some(last.next_version(soa, serial, content).with_dynamic_version(Some(zone.version())))
 }

@@ -22,10 +22,10 @@ use std::time::Instant;
 use self::dynamic::Rows;
 use self::signed::Signed;
 use crate::dns::wire::name::Name;
-use crate::dns::wire::query::{BUFFER_MIN, HEADER, rcode};
-use crate::dns::zone::content::Content;
-use crate::dns::zone::edition::{Edition, Mark, is_newer, with_serial};
+use crate::dns::wire::query::{BUFFER_LEN_MIN, HEADER_LEN, rcode};
 use crate::dns::zone::record::{CLASS_IN, Record, rtype};
+use crate::dns::zone::transfer_data::WireRecordList;
+use crate::dns::zone::version::{ZoneCheckpoint, ZoneVersion, is_newer_serial, with_serial};
 use crate::serving::answer::respond::respond;
 use crate::serving::answer::worker::{Now, Reply, Transport, Worker};
 use crate::serving::plan::Plan;
@@ -43,8 +43,8 @@ const UNKNOWN: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 /// the one that follows the serial that was `kept`.
 pub fn editions(
     plan: Plan,
-    last: &dyn Fn(&Name) -> Option<Arc<Edition>>,
-    kept: &dyn Fn(&Name) -> Option<Mark>,
+    last: &dyn Fn(&Name) -> Option<Arc<ZoneVersion>>,
+    kept: &dyn Fn(&Name) -> Option<ZoneCheckpoint>,
     now: Instant,
     unix_s: u64,
 ) -> Plan {
@@ -64,12 +64,12 @@ pub fn editions(
         }
         let (soa, made) = content(&snapshot, &snapshot, number, zone.serial, now, unix_s)?;
         Some(match last {
-            Some(last) if last.serial() == zone.serial && last.is_like(&soa, &made) => last,
-            Some(last) => Arc::new(last.next(soa, zone.serial, made)),
+            Some(last) if last.serial() == zone.serial && last.has_same_content(&soa, &made) => last,
+            Some(last) => Arc::new(last.next_version(soa, zone.serial, made)),
             None => {
-                let first = Edition::first(soa, zone.serial, made);
+                let first = ZoneVersion::new(soa, zone.serial, made);
                 Arc::new(match kept(&zone.origin) {
-                    Some(mark) => first.after(mark),
+                    Some(mark) => first.resume_from(mark),
                     None => first,
                 })
             }
@@ -83,12 +83,12 @@ pub fn editions(
 
 /// The newer of two serials (RFC 1982).
 fn newer(a: u32, b: u32) -> u32 {
-    if is_newer(b, a) { b } else { a }
+    if is_newer_serial(b, a) { b } else { a }
 }
 
 /// The serial with which a zone with serials of its own starts.
-pub fn first_serial(of_file: u32, kept: Option<Mark>, unix_s: u64) -> u32 {
-    kept.map(|kept| kept.next_life(unix_s)).into_iter().fold(newer(unix_s as u32, of_file), newer)
+pub fn first_serial(of_file: u32, kept: Option<ZoneCheckpoint>, unix_s: u64) -> u32 {
+    kept.map(|kept| kept.serial_after_restart(unix_s)).into_iter().fold(newer(unix_s as u32, of_file), newer)
 }
 
 /// The first edition since the server's start, of a zone with serials of its own; `kept` is what the state directory
@@ -97,14 +97,17 @@ pub fn first(
     snapshot: &Snapshot,
     all_up: &Snapshot,
     zone: u32,
-    kept: Option<Mark>,
+    kept: Option<ZoneCheckpoint>,
     now: Instant,
     unix_s: u64,
-) -> Option<Edition> {
+) -> Option<ZoneVersion> {
     let served = &snapshot.plan.served[zone as usize];
     let serial = served.initial_serial.into_iter().fold(first_serial(served.serial, kept, unix_s), newer);
     let (soa, made) = content(snapshot, all_up, zone, serial, now, unix_s)?;
-    Some(Edition::first(soa, serial, made).of_version(snapshot.written(zone).map(|zone| zone.version())))
+    Some(
+        ZoneVersion::new(soa, serial, made)
+            .with_dynamic_version(snapshot.written(zone).map(|zone| zone.version())),
+    )
 }
 
 /// The next edition of a zone with serials of its own: if its content changed, or in any case where
@@ -113,18 +116,21 @@ pub fn next(
     snapshot: &Snapshot,
     all_up: &Snapshot,
     zone: u32,
-    last: &Edition,
+    last: &ZoneVersion,
     whatever: bool,
     now: Instant,
     unix_s: u64,
-) -> Option<Edition> {
+) -> Option<ZoneVersion> {
     let (soa, same) = content(snapshot, all_up, zone, last.serial(), now, unix_s)?;
-    if !whatever && last.is_like(&soa, &same) {
+    if !whatever && last.has_same_content(&soa, &same) {
         return None;
     }
     let serial = newer(unix_s as u32, last.serial().wrapping_add(1));
     let (soa, made) = content(snapshot, all_up, zone, serial, now, unix_s)?;
-    Some(last.next(soa, serial, made).of_version(snapshot.written(zone).map(|zone| zone.version())))
+    Some(
+        last.next_version(soa, serial, made)
+            .with_dynamic_version(snapshot.written(zone).map(|zone| zone.version())),
+    )
 }
 
 /// A zone's SOA and its other records, whose signatures fit the serial; `None` where nobody may transfer it, or where it is to be signed and its
@@ -137,7 +143,7 @@ fn content(
     serial: u32,
     now: Instant,
     unix_s: u64,
-) -> Option<(Record, Content)> {
+) -> Option<(Record, WireRecordList)> {
     let (soa, mut records, signed) = of_files(snapshot, all_up, number, now, unix_s)?;
     let numbered = with_serial(soa.clone(), serial);
     let content = match (snapshot.written(number), signed) {
@@ -147,7 +153,7 @@ fn content(
                 .content(zone.names().map(|(name, _)| name), records)
         }
         (None, Some(signed)) => signed.content(&numbered, records),
-        (None, None) => Content::new(records),
+        (None, None) => WireRecordList::new(records),
     };
     Some((soa, content))
 }
@@ -177,7 +183,12 @@ fn of_files<'s>(
                 (!answer.is_empty() || matches!(rtype, rtype::A | rtype::AAAA)).then_some(answer)
             });
             let answer = answer.into_iter().flatten();
-            records.extend(answer.map(|rdata| Record { owner: owner.clone(), rtype, ttl_s: *ttl_s, rdata }));
+            records.extend(answer.map(|rdata| Record {
+                owner: owner.clone(),
+                rtype,
+                ttl_secs: *ttl_s,
+                rdata,
+            }));
         }
     }
     Some((soa, records, signed))
@@ -196,11 +207,11 @@ fn ask(
     asked: u16,
     now: Instant,
 ) -> Option<Vec<Box<[u8]>>> {
-    let question = [owner.octets(), &asked.to_be_bytes(), &CLASS_IN.to_be_bytes()].concat();
-    let len = HEADER + question.len();
-    buf[..BUFFER_MIN].fill(0);
+    let question = [owner.as_wire(), &asked.to_be_bytes(), &CLASS_IN.to_be_bytes()].concat();
+    let len = HEADER_LEN + question.len();
+    buf[..BUFFER_LEN_MIN].fill(0);
     buf[5] = 1;
-    buf[HEADER..len].copy_from_slice(&question);
+    buf[HEADER_LEN..len].copy_from_slice(&question);
     let now = Now { instant: now, unix_s: 0 };
     let snapshot = &Snapshot { warming: false, ..snapshot.clone() };
     let reply = respond(snapshot, &mut Worker::default(), now, buf, len, UNKNOWN, Transport::Tcp);
@@ -212,7 +223,7 @@ fn ask(
     let mut at = len;
     let mut rdatas = Vec::new();
     for _ in 0..answers {
-        let is_own = Name::read(message, &mut at)? == *owner;
+        let is_own = Name::from_message(message, &mut at)? == *owner;
         let &[high, low, .., len_high, len_low] = message.get(at..)?.first_chunk::<10>()?;
         let rdata_len = usize::from(u16::from_be_bytes([len_high, len_low]));
         let rdata = message.get(at + 10..at + 10 + rdata_len)?;

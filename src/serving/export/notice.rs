@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use crate::dns::wire::name::Name;
-use crate::dns::wire::query::{HEADER, TSIG};
+use crate::dns::wire::query::{HEADER_LEN, TSIG};
 use crate::dns::wire::tsig::{TsigKey, TsigSigner};
-use crate::dns::zone::edition::{Edition, serial_of};
 use crate::dns::zone::record::{CLASS_IN, rtype};
+use crate::dns::zone::version::{ZoneVersion, read_soa_serial};
 
 /// Opcode NOTIFY, and AA, since the sender is authoritative for the zone.
 const FLAGS: u8 = 4 << 3 | 4;
@@ -22,17 +22,17 @@ pub struct Notice {
 
 impl Notice {
     /// A NOTIFY for an edition, with its SOA in the answer section as a hint (RFC 1996 §3.7).
-    pub fn new(edition: &Edition, id: u16, key: Option<Arc<TsigKey>>, unix_s: u64) -> Notice {
+    pub fn new(edition: &ZoneVersion, id: u16, key: Option<Arc<TsigKey>>, unix_s: u64) -> Notice {
         let id = id.to_be_bytes();
         let mut octets = vec![id[0], id[1], FLAGS, 0, 0, 1, 0, 1, 0, 0, 0, 0];
-        octets.extend(edition.origin().octets());
+        octets.extend(edition.origin().as_wire());
         octets.extend(rtype::SOA.to_be_bytes());
         octets.extend(CLASS_IN.to_be_bytes());
         let soa = edition.soa();
-        octets.extend([0xc0, HEADER as u8]);
+        octets.extend([0xc0, HEADER_LEN as u8]);
         octets.extend(rtype::SOA.to_be_bytes());
         octets.extend(CLASS_IN.to_be_bytes());
-        octets.extend(soa.ttl_s.to_be_bytes());
+        octets.extend(soa.ttl_secs.to_be_bytes());
         octets.extend((soa.rdata.len() as u16).to_be_bytes());
         octets.extend(&soa.rdata);
         Notice::signed(octets, key, unix_s)
@@ -42,7 +42,7 @@ impl Notice {
     pub fn question(origin: &Name, id: u16, key: Option<Arc<TsigKey>>, unix_s: u64) -> Notice {
         let id = id.to_be_bytes();
         let mut octets = vec![id[0], id[1], 0, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-        octets.extend(origin.octets());
+        octets.extend(origin.as_wire());
         octets.extend(rtype::SOA.to_be_bytes());
         octets.extend(CLASS_IN.to_be_bytes());
         Notice::signed(octets, key, unix_s)
@@ -50,7 +50,7 @@ impl Notice {
 
     fn signed(mut octets: Vec<u8>, key: Option<Arc<TsigKey>>, unix_s: u64) -> Notice {
         let id = [octets[0], octets[1]];
-        let mut signer = key.map(|key| TsigSigner::of_query(key, id));
+        let mut signer = key.map(|key| TsigSigner::for_query(key, id));
         if let Some(signer) = &mut signer {
             let len = octets.len();
             octets.resize(MESSAGE, 0);
@@ -67,7 +67,7 @@ impl Notice {
 
     /// The RCODE of `message`, if that answers this notice. If the notice has a TSIG, only an error may lack one.
     pub fn answered(&self, message: &[u8], unix_s: u64) -> Option<u16> {
-        let header = message.first_chunk::<HEADER>()?;
+        let header = message.first_chunk::<HEADER_LEN>()?;
         let same = header[..2] == self.octets[..2] && header[2] & 0xf8 == 0x80 | self.octets[2] & 0x78;
         if !same {
             return None;
@@ -76,7 +76,7 @@ impl Notice {
         match &self.signer {
             // A secondary without the key sends an unsigned error.
             Some(signer) if rcode == 0 => {
-                signer.is_answer(message, tsig_at(message)?, unix_s).then_some(rcode)
+                signer.verify_response(message, tsig_at(message)?, unix_s).then_some(rcode)
             }
             _ => Some(rcode),
         }
@@ -115,20 +115,20 @@ impl Told {
 
 /// The serial of the first SOA record in the answer section, and whether the answer is authoritative.
 fn soa_in(message: &[u8]) -> Option<(u32, bool)> {
-    let header = message.first_chunk::<HEADER>()?;
+    let header = message.first_chunk::<HEADER_LEN>()?;
     let count = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
-    let mut at = HEADER;
+    let mut at = HEADER_LEN;
     for _ in 0..count(4) {
-        Name::read(message, &mut at)?;
+        Name::from_message(message, &mut at)?;
         at += 4;
     }
     for _ in 0..count(6) {
-        Name::read(message, &mut at)?;
+        Name::from_message(message, &mut at)?;
         let fixed = message.get(at..at + 10)?;
         let end = at + 10 + usize::from(u16::from_be_bytes([fixed[8], fixed[9]]));
         let rdata = message.get(at + 10..end)?;
         if fixed[..2] == rtype::SOA.to_be_bytes() {
-            return Some((serial_of(rdata)?, header[2] & 4 != 0));
+            return Some((read_soa_serial(rdata)?, header[2] & 4 != 0));
         }
         at = end;
     }
@@ -138,15 +138,15 @@ fn soa_in(message: &[u8]) -> Option<(u32, bool)> {
 /// Where the TSIG record of a message begins, which must be the last one.
 fn tsig_at(message: &[u8]) -> Option<usize> {
     let count = |at: usize| u16::from_be_bytes([message[at], message[at + 1]]);
-    let mut at = HEADER;
+    let mut at = HEADER_LEN;
     for _ in 0..count(4) {
-        Name::read(message, &mut at)?;
+        Name::from_message(message, &mut at)?;
         at += 4;
     }
     let mut last = None;
     for _ in 0..u32::from(count(6)) + u32::from(count(8)) + u32::from(count(10)) {
         let start = at;
-        Name::read(message, &mut at)?;
+        Name::from_message(message, &mut at)?;
         let fixed = message.get(at..at + 10)?;
         last = (fixed[..2] == TSIG.to_be_bytes()).then_some(start);
         at += 10 + usize::from(u16::from_be_bytes([fixed[8], fixed[9]]));
@@ -157,20 +157,20 @@ fn tsig_at(message: &[u8]) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dns::wire::query::{Query, read_into};
-    use crate::dns::wire::tsig::{Algorithm, verify};
-    use crate::dns::zone::content::Content;
+    use crate::dns::wire::query::{Query, parse_query_into};
+    use crate::dns::wire::tsig::{TsigAlgorithm, verify_query};
     use crate::dns::zone::record::Record;
+    use crate::dns::zone::transfer_data::WireRecordList;
 
-    fn edition() -> Edition {
+    fn edition() -> ZoneVersion {
         let origin = Name::parse("live.example.com.", None).unwrap();
-        let rdata = [origin.octets(), origin.octets(), &[0; 20]].concat().into();
-        let soa = Record { owner: origin, rtype: rtype::SOA, ttl_s: 60, rdata };
-        Edition::first(soa, 2026, Content::default())
+        let rdata = [origin.as_wire(), origin.as_wire(), &[0; 20]].concat().into();
+        let soa = Record { owner: origin, rtype: rtype::SOA, ttl_secs: 60, rdata };
+        ZoneVersion::new(soa, 2026, WireRecordList::default())
     }
 
     fn key() -> Arc<TsigKey> {
-        Arc::new(TsigKey::new(Name::parse("sin.", None).unwrap(), Algorithm::Sha256, &[7; 32]))
+        Arc::new(TsigKey::new(Name::parse("sin.", None).unwrap(), TsigAlgorithm::Sha256, &[7; 32]))
     }
 
     #[test]
@@ -179,7 +179,7 @@ mod tests {
         let octets = notice.octets();
         assert_eq!(octets[..8], [0xab, 0xcd, 0x24, 0, 0, 1, 0, 1]);
         assert_eq!(octets[octets.len() - 20..octets.len() - 16], 2026u32.to_be_bytes());
-        let mut answer = octets[..HEADER + 22].to_vec();
+        let mut answer = octets[..HEADER_LEN + 22].to_vec();
         (answer[2], answer[7]) = (0xa4, 0);
         assert_eq!(notice.answered(&answer, 0), Some(0));
         answer[3] = 5;
@@ -195,9 +195,9 @@ mod tests {
         let (notice, now) = (Notice::new(&edition(), 7, Some(key()), 1_800_000_000), 1_800_000_000);
         let mut message = notice.octets().to_vec();
         let at = tsig_at(&message).unwrap();
-        let mut signer = verify(&[key()], &message, at, now).unwrap();
+        let mut signer = verify_query(&[key()], &message, at, now).unwrap();
         // The secondary's answer: the question and a TSIG.
-        let len = HEADER + 18 + 4;
+        let len = HEADER_LEN + 18 + 4;
         (message[2], message[7], message[11]) = (0xa4, 0, 0);
         let unsigned = message[..len].to_vec();
         let end = signer.sign(&mut message, len, now);
@@ -206,7 +206,7 @@ mod tests {
         assert_eq!(notice.answered(&unsigned, now), None, "forged");
         // A NOTIFY is not a query that we serve: it is refused.
         message.resize(4096, 0);
-        assert!(read_into(&message, end, &mut Default::default(), &mut Query::default()).is_err());
+        assert!(parse_query_into(&message, end, &mut Default::default(), &mut Query::default()).is_err());
     }
     #[test]
     fn a_secondary_tells_its_serial_or_that_it_has_no_zone_or_nothing() {

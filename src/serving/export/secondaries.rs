@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use super::notice::Told;
 use crate::dns::wire::name::Name;
-use crate::dns::zone::edition::{Edition, is_newer};
+use crate::dns::zone::version::{ZoneVersion, is_newer_serial};
 use crate::serving::plan::served::Notified;
 use crate::serving::snapshot::Snapshot;
 
@@ -40,7 +40,7 @@ pub struct Secondaries {
 /// The serials of a zone that were in force within the last minutes.
 #[derive(Debug)]
 struct Zone {
-    edition: Arc<Edition>,
+    edition: Arc<ZoneVersion>,
     /// The oldest first.
     given: Vec<Given>,
     /// Whether each primary of the zone has serials of its own.
@@ -198,7 +198,7 @@ impl Secondaries {
 
 impl Zone {
     /// Takes the edition in force, and forgets those that were replaced long ago.
-    fn give(&mut self, edition: &Arc<Edition>, now: Instant) {
+    fn give(&mut self, edition: &Arc<ZoneVersion>, now: Instant) {
         if self.given.is_empty() || !Arc::ptr_eq(&self.edition, edition) {
             let serial = edition.serial();
             let is_repeated = self.given.last().is_some_and(|last| last.serial == serial);
@@ -219,9 +219,9 @@ impl Zone {
         // `follow` does not see each serial.
         let is_between = || {
             let (first, last) = (self.given.first(), self.given.last());
-            first
-                .zip(last)
-                .is_some_and(|(first, last)| is_newer(serial, first.serial) && is_newer(last.serial, serial))
+            first.zip(last).is_some_and(|(first, last)| {
+                is_newer_serial(serial, first.serial) && is_newer_serial(last.serial, serial)
+            })
         };
         self.given.iter().any(is_current) || is_between()
     }
@@ -239,7 +239,7 @@ impl Known {
             return None;
         }
         let told = self.told?;
-        let fetched = zone.edition.fetched().last(address.ip());
+        let fetched = zone.edition.transfers().last_transfer(address.ip());
         let last = [self.has, fetched].into_iter().flatten().max_by_key(|(_, at)| *at);
         let Some((serial, _)) = last.filter(|_| told != Told::NoZone) else {
             return match told {
@@ -256,7 +256,7 @@ impl Known {
         let current = zone.edition.serial();
         Some(match serial {
             _ if serial == current => Wrong::Changed,
-            _ if is_newer(serial, current) => Wrong::Ahead(serial),
+            _ if is_newer_serial(serial, current) => Wrong::Ahead(serial),
             _ => Wrong::Behind(serial),
         })
     }

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::seats::{Seat, chosen};
-use crate::dns::wire::edns::{SUBNET_BITS, Subnet};
+use crate::dns::wire::edns::{ClientSubnet, ECS_PREFIX_LEN_MAX};
 use crate::places::cluster::Family;
 use crate::serving::plan::Route;
 use crate::serving::snapshot::Snapshot;
@@ -74,7 +74,7 @@ fn clients(
         return Vec::new();
     }
     let plan = &*snapshot.plan;
-    let gets = |subnet: Option<&Subnet>| {
+    let gets = |subnet: Option<&ClientSubnet>| {
         let client = plan.client(route, subnet, resolver);
         let placed = plan.place(route, &client);
         let choice = snapshot.choose(route, &placed).ok()?;
@@ -96,8 +96,8 @@ fn clients(
 }
 
 /// Client subnets of a family for which `gets` holds, each with another ranked list.
-fn of_family(mapped: &Mapped, family: Family, gets: impl Fn(&Subnet) -> bool) -> Vec<(IpAddr, u8)> {
-    let subnet_bits = SUBNET_BITS[family as usize];
+fn of_family(mapped: &Mapped, family: Family, gets: impl Fn(&ClientSubnet) -> bool) -> Vec<(IpAddr, u8)> {
+    let subnet_bits = ECS_PREFIX_LEN_MAX[family as usize];
     let map = match family {
         Family::V4 => &mapped.v4,
         Family::V6 => &mapped.v6,
@@ -127,7 +127,7 @@ fn of_family(mapped: &Mapped, family: Family, gets: impl Fn(&Subnet) -> bool) ->
         });
         let client = addresses
             .into_iter()
-            .find(|address| Subnet::new(*address, subnet_bits).is_some_and(|of| gets(&of)));
+            .find(|address| ClientSubnet::new(*address, subnet_bits).is_some_and(|of| gets(&of)));
         if let Some(client) = client {
             lists.insert(tile.value);
             found.push((client, subnet_bits));

@@ -15,10 +15,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::dns::dynamic::write::Write;
-use crate::dns::wire::lowered::Lowered;
+use crate::dns::dynamic::rrset_write::RrsetWrite;
 use crate::dns::wire::name::Name;
-use crate::dns::zone::lookup::Found;
+use crate::dns::wire::qname::QueryName;
+use crate::dns::zone::lookup::LookupResult;
 use crate::dns::zone::record::rtype;
 use crate::places::cluster::{ClusterId, Family};
 use crate::places::geo::place::Prefix;
@@ -68,7 +68,7 @@ impl DynamicFilter {
         let is_allowed = |ip: &IpAddr| networks.iter().any(|network| network.contains(*ip));
         let mut served = ServedRecords::default();
         for write in zone.names().flat_map(|(_, holding)| &holding.written) {
-            let Write { subject, .. } = &**write;
+            let RrsetWrite { key: subject, .. } = &**write;
             match subject.writer.cluster() {
                 Some(key) if !self.clusters.contains(key) => {}
                 Some(key) if write.is_steered() => {
@@ -200,12 +200,13 @@ fn fewer_addresses(cluster: &str, was: [usize; 2], is: [usize; 2]) -> Option<Str
 /// Whether a name still has addresses or a CNAME, of its own or by a wildcard.
 fn is_answered(plan: &Plan, name: &str) -> bool {
     let Ok(name) = Name::parse(name, None) else { return false };
-    let found = |rtype| plan.zones.find(&Lowered::of(name.octets()), &mut Lowered::default(), rtype);
+    let found =
+        |rtype| plan.zones.lookup(&QueryName::from_wire(name.as_wire()), &mut QueryName::default(), rtype);
     [rtype::A, rtype::AAAA].into_iter().map(found).any(|found| match found {
-        Found::Steered(_) | Found::Alias(_) | Found::Dname(_) => true,
-        Found::Template(template) => plan.zones.template(template).header().answers() > 0,
-        Found::Bound(_) => plan.route_of(found).is_some(),
-        Found::Outside => false,
+        LookupResult::Steered(_) | LookupResult::Alias(_) | LookupResult::Dname(_) => true,
+        LookupResult::Template(template) => plan.zones.template(template).header().answer_count() > 0,
+        LookupResult::Binding(_) => plan.route_of(found).is_some(),
+        LookupResult::OutOfZone => false,
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::dns::wire::digest::Token;
+use crate::dns::wire::digest::HashedToken;
 
 /// What the holder of a token may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub struct Granted {
     /// What the token's holder may do.
     pub role: Role,
     /// The token.
-    pub token: Token,
+    pub token: HashedToken,
 }
 
 impl Access {
@@ -71,6 +71,6 @@ impl Access {
 
 impl Granted {
     fn is(&self, said: &str) -> bool {
-        self.token.is(said)
+        self.token.matches(said)
     }
 }

@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{Plan, Route};
-use crate::dns::dynamic::write::{Write, Writer};
-use crate::dns::wire::lowered::Lowered;
+use crate::dns::dynamic::rrset_write::{RrsetWrite, RrsetWriter};
 use crate::dns::wire::name::Name;
+use crate::dns::wire::qname::QueryName;
 use crate::dns::zone::record::{Record, rtype};
 use crate::dns::zone::tree::RouteId;
 use crate::places::cluster::{ClusterId, Family};
@@ -60,12 +60,14 @@ impl DynamicService {
     }
 
     fn matches(&self, name: &Name) -> bool {
-        let Some(suffix) = self.pattern.octets().strip_prefix(b"\x01*") else { return *name == self.pattern };
-        let mut rest = name.octets();
+        let Some(suffix) = self.pattern.as_wire().strip_prefix(b"\x01*") else {
+            return *name == self.pattern;
+        };
+        let mut rest = name.as_wire();
         while rest.len() > suffix.len() {
             rest = &rest[1 + usize::from(rest[0])..];
         }
-        rest == suffix && rest.len() < name.octets().len()
+        rest == suffix && rest.len() < name.as_wire().len()
     }
 }
 
@@ -80,10 +82,10 @@ pub struct WritingCluster {
 
 impl Dynamic {
     /// Whose records a TSIG key writes and sees; `None`: the key does not write here.
-    pub fn writer(&self, key: &Name) -> Option<Writer> {
+    pub fn writer(&self, key: &Name) -> Option<RrsetWriter> {
         let cluster = self.clusters.iter().find(|cluster| cluster.keys.contains(key));
-        let cluster = cluster.map(|cluster| Writer::Cluster(Arc::clone(&cluster.key)));
-        cluster.or_else(|| self.keys.contains(key).then_some(Writer::Keys))
+        let cluster = cluster.map(|cluster| RrsetWriter::Cluster(Arc::clone(&cluster.key)));
+        cluster.or_else(|| self.keys.contains(key).then_some(RrsetWriter::ZoneKeys))
     }
 
     /// Who may write what, in a line each.
@@ -105,7 +107,7 @@ impl Dynamic {
     /// The service of a name, as an index into [`Dynamic::services`]: that of the name itself, else of the longest pattern.
     pub fn service_of(&self, name: &Name) -> usize {
         let matching = self.services.iter().enumerate().skip(1).filter(|(_, service)| service.matches(name));
-        let best = matching.max_by_key(|(_, of)| (!of.pattern.is_wildcard(), of.pattern.octets().len()));
+        let best = matching.max_by_key(|(_, of)| (!of.pattern.is_wildcard(), of.pattern.as_wire().len()));
         best.map_or(0, |(number, _)| number)
     }
 
@@ -115,9 +117,9 @@ impl Dynamic {
     }
 
     /// Whether a write is a cluster's CNAME to a load balancer.
-    pub fn is_load_balancer(&self, write: &Write) -> bool {
+    pub fn is_load_balancer(&self, write: &RrsetWrite) -> bool {
         let is_listed = |target: Name| self.load_balancers.iter().any(|suffix| target.is_within(suffix));
-        write.subject.writer.cluster().is_some() && cname_target(write).is_some_and(is_listed)
+        write.key.writer.cluster().is_some() && cname_target(write).is_some_and(is_listed)
     }
 
     /// Whether name patterns or load balancers can make records need more nodes than they had when they were accepted.
@@ -151,8 +153,8 @@ impl Dynamic {
 }
 
 /// The target of a CNAME; `None` for other types.
-pub fn cname_target(write: &Write) -> Option<Name> {
-    Name::from_wire(write.rdatas.first().filter(|_| write.subject.rtype == rtype::CNAME)?)
+pub fn cname_target(write: &RrsetWrite) -> Option<Name> {
+    Name::from_wire(write.rdatas.first().filter(|_| write.key.rtype == rtype::CNAME)?)
 }
 
 impl Plan {
@@ -179,6 +181,10 @@ impl Plan {
 
     /// The dynamic zone whose records answer a name; `None`: the files do.
     pub fn dynamic_zone_at(&self, name: &Name) -> Option<u32> {
-        self.dynamic_zone(self.zones.find(&Lowered::of(name.octets()), &mut Lowered::default(), rtype::A))
+        self.dynamic_zone(self.zones.lookup(
+            &QueryName::from_wire(name.as_wire()),
+            &mut QueryName::default(),
+            rtype::A,
+        ))
     }
 }

@@ -2,22 +2,22 @@
 
 use super::steered::{Gathered, ServiceAlias};
 use super::{Bound, Plan, Route};
-use crate::dns::wire::lowered::Lowered;
 use crate::dns::wire::name::Name;
+use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::rcode;
-use crate::dns::zone::lookup::{AliasEnd, Found};
+use crate::dns::zone::lookup::{AliasEnd, LookupResult};
+use crate::dns::zone::precompiled::TemplateId;
 use crate::dns::zone::record::rtype;
-use crate::dns::zone::template::TemplateId;
-use crate::dns::zone::tree::{RouteId, Way};
+use crate::dns::zone::tree::{RouteId, SteeredKind};
 use crate::places::cluster::Family;
 use crate::steering::service::{Ipv6, ServiceId};
 
 impl Plan {
     /// The route by which a service answers, directly or through CNAMEs; `None` for names that steerdns made, and where nothing is steered.
-    pub fn route_of(&self, found: Found) -> Option<RouteId> {
+    pub fn route_of(&self, found: LookupResult) -> Option<RouteId> {
         let of = |way| match way {
-            Way::Addresses(route) => Some(route),
-            Way::Binding(binding) => match self.bound(binding) {
+            SteeredKind::Addresses(route) => Some(route),
+            SteeredKind::Binding(binding) => match self.bound(binding) {
                 Bound::Alias(alias) => Some(alias.route),
                 Bound::Gathered(Gathered { route, home: None }) => Some(*route),
                 Bound::Gathered(_)
@@ -28,20 +28,20 @@ impl Plan {
             },
         };
         match found {
-            Found::Steered(route) => Some(route),
-            Found::Bound(binding) => of(Way::Binding(binding)),
-            Found::Alias(alias) => match self.zones.alias(alias).end {
+            LookupResult::Steered(route) => Some(route),
+            LookupResult::Binding(binding) => of(SteeredKind::Binding(binding)),
+            LookupResult::Alias(alias) => match self.zones.alias(alias).end {
                 AliasEnd::Steered(way) => of(way),
-                AliasEnd::Renamed(_) => None,
+                AliasEnd::Dname(_) => None,
             },
-            Found::Template(_) | Found::Dname(_) | Found::Outside => None,
+            LookupResult::Template(_) | LookupResult::Dname(_) | LookupResult::OutOfZone => None,
         }
     }
 
     /// The dynamic zone whose written records answer; `None`: the files do.
-    pub fn dynamic_zone(&self, found: Found) -> Option<u32> {
+    pub fn dynamic_zone(&self, found: LookupResult) -> Option<u32> {
         match found {
-            Found::Bound(binding) => {
+            LookupResult::Binding(binding) => {
                 if let Bound::Dynamic(zone) = self.bound(binding) {
                     Some(*zone)
                 } else {
@@ -67,7 +67,8 @@ impl Plan {
     /// A sentence that explains why the name is not steered.
     pub fn steered(&self, name: &Name, family: Family) -> Result<&Route, String> {
         let qtype = if family == Family::V4 { rtype::A } else { rtype::AAAA };
-        let found = self.zones.find(&Lowered::of(name.octets()), &mut Lowered::default(), qtype);
+        let found =
+            self.zones.lookup(&QueryName::from_wire(name.as_wire()), &mut QueryName::default(), qtype);
         if let Some(route) = self.route_of(found) {
             return Ok(self.route(route));
         }
@@ -83,20 +84,22 @@ impl Plan {
             });
         }
         match found {
-            Found::Alias(_) => Err(format!("`{name}` is an alias whose target is not steered")),
-            Found::Template(template) => Err(self.unsteered(name, family, template)),
-            Found::Outside => Err(match self.called(name) {
+            LookupResult::Alias(_) => Err(format!("`{name}` is an alias whose target is not steered")),
+            LookupResult::Template(template) => Err(self.unsteered(name, family, template)),
+            LookupResult::OutOfZone => Err(match self.called(name) {
                 Some(whole) => format!("`{name}` is in none of this server's zones (there is a `{whole}`)"),
                 None => format!("`{name}` is in none of this server's zones"),
             }),
-            Found::Bound(binding) => Err(match self.bound(binding) {
+            LookupResult::Binding(binding) => Err(match self.bound(binding) {
                 Bound::Gathered(Gathered { route, .. }) => {
                     let service = &self.services[self.route(*route).service.0 as usize].owner;
                     format!("steerdns made `{name}` for a cluster of `{service}`: ask for that name")
                 }
                 _ => format!("`{name}` is not steered in this family"),
             }),
-            Found::Steered(_) | Found::Dname(_) => Err(format!("`{name}` is not steered in this family")),
+            LookupResult::Steered(_) | LookupResult::Dname(_) => {
+                Err(format!("`{name}` is not steered in this family"))
+            }
         }
     }
 
@@ -109,7 +112,7 @@ impl Plan {
                 None => format!("`{name}` does not exist"),
             };
         }
-        match (header.is_authoritative(), header.answers()) {
+        match (header.is_authoritative(), header.answer_count()) {
             (false, _) => format!("`{name}` is delegated to other nameservers"),
             (true, 0) => format!("`{name}` has no {rtype}"),
             (true, _) => format!("`{name}` is not steered: its {rtype} is in the zone file"),

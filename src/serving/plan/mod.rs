@@ -22,16 +22,16 @@ use self::router::{Router, Wanted, maps, wanted};
 use self::served::{ServedZone, ZoneCount};
 use self::steered::{BoundName, Gathered, Layout, ServiceAlias};
 
-use crate::dns::dnssec::signer::{KEYS_TTL_S, Signing};
-use crate::dns::wire::lowered::Lowered;
+use crate::dns::dnssec::signer::{DNSKEY_TTL_SECS, SigningState};
 use crate::dns::wire::name::Name;
-use crate::dns::zone::challenge::{Challenge, TTL_S};
-use crate::dns::zone::compile::TooLargeSet;
-use crate::dns::zone::denial::Proof;
-use crate::dns::zone::edition::{Edition, serial_of};
-use crate::dns::zone::lookup::Zones;
-use crate::dns::zone::record::{negative_ttl_s, rtype};
-use crate::dns::zone::tree::{BindingId, RouteId, SteeredName, Way, ZoneRecords};
+use crate::dns::wire::qname::QueryName;
+use crate::dns::zone::acme_challenge::{CHALLENGE_TTL_SECS, ChallengeName};
+use crate::dns::zone::compile::RrsetTooLargeError;
+use crate::dns::zone::denial::DenialMethod;
+use crate::dns::zone::lookup::CompiledZones;
+use crate::dns::zone::record::{negative_ttl_secs, rtype};
+use crate::dns::zone::tree::{BindingId, RouteId, SteeredKind, SteeredName, ZoneRecords};
+use crate::dns::zone::version::{ZoneVersion, read_soa_serial};
 use crate::health::check::Check;
 use crate::health::doubt::Distrust;
 use crate::health::target::{ByName, Target, targets};
@@ -52,14 +52,14 @@ use crate::steering::sets::SlotSets;
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
     /// All names and their static answers.
-    pub zones: Arc<Zones>,
+    pub zones: Arc<CompiledZones>,
     /// The zones, in file order.
     pub served: Vec<ServedZone>,
     /// The index in `served` of each apex.
     pub apexes: HashMap<Name, u32>,
     /// The content that each zone's secondaries get; `None` where nobody may transfer the zone, or its keys cannot be
     /// used. A fresh Plan has `None` everywhere until the server, which knows earlier Plans, fills it in.
-    pub editions: Vec<Option<Arc<Edition>>>,
+    pub editions: Vec<Option<Arc<ZoneVersion>>>,
     /// How each service is answered in each family, indexed by [`RouteId`].
     pub routes: Vec<Route>,
     /// Answers that are made at query time, other than one cluster's addresses at a service's name; indexed by
@@ -99,7 +99,7 @@ pub struct Plan {
     pub settings: Settings,
     /// The DNSSEC keys and signatures of the zones. A fresh Plan has none until the server, which has the keys, fills
     /// them in.
-    pub signing: Arc<Signing>,
+    pub signing: Arc<SigningState>,
 }
 
 /// Stands in [`Route::group`] for no group: the route decides nothing ([`Role::Nothing`]).
@@ -115,7 +115,7 @@ pub enum Bound {
     /// Addresses of several clusters, or of a name that steerdns made for one.
     Gathered(Gathered),
     /// The TXT records of a challenge name, and its zone as an index into [`Plan::served`].
-    Challenge(Challenge, u32),
+    Challenge(ChallengeName, u32),
     /// The DNSKEY, CDS, CDNSKEY and NSEC3PARAM records of a signed zone, given as an index into [`Plan::served`].
     Keys(u32),
     /// The written names of a dynamic zone, given as an index into [`Plan::served`].
@@ -284,7 +284,7 @@ impl Plan {
     /// The TTL of the NODATA answer for a route whose address family is down.
     pub fn family_down_ttl_s(&self, route: &Route) -> u32 {
         let soa = self.served[route.zone as usize].soa.as_ref();
-        let of_zone = soa.map_or(0, |soa| negative_ttl_s(soa.ttl_s, &soa.rdata));
+        let of_zone = soa.map_or(0, |soa| negative_ttl_secs(soa.ttl_secs, &soa.rdata));
         FAMILY_DOWN_TTL_S.min(route.ttl_s).min(of_zone)
     }
 
@@ -294,7 +294,7 @@ impl Plan {
     }
 
     /// All challenge names.
-    pub fn challenges(&self) -> impl Iterator<Item = &Challenge> {
+    pub fn challenges(&self) -> impl Iterator<Item = &ChallengeName> {
         self.bound.iter().filter_map(|bound| match bound {
             Bound::Challenge(challenge, _) => Some(challenge),
             Bound::Service(_) | Bound::Alias(_) | Bound::Gathered(_) | Bound::Keys(_) | Bound::Dynamic(_) => {
@@ -309,18 +309,18 @@ impl Plan {
     }
 
     /// The challenge name that `owner` equals, if any.
-    pub fn challenge(&self, owner: &Name) -> Option<&Challenge> {
+    pub fn challenge(&self, owner: &Name) -> Option<&ChallengeName> {
         self.challenges().find(|challenge| challenge.owner == *owner)
     }
 
     /// The zone with the apex `name`, if any, as an index into `served`.
-    pub fn apex(&self, name: &Lowered) -> Option<u32> {
-        self.apexes.get(&Name::from_wire(&name.octets())?).copied()
+    pub fn apex(&self, name: &QueryName) -> Option<u32> {
+        self.apexes.get(&Name::from_wire(&name.to_vec())?).copied()
     }
 
     /// The closest zone that contains a name; for DS at an apex, the zone above it (RFC 4035 §3.1.4.1).
-    pub fn zone_of(&self, name: &Lowered, qtype: u16) -> Option<u32> {
-        let name = Name::from_wire(&name.octets())?;
+    pub fn zone_of(&self, name: &QueryName, qtype: u16) -> Option<u32> {
+        let name = Name::from_wire(&name.to_vec())?;
         let closest = |name: Name| {
             std::iter::successors(Some(name), Name::parent).find_map(|name| self.apexes.get(&name).copied())
         };
@@ -337,21 +337,21 @@ impl Plan {
 
 impl Plan {
     /// Compiles `parts`, given the places of all addresses.
-    pub fn new(parts: Parts, places: &Places) -> Result<Plan, TooLargeSet> {
+    pub fn new(parts: Parts, places: &Places) -> Result<Plan, RrsetTooLargeError> {
         let wanted = wanted(&parts);
         let maps = maps(&wanted, &parts, 0, |_, of| Some(of.compiled(places)));
         Plan::over(maps.unwrap_or_default(), wanted, parts)
     }
 
     /// Compiles `parts` with ready-made maps: those of [`wanted`], in that order.
-    pub fn over(maps: Vec<Arc<Map>>, wanted: Vec<Wanted>, parts: Parts) -> Result<Plan, TooLargeSet> {
+    pub fn over(maps: Vec<Arc<Map>>, wanted: Vec<Wanted>, parts: Parts) -> Result<Plan, RrsetTooLargeError> {
         let Parts { zones, inventory, checks, policies, settings, distrust, balance, orders, .. } = parts;
         let router = Router { inventory: &inventory, policies: &policies, wanted, kinds: Vec::new() };
         let mut layout = Layout { router, services: Vec::new(), routes: Vec::new(), bound: Vec::new() };
         let (mut records, mut served, mut apexes) = (Vec::new(), Vec::new(), HashMap::new());
         for zone in zones {
             let soa = zone.records.iter().find(|record| record.rtype == rtype::SOA);
-            let serial = soa.and_then(|soa| serial_of(&soa.rdata)).unwrap_or(0);
+            let serial = soa.and_then(|soa| read_soa_serial(&soa.rdata)).unwrap_or(0);
             let number = served.len() as u32;
             let (first_route, first_service) = (layout.routes.len(), layout.services.len());
             let names =
@@ -369,24 +369,24 @@ impl Plan {
                 BindingId(layout.bound.len() as u32 - 1)
             });
             for challenge in zone.challenges {
-                let types = vec![(rtype::TXT, Way::Binding(BindingId(layout.bound.len() as u32)))];
+                let types = vec![(rtype::TXT, SteeredKind::Binding(BindingId(layout.bound.len() as u32)))];
                 steered.push(SteeredName {
                     owner: challenge.owner.clone(),
-                    ttl_s: TTL_S,
+                    ttl_secs: CHALLENGE_TTL_SECS,
                     types,
                     alias: None,
                 });
                 layout.bound.push(Bound::Challenge(challenge, number));
             }
-            let proof = zone.dnssec.as_ref().map(|policy| policy.proof);
+            let proof = zone.dnssec.as_ref().map(|policy| policy.denial_method);
             if let Some(proof) = proof {
-                let keys = Way::Binding(BindingId(layout.bound.len() as u32));
-                let more = (proof == Proof::Nsec3).then_some(rtype::NSEC3PARAM);
+                let keys = SteeredKind::Binding(BindingId(layout.bound.len() as u32));
+                let more = (proof == DenialMethod::Nsec3).then_some(rtype::NSEC3PARAM);
                 let types = [rtype::DNSKEY, rtype::CDS, rtype::CDNSKEY].into_iter().chain(more);
                 let types = types.map(|rtype| (rtype, keys)).collect();
                 steered.push(SteeredName {
                     owner: zone.origin.clone(),
-                    ttl_s: KEYS_TTL_S,
+                    ttl_secs: DNSKEY_TTL_SECS,
                     types,
                     alias: None,
                 });
@@ -400,13 +400,19 @@ impl Plan {
                 serial,
                 soa: soa.cloned(),
                 records: if wanted { zone.records.clone().into() } else { [].into() },
-                steered: steered.iter().map(SteeredName::of_types).collect(),
+                steered: steered.iter().map(SteeredName::owner_ttl_and_types).collect(),
                 secondaries: zone.secondaries,
                 dnssec: zone.dnssec,
                 dynamic: dynamic.map(Arc::new),
             });
             let own_serial = written.is_some() || served.last().is_some_and(ServedZone::has_own_serials);
-            records.push(ZoneRecords { records: zone.records, steered, own_serial, proof, dynamic: written });
+            records.push(ZoneRecords {
+                records: zone.records,
+                steered,
+                uses_managed_serial: own_serial,
+                denial_method: proof,
+                dynamic: written,
+            });
         }
         let Layout { router, services, mut routes, bound } = layout;
         let kinds = router.kinds;
@@ -430,7 +436,7 @@ impl Plan {
         let mut targets = targets(&inventory, &checks, pairs);
         reach_by_name(&mut targets, &inventory, &services, &policies, &settings.resolvers);
         Ok(Plan {
-            zones: Arc::new(Zones::new(records, settings.extras)?),
+            zones: Arc::new(CompiledZones::new(records, settings.extras)?),
             editions: vec![None; served.len()],
             apexes,
             bound,

@@ -7,11 +7,11 @@ use super::access::Access;
 use super::dynamic::Dynamic;
 use super::served::Secondaries;
 use crate::dns::dnssec::signer::SigningPolicy;
-use crate::dns::wire::cookie::Secrets;
+use crate::dns::wire::cookie::CookieSecrets;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::tsig::TsigKey;
-use crate::dns::zone::challenge::Challenge;
-use crate::dns::zone::compile::Extras;
+use crate::dns::zone::acme_challenge::ChallengeName;
+use crate::dns::zone::compile::AdditionalRecords;
 use crate::dns::zone::record::Record;
 use crate::health::check::Check;
 use crate::health::doubt::Distrust;
@@ -66,7 +66,7 @@ pub struct ZonePart {
     /// The zone's steered services.
     pub services: Vec<Steered>,
     /// The zone's challenge names.
-    pub challenges: Vec<Challenge>,
+    pub challenges: Vec<ChallengeName>,
     /// Who may transfer the zone, and who gets a NOTIFY.
     pub secondaries: Secondaries,
     /// How the zone is signed; `None`: it is not.
@@ -100,7 +100,7 @@ pub struct Settings {
     /// The networks whose clients may query `_why`.
     pub why: Vec<Prefix>,
     /// Secrets of server cookies; without one, cookies are off.
-    pub cookies: Secrets,
+    pub cookies: CookieSecrets,
     /// The rate limit of answers; `None`: no limit.
     pub rates: Option<Rates>,
     /// How long an idle connection is kept, in units of 100 ms (RFC 7828).
@@ -110,7 +110,7 @@ pub struct Settings {
     /// Access to the admin listener.
     pub access: Arc<Access>,
     /// Which optional records answers have.
-    pub extras: Extras,
+    pub extras: AdditionalRecords,
     /// The vantage regions of a fleet, in the order of [`Policy::vantages`].
     pub vantages: Vec<Arc<str>>,
     /// The resolvers that find the addresses of clusters that are reached by name; empty: those of the system.

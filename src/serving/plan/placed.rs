@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::{Plan, Route};
-use crate::dns::wire::edns::Subnet;
+use crate::dns::wire::edns::ClientSubnet;
 use crate::steering::client::{Client, Whose, plain};
 use crate::steering::compile::Mapped;
 use crate::steering::kinds::RankedList;
@@ -28,7 +28,7 @@ pub struct Placed<'p> {
 impl Plan {
     /// The client for whom a query on this route is answered.
     #[inline]
-    pub fn client(&self, route: &Route, subnet: Option<&Subnet>, peer: IpAddr) -> Client {
+    pub fn client(&self, route: &Route, subnet: Option<&ClientSubnet>, peer: IpAddr) -> Client {
         let subnet = subnet.filter(|_| route.ecs && !self.distrusts_subnets_of(peer));
         let map = &self.maps[usize::from(route.map)];
         Client::new(subnet, peer, &map.placed)
@@ -95,7 +95,7 @@ impl Plan {
     }
 
     /// The address whose location determines the ranked list for a query.
-    pub fn located_address(&self, route: &Route, subnet: Option<&Subnet>, peer: IpAddr) -> IpAddr {
+    pub fn located_address(&self, route: &Route, subnet: Option<&ClientSubnet>, peer: IpAddr) -> IpAddr {
         let client = self.client(route, subnet, peer);
         self.locating_resolver(route, &client).unwrap_or(client).address
     }

@@ -79,7 +79,7 @@ pub struct Grant {
 impl Grant {
     /// Whether the permission applies to a client and the TSIG signer of its query.
     pub fn fits(&self, peer: IpAddr, signer: Option<&TsigSigner>) -> bool {
-        let known = self.key.as_ref().is_none_or(|key| signer.is_some_and(|signer| signer.key() == key));
+        let known = self.key.as_ref().is_none_or(|key| signer.is_some_and(|signer| signer.key_name() == key));
         known && self.from.as_ref().is_none_or(|from| from.contains(peer))
     }
 }

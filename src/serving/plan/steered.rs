@@ -10,7 +10,7 @@ use super::parts::Steered;
 use super::router::Router;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
-use crate::dns::zone::tree::{BindingId, RouteId, SteeredName, Way};
+use crate::dns::zone::tree::{BindingId, RouteId, SteeredKind, SteeredName};
 use crate::places::cluster::{ClusterId, Family};
 use crate::steering::binding::{Binding, Form};
 use crate::steering::service::{Service, ServiceId, made_name};
@@ -83,7 +83,7 @@ impl Layout<'_> {
         }
         let bind = |(owner, rtype, form, next): (Name, u16, Form, u8)| {
             let binding = Binding { service: id, form, next };
-            let origin = origin.octets().into();
+            let origin = origin.as_wire().into();
             (owner, rtype, BoundName { binding, routes, zone, origin, home: None })
         };
         let bindings: Vec<_> = bindings.into_iter().map(bind).collect();
@@ -97,9 +97,9 @@ impl Layout<'_> {
         names
     }
 
-    fn bind(&mut self, bound: Bound) -> Way {
+    fn bind(&mut self, bound: Bound) -> SteeredKind {
         self.bound.push(bound);
-        Way::Binding(BindingId(self.bound.len() as u32 - 1))
+        SteeredKind::Binding(BindingId(self.bound.len() as u32 - 1))
     }
 
     /// The names of a service whose answers have addresses.
@@ -115,16 +115,16 @@ impl Layout<'_> {
             Some((
                 rtype,
                 match service.spread_answers {
-                    ..=1 => Way::Addresses(route),
+                    ..=1 => SteeredKind::Addresses(route),
                     _ => self.bind(Bound::Gathered(Gathered { route, home: None })),
                 },
             ))
         });
         let types = types.collect();
-        let own = SteeredName { owner: service.owner.clone(), ttl_s: service.ttl_s, types, alias: None };
+        let own = SteeredName { owner: service.owner.clone(), ttl_secs: service.ttl_s, types, alias: None };
         let bound = bindings.into_iter().map(|(owner, rtype, bound)| {
             let types = vec![(rtype, self.bind(Bound::Service(bound)))];
-            SteeredName { owner, ttl_s: service.ttl_s, types, alias: None }
+            SteeredName { owner, ttl_secs: service.ttl_s, types, alias: None }
         });
         let bound: Vec<_> = bound.collect();
         std::iter::once(own).chain(bound).collect()
@@ -163,11 +163,11 @@ impl Layout<'_> {
                 types.push((*rtype, self.bind(Bound::Service(bound))));
             }
             targets.push((id, made.clone()));
-            names.push(SteeredName { owner: made, ttl_s, types, alias: None });
+            names.push(SteeredName { owner: made, ttl_secs: ttl_s, types, alias: None });
         }
         let alias = ServiceAlias { route, aaaa: routes[1], targets: targets.into() };
         let alias = Some(self.bind(Bound::Alias(alias)));
-        names.push(SteeredName { owner: owner.clone(), ttl_s, types: Vec::new(), alias });
+        names.push(SteeredName { owner: owner.clone(), ttl_secs: ttl_s, types: Vec::new(), alias });
         names
     }
 }

@@ -25,12 +25,12 @@ use self::news::News;
 use self::pools::{Made, World, pools_of};
 use self::relief::{Relief, needing};
 use self::written::Replacements;
-use crate::dns::dnssec::signer::Signing;
-use crate::dns::dynamic::journal::Journal;
-use crate::dns::dynamic::write::Write;
+use crate::dns::dnssec::signer::SigningState;
+use crate::dns::dynamic::journal::RecordJournal;
+use crate::dns::dynamic::rrset_write::RrsetWrite;
 use crate::dns::wire::name::Name;
-use crate::dns::zone::challenge::{self, Proofs};
-use crate::dns::zone::edition::Edition;
+use crate::dns::zone::acme_challenge::{self, ChallengeStore};
+use crate::dns::zone::version::ZoneVersion;
 use crate::health::board::Board;
 use crate::health::council::Council;
 use crate::health::doubt::NoWay;
@@ -66,15 +66,15 @@ pub enum Event {
     /// A probe learnt something beside its outcome.
     Noted(Arc<Aim>, Note),
     /// A zone's secondaries get new content.
-    Edited(Arc<Edition>),
+    Edited(Arc<ZoneVersion>),
     /// An operator set or cleared an override.
     Override(OverrideChange),
     /// The system clock was set.
     Reclocked(ClockStep),
     /// The TXT records at ACME challenge names changed, by these steps.
-    Proven(Vec<(Name, challenge::Step)>),
+    Proven(Vec<(Name, acme_challenge::TokenChange)>),
     /// RRsets of dynamic zones were written; the journal's head with them.
-    Written(Vec<Arc<Write>>, u64),
+    Written(Vec<Arc<RrsetWrite>>, u64),
     /// Whether the server may lack records that others of its fleet have.
     CatchingUp(bool),
     /// Other nameservers of the fleet voted, came or went.
@@ -82,7 +82,7 @@ pub enum Event {
     /// The ranked lists of this Plan have a new current order, by path quality and load.
     Bent(Arc<Plan>, Arc<Bends>),
     /// The keys that sign the zones of this Plan are now these.
-    Keyed(Arc<Plan>, Arc<Signing>),
+    Keyed(Arc<Plan>, Arc<SigningState>),
     /// Time passed.
     Tick,
 }
@@ -116,7 +116,7 @@ pub struct Publisher {
     /// The current order of ranked lists, where path quality or load changes it.
     bends: Arc<Bends>,
     /// The TXT records at ACME challenge names.
-    proofs: Arc<Proofs>,
+    proofs: Arc<ChallengeStore>,
     /// The records of dynamic zones.
     dynamic: Arc<DynamicZones>,
     /// Dynamic names that keep replaced addresses until the new ones have been probed.
@@ -138,20 +138,20 @@ pub struct Publisher {
     /// The commit of the files.
     commit: Option<Commit>,
     /// The content that each zone's secondaries get.
-    editions: Vec<Option<Arc<Edition>>>,
+    editions: Vec<Option<Arc<ZoneVersion>>>,
     /// The DNSSEC keys, and the signatures that they have made.
-    signing: Arc<Signing>,
+    signing: Arc<SigningState>,
     news: News,
 }
 
 impl Publisher {
     /// Begins with a first Plan, and the verdicts that an earlier run kept.
     pub fn new(plan: Arc<Plan>, kept: &[Kept], now: Instant) -> Publisher {
-        Publisher::with_records(&plan, &Journal::default(), kept, now)
+        Publisher::with_records(&plan, &RecordJournal::default(), kept, now)
     }
 
     /// Begins like [`Publisher::new`], and with the records of dynamic zones that an earlier run kept.
-    pub fn with_records(plan: &Arc<Plan>, journal: &Journal, kept: &[Kept], now: Instant) -> Publisher {
+    pub fn with_records(plan: &Arc<Plan>, journal: &RecordJournal, kept: &[Kept], now: Instant) -> Publisher {
         let dynamic = DynamicZones::of(journal, plan);
         Publisher::begin(dynamic.seated(plan), Arc::new(dynamic), kept, now)
     }
@@ -374,7 +374,7 @@ impl Publisher {
     /// Does everything that is due: removes expired challenge records, begins and ends overrides, advances slow starts,
     /// and ends the wait of recovered clusters for the others.
     fn pass(&mut self, now: Instant) {
-        if self.proofs.is_due(now) {
+        if self.proofs.has_expired_tokens(now) {
             self.expire_proofs(now);
         }
         let before = self.news.overrides.len();

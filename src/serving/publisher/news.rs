@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::dns::wire::name::Name;
-use crate::dns::zone::edition::Edition;
+use crate::dns::zone::version::ZoneVersion;
 use crate::health::overrides::OverrideEvent;
 use crate::health::rounds::{DoubtNews, VerdictChange};
 use crate::health::target::Aim;
@@ -34,7 +34,7 @@ pub struct News {
     pub shared: bool,
 
     /// New editions for secondaries.
-    pub edited: Vec<Arc<Edition>>,
+    pub edited: Vec<Arc<ZoneVersion>>,
     /// Certificates that expire soon, and those that were renewed after that; each is reported once.
     pub certificates: Vec<CertificateNews>,
 }

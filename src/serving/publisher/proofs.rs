@@ -6,20 +6,20 @@ use std::time::Instant;
 
 use super::Publisher;
 use crate::dns::wire::name::Name;
-use crate::dns::zone::challenge;
+use crate::dns::zone::acme_challenge;
 
 impl Publisher {
     /// Applies changes to challenge names; ignores names that a reload has removed.
-    pub(super) fn prove(&mut self, steps: &[(Name, challenge::Step)], now: Instant) {
+    pub(super) fn prove(&mut self, steps: &[(Name, acme_challenge::TokenChange)], now: Instant) {
         for (owner, step) in steps {
             let Some(challenge) = self.plan.challenge(owner) else { continue };
-            let (mut step, until) = (step.clone(), now + challenge.lasts);
+            let (mut step, until) = (step.clone(), now + challenge.token_lifetime);
             // A text stays no longer than a new one, since the clock may have been set back.
-            if let challenge::Step::Again(proof) = &mut step {
-                proof.until = proof.until.min(until);
+            if let acme_challenge::TokenChange::Restore(proof) = &mut step {
+                proof.expires_at = proof.expires_at.min(until);
             }
             // The caller has checked that there is room.
-            let _ = Arc::make_mut(&mut self.proofs).step(owner, &step, until);
+            let _ = Arc::make_mut(&mut self.proofs).apply_change(owner, &step, until);
             self.changed = true;
         }
     }
@@ -28,7 +28,7 @@ impl Publisher {
     pub(super) fn expire_proofs(&mut self, now: Instant) {
         let mut proofs = (*self.proofs).clone();
         let owners: HashSet<&Name> = self.plan.challenges().map(|challenge| &challenge.owner).collect();
-        proofs.expire(now, |owner| owners.contains(owner));
+        proofs.remove_expired(now, |owner| owners.contains(owner));
         if proofs != *self.proofs {
             self.proofs = Arc::new(proofs);
             self.changed = true;

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::Publisher;
 use super::coming::Coming;
-use crate::dns::zone::edition::{Edition, is_newer};
+use crate::dns::zone::version::{ZoneVersion, is_newer_serial};
 use crate::health::board::Board;
 use crate::serving::bending::{carried, same_lists};
 use crate::serving::dynamic::DynamicZones;
@@ -36,8 +36,9 @@ impl Publisher {
     /// Puts the Plan of a load in force.
     pub(super) fn take(&mut self, plan: Arc<Plan>, board: Board, now: Instant) {
         let editions = self.following(&plan);
-        let known =
-            |edition: &Arc<Edition>| self.editions.iter().flatten().any(|last| Arc::ptr_eq(last, edition));
+        let known = |edition: &Arc<ZoneVersion>| {
+            self.editions.iter().flatten().any(|last| Arc::ptr_eq(last, edition))
+        };
         self.news.edited.extend(editions.iter().flatten().filter(|edition| !known(edition)).cloned());
         self.editions = editions;
         self.commit.clone_from(&plan.settings.commit);
@@ -69,26 +70,26 @@ impl Publisher {
 
     /// The editions of a new Plan. Where steerdns assigns a zone's serials, a newer edition may have come into force
     /// while the Plan was compiled. That one stays, since serials must not go back.
-    fn following(&self, plan: &Plan) -> Vec<Option<Arc<Edition>>> {
-        let newest = |(edition, served): (&Option<Arc<Edition>>, &ServedZone)| {
+    fn following(&self, plan: &Plan) -> Vec<Option<Arc<ZoneVersion>>> {
+        let newest = |(edition, served): (&Option<Arc<ZoneVersion>>, &ServedZone)| {
             let edition = edition.as_ref()?;
             let last = self.plan.apexes.get(&served.origin);
             let last = last.and_then(|&zone| self.editions.get(zone as usize)?.as_ref());
-            let last = last.filter(|last| is_newer(last.serial(), edition.serial()));
+            let last = last.filter(|last| is_newer_serial(last.serial(), edition.serial()));
             Some(Arc::clone(last.filter(|_| served.has_own_serials()).unwrap_or(edition)))
         };
         plan.editions.iter().zip(&plan.served).map(newest).collect()
     }
 
     /// Puts an edition in force, unless its zone is gone or has a newer one.
-    pub(super) fn edit(&mut self, edition: Arc<Edition>) {
+    pub(super) fn edit(&mut self, edition: Arc<ZoneVersion>) {
         let Some(&zone) = self.plan.apexes.get(edition.origin()) else { return };
         // A reload has given the zone the serial of its file, which replaces the ones that steerdns assigned.
         if !self.plan.served[zone as usize].has_own_serials() {
             return;
         }
         let last = &mut self.editions[zone as usize];
-        if last.as_ref().is_none_or(|last| is_newer(edition.serial(), last.serial())) {
+        if last.as_ref().is_none_or(|last| is_newer_serial(edition.serial(), last.serial())) {
             *last = Some(Arc::clone(&edition));
             self.news.edited.push(edition);
             self.changed = true;

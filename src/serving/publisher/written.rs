@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Publisher;
-use crate::dns::dynamic::write::Write;
+use crate::dns::dynamic::rrset_write::RrsetWrite;
 use crate::dns::wire::name::Name;
 use crate::places::cluster::{Cluster, FAMILY_ADDRESSES_MAX, Family};
 use crate::serving::dynamic::DynamicZones;
@@ -41,8 +41,8 @@ impl Publisher {
 
     /// Takes writes that count; `head` is the journal's with them. Only a write that gives a cluster an address, or takes its last name
     /// from one, makes another Plan.
-    pub(super) fn write(&mut self, writes: &[Arc<Write>], head: u64, now: Instant) {
-        let names = writes.iter().map(|write| (&write.subject.zone, &write.subject.owner));
+    pub(super) fn write(&mut self, writes: &[Arc<RrsetWrite>], head: u64, now: Instant) {
+        let names = writes.iter().map(|write| (&write.key.zone, &write.key.owner));
         let before: BTreeMap<_, _> =
             names.filter_map(|(zone, name)| Some(((zone, name), self.nodes_of(zone, name)?))).collect();
         let mut are_nodes_changed = self.change_records(
@@ -134,7 +134,7 @@ impl Publisher {
     }
 
     fn nodes_of(&self, zone: &Name, name: &Name) -> Option<Arc<NodeSet>> {
-        self.dynamic.zone(zone)?.holding(name.octets())?.nodes.clone()
+        self.dynamic.zone(zone)?.holding(name.as_wire())?.nodes.clone()
     }
 
     /// The pools in which a name has endpoints.

@@ -10,9 +10,9 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 
 use self::outage::Outage;
-use crate::dns::dnssec::signer::Signing;
-use crate::dns::zone::challenge::Proofs;
-use crate::dns::zone::edition::Edition;
+use crate::dns::dnssec::signer::SigningState;
+use crate::dns::zone::acme_challenge::ChallengeStore;
+use crate::dns::zone::version::ZoneVersion;
 use crate::health::certificate::Certificate;
 use crate::health::council::{Council, Vote};
 use crate::health::doubt::NoWay;
@@ -155,11 +155,11 @@ pub struct Snapshot {
     pub returning: Vec<bool>,
     /// The content that each zone's secondaries get; `None` where nobody may transfer the zone, or its keys cannot be
     /// used.
-    pub editions: Vec<Option<Arc<Edition>>>,
+    pub editions: Vec<Option<Arc<ZoneVersion>>>,
     /// Current changes to ranked lists.
     pub bends: Arc<Bends>,
     /// The texts of challenge names.
-    pub proofs: Arc<Proofs>,
+    pub proofs: Arc<ChallengeStore>,
     /// The records of dynamic zones. Empty where the files alone are judged.
     pub dynamic: Arc<DynamicZones>,
     /// Since when the server distrusts its own network; verdicts are frozen meanwhile.
@@ -176,7 +176,7 @@ pub struct Snapshot {
     /// Overrides that expired recently.
     pub expired: Vec<Arc<LiveOverride>>,
     /// What signs answers.
-    pub signing: Arc<Signing>,
+    pub signing: Arc<SigningState>,
 }
 
 impl Snapshot {
@@ -226,7 +226,7 @@ impl Snapshot {
     }
 
     /// The content that a zone's secondaries get.
-    pub fn edition(&self, zone: u32) -> Option<&Arc<Edition>> {
+    pub fn edition(&self, zone: u32) -> Option<&Arc<ZoneVersion>> {
         self.editions.get(zone as usize)?.as_ref()
     }
 

@@ -87,7 +87,7 @@ impl Snapshot {
         let zone = self.plan.dynamic_zone_at(name).and_then(|zone| Some((zone, self.written(zone)?)));
         let Some((number, zone)) = zone else { return Ok(self.service(route?)) };
         let qtype = if family == Family::V4 { rtype::A } else { rtype::AAAA };
-        let holding = zone.find(name.octets()).holding;
+        let holding = zone.find(name.as_wire()).holding;
         if let Some(view) = holding.and_then(|holding| self.dynamic_service(number, holding, qtype)) {
             return Ok(view);
         }

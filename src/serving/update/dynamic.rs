@@ -7,14 +7,14 @@ use std::sync::Arc;
 use super::limits::{self, NOT_WRITTEN, Rejection};
 use super::{bare, is_well_formed};
 use crate::dns::dynamic::draft::RrSetEdit;
-use crate::dns::dynamic::write::{Authorship, Subject, Write, Writer};
-use crate::dns::wire::lowered::Lowered;
+use crate::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
 use crate::dns::wire::name::Name;
+use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::rcode;
-use crate::dns::wire::rdata::{canonical, is_same};
-use crate::dns::wire::update::{Entry, Update, class};
-use crate::dns::zone::edition::with_serial;
+use crate::dns::wire::rdata::{canonicalize_rdata, is_same_rdata};
+use crate::dns::wire::update::{UpdateMessage, UpdateRecord, class};
 use crate::dns::zone::record::{Record, rtype};
+use crate::dns::zone::version::with_serial;
 use crate::serving::dynamic::zone::DynamicZone;
 use crate::serving::snapshot::Snapshot;
 
@@ -22,11 +22,11 @@ use crate::serving::snapshot::Snapshot;
 #[derive(Clone, Copy)]
 pub struct SignedUpdate<'u> {
     /// The message.
-    pub update: &'u Update,
+    pub update: &'u UpdateMessage,
     /// The name of the TSIG key that signed the message.
     pub key: &'u Name,
     /// Who the writes name as their author.
-    pub by: &'u Arc<Authorship>,
+    pub by: &'u Arc<ChangeAuthor>,
     /// Whether octets are valid RDATA of a type.
     pub is_sound: fn(u16, &[u8]) -> bool,
 }
@@ -37,7 +37,7 @@ type Sets = BTreeMap<u16, (u32, Vec<Box<[u8]>>)>;
 /// The zone as one writer sees it, with the changes of an UPDATE so far.
 struct Own<'z> {
     zone: &'z DynamicZone,
-    writer: Writer,
+    writer: RrsetWriter,
     /// The SOA and NS records of the master file.
     of_file: Vec<Record>,
     /// The names that the UPDATE has looked at.
@@ -49,7 +49,11 @@ struct Own<'z> {
 ///
 /// # Errors
 /// Why the UPDATE changes nothing.
-pub fn judge(snapshot: &Snapshot, number: u32, signed: SignedUpdate<'_>) -> Result<Vec<Write>, Rejection> {
+pub fn judge(
+    snapshot: &Snapshot,
+    number: u32,
+    signed: SignedUpdate<'_>,
+) -> Result<Vec<RrsetWrite>, Rejection> {
     let (plan, SignedUpdate { update, key, by, is_sound }) = (&*snapshot.plan, signed);
     let writer = plan.dynamic(number).and_then(|dynamic| Some((dynamic, dynamic.writer(key)?)));
     let ((dynamic, writer), zone) =
@@ -60,12 +64,13 @@ pub fn judge(snapshot: &Snapshot, number: u32, signed: SignedUpdate<'_>) -> Resu
     let of_file =
         dynamic.of_file.iter().map(|record| with_serial(record.clone(), snapshot.serial(number))).collect();
     let mut own = Own { zone, writer, of_file, names: BTreeMap::new() };
-    let outside = |entry: &Entry| plan.zone_of(&Lowered::of(entry.owner.octets()), 0) != Some(number);
+    let outside =
+        |entry: &UpdateRecord| plan.zone_of(&QueryName::from_wire(entry.owner.as_wire()), 0) != Some(number);
     if let Some(entry) = update.prerequisites.iter().chain(&update.changes).find(|entry| outside(entry)) {
         return Err(Rejection::of(limits::OUTSIDE, entry));
     }
     own.hold(&update.prerequisites)?;
-    let is_unsound = |entry: &Entry| {
+    let is_unsound = |entry: &UpdateRecord| {
         entry.class != class::ANY
             && !is_sound(entry.rtype, &entry.rdata)
             && !limits::deletes_stored_record(zone, entry)
@@ -88,25 +93,25 @@ pub fn judge(snapshot: &Snapshot, number: u32, signed: SignedUpdate<'_>) -> Resu
     let write = |(owner, rtype): (&Name, u16)| {
         let (ttl_s, rdatas) = own.names[owner].get(&rtype).cloned().unwrap_or_default();
         let subject =
-            Subject { zone: update.zone.clone(), owner: owner.clone(), rtype, writer: own.writer.clone() };
-        Write { subject, ttl_s, rdatas, lease: None, by: Arc::clone(by) }
+            RrsetKey { zone: update.zone.clone(), owner: owner.clone(), rtype, writer: own.writer.clone() };
+        RrsetWrite { key: subject, ttl_secs: ttl_s, rdatas, lease: None, author: Arc::clone(by) }
     };
-    let writes: Vec<Write> = named.into_iter().map(write).collect();
+    let writes: Vec<RrsetWrite> = named.into_iter().map(write).collect();
     limits::check(zone, dynamic, &writes)?;
     Ok(writes)
 }
 
 /// Combines the writes that [`judge`] made of an UPDATE with what the client asked for, which decides how they merge with concurrent changes.
-pub fn edits(update: &Update, writes: Vec<Write>) -> Vec<RrSetEdit> {
-    let mut changes: BTreeMap<&Name, Vec<&Entry>> = BTreeMap::new();
+pub fn edits(update: &UpdateMessage, writes: Vec<RrsetWrite>) -> Vec<RrSetEdit> {
+    let mut changes: BTreeMap<&Name, Vec<&UpdateRecord>> = BTreeMap::new();
     update.changes.iter().for_each(|entry| changes.entry(&entry.owner).or_default().push(entry));
-    let edit = |result: Write| {
-        let at_name = changes.get(&result.subject.owner).into_iter().flatten().copied();
-        let (whole, single): (Vec<&Entry>, Vec<&Entry>) = at_name
-            .filter(|entry| [rtype::ANY, result.subject.rtype].contains(&entry.rtype))
+    let edit = |result: RrsetWrite| {
+        let at_name = changes.get(&result.key.owner).into_iter().flatten().copied();
+        let (whole, single): (Vec<&UpdateRecord>, Vec<&UpdateRecord>) = at_name
+            .filter(|entry| [rtype::ANY, result.key.rtype].contains(&entry.rtype))
             .partition(|entry| entry.class == class::ANY);
         let named = single.into_iter().map(|entry| entry.rdata.clone()).collect();
-        RrSetEdit { result, named, is_replacement: !whole.is_empty() }
+        RrSetEdit { result, explicit_rdatas: named, is_replacement: !whole.is_empty() }
     };
     writes.into_iter().map(edit).collect()
 }
@@ -116,21 +121,23 @@ impl Own<'_> {
     fn sets(&mut self, name: &Name) -> &mut Sets {
         self.names.entry(name.clone()).or_insert_with(|| {
             let written =
-                self.zone.holding(name.octets()).into_iter().flat_map(|of| of.of_writer(&self.writer));
-            let mut sets: Sets =
-                written.map(|of| (of.subject.rtype, (of.ttl_s, of.rdatas.clone()))).collect();
+                self.zone.holding(name.as_wire()).into_iter().flat_map(|of| of.of_writer(&self.writer));
+            let mut sets: Sets = written.map(|of| (of.key.rtype, (of.ttl_secs, of.rdatas.clone()))).collect();
             for record in self.of_file.iter().filter(|record| record.owner == *name) {
-                sets.entry(record.rtype).or_insert((record.ttl_s, Vec::new())).1.push(record.rdata.clone());
+                sets.entry(record.rtype)
+                    .or_insert((record.ttl_secs, Vec::new()))
+                    .1
+                    .push(record.rdata.clone());
             }
             sets
         })
     }
 
     /// Checks the prerequisites (RFC 2136 §3.2.5).
-    fn hold(&mut self, prerequisites: &[Entry]) -> Result<(), Rejection> {
+    fn hold(&mut self, prerequisites: &[UpdateRecord]) -> Result<(), Rejection> {
         let mut wanted = BTreeMap::new();
         for entry in prerequisites {
-            let Entry { owner, rtype, class, ttl_s, rdata } = entry;
+            let UpdateRecord { owner, rtype, class, ttl_secs: ttl_s, rdata } = entry;
             let (sets, of_name) = (self.sets(owner), *rtype == rtype::ANY);
             let is_there = if of_name { !sets.is_empty() } else { sets.contains_key(rtype) };
             let failed = match *class {
@@ -155,7 +162,7 @@ impl Own<'_> {
                         .entry((owner, *rtype))
                         .or_insert((entry, Vec::new()))
                         .1
-                        .push(canonical(*rtype, rdata));
+                        .push(canonicalize_rdata(*rtype, rdata));
                     continue;
                 }
                 _ => rcode::FORMERR,
@@ -164,7 +171,7 @@ impl Own<'_> {
         }
         for ((owner, rtype), (entry, mut wanted)) in wanted {
             let held = self.sets(owner).get(&rtype).map_or(&[][..], |(_, rdatas)| rdatas);
-            let mut held: Vec<Vec<u8>> = held.iter().map(|rdata| canonical(rtype, rdata)).collect();
+            let mut held: Vec<Vec<u8>> = held.iter().map(|rdata| canonicalize_rdata(rtype, rdata)).collect();
             held.sort_unstable();
             wanted.sort_unstable();
             wanted.dedup();
@@ -176,10 +183,10 @@ impl Own<'_> {
     }
 
     /// Applies a record of the update section (RFC 2136 §3.4.2). Returns the types of the RRsets that it concerns.
-    fn change(&mut self, entry: &Entry) -> Result<Vec<u16>, Rejection> {
-        let Entry { owner, rtype, class, ttl_s, rdata } = entry;
+    fn change(&mut self, entry: &UpdateRecord) -> Result<Vec<u16>, Rejection> {
+        let UpdateRecord { owner, rtype, class, ttl_secs: ttl_s, rdata } = entry;
         let (sets, rtype) = (self.sets(owner), *rtype);
-        let is_it = |known: &[u8]| is_same(rtype, known, rdata);
+        let is_it = |known: &[u8]| is_same_rdata(rtype, known, rdata);
         if rtype != rtype::ANY && !limits::is_writable(rtype) {
             let is_there =
                 sets.get(&rtype).is_some_and(|(_, rdatas)| rdatas.iter().any(|known| is_it(known)));

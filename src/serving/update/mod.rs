@@ -9,37 +9,37 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Instant;
 
-use crate::dns::wire::edns::{ExtendedError, NOT_AUTHORITATIVE, NOT_SUPPORTED, PROHIBITED};
-use crate::dns::wire::lowered::Lowered;
+use crate::dns::wire::compression::compressible_name_layout;
+use crate::dns::wire::edns::{EDE_NOT_AUTHORITATIVE, EDE_NOT_SUPPORTED, EDE_PROHIBITED, ExtendedError};
 use crate::dns::wire::name::Name;
+use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::rcode;
-use crate::dns::wire::suffixes::compressible;
-use crate::dns::wire::update::{Entry, Update, class};
-use crate::dns::zone::challenge::{Client, Full, Step};
+use crate::dns::wire::update::{UpdateMessage, UpdateRecord, class};
+use crate::dns::zone::acme_challenge::{AcmeClientId, AddTokenError, TokenChange};
 use crate::dns::zone::record::rtype;
 use crate::serving::answer::worker::Updated;
 use crate::serving::export::given;
 use crate::serving::snapshot::Snapshot;
 
 static NOT_A_ZONE: ExtendedError =
-    ExtendedError { code: NOT_AUTHORITATIVE, text: "no zone here has this name" };
+    ExtendedError { code: EDE_NOT_AUTHORITATIVE, text: "no zone here has this name" };
 static KEY_DENIED: ExtendedError = ExtendedError {
-    code: PROHIBITED,
+    code: EDE_PROHIBITED,
     text: "this key may not change this name: see `[challenge]` of the zone",
 };
 static NOT_CHANGED: ExtendedError = ExtendedError {
-    code: PROHIBITED,
+    code: EDE_PROHIBITED,
     text: "UPDATE can only change the TXT of challenge names: see `[challenge]` of the zone",
 };
 static NOT_COMPARED: ExtendedError =
-    ExtendedError { code: NOT_SUPPORTED, text: "records that hold names are not compared here" };
+    ExtendedError { code: EDE_NOT_SUPPORTED, text: "records that hold names are not compared here" };
 static FULL: ExtendedError =
-    ExtendedError { code: PROHIBITED, text: "the name has as many texts as it may have" };
+    ExtendedError { code: EDE_PROHIBITED, text: "the name has as many texts as it may have" };
 static TOO_LONG: ExtendedError =
-    ExtendedError { code: PROHIBITED, text: "this is no text of at most 255 octets" };
+    ExtendedError { code: EDE_PROHIBITED, text: "this is no text of at most 255 octets" };
 
 /// Changes to challenge names.
-pub type Steps = Vec<(Name, Step)>;
+pub type Steps = Vec<(Name, TokenChange)>;
 
 /// An UPDATE that is rejected with an RCODE only.
 const fn bare(rcode: u16) -> Updated {
@@ -62,7 +62,7 @@ pub fn judge(
     from: IpAddr,
     now: Instant,
 ) -> Result<Steps, Updated> {
-    let update = Update::read(message).ok_or(bare(rcode::FORMERR))?;
+    let update = UpdateMessage::parse(message).ok_or(bare(rcode::FORMERR))?;
     let plan = &*snapshot.plan;
     let not_auth = Updated { rcode: rcode::NOTAUTH, error: Some(&NOT_A_ZONE) };
     let zone = *plan.apexes.get(&update.zone).ok_or(not_auth)?;
@@ -71,7 +71,8 @@ pub fn judge(
     if !own.any(|challenge| challenge.keys.contains(key)) {
         return Err(refused(&KEY_DENIED));
     }
-    let is_here = |entry: &Entry| plan.zone_of(&Lowered::of(entry.owner.octets()), 0) == Some(zone);
+    let is_here =
+        |entry: &UpdateRecord| plan.zone_of(&QueryName::from_wire(entry.owner.as_wire()), 0) == Some(zone);
     if !update.prerequisites.iter().chain(&update.changes).all(is_here) {
         return Err(bare(rcode::NOTZONE));
     }
@@ -79,17 +80,17 @@ pub fn judge(
     if !update.changes.iter().all(is_well_formed) {
         return Err(bare(rcode::FORMERR));
     }
-    let client: Client = format!("{key} {from}").into();
+    let client: AcmeClientId = format!("{key} {from}").into();
     let mut steps = Steps::new();
-    for Entry { owner, rtype, class, rdata, .. } in update.changes {
+    for UpdateRecord { owner, rtype, class, rdata, .. } in update.changes {
         let challenge = plan.challenge(&owner).ok_or(refused(&NOT_CHANGED))?;
         if !challenge.keys.contains(key) {
             return Err(refused(&KEY_DENIED));
         }
         let step = match (class, rtype) {
-            (class::IN, rtype::TXT) => Step::Add(rdata, Some(client.clone())),
-            (class::NONE, rtype::TXT) => Step::Remove(rdata),
-            (class::ANY, rtype::TXT | rtype::ANY) => Step::ClearOwn(client.clone()),
+            (class::IN, rtype::TXT) => TokenChange::Add(rdata, Some(client.clone())),
+            (class::NONE, rtype::TXT) => TokenChange::Remove(rdata),
+            (class::ANY, rtype::TXT | rtype::ANY) => TokenChange::ClearByClient(client.clone()),
             _ => return Err(refused(&NOT_CHANGED)),
         };
         steps.push((owner, step));
@@ -102,13 +103,13 @@ pub fn judge(
 ///
 /// # Errors
 /// The answer that explains why a step cannot be applied.
-pub fn possible(snapshot: &Snapshot, steps: &[(Name, Step)], now: Instant) -> Result<(), Updated> {
+pub fn possible(snapshot: &Snapshot, steps: &[(Name, TokenChange)], now: Instant) -> Result<(), Updated> {
     let mut proofs = (*snapshot.proofs).clone();
     for (owner, step) in steps {
-        proofs.step(owner, step, now).map_err(|full| {
+        proofs.apply_change(owner, step, now).map_err(|full| {
             refused(match full {
-                Full::Proofs => &FULL,
-                Full::Text => &TOO_LONG,
+                AddTokenError::TooManyTokens => &FULL,
+                AddTokenError::InvalidRdata => &TOO_LONG,
             })
         })?;
     }
@@ -116,18 +117,22 @@ pub fn possible(snapshot: &Snapshot, steps: &[(Name, Step)], now: Instant) -> Re
 }
 
 /// Checks the prerequisites (RFC 2136 §3.2.5).
-fn hold(snapshot: &Snapshot, prerequisites: &[Entry], now: Instant) -> Result<(), Updated> {
+fn hold(snapshot: &Snapshot, prerequisites: &[UpdateRecord], now: Instant) -> Result<(), Updated> {
     let deny = |rcode| Err(bare(rcode));
     // The records that all clients get; `None` while all is down, which does not affect whether the name exists.
-    let held = |owner: &Name, rtype| match snapshot.plan.zones.owns(&Lowered::of(owner.octets())) {
+    let held = |owner: &Name, rtype| match snapshot
+        .plan
+        .zones
+        .has_exact_name(&QueryName::from_wire(owner.as_wire()))
+    {
         true => given(snapshot, owner, rtype, now),
         false => Some(Vec::new()),
     };
-    let is_there = |entry: &Entry| held(&entry.owner, entry.rtype).is_none_or(|held| !held.is_empty());
+    let is_there = |entry: &UpdateRecord| held(&entry.owner, entry.rtype).is_none_or(|held| !held.is_empty());
     let mut wanted: BTreeMap<(&Name, u16), Vec<&[u8]>> = BTreeMap::new();
     for entry in prerequisites {
         let of_name = entry.rtype == rtype::ANY;
-        if entry.ttl_s != 0 || entry.class != class::IN && !entry.rdata.is_empty() {
+        if entry.ttl_secs != 0 || entry.class != class::IN && !entry.rdata.is_empty() {
             return deny(rcode::FORMERR);
         }
         match entry.class {
@@ -137,7 +142,7 @@ fn hold(snapshot: &Snapshot, prerequisites: &[Entry], now: Instant) -> Result<()
             class::NONE => return deny(if of_name { rcode::YXDOMAIN } else { rcode::YXRRSET }),
             class::IN if entry.is_meta() => return deny(rcode::FORMERR),
             // Names in RDATA may be written in more than one way.
-            class::IN if compressible(entry.rtype, &entry.rdata).1 > 0 => {
+            class::IN if compressible_name_layout(entry.rtype, &entry.rdata).1 > 0 => {
                 return Err(refused(&NOT_COMPARED));
             }
             class::IN => wanted.entry((&entry.owner, entry.rtype)).or_default().push(&entry.rdata),
@@ -158,13 +163,13 @@ fn hold(snapshot: &Snapshot, prerequisites: &[Entry], now: Instant) -> Result<()
 }
 
 /// Whether a record of the update section is well-formed (RFC 2136 §3.4.1).
-fn is_well_formed(entry: &Entry) -> bool {
+fn is_well_formed(entry: &UpdateRecord) -> bool {
     match entry.class {
         class::IN => !entry.is_meta(),
         class::ANY => {
-            entry.ttl_s == 0 && entry.rdata.is_empty() && (!entry.is_meta() || entry.rtype == rtype::ANY)
+            entry.ttl_secs == 0 && entry.rdata.is_empty() && (!entry.is_meta() || entry.rtype == rtype::ANY)
         }
-        class::NONE => entry.ttl_s == 0 && !entry.is_meta(),
+        class::NONE => entry.ttl_secs == 0 && !entry.is_meta(),
         _ => false,
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use steerdns::dns::wire::name::Name;
-use steerdns::dns::wire::tsig::{Algorithm, TsigKey, TsigSigner};
-use steerdns::dns::zone::challenge::PROOFS_MAX;
+use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
+use steerdns::dns::zone::acme_challenge::TOKENS_PER_NAME_MAX;
 use steerdns::serving::answer::worker::{Reply, Updated};
 use steerdns::serving::publisher::Event;
 use steerdns::serving::update::judge;
@@ -68,11 +68,11 @@ fn update(prerequisites: &[Vec<u8>], changes: &[Vec<u8>]) -> Vec<u8> {
 }
 
 fn signed_by(key: &str, packet: &[u8]) -> Vec<u8> {
-    let algorithm = if key == "wide." { Algorithm::Sha512 } else { Algorithm::Sha256 };
+    let algorithm = if key == "wide." { TsigAlgorithm::Sha512 } else { TsigAlgorithm::Sha256 };
     let key = Arc::new(TsigKey::new(Name::parse(key, None).unwrap(), algorithm, SECRET));
     let (len, mut buf) = (packet.len(), packet.to_vec());
     buf.resize(len + 500, 0);
-    let len = TsigSigner::of_query(key, [packet[0], packet[1]]).sign(&mut buf, len, NOW_S);
+    let len = TsigSigner::for_query(key, [packet[0], packet[1]]).sign(&mut buf, len, NOW_S);
     buf.truncate(len);
     buf
 }
@@ -237,10 +237,10 @@ fn s3_4_1_the_update_section_is_looked_at_before_anything_is_done() {
 #[test]
 fn proofs_are_bounded_and_end_by_themselves() {
     let mut desk = desk().tcp();
-    let many: Vec<_> = (0..PROOFS_MAX).map(|number| add(PLAY, &format!("{number:043}"))).collect();
+    let many: Vec<_> = (0..TOKENS_PER_NAME_MAX).map(|number| add(PLAY, &format!("{number:043}"))).collect();
     assert_eq!(rcode(&mut desk, &[], &many), NOERROR);
     assert_eq!(rcode(&mut desk, &[], &[add(PLAY, "more")]), REFUSED);
-    assert_eq!(texts(&mut desk, PLAY).len(), PROOFS_MAX);
+    assert_eq!(texts(&mut desk, PLAY).len(), TOKENS_PER_NAME_MAX);
     desk.transport = steerdns::serving::answer::worker::Transport::Udp;
     assert!(desk.ask(PLAY, "TXT").said.flags.contains("tc"));
     desk.world.after(Duration::from_secs(3599));

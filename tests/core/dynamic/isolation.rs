@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::dns::dynamic::write::{Authorship, Subject, Write, Writer};
+use steerdns::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
 use steerdns::dns::wire::name::Name;
 use steerdns::files::issue::Severity;
 use steerdns::insight::alert::condition::Label;
@@ -18,11 +18,11 @@ const NONE: [&str; 0] = [];
 /// Stores an RRset of `sin` without checking it, as an earlier release did.
 fn store(zone: &mut Zone, owner: &str, rtype: &str, records: &[&str]) {
     let name = |text: &str| Name::parse(text, None).unwrap();
-    let writer = Writer::Cluster("sin".into());
-    let subject = Subject { zone: name(K8S), owner: name(&whole(owner)), rtype: type_number(rtype), writer };
+    let writer = RrsetWriter::Cluster("sin".into());
+    let subject = RrsetKey { zone: name(K8S), owner: name(&whole(owner)), rtype: type_number(rtype), writer };
     let rdatas = records.iter().map(|data| rdata(rtype, data)).collect();
-    let by = Arc::new(Authorship::default());
-    zone.take(vec![Arc::new(Write { subject, ttl_s: 60, rdatas, lease: None, by })]);
+    let by = Arc::new(ChangeAuthor::default());
+    zone.take(vec![Arc::new(RrsetWrite { key: subject, ttl_secs: 60, rdatas, lease: None, author: by })]);
 }
 
 fn assert_rejected(zone: &mut Zone, key: &str, line: &str, cause: &str) {
@@ -122,7 +122,7 @@ fn parent_names_are_counted_once_and_released_with_the_last_record() {
     let mut zone = Zone::new();
     let mut parents = |lines: &[&str]| {
         zone.write("ci", lines);
-        zone.desk.world.snapshot.written(zone.number()).unwrap().parents().count(&Writer::Keys)
+        zone.desk.world.snapshot.written(zone.number()).unwrap().parents().count(&RrsetWriter::ZoneKeys)
     };
     assert_eq!(
         parents(&["add @ 60 TXT x", "add a.b.c 60 TXT x", "add a.b.c 60 MX 1 .", "add d.c 60 TXT x"]),

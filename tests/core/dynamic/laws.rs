@@ -5,12 +5,12 @@ use std::sync::{Arc, LazyLock};
 
 use proptest::prelude::*;
 use steerdns::dns::dnssec::key::{DnssecKey, KSK};
-use steerdns::dns::dnssec::key_file::Times;
-use steerdns::dns::dnssec::signer::{HeldKey, Signing, ZoneSigner};
+use steerdns::dns::dnssec::key_file::KeyTiming;
+use steerdns::dns::dnssec::signer::{SigningState, ZoneKey, ZoneSigner};
 use steerdns::dns::dynamic::draft::JournalDraft;
-use steerdns::dns::dynamic::journal::Journal;
-use steerdns::dns::dynamic::replica::Replica;
-use steerdns::dns::dynamic::write::{Authorship, Write};
+use steerdns::dns::dynamic::journal::RecordJournal;
+use steerdns::dns::dynamic::replica::DotIssuer;
+use steerdns::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
 use steerdns::serving::answer::worker::Worker;
 use steerdns::serving::export::{self, dynamic::next_written};
 use steerdns::serving::plan::Plan;
@@ -111,15 +111,15 @@ fn zone(proof: usize) -> Zone {
 }
 
 /// What signs a zone. Snapshots that share it have the same signatures for the same records.
-fn signing(zone: &Zone) -> Arc<Signing> {
+fn signing(zone: &Zone) -> Arc<SigningState> {
     let served = &zone.desk.world.snapshot.plan.served;
     let zones = served.iter().map(|served| {
         let policy = served.dnssec.as_ref()?;
         let key = Arc::new(DnssecKey::generate(policy.algorithm, KSK, &[]).unwrap());
-        ZoneSigner::new(&served.origin, &[HeldKey { key, times: Times::default() }], policy, NOW_S)
+        ZoneSigner::new(&served.origin, &[ZoneKey { key, times: KeyTiming::default() }], policy, NOW_S)
             .map(Arc::new)
     });
-    Arc::new(Signing { zones: zones.collect(), ..Signing::default() })
+    Arc::new(SigningState { zones: zones.collect(), ..SigningState::default() })
 }
 
 /// The answers to all names and types, with signatures.
@@ -200,17 +200,17 @@ proptest! {
                 zone.update(key, &lines.iter().map(text).collect::<Vec<_>>());
             }
         }
-        let at = |server: &str, zone: &Zone| -> Vec<Arc<Write>> {
-            let by = |write: &Write| Arc::new(Authorship { server: server.into(), ..Authorship::clone(&write.by) });
-            zone.writes.iter().map(|write| Arc::new(Write { by: by(write), ..Write::clone(write) })).collect()
+        let at = |server: &str, zone: &Zone| -> Vec<Arc<RrsetWrite>> {
+            let by = |write: &RrsetWrite| Arc::new(ChangeAuthor { server: server.into(), ..ChangeAuthor::clone(&write.author) });
+            zone.writes.iter().map(|write| Arc::new(RrsetWrite { author: by(write), ..RrsetWrite::clone(write) })).collect()
         };
         let (first, second) = (at("ns1", &zones[0]), at("ns2", &zones[1]));
         let signing = signing(&zones[0]);
         let answered = [[first.clone(), second.clone()], [second, first]].map(|writes| {
-            let (mut zone, mut journal) = (zone(1), Journal::default());
-            let mut replica = Replica::new(1);
+            let (mut zone, mut journal) = (zone(1), RecordJournal::default());
+            let mut replica = DotIssuer::new(1);
             for write in writes.concat() {
-                let delta = JournalDraft::default().import(&journal, &mut replica, vec![Write::clone(&write)]);
+                let delta = JournalDraft::default().stage_legacy_writes(&journal, &mut replica, vec![RrsetWrite::clone(&write)]);
                 zone.take(journal.apply(&delta).writes);
             }
             zone.probe("all", true);

@@ -9,8 +9,8 @@ mod updates;
 
 use std::sync::Arc;
 
-use steerdns::dns::dynamic::write::{Authorship, Write};
-use steerdns::dns::wire::update::Update;
+use steerdns::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
+use steerdns::dns::wire::update::UpdateMessage;
 use steerdns::files::zone::rdata::{is_sound, mnemonic, written};
 use steerdns::serving::answer::worker::{Reply, Updated};
 use steerdns::serving::publisher::Event;
@@ -43,7 +43,7 @@ fn files() -> Files {
 struct Zone {
     desk: Desk,
     /// All writes so far.
-    writes: Vec<Arc<Write>>,
+    writes: Vec<Arc<RrsetWrite>>,
 }
 
 impl Zone {
@@ -65,8 +65,8 @@ impl Zone {
     fn update(&mut self, key: &str, lines: &[impl AsRef<str>]) -> String {
         let packet = signed(key, &update(lines), NOW_S);
         let (Reply::Later(ask), _) = self.desk.reply(&packet) else { panic!("not for the cold lane") };
-        let by = Arc::new(Authorship { clock: self.writes.len() as u64 + 1, ..Authorship::default() });
-        let (update, key) = (&Update::read(&ask.query).unwrap(), &ask.key.unwrap());
+        let by = Arc::new(ChangeAuthor { clock: self.writes.len() as u64 + 1, ..ChangeAuthor::default() });
+        let (update, key) = (&UpdateMessage::parse(&ask.query).unwrap(), &ask.key.unwrap());
         let judged =
             judge(&self.desk.world.snapshot, self.number(), SignedUpdate { update, key, by: &by, is_sound });
         let updated = judged.map_or_else(
@@ -91,7 +91,7 @@ impl Zone {
     }
 
     /// Takes writes, as from another nameserver.
-    fn take(&mut self, writes: Vec<Arc<Write>>) {
+    fn take(&mut self, writes: Vec<Arc<RrsetWrite>>) {
         self.writes.extend(writes.iter().cloned());
         self.desk.world.handle(Event::Written(writes, self.writes.len() as u64));
     }

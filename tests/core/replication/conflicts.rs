@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use steerdns::dns::dynamic::delta::Delta;
-use steerdns::dns::dynamic::dots::{EncodedDots, ranges};
-use steerdns::dns::dynamic::draft::{JournalDraft, MergeRules, RrSetEdit, deletion, garbage};
-use steerdns::dns::dynamic::journal::Journal;
-use steerdns::dns::dynamic::replica::{REPLICAS_MAX, Replica};
+use steerdns::dns::dynamic::delta::JournalDelta;
+use steerdns::dns::dynamic::dots::{EncodedDots, dot_ranges};
+use steerdns::dns::dynamic::draft::{
+    JournalDraft, MergeRules, RrSetEdit, build_deletion_delta, find_obsolete_dots,
+};
+use steerdns::dns::dynamic::journal::RecordJournal;
+use steerdns::dns::dynamic::replica::{DotIssuer, REPLICAS_MAX};
+use steerdns::dns::dynamic::rrset_write::{ChallengeLease, RrsetWrite};
 use steerdns::dns::dynamic::sync::{DeltaTransfer, PAGE_BYTES, SyncSession, TransferProgress};
-use steerdns::dns::dynamic::write::{Lease, Write};
 use steerdns::dns::wire::name::Name;
 
 use super::{TXT, author, rdata, subject, values, write};
@@ -16,17 +18,17 @@ use crate::support::dice::Dice;
 
 #[derive(Clone)]
 struct Server {
-    journal: Journal,
-    replica: Replica,
+    journal: RecordJournal,
+    replica: DotIssuer,
 }
 
 impl Server {
     fn new(seed: u64) -> Server {
-        Server { journal: Journal::default(), replica: Replica::new(Dice::new(seed).next()) }
+        Server { journal: RecordJournal::default(), replica: DotIssuer::new(Dice::new(seed).next()) }
     }
 
-    fn commit(&mut self, edit: RrSetEdit) -> Delta {
-        let delta = JournalDraft::default().change(
+    fn commit(&mut self, edit: RrSetEdit) -> JournalDelta {
+        let delta = JournalDraft::default().stage_edits(
             &self.journal,
             &mut self.replica,
             vec![edit],
@@ -37,26 +39,26 @@ impl Server {
     }
 
     /// Adds or deletes `named`, which leaves `result`.
-    fn edit(&mut self, name: u8, named: u8, ttl_s: u32, result: &[u8]) -> Delta {
+    fn edit(&mut self, name: u8, named: u8, ttl_s: u32, result: &[u8]) -> JournalDelta {
         let result = write(subject(name, TXT), ttl_s, result, &author(0, 1));
-        self.commit(RrSetEdit { result, named: vec![rdata(named)], is_replacement: false })
+        self.commit(RrSetEdit { result, explicit_rdatas: vec![rdata(named)], is_replacement: false })
     }
 
     fn import(&mut self, clock: u64, values: &[u8]) {
         let writes = vec![write(subject(0, TXT), 60, values, &author(9, clock))];
-        let delta = JournalDraft::default().import(&self.journal, &mut self.replica, writes);
+        let delta = JournalDraft::default().stage_legacy_writes(&self.journal, &mut self.replica, writes);
         self.journal.apply(&delta);
     }
 
-    fn pull(&mut self, from: &Server) -> Delta {
-        let delta = from.journal.delta_for(self.journal.context(), self.journal.digest());
+    fn pull(&mut self, from: &Server) -> JournalDelta {
+        let delta = from.journal.delta_for_peer(self.journal.context(), self.journal.digest());
         self.journal.apply(&delta);
         delta
     }
 
     fn served(&self) -> (u32, Vec<u8>) {
-        let current = self.journal.current(&subject(0, TXT));
-        (current.map_or(0, |write| write.ttl_s), values(current))
+        let current = self.journal.current_rrset(&subject(0, TXT));
+        (current.map_or(0, |write| write.ttl_secs), values(current))
     }
 }
 
@@ -80,9 +82,12 @@ fn concurrent_additions_get_the_lower_ttl_and_a_later_ttl_outlives_its_record() 
     one.edit(0, 1, 900, &[2]);
     other.edit(0, 2, 900, &[1]);
     assert!(merged(&mut one, &mut other).1.is_empty());
-    let delta = deletion(&mut one.replica, garbage(&one.journal, MergeRules::ObservedRemove, 0));
+    let delta = build_deletion_delta(
+        &mut one.replica,
+        find_obsolete_dots(&one.journal, MergeRules::ObservedRemove, 0),
+    );
     one.journal.apply(&delta);
-    assert_eq!(one.journal.count(), 0, "nothing remains of a deleted RRset");
+    assert_eq!(one.journal.entry_count(), 0, "nothing remains of a deleted RRset");
 }
 
 #[test]
@@ -90,14 +95,14 @@ fn a_merged_rrset_fits_into_a_response_and_keeps_the_excess() {
     let mut servers = [1, 2, 3].map(Server::new);
     let large = |number: u8, records: u8| {
         let rdatas = (0..records).map(|record| [&[number, record][..], &[0; 3998]].concat().into()).collect();
-        RrSetEdit::replace(Write { rdatas, ..write(subject(0, TXT), 60, &[], &author(0, 1)) })
+        RrSetEdit::from_replacement(RrsetWrite { rdatas, ..write(subject(0, TXT), 60, &[], &author(0, 1)) })
     };
     (0..).zip(&mut servers).for_each(|(number, server)| _ = server.commit(large(number, 4)));
     let mut all = Server::new(4);
     servers.iter().for_each(|server| _ = all.pull(server));
-    assert_eq!((all.served().1.len(), all.journal.count()), (8, 12));
+    assert_eq!((all.served().1.len(), all.journal.entry_count()), (8, 12));
     all.commit(large(0, 0));
-    assert_eq!(all.journal.count(), 0);
+    assert_eq!(all.journal.entry_count(), 0);
 }
 
 #[test]
@@ -105,11 +110,16 @@ fn a_returning_server_gets_only_what_it_missed_and_deletions_leave_no_history() 
     let (mut one, mut other) = (Server::new(1), Server::new(2));
     for round in 0..50 {
         (0..20).for_each(|name| {
-            _ = one.commit(RrSetEdit::replace(write(subject(name, TXT), 60, &[round], &author(0, 1))))
+            _ = one.commit(RrSetEdit::from_replacement(write(
+                subject(name, TXT),
+                60,
+                &[round],
+                &author(0, 1),
+            )))
         });
     }
     assert_eq!(other.pull(&one).added.len(), 20);
-    assert_eq!((other.journal.count(), ranges(other.journal.context()).count()), (20, 1));
+    assert_eq!((other.journal.entry_count(), dot_ranges(other.journal.context()).count()), (20, 1));
     one.edit(3, 7, 60, &[7, 49]);
     assert_eq!(other.pull(&one).added.len(), 1);
     assert!(other.pull(&one).is_empty());
@@ -124,7 +134,7 @@ fn a_legacy_journal_that_is_restored_later_undoes_no_deletion() {
     restored.import(5, &[1, 2]);
     assert_eq!(merged(&mut one, &mut restored), (60, vec![2]));
     one.import(5, &[1, 2]);
-    assert_eq!((one.served().1, one.journal.count()), (vec![2], 1));
+    assert_eq!((one.served().1, one.journal.entry_count()), (vec![2], 1));
     one.import(9, &[3]);
     assert_eq!(merged(&mut one, &mut restored), (60, vec![3]), "a later legacy write replaces the RRset");
 }
@@ -132,21 +142,21 @@ fn a_legacy_journal_that_is_restored_later_undoes_no_deletion() {
 #[test]
 fn restarts_stop_growing_the_context_but_a_rolled_back_identity_is_not_continued() {
     let (mut server, mut dice) = (Server::new(1), Dice::new(7));
-    let restart = |server: &mut Server, previous: Replica, random| {
-        server.replica = Replica::choose(Some(previous), server.journal.context(), random);
+    let restart = |server: &mut Server, previous: DotIssuer, random| {
+        server.replica = DotIssuer::resume_or_create(Some(previous), server.journal.context(), random);
     };
     for _ in 0..REPLICAS_MAX + 20 {
         server.edit(0, 1, 60, &[1]);
-        let previous = Replica::after(server.replica.peek(), server.journal.context()).unwrap();
+        let previous = DotIssuer::resume(server.replica.peek_dot(), server.journal.context()).unwrap();
         restart(&mut server, previous, dice.next());
     }
-    assert_eq!(ranges(server.journal.context()).count(), REPLICAS_MAX);
+    assert_eq!(dot_ranges(server.journal.context()).count(), REPLICAS_MAX);
     let mut snapshot = server.clone();
     server.edit(0, 2, 60, &[1, 2]);
     snapshot.pull(&server);
     let previous = snapshot.replica;
     restart(&mut snapshot, previous, dice.next());
-    assert!(!snapshot.replica.is_same(&previous));
+    assert!(!snapshot.replica.has_same_identity(&previous));
 }
 
 #[test]
@@ -164,17 +174,22 @@ fn a_server_whose_journal_lost_a_deletion_is_repaired() {
 #[test]
 fn a_challenge_expires_by_the_clock_of_each_server_and_is_collected_later() {
     let (mut one, mut other) = (Server::new(1), Server::new(2));
-    let lease = Some(Lease { until_ms: 1600, client: None });
-    let delta = one.commit(RrSetEdit::replace(Write::proof(Name::root(), &[1, 7], lease, Arc::default())));
+    let lease = Some(ChallengeLease { until_ms: 1600, client: None });
+    let delta = one.commit(RrSetEdit::from_replacement(RrsetWrite::from_acme_challenge(
+        Name::root(),
+        &[1, 7],
+        lease,
+        Arc::default(),
+    )));
     let transfer = DeltaTransfer::new([&delta], 0, 1000);
     let (page, body) = transfer.pages(PAGE_BYTES).next().unwrap();
     let TransferProgress::Complete(received) = SyncSession::new(PAGE_BYTES).receive_pushed(page, body) else {
         panic!("one page")
     };
     other.journal.apply(&received.decode(9000).unwrap()[0]);
-    assert_eq!(other.journal.all().next().unwrap().lease.as_ref().unwrap().until_ms, 9600);
+    assert_eq!(other.journal.rrsets().next().unwrap().lease.as_ref().unwrap().until_ms, 9600);
     assert_eq!(one.journal.digest(), other.journal.digest());
-    let collected = |now_ms| garbage(&one.journal, MergeRules::ObservedRemove, now_ms).len();
+    let collected = |now_ms| find_obsolete_dots(&one.journal, MergeRules::ObservedRemove, now_ms).len();
     assert_eq!([collected(2000), collected(31 * 86_400_000)], [0, 1]);
 }
 

@@ -6,18 +6,18 @@ mod simulation;
 
 use std::sync::Arc;
 
-use steerdns::dns::dynamic::write::{Authorship, Subject, Write, Writer};
+use steerdns::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
 use steerdns::dns::wire::name::Name;
 
 const TXT: u16 = 16;
 const CNAME: u16 = 5;
 
-fn subject(name: u8, rtype: u16) -> Subject {
-    Subject {
+fn subject(name: u8, rtype: u16) -> RrsetKey {
+    RrsetKey {
         zone: Name::root(),
-        owner: Name::root().below(&[b'a' + name]).unwrap(),
+        owner: Name::root().prepend_label(&[b'a' + name]).unwrap(),
         rtype,
-        writer: Writer::Keys,
+        writer: RrsetWriter::ZoneKeys,
     }
 }
 
@@ -26,17 +26,17 @@ fn rdata(value: u8) -> Box<[u8]> {
     Box::new([1, value, 0])
 }
 
-fn write(subject: Subject, ttl_s: u32, values: &[u8], by: &Arc<Authorship>) -> Write {
+fn write(subject: RrsetKey, ttl_s: u32, values: &[u8], by: &Arc<ChangeAuthor>) -> RrsetWrite {
     let rdatas = values.iter().copied().map(rdata).collect();
-    Write { subject, ttl_s, rdatas, lease: None, by: Arc::clone(by) }
+    RrsetWrite { key: subject, ttl_secs: ttl_s, rdatas, lease: None, author: Arc::clone(by) }
 }
 
-fn values(write: Option<&Arc<Write>>) -> Vec<u8> {
+fn values(write: Option<&Arc<RrsetWrite>>) -> Vec<u8> {
     write.iter().flat_map(|write| &write.rdatas).map(|rdata| rdata[1]).collect()
 }
 
-fn author(server: usize, clock: u64) -> Arc<Authorship> {
-    Arc::new(Authorship { clock, server: format!("ns{server}").into(), ..Authorship::default() })
+fn author(server: usize, clock: u64) -> Arc<ChangeAuthor> {
+    Arc::new(ChangeAuthor { clock, server: format!("ns{server}").into(), ..ChangeAuthor::default() })
 }
 
 /// `STEERDNS_SEEDS=100000` runs more seeds, and `STEERDNS_FIRST_SEED` repeats one that failed.

@@ -7,15 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use steerdns::dns::dynamic::catch_up::{CatchUp, PeerProgress};
-use steerdns::dns::dynamic::delta::Delta;
+use steerdns::dns::dynamic::catch_up::{CatchUpState, PeerProgress};
+use steerdns::dns::dynamic::delta::JournalDelta;
 use steerdns::dns::dynamic::dots::Dot;
-use steerdns::dns::dynamic::draft::{JournalDraft, MergeRules, RrSetEdit, deletion, garbage};
-use steerdns::dns::dynamic::journal::Journal;
-use steerdns::dns::dynamic::line::{DeltaDecoder, encode, encode_snapshot};
-use steerdns::dns::dynamic::replica::Replica;
+use steerdns::dns::dynamic::draft::{
+    JournalDraft, MergeRules, RrSetEdit, build_deletion_delta, find_obsolete_dots,
+};
+use steerdns::dns::dynamic::journal::RecordJournal;
+use steerdns::dns::dynamic::journal_entry::{DeltaDecoder, encode_delta, encode_snapshot};
+use steerdns::dns::dynamic::replica::DotIssuer;
+use steerdns::dns::dynamic::rrset_write::{RrsetKey, RrsetWrite};
 use steerdns::dns::dynamic::sync::{DeltaTransfer, SyncReply, SyncRequest, SyncSession, TransferProgress};
-use steerdns::dns::dynamic::write::{Subject, Write};
 
 use super::model::{Additions, Knowledge};
 use super::{CNAME, TXT, author, rdata, subject, values, write};
@@ -51,10 +53,10 @@ struct Server {
 }
 
 struct Process {
-    journal: Journal,
-    replica: Replica,
+    journal: RecordJournal,
+    replica: DotIssuer,
     started_ms: u64,
-    catch_up: CatchUp,
+    catch_up: CatchUpState,
     is_starting: bool,
     is_waiting: bool,
     peers: Vec<Peer>,
@@ -103,7 +105,7 @@ struct Simulation {
     sent: u64,
     page_bytes: usize,
     log_bytes: usize,
-    subjects: Vec<Subject>,
+    subjects: Vec<RrsetKey>,
     additions: Additions,
     /// The additions that were migrated from a legacy journal.
     migrated: u128,
@@ -158,18 +160,22 @@ impl Simulation {
     /// Lets each server migrate the same legacy journal, which has a deletion with a timestamp in the future.
     fn migrate(&mut self) -> Outcome {
         let content: [&[u8]; NAMES as usize] = [&[0, 1, 2], &[], &[3], &[1]];
-        let mut writes: Vec<Write> = Vec::new();
+        let mut writes: Vec<RrsetWrite> = Vec::new();
         for (name, values) in (0..).zip(content) {
             self.migrated |= values.iter().map(|value| self.additions.add(name, *value)).sum::<u128>();
             let by = author(0, if values.is_empty() { 60 } else { 49 } * YEAR_MS * 1000);
             writes.push(write(self.subjects[usize::from(name)].clone(), 60, values, &by));
         }
         for at in 0..self.servers.len() {
-            let mut replica = Replica::new(self.dice.next());
-            let delta = JournalDraft::default().import(&Journal::default(), &mut replica, writes.clone());
+            let mut replica = DotIssuer::new(self.dice.next());
+            let delta = JournalDraft::default().stage_legacy_writes(
+                &RecordJournal::default(),
+                &mut replica,
+                writes.clone(),
+            );
             self.check_dots(&delta)?;
             let knowledge = Knowledge { added: self.migrated, deleted: 0 };
-            let disk = Disk { lines: encode(&delta).map(Rc::from).collect(), knowledge, head: 0 };
+            let disk = Disk { lines: encode_delta(&delta).map(Rc::from).collect(), knowledge, head: 0 };
             self.servers[at].backups.push(disk.clone());
             self.servers[at].disk = disk;
         }
@@ -213,9 +219,10 @@ impl Simulation {
     }
 
     fn start(&mut self, at: usize) -> Outcome {
-        let (mut journal, mut decoder) = (Journal::with_log_size(self.log_bytes), DeltaDecoder::default());
+        let (mut journal, mut decoder) =
+            (RecordJournal::with_log_size(self.log_bytes), DeltaDecoder::default());
         for line in &self.servers[at].disk.lines {
-            let delta = decoder.read(line.as_bytes()).map_err(|_| format!("invalid line {line}"))?;
+            let delta = decoder.decode_line(line.as_bytes()).map_err(|_| format!("invalid line {line}"))?;
             delta.iter().for_each(|delta| _ = journal.apply(delta));
         }
         let peer = Peer {
@@ -225,10 +232,10 @@ impl Simulation {
             offered: Knowledge::default(),
         };
         self.servers[at].process = Some(Process {
-            replica: Replica::choose(None, journal.context(), self.dice.next()),
+            replica: DotIssuer::resume_or_create(None, journal.context(), self.dice.next()),
             journal,
             started_ms: self.now_ms,
-            catch_up: CatchUp::new(Duration::from_millis(CONNECT_TIMEOUT_MS)),
+            catch_up: CatchUpState::new(Duration::from_millis(CONNECT_TIMEOUT_MS)),
             is_starting: true,
             is_waiting: true,
             peers: vec![peer; self.servers.len()],
@@ -239,7 +246,7 @@ impl Simulation {
 
     fn compact(&mut self, at: usize) -> Outcome {
         let Process { journal, replica, .. } = self.process(at);
-        let delta = deletion(replica, garbage(journal, MergeRules::ObservedRemove, 0));
+        let delta = build_deletion_delta(replica, find_obsolete_dots(journal, MergeRules::ObservedRemove, 0));
         self.apply(at, &[delta], Knowledge::default())?;
         let snapshot = self.process(at).journal.snapshot();
         self.servers[at].disk.lines = encode_snapshot(&snapshot).map(Rc::from).collect();
@@ -256,7 +263,7 @@ impl Simulation {
         let mut effect = Knowledge::default();
         let edits = names.iter().map(|name| self.edit(at, *name, &mut effect)).collect();
         let Process { journal, replica, .. } = self.process(at);
-        let delta = JournalDraft::default().change(journal, replica, edits, MergeRules::ObservedRemove);
+        let delta = JournalDraft::default().stage_edits(journal, replica, edits, MergeRules::ObservedRemove);
         self.check_dots(&delta)?;
         self.apply(at, std::slice::from_ref(&delta), effect)?;
         let transfer = Rc::new(DeltaTransfer::new([&delta], 0, self.clock_ms(at)));
@@ -269,7 +276,7 @@ impl Simulation {
     /// A random edit of a name. Adds what it means to `effect`.
     fn edit(&mut self, at: usize, name: u8, effect: &mut Knowledge) -> RrSetEdit {
         let (subject, value) = (self.subjects[usize::from(name)].clone(), self.dice.below(VALUES) as u8);
-        let mut result = values(self.process(at).journal.current(&subject));
+        let mut result = values(self.process(at).journal.current_rrset(&subject));
         let (adds, is_replacement) = (self.dice.chance(65), self.dice.chance(25) || subject.rtype == CNAME);
         result.retain(|known| !is_replacement && *known != value);
         let live = self.servers[at].disk.knowledge.live();
@@ -286,11 +293,15 @@ impl Simulation {
             effect.added |= self.additions.add(name, value);
         }
         let (ttl_s, by) = (60 + self.dice.below(2) as u32, author(at, self.clock_ms(at) * 1000));
-        RrSetEdit { result: write(subject, ttl_s, &result, &by), named: vec![rdata(value)], is_replacement }
+        RrSetEdit {
+            result: write(subject, ttl_s, &result, &by),
+            explicit_rdatas: vec![rdata(value)],
+            is_replacement,
+        }
     }
 
     /// Applies and stores deltas, which bring this knowledge.
-    fn apply(&mut self, at: usize, deltas: &[Delta], knowledge: Knowledge) -> Outcome {
+    fn apply(&mut self, at: usize, deltas: &[JournalDelta], knowledge: Knowledge) -> Outcome {
         let Server { disk, process, .. } = &mut self.servers[at];
         if deltas.is_empty() && disk.knowledge.includes(knowledge) {
             return Ok(());
@@ -302,7 +313,7 @@ impl Simulation {
             if !applied.changed.is_empty() && journal.head() <= head {
                 return Err(format!("records of ns{at} changed, but its serial did not"));
             }
-            disk.lines.extend(encode(&applied.delta).map(Rc::from));
+            disk.lines.extend(encode_delta(&applied.delta).map(Rc::from));
         }
         disk.knowledge.merge(knowledge);
         self.check_records(at)
@@ -315,7 +326,7 @@ impl Simulation {
             let (at_link, now_ms) = (self.servers[peer].disk.knowledge, self.now_ms);
             if let Some(process) = &mut self.servers[at].process {
                 let state = &mut process.peers[peer];
-                state.session.interrupt();
+                state.session.mark_interrupted();
                 (state.at_link, state.progressed_ms) = (at_link, now_ms);
             }
             self.send(peer, at, 0, Message::PullDue);
@@ -353,20 +364,20 @@ impl Simulation {
         let Process { journal, peers, .. } = self.process(at);
         let peer = &mut peers[from];
         let response = match message {
-            Message::PullDue => Message::Request(peer.session.pull(journal)),
+            Message::PullDue => Message::Request(peer.session.next_pull_request(journal)),
             Message::Request(SyncRequest::Pull { context, digest }) => {
                 let context = context.decode().ok_or("invalid context")?;
-                let delta = journal.delta_for(&context, digest);
+                let delta = journal.delta_for_peer(&context, digest);
                 if delta.added.iter().any(|(dot, _)| context.dot_in(*dot)) {
                     return Err(format!("ns{from} gets a record that it has"));
                 }
                 let (reply, body) =
-                    peer.session.offer(DeltaTransfer::new([&delta], journal.digest(), clock_ms));
+                    peer.session.start_pull_reply(DeltaTransfer::new([&delta], journal.digest(), clock_ms));
                 peer.offered = knowledge;
                 Message::Reply(reply, body, knowledge)
             }
             Message::Request(SyncRequest::Fetch { transfer, offset }) => {
-                let (reply, body) = peer.session.fetch(transfer, offset);
+                let (reply, body) = peer.session.handle_fetch(transfer, offset);
                 Message::Reply(reply, body, peer.offered)
             }
             Message::Request(SyncRequest::Push(_)) => unreachable!("pushes have their own message"),
@@ -380,7 +391,7 @@ impl Simulation {
                     self.send(from, at, pause_ms, Message::PullDue);
                     return Ok(());
                 }
-                Message::Request(peer.session.pull(journal))
+                Message::Request(peer.session.next_pull_request(journal))
             }
             Message::Push(transfer, effect) => {
                 let mut last = TransferProgress::Failed;
@@ -424,7 +435,10 @@ impl Simulation {
             }
             let serves_the_same = |Process { journal, .. }: &&Process| {
                 journal.head() == first.head()
-                    && self.subjects.iter().all(|subject| journal.current(subject) == first.current(subject))
+                    && self
+                        .subjects
+                        .iter()
+                        .all(|subject| journal.current_rrset(subject) == first.current_rrset(subject))
             };
             if !processes.iter().all(serves_the_same) {
                 return Err("servers with equal digests serve different records".into());
@@ -440,7 +454,7 @@ impl Simulation {
         let journal = &process.as_ref().unwrap().journal;
         for (name, subject) in (0..).zip(&self.subjects) {
             let (served, expected) =
-                (values(journal.current(subject)), self.additions.values(disk.knowledge, name));
+                (values(journal.current_rrset(subject)), self.additions.values(disk.knowledge, name));
             let is_one_cname = subject.rtype == CNAME && served.len() == 1 && expected.contains(&served[0]);
             if !is_one_cname && (served != expected || subject.rtype == CNAME && served.len() > 1) {
                 return Err(format!(
@@ -460,9 +474,9 @@ impl Simulation {
         let Some(process) = &self.servers[at].process else { return Ok(()) };
         let others = || (0..).zip(&process.peers).filter(|(peer, _)| *peer != at);
         let progress = |(peer, state): (usize, &Peer)| PeerProgress {
-            is_linked: self.is_linked(at, peer),
+            is_connected: self.is_linked(at, peer),
             is_synced: state.session.is_synced(),
-            is_behind: state.session.is_behind(),
+            has_backlog: state.session.has_backlog(),
             idle: Duration::from_millis(self.now_ms - state.progressed_ms),
         };
         let progress: Vec<PeerProgress> = others().map(progress).collect();
@@ -483,7 +497,7 @@ impl Simulation {
         }
     }
 
-    fn check_dots(&mut self, delta: &Delta) -> Outcome {
+    fn check_dots(&mut self, delta: &JournalDelta) -> Outcome {
         let reused = delta.added.iter().find(|(dot, _)| !self.issued.insert(*dot));
         reused.map_or(Ok(()), |(dot, _)| Err(format!("dot {dot:?} is issued twice")))
     }

@@ -1,7 +1,7 @@
 //! Follows chains of aliases as a resolver does.
 
 use steerdns::dns::wire::name::Name;
-use steerdns::dns::zone::chain::CHAIN_MAX;
+use steerdns::dns::zone::cname_chain::CNAME_CHAIN_MAX;
 use steerdns::dns::zone::record::rtype;
 use steerdns::serving::answer::worker::Transport;
 
@@ -29,21 +29,21 @@ pub fn chased(case: &Case<'_>, ours: &mut Said, theirs: &mut Said) {
 /// length.
 fn may_stop(case: &Case<'_>, said: &Said, next: &Name) -> bool {
     let links = said.answer.iter().filter(|rr| rr.rtype == rtype::CNAME).count();
-    let looped = said.answer.iter().any(|rr| rr.rtype == rtype::CNAME && rr.owner == next.octets());
+    let looped = said.answer.iter().any(|rr| rr.rtype == rtype::CNAME && rr.owner == next.as_wire());
     let renamed = said.answer.iter().any(|rr| rr.rtype == rtype::DNAME);
     let wildcard = case.facts.wildcard(next);
     let again = wildcard.is_some()
         && (wildcard.as_ref() == Some(&case.name) || wildcard == case.facts.wildcard(&case.name))
         || case.facts.wildcard(&case.name).as_ref() == Some(next);
     let outside = case.facts.zone(next).is_none();
-    outside || looped || renamed || again || case.facts.is_renamed(next) || links >= CHAIN_MAX
+    outside || looped || renamed || again || case.facts.is_renamed(next) || links >= CNAME_CHAIN_MAX
 }
 
 /// The end of an answer's chain of aliases from `name`.
 pub fn end_of_chain(name: &Name, said: &Said) -> Name {
     let mut at = name.clone();
     for _ in 0..said.answer.len() {
-        let alias = |rr: &&Rr| rr.rtype == rtype::CNAME && rr.owner == at.octets();
+        let alias = |rr: &&Rr| rr.rtype == rtype::CNAME && rr.owner == at.as_wire();
         match said.answer.iter().find(alias).and_then(|rr| Name::from_wire(&rr.rdata)) {
             Some(target) => at = target,
             None => break,
@@ -55,7 +55,7 @@ pub fn end_of_chain(name: &Name, said: &Said) -> Name {
 /// The end of a chain without data, SOA or a referral to servers outside.
 fn loose_end(case: &Case<'_>, said: &Said) -> Option<Name> {
     let end = end_of_chain(&case.name, said);
-    let alias = |rr: &Rr| rr.owner == case.name.octets() && rr.rtype == rtype::CNAME;
+    let alias = |rr: &Rr| rr.owner == case.name.as_wire() && rr.rtype == rtype::CNAME;
     // For CNAME and ANY the alias itself is the answer.
     if matches!(case.question.qtype, rtype::CNAME | rtype::ANY) && said.answer.iter().any(alias) {
         return None;
@@ -64,7 +64,7 @@ fn loose_end(case: &Case<'_>, said: &Said) -> Option<Name> {
         rtype::ANY => rr.rtype != rtype::CNAME,
         qtype => rr.rtype == qtype,
     };
-    let data = said.answer.iter().any(|rr| rr.owner == end.octets() && asked(rr));
+    let data = said.answer.iter().any(|rr| rr.owner == end.as_wire() && asked(rr));
     let zone = case.facts.zone(&end);
     let above = end.parent().and_then(|parent| case.facts.zone(&parent));
     // Only the zone of the name counts, or for the DS of an apex the zone above.

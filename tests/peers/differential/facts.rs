@@ -51,7 +51,7 @@ impl Facts {
                 }
                 if facts.zone(&record.owner).as_ref() == Some(&part.origin) {
                     let set = facts.sets.entry((record.owner.clone(), record.rtype)).or_default();
-                    set.insert((rdata, record.ttl_s));
+                    set.insert((rdata, record.ttl_secs));
                 }
             }
         }
@@ -108,7 +108,7 @@ impl Facts {
     /// The wildcard that answers for a name, if any.
     pub fn wildcard(&self, name: &Name) -> Option<Name> {
         let encloser = above(name).find(|above| self.exist.contains(above))?;
-        let wildcard = encloser.below(b"*")?;
+        let wildcard = encloser.prepend_label(b"*")?;
         (encloser != *name && self.exist.contains(&wildcard)).then_some(wildcard)
     }
 
@@ -123,14 +123,15 @@ impl Facts {
     /// answers.
     pub fn is_hidden_above(&self, name: &Name) -> bool {
         let only_hidden = |name: &Name| self.hidden.contains(name) && !self.exist.contains(name);
-        above(name)
-            .any(|name| only_hidden(&name) || name.below(b"*").is_some_and(|beside| only_hidden(&beside)))
+        above(name).any(|name| {
+            only_hidden(&name) || name.prepend_label(b"*").is_some_and(|beside| only_hidden(&beside))
+        })
     }
 
     /// Whether any file has this record, at the name or at a matching wildcard.
     pub fn holds(&self, owner: &Name, rtype: u16, rdata: &[u8]) -> bool {
         let rdata = rdata.to_ascii_lowercase();
-        let wildcards = above(owner).skip(1).filter_map(|above| above.below(b"*"));
+        let wildcards = above(owner).skip(1).filter_map(|above| above.prepend_label(b"*"));
         wildcards.chain([owner.clone()]).any(|name| self.written.contains(&(name, rtype, rdata.clone())))
     }
 }

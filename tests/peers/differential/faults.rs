@@ -1,7 +1,7 @@
 //! Known faults of the peers: in such cases only the other peer counts.
 
 use steerdns::dns::wire::name::Name;
-use steerdns::dns::zone::chain::CHAIN_MAX;
+use steerdns::dns::zone::cname_chain::CNAME_CHAIN_MAX;
 use steerdns::dns::zone::record::rtype;
 use steerdns::serving::answer::worker::Transport;
 
@@ -53,7 +53,7 @@ pub const FAULTS: &[Fault] = &[
             let back = ours
                 .answer
                 .iter()
-                .any(|rr| rr.rtype == rtype::CNAME && rr.owner == end_of_chain(&case.name, ours).octets());
+                .any(|rr| rr.rtype == rtype::CNAME && rr.owner == end_of_chain(&case.name, ours).as_wire());
             theirs.rcode == 2 && back && ours.answer.iter().all(followed)
         },
     },
@@ -63,7 +63,7 @@ pub const FAULTS: &[Fault] = &[
         why: "RFC 1034 §5.2.2: a chain is no error; NSD, Knot and we give as much of it as each of us follows",
         is: |_, ours, theirs| {
             let aliases = ours.answer.iter().filter(|rr| rr.rtype == rtype::CNAME).count();
-            theirs.rcode == 2 && aliases >= CHAIN_MAX
+            theirs.rcode == 2 && aliases >= CNAME_CHAIN_MAX
         },
     },
     Fault {

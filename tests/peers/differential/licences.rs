@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use steerdns::dns::wire::edns::OPT_EMPTY;
+use steerdns::dns::wire::edns::EMPTY_OPT_LEN;
 use steerdns::dns::wire::name::Name;
 use steerdns::dns::zone::record::rtype;
 use steerdns::serving::answer::worker::Transport;
@@ -100,7 +100,7 @@ fn delegated_wildcard(case: &Case<'_>, ours: &mut Said, theirs: &mut Said) {
     let end = end_of_chain(&case.name, ours);
     let Some(wildcard) = case.facts.wildcard(&end) else { return };
     let alias = |rr: &Rr| matches!(rr.rtype, rtype::CNAME | rtype::DNAME);
-    let data = ours.answer.iter().all(|rr| alias(rr) || rr.owner == end.octets());
+    let data = ours.answer.iter().all(|rr| alias(rr) || rr.owner == end.as_wire());
     if case.facts.has(&wildcard, rtype::NS) && ours.is("aa") && ours.rcode == 0 && data {
         *theirs = ours.clone();
     }
@@ -125,14 +125,14 @@ fn any(case: &Case<'_>, ours: &mut Said, theirs: &mut Said) {
     let hinfo = ours_there.len() == 1 && ours_there.iter().all(synthesised) && ours.authority.is_empty();
     let something = theirs_there.iter().any(|rr| rr.rtype != rtype::CNAME);
     if hinfo && something && theirs.rcode == 0 && ours.is("aa") && theirs.is("aa") {
-        theirs.answer.retain(|rr| rr.owner != end.octets());
+        theirs.answer.retain(|rr| rr.owner != end.as_wire());
         theirs.answer.extend(ours_there);
         theirs.authority.clear();
         theirs.additional.clear();
     }
     // An alias: the CNAME and the DNAME that it comes from, whether or not the peer follows it for ANY.
     let alias = |rr: &Rr| {
-        rr.rtype == rtype::CNAME && rr.owner == case.name.octets()
+        rr.rtype == rtype::CNAME && rr.owner == case.name.as_wire()
             || ours.answer.len() == 2 && rr.rtype == rtype::DNAME
     };
     let is_alias = !ours.answer.is_empty() && ours.answer.iter().all(alias);
@@ -145,7 +145,7 @@ fn any(case: &Case<'_>, ours: &mut Said, theirs: &mut Said) {
 }
 
 fn owned(section: &BTreeSet<Rr>, owner: &Name) -> BTreeSet<Rr> {
-    section.iter().filter(|rr| rr.owner == owner.octets()).cloned().collect()
+    section.iter().filter(|rr| rr.owner == owner.as_wire()).cloned().collect()
 }
 
 fn checking_disabled(case: &Case<'_>, ours: &mut Said, theirs: &mut Said) {
@@ -184,7 +184,7 @@ fn truncated(case: &Case<'_>, ours: &mut Said, theirs: &mut Said) {
 /// The least size of an answer: without additional records, except OPT and the glue of a referral.
 fn least(said: &Said) -> usize {
     let referral = said.authority.iter().any(|rr| rr.rtype == rtype::NS);
-    let opt = if said.opt.is_some() { OPT_EMPTY } else { 0 };
+    let opt = if said.opt.is_some() { EMPTY_OPT_LEN } else { 0 };
     if referral { said.len } else { said.len - said.extra + opt }
 }
 

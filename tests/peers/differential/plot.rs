@@ -136,7 +136,7 @@ pub fn near(dice: &mut Dice, base: &str) -> String {
 /// A name below `base` with 255 octets or slightly fewer.
 fn padded(dice: &mut Dice, base: &str) -> String {
     let mut name = base.to_owned();
-    let room = |name: &str| 255 - Name::parse(name, None).map_or(255, |name| name.octets().len());
+    let room = |name: &str| 255 - Name::parse(name, None).map_or(255, |name| name.as_wire().len());
     let spare = dice.below(3) * dice.below(20);
     while room(&name) > spare + 1 {
         let len = (room(&name) - spare - 1).min(1 + dice.below(63));
@@ -170,12 +170,12 @@ impl Plot {
             for _ in 0..if dice.chance(20) { 2 + dice.below(2) } else { 1 } {
                 let label = if dice.chance(14) { "*" } else { dice.pick(&LABELS) };
                 name = format!("{label}.{name}");
-                if Name::parse(&name, None).is_ok_and(|name| name.octets().len() < 200) {
+                if Name::parse(&name, None).is_ok_and(|name| name.as_wire().len() < 200) {
                     names.push(name.clone());
                 }
             }
             let Ok(owner) = Name::parse(&name, None) else { continue };
-            if owner.octets().len() >= 200 {
+            if owner.as_wire().len() >= 200 {
                 continue;
             }
             let kind = match dice.below(100) {

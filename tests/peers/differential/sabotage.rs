@@ -33,7 +33,7 @@ const fn view(name: &'static str, view: fn(&Facts, &Question, &mut Said)) -> Sab
 /// All faults.
 pub const SABOTAGES: &[Sabotage] = &[
     records("a wildcard applies below a name that exists", |facts, parts| {
-        spread_wildcards(facts, parts, |facts, name| facts.owns(name), |name| name.below(b"*"));
+        spread_wildcards(facts, parts, |facts, name| facts.owns(name), |name| name.prepend_label(b"*"));
     }),
     records("a wildcard applies to an empty non-terminal", |facts, parts| {
         spread_wildcards(
@@ -46,7 +46,8 @@ pub const SABOTAGES: &[Sabotage] = &[
     records("a wildcard is a name as others", |_, parts| {
         for record in parts.iter_mut().flat_map(|part| &mut part.records) {
             if record.owner.is_wildcard() {
-                record.owner = record.owner.parent().and_then(|parent| parent.below(b"no-asterisk")).unwrap();
+                record.owner =
+                    record.owner.parent().and_then(|parent| parent.prepend_label(b"no-asterisk")).unwrap();
             }
         }
     }),
@@ -70,7 +71,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         parts
             .iter_mut()
             .flat_map(|part| &mut part.records)
-            .for_each(|record| record.ttl_s = record.ttl_s.saturating_sub(1));
+            .for_each(|record| record.ttl_secs = record.ttl_secs.saturating_sub(1));
     }),
     view("an empty non-terminal is NXDOMAIN", |facts, question, said| {
         if is_negative(said) && said.answer.is_empty() && facts.is_empty_non_terminal(&name(question)) {
@@ -96,14 +97,15 @@ pub const SABOTAGES: &[Sabotage] = &[
         let name = name(question);
         let Some(wildcard) = facts.wildcard(&name) else { return };
         let renamed = said.answer.iter().map(|rr| {
-            let owner = if rr.owner == name.octets() { wildcard.octets().to_vec() } else { rr.owner.clone() };
+            let owner =
+                if rr.owner == name.as_wire() { wildcard.as_wire().to_vec() } else { rr.owner.clone() };
             Rr { owner, ..rr.clone() }
         });
         said.answer = renamed.collect();
     }),
     view("an alias is not followed", |_, question, said| {
         let name = name(question);
-        let alias = |rr: &Rr| rr.rtype == rtype::CNAME && rr.owner == name.octets();
+        let alias = |rr: &Rr| rr.rtype == rtype::CNAME && rr.owner == name.as_wire();
         if question.qtype != rtype::CNAME && said.answer.iter().any(alias) {
             said.answer.retain(alias);
             said.authority.clear();

@@ -1,8 +1,9 @@
-//! Rules for RDATA that secondaries enforce when they parse a transfer. BIND aborts the whole transfer at the first record that breaks one,
-//! so dynamic zones neither accept nor serve such records.
+//! RDATA rules that secondaries enforce when they parse a transfer. BIND aborts the entire transfer at the
+//! first violation, so dynamic zones neither accept nor serve such records.
 //!
-//! `files::zone::rdata` checks the field layout of the types that master files can spell out. This module has the constraints on the values
-//! of those fields, and the layouts of the remaining assigned types. `tests/peers/dynamic/record_types.py` compares both with BIND.
+//! `files::zone::rdata` checks the field layout of the types that master files can spell out. This module has
+//! the constraints on the values of those fields, and the layouts of the remaining assigned types.
+//! `tests/peers/dynamic/record_types.py` compares both with BIND.
 
 mod naptr;
 pub mod svcb;
@@ -12,7 +13,8 @@ use super::name::wire_len;
 /// RESINFO (RFC 9606).
 const RESINFO: u16 = 261;
 
-/// Whether uncompressed RDATA follows the rules of its type. Unassigned and private-use types have none (RFC 3597).
+/// Returns whether uncompressed RDATA follows the rules of its type. Unassigned and private-use types have
+/// none (RFC 3597).
 pub fn follows_type_rules(rtype: u16, rdata: &[u8]) -> bool {
     match (rtype, rdata) {
         // WKS: the port bitmap has no trailing zero byte.
@@ -34,7 +36,7 @@ pub fn follows_type_rules(rtype: u16, rdata: &[u8]) -> bool {
         (38, [prefix_len @ 0..=128, rest @ ..]) => is_valid_a6(*prefix_len, rest),
         // SINK.
         (40, _) => rdata.len() >= 3,
-        (42, _) => are_valid_prefixes(rdata),
+        (42, _) => is_valid_apl(rdata),
         // SSHFP with SHA-1 or SHA-256.
         (44, [_, 1, digest @ ..]) => digest.len() == 20,
         (44, [_, 2, digest @ ..]) => digest.len() == 32,
@@ -69,7 +71,7 @@ pub fn follows_type_rules(rtype: u16, rdata: &[u8]) -> bool {
             relay_type & 0x7f > 3 || gateway_len(relay_type & 0x7f, relay) == Some(relay.len())
         }
         // CLA.
-        (263, _) => are_strings(rdata),
+        (263, _) => is_string_sequence(rdata),
         // IPN.
         (264, _) => rdata.len() == 8,
         // TA and DLV, which have the digests of DS.
@@ -85,19 +87,20 @@ pub fn follows_type_rules(rtype: u16, rdata: &[u8]) -> bool {
     }
 }
 
-/// Whether an RRset of this type has at most one record. CNAME, SOA and DNAME have their own rules in an UPDATE, and are not included.
+/// Returns whether an RRset of this type may have at most one record. Excludes CNAME, SOA and DNAME, which
+/// have their own UPDATE rules.
 pub fn is_singleton(rtype: u16) -> bool {
     rtype == RESINFO
 }
 
-/// Splits a character-string from the bytes after it.
+/// Splits `wire` into its first character-string and the remaining bytes.
 fn split_string(wire: &[u8]) -> Option<(&[u8], &[u8])> {
     let (len, rest) = wire.split_first()?;
     rest.split_at_checked(usize::from(*len))
 }
 
-/// Whether `wire` is one or more character-strings.
-fn are_strings(mut wire: &[u8]) -> bool {
+/// Returns whether `wire` consists of one or more character-strings.
+fn is_string_sequence(mut wire: &[u8]) -> bool {
     while let Some((_, rest)) = split_string(wire) {
         if rest.is_empty() {
             return true;
@@ -107,7 +110,7 @@ fn are_strings(mut wire: &[u8]) -> bool {
     false
 }
 
-/// The number of uncompressed names that make up `wire`; `None` if it has anything else.
+/// Counts the uncompressed names that make up `wire`. Returns `None` if it contains anything else.
 fn count_names(mut wire: &[u8]) -> Option<usize> {
     let mut count = 0;
     while !wire.is_empty() {
@@ -117,7 +120,7 @@ fn count_names(mut wire: &[u8]) -> Option<usize> {
     Some(count)
 }
 
-/// The length of the IPSECKEY gateway or AMTRELAY relay at the start of `wire`.
+/// Returns the length of the IPSECKEY gateway or AMTRELAY relay at the start of `wire`.
 fn gateway_len(gateway_type: u8, wire: &[u8]) -> Option<usize> {
     match gateway_type {
         0 => Some(0),
@@ -128,7 +131,7 @@ fn gateway_len(gateway_type: u8, wire: &[u8]) -> Option<usize> {
     }
 }
 
-/// Whether a public key has what its algorithm requires (RFC 4034 appendices A.1.1 and B.1).
+/// Returns whether a public key meets the requirements of its algorithm (RFC 4034 appendices A.1.1 and B.1).
 fn is_valid_key(algorithm: u8, key: &[u8]) -> bool {
     match algorithm {
         // RSAMD5 takes its key tag from the last three bytes.
@@ -141,26 +144,28 @@ fn is_valid_key(algorithm: u8, key: &[u8]) -> bool {
     }
 }
 
-/// Whether the fields of a version 0 LOC are in range (RFC 1876 §2).
+/// Returns whether the fields of a version 0 LOC record are in range (RFC 1876 §2).
 fn is_valid_location(fields: &[u8]) -> bool {
     const MILLISECONDS_PER_DEGREE: u32 = 3_600_000;
-    let is_within = |at: usize, degrees: u32| {
-        let angle = fields.get(at..).and_then(<[u8]>::first_chunk).map(|bytes| u32::from_be_bytes(*bytes));
+    let is_within = |offset: usize, degrees: u32| {
+        let angle =
+            fields.get(offset..).and_then(<[u8]>::first_chunk).map(|bytes| u32::from_be_bytes(*bytes));
         angle.is_some_and(|angle| angle.abs_diff(1 << 31) <= degrees * MILLISECONDS_PER_DEGREE)
     };
     // A size of zero has no exponent.
     fields.iter().take(3).all(|size| *size == 0 || size >> 4 != 0) && is_within(3, 90) && is_within(7, 180)
 }
 
-/// Whether an A6 has an address suffix with zero padding, and a prefix name unless the prefix is empty (RFC 2874 §3.1.1).
+/// Returns whether an A6 record has a zero-padded address suffix, and a prefix name unless the prefix is
+/// empty (RFC 2874 §3.1.1).
 fn is_valid_a6(prefix_len: u8, wire: &[u8]) -> bool {
     let Some((suffix, name)) = wire.split_at_checked(16 - usize::from(prefix_len / 8)) else { return false };
     suffix.first().is_none_or(|first| first.leading_zeros() >= u32::from(prefix_len % 8))
         && count_names(name) == Some(usize::from(prefix_len > 0))
 }
 
-/// Whether the IPv4 and IPv6 prefixes of an APL fit their address family (RFC 3123 §4).
-fn are_valid_prefixes(mut wire: &[u8]) -> bool {
+/// Returns whether the IPv4 and IPv6 prefixes in an APL record fit their address family (RFC 3123 §4).
+fn is_valid_apl(mut wire: &[u8]) -> bool {
     while let [high, low, prefix_len, address_len, rest @ ..] = wire {
         let address_len = address_len & 0x7f;
         let fits = match u16::from_be_bytes([*high, *low]) {
@@ -174,7 +179,7 @@ fn are_valid_prefixes(mut wire: &[u8]) -> bool {
     wire.is_empty()
 }
 
-/// Whether no window of a type bitmap ends with a zero byte (RFC 4034 §4.1.2).
+/// Returns whether no window of a type bitmap ends with a zero byte (RFC 4034 §4.1.2).
 fn is_minimal_type_bitmap(mut wire: &[u8]) -> bool {
     while let [_, window @ ..] = wire {
         let Some(([.., 1..=255], rest)) = split_string(window) else { return false };

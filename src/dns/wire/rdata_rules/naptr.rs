@@ -1,12 +1,13 @@
-//! The syntax of a NAPTR record's substitution expression (RFC 3402 §3.2).
+//! Validates the substitution expression of a NAPTR record (RFC 3402 §3.2).
 //!
-//! Regex crates parse other dialects than POSIX extended expressions. This parser accepts the part of that dialect that BIND accepts, except
-//! for collating elements, equivalence classes and a literal `[` between brackets.
+//! Regex crates do not parse POSIX extended regular expressions. This parser accepts the subset of that
+//! syntax that BIND accepts, except for collating elements, equivalence classes and a literal `[` inside
+//! brackets.
 
 use super::split_string;
 
-/// The character classes of POSIX.
-const CLASSES: [&str; 12] = [
+/// The POSIX character classes.
+const POSIX_CLASSES: [&str; 12] = [
     "[:alnum:]",
     "[:alpha:]",
     "[:blank:]",
@@ -21,7 +22,7 @@ const CLASSES: [&str; 12] = [
     "[:xdigit:]",
 ];
 
-/// Whether the REGEXP field of NAPTR RDATA is empty or valid.
+/// Returns whether the REGEXP field of NAPTR RDATA is empty or valid.
 pub(super) fn has_valid_regexp(rdata: &[u8]) -> bool {
     let regexp = || {
         let (_flags, rest) = split_string(rdata.get(4..)?)?;
@@ -31,7 +32,7 @@ pub(super) fn has_valid_regexp(rdata: &[u8]) -> bool {
     regexp().is_some_and(|regexp| regexp.is_empty() || check_substitution(regexp).is_some())
 }
 
-/// Checks `!expression!replacement!flags`, where `!` is any delimiter.
+/// Validates `!expression!replacement!flags`, where `!` is any delimiter. Returns `None` if it is invalid.
 fn check_substitution(text: &[u8]) -> Option<()> {
     let (&delimiter, rest) = text.split_first()?;
     if matches!(delimiter, b'0'..=b'9' | b'\\' | b'i') || text.contains(&0) {
@@ -49,18 +50,18 @@ fn check_substitution(text: &[u8]) -> Option<()> {
     }
 }
 
-/// The text before and after the first delimiter that is not escaped.
+/// Splits `text` at the first unescaped delimiter.
 fn split_at_delimiter(text: &[u8], delimiter: u8) -> Option<(&[u8], &[u8])> {
-    let mut at = 0;
-    while *text.get(at)? != delimiter {
-        at += if text[at] == b'\\' { 2 } else { 1 };
+    let mut offset = 0;
+    while *text.get(offset)? != delimiter {
+        offset += if text[offset] == b'\\' { 2 } else { 1 };
     }
-    Some((&text[..at], &text[at + 1..]))
+    Some((&text[..offset], &text[offset + 1..]))
 }
 
 /// What precedes a position in an expression.
 #[derive(Clone, Copy, PartialEq)]
-enum Previous {
+enum PreviousToken {
     /// The start of the expression, or `|`.
     Nothing,
     GroupStart,
@@ -70,9 +71,9 @@ enum Previous {
     Unrepeatable,
 }
 
-/// The number of groups in an expression; `None` if it is invalid.
+/// Counts the groups in an expression. Returns `None` if it is invalid.
 fn count_groups(mut text: &[u8]) -> Option<u8> {
-    use Previous::{Atom, GroupStart, Nothing, Unrepeatable};
+    use PreviousToken::{Atom, GroupStart, Nothing, Unrepeatable};
     let (mut groups, mut open, mut previous) = (0u8, 0u8, Nothing);
     while let Some((&byte, mut rest)) = text.split_first() {
         previous = match byte {
@@ -116,7 +117,7 @@ fn skip_bound(text: &[u8]) -> Option<&[u8]> {
     (high.is_empty() || high.parse::<u8>().ok()? >= low).then_some(&text[end + 1..])
 }
 
-/// Skips a bracket expression, whose `[` precedes `text`.
+/// Skips a bracket expression; `text` starts after the `[`.
 fn skip_brackets(text: &[u8]) -> Option<&[u8]> {
     let mut text = text.strip_prefix(b"^").unwrap_or(text);
     let (mut is_first, mut is_after_range) = (true, false);
@@ -124,7 +125,7 @@ fn skip_brackets(text: &[u8]) -> Option<&[u8]> {
         (text, is_after_range) = match text {
             [b']', rest @ ..] if !is_first => return Some(rest),
             [b'[', ..] => {
-                (CLASSES.iter().find_map(|class| text.strip_prefix(class.as_bytes()))?, is_after_range)
+                (POSIX_CLASSES.iter().find_map(|class| text.strip_prefix(class.as_bytes()))?, is_after_range)
             }
             [b'-', b']', rest @ ..] if !is_after_range => return Some(rest),
             [b'-', ..] if !is_first => return None,

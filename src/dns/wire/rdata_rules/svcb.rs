@@ -1,4 +1,5 @@
-//! SVCB and HTTPS records in wire format (RFC 9460): where they send clients, and whether their parameters agree with each other.
+//! Reads the target, address hints and parameters of wire-format SVCB and HTTPS records, and checks their
+//! consistency (RFC 9460).
 
 use std::net::IpAddr;
 
@@ -11,27 +12,27 @@ const IPV4HINT: u16 = 4;
 const IPV6HINT: u16 = 6;
 const DOHPATH: u16 = 7;
 
-/// Whether a type is SVCB or HTTPS.
+/// Returns whether a type is SVCB or HTTPS.
 pub fn is_service_binding(rtype: u16) -> bool {
     matches!(rtype, 64 | 65)
 }
 
-/// The TargetName; the root stands for the record's owner.
+/// Returns the TargetName. The root means the record's owner.
 pub fn target_name(rdata: &[u8]) -> Option<Name> {
     Name::from_wire(rdata.get(2..)?)
 }
 
-/// The addresses in `ipv4hint` and `ipv6hint`.
+/// Returns the addresses in `ipv4hint` and `ipv6hint`.
 pub fn address_hints(rdata: &[u8]) -> impl Iterator<Item = IpAddr> {
     parameters(rdata).flat_map(|(key, value)| {
-        let of = |wanted| if key == wanted { value } else { &[][..] };
-        let ipv4 = of(IPV4HINT).chunks_exact(4).filter_map(|bytes| <[u8; 4]>::try_from(bytes).ok());
-        let ipv6 = of(IPV6HINT).chunks_exact(16).filter_map(|bytes| <[u8; 16]>::try_from(bytes).ok());
+        let value_for = |wanted_key| if key == wanted_key { value } else { &[][..] };
+        let ipv4 = value_for(IPV4HINT).chunks_exact(4).filter_map(|bytes| <[u8; 4]>::try_from(bytes).ok());
+        let ipv6 = value_for(IPV6HINT).chunks_exact(16).filter_map(|bytes| <[u8; 16]>::try_from(bytes).ok());
         ipv4.map(IpAddr::from).chain(ipv6.map(IpAddr::from))
     })
 }
 
-/// The keys and values of the SvcParams, up to the first one that is cut off.
+/// Returns the keys and values of the SvcParams, stopping at the first truncated one.
 pub fn parameters(rdata: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     let mut wire = rdata.get(2..).and_then(|target| target.get(wire_len(target)?..)).unwrap_or_default();
     std::iter::from_fn(move || {
@@ -42,20 +43,22 @@ pub fn parameters(rdata: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     })
 }
 
-/// Whether a record has the parameters that its other parameters require (RFC 9460 §2.4.3), and a valid `dohpath`.
+/// Returns whether a record has all parameters that its other parameters require (RFC 9460 §2.4.3), and
+/// whether any `dohpath` is valid.
 pub(super) fn is_self_consistent(rdata: &[u8]) -> bool {
     // Keys are in ascending order in a record with a valid layout.
     let keys: Vec<u16> = parameters(rdata).map(|(key, _)| key).collect();
-    let has = |key: u16| keys.binary_search(&key).is_ok();
+    let has_key = |key: u16| keys.binary_search(&key).is_ok();
     parameters(rdata).all(|(key, value)| match key {
-        MANDATORY => value.chunks_exact(2).all(|key| has(u16::from_be_bytes([key[0], key[1]]))),
-        NO_DEFAULT_ALPN => has(ALPN),
+        MANDATORY => value.chunks_exact(2).all(|key| has_key(u16::from_be_bytes([key[0], key[1]]))),
+        NO_DEFAULT_ALPN => has_key(ALPN),
         DOHPATH => std::str::from_utf8(value).is_ok_and(is_path_template),
         _ => true,
     })
 }
 
-/// Whether `text` is a relative URI template (RFC 9461 §5) whose expressions are lists of plain variables (RFC 6570 level 3).
+/// Returns whether `text` is a relative URI template (RFC 9461 §5) whose expressions are lists of plain
+/// variables (RFC 6570 level 3).
 fn is_path_template(text: &str) -> bool {
     let is_literal = |text: &str| {
         let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;

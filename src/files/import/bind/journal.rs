@@ -114,5 +114,5 @@ fn since(journal: &[u8], serial: u32) -> Option<Vec<Transaction>> {
 fn record(mut octets: Octets<'_>) -> Option<Record> {
     let owner = Name::from_wire(octets.take(wire_len(octets.0)?)?)?;
     let (rtype, _class, ttl_s) = (octets.u16()?, octets.u16()?, octets.u32()?);
-    Some(Record { owner, rtype, ttl_s, rdata: octets.counted()?.into() })
+    Some(Record { owner, rtype, ttl_secs: ttl_s, rdata: octets.counted()?.into() })
 }

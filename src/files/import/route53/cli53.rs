@@ -70,7 +70,7 @@ pub(super) fn zone(
     let mut fixed = std::collections::BTreeMap::<_, Vec<Json>>::new();
     for (record, address) in zone.records.iter().filter_map(|record| Some((record, master::address(record)?)))
     {
-        let key = (record.owner.to_string(), if address.is_ipv4() { "A" } else { "AAAA" }, record.ttl_s);
+        let key = (record.owner.to_string(), if address.is_ipv4() { "A" } else { "AAAA" }, record.ttl_secs);
         fixed.entry(key).or_default().push(json!({ "Value": address }));
     }
     records.extend(fixed.into_iter().map(|((name, kind, ttl_s), values)| {

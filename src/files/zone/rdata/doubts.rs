@@ -45,7 +45,7 @@ pub(in crate::files) fn names(of: u16, rdata: &[u8]) -> impl Iterator<Item = (&'
         };
         Some((role, Name::from_wire(rdata.get(at..)?)?))
     });
-    fields.filter(|(_, name)| name.octets().len() > 1)
+    fields.filter(|(_, name)| name.as_wire().len() > 1)
 }
 
 /// A digest of another length than its kind has: octets were lost in copying.
@@ -63,8 +63,9 @@ fn mailbox(of: u16, wire: &[u8], zone: &Name) -> Option<(String, String)> {
     let at = labels[host].iter().position(|octet| *octet == b'@')?;
     // All that stands before the `@` is one label: `first.last@example.com` has a dot in it.
     let user = [&labels[..host], &[&labels[host][..at]]].concat().join(&b'.');
-    let above = labels[host + 1..].iter().rev().try_fold(Name::root(), |name, label| name.below(label))?;
-    let meant = above.below(&labels[host][at + 1..])?.below(&user)?.to_string();
+    let above =
+        labels[host + 1..].iter().rev().try_fold(Name::root(), |name, label| name.prepend_label(label))?;
+    let meant = above.prepend_label(&labels[host][at + 1..])?.prepend_label(&user)?.to_string();
     // `admin@example.com` without a dot at its end was completed by the zone.
     let zone = zone.to_string();
     let meant = meant.strip_suffix(&zone).filter(|front| front.ends_with(&zone)).unwrap_or(&meant);

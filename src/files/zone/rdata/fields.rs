@@ -102,7 +102,7 @@ impl<'a> Fields<'a> {
             return Err(self.fault(&format!("`%` is no {what}: names are not quoted")));
         }
         let word = token.written(self.text);
-        name::encode(word.as_bytes(), Some(self.origin), out)
+        name::encode_name(word.as_bytes(), Some(self.origin), out)
             .map_err(|error| self.fault(&format!("`%` is no {what}: {error}")))
     }
 

@@ -7,9 +7,9 @@ use hickory_proto::rr::{RData, Record};
 
 use super::Context;
 use super::client::Client;
-use crate::dns::wire::edns::{OPT, OPT_EMPTY, SUBNET, SUBNET_BITS};
-use crate::dns::wire::name::{Name, read_octets};
-use crate::dns::wire::query::HEADER;
+use crate::dns::wire::edns::{CLIENT_SUBNET, ECS_PREFIX_LEN_MAX, EMPTY_OPT_LEN, OPT};
+use crate::dns::wire::name::{Name, decompress_name};
+use crate::dns::wire::query::HEADER_LEN;
 use crate::dns::zone::record::{CLASS_IN, rtype};
 use crate::io::net::answering::Respond;
 use crate::places::geo::place::Prefix;
@@ -30,14 +30,14 @@ pub(super) struct Question {
 impl Question {
     /// The question as a DNS query.
     pub(super) fn octets(&self) -> Vec<u8> {
-        let mut query = vec![0; HEADER];
+        let mut query = vec![0; HEADER_LEN];
         (query[5], query[11]) = (1, 1); // one question, and an OPT record
-        query.extend(self.name.octets());
+        query.extend(self.name.as_wire());
         query.extend([self.qtype, CLASS_IN].map(u16::to_be_bytes).as_flattened());
         let subnet = subnet(self.client);
         let flags = if self.dnssec_ok { 0x80 } else { 0 };
         let [high, low] = (subnet.len() as u16).to_be_bytes();
-        let opt: [u8; OPT_EMPTY] = [0, 0, OPT as u8, 0xff, 0xff, 0, 0, flags, 0, high, low];
+        let opt: [u8; EMPTY_OPT_LEN] = [0, 0, OPT as u8, 0xff, 0xff, 0, 0, flags, 0, high, low];
         query.extend(opt);
         query.extend(subnet);
         query
@@ -51,14 +51,14 @@ fn subnet(network: Prefix) -> Vec<u8> {
         IpAddr::V6(v6) => (2, v6.octets().to_vec()),
     };
     let octets = &octets[..usize::from(network.bits()).div_ceil(8)];
-    let fixed = [0, SUBNET as u8, 0, 4 + octets.len() as u8, 0, family, network.bits(), 0];
+    let fixed = [0, CLIENT_SUBNET as u8, 0, 4 + octets.len() as u8, 0, family, network.bits(), 0];
     [&fixed[..], octets].concat()
 }
 
 /// The network of an address that resolvers send as its client subnet (RFC 7871 §11.1).
 fn around(address: IpAddr) -> Prefix {
     let address = address.to_canonical();
-    Prefix::around(address, SUBNET_BITS[usize::from(address.is_ipv6())])
+    Prefix::around(address, ECS_PREFIX_LEN_MAX[usize::from(address.is_ipv6())])
 }
 
 /// The network for which a request asks: the one that it names, else its client's, as long as resolvers send it. So a
@@ -132,16 +132,16 @@ fn target(records: &[Record], qtype: u16) -> Option<Name> {
 /// The least TTL of an answer's records, in seconds; 0 where it has no records, so that clients do not cache errors.
 pub(super) fn least_ttl_s(message: &[u8]) -> u32 {
     let count = |at: usize| message.get(at..at + 2).map_or(0, |two| u16::from_be_bytes([two[0], two[1]]));
-    let mut at = HEADER;
+    let mut at = HEADER_LEN;
     let mut least = None;
     for _ in 0..count(4) {
-        if read_octets(message, &mut at).is_none() {
+        if decompress_name(message, &mut at).is_none() {
             return 0;
         }
         at += 4;
     }
     for _ in 0..u32::from(count(6)) + u32::from(count(8)) {
-        let fixed = read_octets(message, &mut at).and_then(|_| message.get(at..)?.first_chunk());
+        let fixed = decompress_name(message, &mut at).and_then(|_| message.get(at..)?.first_chunk());
         let Some(&[_, _, _, _, t0, t1, t2, t3, l0, l1]) = fixed else { return 0 };
         let ttl_s = u32::from_be_bytes([t0, t1, t2, t3]);
         least = Some(least.map_or(ttl_s, |least: u32| least.min(ttl_s)));
@@ -153,7 +153,7 @@ pub(super) fn least_ttl_s(message: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dns::wire::lowered::Lowered;
+    use crate::dns::wire::qname::QueryName;
     use crate::dns::wire::query::{self, Query};
 
     #[test]
@@ -162,14 +162,14 @@ mod tests {
             let name = Name::parse("play.live.example.com", Some(&Name::root())).unwrap();
             let octets =
                 Question { name, qtype: rtype::AAAA, dnssec_ok: true, client: network(client)? }.octets();
-            let (mut name, mut query) = (Lowered::default(), Query::default());
+            let (mut name, mut query) = (QueryName::default(), Query::default());
             let mut buf = octets.clone();
-            buf.resize(query::BUFFER_MIN, 0);
-            query::read_into(&buf, octets.len(), &mut name, &mut query).unwrap();
+            buf.resize(query::BUFFER_LEN_MIN, 0);
+            query::parse_query_into(&buf, octets.len(), &mut name, &mut query).unwrap();
             let edns = query.edns.unwrap();
             assert!(edns.dnssec_ok && query.qtype == rtype::AAAA);
             let subnet = edns.subnet.unwrap();
-            Some((subnet.address().map(|address| address.to_string()), subnet.source()))
+            Some((subnet.address().map(|address| address.to_string()), subnet.source_len()))
         };
         assert_eq!(asked("198.51.100.7"), Some((Some("198.51.100.0".into()), 24)));
         assert_eq!(asked("2001:db8:1:2::3"), Some((Some("2001:db8:1::".into()), 56)));

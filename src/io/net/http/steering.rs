@@ -26,7 +26,7 @@ use tokio::time::sleep;
 use super::json::name;
 use super::question::client;
 use super::{Asked, Context, Response, kept, said};
-use crate::dns::wire::edns::Subnet;
+use crate::dns::wire::edns::ClientSubnet;
 use crate::io::net::answering::{Clocks, Respond};
 use crate::places::cluster::{ClusterId, Inventory};
 use crate::serving::pathways::{Pathways, Player, Unsteered, pathways};
@@ -65,7 +65,7 @@ pub(super) async fn get<R: Respond>(context: &Context<R>, asked: &Asked, service
     if named.is_none() && given.is_none() {
         return said(StatusCode::BAD_REQUEST, "`edns_client_subnet` is no network");
     }
-    let network = named.and_then(|network| Subnet::new(network.address(), network.bits()));
+    let network = named.and_then(|network| ClientSubnet::new(network.address(), network.bits()));
     let player = Player { address: asked.client.ends.peer.ip(), network, at };
     let found = name(service).map_err(|_| Unsteered::Unknown);
     let found = found.and_then(|name| pathways(&snapshot, &name, player, context.site.drain, now));

@@ -112,7 +112,7 @@ impl Running {
         let (peer, Running { transfer, messages, octets, .. }) = (peer.ip(), self);
         let (zone, serial) = (transfer.edition().origin(), transfer.edition().serial());
         let is_old_tls = transport == Transport::OldTls;
-        transfer.edition().fetched().add(peer, serial, now().into_std(), is_old_tls);
+        transfer.edition().transfers().record_transfer(peer, serial, now().into_std(), is_old_tls);
         let kind = if transfer.qtype() == rtype::AXFR { "AXFR" } else { "IXFR" };
         tracing::info!(
             target: "steerdns::net::stream::connection",

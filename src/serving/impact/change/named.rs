@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::moves::routes;
 use super::{Changed, How, Side};
-use crate::dns::dnssec::key::Algorithm;
-use crate::dns::wire::lowered::Lowered;
+use crate::dns::dnssec::key::DnssecAlgorithm;
 use crate::dns::wire::name::Name;
-use crate::dns::zone::denial::Proof;
-use crate::dns::zone::edition::is_newer;
-use crate::dns::zone::lookup::Found;
+use crate::dns::wire::qname::QueryName;
+use crate::dns::zone::denial::DenialMethod;
+use crate::dns::zone::lookup::LookupResult;
 use crate::dns::zone::record::{Record, rtype};
+use crate::dns::zone::version::is_newer_serial;
 use crate::places::cluster::{Cluster, Failback, Family, Inventory, Node};
 use crate::serving::plan::Plan;
 use crate::serving::plan::served::ServedZone;
@@ -30,13 +30,13 @@ pub(super) fn records(before: &Side<'_>, after: &Side<'_>) -> (Vec<Changed>, Vec
                 _ => (side.write)(record),
             };
             let set = sets.entry((record.owner.clone(), record.rtype)).or_default();
-            set.push(format!("{} {rdata}", record.ttl_s));
+            set.push(format!("{} {rdata}", record.ttl_secs));
         }
         sets.values_mut().for_each(|set| set.sort());
         sets
     };
     let of_type = |number: u16| {
-        let of = Record { owner: Name::root(), rtype: number, ttl_s: 0, rdata: Box::default() };
+        let of = Record { owner: Name::root(), rtype: number, ttl_secs: 0, rdata: Box::default() };
         (after.write)(&of).0
     };
     let all = changed(&sets(before), &sets(after), |(name, number)| format!("{name} {}", of_type(*number)));
@@ -67,12 +67,12 @@ fn unraised(before: &Side<'_>, after: &Side<'_>) -> Vec<String> {
         let sorted = |records: &[Record]| {
             let mut all: Vec<_> = records
                 .iter()
-                .map(|record| (record.owner.clone(), record.rtype, record.ttl_s, record.rdata.clone()))
+                .map(|record| (record.owner.clone(), record.rtype, record.ttl_secs, record.rdata.clone()))
                 .collect();
             all.sort();
             all
         };
-        let is_stuck = is_seen && !is_newer(is.serial, was.serial) && sorted(olds) != sorted(records);
+        let is_stuck = is_seen && !is_newer_serial(is.serial, was.serial) && sorted(olds) != sorted(records);
         is_stuck.then(|| {
             let (was, is) = (was.serial, is.serial);
             format!("the serial of {origin} is {is}, and was {was}: its secondaries do not see the change")
@@ -130,15 +130,20 @@ pub(super) fn gone(before: &Side<'_>, after: &Side<'_>) -> Vec<String> {
         let address = if family == Family::V4 { rtype::A } else { rtype::AAAA };
         let stands =
             |name: &Name| [address, rtype::CNAME].iter().any(|rtype| records.contains(&(name, *rtype)));
-        match after.snapshot.plan.zones.find(&Lowered::of(name.octets()), &mut Lowered::default(), address) {
+        match after.snapshot.plan.zones.lookup(
+            &QueryName::from_wire(name.as_wire()),
+            &mut QueryName::default(),
+            address,
+        ) {
             found if after.snapshot.plan.route_of(found).is_some() => true,
-            Found::Steered(_) | Found::Alias(_) | Found::Dname(_) => true,
+            LookupResult::Steered(_) | LookupResult::Alias(_) | LookupResult::Dname(_) => true,
             // Either the name or a wildcard has data, or the template is a negative answer.
-            Found::Template(_) => {
+            LookupResult::Template(_) => {
                 let mut above = std::iter::successors(name.parent(), Name::parent);
-                stands(name) || above.any(|above| above.below(b"*").is_some_and(|wildcard| stands(&wildcard)))
+                stands(name)
+                    || above.any(|above| above.prepend_label(b"*").is_some_and(|wildcard| stands(&wildcard)))
             }
-            Found::Bound(_) | Found::Outside => false,
+            LookupResult::Binding(_) | LookupResult::OutOfZone => false,
         }
     };
     let mut lost: BTreeMap<&Name, Vec<Family>> = BTreeMap::new();
@@ -209,11 +214,11 @@ fn said_of_signing(plan: &Plan) -> BTreeMap<String, Vec<String>> {
         let said = zone.dnssec.as_ref().map_or_else(Vec::new, |policy| {
             let mut said = vec![
                 "signed".to_owned(),
-                format!("algorithm {}", word(&Algorithm::ALL, policy.algorithm)),
-                format!("keys {}", if policy.is_split { "two" } else { "one" }),
-                format!("proof {}", word(&Proof::ALL, policy.proof)),
+                format!("algorithm {}", word(&DnssecAlgorithm::ALL, policy.algorithm)),
+                format!("keys {}", if policy.has_separate_zsk { "two" } else { "one" }),
+                format!("proof {}", word(&DenialMethod::ALL, policy.denial_method)),
             ];
-            said.extend(policy.withdraws.then(|| "withdraw".into()));
+            said.extend(policy.withdraw_ds.then(|| "withdraw".into()));
             said
         });
         (zone.origin.to_string(), said)
