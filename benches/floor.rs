@@ -37,7 +37,7 @@ mod linux {
 
     use steerdns::io::net::answering::{Answering, Respond};
     use steerdns::io::net::{errand, listen, udp};
-    use steerdns::places::cluster::Family;
+    use steerdns::places::cluster::IpFamily;
     use steerdns::serving::answer::respond;
     use steerdns::serving::answer::tally::Tally;
     use steerdns::serving::answer::worker::{Fact, Now, Reply, Transport, Worker};
@@ -204,7 +204,7 @@ mod linux {
         let live = Arc::new(Live::new(snapshot));
         let (lane, _errands) = errand::lane(1);
         let answering = Answering { live, respond, lane, panics: Arc::default(), stop: Arc::clone(stop) };
-        let tally = Tally::new(Transport::Udp, Family::V4);
+        let tally = Tally::new(Transport::Udp, IpFamily::V4);
         udp::serve(&Arc::new(socket), &answering, Worker::default(), &tally, 1232)
             .expect("the socket is good");
     }

@@ -133,7 +133,7 @@ fn run(kind: &str, directory: Option<&Path>) {
         .iter()
         .map(|map| {
             let (mapped, mb) = (&map.mapped, map.mapped.bytes() as f64 / 1e6);
-            let (v4, v6) = (mapped.v4.tile_count(), mapped.v6.tile_count());
+            let (v4, v6) = (mapped.v4.prefix_count(), mapped.v6.prefix_count());
             format!("{} lists, {v4} + {v6} tiles, {mb:.1} MB", mapped.lists.len())
         })
         .collect();

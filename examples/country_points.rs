@@ -1,9 +1,9 @@
-//! Makes `src/places/geo/atlas.rs`: every country's continent and the centroid of its largest polygon.
+//! Makes `src/places/geo/country_data.rs`: every country's continent and the centroid of its largest polygon.
 //!
 //! ```text
 //! npm pack world-atlas@2 i18n-iso-countries@7 countries-list@3        (and unpack them)
 //! cargo run --example country_points -- world-atlas/countries-50m.json i18n-iso-countries/codes.json \
-//!     countries-list/countries.min.json > src/places/geo/atlas.rs
+//!     countries-list/countries.min.json > src/places/geo/country_data.rs
 //! ```
 //!
 //! Shapes: world-atlas (ISC), made of Natural Earth (public domain). Codes: i18n-iso-countries (MIT). Continents:

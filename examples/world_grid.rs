@@ -1,8 +1,8 @@
-//! Makes `src/places/geo/land.rs`: the world as a grid, with the country of each cell.
+//! Makes `src/places/geo/land_data.rs`: the world as a grid, with the country of each cell.
 //!
 //! ```text
 //! npm pack world-atlas@2 i18n-iso-countries@7        (and unpack them)
-//! cargo run --example world_grid -- world-atlas/countries-50m.json i18n-iso-countries/codes.json > src/places/geo/land.rs
+//! cargo run --example world_grid -- world-atlas/countries-50m.json i18n-iso-countries/codes.json > src/places/geo/land_data.rs
 //! ```
 //!
 //! Shapes: world-atlas (ISC), made of Natural Earth (public domain). Codes: i18n-iso-countries (MIT).
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use shapes::{Ring, codes_by_number, shapes};
-use steerdns::places::geo::globe::{COLUMNS, Cell, ROWS};
+use steerdns::places::geo::grid::{COLUMNS, ROWS, WorldGridCell};
 
 /// The number of sample points along each side of a cell.
 const POINTS: usize = 5;
@@ -53,7 +53,7 @@ fn main() {
 
 /// The country with most of each cell in a row; `--` for sea.
 fn owners<'a>(shapes: &[(&'a str, Vec<Ring>)], row: usize) -> Vec<&'a str> {
-    let [_, north, _, south] = Cell::at(0, row).unwrap().bounds();
+    let [_, north, _, south] = WorldGridCell::new(0, row).unwrap().bounds();
     let mut counts: Vec<BTreeMap<&str, usize>> = vec![BTreeMap::new(); COLUMNS];
     let step = 360.0 / (COLUMNS * POINTS) as f64;
     for line in 0..POINTS {

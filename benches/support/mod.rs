@@ -142,7 +142,7 @@ impl World {
             // Knuth's MMIX generator: the same networks each time.
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             let [a, b, c, ..] = random.to_be_bytes();
-            if places.at(IpAddr::from([a, b, c, 1])).country.is_some() {
+            if places.lookup(IpAddr::from([a, b, c, 1])).country.is_some() {
                 networks.push([a, b, c]);
             }
         }

@@ -27,8 +27,8 @@ use steerdns::io::load::{Loaded, Loading};
 use steerdns::io::net::answering::Answering;
 use steerdns::io::net::stream::{self, Counts, Limits, Protocol};
 use steerdns::io::net::{errand, listen};
-use steerdns::places::cluster::Family;
-use steerdns::places::geo::database::Database;
+use steerdns::places::cluster::IpFamily;
+use steerdns::places::geo::database::GeoDatabase;
 use steerdns::serving::answer::respond::respond as answer;
 use steerdns::serving::answer::tally::Tally;
 use steerdns::serving::answer::worker::{Now, Reply, Transport, Worker};
@@ -249,7 +249,7 @@ static SERVED: LazyLock<SocketAddr> = LazyLock::new(|| {
         panics: Arc::default(),
         stop: Arc::default(),
     };
-    let tally = Arc::new(Tally::new(Transport::Tcp, Family::V4));
+    let tally = Arc::new(Tally::new(Transport::Tcp, IpFamily::V4));
     let listeners_tcp =
         listeners.tcp.into_iter().map(|listener| (listener, Arc::clone(&tally), Protocol::Tcp)).collect();
     let counts = Arc::<Counts>::default();
@@ -301,11 +301,11 @@ pub fn stream(octets: &[u8]) {
 
 /// Fuzzes a GeoIP database, and looks up addresses in it.
 pub fn database(octets: &[u8]) {
-    let Ok(database) = Database::new("fuzz", octets.to_vec()) else { return };
+    let Ok(database) = GeoDatabase::parse("fuzz", octets.to_vec()) else { return };
     for address in ["0.0.0.0", "81.2.69.160", "255.255.255.255", "::", "2001:db8::1", "ffff::"] {
         let address = address.parse().expect("an address");
         let _ = database.lookup(address);
-        let _ = database.places().at(address);
+        let _ = database.locations().lookup(address);
     }
 }
 

@@ -157,21 +157,26 @@ fn summary(loaded: &Loaded) -> String {
     ];
     let mut lines = vec![counts.join(", ")];
     for database in &loaded.geography.databases {
-        let about = database.about();
+        let about = database.info();
         let built = moment(Duration::from_secs(about.build_epoch));
         let date = built.split('T').next().unwrap_or_default();
-        lines.push(format!("{}: {} of {date}, {} networks", database.name(), about.kind, about.networks));
+        lines.push(format!(
+            "{}: {} of {date}, {} networks",
+            database.name(),
+            about.kind,
+            about.network_count
+        ));
     }
     if let Some(table) = loaded.geography.builtin {
-        lines.push(format!("{}: {}", table.name(), table.about()));
+        lines.push(format!("{}: {}", table.name(), table.info()));
     }
     for feed in loaded.geography.geofeeds.iter().map(|feed| &feed.packed) {
-        let left_out = match feed.left_out {
+        let left_out = match feed.skipped_lines {
             0 => String::new(),
             1 => ", 1 line is left out".into(),
             count => format!(", {count} lines are left out"),
         };
-        let entries = match feed.entries() {
+        let entries = match feed.entry_count() {
             1 => "1 entry".into(),
             count => format!("{count} entries"),
         };
@@ -191,8 +196,8 @@ fn summary(loaded: &Loaded) -> String {
             "`{}`: {} ranked lists, {} IPv4 tiles, {} IPv6 tiles, {:.1} MB",
             map.policy,
             mapped.lists.len(),
-            mapped.v4.tile_count(),
-            mapped.v6.tile_count(),
+            mapped.v4.prefix_count(),
+            mapped.v6.prefix_count(),
             mapped.bytes() as f64 / 1e6,
         ));
     }

@@ -9,7 +9,7 @@ use tokio::runtime::Runtime;
 
 use super::demo_node::{Life, Node};
 use crate::base::lock::lock_ignore_poison;
-use crate::places::cluster::{Address, Inventory};
+use crate::places::cluster::{Inventory, NodeAddress};
 
 /// The keys of a cluster and of its node.
 pub(super) type Key = (Arc<str>, Arc<str>);
@@ -45,14 +45,14 @@ impl Nodes {
                     all.insert(key.clone(), self.runtime.block_on(Node::start(hosts))?);
                 }
                 for (address, server) in node.addresses.iter_mut().zip(&all[&key].addresses) {
-                    (address.probe, address.probe_port) = (server.ip(), Some(server.port()));
+                    (address.probe_ip, address.probe_port) = (server.ip(), Some(server.port()));
                 }
             }
         }
         Ok(())
     }
 
-    fn host(&self, address: &Address) -> IpAddr {
+    fn host(&self, address: &NodeAddress) -> IpAddr {
         match address.ip {
             IpAddr::V6(_) if self.has_ipv6 => Ipv6Addr::LOCALHOST.into(),
             _ => Ipv4Addr::LOCALHOST.into(),

@@ -30,8 +30,8 @@ fn page(live: &Live, steering: SocketAddr) -> String {
     let snapshot = live.now();
     let nodes = snapshot.plan.inventory.clusters.iter().flat_map(|cluster| &cluster.nodes);
     let addresses = nodes.flat_map(|node| &node.addresses);
-    let stands = |address: &crate::places::cluster::Address| {
-        let server = SocketAddr::new(address.probe, address.probe_port?);
+    let stands = |address: &crate::places::cluster::NodeAddress| {
+        let server = SocketAddr::new(address.probe_ip, address.probe_port?);
         Some((address.ip.to_string(), format!("http://{server}")))
     };
     let nodes: BTreeMap<String, String> = addresses.filter_map(stands).collect();

@@ -25,7 +25,7 @@ use crate::insight::expectation::spec::Expectation;
 use crate::io::load::disk::disk;
 use crate::io::load::{Loaded, Loading};
 use crate::io::state;
-use crate::places::geo::places::Places;
+use crate::places::geo::location_table::LocationTable;
 use crate::serving::dynamic::DynamicZones;
 use crate::serving::impact::change::{Change, Side};
 use crate::serving::impact::result::Sums;
@@ -66,7 +66,7 @@ pub(super) struct Diff {
 /// One of the two versions of the files, compiled.
 struct World {
     plan: Arc<Plan>,
-    places: Places,
+    places: LocationTable,
     zones: Vec<(Name, Vec<Record>)>,
     paper: Paper,
     /// The server's state directory.
@@ -251,7 +251,7 @@ impl World {
         let loaded = Loading { tree, adjust: &adjust, ..Loading::on(disk, config) }.run();
         let loaded = loaded.map_err(|issues| show::issues(&issues, show::Format::Full))?;
         let Loaded { server, plan, places, expected, .. } = loaded;
-        let (plan, places) = (Arc::new(plan), places.unwrap_or_else(Places::nothing));
+        let (plan, places) = (Arc::new(plan), places.unwrap_or_else(LocationTable::new_empty));
         let paper = Paper::new(&plan, &[]);
         let unexpected = expected.broken.into_iter().map(|issue| issue.what).collect();
         let (zones, expects) = (zones.into_inner(), expects.into_inner());

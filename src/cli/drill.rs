@@ -19,7 +19,7 @@ use crate::health::overrides::Selector;
 use crate::insight::history::document::{ReportRow, ReportSection};
 use crate::io::load::Loading;
 use crate::places::cluster::Inventory;
-use crate::places::geo::places::Places;
+use crate::places::geo::location_table::LocationTable;
 use crate::serving::impact::result::Impact;
 use crate::serving::impact::stage::{Demand, Stage};
 use crate::serving::plan::Plan;
@@ -161,7 +161,7 @@ impl Drill {
             each.collect::<Result<_, _>>().map_err(|unclear| (USAGE, unclear.to_string()))
         };
         let (kill, down) = (resolved(&self.kill)?, resolved(&self.down)?);
-        let places = loaded.places.unwrap_or_else(Places::nothing);
+        let places = loaded.places.unwrap_or_else(LocationTable::new_empty);
         let paper = Paper::new(&plan, &down);
         let stage = Stage::new(&paper.before, &places, &demand, self.peak);
         let impacts = self.impacts(&kill, &paper.failing(&stage), &plan);

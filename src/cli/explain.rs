@@ -19,7 +19,7 @@ use crate::health::overrides::Selector;
 use crate::health::target::Target;
 use crate::io::load::{Loaded, Loading};
 use crate::io::state;
-use crate::places::geo::places::Places;
+use crate::places::geo::location_table::LocationTable;
 use crate::server::asked::Asked;
 use crate::serving::dynamic::DynamicZones;
 use crate::serving::publisher::rest::{foreseen, is_load_known};
@@ -122,7 +122,7 @@ impl Explain {
                 "steerdns: clusters report their load: this is with the fullest at {full:.0} % before the failure"
             );
         }
-        let places = places.unwrap_or_else(Places::nothing);
+        let places = places.unwrap_or_else(LocationTable::new_empty);
         let snapshot = Snapshot { dynamic: Arc::new(dynamic), ..foreseen(&plan, dead, &places, PEAK, now) };
         let located = |address| Ok(geography.vicinity(address, &places));
         let explanation = asked.explain(&snapshot, located, &[], now)?;

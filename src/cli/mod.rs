@@ -257,7 +257,7 @@ impl Command {
 
 fn version(verbose: bool) -> ExitCode {
     let more = if verbose {
-        BuiltinTable::ALL.map(|(_, table)| format!("{}: {}\n", table.name(), table.about())).concat()
+        BuiltinTable::ALL.map(|(_, table)| format!("{}: {}\n", table.name(), table.info())).concat()
     } else {
         String::new()
     };

@@ -13,14 +13,14 @@ use crate::files::text::networks;
 use crate::files::text::values::within;
 use crate::health::overrides::Selector;
 use crate::insight::expectation::spec::{Clients, Expectation, Gets};
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::serving::impact::ground::KnownBy;
 
 /// The most expectations of a zone: each is judged at every load.
 const EXPECTATIONS_MAX: usize = 10_000;
 
 /// The words of `type`.
-const TYPES: [(&str, Family); 2] = [("A", Family::V4), ("AAAA", Family::V6)];
+const TYPES: [(&str, IpFamily); 2] = [("A", IpFamily::V4), ("AAAA", IpFamily::V6)];
 
 /// An expectation as it is written.
 #[derive(Clone, Debug)]
@@ -151,11 +151,12 @@ pub(in crate::files) fn no_cluster(node: &Selector, at: At) -> Issue {
     Issue::error(at, what).remedy("`addresses` names all that is answered")
 }
 
-fn addresses(value: &Value<'_>, family: Family, issues: &mut Vec<Issue>) -> BTreeSet<IpAddr> {
+fn addresses(value: &Value<'_>, family: IpFamily, issues: &mut Vec<Issue>) -> BTreeSet<IpAddr> {
     let elements = value.list(issues);
     let address = |element: &Value<'_>| {
         let text = element.text(issues)?;
-        let address = text.parse::<IpAddr>().ok().filter(|address| Family::of(*address) == family);
+        let address =
+            text.parse::<IpAddr>().ok().filter(|address| IpFamily::from_address(*address) == family);
         if address.is_none() {
             let issue = element.unfit(&format!("an {} address", family.name()));
             let other = text.parse::<IpAddr>().is_ok().then(|| "`type` selects A or AAAA".into());
@@ -191,7 +192,7 @@ mod tests {
         let (one, named) = (&one.expectation, [one.down.len(), one.gets.len()]);
         assert_eq!(
             (one.name.to_string(), one.family, one.share),
-            ("play.live.example.com.".into(), Family::V4, 0.95)
+            ("play.live.example.com.".into(), IpFamily::V4, 0.95)
         );
         assert!(matches!(&one.clients, Clients::From(from) if from.asns == [7713]) && one.is_of_places());
         assert!(matches!(&one.gets, Gets::Clusters(clusters) if clusters.len() == 2));
@@ -199,7 +200,7 @@ mod tests {
         let other = &other.expectation;
         assert_eq!(
             (other.known_by, other.family, other.is_of_places()),
-            (KnownBy::Resolvers, Family::V6, false)
+            (KnownBy::Resolvers, IpFamily::V6, false)
         );
         assert!(matches!(&other.gets, Gets::Addresses(addresses) if addresses.len() == 1));
     }

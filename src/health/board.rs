@@ -16,7 +16,7 @@ use super::rounds::Listed;
 use super::target::{Aim, Target, TargetId, TargetKey};
 use super::tracker::Tracker;
 use super::verdict::{DatedVerdict, Verdict};
-use crate::places::cluster::{CheckId, ClusterId, Family};
+use crate::places::cluster::{CheckId, ClusterId, IpFamily};
 
 /// What is known of each target.
 #[derive(Clone, Debug, Default)]
@@ -24,7 +24,7 @@ pub struct Board {
     slots: Vec<BoardEntry>,
     by_key: HashMap<TargetKey, TargetId>,
     by_probe: HashMap<SocketAddr, Vec<TargetId>>,
-    pools: HashMap<(ClusterId, CheckId, Family), Vec<TargetId>>,
+    pools: HashMap<(ClusterId, CheckId, IpFamily), Vec<TargetId>>,
 }
 
 #[derive(Clone, Debug)]
@@ -211,7 +211,7 @@ impl Board {
         checks: &[Arc<Check>],
         cluster: ClusterId,
         check: CheckId,
-        family: Family,
+        family: IpFamily,
     ) -> Vec<MemberVerdict> {
         let Kind::Several(several) = &checks[usize::from(check.0)].kind else {
             let ids = self.pools.get(&(cluster, check, family)).into_iter().flatten();

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use super::check::{Check, Kind};
 use super::target::{Aim, Target, TargetKey};
-use crate::places::cluster::{CheckId, ClusterId, Family};
+use crate::places::cluster::{CheckId, ClusterId, IpFamily};
 
 /// Falls within this time, plus the interval of their check, count as one event.
 pub const WINDOW: Duration = Duration::from_secs(10);
@@ -91,7 +91,7 @@ pub struct Doubt {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NoWay {
     /// The address family, if probes over the other one leave.
-    pub only: Option<Family>,
+    pub only: Option<IpFamily>,
     /// The last error.
     pub what: Arc<str>,
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 
 /// The nameservers of a fleet may remember different things for this long: they notice a failure one after the other.
 const APART_MAX: Duration = Duration::from_secs(10);
@@ -27,7 +27,7 @@ pub struct PoolName {
     /// The check's key.
     pub check: Arc<str>,
     /// The family.
-    pub family: Family,
+    pub family: IpFamily,
 }
 
 /// Whether the nodes of a pool suffice (`min_nodes`), judged by verdicts alone.

@@ -205,8 +205,8 @@ impl LiveOverrides {
                 live: Some(Arc::clone(live)),
             }),
             None => {
-                let pinned = node.pinned.as_ref().or(cluster.pinned.as_ref())?;
-                Some(EffectiveOverride { kind: pinned.kind, why: pinned.why.as_str().into(), live: None })
+                let pinned = node.static_override.as_ref().or(cluster.static_override.as_ref())?;
+                Some(EffectiveOverride { kind: pinned.kind, why: pinned.reason.as_str().into(), live: None })
             }
         }
     }
@@ -216,17 +216,17 @@ impl LiveOverrides {
 #[allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
 mod tests {
     use super::*;
-    use crate::places::cluster::Override;
-    use crate::places::geo::place::Point;
+    use crate::places::cluster::StaticOverride;
+    use crate::places::geo::location::GeoPoint;
 
     fn node(key: &str) -> Node {
-        Node { key: key.into(), addresses: Vec::new(), weight: 1, pinned: None }
+        Node { key: key.into(), addresses: Vec::new(), weight: 1, static_override: None }
     }
 
     fn sin() -> Cluster {
         let nodes = vec![node("sin-1"), node("sin-2"), node("edge-1")];
-        let place = Point::new(1.35, 103.82).unwrap();
-        Cluster { region: Some("southeast-asia".into()), ..Cluster::bare("sin", place, nodes) }
+        let place = GeoPoint::new(1.35, 103.82).unwrap();
+        Cluster { region: Some("southeast-asia".into()), ..Cluster::new("sin", place, nodes) }
     }
 
     fn give(target: &str, kind: OverrideKind, since: Instant, until_s: Option<u64>) -> OverrideChange {
@@ -270,13 +270,15 @@ mod tests {
             ]
         );
         let mut pinned = sin();
-        pinned.nodes[0].pinned = Some(Override { kind: OverrideKind::Down, why: "file".into() });
+        pinned.nodes[0].static_override =
+            Some(StaticOverride { kind: OverrideKind::Down, reason: "file".into() });
         let effective = overrides.effective(&pinned, &pinned.nodes[0]).unwrap();
         assert_eq!((effective.kind, &*effective.why), (OverrideKind::Up, "disk"));
         let effective = LiveOverrides::default().effective(&pinned, &pinned.nodes[0]).unwrap();
         assert_eq!((effective.kind, &*effective.why, effective.live), (OverrideKind::Down, "file", None));
         // In the files, a node's own override outranks its cluster's.
-        pinned.pinned = Some(Override { kind: OverrideKind::Drain, why: "all of it".into() });
+        pinned.static_override =
+            Some(StaticOverride { kind: OverrideKind::Drain, reason: "all of it".into() });
         let words: Vec<_> = pinned
             .nodes
             .iter()

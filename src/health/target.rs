@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::check::{Check, probing};
 use crate::dns::wire::name::Name;
-use crate::places::cluster::{CheckId, ClusterId, Family, Inventory};
-use crate::places::geo::place::Prefix;
+use crate::places::cluster::{CheckId, ClusterId, Inventory, IpFamily};
+use crate::places::geo::location::Prefix;
 
 /// A target's index in the [`Board`](super::board::Board); it changes with each load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -125,8 +125,8 @@ pub struct Target {
 
 impl Target {
     /// The family of the address in the answers. The probed one may belong to the other family.
-    pub fn family(&self) -> Family {
-        Family::of(self.aim.key.address)
+    pub fn family(&self) -> IpFamily {
+        IpFamily::from_address(self.aim.key.address)
     }
 }
 
@@ -185,7 +185,7 @@ fn of_pair(inventory: &Inventory, checks: &[Arc<Check>], cluster: ClusterId, che
                 address: address.ip,
                 check: how.key.clone(),
             };
-            let probe = address.probed_by(&how.key, how.port);
+            let probe = address.probe_endpoint(&how.key, how.port);
             let aim = Arc::new(Aim { key, probe, check: how.clone(), by_name: None });
             all.push(Target { cluster, node: at, member: *member, check, aim });
             *member += 1;
@@ -198,11 +198,11 @@ fn of_pair(inventory: &Inventory, checks: &[Arc<Check>], cluster: ClusterId, che
 mod tests {
     use super::*;
     use crate::health::check::Kind;
-    use crate::places::cluster::{Address, Cluster, Node};
-    use crate::places::geo::place::Point;
+    use crate::places::cluster::{Cluster, Node, NodeAddress};
+    use crate::places::geo::location::GeoPoint;
 
-    fn address(ip: &str) -> Address {
-        Address::bare(ip.parse().unwrap())
+    fn address(ip: &str) -> NodeAddress {
+        NodeAddress::new(ip.parse().unwrap())
     }
 
     fn check(key: &str, port: u16) -> Arc<Check> {
@@ -210,15 +210,19 @@ mod tests {
     }
 
     fn two_nodes() -> Inventory {
-        let node = |key: &str, addresses| Node { key: key.into(), addresses, weight: 1, pinned: None };
-        let elsewhere =
-            Address { probe: "10.0.0.12".parse().unwrap(), probe_port: Some(9), ..address("192.0.2.12") };
+        let node =
+            |key: &str, addresses| Node { key: key.into(), addresses, weight: 1, static_override: None };
+        let elsewhere = NodeAddress {
+            probe_ip: "10.0.0.12".parse().unwrap(),
+            probe_port: Some(9),
+            ..address("192.0.2.12")
+        };
         let nodes = vec![
             node("sin-1", vec![address("192.0.2.11"), address("2001:db8::11")]),
             node("sin-2", vec![elsewhere, address("2001:db8::12")]),
         ];
-        let place = Point::new(1.35, 103.82).unwrap();
-        let sin = Cluster::bare("sin", place, nodes);
+        let place = GeoPoint::new(1.35, 103.82).unwrap();
+        let sin = Cluster::new("sin", place, nodes);
         Inventory { clusters: vec![sin] }
     }
 
@@ -226,7 +230,7 @@ mod tests {
     fn members_are_counted_per_family_as_the_cluster_counts_them() {
         let inventory = two_nodes();
         let all = targets(&inventory, &[check("ingest", 1935)], [(ClusterId(0), CheckId(0))]);
-        for family in Family::ALL {
+        for family in IpFamily::ALL {
             let theirs: Vec<_> = inventory.clusters[0].members(family).map(|(_, a)| a.ip).collect();
             let ours: Vec<_> = all.iter().filter(|t| t.family() == family).collect();
             assert_eq!(ours.len(), theirs.len());
@@ -247,7 +251,7 @@ mod tests {
     fn a_check_with_a_place_of_its_own_is_not_probed_where_the_others_are() {
         let mut inventory = two_nodes();
         let forwarded = &mut inventory.clusters[0].nodes[1].addresses[0];
-        forwarded.by_check = vec![("ingest".into(), "10.0.0.13".parse().unwrap(), Some(20_001))];
+        forwarded.check_endpoints = vec![("ingest".into(), "10.0.0.13".parse().unwrap(), Some(20_001))];
         let at = |check| {
             let checks = [check];
             let all = targets(&inventory, &checks, [(ClusterId(0), CheckId(0))]);

@@ -7,7 +7,7 @@ use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::{self, BUFFER_LEN_MIN};
 use crate::health::quality::Ways;
 use crate::insight::explain::{Beside, explain, explain_name};
-use crate::places::geo::vicinity::Vicinity;
+use crate::places::geo::subnet_locations::SubnetLocations;
 use crate::serving::answer::dynamic::why_written;
 use crate::serving::answer::respond::why_route;
 use crate::serving::answer::worker::Why;
@@ -23,7 +23,7 @@ pub fn why(
     peer: IpAddr,
     now: Instant,
     ways: &[Ways],
-    known: impl Fn(IpAddr) -> Result<Vicinity, String>,
+    known: impl Fn(IpAddr) -> Result<SubnetLocations, String>,
 ) -> Option<Why> {
     let mut message = query.to_vec();
     message.resize(query.len().max(BUFFER_LEN_MIN), 0);

@@ -1,4 +1,4 @@
-//! Clusters, their nodes, and the nodes' addresses.
+//! The cluster inventory: clusters, their nodes, and node addresses.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -6,193 +6,207 @@ use std::time::Duration;
 
 use crate::dns::wire::digest::stable_digest;
 use crate::dns::wire::name::Name;
-use crate::places::geo::place::Point;
+use crate::places::geo::location::GeoPoint;
 
-/// The most clusters of an inventory, so that ids stay small.
+/// Maximum number of clusters in an inventory. Keeps IDs small.
 pub const CLUSTERS_MAX: usize = 1024;
-/// The most addresses of one family in one cluster, since a pool keeps its members in a `u128` mask.
+/// Maximum number of addresses per family in one cluster. A pool stores its members in a `u128` bitmask.
 pub const FAMILY_ADDRESSES_MAX: usize = 128;
-/// The largest weight of a node.
+/// Maximum node weight.
 pub const WEIGHT_MAX: u32 = 1000;
-/// The key of the only node of a cluster that is reached by name.
-const TARGET_NODE: &str = "target";
-/// In the key of a node that is probed for one dynamic name, this separates the machine from that name.
+/// Key of the single node of an external target (a cluster that is reached by hostname).
+const EXTERNAL_NODE_KEY: &str = "target";
+/// Separates the machine from the dynamic name in the key of a node that is probed for that one name.
 pub const HOST_SEPARATOR: char = '_';
 
-/// An index into [`Inventory::clusters`]. Each load assigns new ones.
+/// An index into [`Inventory::clusters`]. Reassigned on every configuration load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ClusterId(pub u16);
 
-/// The index of a counter for a service and a cluster. Stays the same for their names while the program runs, across reloads.
+/// Index of the answer counter for a (service, cluster) pair. Assigned by name, so it is stable across
+/// reloads for the process lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct CountId(pub u16);
+pub struct AnswerCounterId(pub u16);
 
-/// An index into the Plan's checks. Each load assigns new ones.
+/// An index into the plan's health checks. Reassigned on every configuration load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct CheckId(pub u16);
 
-/// An address family.
+/// An IP address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Family {
+pub enum IpFamily {
     /// A records.
     V4,
     /// AAAA records.
     V6,
 }
 
-impl Family {
+impl IpFamily {
     /// Both families.
-    pub const ALL: [Family; 2] = [Family::V4, Family::V6];
+    pub const ALL: [IpFamily; 2] = [IpFamily::V4, IpFamily::V6];
 
-    /// The family of an address.
-    pub fn of(address: IpAddr) -> Family {
+    /// Returns the family of `address`.
+    pub fn from_address(address: IpAddr) -> IpFamily {
         match address {
-            IpAddr::V4(_) => Family::V4,
-            IpAddr::V6(_) => Family::V6,
+            IpAddr::V4(_) => IpFamily::V4,
+            IpAddr::V6(_) => IpFamily::V6,
         }
     }
 
-    /// The family's name in sentences.
+    /// Returns the display name: `IPv4` or `IPv6`.
     pub fn name(self) -> &'static str {
         ["IPv4", "IPv6"][self as usize]
     }
 
-    /// The type of the family's records.
+    /// Returns the address record type: `A` or `AAAA`.
     pub fn rtype(self) -> &'static str {
         ["A", "AAAA"][self as usize]
     }
 
-    /// The family's value in the metrics' label `family`.
+    /// Returns the value of the `family` metric label.
     pub fn label(self) -> &'static str {
         ["ipv4", "ipv6"][self as usize]
     }
 
-    /// The family with this [`label`](Family::label).
-    pub fn labelled(label: &str) -> Option<Family> {
-        Family::ALL.into_iter().find(|family| family.label() == label)
+    /// Parses a metric [`label`](IpFamily::label).
+    pub fn from_label(label: &str) -> Option<IpFamily> {
+        IpFamily::ALL.into_iter().find(|family| family.label() == label)
     }
 }
 
-/// All clusters of the files, in the order in which they are written.
+/// All configured clusters, in file order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Inventory {
     /// The clusters, indexed by [`ClusterId`].
     pub clusters: Vec<Cluster>,
 }
 
-/// One place with nodes.
+/// A site with one or more nodes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Cluster {
-    /// The cluster's key, one LDH label; identifies the cluster across reloads.
+    /// The cluster's key, a single LDH label. Identifies the cluster across reloads.
     pub key: Arc<str>,
-    /// The cluster's location. Only a cluster that is reached by name may have none; it then ranks behind those that
-    /// have one.
-    pub place: Option<Point>,
-    /// The host name outside our zones by which clients reach it, such as a CDN's; `None`: they reach it by its nodes' addresses.
+    /// The cluster's coordinates. Optional only for an external target, which then ranks behind clusters that
+    /// have a location.
+    pub location: Option<GeoPoint>,
+    /// For an external target such as a CDN, the hostname outside our zones that clients connect to. `None`
+    /// if clients connect to the node addresses.
     pub target: Option<Name>,
-    /// A grouping that the operator chose.
+    /// An operator-defined grouping.
     pub region: Option<Arc<str>>,
-    /// The load that the cluster can carry, in any unit that all clusters share; at least 1.
+    /// The load the cluster can handle, in any unit that is the same for all clusters. At least 1.
     pub capacity: Option<u64>,
-    /// The check of services that have none of their own.
+    /// The health check for services that do not set their own.
     pub check: Option<CheckId>,
-    /// How many of its nodes must be up for the cluster to be up, counted per family; at least 1, the default.
+    /// Number of nodes, per family, that must be up for the cluster to be up. The minimum and default is 1.
     pub min_nodes: u16,
-    /// How long the cluster, and each of its nodes, takes to regain its full share after an outage. At most 1 h; default 0: at
-    /// once.
-    pub ramp: Duration,
+    /// Time that the cluster, and each of its nodes, takes to regain its full traffic share after an outage.
+    /// At most 1 h. The default of 0 disables slow start.
+    pub slow_start: Duration,
     /// How clients return after an outage of the whole cluster.
-    pub failback: Failback,
-    /// An override from the files, for all nodes of the cluster without one of their own.
-    pub pinned: Option<Override>,
-    /// The cluster's nodes, in the order in which they are written.
+    pub failback: FailbackMode,
+    /// An override from the configuration. Applies to every node that has no override of its own.
+    pub static_override: Option<StaticOverride>,
+    /// The cluster's nodes, in file order.
     pub nodes: Vec<Node>,
-    /// Where the nodes are addresses that a cluster wrote into a dynamic zone: that cluster's key in clusters.toml. It differs from `key`
-    /// where that cluster has nodes of its own, too.
+    /// Set if the nodes are addresses that a cluster registered in a dynamic zone: that cluster's key in
+    /// clusters.toml. Differs from `key` if that cluster also has static nodes.
     pub writer: Option<Arc<str>>,
 }
 
-/// How clients return to a cluster that failed as a whole and is up again.
+/// How clients return to a cluster that has recovered from a complete outage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum Failback {
-    /// At once, or gradually where the cluster has a `ramp`.
+pub enum FailbackMode {
+    /// Immediately, or gradually if the cluster sets `ramp`.
     #[default]
     Auto,
-    /// Once an operator clears the cluster.
+    /// After an operator clears the cluster.
     Manual,
 }
 
-impl Failback {
-    /// Both kinds, with their names in files.
-    pub const ALL: [(&str, Failback); 2] = [("auto", Failback::Auto), ("manual", Failback::Manual)];
+impl FailbackMode {
+    /// Both modes, with their configuration keywords.
+    pub const ALL: [(&str, FailbackMode); 2] =
+        [("auto", FailbackMode::Auto), ("manual", FailbackMode::Manual)];
 
-    /// The name in files.
-    pub fn word(self) -> &'static str {
-        Failback::ALL[self as usize].0
+    /// Returns the configuration keyword.
+    pub fn keyword(self) -> &'static str {
+        FailbackMode::ALL[self as usize].0
     }
 }
 
-/// One machine of a cluster.
+/// One machine in a cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Node {
-    /// The node's key, one LDH label, unique in the cluster; identifies the node across reloads.
+    /// The node's key, a single LDH label that is unique within the cluster. Identifies the node across
+    /// reloads.
     pub key: Arc<str>,
     /// The node's addresses.
-    pub addresses: Vec<Address>,
-    /// The node's share among those of the cluster, 1..=1000; default 1.
+    pub addresses: Vec<NodeAddress>,
+    /// The node's weight relative to the other nodes of the cluster, 1..=1000. Defaults to 1.
     pub weight: u32,
-    /// An override from the files.
-    pub pinned: Option<Override>,
+    /// An override from the configuration.
+    pub static_override: Option<StaticOverride>,
 }
 
 /// One address of a node, and where to probe it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Address {
-    /// The address in answers.
+pub struct NodeAddress {
+    /// The address returned in DNS responses.
     pub ip: IpAddr,
-    /// The address to probe: usually `ip`.
-    pub probe: IpAddr,
-    /// The port to probe; `None`: the check's port.
+    /// The address to probe, usually `ip`.
+    pub probe_ip: IpAddr,
+    /// The port to probe. `None` uses the check's port.
     pub probe_port: Option<u16>,
-    /// Where single checks probe instead, by their keys: an address, and a port unless it is the check's.
-    pub by_check: Vec<(Arc<str>, IpAddr, Option<u16>)>,
-    /// For a node that arrived at run time: the host name by which clients reach it. Then `ip` is a [`placeholder_address`].
+    /// Probe destinations for individual checks: check key, address and port. A port of `None` uses the
+    /// check's port.
+    pub check_endpoints: Vec<(Arc<str>, IpAddr, Option<u16>)>,
+    /// For a dynamic node, the hostname that clients connect to. If set, `ip` is a [`placeholder_address`].
     pub target: Option<Name>,
-    /// For a node that arrived at run time: the name that probes send as HTTP Host and TLS SNI, unless the check has its own.
+    /// For a dynamic node, the name that probes send as HTTP Host and TLS SNI, unless the check sets its own.
     pub host: Option<Name>,
 }
 
-impl Address {
-    /// An address that all checks probe itself, at their own ports.
-    pub fn bare(ip: IpAddr) -> Address {
-        Address { ip, probe: ip, probe_port: None, by_check: Vec::new(), target: None, host: None }
+impl NodeAddress {
+    /// Creates an address that every check probes directly, on the check's own port.
+    pub fn new(ip: IpAddr) -> NodeAddress {
+        NodeAddress {
+            ip,
+            probe_ip: ip,
+            probe_port: None,
+            check_endpoints: Vec::new(),
+            target: None,
+            host: None,
+        }
     }
 
-    /// Where the check with this key and port probes.
-    pub fn probed_by(&self, check: &str, port: u16) -> SocketAddr {
-        let own = self.by_check.iter().find(|(key, ..)| **key == *check);
-        let (ip, own_port) = own.map_or((self.probe, self.probe_port), |(_, ip, port)| (*ip, *port));
-        SocketAddr::new(ip, own_port.unwrap_or(port))
+    /// Returns the socket address that the check with key `check` probes. `port` is the check's own port.
+    pub fn probe_endpoint(&self, check: &str, port: u16) -> SocketAddr {
+        let endpoint = self.check_endpoints.iter().find(|(key, ..)| **key == *check);
+        let (ip, port_override) =
+            endpoint.map_or((self.probe_ip, self.probe_port), |(_, ip, port)| (*ip, *port));
+        SocketAddr::new(ip, port_override.unwrap_or(port))
     }
 }
 
-/// An operator's override of a node's verdict, from the files.
+/// A node health override that is set in the configuration.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Override {
-    /// What the override forces.
+pub struct StaticOverride {
+    /// The forced state.
     pub kind: OverrideKind,
     /// The operator's reason.
-    pub why: String,
+    pub reason: String,
 }
 
-/// What an override makes of a node, whatever probes find.
+/// The state that an override forces on a node, regardless of probe results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OverrideKind {
-    /// No new clients; still probed. If no other node on a client's list is up or unknown, a drained one that is up answers.
+    /// Gets no new clients but is still probed. A drained node that is up is still served if no other node in
+    /// a client's list is up or unknown.
     Drain,
-    /// Not in answers. Not chosen even when all nodes are down.
+    /// Out of rotation, even when all nodes are down.
     Down,
-    /// In answers, even if probes fail.
+    /// In rotation, even if probes fail.
     Up,
 }
 
@@ -200,13 +214,13 @@ impl OverrideKind {
     /// All kinds.
     pub const ALL: [OverrideKind; 3] = [OverrideKind::Drain, OverrideKind::Down, OverrideKind::Up];
 
-    /// The kind with this name; `None` for any other word.
-    pub fn of(word: &str) -> Option<OverrideKind> {
-        OverrideKind::ALL.into_iter().find(|kind| kind.word() == word)
+    /// Parses `drain`, `down` or `up`.
+    pub fn parse(keyword: &str) -> Option<OverrideKind> {
+        OverrideKind::ALL.into_iter().find(|kind| kind.keyword() == keyword)
     }
 
-    /// The kind's name in files, commands and the API.
-    pub fn word(self) -> &'static str {
+    /// Returns the keyword used in the configuration, the CLI and the API.
+    pub fn keyword(self) -> &'static str {
         match self {
             OverrideKind::Drain => "drain",
             OverrideKind::Down => "down",
@@ -215,57 +229,58 @@ impl OverrideKind {
     }
 }
 
-/// Which members of a pool have overrides, as masks: bit n is member n, in the order of [`Cluster::members`].
+/// Bitmasks of the pool members that have overrides. Bit n is member n, in the order of [`Cluster::members`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OverrideMasks {
-    /// How many members there are.
-    members: u32,
-    /// Excluded from answers by `drain` or `down`.
+    /// Number of members added so far.
+    member_count: u32,
+    /// Taken out of rotation by `drain` or `down`.
     pub withdrawn: u128,
-    /// Excluded by `drain`: those that are up answer if no other node on a client's list is up or unknown.
+    /// Taken out of rotation by `drain`. Those that are up are still served if no other node in a client's
+    /// list is up or unknown.
     pub drained: u128,
-    /// Counted as up, whatever probes find.
-    pub forced: u128,
+    /// Treated as up regardless of probe results.
+    pub forced_up: u128,
 }
 
 impl OverrideMasks {
-    /// Adds the next member, with its override if it has one. There may be up to [`FAMILY_ADDRESSES_MAX`].
+    /// Appends a member with its override, if any. Supports up to [`FAMILY_ADDRESSES_MAX`] members.
     pub fn push(&mut self, kind: Option<OverrideKind>) {
-        let bit = 1 << self.members;
-        self.members += 1;
+        let bit = 1 << self.member_count;
+        self.member_count += 1;
         match kind {
             Some(OverrideKind::Drain) => {
                 self.withdrawn |= bit;
                 self.drained |= bit;
             }
             Some(OverrideKind::Down) => self.withdrawn |= bit,
-            Some(OverrideKind::Up) => self.forced |= bit,
+            Some(OverrideKind::Up) => self.forced_up |= bit,
             None => {}
         }
     }
 
-    /// The members that no override excludes.
-    pub fn admitted(&self) -> u128 {
-        u128::MAX.checked_shr(128 - self.members).unwrap_or(0) & !self.withdrawn
+    /// Returns the mask of members that no override takes out of rotation.
+    pub fn eligible_members(&self) -> u128 {
+        u128::MAX.checked_shr(128 - self.member_count).unwrap_or(0) & !self.withdrawn
     }
 }
 
 impl Node {
-    /// The only node of a cluster that is reached by `target`.
-    pub fn reached_by(target: &Name) -> Node {
-        let addresses = vec![Address::bare(placeholder_address(target))];
-        Node { key: TARGET_NODE.into(), addresses, weight: 1, pinned: None }
+    /// Creates the single node of an external target with hostname `target`.
+    pub fn from_external_target(target: &Name) -> Node {
+        let addresses = vec![NodeAddress::new(placeholder_address(target))];
+        Node { key: EXTERNAL_NODE_KEY.into(), addresses, weight: 1, static_override: None }
     }
 }
 
-/// The address of a node that is reached by name. It is in no answer: it identifies the node's probe targets, and lies in 0.0.0.0/8, where
-/// no host is.
+/// Derives a placeholder address for a node that is reached by hostname. It identifies the node's probe
+/// targets and never appears in a response. It is in 0.0.0.0/8, which has no hosts.
 pub fn placeholder_address(target: &Name) -> IpAddr {
     IpAddr::V4(Ipv4Addr::from((stable_digest([target.as_wire()]) >> 40) as u32))
 }
 
-/// An address as people read it: `by name` instead of the made-up address of a cluster that is reached by name.
-pub fn address_text(ip: IpAddr) -> String {
+/// Formats an address for display. A placeholder address is shown as `by name`.
+pub fn format_address(ip: IpAddr) -> String {
     match ip {
         IpAddr::V4(v4) if v4.octets()[0] == 0 => "by name".into(),
         ip => ip.to_string(),
@@ -273,53 +288,53 @@ pub fn address_text(ip: IpAddr) -> String {
 }
 
 impl Inventory {
-    /// The cluster of an id.
+    /// Returns the cluster with this ID.
     pub fn cluster(&self, id: ClusterId) -> &Cluster {
         &self.clusters[usize::from(id.0)]
     }
 
-    /// The ids of all clusters.
+    /// Iterates over the IDs of all clusters.
     pub fn ids(&self) -> impl Iterator<Item = ClusterId> + use<> {
-        (0..self.clusters.len()).map(|at| ClusterId(u16::try_from(at).expect("at most CLUSTERS_MAX")))
+        (0..self.clusters.len()).map(|index| ClusterId(u16::try_from(index).expect("at most CLUSTERS_MAX")))
     }
 
-    /// The id of the cluster with this key.
-    pub fn id(&self, key: &str) -> Option<ClusterId> {
+    /// Looks up a cluster's ID by its key.
+    pub fn find_id(&self, key: &str) -> Option<ClusterId> {
         self.ids().find(|id| &*self.cluster(*id).key == key)
     }
 }
 
 impl Cluster {
-    /// A cluster with a location and nodes, and defaults for everything else.
-    pub fn bare(key: &str, place: Point, nodes: Vec<Node>) -> Cluster {
-        let (region, capacity, check, pinned) = (None, None, None, None);
-        let (place, target) = (Some(place), None);
-        let (ramp, failback) = (Duration::ZERO, Failback::Auto);
+    /// Creates a cluster with a location and nodes, and defaults for everything else.
+    pub fn new(key: &str, location: GeoPoint, nodes: Vec<Node>) -> Cluster {
+        let (region, capacity, check, static_override) = (None, None, None, None);
+        let (location, target) = (Some(location), None);
+        let (slow_start, failback) = (Duration::ZERO, FailbackMode::Auto);
         Cluster {
             key: key.into(),
-            place,
+            location,
             target,
             region,
             capacity,
             check,
             min_nodes: 1,
-            ramp,
+            slow_start,
             failback,
-            pinned,
+            static_override,
             nodes,
             writer: None,
         }
     }
 
-    /// Whether any node has an address of `family`.
-    pub fn has(&self, family: Family) -> bool {
+    /// Returns whether any node has an address of `family`.
+    pub fn has_family(&self, family: IpFamily) -> bool {
         self.members(family).next().is_some()
     }
 
-    /// The addresses of one family with their nodes, in file order: the members of the cluster's pools.
-    pub fn members(&self, family: Family) -> impl Iterator<Item = (&Node, &Address)> {
+    /// Iterates over the cluster's pool members for `family`: each address with its node, in file order.
+    pub fn members(&self, family: IpFamily) -> impl Iterator<Item = (&Node, &NodeAddress)> {
         let nodes = self.nodes.iter();
         let all = nodes.flat_map(|node| node.addresses.iter().map(move |address| (node, address)));
-        all.filter(move |(_, address)| Family::of(address.ip) == family)
+        all.filter(move |(_, address)| IpFamily::from_address(address.ip) == family)
     }
 }

@@ -1,4 +1,4 @@
-//! Places: where an address is, and where the clusters are.
+//! Network topology: IP geolocation and the cluster inventory.
 
 pub mod cluster;
 pub mod geo;

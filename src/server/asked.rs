@@ -8,8 +8,8 @@ use crate::dns::wire::name::Name;
 use crate::health::quality::Ways;
 use crate::insight::explain::{Beside, Explanation, explain_name};
 use crate::io::clock::since_1970;
-use crate::places::cluster::Family;
-use crate::places::geo::vicinity::Vicinity;
+use crate::places::cluster::IpFamily;
+use crate::places::geo::subnet_locations::SubnetLocations;
 use crate::serving::snapshot::Snapshot;
 
 /// A query whose answer is to be explained.
@@ -18,7 +18,7 @@ pub struct Asked {
     /// The queried name, absolute.
     pub name: Name,
     /// The family: A or AAAA.
-    pub family: Family,
+    pub family: IpFamily,
     /// The client subnet of the query: address and prefix length.
     pub client: Option<(IpAddr, u8)>,
     /// The resolver.
@@ -41,8 +41,8 @@ impl Asked {
         let name = value("name").ok_or("`name` is missing")?;
         let name = Name::parse(&name, Some(&Name::root())).map_err(|error| format!("`{name}`: {error}"))?;
         let family = match value("type").unwrap_or_default().to_ascii_uppercase().as_str() {
-            "" | "A" => Family::V4,
-            "AAAA" => Family::V6,
+            "" | "A" => IpFamily::V4,
+            "AAAA" => IpFamily::V6,
             other => return Err(format!("`{other}` is not steered: A and AAAA are")),
         };
         let client = value("client").map(|client| network(&client)).transpose()?;
@@ -71,7 +71,7 @@ impl Asked {
     pub fn explain(
         &self,
         snapshot: &Snapshot,
-        located: impl FnOnce(IpAddr) -> Result<Vicinity, String>,
+        located: impl FnOnce(IpAddr) -> Result<SubnetLocations, String>,
         ways: &[Ways],
         now: Instant,
     ) -> Result<Explanation, String> {

@@ -18,7 +18,7 @@ use crate::insight::why::why;
 
 use crate::io::net::answering::Clocks;
 use crate::io::net::errand::Errand;
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::server::stats::Stats;
 use crate::serving::answer::respond::respond;
 use crate::serving::answer::tally::{QueryCount, Tally};
@@ -185,7 +185,7 @@ impl Desk {
 struct Tallies {
     stats: Arc<Stats>,
     /// Made with the first answer by a transport, since few servers have all.
-    of: HashMap<(Transport, Family), Arc<Tally>>,
+    of: HashMap<(Transport, IpFamily), Arc<Tally>>,
 }
 
 impl Tallies {
@@ -196,7 +196,7 @@ impl Tallies {
     }
 
     fn of(&mut self, transport: Transport, peer: IpAddr) -> &Tally {
-        let key = (transport, Family::of(peer));
+        let key = (transport, IpFamily::from_address(peer));
         self.of.entry(key).or_insert_with(|| self.stats.tally(key.0, key.1))
     }
 }

@@ -288,7 +288,8 @@ fn node_of<'p>(whose: &Whose, inventory: &'p Inventory) -> Result<(&'p Cluster, 
     }
     let of_key: Vec<_> = all().filter(|(_, node)| *node.key == **device).collect();
     let ip: Option<IpAddr> = ip.parse().ok();
-    let is_its = |node: &Node| node.addresses.iter().any(|own| Some(own.ip) == ip || Some(own.probe) == ip);
+    let is_its =
+        |node: &Node| node.addresses.iter().any(|own| Some(own.ip) == ip || Some(own.probe_ip) == ip);
     let of_address: Vec<_> = all().filter(|(_, node)| is_its(node)).collect();
     match (&of_key[..], &of_address[..]) {
         ([one], _) | ([], [one]) => Ok(*one),

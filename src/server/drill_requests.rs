@@ -12,8 +12,8 @@ use super::handle::Handle;
 use crate::files::clusters::targets::resolve;
 use crate::health::overrides::Selector;
 use crate::io::admin::desk::By;
-use crate::places::cluster::Family;
 use crate::places::cluster::Inventory;
+use crate::places::cluster::IpFamily;
 use crate::serving::impact::clients::watched;
 use crate::serving::plan::{Plan, Route};
 use crate::serving::snapshot::Snapshot;
@@ -132,7 +132,7 @@ fn questions(snapshot: &Snapshot, kill: &[Selector], from: IpAddr) -> Vec<Value>
     let felled: Vec<IpAddr> = addresses(&snapshot.plan, kill).into_keys().collect();
     // Of a dynamic zone, the name that most clusters wrote among those that lead to a failing node.
     let asked = |route: &Route| {
-        let fails = |ip: IpAddr| Family::of(ip) == route.family && felled.contains(&ip);
+        let fails = |ip: IpAddr| IpFamily::from_address(ip) == route.family && felled.contains(&ip);
         let names = snapshot.written(route.zone).into_iter().flat_map(|zone| zone.names());
         let names =
             names.filter(|(_, holding)| holding.steered.iter().any(|write| write.addresses().any(fails)));

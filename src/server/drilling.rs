@@ -19,7 +19,7 @@ use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
 use crate::io::admin::events::Kind;
 use crate::io::probe::schedule::Drill;
-use crate::places::cluster::{Family, address_text};
+use crate::places::cluster::{IpFamily, format_address};
 use crate::server::stats::Stats;
 use crate::serving::impact::clients::{left, names_left};
 use crate::serving::plan::Route;
@@ -163,11 +163,12 @@ impl Drilling {
             ));
         }
         let hit = plan.routes.iter().filter(|route| {
-            let cluster = |key: &Arc<str>| plan.inventory.id(key);
+            let cluster = |key: &Arc<str>| plan.inventory.find_id(key);
             let policy = plan.services[route.service.0 as usize].policy;
             let clusters = &plan.policies[usize::from(policy.0)].clusters;
             felled.iter().any(|(ip, (key, _))| {
-                Family::of(*ip) == route.family && cluster(key).is_some_and(|id| clusters.contains(&id))
+                IpFamily::from_address(*ip) == route.family
+                    && cluster(key).is_some_and(|id| clusters.contains(&id))
             })
         });
         let services: Vec<Value> =
@@ -177,10 +178,10 @@ impl Drilling {
         let mut report = json!({
             "kill": named,
             "nodes": nodes.iter().map(|(cluster, node)| format!("{cluster}/{node}")).collect::<Vec<_>>(),
-            "addresses": answered.iter().copied().map(address_text).collect::<Vec<_>>(),
+            "addresses": answered.iter().copied().map(format_address).collect::<Vec<_>>(),
             "not_in_answers": others.iter().map(|address| {
                 let (cluster, node) = &felled[address];
-                format!("{cluster}/{node} {}", address_text(*address))
+                format!("{cluster}/{node} {}", format_address(*address))
             }).collect::<Vec<_>>(),
             "for_s": length.as_secs_f64(),
             "services": services,
@@ -272,12 +273,12 @@ impl Drilling {
         let since = |at: Instant| at.saturating_duration_since(last.began).as_secs_f64();
         let targets = last.targets.iter().take(TARGETS_MAX).map(|(key, seen)| {
             json!({
-                "cluster": &*key.cluster, "node": &*key.node, "address": address_text(key.address), "check": &*key.check,
+                "cluster": &*key.cluster, "node": &*key.node, "address": format_address(key.address), "check": &*key.check,
                 "suspect_s": seen.suspect.map(since), "down_s": seen.down.map(since), "up_s": seen.up.map(since),
             })
         });
         let addresses = last.addresses.iter().take(TARGETS_MAX).map(|(address, gone)| {
-            let address = address_text(*address);
+            let address = format_address(*address);
             json!({ "address": address, "removed_s": gone.removed.map(since), "back_s": gone.back.map(since) })
         });
         let report = json!({
@@ -301,7 +302,7 @@ impl Rehearsal {
 
 /// Whether answers with this cluster may hold the address.
 fn is_answered(snapshot: &Snapshot, cluster: &Arc<str>, address: IpAddr) -> bool {
-    let Some(id) = snapshot.plan.inventory.id(cluster) else { return false };
+    let Some(id) = snapshot.plan.inventory.find_id(cluster) else { return false };
     let pools = &snapshot.pools[usize::from(id.0)];
     // The only node of a cluster that is reached by name has a made-up address, which no answer holds.
     let is_named = snapshot.plan.inventory.cluster(id).target.is_some();
@@ -310,5 +311,5 @@ fn is_answered(snapshot: &Snapshot, cluster: &Arc<str>, address: IpAddr) -> bool
         false => pool.sets.holds(address),
     };
     let kinds = snapshot.plan.kinds.iter().zip(&pools.pools);
-    kinds.into_iter().any(|(kind, pool)| kind.family == Family::of(address) && holds(pool))
+    kinds.into_iter().any(|(kind, pool)| kind.family == IpFamily::from_address(address) && holds(pool))
 }

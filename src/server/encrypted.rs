@@ -20,7 +20,7 @@ use crate::io::net::http::Site;
 use crate::io::net::identity::Identity;
 use crate::io::net::stream::{Limits, Protocol};
 use crate::io::net::{listen, quic, stream};
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::server::stats::Stats;
 use crate::server::stats::encrypted::Encrypted as Counted;
 use crate::serving::answer::worker::{Transport, Worker};
@@ -114,7 +114,7 @@ impl Encrypted {
             for (address, listeners) in bound {
                 of_threads.resize_with(of_threads.len().max(listeners.len()), Vec::new);
                 for (own, listener) in of_threads.iter_mut().zip(listeners) {
-                    let tally = stats.tally(transport, Family::of(address.ip()));
+                    let tally = stats.tally(transport, IpFamily::from_address(address.ip()));
                     own.push((listener, tally, protocol.clone()));
                 }
             }
@@ -141,7 +141,7 @@ impl Encrypted {
             let counts = Arc::<quic::Counts>::default();
             counted.quic.push(Arc::clone(&counts));
             let sockets = doq.into_iter().flat_map(|(address, sockets)| {
-                let tally = stats.tally(Transport::Quic, Family::of(address.ip()));
+                let tally = stats.tally(Transport::Quic, IpFamily::from_address(address.ip()));
                 sockets.into_iter().map(move |socket| (socket, Arc::clone(&tally)))
             });
             let sockets: Vec<_> = sockets.collect();

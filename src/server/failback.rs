@@ -25,9 +25,13 @@ pub(super) fn returning(publisher: &Publisher, target: &Selector, reach: Reach) 
         match publisher.is_held_back(id) {
             // The cluster is down, or an override keeps it out at the moment.
             false => format!("{}: its clients return as soon as it is up", cluster.key),
-            true if cluster.ramp.is_zero() => format!("{}: its clients return", cluster.key),
+            true if cluster.slow_start.is_zero() => format!("{}: its clients return", cluster.key),
             true => {
-                format!("{}: its clients return over {} (`ramp`)", cluster.key, duration::shown(cluster.ramp))
+                format!(
+                    "{}: its clients return over {} (`ramp`)",
+                    cluster.key,
+                    duration::shown(cluster.slow_start)
+                )
             }
         }
     };

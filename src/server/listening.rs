@@ -14,7 +14,7 @@ use crate::files::server::udp::Engine;
 use crate::io::net::answering::{Answering, Respond};
 use crate::io::net::stream::{Counts, Limits, Protocol};
 use crate::io::net::{hickory, listen, portable, stream};
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::server::stats::Stats;
 use crate::serving::answer::worker::{Transport, Worker};
 
@@ -65,7 +65,7 @@ impl Listening {
         let octets = usize::from(server.edns_size);
         stats.udp().sockets_answer(server.udp.engine.word());
         for listeners in self.listeners {
-            let family = Family::of(listeners.address.ip());
+            let family = IpFamily::from_address(listeners.address.ip());
             for (number, socket) in listeners.udp.into_iter().enumerate() {
                 let tally = stats.tally(Transport::Udp, family);
                 let answering = answering.clone();

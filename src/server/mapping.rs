@@ -10,7 +10,7 @@ use super::alerting::since_1970;
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::wire::name::Name;
 use crate::io::admin::desk::MapOf;
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::server::stats::Stats;
 use crate::serving::impact::territory::Territory;
 use crate::serving::impact::whereabouts::{Residents, Whereabouts};
@@ -60,8 +60,8 @@ impl Mapper {
     /// A sentence: there is no such service, or the GeoIP files are not those in force.
     pub(super) fn territory(&self, of: &MapOf) -> Result<Territory, String> {
         let family = match of.rtype.as_deref() {
-            None | Some("A") => Family::V4,
-            Some("AAAA") => Family::V6,
+            None | Some("A") => IpFamily::V4,
+            Some("AAAA") => IpFamily::V6,
             Some(other) => return Err(format!("`{other}` is not steered: A and AAAA are")),
         };
         let snapshot = arc_swap::Guard::into_inner(self.live.now());
@@ -110,7 +110,7 @@ impl Mapper {
 }
 
 /// The route of a service in a family. Without a name: that of the service with the greatest demand, except names of single clusters.
-fn route<'s>(snapshot: &'s Snapshot, service: Option<&str>, family: Family) -> Result<&'s Route, String> {
+fn route<'s>(snapshot: &'s Snapshot, service: Option<&str>, family: IpFamily) -> Result<&'s Route, String> {
     let plan = &*snapshot.plan;
     let named = service
         .map(|name| Name::parse(name, Some(&Name::root())).map_err(|error| format!("`{name}`: {error}")));

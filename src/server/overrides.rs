@@ -146,7 +146,7 @@ impl OverrideRequest {
             return Ok(OverrideChange::Clear(target, if self.here { Reach::Here } else { Reach::All }));
         }
         let no_override = || format!("`{verdict}` is no override: use `drain`, `down`, `up` or `clear`");
-        let kind = OverrideKind::of(verdict).ok_or_else(no_override)?;
+        let kind = OverrideKind::parse(verdict).ok_or_else(no_override)?;
         let why = one_line(&self.why);
         if why.is_empty() {
             return Err("give a reason: --why \"disk replaced\"".into());
@@ -218,7 +218,7 @@ pub(super) fn prepare(
                 let left = begins.at.saturating_duration_since(given.since);
                 format!("at {}, in {}, ", set_time::shown(begins.unix_ms), wait(left))
             });
-            let what = format!("{} ({count}): {} {begins}{end}", given.target, given.kind.word());
+            let what = format!("{} ({count}): {} {begins}{end}", given.target, given.kind.keyword());
             let takes_out = |is_out: bool| {
                 publisher
                     .without(|target| is_out && given.target.matches_target(inventory, target), given.since)
@@ -253,7 +253,7 @@ pub(super) fn prepare(
                     let cancelled = overrides.scheduled().filter(is_its).map(|given| {
                         let at =
                             given.begins.map(|begins| set_time::shown(begins.unix_ms)).unwrap_or_default();
-                        format!("{target}: {} at {at} cancelled", given.kind.word())
+                        format!("{target}: {} at {at} cancelled", given.kind.keyword())
                     });
                     let returning = Some(returning).filter(|returning| !returning.is_empty());
                     let what = cleared.into_iter().chain(cancelled).chain(returning);
@@ -354,7 +354,7 @@ fn missed(publisher: &Publisher, given: &LiveOverride, [before, after]: &[Snapsh
 pub(super) fn report(news: &OverrideEvent, stats: &Stats) {
     let given = &news.live;
     let (target, who, why) = (&given.target, &given.who, &given.why);
-    let (word, became) = (given.kind.word(), news.what.word());
+    let (word, became) = (given.kind.keyword(), news.what.word());
     let begins = given.begins.filter(|_| news.what == OverrideStage::Scheduled);
     let at = begins.map_or_else(String::new, |at| format!(" at {}", set_time::shown(at.unix_ms)));
     let what = format!("override {became}: {target} {word}{at}");

@@ -11,7 +11,7 @@ use super::threads::background;
 use crate::dns::dnssec::signer::{CoveredRrset, ZoneSigner};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
-use crate::places::cluster::{CountId, Family};
+use crate::places::cluster::{AnswerCounterId, IpFamily};
 use crate::server::stats::Stats;
 use crate::serving::plan::Role;
 use crate::serving::snapshot::{Live, Snapshot};
@@ -49,11 +49,12 @@ fn run(live: &Live, stats: &Stats, changes: &Receiver<()>) {
 }
 
 /// The routes of signed services, those that got the most answers since the last call first.
-fn by_demand(snapshot: &Snapshot, stats: &Stats, last: &mut HashMap<CountId, u64>) -> Vec<usize> {
+fn by_demand(snapshot: &Snapshot, stats: &Stats, last: &mut HashMap<AnswerCounterId, u64>) -> Vec<usize> {
     let plan = &snapshot.plan;
     let now = stats.steered();
-    let since =
-        |id: &CountId| now.get(id).copied().unwrap_or_default() - last.get(id).copied().unwrap_or_default();
+    let since = |id: &AnswerCounterId| {
+        now.get(id).copied().unwrap_or_default() - last.get(id).copied().unwrap_or_default()
+    };
     let clusters = plan.inventory.clusters.len();
     let signed =
         plan.routes.iter().enumerate().filter(|(_, route)| snapshot.signing.signer(route.zone).is_some());
@@ -80,7 +81,7 @@ fn sign(snapshot: &Snapshot, routes: &[usize], is_outdated: &dyn Fn() -> bool) {
     {
         let Some(signer) = snapshot.signing.signer(route.zone) else { continue };
         let service = &plan.services[route.service.0 as usize];
-        let (rtype, width) = if route.family == Family::V4 { (rtype::A, 4) } else { (rtype::AAAA, 16) };
+        let (rtype, width) = if route.family == IpFamily::V4 { (rtype::A, 4) } else { (rtype::AAAA, 16) };
         let group = plan.groups.get(usize::from(route.group));
         for cluster in group.into_iter().flat_map(|group| &group.candidates) {
             for set in snapshot.pool(*cluster, route).sets.all().filter(|set| !set.is_empty()) {

@@ -20,7 +20,7 @@ use crate::io::net::xdp::attached::{Attached, NoXdp, usable};
 use crate::io::net::xdp::interface::is_for_xdp;
 use crate::io::net::xdp::kernel::capabilities::{self, NET_RAW, OF_XDP_ALONE};
 use crate::io::net::xdp::queue::{XdpListener, XdpQueue};
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::server::stats::Stats;
 use crate::server::stats::udp::UdpStats;
 use crate::serving::answer::worker::{Transport, Worker};
@@ -58,7 +58,7 @@ impl Xdp {
             let mut listeners = Vec::new();
             for (address, socket) in sockets.iter().filter(|(address, _)| is_for_xdp(address.ip())) {
                 let worker = showing.watched(Worker::of(share, chance()?))?;
-                let tally = stats.tally(Transport::Udp, Family::of(address.ip()));
+                let tally = stats.tally(Transport::Udp, IpFamily::from_address(address.ip()));
                 listeners.push(XdpListener { address: *address, socket: Arc::clone(socket), worker, tally });
             }
             stats.udp().add_queue(&queue.counts);

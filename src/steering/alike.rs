@@ -12,8 +12,8 @@ use super::compile::{Mapped, compile};
 use super::kinds::RankedList;
 use super::rules::{Order, Policy, RttFrom};
 use crate::places::cluster::{ClusterId, Inventory};
-use crate::places::geo::place::Point;
-use crate::places::geo::places::Places;
+use crate::places::geo::location::GeoPoint;
+use crate::places::geo::location_table::LocationTable;
 
 /// The inputs from which a map is compiled: a policy and the clusters that it may choose.
 #[derive(Clone, Copy, Debug)]
@@ -37,13 +37,13 @@ impl MapOf<'_> {
     /// identifies the places.
     pub fn fingerprint(&self, geography: u64) -> u128 {
         let hasher = &mut SipHasher13::new();
-        let point = |point: &Point, hasher: &mut SipHasher13| {
+        let point = |point: &GeoPoint, hasher: &mut SipHasher13| {
             (point.lat().to_bits(), point.lon().to_bits()).hash(hasher);
         };
         let Policy { rules, spread, rtt, rtt_margin, vantages, .. } = self.policy;
         (geography, spread, rtt_margin, self.candidates.len(), rules.len(), rtt.len()).hash(hasher);
         for id in self.candidates {
-            match &self.inventory.cluster(*id).place {
+            match &self.inventory.cluster(*id).location {
                 Some(place) => point(place, hasher),
                 None => hasher.write_u8(0),
             }
@@ -88,7 +88,7 @@ impl MapOf<'_> {
     }
 
     /// Compiles the map and numbers its clusters: see [`numbered`].
-    pub fn compiled(&self, places: &Places) -> Mapped {
+    pub fn compiled(&self, places: &LocationTable) -> Mapped {
         numbered(&compile(self.policy, self.candidates, self.inventory, places), self.candidates)
     }
 
@@ -124,8 +124,8 @@ fn renamed(mapped: &Mapped, name: impl Fn(ClusterId) -> ClusterId) -> Mapped {
 mod tests {
     use super::*;
     use crate::places::cluster::Cluster;
-    use crate::places::geo::place::{Continent, Country, Prefix};
-    use crate::places::geo::places::Stretch;
+    use crate::places::geo::location::{Continent, Country, Prefix};
+    use crate::places::geo::location_table::LocationRange;
     use crate::steering::marks::tests::{policy, rule_for};
     use crate::steering::rank::tests::{at, world};
     use crate::steering::rules::{From, Rtt, Rule, Spread};
@@ -159,15 +159,19 @@ mod tests {
         policy
     }
 
-    fn places() -> Places {
+    fn places() -> LocationTable {
         let known = vec![
-            crate::places::geo::place::Place::default(),
+            crate::places::geo::location::GeoLocation::default(),
             at("MY", Continent::Asia, 3.139, 101.687),
             at("BR", Continent::SouthAmerica, -22.91, -43.17),
         ];
         let v4 = [(0, 0), (10 << 24, 1), (11 << 24, 2), (12 << 24, 0)];
-        let v4 = v4.map(|(start, place)| Stretch { start, place }).to_vec();
-        Places { known, v4: Vec::into(v4), v6: vec![Stretch { start: 0, place: 2 }].into() }
+        let v4 = v4.map(|(start, place)| LocationRange { start, location_id: place }).to_vec();
+        LocationTable {
+            locations: known,
+            v4: Vec::into(v4),
+            v6: vec![LocationRange { start: 0, location_id: 2 }].into(),
+        }
     }
 
     #[test]
@@ -184,7 +188,7 @@ mod tests {
         let alone = compile(ours.policy, ours.candidates, &inventory, &places);
         let same = |a: &Mapped, b: &Mapped| {
             assert_eq!(a.lists, b.lists);
-            assert!(a.v4.tiles().eq(b.v4.tiles()) && a.v6.tiles().eq(b.v6.tiles()));
+            assert!(a.v4.prefixes().eq(b.v4.prefixes()) && a.v6.prefixes().eq(b.v6.prefixes()));
             assert_eq!((&a.exact, &a.finer, a.spread, a.grain), (&b.exact, &b.finer, b.spread, b.grain));
             assert_eq!(a.parts, b.parts);
         };

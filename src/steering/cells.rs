@@ -3,13 +3,13 @@
 use super::exact::Runs;
 use super::marks::{ends, prefixes};
 use super::rules::Policy;
-use crate::places::cluster::Family;
-use crate::places::geo::vicinity::{CELL_BITS_V4, CELL_BITS_V6};
+use crate::places::cluster::IpFamily;
+use crate::places::geo::subnet_locations::{SUBNET_LEN_V4, SUBNET_LEN_V6};
 
 /// The longest IPv4 tile, and the longest client subnet that RFC 7871 §11.1 recommends.
-pub const TILE_BITS_V4: u8 = CELL_BITS_V4;
+pub const TILE_BITS_V4: u8 = SUBNET_LEN_V4;
 /// The longest IPv6 tile.
-pub const TILE_BITS_V6: u8 = CELL_BITS_V6;
+pub const TILE_BITS_V6: u8 = SUBNET_LEN_V6;
 /// How far to shift an IPv4 address to get its cell.
 pub(super) const SHIFT_V4: u32 = 32 - TILE_BITS_V4 as u32;
 /// How far to shift an IPv6 address to get its cell.
@@ -32,15 +32,15 @@ pub(super) struct Cells<const SHIFT: u32> {
 
 impl<const SHIFT: u32> Cells<SHIFT> {
     /// The family that `SHIFT` selects.
-    pub(super) const FAMILY: Family = if SHIFT == SHIFT_V4 { Family::V4 } else { Family::V6 };
+    pub(super) const FAMILY: IpFamily = if SHIFT == SHIFT_V4 { IpFamily::V4 } else { IpFamily::V6 };
 
     pub(super) fn new(policy: &Policy) -> Cells<SHIFT> {
         let bits = match Self::FAMILY {
-            Family::V4 => TILE_BITS_V4,
-            Family::V6 => TILE_BITS_V6,
+            IpFamily::V4 => TILE_BITS_V4,
+            IpFamily::V6 => TILE_BITS_V6,
         };
-        let longer = prefixes(policy).map(|held| held.0).filter(|prefix| prefix.bits() > bits);
-        let longer = longer.filter(|prefix| Family::of(prefix.address()) == Self::FAMILY);
+        let longer = prefixes(policy).map(|held| held.0).filter(|prefix| prefix.prefix_len() > bits);
+        let longer = longer.filter(|prefix| IpFamily::from_address(prefix.address()) == Self::FAMILY);
         let mut divided: Vec<u64> = longer.map(|prefix| (ends(prefix).0 >> SHIFT) as u64).collect();
         divided.sort_unstable();
         divided.dedup();

@@ -9,14 +9,14 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use super::client::unroutable_blocks;
 use super::compile::Mapped;
-use crate::places::cluster::Family;
-use crate::places::geo::places::Places;
+use crate::places::cluster::IpFamily;
+use crate::places::geo::location_table::LocationTable;
 
 /// Each list's share of the clients of a family within `ranges` of keys; the shares add up to 1. `runs` are the lists by first
 /// key, ascending.
 pub(super) fn parts(
     lists: usize,
-    family: Family,
+    family: IpFamily,
     runs: impl Iterator<Item = (u64, u32)>,
     ranges: &[(u64, u64)],
 ) -> Box<[f64]> {
@@ -44,11 +44,11 @@ pub(super) fn parts(
 /// Divides `ranges` of keys at the borders of tiles, and calls `tell` with list, first and last key of each part, in order.
 pub fn stretches(
     mapped: &Mapped,
-    family: Family,
+    family: IpFamily,
     ranges: &[(u64, u64)],
     mut tell: impl FnMut(u32, u64, u64),
 ) {
-    let map = if family == Family::V4 { &mapped.v4 } else { &mapped.v6 };
+    let map = if family == IpFamily::V4 { &mapped.v4 } else { &mapped.v6 };
     for &(first, end) in ranges {
         let mut at = first;
         loop {
@@ -64,11 +64,11 @@ pub fn stretches(
 }
 
 /// The number of clients from key to key: addresses of IPv4, /48s of IPv6.
-pub fn clients(family: Family, first: u64, last: u64) -> f64 {
+pub fn clients(family: IpFamily, first: u64, last: u64) -> f64 {
     let keys = (last - first) as f64 + 1.0;
     match family {
-        Family::V4 => keys / (f64::from(u32::MAX) + 1.0),
-        Family::V6 => keys / f64::from(1 << 16),
+        IpFamily::V4 => keys / (f64::from(u32::MAX) + 1.0),
+        IpFamily::V6 => keys / f64::from(1 << 16),
     }
 }
 
@@ -78,7 +78,7 @@ pub fn last_of(key: u64, bits: u8) -> u64 {
 }
 
 /// The ranges of public keys, first and last, that some source places; all public ones where no source places any.
-pub fn placed(family: Family, places: &Places) -> Vec<(u64, u64)> {
+pub fn placed(family: IpFamily, places: &LocationTable) -> Vec<(u64, u64)> {
     let public = public(family);
     let known = known(starts(family, places).map(|(start, place)| (start, place != 0)));
     let placed = common(&known, &public);
@@ -86,13 +86,13 @@ pub fn placed(family: Family, places: &Places) -> Vec<(u64, u64)> {
 }
 
 /// Places by first key, ascending, as indices into `known`.
-pub fn starts(family: Family, places: &Places) -> impl Iterator<Item = (u64, u32)> {
+pub fn starts(family: IpFamily, places: &LocationTable) -> impl Iterator<Item = (u64, u32)> {
     let (v4, v6) = match family {
-        Family::V4 => (&places.v4[..], &[][..]),
-        Family::V6 => (&[][..], &places.v6[..]),
+        IpFamily::V4 => (&places.v4[..], &[][..]),
+        IpFamily::V6 => (&[][..], &places.v6[..]),
     };
-    let v4 = v4.iter().map(|of| (u64::from(of.start) << 32, of.place));
-    v4.chain(v6.iter().map(|of| (of.start, of.place)))
+    let v4 = v4.iter().map(|of| (u64::from(of.start) << 32, of.location_id));
+    v4.chain(v6.iter().map(|of| (of.start, of.location_id)))
 }
 
 /// The intersection of two lists of ranges (first and last key), each sorted and without overlaps.
@@ -143,10 +143,10 @@ fn known(stretches: impl Iterator<Item = (u64, bool)>) -> Vec<(u64, u64)> {
 
 /// The ranges of public keys, first and last: without special-purpose blocks, and in IPv6 without 6to4 and Teredo, whose
 /// clients are IPv4 ones.
-pub fn public(family: Family) -> Vec<(u64, u64)> {
-    let special = unroutable_blocks().filter(|block| Family::of(block.address()) == family);
-    let mut blocks: Vec<_> = special.map(|block| range_of(block.address(), block.bits())).collect();
-    if family == Family::V6 {
+pub fn public(family: IpFamily) -> Vec<(u64, u64)> {
+    let special = unroutable_blocks().filter(|block| IpFamily::from_address(block.address()) == family);
+    let mut blocks: Vec<_> = special.map(|block| range_of(block.address(), block.prefix_len())).collect();
+    if family == IpFamily::V6 {
         let v6 = |second| IpAddr::V6(Ipv6Addr::from(second));
         blocks.push(range_of(v6(0x2001_0000u128 << 96), 32));
         blocks.push(range_of(v6(0x2002_u128 << 112), 16));
@@ -173,7 +173,7 @@ mod tests {
         let runs = [(0, 0), (10 << 32, 1), (20 << 32, 2), (30 << 32, 1), (40 << 32, 3)].into_iter();
         let ranges = [(5 << 32, (25 << 32) - 1), (28 << 32, (29 << 32) - 1), (35 << 32, (36 << 32) - 1)];
         // 5 addresses of the first, 10 of the second, 5 and 1 of the third, 1 of the second.
-        let parts = parts(4, Family::V4, runs, &ranges);
+        let parts = parts(4, IpFamily::V4, runs, &ranges);
         assert_eq!([0, 1, 2, 3].map(|list| (parts[list] * 22.0).round()), [5.0, 11.0, 6.0, 0.0]);
     }
 
@@ -187,12 +187,12 @@ mod tests {
     #[test]
     fn the_public_internet_has_the_known_holes() {
         let v4_addresses: u64 =
-            public(Family::V4).iter().map(|(first, last)| ((last - first) >> 32) + 1).sum();
+            public(IpFamily::V4).iter().map(|(first, last)| ((last - first) >> 32) + 1).sum();
         // 2^32 less 0/8, 10/8, 100.64/10, 127/8, 169.254/16, 172.16/12, 192.0.0/24, 192.0.2/24, 192.168/16, 198.18/15, two /24, 224/3.
         let special =
             (3 << 24) + (1 << 22) + (1 << 16) + (1 << 20) + (1 << 16) + (1 << 17) + (4 << 8) + (1u64 << 29);
         assert_eq!(v4_addresses, (1 << 32) - special);
-        let v6 = public(Family::V6);
+        let v6 = public(IpFamily::V6);
         assert_eq!(v6.first().unwrap().0, 0x2000 << 48);
         assert!(v6.iter().all(|(first, last)| first >> 61 == 1 && last >> 61 == 1 && first >> 48 != 0x2002));
     }

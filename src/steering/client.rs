@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::dns::wire::edns::ClientSubnet;
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 
 /// The address for which an answer is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,8 +83,8 @@ impl PlacedNetworks {
         let mut placed = PlacedNetworks::default();
         for network in networks.into_iter().filter(touches_special) {
             let first = key(network.address());
-            let last = first | u128::MAX.checked_shr(network.bits().into()).unwrap_or(0);
-            placed.of(network.address()).push((first, last, network.bits()));
+            let last = first | u128::MAX.checked_shr(network.prefix_len().into()).unwrap_or(0);
+            placed.of(network.address()).push((first, last, network.prefix_len()));
         }
         for ranges in [&mut placed.v4, &mut placed.v6] {
             ranges.sort_unstable_by_key(|&(first, last, _)| (first, std::cmp::Reverse(last)));
@@ -181,7 +181,7 @@ pub fn unroutable(address: IpAddr) -> Option<u8> {
 /// Whether a network overlaps a special-purpose block.
 pub fn touches_special(network: &Prefix) -> bool {
     unroutable(network.address()).is_some()
-        || network.bits() < BLOCK_BITS_MAX
+        || network.prefix_len() < BLOCK_BITS_MAX
             && unroutable_blocks().any(|block| network.contains(block.address()))
 }
 
@@ -190,8 +190,8 @@ const BLOCK_BITS_MAX: u8 = 32;
 
 /// All special-purpose blocks; some lie within others.
 pub fn unroutable_blocks() -> impl Iterator<Item = Prefix> {
-    let v4 = UNROUTABLE_V4.iter().map(|(net, len)| Prefix::around(IpAddr::V4(*net), *len));
-    v4.chain(UNROUTABLE_V6.iter().map(|(net, len)| Prefix::around(IpAddr::V6(*net), *len)))
+    let v4 = UNROUTABLE_V4.iter().map(|(net, len)| Prefix::new_masked(IpAddr::V4(*net), *len));
+    v4.chain(UNROUTABLE_V6.iter().map(|(net, len)| Prefix::new_masked(IpAddr::V6(*net), *len)))
 }
 
 const UNROUTABLE_V4: [(Ipv4Addr, u8); 14] = [
@@ -331,12 +331,12 @@ mod tests {
         for block in unroutable_blocks() {
             let last = match block.address() {
                 IpAddr::V4(v4) => IpAddr::V4(
-                    (u32::from(v4) | u32::MAX.checked_shr(block.bits().into()).unwrap_or(0)).into(),
+                    (u32::from(v4) | u32::MAX.checked_shr(block.prefix_len().into()).unwrap_or(0)).into(),
                 ),
-                IpAddr::V6(v6) => IpAddr::V6((u128::from(v6) | u128::MAX >> block.bits()).into()),
+                IpAddr::V6(v6) => IpAddr::V6((u128::from(v6) | u128::MAX >> block.prefix_len()).into()),
             };
-            assert_eq!(unroutable(block.address()), Some(block.bits()), "{block}");
-            assert!(unroutable(last).is_some_and(|bits| bits >= block.bits()), "{block}");
+            assert_eq!(unroutable(block.address()), Some(block.prefix_len()), "{block}");
+            assert!(unroutable(last).is_some_and(|bits| bits >= block.prefix_len()), "{block}");
         }
     }
 }

@@ -19,9 +19,9 @@ use super::ranker::{Grain, NO_VANTAGE, Ranker};
 use super::rules::{Policy, Spread};
 use super::shares::Divided;
 use crate::base::parallel::join;
-use crate::places::cluster::{ClusterId, Family, Inventory};
-use crate::places::geo::place::Prefix;
-use crate::places::geo::places::Places;
+use crate::places::cluster::{ClusterId, Inventory, IpFamily};
+use crate::places::geo::location::Prefix;
+use crate::places::geo::location_table::LocationTable;
 use crate::places::geo::prefix_map::PrefixMap;
 
 /// A policy compiled for one set of candidates: the ranked list of every client. Does not depend on health.
@@ -81,11 +81,11 @@ pub struct Finer {
 }
 
 impl Mapped {
-    /// A map with one cluster for all clients; `map` is [`PrefixMap::everywhere`].
+    /// A map with one cluster for all clients; `map` is [`PrefixMap::new_zeroed`].
     pub fn everywhere(only: ClusterId, spread: Spread, map: &PrefixMap) -> Mapped {
         let list = RankedList { clusters: [only].into(), costs_ms: [0.0].into(), ..RankedList::default() };
         let (v4, v6, exact) = (map.clone(), map.clone(), Exact::default());
-        let parts = Family::ALL.map(|_| [1.0].into());
+        let parts = IpFamily::ALL.map(|_| [1.0].into());
         Mapped {
             lists: vec![list],
             vantages: Arc::default(),
@@ -143,12 +143,17 @@ impl Mapped {
         let list = |list: &RankedList| {
             size_of::<RankedList>() + size_of_val(&*list.clusters) + size_of_val(&*list.costs_ms)
         };
-        self.v4.bytes() + self.v6.bytes() + self.lists.iter().map(list).sum::<usize>()
+        self.v4.size_bytes() + self.v6.size_bytes() + self.lists.iter().map(list).sum::<usize>()
     }
 }
 
 /// Compiles a policy for its `candidates`: its clusters that have addresses of the answer's family, in its order.
-pub fn compile(policy: &Policy, candidates: &[ClusterId], inventory: &Inventory, places: &Places) -> Mapped {
+pub fn compile(
+    policy: &Policy,
+    candidates: &[ClusterId],
+    inventory: &Inventory,
+    places: &LocationTable,
+) -> Mapped {
     let ranker = Ranker::new(policy, candidates, inventory);
     let marks = Marks::new(policy);
     let kinds = Kinds::new(places, &marks);
@@ -184,7 +189,7 @@ pub fn compile(policy: &Policy, candidates: &[ClusterId], inventory: &Inventory,
 /// The inputs for assigning lists to all clients of a policy.
 struct Clients<'a> {
     policy: &'a Policy,
-    places: &'a Places,
+    places: &'a LocationTable,
     marks: &'a Marks,
     list_of: &'a Numbers,
     lists: usize,
@@ -216,12 +221,14 @@ impl Clients<'_> {
 
 /// Describes the policy's prefixes that are longer than a tile can be.
 fn finer(policy: &Policy, mapped: &Mapped) -> Vec<Finer> {
-    let mut finer: Vec<Prefix> =
-        prefixes(policy).map(|held| held.0).filter(|prefix| prefix.bits() > tile_bits(*prefix)).collect();
+    let mut finer: Vec<Prefix> = prefixes(policy)
+        .map(|held| held.0)
+        .filter(|prefix| prefix.prefix_len() > tile_bits(*prefix))
+        .collect();
     finer.sort_unstable();
     finer.dedup();
     let described = finer.into_iter().map(|prefix| {
-        let within = Prefix::around(prefix.address(), tile_bits(prefix));
+        let within = Prefix::new_masked(prefix.address(), tile_bits(prefix));
         let followed = mapped.list_of_resolver(prefix.address()) == mapped.tile(prefix.address()).list;
         Finer { prefix, within, followed }
     });
@@ -239,34 +246,42 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::places::geo::place::{Continent, Country, Place};
-    use crate::places::geo::places::Stretch;
+    use crate::places::geo::location::{Continent, Country, GeoLocation};
+    use crate::places::geo::location_table::LocationRange;
     use crate::steering::marks::tests::{policy, rule_for};
     use crate::steering::rank::rank;
     use crate::steering::rank::tests::{at, id, world};
     use crate::steering::rules::{From, Order, Rtt, RttFrom, Rule};
 
     /// Four places: unknown, Kuala Lumpur, Rio, Lyon.
-    fn known() -> Vec<Place> {
+    fn known() -> Vec<GeoLocation> {
         vec![
-            Place::default(),
+            GeoLocation::default(),
             at("MY", Continent::Asia, 3.139, 101.687),
             at("BR", Continent::SouthAmerica, -22.91, -43.17),
             at("FR", Continent::Europe, 45.76, 4.84),
         ]
     }
 
-    fn places(v4: &[(&str, u32)], v6: &[(&str, u32)]) -> Places {
+    fn places(v4: &[(&str, u32)], v6: &[(&str, u32)]) -> LocationTable {
         let bits = |address: &str| match address.parse().unwrap() {
             IpAddr::V4(v4) => u128::from(u32::from(v4)) << 96,
             IpAddr::V6(v6) => u128::from(v6),
         };
-        let v4 = v4.iter().map(|&(at, place)| Stretch { start: (bits(at) >> 96) as u32, place });
-        let v6 = v6.iter().map(|&(at, place)| Stretch { start: (bits(at) >> 64) as u64, place });
-        Places { known: known(), v4: v4.collect::<Vec<_>>().into(), v6: v6.collect::<Vec<_>>().into() }
+        let v4 = v4
+            .iter()
+            .map(|&(at, place)| LocationRange { start: (bits(at) >> 96) as u32, location_id: place });
+        let v6 = v6
+            .iter()
+            .map(|&(at, place)| LocationRange { start: (bits(at) >> 64) as u64, location_id: place });
+        LocationTable {
+            locations: known(),
+            v4: v4.collect::<Vec<_>>().into(),
+            v6: v6.collect::<Vec<_>>().into(),
+        }
     }
 
-    fn compiled(policy: &Policy, places: &Places) -> Mapped {
+    fn compiled(policy: &Policy, places: &LocationTable) -> Mapped {
         compile(policy, &policy.clusters, &world(), places)
     }
 
@@ -284,24 +299,26 @@ mod tests {
     }
 
     /// A world with few stretches, and prefixes and RTT rows near one another.
-    fn world_of_chance() -> impl Strategy<Value = (Places, Policy)> {
+    fn world_of_chance() -> impl Strategy<Value = (LocationTable, Policy)> {
         let near = prop_oneof![0..0x1000u32, (0..64u32).prop_map(|low| 0x400 + low * 32)];
         let v4 = prop::collection::btree_map(near, 0..4u32, 1..12);
         let v6 = prop::collection::btree_map(0..0x1000u64, 0..4u32, 1..12);
         let v4_prefix =
-            (0..0x1000u32, 18..=32u8).prop_map(|(at, bits)| Prefix::around(IpAddr::V4(at.into()), bits));
+            (0..0x1000u32, 18..=32u8).prop_map(|(at, bits)| Prefix::new_masked(IpAddr::V4(at.into()), bits));
         let v6_prefix = (0..0x1000u128, 0..4u128, 50..=128u8)
-            .prop_map(|(at, low, bits)| Prefix::around(IpAddr::V6((at << 64 | low << 62).into()), bits));
+            .prop_map(|(at, low, bits)| Prefix::new_masked(IpAddr::V6((at << 64 | low << 62).into()), bits));
         let prefix = prop_oneof![v4_prefix, v6_prefix];
         let rule = (prop::collection::vec(prefix.clone(), 0..4), 0..4usize, 0..6u16, any::<(bool, bool)>());
         let row = (prefix, 0..6u16, 0..100u32);
         let made = (v4, v6, prop::collection::vec(rule, 0..4), prop::collection::vec(row, 0..8));
         made.prop_map(|(v4, v6, rules, rows)| {
             let starts4 = [(0, 0)].into_iter().chain(v4);
-            let mut v4: Vec<_> = starts4.map(|(start, place)| Stretch { start, place }).collect();
+            let mut v4: Vec<_> =
+                starts4.map(|(start, place)| LocationRange { start, location_id: place }).collect();
             v4.dedup_by_key(|stretch| stretch.start);
             let starts6 = [(0, 0)].into_iter().chain(v6);
-            let mut v6: Vec<_> = starts6.map(|(start, place)| Stretch { start, place }).collect();
+            let mut v6: Vec<_> =
+                starts6.map(|(start, place)| LocationRange { start, location_id: place }).collect();
             v6.dedup_by_key(|stretch| stretch.start);
             let mut policy = policy(6);
             policy.rules = rules
@@ -319,27 +336,28 @@ mod tests {
                 Rtt::new(RttFrom::Prefix(prefix), ClusterId(to), f64::from(ms))
             };
             policy.rtt = rows.into_iter().map(row).collect();
-            (Places { known: known(), v4: v4.into(), v6: v6.into() }, policy)
+            (LocationTable { locations: known(), v4: v4.into(), v6: v6.into() }, policy)
         })
     }
 
     /// Whether one of the policy's prefixes divides the /24 (/56) of an address.
     fn divided(policy: &Policy, address: IpAddr) -> bool {
-        let longer = prefixes(policy).map(|held| held.0).filter(|prefix| prefix.bits() > tile_bits(*prefix));
+        let longer =
+            prefixes(policy).map(|held| held.0).filter(|prefix| prefix.prefix_len() > tile_bits(*prefix));
         longer
-            .map(|prefix| Prefix::around(prefix.address(), tile_bits(prefix)))
+            .map(|prefix| Prefix::new_masked(prefix.address(), tile_bits(prefix)))
             .any(|cell| cell.contains(address))
     }
 
     /// The clusters that `rank` gives for one address.
-    fn ranked(places: &Places, policy: &Policy, address: IpAddr) -> Vec<ClusterId> {
+    fn ranked(places: &LocationTable, policy: &Policy, address: IpAddr) -> Vec<ClusterId> {
         let place = match address {
-            IpAddr::V4(v4) => places.v4.iter().rev().find(|s| s.start <= u32::from(v4)).unwrap().place,
+            IpAddr::V4(v4) => places.v4.iter().rev().find(|s| s.start <= u32::from(v4)).unwrap().location_id,
             IpAddr::V6(v6) => {
-                places.v6.iter().rev().find(|s| s.start <= (u128::from(v6) >> 64) as u64).unwrap().place
+                places.v6.iter().rev().find(|s| s.start <= (u128::from(v6) >> 64) as u64).unwrap().location_id
             }
         };
-        let place = &places.known[place as usize];
+        let place = &places.locations[place as usize];
         let ranking = rank(policy, &policy.clusters, &world(), place, address);
         ranking.order.iter().map(|ranked| ranked.cluster).collect()
     }
@@ -383,10 +401,10 @@ mod tests {
         fn neighbouring_tiles_of_one_network_differ((places, policy) in world_of_chance()) {
             let mapped = compiled(&policy, &places);
             for map in [&mapped.v4, &mapped.v6] {
-                let tiles: Vec<_> = map.tiles().collect();
+                let tiles: Vec<_> = map.prefixes().collect();
                 for pair in tiles.windows(2) {
-                    let halves = pair[0].bits == pair[1].bits
-                        && (pair[0].key ^ pair[1].key) == 1 << (64 - pair[0].bits);
+                    let halves = pair[0].prefix_len == pair[1].prefix_len
+                        && (pair[0].key ^ pair[1].key) == 1 << (64 - pair[0].prefix_len);
                     prop_assert!(!halves || pair[0].value != pair[1].value);
                 }
             }
@@ -461,7 +479,7 @@ mod tests {
     #[test]
     fn clients_that_differ_only_in_what_no_rule_asks_for_share_a_list() {
         let mut places = places(&[("0.0.0.0", 0), ("10.0.0.0", 1), ("11.0.0.0", 4)], &[("::", 0)]);
-        places.known.push(Place { asn: Some(64500), ..known()[1] });
+        places.locations.push(GeoLocation { asn: Some(64500), ..known()[1] });
         let mut policy = policy(6);
         assert_eq!(compiled(&policy, &places).tile(ip("11.0.0.0")).bits, 7);
         policy.rules = vec![Rule {
@@ -479,8 +497,8 @@ mod tests {
     fn clients_are_classed_by_how_far_the_next_clusters_lie_behind() {
         // Two places with the same order of clusters. Jakarta is 18 ms behind Singapore from one, 1 ms from the other.
         let mut places = places(&[("0.0.0.0", 4), ("128.0.0.0", 5)], &[("::", 4)]);
-        places.known.push(at("ID", Continent::Asia, 1.1, 104.0));
-        places.known.push(at("ID", Continent::Asia, -2.2, 105.2));
+        places.locations.push(at("ID", Continent::Asia, 1.1, 104.0));
+        places.locations.push(at("ID", Continent::Asia, -2.2, 105.2));
         let mapped = compiled(&policy(6), &places);
         let lists = ["1.0.0.0", "129.0.0.0"].map(|at| &mapped.lists[mapped.tile(ip(at)).list as usize]);
         assert_eq!(lists[0].clusters, lists[1].clusters);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use siphasher::sip128::{Hasher128, SipHasher13};
 
 use super::slots::{SLOTS, mix};
-use crate::places::cluster::{Cluster, FAMILY_ADDRESSES_MAX, Family};
+use crate::places::cluster::{Cluster, FAMILY_ADDRESSES_MAX, IpFamily};
 
 /// Each unit of a node's weight counts as this many parts, so that its addresses can share them evenly: the number is
 /// divisible by 1..=16.
@@ -69,14 +69,14 @@ struct Member<'a> {
 
 impl Dealt {
     /// Assigns the addresses of one family of a cluster. Those beyond [`FAMILY_ADDRESSES_MAX`] get no slot.
-    pub fn new(cluster: &Cluster, family: Family) -> Dealt {
+    pub fn new(cluster: &Cluster, family: IpFamily) -> Dealt {
         let members = members_of(cluster, family);
         let print = print_of(&members);
         Dealt::of(members, print)
     }
 
     /// [`Dealt::new`], but takes the order from an earlier load if that had the same members.
-    pub fn known(cluster: &Cluster, family: Family, earlier: &EarlierOrders) -> Arc<Dealt> {
+    pub fn known(cluster: &Cluster, family: IpFamily, earlier: &EarlierOrders) -> Arc<Dealt> {
         let members = members_of(cluster, family);
         let print = print_of(&members);
         earlier.get(&print).cloned().unwrap_or_else(|| Arc::new(Dealt::of(members, print)))
@@ -141,7 +141,7 @@ impl Dealt {
     }
 }
 
-fn members_of(cluster: &Cluster, family: Family) -> Vec<Member<'_>> {
+fn members_of(cluster: &Cluster, family: IpFamily) -> Vec<Member<'_>> {
     let all = cluster.members(family).take(FAMILY_ADDRESSES_MAX);
     all.map(|(node, address)| Member {
         node: &node.key,
@@ -219,8 +219,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::places::cluster::{Address, Node};
-    use crate::places::geo::place::Point;
+    use crate::places::cluster::{Node, NodeAddress};
+    use crate::places::geo::location::GeoPoint;
 
     /// A cluster of nodes, each with a weight and a number of IPv4 addresses.
     fn cluster(nodes: &[(u32, u8)]) -> Cluster {
@@ -228,17 +228,17 @@ mod tests {
             key: format!("sin-{n}").into(),
             addresses: (1..=addresses)
                 .map(|host| IpAddr::from([203, 0, 113, n * 5 + host]))
-                .map(Address::bare)
+                .map(NodeAddress::new)
                 .collect(),
             weight,
-            pinned: None,
+            static_override: None,
         });
         let nodes = nodes.collect();
-        Cluster::bare("sin", Point::new(0.0, 0.0).unwrap(), nodes)
+        Cluster::new("sin", GeoPoint::new(0.0, 0.0).unwrap(), nodes)
     }
 
     fn dealt(nodes: &[(u32, u8)]) -> Dealt {
-        Dealt::new(&cluster(nodes), Family::V4)
+        Dealt::new(&cluster(nodes), IpFamily::V4)
     }
 
     fn nodes() -> impl Strategy<Value = Vec<(u32, u8)>> {
@@ -305,9 +305,9 @@ mod tests {
             let mut turned = cluster.clone();
             turned.nodes.reverse();
             let addresses = |of: &Cluster, up: &dyn Fn(IpAddr) -> bool| {
-                let all: Vec<IpAddr> = of.members(Family::V4).map(|(_, address)| address.ip).collect();
+                let all: Vec<IpAddr> = of.members(IpFamily::V4).map(|(_, address)| address.ip).collect();
                 let up = all.iter().rev().fold(0, |set, ip| set << 1 | u128::from(up(*ip)));
-                let table = Dealt::new(of, Family::V4).table(3, |_| up);
+                let table = Dealt::new(of, IpFamily::V4).table(3, |_| up);
                 let sets = (0..SLOTS).map(|slot| {
                     let mut set: Vec<IpAddr> =
                         members(table.set(slot)).map(|number| all[usize::from(number)]).collect();
@@ -364,7 +364,7 @@ mod tests {
 
     #[test]
     fn a_cluster_without_the_family_has_one_empty_set() {
-        let table = Dealt::new(&cluster(&[(1, 1)]), Family::V6).table(8, |_| u128::MAX);
+        let table = Dealt::new(&cluster(&[(1, 1)]), IpFamily::V6).table(8, |_| u128::MAX);
         assert_eq!((table.sets.as_slice(), table.set(63)), ([0].as_slice(), 0));
     }
 
@@ -380,12 +380,12 @@ mod tests {
     #[test]
     fn an_order_of_before_is_taken_where_the_members_are_the_same() {
         let two = cluster(&[(1, 1), (2, 1)]);
-        let made = Dealt::known(&two, Family::V4, &EarlierOrders::new());
+        let made = Dealt::known(&two, IpFamily::V4, &EarlierOrders::new());
         let earlier = EarlierOrders::from([(made.print(), Arc::clone(&made))]);
-        assert!(Arc::ptr_eq(&Dealt::known(&two, Family::V4, &earlier), &made));
+        assert!(Arc::ptr_eq(&Dealt::known(&two, IpFamily::V4, &earlier), &made));
         for other in [cluster(&[(1, 1), (3, 1)]), cluster(&[(1, 1)]), cluster(&[(1, 2), (2, 1)])] {
-            assert_eq!(*Dealt::known(&other, Family::V4, &earlier), Dealt::new(&other, Family::V4));
-            assert_ne!(Dealt::known(&other, Family::V4, &earlier).print(), made.print());
+            assert_eq!(*Dealt::known(&other, IpFamily::V4, &earlier), Dealt::new(&other, IpFamily::V4));
+            assert_ne!(Dealt::known(&other, IpFamily::V4, &earlier).print(), made.print());
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::places::geo::packed::{Packed, Unpacking};
+use crate::places::geo::codec::{BinaryReader, BinaryWriter};
 
 /// Marks addresses whose list the tile determines.
 const BY_TILE: u32 = u32::MAX;
@@ -27,13 +27,13 @@ impl Exact {
     }
 
     /// Encodes the lists, for [`unpack`](Exact::unpack).
-    pub fn pack(&self, into: &mut Packed) {
+    pub fn pack(&self, into: &mut BinaryWriter) {
         self.v4.pack(into);
         self.v6.pack(into);
     }
 
     /// Decodes the lists; `None` where the octets are cut short.
-    pub fn unpack(from: &mut Unpacking<'_>) -> Option<Exact> {
+    pub fn unpack(from: &mut BinaryReader<'_>) -> Option<Exact> {
         Some(Exact { v4: Runs::unpack(from)?, v6: Runs::unpack(from)? })
     }
 
@@ -58,17 +58,17 @@ impl Exact {
 }
 
 impl Runs {
-    fn pack(&self, into: &mut Packed) {
-        into.u32(self.0.len() as u32);
+    fn pack(&self, into: &mut BinaryWriter) {
+        into.write_u32(self.0.len() as u32);
         for &(start, list) in &self.0 {
-            into.u128(start);
-            into.u32(list);
+            into.write_u128(start);
+            into.write_u32(list);
         }
     }
 
-    fn unpack(from: &mut Unpacking<'_>) -> Option<Runs> {
-        let count = from.u32()?;
-        (0..count).map(|_| Some((from.u128()?, from.u32()?))).collect::<Option<_>>().map(Runs)
+    fn unpack(from: &mut BinaryReader<'_>) -> Option<Runs> {
+        let count = from.read_u32()?;
+        (0..count).map(|_| Some((from.read_u128()?, from.read_u32()?))).collect::<Option<_>>().map(Runs)
     }
 
     #[inline]

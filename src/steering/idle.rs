@@ -3,7 +3,7 @@
 use super::kinds::Kinds;
 use super::marks::Marks;
 use super::ranker::Ranker;
-use crate::places::geo::packed::{Packed, Unpacking};
+use crate::places::geo::codec::{BinaryReader, BinaryWriter};
 
 /// How many rules that apply to no client get a reason. After mending these, an operator sees the next ones.
 const EXPLAINED_MAX: usize = 100;
@@ -59,26 +59,26 @@ impl IdleRules {
         IdleRules { explained: first.into_iter().map(|rule| (rule, because(rule))).collect(), others }
     }
 
-    pub(super) fn pack(&self, into: &mut Packed) {
-        into.u32(self.explained.len() as u32);
+    pub(super) fn pack(&self, into: &mut BinaryWriter) {
+        into.write_u32(self.explained.len() as u32);
         for &(rule, because) in &self.explained {
-            into.u32(rule);
+            into.write_u32(rule);
             let (why, earlier) = match because {
                 Because::Behind(earlier) => (0, earlier),
                 Because::NoSystems => (1, 0),
                 Because::NoSubdivisions => (2, 0),
                 Because::NoClients => (3, 0),
             };
-            into.u8(why);
-            into.u32(earlier);
+            into.write_u8(why);
+            into.write_u32(earlier);
         }
-        into.u32(self.others);
+        into.write_u32(self.others);
     }
 
-    pub(super) fn unpack(from: &mut Unpacking<'_>) -> Option<IdleRules> {
-        let count = from.u32()?;
+    pub(super) fn unpack(from: &mut BinaryReader<'_>) -> Option<IdleRules> {
+        let count = from.read_u32()?;
         let mut explained = || {
-            let (rule, why, earlier) = (from.u32()?, from.u8()?, from.u32()?);
+            let (rule, why, earlier) = (from.read_u32()?, from.read_u8()?, from.read_u32()?);
             let because = match why {
                 0 => Because::Behind(earlier),
                 1 => Because::NoSystems,
@@ -88,26 +88,27 @@ impl IdleRules {
             Some((rule, because))
         };
         let explained = (0..count).map(|_| explained()).collect::<Option<_>>()?;
-        Some(IdleRules { explained, others: from.u32()? })
+        Some(IdleRules { explained, others: from.read_u32()? })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::places::geo::place::{Continent, Country, Place, Prefix, Subdivision};
-    use crate::places::geo::places::{Places, Stretch};
+    use crate::places::geo::location::{Continent, Country, GeoLocation, Prefix, Subdivision};
+    use crate::places::geo::location_table::{LocationRange, LocationTable};
     use crate::steering::compile::compile;
     use crate::steering::marks::tests::policy;
     use crate::steering::rank::tests::{at, world};
     use crate::steering::rules::{From, Order, Rule};
 
     /// 10.0.0.0/8 is in Kuala Lumpur, and all higher addresses are in Lyon.
-    fn places() -> Places {
+    fn places() -> LocationTable {
         let lyon = at("FR", Continent::Europe, 45.76, 4.84);
-        let known = vec![Place::default(), at("MY", Continent::Asia, 3.139, 101.687), lyon];
-        let v4 = [(0, 0), (10 << 24, 1), (11 << 24, 2)].map(|(start, place)| Stretch { start, place });
-        Places { known, v4: v4.to_vec().into(), ..Places::nothing() }
+        let known = vec![GeoLocation::default(), at("MY", Continent::Asia, 3.139, 101.687), lyon];
+        let v4 = [(0, 0), (10 << 24, 1), (11 << 24, 2)]
+            .map(|(start, place)| LocationRange { start, location_id: place });
+        LocationTable { locations: known, v4: v4.to_vec().into(), ..LocationTable::new_empty() }
     }
 
     fn idle(from: Vec<From>) -> IdleRules {

@@ -6,9 +6,9 @@ use super::marks::Marks;
 use super::pieces::{Piece, each_piece};
 use super::ranker::{Class, Grain, Ranker, Weighed};
 use crate::base::parallel::join;
-use crate::places::cluster::{ClusterId, Family};
-use crate::places::geo::place::Place;
-use crate::places::geo::places::Places;
+use crate::places::cluster::{ClusterId, IpFamily};
+use crate::places::geo::location::GeoLocation;
+use crate::places::geo::location_table::LocationTable;
 
 /// The most ranked lists of a policy. Where clients would need more, they are classed more coarsely. Only the coarsest grain may
 /// exceed this, since its lists cannot be merged any further.
@@ -48,7 +48,7 @@ const NO_KIND: u32 = u32::MAX;
 /// The kinds of clients that a policy can distinguish: one for each combination of place and mark. Places that look equal to
 /// the policy stay separate, since finding them takes longer than ranking each.
 pub(super) struct Kinds<'a> {
-    places: &'a [Place],
+    places: &'a [GeoLocation],
     /// Place, mark, and number of pieces of each kind.
     kinds: Vec<(u32, u32, u32)>,
     of: Numbers,
@@ -73,8 +73,8 @@ impl Numbers {
     }
 
     /// Counts the pieces of a family by place and mark.
-    fn counted(family: Family, places: &Places, marks: &Marks) -> Numbers {
-        let mut counts = Numbers { unmarked: vec![0; places.known.len()], marked: HashMap::default() };
+    fn counted(family: IpFamily, places: &LocationTable, marks: &Marks) -> Numbers {
+        let mut counts = Numbers { unmarked: vec![0; places.locations.len()], marked: HashMap::default() };
         each_piece(family, places, marks, |piece| {
             let count = match piece.mark {
                 0 => &mut counts.unmarked[piece.place as usize],
@@ -88,10 +88,10 @@ impl Numbers {
 
 impl<'a> Kinds<'a> {
     /// Collects the kinds of all pieces.
-    pub(super) fn new(places: &'a Places, marks: &Marks) -> Kinds<'a> {
+    pub(super) fn new(places: &'a LocationTable, marks: &Marks) -> Kinds<'a> {
         let counted = |family| move || Numbers::counted(family, places, marks);
-        let (v4, v6) = join(counted(Family::V4), counted(Family::V6));
-        let mut kinds: Vec<(u32, u32, u32)> = Vec::with_capacity(places.known.len());
+        let (v4, v6) = join(counted(IpFamily::V4), counted(IpFamily::V6));
+        let mut kinds: Vec<(u32, u32, u32)> = Vec::with_capacity(places.locations.len());
         let mut kind = |place: u32, mark: u32, pieces: u32| {
             kinds.push((place, mark, pieces));
             u32::try_from(kinds.len() - 1).expect("fewer kinds than pieces")
@@ -111,7 +111,7 @@ impl<'a> Kinds<'a> {
         for (&(place, mark), pieces) in all {
             *pieces = kind(place, mark, *pieces);
         }
-        Kinds { places: &places.known, kinds, of: Numbers { unmarked, marked } }
+        Kinds { places: &places.locations, kinds, of: Numbers { unmarked, marked } }
     }
 
     /// Replaces each piece's kind by that kind's list.
@@ -154,7 +154,7 @@ impl<'a> Kinds<'a> {
     }
 
     /// Place and mark of each kind.
-    pub(super) fn all(&self) -> impl Iterator<Item = (&'a Place, u32)> {
+    pub(super) fn all(&self) -> impl Iterator<Item = (&'a GeoLocation, u32)> {
         self.kinds.iter().map(|&(place, mark, _)| (&self.places[place as usize], mark))
     }
 }
@@ -189,7 +189,7 @@ impl Classed {
         ranker: &Ranker<'_>,
         marks: &Marks,
         grain: Grain,
-        places: &[Place],
+        places: &[GeoLocation],
         kinds: &[(u32, u32, u32)],
         most: usize,
     ) -> Option<Classed> {
@@ -290,22 +290,22 @@ impl Sum {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::places::geo::place::Point;
-    use crate::places::geo::places::Stretch;
+    use crate::places::geo::location::GeoPoint;
+    use crate::places::geo::location_table::LocationRange;
     use crate::steering::marks::tests::{policy, rule_for};
     use crate::steering::rank::tests::{id, world};
     use crate::steering::rules::Order;
 
     /// Places all over the globe, each with its own stretch.
-    fn globe() -> Places {
+    fn globe() -> LocationTable {
         let grid = (-8..=8).flat_map(|lat| {
-            (-17..=17).map(move |lon| Point::new(f64::from(lat) * 10.0, f64::from(lon) * 10.0))
+            (-17..=17).map(move |lon| GeoPoint::new(f64::from(lat) * 10.0, f64::from(lon) * 10.0))
         });
-        let on_grid = grid.map(|point| Place { point, ..Place::default() });
-        let known: Vec<Place> = [Place::default()].into_iter().chain(on_grid).collect();
+        let on_grid = grid.map(|point| GeoLocation { point, ..GeoLocation::default() });
+        let known: Vec<GeoLocation> = [GeoLocation::default()].into_iter().chain(on_grid).collect();
         let count = known.len() as u32;
-        let v4 = (0..count).map(|place| Stretch { start: place << 12, place }).collect();
-        Places { known, v4: Vec::into(v4), v6: Vec::new().into() }
+        let v4 = (0..count).map(|place| LocationRange { start: place << 12, location_id: place }).collect();
+        LocationTable { locations: known, v4: Vec::into(v4), v6: Vec::new().into() }
     }
 
     #[test]

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 
 use super::rules::{Policy, RttFrom};
-use crate::places::cluster::{ClusterId, Family};
-use crate::places::geo::place::Prefix;
+use crate::places::cluster::{ClusterId, IpFamily};
+use crate::places::geo::location::Prefix;
 
 /// The policy's prefixes that contain a client: those of rules, and those of the RTT table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -55,7 +55,7 @@ pub fn ends(prefix: Prefix) -> (u128, u128) {
         IpAddr::V4(v4) => (u128::from(u32::from(v4)), 32),
         IpAddr::V6(v6) => (u128::from(v6), 128),
     };
-    let host = u32::from(width - prefix.bits());
+    let host = u32::from(width - prefix.prefix_len());
     (first, first | u128::MAX.checked_shl(host).map_or(u128::MAX, |mask| !mask))
 }
 
@@ -64,7 +64,7 @@ impl Mark {
     pub fn at(policy: &Policy, address: IpAddr) -> Mark {
         let mut held: Vec<(Prefix, Owner)> =
             prefixes(policy).filter(|(prefix, _)| prefix.contains(address)).collect();
-        held.sort_by_key(|(prefix, owner)| (prefix.bits(), *owner));
+        held.sort_by_key(|(prefix, owner)| (prefix.prefix_len(), *owner));
         let mut mark = Mark::default();
         for level in held.chunk_by(|a, b| a.0 == b.0) {
             mark = mark.within(level.iter().map(|held| held.1), policy);
@@ -99,8 +99,9 @@ impl Marks {
     /// Computes the marks of all addresses under a policy.
     pub fn new(policy: &Policy) -> Marks {
         let mut known = Known { marks: vec![Mark::default()], ids: HashMap::from([(Mark::default(), 0)]) };
-        let [v4, v6] = Family::ALL.map(|family| {
-            let of_family = prefixes(policy).filter(|(prefix, _)| Family::of(prefix.address()) == family);
+        let [v4, v6] = IpFamily::ALL.map(|family| {
+            let of_family =
+                prefixes(policy).filter(|(prefix, _)| IpFamily::from_address(prefix.address()) == family);
             let mut held: Vec<(u128, u128, Owner)> = of_family
                 .map(|(prefix, owner)| {
                     let (first, last) = ends(prefix);
@@ -197,9 +198,9 @@ pub(super) mod tests {
     /// Prefixes near one another, so that they nest.
     fn prefix() -> impl Strategy<Value = Prefix> {
         let v4 = (any::<u8>(), 20..=32u8)
-            .prop_map(|(low, bits)| Prefix::around([10, 0, low & 3, low].into(), bits));
+            .prop_map(|(low, bits)| Prefix::new_masked([10, 0, low & 3, low].into(), bits));
         let v6 = (any::<u16>(), 50..=128u8).prop_map(|(low, bits)| {
-            Prefix::around([0x2001, 0xdb8, 0, low & 0xf, low >> 12, 0, 0, low].into(), bits)
+            Prefix::new_masked([0x2001, 0xdb8, 0, low & 0xf, low >> 12, 0, 0, low].into(), bits)
         });
         prop_oneof![v4, v6, Just(Prefix::parse("0.0.0.0/0").unwrap()), Just(Prefix::parse("::/0").unwrap())]
     }

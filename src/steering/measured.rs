@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::marks::Mark;
 use super::rules::{Policy, RttFrom};
 use crate::places::cluster::ClusterId;
-use crate::places::geo::place::{Country, Place, Point, Subdivision};
+use crate::places::geo::location::{Country, GeoLocation, GeoPoint, Subdivision};
 
 /// A measured point counts for places within this distance.
 const POINT_KM: f64 = 400.0;
@@ -30,7 +30,7 @@ type Reach = (Option<u32>, Option<Country>);
 
 /// Measured points with their rows, sorted by latitude.
 #[derive(Debug)]
-struct Points(Vec<(Point, Vec<Row>)>);
+struct Points(Vec<(GeoPoint, Vec<Row>)>);
 
 impl Measured {
     /// Collects the rows whose cluster is among `candidates`.
@@ -44,7 +44,7 @@ impl Measured {
             countries: HashMap::new(),
             points: HashMap::new(),
         };
-        let mut at_points: HashMap<Reach, Vec<(Point, Row)>> = HashMap::new();
+        let mut at_points: HashMap<Reach, Vec<(GeoPoint, Row)>> = HashMap::new();
         for (number, row) in (0..).zip(&policy.rtt) {
             let Some(&position) = position.get(&row.to) else { continue };
             let row_of = (position, number);
@@ -67,7 +67,7 @@ impl Measured {
 
     /// Finds for each candidate the row that applies to a client, by longest prefix, else the carrier's nearest point, ASN, subdivision,
     /// country, nearest point. Returns whether there is any.
-    pub(super) fn rows(&self, place: &Place, mark: &Mark, rows: &mut Vec<Option<u32>>) -> bool {
+    pub(super) fn rows(&self, place: &GeoLocation, mark: &Mark, rows: &mut Vec<Option<u32>>) -> bool {
         rows.clear();
         rows.resize(self.candidates.len(), None);
         let mut is_known = false;
@@ -96,7 +96,7 @@ impl Measured {
     }
 
     /// The rows of the points around a client, for one autonomous system or for all. Those of the client's country come last, so they hold.
-    fn near(&self, place: &Place, asn: Option<u32>) -> impl Iterator<Item = &Vec<Row>> {
+    fn near(&self, place: &GeoLocation, asn: Option<u32>) -> impl Iterator<Item = &Vec<Row>> {
         let countries = std::iter::once(None).chain(place.country.map(Some));
         let around = countries.filter_map(move |country| place.point.zip(self.points.get(&(asn, country))));
         around.flat_map(|(client, points)| points.near(client))
@@ -104,14 +104,14 @@ impl Measured {
 }
 
 impl Points {
-    fn new(mut rows: Vec<(Point, Row)>) -> Points {
+    fn new(mut rows: Vec<(GeoPoint, Row)>) -> Points {
         rows.sort_by(|(a, _), (b, _)| a.lat().total_cmp(&b.lat()).then(a.lon().total_cmp(&b.lon())));
         let together = rows.chunk_by(|a, b| a.0 == b.0);
         Points(together.map(|rows| (rows[0].0, rows.iter().map(|row| row.1).collect())).collect())
     }
 
     /// The rows of the points around a client, the farthest point first.
-    fn near(&self, client: Point) -> impl Iterator<Item = &Vec<Row>> {
+    fn near(&self, client: GeoPoint) -> impl Iterator<Item = &Vec<Row>> {
         let Points(points) = self;
         let from = points.partition_point(|(point, _)| point.lat() < client.lat() - POINT_LAT);
         let band = points[from..].iter().take_while(|(point, _)| point.lat() <= client.lat() + POINT_LAT);
@@ -127,7 +127,7 @@ impl Points {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::places::geo::place::Prefix;
+    use crate::places::geo::location::Prefix;
     use crate::steering::marks::tests::policy;
     use crate::steering::rules::Rtt;
 
@@ -135,12 +135,12 @@ mod tests {
     fn ms(rows: &[(RttFrom, f64)]) -> Option<f64> {
         let mut policy = policy(1);
         policy.rtt = rows.iter().map(|&(from, ms)| Rtt::new(from, ClusterId(0), ms)).collect();
-        let place = Place {
+        let place = GeoLocation {
             country: Country::parse("MY"),
             subdivision: Subdivision::parse("MY-14"),
-            point: Point::new(3.139, 101.687),
+            point: GeoPoint::new(3.139, 101.687),
             asn: Some(64500),
-            ..Place::default()
+            ..GeoLocation::default()
         };
         let mut found = Vec::new();
         let mark = Mark::at(&policy, [192, 0, 2, 1].into());
@@ -153,13 +153,13 @@ mod tests {
         let words = [
             (RttFrom::Prefix(Prefix::parse("192.0.2.0/24").unwrap()), 1.0),
             (RttFrom::Prefix(Prefix::parse("192.0.0.0/16").unwrap()), 2.0),
-            (RttFrom::Carrier(64500, Point::new(3.0, 101.4).unwrap()), 2.5),
-            (RttFrom::Carrier(64500, Point::new(2.19, 102.25).unwrap()), 2.7),
+            (RttFrom::Carrier(64500, GeoPoint::new(3.0, 101.4).unwrap()), 2.5),
+            (RttFrom::Carrier(64500, GeoPoint::new(2.19, 102.25).unwrap()), 2.7),
             (RttFrom::Asn(64500), 3.0),
             (RttFrom::Subdivision(Subdivision::parse("MY-14").unwrap()), 4.0),
             (RttFrom::Country(Country::parse("MY").unwrap()), 5.0),
-            (RttFrom::Point(Point::new(3.0, 101.4).unwrap()), 6.0),
-            (RttFrom::Point(Point::new(2.19, 102.25).unwrap()), 7.0),
+            (RttFrom::Point(GeoPoint::new(3.0, 101.4).unwrap()), 6.0),
+            (RttFrom::Point(GeoPoint::new(2.19, 102.25).unwrap()), 7.0),
         ];
         for at in 0..words.len() {
             let mut weaker = words[at..].to_vec();
@@ -170,13 +170,13 @@ mod tests {
 
     #[test]
     fn a_point_beyond_four_hundred_kilometres_says_nothing() {
-        let east = |km: f64| RttFrom::Point(Point::new(3.139, 101.687 + km / 111.02).unwrap());
+        let east = |km: f64| RttFrom::Point(GeoPoint::new(3.139, 101.687 + km / 111.02).unwrap());
         assert_eq!(ms(&[(east(399.0), 6.0)]), Some(6.0));
         assert_eq!(ms(&[(east(401.0), 6.0)]), None);
-        let north = |km: f64| RttFrom::Point(Point::new(3.139 + km / 111.2, 101.69).unwrap());
+        let north = |km: f64| RttFrom::Point(GeoPoint::new(3.139 + km / 111.2, 101.69).unwrap());
         assert_eq!((ms(&[(north(399.0), 6.0)]), ms(&[(north(401.0), 6.0)])), (Some(6.0), None));
         let of_carrier = |asn, km: f64| {
-            ms(&[(RttFrom::Carrier(asn, Point::new(3.139 + km / 111.2, 101.69).unwrap()), 6.0)])
+            ms(&[(RttFrom::Carrier(asn, GeoPoint::new(3.139 + km / 111.2, 101.69).unwrap()), 6.0)])
         };
         assert_eq!(
             [of_carrier(64500, 399.0), of_carrier(64500, 401.0), of_carrier(64501, 0.0)],

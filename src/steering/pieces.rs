@@ -1,14 +1,14 @@
 //! Pieces: the address space, cut wherever the place changes or one of the policy's prefixes begins or ends.
 
 use super::marks::Marks;
-use crate::places::cluster::Family;
-use crate::places::geo::places::{Places, Stretch};
+use crate::places::cluster::IpFamily;
+use crate::places::geo::location_table::{LocationRange, LocationTable};
 
 /// The last address of a family, as a number.
-pub(super) fn last_address(family: Family) -> u128 {
+pub(super) fn last_address(family: IpFamily) -> u128 {
     match family {
-        Family::V4 => u32::MAX.into(),
-        Family::V6 => u128::MAX,
+        IpFamily::V4 => u32::MAX.into(),
+        IpFamily::V6 => u128::MAX,
     }
 }
 
@@ -16,23 +16,23 @@ pub(super) fn last_address(family: Family) -> u128 {
 #[derive(Clone, Copy)]
 pub(super) struct Piece {
     pub(super) start: u128,
-    /// An index into [`Places::known`].
+    /// An index into [`LocationTable::locations`].
     pub(super) place: u32,
     /// An index into [`Marks::known`].
     pub(super) mark: u32,
 }
 
 /// Calls `tell` with each piece of a family, in address order.
-pub(super) fn each_piece(family: Family, places: &Places, marks: &Marks, tell: impl FnMut(Piece)) {
+pub(super) fn each_piece(family: IpFamily, places: &LocationTable, marks: &Marks, tell: impl FnMut(Piece)) {
     match family {
-        Family::V4 => walk(&places.v4, &marks.v4, u128::from, tell),
-        Family::V6 => walk(&places.v6, &marks.v6, |upper: u64| u128::from(upper) << 64, tell),
+        IpFamily::V4 => walk(&places.v4, &marks.v4, u128::from, tell),
+        IpFamily::V6 => walk(&places.v6, &marks.v6, |upper: u64| u128::from(upper) << 64, tell),
     }
 }
 
 /// Merges stretches and marks into pieces. `address` converts the starts of stretches.
 fn walk<A: Copy>(
-    stretches: &[Stretch<A>],
+    stretches: &[LocationRange<A>],
     marks: &[(u128, u32)],
     address: impl Fn(A) -> u128,
     mut tell: impl FnMut(Piece),
@@ -49,7 +49,7 @@ fn walk<A: Copy>(
             if end.is_some_and(|end| end <= start) {
                 break;
             }
-            (rest, place) = (behind, first.place);
+            (rest, place) = (behind, first.location_id);
             tell(Piece { start, place, mark });
         }
     }

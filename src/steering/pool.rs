@@ -99,8 +99,8 @@ impl PoolHealth {
     }
 
     fn evaluate(&self, selected: u128, min_nodes: usize) -> PoolState {
-        let (checked, forced) = (&self.checked, self.overrides.forced);
-        let admitted = self.overrides.admitted() & selected;
+        let (checked, forced) = (&self.checked, self.overrides.forced_up);
+        let admitted = self.overrides.eligible_members() & selected;
         let steady = (checked.up | forced) & admitted;
         // Nodes that report themselves as draining get new clients only where the cluster has no others.
         let willing = |up: u128| up & !(checked.draining & !forced);
@@ -162,7 +162,7 @@ impl PoolHealth {
     /// The members that do not simply serve. A service that uses none of them is up for all slots.
     pub fn impaired(&self) -> u128 {
         let slow = self.slow_starts.iter().fold(0, |all, (bit, _)| all | bit);
-        let serving = self.checked.up & self.overrides.admitted() & !self.checked.draining & !slow;
+        let serving = self.checked.up & self.overrides.eligible_members() & !self.checked.draining & !slow;
         if self.failed_at.is_some() { u128::MAX } else { !serving }
     }
 

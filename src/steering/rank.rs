@@ -13,7 +13,7 @@ use super::marks::Mark;
 use super::ranker::{Basis, Class, Grain, Ranker, Weighed, Why, estimate_ms};
 use super::rules::Policy;
 use crate::places::cluster::{ClusterId, Inventory};
-use crate::places::geo::place::Place;
+use crate::places::geo::location::GeoLocation;
 
 /// The order of clusters for one client, with reasons.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,7 +49,7 @@ pub fn rank(
     policy: &Policy,
     candidates: &[ClusterId],
     inventory: &Inventory,
-    place: &Place,
+    place: &GeoLocation,
     address: IpAddr,
 ) -> Ranking {
     let ranker = Ranker::new(policy, candidates, inventory);
@@ -63,7 +63,7 @@ pub fn rank(
     let order = ranker.order(&class);
     ranker.costs(&class, &order, &weighed, &mut costs);
     let ranked = order.iter().zip(costs).enumerate().map(|(rank, (&position, cost_ms))| {
-        let is_placed = inventory.cluster(candidates[position]).place.is_some();
+        let is_placed = inventory.cluster(candidates[position]).location.is_some();
         let distance_km = weighed.distance_km.get(position).copied().filter(|_| is_placed);
         Ranked {
             cluster: candidates[position],
@@ -83,7 +83,7 @@ pub(super) mod tests {
 
     use super::*;
     use crate::places::cluster::Cluster;
-    use crate::places::geo::place::{Continent, Country, Point, Prefix};
+    use crate::places::geo::location::{Continent, Country, GeoPoint, Prefix};
     use crate::steering::marks::tests::{policy, rule_for};
     use crate::steering::rules::{From, Order, Rtt, RttFrom, Rule};
 
@@ -99,32 +99,32 @@ pub(super) mod tests {
 
     pub(in crate::steering) fn world() -> Inventory {
         let clusters =
-            WORLD.map(|(key, lat, lon)| Cluster::bare(key, Point::new(lat, lon).unwrap(), Vec::new()));
+            WORLD.map(|(key, lat, lon)| Cluster::new(key, GeoPoint::new(lat, lon).unwrap(), Vec::new()));
         Inventory { clusters: clusters.into() }
     }
 
     pub(in crate::steering) fn id(key: &str) -> ClusterId {
-        world().id(key).unwrap()
+        world().find_id(key).unwrap()
     }
 
-    pub(in crate::steering) fn at(country: &str, continent: Continent, lat: f64, lon: f64) -> Place {
-        Place {
+    pub(in crate::steering) fn at(country: &str, continent: Continent, lat: f64, lon: f64) -> GeoLocation {
+        GeoLocation {
             continent: Some(continent),
             country: Country::parse(country),
-            point: Point::new(lat, lon),
-            ..Place::default()
+            point: GeoPoint::new(lat, lon),
+            ..GeoLocation::default()
         }
     }
 
-    fn kuala_lumpur() -> Place {
+    fn kuala_lumpur() -> GeoLocation {
         at("MY", Continent::Asia, 3.139, 101.687)
     }
 
-    fn rio() -> Place {
+    fn rio() -> GeoLocation {
         at("BR", Continent::SouthAmerica, -22.91, -43.17)
     }
 
-    fn ranked(policy: &Policy, place: &Place) -> Ranking {
+    fn ranked(policy: &Policy, place: &GeoLocation) -> Ranking {
         rank(policy, &policy.clusters, &world(), place, [192, 0, 2, 1].into())
     }
 
@@ -167,17 +167,17 @@ pub(super) mod tests {
     fn an_unknown_place_gets_the_order_of_the_file() {
         let mut policy = policy(6);
         policy.clusters.reverse();
-        let ranking = ranked(&policy, &Place::default());
+        let ranking = ranked(&policy, &GeoLocation::default());
         assert_eq!(keys(&ranking), "gru par fra bkk jkt sin");
         assert_eq!((ranking.basis, ranking.order[0].why), (Basis::File, Why::File));
         policy.rules = vec![rule_for(vec![], Order::Prefer(vec![id("bkk")]))];
-        assert_eq!(keys(&ranked(&policy, &Place::default())), "bkk gru par fra jkt sin");
+        assert_eq!(keys(&ranked(&policy, &GeoLocation::default())), "bkk gru par fra jkt sin");
     }
 
     #[test]
     fn a_cluster_without_a_place_ranks_behind_the_others_at_their_cost() {
         let mut world = world();
-        world.clusters[usize::from(id("sin").0)].place = None;
+        world.clusters[usize::from(id("sin").0)].location = None;
         let ranked =
             |policy: &Policy| rank(policy, &policy.clusters, &world, &kuala_lumpur(), [192, 0, 2, 1].into());
         let mut policy = policy(6);
@@ -231,7 +231,7 @@ pub(super) mod tests {
         let with = |order: Order| vec![Rule { nearest: vec![0..3], ..for_country("MY", order) }];
         policy.rules = with(Order::Only(order.into()));
         assert_eq!(keys(&ranked(&policy, &kuala_lumpur())), "sin jkt fra par");
-        let nowhere = Place { point: None, ..kuala_lumpur() };
+        let nowhere = GeoLocation { point: None, ..kuala_lumpur() };
         assert_eq!(keys(&ranked(&policy, &nowhere)), "fra sin jkt par", "as in the file");
         policy.rules = with(Order::Prefer(order.into()));
         assert_eq!(keys(&ranked(&policy, &kuala_lumpur())), "sin jkt fra par bkk gru");
@@ -243,7 +243,7 @@ pub(super) mod tests {
         let mut rule = for_country("BR", Order::Only(vec![id("fra")]));
         rule.from.prefixes = vec![Prefix::parse("192.0.2.0/24").unwrap()];
         policy.rules = vec![rule];
-        let to = |place: &Place, address: [u8; 4]| {
+        let to = |place: &GeoLocation, address: [u8; 4]| {
             keys(&rank(&policy, &policy.clusters, &world(), place, address.into()))[..3].to_owned()
         };
         assert_eq!(to(&rio(), [192, 0, 2, 9]), "fra");
@@ -273,7 +273,7 @@ pub(super) mod tests {
 
     #[test]
     fn without_coordinates_the_first_of_the_file_stands_for_the_nearest() {
-        let place = Place { point: None, ..kuala_lumpur() };
+        let place = GeoLocation { point: None, ..kuala_lumpur() };
         let ranking = ranked(&measured(&[("sin", 90.0), ("jkt", 60.0), ("gru", 300.0)]), &place);
         assert_eq!((ranking.basis, &keys(&ranking)[..7]), (Basis::Measured, "jkt sin"));
         let ranking = ranked(&measured(&[("sin", 61.0), ("jkt", 60.0)]), &place);

@@ -9,8 +9,8 @@ use super::measured::Measured;
 use super::rule_index::RuleIndex;
 use super::rules::{From, Order, Policy, Rule};
 use crate::places::cluster::{ClusterId, Inventory};
-use crate::places::geo::place::Place;
-use crate::places::geo::vector::Vector;
+use crate::places::geo::location::GeoLocation;
+use crate::places::geo::vector::UnitVector;
 
 /// How many clusters at the head of their lists clients must have in common to share a list.
 pub const HEAD: usize = 3;
@@ -185,8 +185,8 @@ pub(super) struct Ranker<'a> {
     policy: &'a Policy,
     candidates: &'a [ClusterId],
     /// The location of each candidate; `None`: unknown.
-    points: Vec<Option<Vector>>,
-    vantages: Vec<Vector>,
+    points: Vec<Option<UnitVector>>,
+    vantages: Vec<UnitVector>,
     /// For each candidate, all candidates by distance to it.
     neighbours: Vec<Vec<usize>>,
     rules: RuleIndex<'a>,
@@ -200,11 +200,12 @@ pub(super) struct Ranker<'a> {
 
 impl<'a> Ranker<'a> {
     pub(super) fn new(policy: &'a Policy, candidates: &'a [ClusterId], inventory: &Inventory) -> Ranker<'a> {
-        let points: Vec<Option<Vector>> =
-            candidates.iter().map(|&id| inventory.cluster(id).place.map(Vector::of)).collect();
-        let nearest_to = |from: &Option<Vector>| {
-            let metres =
-                |to: &Option<Vector>| from.zip(*to).map_or(u32::MAX, |(from, to)| from.metres(to) as u32);
+        let points: Vec<Option<UnitVector>> =
+            candidates.iter().map(|&id| inventory.cluster(id).location.map(UnitVector::from_point)).collect();
+        let nearest_to = |from: &Option<UnitVector>| {
+            let metres = |to: &Option<UnitVector>| {
+                from.zip(*to).map_or(u32::MAX, |(from, to)| from.distance_meters(to) as u32)
+            };
             let mut all: Vec<(u32, usize)> = points.iter().map(metres).zip(0..).collect();
             all.sort_unstable();
             all.into_iter().map(|(_, to)| to).collect()
@@ -221,7 +222,7 @@ impl<'a> Ranker<'a> {
             allowed: policy.rules.iter().zip(0..).map(|(rule, at)| allowed_by(rule, at, &position)).collect(),
             measured: Measured::new(policy, candidates),
             margin_ms: policy.rtt_margin.as_secs_f64() * 1000.0,
-            vantages: policy.vantages.iter().map(|&point| Vector::of(point)).collect(),
+            vantages: policy.vantages.iter().map(|&point| UnitVector::from_point(point)).collect(),
             points,
         }
     }
@@ -242,22 +243,25 @@ impl<'a> Ranker<'a> {
     }
 
     /// The rule that applies to a client: the first one that matches.
-    pub(super) fn rule(&self, place: &Place, mark: &Mark) -> Option<usize> {
+    pub(super) fn rule(&self, place: &GeoLocation, mark: &Mark) -> Option<usize> {
         self.rules.first(place, mark)
     }
 
     /// Computes the cost of each candidate for a client.
-    pub(super) fn weigh(&self, place: &Place, mark: &Mark, weighed: &mut Weighed) {
+    pub(super) fn weigh(&self, place: &GeoLocation, mark: &Mark, weighed: &mut Weighed) {
         let Weighed { distance_km, rows, cost_ms, basis, vantage, is_unlocated, cheapest, .. } = weighed;
         cheapest.clear();
         distance_km.clear();
         *vantage = NO_VANTAGE;
         if let Some(client) = place.point {
-            let client = Vector::of(client);
+            let client = UnitVector::from_point(client);
             let vantages = (0..NO_VANTAGE).zip(&self.vantages);
-            let nearest = vantages.min_by(|a, b| client.metres(*a.1).total_cmp(&client.metres(*b.1)));
+            let nearest =
+                vantages.min_by(|a, b| client.distance_meters(*a.1).total_cmp(&client.distance_meters(*b.1)));
             *vantage = nearest.map_or(NO_VANTAGE, |(number, _)| number);
-            let km = |point: &Option<Vector>| point.map_or(NOWHERE_KM, |point| client.metres(point) / 1000.0);
+            let km = |point: &Option<UnitVector>| {
+                point.map_or(NOWHERE_KM, |point| client.distance_meters(point) / 1000.0)
+            };
             distance_km.extend(self.points.iter().map(km));
         }
         let is_measured = self.measured.rows(place, mark, rows);

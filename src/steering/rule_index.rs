@@ -5,7 +5,7 @@ use std::hash::Hash;
 
 use super::marks::Mark;
 use super::rules::Rule;
-use crate::places::geo::place::{Continent, Country, Place, Subdivision};
+use crate::places::geo::location::{Continent, Country, GeoLocation, Subdivision};
 
 /// The rules that name no prefix, each indexed by its most selective key. Rules with prefixes are found through the client's
 /// [`Mark`].
@@ -50,7 +50,7 @@ impl<'p> RuleIndex<'p> {
     }
 
     /// The first rule that matches a client.
-    pub(super) fn first(&self, place: &Place, mark: &Mark) -> Option<usize> {
+    pub(super) fn first(&self, place: &GeoLocation, mark: &Mark) -> Option<usize> {
         let from = |number: &u32| &self.rules[*number as usize].from;
         let mut first = self.everyone.unwrap_or(u32::MAX);
         let marked = mark.rules.iter().take_while(|number| **number < first);
@@ -97,7 +97,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::places::geo::place::Prefix;
+    use crate::places::geo::location::Prefix;
     use crate::steering::marks::tests::policy;
     use crate::steering::rules::{From, Order};
 
@@ -128,12 +128,12 @@ mod tests {
         })
     }
 
-    fn place() -> impl Strategy<Value = Place> {
+    fn place() -> impl Strategy<Value = GeoLocation> {
         (0..4usize, any::<bool>(), prop::option::of(1..4u32)).prop_map(|(at, has_part, asn)| {
             let of = COUNTRIES.get(at);
             let country = of.and_then(|of| Country::parse(of.0));
             let subdivision = country.filter(|_| has_part).and_then(|country| Subdivision::new(country, "1"));
-            Place { continent: of.map(|of| of.1), country, subdivision, asn, point: None }
+            GeoLocation { continent: of.map(|of| of.1), country, subdivision, asn, point: None }
         })
     }
 

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::shares::{Share, ShareId};
 use crate::places::cluster::ClusterId;
-use crate::places::geo::place::{Continent, Country, Place, Point, Prefix, Subdivision};
+use crate::places::geo::location::{Continent, Country, GeoLocation, GeoPoint, Prefix, Subdivision};
 
 /// An index into the Plan's policies. Each load assigns new ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -43,7 +43,7 @@ pub struct Policy {
     /// How a degraded path to a cluster affects its rank; `None`, the default: not at all.
     pub quality: Option<QualityWeight>,
     /// Where the vantages of a fleet are, by region: each client belongs to the nearest. Empty: clients are not divided.
-    pub vantages: Arc<[Point]>,
+    pub vantages: Arc<[GeoPoint]>,
 }
 
 /// How a degraded path to a cluster affects its rank.
@@ -107,22 +107,22 @@ pub struct From {
 
 impl From {
     /// Whether all keys but the prefixes match; prefixes are checked through the [`Mark`](super::marks::Mark).
-    pub fn matches_place(&self, place: &Place) -> bool {
+    pub fn matches_place(&self, place: &GeoLocation) -> bool {
         self.matches_country(place) && self.matches_subdivision(place) && any(&self.asns, place.asn)
     }
 
     /// Whether continents and countries match.
-    pub(super) fn matches_country(&self, place: &Place) -> bool {
+    pub(super) fn matches_country(&self, place: &GeoLocation) -> bool {
         self.matches_continent(place) && any(&self.countries, place.country)
     }
 
     /// Whether the continents match.
-    pub(super) fn matches_continent(&self, place: &Place) -> bool {
+    pub(super) fn matches_continent(&self, place: &GeoLocation) -> bool {
         any(&self.continents, place.continent)
     }
 
     /// Whether the subdivisions match.
-    pub(super) fn matches_subdivision(&self, place: &Place) -> bool {
+    pub(super) fn matches_subdivision(&self, place: &GeoLocation) -> bool {
         any(&self.subdivisions, place.subdivision)
     }
 }
@@ -189,7 +189,7 @@ pub enum RttFrom {
     /// A network.
     Prefix(Prefix),
     /// A carrier near a point: applies to places of this autonomous system within 400 km; the nearest point counts.
-    Carrier(u32, Point),
+    Carrier(u32, GeoPoint),
     /// An autonomous system, worldwide.
     Asn(u32),
     /// A subdivision.
@@ -197,13 +197,13 @@ pub enum RttFrom {
     /// A country.
     Country(Country),
     /// A point: applies to places within 400 km; the nearest point counts.
-    Point(Point),
+    Point(GeoPoint),
 }
 
 impl fmt::Display for RttFrom {
     /// As in a table.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let at = |point: &Point| format!("{};{}", point.lat(), point.lon());
+        let at = |point: &GeoPoint| format!("{};{}", point.lat(), point.lon());
         match self {
             RttFrom::Prefix(prefix) => write!(f, "{prefix}"),
             RttFrom::Carrier(asn, point) => write!(f, "AS{asn};{}", at(point)),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::dns::wire::name::Name;
-use crate::places::cluster::{CheckId, ClusterId, Failback, Inventory};
+use crate::places::cluster::{CheckId, ClusterId, FailbackMode, Inventory};
 use crate::steering::rules::PolicyId;
 
 /// An index into the Plan's services. Each load assigns new ones.
@@ -30,7 +30,7 @@ pub struct Service {
     /// Whether a resolver without ECS gets the same addresses each time; default false.
     pub sticky: bool,
     /// How clients return to a cluster that failed as a whole; default: as the cluster says.
-    pub failback: Failback,
+    pub failback: FailbackMode,
     /// The service's demand relative to other services, for load balancing; above 0, default 1.
     pub demand: f64,
     /// The longest time from a node's death to its removal that the operator accepts, although it exceeds the TTL.

@@ -170,7 +170,7 @@ mod tests {
             costs_ms: [10.0, 20.0, 30.0, 40.0].into(),
             ..RankedList::default()
         };
-        let everywhere = Mapped::everywhere(ClusterId(0), Spread::default(), &PrefixMap::everywhere());
+        let everywhere = Mapped::everywhere(ClusterId(0), Spread::default(), &PrefixMap::new_zeroed());
         Mapped { lists: vec![list], shares: [0].into(), ..everywhere }
     }
 

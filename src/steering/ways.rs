@@ -4,8 +4,8 @@
 use super::marks::{Mark, Marks};
 use super::ranker::{Basis, Ranker, Weighed};
 use super::rules::{Policy, RttFrom};
-use crate::places::cluster::{ClusterId, Family, Inventory};
-use crate::places::geo::place::Place;
+use crate::places::cluster::{ClusterId, Inventory, IpFamily};
+use crate::places::geo::location::GeoLocation;
 
 /// Computes path costs under a policy.
 #[derive(Debug)]
@@ -31,18 +31,18 @@ impl<'a> Ways<'a> {
 
     /// The mark of an address, given as a key of the [`census`](super::census). Clients with the same place and mark
     /// have the same paths.
-    pub fn mark(&self, family: Family, key: u64) -> u32 {
+    pub fn mark(&self, family: IpFamily, key: u64) -> u32 {
         let Some(marks) = &self.marks else { return 0 };
         let (runs, address) = match family {
-            Family::V4 => (&marks.v4, u128::from(key >> 32)),
-            Family::V6 => (&marks.v6, u128::from(key) << 64),
+            IpFamily::V4 => (&marks.v4, u128::from(key >> 32)),
+            IpFamily::V6 => (&marks.v6, u128::from(key) << 64),
         };
         runs[runs.partition_point(|(start, _)| *start <= address) - 1].1
     }
 
     /// The round-trip time in ms by which the cluster is ranked, measured or estimated; `None` where the order of the file decides
     /// instead, and for a cluster without a place.
-    pub fn ms(&mut self, place: &Place, mark: u32, to: ClusterId) -> Option<f64> {
+    pub fn ms(&mut self, place: &GeoLocation, mark: u32, to: ClusterId) -> Option<f64> {
         let position = self.candidates.iter().position(|id| *id == to)?;
         let none = Mark::default();
         let mark = self.marks.as_ref().map_or(&none, |marks| &marks.known[mark as usize]);

@@ -134,7 +134,7 @@ fn load(world: &World, cluster: &str, used: f64) -> Load {
 
 /// The balance's result for a cluster.
 fn share(world: &World, key: &str) -> Share {
-    world.snapshot.bends.shares[usize::from(world.snapshot.plan.inventory.id(key).unwrap().0)]
+    world.snapshot.bends.shares[usize::from(world.snapshot.plan.inventory.find_id(key).unwrap().0)]
 }
 
 /// All clusters report this load once a second.
@@ -252,7 +252,7 @@ fn a_dead_regions_clients_are_divided_so_that_no_neighbour_is_overrun() {
     assert!(divided.len() > 1 && !divided.contains_key("jkt"), "{divided:?}");
     let shares = &world.snapshot.bends.shares;
     let fullest = |key: &str| {
-        let at = usize::from(world.snapshot.plan.inventory.id(key).unwrap().0);
+        let at = usize::from(world.snapshot.plan.inventory.find_id(key).unwrap().0);
         shares[at].assigned / shares[at].capacity
     };
     let used = ["sin", "bkk", "fra"].map(fullest);
@@ -328,14 +328,14 @@ fn ipv6_that_nobody_uses_is_nobodys_load() {
     let capacity: f64 = shares.iter().map(|share| share.capacity).sum();
     let demand: f64 = shares.iter().map(|share| share.demand).sum();
     assert!((demand - 0.6 * capacity).abs() < 0.001 * capacity, "{demand} of {capacity}");
-    let of = |key: &str| shares[usize::from(plan.inventory.id(key).unwrap().0)].demand;
+    let of = |key: &str| shares[usize::from(plan.inventory.find_id(key).unwrap().0)].demand;
     // Most of IPv6 is unallocated. Without a place, it would count for the first cluster of the file.
     assert!(of("sin") < 0.15 * demand, "{} of {demand}", of("sin"));
     assert!(of("fra") > 0.1 * demand && of("iad") > 0.1 * demand, "{shares:?}");
     // Jakarta's clients go to the nearest clusters with room.
     world.order("drain", "jkt", None).unwrap();
     steps(&mut world, &mut bending, &none, 2);
-    let sin = usize::from(plan.inventory.id("sin").unwrap().0);
+    let sin = usize::from(plan.inventory.find_id("sin").unwrap().0);
     assert!(world.snapshot.bends.shares[sin].taken > 0, "{:?}", world.snapshot.bends.shares[sin]);
 }
 

@@ -89,23 +89,23 @@ fn databases_and_geofeeds_take_precedence_and_the_region_table_fills_in_the_rest
     saved.put("own.csv", "128.59.0.0/24,US,US-OR,,\n");
     let Loaded { geography, places, .. } = saved.load().unwrap();
     let (places, sources) = (places.unwrap(), Sources::new(geography));
-    let at = |address: &str| *places.at(address.parse().unwrap());
+    let at = |address: &str| *places.lookup(address.parse().unwrap());
     assert_eq!(at("81.2.69.160").subdivision.unwrap().to_string(), "GB-ENG");
     assert_eq!(at(NEW_YORK).subdivision.unwrap().to_string(), "US-OR");
     assert!(at("1.128.0.1").asn.is_some() && at("1.128.0.1").point.is_some());
 
     let address = BERKELEY.parse().unwrap();
     let vicinity = sources.of(address).unwrap();
-    let patch = vicinity.at(address);
-    assert_eq!(patch.place, at(BERKELEY), "a running server explains what it compiled");
-    let knowing = patch.known.iter().filter(|known| known.says.is_some());
+    let patch = vicinity.find_segment(address);
+    assert_eq!(patch.location, at(BERKELEY), "a running server explains what it compiled");
+    let knowing = patch.sources.iter().filter(|known| known.result.is_some());
     assert_eq!(knowing.map(|known| &known.source).collect::<Vec<_>>(), ["built-in region table"]);
 }
 
 #[test]
 fn the_country_table_is_not_used_together_with_a_database() {
     let loaded = files(&format!("databases = [{}]", test_database("GeoLite2-ASN")), "").load().unwrap();
-    assert_eq!(loaded.places.unwrap().at(BERKELEY.parse().unwrap()).country, None);
+    assert_eq!(loaded.places.unwrap().lookup(BERKELEY.parse().unwrap()).country, None);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn a_missing_key_and_a_table_older_than_a_year_get_notes() {
     let notes = |geoip: &str, table: BuiltinTable, age_days: [u64; 2]| {
         let Loaded { server, geography, .. } = files(geoip, "").load().unwrap();
         age_days.map(|days| {
-            let now = Duration::from_secs(table.about().build_epoch + days * 86_400);
+            let now = Duration::from_secs(table.info().build_epoch + days * 86_400);
             let notes = builtin_notes(&server.geoip, &geography.databases, now);
             assert!(notes.iter().all(|note| note.severity == Severity::Note));
             notes.len()

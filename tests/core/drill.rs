@@ -12,7 +12,7 @@ use steerdns::health::overrides::Selector;
 use steerdns::health::quality::Load;
 use steerdns::health::target::Target;
 use steerdns::places::cluster::Node;
-use steerdns::places::geo::places::{Places, Stretch};
+use steerdns::places::geo::location_table::{LocationRange, LocationTable};
 use steerdns::serving::answer::worker::{Transport, Worker};
 use steerdns::serving::bending::{Bending, Measured};
 use steerdns::serving::impact::clients::{left, watched};
@@ -54,10 +54,12 @@ fn small(clusters: &str, services: &str) -> Arc<Plan> {
 }
 
 /// Places from the geofeed alone.
-fn places() -> Places {
-    let v4 = [(0, 0), (11 << 24, 1), (11 << 24 | 64 << 16, 0)].map(|(start, place)| Stretch { start, place });
-    let v6 = [(0, 0), (0x2a00 << 48, 1), (0x2a01 << 48, 0)].map(|(start, place)| Stretch { start, place });
-    Places { known: vec![Default::default(); 2], v4: v4.to_vec().into(), v6: v6.to_vec().into() }
+fn places() -> LocationTable {
+    let v4 = [(0, 0), (11 << 24, 1), (11 << 24 | 64 << 16, 0)]
+        .map(|(start, place)| LocationRange { start, location_id: place });
+    let v6 = [(0, 0), (0x2a00 << 48, 1), (0x2a01 << 48, 0)]
+        .map(|(start, place)| LocationRange { start, location_id: place });
+    LocationTable { locations: vec![Default::default(); 2], v4: v4.to_vec().into(), v6: v6.to_vec().into() }
 }
 
 fn selectors(words: &[&str]) -> Vec<Selector> {
@@ -343,7 +345,7 @@ fn what_a_drill_says_is_what_clients_then_get() {
     for round in 0..5 {
         let mut kill: Vec<String> = (0..=dice.below(4)).map(|_| (*dice.pick(&clusters)).to_owned()).collect();
         if round % 2 == 0 {
-            let cluster = plan.inventory.cluster(plan.inventory.id(&kill[0]).unwrap());
+            let cluster = plan.inventory.cluster(plan.inventory.find_id(&kill[0]).unwrap());
             kill[0] = format!("{}/{}", cluster.key, cluster.nodes[0].key);
         }
         let kill: Vec<Selector> = kill.iter().map(|key| Selector::parse(key).unwrap()).collect();
@@ -371,14 +373,16 @@ fn what_a_drill_says_is_what_clients_then_get() {
         while asked < CLIENTS {
             let network = Ipv4Addr::from((dice.next() as u32) & 0xffff_ff00);
             let is_public = steerdns::steering::client::unroutable(network.into()).is_none();
-            if !is_public || *places.at(network.into()) == Default::default() {
+            if !is_public || *places.lookup(network.into()) == Default::default() {
                 continue;
             }
             asked += 1;
             let [from, to] = [&before, &world.snapshot].map(|of| cluster_of(&plan, &ask(of, network)));
             let lives = |key: &Option<String>| {
                 key.as_ref().is_some_and(|key| {
-                    !kill.iter().any(|of| of.reaches(plan.inventory.cluster(plan.inventory.id(key).unwrap())))
+                    !kill
+                        .iter()
+                        .any(|of| of.reaches(plan.inventory.cluster(plan.inventory.find_id(key).unwrap())))
                 })
             };
             assert!(

@@ -11,7 +11,7 @@ use steerdns::insight::alert::condition::Kind;
 use steerdns::insight::alert::standing::of_snapshot;
 use steerdns::insight::alert::viewers::Viewers;
 use steerdns::insight::explain::{Beside, explain};
-use steerdns::places::cluster::Family;
+use steerdns::places::cluster::IpFamily;
 
 use crate::support::ask::Question;
 use crate::support::scenario::answer;
@@ -27,7 +27,7 @@ fn world_with_ipv4(health: &str) -> World {
     let mut files = files("");
     files.append("steerdns.toml", health);
     let mut world = World::start(&files).unwrap();
-    for target in nodes_and_canaries(&world, Family::V4) {
+    for target in nodes_and_canaries(&world, IpFamily::V4) {
         world.up(&target);
     }
     world
@@ -35,18 +35,18 @@ fn world_with_ipv4(health: &str) -> World {
 
 fn healthy_world(health: &str) -> World {
     let mut world = world_with_ipv4(health);
-    for target in nodes_and_canaries(&world, Family::V6) {
+    for target in nodes_and_canaries(&world, IpFamily::V6) {
         world.up(&target);
     }
     world.after(Duration::from_secs(1));
     world
 }
 
-fn nodes(world: &World, family: Family) -> Vec<Target> {
+fn nodes(world: &World, family: IpFamily) -> Vec<Target> {
     world.targets("all", None).into_iter().filter(|target| target.family() == family).collect()
 }
 
-fn nodes_and_canaries(world: &World, family: Family) -> Vec<Target> {
+fn nodes_and_canaries(world: &World, family: IpFamily) -> Vec<Target> {
     let canaries = world.snapshot.plan.distrust.targets().into_iter();
     canaries.filter(|canary| canary.family() == family).chain(nodes(world, family)).collect()
 }
@@ -74,7 +74,7 @@ fn aaaa_and_alert(world: &World) -> (bool, bool) {
 #[test]
 fn ipv6_stays_in_dns_while_its_canaries_fail_too() {
     let mut world = healthy_world(BOTH_CANARIES);
-    let all = nodes_and_canaries(&world, Family::V6);
+    let all = nodes_and_canaries(&world, IpFamily::V6);
     time_out(&mut world, &all);
     assert_eq!(aaaa_and_alert(&world), (true, true));
 }
@@ -83,7 +83,7 @@ fn ipv6_stays_in_dns_while_its_canaries_fail_too() {
 fn ipv6_stays_in_dns_if_the_server_starts_without_ipv6_connectivity() {
     for health in ["", IPV4_CANARY, BOTH_CANARIES] {
         let mut world = world_with_ipv4(health);
-        let all = nodes_and_canaries(&world, Family::V6);
+        let all = nodes_and_canaries(&world, IpFamily::V6);
         time_out(&mut world, &all);
         world.after(Duration::from_secs(60));
         assert_eq!(aaaa_and_alert(&world), (true, true), "{health}");
@@ -94,7 +94,7 @@ fn ipv6_stays_in_dns_if_the_server_starts_without_ipv6_connectivity() {
 fn ipv6_stays_in_dns_if_all_clusters_go_silent_and_there_is_no_ipv6_canary() {
     for health in ["", IPV4_CANARY] {
         let mut world = healthy_world(health);
-        let all = nodes(&world, Family::V6);
+        let all = nodes(&world, IpFamily::V6);
         time_out(&mut world, &all);
         assert_eq!(aaaa_and_alert(&world), (true, true), "{health}");
         // A refused connection proves that the network works.
@@ -106,7 +106,7 @@ fn ipv6_stays_in_dns_if_all_clusters_go_silent_and_there_is_no_ipv6_canary() {
 #[test]
 fn ipv6_leaves_dns_if_its_canary_answers() {
     let mut world = healthy_world(BOTH_CANARIES);
-    let all = nodes(&world, Family::V6);
+    let all = nodes(&world, IpFamily::V6);
     time_out(&mut world, &all);
     assert_eq!(aaaa_and_alert(&world), (false, false));
 }
@@ -114,7 +114,7 @@ fn ipv6_leaves_dns_if_its_canary_answers() {
 #[test]
 fn ipv4_fails_open_while_the_health_of_ipv6_is_only_assumed() {
     let mut world = healthy_world(BOTH_CANARIES);
-    let (ipv6, ipv4) = (nodes_and_canaries(&world, Family::V6), nodes(&world, Family::V4));
+    let (ipv6, ipv4) = (nodes_and_canaries(&world, IpFamily::V6), nodes(&world, IpFamily::V4));
     time_out(&mut world, &ipv6);
     fail_with(&mut world, &ipv4, "refused");
     assert!(answer(&world, &Question::new(PLAY, "A"), 0)[1].contains(" A "));
@@ -122,7 +122,7 @@ fn ipv4_fails_open_while_the_health_of_ipv6_is_only_assumed() {
 
 #[test]
 fn status_and_explain_say_that_only_one_family_works() {
-    for (family, viewers) in [(Family::V6, Viewers::Ipv4Only), (Family::V4, Viewers::Ipv6Only)] {
+    for (family, viewers) in [(IpFamily::V6, Viewers::Ipv4Only), (IpFamily::V4, Viewers::Ipv6Only)] {
         let mut world = healthy_world("");
         let all = nodes(&world, family);
         fail_with(&mut world, &all, "refused");
@@ -150,7 +150,7 @@ fn srv_answers_leave_out_the_addresses_of_a_family_that_is_down() {
         [" A ", " AAAA "].map(|rtype| lines.iter().any(|line| line.contains(rtype)))
     };
     assert_eq!(types(&world), [true, true]);
-    let all = nodes(&world, Family::V6);
+    let all = nodes(&world, IpFamily::V6);
     fail_with(&mut world, &all, "refused");
     assert_eq!(types(&world), [true, false]);
 }

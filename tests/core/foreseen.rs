@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::support::dice::Dice;
 use crate::support::world::{Files, World};
 use steerdns::dns::wire::edns::ClientSubnet;
-use steerdns::places::geo::places::Places;
+use steerdns::places::geo::location_table::LocationTable;
 use steerdns::serving::bending::{Bending, Measured};
 use steerdns::serving::plan::Route;
 use steerdns::serving::publisher::Event;
@@ -58,7 +58,8 @@ fn explain_says_before_a_cluster_dies_what_its_clients_get_after_it() {
     for dead in plan.inventory.ids() {
         let key = plan.inventory.cluster(dead).key.to_string();
         let mut world = World::of(Arc::clone(&plan));
-        let said = foreseen(&plan, |target| target.cluster == dead, &Places::nothing(), PEAK, world.now);
+        let said =
+            foreseen(&plan, |target| target.cluster == dead, &LocationTable::new_empty(), PEAK, world.now);
         world.all_up();
         let mut bending = Bending::default();
         live(&mut world, &mut bending, 5);

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use proptest::prelude::*;
-use steerdns::places::geo::database::Database;
-use steerdns::places::geo::place::{Continent, Country, Place, Point, Subdivision};
+use steerdns::places::geo::database::GeoDatabase;
+use steerdns::places::geo::location::{Continent, Country, GeoLocation, GeoPoint, Subdivision};
 
-fn lookup(database: &Database, address: &str) -> Option<(Place, String)> {
+fn lookup(database: &GeoDatabase, address: &str) -> Option<(GeoLocation, String)> {
     let (place, prefix) = database.lookup(address.parse().unwrap())?;
     Some((place, prefix.to_string()))
 }
@@ -18,15 +18,15 @@ fn test_data(name: &str) -> Vec<u8> {
 
 #[test]
 fn maxminds_test_databases_give_their_known_answers() {
-    let city = Database::new("City", test_data("GeoIP2-City-Test.mmdb")).unwrap();
-    assert_eq!(city.about().kind, "GeoIP2-City");
+    let city = GeoDatabase::parse("City", test_data("GeoIP2-City-Test.mmdb")).unwrap();
+    assert_eq!(city.info().kind, "GeoIP2-City");
     let (boxford, prefix) = lookup(&city, "2.125.160.216").unwrap();
     assert_eq!(prefix, "2.125.160.216/29");
-    let expected = Place {
+    let expected = GeoLocation {
         continent: Some(Continent::Europe),
         country: Country::parse("GB"),
         subdivision: Subdivision::parse("GB-ENG"),
-        point: Point::new(51.75, -1.25),
+        point: GeoPoint::new(51.75, -1.25),
         asn: None,
     };
     assert_eq!(boxford, expected);
@@ -37,14 +37,14 @@ fn maxminds_test_databases_give_their_known_answers() {
     assert_eq!(lookup(&city, "2002:27d:a0d8::1"), None);
     assert_eq!(lookup(&city, "::ffff:2.125.160.216"), None);
 
-    let asn = Database::new("ASN", test_data("GeoLite2-ASN-Test.mmdb")).unwrap();
+    let asn = GeoDatabase::parse("ASN", test_data("GeoLite2-ASN-Test.mmdb")).unwrap();
     assert_eq!(lookup(&asn, "1.128.0.1").unwrap().0.asn, Some(1221));
     assert_eq!(lookup(&asn, "2600:6000::1").unwrap().0.asn, Some(237));
-    let country = Database::new("Country", test_data("GeoIP2-Country-Test.mmdb")).unwrap();
+    let country = GeoDatabase::parse("Country", test_data("GeoIP2-Country-Test.mmdb")).unwrap();
     assert_eq!(lookup(&country, "216.160.83.57").unwrap().0.country, Country::parse("US"));
-    let enterprise = Database::new("Enterprise", test_data("GeoIP2-Enterprise-Test.mmdb")).unwrap();
+    let enterprise = GeoDatabase::parse("Enterprise", test_data("GeoIP2-Enterprise-Test.mmdb")).unwrap();
     assert_eq!(lookup(&enterprise, "74.209.24.1").unwrap().0.asn, Some(14671));
-    let domain = Database::new("Domain", test_data("GeoIP2-Domain-Test.mmdb")).unwrap_err();
+    let domain = GeoDatabase::parse("Domain", test_data("GeoIP2-Domain-Test.mmdb")).unwrap_err();
     let sentence =
         "`Domain` (`GeoIP2-Domain`) holds no country, subdivision, coordinates or AS number of any address";
     assert_eq!(domain.to_string(), sentence);
@@ -57,9 +57,9 @@ fn every_broken_database_is_refused() {
     assert!(files.len() > 20);
     for file in files {
         let name = file.into_string().unwrap();
-        assert!(Database::new(&name, test_data(&format!("bad/{name}"))).is_err(), "{name}");
+        assert!(GeoDatabase::parse(&name, test_data(&format!("bad/{name}"))).is_err(), "{name}");
     }
-    let empty = Database::new("empty.mmdb", Vec::new()).unwrap_err();
+    let empty = GeoDatabase::parse("empty.mmdb", Vec::new()).unwrap_err();
     assert!(empty.to_string().starts_with("`empty.mmdb` is not a readable GeoIP database: "), "{empty}");
 }
 
@@ -73,6 +73,6 @@ proptest! {
             let at = (at * bytes.len() as f64) as usize;
             bytes[at] = octet;
         }
-        let _ = Database::new("damaged.mmdb", bytes);
+        let _ = GeoDatabase::parse("damaged.mmdb", bytes);
     }
 }

@@ -13,7 +13,7 @@ use crate::support::world::{Files, World};
 use proptest::prelude::*;
 use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::health::verdict::{Cause, Outcome, Verdict};
-use steerdns::places::geo::place::Prefix;
+use steerdns::places::geo::location::Prefix;
 use steerdns::serving::answer::ahead::Ahead;
 use steerdns::serving::answer::respond::respond;
 use steerdns::serving::answer::worker::{Reply, Transport, Worker};
@@ -56,8 +56,8 @@ const COUNTRIES: [&str; 8] = ["SG", "DE", "BR", "US", "ZA", "ID", "GB", "AU"];
 /// Close networks, which often nest: in 20.0.0.0/8 and 2a00::/16.
 fn prefix() -> impl Strategy<Value = Prefix> {
     prop_oneof![
-        (any::<u32>(), 9..=28u8).prop_map(|(low, bits)| Prefix::around(IpAddr::V4(v4(low)), bits)),
-        (any::<u64>(), 20..=60u8).prop_map(|(low, bits)| Prefix::around(IpAddr::V6(v6(low)), bits)),
+        (any::<u32>(), 9..=28u8).prop_map(|(low, bits)| Prefix::new_masked(IpAddr::V4(v4(low)), bits)),
+        (any::<u64>(), 20..=60u8).prop_map(|(low, bits)| Prefix::new_masked(IpAddr::V6(v6(low)), bits)),
     ]
 }
 
@@ -212,7 +212,7 @@ pub(crate) fn beside((address, _): Client, bit: u8, bits: u8) -> Client {
 
 pub(crate) fn question(name: &str, qtype: &str, client: Client) -> Question {
     let (address, bits) = client;
-    let prefix = Prefix::around(address, bits);
+    let prefix = Prefix::new_masked(address, bits);
     Question::new(name, qtype).subnet(&format!("{}/{bits}", prefix.address()))
 }
 
@@ -292,7 +292,7 @@ fn set(answer: &Answer) -> BTreeSet<IpAddr> {
 /// The network for which an answer is valid: ADDRESS up to the scope.
 pub(crate) fn holds_for(client: Client, answer: &Answer) -> Prefix {
     let (address, bits) = client;
-    Prefix::around(Prefix::around(address, bits).address(), answer.scope.unwrap())
+    Prefix::new_masked(Prefix::new_masked(address, bits).address(), answer.scope.unwrap())
 }
 
 pub(crate) fn overlap(a: Prefix, b: Prefix) -> bool {
@@ -312,7 +312,7 @@ proptest! {
         clients in prop::collection::vec((client(), any::<u8>(), any::<u8>()), 1..24),
     ) {
         let mut world = up(setting.plan());
-        let whole = |(address, bits): Client| (Prefix::around(address, bits).address(), if address.is_ipv4() { 32 } else { 64 });
+        let whole = |(address, bits): Client| (Prefix::new_masked(address, bits).address(), if address.is_ipv4() { 32 } else { 64 });
         let clients = clients.into_iter().flat_map(|(one, bit, bits)| [one, beside(one, bit, bits)]);
         let clients: Vec<Client> = clients.map(whole).filter(|client| decides(*client)).collect();
         let scopes = |world: &World| -> Vec<Prefix> {
@@ -383,7 +383,7 @@ proptest! {
         setting in setting(), own in prop::collection::vec((any::<u32>(), 9..=30u8), 0..4),
         clients in prop::collection::vec((any::<u32>(), 8..=32u8), 2..24),
     ) {
-        let network = |low: u32, bits: u8| Prefix::around(IpAddr::V4((10 << 24 | low & 0x00c3_83ff).into()), bits);
+        let network = |low: u32, bits: u8| Prefix::new_masked(IpAddr::V4((10 << 24 | low & 0x00c3_83ff).into()), bits);
         let mut setting = Setting { ecs: true, ..setting };
         for (nth, (low, bits)) in own.into_iter().enumerate() {
             setting.rules.insert(0, (RuleFor::Prefix(network(low, bits)), false, nth % setting.clusters.len()));

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use steerdns::places::cluster::{Cluster, ClusterId, Inventory};
-use steerdns::places::geo::place::{Country, Place, Point};
-use steerdns::places::geo::places::{Places, Stretch};
+use steerdns::places::geo::location::{Country, GeoLocation, GeoPoint};
+use steerdns::places::geo::location_table::{LocationRange, LocationTable};
 use steerdns::steering::learn::samples::Samples;
 use steerdns::steering::learn::{Account, Lesson, learn};
 use steerdns::steering::rank::rank;
@@ -34,7 +34,7 @@ const NOW: u32 = 1_767_571_200;
 type Detour = fn(town: usize, carrier: u32, cluster: usize, is_late: bool) -> f64;
 
 fn inventory() -> Inventory {
-    let cluster = |(key, lat, lon)| Cluster::bare(key, Point::new(lat, lon).unwrap(), Vec::new());
+    let cluster = |(key, lat, lon)| Cluster::new(key, GeoPoint::new(lat, lon).unwrap(), Vec::new());
     Inventory { clusters: CLUSTERS.map(cluster).into() }
 }
 
@@ -44,18 +44,26 @@ fn address(town: usize, carrier: u32, network: u32) -> Ipv4Addr {
     Ipv4Addr::from((80 << 24) + (((town as u32 * 4 + carrier) * NETWORKS + network) << 8))
 }
 
-fn places() -> Places {
-    let mut places = Places::nothing();
-    let mut stretches = vec![Stretch { start: 0, place: 0 }];
+fn places() -> LocationTable {
+    let mut places = LocationTable::new_empty();
+    let mut stretches = vec![LocationRange { start: 0, location_id: 0 }];
     for (town, (country, lat, lon)) in TOWNS.into_iter().enumerate() {
         for carrier in CARRIERS {
-            let (country, point) = (Country::parse(country), Point::new(lat, lon));
+            let (country, point) = (Country::parse(country), GeoPoint::new(lat, lon));
             let start = address(town, carrier, 0).into();
-            stretches.push(Stretch { start, place: places.known.len() as u32 });
-            places.known.push(Place { country, point, asn: Some(carrier), ..Place::default() });
+            stretches.push(LocationRange { start, location_id: places.locations.len() as u32 });
+            places.locations.push(GeoLocation {
+                country,
+                point,
+                asn: Some(carrier),
+                ..GeoLocation::default()
+            });
         }
     }
-    stretches.push(Stretch { start: u32::from(address(TOWNS.len() - 1, CARRIERS[3], NETWORKS)), place: 0 });
+    stretches.push(LocationRange {
+        start: u32::from(address(TOWNS.len() - 1, CARRIERS[3], NETWORKS)),
+        location_id: 0,
+    });
     places.v4 = Arc::new(stretches);
     places
 }
@@ -66,7 +74,7 @@ fn learnt(detour: Detour, liars: usize) -> Lesson {
 
 /// The round-trip time that the distance suggests.
 fn estimated(town: usize, cluster: usize) -> f64 {
-    let point = |(_, lat, lon): (&str, f64, f64)| Point::new(lat, lon).unwrap();
+    let point = |(_, lat, lon): (&str, f64, f64)| GeoPoint::new(lat, lon).unwrap();
     estimate_ms(point(TOWNS[town]).distance_km(point(CLUSTERS[cluster])))
 }
 
@@ -121,7 +129,7 @@ fn served(learnt: &Lesson) -> Vec<[&'static str; 4]> {
     };
     let first = |town: usize, carrier: u32| {
         let network = address(town, carrier, NETWORKS - 1).into();
-        let ranking = rank(&policy, &policy.clusters, &inventory, places.at(network), network);
+        let ranking = rank(&policy, &policy.clusters, &inventory, places.lookup(network), network);
         CLUSTERS[usize::from(ranking.order[0].cluster.0)].0
     };
     (0..TOWNS.len()).map(|town| CARRIERS.map(|carrier| first(town, carrier))).collect()
@@ -184,7 +192,7 @@ fn one_network_of_a_large_carrier_does_not_move_the_others() {
 fn a_city_keeps_its_own_route_however_many_networks_its_carriers_have_elsewhere() {
     let mut places = places();
     // All towns are of one country.
-    places.known.iter_mut().skip(1).for_each(|place| place.country = Country::parse("MY"));
+    places.locations.iter_mut().skip(1).for_each(|place| place.country = Country::parse("MY"));
     let detour: Detour = |town, _, cluster, _| if (town, cluster) == (2, SIN) { 120.0 } else { 0.0 };
     let Lesson { rows, .. } = learn(sampled(detour, 0, |_| true), &places, &inventory(), 1000);
     let to_sin =

@@ -14,7 +14,7 @@ use steerdns::dns::zone::lookup::{AliasEnd, CompiledZones, LookupResult};
 use steerdns::dns::zone::precompiled::TemplateId;
 use steerdns::dns::zone::record::{Record, rtype};
 use steerdns::dns::zone::tree::{RouteId, SteeredKind, SteeredName, ZoneRecords};
-use steerdns::places::geo::places::Places;
+use steerdns::places::geo::location_table::LocationTable;
 use steerdns::serving::answer::respond::respond;
 use steerdns::serving::answer::worker::{Reply, Transport, Worker};
 use steerdns::serving::plan::Plan;
@@ -479,7 +479,7 @@ proptest! {
             dynamic: None,
         });
         let parts = Parts { zones: parts.collect(), ..Parts::default() };
-        let snapshot = Snapshot::all_up(Arc::new(Plan::new(parts, &Places::nothing()).unwrap()));
+        let snapshot = Snapshot::all_up(Arc::new(Plan::new(parts, &LocationTable::new_empty()).unwrap()));
         for name in universe() {
             let qtype = TYPES[wanted];
             let (expected, answered) = (naive.whole(&name, qtype), answered(&snapshot, &name, qtype));

@@ -36,7 +36,7 @@ fn world() -> (World, [ClusterId; 2]) {
     files.put("zones/live.example.com.toml", services);
     let mut world = World::start(&files).unwrap();
     world.all_up();
-    let clusters = ["sin", "fra"].map(|key| world.snapshot.plan.inventory.id(key).unwrap());
+    let clusters = ["sin", "fra"].map(|key| world.snapshot.plan.inventory.find_id(key).unwrap());
     (world, clusters)
 }
 

@@ -9,7 +9,7 @@ use steerdns::health::wall_clock::ClockStep;
 use steerdns::io::state;
 use steerdns::places::cluster::OverrideKind::{self, Drain, Up};
 use steerdns::places::cluster::{Cluster, Node};
-use steerdns::places::geo::place::Point;
+use steerdns::places::geo::location::GeoPoint;
 
 /// What the wall clock shows at the start.
 const SHOWN_S: u64 = 1_800_000_000;
@@ -53,7 +53,7 @@ impl Life {
     }
 
     fn note(&mut self, now: u64, events: Vec<OverrideEvent>) {
-        let word = |event: &OverrideEvent| format!("{} {}", event.live.kind.word(), event.what.word());
+        let word = |event: &OverrideEvent| format!("{} {}", event.live.kind.keyword(), event.what.word());
         self.events.extend(events.iter().map(|event| (now, word(event))));
     }
 
@@ -62,8 +62,8 @@ impl Life {
         let mut events = Vec::new();
         self.overrides.pass(self.start + minutes(now), &mut events);
         self.note(now, events);
-        let node = Node { key: "sin-1".into(), addresses: Vec::new(), weight: 1, pinned: None };
-        let sin = Cluster::bare("sin", Point::new(1.35, 103.82).unwrap(), vec![node]);
+        let node = Node { key: "sin-1".into(), addresses: Vec::new(), weight: 1, static_override: None };
+        let sin = Cluster::new("sin", GeoPoint::new(1.35, 103.82).unwrap(), vec![node]);
         self.overrides.effective(&sin, &sin.nodes[0]).map(|effective| effective.kind)
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::support::ask::{Answer, Question};
-use steerdns::places::geo::places::Places;
+use steerdns::places::geo::location_table::LocationTable;
 use steerdns::serving::answer::worker::Worker;
 use steerdns::serving::plan::Plan;
 use steerdns::serving::plan::parts::{Parts, Settings};
@@ -59,7 +59,7 @@ fn world() -> Snapshot {
         },
         ..Parts::default()
     };
-    let plan = Plan::new(parts, &Places::nothing()).unwrap();
+    let plan = Plan::new(parts, &LocationTable::new_empty()).unwrap();
     let now = Instant::now();
     Publisher::new(Arc::new(plan), &[], now).publish(now).0.unwrap()
 }
@@ -153,7 +153,7 @@ fn the_closest_of_nested_zones_answers_but_for_ds() {
 fn among(zones: &[(&str, &str)], name: &str, qtype: &str) -> Answer {
     let zones = zones.iter().map(|(origin, text)| support::zone(origin, text)).collect();
     let settings = Settings { payload_max: 1232, ..Settings::default() };
-    let plan = Plan::new(Parts { zones, settings, ..Parts::default() }, &Places::nothing()).unwrap();
+    let plan = Plan::new(Parts { zones, settings, ..Parts::default() }, &LocationTable::new_empty()).unwrap();
     let now = Instant::now();
     let snapshot = Publisher::new(Arc::new(plan), &[], now).publish(now).0.unwrap();
     Question::new(name, qtype).ask(&snapshot, &mut Worker::default(), now)

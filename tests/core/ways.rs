@@ -256,7 +256,7 @@ impl Life {
         let snapshot = &self.world.snapshot;
         let group = snapshot.plan.routes[0].group;
         CLUSTERS.map(|(key, _, _)| {
-            snapshot.bends.penalty_for(None, group, snapshot.plan.inventory.id(key).unwrap())
+            snapshot.bends.penalty_for(None, group, snapshot.plan.inventory.find_id(key).unwrap())
         })
     }
 

@@ -30,7 +30,7 @@ use faults::{FAULTS, Fault};
 use licences::LICENCES;
 use sabotage::SABOTAGES;
 use steerdns::dns::wire::name::Name;
-use steerdns::places::geo::places::Places;
+use steerdns::places::geo::location_table::LocationTable;
 use steerdns::serving::answer::respond::respond;
 use steerdns::serving::answer::worker::{Reply, Transport, Worker};
 use steerdns::serving::plan::Plan;
@@ -227,7 +227,7 @@ impl Tally {
 
 fn snapshot(zones: Vec<ZonePart>) -> Snapshot {
     let settings = Settings { payload_max: 1232, ..Settings::default() };
-    let plan = Plan::new(Parts { zones, settings, ..Parts::default() }, &Places::nothing()).unwrap();
+    let plan = Plan::new(Parts { zones, settings, ..Parts::default() }, &LocationTable::new_empty()).unwrap();
     let now = Instant::now();
     Publisher::new(Arc::new(plan), &[], now).publish(now).0.unwrap()
 }

@@ -18,7 +18,7 @@ use steerdns::files::import::{Options, Peer, import};
 use steerdns::files::issue::show::{Format, issues as shown};
 use steerdns::io::load::disk::disk;
 use steerdns::places::geo::countries;
-use steerdns::places::geo::place::Country;
+use steerdns::places::geo::location::Country;
 use steerdns::serving::answer::worker::Worker;
 use tempfile::TempDir;
 
@@ -30,7 +30,7 @@ const READY_WITHIN: Duration = Duration::from_secs(40);
 /// All clients by place: the first has 11.0.0.0/16, the next 11.1.0.0/16, and so on.
 fn clients() -> Vec<String> {
     let codes = ('A'..='Z').flat_map(|first| ('A'..='Z').map(move |second| format!("{first}{second}")));
-    let countries = codes.filter(|code| countries::exists(&Country::parse(code).unwrap()));
+    let countries = codes.filter(|code| countries::is_known_country(&Country::parse(code).unwrap()));
     countries.chain(REGIONS.map(String::from)).collect()
 }
 
@@ -43,7 +43,8 @@ fn database() -> Vec<u8> {
     for (number, place) in (0..).zip(clients()) {
         let (code, region) = place.split_once('-').unwrap_or((&place, ""));
         let country = Country::parse(code).unwrap();
-        let (continent, point) = (countries::continent(country).unwrap(), countries::point(country).unwrap());
+        let (continent, point) =
+            (countries::continent(country).unwrap(), countries::country_point(country).unwrap());
         let mut value = json!({
             "continent": { "code": continent.code() }, "country": { "iso_code": code },
             "location": { "latitude": point.lat(), "longitude": point.lon() },

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::files::issue::show;
 use steerdns::io::load::Loading;
-use steerdns::places::geo::places::Places;
+use steerdns::places::geo::location_table::LocationTable;
 use steerdns::serving::impact::change::{Change, Side};
 use steerdns::serving::plan::Plan;
 use steerdns::serving::snapshot::Snapshot;
@@ -509,21 +509,21 @@ fn shares_are_those_of_the_answers() {
 }
 
 /// Whether an address counts as a client: public, with a known place.
-fn is_client(address: Ipv4Addr, places: &Places) -> bool {
+fn is_client(address: Ipv4Addr, places: &LocationTable) -> bool {
     let [first, ..] = address.octets();
     let special = address.is_private()
         || address.is_loopback()
         || address.is_link_local()
         || first == 0
         || first >= 224;
-    !special && places.at(IpAddr::V4(address)).country.is_some()
+    !special && places.lookup(IpAddr::V4(address)).country.is_some()
 }
 
 /// The key of the cluster that answers.
 fn answers(snapshot: &Snapshot, address: Ipv4Addr) -> Arc<str> {
     let plan: &Plan = &snapshot.plan;
     let route =
-        plan.routes.iter().find(|route| route.family == steerdns::places::cluster::Family::V4).unwrap();
+        plan.routes.iter().find(|route| route.family == steerdns::places::cluster::IpFamily::V4).unwrap();
     let subnet = ClientSubnet::new(IpAddr::V4(address), 24).unwrap();
     let client = plan.client(route, Some(&subnet), IpAddr::V4(address));
     let choice = snapshot.choose(route, &plan.place(route, &client)).unwrap();

@@ -17,7 +17,7 @@ use steerdns::io::net::answering::Answering;
 use steerdns::io::net::errand::{self, Errand};
 use steerdns::io::net::stream::{self, Counts, Limits, Protocol};
 use steerdns::io::net::{hickory, listen, portable};
-use steerdns::places::cluster::Family;
+use steerdns::places::cluster::IpFamily;
 use steerdns::serving::answer::tally::Tally;
 use steerdns::serving::answer::totals::Totals;
 use steerdns::serving::answer::worker::{Ask, Fact, Now, Reply, Transport, Worker};
@@ -164,7 +164,7 @@ impl Server {
         let stop = Arc::new(AtomicBool::new(false));
         let live = Arc::new(Live::new(Snapshot::default()));
         let answering = Answering { live, respond, lane, panics: Arc::default(), stop: Arc::clone(&stop) };
-        let family = Family::of(address.ip());
+        let family = IpFamily::from_address(address.ip());
         let tally = |transport| Arc::new(Tally::new(transport, family));
         let (udp, tcp) = (tally(Transport::Udp), tally(Transport::Tcp));
         let tallies = vec![Arc::clone(&udp), Arc::clone(&tcp)];

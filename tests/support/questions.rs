@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use steerdns::places::geo::places::Places;
+use steerdns::places::geo::location_table::LocationTable;
 use steerdns::serving::plan::Plan;
 use steerdns::serving::plan::parts::{Parts, Settings};
 use steerdns::serving::publisher::Publisher;
@@ -42,7 +42,7 @@ pub fn snapshot() -> Snapshot {
     }
     let settings = Settings { payload_max: 1232, ..Settings::default() };
     let zones = vec![zone("live.example.com.", &text)];
-    let plan = Plan::new(Parts { zones, settings, ..Parts::default() }, &Places::nothing()).unwrap();
+    let plan = Plan::new(Parts { zones, settings, ..Parts::default() }, &LocationTable::new_empty()).unwrap();
     let now = std::time::Instant::now();
     Publisher::new(Arc::new(plan), &[], now).publish(now).0.unwrap()
 }

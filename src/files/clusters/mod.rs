@@ -23,9 +23,11 @@ use crate::files::keys;
 use crate::files::server::fleet::{WrittenVantage, vantage};
 use crate::files::text::words::shown;
 use crate::health::council::VANTAGES_MAX;
-use crate::places::cluster::{CLUSTERS_MAX, FAMILY_ADDRESSES_MAX, Failback, Family, Node, Override};
+use crate::places::cluster::{
+    CLUSTERS_MAX, FAMILY_ADDRESSES_MAX, FailbackMode, IpFamily, Node, StaticOverride,
+};
 use crate::places::geo::cities;
-use crate::places::geo::place::Point;
+use crate::places::geo::location::GeoPoint;
 
 /// The most checks, so that ids stay small.
 pub const CHECKS_MAX: usize = 1024;
@@ -54,7 +56,7 @@ pub struct WrittenCluster {
     /// The key of the cluster.
     pub key: Written<Arc<str>>,
     /// The location; `None`: clients reach the cluster by its `target`, and its location is unknown.
-    pub place: Option<Point>,
+    pub place: Option<GeoPoint>,
     /// Where `place` is written.
     pub place_at: Option<At>,
     /// The host name by which clients reach the cluster, instead of nodes.
@@ -70,9 +72,9 @@ pub struct WrittenCluster {
     /// How long the cluster, and each of its nodes, takes to return to its full share of clients.
     pub ramp: Duration,
     /// How clients return after an outage of the whole cluster.
-    pub failback: Failback,
+    pub failback: FailbackMode,
     /// The override for all nodes without one of their own.
-    pub pinned: Option<Override>,
+    pub pinned: Option<StaticOverride>,
     /// The nodes, in the order of the file.
     pub nodes: Vec<WrittenNode>,
     /// Set if the cluster has neither nodes nor a `target`: the errors of that, unless it writes a dynamic zone.
@@ -87,9 +89,9 @@ pub struct WrittenCluster {
 
 impl WrittenCluster {
     /// Whether any node has an address of `family`.
-    pub fn has(&self, family: Family) -> bool {
+    pub fn has(&self, family: IpFamily) -> bool {
         let mut addresses = self.nodes.iter().flat_map(|node| &node.node.addresses);
-        addresses.any(|address| Family::of(address.ip) == family)
+        addresses.any(|address| IpFamily::from_address(address.ip) == family)
     }
 }
 
@@ -149,21 +151,21 @@ fn described(
     };
     // The example for a missing place is the cluster's own city, since people paste it.
     if let Some((missing, city)) =
-        issues.get_mut(told).and_then(|issue| Some((issue, cities::of_key(&key.value)?)))
+        issues.get_mut(told).and_then(|issue| Some((issue, cities::find_by_cluster_key(&key.value)?)))
     {
         missing.remedy = Some(format!("e.g. `place = {}`", written_city(city)));
     }
     let place_at = place.as_ref().map(|value| value.at.clone());
     let place = place.and_then(|value| place_of(&value, issues));
     // A cluster without a place has its error already.
-    let place = if target.is_some() { place } else { place.or(Point::new(0.0, 0.0)) };
+    let place = if target.is_some() { place } else { place.or(GeoPoint::new(0.0, 0.0)) };
     let region = table.take("region").and_then(|value| value.label_text(issues));
     let capacity = table.take("capacity").and_then(|value| value.whole(issues));
     let check = table.take("check").and_then(|value| value.reference(issues));
     let min_nodes_at = table.peek("min_nodes").map_or_else(|| table.at().clone(), |value| value.at);
     let min_nodes = Written { value: table.whole("min_nodes", issues), at: min_nodes_at };
     let ramp = table.duration("ramp", issues);
-    let failback = table.word("failback", &Failback::ALL, issues);
+    let failback = table.word("failback", &FailbackMode::ALL, issues);
     let pinned = table.take("override").and_then(|value| pinned(&value, issues));
     let told = issues.len();
     let node_at = table.peek("node").map(|value| value.key_at);
@@ -177,7 +179,7 @@ fn described(
             issues.push(issue.remedy("write a second cluster, and name both in the policy"));
         }
         (Some(target), None) => nodes.extend(name.as_ref().map(|name| {
-            let (node, at) = (Node::reached_by(name), target.at.clone());
+            let (node, at) = (Node::from_external_target(name), target.at.clone());
             (
                 Written { value: node.key.clone(), at: at.clone() },
                 WrittenNode { node, addresses_at: vec![at], probe_at: None, probed_by: Vec::new() },
@@ -198,9 +200,9 @@ fn described(
             defer(&mut issues[told..]);
         }
     }
-    for family in Family::ALL {
+    for family in IpFamily::ALL {
         let addresses = nodes.iter().flat_map(|node| &node.node.addresses);
-        let count = addresses.filter(|address| Family::of(address.ip) == family).count();
+        let count = addresses.filter(|address| IpFamily::from_address(address.ip) == family).count();
         at_most(count, FAMILY_ADDRESSES_MAX, "addresses of one family in a cluster", &at, issues);
     }
     Some(WrittenCluster {
@@ -224,8 +226,10 @@ fn described(
 
 /// Reports a family in which the cluster can never be up: some nodes have such an address, but fewer than `min_nodes`.
 fn short_of_nodes(needed: &Written<u16>, key: &str, nodes: &[WrittenNode], issues: &mut Vec<Issue>) {
-    for family in Family::ALL {
-        let has = |node: &&WrittenNode| node.node.addresses.iter().any(|own| Family::of(own.ip) == family);
+    for family in IpFamily::ALL {
+        let has = |node: &&WrittenNode| {
+            node.node.addresses.iter().any(|own| IpFamily::from_address(own.ip) == family)
+        };
         let count = nodes.iter().filter(has).count();
         if (1..usize::from(needed.value)).contains(&count) {
             let what = format!(
@@ -276,12 +280,15 @@ mod tests {
              probe = [\"10.0.0.12\", \"[fd00::12]:8080\"], override = { verdict = \"drain\", why = \"disk\" } }",
         );
         let [one, two] = &file.clusters[0].nodes[..] else { panic!("two nodes") };
-        assert!(one.node.addresses.iter().all(|address| address.probe == address.ip));
-        assert_eq!((one.node.weight, &one.node.pinned), (1, &None));
+        assert!(one.node.addresses.iter().all(|address| address.probe_ip == address.ip));
+        assert_eq!((one.node.weight, &one.node.static_override), (1, &None));
         let probes: Vec<_> =
-            two.node.addresses.iter().map(|address| (address.probe, address.probe_port)).collect();
+            two.node.addresses.iter().map(|address| (address.probe_ip, address.probe_port)).collect();
         assert_eq!(probes, [("10.0.0.12".parse().unwrap(), None), ("fd00::12".parse().unwrap(), Some(8080))]);
-        assert_eq!(two.node.pinned, Some(Override { kind: OverrideKind::Drain, why: "disk".into() }));
+        assert_eq!(
+            two.node.static_override,
+            Some(StaticOverride { kind: OverrideKind::Drain, reason: "disk".into() })
+        );
         assert_eq!(two.node.weight, 2);
     }
 

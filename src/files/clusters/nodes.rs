@@ -7,7 +7,7 @@ use crate::dns::wire::name::Name;
 use crate::files::document::{Value, Written};
 use crate::files::issue::{At, Issue};
 use crate::files::text::words::shown;
-use crate::places::cluster::{Address, Node, Override, OverrideKind};
+use crate::places::cluster::{Node, NodeAddress, OverrideKind, StaticOverride};
 
 /// A node as it is written.
 #[derive(Clone, Debug)]
@@ -29,7 +29,8 @@ pub(super) fn node(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<(Writte
     let mut table = if is_short { value.unwritten() } else { value.named("node", issues)? };
     let list = if is_short { Some(value.clone()) } else { table.need("addresses", issues) };
     let written = list.map(|list| addresses(&list, issues)).unwrap_or_default();
-    let mut addresses: Vec<Address> = written.iter().map(|address| Address::bare(address.value)).collect();
+    let mut addresses: Vec<NodeAddress> =
+        written.iter().map(|address| NodeAddress::new(address.value)).collect();
     let weight = table.whole("weight", issues);
     let probe = table.take("probe");
     let probed_by = probe.as_ref().map(|probe| probed(probe, &mut addresses, issues)).unwrap_or_default();
@@ -42,7 +43,7 @@ pub(super) fn node(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<(Writte
     Some((
         key.clone(),
         WrittenNode {
-            node: Node { key: key.value, addresses, weight, pinned },
+            node: Node { key: key.value, addresses, weight, static_override: pinned },
             addresses_at,
             probe_at,
             probed_by,
@@ -108,12 +109,16 @@ type Place = (IpAddr, Option<u16>);
 
 /// Reads `probe`, which replaces the probed addresses for all checks, or for each check that it names. Returns these
 /// names.
-fn probed(value: &Value<'_>, addresses: &mut [Address], issues: &mut Vec<Issue>) -> Vec<Written<Arc<str>>> {
+fn probed(
+    value: &Value<'_>,
+    addresses: &mut [NodeAddress],
+    issues: &mut Vec<Issue>,
+) -> Vec<Written<Arc<str>>> {
     let count = addresses.len();
     if !value.is_table() {
         let elements = value.list(issues);
         for (address, place) in addresses.iter_mut().zip(places(value, &elements, count, issues)) {
-            (address.probe, address.probe_port) = place.unwrap_or((address.probe, address.probe_port));
+            (address.probe_ip, address.probe_port) = place.unwrap_or((address.probe_ip, address.probe_port));
         }
         return Vec::new();
     }
@@ -122,7 +127,7 @@ fn probed(value: &Value<'_>, addresses: &mut [Address], issues: &mut Vec<Issue>)
         // For a node with one address, the place to probe may stand without a list.
         let elements = if entry.is_list() { entry.list(issues) } else { vec![entry.clone()] };
         for (address, place) in addresses.iter_mut().zip(places(entry, &elements, count, issues)) {
-            address.by_check.extend(place.map(|(ip, port)| (Arc::clone(&check), ip, port)));
+            address.check_endpoints.extend(place.map(|(ip, port)| (Arc::clone(&check), ip, port)));
         }
         Written { value: check, at: entry.key_at.clone() }
     };
@@ -168,13 +173,13 @@ fn probe(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Place> {
     reachable(target.0, value, issues).then_some(target)
 }
 
-pub(super) fn pinned(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Override> {
+pub(super) fn pinned(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<StaticOverride> {
     let mut table = value.table("`override`", issues)?;
-    let kinds = OverrideKind::ALL.map(|kind| (kind.word(), kind));
+    let kinds = OverrideKind::ALL.map(|kind| (kind.keyword(), kind));
     let kind = table.need("verdict", issues).and_then(|value| value.word(&kinds, issues));
     let why = table.need("why", issues).and_then(|value| value.filled(issues));
     table.finish(issues);
-    Some(Override { kind: kind?, why: why?.into() })
+    Some(StaticOverride { kind: kind?, reason: why?.into() })
 }
 
 /// The host name of a `target`, absolute with or without a dot at its end.

@@ -3,11 +3,11 @@
 use crate::files::document::Value;
 use crate::files::issue::Issue;
 use crate::files::text::words::{listed, nearest, shown};
-use crate::places::geo::cities::{self, City};
-use crate::places::geo::place::Point;
+use crate::places::geo::cities::{self, DataCenterCity};
+use crate::places::geo::location::GeoPoint;
 
 /// Reads `[latitude, longitude]`, or the name or airport code of a city.
-pub(in crate::files) fn place_of(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Point> {
+pub(in crate::files) fn place_of(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<GeoPoint> {
     if let Some(text) = value.as_text() {
         let (what, remedy) = match (city(text), numbers(text)) {
             (Ok(city), _) => return Some(city.point()),
@@ -33,9 +33,9 @@ pub(in crate::files) fn place_of(value: &Value<'_>, issues: &mut Vec<Issue>) -> 
 }
 
 /// The point with these coordinates; the error is a sentence and its remedy.
-pub(in crate::files) fn point(lat: f64, lon: f64) -> Result<Point, (String, String)> {
-    Point::new(lat, lon).ok_or_else(|| {
-        let remedy = match Point::new(lon, lat) {
+pub(in crate::files) fn point(lat: f64, lon: f64) -> Result<GeoPoint, (String, String)> {
+    GeoPoint::new(lat, lon).ok_or_else(|| {
+        let remedy = match GeoPoint::new(lon, lat) {
             Some(_) => format!("latitude comes first: `[{lon}, {lat}]`"),
             None => "latitude is -90 to 90, longitude -180 to 180".into(),
         };
@@ -44,8 +44,8 @@ pub(in crate::files) fn point(lat: f64, lon: f64) -> Result<Point, (String, Stri
 }
 
 /// The one city that `text` means; the error is a sentence and its remedy.
-pub(in crate::files) fn city(text: &str) -> Result<&'static City, (String, String)> {
-    match &cities::called(text)[..] {
+pub(in crate::files) fn city(text: &str) -> Result<&'static DataCenterCity, (String, String)> {
+    match &cities::find_by_name(text)[..] {
         [city] => Ok(city),
         [] => {
             let remedy = match similar(text) {
@@ -64,7 +64,7 @@ pub(in crate::files) fn city(text: &str) -> Result<&'static City, (String, Strin
 
 /// The name of the city that `text` may be a slip for. Among three letters, nearly every word has a neighbour, so codes get none.
 pub(in crate::files) fn similar(text: &str) -> Option<&'static str> {
-    let names = cities::all().filter_map(|city| city.name.split(',').next());
+    let names = cities::all_cities().filter_map(|city| city.name.split(',').next());
     nearest(text, names).filter(|_| text.chars().count() > 3)
 }
 
@@ -75,13 +75,13 @@ pub(in crate::files) fn numbers(text: &str) -> Option<(f64, f64)> {
 }
 
 /// A point as operators write it.
-pub fn written(point: Point) -> String {
+pub fn written(point: GeoPoint) -> String {
     format!("[{}, {}]", point.lat(), point.lon())
 }
 
 /// A city as operators write it, with its country where the name alone would mean several.
-pub(in crate::files) fn written_city(city: &City) -> String {
-    match cities::called(city.name).len() {
+pub(in crate::files) fn written_city(city: &DataCenterCity) -> String {
+    match cities::find_by_name(city.name).len() {
         1 => format!("\"{}\"", city.name),
         _ => format!("\"{}, {}\"", city.name, city.country()),
     }

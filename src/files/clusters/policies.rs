@@ -10,7 +10,7 @@ use crate::files::document::{Table, Value, Written, each_once};
 use crate::files::issue::{At, Issue};
 use crate::files::text::codes;
 use crate::files::text::networks;
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 use crate::steering::rules::{From, QualityWeight, Spread};
 
 /// A policy as it is written: clusters are still names, not ids, and the files that it names are not read yet.

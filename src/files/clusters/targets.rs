@@ -131,14 +131,15 @@ fn near(written: &str, inventory: &Inventory) -> Option<String> {
 mod tests {
     use super::*;
     use crate::places::cluster::{Cluster, Node};
-    use crate::places::geo::place::Point;
+    use crate::places::geo::location::GeoPoint;
 
     fn inventory() -> Inventory {
-        let place = Point::new(1.35, 103.82).unwrap();
-        let node = |key: &&str| Node { key: (*key).into(), addresses: Vec::new(), weight: 1, pinned: None };
+        let place = GeoPoint::new(1.35, 103.82).unwrap();
+        let node =
+            |key: &&str| Node { key: (*key).into(), addresses: Vec::new(), weight: 1, static_override: None };
         let cluster = |key: &str, nodes: &[&str]| Cluster {
             region: (key != "fra").then(|| "asia".into()),
-            ..Cluster::bare(key, place, nodes.iter().map(node).collect())
+            ..Cluster::new(key, place, nodes.iter().map(node).collect())
         };
         let clusters = vec![
             cluster("sin", &["sin-1", "sin-2", "edge"]),

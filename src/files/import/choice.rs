@@ -1,7 +1,7 @@
 //! Combines the choices of names, records and datacentres of which one refers to another.
 
 use super::draft::{Rule, Site};
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 use crate::steering::rules::From;
 
 /// The most rules of a combined choice: those of its parts multiply.
@@ -114,7 +114,7 @@ fn overlaps(ones: &[Prefix], others: &[Prefix]) -> Option<Vec<Prefix>> {
     }
     let mut common: Vec<Prefix> = Vec::new();
     for (one, other) in ones.iter().flat_map(|one| others.iter().map(move |other| (one, other))) {
-        let (wide, narrow) = if one.bits() <= other.bits() { (one, other) } else { (other, one) };
+        let (wide, narrow) = if one.prefix_len() <= other.prefix_len() { (one, other) } else { (other, one) };
         if wide.contains(narrow.address()) && !common.contains(narrow) {
             common.push(*narrow);
         }

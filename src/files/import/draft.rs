@@ -13,8 +13,8 @@ use crate::dns::wire::name::Name;
 use crate::dns::zone::record::Record;
 use crate::files::issue::{At, Issue, Source};
 use crate::health::check::Check;
-use crate::places::cluster::Family;
-use crate::places::geo::place::Point;
+use crate::places::cluster::IpFamily;
+use crate::places::geo::location::GeoPoint;
 use crate::steering::rules::From;
 
 /// All that is read from a source.
@@ -80,7 +80,7 @@ pub(super) struct Site {
     /// The source's name for the site; empty if it has none.
     pub(super) name: String,
     /// The location of the site, if the source says so.
-    pub(super) place: Option<Point>,
+    pub(super) place: Option<GeoPoint>,
     pub(super) nodes: Vec<Node>,
     /// The checks of the site, all of which must succeed; empty: the source probes nothing.
     pub(super) probes: Vec<Probe>,
@@ -150,12 +150,12 @@ impl Zone {
 
 impl Site {
     /// How many addresses of `family` the site's nodes have.
-    pub(super) fn count(&self, family: Family) -> usize {
+    pub(super) fn count(&self, family: IpFamily) -> usize {
         self.nodes.iter().map(|node| node.count(family)).sum()
     }
 
     /// Whether a node has an address of `family`.
-    pub(super) fn has(&self, family: Family) -> bool {
+    pub(super) fn has(&self, family: IpFamily) -> bool {
         self.count(family) > 0
     }
 
@@ -171,8 +171,8 @@ impl Node {
     }
 
     /// How many addresses of `family` the node has.
-    pub(super) fn count(&self, family: Family) -> usize {
-        self.addresses.iter().filter(|address| Family::of(**address) == family).count()
+    pub(super) fn count(&self, family: IpFamily) -> usize {
+        self.addresses.iter().filter(|address| IpFamily::from_address(**address) == family).count()
     }
 
     /// A node whose addresses are those of the name `target`, written `at`.

@@ -13,8 +13,8 @@ use crate::files::issue::Issue;
 use crate::files::text::words::shown;
 use crate::files::zone::Dialect;
 use crate::files::zone::ttl::seconds;
-use crate::places::cluster::Family;
-use crate::places::geo::place::{Continent, Country, Prefix, Subdivision};
+use crate::places::cluster::IpFamily;
+use crate::places::geo::location::{Continent, Country, Prefix, Subdivision};
 use crate::steering::rules::From;
 
 /// The default of `storage`, the directory of Knot's zone files.
@@ -235,7 +235,7 @@ fn otherwise(service: &mut Service, zone: &mut Zone) {
     // A CNAME answers for all types.
     let stands_for = |answer: &Node, own: &Node| {
         let is_alias = answer.target.is_some() || own.target.is_some();
-        is_alias || Family::ALL.iter().any(|family| answer.count(*family) > 0 && own.count(*family) > 0)
+        is_alias || IpFamily::ALL.iter().any(|family| answer.count(*family) > 0 && own.count(*family) > 0)
     };
     if let ([site], []) = (&mut service.sites[..], &service.rules[..]) {
         own.retain(|own| !site.nodes.iter().any(|node| stands_for(node, own)));
@@ -308,8 +308,8 @@ fn from(answer: &Value, keys: &[&str], remarks: &mut Vec<Issue>) -> Option<(usiz
             remarks.push(net.remark(format!("{} is no network", net.called()), "left out"));
         }
         let prefix = prefix?;
-        from.prefixes.extend((prefix.bits() > 0).then_some(prefix));
-        return Some((prefix.bits().into(), from));
+        from.prefixes.extend((prefix.prefix_len() > 0).then_some(prefix));
+        return Some((prefix.prefix_len().into(), from));
     }
     let geo = answer.get("geo")?;
     let mut order = 0;

@@ -7,7 +7,7 @@ use super::master;
 use super::settle::distinct;
 use crate::dns::wire::name::Name;
 use crate::files::issue::{At, Issue};
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 
 /// The records and services of a zone, as far as they were met.
 pub(super) struct Listed {
@@ -42,7 +42,7 @@ impl Listed {
     /// Adds a service. Those of one name, each for a family, become one.
     pub(super) fn steer(&mut self, service: Service, remarks: &mut Vec<Issue>) {
         let families =
-            |service: &Service| Family::ALL.map(|family| service.sites.iter().any(|site| site.has(family)));
+            |service: &Service| IpFamily::ALL.map(|family| service.sites.iter().any(|site| site.has(family)));
         let is_rival = |other: &Service| {
             other.owner == service.owner
                 && families(other).into_iter().zip(families(&service)).any(|(one, other)| one && other)

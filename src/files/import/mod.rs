@@ -186,7 +186,7 @@ pub fn import(
         let remedy = "copy it here, and name it in steerdns.toml: [geoip] databases; the embedded table knows countries alone";
         remarks.push(remark(what).remedy(remedy));
     }
-    let mut settled = settle::settle(draft, *port, &BuiltinTable::Countries.places(), &mut remarks);
+    let mut settled = settle::settle(draft, *port, &BuiltinTable::Countries.load_locations(), &mut remarks);
     maps::share(&mut settled);
     let from = files.first().map(PathBuf::as_path).unwrap_or(Path::new(""));
     let made = texts::made(peer.word(), from);

@@ -12,7 +12,7 @@ use crate::dns::zone::tree::non_alias_target;
 use crate::files::issue::show;
 use crate::files::issue::{At, Issue};
 use crate::files::text::words::shown;
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::steering::rules::From;
 use crate::steering::service::MADE;
 use crate::steering::slots::PARTS;
@@ -55,7 +55,7 @@ pub(super) fn make_room(zones: &mut [Zone], remarks: &mut Vec<Issue>) {
 fn without_ipv4(service: &mut Service, remarks: &mut Vec<Issue>) {
     for site in &mut service.sites {
         let first = site.nodes.iter().flat_map(|node| &node.addresses).next();
-        let Some(first) = first.filter(|_| !site.has(Family::V4)) else { continue };
+        let Some(first) = first.filter(|_| !site.has(IpFamily::V4)) else { continue };
         let what =
             format!("`{}` leads some clients to names, and others to `{first}`, without IPv4", service.owner);
         let remedy = "left out: one CNAME holds for both families; add a cluster with both";
@@ -151,7 +151,7 @@ fn parts_of(mut site: Site) -> Vec<(Site, u32)> {
     let mut parts: Vec<(Site, u32)> = Vec::new();
     if !own.is_empty() {
         // An IPv6 address of the same machine may be a node of its own.
-        let weights = own.iter().filter(|node| node.count(Family::V4) > 0).map(|node| node.weight);
+        let weights = own.iter().filter(|node| node.count(IpFamily::V4) > 0).map(|node| node.weight);
         let weight = weights.fold(0, u32::saturating_add);
         parts.push((Site { nodes: own, ..site.clone() }, weight));
     }

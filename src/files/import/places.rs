@@ -2,14 +2,14 @@
 
 use super::draft::{Rule, Service};
 use super::outside::provider;
-use crate::places::geo::place::{Continent, Point};
-use crate::places::geo::places::Places;
+use crate::places::geo::location::{Continent, GeoPoint};
+use crate::places::geo::location_table::LocationTable;
 use crate::places::geo::{cities, countries};
 
 /// Where a cluster stands, and why it is thought to.
 pub(super) struct Guess {
     /// The location. `None`: clients reach the cluster by name, and the source does not say where it is.
-    pub(super) place: Option<Point>,
+    pub(super) place: Option<GeoPoint>,
     /// A comment behind the place.
     pub(super) about: String,
     /// What to call the cluster where its source does not.
@@ -21,10 +21,10 @@ pub(super) struct Guess {
 /// in the site's name, the first country or subdivision whose rule begins with the site, the country where its
 /// addresses are registered, the middle of the first continent whose rule begins with the site. If clients reach the
 /// cluster by name, only the source's coordinates count.
-pub(super) fn guess(service: &Service, at: usize, places: &Places) -> Guess {
+pub(super) fn guess(service: &Service, at: usize, places: &LocationTable) -> Guess {
     let site = &service.sites[at];
     if let Some(target) = site.target() {
-        let city = cities::within(&site.name).filter(|_| site.place.is_some());
+        let city = cities::find_hub_in_name(&site.name).filter(|_| site.place.is_some());
         let about = city.map(|city| city.name.to_owned()).unwrap_or_default();
         return Guess { place: site.place, about, word: provider(target), is_guessed: false };
     }
@@ -32,33 +32,39 @@ pub(super) fn guess(service: &Service, at: usize, places: &Places) -> Guess {
     let froms = || service.rules.iter().filter(is_first).map(|rule| &rule.from);
     let within = froms().find_map(|from| match (from.subdivisions.first(), from.countries.first()) {
         (Some(subdivision), _) => {
-            let point = countries::point_of_subdivision(*subdivision)
-                .or_else(|| countries::point(subdivision.country()));
+            let point = countries::subdivision_point(*subdivision)
+                .or_else(|| countries::country_point(subdivision.country()));
             Some((subdivision.to_string(), point?))
         }
-        (None, Some(country)) => Some((country.to_string(), countries::point(*country)?)),
+        (None, Some(country)) => Some((country.to_string(), countries::country_point(*country)?)),
         _ => None,
     });
     let continent = froms().find_map(|from| from.continents.first().copied());
-    let registered =
-        site.nodes.iter().flat_map(|node| &node.addresses).find_map(|address| places.at(*address).country);
+    let registered = site
+        .nodes
+        .iter()
+        .flat_map(|node| &node.addresses)
+        .find_map(|address| places.lookup(*address).country);
     let code = within.as_ref().map(|(code, _)| code.clone()).or_else(|| Some(registered?.to_string()));
     let code = code.or_else(|| Some(continent?.code().to_owned()));
     let word = code.unwrap_or_else(|| service.owner.to_string().split('.').next().unwrap_or_default().into());
     let guess =
         |(place, about), is_guessed| Guess { place: Some(place), about, word: word.clone(), is_guessed };
     if let Some(place) = site.place {
-        let about = cities::within(&site.name).map(|city| city.name.to_owned()).unwrap_or_default();
+        let about = cities::find_hub_in_name(&site.name).map(|city| city.name.to_owned()).unwrap_or_default();
         return guess((place, about), false);
     }
-    if let Some(city) = cities::within(&site.name) {
+    if let Some(city) = cities::find_hub_in_name(&site.name) {
         return guess((city.point(), format!("{}, by its name", city.name)), true);
     }
     let found =
         within.map(|(code, point)| (point, format!("a guess: {code}, whose clients it is the first for")));
     let found = found.or_else(|| {
         let country = registered?;
-        Some((countries::point(country)?, format!("a guess: {country}, where its addresses are registered")))
+        Some((
+            countries::country_point(country)?,
+            format!("a guess: {country}, where its addresses are registered"),
+        ))
     });
     let found = found.or_else(|| {
         let continent = continent?;
@@ -68,7 +74,7 @@ pub(super) fn guess(service: &Service, at: usize, places: &Places) -> Guess {
 }
 
 /// A point that is near to most people of a continent.
-fn middle(continent: Continent) -> Point {
+fn middle(continent: Continent) -> GeoPoint {
     match continent {
         Continent::Africa => point(2.0, 21.0),
         Continent::Antarctica => point(-80.0, 0.0),
@@ -80,6 +86,6 @@ fn middle(continent: Continent) -> Point {
     }
 }
 
-fn point(lat: f64, lon: f64) -> Point {
-    Point::new(lat, lon).expect("on the globe")
+fn point(lat: f64, lon: f64) -> GeoPoint {
+    GeoPoint::new(lat, lon).expect("on the globe")
 }

@@ -12,9 +12,9 @@ use super::some;
 use super::whole::{answer_everyone, answers, ipv6};
 use crate::dns::wire::name::Name;
 use crate::files::issue::{At, Issue};
-use crate::places::cluster::Family;
-use crate::places::geo::place::Point;
-use crate::places::geo::places::Places;
+use crate::places::cluster::IpFamily;
+use crate::places::geo::location::GeoPoint;
+use crate::places::geo::location_table::LocationTable;
 use crate::steering::rules::From;
 
 /// The most addresses that an answer may have.
@@ -39,7 +39,7 @@ pub(super) struct Cluster {
     /// The region by which the rules of a shared policy name the cluster.
     pub(super) region: Option<String>,
     /// The location. `None`: clients reach the cluster by name, and the source does not say where it is.
-    pub(super) place: Option<Point>,
+    pub(super) place: Option<GeoPoint>,
     /// The comment behind `place`: the city, or the reason of the guess.
     pub(super) about: String,
     pub(super) check: Option<String>,
@@ -104,7 +104,12 @@ pub(super) struct Steered {
 }
 
 /// Settles all that a source left open; `port` is probed where it probes nothing.
-pub(super) fn settle(mut draft: Draft, port: u16, places: &Places, remarks: &mut Vec<Issue>) -> Settled {
+pub(super) fn settle(
+    mut draft: Draft,
+    port: u16,
+    places: &LocationTable,
+    remarks: &mut Vec<Issue>,
+) -> Settled {
     for service in draft.zones.iter_mut().flat_map(|zone| &mut zone.services) {
         answer_everyone(service, remarks);
         divide(service, remarks);
@@ -141,7 +146,7 @@ impl Settled {
         &mut self,
         service: &Service,
         checks: &Checks,
-        places: &Places,
+        places: &LocationTable,
         remarks: &mut Vec<Issue>,
     ) -> Steered {
         let keys: Vec<String> = service.sites.iter().map(|site| checks.key(site)).collect();
@@ -154,9 +159,9 @@ impl Settled {
         let all = once(clusters.iter().copied());
         let ipv6 = ipv6(service, remarks);
         let has = |family| service.sites.iter().any(|site| site.has(family));
-        let families = Family::ALL.into_iter().filter(|family| has(*family));
-        let families: Vec<Family> =
-            families.filter(|family| *family == Family::V4 || ipv6 != Some("off")).collect();
+        let families = IpFamily::ALL.into_iter().filter(|family| has(*family));
+        let families: Vec<IpFamily> =
+            families.filter(|family| *family == IpFamily::V4 || ipv6 != Some("off")).collect();
         let rules = if all.len() == 1 { &[][..] } else { &service.rules };
         let order = |rule: &Rule| {
             let mut own = BTreeSet::new();
@@ -200,7 +205,13 @@ impl Settled {
     }
 
     /// The cluster for a site, new or known.
-    fn cluster(&mut self, service: &Service, at: usize, check: Option<&String>, places: &Places) -> usize {
+    fn cluster(
+        &mut self,
+        service: &Service,
+        at: usize,
+        check: Option<&String>,
+        places: &LocationTable,
+    ) -> usize {
         let site = &service.sites[at];
         let same = self.clusters.iter().position(|cluster| {
             let is_judged_alike =

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use super::draft::{Rule, Service, Site};
 use crate::files::issue::Issue;
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::steering::rules::From;
 
 /// The most values that a remark names.
@@ -110,7 +110,7 @@ fn whom(from: &From) -> String {
 /// How many addresses an answer has: the lowest limit of a site, since weights share out clients only if an answer lacks some addresses.
 /// But if another site answers with all of its addresses, and has more than that, the answer has room for the largest site.
 pub(super) fn answers(service: &Service, remarks: &mut Vec<Issue>) -> usize {
-    let size = |site: &Site| Family::ALL.map(|family| site.count(family)).into_iter().max().unwrap_or(0);
+    let size = |site: &Site| IpFamily::ALL.map(|family| site.count(family)).into_iter().max().unwrap_or(0);
     let largest = service.sites.iter().map(size).max().unwrap_or(1);
     let limited = service.sites.iter().filter(|site| (1..size(site)).contains(&site.answers));
     let Some(least) = limited.map(|site| site.answers).min() else { return largest };
@@ -131,7 +131,7 @@ pub(super) fn answers(service: &Service, remarks: &mut Vec<Issue>) -> usize {
     }
     let is_several = |site: &Site| {
         let nodes = site.nodes.iter().filter(|_| site.answers == 1);
-        let mut counts = nodes.map(|node| Family::ALL.map(|family| node.count(family)));
+        let mut counts = nodes.map(|node| IpFamily::ALL.map(|family| node.count(family)));
         counts.any(|counts| counts.into_iter().any(|count| count > 1))
     };
     if service.sites.iter().any(is_several) {
@@ -146,12 +146,12 @@ pub(super) fn ipv6(service: &Service, remarks: &mut Vec<Issue>) -> Option<&'stat
     let own = || service.sites.iter().filter(|site| site.target().is_none());
     let without = |family| own().filter(|site| !site.has(family)).count();
     let count = own().count();
-    if without(Family::V6) == 0 || without(Family::V6) == count {
+    if without(IpFamily::V6) == 0 || without(IpFamily::V6) == count {
         return None;
     }
     let has_ipv6 = |rule: &Rule| {
         let mut sites = rule.all().map(|at| &service.sites[at]);
-        sites.any(|site| site.target().is_some() || site.has(Family::V6))
+        sites.any(|site| site.target().is_some() || site.has(IpFamily::V6))
     };
     // Whether the source itself names a site with IPv6 for every client.
     let is_said =
@@ -160,7 +160,7 @@ pub(super) fn ipv6(service: &Service, remarks: &mut Vec<Issue>) -> Option<&'stat
         return Some("far");
     }
     let what = format!("`{}` has IPv6 addresses in some places alone", service.owner);
-    let (word, remedy) = match without(Family::V4) {
+    let (word, remedy) = match without(IpFamily::V4) {
         0 => (
             "off",
             "AAAA is left out, so that nobody is sent far away for it; give all clusters IPv6, or write `ipv6 = \"far\"`",

@@ -11,7 +11,7 @@ use crate::files::clusters::policies::{WrittenOrder, WrittenPolicy};
 use crate::files::document::Written;
 use crate::files::issue::{At, Issue, Severity, defer, is_grave};
 use crate::files::text::words::listed;
-use crate::places::cluster::{ClusterId, Family, Inventory};
+use crate::places::cluster::{ClusterId, Inventory, IpFamily};
 use crate::steering::rules::{Order, Policy};
 use crate::steering::service::Ipv6;
 
@@ -28,7 +28,7 @@ pub(super) fn check(
     issues: &mut Vec<Issue>,
 ) {
     // The rules of a policy are looked at once, not for every service that uses it.
-    let mut checked_rules: HashSet<(usize, Family)> = HashSet::new();
+    let mut checked_rules: HashSet<(usize, IpFamily)> = HashSet::new();
     for service in services {
         let Some(at) = service.policy else { continue };
         if world.is_torn(service.zone) {
@@ -58,7 +58,7 @@ pub(super) fn check(
                     only.iter().copied().filter(|id| policy.clusters.contains(id)).collect();
                 let has = |id: &ClusterId| {
                     let cluster = inventory.cluster(*id);
-                    cluster.target.is_some() || cluster.has(family)
+                    cluster.target.is_some() || cluster.has_family(family)
                 };
                 if allowed.iter().any(has) {
                     continue;
@@ -110,15 +110,16 @@ fn families(
     policy: &Policy,
     inventory: &Inventory,
     issues: &mut Vec<Issue>,
-) -> Vec<Family> {
-    let has = |family| move |id: &&ClusterId| inventory.cluster(**id).has(family);
+) -> Vec<IpFamily> {
+    let has = |family| move |id: &&ClusterId| inventory.cluster(**id).has_family(family);
     let is_own = |id: &&ClusterId| inventory.cluster(**id).target.is_none();
     let mut families = Vec::new();
-    if policy.clusters.iter().any(|id| has(Family::V4)(&id)) {
-        families.push(Family::V4);
+    if policy.clusters.iter().any(|id| has(IpFamily::V4)(&id)) {
+        families.push(IpFamily::V4);
     }
     // A cluster that is reached by name has whatever addresses its name has.
-    let (with, without): (Vec<_>, Vec<_>) = policy.clusters.iter().filter(is_own).partition(has(Family::V6));
+    let (with, without): (Vec<_>, Vec<_>) =
+        policy.clusters.iter().filter(is_own).partition(has(IpFamily::V6));
     match service.written.ipv6 {
         Some(Ipv6::Off) => {}
         None if !with.is_empty() && !without.is_empty() => {
@@ -133,18 +134,18 @@ fn families(
             let remedy = "add `ipv6 = \"far\"` to answer AAAA with those that have it, or `ipv6 = \"off\"`";
             issues.push(Issue::error(service.written.owner.at.clone(), what).remedy(remedy));
         }
-        _ if !with.is_empty() => families.push(Family::V6),
+        _ if !with.is_empty() => families.push(IpFamily::V6),
         _ => {}
     }
     families
 }
 
-fn fallback(service: &Resolved<'_>, families: &[Family], inventory: &Inventory, issues: &mut Vec<Issue>) {
+fn fallback(service: &Resolved<'_>, families: &[IpFamily], inventory: &Inventory, issues: &mut Vec<Issue>) {
     use crate::files::steering::WrittenAllDown::Fallback;
     let Fallback(key) = &service.written.all_down else { return };
     let Some(id) = service.fallback() else { return };
     let is_named = inventory.cluster(id).target.is_some();
-    for family in families.iter().filter(|family| !is_named && !inventory.cluster(id).has(**family)) {
+    for family in families.iter().filter(|family| !is_named && !inventory.cluster(id).has_family(**family)) {
         let what = format!(
             "fallback `{}` has no {} address, and {} answers them",
             key.value,
@@ -188,7 +189,7 @@ fn without_clusters(list: &At, policy: &Policy) -> Issue {
 
 fn without_family(
     list: &At,
-    family: Family,
+    family: IpFamily,
     service: &Resolved<'_>,
     policy: &Policy,
     inventory: &Inventory,
@@ -199,8 +200,8 @@ fn without_family(
         called(service.written)
     );
     let others: Vec<&ClusterId> =
-        policy.clusters.iter().filter(|id| inventory.cluster(**id).has(family)).collect();
-    let off = if family == Family::V6 { ", or `ipv6 = \"off\"` to the service" } else { "" };
+        policy.clusters.iter().filter(|id| inventory.cluster(**id).has_family(family)).collect();
+    let off = if family == IpFamily::V6 { ", or `ipv6 = \"off\"` to the service" } else { "" };
     let issue = Issue::error(list.clone(), what).also(service.written.owner.at.clone(), "the service");
     issue.remedy(format!("add one that has: {}{off}", named(&others, inventory)))
 }

@@ -22,7 +22,7 @@ use crate::files::steering::dynamic::{ClusterKeys, WrittenDynamic};
 use crate::files::text::words::shown;
 use crate::health::check::{Check, probing};
 use crate::places::cluster::{
-    Address, CLUSTERS_MAX, Cluster, ClusterId, Family, Inventory, Node, placeholder_address,
+    CLUSTERS_MAX, Cluster, ClusterId, Inventory, IpFamily, Node, NodeAddress, placeholder_address,
 };
 use crate::serving::plan::dynamic::{Dynamic, DynamicService, WritingCluster};
 use crate::serving::plan::parts::Parts;
@@ -52,7 +52,7 @@ pub(super) fn with_writers<'i>(world: &World, inventory: &'i Inventory) -> Cow<'
     for (key, _) in
         world.zones.iter().filter_map(|zone| zone.steering.dynamic.as_ref()).flat_map(|of| &of.from)
     {
-        if let Some(id) = inventory.id(&key.value) {
+        if let Some(id) = inventory.find_id(&key.value) {
             marked.to_mut().clusters[usize::from(id.0)].writer = Some(key.value.clone());
         }
     }
@@ -81,12 +81,12 @@ pub(super) fn resolve(
         // The zone's service reports an unknown cluster.
         let cluster = |(key, names): &ClusterKeys| {
             let keys = known(names);
-            inventory.id(&key.value).map(|_| WritingCluster { key: key.value.clone(), keys })
+            inventory.find_id(&key.value).map(|_| WritingCluster { key: key.value.clone(), keys })
         };
         let clusters: Vec<WritingCluster> = written.from.iter().filter_map(cluster).collect();
         let keys = known(&written.keys);
         for (key, _) in &written.from {
-            if inventory.id(&key.value).is_some_and(|id| inventory.cluster(id).target.is_some()) {
+            if inventory.find_id(&key.value).is_some_and(|id| inventory.cluster(id).target.is_some()) {
                 let what = format!("`{}` is reached by name, and so writes no addresses", shown(&key.value));
                 issues.push(
                     Issue::error(key.at.clone(), what)
@@ -214,9 +214,9 @@ pub(super) fn seat(parts: &mut Parts, issues: &mut Vec<Issue>) -> Option<()> {
 fn stand_in(dynamic: &Dynamic) -> Node {
     let networks = dynamic.networks.iter().map(|network| network.address());
     let all: Vec<IpAddr> = networks.chain(dynamic.load_balancers.iter().map(placeholder_address)).collect();
-    let of = |family| all.iter().copied().find(|ip| Family::of(*ip) == family);
-    let addresses = Family::ALL.into_iter().filter_map(of).map(Address::bare).collect();
-    Node { key: STAND_IN.into(), addresses, weight: 1, pinned: None }
+    let of = |family| all.iter().copied().find(|ip| IpFamily::from_address(*ip) == family);
+    let addresses = IpFamily::ALL.into_iter().filter_map(of).map(NodeAddress::new).collect();
+    Node { key: STAND_IN.into(), addresses, weight: 1, static_override: None }
 }
 
 /// Whether the probes of a service's check would differ by name: they send a host name, and the check sets none.

@@ -16,7 +16,7 @@ use crate::files::issue::{At, Issue};
 use crate::files::steering::expose::{Clusters, WrittenExpose};
 use crate::files::steering::{ServicePolicy, SteeringFile, WrittenAllDown, WrittenService};
 use crate::health::check::Kind;
-use crate::places::cluster::Failback;
+use crate::places::cluster::FailbackMode;
 
 use crate::steering::service::Ipv6;
 
@@ -176,7 +176,7 @@ fn service(
         all_down: WrittenAllDown::ServeAll,
         ipv6: Some(Ipv6::Far),
         sticky: false,
-        failback: Failback::Auto,
+        failback: FailbackMode::Auto,
         demand: 1.0,
         detect_within: None,
         bindings: Vec::new(),

@@ -288,15 +288,15 @@ fn inventory(file: &ClustersFile, names: &names::Names<'_>, issues: &mut Vec<Iss
     for written in &file.clusters {
         clusters.push(Cluster {
             key: written.key.value.clone(),
-            place: written.place,
+            location: written.place,
             target: written.target.clone(),
             region: written.region.clone(),
             capacity: written.capacity.or_else(|| written.target.as_ref().and(all)),
             check: written.check.as_ref().and_then(|check| names.check(check, issues)),
             min_nodes: written.min_nodes.value,
-            ramp: written.ramp,
+            slow_start: written.ramp,
             failback: written.failback,
-            pinned: written.pinned.clone(),
+            static_override: written.pinned.clone(),
             nodes: written.nodes.iter().map(|node| node.node.clone()).collect(),
             writer: None,
         });
@@ -364,7 +364,7 @@ mod tests {
         );
         assert_eq!(said, "");
         let linked = linked.unwrap().parts;
-        let (bkk, ams) = (linked.inventory.id("bkk").unwrap(), linked.inventory.id("ams").unwrap());
+        let (bkk, ams) = (linked.inventory.find_id("bkk").unwrap(), linked.inventory.find_id("ams").unwrap());
         assert_eq!((bkk.0, ams.0), (0, 1));
         let services: Vec<&Service> = linked.services().collect();
         let [a, b] = services[..] else { panic!("two services") };
@@ -401,7 +401,7 @@ mod tests {
         assert_eq!(said, "");
         let found = found.unwrap().parts;
         let services: Vec<&Service> = found.services().collect();
-        let (bkk, ams) = (found.inventory.id("bkk").unwrap(), found.inventory.id("ams").unwrap());
+        let (bkk, ams) = (found.inventory.find_id("bkk").unwrap(), found.inventory.find_id("ams").unwrap());
         let rules = |service: usize| {
             let policy = &found.policies[usize::from(services[service].policy.0)];
             policy.rules.iter().map(|rule| (rule.order.clone(), rule.nearest.clone())).collect::<Vec<_>>()

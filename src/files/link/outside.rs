@@ -10,7 +10,7 @@ use crate::dns::zone::record::rtype;
 use crate::dns::zone::tree::non_alias_target;
 use crate::files::issue::{At, Issue};
 use crate::files::zone::rdata::mnemonic;
-use crate::places::cluster::{ClusterId, Family, Inventory};
+use crate::places::cluster::{ClusterId, Inventory, IpFamily};
 use crate::steering::binding::Form;
 use crate::steering::rules::Policy;
 use crate::steering::service::{AllDown, MADE, made_name, may_lead_out};
@@ -102,7 +102,7 @@ fn own_clusters(
     cdn: &str,
     issues: &mut Vec<Issue>,
 ) {
-    let lacks = |id: &&ClusterId| !inventory.cluster(**id).has(Family::V4);
+    let lacks = |id: &&ClusterId| !inventory.cluster(**id).has_family(IpFamily::V4);
     if let Some(id) = policy.clusters.iter().find(lacks) {
         let key = &inventory.cluster(*id).key;
         let what = format!(

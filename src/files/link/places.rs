@@ -9,8 +9,8 @@ use crate::files::issue::{At, Issue};
 use crate::files::text::words::shown;
 use crate::places::cluster::ClusterId;
 use crate::places::geo::cities;
-use crate::places::geo::coast::{Land, is_within, slips};
-use crate::places::geo::place::Point;
+use crate::places::geo::location::GeoPoint;
+use crate::places::geo::plausibility::{LandPoints, is_within_km, typo_corrections};
 
 /// A place counts as a city's up to this distance, since data centres stand in its surroundings.
 const SURROUNDINGS_KM: f64 = 150.0;
@@ -21,7 +21,7 @@ const OFFSHORE_KM: f64 = 400.0;
 
 /// Checks the places of the vantages, and of the clusters that a policy compares by distance.
 pub(super) fn check(file: &ClustersFile, compared: &HashSet<ClusterId>, issues: &mut Vec<Issue>) {
-    let land = LazyCell::new(Land::of_world as fn() -> Land);
+    let land = LazyCell::new(LandPoints::from_builtin_data as fn() -> LandPoints);
     for (number, cluster) in file.clusters.iter().enumerate() {
         let is_compared = u16::try_from(number).is_ok_and(|number| compared.contains(&ClusterId(number)));
         let (Some(place), Some(at), true) = (cluster.place, &cluster.place_at, is_compared) else { continue };
@@ -40,19 +40,21 @@ pub(super) fn check(file: &ClustersFile, compared: &HashSet<ClusterId>, issues: 
 }
 
 /// The note for a place that a slip has moved away from a city, or that is in the sea.
-fn doubted(noun: &str, key: &str, place: Point, at: &At, land: &LazyCell<Land>) -> Option<Issue> {
-    if cities::all().any(|city| is_within(city.point(), place, SURROUNDINGS_KM)) {
+fn doubted(noun: &str, key: &str, place: GeoPoint, at: &At, land: &LazyCell<LandPoints>) -> Option<Issue> {
+    if cities::all_cities().any(|city| is_within_km(city.point(), place, SURROUNDINGS_KM)) {
         return None;
     }
-    let is_at_sea = land.around(place, OFFSHORE_KM).next().is_none();
-    let corrected = |city: &'static cities::City| {
+    let is_at_sea = land.countries_near(place, OFFSHORE_KM).next().is_none();
+    let corrected = |city: &'static cities::DataCenterCity| {
         let (point, slip) =
-            slips(place).find(|(point, _)| is_within(city.point(), *point, SURROUNDINGS_KM))?;
+            typo_corrections(place).find(|(point, _)| is_within_km(city.point(), *point, SURROUNDINGS_KM))?;
         Some((city, point, slip))
     };
     // Some real places mirror the surroundings of a city by chance, so a slip needs a second sign.
-    let meant = cities::all().filter_map(corrected).filter(|(city, point, _)| {
-        is_at_sea || is_within(city.point(), *point, CENTRE_KM) || cities::of_key(key) == Some(*city)
+    let meant = cities::all_cities().filter_map(corrected).filter(|(city, point, _)| {
+        is_at_sea
+            || is_within_km(city.point(), *point, CENTRE_KM)
+            || cities::find_by_cluster_key(key) == Some(*city)
     });
     let meant = meant.min_by_key(|(city, point, _)| city.point().distance_km(*point) as u32);
     let stands = format!("{noun} `{}` stands", shown(key));

@@ -10,7 +10,7 @@ use super::world::World;
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
 use crate::health::check::{Check, Kind, probing};
-use crate::places::cluster::{Address, CheckId, Cluster, ClusterId, Inventory};
+use crate::places::cluster::{CheckId, Cluster, ClusterId, Inventory, NodeAddress};
 
 /// Reports unknown checks, and notes ports that vouch for several services of a node.
 pub(super) fn check(
@@ -53,9 +53,10 @@ pub(super) fn check(
 /// Notes the first node of a cluster that checks of different ports probe at one port.
 fn vouching(world: &World, id: ClusterId, cluster: &Cluster, checks: &[&Check]) -> Option<Issue> {
     // A check without a port, such as `icmp`, is not concerned.
-    let at_port = |address: &Address| {
-        let common =
-            |check: &&&Check| check.port != 0 && address.by_check.iter().all(|(key, ..)| *key != check.key);
+    let at_port = |address: &NodeAddress| {
+        let common = |check: &&&Check| {
+            check.port != 0 && address.check_endpoints.iter().all(|(key, ..)| *key != check.key)
+        };
         let common: Vec<&Check> = checks.iter().filter(common).copied().collect();
         let ports: BTreeSet<u16> = common.iter().map(|check| check.port).collect();
         (ports.len() > 1).then_some((address.probe_port?, common))
@@ -73,7 +74,7 @@ fn vouching(world: &World, id: ClusterId, cluster: &Cluster, checks: &[&Check]) 
         named.collect::<Vec<_>>().join(" and ")
     );
     let places =
-        common.iter().map(|check| format!("{} = \"{}:…\"", check.key, written.node.addresses[0].probe));
+        common.iter().map(|check| format!("{} = \"{}:…\"", check.key, written.node.addresses[0].probe_ip));
     let remedy = format!("a port for each: `probe = {{ {} }}`", places.collect::<Vec<_>>().join(", "));
     Some(Issue::note(written.probe_at.clone()?, what).remedy(remedy))
 }

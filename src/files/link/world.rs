@@ -14,7 +14,7 @@ use crate::files::server::ServerFile;
 use crate::files::steering::SteeringFile;
 use crate::files::tables::rtt::Table;
 use crate::insight::alert::receiver::Alerting;
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 
 /// All files, each checked by itself.
 #[derive(Debug)]

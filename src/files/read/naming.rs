@@ -7,7 +7,7 @@ use crate::files::read::disk::{CLUSTERS_FILE, stem_of};
 use crate::files::text::words::shown;
 use crate::files::zone::reverse;
 use crate::files::zone::targets::has_top_level;
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 
 /// What people put before the name of a zone.
 const BEGINNINGS: [&str; 9] =
@@ -120,7 +120,7 @@ fn ipv4(name: &str) -> Option<Prefix> {
         _ => return None,
     };
     octets.resize(4, 0);
-    Some(Prefix::around(IpAddr::from(*octets.first_chunk::<4>()?), 8 * kept as u8))
+    Some(Prefix::new_masked(IpAddr::from(*octets.first_chunk::<4>()?), 8 * kept as u8))
 }
 
 /// The network in `2001.db8.1`, `2001:db8:1::`, `2001-db8-1--48`, or digit by digit in `8.b.d.0.1.0.0.2` and `2.0.0.1.0.d.b.8`.
@@ -148,7 +148,7 @@ fn ipv6(name: &str) -> Option<Prefix> {
     };
     let address = u128::from_str_radix(&format!("{digits:0<32}"), 16).ok().filter(|_| digits.len() < 32)?;
     let bits = if bits.is_empty() { 4 * digits.len() as u8 } else { bits.parse::<u8>().ok()? / 4 * 4 };
-    Some(Prefix::around(IpAddr::V6(address.into()), bits))
+    Some(Prefix::new_masked(IpAddr::V6(address.into()), bits))
 }
 
 /// Whether a name in lower case is that of a backup copy, a journal or a template: `a.zone~`, `a.zone.bak`, `a.zone.old-2`, `a.zone.1`.

@@ -8,7 +8,7 @@ use crate::files::document::{Table, Value, Written};
 use crate::files::issue::{At, Issue};
 use crate::files::text::values::listener;
 use crate::files::text::words::{key_fault, shown};
-use crate::places::geo::place::Point;
+use crate::places::geo::location::GeoPoint;
 
 /// The other nameservers of the same zones, and this one's place among them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct WrittenVantage {
     /// The region's name, to which `region` of steerdns.toml refers.
     pub key: Written<Arc<str>>,
     /// Where the region's nameservers are.
-    pub place: Point,
+    pub place: GeoPoint,
     /// Where `place` is written.
     pub place_at: At,
 }

@@ -8,7 +8,7 @@ use crate::files::document::{Table, Written, each_once};
 use crate::files::issue::Issue;
 use crate::files::text::networks::prefixes;
 use crate::files::text::values::{listener, ttl};
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 use crate::steering::client::unroutable;
 
 /// The listeners for HTTPS, DNS over TLS and DNS over QUIC.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use crate::files::document::{Table, Written};
 use crate::files::issue::Issue;
 use crate::files::text::networks::prefixes;
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 
 /// Response rate limiting.
 #[derive(Clone, Debug, PartialEq)]

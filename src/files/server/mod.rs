@@ -35,7 +35,7 @@ use crate::files::text::networks::prefixes;
 use crate::files::text::values::{listener, peer};
 use crate::health::doubt::{CANARIES_MAX, Distrust};
 use crate::places::geo::embedded::BuiltinTable;
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 
 /// The most octets of an NSID: it goes into answers of 512 octets beside the longest name.
 const NSID_OCTETS_MAX: usize = 64;
@@ -225,7 +225,7 @@ pub struct Geoip {
 impl Geoip {
     /// The built-in table that is in use, if any.
     pub fn builtin_in_use(&self) -> Option<BuiltinTable> {
-        self.builtin.unwrap_or_default().used_with(self.databases.len())
+        self.builtin.unwrap_or_default().effective_table(self.databases.len())
     }
 }
 

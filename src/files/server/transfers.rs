@@ -10,7 +10,7 @@ use crate::files::issue::{At, Issue};
 use crate::files::read::secrets;
 use crate::files::text::networks::prefix;
 use crate::files::text::words::shown;
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 
 /// The port of secondaries where none is written.
 const PORT: u16 = 53;

@@ -12,8 +12,8 @@ pub mod told;
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::places::geo::cities::City;
-use crate::places::geo::place::Point;
+use crate::places::geo::cities::DataCenterCity;
+use crate::places::geo::location::GeoPoint;
 
 /// Everything that starter files say.
 #[derive(Clone, Debug)]
@@ -60,9 +60,9 @@ pub struct StarterCluster {
 #[derive(Clone, Copy, Debug)]
 pub enum StarterPlace {
     /// A city of the table.
-    City(&'static City),
+    City(&'static DataCenterCity),
     /// Latitude and longitude.
-    Point(Point),
+    Point(GeoPoint),
 }
 
 /// A node of starter files.

@@ -122,7 +122,7 @@ impl Starter {
             }
             (StarterPlace::City(city), CommentLanguage::Chinese) => (
                 written_city(city),
-                format!("{}；也可以写 [{order}]：{}", city.chinese, written(city.point())),
+                format!("{}；也可以写 [{order}]：{}", city.chinese_name, written(city.point())),
             ),
         };
         let place = commented(format!("place = {place}"), &about);

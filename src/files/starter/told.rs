@@ -67,9 +67,9 @@ pub fn host(text: &str) -> Result<String, String> {
 pub fn cluster(name: &str) -> Result<(String, Option<StarterPlace>), String> {
     let name = name.trim();
     match key_fault(name) {
-        None => Ok((name.to_ascii_lowercase(), cities::of_key(name).map(StarterPlace::City))),
+        None => Ok((name.to_ascii_lowercase(), cities::find_by_cluster_key(name).map(StarterPlace::City))),
         Some(fault) => match city(name) {
-            Ok(city) => Ok((city.code().into(), Some(StarterPlace::City(city)))),
+            Ok(city) => Ok((city.airport_code().into(), Some(StarterPlace::City(city)))),
             Err((what, _)) => Err(format!("{what}, and as the name of a cluster it {fault}")),
         },
     }

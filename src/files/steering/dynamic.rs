@@ -12,8 +12,8 @@ use crate::files::server::transfers::key_name;
 use crate::files::text::networks::prefix;
 use crate::files::text::values::{ttl, within};
 use crate::files::text::words::shown;
-use crate::places::cluster::Failback;
-use crate::places::geo::place::Prefix;
+use crate::places::cluster::FailbackMode;
+use crate::places::geo::location::Prefix;
 use crate::steering::service::Ipv6;
 
 /// The demand of written names relative to a service's: next to none, since their load is not known, and must not move other clients.
@@ -231,7 +231,7 @@ fn service(
     let named = table.take("policy").map(|value| value.reference(issues));
     let (answers, sticky) = (table.whole("answers", issues), table.flag("sticky", issues));
     let is_servfail = table.word("all_down", &[("serve-all", false), ("servfail", true)], issues);
-    let failback = table.word("failback", &Failback::ALL, issues);
+    let failback = table.word("failback", &FailbackMode::ALL, issues);
     let ipv6 = table.take("ipv6").and_then(|value| value.word(&IPV6, issues));
     table.finish(issues);
     let owner = Written { value: origin.prepend_label(b"*")?, at };

@@ -23,7 +23,7 @@ use crate::files::keys;
 use crate::files::server::transfers::{WrittenTransfer, address, transfer};
 use crate::files::text::values::{ttl, within};
 use crate::files::text::words::{nearest, shown};
-use crate::places::cluster::Failback;
+use crate::places::cluster::FailbackMode;
 use crate::steering::service::Ipv6;
 
 /// A zone's TOML file as it is written: references are still names, not ids.
@@ -87,7 +87,7 @@ pub struct WrittenService {
     /// Whether a resolver that sends no client subnet always gets the same addresses.
     pub sticky: bool,
     /// How the service's clients return to a cluster that failed as a whole.
-    pub failback: Failback,
+    pub failback: FailbackMode,
     /// The load of one client of the service, relative to other services.
     pub demand: f64,
     /// The accepted time from a node's death to its removal, where that is longer than the TTL.
@@ -204,7 +204,7 @@ fn service(value: &Value<'_>, origin: &Name, issues: &mut Vec<Issue>) -> Option<
     let all_down = table.take("all_down").and_then(|value| all_down(&value, issues));
     let ipv6 = table.take("ipv6").and_then(|value| value.word(&IPV6, issues));
     let sticky = table.flag("sticky", issues);
-    let failback = table.word("failback", &Failback::ALL, issues);
+    let failback = table.word("failback", &FailbackMode::ALL, issues);
     let demand = table.number("demand", issues);
     // Beside a policy's name `clusters` selects from that policy; without one it is part of a policy of the service's own.
     let clusters = if table.peek("policy").is_some() { table.take("clusters") } else { None };

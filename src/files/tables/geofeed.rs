@@ -18,9 +18,9 @@ use crate::files::tables::csv::{Field, Line, Remarks, lines};
 use crate::files::text::codes::country_meant;
 use crate::files::text::words::{and_more, shown};
 use crate::places::geo::countries;
-use crate::places::geo::geofeed::{Entry, Geofeed};
-use crate::places::geo::place::{Country, Prefix, Subdivision};
-use crate::places::geo::vicinity::cell;
+use crate::places::geo::geofeed::{Geofeed, GeofeedEntry};
+use crate::places::geo::location::{Country, Prefix, Subdivision};
+use crate::places::geo::subnet_locations::enclosing_subnet;
 
 /// The longest IPv6 prefix that gets a place of its own: a /64 with several places gets that of most of its addresses.
 const IPV6_BITS_MAX: u8 = 64;
@@ -62,7 +62,7 @@ pub fn parse(source: &Arc<Source>) -> (Geofeed, Vec<Issue>) {
     let left_out = remarks.left_out();
     let mut issues = remarks.end(entries.len(), "geofeed", "192.0.2.0/24,SG,SG-01,Singapore,");
     issues.extend(outvoted);
-    (Geofeed { name: source.path.to_string(), entries, left_out }, issues)
+    (Geofeed { name: source.path.to_string(), entries, skipped_lines: left_out }, issues)
 }
 
 /// Whether a line before all entries is a title or the names of columns: no address begins like this.
@@ -77,7 +77,7 @@ fn is_header(fields: &[Field<'_>]) -> bool {
 struct Reader<'a> {
     source: &'a Arc<Source>,
     remarks: Remarks<'a>,
-    entries: Vec<Entry>,
+    entries: Vec<GeofeedEntry>,
     /// Where the line of each entry begins.
     starts: Vec<usize>,
 }
@@ -89,7 +89,7 @@ impl Reader<'_> {
     }
 
     /// Warns of a second entry for a prefix (RFC 8805 §2.1.3), unless it equals the first. The first one counts.
-    fn again(&mut self, entry: &Entry, prefix: &Field<'_>, first: usize) {
+    fn again(&mut self, entry: &GeofeedEntry, prefix: &Field<'_>, first: usize) {
         if self.entries[first] == *entry {
             return;
         }
@@ -105,21 +105,24 @@ impl Reader<'_> {
     /// One note about all entries that may change no answer: a /24 (/56) gets that of most of its addresses, and the entries of their
     /// place make up no more than half of it. Entries finer than a /64 have a warning each.
     fn outvoted(&self) -> Option<Issue> {
-        let is_part = |entry: &Entry| {
-            (cell(entry.prefix.address()).bits() + 1..=IPV6_BITS_MAX).contains(&entry.prefix.bits())
+        let is_part = |entry: &GeofeedEntry| {
+            (enclosing_subnet(entry.prefix.address()).prefix_len() + 1..=IPV6_BITS_MAX)
+                .contains(&entry.prefix.prefix_len())
         };
-        let group = |entry: &Entry| (cell(entry.prefix.address()), entry.country, entry.subdivision);
+        let group = |entry: &GeofeedEntry| {
+            (enclosing_subnet(entry.prefix.address()), entry.country, entry.subdivision)
+        };
         let mut shares: HashMap<_, f64> = HashMap::new();
         for entry in self.entries.iter().filter(|entry| is_part(entry)) {
             let group = group(entry);
             *shares.entry(group).or_default() +=
-                0.5_f64.powi(i32::from(entry.prefix.bits() - group.0.bits()));
+                0.5_f64.powi(i32::from(entry.prefix.prefix_len() - group.0.prefix_len()));
         }
         let entries = self.entries.iter().zip(&self.starts);
         let mut few = entries.filter(|(entry, _)| is_part(entry) && shares[&group(entry)] <= 0.5);
         let (first, start) = few.next()?;
-        let (more, within) = (and_more(few.count()), cell(first.prefix.address()));
-        let bits = within.bits();
+        let (more, within) = (and_more(few.count()), enclosing_subnet(first.prefix.address()));
+        let bits = within.prefix_len();
         let what = format!(
             "`{}`{more} is finer than a /{bits}: it counts only if most of its /{bits} gets the same answer",
             first.prefix
@@ -133,7 +136,7 @@ impl Reader<'_> {
     }
 
     /// The entry that a line writes; `None`: the line is left out.
-    fn entry(&mut self, fields: &[Field<'_>]) -> Option<Entry> {
+    fn entry(&mut self, fields: &[Field<'_>]) -> Option<GeofeedEntry> {
         let [country, region, city, postal_code] =
             [1, 2, 3, 4].map(|at| fields.get(at).filter(|field| !field.text.is_empty()));
         let prefix = self.prefix(&fields[0])?;
@@ -158,7 +161,7 @@ impl Reader<'_> {
                 (what, None)
             });
         }
-        Some(Entry { prefix, country, subdivision })
+        Some(GeofeedEntry { prefix, country, subdivision })
     }
 
     /// An address, or a prefix without bits behind its length (RFC 8805 §2.1.1.1).
@@ -174,7 +177,7 @@ impl Reader<'_> {
             });
             return None;
         };
-        if prefix.address().is_ipv6() && prefix.bits() > IPV6_BITS_MAX {
+        if prefix.address().is_ipv6() && prefix.prefix_len() > IPV6_BITS_MAX {
             self.remarks.warn(&field.span, || {
                 let what = format!(
                     "`{prefix}` is finer than a /{IPV6_BITS_MAX}: it counts only if entries like it make up most of one"
@@ -211,7 +214,7 @@ impl Reader<'_> {
         };
         match country {
             Some(country) if region.country() == country => {
-                if countries::has_no(region) {
+                if countries::is_invalid_subdivision(region) {
                     self.remarks.warn(&field.span, || {
                         (format!("no region of `{country}` has the code `{region}`"), None)
                     });
@@ -238,7 +241,7 @@ fn around(text: &str) -> Option<Prefix> {
     let (address, bits) = text.split_once('/')?;
     let (address, bits): (IpAddr, u8) = (address.parse().ok()?, bits.parse().ok()?);
     let most = if address.is_ipv4() { 32 } else { 128 };
-    (bits <= most).then(|| Prefix::around(address, bits))
+    (bits <= most).then(|| Prefix::new_masked(address, bits))
 }
 
 #[cfg(test)]
@@ -251,8 +254,8 @@ mod tests {
         parse(&Arc::new(Source { path: "own.csv".into(), text: text.into() }))
     }
 
-    fn entry(prefix: &str, country: &str, region: &str) -> Entry {
-        Entry {
+    fn entry(prefix: &str, country: &str, region: &str) -> GeofeedEntry {
+        GeofeedEntry {
             prefix: Prefix::parse(prefix).unwrap(),
             country: Country::parse(country),
             subdivision: Subdivision::parse(region),
@@ -329,7 +332,7 @@ mod tests {
         assert_eq!(told(text), expected);
         let (geofeed, issues) = read(text);
         assert_eq!(geofeed.entries, [entry("192.0.2.0/24", "US", ""), entry("203.0.113.0/24", "EC", "")]);
-        assert_eq!(geofeed.left_out, 8);
+        assert_eq!(geofeed.skipped_lines, 8);
         assert!(issues.iter().all(|issue| issue.severity == Severity::Warning && issue.of_others.is_none()));
         assert_eq!(issues[6].also.as_ref().unwrap().0.span, 0..18);
     }
@@ -346,7 +349,7 @@ mod tests {
             entry("203.0.113.0/25", "BR", "BR-PB"),
             entry("203.0.113.128/25", "GB", ""),
         ];
-        assert_eq!((geofeed.entries, geofeed.left_out), (expected.into(), 0));
+        assert_eq!((geofeed.entries, geofeed.skipped_lines), (expected.into(), 0));
     }
 
     #[test]
@@ -371,7 +374,7 @@ mod tests {
     fn a_thousand_wrong_lines_are_a_hundred_warnings_and_their_number() {
         let wrong: String = (0..1000).map(|line| format!("x{line},DE,,,\n")).collect();
         let (geofeed, issues) = read(&format!("192.0.2.0/24,DE,,,\n{wrong}198.51.100.0/24,DE,,,\n"));
-        assert_eq!((geofeed.entries.len(), geofeed.left_out, issues.len()), (2, 1000, 101));
+        assert_eq!((geofeed.entries.len(), geofeed.skipped_lines, issues.len()), (2, 1000, 101));
         let last = "these were the first 100 of 1000 warnings about this file; it is read without 1000 lines";
         assert_eq!(issues[100].what, last);
     }

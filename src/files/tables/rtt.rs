@@ -33,7 +33,7 @@ use crate::files::text::networks::{is_long, too_long};
 use crate::files::text::words::{nearest, shown};
 use crate::places::cluster::ClusterId;
 use crate::places::geo::countries;
-use crate::places::geo::place::{Country, Point, Prefix, Subdivision};
+use crate::places::geo::location::{Country, GeoPoint, Prefix, Subdivision};
 use crate::steering::rules::{Rtt, RttFrom, TableDate};
 
 /// The columns that are read.
@@ -240,7 +240,7 @@ impl Reader<'_> {
             return None;
         };
         if let RttFrom::Subdivision(subdivision) = known_from
-            && countries::has_no(subdivision)
+            && countries::is_invalid_subdivision(subdivision)
         {
             self.remarks.warn(&from.span, || (no_subdivision(subdivision), None));
         }
@@ -311,15 +311,15 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|octet| octet.is_ascii_digit())
 }
 
-fn point(text: &str) -> Option<Point> {
+fn point(text: &str) -> Option<GeoPoint> {
     let (lat, lon) = text.split_once(';')?;
-    Point::new(lat.trim().parse().ok()?, lon.trim().parse().ok()?)
+    GeoPoint::new(lat.trim().parse().ok()?, lon.trim().parse().ok()?)
 }
 
 /// What to write for a network whose address has bits behind its length.
 fn network_around(address: &str, bits: &str) -> Option<String> {
     let address = address.parse().ok()?;
-    let prefix = Prefix::around(address, bits.parse().ok().filter(|_| is_number(bits))?);
+    let prefix = Prefix::new_masked(address, bits.parse().ok().filter(|_| is_number(bits))?);
     Some(format!("the network is `{prefix}`"))
 }
 
@@ -361,9 +361,9 @@ mod tests {
                 RttFrom::Asn(64500),
                 RttFrom::Subdivision(Subdivision::parse("US-CA").unwrap()),
                 RttFrom::Country(Country::parse("AS").unwrap()),
-                RttFrom::Point(Point::new(3.139, 101.687).unwrap()),
+                RttFrom::Point(GeoPoint::new(3.139, 101.687).unwrap()),
                 RttFrom::Country(Country::parse("GB").unwrap()),
-                RttFrom::Carrier(64500, Point::new(3.139, 101.687).unwrap()),
+                RttFrom::Carrier(64500, GeoPoint::new(3.139, 101.687).unwrap()),
             ]
         );
         assert_eq!((rows[4].to, rows[4].ms, rows[7].ms), (ClusterId(1), 150.0, 12.0));

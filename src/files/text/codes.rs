@@ -4,7 +4,7 @@ use crate::files::document::Value;
 use crate::files::issue::Issue;
 use crate::files::text::words::{listed, shown};
 use crate::places::geo::countries;
-use crate::places::geo::place::{Continent, Country, Subdivision};
+use crate::places::geo::location::{Continent, Country, Subdivision};
 
 /// The officially assigned ISO 3166-1 alpha-2 codes, and `XK` (Kosovo), which GeoIP databases use.
 const COUNTRIES: &str = "AD AE AF AG AI AL AM AO AQ AR AS AT AU AW AX AZ BA BB BD BE BF BG BH BI BJ BL BM BN BO BQ \
@@ -59,7 +59,7 @@ pub fn subdivision(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Subdivi
         issues.push(unassigned(value, subdivision.country().code()));
         return None;
     }
-    if countries::has_no(subdivision) {
+    if countries::is_invalid_subdivision(subdivision) {
         issues.push(Issue::warning(value.at.clone(), no_subdivision(subdivision)));
     }
     Some(subdivision)

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use crate::files::document::{Table, Value, Written};
 use crate::files::issue::{At, Issue, Source};
 use crate::files::text::words::{and_more, shown};
-use crate::places::geo::place::Prefix;
-use crate::places::geo::vicinity::cell;
+use crate::places::geo::location::Prefix;
+use crate::places::geo::subnet_locations::enclosing_subnet;
 
 /// Reads a prefix file.
 pub fn read(source: &Arc<Source>, issues: &mut Vec<Issue>) -> Vec<Written<Prefix>> {
@@ -62,13 +62,13 @@ pub fn warn_of_long(prefixes: &[Written<Prefix>], issues: &mut Vec<Issue>) {
 /// Whether a prefix is longer than client subnets. All client subnets in one /24 (/56) get the ranked list of most of its addresses, so
 /// such a prefix matches exactly only a resolver's own address.
 pub fn is_long(prefix: Prefix) -> bool {
-    prefix.bits() > cell(prefix.address()).bits()
+    prefix.prefix_len() > enclosing_subnet(prefix.address()).prefix_len()
 }
 
 /// The warning that the `first` prefix of a list, and so many `more`, are [long](is_long).
 pub fn too_long(first: &Written<Prefix>, more: usize) -> Issue {
     let (prefix, more) = (first.value, and_more(more));
-    let bits = cell(prefix.address()).bits();
+    let bits = enclosing_subnet(prefix.address()).prefix_len();
     let what =
         format!("`{prefix}`{more} is longer than /{bits}: with ECS its /{bits} counts as most of it does");
     Issue::warning(first.at.clone(), what).remedy("it holds exactly for a resolver's own address alone")
@@ -85,7 +85,7 @@ fn fault(text: &str, at: At) -> Issue {
     match bits.and_then(|bits| bits.parse::<u8>().ok()).filter(|bits| *bits <= max) {
         Some(bits) => {
             let issue = Issue::error(at, format!("`{}` has bits set behind its length", shown(text)));
-            issue.remedy(format!("write `{}`", Prefix::around(ip, bits)))
+            issue.remedy(format!("write `{}`", Prefix::new_masked(ip, bits)))
         }
         None => {
             let issue = Issue::error(at, format!("`{}` is not a prefix", shown(text)));

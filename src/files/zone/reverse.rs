@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::dns::wire::name::Name;
 use crate::files::text::words::counted;
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 
 const IPV4: &[u8] = b"\x07in-addr\x04arpa\0";
 const IPV6: &[u8] = b"\x03ip6\x04arpa\0";
@@ -18,7 +18,7 @@ pub(in crate::files) fn is_reverse(name: &Name) -> bool {
 
 /// The reverse name of the whole octets (IPv6: hexadecimal digits) of a prefix, without the dot at its end.
 pub(in crate::files) fn name_of(prefix: Prefix) -> String {
-    let bits = usize::from(prefix.bits());
+    let bits = usize::from(prefix.prefix_len());
     let (labels, top): (Vec<String>, _) = match prefix.address() {
         IpAddr::V4(v4) => (v4.octets().iter().take(bits / 8).map(u8::to_string).collect(), "in-addr.arpa"),
         IpAddr::V6(v6) => (
@@ -41,7 +41,7 @@ pub(super) fn unasked(written: &str, owner: &Name, zone: &Name) -> Option<(Strin
     }
     let what = format!("`{owner}` is the name of no address");
     if let Ok(address) = written.parse::<IpAddr>() {
-        let whole = format!("{}.", name_of(Prefix::around(address, u8::MAX)));
+        let whole = format!("{}.", name_of(Prefix::new_masked(address, u8::MAX)));
         let turned = format!("{written}.in-addr.arpa.");
         let within = [&whole, &turned].into_iter().find(|name| name.ends_with(&format!(".{zone}")));
         return Some((what, format!("write `{}`", within.unwrap_or(&whole))));

@@ -32,10 +32,10 @@ fn a_pools_check_has_a_verdict_on_each_member() {
     board.presume(TargetId(0), Verdict::Up, now);
     board.presume(TargetId(2), Verdict::Down, now);
     let checks = [check("edge", Kind::Tcp)];
-    let judged = board.judged(&checks, ClusterId(0), CheckId(0), Family::V4);
+    let judged = board.judged(&checks, ClusterId(0), CheckId(0), IpFamily::V4);
     let words: Vec<_> = judged.iter().map(|judged| judged.verdict.word()).collect();
     assert_eq!(words, ["up", "unknown", "down", "unknown"]);
-    assert_eq!(board.judged(&checks, ClusterId(0), CheckId(0), Family::V6), []);
+    assert_eq!(board.judged(&checks, ClusterId(0), CheckId(0), IpFamily::V6), []);
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn a_combined_check_judges_by_the_verdicts_of_its_parts() {
     let words = |least| {
         let several = Kind::Several(Several { least, of: vec![CheckId(0), CheckId(1)] });
         let checks = [ping.clone(), rtmp.clone(), check("both", several)];
-        let judged = board.judged(&checks, ClusterId(0), CheckId(2), Family::V4);
+        let judged = board.judged(&checks, ClusterId(0), CheckId(2), IpFamily::V4);
         judged.iter().map(|judged| judged.verdict.word()).collect::<Vec<_>>()
     };
     assert_eq!(words(2), ["up", "down", "unknown"]);

@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 
 fn sin() -> PoolName {
-    PoolName { cluster: "sin".into(), check: "edge".into(), family: Family::V4 }
+    PoolName { cluster: "sin".into(), check: "edge".into(), family: IpFamily::V4 }
 }
 
 fn second(seconds: u64) -> Duration {

@@ -149,16 +149,16 @@ mod tests {
     use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
 
     use super::*;
-    use crate::places::geo::place::Point;
+    use crate::places::geo::location::GeoPoint;
 
     fn node(key: &str) -> Node {
-        Node { key: key.into(), addresses: Vec::new(), weight: 1, pinned: None }
+        Node { key: key.into(), addresses: Vec::new(), weight: 1, static_override: None }
     }
 
     fn sin() -> Cluster {
         let nodes = vec![node("sin-1"), node("sin-2"), node("edge-1")];
-        let place = Point::new(1.35, 103.82).unwrap();
-        Cluster { region: Some("southeast-asia".into()), ..Cluster::bare("sin", place, nodes) }
+        let place = GeoPoint::new(1.35, 103.82).unwrap();
+        Cluster { region: Some("southeast-asia".into()), ..Cluster::new("sin", place, nodes) }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::health::baseline::median;
 use crate::health::target::Aim;
 use crate::health::way::Recent;
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 
 /// The delay that a lost packet causes, in ms: the first retransmission timeout (RFC 6298 §2.1).
 const RETRANSMISSION_MS: f64 = 1000.0;
@@ -22,7 +22,7 @@ pub(super) const SIGMAS: f64 = 3.0;
 /// The fewest measured clusters with which a rise can be attributed to this server's own network.
 const CLUSTERS_MIN: usize = 3;
 
-/// The paths to a cluster, by [`Family`]; `None`: too few probes.
+/// The paths to a cluster, by [`IpFamily`]; `None`: too few probes.
 pub type Ways = [Option<Measure>; 2];
 
 /// The latency and loss of the path to a cluster, now and usually.
@@ -57,11 +57,11 @@ pub fn measure(recent: &[(Arc<Aim>, Recent)], clusters: &[Arc<str>]) -> Vec<Ways
     let mut targets: Vec<[Vec<&Recent>; 2]> = clusters.iter().map(|_| Default::default()).collect();
     for (aim, recent) in recent {
         if let Some(at) = places.get(&*aim.key.cluster) {
-            targets[*at][Family::of(aim.key.address) as usize].push(recent);
+            targets[*at][IpFamily::from_address(aim.key.address) as usize].push(recent);
         }
     }
     let mut ways: Vec<Ways> = targets.iter().map(|of| [Measure::of(&of[0]), Measure::of(&of[1])]).collect();
-    for family in Family::ALL {
+    for family in IpFamily::ALL {
         let mut measures: Vec<&mut Measure> =
             ways.iter_mut().filter_map(|ways| ways[family as usize].as_mut()).collect();
         let common = |of: fn(&Measure) -> f32| match measures.len() >= CLUSTERS_MIN {

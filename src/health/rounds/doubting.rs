@@ -7,7 +7,7 @@ use super::{DoubtNews, Probed, Rounds};
 use crate::health::doubt::{GRACE, NoWay, Share, Sight, Step, WINDOW};
 use crate::health::known::KEPT_MAX;
 use crate::health::verdict::Verdict;
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 
 impl Rounds {
     /// Whether the vantage doubts itself or a canary is not up.
@@ -21,14 +21,14 @@ impl Rounds {
         if !self.unsent && !self.is_uneasy() {
             return;
         }
-        let [v4, v6] = Family::ALL.map(|family| self.failing(family));
+        let [v4, v6] = IpFamily::ALL.map(|family| self.failing(family));
         // A family without canaries is judged by those of the other.
         let or = |own: Share, other: Share| if own.all > 0 { own } else { other };
-        self.ponder_over(Family::V4, or(v4, v6), now);
-        self.ponder_over(Family::V6, or(v6, v4), now);
+        self.ponder_over(IpFamily::V4, or(v4, v6), now);
+        self.ponder_over(IpFamily::V6, or(v6, v4), now);
     }
 
-    fn ponder_over(&mut self, family: Family, failing: Share, now: Instant) {
+    fn ponder_over(&mut self, family: IpFamily, failing: Share, now: Instant) {
         let unsent = if self.unsent { self.unsent(family, now) } else { Share::default() };
         if !self.doubts[family as usize].is_uneasy(failing, unsent) {
             return; // The usual case, without a look at each target.
@@ -54,7 +54,7 @@ impl Rounds {
 
     /// The targets of a family whose probes cannot leave this server. Probes that fail because the server lacks
     /// something, such as descriptors, count only if no probe can be made: else some get through.
-    fn unsent(&self, family: Family, now: Instant) -> Share {
+    fn unsent(&self, family: IpFamily, now: Instant) -> Share {
         // Targets that this server never reached, or not for `KEPT_MAX`, count only if it reaches no other target,
         // either.
         let sees =
@@ -73,13 +73,13 @@ impl Rounds {
 
     /// Why probes cannot leave this server; `None`: no doubt is for that reason.
     pub(super) fn no_way(&self) -> Option<Arc<NoWay>> {
-        let is_cut = |family: Family| {
+        let is_cut = |family: IpFamily| {
             let doubt = &self.doubts[family as usize];
             doubt.since.is_some() && doubt.is_certain
         };
-        let family = Family::ALL.into_iter().find(|family| is_cut(*family))?;
+        let family = IpFamily::ALL.into_iter().find(|family| is_cut(*family))?;
         let sees_other =
-            Family::ALL.into_iter().any(|other| !is_cut(other) && self.of(other).next().is_some());
+            IpFamily::ALL.into_iter().any(|other| !is_cut(other) && self.of(other).next().is_some());
         let what = self.of(family).find_map(|probed| Some(Arc::clone(&probed.unsent.as_ref()?.what)))?;
         Some(Arc::new(NoWay { only: sees_other.then_some(family), what }))
     }
@@ -87,7 +87,9 @@ impl Rounds {
     /// Takes the first success after probes that could not be made: the way is open for all targets of the family. The
     /// next probe of a target that still cannot be probed marks it again.
     pub(super) fn sees_again(&mut self, number: u64) {
-        let Some(family) = self.targets.get(&number).map(|probed| Family::of(probed.aim.probe.ip())) else {
+        let Some(family) =
+            self.targets.get(&number).map(|probed| IpFamily::from_address(probed.aim.probe.ip()))
+        else {
             return;
         };
         let others = self.targets.values_mut().filter(|probed| probed.is_probed_over(family));
@@ -95,7 +97,7 @@ impl Rounds {
     }
 
     /// The canaries of a family that are down or suspect, of those that were ever probed.
-    fn failing(&self, family: Family) -> Share {
+    fn failing(&self, family: IpFamily) -> Share {
         let canaries = self.canaries.iter().map(|number| &self.targets[number]);
         let canaries = canaries.filter(|probed| probed.is_probed_over(family));
         let words = canaries.map(|probed| probed.pace.tracker().verdict());
@@ -104,12 +106,12 @@ impl Rounds {
     }
 
     /// The targets of a family, without canaries.
-    fn of(&self, family: Family) -> impl Iterator<Item = &Probed> {
+    fn of(&self, family: IpFamily) -> impl Iterator<Item = &Probed> {
         self.targets.values().filter(move |probed| !probed.is_canary && probed.is_probed_over(family))
     }
 
     /// The targets of a family that are suspect or went down recently, of those that were up then.
-    pub(super) fn fallen(&self, family: Family, now: Instant) -> Share {
+    pub(super) fn fallen(&self, family: IpFamily, now: Instant) -> Share {
         let mut fallen = Share::default();
         for probed in self.of(family) {
             let falls = match probed.pace.tracker().verdict() {
@@ -126,7 +128,7 @@ impl Rounds {
 
     /// Among the targets of a family that count as up, or did until recently: those whose probes fail. Targets that answer again are part
     /// of the whole: once most do, a few dead ones are no reason for doubt.
-    pub(super) fn astray(&self, family: Family, now: Instant) -> Share {
+    pub(super) fn astray(&self, family: IpFamily, now: Instant) -> Share {
         let up = self.of(family).filter(|probed| match probed.counts() {
             Verdict::Up | Verdict::Suspect { .. } => true,
             Verdict::Down => probed.frozen.is_none() && probed.fell_of_late(now),
@@ -142,7 +144,7 @@ impl Rounds {
     ///
     /// If probes cannot leave this server, falls after the last success of any target are taken back: those probes were
     /// on their way when the network went. Probes that cannot be sent change no verdict.
-    pub(super) fn freeze(&mut self, family: Family, now: Instant) {
+    pub(super) fn freeze(&mut self, family: IpFamily, now: Instant) {
         let is_certain = self.doubts[family as usize].is_certain;
         let seen = self.of(family).filter_map(|probed| probed.pace.tracker().death().last_success).max();
         for (number, probed) in &mut self.targets {
@@ -174,7 +176,7 @@ impl Rounds {
 
     /// Thaws the verdicts of a family's targets that answer, and of those that had enough time to: `calm` is the time since the canaries,
     /// or nearly all targets, began to answer again. Returns whether any stay frozen.
-    pub(super) fn thaw(&mut self, family: Family, calm: Duration) -> bool {
+    pub(super) fn thaw(&mut self, family: IpFamily, calm: Duration) -> bool {
         // Probes that could not be sent have failed nowhere, so no target needs time to answer.
         let is_certain = self.doubts[family as usize].is_certain;
         let mut is_frozen = false;
@@ -206,8 +208,8 @@ impl Rounds {
 }
 
 impl Probed {
-    pub(super) fn is_probed_over(&self, family: Family) -> bool {
-        Family::of(self.aim.probe.ip()) == family
+    pub(super) fn is_probed_over(&self, family: IpFamily) -> bool {
+        IpFamily::from_address(self.aim.probe.ip()) == family
     }
 
     /// Whether the target fell recently enough to share the cause of present failures: each target is probed only once

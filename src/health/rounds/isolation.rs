@@ -10,7 +10,7 @@ use super::{Probed, Rounds};
 use crate::base::io_error::REFUSED;
 use crate::health::check::Kind;
 use crate::health::verdict::{DRILL, PARTLY, Verdict};
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 
 /// How likely it is that this server, and not the nodes, has lost an address family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,19 +27,19 @@ pub enum Isolation {
 impl Rounds {
     /// The isolation of each family of node addresses. An address may be probed over the other family (`probe`).
     pub(super) fn isolation(&self) -> [Isolation; 2] {
-        let over = Family::ALL.map(|family| self.isolation_over(family));
+        let over = IpFamily::ALL.map(|family| self.isolation_over(family));
         let mut of_addresses = [Isolation::None; 2];
         if over != of_addresses {
             for probed in self.targets.values().filter(|probed| !probed.is_canary) {
-                let own = &mut of_addresses[Family::of(probed.aim.key.address) as usize];
-                *own = over[Family::of(probed.aim.probe.ip()) as usize].max(*own);
+                let own = &mut of_addresses[IpFamily::from_address(probed.aim.key.address) as usize];
+                *own = over[IpFamily::from_address(probed.aim.probe.ip()) as usize].max(*own);
             }
         }
         of_addresses
     }
 
     /// The isolation of the probes that are sent over a family.
-    fn isolation_over(&self, family: Family) -> Isolation {
+    fn isolation_over(&self, family: IpFamily) -> Isolation {
         if self.doubts[family as usize].since.is_some() {
             return Isolation::Confirmed;
         }

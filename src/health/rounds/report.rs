@@ -9,7 +9,7 @@ use crate::health::known::TargetVerdict;
 use crate::health::target::Aim;
 use crate::health::tracker::{Change, Tracker};
 use crate::health::verdict::{Cause, Death, Verdict};
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 
 /// The most verdict changes that wait for a busy publisher; beyond it, the older half is dropped. The resulting state is always reported.
 const TURNED_MAX: usize = 100_000;
@@ -52,7 +52,7 @@ pub struct VerdictChange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DoubtNews {
     /// The address family.
-    pub family: Family,
+    pub family: IpFamily,
     /// Whether the doubt began; else it ended.
     pub began: bool,
     /// The targets that fell recently.

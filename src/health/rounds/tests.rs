@@ -2,7 +2,7 @@ use super::*;
 use crate::health::check::{Check, Kind};
 use crate::health::doubt::Share;
 use crate::health::verdict::{Cause, Death};
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 
 fn aim(node: &str, address: &str, kind: Kind, interval_s: u64) -> Arc<Aim> {
     let second = Duration::from_secs(1);
@@ -150,9 +150,9 @@ fn a_target_that_fell_during_self_doubt_needs_no_slow_start_when_it_answers() {
         replay.sees(&aim, failed(), second);
     }
     let now = replay.at(3);
-    replay.rounds.freeze(Family::V4, now);
+    replay.rounds.freeze(IpFamily::V4, now);
     assert_eq!(replay.counts(&aim), Verdict::Up);
-    let astray = |replay: &Replay| replay.rounds.astray(Family::V4, replay.at(5));
+    let astray = |replay: &Replay| replay.rounds.astray(IpFamily::V4, replay.at(5));
     assert_eq!(astray(&replay), Share { some: 1, all: 1 });
     for second in [4, 5] {
         replay.sees(&aim, SUCCEEDED, second);
@@ -170,12 +170,12 @@ fn a_target_with_a_long_interval_gets_time_to_answer_once_the_canaries_do() {
         replay.sees(&aim, failed(), second);
     }
     let now = replay.at(70);
-    assert_eq!(replay.rounds.fallen(Family::V4, now), Share { some: 1, all: 1 });
-    replay.rounds.freeze(Family::V4, now);
+    assert_eq!(replay.rounds.fallen(IpFamily::V4, now), Share { some: 1, all: 1 });
+    replay.rounds.freeze(IpFamily::V4, now);
     // Two successes take two intervals, and up to one more until the first begins.
-    assert!(replay.rounds.thaw(Family::V4, Duration::from_secs(60)));
+    assert!(replay.rounds.thaw(IpFamily::V4, Duration::from_secs(60)));
     assert_eq!(replay.counts(&aim), Verdict::Up);
-    assert!(!replay.rounds.thaw(Family::V4, Duration::from_secs(61)));
+    assert!(!replay.rounds.thaw(IpFamily::V4, Duration::from_secs(61)));
     assert_eq!(replay.counts(&aim), Verdict::Down);
     assert_eq!(replay.rounds.report(now).unwrap().buried.len(), 1);
 }

@@ -151,7 +151,7 @@ impl Account {
 
 /// Whether an override `down` takes out all nodes of a service.
 fn takes_all_out(wrong: &Wrong) -> bool {
-    wrong.alert == Kind::AllOverridden.name() && wrong.label(Label::Verdict) == OverrideKind::Down.word()
+    wrong.alert == Kind::AllOverridden.name() && wrong.label(Label::Verdict) == OverrideKind::Down.keyword()
 }
 
 /// Makes the first letter of a sentence a capital.

@@ -7,7 +7,7 @@ use super::condition::{Condition, Kind, one_line};
 use crate::health::council::Sight;
 use crate::health::doubt::WINDOW;
 use crate::health::verdict::Verdict;
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::serving::snapshot::{Snapshot, TargetState};
 
 /// The condition of a server that doubts its own network, or cannot tell whether its network or all nodes failed. `now`
@@ -77,12 +77,13 @@ fn undecided(snapshot: &Snapshot) -> Option<(String, Instant)> {
 
 /// The summary, and since when, if nothing responds over an address family and the fault may be this server's.
 fn isolated_family(snapshot: &Snapshot) -> Option<(String, Instant)> {
-    let family = Family::ALL.into_iter().find(|family| snapshot.isolated[*family as usize])?;
+    let family = IpFamily::ALL.into_iter().find(|family| snapshot.isolated[*family as usize])?;
     let down =
         targets(snapshot).filter(|state| state.target.family() == family && state.standing == Verdict::Down);
     let since = down.map(|state| state.own.since).max()?;
     let name = family.name();
-    let has_canaries = snapshot.plan.distrust.canaries.iter().any(|canary| Family::of(canary.ip()) == family);
+    let has_canaries =
+        snapshot.plan.distrust.canaries.iter().any(|canary| IpFamily::from_address(canary.ip()) == family);
     let evidence = if has_canaries {
         "the canaries fail too".into()
     } else {

@@ -10,7 +10,7 @@ use crate::health::check::{Kind, probing};
 use crate::health::layers::together;
 use crate::health::overrides::EffectiveOverride;
 use crate::health::verdict::Verdict;
-use crate::places::cluster::{CheckId, Cluster, ClusterId, Family, Node, OverrideKind};
+use crate::places::cluster::{CheckId, Cluster, ClusterId, IpFamily, Node, OverrideKind};
 use crate::serving::plan::Plan;
 use crate::serving::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::steering::choose::Standing;
@@ -28,7 +28,7 @@ pub(super) struct Judged<'s> {
     pub(super) id: ClusterId,
     pub(super) cluster: &'s Cluster,
     pub(super) check: CheckId,
-    pub(super) family: Family,
+    pub(super) family: IpFamily,
     pub(super) standing: Standing,
     /// Whether a service chooses this cluster by this check: otherwise no viewer notices its state.
     pub(super) is_used: bool,
@@ -67,7 +67,7 @@ impl Member<'_> {
 pub(super) type Gone<'s> = (Option<Instant>, &'s Node);
 
 /// A cluster with the check and the family under which it is judged.
-pub(super) type Key = (ClusterId, CheckId, Family);
+pub(super) type Key = (ClusterId, CheckId, IpFamily);
 
 /// The clusters among which services choose, fallbacks included, each with its check and family. Names of single
 /// clusters (`expose`) choose nothing.
@@ -121,7 +121,8 @@ impl<'s> Judged<'s> {
         let (family, pools) = (self.family, self.pools);
         let nodes = self.cluster.nodes.iter().enumerate();
         let addresses = nodes.flat_map(move |(at, node)| {
-            let own = node.addresses.iter().filter(move |address| Family::of(address.ip) == family);
+            let own =
+                node.addresses.iter().filter(move |address| IpFamily::from_address(address.ip) == family);
             own.map(move |address| (node, at, address.ip))
         });
         addresses.zip(0u8..).map(move |((node, at, address), number)| {
@@ -182,7 +183,9 @@ impl<'s> Judged<'s> {
 
     /// The number of nodes with an address of the family.
     pub(super) fn nodes(&self) -> usize {
-        let has = |node: &&Node| node.addresses.iter().any(|address| Family::of(address.ip) == self.family);
+        let has = |node: &&Node| {
+            node.addresses.iter().any(|address| IpFamily::from_address(address.ip) == self.family)
+        };
         self.cluster.nodes.iter().filter(has).count()
     }
 

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use super::condition::{Condition, Identity, Kind, Label, one_line};
 use super::viewers::{Served, Viewers};
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::serving::snapshot::Snapshot;
 use crate::serving::snapshot::names::{NameGroup, first_and_others};
 
 /// A condition for each zone and family with names that leave some viewers without a healthy address.
 pub(super) fn names_down(snapshot: &Snapshot, served: &Served<'_>, unix: Duration) -> Vec<Condition> {
-    let mut by_zone: BTreeMap<(u32, Family), Vec<&(NameGroup, Viewers)>> = BTreeMap::new();
+    let mut by_zone: BTreeMap<(u32, IpFamily), Vec<&(NameGroup, Viewers)>> = BTreeMap::new();
     for down in served.names_down() {
         by_zone.entry((down.0.route.zone, down.0.route.family)).or_default().push(down);
     }
-    let condition = |((zone, family), down): ((u32, Family), Vec<&(NameGroup, Viewers)>)| {
+    let condition = |((zone, family), down): ((u32, IpFamily), Vec<&(NameGroup, Viewers)>)| {
         let origin = snapshot.plan.served[zone as usize].origin.to_string();
         let labels = vec![(Label::Zone, origin.into()), (Label::Family, family.label().into())];
         let (names, have) = subject(down.iter().map(|(group, _)| group));
@@ -40,13 +40,13 @@ pub(super) fn names_down(snapshot: &Snapshot, served: &Served<'_>, unix: Duratio
 /// A condition for each zone with names that have IPv6 in only some of their clusters, unless `ipv6` says what to do.
 pub(super) fn ipv6_incomplete(snapshot: &Snapshot, served: &Served<'_>, unix: Duration) -> Vec<Condition> {
     let mut by_zone: BTreeMap<u32, Vec<&NameGroup>> = BTreeMap::new();
-    for group in served.names().iter().filter(|group| group.route.family == Family::V6) {
+    for group in served.names().iter().filter(|group| group.route.family == IpFamily::V6) {
         let Some(dynamic) = snapshot.plan.dynamic(group.route.zone) else { continue };
         let service = &dynamic.services[group.nodes.service];
         let has =
             |id, family| group.nodes.in_pool(snapshot.plan.inventory.cluster(id), family).next().is_some();
         let mut ids = service.clusters.iter().map(|(_, id)| *id);
-        if service.ipv6.is_none() && ids.any(|id| has(id, Family::V4) && !has(id, Family::V6)) {
+        if service.ipv6.is_none() && ids.any(|id| has(id, IpFamily::V4) && !has(id, IpFamily::V6)) {
             by_zone.entry(group.route.zone).or_default().push(group);
         }
     }

@@ -21,7 +21,7 @@ fn overrides<'s>(snapshot: &'s Snapshot, group: &Group) -> Option<Vec<&'s Effect
 pub(super) fn viewers(served: &Served<'_>, snapshot: &Snapshot, verdict: &str) -> Viewers {
     let groups = snapshot.plan.groups.iter().enumerate();
     let of = |(number, group): (usize, &Group)| {
-        let is_meant = overrides(snapshot, group)?.iter().any(|own| own.kind.word() == verdict);
+        let is_meant = overrides(snapshot, group)?.iter().any(|own| own.kind.keyword() == verdict);
         is_meant.then(|| served.group(number))
     };
     groups.filter_map(of).max().unwrap_or_default()
@@ -41,7 +41,7 @@ pub(super) fn all_overridden(snapshot: &Snapshot, ago: impl Fn(Instant) -> Durat
         let verdict = gravest.into_iter().find(|kind| all.iter().any(|own| own.kind == *kind));
         let labels = vec![
             (Label::Target, targets.into_iter().collect::<Vec<_>>().join(", ").into()),
-            (Label::Verdict, verdict.map_or("", OverrideKind::word).into()),
+            (Label::Verdict, verdict.map_or("", OverrideKind::keyword).into()),
         ];
         let identity = Identity { kind: Kind::AllOverridden, labels };
         found.entry(identity).or_insert((since, BTreeSet::new())).1.extend(&group.services);

@@ -17,7 +17,7 @@ use super::viewers::Served;
 use crate::health::lag::BEHIND_MAX;
 use crate::health::target::Aim;
 use crate::health::verdict::DRILL;
-use crate::places::cluster::{CheckId, Cluster, ClusterId, Family, Inventory};
+use crate::places::cluster::{CheckId, Cluster, ClusterId, Inventory, IpFamily};
 use crate::serving::plan::{Group, Plan};
 use crate::serving::snapshot::{Snapshot, TargetState};
 use crate::steering::balance::table::Why;
@@ -236,7 +236,7 @@ fn lost(judged: &Judged<'_>) -> Option<Lost> {
 fn candidates<'s>(
     snapshot: &'s Snapshot,
     group: &'s Group,
-) -> impl Iterator<Item = (ClusterId, CheckId, Family)> + 's {
+) -> impl Iterator<Item = (ClusterId, CheckId, IpFamily)> + 's {
     let kind = &snapshot.plan.kinds[usize::from(group.kind)];
     let inventory = &snapshot.plan.inventory;
     group.candidates.iter().filter_map(|id| Some((*id, kind.check_in(inventory.cluster(*id))?, kind.family)))
@@ -369,7 +369,7 @@ pub(super) fn places(inventory: &Inventory) -> Vec<Place> {
 }
 
 /// A note for summaries if addresses of a family are down because of a drill; else empty.
-fn drilled(held: &[TargetState], family: Family) -> &'static str {
+fn drilled(held: &[TargetState], family: IpFamily) -> &'static str {
     let in_drill = |held: &TargetState| {
         held.target.family() == family && held.own.cause_now().is_some_and(|cause| cause.layer == DRILL)
     };
@@ -377,9 +377,9 @@ fn drilled(held: &[TargetState], family: Family) -> &'static str {
 }
 
 /// The label value of a family.
-fn family_word(family: Family) -> &'static str {
+fn family_word(family: IpFamily) -> &'static str {
     match family {
-        Family::V4 => "ipv4",
-        Family::V6 => "ipv6",
+        IpFamily::V4 => "ipv4",
+        IpFamily::V6 => "ipv6",
     }
 }

@@ -86,7 +86,7 @@ fn of_certificate(
 }
 
 fn of_override(live: &LiveOverride, kind: Kind, words: &str, since: Duration) -> Condition {
-    let (target, word) = (live.target.to_string(), live.kind.word());
+    let (target, word) = (live.target.to_string(), live.kind.keyword());
     Condition {
         summary: one_line(&format!(
             "the override `{word}` of {target} {words} (given by {}: {})",

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::condition::{Identity, Kind, Label};
 use super::overridden;
 use crate::health::verdict::Verdict;
-use crate::places::cluster::{ClusterId, Family, Node, OverrideKind};
+use crate::places::cluster::{ClusterId, IpFamily, Node, OverrideKind};
 use crate::serving::dynamic::nodes::Endpoint;
 use crate::serving::plan::{ChoiceKey, Group, Placed, Route};
 use crate::serving::snapshot::Snapshot;
@@ -92,10 +92,10 @@ impl Viewers {
     }
 
     /// What viewers notice if this address family is down and the other one works.
-    fn without_family(family: Family) -> Viewers {
+    fn without_family(family: IpFamily) -> Viewers {
         match family {
-            Family::V4 => Viewers::Ipv6Only,
-            Family::V6 => Viewers::Ipv4Only,
+            IpFamily::V4 => Viewers::Ipv6Only,
+            IpFamily::V6 => Viewers::Ipv4Only,
         }
     }
 
@@ -202,7 +202,7 @@ impl<'s> Served<'s> {
         let unserved = groups.filter(|(group, viewers)| {
             !viewers.are_served() && group.candidates.iter().any(|id| *inventory.cluster(*id).key == *key)
         });
-        let id = inventory.id(key);
+        let id = inventory.find_id(key);
         let names = self.names_down().filter(|(group, _)| id.is_some_and(|id| self.is_at(group, id)));
         let all = unserved.map(|(_, viewers)| *viewers).chain(names.map(|(_, viewers)| *viewers));
         all.max().unwrap_or(Viewers::Farther)
@@ -217,7 +217,7 @@ impl<'s> Served<'s> {
     /// What the viewers of dynamic names notice if a node is down; nothing, if the names have other nodes in its cluster.
     fn without_node(&self, cluster: &str, node: &str) -> Viewers {
         let inventory = &self.snapshot.plan.inventory;
-        let Some(id) = inventory.id(cluster).filter(|id| inventory.cluster(*id).writer.is_some()) else {
+        let Some(id) = inventory.find_id(cluster).filter(|id| inventory.cluster(*id).writer.is_some()) else {
             return Viewers::Nothing;
         };
         let node = inventory.cluster(id).nodes.iter().filter(|own| *own.key == *node);

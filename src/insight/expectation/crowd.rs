@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::spec::is_of_places;
 use crate::dns::wire::edns::ECS_PREFIX_LEN_MAX;
-use crate::places::cluster::Family;
-use crate::places::geo::place::Prefix;
-use crate::places::geo::places::Places;
+use crate::places::cluster::IpFamily;
+use crate::places::geo::location::Prefix;
+use crate::places::geo::location_table::LocationTable;
 use crate::steering::census::{clients, common, last_of, public, range_of, starts, stretches};
 use crate::steering::compile::Mapped;
 use crate::steering::rules::From;
@@ -15,7 +15,7 @@ use crate::steering::shares::share_of;
 use crate::steering::slots::{PARTS, part};
 
 /// The length of the client subnets that resolvers send (RFC 7871 §11.1). An answer is for all clients of the subnet.
-pub(super) fn subnet_bits(family: Family) -> u8 {
+pub(super) fn subnet_bits(family: IpFamily) -> u8 {
     ECS_PREFIX_LEN_MAX[family as usize]
 }
 
@@ -39,13 +39,13 @@ pub(super) struct Party {
 
 impl Crowd {
     /// The crowds of several `from`, found in one pass over all places. Keys other than prefixes match public addresses only.
-    pub(super) fn all(whom: &[&From], places: &Places) -> Vec<Crowd> {
+    pub(super) fn all(whom: &[&From], places: &LocationTable) -> Vec<Crowd> {
         let mut crowds = vec![Crowd::default(); whom.len()];
         let placed: Vec<usize> = (0..whom.len()).filter(|at| is_of_places(whom[*at])).collect();
         let meant = |place| placed.iter().copied().filter(|at| whom[*at].matches_place(place)).collect();
         // For each place, the crowds that include it. Most places are in none.
-        let meant: Vec<Vec<usize>> = places.known.iter().map(meant).collect();
-        for family in Family::ALL {
+        let meant: Vec<Vec<usize>> = places.locations.iter().map(meant).collect();
+        for family in IpFamily::ALL {
             let mut starts = starts(family, places).peekable();
             while let Some((first, place)) = starts.next() {
                 let last = starts.peek().map_or(u64::MAX, |next| next.0 - 1);
@@ -80,7 +80,7 @@ impl Crowd {
         // By list and family: number of clients, size of their largest stretch, and that stretch's first key.
         let mut lists: BTreeMap<u32, [(f64, f64, u64); 2]> = BTreeMap::new();
         let mut totals = [0.0; 2];
-        for family in Family::ALL {
+        for family in IpFamily::ALL {
             let at = family as usize;
             stretches(mapped, family, &self.0[at], |list, first, last| {
                 for (parts, list) in mapped.lists_of(list) {
@@ -112,10 +112,15 @@ impl Crowd {
 const TRIED_MAX: usize = 20_000;
 
 /// The key of a client from first to last who is in these parts; the first one where none is found.
-fn someone(mapped: &Mapped, family: Family, (first, last): (u64, u64), parts: &std::ops::Range<u16>) -> u64 {
+fn someone(
+    mapped: &Mapped,
+    family: IpFamily,
+    (first, last): (u64, u64),
+    parts: &std::ops::Range<u16>,
+) -> u64 {
     let address = |key: u64| match family {
-        Family::V4 => IpAddr::V4(Ipv4Addr::from((key >> 32) as u32)),
-        Family::V6 => IpAddr::V6(Ipv6Addr::from(u128::from(key) << 64)),
+        IpFamily::V4 => IpAddr::V4(Ipv4Addr::from((key >> 32) as u32)),
+        IpFamily::V6 => IpAddr::V6(Ipv6Addr::from(u128::from(key) << 64)),
     };
     let is_in = |key: &u64| parts.contains(&part(address(*key), mapped.tile(address(*key)).scope));
     let after = |key: &u64| last_of(*key, mapped.tile(address(*key)).scope).checked_add(1);
@@ -129,7 +134,7 @@ fn someone(mapped: &Mapped, family: Family, (first, last): (u64, u64), parts: &s
 
 /// Rounds ranges to whole client subnets: includes those of which the ranges cover most. Policies do the same, since
 /// each client subnet gets one ranked list.
-fn settled(ranges: &[Range], family: Family) -> Vec<Range> {
+fn settled(ranges: &[Range], family: IpFamily) -> Vec<Range> {
     let most = 1 << (63 - u32::from(subnet_bits(family)));
     let last_in = |key: u64| last_of(key, subnet_bits(family));
     let mut settled = Vec::new();
@@ -172,9 +177,9 @@ fn add(ranges: &mut Vec<Range>, (first, last): Range) {
 }
 
 /// The networks of a family as sorted ranges.
-fn networks(networks: &[Prefix], family: Family) -> Vec<Range> {
-    let range = |network: &Prefix| range_of(network.address(), network.bits());
-    let own = networks.iter().filter(|network| Family::of(network.address()) == family);
+fn networks(networks: &[Prefix], family: IpFamily) -> Vec<Range> {
+    let range = |network: &Prefix| range_of(network.address(), network.prefix_len());
+    let own = networks.iter().filter(|network| IpFamily::from_address(network.address()) == family);
     let mut sorted: Vec<Range> = own.map(range).collect();
     sorted.sort_unstable();
     let mut ranges = Vec::new();
@@ -185,19 +190,23 @@ fn networks(networks: &[Prefix], family: Family) -> Vec<Range> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::places::geo::place::{Country, Place};
-    use crate::places::geo::places::Stretch;
+    use crate::places::geo::location::{Country, GeoLocation};
+    use crate::places::geo::location_table::LocationRange;
 
     const V4: u32 = 32;
 
-    fn world() -> Places {
-        let place = |country, asn| Place { country: Country::parse(country), asn, ..Place::default() };
+    fn world() -> LocationTable {
+        let place =
+            |country, asn| GeoLocation { country: Country::parse(country), asn, ..GeoLocation::default() };
         let known =
-            vec![Place::default(), place("ID", Some(7713)), place("ID", None), place("DE", Some(3320))];
+            vec![GeoLocation::default(), place("ID", Some(7713)), place("ID", None), place("DE", Some(3320))];
         // Indonesia has 20.0.0.0/8 and 21.0.0.0/8, and also 10.0.0.0/8, although that is private. Germany has 30.0.0.0/8.
         let starts = [(0, 0), (10, 1), (11, 0), (20, 1), (21, 2), (22, 0), (30, 3), (31, 0)];
-        let v4: Vec<_> = starts.iter().map(|&(octet, place)| Stretch { start: octet << 24, place }).collect();
-        Places { known, v4: v4.into(), ..Places::nothing() }
+        let v4: Vec<_> = starts
+            .iter()
+            .map(|&(octet, place)| LocationRange { start: octet << 24, location_id: place })
+            .collect();
+        LocationTable { locations: known, v4: v4.into(), ..LocationTable::new_empty() }
     }
 
     fn octet(first: u64, last: u64) -> Range {
@@ -244,7 +253,7 @@ mod tests {
             (&[range(0, 1), range(2, 3), range(3, 4), range(4, 7)], &[range(0, 8)]),
             (&[range(3, 9), range(11, 12)], &[range(4, 8)]),
         ] {
-            assert_eq!(settled(parts, Family::V4), wanted, "{parts:x?}");
+            assert_eq!(settled(parts, IpFamily::V4), wanted, "{parts:x?}");
         }
     }
 }

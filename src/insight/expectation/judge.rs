@@ -11,10 +11,10 @@ use super::spec::{Clients, Expectation, Gets};
 use crate::dns::wire::edns::ClientSubnet;
 use crate::health::overrides::Selector;
 use crate::insight::explain::{Beside, Explanation, addresses, explain};
-use crate::places::cluster::Family;
-use crate::places::geo::place::Prefix;
-use crate::places::geo::places::Places;
-use crate::places::geo::vicinity::Vicinity;
+use crate::places::cluster::IpFamily;
+use crate::places::geo::location::Prefix;
+use crate::places::geo::location_table::LocationTable;
+use crate::places::geo::subnet_locations::SubnetLocations;
 use crate::serving::impact::ground::KnownBy;
 use crate::serving::plan::{Placed, Plan, Route};
 use crate::serving::publisher::Publisher;
@@ -47,12 +47,12 @@ pub enum Verdict {
 pub fn judge(
     plan: &Arc<Plan>,
     expectations: &[&Expectation],
-    places: Option<&Places>,
+    places: Option<&LocationTable>,
     now: Instant,
 ) -> Vec<Verdict> {
     let mut publisher = Publisher::rehearsed(Arc::clone(plan), |_| false, now);
     publisher.publish(now);
-    let nothing = Places::nothing();
+    let nothing = LocationTable::new_empty();
     let judge = Judge { plan, publisher, places, now };
     let whom: Vec<From> = expectations.iter().map(|expectation| whom(&expectation.clients)).collect();
     let crowds = Crowd::all(&whom.iter().collect::<Vec<_>>(), places.unwrap_or(&nothing));
@@ -76,7 +76,7 @@ fn whom(clients: &Clients) -> From {
 struct Judge<'p> {
     plan: &'p Arc<Plan>,
     publisher: Publisher,
-    places: Option<&'p Places>,
+    places: Option<&'p LocationTable>,
     now: Instant,
 }
 
@@ -192,7 +192,7 @@ impl Judge<'_> {
     fn explained(&self, of: &Expectation, route: &Route, world: &Snapshot, client: IpAddr) -> Explanation {
         let (subnet, resolver) = asking(of.known_by, client);
         let address = self.plan.located_address(route, subnet.as_ref(), resolver);
-        let vicinity = self.places.map(|places| Vicinity::new(address, places, |_| Vec::new()));
+        let vicinity = self.places.map(|places| SubnetLocations::new(address, places, |_| Vec::new()));
         explain(
             world,
             route,
@@ -243,21 +243,23 @@ fn other_addresses(
 /// The network of the clients, if it is a single client subnet or smaller; `None` where there are many clients.
 fn one(clients: &Clients) -> Option<Prefix> {
     match clients {
-        Clients::Network(network) if network.bits() >= subnet_of(network.address()).bits() => Some(*network),
+        Clients::Network(network) if network.prefix_len() >= subnet_of(network.address()).prefix_len() => {
+            Some(*network)
+        }
         _ => None,
     }
 }
 
 /// The client subnet that resolvers send for a client.
 fn subnet_of(client: IpAddr) -> Prefix {
-    Prefix::around(client, subnet_bits(Family::of(client)))
+    Prefix::new_masked(client, subnet_bits(IpFamily::from_address(client)))
 }
 
 /// The client subnet and the resolver of a simulated query. The resolver has the client's address, for policies that ignore
 /// client subnets.
 fn asking(by: KnownBy, client: IpAddr) -> (Option<ClientSubnet>, IpAddr) {
     match by {
-        KnownBy::Subnets => (ClientSubnet::new(client, subnet_of(client).bits()), client),
+        KnownBy::Subnets => (ClientSubnet::new(client, subnet_of(client).prefix_len()), client),
         KnownBy::Resolvers => (None, client),
     }
 }

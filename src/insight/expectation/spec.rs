@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use crate::dns::wire::name::Name;
 use crate::health::overrides::Selector;
-use crate::places::cluster::Family;
-use crate::places::geo::place::Prefix;
+use crate::places::cluster::IpFamily;
+use crate::places::geo::location::Prefix;
 use crate::serving::impact::ground::KnownBy;
 use crate::steering::rules::From;
 
@@ -16,7 +16,7 @@ pub struct Expectation {
     /// The queried name: a service, or an alias of one.
     pub name: Name,
     /// Whether A or AAAA is queried.
-    pub family: Family,
+    pub family: IpFamily,
     /// Whether queries have a client subnet, or the clients' own addresses as resolvers.
     pub known_by: KnownBy,
     /// The clients.

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::places::geo::place::Prefix;
-use crate::places::geo::vicinity::{Patch, Vicinity, cell};
+use crate::places::geo::location::Prefix;
+use crate::places::geo::subnet_locations::{SubnetLocations, SubnetSegment, enclosing_subnet};
 use crate::steering::client::{Client, Whose};
 use crate::steering::compile::Mapped;
 use crate::steering::marks::{ends, prefixes};
@@ -15,7 +15,7 @@ use crate::steering::rules::Policy;
 /// The part of a client's /24 or /56 that decides its answer.
 pub(super) struct Followed<'v> {
     /// The place of the part, and what the sources have for it.
-    pub(super) patch: &'v Patch,
+    pub(super) patch: &'v SubnetSegment,
     /// The order of clusters for the part.
     pub(super) ranking: Ranking,
     /// A sentence about which part it is; empty where the network has one part, or the client's own address decides.
@@ -25,27 +25,28 @@ pub(super) struct Followed<'v> {
 /// Addresses of a cell that have one place, and lie in the same prefixes of the policy.
 struct Alike<'v> {
     first: IpAddr,
-    patch: &'v Patch,
+    patch: &'v SubnetSegment,
     addresses: u128,
 }
 
 /// Finds the largest part whose own order of clusters is that of the map. `rank` ranks the clusters for one address.
 pub(super) fn followed<'v>(
-    vicinity: &'v Vicinity,
+    vicinity: &'v SubnetLocations,
     client: &Client,
     policy: &Policy,
     mapped: &Mapped,
-    rank: impl Fn(&Patch, IpAddr) -> Ranking,
+    rank: impl Fn(&SubnetSegment, IpAddr) -> Ranking,
 ) -> Followed<'v> {
-    let cell = cell(client.address);
+    let cell = enclosing_subnet(client.address);
     let dividing = prefixes(policy).map(|(prefix, _)| prefix);
-    let dividing: BTreeSet<Prefix> =
-        dividing.filter(|prefix| prefix.bits() > cell.bits() && cell.contains(prefix.address())).collect();
+    let dividing: BTreeSet<Prefix> = dividing
+        .filter(|prefix| prefix.prefix_len() > cell.prefix_len() && cell.contains(prefix.address()))
+        .collect();
     // In a cell that the policy's prefixes divide, a resolver has the list of its own address.
     let is_exact = !dividing.is_empty() && !matches!(client.whose, Whose::Subnet { .. });
     let mut parts = if is_exact { Vec::new() } else { parts(vicinity, cell, &dividing) };
     if parts.len() < 2 {
-        let patch = vicinity.at(client.address);
+        let patch = vicinity.find_segment(client.address);
         return Followed { patch, ranking: rank(patch, client.address), why: String::new() };
     }
     let list = mapped.tile(client.address).list;
@@ -59,7 +60,8 @@ pub(super) fn followed<'v>(
     let part = parts.iter().take(TRIED_MAX).find(agrees).unwrap_or(&parts[0]);
     let (first, last) = ends(cell);
     let percent = (part.addresses * 100 / (last - first + 1)).max(1);
-    let why = format!("{percent} % of {cell}, from {} on: a /{} gets one answer", part.first, cell.bits());
+    let why =
+        format!("{percent} % of {cell}, from {} on: a /{} gets one answer", part.first, cell.prefix_len());
     Followed { patch: part.patch, ranking: ranked(part), why }
 }
 
@@ -67,9 +69,9 @@ pub(super) fn followed<'v>(
 const TRIED_MAX: usize = 256;
 
 /// Cuts a cell where places change and where `dividing` prefixes begin and end, and joins the pieces that are alike.
-fn parts<'v>(vicinity: &'v Vicinity, cell: Prefix, dividing: &BTreeSet<Prefix>) -> Vec<Alike<'v>> {
+fn parts<'v>(vicinity: &'v SubnetLocations, cell: Prefix, dividing: &BTreeSet<Prefix>) -> Vec<Alike<'v>> {
     let (_, last) = ends(cell);
-    let of_places = vicinity.patches.iter().map(|patch| ends(Prefix::around(patch.first, u8::MAX)).0);
+    let of_places = vicinity.segments.iter().map(|patch| ends(Prefix::new_masked(patch.first, u8::MAX)).0);
     let of_prefixes = dividing
         .iter()
         .map(|prefix| ends(*prefix))
@@ -87,10 +89,10 @@ fn parts<'v>(vicinity: &'v Vicinity, cell: Prefix, dividing: &BTreeSet<Prefix>) 
             IpAddr::V4(_) => IpAddr::V4((*start as u32).into()),
             IpAddr::V6(_) => IpAddr::V6((*start).into()),
         };
-        let patch = vicinity.at(first);
-        let mut around = (cell.bits()..=128).rev().map(|bits| Prefix::around(first, bits));
+        let patch = vicinity.find_segment(first);
+        let mut around = (cell.prefix_len()..=128).rev().map(|bits| Prefix::new_masked(first, bits));
         let others = within.entry(around.find(|prefix| dividing.contains(prefix))).or_default();
-        match others.iter().find(|other| parts[**other].patch.place == patch.place) {
+        match others.iter().find(|other| parts[**other].patch.location == patch.location) {
             Some(other) => parts[*other].addresses += addresses,
             None => {
                 others.push(parts.len());

@@ -223,7 +223,7 @@ fn nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<ListedNod
 /// Describes an override.
 fn override_text(own: &EffectiveOverride) -> String {
     match &own.live {
-        Some(live) => format!("{} by {}: {}", own.kind.word(), live.who, own.why),
-        None => format!("{}: {}", own.kind.word(), own.why),
+        Some(live) => format!("{} by {}: {}", own.kind.keyword(), live.who, own.why),
+        None => format!("{}: {}", own.kind.keyword(), own.why),
     }
 }

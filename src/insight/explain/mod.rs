@@ -14,10 +14,10 @@ use self::listed::{Listed, ListedWay, listed};
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::Ways;
-use crate::places::cluster::{ClusterId, Family};
-use crate::places::geo::place::{Place, Point};
-use crate::places::geo::sources::Known;
-use crate::places::geo::vicinity::{Patch, Vicinity};
+use crate::places::cluster::{ClusterId, IpFamily};
+use crate::places::geo::location::{GeoLocation, GeoPoint};
+use crate::places::geo::sources::SourceLookup;
+use crate::places::geo::subnet_locations::{SubnetLocations, SubnetSegment};
 use crate::serving::plan::{Placed, Plan, Route};
 use crate::serving::snapshot::Snapshot;
 use crate::serving::snapshot::view::ServiceView;
@@ -83,7 +83,7 @@ pub struct Explanation {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Beside<'b> {
     /// The places around the client's address; `None` where the sources were not read.
-    pub vicinity: Option<&'b Vicinity>,
+    pub vicinity: Option<&'b SubnetLocations>,
     /// The path measurements of each cluster, where there are any.
     pub ways: &'b [Ways],
     /// The time since 1970, for the age of measurements; `None`: it is not told.
@@ -124,9 +124,11 @@ pub fn explain_name(
     let (pools, buffer) = (snapshot.pools_for(route, &placed), &mut None);
     let set = choice.map(|choice| view.addresses(pools, &choice, (placed.slot, client.whose, 0), buffer));
     let followed = beside.vicinity.map(|vicinity| {
-        let having = |id: &ClusterId| plan.inventory.cluster(*id).has(route.family);
+        let having = |id: &ClusterId| plan.inventory.cluster(*id).has_family(route.family);
         let candidates: Vec<_> = policy.clusters.iter().copied().filter(having).collect();
-        let rank = |patch: &Patch, address| rank(policy, &candidates, &plan.inventory, &patch.place, address);
+        let rank = |patch: &SubnetSegment, address| {
+            rank(policy, &candidates, &plan.inventory, &patch.location, address)
+        };
         followed(
             vicinity,
             &locating_resolver.unwrap_or(client),
@@ -162,8 +164,8 @@ pub fn explain_name(
             None => whose(&client, subnet, policy, plan.distrusts_subnets_of(peer)),
         },
         follows: followed.as_ref().map(|followed| followed.why.clone()).unwrap_or_default(),
-        known: patch.map(|patch| patch.known.iter().map(source_text).collect()).unwrap_or_default(),
-        place: patch.map(|patch| place_text(&patch.place)).unwrap_or_default(),
+        known: patch.map(|patch| patch.sources.iter().map(source_text).collect()).unwrap_or_default(),
+        place: patch.map(|patch| place_text(&patch.location)).unwrap_or_default(),
         rule: ranking.map(|ranking| rule(plan, policy, ranking)).unwrap_or_default(),
         basis: ranking.map(|ranking| basis(policy, ranking, beside.unix)).unwrap_or_default(),
         unknown: String::new(),
@@ -201,14 +203,14 @@ fn whose(client: &Client, subnet: Option<&ClientSubnet>, policy: &Policy, is_dis
     }
 }
 
-fn source_text(known: &Known) -> String {
-    match &known.says {
+fn source_text(known: &SourceLookup) -> String {
+    match &known.result {
         Some((place, network)) => format!("{}: {network} is {}", known.source, place_text(place)),
         None => format!("{}: nothing", known.source),
     }
 }
 
-fn place_text(place: &Place) -> String {
+fn place_text(place: &GeoLocation) -> String {
     let part = |name: &str, value: Option<String>| value.map(|value| format!("{name} {value}"));
     let parts = [
         part("continent", place.continent.map(|continent| continent.code().to_owned())),
@@ -227,7 +229,7 @@ fn basis(policy: &Policy, ranking: &Ranking, unix: Option<Duration>) -> String {
         (Basis::Estimate, _) => "great-circle distance".into(),
         (Basis::File, _) => "the order of the file: no coordinates are known".into(),
         (Basis::Measured, Some(row)) if row.networks > 0 => {
-            let at = |point: Point| format!("{};{}", point.lat(), point.lon());
+            let at = |point: GeoPoint| format!("{};{}", point.lat(), point.lon());
             let from = match row.from {
                 RttFrom::Point(point) => format!("point {}", at(point)),
                 RttFrom::Carrier(asn, point) => format!("AS{asn} near {}", at(point)),
@@ -287,12 +289,12 @@ fn ttl_why(route: &Route, ttl_s: u32, outcome: Result<Choice, NoCluster>) -> Str
 }
 
 /// Converts concatenated octets to addresses.
-pub fn addresses(octets: &[u8], family: Family) -> Vec<IpAddr> {
+pub fn addresses(octets: &[u8], family: IpFamily) -> Vec<IpAddr> {
     match family {
-        Family::V4 => {
+        IpFamily::V4 => {
             octets.chunks_exact(4).filter_map(|v4| Some(IpAddr::from(*v4.first_chunk::<4>()?))).collect()
         }
-        Family::V6 => {
+        IpFamily::V6 => {
             octets.chunks_exact(16).filter_map(|v6| Some(IpAddr::from(*v6.first_chunk::<16>()?))).collect()
         }
     }

@@ -150,7 +150,7 @@ impl Cluster {
             return Cow::Borrowed(&self.nodes);
         }
         let nodes = self.targets.chunk_by(|one, other| one.node == other.node).map(|targets| {
-            let pinned = targets[0].pinned.as_ref().and_then(|own| OverrideKind::of(&own.verdict));
+            let pinned = targets[0].pinned.as_ref().and_then(|own| OverrideKind::parse(&own.verdict));
             // With an override `up`, `counts_as` may be up although the checks fail, so that `verdict` decides.
             let of = |target: &Target| if pinned.is_some() { target.verdict } else { target.counts_as };
             let addresses: Vec<State> = targets.iter().map(of).collect();

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::delivered::{DELIVERED, Delivered, NOTICE, Notice};
 use crate::health::council::{Ballot, Ballots};
 use crate::health::failback::{Memories, Memory, PoolName};
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 
 /// The key of [`Facts`].
 pub const FACTS: &str = "facts";
@@ -105,7 +105,7 @@ impl MemberState {
                 memories.retain(|pool, _| *pool.cluster != *cluster);
                 let told: Vec<(Arc<str>, String, u32, bool, bool)> = read(text);
                 for (check, family, round, has_failed, is_new) in told {
-                    if let Some(family) = Family::labelled(&family) {
+                    if let Some(family) = IpFamily::from_label(&family) {
                         let pool = PoolName { cluster: cluster.into(), check, family };
                         memories.insert(pool, Memory { round, has_failed, is_new });
                     }

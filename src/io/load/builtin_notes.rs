@@ -4,16 +4,17 @@ use std::time::Duration;
 
 use crate::files::issue::{Issue, Severity};
 use crate::files::server::Geoip;
-use crate::places::geo::database::Database;
+use crate::places::geo::database::GeoDatabase;
 
 /// The age from which a table gets a note: address blocks are sold and moved.
 const AGE_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// Notes that the country table is used only by default, and that the table in use is over a year old. `databases` are the configured
 /// ones; `now` is the time since 1970.
-pub fn builtin_notes(geoip: &Geoip, databases: &[Database], now: Duration) -> Vec<Issue> {
+pub fn builtin_notes(geoip: &Geoip, databases: &[GeoDatabase], now: Duration) -> Vec<Issue> {
     // Below a City database, the table locates next to nobody.
-    let has_points = |database: &Database| database.places().known.iter().any(|place| place.point.is_some());
+    let has_points =
+        |database: &GeoDatabase| database.locations().locations.iter().any(|place| place.point.is_some());
     let Some(table) = geoip.builtin_in_use().filter(|_| !databases.iter().any(has_points)) else {
         return Vec::new();
     };
@@ -27,7 +28,7 @@ pub fn builtin_notes(geoip: &Geoip, databases: &[Database], now: Duration) -> Ve
              or set `builtin = \"countries\"` to keep the current answers",
         ));
     }
-    let about = table.about();
+    let about = table.info();
     if now.saturating_sub(Duration::from_secs(about.build_epoch)) > AGE_MAX {
         let what = format!("the built-in GeoIP table is over a year old: its data is from {}", about.date);
         notes.push(

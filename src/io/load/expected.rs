@@ -7,7 +7,7 @@ use crate::files::expect::WrittenExpectation;
 use crate::files::issue::Issue;
 use crate::insight::expectation::judge::{Verdict, judge};
 use crate::insight::expectation::spec::Expectation;
-use crate::places::geo::places::Places;
+use crate::places::geo::location_table::LocationTable;
 use crate::serving::plan::Plan;
 
 /// The results for all expectations.
@@ -23,7 +23,7 @@ pub struct Expected {
 pub(super) fn judged(
     plan: &Arc<Plan>,
     written: &[WrittenExpectation],
-    places: Option<&Places>,
+    places: Option<&LocationTable>,
     issues: &mut Vec<Issue>,
 ) -> Expected {
     let mut expected = Expected::default();

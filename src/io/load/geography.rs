@@ -17,14 +17,14 @@ use crate::files::read::Disk;
 use crate::files::server::Geoip;
 use crate::files::tables::csv;
 use crate::files::text::packed::Packing;
-use crate::places::geo::database::{Database, DatabaseError};
+use crate::places::geo::compact_geofeed::CompactGeofeed;
+use crate::places::geo::database::{DatabaseError, GeoDatabase};
 use crate::places::geo::embedded::BuiltinTable;
 use crate::places::geo::geofeed::Geofeed;
-use crate::places::geo::geofeed_packed::PackedGeofeed;
-use crate::places::geo::place::Prefix;
-use crate::places::geo::places::Places;
-use crate::places::geo::sources::sources;
-use crate::places::geo::vicinity::Vicinity;
+use crate::places::geo::location::Prefix;
+use crate::places::geo::location_table::LocationTable;
+use crate::places::geo::sources::lookup_in_each_source;
+use crate::places::geo::subnet_locations::SubnetLocations;
 use crate::steering::client::touches_special;
 
 /// Databases up to this size, in octets, are read whole without ado: one of countries is smaller, one of cities far larger.
@@ -34,7 +34,7 @@ const SMALL: u64 = 16 << 20;
 #[derive(Debug, Default)]
 pub struct Geography {
     /// The configured GeoIP databases.
-    pub databases: Vec<Database>,
+    pub databases: Vec<GeoDatabase>,
     /// The built-in table, if it is in use. It comes after the databases.
     pub builtin: Option<BuiltinTable>,
     /// Geofeeds.
@@ -48,7 +48,7 @@ pub struct Geography {
 pub struct ReadGeofeed {
     pub(super) read: FileRead,
     /// The entries of the geofeed.
-    pub packed: PackedGeofeed,
+    pub packed: CompactGeofeed,
     /// The prefixes of the geofeed that touch special-purpose networks.
     pub(super) special: Vec<Prefix>,
     /// Warnings about lines of the geofeed, without its text.
@@ -81,19 +81,20 @@ impl Geography {
     }
 
     /// The places around an address, and what each source has for them. `places` are the [merged ones](Geography::places).
-    pub fn vicinity(&self, address: IpAddr, places: &Places) -> Vicinity {
-        let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.around(address)).collect();
-        let builtin = self.builtin.map(BuiltinTable::database);
-        Vicinity::new(address, places, |address| {
-            sources(self.databases.iter().chain(&builtin), &geofeeds, address)
+    pub fn vicinity(&self, address: IpAddr, places: &LocationTable) -> SubnetLocations {
+        let geofeeds: Vec<Geofeed> =
+            self.geofeeds.iter().map(|feed| feed.packed.extract_subnet(address)).collect();
+        let builtin = self.builtin.map(BuiltinTable::load_database);
+        SubnetLocations::new(address, places, |address| {
+            lookup_in_each_source(self.databases.iter().chain(&builtin), &geofeeds, address)
         })
     }
 
     /// Merges all sources.
-    pub fn places(&self) -> Places {
-        let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.whole()).collect();
-        let builtin = self.builtin.map(BuiltinTable::database);
-        Places::new(self.databases.iter().chain(&builtin), &geofeeds)
+    pub fn places(&self) -> LocationTable {
+        let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.to_geofeed()).collect();
+        let builtin = self.builtin.map(BuiltinTable::load_database);
+        LocationTable::from_sources(self.databases.iter().chain(&builtin), &geofeeds)
     }
 
     /// Reads the databases, and returns how to recognise their files later.
@@ -109,7 +110,7 @@ impl Geography {
             let Some(octets) = octets(path, disk, issues) else { continue };
             let read = FileRead::new(&path.value, &octets);
             let (name, is_packed) = (path.value.to_string_lossy(), Packing::of(&octets).is_some());
-            match unpacked(&name, octets).and_then(|octets| Database::new(&name, octets)) {
+            match unpacked(&name, octets).and_then(|octets| GeoDatabase::parse(&name, octets)) {
                 Ok(database) => {
                     if is_packed {
                         let what =
@@ -118,7 +119,7 @@ impl Geography {
                             "unpack it once, and name the `.mmdb` in it: explanations then take milliseconds";
                         issues.push(Issue::note(path.at.clone(), what).remedy(remedy));
                     }
-                    known.push(KnownDatabase { read, looks, built: database.about().build_epoch });
+                    known.push(KnownDatabase { read, looks, built: database.info().build_epoch });
                     self.databases.push(database);
                 }
                 Err(error) => {
@@ -169,7 +170,7 @@ impl ReadGeofeed {
         let textless = Arc::new(Source { path: Arc::default(), text: String::new() });
         let kept = found.iter().cloned().map(|issue| issue.within(&textless)).collect();
         issues.extend(found);
-        ReadGeofeed { read, packed: PackedGeofeed::new(&feed), special, issues: kept }
+        ReadGeofeed { read, packed: CompactGeofeed::new(&feed), special, issues: kept }
     }
 
     /// The warnings about the geofeed; `octets` is what its file holds.
@@ -193,30 +194,33 @@ impl Sources {
     ///
     /// # Errors
     /// A sentence: a database cannot be read, or has changed since it was loaded.
-    pub fn of(&self, address: IpAddr) -> Result<Vicinity, String> {
-        let around = |name: &str, octets: Vec<u8>| Database::around(address, name, &octets);
+    pub fn of(&self, address: IpAddr) -> Result<SubnetLocations, String> {
+        let around = |name: &str, octets: Vec<u8>| GeoDatabase::parse_subnet(address, name, &octets);
         let mut databases = self.read(around)?;
-        databases.extend(self.builtin.map(|table| table.database().only(address)));
-        let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.around(address)).collect();
+        databases.extend(self.builtin.map(|table| table.load_database().restrict_to_subnet(address)));
+        let geofeeds: Vec<Geofeed> =
+            self.geofeeds.iter().map(|feed| feed.packed.extract_subnet(address)).collect();
         // Only what is around an address decides its place.
-        let places = Places::new(&databases, &geofeeds);
-        Ok(Vicinity::new(address, &places, |address| sources(&databases, &geofeeds, address)))
+        let places = LocationTable::from_sources(&databases, &geofeeds);
+        Ok(SubnetLocations::new(address, &places, |address| {
+            lookup_in_each_source(&databases, &geofeeds, address)
+        }))
     }
 
     /// The place of every address. Reads the databases whole.
     ///
     /// # Errors
     /// Those of [`Sources::of`].
-    pub fn places(&self) -> Result<Places, String> {
-        let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.whole()).collect();
-        let mut databases = self.read(Database::new)?;
-        databases.extend(self.builtin.map(BuiltinTable::database));
-        Ok(Places::new(&databases, &geofeeds))
+    pub fn places(&self) -> Result<LocationTable, String> {
+        let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.to_geofeed()).collect();
+        let mut databases = self.read(GeoDatabase::parse)?;
+        databases.extend(self.builtin.map(BuiltinTable::load_database));
+        Ok(LocationTable::from_sources(&databases, &geofeeds))
     }
 
     /// The place of every address, if that takes no large database into memory: from the copy in the `state` directory, or else from
     /// small sources.
-    pub fn cheap_places(&self, state: &Path) -> Option<Places> {
+    pub fn cheap_places(&self, state: &Path) -> Option<LocationTable> {
         let numbers: Vec<u64> = self.databases.iter().map(|read| read.number).collect();
         let is_small = numbers.iter().all(|number| number & u64::from(u32::MAX) <= SMALL);
         let kept = kept::places(state, kept::geography_of(self.builtin, numbers, &self.geofeeds));
@@ -243,8 +247,8 @@ impl Sources {
 
     fn read(
         &self,
-        database: impl Fn(&str, Vec<u8>) -> Result<Database, DatabaseError>,
-    ) -> Result<Vec<Database>, String> {
+        database: impl Fn(&str, Vec<u8>) -> Result<GeoDatabase, DatabaseError>,
+    ) -> Result<Vec<GeoDatabase>, String> {
         let _turn = lock_ignore_poison(&self.turn);
         let read = |known: &FileRead| {
             let (path, name) = (&known.path, known.path.to_string_lossy());

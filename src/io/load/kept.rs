@@ -29,7 +29,7 @@ use crate::base::private_dir;
 use crate::files::document::Written;
 use crate::insight::alert::standing::Dated;
 use crate::places::geo::embedded::BuiltinTable;
-use crate::places::geo::places::Places;
+use crate::places::geo::location_table::LocationTable;
 use crate::serving::plan::parts::VERSION;
 use crate::serving::plan::{Map, Plan};
 use crate::steering::alike::numbered;
@@ -215,8 +215,8 @@ pub(super) fn geography_of(
 }
 
 /// The kept places of these sources.
-pub(super) fn places(state: &Path, geography: u64) -> Option<Places> {
-    sealed(&file_of(state, geography.into(), PLACES), MAGIC_OF_PLACES, Places::unpack)
+pub(super) fn places(state: &Path, geography: u64) -> Option<LocationTable> {
+    sealed(&file_of(state, geography.into(), PLACES), MAGIC_OF_PLACES, LocationTable::decode)
 }
 
 /// Work for after a load, once its maps are in force. May take seconds.
@@ -229,7 +229,7 @@ pub struct Upkeep {
     /// The hash of all sources of places.
     pub(super) geography: u64,
     /// The merged places, if this load read them. Large, and dropped once they are on disk.
-    pub(super) places: Option<Places>,
+    pub(super) places: Option<LocationTable>,
     /// Whether databases were not read because their files look unchanged, so that this work has to read them.
     pub(super) is_unread: bool,
 }
@@ -304,7 +304,7 @@ impl Upkeep {
             return Ok(maps + about.len() <= OCTETS_MAX);
         }
         let Some(places) = &self.places else { return Ok(false) };
-        let packed = places.pack();
+        let packed = places.encode();
         let is_kept = maps + packed.len() as u64 <= OCTETS_MAX;
         if is_kept {
             seal(&path, MAGIC_OF_PLACES, &packed)?;

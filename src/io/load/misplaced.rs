@@ -7,9 +7,9 @@ use crate::files::clusters::place::written;
 use crate::files::issue::{At, Issue};
 use crate::files::link::WrittenAt;
 use crate::places::cluster::{Cluster, Inventory};
-use crate::places::geo::coast::{Land, slips};
-use crate::places::geo::place::{Country, Point, Prefix};
-use crate::places::geo::places::Places;
+use crate::places::geo::location::{Country, GeoPoint, Prefix};
+use crate::places::geo::location_table::LocationTable;
+use crate::places::geo::plausibility::{LandPoints, typo_corrections};
 use crate::steering::client::touches_special;
 
 /// A cluster may be this far from the country of its addresses: hosters use one block on both sides of a border.
@@ -30,21 +30,22 @@ pub(super) enum LocatedBy {
 pub(super) fn note(
     inventory: &Inventory,
     at: &WrittenAt,
-    (places, by): (&Places, LocatedBy),
+    (places, by): (&LocationTable, LocatedBy),
     issues: &mut Vec<Issue>,
 ) {
-    let land = LazyCell::new(Land::of_world);
+    let land = LazyCell::new(LandPoints::from_builtin_data);
     // The place of the only cluster decides nothing.
     let clusters = inventory.clusters.iter().zip(&at.places).filter(|_| inventory.clusters.len() > 1);
     for (cluster, at) in clusters {
-        let (Some(place), Some(at)) = (cluster.place, at) else { continue };
+        let (Some(place), Some(at)) = (cluster.location, at) else { continue };
         let countries = countries(cluster, places);
-        let is_near = |point: Point, km| land.around(point, km).any(|near| countries.contains(&near));
+        let is_near =
+            |point: GeoPoint, km| land.countries_near(point, km).any(|near| countries.contains(&near));
         if countries.is_empty() || is_near(place, ABROAD_KM) || is_reported(place, at, issues) {
             continue;
         }
         let codes = countries.iter().map(Country::code).collect::<Vec<_>>().join(", ");
-        let remedy = match slips(place).find(|(point, _)| is_near(*point, INLAND_KM)) {
+        let remedy = match typo_corrections(place).find(|(point, _)| is_near(*point, INLAND_KM)) {
             Some((point, slip)) => format!("{slip}: `{}` is there", written(point)),
             // Clouds register blocks in the United States, and use them all over the world.
             None if by == LocatedBy::Registries && codes == "US" => continue,
@@ -59,15 +60,15 @@ pub(super) fn note(
 }
 
 /// The countries of a cluster's public addresses.
-fn countries(cluster: &Cluster, places: &Places) -> BTreeSet<Country> {
+fn countries(cluster: &Cluster, places: &LocationTable) -> BTreeSet<Country> {
     let addresses = cluster.nodes.iter().flat_map(|node| &node.addresses).map(|address| address.ip);
     let public =
-        addresses.filter(|ip| cluster.target.is_none() && !touches_special(&Prefix::around(*ip, 32)));
-    public.filter_map(|ip| places.at(ip).country).collect()
+        addresses.filter(|ip| cluster.target.is_none() && !touches_special(&Prefix::new_masked(*ip, 32)));
+    public.filter_map(|ip| places.lookup(ip).country).collect()
 }
 
 /// Whether linking has reported the place: as [0, 0], or with a note at the same spot.
-fn is_reported(place: Point, at: &At, issues: &[Issue]) -> bool {
+fn is_reported(place: GeoPoint, at: &At, issues: &[Issue]) -> bool {
     let is_here = |other: &At| other.span == at.span && other.source.path == at.source.path;
     (place.lat(), place.lon()) == (0.0, 0.0)
         || issues.iter().any(|issue| issue.at.as_ref().is_some_and(is_here))

@@ -49,7 +49,7 @@ use crate::insight::alert::receiver::Alerting;
 use crate::insight::alert::standing::Dated;
 use crate::places::cluster::{ClusterId, Inventory};
 use crate::places::geo::embedded::BuiltinTable;
-use crate::places::geo::places::Places;
+use crate::places::geo::location_table::LocationTable;
 use crate::places::geo::prefix_map::PrefixMap;
 use crate::serving::plan::Plan;
 use crate::serving::plan::router::{maps, wanted};
@@ -79,7 +79,7 @@ pub struct Loaded {
     /// Names and build times of the databases.
     pub databases: Vec<Dated>,
     /// The merged places of [`Loaded::geography`]. `None` where maps are kept, as in a server, since places are large.
-    pub places: Option<Places>,
+    pub places: Option<LocationTable>,
     /// Work for after the load, where maps are kept.
     pub upkeep: Option<Upkeep>,
     /// Unusable files of third parties, in whose place callers loaded earlier contents. Filled in by them.
@@ -325,7 +325,7 @@ pub struct Located {
     /// The clusters.
     pub inventory: Inventory,
     /// The merged places of all sources.
-    pub places: Places,
+    pub places: LocationTable,
     /// The policies.
     pub policies: Vec<Policy>,
 }
@@ -449,7 +449,7 @@ pub fn alerts(config: &Path) -> Result<(Alerting, ServerFile), Vec<Issue>> {
 pub fn without_geography(config: &Path) -> Option<(ServerFile, Plan)> {
     let (linked, issues) = Loading::of(config).linked();
     let linked = linked.filter(|_| !is_grave(&issues))?;
-    let (Linked { server, parts, .. }, everywhere) = (linked, PrefixMap::everywhere());
+    let (Linked { server, parts, .. }, everywhere) = (linked, PrefixMap::new_zeroed());
     let wanted = wanted(&parts);
     let one_list = |_, of: MapOf<'_>| Some(Mapped::everywhere(ClusterId(0), of.policy.spread, &everywhere));
     let maps = maps(&wanted, &parts, 0, one_list)?;

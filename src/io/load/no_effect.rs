@@ -6,8 +6,8 @@ use std::sync::Arc;
 use crate::files::issue::Issue;
 use crate::files::link::WrittenAt;
 use crate::files::text::words::counted;
-use crate::places::cluster::{Cluster, ClusterId, Family, Node, OverrideKind, WEIGHT_MAX};
-use crate::places::geo::countries::point_of_subdivision;
+use crate::places::cluster::{Cluster, ClusterId, IpFamily, Node, OverrideKind, WEIGHT_MAX};
+use crate::places::geo::countries::subdivision_point;
 use crate::serving::plan::{Placed, Plan, PoolKind};
 use crate::serving::snapshot::Snapshot;
 use crate::steering::deal::Dealt;
@@ -80,8 +80,7 @@ fn idle_rules(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
 
 /// Whether a rule names subdivisions, and only such as the built-in region table lacks.
 fn names_only_unknown_subdivisions(from: &From) -> bool {
-    !from.subdivisions.is_empty()
-        && from.subdivisions.iter().all(|code| point_of_subdivision(*code).is_none())
+    !from.subdivisions.is_empty() && from.subdivisions.iter().all(|code| subdivision_point(*code).is_none())
 }
 
 fn is_for_everyone(policy: &Policy, rule: u32) -> bool {
@@ -105,9 +104,12 @@ fn idle_nodes(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
             let sets = &plan.serve_all[usize::from(id.0)][usize::from(*kind)];
             let kind = &plan.kinds[usize::from(*kind)];
             let is_idle = |node: &Node| {
-                let is_out = node.pinned.as_ref().or(cluster.pinned.as_ref());
-                let mut own =
-                    node.addresses.iter().filter(|own| Family::of(own.ip) == kind.family).peekable();
+                let is_out = node.static_override.as_ref().or(cluster.static_override.as_ref());
+                let mut own = node
+                    .addresses
+                    .iter()
+                    .filter(|own| IpFamily::from_address(own.ip) == kind.family)
+                    .peekable();
                 own.peek().is_some()
                     && !is_out.is_some_and(|pinned| pinned.kind != OverrideKind::Up)
                     && own.all(|own| !sets.holds(own.ip))
@@ -165,8 +167,8 @@ fn least_weight(cluster: &Cluster, node: usize, kind: &PoolKind) -> Option<u32> 
 /// Warns of services whose clients get no address whatever probes find, because overrides in the files keep all their clusters down.
 fn unanswered(plan: &Arc<Plan>, at: &WrittenAt, issues: &mut Vec<Issue>) {
     let is_held = |cluster: &Cluster| {
-        let of_nodes = cluster.nodes.iter().filter_map(|node| node.pinned.as_ref());
-        cluster.pinned.iter().chain(of_nodes).any(|pinned| pinned.kind == OverrideKind::Down)
+        let of_nodes = cluster.nodes.iter().filter_map(|node| node.static_override.as_ref());
+        cluster.static_override.iter().chain(of_nodes).any(|pinned| pinned.kind == OverrideKind::Down)
     };
     if !plan.inventory.clusters.iter().any(is_held) {
         return;

@@ -16,7 +16,7 @@ const NAMED_MAX: usize = 5;
 
 /// The database in the file `name`: all of its `octets`, unless they are an archive.
 pub(super) fn unpacked(name: &str, octets: Vec<u8>) -> Result<Vec<u8>, DatabaseError> {
-    let broken = |cause: String| DatabaseError::Broken { name: name.into(), cause };
+    let broken = |cause: String| DatabaseError::Corrupt { name: name.into(), cause };
     let damaged =
         |error: io::Error| broken(format!("its archive cannot be unpacked: {}", shown(&error.to_string())));
     let packing = Packing::of(&octets);

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
 
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 
 /// What a header of the PROXY protocol, version 2, begins with. Neither TLS nor HTTP does.
 const SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{age, read_json, unix_ms, write_json};
 use crate::health::failback::{KeptFailback, PoolName};
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 
 /// The file of failed clusters.
 pub const FAILBACKS: &str = "failbacks.json";
@@ -51,7 +51,7 @@ pub fn read_failbacks(directory: &Path, now: SystemTime) -> Result<Vec<KeptFailb
     let loss = "clients return to all clusters that are up, also to those that failed";
     let rows: Vec<Row> = read_json(directory, FAILBACKS, loss, Ok)?;
     let kept = rows.into_iter().filter_map(|row| {
-        let family = Family::labelled(&row.family)?;
+        let family = IpFamily::from_label(&row.family)?;
         Some(KeptFailback {
             pool: PoolName { cluster: row.cluster.into(), check: row.check.into(), family },
             round: row.round,
@@ -76,11 +76,11 @@ mod tests {
         let kept = |family, seconds: u64| KeptFailback {
             pool: PoolName { cluster: "sin".into(), check: "edge".into(), family },
             round: 3,
-            failed: (family == Family::V4).then(|| Duration::from_secs(seconds)),
+            failed: (family == IpFamily::V4).then(|| Duration::from_secs(seconds)),
             back: Some(Duration::from_secs(1000 + seconds)),
         };
         assert_eq!(read_failbacks(directory.path(), at(0)), Ok(Vec::new()));
-        let all = |seconds| Family::ALL.map(|family| kept(family, seconds)).to_vec();
+        let all = |seconds| IpFamily::ALL.map(|family| kept(family, seconds)).to_vec();
         write_failbacks(directory.path(), &all(5), at(0)).unwrap();
         assert_eq!(read_failbacks(directory.path(), at(60)), Ok(all(65)));
         fs::write(directory.path().join(FAILBACKS), "{").unwrap();

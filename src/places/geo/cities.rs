@@ -1,132 +1,139 @@
-//! Finds cities by name, by airport code, or within the name of a data centre.
+//! Looks up cities by name, by airport code, or from a data center name.
 
-use super::cities_table::{HUBS, OTHERS};
-use super::place::{Country, Point};
-use super::subdivisions::folded;
+use super::cities_table::{HUBS, OTHER_CITIES};
+use super::location::{Country, GeoPoint};
+use super::subdivisions::normalize_name;
 
-/// The shortest name of a city that is found within a longer word.
-const JOINED_MIN: usize = 6;
+/// Minimum length of a city name that is matched as a substring of a longer word.
+const SUBSTRING_LEN_MIN: usize = 6;
 
-/// A city with data centres.
+/// A city that has data centers.
 #[derive(Debug, PartialEq)]
-pub struct City {
-    /// The English name; a comma precedes the state, where people name that, too.
+pub struct DataCenterCity {
+    /// The English name, followed by a comma and the state where that is customary.
     pub name: &'static str,
     /// The name in simplified Chinese.
-    pub chinese: &'static str,
+    pub chinese_name: &'static str,
     country: &'static str,
     lat: f64,
     lon: f64,
-    /// Other words for the city, in lower case and separated by blanks. The first is the code of its airport (IATA).
-    words: &'static str,
+    /// Lowercase aliases, separated by spaces. The first is the IATA airport code.
+    aliases: &'static str,
 }
 
-/// Shorthand for the table.
+/// Shorthand constructor for table rows.
 pub(super) const fn city(
     name: &'static str,
     country: &'static str,
     lat: f64,
     lon: f64,
-    chinese: &'static str,
-    words: &'static str,
-) -> City {
-    City { name, chinese, country, lat, lon, words }
+    chinese_name: &'static str,
+    aliases: &'static str,
+) -> DataCenterCity {
+    DataCenterCity { name, chinese_name, country, lat, lon, aliases }
 }
 
-impl City {
-    /// The centre of the city.
-    pub fn point(&self) -> Point {
-        Point::new(self.lat, self.lon).expect("a test tries each row")
+impl DataCenterCity {
+    /// Returns the coordinates of the city center.
+    pub fn point(&self) -> GeoPoint {
+        GeoPoint::new(self.lat, self.lon).expect("a test tries each row")
     }
 
-    /// The country of the city, as GeoIP databases name it.
+    /// Returns the city's country, as GeoIP databases assign it.
     pub fn country(&self) -> Country {
         Country::parse(self.country).expect("a test tries each row")
     }
 
-    /// The code of the city's main airport (IATA), in lower case.
-    pub fn code(&self) -> &'static str {
-        self.words().next().unwrap_or_default()
+    /// Returns the lowercase IATA code of the city's main airport.
+    pub fn airport_code(&self) -> &'static str {
+        self.aliases().next().unwrap_or_default()
     }
 
-    fn words(&self) -> impl Iterator<Item = &'static str> {
-        self.words.split(' ')
+    fn aliases(&self) -> impl Iterator<Item = &'static str> {
+        self.aliases.split(' ')
     }
 
-    /// Whether `text` is a name or a code of this city. `plain` is the folded `text`.
-    fn is_called(&self, text: &str, plain: &str) -> bool {
-        let is_it = |name: &str| match name.is_ascii() {
-            // Folds an ASCII name without an allocation, since a load compares each name with the whole table.
+    /// Returns whether `text` is a name or alias of this city. `normalized` is `text` after normalization.
+    fn matches_name(&self, text: &str, normalized: &str) -> bool {
+        let is_match = |name: &str| match name.is_ascii() {
+            // Normalize ASCII names without allocating: a configuration load compares each name with the
+            // whole table.
             true => name
                 .bytes()
                 .filter(u8::is_ascii_alphanumeric)
-                .map(|octet| octet.to_ascii_lowercase())
-                .eq(plain.bytes()),
-            false => folded(name, &[]) == plain,
+                .map(|byte| byte.to_ascii_lowercase())
+                .eq(normalized.bytes()),
+            false => normalize_name(name, &[]) == normalized,
         };
-        let short = self.name.split(',').take(1);
-        let mut names = self.words().chain([self.name]).chain(short);
-        text == self.chinese || text.strip_suffix('市') == Some(self.chinese) || names.any(is_it)
+        let short_name = self.name.split(',').take(1);
+        let mut names = self.aliases().chain([self.name]).chain(short_name);
+        text == self.chinese_name || text.strip_suffix('市') == Some(self.chinese_name) || names.any(is_match)
     }
 }
 
-/// All cities.
-pub fn all() -> impl Iterator<Item = &'static City> {
-    HUBS.iter().chain(OTHERS)
+/// Iterates over all known cities.
+pub fn all_cities() -> impl Iterator<Item = &'static DataCenterCity> {
+    HUBS.iter().chain(OTHER_CITIES)
 }
 
-/// The cities that `text` may mean: `Mumbai`, `BOM`, `ap-south-1`, `孟买`, `San José, CR`. Case, accents and blanks do not count.
-pub fn called(text: &str) -> Vec<&'static City> {
+/// Returns the cities that match `text`, such as `Mumbai`, `BOM`, `ap-south-1`, `孟买` or `San José, CR`.
+/// Ignores case, accents and spaces.
+pub fn find_by_name(text: &str) -> Vec<&'static DataCenterCity> {
     let qualified = text.rsplit_once(',').and_then(|(name, code)| Some((name, Country::parse(code.trim())?)));
-    let of = |name: &str| {
-        let plain = folded(name, &[]);
-        all().filter(|city| city.is_called(name.trim(), &plain)).collect::<Vec<_>>()
+    let search = |name: &str| {
+        let normalized = normalize_name(name, &[]);
+        all_cities().filter(|city| city.matches_name(name.trim(), &normalized)).collect::<Vec<_>>()
     };
-    match (of(text), qualified) {
-        (none, Some((name, country))) if none.is_empty() => {
-            of(name).into_iter().filter(|city| city.country() == country).collect()
+    match (search(text), qualified) {
+        (found, Some((name, country))) if found.is_empty() => {
+            search(name).into_iter().filter(|city| city.country() == country).collect()
         }
         (found, _) => found,
     }
 }
 
-/// The city after which a cluster is named: any city for `can`, `can2` or `guangzhou-b`, and a hub also for `edge-ams-2`.
-pub fn of_key(key: &str) -> Option<&'static City> {
-    let only = |name: &str| <[_; 1]>::try_from(called(name)).ok().map(|[city]| city);
-    let first = key.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
-    let bare = key.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
-    only(key).or_else(|| only(bare)).or_else(|| within(key)).or_else(|| only(first))
+/// Infers a city from a cluster key. Matches any city for keys like `can`, `can2` or `guangzhou-b`, and hubs
+/// also for keys like `edge-ams-2`.
+pub fn find_by_cluster_key(key: &str) -> Option<&'static DataCenterCity> {
+    let unique_match = |name: &str| <[_; 1]>::try_from(find_by_name(name)).ok().map(|[city]| city);
+    let first_word = key.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
+    let stem = key.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
+    unique_match(key)
+        .or_else(|| unique_match(stem))
+        .or_else(|| find_hub_in_name(key))
+        .or_else(|| unique_match(first_word))
 }
 
-/// The hub in the name of a data centre: `fra1`, `edge-ams-2`, `us-east-1`, `eqiad` (some operators put two letters before the airport
-/// code).
-pub fn within(name: &str) -> Option<&'static City> {
+/// Finds the hub that a data center name refers to: `fra1`, `edge-ams-2`, `us-east-1`, or `eqiad` (some
+/// operators prefix the airport code with two letters).
+pub fn find_hub_in_name(name: &str) -> Option<&'static DataCenterCity> {
     let name = name.to_ascii_lowercase();
-    let words = |name: &str| {
+    let by_word = |name: &str| {
         let words = name.split(|c: char| !c.is_ascii_alphabetic()).filter(|word| word.len() >= 3);
-        words.filter_map(|word| hub(|code| code == word)).next()
+        words.filter_map(|word| find_hub(|code| code == word)).next()
     };
-    let region = || {
-        let mut codes = HUBS.iter().flat_map(|city| city.words().map(move |code| (city, code)));
+    let by_region = || {
+        let mut codes = HUBS.iter().flat_map(|city| city.aliases().map(move |code| (city, code)));
         let (city, code) = codes.find(|(_, code)| code.contains('-') && name.contains(code))?;
-        // A local zone is elsewhere than its region: `us-west-2-lax-1`.
-        words(&name.replacen(code, "", 1)).or(Some(city))
+        // A local zone is in a different city from its region: `us-west-2-lax-1`.
+        by_word(&name.replacen(code, "", 1)).or(Some(city))
     };
-    // `los-angeles`, of which `los` alone is Lagos.
-    let joined = || {
-        let joined: String = name.chars().filter(char::is_ascii_alphabetic).collect();
-        hub(|code| code.len() >= JOINED_MIN && joined.contains(code))
+    // Matches `los-angeles`, where `los` alone would be Lagos.
+    let by_substring = || {
+        let letters: String = name.chars().filter(char::is_ascii_alphabetic).collect();
+        find_hub(|code| code.len() >= SUBSTRING_LEN_MIN && letters.contains(code))
     };
-    let airport = || {
+    let by_airport = || {
         let airport = name.trim_end_matches(|c: char| c.is_ascii_digit());
         let airport = airport.get(2..).filter(|_| airport.len() == 5)?;
-        hub(|code| code == airport)
+        find_hub(|code| code == airport)
     };
-    region().or_else(joined).or_else(|| words(&name)).or_else(airport)
+    by_region().or_else(by_substring).or_else(|| by_word(&name)).or_else(by_airport)
 }
 
-fn hub(is: impl Fn(&str) -> bool) -> Option<&'static City> {
-    HUBS.iter().find(|city| city.words().any(&is))
+/// Returns the first hub with an alias that satisfies `predicate`.
+fn find_hub(predicate: impl Fn(&str) -> bool) -> Option<&'static DataCenterCity> {
+    HUBS.iter().find(|city| city.aliases().any(&predicate))
 }
 
 #[cfg(test)]
@@ -135,7 +142,7 @@ mod tests {
     use crate::places::geo::countries;
 
     #[test]
-    fn a_data_centre_is_found_by_its_name() {
+    fn finds_city_from_data_center_name() {
         for (name, city) in [
             ("us-east-1", "Ashburn, Virginia"),
             ("fra1", "Frankfurt"),
@@ -147,20 +154,20 @@ mod tests {
             ("los-angeles", "Los Angeles"),
             ("los1", "Lagos"),
         ] {
-            assert_eq!(within(name).map(|city| city.name), Some(city), "{name}");
-            assert_eq!(of_key(name).map(|city| city.name), Some(city), "{name}");
+            assert_eq!(find_hub_in_name(name).map(|city| city.name), Some(city), "{name}");
+            assert_eq!(find_by_cluster_key(name).map(|city| city.name), Some(city), "{name}");
         }
         for unknown in ["dc-01", "europe", "www", "é", "pool", "", "pool-for-tests"] {
-            assert!(within(unknown).or(of_key(unknown)).is_none(), "{unknown}");
+            assert!(find_hub_in_name(unknown).or(find_by_cluster_key(unknown)).is_none(), "{unknown}");
         }
         for (key, city) in [("can", "Guangzhou"), ("szx2", "Shenzhen"), ("las-vegas-1", "Las Vegas")] {
-            assert_eq!(of_key(key).map(|city| city.name), Some(city), "{key}");
+            assert_eq!(find_by_cluster_key(key).map(|city| city.name), Some(city), "{key}");
         }
     }
 
     #[test]
-    fn a_city_is_found_however_it_is_typed() {
-        let names = |text| called(text).iter().map(|city| city.name).collect::<Vec<_>>();
+    fn finds_city_by_any_spelling() {
+        let names = |text| find_by_name(text).iter().map(|city| city.name).collect::<Vec<_>>();
         for text in ["Mumbai", " MUMBAI ", "BOM", "bombay", "ap-south-1", "孟买", "Mumbai, IN", "mumbai,in"]
         {
             assert_eq!(names(text), ["Mumbai"], "{text}");
@@ -175,15 +182,21 @@ mod tests {
     }
 
     #[test]
-    fn every_city_is_on_the_globe_and_no_code_means_two() {
-        let mut codes: Vec<&str> = all().flat_map(City::words).collect();
+    fn cities_are_valid_and_aliases_are_unique() {
+        let mut codes: Vec<&str> = all_cities().flat_map(DataCenterCity::aliases).collect();
         let count = codes.len();
         codes.sort_unstable();
         codes.dedup();
         assert_eq!(codes.len(), count);
-        for city in all() {
-            assert!(countries::exists(&city.country()) && city.point().lat() == city.lat, "{city:?}");
-            assert_eq!((called(city.code()), called(city.chinese)), (vec![city], vec![city]));
+        for city in all_cities() {
+            assert!(
+                countries::is_known_country(&city.country()) && city.point().lat() == city.lat,
+                "{city:?}"
+            );
+            assert_eq!(
+                (find_by_name(city.airport_code()), find_by_name(city.chinese_name)),
+                (vec![city], vec![city])
+            );
         }
     }
 }

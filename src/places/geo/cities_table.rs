@@ -1,13 +1,14 @@
-//! Cities with data centres: name, country, latitude, longitude, Chinese name, and other words for the city, its airport's code first.
+//! Table of cities with data centers: name, country, latitude, longitude, Chinese name, and aliases (airport
+//! code first).
 //!
-//! Names and coordinates are common knowledge, written down by a language model and not taken from any table. Operators' files name
-//! these cities, so a row never leaves, and a word never passes to another city.
+//! The names and coordinates are common knowledge, written by a language model and not copied from any table.
+//! Configurations refer to these cities, so never remove a row or move an alias to another city.
 
-use super::cities::{City, city};
+use super::cities::{DataCenterCity, city};
 
-/// The large hubs, whose words are also looked for within the names of data centres. The words include the regions of AWS.
+/// Major hubs. Their aliases, which include AWS region names, are also matched inside data center names.
 #[rustfmt::skip]
-pub(super) const HUBS: &[City] = &[
+pub(super) const HUBS: &[DataCenterCity] = &[
     city("Amsterdam", "NL", 52.37, 4.90, "阿姆斯特丹", "ams amsterdam"),
     city("Ashburn, Virginia", "US", 39.04, -77.49, "阿什本", "iad ashburn virginia us-east-1 us-gov-east-1"),
     city("Atlanta", "US", 33.75, -84.39, "亚特兰大", "atl atlanta"),
@@ -81,9 +82,10 @@ pub(super) const HUBS: &[City] = &[
     city("Zurich", "CH", 47.38, 8.54, "苏黎世", "zrh zurich eu-central-2"),
 ];
 
-/// Further cities. Only a whole name means one of them, since many of their codes are also words: `can`, `for`, `man`, `sub`.
+/// Other cities. These match only a complete name, because many of their codes are ordinary words: `can`,
+/// `for`, `man`, `sub`.
 #[rustfmt::skip]
-pub(super) const OTHERS: &[City] = &[
+pub(super) const OTHER_CITIES: &[DataCenterCity] = &[
     city("Abidjan", "CI", 5.36, -4.01, "阿比让", "abj"),
     city("Abu Dhabi", "AE", 24.45, 54.38, "阿布扎比", "auh"),
     city("Abuja", "NG", 9.06, 7.49, "阿布贾", "abv"),

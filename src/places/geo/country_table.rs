@@ -1,50 +1,53 @@
 //! Decodes the built-in country table, which `geoip/tools` generates.
 //!
 //! ```text
-//! steerdns country table 1            lines of text: what it is, from whom, of when, under which licence
+//! steerdns country table 1            text header: format, source, date and license
 //! source: ...
 //!                                     an empty line, then one Zstandard frame (RFC 8878):
-//! n (1 octet), n country codes        the places; place 0 is nothing known
-//! IPv4, then IPv6 by upper halves:
-//!   count (4 octets, big-endian)      of stretches
+//! n (1 byte), n country codes         the locations; location 0 is unknown
+//! IPv4, then IPv6 (upper 64 bits):
+//!   count (4 bytes, big-endian)       number of ranges
 //!   count lengths                     LEB128; the last one, which ends the family, is 0
-//!   count places (1 octet each)
+//!   count location IDs (1 byte each)
 //! ```
 
-use super::place::{Country, Place};
-use super::places::{Places, Stretch, extend};
-use super::table_file::{leb128, next_frame, split};
+use super::location::{Country, GeoLocation};
+use super::location_table::{LocationRange, LocationTable, push_range};
+use super::table_file::{decompress_next_frame, read_leb128, split_header};
 
-/// The country of every address; `None` if the table is damaged.
-pub(super) fn decode(table: &[u8]) -> Option<Places> {
-    let (_, mut frames) = split(table)?;
-    let unpacked = next_frame(&mut frames)?;
+/// Decodes the table into the country of every address. Returns `None` if it is corrupt.
+pub(super) fn decode_table(table: &[u8]) -> Option<LocationTable> {
+    let (_, mut frames) = split_header(table)?;
+    let decompressed = decompress_next_frame(&mut frames)?;
     let (codes, rest) =
-        unpacked.split_first().and_then(|(&n, rest)| rest.split_at_checked(usize::from(n) * 2))?;
-    let mut known = vec![Place::default()];
+        decompressed.split_first().and_then(|(&n, rest)| rest.split_at_checked(usize::from(n) * 2))?;
+    let mut locations = vec![GeoLocation::default()];
     for code in codes.chunks_exact(2) {
         let country = Country::parse(std::str::from_utf8(code).ok()?);
-        known.push(Place { country, ..Place::default() });
+        locations.push(GeoLocation { country, ..GeoLocation::default() });
     }
-    let (v4, rest) = stretches(rest, known.len())?;
-    let (v6, rest) = stretches(rest, known.len())?;
-    rest.is_empty().then(|| Places { known, v4: v4.into(), v6: v6.into() })
+    let (v4, rest) = decode_ranges(rest, locations.len())?;
+    let (v6, rest) = decode_ranges(rest, locations.len())?;
+    rest.is_empty().then(|| LocationTable { locations, v4: v4.into(), v6: v6.into() })
 }
 
-/// Reads the stretches of one family, whose addresses have type `A`; returns them and the remaining octets.
-fn stretches<A: TryFrom<u64>>(octets: &[u8], places: usize) -> Option<(Vec<Stretch<A>>, &[u8])> {
-    let (count, mut rest) = octets.split_first_chunk()?;
+/// Decodes the ranges of one family, whose addresses have type `A`. Returns them with the remaining bytes.
+fn decode_ranges<A: TryFrom<u64>>(
+    bytes: &[u8],
+    location_count: usize,
+) -> Option<(Vec<LocationRange<A>>, &[u8])> {
+    let (count, mut rest) = bytes.split_first_chunk()?;
     let count = u32::from_be_bytes(*count) as usize;
-    let mut starts = Vec::with_capacity(count.min(octets.len()));
+    let mut starts = Vec::with_capacity(count.min(bytes.len()));
     let mut next: u64 = 0;
     for _ in 0..count {
         starts.push(A::try_from(next).ok()?);
-        next = next.checked_add(leb128(&mut rest)?)?;
+        next = next.checked_add(read_leb128(&mut rest)?)?;
     }
     let (ids, rest) = rest.split_at_checked(count)?;
-    let mut stretches = Vec::with_capacity(count);
+    let mut ranges = Vec::with_capacity(count);
     for (start, &id) in starts.into_iter().zip(ids) {
-        (usize::from(id) < places).then(|| extend(&mut stretches, start, id.into()))?;
+        (usize::from(id) < location_count).then(|| push_range(&mut ranges, start, id.into()))?;
     }
-    (!stretches.is_empty()).then_some((stretches, rest))
+    (!ranges.is_empty()).then_some((ranges, rest))
 }

@@ -1,63 +1,65 @@
-//! A GeoIP database in MaxMind's format (.mmdb), read whole at load.
+//! Loads a GeoIP database in MaxMind DB format (.mmdb) into memory.
 
 use std::fmt;
 use std::net::IpAddr;
 
 use maxminddb::{MaxMindDbError, Reader};
 
-use super::layer::most;
-use super::place::{Place, Prefix};
-use super::places::{Catalogue, Places, Stretch, extend};
-use super::record::Record;
-use super::subdivisions::Names;
-use super::tree::{self, Leaf, Tree, Walk};
+use super::location::{GeoLocation, Prefix};
+use super::location_table::{LocationInterner, LocationRange, LocationTable, push_range};
+use super::mmdb_tree::{self, SearchTree, TreeLeaf, TreeWalk};
+use super::range_builder::majority_location;
+use super::record::GeoRecord;
+use super::subdivisions::SubdivisionNames;
 use crate::base::parallel::join;
 
-/// The place of every address by one database. A file of IPv4 has no places for IPv6. A file of both families stores IPv4 at ::/96,
-/// but the record of a wider IPv6 network around ::/96 does not apply to IPv4.
+/// The location of every address according to one database.
 ///
-/// The file's octets are not kept: reading it whole finds every error at load.
+/// An IPv4-only file has no IPv6 locations. A dual-stack file stores IPv4 at ::/96, but the record of a wider
+/// IPv6 network that contains ::/96 does not apply to IPv4.
+///
+/// The file is decoded completely at load time, which finds every error up front. Its bytes are not retained.
 #[derive(Clone, Debug)]
-pub struct Database {
+pub struct GeoDatabase {
     name: String,
-    about: About,
-    places: Places,
+    info: DatabaseInfo,
+    locations: LocationTable,
 }
 
-/// The facts about a database.
+/// Metadata and statistics of a GeoIP database.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct About {
-    /// The database's type by its own metadata, such as `GeoLite2-City`.
+pub struct DatabaseInfo {
+    /// The database type from the file's metadata, such as `GeoLite2-City`.
     pub kind: String,
-    /// When the database was built, in seconds since 1970.
+    /// Build time, in seconds since the Unix epoch.
     pub build_epoch: u64,
-    /// The size of the file.
-    pub octets: usize,
-    /// How many networks have a record, both families together.
-    pub networks: u64,
-    /// How many distinct records there are.
-    pub records: usize,
-    /// Whether the database has places for IPv4 addresses.
-    pub ipv4: bool,
-    /// Whether the database has places for IPv6 addresses.
-    pub ipv6: bool,
+    /// The file size.
+    pub size_bytes: usize,
+    /// Number of networks that have a record, over both families.
+    pub network_count: u64,
+    /// Number of distinct records.
+    pub record_count: usize,
+    /// Whether the database locates any IPv4 addresses.
+    pub has_ipv4: bool,
+    /// Whether the database locates any IPv6 addresses.
+    pub has_ipv6: bool,
 }
 
 /// Why a file cannot be used as a GeoIP database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DatabaseError {
-    /// The file is not a MaxMind database, or it is damaged.
-    Broken {
-        /// The file.
+    /// The file is corrupt or not a MaxMind database.
+    Corrupt {
+        /// The file name.
         name: String,
         /// What is wrong with the file.
         cause: String,
     },
-    /// The records have none of the fields that we read.
-    Silent {
-        /// The file.
+    /// No record has any of the fields that we read.
+    NoUsableFields {
+        /// The file name.
         name: String,
-        /// The database's type by its own metadata.
+        /// The database type from the file's metadata.
         kind: String,
     },
 }
@@ -65,10 +67,10 @@ pub enum DatabaseError {
 impl fmt::Display for DatabaseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            DatabaseError::Broken { name, cause } => {
+            DatabaseError::Corrupt { name, cause } => {
                 write!(f, "`{name}` is not a readable GeoIP database: {cause}")
             }
-            DatabaseError::Silent { name, kind } => write!(
+            DatabaseError::NoUsableFields { name, kind } => write!(
                 f,
                 "`{name}` (`{kind}`) holds no country, subdivision, coordinates or AS number of any address"
             ),
@@ -78,199 +80,223 @@ impl fmt::Display for DatabaseError {
 
 impl std::error::Error for DatabaseError {}
 
-impl Database {
-    /// Reads a whole file. `name` identifies it to operators.
-    pub fn new(name: &str, bytes: Vec<u8>) -> Result<Database, DatabaseError> {
-        let database = Database::walked(name, &bytes, |tree| {
-            let (v4, v6) = join(|| tree.v4(), || tree.v6());
+impl GeoDatabase {
+    /// Parses a complete .mmdb file. `name` identifies it in messages.
+    pub fn parse(name: &str, bytes: Vec<u8>) -> Result<GeoDatabase, DatabaseError> {
+        let database = GeoDatabase::from_walk(name, &bytes, |tree| {
+            let (v4, v6) = join(|| tree.walk_v4(), || tree.walk_v6());
             Ok([v4?, v6?])
         })?;
-        let About { kind, ipv4, ipv6, .. } = database.about();
-        match ipv4 | ipv6 {
+        let DatabaseInfo { kind, has_ipv4, has_ipv6, .. } = database.info();
+        match has_ipv4 | has_ipv6 {
             true => Ok(database),
-            false => Err(DatabaseError::Silent { name: name.into(), kind: kind.clone() }),
+            false => Err(DatabaseError::NoUsableFields { name: name.into(), kind: kind.clone() }),
         }
     }
 
-    /// What a file has for the /24 or /56 of one address, and nothing of others. Walks one path of the search tree, where [`Database::new`] walks all.
-    pub fn around(address: IpAddr, name: &str, bytes: &[u8]) -> Result<Database, DatabaseError> {
-        Database::walked(name, bytes, |tree| {
-            let (around, other) = (tree.around(address)?, Walk::nothing());
-            Ok(if address.is_ipv4() { [around, other] } else { [other, around] })
+    /// Parses only the data for the /24 or /56 of `address`. Follows a single path of the search tree,
+    /// whereas [`GeoDatabase::parse`] walks all of it.
+    pub fn parse_subnet(address: IpAddr, name: &str, bytes: &[u8]) -> Result<GeoDatabase, DatabaseError> {
+        GeoDatabase::from_walk(name, bytes, |tree| {
+            let (subnet, other) = (tree.walk_subnet(address)?, TreeWalk::new_empty());
+            Ok(if address.is_ipv4() { [subnet, other] } else { [other, subnet] })
         })
     }
 
-    /// Decodes the records that a walk over each family met.
-    fn walked(
+    /// Builds a database from the records that `walk` visits. `walk` returns the IPv4 and the IPv6 result.
+    fn from_walk(
         name: &str,
         bytes: &[u8],
-        walk: impl FnOnce(&Tree<'_>) -> Result<[Walk; 2], tree::Broken>,
-    ) -> Result<Database, DatabaseError> {
-        let broken =
-            |error: MaxMindDbError| DatabaseError::Broken { name: name.into(), cause: error.to_string() };
-        let reader = Reader::from_source(bytes).map_err(broken)?;
+        walk: impl FnOnce(&SearchTree<'_>) -> Result<[TreeWalk; 2], mmdb_tree::SearchTreeError>,
+    ) -> Result<GeoDatabase, DatabaseError> {
+        let reader_error =
+            |error: MaxMindDbError| DatabaseError::Corrupt { name: name.into(), cause: error.to_string() };
+        let reader = Reader::from_source(bytes).map_err(reader_error)?;
         let metadata = reader.metadata();
-        let (nodes, record_bits) = (metadata.node_count, metadata.record_size);
-        let astray =
-            |error: tree::Broken| DatabaseError::Broken { name: name.into(), cause: error.to_string() };
-        let tree = Tree::new(bytes, nodes, record_bits, metadata.ip_version == 6).map_err(astray)?;
-        let [v4, v6] = walk(&tree).map_err(astray)?;
-
-        let numbers = Numbers::of([&v4, &v6]);
-        let places = decoded(&reader, &numbers.first).map_err(broken)?;
-        let mut catalogue = Catalogue::with_capacity(places.len() + 1);
-        let ids: Vec<u32> = places.into_iter().map(|place| catalogue.id(place)).collect();
-        let id = |leaf: Leaf| match leaf {
-            Leaf::Record(offset) => ids[numbers.of_record(offset)],
-            Leaf::Nothing | Leaf::Divided(_) => 0,
+        let (node_count, record_bits) = (metadata.node_count, metadata.record_size);
+        let tree_error = |error: mmdb_tree::SearchTreeError| DatabaseError::Corrupt {
+            name: name.into(),
+            cause: error.to_string(),
         };
-        let at = |walk: &Walk, leaf: Leaf| match leaf {
-            Leaf::Divided(number) => {
-                let parts = walk.divided[number as usize].iter();
-                most(&parts.map(|&(leaf, addresses)| (id(leaf), addresses)).collect::<Vec<_>>())
+        let tree =
+            SearchTree::new(bytes, node_count, record_bits, metadata.ip_version == 6).map_err(tree_error)?;
+        let [v4, v6] = walk(&tree).map_err(tree_error)?;
+
+        let record_index = RecordIndex::new([&v4, &v6]);
+        let locations = decode_records(&reader, &record_index.addresses).map_err(reader_error)?;
+        let mut interner = LocationInterner::with_capacity(locations.len() + 1);
+        let ids: Vec<u32> = locations.into_iter().map(|location| interner.intern(location)).collect();
+        let id = |leaf: TreeLeaf| match leaf {
+            TreeLeaf::Record(offset) => ids[record_index.index_at_offset(offset)],
+            TreeLeaf::Empty | TreeLeaf::Split(_) => 0,
+        };
+        let location_id = |walk: &TreeWalk, leaf: TreeLeaf| match leaf {
+            TreeLeaf::Split(index) => {
+                let parts = walk.split_units[index as usize].iter();
+                majority_location(&parts.map(|&(leaf, addresses)| (id(leaf), addresses)).collect::<Vec<_>>())
             }
             leaf => id(leaf),
         };
-        let stretched_v4 = || stretches(&v4, at, |key| (key >> 32) as u32);
-        let (stretches_v4, stretches_v6) = join(stretched_v4, || stretches(&v6, at, |key| key));
-        let knows = |walk: &Walk| walk.records.iter().any(|record| id(Leaf::Record(record.0)) != 0);
-        let (ipv4, ipv6) = (knows(&v4), knows(&v6));
+        let build_v4 = || build_ranges(&v4, location_id, |key| (key >> 32) as u32);
+        let (ranges_v4, ranges_v6) = join(build_v4, || build_ranges(&v6, location_id, |key| key));
+        let has_locations =
+            |walk: &TreeWalk| walk.records.iter().any(|record| id(TreeLeaf::Record(record.0)) != 0);
+        let (has_ipv4, has_ipv6) = (has_locations(&v4), has_locations(&v6));
         let kind = metadata.database_type.clone();
-        let (octets, records, networks) = (bytes.len(), ids.len(), v4.networks + v6.networks);
-        let about = About { kind, build_epoch: metadata.build_epoch, octets, networks, records, ipv4, ipv6 };
-        let places = Places { known: catalogue.places, v4: stretches_v4.into(), v6: stretches_v6.into() };
-        Ok(Database { name: name.into(), about, places })
+        let (size_bytes, record_count, network_count) =
+            (bytes.len(), ids.len(), v4.network_count + v6.network_count);
+        let info = DatabaseInfo {
+            kind,
+            build_epoch: metadata.build_epoch,
+            size_bytes,
+            network_count,
+            record_count,
+            has_ipv4,
+            has_ipv6,
+        };
+        let locations =
+            LocationTable { locations: interner.locations, v4: ranges_v4.into(), v6: ranges_v6.into() };
+        Ok(GeoDatabase { name: name.into(), info, locations })
     }
 
-    /// A database from ready-made places: a built-in table.
-    pub(super) fn made(name: &str, about: About, places: Places) -> Database {
-        Database { name: name.into(), about, places }
+    /// Creates a database from already decoded locations, for a built-in table.
+    pub(super) fn from_locations(name: &str, info: DatabaseInfo, locations: LocationTable) -> GeoDatabase {
+        GeoDatabase { name: name.into(), info, locations }
     }
 
-    /// The database without what it has beyond the /24 or /56 of an address.
-    pub fn only(self, address: IpAddr) -> Database {
-        Database { places: self.places.around(address), ..self }
+    /// Discards all data outside the /24 or /56 of `address`.
+    pub fn restrict_to_subnet(self, address: IpAddr) -> GeoDatabase {
+        GeoDatabase { locations: self.locations.extract_subnet(address), ..self }
     }
 
-    /// The name by which operators know the database.
+    /// Returns the name that identifies the database in messages.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The facts about the database.
-    pub fn about(&self) -> &About {
-        &self.about
+    /// Returns the database's metadata and statistics.
+    pub fn info(&self) -> &DatabaseInfo {
+        &self.info
     }
 
-    /// The place of every address.
-    pub fn places(&self) -> &Places {
-        &self.places
+    /// Returns the location of every address.
+    pub fn locations(&self) -> &LocationTable {
+        &self.locations
     }
 
-    /// The place of `address`, and the widest network around it with the same place throughout; `None` where it is unknown.
-    pub fn lookup(&self, address: IpAddr) -> Option<(Place, Prefix)> {
-        let place = *self.places.at(address);
-        (place != Place::default()).then(|| (place, self.places.network(address)))
+    /// Returns the location of `address` and the widest prefix around it that has this location, or `None` if
+    /// the location is unknown.
+    pub fn lookup(&self, address: IpAddr) -> Option<(GeoLocation, Prefix)> {
+        let location = *self.locations.lookup(address);
+        (location != GeoLocation::default()).then(|| (location, self.locations.uniform_prefix(address)))
     }
 }
 
-/// Converts the runs of a walk to the stretches of a family; `start` converts the keys.
-fn stretches<A>(walk: &Walk, at: impl Fn(&Walk, Leaf) -> u32, start: impl Fn(u64) -> A) -> Vec<Stretch<A>> {
-    let mut stretches = Vec::with_capacity(walk.runs.len());
+/// Converts the runs of a walk to the address ranges of one family. `location_id` resolves a leaf, and
+/// `start` converts a key to an address.
+fn build_ranges<A>(
+    walk: &TreeWalk,
+    location_id: impl Fn(&TreeWalk, TreeLeaf) -> u32,
+    start: impl Fn(u64) -> A,
+) -> Vec<LocationRange<A>> {
+    let mut ranges = Vec::with_capacity(walk.runs.len());
     for &(key, leaf) in &walk.runs {
-        extend(&mut stretches, start(key), at(walk, leaf));
+        push_range(&mut ranges, start(key), location_id(walk, leaf));
     }
-    stretches.shrink_to_fit();
-    stretches
+    ranges.shrink_to_fit();
+    ranges
 }
 
-/// Decodes records into places. Each record is given by an address that leads to it.
-fn decoded(reader: &Reader<&[u8]>, records: &[IpAddr]) -> Result<Vec<Place>, MaxMindDbError> {
-    let names = Names::new();
-    let place = |&address: &IpAddr| -> Result<Place, MaxMindDbError> {
-        let record: Option<Record> = reader.lookup(address)?.decode()?;
-        Ok(record.unwrap_or_default().place(&names))
+/// Decodes records into locations, in parallel. Each record is identified by an address that resolves to it.
+fn decode_records(reader: &Reader<&[u8]>, records: &[IpAddr]) -> Result<Vec<GeoLocation>, MaxMindDbError> {
+    let names = SubdivisionNames::new();
+    let decode_one = |&address: &IpAddr| -> Result<GeoLocation, MaxMindDbError> {
+        let record: Option<GeoRecord> = reader.lookup(address)?.decode()?;
+        Ok(record.unwrap_or_default().to_location(&names))
     };
-    let places = |records: &[IpAddr]| records.iter().map(place).collect::<Result<Vec<_>, _>>();
+    let decode_all = |records: &[IpAddr]| records.iter().map(decode_one).collect::<Result<Vec<_>, _>>();
     let (first, second) = records.split_at(records.len() / 2);
-    let (first, second) = join(|| places(first), || places(second));
+    let (first, second) = join(|| decode_all(first), || decode_all(second));
     let mut first = first?;
     first.extend(second?);
     Ok(first)
 }
 
-/// Numbers the records of a database in the order of their offsets. Counts bits of a bitmap instead of hashing, since each network
-/// needs the number of its record: real files have fifteen million networks, which share half a million records.
-struct Numbers {
-    /// A bitmap of the data section: whether a record begins at an offset.
-    there: Vec<u64>,
-    /// How many records begin before each word of the bitmap.
-    before: Vec<u32>,
-    /// An address that leads to each record.
-    first: Vec<IpAddr>,
+/// Maps record offsets to consecutive indexes, in offset order.
+///
+/// Uses bitmap rank instead of hashing because every network needs a lookup: real files have 15 million
+/// networks that share half a million records.
+struct RecordIndex {
+    /// One bit per offset of the data section, set if a record starts there.
+    bitmap: Vec<u64>,
+    /// Number of records that start before each word of the bitmap.
+    ranks: Vec<u32>,
+    /// For each record, an address that resolves to it.
+    addresses: Vec<IpAddr>,
 }
 
-impl Numbers {
-    fn of(walks: [&Walk; 2]) -> Numbers {
+impl RecordIndex {
+    /// Indexes the records that the IPv4 and IPv6 walks visited.
+    fn new(walks: [&TreeWalk; 2]) -> RecordIndex {
         let records = || walks.iter().flat_map(|walk| &walk.records);
         let last = records().map(|record| record.0).max().unwrap_or(0);
-        let mut there = vec![0_u64; last as usize / 64 + 1];
+        let mut bitmap = vec![0_u64; last as usize / 64 + 1];
         for (offset, _) in records() {
-            there[*offset as usize / 64] |= 1 << (offset % 64);
+            bitmap[*offset as usize / 64] |= 1 << (offset % 64);
         }
-        let mut before = Vec::with_capacity(there.len());
+        let mut ranks = Vec::with_capacity(bitmap.len());
         let mut sum = 0;
-        for word in &there {
-            before.push(sum);
+        for word in &bitmap {
+            ranks.push(sum);
             sum += word.count_ones();
         }
-        let first = vec![IpAddr::from([0; 4]); sum as usize];
-        let mut numbers = Numbers { there, before, first };
+        let addresses = vec![IpAddr::from([0; 4]); sum as usize];
+        let mut record_index = RecordIndex { bitmap, ranks, addresses };
         for (offset, address) in records() {
-            let number = numbers.of_record(*offset);
-            numbers.first[number] = *address;
+            let index = record_index.index_at_offset(*offset);
+            record_index.addresses[index] = *address;
         }
-        numbers
+        record_index
     }
 
-    /// The number of the record at an offset; there must be one.
+    /// Returns the index of the record at `offset`, which must be the start of a record.
     #[inline]
-    fn of_record(&self, offset: u32) -> usize {
+    fn index_at_offset(&self, offset: u32) -> usize {
         let (word, bit) = (offset as usize / 64, offset % 64);
-        let before = self.there[word] & ((1 << bit) - 1);
-        (self.before[word] + before.count_ones()) as usize
+        let lower_bits = self.bitmap[word] & ((1 << bit) - 1);
+        (self.ranks[word] + lower_bits.count_ones()) as usize
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::places::geo::place::{Continent, Country, Point, Subdivision};
-    use crate::places::geo::samples::made;
+    use crate::places::geo::location::{Continent, Country, GeoPoint, Subdivision};
+    use crate::places::geo::test_databases::build_mmdb;
     use maxminddb_writer::metadata::IpVersion;
     use serde::Serialize;
 
-    fn read(version: IpVersion, networks: &[(&str, serde_json::Value)]) -> Database {
-        Database::new("test.mmdb", made(version, networks)).unwrap()
+    fn build_database(version: IpVersion, networks: &[(&str, serde_json::Value)]) -> GeoDatabase {
+        GeoDatabase::parse("test.mmdb", build_mmdb(version, networks)).unwrap()
     }
 
-    fn lookup(database: &Database, address: &str) -> Option<(Place, String)> {
-        let (place, prefix) = database.lookup(address.parse().unwrap())?;
-        Some((place, prefix.to_string()))
+    fn lookup(database: &GeoDatabase, address: &str) -> Option<(GeoLocation, String)> {
+        let (location, prefix) = database.lookup(address.parse().unwrap())?;
+        Some((location, prefix.to_string()))
     }
 
-    fn sao_paulo() -> Place {
-        Place {
+    fn sao_paulo() -> GeoLocation {
+        GeoLocation {
             continent: Some(Continent::SouthAmerica),
             country: Country::parse("BR"),
             subdivision: Subdivision::parse("BR-SP"),
-            point: Point::new(-23.5, -46.625),
+            point: GeoPoint::new(-23.5, -46.625),
             asn: Some(64500),
         }
     }
 
     #[test]
-    fn one_place_is_read_from_every_schema() {
+    fn every_schema_yields_the_same_location() {
         let schemas = [
             // GeoIP2 Enterprise; City, DB-IP and IP2Location lack the traits.
             serde_json::json!({
@@ -285,7 +311,7 @@ mod tests {
                 "continent": "South America", "continent_code": "SA", "country": "Brazil", "country_code": "BR",
                 "region": "São Paulo", "lat": "-23.5", "lng": "-46.625", "asn": "AS64500", "as_name": "Example",
             }),
-            // IPinfo, older: the country's code stands in `country`.
+            // Older IPinfo: the country code is in `country`.
             serde_json::json!({
                 "continent": "SA", "country": "BR", "region_code": "SP", "latitude": -23.5, "longitude": -46.625, "asn": "64500",
             }),
@@ -296,7 +322,7 @@ mod tests {
             }),
         ];
         for schema in schemas {
-            let database = read(IpVersion::V4, &[("192.0.2.0/24", schema.clone())]);
+            let database = build_database(IpVersion::V4, &[("192.0.2.0/24", schema.clone())]);
             assert_eq!(
                 lookup(&database, "192.0.2.9"),
                 Some((sao_paulo(), "192.0.2.0/24".into())),
@@ -307,30 +333,31 @@ mod tests {
     }
 
     #[test]
-    fn coordinates_of_single_precision_are_read() {
+    fn reads_single_precision_coordinates() {
         #[derive(Serialize)]
-        struct Flat {
+        struct FlatRecord {
             latitude: f32,
             longitude: f32,
         }
-        let bytes = made(IpVersion::V4, &[("192.0.2.0/24", Flat { latitude: 1.5, longitude: 103.75 })]);
-        let database = Database::new("test.mmdb", bytes).unwrap();
-        assert_eq!(lookup(&database, "192.0.2.1").unwrap().0.point, Point::new(1.5, 103.75));
+        let bytes =
+            build_mmdb(IpVersion::V4, &[("192.0.2.0/24", FlatRecord { latitude: 1.5, longitude: 103.75 })]);
+        let database = GeoDatabase::parse("test.mmdb", bytes).unwrap();
+        assert_eq!(lookup(&database, "192.0.2.1").unwrap().0.point, GeoPoint::new(1.5, 103.75));
     }
 
     #[test]
-    fn what_stands_for_unknown_is_unknown() {
-        let nothings = [
+    fn placeholder_and_invalid_values_count_as_unknown() {
+        let records = [
             serde_json::json!({"country_code": "-", "latitude": 0.0, "longitude": 0.0, "asn": ""}),
             serde_json::json!({"country": {"iso_code": "ZZ"}, "location": {"latitude": 91.0, "longitude": 0.0}}),
             serde_json::json!({"country": 7, "asn": "AS0", "latitude": "north", "subdivisions": [], "location": [1, 2]}),
             serde_json::json!({"country": [[["DE"]]], "continent": true, "asn": 4294967296_u64}),
             serde_json::json!({"latitude": 10.0}),
         ];
-        for nothing in nothings {
-            let bytes = made(IpVersion::V4, &[("192.0.2.0/24", nothing.clone())]);
-            let silent = DatabaseError::Silent { name: "x".into(), kind: "Test".into() };
-            assert_eq!(Database::new("x", bytes).map(|_| ()), Err(silent), "{nothing}");
+        for record in records {
+            let bytes = build_mmdb(IpVersion::V4, &[("192.0.2.0/24", record.clone())]);
+            let expected = DatabaseError::NoUsableFields { name: "x".into(), kind: "Test".into() };
+            assert_eq!(GeoDatabase::parse("x", bytes).map(|_| ()), Err(expected), "{record}");
         }
     }
 
@@ -342,36 +369,37 @@ mod tests {
             ("198.51.100.128/25", country("JP")),
             ("2001:db8::/32", country("BR")),
         ];
-        let database = read(IpVersion::V6, &networks);
+        let database = build_database(IpVersion::V6, &networks);
         let code = |address: &str| {
-            lookup(&database, address).map(|(place, prefix)| (place.country.unwrap().to_string(), prefix))
+            lookup(&database, address)
+                .map(|(location, prefix)| (location.country.unwrap().to_string(), prefix))
         };
         assert_eq!(code("192.0.2.1"), Some(("FR".into(), "192.0.2.0/24".into())));
         assert_eq!(code("198.51.100.200"), Some(("JP".into(), "198.51.100.128/25".into())));
         assert_eq!(code("198.51.100.1"), None);
         assert_eq!(code("2001:db8::1"), Some(("BR".into(), "2001:db8::/32".into())));
         assert_eq!(code("::c000:201"), None, "IPv4 in IPv6 is not looked up as IPv6");
-        let about = database.about();
-        assert!(about.ipv4 && about.ipv6);
-        assert_eq!((about.networks, about.records), (3, 3));
+        let info = database.info();
+        assert!(info.has_ipv4 && info.has_ipv6);
+        assert_eq!((info.network_count, info.record_count), (3, 3));
     }
 
     #[test]
-    fn a_file_of_one_family_says_nothing_of_the_other() {
+    fn single_family_file_has_no_data_for_the_other_family() {
         let country = serde_json::json!({"country_code": "FR"});
-        let v4 = read(IpVersion::V4, &[("0.0.0.0/0", country.clone())]);
-        assert!(v4.about().ipv4 && !v4.about().ipv6);
+        let v4 = build_database(IpVersion::V4, &[("0.0.0.0/0", country.clone())]);
+        assert!(v4.info().has_ipv4 && !v4.info().has_ipv6);
         assert_eq!(lookup(&v4, "2001:db8::1"), None);
         assert_eq!(lookup(&v4, "255.255.255.255").unwrap().1, "0.0.0.0/0");
-        // Neither network contains ::/96, where a file of both families stores IPv4.
-        let v6 = read(IpVersion::V6, &[("2000::/3", country.clone()), ("8000::/1", country)]);
-        assert!(!v6.about().ipv4 && v6.about().ipv6);
+        // Neither network contains ::/96, where a dual-stack file stores IPv4.
+        let v6 = build_database(IpVersion::V6, &[("2000::/3", country.clone()), ("8000::/1", country)]);
+        assert!(!v6.info().has_ipv4 && v6.info().has_ipv6);
         assert_eq!(lookup(&v6, "192.0.2.1"), None);
         assert_eq!(lookup(&v6, "ffff::1").unwrap().1, "8000::/1");
     }
 
     #[test]
-    fn a_64_takes_the_place_of_most_of_it() {
+    fn slash_64_gets_its_majority_location() {
         let country = |code: &str| serde_json::json!({"country_code": code});
         let networks = [
             ("2001:db8::/66", country("FR")),
@@ -380,16 +408,17 @@ mod tests {
             ("2001:db8:0:1::/65", country("FR")),
             ("2001:db8:0:2::7/128", country("FR")),
         ];
-        let database = read(IpVersion::V6, &networks);
-        let code =
-            |address: &str| lookup(&database, address).map(|(place, _)| place.country.unwrap().to_string());
+        let database = build_database(IpVersion::V6, &networks);
+        let code = |address: &str| {
+            lookup(&database, address).map(|(location, _)| location.country.unwrap().to_string())
+        };
         assert_eq!(code("2001:db8::1").as_deref(), Some("JP"));
         assert_eq!(code("2001:db8:0:1:ffff::").as_deref(), Some("FR"), "of equal halves the known one");
         assert_eq!(code("2001:db8:0:2::7"), None);
     }
 
     #[test]
-    fn a_tree_whose_nodes_are_shared_without_end_is_refused_in_time() {
+    fn rejects_tree_with_exponential_node_sharing_quickly() {
         // Both records of every node lead to the next node: 2^128 networks with one record.
         let nodes: u32 = 128;
         let mut bytes = Vec::new();
@@ -397,16 +426,16 @@ mod tests {
             let record = if node == nodes { nodes + 16 } else { node };
             bytes.extend([record, record].iter().flat_map(|record| record.to_be_bytes()[1..].to_vec()));
         }
-        let donor = made(IpVersion::V6, &[("::/0", serde_json::json!({"country_code": "FR"}))]);
+        let donor = build_mmdb(IpVersion::V6, &[("::/0", serde_json::json!({"country_code": "FR"}))]);
         let marker = donor.windows(14).position(|window| window == b"\xab\xcd\xefMaxMind.com").unwrap();
         bytes.extend(&donor[6..marker]);
         let mut metadata = donor[marker..].to_vec();
         let key = metadata.windows(10).position(|window| window == b"node_count").unwrap();
-        // The count is a number of 32 bits, written in as many octets as it needs.
+        // The count is a 32-bit integer, encoded in as few bytes as possible.
         assert_eq!(metadata[key + 10..key + 12], [0xc1, 1]);
         metadata[key + 11] = nodes as u8;
         bytes.extend(metadata);
-        let error = Database::new("shared.mmdb", bytes).unwrap_err();
+        let error = GeoDatabase::parse("shared.mmdb", bytes).unwrap_err();
         assert!(error.to_string().contains("more networks than its size allows"), "{error}");
     }
 }

@@ -1,10 +1,10 @@
-//! The GeoIP tables that are compiled into the program. `geoip/tools` generates them.
+//! The built-in GeoIP tables, which are compiled into the binary. `geoip/tools` generates them.
 
 use std::fmt;
 
-use super::database::{self, Database};
-use super::places::Places;
-use super::table_file::split;
+use super::database::{self, GeoDatabase};
+use super::location_table::LocationTable;
+use super::table_file::split_header;
 use super::{country_table, region_table};
 
 static COUNTRIES: &[u8] = include_bytes!("../../../geoip/countries.table");
@@ -16,30 +16,31 @@ pub enum BuiltinTable {
     /// The country in which each address is registered. Used only if no database is configured.
     #[default]
     Countries,
-    /// The region in which each address is used, derived from a City database. Fills in what configured databases lack.
+    /// The region in which each address is used, derived from a City database. Fills in what configured
+    /// databases lack.
     Regions,
 }
 
-/// The origin of a built-in table.
+/// Provenance and license of a built-in table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct About {
-    /// The data from which the table was made.
+pub struct BuiltinTableInfo {
+    /// The data that the table was generated from.
     pub source: &'static str,
     /// The date of the source data, such as `2026-06-17`.
     pub date: &'static str,
-    /// The date of the source data, in seconds since 1970.
+    /// The date of the source data, in seconds since the Unix epoch.
     pub build_epoch: u64,
-    /// The licence of the source data.
-    pub licence: &'static str,
+    /// The license of the source data.
+    pub license: &'static str,
     /// The copyright holder.
     pub copyright: &'static str,
     /// The text and URL of the link that the license requires on web pages, if any.
     pub link: Option<(&'static str, &'static str)>,
 }
 
-impl fmt::Display for About {
+impl fmt::Display for BuiltinTableInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {}, {} ({})", self.source, self.date, self.licence, self.copyright)
+        write!(f, "{} of {}, {} ({})", self.source, self.date, self.license, self.copyright)
     }
 }
 
@@ -48,12 +49,12 @@ impl BuiltinTable {
     pub const ALL: [(&str, BuiltinTable); 2] =
         [("countries", BuiltinTable::Countries), ("regions", BuiltinTable::Regions)];
 
-    /// The table, if it is used together with this many configured databases.
-    pub fn used_with(self, database_count: usize) -> Option<BuiltinTable> {
+    /// Returns the table if it is used when `database_count` databases are configured.
+    pub fn effective_table(self, database_count: usize) -> Option<BuiltinTable> {
         (self == BuiltinTable::Regions || database_count == 0).then_some(self)
     }
 
-    /// The name of the table in explanations and in the output of `check`.
+    /// Returns the table's name for explanations and the output of `check`.
     pub fn name(self) -> &'static str {
         match self {
             BuiltinTable::Countries => "embedded country table",
@@ -61,39 +62,40 @@ impl BuiltinTable {
         }
     }
 
-    /// The size of the table in the program, in bytes.
+    /// Returns the compressed size of the table, in bytes.
     pub fn size(self) -> usize {
         self.bytes().len()
     }
 
-    /// Distinguishes the tables, and the versions of one, by the date of the source and the compressed size.
+    /// Returns a value that identifies the table and its version, derived from the source date and the
+    /// compressed size.
     pub fn fingerprint(self) -> u64 {
-        self.about().build_epoch << 24 ^ self.size() as u64
+        self.info().build_epoch << 24 ^ self.size() as u64
     }
 
-    /// The origin of the table.
-    pub fn about(self) -> About {
+    /// Returns the table's provenance and license.
+    pub fn info(self) -> BuiltinTableInfo {
         parse_header(self.bytes()).expect("the table is compiled in, and a test reads it")
     }
 
-    /// The location of every address, some 5 to 10 MB. Each call decompresses the table again.
-    pub fn places(self) -> Places {
+    /// Returns the location of every address, about 5 to 10 MB. Decompresses the table on every call.
+    pub fn load_locations(self) -> LocationTable {
         self.decode(self.bytes()).expect("the table is compiled in, and a test reads it")
     }
 
-    /// The table as a database. Each call decompresses it again.
-    pub fn database(self) -> Database {
-        let places = self.places();
-        let about = database::About {
+    /// Returns the table as a database. Decompresses the table on every call.
+    pub fn load_database(self) -> GeoDatabase {
+        let locations = self.load_locations();
+        let info = database::DatabaseInfo {
             kind: self.name().into(),
-            build_epoch: self.about().build_epoch,
-            octets: self.size(),
-            networks: (places.v4.len() + places.v6.len()) as u64,
-            records: places.known.len() - 1,
-            ipv4: true,
-            ipv6: true,
+            build_epoch: self.info().build_epoch,
+            size_bytes: self.size(),
+            network_count: (locations.v4.len() + locations.v6.len()) as u64,
+            record_count: locations.locations.len() - 1,
+            has_ipv4: true,
+            has_ipv6: true,
         };
-        Database::made(self.name(), about, places)
+        GeoDatabase::from_locations(self.name(), info, locations)
     }
 
     fn bytes(self) -> &'static [u8] {
@@ -103,22 +105,24 @@ impl BuiltinTable {
         }
     }
 
-    fn decode(self, bytes: &[u8]) -> Option<Places> {
+    /// Decodes `bytes` in this table's format. Returns `None` if they are corrupt.
+    fn decode(self, bytes: &[u8]) -> Option<LocationTable> {
         match self {
-            BuiltinTable::Countries => country_table::decode(bytes),
-            BuiltinTable::Regions => region_table::decode(bytes),
+            BuiltinTable::Countries => country_table::decode_table(bytes),
+            BuiltinTable::Regions => region_table::decode_table(bytes),
         }
     }
 }
 
-fn parse_header(table: &'static [u8]) -> Option<About> {
-    let (header, _) = split(table)?;
+/// Parses the `key: value` lines of a table's text header.
+fn parse_header(table: &'static [u8]) -> Option<BuiltinTableInfo> {
+    let (header, _) = split_header(table)?;
     let value = |key: &str| header.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(": "));
-    Some(About {
+    Some(BuiltinTableInfo {
         source: value("source")?,
         date: value("date")?,
         build_epoch: value("build-epoch")?.parse().ok()?,
-        licence: value("licence")?,
+        license: value("licence")?,
         copyright: value("copyright")?,
         link: value("link-text").zip(value("link-url")),
     })
@@ -129,22 +133,22 @@ mod tests {
     use super::*;
     use std::net::IpAddr;
 
-    fn country(places: &Places, address: &str) -> String {
-        let place = places.at(address.parse::<IpAddr>().unwrap());
-        place.country.map_or_else(|| "-".into(), |country| country.to_string())
+    fn lookup_country(locations: &LocationTable, address: &str) -> String {
+        let location = locations.lookup(address.parse::<IpAddr>().unwrap());
+        location.country.map_or_else(|| "-".into(), |country| country.to_string())
     }
 
     #[test]
-    fn it_says_whence_it_comes() {
-        let about = BuiltinTable::Countries.about();
-        assert!(about.source.contains("registr") && about.copyright.contains("nro.net"));
-        assert_eq!(about.licence, "CC BY 4.0");
-        assert_eq!(about.date.len(), 10);
+    fn country_table_reports_its_provenance() {
+        let info = BuiltinTable::Countries.info();
+        assert!(info.source.contains("registr") && info.copyright.contains("nro.net"));
+        assert_eq!(info.license, "CC BY 4.0");
+        assert_eq!(info.date.len(), 10);
     }
 
     #[test]
-    fn it_knows_addresses_of_every_continent() {
-        let database = BuiltinTable::Countries.database();
+    fn country_table_covers_every_continent() {
+        let database = BuiltinTable::Countries.load_database();
         for (address, code) in [
             ("193.0.6.139", "NL"),
             ("200.160.2.3", "BR"),
@@ -156,36 +160,36 @@ mod tests {
             ("2804:14d::1", "BR"),
             ("192.168.1.1", "-"),
         ] {
-            assert_eq!(country(database.places(), address), code, "{address}");
+            assert_eq!(lookup_country(database.locations(), address), code, "{address}");
         }
     }
 
     #[test]
-    fn both_tables_cover_nine_tenths_of_what_can_be_routed() {
+    fn both_tables_cover_90_percent_of_routable_space() {
         for (_, table) in BuiltinTable::ALL {
-            let places = table.places();
-            // Without 0/8, 10/8, 127/8 and 224/3, which are never routed.
+            let locations = table.load_locations();
+            // Excludes 0/8, 10/8, 127/8 and 224/3, which are never routed.
             let routable = |address: u32| ![0, 10, 127].contains(&(address >> 24)) && address >> 29 != 7;
             let sample = (0..1 << 16).map(|n: u32| n << 16 | 1).filter(|address| routable(*address));
-            let (mut known, mut all) = (0, 0);
+            let (mut located, mut total) = (0, 0);
             for address in sample {
-                all += 1;
-                known += u32::from(places.at(IpAddr::from(address.to_be_bytes())).country.is_some());
+                total += 1;
+                located += u32::from(locations.lookup(IpAddr::from(address.to_be_bytes())).country.is_some());
             }
-            assert!(f64::from(known) / f64::from(all) > 0.9, "{table:?}: {known} of {all}");
+            assert!(f64::from(located) / f64::from(total) > 0.9, "{table:?}: {located} of {total}");
         }
     }
 
     #[test]
     fn the_region_table_fits_its_budget_and_has_an_attribution_link() {
         assert!(BuiltinTable::Regions.size() < 1450 << 10, "with its decoder, it must stay below 1.5 MiB");
-        assert!(BuiltinTable::Regions.about().link.is_some_and(|(_, url)| url.starts_with("https://")));
+        assert!(BuiltinTable::Regions.info().link.is_some_and(|(_, url)| url.starts_with("https://")));
     }
 
     #[test]
     fn the_region_table_has_subdivisions_in_both_families_and_no_special_purpose_blocks() {
-        let places = BuiltinTable::Regions.places();
-        let at = |address: &str| *places.at(address.parse().unwrap());
+        let locations = BuiltinTable::Regions.load_locations();
+        let lookup = |address: &str| *locations.lookup(address.parse().unwrap());
         // Universities, whose addresses do not move.
         for (address, code) in [
             ("128.32.0.9", "US-CA"),
@@ -195,18 +199,18 @@ mod tests {
             ("130.95.0.9", "AU-WA"),
             ("143.107.0.9", "BR-SP"),
         ] {
-            assert_eq!(at(address).subdivision.unwrap().to_string(), code, "{address}");
+            assert_eq!(lookup(address).subdivision.unwrap().to_string(), code, "{address}");
         }
         for address in ["10.1.2.3", "100.64.0.1", "127.0.0.1", "192.0.2.1", "::1", "2001:db8::1", "fd00::1"] {
-            assert_eq!(at(address), Default::default(), "{address}");
+            assert_eq!(lookup(address), Default::default(), "{address}");
         }
     }
 
     #[test]
     fn the_region_table_does_not_count_unallocated_ipv6_space_as_clients() {
         let [countries, regions] = BuiltinTable::ALL.map(|(_, table)| {
-            let stretches = table.places().v6;
-            let located = stretches.windows(2).filter(|pair| pair[0].place != 0);
+            let ranges = table.load_locations().v6;
+            let located = ranges.windows(2).filter(|pair| pair[0].location_id != 0);
             located.map(|pair| pair[1].start - pair[0].start).sum::<u64>()
         });
         assert!(regions < countries + countries / 10, "{regions} /64s, of {countries} that are allocated");

@@ -1,26 +1,27 @@
-//! Geofeeds (RFC 8805): the locations of prefixes as their networks publish them.
+//! Geofeeds (RFC 8805): prefix locations published by network operators.
 
 use std::net::IpAddr;
 
 use super::countries;
-use super::layer::Layer;
-use super::place::{Country, Place, Prefix, Subdivision};
-use super::places::{Places, Stretch};
+use super::location::{Country, GeoLocation, Prefix, Subdivision};
+use super::location_table::{LocationRange, LocationTable};
+use super::range_builder::RangeBuilder;
 
 /// The contents of one geofeed file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Geofeed {
-    /// The name by which operators know the geofeed.
+    /// The name that identifies the geofeed in messages.
     pub name: String,
-    /// The entries, no prefix twice.
-    pub entries: Vec<Entry>,
-    /// How many invalid lines were skipped.
-    pub left_out: usize,
+    /// The entries. Prefixes are unique.
+    pub entries: Vec<GeofeedEntry>,
+    /// Number of invalid lines that were skipped.
+    pub skipped_lines: usize,
 }
 
-/// The location of one prefix. Without a country, the location is unknown, even where databases have one (RFC 8805 §2.1.2).
+/// The location of one prefix. An entry without a country marks the location as unknown, even if a database
+/// has one (RFC 8805 §2.1.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct GeofeedEntry {
     /// The prefix.
     pub prefix: Prefix,
     /// The country.
@@ -29,93 +30,103 @@ pub struct Entry {
     pub subdivision: Option<Subdivision>,
 }
 
-impl Entry {
-    /// The place by this entry alone.
-    pub fn place(&self) -> Place {
+impl GeofeedEntry {
+    /// Returns the location according to this entry alone.
+    pub fn location(&self) -> GeoLocation {
         let continent = self.country.and_then(countries::continent);
-        Place { continent, country: self.country, subdivision: self.subdivision, ..Place::default() }
+        GeoLocation {
+            continent,
+            country: self.country,
+            subdivision: self.subdivision,
+            ..GeoLocation::default()
+        }
     }
 
-    /// `place`, corrected by this entry. Keeps the AS number, and a finer subdivision and coordinates unless they contradict
-    /// the entry.
-    pub(super) fn painted_over(&self, place: Place) -> Place {
-        let same_country = self.country.is_some() && place.country == self.country;
-        let same_part = same_country
+    /// Returns `location` corrected by this entry. Keeps the AS number, and keeps the subdivision and
+    /// coordinates unless they contradict the entry.
+    pub(super) fn override_location(&self, location: GeoLocation) -> GeoLocation {
+        let same_country = self.country.is_some() && location.country == self.country;
+        let same_subdivision = same_country
             && (self.subdivision.is_none()
-                || place.subdivision.is_none()
-                || place.subdivision == self.subdivision);
-        Place {
-            subdivision: self.subdivision.or(place.subdivision.filter(|_| same_country)),
-            point: place.point.filter(|_| same_part),
-            asn: place.asn,
-            ..self.place()
+                || location.subdivision.is_none()
+                || location.subdivision == self.subdivision);
+        GeoLocation {
+            subdivision: self.subdivision.or(location.subdivision.filter(|_| same_country)),
+            point: location.point.filter(|_| same_subdivision),
+            asn: location.asn,
+            ..self.location()
         }
     }
 }
 
 impl Geofeed {
-    /// The most specific entry for `address`.
-    pub fn entry(&self, address: IpAddr) -> Option<&Entry> {
-        let around = self.entries.iter().filter(|entry| entry.prefix.contains(address));
-        around.max_by_key(|entry| entry.prefix.bits())
+    /// Returns the longest-prefix match for `address`.
+    pub fn find_entry(&self, address: IpAddr) -> Option<&GeofeedEntry> {
+        let matching = self.entries.iter().filter(|entry| entry.prefix.contains(address));
+        matching.max_by_key(|entry| entry.prefix.prefix_len())
     }
 }
 
-/// Applies all `geofeeds` to `places`. The longest prefix wins; of equal prefixes, that of the first file.
-pub(super) fn paint(places: &Places, geofeeds: &[Geofeed]) -> Places {
-    let mut entries: Vec<&Entry> = geofeeds.iter().flat_map(|geofeed| &geofeed.entries).collect();
-    entries.sort_by_key(|entry| (entry.prefix.address(), entry.prefix.bits()));
+/// Overlays all `geofeeds` on `locations`. The longest prefix wins. For equal prefixes, the first file wins.
+pub(super) fn apply_geofeeds(locations: &LocationTable, geofeeds: &[Geofeed]) -> LocationTable {
+    let mut entries: Vec<&GeofeedEntry> = geofeeds.iter().flat_map(|geofeed| &geofeed.entries).collect();
+    entries.sort_by_key(|entry| (entry.prefix.address(), entry.prefix.prefix_len()));
     entries.dedup_by_key(|entry| entry.prefix);
 
-    // The layers hold numbers of entries instead of places: 0 for none, else the index plus one.
+    // These ranges hold entry IDs instead of location IDs: 0 for no entry, otherwise the index plus one.
     let split = entries.partition_point(|entry| entry.prefix.address().is_ipv4());
-    let v4 = lay(Layer::v4(), &entries[..split], 1);
-    let v6 = lay(Layer::v6(), &entries[split..], 1 + split);
-    places.joined(&v4, &v6, |place, entry| match (entry as usize).checked_sub(1) {
-        Some(at) => entries[at].painted_over(place),
-        None => place,
+    let v4 = flatten_prefixes(RangeBuilder::new_v4(), &entries[..split], 1);
+    let v6 = flatten_prefixes(RangeBuilder::new_v6(), &entries[split..], 1 + split);
+    locations.overlay_ranges(&v4, &v6, |location, entry| match (entry as usize).checked_sub(1) {
+        Some(index) => entries[index].override_location(location),
+        None => location,
     })
 }
 
-/// Lays nested prefixes of one family, sorted by first address and then by length, the widest first.
-fn lay<A: TryFrom<u128>>(mut layer: Layer<A>, entries: &[&Entry], first_id: usize) -> Vec<Stretch<A>> {
-    // The last addresses and ids of the prefixes around the current address, the widest first.
-    let mut around: Vec<(u128, u32)> = Vec::new();
-    // The first address that is not laid yet; `None` when all are.
+/// Flattens the nested prefixes of one family into disjoint ranges of entry IDs, which count up from
+/// `first_id`. `entries` must be sorted by address, then widest first.
+fn flatten_prefixes<A: TryFrom<u128>>(
+    mut builder: RangeBuilder<A>,
+    entries: &[&GeofeedEntry],
+    first_id: usize,
+) -> Vec<LocationRange<A>> {
+    // Last address and ID of each prefix that contains the current address, widest first.
+    let mut enclosing: Vec<(u128, u32)> = Vec::new();
+    // The first address not yet assigned, or `None` once all are.
     let mut next = Some(0);
-    let leave = |layer: &mut Layer<A>, next: &mut Option<u128>, last: u128, id: u32| {
+    let emit_up_to = |builder: &mut RangeBuilder<A>, next: &mut Option<u128>, last: u128, id: u32| {
         if let Some(first) = next.filter(|first| *first <= last) {
-            layer.lay(first, last, id);
+            builder.assign_range(first, last, id);
             *next = last.checked_add(1);
         }
     };
     for (entry, id) in entries.iter().zip(first_id..) {
-        let (first, last) = range(&entry.prefix);
-        while let Some((end, id)) = around.pop_if(|(end, _)| *end < first) {
-            leave(&mut layer, &mut next, end, id);
+        let (first, last) = prefix_bounds(&entry.prefix);
+        while let Some((end, id)) = enclosing.pop_if(|(end, _)| *end < first) {
+            emit_up_to(&mut builder, &mut next, end, id);
         }
-        if let (Some((_, outer)), Some(before)) = (around.last(), first.checked_sub(1)) {
-            leave(&mut layer, &mut next, before, *outer);
+        if let (Some((_, outer)), Some(before)) = (enclosing.last(), first.checked_sub(1)) {
+            emit_up_to(&mut builder, &mut next, before, *outer);
         }
         next = next.map(|next| next.max(first));
-        around.push((last, u32::try_from(id).expect("a text of 4 GB does not hold so many entries")));
+        enclosing.push((last, u32::try_from(id).expect("a text of 4 GB does not hold so many entries")));
     }
-    while let Some((end, id)) = around.pop() {
-        leave(&mut layer, &mut next, end, id);
+    while let Some((end, id)) = enclosing.pop() {
+        emit_up_to(&mut builder, &mut next, end, id);
     }
-    layer.finish()
+    builder.finish()
 }
 
-/// The first and the last address of a prefix, as numbers.
-fn range(prefix: &Prefix) -> (u128, u128) {
+/// Returns the first and last address of a prefix as integers.
+fn prefix_bounds(prefix: &Prefix) -> (u128, u128) {
     match prefix.address() {
         IpAddr::V4(first) => {
             let first = u32::from(first);
-            (first.into(), (first | u32::MAX.checked_shr(prefix.bits().into()).unwrap_or(0)).into())
+            (first.into(), (first | u32::MAX.checked_shr(prefix.prefix_len().into()).unwrap_or(0)).into())
         }
         IpAddr::V6(first) => {
             let first = u128::from(first);
-            (first, first | u128::MAX.checked_shr(prefix.bits().into()).unwrap_or(0))
+            (first, first | u128::MAX.checked_shr(prefix.prefix_len().into()).unwrap_or(0))
         }
     }
 }

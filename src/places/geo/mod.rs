@@ -1,30 +1,30 @@
-//! Geography: the place of every address, countries, distances, and the map from addresses to ranked lists.
+//! IP geolocation: data sources, country data, distances, and the prefix map from addresses to ranked lists.
 
-mod atlas;
 pub mod cities;
 mod cities_table;
-pub mod coast;
+pub mod codec;
+pub mod compact_geofeed;
 pub mod countries;
+mod country_data;
 mod country_table;
 pub mod database;
 pub mod embedded;
 pub mod geofeed;
-pub mod geofeed_packed;
-pub mod globe;
-mod land;
-mod layer;
-pub mod packed;
-pub mod place;
-pub mod places;
-mod places_packed;
+pub mod grid;
+mod land_data;
+pub mod location;
+mod location_codec;
+pub mod location_table;
+mod mmdb_tree;
+pub mod plausibility;
 pub mod prefix_map;
+mod range_builder;
 mod record;
 pub mod region_table;
-#[cfg(test)]
-mod samples;
 pub mod sources;
 mod subdivisions;
+pub mod subnet_locations;
 mod table_file;
-mod tree;
+#[cfg(test)]
+mod test_databases;
 pub mod vector;
-pub mod vicinity;

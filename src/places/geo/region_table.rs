@@ -1,6 +1,7 @@
 //! Decodes the built-in region table, which `geoip/tools` generates from a City database.
 //!
-//! A text header and an empty line are followed by seven Zstandard frames. Each column has its own frame, which compresses best.
+//! A text header and an empty line are followed by seven Zstandard frames. Each column has its own frame,
+//! which compresses best.
 //!
 //! ```text
 //! list        10 bytes per region, sorted by country: `US-CA ` or `DE    `, then latitude and longitude
@@ -13,99 +14,110 @@
 //!   regions   a byte per range with a country's number or SAME_COUNTRY: the region's number within the country
 //! ```
 
-use super::place::{Country, Place, Point, Subdivision};
-use super::places::{Places, Stretch};
-use super::table_file::{leb128, next_frame, split};
-use super::vicinity::{CELL_BITS_V4, CELL_BITS_V6};
+use super::location::{Country, GeoLocation, GeoPoint, Subdivision};
+use super::location_table::{LocationRange, LocationTable};
+use super::subnet_locations::{SUBNET_LEN_V4, SUBNET_LEN_V6};
+use super::table_file::{decompress_next_frame, read_leb128, split_header};
 use crate::base::parallel::join;
 
 /// The prefix length of the smallest IPv4 range.
-pub const UNIT_BITS_V4: u32 = CELL_BITS_V4 as u32;
+pub const UNIT_BITS_V4: u32 = SUBNET_LEN_V4 as u32;
 /// The prefix length of the smallest IPv6 range.
-pub const UNIT_BITS_V6: u32 = CELL_BITS_V6 as u32;
-/// In the column of countries: the country that the column named last.
+pub const UNIT_BITS_V6: u32 = SUBNET_LEN_V6 as u32;
+/// In the country column: the same country as the last one that the column named.
 pub const SAME_COUNTRY: u8 = 253;
-/// In the column of countries: the location of the range before the previous one.
+/// In the country column: the same location as the range before the previous one.
 pub const SAME_AS_SECOND_LAST: u8 = 254;
-/// In the column of countries: the location is unknown.
+/// In the country column: the location is unknown.
 pub const UNKNOWN: u8 = 255;
 
 /// The first line of the header.
 const FORMAT: &str = "steerdns region table 1";
 /// The size of a region in the list.
 const REGION_BYTES: usize = 10;
-/// The bits of a [`Stretch::start`] within one unit, in both families.
+/// The bits of a [`LocationRange::start`] within one unit, in both families.
 const HOST_BITS: u32 = 8;
 
-/// The region of every address; `None` if the table is damaged.
-pub fn decode(table: &[u8]) -> Option<Places> {
-    let (_, mut frames) = split(table).filter(|(header, _)| header.lines().next() == Some(FORMAT))?;
-    let mut known = vec![Place::default()];
-    // For each country, the index of its first region in `known`.
-    let mut firsts = Vec::new();
-    for bytes in next_frame(&mut frames)?.chunks(REGION_BYTES) {
-        let region = region(bytes.try_into().ok()?)?;
-        if known.last()?.country != region.country {
-            firsts.push(u32::try_from(known.len()).ok()?);
+/// Decodes the table into the region of every address. Returns `None` if it is corrupt.
+pub fn decode_table(table: &[u8]) -> Option<LocationTable> {
+    let (_, mut frames) = split_header(table).filter(|(header, _)| header.lines().next() == Some(FORMAT))?;
+    let mut locations = vec![GeoLocation::default()];
+    // For each country, the index of its first region in `locations`.
+    let mut country_offsets = Vec::new();
+    for bytes in decompress_next_frame(&mut frames)?.chunks(REGION_BYTES) {
+        let region = decode_region(bytes.try_into().ok()?)?;
+        if locations.last()?.country != region.country {
+            country_offsets.push(u32::try_from(locations.len()).ok()?);
         }
-        known.push(region);
+        locations.push(region);
     }
-    let mut columns = || Some([next_frame(&mut frames)?, next_frame(&mut frames)?, next_frame(&mut frames)?]);
-    let (v4, v6, count) = (columns()?, columns()?, known.len());
-    let (v4, v6) = join(|| stretches(&v4, &firsts, count), || stretches(&v6, &firsts, count));
-    Some(Places { known, v4: v4?.into(), v6: v6?.into() })
+    let mut columns = || {
+        Some([
+            decompress_next_frame(&mut frames)?,
+            decompress_next_frame(&mut frames)?,
+            decompress_next_frame(&mut frames)?,
+        ])
+    };
+    let (v4, v6, count) = (columns()?, columns()?, locations.len());
+    let (v4, v6) =
+        join(|| decode_ranges(&v4, &country_offsets, count), || decode_ranges(&v6, &country_offsets, count));
+    Some(LocationTable { locations, v4: v4?.into(), v6: v6?.into() })
 }
 
-fn region(&[ref code @ .., lat_high, lat_low, lon_high, lon_low]: &[u8; REGION_BYTES]) -> Option<Place> {
+/// Decodes one entry of the region list.
+fn decode_region(
+    &[ref code @ .., lat_high, lat_low, lon_high, lon_low]: &[u8; REGION_BYTES],
+) -> Option<GeoLocation> {
     let code = std::str::from_utf8(code).ok()?.trim_end();
     let degrees = |bytes| f64::from(i16::from_be_bytes(bytes)) / 100.0;
-    Some(Place {
+    Some(GeoLocation {
         country: Some(Country::parse(code.get(..2)?)?),
         subdivision: Subdivision::parse(code),
-        point: Some(Point::new(degrees([lat_high, lat_low]), degrees([lon_high, lon_low]))?),
-        ..Place::default()
+        point: Some(GeoPoint::new(degrees([lat_high, lat_low]), degrees([lon_high, lon_low]))?),
+        ..GeoLocation::default()
     })
 }
 
-/// Decodes the columns of one family, whose addresses have type `A`.
-fn stretches<A: TryFrom<u64>>(
+/// Decodes the columns of one family, whose addresses have type `A`. `country_offsets` holds the location ID
+/// of each country's first region.
+fn decode_ranges<A: TryFrom<u64>>(
     [starts, countries, regions]: &[Vec<u8>; 3],
-    firsts: &[u32],
-    place_count: usize,
-) -> Option<Vec<Stretch<A>>> {
+    country_offsets: &[u32],
+    location_count: usize,
+) -> Option<Vec<LocationRange<A>>> {
     let (mut starts, mut regions) = (&starts[..], regions.iter());
-    let mut stretches = Vec::with_capacity(countries.len());
-    let (mut unit, mut first, mut second_last, mut last) = (0, 0, 0, 0);
+    let mut ranges = Vec::with_capacity(countries.len());
+    let (mut unit, mut country_offset, mut second_last, mut last) = (0, 0, 0, 0);
     for &country in countries {
-        if !stretches.is_empty() {
-            unit = next_start(&mut starts, unit)?;
+        if !ranges.is_empty() {
+            unit = read_next_start(&mut starts, unit)?;
         }
-        let place = match country {
+        let location_id = match country {
             UNKNOWN => 0,
             SAME_AS_SECOND_LAST => second_last,
             _ => {
                 if country != SAME_COUNTRY {
-                    first = *firsts.get(usize::from(country))?;
+                    country_offset = *country_offsets.get(usize::from(country))?;
                 }
-                first + u32::from(*regions.next()?)
+                country_offset + u32::from(*regions.next()?)
             }
         };
-        if place as usize >= place_count {
+        if location_id as usize >= location_count {
             return None;
         }
-        stretches.push(Stretch { start: A::try_from(unit << HOST_BITS).ok()?, place });
-        (second_last, last) = (last, place);
+        ranges.push(LocationRange { start: A::try_from(unit << HOST_BITS).ok()?, location_id });
+        (second_last, last) = (last, location_id);
     }
-    (!stretches.is_empty() && starts.is_empty() && regions.len() == 0).then_some(stretches)
+    (!ranges.is_empty() && starts.is_empty() && regions.len() == 0).then_some(ranges)
 }
 
 /// Reads the start of the range after the one that starts at `previous`, in units.
-fn next_start(starts: &mut &[u8], previous: u64) -> Option<u64> {
+fn read_next_start(starts: &mut &[u8], previous: u64) -> Option<u64> {
     let &[byte, ref rest @ ..] = *starts else { return None };
     let (zeros, mut skipped) = (byte >> 2, u128::from(byte & 3));
     *starts = rest;
     if skipped == 3 {
-        skipped += u128::from(leb128(starts)?);
+        skipped += u128::from(read_leb128(starts)?);
     }
     let multiple = (u128::from((previous >> zeros) + 1) | 1) + 2 * skipped;
     (multiple < 1 << UNIT_BITS_V6 >> zeros).then_some((multiple as u64) << zeros)

@@ -1,81 +1,86 @@
-//! Points of the subdivisions (ISO 3166-2) of countries too wide for one point: AU, BR, CA, CN, IN, RU, US.
+//! Coordinates of the ISO 3166-2 subdivisions of countries that are too large for a single point: AU, BR, CA,
+//! CN, IN, RU, US.
 //!
-//! A subdivision's point is its most populous city, in hundredths of a degree, since more of its clients are there than
-//! elsewhere. (The centroid of Ontario is wilderness, 900 km from Toronto.) Coordinates and populations (in 100,000;
-//! censuses of 2018 to 2023, rounded) are common knowledge, written down by a language model and not taken from any
-//! table.
+//! Each subdivision is located at its most populous city, to a hundredth of a degree, because that is where
+//! it has the most clients. (The centroid of Ontario is in the wilderness, 900 km from Toronto.) The
+//! coordinates and populations (in units of 100,000, rounded, from the censuses of 2018 to 2023) are common
+//! knowledge, written by a language model and not copied from any table.
 
 use std::collections::HashMap;
 
-use super::place::{Country, Point, Subdivision};
+use super::location::{Country, GeoPoint, Subdivision};
 
 /// One subdivision.
-struct Row {
+struct SubdivisionRow {
     code: &'static str,
-    /// The subdivision's names in databases without codes, separated by semicolons; empty for a code that ISO has
-    /// replaced, and for US territories, which databases list as countries.
+    /// Semicolon-separated names, for databases that have no codes. Empty for obsolete ISO codes and for US
+    /// territories, which databases list as countries.
     names: &'static str,
     lat: f64,
     lon: f64,
-    /// The population, in 100,000; 0 for rows without names, which thus do not move the country's mean point.
-    people: f64,
+    /// Population in units of 100,000. Rows without names have 0, so they do not affect the country's mean
+    /// point.
+    population: f64,
 }
 
-/// The point of a subdivision; `None` where the table lacks it.
-pub(super) fn point(subdivision: Subdivision) -> Option<Point> {
+/// Returns the coordinates of a subdivision, or `None` if it is not in the table.
+pub(super) fn find_point(subdivision: Subdivision) -> Option<GeoPoint> {
     let row = TABLE.iter().find(|row| Subdivision::parse(row.code) == Some(subdivision))?;
-    Point::new(row.lat, row.lon)
+    GeoPoint::new(row.lat, row.lon)
 }
 
-/// The mean point of a country's subdivisions, weighted by population; `None` for a country that the table lacks.
-pub(super) fn centre(country: Country) -> Option<Point> {
-    let rows = || rows(country);
-    let people: f64 = rows().map(|row| row.people).sum();
-    let mean =
-        |coordinate: fn(&Row) -> f64| rows().map(|row| row.people * coordinate(row)).sum::<f64>() / people;
-    (people > 0.0).then(|| Point::new(mean(|row| row.lat), mean(|row| row.lon)))?
+/// Returns the population-weighted mean point of a country's subdivisions, or `None` if the table does not
+/// cover the country.
+pub(super) fn population_center(country: Country) -> Option<GeoPoint> {
+    let rows = || country_rows(country);
+    let population: f64 = rows().map(|row| row.population).sum();
+    let mean = |coordinate: fn(&SubdivisionRow) -> f64| {
+        rows().map(|row| row.population * coordinate(row)).sum::<f64>() / population
+    };
+    (population > 0.0).then(|| GeoPoint::new(mean(|row| row.lat), mean(|row| row.lon)))?
 }
 
-/// Looks up subdivisions by the names that databases without codes use.
-pub(super) struct Names {
+/// Looks up subdivisions by name, for databases that have no codes.
+pub(super) struct SubdivisionNames {
     by_name: HashMap<(Country, String), Subdivision>,
 }
 
-impl Names {
-    /// The names of the table.
-    pub(super) fn new() -> Names {
+impl SubdivisionNames {
+    /// Indexes all names in the table.
+    pub(super) fn new() -> SubdivisionNames {
         let parsed = TABLE.iter().filter_map(|row| Some((Subdivision::parse(row.code)?, row.names)));
         let named = parsed.flat_map(|(subdivision, names)| {
-            let names = names.split(';').map(|name| folded(name, &[])).filter(|name| !name.is_empty());
+            let names =
+                names.split(';').map(|name| normalize_name(name, &[])).filter(|name| !name.is_empty());
             names.map(move |name| ((subdivision.country(), name), subdivision))
         });
-        Names { by_name: named.collect() }
+        SubdivisionNames { by_name: named.collect() }
     }
 
-    /// The subdivision of `country` with this name.
+    /// Returns the subdivision of `country` with this name.
     pub(super) fn find(&self, country: Country, name: &str) -> Option<Subdivision> {
-        if name.is_empty() || !COUNTRIES.contains(&country.code()) {
+        if name.is_empty() || !COVERED_COUNTRIES.contains(&country.code()) {
             return None;
         }
-        // Tries the exact name first: `Moscow Oblast` is not `Moscow`, but `Omsk Oblast` is `Omsk`.
-        let find = |without| self.by_name.get(&(country, folded(name, without))).copied();
-        find(&[]).or_else(|| find(&GENERIC))
+        // Try the exact name first: `Moscow Oblast` is not `Moscow`, but `Omsk Oblast` is `Omsk`.
+        let find = |ignored_words| self.by_name.get(&(country, normalize_name(name, ignored_words))).copied();
+        find(&[]).or_else(|| find(&GENERIC_WORDS))
     }
 }
 
 /// The countries that the table covers.
-pub(super) const COUNTRIES: [&str; 7] = ["AU", "BR", "CA", "CN", "IN", "RU", "US"];
+pub(super) const COVERED_COUNTRIES: [&str; 7] = ["AU", "BR", "CA", "CN", "IN", "RU", "US"];
 
-fn rows(country: Country) -> impl Iterator<Item = &'static Row> {
+fn country_rows(country: Country) -> impl Iterator<Item = &'static SubdivisionRow> {
     TABLE.iter().filter(move |row| row.code.starts_with(country.code()))
 }
 
 /// Words that only some databases add to names.
-const GENERIC: [&str; 3] = ["oblast", "republic", "of"];
+const GENERIC_WORDS: [&str; 3] = ["oblast", "republic", "of"];
 
-/// Reduces a name to its letters and digits, without accents, case and the words `without`.
-pub(super) fn folded(name: &str, without: &[&str]) -> String {
-    let plain = |letter: char| match letter {
+/// Reduces a name to lowercase ASCII letters and digits, stripping accents and dropping `ignored_words`.
+pub(super) fn normalize_name(name: &str, ignored_words: &[&str]) -> String {
+    let strip_accent = |letter: char| match letter {
         'á' | 'à' | 'â' | 'ã' | 'ä' => 'a',
         'é' | 'è' | 'ê' => 'e',
         'í' | 'î' => 'i',
@@ -85,19 +90,23 @@ pub(super) fn folded(name: &str, without: &[&str]) -> String {
         '’' => '\'',
         other => other,
     };
-    let name: String =
-        name.chars().flat_map(char::to_lowercase).map(plain).filter(|letter| *letter != '\'').collect();
+    let name: String = name
+        .chars()
+        .flat_map(char::to_lowercase)
+        .map(strip_accent)
+        .filter(|letter| *letter != '\'')
+        .collect();
     let words = name.split(|letter: char| !letter.is_ascii_alphanumeric());
-    words.filter(|word| !without.contains(word)).collect()
+    words.filter(|word| !ignored_words.contains(word)).collect()
 }
 
-/// Shorthand for the table.
-const fn row(code: &'static str, names: &'static str, lat: f64, lon: f64, people: f64) -> Row {
-    Row { code, names, lat, lon, people }
+/// Shorthand constructor for table rows.
+const fn row(code: &'static str, names: &'static str, lat: f64, lon: f64, population: f64) -> SubdivisionRow {
+    SubdivisionRow { code, names, lat, lon, population }
 }
 
 #[rustfmt::skip]
-const TABLE: &[Row] = &[
+const TABLE: &[SubdivisionRow] = &[
     row("AU-ACT", "Australian Capital Territory;ACT", -35.28, 149.13, 4.7),
     row("AU-NSW", "New South Wales", -33.87, 151.21, 84.0),
     row("AU-NT", "Northern Territory", -12.46, 130.84, 2.5),
@@ -373,19 +382,23 @@ mod tests {
     }
 
     #[test]
-    fn every_row_has_a_code_of_its_own_and_a_point_on_the_globe() {
+    fn every_row_has_a_unique_code_and_valid_coordinates() {
         let codes: HashSet<_> = TABLE.iter().map(|row| Subdivision::parse(row.code).unwrap()).collect();
         assert_eq!(codes.len(), TABLE.len());
-        assert!(TABLE.iter().all(|row| COUNTRIES.contains(&&row.code[..2])));
-        assert!(TABLE.iter().all(|row| Point::new(row.lat, row.lon).is_some()));
+        assert!(TABLE.iter().all(|row| COVERED_COUNTRIES.contains(&&row.code[..2])));
+        assert!(TABLE.iter().all(|row| GeoPoint::new(row.lat, row.lon).is_some()));
     }
 
     #[test]
     fn no_two_subdivisions_of_a_country_share_a_name() {
         let mut seen = HashSet::new();
         for row in TABLE {
-            let names: HashSet<String> =
-                row.names.split(';').map(|name| folded(name, &[])).filter(|name| !name.is_empty()).collect();
+            let names: HashSet<String> = row
+                .names
+                .split(';')
+                .map(|name| normalize_name(name, &[]))
+                .filter(|name| !name.is_empty())
+                .collect();
             for name in names {
                 assert!(seen.insert((&row.code[..2], name.clone())), "{}: {name}", row.code);
             }
@@ -393,8 +406,8 @@ mod tests {
     }
 
     #[test]
-    fn names_are_found_whatever_their_accents_case_and_generic_words() {
-        let names = Names::new();
+    fn name_lookup_ignores_accents_case_and_generic_words() {
+        let names = SubdivisionNames::new();
         for (code, name, expected) in [
             ("US", "California", "US-CA"),
             ("CA", "Québec", "CA-QC"),
@@ -410,11 +423,11 @@ mod tests {
     }
 
     #[test]
-    fn the_centre_of_a_country_is_where_its_people_are() {
-        let ufa = Point::new(54.7, 56.0).unwrap();
-        let kansas_city = Point::new(39.1, -94.6).unwrap();
-        assert!(centre(country("RU")).unwrap().distance_km(ufa) < 500.0);
-        assert!(centre(country("US")).unwrap().distance_km(kansas_city) < 500.0);
-        assert_eq!(centre(country("FR")), None);
+    fn country_center_is_weighted_by_population() {
+        let ufa = GeoPoint::new(54.7, 56.0).unwrap();
+        let kansas_city = GeoPoint::new(39.1, -94.6).unwrap();
+        assert!(population_center(country("RU")).unwrap().distance_km(ufa) < 500.0);
+        assert!(population_center(country("US")).unwrap().distance_km(kansas_city) < 500.0);
+        assert_eq!(population_center(country("FR")), None);
     }
 }

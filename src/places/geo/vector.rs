@@ -1,39 +1,42 @@
-//! Points as unit vectors, for fast distances between many points.
+//! Represents points as unit vectors, for fast distance calculations between many points.
 
 use std::f64::consts::FRAC_PI_2;
 
-use super::place::{EARTH_RADIUS_KM, Point};
+use super::location::{EARTH_RADIUS_KM, GeoPoint};
 
-/// A point on the globe as a unit vector from the earth's centre.
+/// A point on the globe, as a unit vector from the center of the Earth.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Vector([f64; 3]);
+pub struct UnitVector([f64; 3]);
 
-impl Vector {
-    /// The vector of a point.
-    pub fn of(point: Point) -> Vector {
+impl UnitVector {
+    /// Converts coordinates to a unit vector.
+    pub fn from_point(point: GeoPoint) -> UnitVector {
         let (lat_sin, lat_cos) = point.lat().to_radians().sin_cos();
         let (lon_sin, lon_cos) = point.lon().to_radians().sin_cos();
-        Vector([lat_cos * lon_cos, lat_cos * lon_sin, lat_sin])
+        UnitVector([lat_cos * lon_cos, lat_cos * lon_sin, lat_sin])
     }
 
-    /// Great-circle distance in metres, at most half the earth's circumference, 20,015,114. Rounded to whole metres, so
-    /// that differences in the last digits between machines decide nothing.
+    /// Returns the great-circle distance in meters, at most 20,015,114 (half the Earth's circumference). The
+    /// result is rounded to whole meters, so that floating-point differences between machines cannot affect a
+    /// decision.
     #[inline]
-    pub fn metres(self, other: Vector) -> f64 {
+    pub fn distance_meters(self, other: UnitVector) -> f64 {
         let ([a, b, c], [x, y, z]) = (self.0, other.0);
         let chord_squared = (a - x) * (a - x) + (b - y) * (b - y) + (c - z) * (c - z);
-        let metres = 2000.0 * EARTH_RADIUS_KM * asin_of_root((chord_squared / 4.0).min(1.0));
-        (metres + WHOLE) - WHOLE
+        let meters = 2000.0 * EARTH_RADIUS_KM * asin_sqrt((chord_squared / 4.0).min(1.0));
+        (meters + ROUNDING_BIAS) - ROUNDING_BIAS
     }
 }
 
-/// Doubles from 2^52 on have no fraction, so adding and subtracting this rounds a number. Unlike a call, that vectorises.
-const WHOLE: f64 = (1_u64 << 52) as f64;
+/// Doubles from 2^52 up have no fractional part, so adding and subtracting this value rounds a number. Unlike
+/// a function call, this vectorizes.
+const ROUNDING_BIAS: f64 = (1_u64 << 52) as f64;
 
-/// The arc sine of the square root of a number from 0 to 1, approximated as in FreeBSD's `msun`: a few ulps off, equal on every
-/// machine, and three times as fast as a library call.
+/// Computes `asin(sqrt(square))` for `square` in 0..=1, with the approximation from FreeBSD's `msun`. It is
+/// accurate to a few ulps, gives the same result on every machine, and is three times as fast as a library
+/// call.
 #[inline]
-fn asin_of_root(square: f64) -> f64 {
+fn asin_sqrt(square: f64) -> f64 {
     const P: [f64; 6] = [
         1.666_666_666_666_666_6e-1,
         -3.255_658_186_224_009e-1,
@@ -49,7 +52,7 @@ fn asin_of_root(square: f64) -> f64 {
         -6.882_839_716_054_533e-1,
         7.703_815_055_590_194e-2,
     ];
-    // Above one half, uses the half-angle formula: asin x = π/2 - 2 asin √((1 - x) / 2).
+    // Above one half, use the half-angle formula: asin x = π/2 - 2 asin √((1 - x) / 2).
     let is_near = square <= 0.25;
     let z = if is_near { square } else { (1.0 - square.sqrt()) / 2.0 };
     let root = z.sqrt();
@@ -65,25 +68,25 @@ mod tests {
 
     use super::*;
 
-    fn point() -> impl Strategy<Value = Point> {
-        (-90.0..=90.0, -180.0..=180.0).prop_map(|(lat, lon)| Point::new(lat, lon).unwrap())
+    fn arb_point() -> impl Strategy<Value = GeoPoint> {
+        (-90.0..=90.0, -180.0..=180.0).prop_map(|(lat, lon)| GeoPoint::new(lat, lon).unwrap())
     }
 
     proptest! {
         #[test]
-        fn the_arc_sine_is_that_of_the_library(x in 0.0..=1.0f64) {
-            prop_assert!((asin_of_root(x * x) - x.asin()).abs() < 1e-14 + 1e-16 / (1.0 - x * x).sqrt());
+        fn arcsine_matches_the_standard_library(x in 0.0..=1.0f64) {
+            prop_assert!((asin_sqrt(x * x) - x.asin()).abs() < 1e-14 + 1e-16 / (1.0 - x * x).sqrt());
         }
 
-        // Distances agree with the haversine to the metre, for points far apart and close together.
+        // Distances match the haversine formula to the meter, for both distant and nearby points.
         #[test]
-        fn distances_agree_with_the_haversine(a in point(), b in point(), near in 0.0..1e-3f64) {
+        fn distances_agree_with_the_haversine(a in arb_point(), b in arb_point(), near in 0.0..1e-3f64) {
             let north: f64 = a.lat() + near;
-            let beside = Point::new(north.min(90.0), a.lon()).unwrap();
-            for other in [b, beside, a] {
-                let metres = Vector::of(a).metres(Vector::of(other));
-                prop_assert_eq!(metres, metres.round());
-                prop_assert!((metres - a.distance_km(other) * 1000.0).abs() <= 0.51);
+            let nearby = GeoPoint::new(north.min(90.0), a.lon()).unwrap();
+            for other in [b, nearby, a] {
+                let meters = UnitVector::from_point(a).distance_meters(UnitVector::from_point(other));
+                prop_assert_eq!(meters, meters.round());
+                prop_assert!((meters - a.distance_km(other) * 1000.0).abs() <= 0.51);
             }
         }
     }

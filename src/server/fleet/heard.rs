@@ -197,7 +197,7 @@ impl Fleet {
     ) -> Result<String, String> {
         let target = Selector::parse(target)?;
         let (now, age) = (Instant::now(), spoken.age(ms(since_1970()), self.ahead_ms(spoken)));
-        let change = match OverrideKind::of(verdict) {
+        let change = match OverrideKind::parse(verdict) {
             Some(kind) => OverrideChange::Give(LiveOverride {
                 target,
                 kind,

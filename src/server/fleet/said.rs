@@ -162,7 +162,7 @@ impl Turn<'_> {
         let mut subjects = Vec::new();
         match change {
             OverrideChange::Give(live) => {
-                let (target, verdict) = (live.target.to_string(), live.kind.word().into());
+                let (target, verdict) = (live.target.to_string(), live.kind.keyword().into());
                 let left = |from: Instant| live.until.map(|until| ms(until.saturating_duration_since(from)));
                 let said = match live.begins {
                     Some(begins) => {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak, mpsc};
 use super::Historian;
 use crate::insight::history::entry::{Happening, MoveCountries, MoveState};
 use crate::insight::history::moves::MovedLists;
-use crate::places::geo::place::Country;
+use crate::places::geo::location::Country;
 use crate::server::stats::Stats;
 use crate::server::threads::background;
 use crate::serving::impact::whereabouts::Whereabouts;

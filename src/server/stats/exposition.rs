@@ -10,7 +10,7 @@ use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
 use crate::insight::alert::standing::Dated;
 use crate::io::net::stream::Counts;
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::places::geo::embedded::BuiltinTable;
 use crate::serving::answer::totals::Totals;
 use crate::serving::plan::served::ZoneCount;
@@ -148,7 +148,7 @@ fn write_databases(text: &mut Exposition, databases: &[Dated], builtin: Option<B
         built.add_sample(&[("database", &database.name)], database.built.as_secs());
     }
     if let Some(table) = builtin {
-        built.add_sample(&[("database", "built-in")], table.about().build_epoch);
+        built.add_sample(&[("database", "built-in")], table.info().build_epoch);
     }
 }
 
@@ -157,7 +157,7 @@ fn write_today(text: &mut Exposition, today: &Today) {
     let ways = || {
         clusters().zip(&today.ways).flat_map(|(cluster, ways)| {
             let labels = |word| [("cluster", &*cluster.key), ("family", word)];
-            let ways = Family::ALL.into_iter().zip(ways);
+            let ways = IpFamily::ALL.into_iter().zip(ways);
             ways.filter_map(move |(family, way)| Some((labels(family.label()), way.as_ref()?)))
         })
     };
@@ -212,7 +212,7 @@ fn write_overrides(text: &mut Exposition, snapshot: &Snapshot) {
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
         for (node, said) in cluster.nodes.iter().zip(&pools.overrides) {
             let Some(said) = said else { continue };
-            let labels = [("cluster", &*cluster.key), ("node", &node.key), ("verdict", said.kind.word())];
+            let labels = [("cluster", &*cluster.key), ("node", &node.key), ("verdict", said.kind.keyword())];
             overrides.add_sample(&labels, 1u64);
         }
     }

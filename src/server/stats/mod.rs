@@ -37,7 +37,7 @@ use crate::io::dnstap;
 use crate::io::load::geography::Sources;
 use crate::io::net::identity::Identity;
 use crate::io::net::stream::Counts;
-use crate::places::cluster::{CountId, Family};
+use crate::places::cluster::{AnswerCounterId, IpFamily};
 use crate::serving::answer::accounts::Accounts;
 use crate::serving::answer::auth_failures::AuthFailures;
 use crate::serving::answer::tally::Tally;
@@ -196,7 +196,7 @@ impl Stats {
     }
 
     /// How many steered answers each counter has.
-    pub fn steered(&self) -> HashMap<CountId, u64> {
+    pub fn steered(&self) -> HashMap<AnswerCounterId, u64> {
         let mut counts = HashMap::new();
         for (id, _, count) in Totals::of(&lock_ignore_poison(&self.tallies)).steered() {
             *counts.entry(id).or_default() += count;
@@ -251,7 +251,7 @@ impl Stats {
     }
 
     /// The cluster whose answers are counted under this id.
-    pub fn key(&self, id: CountId) -> Option<Arc<str>> {
+    pub fn key(&self, id: AnswerCounterId) -> Option<Arc<str>> {
         lock_ignore_poison(&self.accounts).account(id).map(|account| account.cluster.into())
     }
 
@@ -317,7 +317,7 @@ impl Stats {
     }
 
     /// A tally for another answering thread.
-    pub fn tally(&self, transport: Transport, family: Family) -> Arc<Tally> {
+    pub fn tally(&self, transport: Transport, family: IpFamily) -> Arc<Tally> {
         let tally = Arc::new(Tally::new(transport, family));
         lock_ignore_poison(&self.tallies).push(Arc::clone(&tally));
         tally

@@ -19,7 +19,7 @@ use crate::insight::alert::state::{Nodes, State, states};
 use crate::insight::alert::viewers::Served;
 use crate::insight::status::{self, Status};
 use crate::io::state::OVERRIDES;
-use crate::places::cluster::{Cluster, Family, Node};
+use crate::places::cluster::{Cluster, IpFamily, Node};
 use crate::serving::answer::totals::Totals;
 use crate::serving::plan::Plan;
 use crate::serving::plan::parts::Commit;
@@ -81,17 +81,17 @@ impl Stats {
         let today = today.as_ref().filter(|today| Arc::ptr_eq(&today.plan, &snapshot.plan));
         let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools).zip(states(snapshot));
         let cluster = |(at, ((cluster, pools), nodes)): (usize, ((&Cluster, &Arc<ClusterPools>), Nodes))| {
-            let way = |(family, way): (Family, _)| (family.rtype().into(), way);
+            let way = |(family, way): (IpFamily, _)| (family.rtype().into(), way);
             status::Cluster {
                 cluster: Arc::clone(&cluster.key),
                 region: cluster.region.clone(),
-                place: cluster.place.map(|place| [place.lat(), place.lon()]),
+                place: cluster.location.map(|place| [place.lat(), place.lon()]),
                 target: cluster.target.as_ref().map(ToString::to_string),
                 capacity: cluster.capacity,
                 held_back_s: pools.held_back().map(|since| now.saturating_duration_since(since).as_secs()),
                 ways: today
                     .and_then(|today| today.ways.get(at))
-                    .map(|ways| Family::ALL.into_iter().zip(*ways).map(way).collect()),
+                    .map(|ways| IpFamily::ALL.into_iter().zip(*ways).map(way).collect()),
                 load: today.and_then(|today| today.bends.shares.get(at)).map(|share| status::Load {
                     demand: share.demand,
                     assigned: share.assigned,
@@ -194,7 +194,7 @@ fn target(held: &TargetState, snapshot: &Snapshot, now: Instant) -> status::Targ
         held_down_for_s: held.held_until.map(|until| left_s(until, now)),
         pinned: effective
             .and_then(Option::as_ref)
-            .map(|own| status::PinnedNode { verdict: own.kind.word().into(), why: Arc::clone(&own.why) }),
+            .map(|own| status::PinnedNode { verdict: own.kind.keyword().into(), why: Arc::clone(&own.why) }),
         certificate_days_left: held.certificate.map(|certificate| days_left(&certificate, now)),
         certificate_ends_soon: held.certificate.map(|certificate| certificate.is_near()),
         load: held.says.load,
@@ -254,7 +254,7 @@ fn override_of(live: &LiveOverride, plan: &Plan, now: Instant) -> status::Overri
     };
     status::Override {
         target: live.target.to_string(),
-        verdict: live.kind.word().into(),
+        verdict: live.kind.keyword().into(),
         why: Arc::clone(&live.why),
         who: Arc::clone(&live.who),
         age_s: now.saturating_duration_since(live.since).as_secs(),
@@ -264,7 +264,7 @@ fn override_of(live: &LiveOverride, plan: &Plan, now: Instant) -> status::Overri
         fleet: live.stamp.is_some(),
         nodes: nodes(|_| true),
         // An override of the whole cluster does not count.
-        in_files: nodes(|node| node.pinned.is_some()),
+        in_files: nodes(|node| node.static_override.is_some()),
         kept: true,
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::places::cluster::{CLUSTERS_MAX, Cluster, CountId};
+use crate::places::cluster::{AnswerCounterId, CLUSTERS_MAX, Cluster};
 use crate::serving::plan::Plan;
 use crate::serving::plan::served::ZoneCount;
 use crate::steering::rules::Policy;
@@ -34,7 +34,7 @@ pub struct Accounts {
     /// The service and the cluster (an index into `clusters`) of each counter from [`CLUSTERS_MAX`] on.
     pairs: Vec<(Arc<str>, u16)>,
     /// For each service, its counters in `pairs` by cluster.
-    services: HashMap<Arc<str>, HashMap<u16, CountId>>,
+    services: HashMap<Arc<str>, HashMap<u16, AnswerCounterId>>,
     /// The zones, by their counters.
     zones: Vec<Arc<str>>,
 }
@@ -71,13 +71,15 @@ impl Accounts {
     pub fn open(&mut self, plan: &mut Plan) {
         let places: Vec<u16> = plan.inventory.clusters.iter().map(|cluster| self.place(cluster)).collect();
         // The first row serves all services without their own counters.
-        let mut counted: Vec<CountId> = places.iter().copied().map(CountId).collect();
+        let mut counted: Vec<AnswerCounterId> = places.iter().copied().map(AnswerCounterId).collect();
         let mut rows = vec![0; plan.services.len()];
         for (row, service) in rows.iter_mut().zip(&plan.services).filter(|(_, service)| !service.is_exposed) {
             let policy = &plan.policies[usize::from(service.policy.0)];
             if let Some(own) = self.service(service, policy, &places) {
                 *row = counted.len() as u32;
-                counted.extend(places.iter().map(|place| own.get(place).copied().unwrap_or(CountId(*place))));
+                counted.extend(
+                    places.iter().map(|place| own.get(place).copied().unwrap_or(AnswerCounterId(*place))),
+                );
             }
         }
         for route in &mut plan.routes {
@@ -95,7 +97,7 @@ impl Accounts {
     }
 
     /// What a counter of steered answers stands for.
-    pub fn account(&self, id: CountId) -> Option<Account<'_>> {
+    pub fn account(&self, id: AnswerCounterId) -> Option<Account<'_>> {
         let (service, cluster) = match usize::from(id.0).checked_sub(CLUSTERS_MAX) {
             None => (OTHER, id.0),
             Some(pair) => self.pairs.get(pair).map(|(service, cluster)| (&**service, *cluster))?,
@@ -127,7 +129,7 @@ impl Accounts {
         service: &Service,
         policy: &Policy,
         places: &[u16],
-    ) -> Option<&HashMap<u16, CountId>> {
+    ) -> Option<&HashMap<u16, AnswerCounterId>> {
         let clusters = policy.clusters.iter().copied().chain(service.all_down.fallback());
         let name: Arc<str> = service.owner.to_string().into();
         let known = self.services.get(&name);
@@ -140,7 +142,7 @@ impl Accounts {
         }
         let own = self.services.entry(Arc::clone(&name)).or_default();
         for place in new {
-            own.insert(place, CountId((CLUSTERS_MAX + self.pairs.len()) as u16));
+            own.insert(place, AnswerCounterId((CLUSTERS_MAX + self.pairs.len()) as u16));
             self.pairs.push((Arc::clone(&name), place));
         }
         Some(own)

@@ -15,7 +15,7 @@ use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
 use crate::dns::zone::tree::BindingId;
-use crate::places::cluster::{Address, Cluster, ClusterId, Family};
+use crate::places::cluster::{Cluster, ClusterId, IpFamily, NodeAddress};
 use crate::serving::plan::steered::BoundName;
 use crate::serving::plan::{Bound, Placed, Route};
 use crate::serving::snapshot::Snapshot;
@@ -234,7 +234,8 @@ fn put_nodes(
         let port = port.or_else(|| check.map(|check| plan.checks[usize::from(check.0)].port))?;
         for (at, node) in cluster.nodes.iter().enumerate() {
             let is_answered = sides.iter().flatten().any(|side| {
-                let of_family = |address: &&Address| Family::of(address.ip) == side.route.family;
+                let of_family =
+                    |address: &&NodeAddress| IpFamily::from_address(address.ip) == side.route.family;
                 let mut own = node.addresses.iter().filter(of_family);
                 let set = side.addresses(snapshot, id, turn);
                 set.is_some_and(|set| own.any(|address| set.holds(address.ip)))
@@ -256,14 +257,16 @@ fn put_nodes(
     let (end, mut additionals) = (page.at, 0);
     for &(target, id, node) in &named[..answers] {
         // Like the hints of HTTPS records, these leave out a family in which the node is down.
-        let is_offered = |address: &&Address| {
-            sides[Family::of(address.ip) as usize].as_ref().is_none_or(|side| side.offers(snapshot, id, node))
+        let is_offered = |address: &&NodeAddress| {
+            sides[IpFamily::from_address(address.ip) as usize]
+                .as_ref()
+                .is_none_or(|side| side.offers(snapshot, id, node))
         };
         for address in plan.inventory.cluster(id).nodes[node].addresses.iter().filter(is_offered) {
             let owner = (0xc000 | target as u16).to_be_bytes();
-            let fixed = match Family::of(address.ip) {
-                Family::V4 => Fixed { owner, rtype: rtype::A, ..fixed },
-                Family::V6 => Fixed { owner, rtype: rtype::AAAA, ..fixed },
+            let fixed = match IpFamily::from_address(address.ip) {
+                IpFamily::V4 => Fixed { owner, rtype: rtype::A, ..fixed },
+                IpFamily::V6 => Fixed { owner, rtype: rtype::AAAA, ..fixed },
             };
             let laid = page.record(fixed, |page| match address.ip {
                 IpAddr::V4(v4) => page.put(&v4.octets()),

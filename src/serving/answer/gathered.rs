@@ -8,7 +8,7 @@ use super::worker::Steered;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::serving::plan::steered::Gathered;
 use crate::steering::choose::{Choice, Reason};
 
@@ -59,14 +59,14 @@ pub(super) fn answer(
     // RFC 2181 §5.2: all records of a set have one TTL.
     let ttl_s = sets().map(|set| set.ttl_s(route.ttl_s, now.instant)).min().unwrap_or(1);
     let (rtype, rdata_len) = match route.family {
-        Family::V4 => (rtype::A, 4),
-        Family::V6 => (rtype::AAAA, 16),
+        IpFamily::V4 => (rtype::A, 4),
+        IpFamily::V6 => (rtype::AAAA, 16),
     };
     let fixed = Fixed { owner: head.owner, rtype, ttl_s, rdata_len }.octets();
     let laid = sets().try_fold((head.at, head.answers), |(at, answers), set| {
         let (end, more) = match route.family {
-            Family::V4 => put_addresses::<4>(buf, at, room.records, fixed, set.octets(), turn),
-            Family::V6 => put_addresses::<16>(buf, at, room.records, fixed, set.octets(), turn),
+            IpFamily::V4 => put_addresses::<4>(buf, at, room.records, fixed, set.octets(), turn),
+            IpFamily::V6 => put_addresses::<16>(buf, at, room.records, fixed, set.octets(), turn),
         }?;
         Some((end, answers + more))
     });

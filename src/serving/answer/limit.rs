@@ -130,7 +130,7 @@ fn over(rates: &Rates, peer: IpAddr, beyond: u64) -> Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::places::geo::place::Prefix;
+    use crate::places::geo::location::Prefix;
     use proptest::prelude::*;
 
     fn rates(per_s: u32, slip: u32) -> Option<Rates> {

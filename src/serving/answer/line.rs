@@ -10,8 +10,8 @@ use crate::dns::wire::edns::ECS_PREFIX_LEN_MAX;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::{self, BUFFER_LEN_MIN, rcode};
-use crate::places::cluster::CountId;
-use crate::places::geo::place::Prefix;
+use crate::places::cluster::AnswerCounterId;
+use crate::places::geo::location::Prefix;
 
 /// A query as a line of the log.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,7 +29,7 @@ pub struct Line {
     /// The response code; `None`: there was no answer.
     pub rcode: Option<Cow<'static, str>>,
     /// The cluster whose addresses were answered.
-    pub cluster: Option<CountId>,
+    pub cluster: Option<AnswerCounterId>,
     /// Why that cluster was chosen. Without a cluster: `servfail`, `limited`, `dropped`, `panic` or `transfer`; `None`
     /// for all other answers.
     pub reason: Option<&'static str>,
@@ -45,7 +45,7 @@ impl Line {
         let subnet = query.as_ref().and_then(|query| query.edns.as_ref()?.subnet);
         let network = |address: IpAddr, bits: u8| {
             let most = if cut { ECS_PREFIX_LEN_MAX[usize::from(address.is_ipv6())] } else { u8::MAX };
-            Prefix::around(address, bits.min(most))
+            Prefix::new_masked(address, bits.min(most))
         };
         let resolver = network(exchange.ends.peer.ip().to_canonical(), u8::MAX);
         let client = subnet.and_then(|subnet| Some(network(subnet.address()?, subnet.source_len())));

@@ -10,7 +10,7 @@ use crate::dns::wire::edns::ExtendedError;
 use crate::dns::wire::query::{Query, rcode};
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::serving::plan::Route;
 use crate::serving::snapshot::Snapshot;
 use crate::serving::snapshot::view::ServiceView;
@@ -74,8 +74,8 @@ pub(super) fn steer_service(
         rdata_len: 4,
     };
     let laid = match route.family {
-        Family::V4 => put_addresses::<4>(buf, head.at, limit, fixed.octets(), set.octets(), turn),
-        Family::V6 => {
+        IpFamily::V4 => put_addresses::<4>(buf, head.at, limit, fixed.octets(), set.octets(), turn),
+        IpFamily::V6 => {
             (fixed.rtype, fixed.rdata_len) = (rtype::AAAA, 16);
             put_addresses::<16>(buf, head.at, limit, fixed.octets(), set.octets(), turn)
         }

@@ -5,7 +5,7 @@ use super::recent::Recent;
 use super::worker::{Fact, Scope, Steered, Transport};
 use crate::base::metrics::{Counter, counters};
 use crate::dns::wire::query::rcode::{NOERROR, SERVFAIL};
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::steering::choose::Reason;
 
 /// Types with their own counter; all others are `other`.
@@ -141,7 +141,7 @@ impl Zone {
 
 impl Tally {
     /// All counters at zero.
-    pub fn new(transport: Transport, family: Family) -> Tally {
+    pub fn new(transport: Transport, family: IpFamily) -> Tally {
         Tally {
             labels: [("proto", transport.word()), ("family", family.label())],
             zones: table(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::accounts::{Account, Accounts, COUNTS, ZONES_MAX};
 use super::tally::{QueryCount, RCODES, TYPES, Tally};
 use crate::base::metrics::{Exposition, MetricKind, sum_counters};
-use crate::places::cluster::{CountId, Family};
+use crate::places::cluster::{AnswerCounterId, IpFamily};
 use crate::steering::choose::Reason;
 
 /// The tallies of one transport and family; there is at least one.
@@ -72,11 +72,11 @@ impl Totals {
     }
 
     /// Steered answers by counter and reason, without zeros.
-    pub fn steered(&self) -> impl Iterator<Item = (CountId, Reason, u64)> {
+    pub fn steered(&self) -> impl Iterator<Item = (AnswerCounterId, Reason, u64)> {
         (0..COUNTS).flat_map(|at| {
             let counts = sum_counters(&self.tallies, |tally| &tally.steered[at]);
             let reasons = Reason::ALL.into_iter().zip(counts).filter(|(_, count)| *count > 0);
-            reasons.map(move |(reason, count)| (CountId(at as u16), reason, count))
+            reasons.map(move |(reason, count)| (AnswerCounterId(at as u16), reason, count))
         })
     }
 
@@ -138,7 +138,7 @@ impl Totals {
 
     fn write_scopes(&self, text: &mut Exposition) {
         let help = "For whom answers to queries with a client subnet hold, by the subnet's family: SCOPE PREFIX-LENGTH.";
-        for (at, family) in Family::ALL.into_iter().enumerate() {
+        for (at, family) in IpFamily::ALL.into_iter().enumerate() {
             let scopes = sum_counters(&self.tallies, |tally| &tally.scopes[at]);
             let mut from = 0;
             let buckets = SCOPE_BOUNDS.map(|bound| {
@@ -173,13 +173,13 @@ mod tests {
     }
 
     fn steered(counted: u16, reason: Reason) -> Fact {
-        let (cluster, counted) = (ClusterId(0), CountId(counted));
+        let (cluster, counted) = (ClusterId(0), AnswerCounterId(counted));
         let steered = Steered { service: ServiceId(0), cluster, counted, reason, is_unlocated: false };
         Fact { steered: Some(steered), ..fact(1, 0) }
     }
 
     fn udp(facts: &[Fact]) -> Arc<Tally> {
-        let tally = Tally::new(Transport::Udp, Family::V4);
+        let tally = Tally::new(Transport::Udp, IpFamily::V4);
         facts.iter().for_each(|fact| tally.answered(fact));
         Arc::new(tally)
     }
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn threads_are_summed_by_transport_and_family() {
-        let third = Tally::new(Transport::Tcp, Family::V6);
+        let third = Tally::new(Transport::Tcp, IpFamily::V6);
         third.answered(&Fact { truncated: true, ..fact(65280, 4095) });
         let second = udp(&[fact(28, 3)]);
         second.counts[QueryCount::Dropped].increment();
@@ -213,7 +213,10 @@ mod tests {
         let last = COUNTS as u16 - 1;
         let totals = Totals::of(&[udp(&[steered(0, Reason::First), steered(last, Reason::Fallback)])]);
         let all: Vec<_> = totals.steered().collect();
-        assert_eq!(all, [(CountId(0), Reason::First, 1), (CountId(last), Reason::Fallback, 1)]);
+        assert_eq!(
+            all,
+            [(AnswerCounterId(0), Reason::First, 1), (AnswerCounterId(last), Reason::Fallback, 1)]
+        );
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::dns::wire::edns::ExtendedError;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::{self, Query, QueryRejection};
-use crate::places::cluster::{ClusterId, CountId};
+use crate::places::cluster::{AnswerCounterId, ClusterId};
 use crate::serving::plan::served::ZoneCount;
 use crate::serving::plan::{Placed, Plan, Route};
 use crate::steering::choose::{Choice, Reason};
@@ -216,7 +216,7 @@ pub struct Steered {
     /// The cluster that was answered.
     pub cluster: ClusterId,
     /// The counter of the service's answers with that cluster.
-    pub counted: CountId,
+    pub counted: AnswerCounterId,
     /// Why that cluster was chosen.
     pub reason: Reason,
     /// Whether the client got the default order of clusters, because neither it nor its resolver has a known location.

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 use super::{lists_of, policy_of};
-use crate::places::cluster::{ClusterId, Family};
+use crate::places::cluster::{ClusterId, IpFamily};
 use crate::serving::plan::{Group, Plan};
 use crate::steering::balance::table::{Row, Share, Why, kept};
 use crate::steering::bend::{Bends, BentGroup, BentList, bend};
@@ -74,7 +74,7 @@ struct Name<'p> {
     policy: &'p str,
     check: Option<&'p str>,
     answers: u8,
-    family: Family,
+    family: IpFamily,
 }
 
 impl<'p> Name<'p> {

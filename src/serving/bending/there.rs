@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use crate::health::quality::Load;
-use crate::places::cluster::{Cluster, Family};
+use crate::places::cluster::{Cluster, IpFamily};
 use crate::serving::plan::Plan;
 use crate::serving::snapshot::{ClusterPools, Snapshot};
 use crate::steering::balance::world::{Report, USED_MAX};
@@ -40,7 +40,7 @@ impl There {
             let (mut there, mut all) = (0.0, 0.0);
             for &(kind, demand) in kinds {
                 let family = plan.kinds[kind].family;
-                if cluster.nodes[at].addresses.iter().any(|own| Family::of(own.ip) == family) {
+                if cluster.nodes[at].addresses.iter().any(|own| IpFamily::from_address(own.ip) == family) {
                     let slots = pools.pools.get(kind).and_then(|pool| pool.slots.get(at)).copied();
                     there += demand * f64::from(slots.unwrap_or(0)) / f64::from(SLOTS);
                     all += demand;

@@ -11,7 +11,7 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use super::nodes::{Endpoint, Footprint, NodeSet};
 use crate::dns::wire::name::Name;
-use crate::places::cluster::{ClusterId, Family};
+use crate::places::cluster::{ClusterId, IpFamily};
 use crate::serving::plan::dynamic::Dynamic;
 
 type NodeSets = RedBlackTreeSetSync<Arc<NodeSet>>;
@@ -64,7 +64,7 @@ impl NameIndex {
     }
 
     /// The number of members in the largest pool of a family that a cluster has written.
-    pub fn largest_pool(&self, dynamic: &Dynamic, cluster: &str, family: Family) -> usize {
+    pub fn largest_pool(&self, dynamic: &Dynamic, cluster: &str, family: IpFamily) -> usize {
         let ids = dynamic.inventory_clusters().into_iter().filter(|(_, key)| ***key == *cluster);
         let size = |id| self.endpoints_in(dynamic, id).iter().filter(|own| own.family() == family).count();
         ids.map(|(id, _)| size(id)).max().unwrap_or(0)

@@ -28,7 +28,7 @@ use self::zone::DynamicZone;
 use crate::dns::dynamic::journal::RecordJournal;
 use crate::dns::dynamic::rrset_write::{RrsetWrite, RrsetWriter};
 use crate::dns::wire::name::Name;
-use crate::places::cluster::{FAMILY_ADDRESSES_MAX, Family};
+use crate::places::cluster::{FAMILY_ADDRESSES_MAX, IpFamily};
 use crate::serving::plan::Plan;
 use crate::serving::plan::dynamic::Dynamic;
 use crate::serving::plan::runtime_nodes::RuntimeNodes;
@@ -122,7 +122,7 @@ impl DynamicZones {
                 let of =
                     |family| all.iter().filter(move |own| own.family() == family).take(FAMILY_ADDRESSES_MAX);
                 let nodes =
-                    Family::ALL.into_iter().flat_map(of).map(|own| own.to_node(&served.origin)).collect();
+                    IpFamily::ALL.into_iter().flat_map(of).map(|own| own.to_node(&served.origin)).collect();
                 changes.push(RuntimeNodes { cluster, nodes, networks: dynamic.networks.as_slice().into() });
             }
         }
@@ -143,7 +143,7 @@ impl DynamicZones {
             after.follow(Some(served));
             for cluster in dynamic.clusters.iter().filter(|_| after.version() != zone.version()) {
                 let sizes =
-                    Family::ALL.map(|family| after.index().largest_pool(dynamic, &cluster.key, family));
+                    IpFamily::ALL.map(|family| after.index().largest_pool(dynamic, &cluster.key, family));
                 let count = sizes.into_iter().max().unwrap_or(0);
                 if count > FAMILY_ADDRESSES_MAX {
                     found.push(format!(

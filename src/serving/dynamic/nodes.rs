@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::dns::dynamic::rrset_write::RrsetWrite;
 use crate::dns::wire::digest::stable_digest;
 use crate::dns::wire::name::Name;
-use crate::places::cluster::{Address, Cluster, Family, HOST_SEPARATOR, Node, placeholder_address};
+use crate::places::cluster::{Cluster, HOST_SEPARATOR, IpFamily, Node, NodeAddress, placeholder_address};
 use crate::serving::plan::dynamic::{Dynamic, cname_target};
 
 /// The longest key of a node: what a selector of an override can name.
@@ -25,13 +25,13 @@ pub struct Endpoint {
 
 impl Endpoint {
     /// The address family of the pool that has this endpoint.
-    pub fn family(&self) -> Family {
-        Family::of(self.ip)
+    pub fn family(&self) -> IpFamily {
+        IpFamily::from_address(self.ip)
     }
 
     /// The endpoint of a written node.
     pub fn of_node(node: &Node) -> Option<Endpoint> {
-        let Address { ip, target, host, .. } = node.addresses.first()?;
+        let NodeAddress { ip, target, host, .. } = node.addresses.first()?;
         Some(Endpoint { ip: *ip, target: target.clone(), host: host.clone() })
     }
 
@@ -42,7 +42,8 @@ impl Endpoint {
             address.cmp(&Some((self.ip, &self.target, &self.host)))
         };
         let at = cluster.nodes.binary_search_by(find).ok()?;
-        let is_earlier = |node: &Node| node.addresses.iter().all(|own| Family::of(own.ip) < self.family());
+        let is_earlier =
+            |node: &Node| node.addresses.iter().all(|own| IpFamily::from_address(own.ip) < self.family());
         at.checked_sub(cluster.nodes.partition_point(is_earlier))
     }
 
@@ -74,8 +75,8 @@ impl Endpoint {
             }
         }
         let address =
-            Address { target: self.target.clone(), host: self.host.clone(), ..Address::bare(self.ip) };
-        Node { key: key.into(), addresses: vec![address], weight: 1, pinned: None }
+            NodeAddress { target: self.target.clone(), host: self.host.clone(), ..NodeAddress::new(self.ip) };
+        Node { key: key.into(), addresses: vec![address], weight: 1, static_override: None }
     }
 }
 
@@ -128,12 +129,16 @@ impl NodeSet {
     }
 
     /// Whether the name has a node in this family.
-    pub fn has(&self, family: Family) -> bool {
+    pub fn has(&self, family: IpFamily) -> bool {
         self.endpoints.iter().any(|(_, endpoint)| endpoint.family() == family)
     }
 
     /// The name's endpoints in one pool of a cluster.
-    pub fn in_pool<'s>(&'s self, cluster: &'s Cluster, family: Family) -> impl Iterator<Item = &'s Endpoint> {
+    pub fn in_pool<'s>(
+        &'s self,
+        cluster: &'s Cluster,
+        family: IpFamily,
+    ) -> impl Iterator<Item = &'s Endpoint> {
         let all = self.endpoints.iter();
         let own =
             all.filter(move |(key, own)| own.family() == family && Some(key) == cluster.writer.as_ref());
@@ -141,7 +146,7 @@ impl NodeSet {
     }
 
     /// The members of a cluster's pool that the name uses: bit n is member n.
-    pub fn members(&self, cluster: &Cluster, family: Family) -> u128 {
+    pub fn members(&self, cluster: &Cluster, family: IpFamily) -> u128 {
         let members = self.in_pool(cluster, family).filter_map(|endpoint| endpoint.member_in(cluster));
         members.fold(0, |all, member| all | 1 << member)
     }
@@ -164,5 +169,5 @@ pub struct Footprint {
     /// Whether the names are CNAMEs to load balancers.
     pub is_alias: bool,
     /// The key of each cluster, once for each family; sorted.
-    pub pools: Vec<(Arc<str>, Family)>,
+    pub pools: Vec<(Arc<str>, IpFamily)>,
 }

@@ -12,7 +12,7 @@ use super::flow::added_ms;
 use super::ground::Share;
 use super::seats::{Chooser, Seat, chosen};
 use crate::health::verdict::DRILL;
-use crate::places::cluster::{ClusterId, Family};
+use crate::places::cluster::{ClusterId, IpFamily};
 use crate::serving::dynamic::nodes::NodeSet;
 use crate::serving::plan::{Placed, Plan, Route};
 use crate::serving::snapshot::names::{LISTED_MAX, NameGroup, name_groups};
@@ -156,8 +156,8 @@ pub fn away(snapshot: &Snapshot, audiences: &[Audience]) -> Vec<Away> {
         let chooser = Chooser::of(service);
         for (list, number) in mapped.lists.iter().zip(0..) {
             let part =
-                |family: Family| mapped.parts[family as usize].get(number as usize).map_or(0.0, |of| *of);
-            let share = Share { v4: part(Family::V4), v6: part(Family::V6) }.of_all([true, true]);
+                |family: IpFamily| mapped.parts[family as usize].get(number as usize).map_or(0.0, |of| *of);
+            let share = Share { v4: part(IpFamily::V4), v6: part(IpFamily::V6) }.of_all([true, true]);
             let has_nodes = |id: &&ClusterId| service.has_nodes(**id);
             let Some(&from) = list.clusters.iter().find(has_nodes).filter(|_| share > 0.0) else { continue };
             let clients = Clients::new(service, (list, number), &clusters);
@@ -197,8 +197,8 @@ impl Nodes {
             |state: &TargetState| state.own.cause_now().is_some_and(|cause| cause.layer == DRILL);
         Nodes {
             is_overridden: pools.overrides.iter().any(Option::is_some),
-            drilled: Family::ALL.map(|family| pools.members_where(family, is_drilled)),
-            up: Family::ALL.map(|family| pools.members_where(family, TargetState::is_up)),
+            drilled: IpFamily::ALL.map(|family| pools.members_where(family, is_drilled)),
+            up: IpFamily::ALL.map(|family| pools.members_where(family, TargetState::is_up)),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::seats::{Seat, chosen};
 use crate::dns::wire::edns::{ClientSubnet, ECS_PREFIX_LEN_MAX};
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::serving::plan::Route;
 use crate::serving::snapshot::Snapshot;
 use crate::serving::snapshot::names::{NameGroup, first_and_others, name_groups};
@@ -69,7 +69,8 @@ fn clients(
     felled: &[IpAddr],
     resolver: IpAddr,
 ) -> Vec<Option<(IpAddr, u8)>> {
-    let felled: Vec<IpAddr> = felled.iter().copied().filter(|ip| Family::of(*ip) == route.family).collect();
+    let felled: Vec<IpAddr> =
+        felled.iter().copied().filter(|ip| IpFamily::from_address(*ip) == route.family).collect();
     if felled.is_empty() {
         return Vec::new();
     }
@@ -92,37 +93,37 @@ fn clients(
     let mapped = &plan.maps[usize::from(route.map)].mapped;
     let of =
         |family| of_family(mapped, family, |subnet| matches!(gets(Some(subnet)), Some(Whose::Subnet { .. })));
-    Family::ALL.into_iter().flat_map(of).map(Some).collect()
+    IpFamily::ALL.into_iter().flat_map(of).map(Some).collect()
 }
 
 /// Client subnets of a family for which `gets` holds, each with another ranked list.
-fn of_family(mapped: &Mapped, family: Family, gets: impl Fn(&ClientSubnet) -> bool) -> Vec<(IpAddr, u8)> {
+fn of_family(mapped: &Mapped, family: IpFamily, gets: impl Fn(&ClientSubnet) -> bool) -> Vec<(IpAddr, u8)> {
     let subnet_bits = ECS_PREFIX_LEN_MAX[family as usize];
     let map = match family {
-        Family::V4 => &mapped.v4,
-        Family::V6 => &mapped.v6,
+        IpFamily::V4 => &mapped.v4,
+        IpFamily::V6 => &mapped.v6,
     };
     let (mut found, mut lists) = (Vec::new(), HashSet::new());
-    for tile in map.tiles().take(TILES_MAX) {
+    for tile in map.prefixes().take(TILES_MAX) {
         if lists.contains(&tile.value) {
             continue;
         }
         let scope = match family {
-            Family::V4 => mapped.tile_v4((tile.key >> 32) as u32).scope,
-            Family::V6 => mapped.tile_v6(tile.key).scope,
+            IpFamily::V4 => mapped.tile_v4((tile.key >> 32) as u32).scope,
+            IpFamily::V6 => mapped.tile_v6(tile.key).scope,
         };
         let bits = u32::from(scope.min(subnet_bits));
         // Keys are the leading 64 bits of an address.
         let step = 1u128 << (64 - bits);
-        let networks = 1u64 << bits.saturating_sub(tile.bits.into());
+        let networks = 1u64 << bits.saturating_sub(tile.prefix_len.into());
         // Tries networks evenly over the tile, since the first one may lie in a special-purpose block.
         let stride = (networks / NETWORKS_MAX).max(1);
         let keys = (0..NETWORKS_MAX).map(|nth| nth * stride).take_while(|nth| *nth < networks);
         let addresses = keys.map(|nth| {
             let key = tile.key.wrapping_add((u128::from(nth) * step) as u64);
             match family {
-                Family::V4 => IpAddr::V4(Ipv4Addr::from((key >> 32) as u32)),
-                Family::V6 => IpAddr::V6(Ipv6Addr::from(u128::from(key) << 64)),
+                IpFamily::V4 => IpAddr::V4(Ipv4Addr::from((key >> 32) as u32)),
+                IpFamily::V6 => IpAddr::V6(Ipv6Addr::from(u128::from(key) << 64)),
             }
         });
         let client = addresses

@@ -1,7 +1,7 @@
 //! The share of clients that each ranked list and slot of a map has.
 
-use crate::places::cluster::Family;
-use crate::places::geo::places::Places;
+use crate::places::cluster::IpFamily;
+use crate::places::geo::location_table::LocationTable;
 use crate::steering::census::{clients, last_of, placed, stretches};
 use crate::steering::compile::Mapped;
 use crate::steering::shares::share_of;
@@ -59,10 +59,10 @@ pub enum KnownBy {
 
 impl Ground {
     /// Measures the ground of a map.
-    pub fn new(mapped: &Mapped, by: KnownBy, places: &Places) -> Ground {
+    pub fn new(mapped: &Mapped, by: KnownBy, places: &LocationTable) -> Ground {
         let mut ground =
             Ground { lists: vec![[Share::default(); SLOTS as usize]; mapped.lists.len()], known: [false; 2] };
-        for family in Family::ALL {
+        for family in IpFamily::ALL {
             let total = ground.lay(mapped, by, family, &placed(family, places));
             ground.known[family as usize] = total > 0.0;
             for share in ground.lists.iter_mut().flatten() {
@@ -74,14 +74,14 @@ impl Ground {
     }
 
     /// Adds the clients in ranges of addresses; returns how many there are.
-    fn lay(&mut self, mapped: &Mapped, by: KnownBy, family: Family, ranges: &[(u64, u64)]) -> f64 {
+    fn lay(&mut self, mapped: &Mapped, by: KnownBy, family: IpFamily, ranges: &[(u64, u64)]) -> f64 {
         let mut total = 0.0;
         stretches(mapped, family, ranges, |list, first, last| {
             let hashed = match (by, family) {
-                (KnownBy::Resolvers, Family::V4) => RESOLVER_BITS_V4,
-                (KnownBy::Resolvers, Family::V6) => RESOLVER_BITS_V6,
-                (KnownBy::Subnets, Family::V4) => mapped.tile_v4((first >> 32) as u32).scope,
-                (KnownBy::Subnets, Family::V6) => mapped.tile_v6(first).scope,
+                (KnownBy::Resolvers, IpFamily::V4) => RESOLVER_BITS_V4,
+                (KnownBy::Resolvers, IpFamily::V6) => RESOLVER_BITS_V6,
+                (KnownBy::Subnets, IpFamily::V4) => mapped.tile_v4((first >> 32) as u32).scope,
+                (KnownBy::Subnets, IpFamily::V6) => mapped.tile_v6(first).scope,
             };
             for (parts, list) in mapped.lists_of(list) {
                 let slots = &mut self.lists[list as usize];
@@ -94,10 +94,10 @@ impl Ground {
 
 impl Share {
     /// The share of one family.
-    pub(super) fn of(&mut self, family: Family) -> &mut f64 {
+    pub(super) fn of(&mut self, family: IpFamily) -> &mut f64 {
         match family {
-            Family::V4 => &mut self.v4,
-            Family::V6 => &mut self.v6,
+            IpFamily::V4 => &mut self.v4,
+            IpFamily::V6 => &mut self.v6,
         }
     }
 }
@@ -105,7 +105,7 @@ impl Share {
 /// Adds a `part` of the addresses from first to last to the slots of their networks of `bits` bits; returns how many clients that are.
 fn spread(
     slots: &mut [Share; SLOTS as usize],
-    family: Family,
+    family: IpFamily,
     (first, last): (u64, u64),
     bits: u8,
     part: f64,
@@ -122,8 +122,8 @@ fn spread(
     loop {
         let end = last_of(at, bits).min(last);
         let slot = match family {
-            Family::V4 => slot_v4((at >> 32) as u32, bits),
-            Family::V6 => slot_v6(at, bits),
+            IpFamily::V4 => slot_v4((at >> 32) as u32, bits),
+            IpFamily::V6 => slot_v6(at, bits),
         };
         *slots[usize::from(slot)].of(family) += clients(family, at, end) * part;
         if end == last {
@@ -139,7 +139,7 @@ mod tests {
 
     use super::*;
     use crate::places::cluster::ClusterId;
-    use crate::places::geo::places::Stretch;
+    use crate::places::geo::location_table::LocationRange;
     use crate::places::geo::prefix_map::PrefixMap;
     use crate::steering::exact::Exact;
     use crate::steering::kinds::RankedList;
@@ -174,12 +174,12 @@ mod tests {
         }
     }
 
-    fn places(v4: &[(u32, u32)]) -> Places {
-        let stretches = v4.iter().map(|&(start, place)| Stretch { start, place });
-        Places {
-            known: vec![Default::default(); 2],
+    fn places(v4: &[(u32, u32)]) -> LocationTable {
+        let stretches = v4.iter().map(|&(start, place)| LocationRange { start, location_id: place });
+        LocationTable {
+            locations: vec![Default::default(); 2],
             v4: stretches.collect::<Vec<_>>().into(),
-            ..Places::nothing()
+            ..LocationTable::new_empty()
         }
     }
 

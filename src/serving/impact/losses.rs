@@ -20,8 +20,8 @@ use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
 use crate::dns::zone::lookup::LookupResult;
 use crate::dns::zone::record::rtype;
-use crate::places::cluster::{ClusterId, Family};
-use crate::places::geo::place::Prefix;
+use crate::places::cluster::{ClusterId, IpFamily};
+use crate::places::geo::location::Prefix;
 use crate::serving::dynamic::DynamicZones;
 use crate::serving::dynamic::zone::DynamicZone;
 use crate::serving::plan::Plan;
@@ -109,7 +109,7 @@ impl Offer {
                 Some(_) => 1,
                 None => cluster.members(family).count(),
             };
-            offer.clusters.insert(Arc::clone(&cluster.key), Family::ALL.map(count));
+            offer.clusters.insert(Arc::clone(&cluster.key), IpFamily::ALL.map(count));
         }
         for served in &plan.served {
             let Some(dynamic) = &served.dynamic else { continue };
@@ -147,8 +147,8 @@ impl Offer {
             }
             for (key, was) in &was.addresses {
                 let counts = |all: Option<&BTreeSet<IpAddr>>| {
-                    Family::ALL.map(|family| {
-                        all.into_iter().flatten().filter(|ip| Family::of(**ip) == family).count()
+                    IpFamily::ALL.map(|family| {
+                        all.into_iter().flatten().filter(|ip| IpFamily::from_address(**ip) == family).count()
                     })
                 };
                 losses.much.extend(fewer_addresses(key, counts(Some(was)), counts(is.addresses.get(key))));
@@ -192,7 +192,7 @@ fn is_much_of(gone: usize, all: usize) -> bool {
 
 /// A clause if a cluster loses more than half of its addresses of a family.
 fn fewer_addresses(cluster: &str, was: [usize; 2], is: [usize; 2]) -> Option<String> {
-    let family = Family::ALL.into_iter().find(|family| is[*family as usize] * 2 < was[*family as usize])?;
+    let family = IpFamily::ALL.into_iter().find(|family| is[*family as usize] * 2 < was[*family as usize])?;
     let (is, was) = (is[family as usize], was[family as usize]);
     Some(format!("{cluster} has {is} of {was} {} addresses left", family.name()))
 }

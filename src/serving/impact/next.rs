@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::away::Audience;
 use super::ground::Share;
 use super::seats::{Chooser, Seat};
-use crate::places::cluster::{Cluster, ClusterId, Family};
+use crate::places::cluster::{Cluster, ClusterId, IpFamily};
 use crate::serving::snapshot::{ClusterPools, Snapshot};
 use crate::steering::slots::SLOTS;
 
@@ -42,8 +42,8 @@ pub fn next(before: &Snapshot, after: &Snapshot) -> Next {
         let (was, is) = (Chooser::of(audience.view(before)), Chooser::of(audience.view(after)));
         for (number, list) in (0..).zip(&mapped.lists) {
             let part =
-                |family: Family| mapped.parts[family as usize].get(number as usize).copied().unwrap_or(0.0);
-            let share = Share { v4: part(Family::V4), v6: part(Family::V6) }.of_all([true, true]);
+                |family: IpFamily| mapped.parts[family as usize].get(number as usize).copied().unwrap_or(0.0);
+            let share = Share { v4: part(IpFamily::V4), v6: part(IpFamily::V6) }.of_all([true, true]);
             let of_slot = share * audience.demand / f64::from(SLOTS);
             let mut from = [Seat::Nothing; SLOTS as usize];
             was.each((list, number), u64::MAX, |slot, seat, _| from[usize::from(slot)] = seat);

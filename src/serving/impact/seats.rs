@@ -205,7 +205,7 @@ pub(super) fn node_shares(
     let cluster = snapshot.plan.inventory.cluster(id);
     let mut nodes = vec![0.0; cluster.nodes.len()];
     seats.answers(snapshot, route, id, known, |_, octets, share| {
-        let length = if route.family == crate::places::cluster::Family::V4 { 4 } else { 16 };
+        let length = if route.family == crate::places::cluster::IpFamily::V4 { 4 } else { 16 };
         let count = octets.len() / length;
         for address in octets.chunks_exact(length) {
             if let Some(node) = node_of(cluster, address) {

@@ -9,8 +9,8 @@ use super::flow::{Flow, added_ms};
 use super::ground::{Ground, KnownBy, Share};
 use super::result::{Affected, Carried, Impact, NodeShare, Part, Queries, Sums, Thinned, is_over};
 use super::seats::{Chooser, Seat, Seats, Served, node_shares};
-use crate::places::cluster::{ClusterId, Family};
-use crate::places::geo::places::Places;
+use crate::places::cluster::{ClusterId, IpFamily};
+use crate::places::geo::location_table::LocationTable;
 use crate::serving::plan::{ChoiceKey, Map, Route};
 use crate::serving::snapshot::Snapshot;
 use crate::steering::choose::Standing;
@@ -63,13 +63,13 @@ struct Group<'s> {
 
 impl<'s> Stage<'s> {
     /// Places all clients of a Snapshot. `fullest` is the load to assume for the fullest cluster: 1 is its capacity.
-    pub fn new(before: &'s Snapshot, places: &Places, demand: &Demand, fullest: f64) -> Stage<'s> {
+    pub fn new(before: &'s Snapshot, places: &LocationTable, demand: &Demand, fullest: f64) -> Stage<'s> {
         Stage::over(before, places, demand, fullest, |_, _| None)
     }
 
     /// A stage for a Snapshot of another Plan, in which a unit of demand is as much load as in this one. `Stage::new`
     /// would scale the load to that Plan's own fullest cluster, so that the two could not be compared.
-    pub fn beside<'o>(&self, other: &'o Snapshot, places: &Places) -> Stage<'o> {
+    pub fn beside<'o>(&self, other: &'o Snapshot, places: &LocationTable) -> Stage<'o> {
         let found = |map: &Map, ecs| {
             let is_same = |group: &&Group<'_>| {
                 let own = &self.before.plan.maps[usize::from(group.route.map)];
@@ -85,7 +85,7 @@ impl<'s> Stage<'s> {
     /// has it already; its second argument is whether the map is for queries with client subnets.
     fn over(
         before: &'s Snapshot,
-        places: &Places,
+        places: &LocationTable,
         demand: &Demand,
         fullest: f64,
         found: impl Fn(&Map, bool) -> Option<Arc<Ground>>,
@@ -480,7 +480,7 @@ impl<'s> Stage<'s> {
     /// The share of a cluster's answers to a group that had one of the addresses in `gone`.
     fn lost(&self, group: &Group<'_>, id: ClusterId, gone: &[u8]) -> f64 {
         let (mut lost, mut all) = (0.0, 0.0);
-        let length = if group.route.family == Family::V4 { 4 } else { 16 };
+        let length = if group.route.family == IpFamily::V4 { 4 } else { 16 };
         group.seats.answers(self.before, group.route, id, group.ground.known, |_, octets, share| {
             all += share;
             let held = |address| gone.chunks_exact(length).any(|gone| gone == address);

@@ -9,8 +9,8 @@ use serde::Serialize;
 use super::seats::{Seat, chosen};
 use super::whereabouts::{Residents, Whereabouts};
 use crate::places::cluster::ClusterId;
-use crate::places::geo::globe::{Cell, land};
-use crate::places::geo::place::Country;
+use crate::places::geo::grid::{WorldGridCell, land_cells};
+use crate::places::geo::location::Country;
 use crate::serving::plan::Route;
 use crate::serving::snapshot::{LivePool, Snapshot};
 use crate::steering::choose::Standing;
@@ -43,7 +43,7 @@ pub struct Territory {
     pub places: Vec<Part>,
     /// The cells on the map: all that are land or have clients.
     #[serde(skip)]
-    pub land: Vec<(Cell, Holder)>,
+    pub land: Vec<(WorldGridCell, Holder)>,
 }
 
 /// A cluster and the clients that it serves.
@@ -174,14 +174,14 @@ impl Territory {
         let candidates = &plan.maps[usize::from(route.map)].candidates;
         let served = candidates.iter().map(|id| {
             let cluster = plan.inventory.cluster(*id);
-            let place = cluster.place.map(|place| [place.lat(), place.lon()]);
+            let place = cluster.location.map(|place| [place.lat(), place.lon()]);
             let clients = all.by.get(&Some(*id)).copied().unwrap_or(0.0);
             let is_best = best.get(id).is_some_and(|share| *share >= FEW);
             let unused = (clients < FEW).then(|| unused(snapshot.pool(*id, route), is_best));
             Served { cluster: cluster.key.to_string(), place, clients, unused }
         });
         let key = |id: &ClusterId| plan.inventory.cluster(*id).key.to_string();
-        let part = |country: Option<Country>, cell: Option<Cell>, sum: &Sum| {
+        let part = |country: Option<Country>, cell: Option<WorldGridCell>, sum: &Sum| {
             let clients = sum.clients();
             let mut by: Vec<_> =
                 sum.by.iter().map(|(who, share)| (who.as_ref().map(key), share / clients)).collect();
@@ -254,16 +254,16 @@ fn seated(snapshot: &Snapshot, route: &Route, (list, number): (&RankedList, u32)
     seated
 }
 
-fn middle(cell: Cell) -> [f64; 2] {
+fn middle(cell: WorldGridCell) -> [f64; 2] {
     let [west, north, east, south] = cell.bounds();
     [(north + south) / 2.0, (west + east) / 2.0]
 }
 
 /// The holder of each cell: by its own clients, else by the nearest ones in its country.
 fn held(
-    cells: &BTreeMap<Cell, (Vec<Option<Country>>, Sum)>,
+    cells: &BTreeMap<WorldGridCell, (Vec<Option<Country>>, Sum)>,
     candidates: &[ClusterId],
-) -> Vec<(Cell, Holder)> {
+) -> Vec<(WorldGridCell, Holder)> {
     let holder = |sum: &Sum| match sum.most() {
         Some(Some(id)) => {
             candidates.iter().position(|own| *own == id).map_or(Holder::Nobody, Holder::Cluster)
@@ -271,17 +271,17 @@ fn held(
         Some(None) => Holder::Nobody,
         None => Holder::Unknown,
     };
-    let mut own: BTreeMap<Cell, Holder> = BTreeMap::new();
-    let mut peopled: HashMap<Country, Vec<(Cell, Holder)>> = HashMap::new();
+    let mut own: BTreeMap<WorldGridCell, Holder> = BTreeMap::new();
+    let mut peopled: HashMap<Country, Vec<(WorldGridCell, Holder)>> = HashMap::new();
     for (cell, (countries, sum)) in cells.iter().filter(|(_, (_, sum))| !sum.by.is_empty()) {
         own.insert(*cell, holder(sum));
         for country in countries.iter().flatten() {
             peopled.entry(*country).or_default().push((*cell, holder(sum)));
         }
     }
-    for (cell, country) in land() {
+    for (cell, country) in land_cells() {
         own.entry(cell).or_insert_with(|| {
-            let apart = |other: &Cell| {
+            let apart = |other: &WorldGridCell| {
                 let apart = |a: usize, b: usize| a.abs_diff(b).pow(2);
                 apart(cell.column(), other.column()) + apart(cell.row(), other.row())
             };

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 
 use super::ground::Share;
-use crate::places::cluster::Family;
-use crate::places::geo::globe::Cell;
-use crate::places::geo::place::{Country, Place};
-use crate::places::geo::places::Places;
+use crate::places::cluster::IpFamily;
+use crate::places::geo::grid::WorldGridCell;
+use crate::places::geo::location::{Country, GeoLocation};
+use crate::places::geo::location_table::LocationTable;
 use crate::places::geo::prefix_map::PrefixMap;
 use crate::steering::census::{clients, last_of, placed, starts, stretches};
 use crate::steering::compile::Mapped;
@@ -22,12 +22,12 @@ pub struct Spot {
     /// The country; `None` if unknown.
     pub country: Option<Country>,
     /// The cell; `None` if unknown or beyond the grid.
-    pub cell: Option<Cell>,
+    pub cell: Option<WorldGridCell>,
 }
 
 impl Spot {
-    fn of(place: &Place) -> Spot {
-        Spot { country: place.country, cell: place.point.and_then(Cell::of) }
+    fn of(place: &GeoLocation) -> Spot {
+        Spot { country: place.country, cell: place.point.and_then(WorldGridCell::from_point) }
     }
 }
 
@@ -53,17 +53,17 @@ pub struct Residents {
 
 impl Whereabouts {
     /// Computes the spots of all placed addresses.
-    pub fn new(places: &Places) -> Whereabouts {
+    pub fn new(places: &LocationTable) -> Whereabouts {
         let (mut spots, mut known) = (Vec::new(), HashMap::new());
-        let mut number = |place: &Place| -> u32 {
+        let mut number = |place: &GeoLocation| -> u32 {
             let spot = Spot::of(place);
             *known.entry(spot).or_insert_with(|| {
                 spots.push(spot);
                 spots.len() as u32
             })
         };
-        let numbers: Vec<u32> = places.known.iter().map(&mut number).collect();
-        let of = Family::ALL.map(|family| {
+        let numbers: Vec<u32> = places.locations.iter().map(&mut number).collect();
+        let of = IpFamily::ALL.map(|family| {
             let numbers = starts(family, places).map(|(start, place)| (start, numbers[place as usize]));
             numbered(numbers, &placed(family, places), BITS[family as usize])
         });
@@ -88,10 +88,10 @@ impl Whereabouts {
     pub fn residents(&self, mapped: &Mapped) -> Vec<Residents> {
         let mut all: HashMap<(u32, u32), Share> = HashMap::new();
         let mut totals = Share::default();
-        for family in Family::ALL {
-            let tiles = self.of[family as usize].tiles();
+        for family in IpFamily::ALL {
+            let tiles = self.of[family as usize].prefixes();
             for tile in tiles.filter(|tile| tile.value > 0) {
-                let range = (tile.key, last_of(tile.key, tile.bits));
+                let range = (tile.key, last_of(tile.key, tile.prefix_len));
                 stretches(mapped, family, &[range], |list, first, last| {
                     let count = clients(family, first, last);
                     for (parts, list) in mapped.lists_of(list) {

@@ -13,8 +13,8 @@ use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
 use crate::dns::zone::record::{Record, rtype};
 use crate::dns::zone::tree::RouteId;
-use crate::places::cluster::{ClusterId, Family};
-use crate::places::geo::place::Prefix;
+use crate::places::cluster::{ClusterId, IpFamily};
+use crate::places::geo::location::Prefix;
 use crate::steering::service::Ipv6;
 
 /// `[dynamic]` of a zone.
@@ -175,7 +175,7 @@ impl Plan {
     }
 
     /// The route in a family of one of the [services](Dynamic::services) of a dynamic zone.
-    pub fn dynamic_route(&self, zone: u32, service: usize, family: Family) -> Option<&Route> {
+    pub fn dynamic_route(&self, zone: u32, service: usize, family: IpFamily) -> Option<&Route> {
         Some(self.route(self.dynamic(zone)?.services.get(service)?.routes[family as usize]?))
     }
 

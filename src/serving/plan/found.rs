@@ -9,7 +9,7 @@ use crate::dns::zone::lookup::{AliasEnd, LookupResult};
 use crate::dns::zone::precompiled::TemplateId;
 use crate::dns::zone::record::rtype;
 use crate::dns::zone::tree::{RouteId, SteeredKind};
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 use crate::steering::service::{Ipv6, ServiceId};
 
 impl Plan {
@@ -65,8 +65,8 @@ impl Plan {
     ///
     /// # Errors
     /// A sentence that explains why the name is not steered.
-    pub fn steered(&self, name: &Name, family: Family) -> Result<&Route, String> {
-        let qtype = if family == Family::V4 { rtype::A } else { rtype::AAAA };
+    pub fn steered(&self, name: &Name, family: IpFamily) -> Result<&Route, String> {
+        let qtype = if family == IpFamily::V4 { rtype::A } else { rtype::AAAA };
         let found =
             self.zones.lookup(&QueryName::from_wire(name.as_wire()), &mut QueryName::default(), qtype);
         if let Some(route) = self.route_of(found) {
@@ -76,7 +76,9 @@ impl Plan {
             let service = self.dynamic(zone).map_or(0, |dynamic| dynamic.service_of(name));
             let ipv6 = self.dynamic(zone).and_then(|dynamic| dynamic.services.get(service)?.ipv6);
             return self.dynamic_route(zone, service, family).ok_or_else(|| match (family, ipv6) {
-                (Family::V6, Some(Ipv6::Off)) => format!("`{name}` has no AAAA because of `ipv6 = \"off\"`"),
+                (IpFamily::V6, Some(Ipv6::Off)) => {
+                    format!("`{name}` has no AAAA because of `ipv6 = \"off\"`")
+                }
                 _ => format!(
                     "`{name}` is in a dynamic zone into which no cluster may write an {}",
                     family.rtype()
@@ -104,7 +106,7 @@ impl Plan {
     }
 
     /// Explains what a name has instead of a steered answer.
-    fn unsteered(&self, name: &Name, family: Family, template: TemplateId) -> String {
+    fn unsteered(&self, name: &Name, family: IpFamily, template: TemplateId) -> String {
         let (header, rtype) = (self.zones.template(template).header(), family.rtype());
         if header.rcode() == rcode::NXDOMAIN {
             return match self.misspelt(name) {

@@ -8,7 +8,7 @@ use super::parts::Commit;
 use super::served::ServedZone;
 use super::{Map, Plan};
 use crate::health::check::{Check, Kind};
-use crate::places::cluster::{CheckId, Cluster, ClusterId, Node, Override};
+use crate::places::cluster::{CheckId, Cluster, ClusterId, Node, StaticOverride};
 use crate::steering::rules::{From, Order, Policy, Rule};
 use crate::steering::service::{AllDown, Ipv6, Service};
 
@@ -51,7 +51,7 @@ impl Plan {
             },
             "ipv6": match service.ipv6 { Ipv6::Far => "far", Ipv6::Off => "off" },
             "sticky": service.sticky,
-            "failback": service.failback.word(),
+            "failback": service.failback.keyword(),
             "demand": service.demand,
             "detect_within_s": service.detect_within.map(|within| within.as_secs_f64()),
             "exposed": service.is_exposed,
@@ -108,14 +108,14 @@ impl Plan {
         json!({
             "cluster": &*cluster.key,
             "region": cluster.region.as_deref(),
-            "place": cluster.place.map(|place| [place.lat(), place.lon()]),
+            "place": cluster.location.map(|place| [place.lat(), place.lon()]),
             "target": cluster.target.as_ref().map(ToString::to_string),
             "capacity": cluster.capacity,
             "check": self.check_key(cluster.check),
             "min_nodes": cluster.min_nodes,
-            "ramp_s": Duration::as_secs_f64(&cluster.ramp),
-            "failback": cluster.failback.word(),
-            "override": cluster.pinned.as_ref().map(pinned),
+            "ramp_s": Duration::as_secs_f64(&cluster.slow_start),
+            "failback": cluster.failback.keyword(),
+            "override": cluster.static_override.as_ref().map(pinned),
             "nodes": cluster.nodes.iter().map(|of| node(of, cluster.target.is_none())).collect::<Vec<_>>(),
         })
     }
@@ -171,10 +171,10 @@ fn node(node: &Node, has_addresses: bool) -> Value {
         "node": &*node.key,
         "addresses": addresses.collect::<Vec<_>>(),
         "weight": node.weight,
-        "override": node.pinned.as_ref().map(pinned),
+        "override": node.static_override.as_ref().map(pinned),
     })
 }
 
-fn pinned(pinned: &Override) -> Value {
-    json!({ "verdict": pinned.kind.word(), "why": pinned.why })
+fn pinned(pinned: &StaticOverride) -> Value {
+    json!({ "verdict": pinned.kind.keyword(), "why": pinned.reason })
 }

@@ -36,9 +36,10 @@ use crate::health::check::Check;
 use crate::health::doubt::Distrust;
 use crate::health::target::{ByName, Target, targets};
 use crate::places::cluster::{
-    CheckId, Cluster, ClusterId, CountId, FAMILY_ADDRESSES_MAX, Failback, Family, Inventory, OverrideMasks,
+    AnswerCounterId, CheckId, Cluster, ClusterId, FAMILY_ADDRESSES_MAX, FailbackMode, Inventory, IpFamily,
+    OverrideMasks,
 };
-use crate::places::geo::places::Places;
+use crate::places::geo::location_table::LocationTable;
 use crate::steering::balance::settings as balance;
 use crate::steering::client::PlacedNetworks;
 use crate::steering::compile::Mapped;
@@ -76,7 +77,7 @@ pub struct Plan {
     /// Counters of answers: one for each cluster, then one row of these for each service with its own counters
     /// ([`Route::counted_at`]). A fresh Plan numbers them like the clusters, until the server, which knows earlier
     /// Plans, assigns the lasting ones.
-    pub counted: Vec<CountId>,
+    pub counted: Vec<AnswerCounterId>,
     /// The counter of each zone's answers.
     pub counted_zones: Vec<ZoneCount>,
     /// Groups of services that share a map and a kind of pool.
@@ -149,7 +150,7 @@ pub struct Route {
     /// Where the service's row of counters begins in [`Plan::counted`].
     pub counted_at: u32,
     /// A or AAAA.
-    pub family: Family,
+    pub family: IpFamily,
     /// What the route decides.
     pub role: Role,
     /// The route's map, as an index into [`Plan::maps`].
@@ -215,9 +216,9 @@ pub struct PoolKind {
     /// The most addresses in an answer.
     pub answers: u8,
     /// The family.
-    pub family: Family,
+    pub family: IpFamily,
     /// How clients return to a pool that failed. It is `Manual` if either this or the cluster's own setting says so.
-    pub failback: Failback,
+    pub failback: FailbackMode,
 }
 
 impl PoolKind {
@@ -255,13 +256,15 @@ pub struct Deal {
 
 impl Deal {
     /// Assigns a cluster's addresses of a family.
-    pub fn new(cluster: &Cluster, family: Family, earlier: &EarlierOrders) -> Deal {
+    pub fn new(cluster: &Cluster, family: IpFamily, earlier: &EarlierOrders) -> Deal {
         let (dealt, overrides) = (Dealt::known(cluster, family, earlier), OverrideMasks::default());
         let mut deal = Deal { dealt, addresses: Vec::new(), overrides };
         for (node, address) in cluster.members(family).take(FAMILY_ADDRESSES_MAX) {
             // A cluster that is reached by name has a member, which is up or down, but no address.
             deal.addresses.extend(cluster.target.is_none().then_some(address.ip));
-            deal.overrides.push(node.pinned.as_ref().or(cluster.pinned.as_ref()).map(|pinned| pinned.kind));
+            deal.overrides.push(
+                node.static_override.as_ref().or(cluster.static_override.as_ref()).map(|pinned| pinned.kind),
+            );
         }
         deal
     }
@@ -337,7 +340,7 @@ impl Plan {
 
 impl Plan {
     /// Compiles `parts`, given the places of all addresses.
-    pub fn new(parts: Parts, places: &Places) -> Result<Plan, RrsetTooLargeError> {
+    pub fn new(parts: Parts, places: &LocationTable) -> Result<Plan, RrsetTooLargeError> {
         let wanted = wanted(&parts);
         let maps = maps(&wanted, &parts, 0, |_, of| Some(of.compiled(places)));
         Plan::over(maps.unwrap_or_default(), wanted, parts)
@@ -420,7 +423,7 @@ impl Plan {
         let deals: Vec<_> = inventory
             .clusters
             .iter()
-            .map(|cluster| Family::ALL.map(|family| Deal::new(cluster, family, &orders)))
+            .map(|cluster| IpFamily::ALL.map(|family| Deal::new(cluster, family, &orders)))
             .collect();
         let mut seen = HashSet::new();
         let pairs = routes.iter().flat_map(|route| {
@@ -443,7 +446,7 @@ impl Plan {
             serve_all: serve_all(&deals, &kinds),
             deals,
             targets,
-            counted: inventory.ids().map(|id| CountId(id.0)).collect(),
+            counted: inventory.ids().map(|id| AnswerCounterId(id.0)).collect(),
             counted_zones: vec![ZoneCount::OTHER; served.len()],
             served,
             routes,
@@ -504,7 +507,7 @@ fn groups(
                 .candidates
                 .iter()
                 .copied()
-                .filter(|id| inventory.cluster(*id).has(route.family))
+                .filter(|id| inventory.cluster(*id).has_family(route.family))
                 .collect();
             let parts = if is_balanced {
                 Arc::clone(&map.mapped.parts[route.family as usize])
@@ -530,7 +533,7 @@ fn serve_all(deals: &[[Deal; 2]], kinds: &[PoolKind]) -> Vec<Vec<SlotSets>> {
         let kinds = kinds.iter().map(|kind| {
             let deal = &pair[kind.family as usize];
             SlotSets::new(
-                &deal.dealt.table(kind.answers, |_| deal.overrides.admitted()),
+                &deal.dealt.table(kind.answers, |_| deal.overrides.eligible_members()),
                 &deal.addresses,
                 |_| None,
             )

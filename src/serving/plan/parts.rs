@@ -16,7 +16,7 @@ use crate::dns::zone::record::Record;
 use crate::health::check::Check;
 use crate::health::doubt::Distrust;
 use crate::places::cluster::Inventory;
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 use crate::steering::balance::settings as balance;
 use crate::steering::binding::Form;
 use crate::steering::deal::EarlierOrders;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::parts::Parts;
 use super::{Map, PoolKind, Role, Route};
-use crate::places::cluster::{ClusterId, Family, Inventory};
-use crate::places::geo::place::Prefix;
+use crate::places::cluster::{ClusterId, Inventory, IpFamily};
+use crate::places::geo::location::Prefix;
 use crate::places::geo::prefix_map::PrefixMap;
 use crate::steering::alike::MapOf;
 use crate::steering::client::{PlacedNetworks, touches_special};
@@ -35,15 +35,15 @@ impl Wanted {
 /// The map that a service needs in a family; `None` where it has no answer there.
 fn wanted_by(
     service: &Service,
-    family: Family,
+    family: IpFamily,
     policies: &[Policy],
     inventory: &Inventory,
 ) -> Option<Wanted> {
-    if family == Family::V6 && service.ipv6 == Ipv6::Off {
+    if family == IpFamily::V6 && service.ipv6 == Ipv6::Off {
         return None;
     }
     let policy = &policies[usize::from(service.policy.0)];
-    let having = |id: &ClusterId| inventory.cluster(*id).has(family);
+    let having = |id: &ClusterId| inventory.cluster(*id).has_family(family);
     let candidates: Vec<_> = policy.clusters.iter().copied().filter(having).collect();
     (!candidates.is_empty()).then_some(Wanted { policy: service.policy, candidates })
 }
@@ -52,7 +52,7 @@ fn wanted_by(
 pub fn wanted(parts: &Parts) -> Vec<Wanted> {
     let services = parts.zones.iter().flat_map(|zone| &zone.services);
     let all = services.flat_map(|steered| {
-        Family::ALL.map(|family| wanted_by(&steered.service, family, &parts.policies, &parts.inventory))
+        IpFamily::ALL.map(|family| wanted_by(&steered.service, family, &parts.policies, &parts.inventory))
     });
     let mut distinct: Vec<Wanted> = Vec::new();
     for wanted in all.flatten() {
@@ -72,7 +72,7 @@ pub fn maps(
     geography: u64,
     mut find: impl FnMut(u128, MapOf<'_>) -> Option<Mapped>,
 ) -> Option<Vec<Arc<Map>>> {
-    let everywhere = PrefixMap::everywhere();
+    let everywhere = PrefixMap::new_zeroed();
     let fed: Vec<Prefix> = parts.fed.iter().copied().filter(touches_special).collect();
     let mut known: HashMap<u128, Mapped> = HashMap::new();
     let mut placed_by: HashMap<PolicyId, PlacedNetworks> = HashMap::new();
@@ -108,7 +108,7 @@ impl Router<'_> {
         id: ServiceId,
         zone: u32,
         service: &Service,
-        family: Family,
+        family: IpFamily,
     ) -> Option<Route> {
         let wanted = wanted_by(service, family, self.policies, self.inventory)?;
         let Service { check, answers, spread_answers, failback, .. } = *service;
@@ -119,8 +119,8 @@ impl Router<'_> {
         let role = match (may_lead_out(clusters, service.all_down, self.inventory), family) {
             _ if service.is_exposed => Role::Nothing,
             (false, _) => Role::Addresses,
-            (true, Family::V4) => Role::Alias,
-            (true, Family::V6) => Role::Nothing,
+            (true, IpFamily::V4) => Role::Alias,
+            (true, IpFamily::V6) => Role::Nothing,
         };
         Some(Route {
             service: id,

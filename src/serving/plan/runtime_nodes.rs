@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use super::{Deal, NO_GROUP, Plan, Role, Route, groups, serve_all};
 use crate::health::target::{ByName, Target, targets};
-use crate::places::cluster::{ClusterId, Family, Node};
-use crate::places::geo::place::Prefix;
+use crate::places::cluster::{ClusterId, IpFamily, Node};
+use crate::places::geo::location::Prefix;
 use crate::steering::deal::EarlierOrders;
 
 /// The current nodes of a cluster.
@@ -38,7 +38,7 @@ impl Plan {
         for route in plan.routes.iter_mut().filter(|route| self.dynamic(route.zone).is_some()) {
             // A family without any node has no clients, and so no outage.
             let candidates = &self.maps[usize::from(route.map)].candidates;
-            let has_nodes = candidates.iter().any(|id| plan.inventory.cluster(*id).has(route.family));
+            let has_nodes = candidates.iter().any(|id| plan.inventory.cluster(*id).has_family(route.family));
             route.role = if has_nodes { Role::Addresses } else { Role::Nothing };
             route.group = NO_GROUP;
         }
@@ -52,7 +52,7 @@ impl Plan {
         let at = usize::from(id.0);
         self.inventory.clusters[at].nodes = nodes;
         let cluster = self.inventory.cluster(id);
-        self.deals[at] = Family::ALL.map(|family| Deal::new(cluster, family, &EarlierOrders::new()));
+        self.deals[at] = IpFamily::ALL.map(|family| Deal::new(cluster, family, &EarlierOrders::new()));
         self.serve_all[at] = serve_all(&self.deals[at..=at], &self.kinds).concat();
         let may_choose: Vec<bool> = self.maps.iter().map(|map| map.candidates.contains(&id)).collect();
         let uses =

@@ -8,7 +8,7 @@ use crate::dns::dnssec::signer::SigningPolicy;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::tsig::{TsigKey, TsigSigner};
 use crate::dns::zone::record::Record;
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 
 /// The index of a counter for a zone's answers. A zone's name keeps its counter while the program runs, across reloads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use super::router::Router;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 use crate::dns::zone::tree::{BindingId, RouteId, SteeredKind, SteeredName};
-use crate::places::cluster::{ClusterId, Family};
+use crate::places::cluster::{ClusterId, IpFamily};
 use crate::steering::binding::{Binding, Form};
 use crate::steering::service::{Service, ServiceId, made_name};
 
@@ -73,7 +73,7 @@ impl Layout<'_> {
     pub(super) fn add(&mut self, steered: Steered, zone: u32, origin: &Name) -> Vec<SteeredName> {
         let Steered { service, bindings } = steered;
         let id = ServiceId(self.services.len() as u32);
-        let routes = Family::ALL.map(|family| {
+        let routes = IpFamily::ALL.map(|family| {
             self.routes.push(self.router.route(id, zone, &service, family)?);
             Some(RouteId(self.routes.len() as u32 - 1))
         });

@@ -49,7 +49,7 @@ impl Coming {
         let answered = clusters_of(known, |id| known.known(id).settled() == Some(Verdict::Up));
         let lost = |id: &ClusterId| {
             let new = self.plan.inventory.cluster(*id);
-            let stood = |old: &Cluster| old.key == new.key || old.place == new.place;
+            let stood = |old: &Cluster| old.key == new.key || old.location == new.location;
             answered.iter().any(|old| stood(last.inventory.cluster(*old)))
         };
         let known = clusters_of(&self.board, |id| self.board.known(id).counts != Verdict::Unknown);

@@ -11,7 +11,7 @@ use crate::dns::wire::name::Name;
 use crate::health::check::probing;
 use crate::health::rounds::Isolation;
 use crate::health::verdict::Verdict;
-use crate::places::cluster::{ClusterId, Family};
+use crate::places::cluster::{ClusterId, IpFamily};
 use crate::serving::plan::{Group, Plan};
 use crate::serving::snapshot::ClusterPools;
 use crate::steering::choose::Standing;
@@ -74,12 +74,12 @@ impl Publisher {
 
     /// For each group of a new Plan, the least `fact` of the groups that its services were in before; `None` if one of them had none.
     fn outlasting<T: Copy + Ord>(&self, plan: &Plan, fact: impl Fn(usize) -> Option<T>) -> Vec<Option<T>> {
-        let names = |plan: &Plan, group: &Group| -> Vec<(Name, Family)> {
+        let names = |plan: &Plan, group: &Group| -> Vec<(Name, IpFamily)> {
             let family = plan.kinds[usize::from(group.kind)].family;
             group.services.iter().map(|id| (plan.services[id.0 as usize].owner.clone(), family)).collect()
         };
         let groups = self.plan.groups.iter().enumerate();
-        let known: HashMap<(Name, Family), T> = groups
+        let known: HashMap<(Name, IpFamily), T> = groups
             .filter_map(|(number, group)| Some((group, fact(number)?)))
             .flat_map(|(group, fact)| names(&self.plan, group).into_iter().map(move |name| (name, fact)))
             .collect();

@@ -7,12 +7,12 @@ use super::Publisher;
 use super::news::FailbackNews;
 use crate::health::failback::{Failbacks, KeptFailback, Memories, PoolName, Strength};
 use crate::health::overrides::Selector;
-use crate::places::cluster::{Cluster, ClusterId, Failback};
+use crate::places::cluster::{Cluster, ClusterId, FailbackMode};
 use crate::serving::plan::{Plan, PoolKind};
 
 /// The name of a cluster's pool, if an operator must let its clients back; `None`: they return by themselves.
 pub(super) fn by_hand(plan: &Plan, cluster: &Cluster, kind: &PoolKind) -> Option<PoolName> {
-    let is_manual = [cluster.failback, kind.failback].contains(&Failback::Manual);
+    let is_manual = [cluster.failback, kind.failback].contains(&FailbackMode::Manual);
     let check = kind.check_in(cluster).filter(|_| is_manual)?;
     let (cluster, check) = (cluster.key.clone(), plan.checks[usize::from(check.0)].key.clone());
     Some(PoolName { cluster, check, family: kind.family })

@@ -9,7 +9,7 @@ use crate::health::overrides::OverrideEvent;
 use crate::health::rounds::{DoubtNews, VerdictChange};
 use crate::health::target::Aim;
 use crate::health::verdict::Death;
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 
 /// The results of events, for alerts, logs, the page and the state directory.
 #[derive(Debug, Default)]
@@ -68,7 +68,7 @@ pub struct AllDownNews {
     /// How many other services the group has.
     pub others: usize,
     /// The family of the answers.
-    pub family: Family,
+    pub family: IpFamily,
     /// Whether all is down now; else the group recovered.
     pub down: bool,
 }

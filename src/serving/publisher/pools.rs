@@ -12,7 +12,7 @@ use crate::health::failback::{Failbacks, PoolName, Strength};
 use crate::health::overrides::{EffectiveOverride, LiveOverrides};
 use crate::health::target::{Target, TargetId};
 use crate::health::verdict::Verdict;
-use crate::places::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, Family, OverrideMasks};
+use crate::places::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, IpFamily, OverrideMasks};
 use crate::serving::plan::{Plan, PoolKind};
 use crate::serving::snapshot::{ClusterPools, LivePool, TargetState};
 use crate::steering::choose::{Pool, Standing};
@@ -51,7 +51,7 @@ pub(super) fn pools_of(world: &World<'_>, id: ClusterId, targets: impl Iterator<
     let cluster = plan.inventory.cluster(id);
     let effective: Vec<Option<EffectiveOverride>> =
         cluster.nodes.iter().map(|node| overrides.effective(cluster, node)).collect();
-    let members = Family::ALL.map(|family| Members::of(cluster, family, &effective));
+    let members = IpFamily::ALL.map(|family| Members::of(cluster, family, &effective));
     let (mut next, mut strengths) = (None, Vec::new());
     let pools = plan.kinds.iter().enumerate().map(|(number, kind)| {
         let members = &members[kind.family as usize];
@@ -105,10 +105,10 @@ struct Members {
 }
 
 impl Members {
-    fn of(cluster: &Cluster, family: Family, overrides: &[Option<EffectiveOverride>]) -> Members {
+    fn of(cluster: &Cluster, family: IpFamily, overrides: &[Option<EffectiveOverride>]) -> Members {
         let mut members = Members { nodes: Vec::new(), overrides: OverrideMasks::default() };
         for ((node, own), at) in cluster.nodes.iter().zip(overrides).zip(0u16..) {
-            for _ in node.addresses.iter().filter(|address| Family::of(address.ip) == family) {
+            for _ in node.addresses.iter().filter(|address| IpFamily::from_address(address.ip) == family) {
                 if members.nodes.len() == FAMILY_ADDRESSES_MAX {
                     return members;
                 }
@@ -131,8 +131,8 @@ fn pool_of(
     let cluster = plan.inventory.cluster(id);
     let deal = &plan.deals[usize::from(id.0)][kind.family as usize];
     // What slots answer when all nodes are down, where overrides at run time make it differ from the files.
-    let resort = (members.overrides.admitted() != deal.overrides.admitted()).then(|| {
-        let table = deal.dealt.table(kind.answers, |_| members.overrides.admitted());
+    let resort = (members.overrides.eligible_members() != deal.overrides.eligible_members()).then(|| {
+        let table = deal.dealt.table(kind.answers, |_| members.overrides.eligible_members());
         Arc::new(SlotSets::new(&table, &deal.addresses, |_| None))
     });
     let of_files = || plan.serve_all[usize::from(id.0)][number].clone();
@@ -159,10 +159,10 @@ fn pool_of(
     let (checked, overrides) = (member_masks(&judged, region), members.overrides);
     let name = by_hand(plan, cluster, kind);
     let back = name.as_ref().and_then(|name| failbacks.back(name));
-    let may_start = (checked.up | checked.held) & overrides.admitted() & !overrides.forced;
-    let (slow_starts, next_step) = slow_starts(&judged, may_start, cluster.ramp, back, now);
+    let may_start = (checked.up | checked.held) & overrides.eligible_members() & !overrides.forced_up;
+    let (slow_starts, next_step) = slow_starts(&judged, may_start, cluster.slow_start, back, now);
     let suspects = with_bits(&judged).filter_map(|(judged, bit)| match judged.unheld {
-        Verdict::Suspect { until } if overrides.forced & bit == 0 => Some((bit, until)),
+        Verdict::Suspect { until } if overrides.forced_up & bit == 0 => Some((bit, until)),
         _ => None,
     });
     let health = PoolHealth {
@@ -195,7 +195,7 @@ fn pool_of(
 
 /// Whether a pool whose `working` members count as up has failed, for manual failback.
 fn strength(health: &PoolHealth, working: u128) -> Strength {
-    let (admitted, checked) = (health.overrides.admitted(), &health.checked);
+    let (admitted, checked) = (health.overrides.eligible_members(), &health.checked);
     let is_enough = |set: u128| health.count_nodes(set) >= usize::from(health.min_nodes).max(1);
     match working | checked.drilled & admitted {
         works if is_enough(works) => Strength::Enough,

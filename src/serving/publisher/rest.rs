@@ -9,7 +9,7 @@ use crate::health::check::{Http, Kind};
 use crate::health::quality::Load;
 use crate::health::target::Target;
 use crate::places::cluster::ClusterId;
-use crate::places::geo::places::Places;
+use crate::places::geo::location_table::LocationTable;
 use crate::serving::bending::{Bending, Measured};
 use crate::serving::impact::stage::{Demand, Stage};
 use crate::serving::plan::Plan;
@@ -30,7 +30,7 @@ const LEARNT: f64 = 1e-3;
 pub fn foreseen(
     plan: &Arc<Plan>,
     dead: impl Fn(&Target) -> bool,
-    places: &Places,
+    places: &LocationTable,
     fullest: f64,
     now: Instant,
 ) -> Snapshot {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::Publisher;
 use crate::dns::dynamic::rrset_write::RrsetWrite;
 use crate::dns::wire::name::Name;
-use crate::places::cluster::{Cluster, FAMILY_ADDRESSES_MAX, Family};
+use crate::places::cluster::{Cluster, FAMILY_ADDRESSES_MAX, IpFamily};
 use crate::serving::dynamic::DynamicZones;
 use crate::serving::dynamic::nodes::{Endpoint, NodeSet};
 use crate::serving::plan::dynamic::Dynamic;
@@ -138,9 +138,9 @@ impl Publisher {
     }
 
     /// The pools in which a name has endpoints.
-    fn pools_of_name(&self, zone: &Name, nodes: &NodeSet) -> Vec<(&Cluster, Family, &PoolHealth)> {
+    fn pools_of_name(&self, zone: &Name, nodes: &NodeSet) -> Vec<(&Cluster, IpFamily, &PoolHealth)> {
         let dynamic: Option<&Dynamic> = self.plan.apexes.get(zone).and_then(|zone| self.plan.dynamic(*zone));
-        let pool = |(key, family): (Arc<str>, Family)| {
+        let pool = |(key, family): (Arc<str>, IpFamily)| {
             let service = dynamic?.services.get(nodes.service)?;
             let (id, route) = (service.cluster(&key)?, self.plan.route(service.routes[family as usize]?));
             let live = self.pools[usize::from(id.0)].pools.get(usize::from(route.kind))?;

@@ -21,7 +21,7 @@ use crate::health::note::SelfReport;
 use crate::health::overrides::{EffectiveOverride, LiveOverride};
 use crate::health::target::Target;
 use crate::health::verdict::{DatedVerdict, Verdict};
-use crate::places::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, Family, Node};
+use crate::places::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, IpFamily, Node};
 use crate::serving::dynamic::DynamicZones;
 use crate::serving::dynamic::nodes::NodeSet;
 use crate::serving::dynamic::zone::DynamicZone;
@@ -72,7 +72,7 @@ pub struct LivePool {
 
 impl ClusterPools {
     /// The members of a family that have a target which `is_meant` accepts: bit n is member n.
-    pub fn members_where(&self, family: Family, is_meant: impl Fn(&TargetState) -> bool) -> u128 {
+    pub fn members_where(&self, family: IpFamily, is_meant: impl Fn(&TargetState) -> bool) -> u128 {
         let meant = self.targets.iter().filter(|state| state.target.family() == family && is_meant(state));
         meant.fold(0, |all, state| all | 1u128.checked_shl(state.target.member.into()).unwrap_or(0))
     }
@@ -85,10 +85,10 @@ impl ClusterPools {
 
 impl LivePool {
     /// For each node of a cluster, the greatest value of `of_member` among its addresses of a family.
-    pub fn slots_of(cluster: &Cluster, family: Family, of_member: impl Fn(usize) -> u8) -> Box<[u8]> {
+    pub fn slots_of(cluster: &Cluster, family: IpFamily, of_member: impl Fn(usize) -> u8) -> Box<[u8]> {
         let mut members = 0..FAMILY_ADDRESSES_MAX;
         let of_node = |node: &Node| {
-            let own = node.addresses.iter().filter(|address| Family::of(address.ip) == family);
+            let own = node.addresses.iter().filter(|address| IpFamily::from_address(address.ip) == family);
             own.zip(members.by_ref()).map(|(_, member)| of_member(member)).max().unwrap_or(0)
         };
         cluster.nodes.iter().map(of_node).collect()
@@ -186,7 +186,7 @@ impl Snapshot {
         let pools = clusters.map(|((cluster, deals), of_kinds)| {
             let pools = plan.kinds.iter().zip(of_kinds).map(|(kind, sets)| {
                 let deal = &deals[kind.family as usize];
-                let all = deal.overrides.admitted();
+                let all = deal.overrides.eligible_members();
                 let whole = |member: usize| if all >> member & 1 == 1 { SLOTS } else { 0 };
                 let slots = LivePool::slots_of(cluster, kind.family, whole);
                 let (standing, sets) = match (all, deal.overrides.drained) {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::Snapshot;
 use super::view::{ClusterState, ServiceView};
 use crate::dns::wire::name::Name;
-use crate::places::cluster::{ClusterId, Family};
+use crate::places::cluster::{ClusterId, IpFamily};
 use crate::serving::dynamic::index::NameIndex;
 use crate::serving::dynamic::nodes::{Endpoint, Footprint, NodeSet};
 use crate::serving::plan::Route;
@@ -178,7 +178,7 @@ impl<'s> ZoneNames<'s> {
     /// A group for each family of the names.
     fn groups(&self, alike: &Alike<'_>, is_impaired: bool) -> Vec<NameGroup> {
         let service = &self.dynamic.services[alike.nodes.service];
-        let families = Family::ALL.into_iter().filter(|family| alike.nodes.has(*family));
+        let families = IpFamily::ALL.into_iter().filter(|family| alike.nodes.has(*family));
         let group = |route: &Route| NameGroup {
             route: *route,
             nodes: Arc::clone(alike.nodes),
@@ -189,7 +189,7 @@ impl<'s> ZoneNames<'s> {
         families.filter_map(|family| self.route(service, family)).map(group).collect()
     }
 
-    fn route(&self, service: &DynamicService, family: Family) -> Option<&'s Route> {
+    fn route(&self, service: &DynamicService, family: IpFamily) -> Option<&'s Route> {
         Some(self.snapshots[0].plan.route(service.routes[family as usize]?))
     }
 }

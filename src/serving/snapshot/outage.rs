@@ -8,7 +8,7 @@
 
 use super::Snapshot;
 use super::view::ServiceView;
-use crate::places::cluster::{ClusterId, Family};
+use crate::places::cluster::{ClusterId, IpFamily};
 use crate::serving::dynamic::nodes::NodeSet;
 use crate::serving::plan::Route;
 use crate::steering::choose::{Choice, NoCluster, Pool, Reason, Standing, last_resort};
@@ -41,7 +41,7 @@ impl<P: Fn(&Route, ClusterId) -> Pool> Outage<'_, P> {
         let policy_works = self.policy_works_in_other_family();
         // Most viewers have only IPv4, so a fallback that works is better for them than NODATA. An AAAA answer would instead draw
         // all dual-stack viewers to the fallback, away from healthy clusters.
-        let needs_fallback = !policy_works || is_isolated || route.family == Family::V4;
+        let needs_fallback = !policy_works || is_isolated || route.family == IpFamily::V4;
         if let Some(fallback) = resort.filter(|choice| choice.reason == Reason::Fallback && needs_fallback) {
             return Ok(fallback);
         }

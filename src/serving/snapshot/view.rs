@@ -10,7 +10,7 @@ use std::time::Instant;
 use super::{ClusterPools, Snapshot};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
-use crate::places::cluster::{ClusterId, Family};
+use crate::places::cluster::{ClusterId, IpFamily};
 use crate::serving::dynamic::holding::Holding;
 use crate::serving::dynamic::nodes::NodeSet;
 use crate::serving::plan::{Placed, Route};
@@ -68,9 +68,9 @@ impl Snapshot {
         let family = match qtype {
             // RFC 4035 §2.5: RRSIG and NSEC coexist with a CNAME.
             rtype::RRSIG | rtype::NSEC => return None,
-            _ if holding.is_steered(rtype::CNAME) => Family::V4,
-            rtype::A if holding.is_steered(qtype) => Family::V4,
-            rtype::AAAA if holding.is_steered(qtype) => Family::V6,
+            _ if holding.is_steered(rtype::CNAME) => IpFamily::V4,
+            rtype::A if holding.is_steered(qtype) => IpFamily::V4,
+            rtype::AAAA if holding.is_steered(qtype) => IpFamily::V6,
             _ => return None,
         };
         let route = self.plan.dynamic_route(zone, nodes.service, family)?;
@@ -82,11 +82,11 @@ impl Snapshot {
     ///
     /// # Errors
     /// A sentence that explains why the name is not steered.
-    pub fn find_service(&self, name: &Name, family: Family) -> Result<ServiceView<'_>, String> {
+    pub fn find_service(&self, name: &Name, family: IpFamily) -> Result<ServiceView<'_>, String> {
         let route = self.plan.steered(name, family);
         let zone = self.plan.dynamic_zone_at(name).and_then(|zone| Some((zone, self.written(zone)?)));
         let Some((number, zone)) = zone else { return Ok(self.service(route?)) };
-        let qtype = if family == Family::V4 { rtype::A } else { rtype::AAAA };
+        let qtype = if family == IpFamily::V4 { rtype::A } else { rtype::AAAA };
         let holding = zone.find(name.as_wire()).holding;
         if let Some(view) = holding.and_then(|holding| self.dynamic_service(number, holding, qtype)) {
             return Ok(view);
@@ -120,7 +120,7 @@ impl<'s> ServiceView<'s> {
         let (cluster, family) = (self.snapshot.plan.inventory.cluster(id), self.route.family);
         match self.nodes {
             Some(nodes) => nodes.in_pool(cluster, family).next().is_some(),
-            None => cluster.writer.is_none() || cluster.has(family),
+            None => cluster.writer.is_none() || cluster.has_family(family),
         }
     }
 
@@ -236,7 +236,7 @@ impl<'s> ServiceView<'s> {
         let health = pools[at].pools[usize::from(self.route.kind)].health.as_deref()?;
         let selected = self.members(choice.cluster);
         let usable = match choice.reason {
-            Reason::ServeAll => health.overrides.admitted() & selected,
+            Reason::ServeAll => health.overrides.eligible_members() & selected,
             _ => health.answering(&health.state_of(selected), slot & 63),
         };
         let dealt = &plan.deals[at][self.route.family as usize].dealt;

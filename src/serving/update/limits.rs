@@ -13,7 +13,7 @@ use crate::dns::wire::rdata_rules::is_singleton;
 use crate::dns::wire::rdata_rules::svcb::{is_service_binding, target_name};
 use crate::dns::wire::update::{UpdateRecord, class};
 use crate::dns::zone::record::rtype;
-use crate::places::cluster::{FAMILY_ADDRESSES_MAX, Family};
+use crate::places::cluster::{FAMILY_ADDRESSES_MAX, IpFamily};
 use crate::serving::answer::worker::Updated;
 use crate::serving::dynamic::holding::{Holding, JOINED_OCTETS_MAX, Unserved, octets_in_message};
 use crate::serving::dynamic::zone::DynamicZone;
@@ -122,7 +122,7 @@ pub(super) fn check(zone: &DynamicZone, dynamic: &Dynamic, writes: &[RrsetWrite]
     let parents_max = dynamic.records_max / RECORDS_PER_PARENT + PARENTS_EXTRA;
     let share_of_names = NAMES_MAX / (dynamic.clusters.len() + usize::from(!dynamic.keys.is_empty())).max(1);
     let is_over_share = used(&after).records + parents(&after) > share_of_names;
-    let has_many = |family: Family| {
+    let has_many = |family: IpFamily| {
         let of = |zone: &DynamicZone, key: &str| zone.index().largest_pool(dynamic, key, family);
         writer.cluster().is_some_and(|key| exceeds(FAMILY_ADDRESSES_MAX, &|zone| of(zone, key)))
     };
@@ -131,7 +131,7 @@ pub(super) fn check(zone: &DynamicZone, dynamic: &Dynamic, writes: &[RrsetWrite]
         () if exceeds(WRITER_OCTETS_MAX, &|zone| used(zone).octets) => MANY_RECORDS,
         () if exceeds(parents_max, &parents) => MANY_PARENTS,
         () if is_over_share && exceeds(NAMES_MAX, &DynamicZone::name_count) => MANY_NAMES,
-        () if Family::ALL.into_iter().any(has_many) => MANY_ADDRESSES,
+        () if IpFamily::ALL.into_iter().any(has_many) => MANY_ADDRESSES,
         () => return Ok(()),
     }))
 }

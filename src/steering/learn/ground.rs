@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
-use crate::places::cluster::{ClusterId, Family};
-use crate::places::geo::place::{Country, Place, Point};
-use crate::places::geo::places::Places;
+use crate::places::cluster::{ClusterId, IpFamily};
+use crate::places::geo::location::{Country, GeoLocation, GeoPoint};
+use crate::places::geo::location_table::LocationTable;
 use crate::steering::census::{clients, starts};
 
 /// The sides of a cell, in degrees.
@@ -16,7 +16,7 @@ const CELL_DEGREES: f64 = 5.0;
 pub(super) struct Cell(i8, i8);
 
 impl Cell {
-    fn of(point: Point) -> Cell {
+    fn of(point: GeoPoint) -> Cell {
         let step = |degrees: f64| (degrees / CELL_DEGREES).floor() as i8;
         Cell(step(point.lat()), step(point.lon()))
     }
@@ -35,7 +35,7 @@ pub(super) struct Home {
 
 impl Home {
     /// The home and the point of a place that has a country and a point.
-    pub(super) fn of(place: &Place) -> Option<(Home, Point)> {
+    pub(super) fn of(place: &GeoLocation) -> Option<(Home, GeoPoint)> {
         let (country, point) = place.country.zip(place.point)?;
         Some((Home { country, cell: Cell::of(point), carrier: place.asn.and_then(NonZeroU32::new) }, point))
     }
@@ -113,14 +113,14 @@ pub(super) struct Ground(BTreeMap<Country, BTreeMap<Cell, Clients>>);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Spot<'g> {
     pub(super) cell: Cell,
-    pub(super) middle: Point,
+    pub(super) middle: GeoPoint,
     pub(super) carriers: &'g [NonZeroU32],
 }
 
 impl Ground {
-    pub(super) fn new(places: &Places) -> Ground {
-        let mut counts = vec![0.0; places.known.len()];
-        for family in Family::ALL {
+    pub(super) fn new(places: &LocationTable) -> Ground {
+        let mut counts = vec![0.0; places.locations.len()];
+        for family in IpFamily::ALL {
             let mut all = starts(family, places).peekable();
             while let Some((first, place)) = all.next() {
                 let last = all.peek().map_or(u64::MAX, |next| next.0 - 1);
@@ -128,7 +128,7 @@ impl Ground {
             }
         }
         let mut countries: BTreeMap<Country, BTreeMap<Cell, Clients>> = BTreeMap::new();
-        for (place, count) in places.known.iter().zip(counts) {
+        for (place, count) in places.locations.iter().zip(counts) {
             let Some((home, point)) = Home::of(place) else { continue };
             let cell = countries.entry(home.country).or_default().entry(home.cell).or_default();
             cell.count += count;
@@ -153,6 +153,6 @@ impl Ground {
 fn spot<'g>((cell, clients): (&Cell, &'g Clients)) -> Option<Spot<'g>> {
     // To a hundredth of a degree, a kilometre, so that a new database does not change each row.
     let mean = |sum: f64| (sum / clients.count * 100.0).round() / 100.0;
-    let middle = Point::new(mean(clients.lat), mean(clients.lon))?;
+    let middle = GeoPoint::new(mean(clients.lat), mean(clients.lon))?;
     Some(Spot { cell: *cell, middle, carriers: &clients.carriers })
 }

@@ -25,7 +25,7 @@ use self::ground::Ground;
 use self::samples::Samples;
 use self::votes::Votes;
 use crate::places::cluster::{ClusterId, Inventory};
-use crate::places::geo::places::Places;
+use crate::places::geo::location_table::LocationTable;
 use crate::steering::rules::Rtt;
 
 /// What samples teach.
@@ -59,7 +59,7 @@ pub struct Account {
 }
 
 /// Learns a table of at most `rows_max` rows.
-pub fn learn(samples: Samples, places: &Places, inventory: &Inventory, rows_max: usize) -> Lesson {
+pub fn learn(samples: Samples, places: &LocationTable, inventory: &Inventory, rows_max: usize) -> Lesson {
     let samples = samples.settled();
     let mut account = Account { one_of: samples.one_of, ..Account::default() };
     let (votes, excesses) = Votes::new(samples, places, inventory, &mut account);

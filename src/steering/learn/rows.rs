@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::ground::{Correction, Corrections, Ground, Home};
 use super::usual::Usual;
 use crate::places::cluster::{ClusterId, Inventory};
-use crate::places::geo::vector::Vector;
+use crate::places::geo::vector::UnitVector;
 use crate::steering::ranker::{estimate_ms, light_ms};
 use crate::steering::rules::{Rtt, RttFrom};
 
@@ -15,10 +15,12 @@ pub(super) fn rows(usual: &Usual, rises: &Corrections, ground: &Ground, inventor
     let (mut rows, mut of_carriers) = (Vec::new(), Vec::new());
     for &country in &usual.countries {
         for spot in ground.spots(country) {
-            let (middle, home) = (Vector::of(spot.middle), Home { country, cell: spot.cell, carrier: None });
+            let (middle, home) =
+                (UnitVector::from_point(spot.middle), Home { country, cell: spot.cell, carrier: None });
             // `own` is what a carrier adds to the usual correction, and to the rise.
             let row = |from: RttFrom, to: ClusterId, own: [Correction; 2]| {
-                let km = middle.metres(Vector::of(inventory.cluster(to).place?)) / 1000.0;
+                let km =
+                    middle.distance_meters(UnitVector::from_point(inventory.cluster(to).location?)) / 1000.0;
                 let general = usual.corrections.general(home, to).unwrap_or(usual.unmeasured);
                 let rise = (rises.general(home, to).unwrap_or_default().ms + own[1].ms).max(0.0);
                 let ms = (estimate_ms(km) + f64::from(general.ms + own[0].ms + rise)).max(light_ms(km));

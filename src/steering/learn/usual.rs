@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::ground::{Correction, Corrections, Group, Home};
 use super::medians::{median, of_networks};
 use super::votes::{Vote, Votes};
-use crate::places::geo::place::Country;
+use crate::places::geo::location::Country;
 
 /// A carrier has a row where its route to a cluster differs by so many ms from its neighbours'. Less changes hardly any choice.
 const APART_MS: f32 = 5.0;

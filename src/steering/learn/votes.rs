@@ -7,8 +7,8 @@ use super::ground::{Group, Home};
 use super::medians::median;
 use super::samples::{Fastest, Network, Settled, Timed};
 use crate::places::cluster::{ClusterId, Inventory};
-use crate::places::geo::places::Places;
-use crate::places::geo::vector::Vector;
+use crate::places::geo::location_table::LocationTable;
+use crate::places::geo::vector::UnitVector;
 use crate::steering::ranker::{estimate_ms, light_ms};
 
 /// So many networks must have measured a route, or all of a carrier that has fewer: then one liar does not make the median.
@@ -57,21 +57,22 @@ pub(super) struct Excesses {
 
 /// The distances from networks to clusters.
 struct Distances<'p> {
-    places: &'p Places,
+    places: &'p LocationTable,
     /// The place of each cluster.
-    sites: Vec<Option<Vector>>,
+    sites: Vec<Option<UnitVector>>,
 }
 
 impl Distances<'_> {
-    fn locate(&self, network: Network) -> Option<(Home, Vector)> {
-        Home::of(self.places.at(network.address())).map(|(home, point)| (home, Vector::of(point)))
+    fn locate(&self, network: Network) -> Option<(Home, UnitVector)> {
+        Home::of(self.places.lookup(network.address()))
+            .map(|(home, point)| (home, UnitVector::from_point(point)))
     }
 
-    fn km(&self, from: Vector, to: ClusterId) -> Option<f64> {
-        Some(from.metres(self.sites[usize::from(to.0)]?) / 1000.0)
+    fn km(&self, from: UnitVector, to: ClusterId) -> Option<f64> {
+        Some(from.distance_meters(self.sites[usize::from(to.0)]?) / 1000.0)
     }
 
-    fn is_faster_than_light(&self, from: Vector, time: &Fastest) -> bool {
+    fn is_faster_than_light(&self, from: UnitVector, time: &Fastest) -> bool {
         self.km(from, time.pair.cluster()).is_some_and(|km| ms(time.micros) < light_ms(km))
     }
 
@@ -92,12 +93,13 @@ impl Distances<'_> {
 impl Votes {
     pub(super) fn new(
         samples: Settled,
-        places: &Places,
+        places: &LocationTable,
         inventory: &Inventory,
         account: &mut Account,
     ) -> (Votes, Excesses) {
         let Settled { mut fastest, past, late, recent_from, .. } = samples;
-        let sites = inventory.clusters.iter().map(|cluster| cluster.place.map(Vector::of)).collect();
+        let sites =
+            inventory.clusters.iter().map(|cluster| cluster.location.map(UnitVector::from_point)).collect();
         let mut distances = Distances { places, sites };
         account.proxied = distances.proxied(&fastest);
         account.proxied.iter().for_each(|id| distances.sites[usize::from(id.0)] = None);

@@ -30,7 +30,7 @@ fn route_53s_policies_are_clusters_and_rules() {
         ],
     );
     let drained = world.snapshot.plan.inventory.clusters.iter().flat_map(|cluster| &cluster.nodes);
-    assert_eq!(drained.filter(|node| node.pinned.is_some()).count(), 1, "weight 0");
+    assert_eq!(drained.filter(|node| node.static_override.is_some()).count(), 1, "weight 0");
 }
 
 /// The output of `aws route53 list-resource-record-sets` for example.com: names, an address or an alias target, and further fields.

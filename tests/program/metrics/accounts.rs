@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns::places::cluster::CountId;
+use steerdns::places::cluster::AnswerCounterId;
 use steerdns::server::stats::Stats;
 use steerdns::serving::answer::accounts::Accounts;
 use steerdns::serving::plan::Plan;
@@ -14,7 +14,7 @@ use steerdns::serving::plan::served::ZoneCount;
 use crate::support::world::{Files, World};
 
 /// The counts of each service and cluster, by their names in metrics.
-fn counts(accounts: &Accounts, plan: &Plan) -> BTreeMap<(String, String, String), CountId> {
+fn counts(accounts: &Accounts, plan: &Plan) -> BTreeMap<(String, String, String), AnswerCounterId> {
     let mut counts = BTreeMap::new();
     for route in &plan.routes {
         let service = &plan.services[route.service.0 as usize];

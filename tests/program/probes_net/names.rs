@@ -9,7 +9,7 @@ use steerdns::health::check::Kind;
 use steerdns::health::target::{Aim, ByName};
 use steerdns::io::probe::Memory;
 use steerdns::io::probe::prepared::Prepared;
-use steerdns::places::geo::place::Prefix;
+use steerdns::places::geo::location::Prefix;
 use tokio::net::TcpListener;
 
 use super::fake::datagrams;

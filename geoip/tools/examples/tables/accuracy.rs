@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use anyhow::Context;
 use steerdns::places::geo::cities;
 use steerdns::places::geo::embedded::BuiltinTable;
-use steerdns::places::geo::place::{Place, Point};
-use steerdns::places::geo::places::Places;
+use steerdns::places::geo::location::{GeoLocation, GeoPoint};
+use steerdns::places::geo::location_table::LocationTable;
 use steerdns::places::geo::region_table;
 use steerdns::steering::ranker::estimate_ms;
 
@@ -46,27 +46,28 @@ struct Pair {
 
 /// Clusters, and the distance to the nearest one from each location of the source.
 struct ClusterSet {
-    clusters: Vec<(Point, Position)>,
+    clusters: Vec<(GeoPoint, Position)>,
     nearest_km: Vec<f64>,
 }
 
 /// Prints a Markdown table with one row for each table, family and weighting.
 pub fn report(options: &Options) -> anyhow::Result<()> {
     let city = |name: &String| {
-        cities::called(name)
+        cities::find_by_name(name)
             .first()
             .map(|city| city.point())
             .with_context(|| format!("unknown city `{name}`"))
     };
-    let clusters = options.clusters.iter().map(city).collect::<anyhow::Result<Vec<Point>>>()?;
-    let city_set = |set| cities::all().skip(set).step_by(CITY_SETS).map(|city| city.point()).collect();
-    let city_sets: Vec<Vec<Point>> = (0..CITY_SETS).map(city_set).collect();
+    let clusters = options.clusters.iter().map(city).collect::<anyhow::Result<Vec<GeoPoint>>>()?;
+    let city_set = |set| cities::all_cities().skip(set).step_by(CITY_SETS).map(|city| city.point()).collect();
+    let city_sets: Vec<Vec<GeoPoint>> = (0..CITY_SETS).map(city_set).collect();
     let path = options.table.display();
     let bytes = std::fs::read(&options.table).with_context(|| format!("cannot read `{path}`"))?;
-    let regions = region_table::decode(&bytes).with_context(|| format!("`{path}` is not a region table"))?;
-    let countries = Places::new(&[BuiltinTable::Countries.database()], &[]);
+    let regions =
+        region_table::decode_table(&bytes).with_context(|| format!("`{path}` is not a region table"))?;
+    let countries = LocationTable::from_sources(&[BuiltinTable::Countries.load_database()], &[]);
     let source = Source::read(&options.databases)?;
-    let (truths, ranges) = (&source.places.known, source.ranges());
+    let (truths, ranges) = (&source.places.locations, source.ranges());
 
     let sizes = [source.bytes, bytes.len(), BuiltinTable::Countries.size()].map(|size| size.div_ceil(1024));
     println!("City database: {} KiB, regions: {} KiB, countries: {} KiB\n", sizes[0], sizes[1], sizes[2]);
@@ -81,13 +82,13 @@ pub fn report(options: &Options) -> anyhow::Result<()> {
         let v6 =
             pairs(&ranges[1], table, RANGE_LEN_MAX_V6, |unit| Ipv6Addr::from(u128::from(unit) << 72).into());
         for (family, pairs) in [("IPv4", v4), ("IPv6", v6)] {
-            let penalty = given.penalties_ms(&pairs, truths, &table.known);
-            let others = others.iter().map(|set| set.penalties_ms(&pairs, truths, &table.known));
+            let penalty = given.penalties_ms(&pairs, truths, &table.locations);
+            let others = others.iter().map(|set| set.penalties_ms(&pairs, truths, &table.locations));
             let others =
                 others.fold([0.0; 2], |sum, set| [0, 1].map(|at| sum[at] + set[at] / CITY_SETS as f64));
-            let percent = |is_same: fn(&Place, &Place) -> Option<bool>| {
+            let percent = |is_same: fn(&GeoLocation, &GeoLocation) -> Option<bool>| {
                 means(&pairs, |pair| {
-                    Some(100.0 * f64::from(is_same(&truths[pair.truth], &table.known[pair.found])?))
+                    Some(100.0 * f64::from(is_same(&truths[pair.truth], &table.locations[pair.found])?))
                 })
             };
             let country = percent(|truth, found| Some(found.country == Some(truth.country?)));
@@ -104,18 +105,20 @@ pub fn report(options: &Options) -> anyhow::Result<()> {
 }
 
 impl ClusterSet {
-    fn new(clusters: Vec<Point>, truths: &[Place]) -> ClusterSet {
+    fn new(clusters: Vec<GeoPoint>, truths: &[GeoLocation]) -> ClusterSet {
         let clusters: Vec<_> = clusters.into_iter().map(|point| (point, Position::of(point))).collect();
-        let distance =
-            |truth: &Place| truth.point.map_or(0.0, |point| point.distance_km(nearest(&clusters, point)));
+        let distance = |truth: &GeoLocation| {
+            truth.point.map_or(0.0, |point| point.distance_km(nearest(&clusters, point)))
+        };
         ClusterSet { nearest_km: truths.iter().map(distance).collect(), clusters }
     }
 
     /// The mean penalties of a table whose locations are `found`.
-    fn penalties_ms(&self, pairs: &[Pair], truths: &[Place], found: &[Place]) -> [f64; 2] {
-        let select =
-            |place: &Place| place.point.map_or(self.clusters[0].0, |point| nearest(&self.clusters, point));
-        let selected: Vec<Point> = found.iter().map(select).collect();
+    fn penalties_ms(&self, pairs: &[Pair], truths: &[GeoLocation], found: &[GeoLocation]) -> [f64; 2] {
+        let select = |place: &GeoLocation| {
+            place.point.map_or(self.clusters[0].0, |point| nearest(&self.clusters, point))
+        };
+        let selected: Vec<GeoPoint> = found.iter().map(select).collect();
         means(pairs, |pair| {
             let km = truths[pair.truth].point?.distance_km(selected[pair.found]);
             Some(estimate_ms(km) - estimate_ms(self.nearest_km[pair.truth]))
@@ -123,18 +126,23 @@ impl ClusterSet {
     }
 }
 
-fn nearest(clusters: &[(Point, Position)], to: Point) -> Point {
+fn nearest(clusters: &[(GeoPoint, Position)], to: GeoPoint) -> GeoPoint {
     let to = Position::of(to);
     let distances = clusters.iter().map(|(point, position)| (position.squared_km(to), *point));
     distances.min_by(|a, b| a.0.total_cmp(&b.0)).expect("a set has clusters").1
 }
 
 /// Looks up each range of the source in `table`: each /24 or /56 of it, or evenly spaced ones.
-fn pairs(ranges: &[Range], table: &Places, len_max: u64, address: impl Fn(u64) -> IpAddr) -> Vec<Pair> {
+fn pairs(
+    ranges: &[Range],
+    table: &LocationTable,
+    len_max: u64,
+    address: impl Fn(u64) -> IpAddr,
+) -> Vec<Pair> {
     let mut weights = std::collections::HashMap::<(u32, u32), [f64; 2]>::new();
     for range in ranges {
         let samples = range.len.min(SAMPLES_MAX);
-        let found = (0..samples).map(|at| table.id_at(address(range.start + at * range.len / samples)));
+        let found = (0..samples).map(|at| table.lookup_id(address(range.start + at * range.len / samples)));
         for same in found.collect::<Vec<u32>>().chunk_by(|a, b| a == b) {
             let share = same.len() as f64 / samples as f64;
             let sums = weights.entry((range.place, same[0])).or_default();

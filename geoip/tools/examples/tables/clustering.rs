@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use steerdns::places::geo::countries::point_of_subdivision;
-use steerdns::places::geo::place::{Country, EARTH_RADIUS_KM, Place, Point, Subdivision};
+use steerdns::places::geo::countries::subdivision_point;
+use steerdns::places::geo::location::{Country, EARTH_RADIUS_KM, GeoLocation, GeoPoint, Subdivision};
 
 /// A region is split while its cities are farther than this from its center (root mean square)...
 const RADIUS_KM: f64 = 130.0;
@@ -54,7 +54,7 @@ struct Group {
 }
 
 impl Position {
-    pub fn of(point: Point) -> Position {
+    pub fn of(point: GeoPoint) -> Position {
         let (lat, lon) = (point.lat().to_radians(), point.lon().to_radians());
         Position([lat.cos() * lon.cos(), lat.cos() * lon.sin(), lat.sin()].map(|axis| axis * EARTH_RADIUS_KM))
     }
@@ -72,13 +72,13 @@ impl Position {
 }
 
 /// Groups `places` by bisecting k-means. `weights` are their shares of all networks.
-pub fn cluster(places: &[Place], weights: &[f64]) -> Regions {
+pub fn cluster(places: &[GeoLocation], weights: &[f64]) -> Regions {
     let mut countries: BTreeMap<Country, BTreeMap<Area, Vec<City>>> = BTreeMap::new();
     for (at, (place, &weight)) in
         places.iter().zip(weights).enumerate().filter(|(_, (_, weight))| **weight > 0.0)
     {
         if let (Some(country), Some(point)) = (place.country, place.point) {
-            let subdivision = place.subdivision.filter(|code| point_of_subdivision(*code).is_some());
+            let subdivision = place.subdivision.filter(|code| subdivision_point(*code).is_some());
             let city = City { place: at, position: Position::of(point), weight };
             countries.entry(country).or_default().entry((country, subdivision)).or_default().push(city);
         }
@@ -141,7 +141,7 @@ mod tests {
         let city = |code: &str, lat, lon| {
             let subdivision = Subdivision::parse(code);
             let country = subdivision.map(|subdivision| subdivision.country());
-            Place { country, subdivision, point: Point::new(lat, lon), ..Place::default() }
+            GeoLocation { country, subdivision, point: GeoPoint::new(lat, lon), ..GeoLocation::default() }
         };
         let places = [
             city("US-CA", 37.8, -122.4),
@@ -151,7 +151,7 @@ mod tests {
             city("US-NJ", 40.7, -74.2),
             city("DE-BE", 52.5, 13.4),
             city("DE-BB", 52.4, 13.1),
-            Place::default(),
+            GeoLocation::default(),
         ];
         let Regions { all, of_place } = cluster(&places, &[0.125; 8]);
         assert_eq!(all.len(), 5);

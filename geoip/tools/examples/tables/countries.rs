@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use anyhow::Context;
-use steerdns::places::geo::place::Country;
-use steerdns::places::geo::places::Stretch;
+use steerdns::places::geo::location::Country;
+use steerdns::places::geo::location_table::LocationRange;
 
 use crate::file::{compress, header, push_leb128};
 use crate::source::Source;
@@ -26,13 +26,13 @@ pub struct Options {
 /// Writes the table.
 pub fn generate(options: &Options) -> anyhow::Result<()> {
     let Source { places, build_epoch, .. } = Source::read(std::slice::from_ref(&options.database))?;
-    let mut codes: Vec<Country> = places.known.iter().filter_map(|place| place.country).collect();
+    let mut codes: Vec<Country> = places.locations.iter().filter_map(|place| place.country).collect();
     codes.sort_unstable();
     codes.dedup();
     let mut payload = vec![u8::try_from(codes.len())?];
     payload.extend(codes.iter().flat_map(|country| country.code().bytes()));
     let id = |place: u32| {
-        let country = places.known[place as usize].country;
+        let country = places.locations[place as usize].country;
         country.and_then(|country| codes.binary_search(&country).ok()).map_or(0, |at| at as u8 + 1)
     };
     encode(&places.v4, id, &mut payload);
@@ -47,10 +47,14 @@ pub fn generate(options: &Options) -> anyhow::Result<()> {
 }
 
 /// One address family: the count, then lengths, then places.
-fn encode<A: Copy + Into<u64>>(stretches: &[Stretch<A>], id: impl Fn(u32) -> u8, payload: &mut Vec<u8>) {
+fn encode<A: Copy + Into<u64>>(
+    stretches: &[LocationRange<A>],
+    id: impl Fn(u32) -> u8,
+    payload: &mut Vec<u8>,
+) {
     payload.extend((stretches.len() as u32).to_be_bytes());
     let starts = stretches.iter().map(|stretch| stretch.start.into());
     let lengths = starts.clone().zip(starts.skip(1)).map(|(start, next)| next - start).chain([0]);
     lengths.for_each(|length| push_leb128(payload, length));
-    payload.extend(stretches.iter().map(|stretch| id(stretch.place)));
+    payload.extend(stretches.iter().map(|stretch| id(stretch.location_id)));
 }

@@ -50,7 +50,7 @@ pub struct Options {
 /// Writes the most accurate table that fits the limits.
 pub fn generate(options: &Options) -> anyhow::Result<()> {
     let source = Source::read(&options.databases)?;
-    let (places, ranges) = (&source.places.known, source.ranges());
+    let (places, ranges) = (&source.places.locations, source.ranges());
     for (family, ranges) in ["IPv4", "IPv6"].iter().zip(&ranges) {
         let is_located = ranges.iter().any(|range| places[range.place as usize].country.is_some());
         ensure!(is_located, "the databases locate no {family} address; pass a City database for each family");
@@ -81,7 +81,8 @@ pub fn generate(options: &Options) -> anyhow::Result<()> {
         let (v4, v6, kib) = (runs[0].len(), runs[1].len(), table.len().div_ceil(1024));
         println!("{} regions, {v4} IPv4 ranges, {v6} IPv6 ranges: {kib} KiB", regions.all.len());
         if kib <= options.max_kib {
-            let decoded = region_table::decode(&table).context("steerdns cannot decode the new table")?;
+            let decoded =
+                region_table::decode_table(&table).context("steerdns cannot decode the new table")?;
             ensure!(
                 (decoded.v4.len(), decoded.v6.len()) == (v4, v6),
                 "the new table decodes to other ranges"
@@ -162,7 +163,7 @@ fn columns(runs: &[Run], numbers: &[(u8, u8)]) -> [Vec<u8>; 3] {
 
 #[cfg(test)]
 mod tests {
-    use steerdns::places::geo::place::{Country, Point, Subdivision};
+    use steerdns::places::geo::location::{Country, GeoPoint, Subdivision};
 
     use super::*;
     use crate::clustering::Position;
@@ -171,7 +172,7 @@ mod tests {
     fn steerdns_decodes_what_is_encoded() {
         let region = |code: &str, lat, lon| Region {
             area: (Country::parse(&code[..2]).unwrap(), Subdivision::parse(code)),
-            center: Position::of(Point::new(lat, lon).unwrap()),
+            center: Position::of(GeoPoint::new(lat, lon).unwrap()),
         };
         let all =
             vec![region("AU-NSW", -33.87, 151.21), region("US-CA", 37.5, -122.0), region("US", 39.0, -95.0)];
@@ -179,12 +180,16 @@ mod tests {
         let runs = runs.map(|(start, region)| Run { start, region }).to_vec();
         let frames = encode(&Regions { all, of_place: Vec::new() }, &[runs.clone(), runs.clone()]).unwrap();
         let places =
-            region_table::decode(&[header("region", "test", 0, &[]).unwrap(), frames].concat()).unwrap();
+            region_table::decode_table(&[header("region", "test", 0, &[]).unwrap(), frames].concat())
+                .unwrap();
         let expected: Vec<_> =
             runs.iter().map(|run| (run.start << 8, run.region.map_or(0, |id| u32::from(id) + 1))).collect();
-        assert_eq!(places.v4.iter().map(|at| (at.start.into(), at.place)).collect::<Vec<_>>(), expected);
-        assert_eq!(places.v6.iter().map(|at| (at.start, at.place)).collect::<Vec<_>>(), expected);
-        assert_eq!(places.known[1].subdivision, Subdivision::parse("AU-NSW"));
-        assert_eq!(places.known[1].point, Point::new(-33.87, 151.21));
+        assert_eq!(
+            places.v4.iter().map(|at| (at.start.into(), at.location_id)).collect::<Vec<_>>(),
+            expected
+        );
+        assert_eq!(places.v6.iter().map(|at| (at.start, at.location_id)).collect::<Vec<_>>(), expected);
+        assert_eq!(places.locations[1].subdivision, Subdivision::parse("AU-NSW"));
+        assert_eq!(places.locations[1].point, GeoPoint::new(-33.87, 151.21));
     }
 }

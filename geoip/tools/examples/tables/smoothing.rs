@@ -3,7 +3,7 @@
 //! Each run costs bytes, and each range that is not in its own region costs accuracy. The Viterbi algorithm minimizes the sum. A /24 in
 //! Singapore within an American block thus keeps its location, while a /24 in the next town joins its neighbors.
 
-use steerdns::places::geo::place::Place;
+use steerdns::places::geo::location::GeoLocation;
 
 use crate::clustering::{Position, Regions};
 use crate::source::Range;
@@ -37,7 +37,7 @@ struct Path {
 pub fn smooth(
     ranges: &[Range],
     weights: &[f64],
-    places: &[Place],
+    places: &[GeoLocation],
     regions: &Regions,
     run_cost: f64,
 ) -> Vec<Run> {
@@ -87,19 +87,19 @@ fn loss_km(regions: &Regions, own: Option<u16>, position: Position, assigned: Op
 
 #[cfg(test)]
 mod tests {
-    use steerdns::places::geo::place::{Country, Point};
+    use steerdns::places::geo::location::{Country, GeoPoint};
 
     use super::*;
     use crate::clustering::cluster;
 
     #[test]
     fn a_small_range_joins_its_neighbors_unless_it_is_far_away_or_unknown() {
-        let city = |lat, lon| Place {
+        let city = |lat, lon| GeoLocation {
             country: Country::parse("US"),
-            point: Point::new(lat, lon),
-            ..Place::default()
+            point: GeoPoint::new(lat, lon),
+            ..GeoLocation::default()
         };
-        let places = [Place::default(), city(40.7, -74.0), city(38.9, -77.0), city(37.8, -122.4)];
+        let places = [GeoLocation::default(), city(40.7, -74.0), city(38.9, -77.0), city(37.8, -122.4)];
         let regions = cluster(&places, &[0.25; 4]);
         let ranges = (0..).zip([1, 2, 1, 3, 1, 0, 1]).map(|(start, place)| Range { start, len: 1, place });
         let weights = [9.0, 1.0, 9.0, 1.0, 9.0, 1.0, 9.0];

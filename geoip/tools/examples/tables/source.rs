@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 
 use anyhow::Context;
-use steerdns::places::geo::database::Database;
+use steerdns::places::geo::database::GeoDatabase;
 use steerdns::places::geo::embedded::BuiltinTable;
-use steerdns::places::geo::geofeed::{Entry, Geofeed};
-use steerdns::places::geo::place::Prefix;
-use steerdns::places::geo::places::{Places, Stretch};
+use steerdns::places::geo::geofeed::{Geofeed, GeofeedEntry};
+use steerdns::places::geo::location::Prefix;
+use steerdns::places::geo::location_table::{LocationRange, LocationTable};
 use steerdns::places::geo::region_table::{UNIT_BITS_V4, UNIT_BITS_V6};
 
 /// Special-purpose blocks (RFC 6890), which sources may assign to countries although they have no clients.
@@ -44,7 +44,7 @@ const UNALLOCATED_LEN_MIN: u64 = 1 << (56 - 32);
 /// The merged content of one or more databases.
 pub struct Source {
     /// The location of every address; special-purpose blocks have none.
-    pub places: Places,
+    pub places: LocationTable,
     /// The build time of the oldest database, in seconds since 1970.
     pub build_epoch: u64,
     /// The size of all files.
@@ -58,7 +58,7 @@ pub struct Range {
     pub start: u64,
     /// The number of /24s or /56s.
     pub len: u64,
-    /// An index into [`Places::known`].
+    /// An index into [`LocationTable::locations`].
     pub place: u32,
 }
 
@@ -73,25 +73,25 @@ impl Source {
     pub fn read(paths: &[PathBuf]) -> anyhow::Result<Source> {
         let read = |path: &PathBuf| {
             let bytes = std::fs::read(path).with_context(|| format!("cannot read `{}`", path.display()))?;
-            Ok(Database::new(&path.to_string_lossy(), bytes)?)
+            Ok(GeoDatabase::parse(&path.to_string_lossy(), bytes)?)
         };
         let databases = paths.iter().map(read).collect::<anyhow::Result<Vec<_>>>()?;
-        let entries = NEVER_ROUTED.map(|prefix| Entry {
+        let entries = NEVER_ROUTED.map(|prefix| GeofeedEntry {
             prefix: Prefix::parse(prefix).expect("a valid prefix"),
             country: None,
             subdivision: None,
         });
-        let unrouted = Geofeed { name: "RFC 6890".into(), entries: entries.to_vec(), left_out: 0 };
+        let unrouted = Geofeed { name: "RFC 6890".into(), entries: entries.to_vec(), skipped_lines: 0 };
         Ok(Source {
-            places: Places::new(&databases, &[unrouted]),
-            build_epoch: databases.iter().map(|database| database.about().build_epoch).min().unwrap_or(0),
-            bytes: databases.iter().map(|database| database.about().octets).sum(),
+            places: LocationTable::from_sources(&databases, &[unrouted]),
+            build_epoch: databases.iter().map(|database| database.info().build_epoch).min().unwrap_or(0),
+            bytes: databases.iter().map(|database| database.info().size_bytes).sum(),
         })
     }
 
     /// The ranges of IPv4 and of IPv6, at the resolution of answers.
     pub fn ranges(&self) -> [Vec<Range>; 2] {
-        let registered = ranges(&BuiltinTable::Countries.places().v6, 64, UNIT_BITS_V6);
+        let registered = ranges(&BuiltinTable::Countries.load_locations().v6, 64, UNIT_BITS_V6);
         let v6 = without_unallocated(ranges(&self.places.v6, 64, UNIT_BITS_V6), &registered);
         [ranges(&self.places.v4, 32, UNIT_BITS_V4), v6]
     }
@@ -130,7 +130,11 @@ fn without_unallocated(ranges: Vec<Range>, registered: &[Range]) -> Vec<Range> {
 }
 
 /// Gives each unit (a prefix of `unit_bits`) the location of most of its addresses, and joins equal neighbors.
-fn ranges<A: Copy + Into<u64>>(stretches: &[Stretch<A>], address_bits: u32, unit_bits: u32) -> Vec<Range> {
+fn ranges<A: Copy + Into<u64>>(
+    stretches: &[LocationRange<A>],
+    address_bits: u32,
+    unit_bits: u32,
+) -> Vec<Range> {
     let shift = address_bits - unit_bits;
     let start = |at: usize| stretches.get(at).map_or(1 << address_bits, |next| u128::from(next.start.into()));
     let mut ranges: Vec<Range> = Vec::new();
@@ -142,7 +146,8 @@ fn ranges<A: Copy + Into<u64>>(stretches: &[Stretch<A>], address_bits: u32, unit
         }
         shares.clear();
         for part in (at..stretches.len()).take_while(|part| start(*part) < end) {
-            let (place, size) = (stretches[part].place, start(part + 1).min(end) - start(part).max(first));
+            let (place, size) =
+                (stretches[part].location_id, start(part + 1).min(end) - start(part).max(first));
             match shares.iter_mut().find(|share| share.0 == place) {
                 Some(share) => share.1 += size,
                 None => shares.push((place, size)),
@@ -176,7 +181,8 @@ mod tests {
     #[test]
     fn a_divided_slash_24_gets_the_location_of_most_of_its_addresses() {
         let stretches = [(0_u32, 0), (0x100, 1), (0x250, 2), (0x2a0, 1), (0x310, 3)];
-        let found = ranges(&stretches.map(|(start, place)| Stretch { start, place }), 32, 24);
+        let found =
+            ranges(&stretches.map(|(start, place)| LocationRange { start, location_id: place }), 32, 24);
         let found: Vec<_> = found.iter().map(|range| (range.start, range.len, range.place)).collect();
         assert_eq!(found, [(0, 1, 0), (1, 2, 1), (3, (1 << 24) - 3, 3)]);
     }

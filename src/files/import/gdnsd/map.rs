@@ -7,7 +7,7 @@ use crate::files::import::tree::{Form, Value};
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
 use crate::places::geo::countries;
-use crate::places::geo::place::{Continent, Country, Point, Prefix, Subdivision};
+use crate::places::geo::location::{Continent, Country, GeoPoint, Prefix, Subdivision};
 use crate::steering::rules::From;
 
 /// The word that stands in place of a list of datacentres: the nearest one answers.
@@ -49,10 +49,10 @@ impl Here {
 }
 
 /// The coordinates of a datacentre in a map.
-pub(super) fn place(map: &Value, datacentre: &str) -> Option<Point> {
+pub(super) fn place(map: &Value, datacentre: &str) -> Option<GeoPoint> {
     let written = map.get("auto_dc_coords")?.get(datacentre)?.texts();
     match written.iter().filter_map(|degrees| degrees.parse().ok()).collect::<Vec<f64>>()[..] {
-        [lat, lon] => Point::new(lat, lon),
+        [lat, lon] => GeoPoint::new(lat, lon),
         _ => None,
     }
 }
@@ -137,7 +137,7 @@ impl Reader<'_> {
             }
             Here::Continent(_) if NO_COUNTRIES.contains(&&*key.to_ascii_uppercase()) => Err(None),
             Here::Continent(continent) => {
-                let country = Country::parse(key).filter(countries::exists);
+                let country = Country::parse(key).filter(countries::is_known_country);
                 let unknown = || {
                     Some((
                         format!("no country has the code `{}`", shown(key)),
@@ -205,7 +205,7 @@ impl Reader<'_> {
                 }
             }
         }
-        found.sort_by_key(|(prefix, _)| (std::cmp::Reverse(prefix.bits()), *prefix));
+        found.sort_by_key(|(prefix, _)| (std::cmp::Reverse(prefix.prefix_len()), *prefix));
         for (prefix, sites) in found {
             let rule = Rule::ordered(From { prefixes: vec![prefix], ..From::default() }, sites);
             match self.rules.last_mut().filter(|last| last.sites == rule.sites) {
@@ -227,9 +227,9 @@ fn city(key: &str) -> Option<(String, &'static str)> {
 /// Turns an IPv4 network that is written as `::192.0.2.0/120` into `192.0.2.0/24`.
 fn plain(prefix: Prefix) -> Prefix {
     match prefix.address() {
-        IpAddr::V6(v6) if prefix.bits() >= 96 && u128::from(v6) >> 32 == 0 => {
+        IpAddr::V6(v6) if prefix.prefix_len() >= 96 && u128::from(v6) >> 32 == 0 => {
             let [.., a, b, c, d] = v6.octets();
-            Prefix::around(IpAddr::from([a, b, c, d]), prefix.bits() - 96)
+            Prefix::new_masked(IpAddr::from([a, b, c, d]), prefix.prefix_len() - 96)
         }
         _ => prefix,
     }

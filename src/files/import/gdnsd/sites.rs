@@ -8,7 +8,7 @@ use crate::dns::wire::name::Name;
 use crate::files::import::draft::{Node, Probe, Site, add};
 use crate::files::import::tree::{Entry, Form, Value};
 use crate::files::issue::Issue;
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 
 /// Keys of parameters, not of addresses. They hold for all values within, too.
 const PARAMETERS: [&str; 6] =
@@ -169,7 +169,7 @@ impl Reader<'_, '_> {
 /// How many nodes of a site must be up: the share `up_thresh` of the nodes with IPv4 or of those with IPv6, whichever are fewer.
 fn least(site: &Site, thresh: f64) -> usize {
     let of = |family| site.nodes.iter().filter(|node| node.count(family) > 0).count();
-    let counts = Family::ALL.map(of).into_iter().filter(|count| *count > 0);
+    let counts = IpFamily::ALL.map(of).into_iter().filter(|count| *count > 0);
     let least = counts.map(|count| (thresh.clamp(0.0, 1.0) * count as f64 - 1e-9).ceil() as usize).min();
     least.unwrap_or(1).max(1)
 }

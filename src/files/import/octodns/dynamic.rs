@@ -11,7 +11,7 @@ use crate::files::issue::Issue;
 use crate::files::text::words::shown;
 use crate::health::check::Kind;
 use crate::places::geo::countries;
-use crate::places::geo::place::{Continent, Country, Prefix, Subdivision};
+use crate::places::geo::location::{Continent, Country, Prefix, Subdivision};
 use crate::steering::rules::From;
 
 /// How often and how long providers probe: the defaults of Route 53, whatever the provider.
@@ -144,7 +144,7 @@ fn from(geo: &Value, remarks: &mut Vec<Issue>) -> Option<From> {
     let code = geo.text().unwrap_or_default();
     let mut parts = code.splitn(3, '-');
     let mut from = From::default();
-    let country = |code: &str| Country::parse(code).filter(countries::exists);
+    let country = |code: &str| Country::parse(code).filter(countries::is_known_country);
     let known = match (parts.next(), parts.next(), parts.next()) {
         (Some(continent), None, _) => {
             Continent::parse(continent).map(|continent| from.continents.push(continent))

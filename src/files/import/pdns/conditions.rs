@@ -4,7 +4,7 @@ use super::lua::Expr;
 use super::record::texts;
 use crate::files::import::choice::{RULES_MAX, common};
 use crate::places::geo::countries;
-use crate::places::geo::place::{Continent, Country, Prefix};
+use crate::places::geo::location::{Continent, Country, Prefix};
 use crate::steering::rules::From;
 
 /// The clients that meet a condition: each matches one of these.
@@ -24,7 +24,7 @@ pub(super) fn conditions(expr: &Expr) -> Result<Vec<From>, String> {
     let mut from = From::default();
     match name {
         "country" => {
-            let country = |code: &&str| Country::parse(code).filter(countries::exists);
+            let country = |code: &&str| Country::parse(code).filter(countries::is_known_country);
             from.countries = texts.iter().map(country).collect::<Option<_>>().ok_or_else(unknown)?;
         }
         "continent" => {
@@ -57,6 +57,6 @@ pub(super) fn both(ones: &[From], others: &[From]) -> Vec<From> {
 pub(super) fn within(nets: &[&str]) -> Result<From, String> {
     let prefix = |net: &&str| Prefix::parse(net).ok_or(format!("`{net}` is no network"));
     let prefixes: Vec<Prefix> = nets.iter().map(prefix).collect::<Result<_, _>>()?;
-    let is_everybody = prefixes.iter().any(|prefix| prefix.bits() == 0);
+    let is_everybody = prefixes.iter().any(|prefix| prefix.prefix_len() == 0);
     Ok(if is_everybody { From::default() } else { From { prefixes, ..From::default() } })
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::files::import::tree::Value;
 use crate::places::geo::countries;
-use crate::places::geo::place::{Continent, Country, Subdivision};
+use crate::places::geo::location::{Continent, Country, Subdivision};
 use crate::steering::rules::From;
 
 /// ISO 3166-1: each country's three letters, then its two.
@@ -120,9 +120,10 @@ impl<'v> Names<'v> {
                 let own = answer(client(*country));
                 *counts.entry(own).or_default() += 1;
                 let parts = regions.iter().filter_map(|part| Subdivision::new(*country, part));
-                let is_known = |region: &Subdivision| countries::point_of_subdivision(*region).is_some();
-                let exists =
-                    |region: &Subdivision| is_known(region) || !is_vague && !countries::has_no(*region);
+                let is_known = |region: &Subdivision| countries::subdivision_point(*region).is_some();
+                let exists = |region: &Subdivision| {
+                    is_known(region) || !is_vague && !countries::is_invalid_subdivision(*region)
+                };
                 for region in parts.filter(exists) {
                     let other = answer(Client { region: Some(region), ..client(*country) });
                     if other != own {

@@ -13,7 +13,7 @@ use crate::files::import::tree::{Entry, Form, Value};
 use crate::files::import::{master, yaml};
 use crate::files::issue::{At, Issue, Severity, Source};
 use crate::files::text::words::shown;
-use crate::places::geo::place::{Continent, Prefix};
+use crate::places::geo::location::{Continent, Prefix};
 use crate::steering::rules::From;
 
 /// Reads the zones of a file, and those of its `zones_dir`.
@@ -229,9 +229,9 @@ fn plain(name: &str) -> String {
 /// The formats of a service, for each network that has its own: the longest prefix first, everyone else last.
 fn ways(value: &Value) -> Vec<(From, &Value)> {
     let Form::Table(ways) = &value.form else { return vec![(From::default(), value)] };
-    let prefix = |key: &str| Prefix::parse(key).filter(|prefix| prefix.bits() > 0);
+    let prefix = |key: &str| Prefix::parse(key).filter(|prefix| prefix.prefix_len() > 0);
     let mut ways: Vec<_> = ways.iter().map(|way| (prefix(&way.key), &way.value)).collect();
-    ways.sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.map(|prefix| prefix.bits())));
+    ways.sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.map(|prefix| prefix.prefix_len())));
     let from = |prefix: Option<Prefix>| From { prefixes: prefix.into_iter().collect(), ..From::default() };
     ways.into_iter().map(|(prefix, value)| (from(prefix), value)).collect()
 }

@@ -7,7 +7,7 @@ use crate::files::issue::Issue;
 use crate::files::text::words::shown;
 use crate::places::geo::cities;
 use crate::places::geo::countries;
-use crate::places::geo::place::{Continent, Country, Point, Subdivision};
+use crate::places::geo::location::{Continent, Country, GeoPoint, Subdivision};
 use crate::steering::rules::From;
 
 /// Sorts rules as Route 53 looks for them: networks, then places from the narrowest to the widest. The rule of a place
@@ -42,7 +42,7 @@ pub(super) fn fall_back(choice: &mut Choice) {
 }
 
 /// The place of a geoproximity record.
-pub(super) fn proximity(place: &Value, remarks: &mut Vec<Issue>) -> Option<Point> {
+pub(super) fn proximity(place: &Value, remarks: &mut Vec<Issue>) -> Option<GeoPoint> {
     if place.number_of::<i32>("Bias").is_some_and(|bias| bias != 0) {
         let what = "a bias that makes its region larger or smaller";
         remarks.push(
@@ -51,10 +51,10 @@ pub(super) fn proximity(place: &Value, remarks: &mut Vec<Issue>) -> Option<Point
     }
     let coordinates = place.get("Coordinates");
     let degrees = |key: &str| coordinates?.number_of::<f64>(key);
-    let point = degrees("Latitude").zip(degrees("Longitude")).and_then(|(lat, lon)| Point::new(lat, lon));
+    let point = degrees("Latitude").zip(degrees("Longitude")).and_then(|(lat, lon)| GeoPoint::new(lat, lon));
     let named = || {
-        cities::within(place.text_of("AWSRegion").or_else(|| place.text_of("LocalZoneGroup"))?)
-            .map(cities::City::point)
+        cities::find_hub_in_name(place.text_of("AWSRegion").or_else(|| place.text_of("LocalZoneGroup"))?)
+            .map(cities::DataCenterCity::point)
     };
     point.or_else(named)
 }
@@ -67,7 +67,7 @@ pub(super) fn location(place: &Value, remarks: &mut Vec<Issue>) -> Option<From> 
     if let Some(continent) = continent {
         from.continents.extend(Continent::parse(continent));
     } else if code != "*" {
-        let country = Country::parse(code).filter(countries::exists);
+        let country = Country::parse(code).filter(countries::is_known_country);
         match place.text_of("SubdivisionCode") {
             Some(part) => {
                 from.subdivisions.extend(country.and_then(|country| Subdivision::new(country, part)))

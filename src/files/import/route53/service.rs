@@ -11,7 +11,7 @@ use crate::files::import::tree::Value;
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
 use crate::places::geo::cities;
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 use crate::steering::rules::From;
 
 /// The most addresses in a multivalue answer.
@@ -142,7 +142,7 @@ impl Lists<'_> {
             let region = record.text_of("Region").or_else(|| place?.text_of("AWSRegion"));
             let point = match place {
                 Some(place) => proximity(place, remarks),
-                None => region.and_then(cities::within).map(cities::City::point),
+                None => region.and_then(cities::find_hub_in_name).map(cities::DataCenterCity::point),
             };
             let name = region.or_else(|| record.text_of("SetIdentifier")).unwrap_or_default();
             for (at, site) in own.sites.iter_mut().enumerate() {

@@ -1,7 +1,7 @@
 //! The regions of Google Cloud, Azure and Cloudflare.
 
 use crate::places::geo::cities;
-use crate::places::geo::place::{Continent, Country, Point, Subdivision};
+use crate::places::geo::location::{Continent, Country, GeoPoint, Subdivision};
 use crate::steering::rules::From;
 
 /// Regions of Google Cloud and Azure, behind a word for a city of [`cities`] in or near them.
@@ -55,14 +55,14 @@ pub(super) const OF_CLOUDFLARE: [(&str, Continent, &str); 13] = [
 ];
 
 /// The place of a region of Google Cloud (`europe-west3`) or Azure (`West Europe`, `westeurope`).
-pub(super) fn place(region: &str) -> Option<Point> {
+pub(super) fn place(region: &str) -> Option<GeoPoint> {
     let region = region.replace(' ', "").to_ascii_lowercase();
     if let Some((_, lat, lon)) = FAR.iter().find(|(own, ..)| *own == region) {
-        return Point::new(*lat, *lon);
+        return GeoPoint::new(*lat, *lon);
     }
     let mut near = NEAR.split_whitespace().filter_map(|own| own.split_once(':'));
     let (city, _) = near.find(|(_, regions)| regions.split(',').any(|own| own == region))?;
-    cities::within(city).map(cities::City::point)
+    cities::find_hub_in_name(city).map(cities::DataCenterCity::point)
 }
 
 /// The clients in countries or in subdivisions, whose codes blanks separate.

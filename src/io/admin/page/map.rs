@@ -6,8 +6,8 @@ use super::clusters::{Full, shape};
 use super::shown::{name, number, percent};
 use super::{View, heading};
 use crate::insight::status::{Cluster, Status};
-use crate::places::geo::globe::position;
-use crate::places::geo::place::Point;
+use crate::places::geo::grid::grid_position;
+use crate::places::geo::location::GeoPoint;
 use crate::serving::impact::territory::{Holder, Part, Served, Territory};
 
 /// The width of a grid cell in the drawing.
@@ -140,7 +140,7 @@ fn drawing(map: &Territory, status: &Status) -> Markup {
             }
             g.queries {
                 @for part in map.places.iter().filter(|part| part.queries > 0) {
-                    @if let Some((x, y)) = part.at.and_then(|[lat, lon]| Point::new(lat, lon)).map(drawn) {
+                    @if let Some((x, y)) = part.at.and_then(|[lat, lon]| GeoPoint::new(lat, lon)).map(drawn) {
                         circle cx=(x) cy=(y) r=(format!("{:.0}", 7.0 + 45.0 * (part.queries as f64 / map.queries as f64).sqrt())) {}
                     }
                 }
@@ -176,8 +176,8 @@ fn drawn_last<'m>(marks: &'m [Mark<'m>], labels: &'m [Label]) -> Vec<(&'m Mark<'
 }
 
 /// Where a point is drawn.
-fn drawn(point: Point) -> (f64, f64) {
-    let (x, y) = position(point);
+fn drawn(point: GeoPoint) -> (f64, f64) {
+    let (x, y) = grid_position(point);
     ((x * CELL).round(), (y * CELL).round())
 }
 
@@ -199,7 +199,7 @@ const ELSEWHERE: [f64; 2] = [-50.0, -130.0];
 /// The position of a cluster, before [`spread`].
 fn place(served: &Served) -> (f64, f64) {
     let [lat, lon] = served.place.unwrap_or(ELSEWHERE);
-    Point::new(lat, lon).map_or((0.0, 0.0), drawn)
+    GeoPoint::new(lat, lon).map_or((0.0, 0.0), drawn)
 }
 
 /// The hue of each cluster. In turn, each gets the hue whose nearest cluster so far is the farthest away, so that neighbours differ.

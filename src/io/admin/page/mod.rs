@@ -156,10 +156,10 @@ pub fn page(view: &View) -> Markup {
 
 /// The link that the license of the built-in region table requires on pages that use its data.
 fn attribution() -> Markup {
-    let about = BuiltinTable::Regions.about();
+    let about = BuiltinTable::Regions.info();
     html! {
         @if let Some((text, url)) = about.link {
-            footer { "Built-in region table: " a href=(url) rel="noreferrer" { (text) } " (" (about.licence) ")" }
+            footer { "Built-in region table: " a href=(url) rel="noreferrer" { (text) } " (" (about.license) ")" }
         }
     }
 }

@@ -10,7 +10,7 @@ use super::question::{Question, Resolved, client, resolve};
 use super::{Asked, Context, Response, kept, made, said};
 use crate::dns::zone::record::rtype;
 use crate::io::net::answering::Respond;
-use crate::places::cluster::Family;
+use crate::places::cluster::IpFamily;
 
 const JSON: &str = "application/json";
 
@@ -26,11 +26,11 @@ pub(super) async fn get<R: Respond>(context: &Context<R>, asked: &Asked) -> Resp
         return refused("InvalidQuery");
     }
     let (mut body, mut ttl_s) = (json!({ "host": host }), u32::MAX);
-    for (digit, key, family) in [("4", "ips", Family::V4), ("6", "ipsv6", Family::V6)] {
+    for (digit, key, family) in [("4", "ips", IpFamily::V4), ("6", "ipsv6", IpFamily::V6)] {
         if !wanted.split(',').any(|part| part.trim() == digit) {
             continue;
         }
-        let qtype = if family == Family::V4 { rtype::A } else { rtype::AAAA };
+        let qtype = if family == IpFamily::V4 { rtype::A } else { rtype::AAAA };
         let question = Question { name: owner.clone(), qtype, dnssec_ok: false, client };
         // An empty list would say that there are no addresses.
         let silent = || said(StatusCode::SERVICE_UNAVAILABLE, "there is no answer now");

@@ -48,7 +48,7 @@ use super::proxied::is_among;
 use super::rights::withheld;
 use super::stream::{Desk, End, Limits, answer, now};
 use crate::files::server::https::ClientHeader;
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 use crate::serving::answer::tally::Tally;
 use crate::serving::answer::witness::Ends;
 

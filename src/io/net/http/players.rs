@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{Exposition, MetricKind};
 use crate::places::geo::embedded::BuiltinTable;
-use crate::places::geo::place::Country;
-use crate::places::geo::places::Places;
+use crate::places::geo::location::Country;
+use crate::places::geo::location_table::LocationTable;
 
 /// How long a window of [`Players::lately`] lasts.
 const WINDOW_S: u64 = 300;
@@ -21,7 +21,7 @@ const PAIRS_MAX: usize = 4096;
 #[derive(Debug, Default)]
 pub struct Players {
     /// The embedded country table, unpacked when the first player reports.
-    countries: OnceLock<Places>,
+    countries: OnceLock<LocationTable>,
     seen: Mutex<BTreeMap<Pair, Seen>>,
 }
 
@@ -64,8 +64,11 @@ impl Sum {
 impl Players {
     /// Counts the report of a player that uses `cluster`.
     pub(super) fn report(&self, cluster: &Arc<str>, player: IpAddr, bits_per_s: Option<f64>, unix_s: u64) {
-        let country =
-            self.countries.get_or_init(|| BuiltinTable::Countries.places()).at(player.to_canonical()).country;
+        let country = self
+            .countries
+            .get_or_init(|| BuiltinTable::Countries.load_locations())
+            .lookup(player.to_canonical())
+            .country;
         let bits_per_s = bits_per_s.filter(|speed| (0.0..=BITS_MAX).contains(speed));
         let one =
             Sum { reports: 1, measured: bits_per_s.is_some().into(), bits_per_s: bits_per_s.unwrap_or(0.0) };

@@ -12,7 +12,7 @@ use crate::dns::wire::name::{Name, decompress_name};
 use crate::dns::wire::query::HEADER_LEN;
 use crate::dns::zone::record::{CLASS_IN, rtype};
 use crate::io::net::answering::Respond;
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 
 /// How many CNAMEs are followed.
 const CNAMES_MAX: usize = 8;
@@ -50,15 +50,15 @@ fn subnet(network: Prefix) -> Vec<u8> {
         IpAddr::V4(v4) => (1, v4.octets().to_vec()),
         IpAddr::V6(v6) => (2, v6.octets().to_vec()),
     };
-    let octets = &octets[..usize::from(network.bits()).div_ceil(8)];
-    let fixed = [0, CLIENT_SUBNET as u8, 0, 4 + octets.len() as u8, 0, family, network.bits(), 0];
+    let octets = &octets[..usize::from(network.prefix_len()).div_ceil(8)];
+    let fixed = [0, CLIENT_SUBNET as u8, 0, 4 + octets.len() as u8, 0, family, network.prefix_len(), 0];
     [&fixed[..], octets].concat()
 }
 
 /// The network of an address that resolvers send as its client subnet (RFC 7871 §11.1).
 fn around(address: IpAddr) -> Prefix {
     let address = address.to_canonical();
-    Prefix::around(address, ECS_PREFIX_LEN_MAX[usize::from(address.is_ipv6())])
+    Prefix::new_masked(address, ECS_PREFIX_LEN_MAX[usize::from(address.is_ipv6())])
 }
 
 /// The network for which a request asks: the one that it names, else its client's, as long as resolvers send it. So a
@@ -74,7 +74,7 @@ fn network(text: &str) -> Option<Prefix> {
         Err(_) => {
             let (address, bits) = text.split_once('/')?;
             let (address, bits) = (address.parse::<IpAddr>().ok()?, bits.parse().ok()?);
-            (bits <= if address.is_ipv4() { 32 } else { 128 }).then(|| Prefix::around(address, bits))
+            (bits <= if address.is_ipv4() { 32 } else { 128 }).then(|| Prefix::new_masked(address, bits))
         }
     }
 }

@@ -65,7 +65,7 @@ pub(super) async fn get<R: Respond>(context: &Context<R>, asked: &Asked, service
     if named.is_none() && given.is_none() {
         return said(StatusCode::BAD_REQUEST, "`edns_client_subnet` is no network");
     }
-    let network = named.and_then(|network| ClientSubnet::new(network.address(), network.bits()));
+    let network = named.and_then(|network| ClientSubnet::new(network.address(), network.prefix_len()));
     let player = Player { address: asked.client.ends.peer.ip(), network, at };
     let found = name(service).map_err(|_| Unsteered::Unknown);
     let found = found.and_then(|name| pathways(&snapshot, &name, player, context.site.drain, now));
@@ -125,7 +125,7 @@ fn told<'a>(asked: &'a Asked, inventory: &Inventory, lately: u64) -> Told<'a> {
         reported.clear();
     }
     let used: Vec<_> =
-        reported.into_iter().filter_map(|(key, speed)| Some((inventory.id(key)?, speed))).collect();
+        reported.into_iter().filter_map(|(key, speed)| Some((inventory.find_id(key)?, speed))).collect();
     let before = time(asked, "asked").unwrap_or_default().max(lately);
     let at = used.last().filter(|_| has_begun).map(|(id, _)| (*id, before));
     Told { base, used, at }
@@ -177,7 +177,7 @@ fn laid<'p>(inventory: &'p Inventory, found: &Pathways, base: &'p str) -> (Vec<&
         }
     }
     // With one entry alone, hls.js would not change over by itself when segments fail.
-    if !priority.contains(&base) && (inventory.id(base).is_none() || priority.len() <= 1) {
+    if !priority.contains(&base) && (inventory.find_id(base).is_none() || priority.len() <= 1) {
         priority.push(base);
     }
     (priority, clones)

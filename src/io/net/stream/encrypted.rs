@@ -17,7 +17,7 @@ use super::seats::Seat;
 use crate::io::net::answering::Respond;
 use crate::io::net::http::{self, Context, Site};
 use crate::io::net::proxied;
-use crate::places::geo::place::Prefix;
+use crate::places::geo::location::Prefix;
 use crate::serving::answer::tally::Tally;
 use crate::serving::answer::witness::Ends;
 use crate::serving::answer::worker::Transport;

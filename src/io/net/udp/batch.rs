@@ -338,7 +338,7 @@ mod tests {
 
     use super::*;
     use crate::io::net::listen;
-    use crate::places::cluster::Family;
+    use crate::places::cluster::IpFamily;
     use crate::serving::answer::totals::Totals;
     use crate::serving::answer::worker::Transport;
 
@@ -375,7 +375,7 @@ mod tests {
     fn what_is_kept_is_sent_and_the_rest_is_not() {
         let server = socket();
         let (mut batch, client) = filled(5, &server);
-        let tally = Tally::new(Transport::Udp, Family::V4);
+        let tally = Tally::new(Transport::Udp, IpFamily::V4);
         for at in [1, 3, 4] {
             let (peer, len, buf) = batch.query(at).unwrap();
             assert_eq!((peer, len), (client.local_addr().unwrap().ip(), at + 1));
@@ -416,7 +416,7 @@ mod tests {
         unsafe { (*(*batch.header(1)).msg_hdr.msg_name.cast::<sockaddr_in>()).sin_port = 0 };
         assert!(batch.query(1).is_none(), "port 0 is never answered");
         (0..3).for_each(|at| batch.keep(at, at + 1)); // but if it were
-        let tally = Arc::new(Tally::new(Transport::Udp, Family::V4));
+        let tally = Arc::new(Tally::new(Transport::Udp, IpFamily::V4));
         batch.send(&server, &tally);
         assert_eq!([received(&client), received(&client)], [vec![1], vec![3, 3, 3]]);
         assert_eq!(Totals::of(&[tally]).paths[0].counts()[QueryCount::SendFailed], 1);

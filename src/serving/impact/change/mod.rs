@@ -19,7 +19,7 @@ use serde::Serialize;
 use super::result::{Part, Spread};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::Record;
-use crate::places::geo::places::Places as AllPlaces;
+use crate::places::geo::location_table::LocationTable as AllPlaces;
 use crate::serving::snapshot::Snapshot;
 
 /// One side of the comparison.

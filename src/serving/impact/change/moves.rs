@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::{Moved, Moves, Places as Found, Side};
 use crate::dns::wire::name::Name;
-use crate::places::cluster::{ClusterId, Family, Inventory};
-use crate::places::geo::places::{Places, Stretch};
+use crate::places::cluster::{ClusterId, Inventory, IpFamily};
+use crate::places::geo::location_table::{LocationRange, LocationTable};
 use crate::serving::impact::ground::Share;
 use crate::serving::impact::result::{Part, Spread};
 use crate::serving::impact::seats::{Seat, chosen};
@@ -24,8 +24,8 @@ const TOLD_MAX: usize = 5;
 
 /// The moves of the clients of all services that both Plans have; services with the same answers are grouped.
 pub(super) fn moves(before: &Side<'_>, after: &Side<'_>) -> Vec<Moves> {
-    let ranges = Family::ALL.map(|family| placed(family, after.places));
-    let totals = Family::ALL.map(|family| total(family, &ranges[family as usize]));
+    let ranges = IpFamily::ALL.map(|family| placed(family, after.places));
+    let totals = IpFamily::ALL.map(|family| total(family, &ranges[family as usize]));
     let known = totals.map(|total| total > 0.0);
     let mut seating = Seating::new([before, after]);
     let mut alike: BTreeMap<Alike, Services<'_>> = BTreeMap::new();
@@ -48,7 +48,7 @@ pub(super) fn moves(before: &Side<'_>, after: &Side<'_>) -> Vec<Moves> {
         let mut ways = [(before, old), (after, new)].map(|(side, map)| side.ways(map));
         let mut sweep =
             Sweep { was: &was, is: &is, ways: &ways, places: after.places, flows: BTreeMap::new() };
-        for (family, ranges) in Family::ALL.into_iter().zip(&ranges) {
+        for (family, ranges) in IpFamily::ALL.into_iter().zip(&ranges) {
             sweep.run(family, [&old.mapped, &new.mapped], ranges, totals[family as usize]);
         }
         let flows = sweep.flows;
@@ -115,7 +115,7 @@ pub(super) fn routes(plan: &Plan) -> BTreeMap<(Name, u8), &Route> {
     named.collect()
 }
 
-fn total(family: Family, ranges: &[(u64, u64)]) -> f64 {
+fn total(family: IpFamily, ranges: &[(u64, u64)]) -> f64 {
     ranges.iter().map(|(first, last)| clients(family, *first, *last)).sum()
 }
 
@@ -178,7 +178,7 @@ impl<'s> Seating<'s> {
     fn stays(&self, place: Place) -> bool {
         let at = |of: usize| {
             let id = self.seat(of, place).cluster()?;
-            Some(self.sides[of].snapshot.plan.inventory.cluster(id).place)
+            Some(self.sides[of].snapshot.plan.inventory.cluster(id).location)
         };
         at(0) == at(1)
     }
@@ -202,7 +202,7 @@ struct Flow {
     share: Share,
     /// Shares by place and by marks in both Plans ([`Ways::mark`]), which together determine path costs.
     ways: HashMap<(u32, [u32; 2]), Share>,
-    /// Shares by place, as an index into [`Places::known`].
+    /// Shares by place, as an index into [`LocationTable::locations`].
     places: HashMap<u32, Share>,
 }
 
@@ -210,14 +210,14 @@ struct Sweep<'s> {
     was: &'s [Place],
     is: &'s [Place],
     ways: &'s [Ways<'s>; 2],
-    places: &'s Places,
+    places: &'s LocationTable,
     flows: BTreeMap<(Place, Place), Flow>,
 }
 
 impl Sweep<'_> {
     /// Visits all clients of a family.
-    fn run(&mut self, family: Family, mapped: [&Mapped; 2], ranges: &[(u64, u64)], total: f64) {
-        let [old, new] = mapped.map(|mapped| if family == Family::V4 { &mapped.v4 } else { &mapped.v6 });
+    fn run(&mut self, family: IpFamily, mapped: [&Mapped; 2], ranges: &[(u64, u64)], total: f64) {
+        let [old, new] = mapped.map(|mapped| if family == IpFamily::V4 { &mapped.v4 } else { &mapped.v6 });
         let is_divided = mapped.iter().any(|mapped| mapped.divided.is_some());
         for &(first, end) in ranges {
             let mut at = first;
@@ -241,7 +241,7 @@ impl Sweep<'_> {
     /// Adds the clients of a range whom shares divide: those who are in the same part before and after.
     fn divided(
         &mut self,
-        family: Family,
+        family: IpFamily,
         [old, new]: [&Mapped; 2],
         [from, to]: [u32; 2],
         range: (u64, u64),
@@ -259,7 +259,7 @@ impl Sweep<'_> {
         }
     }
 
-    fn add(&mut self, family: Family, key: (Place, Place), (first, last): (u64, u64), total: f64) {
+    fn add(&mut self, family: IpFamily, key: (Place, Place), (first, last): (u64, u64), total: f64) {
         let flow = self.flows.entry(key).or_default();
         let part = |first, last| {
             let mut share = Share::default();
@@ -275,15 +275,17 @@ impl Sweep<'_> {
             flow.ways.entry((place, marks)).or_default().add(share);
         };
         match family {
-            Family::V4 => within(&self.places.v4, |start| u64::from(start) << 32, (first, last), &mut place),
-            Family::V6 => within(&self.places.v6, |start| start, (first, last), &mut place),
+            IpFamily::V4 => {
+                within(&self.places.v4, |start| u64::from(start) << 32, (first, last), &mut place)
+            }
+            IpFamily::V6 => within(&self.places.v6, |start| start, (first, last), &mut place),
         }
     }
 }
 
 /// Calls `tell` with place, first and last key for each stretch within a range.
 fn within<A: Copy>(
-    stretches: &[Stretch<A>],
+    stretches: &[LocationRange<A>],
     key: impl Fn(A) -> u64,
     (first, last): (u64, u64),
     tell: &mut impl FnMut(u32, u64, u64),
@@ -292,7 +294,7 @@ fn within<A: Copy>(
     let mut from = first;
     while from <= last {
         let end = stretches.get(at + 1).map_or(last, |next| (key(next.start) - 1).min(last));
-        tell(stretches[at].place, from, end);
+        tell(stretches[at].location_id, from, end);
         match end.checked_add(1) {
             Some(next) => from = next,
             None => break,
@@ -322,7 +324,7 @@ fn summed(
                 (Seat::At(_), _) => unanswered.add(flow.share),
                 _ => {}
             }
-            let known_places = &after.places.known;
+            let known_places = &after.places.locations;
             let stays = seating.stays(from);
             let mut ms = |of: usize, place, (known, marks): (&u32, &[u32; 2])| match seating.seat(of, place) {
                 Seat::At(id) => ways[of].ms(&known_places[*known as usize], marks[of], id),

@@ -11,7 +11,7 @@ use crate::dns::zone::denial::DenialMethod;
 use crate::dns::zone::lookup::LookupResult;
 use crate::dns::zone::record::{Record, rtype};
 use crate::dns::zone::version::is_newer_serial;
-use crate::places::cluster::{Cluster, Failback, Family, Inventory, Node};
+use crate::places::cluster::{Cluster, FailbackMode, Inventory, IpFamily, Node};
 use crate::serving::plan::Plan;
 use crate::serving::plan::served::ServedZone;
 use crate::steering::service::{AllDown, Ipv6};
@@ -110,7 +110,7 @@ fn said_of_services(plan: &Plan) -> BTreeMap<String, Vec<String>> {
             (service.spread_answers > 1).then(|| format!("spread_answers {}", service.spread_answers)),
         );
         said.extend(service.sticky.then(|| "sticky".into()));
-        said.extend((service.failback == Failback::Manual).then(|| "failback manual".into()));
+        said.extend((service.failback == FailbackMode::Manual).then(|| "failback manual".into()));
         said.extend(service.detect_within.map(|within| format!("detect_within {within:?}")));
         said.extend((service.demand != 1.0).then(|| format!("demand {}", service.demand)));
         (service.owner.to_string(), said)
@@ -126,8 +126,8 @@ pub(super) fn gone(before: &Side<'_>, after: &Side<'_>) -> Vec<String> {
     let records = after.zones.iter().flat_map(|zone| &zone.1);
     let records: HashSet<(&Name, u16)> = records.map(|record| (&record.owner, record.rtype)).collect();
     let olds = routes(&before.snapshot.plan);
-    let is_answered = |name: &Name, family: Family| {
-        let address = if family == Family::V4 { rtype::A } else { rtype::AAAA };
+    let is_answered = |name: &Name, family: IpFamily| {
+        let address = if family == IpFamily::V4 { rtype::A } else { rtype::AAAA };
         let stands =
             |name: &Name| [address, rtype::CNAME].iter().any(|rtype| records.contains(&(name, *rtype)));
         match after.snapshot.plan.zones.lookup(
@@ -146,14 +146,14 @@ pub(super) fn gone(before: &Side<'_>, after: &Side<'_>) -> Vec<String> {
             LookupResult::Binding(_) | LookupResult::OutOfZone => false,
         }
     };
-    let mut lost: BTreeMap<&Name, Vec<Family>> = BTreeMap::new();
+    let mut lost: BTreeMap<&Name, Vec<IpFamily>> = BTreeMap::new();
     for ((name, _), route) in &olds {
         if is_served(name) && !is_answered(name, route.family) {
             lost.entry(name).or_default().push(route.family);
         }
     }
     let lost = lost.into_iter().map(|(name, families)| match families[..] {
-        [family] if Family::ALL.iter().any(|other| is_answered(name, *other)) => {
+        [family] if IpFamily::ALL.iter().any(|other| is_answered(name, *other)) => {
             format!("{name} {}", family.rtype())
         }
         _ => name.to_string(),
@@ -172,19 +172,23 @@ pub(super) fn clusters(before: &Side<'_>, after: &Side<'_>) -> Vec<Changed> {
 fn said_of_clusters(inventory: &Inventory) -> BTreeMap<String, Vec<String>> {
     let of_cluster = |cluster: &Cluster| {
         let mut said = Vec::new();
-        said.extend(cluster.place.map(|place| format!("at {:.2}, {:.2}", place.lat(), place.lon())));
+        said.extend(cluster.location.map(|place| format!("at {:.2}, {:.2}", place.lat(), place.lon())));
         said.extend(cluster.target.as_ref().map(|target| format!("reached by {target}")));
         said.extend(cluster.region.as_ref().map(|region| format!("region {region}")));
         said.extend(cluster.capacity.map(|capacity| format!("capacity {capacity}")));
         said.extend((cluster.min_nodes > 1).then(|| format!("min_nodes {}", cluster.min_nodes)));
-        said.extend((cluster.failback == Failback::Manual).then(|| "failback manual".into()));
-        said.extend(cluster.pinned.as_ref().map(|pinned| format!("override {}", pinned.kind.word())));
+        said.extend((cluster.failback == FailbackMode::Manual).then(|| "failback manual".into()));
+        said.extend(
+            cluster.static_override.as_ref().map(|pinned| format!("override {}", pinned.kind.keyword())),
+        );
         said
     };
     let of_node = |node: &Node| {
         let mut said: Vec<String> = node.addresses.iter().map(|address| address.ip.to_string()).collect();
         said.extend((node.weight != 1).then(|| format!("weight {}", node.weight)));
-        said.extend(node.pinned.as_ref().map(|pinned| format!("override {}", pinned.kind.word())));
+        said.extend(
+            node.static_override.as_ref().map(|pinned| format!("override {}", pinned.kind.keyword())),
+        );
         said
     };
     let all = inventory.clusters.iter().flat_map(|cluster| {

@@ -10,7 +10,7 @@ use crate::files::import::tree::Value;
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
 use crate::places::geo::countries;
-use crate::places::geo::place::{Continent, Country, Prefix, Subdivision};
+use crate::places::geo::location::{Continent, Country, Prefix, Subdivision};
 use crate::steering::rules::From;
 
 /// Geographic routing: the narrowest place decides, and its clients get no other endpoint.
@@ -35,7 +35,7 @@ pub(super) fn by_place(parts: Vec<(&Value, Choice)>, remarks: &mut Vec<Issue>) -
                 ranks[2] = Some(regions::within(regions::MIDDLE_EAST));
             } else if code == "WORLD" {
                 ranks[4] = Some(From::default());
-            } else if let Some(country) = Country::parse(code).filter(countries::exists) {
+            } else if let Some(country) = Country::parse(code).filter(countries::is_known_country) {
                 ranks[1].get_or_insert_default().countries.push(country);
             } else if let Some(subdivision) = Subdivision::parse(code) {
                 ranks[0].get_or_insert_default().subdivisions.push(subdivision);
@@ -84,7 +84,7 @@ fn prefixes(subnet: &Value) -> Option<Vec<Prefix>> {
     let width: u8 = if first.is_ipv4() { 32 } else { 128 };
     let Some(last) = text(subnet, "last") else {
         let is_all = |bits: &u8| *bits > 0 || first.is_unspecified();
-        return Some(vec![Prefix::around(
+        return Some(vec![Prefix::new_masked(
             first,
             subnet.number_of("scope").filter(is_all).unwrap_or(width).min(width),
         )]);
@@ -100,7 +100,7 @@ fn prefixes(subnet: &Value) -> Option<Vec<Prefix>> {
         // The largest network that begins here and ends within the range.
         let free = at.trailing_zeros().min((last - at).saturating_add(1).ilog2());
         let address = if width == 32 { IpAddr::V4((at as u32).into()) } else { IpAddr::V6(at.into()) };
-        found.push(Prefix::around(address, width - free as u8));
+        found.push(Prefix::new_masked(address, width - free as u8));
         next = at.checked_add(1 << free);
     }
     Some(found)

@@ -10,7 +10,7 @@ use crate::files::import::tree::Value;
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
 use crate::places::geo::countries;
-use crate::places::geo::place::Country;
+use crate::places::geo::location::Country;
 use crate::steering::rules::From;
 
 /// The attributes that are read, or change no answer. Those of sessions only matter beside `session_affinity`, which a remark names.
@@ -130,7 +130,7 @@ fn by_place(pools: &mut Pools<'_>, usual: &[usize], remarks: &mut Vec<Issue>) ->
         balancer.remark(format!("`{}` is no place", shown(code)), "left out: no client is there")
     };
     for (code, ids) in lists(balancer, "country_pools", "country") {
-        match Country::parse(code).filter(countries::exists) {
+        match Country::parse(code).filter(countries::is_known_country) {
             Some(country) => rules.push(Rule::ordered(
                 From { countries: vec![country], ..From::default() },
                 pools.of(&ids, remarks),

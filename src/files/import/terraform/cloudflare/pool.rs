@@ -8,7 +8,7 @@ use crate::files::import::web;
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
 use crate::health::check::{HttpMethod, Icmp, Kind};
-use crate::places::geo::place::Point;
+use crate::places::geo::location::GeoPoint;
 
 /// The attributes that are read, or change no answer.
 const OF_POOL: &str = "origins enabled minimum_origins latitude longitude monitor origin_steering load_shedding check_regions \
@@ -34,7 +34,7 @@ pub(super) fn site(pool: &Value, stack: &Stack, remarks: &mut Vec<Issue>) -> Sit
         pool.number_of("latitude").zip(pool.number_of("longitude")).filter(|point| *point != (0.0, 0.0));
     let mut site = Site {
         name: text(pool, "name").unwrap_or_default().into(),
-        place: point.and_then(|(lat, lon)| Point::new(lat, lon)),
+        place: point.and_then(|(lat, lon)| GeoPoint::new(lat, lon)),
         min_nodes: pool.number_of("minimum_origins").unwrap_or(1),
         ..Site::default()
     };

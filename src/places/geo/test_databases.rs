@@ -1,4 +1,4 @@
-//! Databases made for tests.
+//! Builds .mmdb files for tests.
 
 use std::net::IpAddr;
 
@@ -7,8 +7,8 @@ use maxminddb_writer::metadata::IpVersion;
 use maxminddb_writer::paths::IpAddrWithMask;
 use serde::Serialize;
 
-/// A database with one record for each network; where networks overlap, the later one counts.
-pub(super) fn made<T: Serialize>(version: IpVersion, networks: &[(&str, T)]) -> Vec<u8> {
+/// Builds an .mmdb file with one record per network. If networks overlap, the later one wins.
+pub(super) fn build_mmdb<T: Serialize>(version: IpVersion, networks: &[(&str, T)]) -> Vec<u8> {
     let mut database = Database::default();
     database.metadata.binary_format_major_version = 2;
     database.metadata.ip_version = version;
@@ -16,7 +16,7 @@ pub(super) fn made<T: Serialize>(version: IpVersion, networks: &[(&str, T)]) -> 
     for (network, record) in networks {
         let record = database.insert_value(record).unwrap();
         let IpAddrWithMask { addr, mask } = network.parse().unwrap();
-        // In a tree of IPv6, IPv4 addresses are stored at ::/96.
+        // An IPv6 tree stores IPv4 addresses at ::/96.
         let path = match (addr, version) {
             (IpAddr::V4(v4), IpVersion::V6) => {
                 IpAddrWithMask::new(IpAddr::V6(u128::from(u32::from(v4)).into()), mask + 96)

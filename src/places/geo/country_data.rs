@@ -1,8 +1,11 @@
-//! Countries (ISO 3166-1, and XK): continent, and a point in degrees: the centroid of the largest polygon, or about where most people live.
+//! Countries (ISO 3166-1, and XK): continent, and a point in degrees: the centroid of the largest polygon, or
+//! about where most people live.
 //!
 //! Made by `examples/country_points.rs` from world-atlas 2 (ISC; Natural Earth, public domain); do not edit.
 
-use super::place::Continent::{self, Africa, Antarctica, Asia, Europe, NorthAmerica, Oceania, SouthAmerica};
+use super::location::Continent::{
+    self, Africa, Antarctica, Asia, Europe, NorthAmerica, Oceania, SouthAmerica,
+};
 
 /// Code, continent, latitude, longitude; sorted by code.
 #[rustfmt::skip]

@@ -1,37 +1,44 @@
-//! What sources know about an address: continent, country, subdivision, coordinates, autonomous system.
+//! Basic geolocation types: coordinates, country, subdivision, continent, location and IP prefix.
 
 use std::fmt;
 use std::net::IpAddr;
 
-/// Mean radius of the earth in km (IUGG).
+/// Mean radius of the Earth in km (IUGG).
 pub const EARTH_RADIUS_KM: f64 = 6371.0088;
 
-/// A point on the globe, in degrees: `lat` -90..=90, `lon` -180..=180.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Point {
+/// Geographic coordinates in degrees: `lat` -90..=90, `lon` -180..=180.
+#[derive(Clone, Copy, PartialEq)]
+pub struct GeoPoint {
     lat: f64,
     lon: f64,
 }
 
-impl Point {
-    /// `None` where the coordinates are off the globe.
-    pub fn new(lat: f64, lon: f64) -> Option<Point> {
-        let on_globe = lat.abs() <= 90.0 && lon.abs() <= 180.0;
-        on_globe.then_some(Point { lat, lon })
+/// Fleet members hash this output to compare their configurations, so it must not change.
+impl std::fmt::Debug for GeoPoint {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Point").field("lat", &self.lat).field("lon", &self.lon).finish()
+    }
+}
+
+impl GeoPoint {
+    /// Creates a point. Returns `None` if a coordinate is out of range.
+    pub fn new(lat: f64, lon: f64) -> Option<GeoPoint> {
+        let in_range = lat.abs() <= 90.0 && lon.abs() <= 180.0;
+        in_range.then_some(GeoPoint { lat, lon })
     }
 
-    /// Degrees north, negative in the south.
+    /// Returns the latitude in degrees. South is negative.
     pub fn lat(self) -> f64 {
         self.lat
     }
 
-    /// Degrees east, negative in the west.
+    /// Returns the longitude in degrees. West is negative.
     pub fn lon(self) -> f64 {
         self.lon
     }
 
-    /// Great-circle distance (haversine).
-    pub fn distance_km(self, other: Point) -> f64 {
+    /// Returns the great-circle distance (haversine formula).
+    pub fn distance_km(self, other: GeoPoint) -> f64 {
         let (lat_a, lat_b) = (self.lat.to_radians(), other.lat.to_radians());
         let half_lat = ((lat_b - lat_a) / 2.0).sin();
         let half_lon = ((other.lon - self.lon).to_radians() / 2.0).sin();
@@ -40,35 +47,35 @@ impl Point {
     }
 }
 
-/// A country by its ISO 3166-1 alpha-2 code, e.g. `MY`.
+/// An ISO 3166-1 alpha-2 country code, such as `MY`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Country([u8; 2]);
 
 impl Country {
-    /// `None` where `code` is not two letters; case does not matter.
+    /// Parses a two-letter code, ignoring case.
     pub fn parse(code: &str) -> Option<Country> {
         let &[a, b] = code.as_bytes() else { return None };
         let letters = a.is_ascii_alphabetic() && b.is_ascii_alphabetic();
         letters.then(|| Country([a.to_ascii_uppercase(), b.to_ascii_uppercase()]))
     }
 
-    /// The country's code in upper case.
+    /// Returns the uppercase code.
     pub fn code(&self) -> &str {
         std::str::from_utf8(&self.0).expect("two ASCII letters")
     }
 
-    /// The code's two octets.
-    pub(super) fn octets(self) -> [u8; 2] {
+    /// Returns the two ASCII bytes of the code.
+    pub(super) fn to_bytes(self) -> [u8; 2] {
         self.0
     }
 
-    /// The inverse of [`Country::octets`].
-    pub(super) fn of_octets(octets: [u8; 2]) -> Option<Country> {
-        octets.iter().all(u8::is_ascii_uppercase).then_some(Country(octets))
+    /// The inverse of [`Country::to_bytes`].
+    pub(super) fn from_bytes(bytes: [u8; 2]) -> Option<Country> {
+        bytes.iter().all(u8::is_ascii_uppercase).then_some(Country(bytes))
     }
 }
 
-/// A subdivision of a country by its ISO 3166-2 code, e.g. `US-CA`.
+/// An ISO 3166-2 subdivision code, such as `US-CA`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Subdivision {
     country: Country,
@@ -77,38 +84,39 @@ pub struct Subdivision {
 }
 
 impl Subdivision {
-    /// `None` unless `code` has the form `CC-X`, `CC-XX` or `CC-XXX`; case does not matter.
+    /// Parses a code of the form `CC-X`, `CC-XX` or `CC-XXX`, ignoring case.
     pub fn parse(code: &str) -> Option<Subdivision> {
         let (country, part) = code.split_once('-')?;
         Subdivision::new(Country::parse(country)?, part)
     }
 
-    /// The subdivision `part` (one to three letters or digits) of `country`.
+    /// Creates the subdivision `part` of `country`. Returns `None` unless `part` is one to three letters or
+    /// digits.
     pub fn new(country: Country, part: &str) -> Option<Subdivision> {
-        let sized = (1..=3).contains(&part.len()) && part.bytes().all(|octet| octet.is_ascii_alphanumeric());
-        sized.then(|| {
-            let mut octets = [0; 3];
-            octets[..part.len()].copy_from_slice(part.to_ascii_uppercase().as_bytes());
-            Subdivision { country, part: octets }
+        let is_valid = (1..=3).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        is_valid.then(|| {
+            let mut bytes = [0; 3];
+            bytes[..part.len()].copy_from_slice(part.to_ascii_uppercase().as_bytes());
+            Subdivision { country, part: bytes }
         })
     }
 
-    /// The country to which it belongs.
+    /// Returns the country that the subdivision belongs to.
     pub fn country(&self) -> Country {
         self.country
     }
 
-    /// The subdivision's code without the hyphen, padded with zeros.
-    pub(super) fn octets(self) -> [u8; 5] {
+    /// Returns the code without the hyphen, padded with zeros.
+    pub(super) fn to_bytes(self) -> [u8; 5] {
         let ([a, b], [c, d, e]) = (self.country.0, self.part);
         [a, b, c, d, e]
     }
 
-    /// The inverse of [`Subdivision::octets`].
-    pub(super) fn of_octets([a, b, part @ ..]: [u8; 5]) -> Option<Subdivision> {
-        let len = part.iter().position(|octet| *octet == 0).unwrap_or(part.len());
+    /// The inverse of [`Subdivision::to_bytes`].
+    pub(super) fn from_bytes([a, b, part @ ..]: [u8; 5]) -> Option<Subdivision> {
+        let len = part.iter().position(|byte| *byte == 0).unwrap_or(part.len());
         let text = std::str::from_utf8(&part[..len]).ok()?;
-        Subdivision::new(Country::of_octets([a, b])?, text)
+        Subdivision::new(Country::from_bytes([a, b])?, text)
     }
 }
 
@@ -143,12 +151,12 @@ impl Continent {
         Continent::SouthAmerica,
     ];
 
-    /// The continent of a two-letter code; case does not matter.
+    /// Parses a two-letter code, ignoring case.
     pub fn parse(code: &str) -> Option<Continent> {
         Continent::ALL.into_iter().find(|continent| continent.code().eq_ignore_ascii_case(code))
     }
 
-    /// The continent's two-letter code.
+    /// Returns the two-letter code.
     pub fn code(self) -> &'static str {
         match self {
             Continent::Africa => "AF",
@@ -162,9 +170,9 @@ impl Continent {
     }
 }
 
-/// What sources know about an address. Unknown fields are `None`.
+/// Geolocation data for an address. Unknown fields are `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Place {
+pub struct GeoLocation {
     /// The continent.
     pub continent: Option<Continent>,
     /// The country.
@@ -172,73 +180,74 @@ pub struct Place {
     /// The subdivision of the country.
     pub subdivision: Option<Subdivision>,
     /// Coordinates.
-    pub point: Option<Point>,
+    pub point: Option<GeoPoint>,
     /// The autonomous system number.
     pub asn: Option<u32>,
 }
 
-/// A network: an address whose host bits are zero, and its length.
+/// An IP prefix: an address whose host bits are zero, and a prefix length.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Prefix {
     address: IpAddr,
-    bits: u8,
+    prefix_len: u8,
 }
 
 impl Prefix {
-    /// `None` where `bits` exceeds the family's length, or a host bit is set.
-    pub fn new(address: IpAddr, bits: u8) -> Option<Prefix> {
+    /// Creates a prefix. Returns `None` if `prefix_len` is too long for the family or a host bit is set.
+    pub fn new(address: IpAddr, prefix_len: u8) -> Option<Prefix> {
         let fits = match address {
-            IpAddr::V4(v4) => bits <= 32 && u64::from(u32::from(v4)) << bits & 0xffff_ffff == 0,
-            IpAddr::V6(v6) => bits <= 128 && (bits == 128 || u128::from(v6) << bits == 0),
+            IpAddr::V4(v4) => prefix_len <= 32 && u64::from(u32::from(v4)) << prefix_len & 0xffff_ffff == 0,
+            IpAddr::V6(v6) => prefix_len <= 128 && (prefix_len == 128 || u128::from(v6) << prefix_len == 0),
         };
-        fits.then_some(Prefix { address, bits })
+        fits.then_some(Prefix { address, prefix_len })
     }
 
-    /// The network of `bits` bits around `address`; greater lengths are cut to the family's.
-    pub fn around(address: IpAddr, bits: u8) -> Prefix {
+    /// Creates the prefix that contains `address` by clearing its host bits. `prefix_len` is clamped to the
+    /// family's maximum.
+    pub fn new_masked(address: IpAddr, prefix_len: u8) -> Prefix {
         match address {
             IpAddr::V4(v4) => {
-                let bits = bits.min(32);
-                let mask = u32::MAX.checked_shl(32 - u32::from(bits)).unwrap_or(0);
-                Prefix { address: IpAddr::V4((u32::from(v4) & mask).into()), bits }
+                let prefix_len = prefix_len.min(32);
+                let mask = u32::MAX.checked_shl(32 - u32::from(prefix_len)).unwrap_or(0);
+                Prefix { address: IpAddr::V4((u32::from(v4) & mask).into()), prefix_len }
             }
             IpAddr::V6(v6) => {
-                let bits = bits.min(128);
-                let mask = u128::MAX.checked_shl(128 - u32::from(bits)).unwrap_or(0);
-                Prefix { address: IpAddr::V6((u128::from(v6) & mask).into()), bits }
+                let prefix_len = prefix_len.min(128);
+                let mask = u128::MAX.checked_shl(128 - u32::from(prefix_len)).unwrap_or(0);
+                Prefix { address: IpAddr::V6((u128::from(v6) & mask).into()), prefix_len }
             }
         }
     }
 
-    /// Parses `192.0.2.0/24`; an address without a length becomes a network of one address.
+    /// Parses CIDR notation such as `192.0.2.0/24`. An address without a length becomes a single-host prefix.
     pub fn parse(text: &str) -> Option<Prefix> {
-        let Some((address, bits)) = text.split_once('/') else {
+        let Some((address, prefix_len)) = text.split_once('/') else {
             let address: IpAddr = text.parse().ok()?;
-            return Some(Prefix::around(address, u8::MAX));
+            return Some(Prefix::new_masked(address, u8::MAX));
         };
-        let plain = !bits.is_empty() && bits.bytes().all(|octet| octet.is_ascii_digit());
-        Prefix::new(address.parse().ok()?, bits.parse().ok().filter(|_| plain)?)
+        let is_digits = !prefix_len.is_empty() && prefix_len.bytes().all(|byte| byte.is_ascii_digit());
+        Prefix::new(address.parse().ok()?, prefix_len.parse().ok().filter(|_| is_digits)?)
     }
 
-    /// The network's first address.
+    /// Returns the first address of the prefix.
     pub fn address(&self) -> IpAddr {
         self.address
     }
 
-    /// The length of the prefix, in bits.
-    pub fn bits(&self) -> u8 {
-        self.bits
+    /// Returns the prefix length in bits.
+    pub fn prefix_len(&self) -> u8 {
+        self.prefix_len
     }
 
-    /// Whether `address` lies in the network.
+    /// Returns whether `address` is in the prefix.
     pub fn contains(&self, address: IpAddr) -> bool {
-        self.address.is_ipv4() == address.is_ipv4() && Prefix::around(address, self.bits) == *self
+        self.address.is_ipv4() == address.is_ipv4() && Prefix::new_masked(address, self.prefix_len) == *self
     }
 }
 
 impl fmt::Display for Prefix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.bits)
+        write!(f, "{}/{}", self.address, self.prefix_len)
     }
 }
 
@@ -263,7 +272,7 @@ impl fmt::Debug for Country {
 impl fmt::Display for Subdivision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let part: &[u8] = &self.part;
-        let end = part.iter().position(|&octet| octet == 0).unwrap_or(part.len());
+        let end = part.iter().position(|&byte| byte == 0).unwrap_or(part.len());
         write!(f, "{}-{}", self.country, part[..end].escape_ascii())
     }
 }
@@ -274,7 +283,7 @@ impl fmt::Debug for Subdivision {
     }
 }
 
-impl fmt::Display for Point {
+impl fmt::Display for GeoPoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:.2};{:.2}", self.lat, self.lon)
     }
@@ -285,16 +294,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn singapore_lies_sixteen_thousand_kilometres_from_sao_paulo() {
-        let singapore = Point::new(1.35, 103.82).unwrap();
-        let sao_paulo = Point::new(-23.55, -46.63).unwrap();
+    fn singapore_is_16000_km_from_sao_paulo() {
+        let singapore = GeoPoint::new(1.35, 103.82).unwrap();
+        let sao_paulo = GeoPoint::new(-23.55, -46.63).unwrap();
         assert!((singapore.distance_km(sao_paulo) - 15_989.0).abs() < 20.0);
         assert_eq!(singapore.distance_km(singapore), 0.0);
-        assert!(Point::new(90.1, 0.0).is_none() && Point::new(f64::NAN, 0.0).is_none());
+        assert!(GeoPoint::new(90.1, 0.0).is_none() && GeoPoint::new(f64::NAN, 0.0).is_none());
     }
 
     #[test]
-    fn a_prefix_has_no_bits_behind_its_length() {
+    fn prefix_parsing_rejects_host_bits_and_invalid_lengths() {
         assert!(Prefix::parse("192.0.2.0/24").is_some());
         assert!(Prefix::parse("0.0.0.0/0").is_some() && Prefix::parse("::/0").is_some());
         for bad in
@@ -308,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_are_read_in_any_case_and_shown_in_upper_case() {
+    fn codes_parse_in_any_case_and_display_in_uppercase() {
         assert_eq!(Subdivision::parse("us-ca").unwrap().to_string(), "US-CA");
         assert_eq!(Subdivision::parse("FR-IDF").unwrap().country(), Country::parse("fr").unwrap());
         assert!(Subdivision::parse("US-").is_none() && Subdivision::parse("US-ABCD").is_none());

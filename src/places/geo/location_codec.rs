@@ -1,0 +1,349 @@
+//! Compact binary encoding of the location table, so that startup does not have to parse the databases again.
+//!
+//! ```text
+//! count, length in bytes         of all locations
+//! locations                      each: a mask of known fields (1 byte), then those fields
+//! IPv4, then IPv6:
+//!   count                        number of ranges
+//!   width                        bytes per location ID
+//!   length in bytes              of all deltas
+//!   deltas                       from the start of each range to the start of the next: see `encode_delta`
+//!   IDs                          the location ID of each range
+//! ```
+
+use super::codec::{BinaryReader, BinaryWriter};
+use super::location::{Continent, Country, GeoLocation, GeoPoint, Subdivision};
+use super::location_table::{LocationRange, LocationTable};
+use crate::base::parallel::join;
+
+/// Bits of the mask of known fields.
+const CONTINENT: u8 = 1;
+const COUNTRY: u8 = 2;
+const SUBDIVISION: u8 = 4;
+const POINT: u8 = 8;
+const ASN: u8 = 16;
+
+impl LocationTable {
+    /// Encodes the table for [`decode`](LocationTable::decode).
+    pub fn encode(&self) -> Vec<u8> {
+        let (mut writer, mut encoded) = (BinaryWriter::default(), BinaryWriter::default());
+        self.locations.iter().for_each(|location| encode_location(location, &mut encoded));
+        writer.write_u32(self.locations.len() as u32);
+        writer.write_u64(encoded.0.len() as u64);
+        writer.write_bytes(&encoded.0);
+        let location_count = self.locations.len();
+        encode_ranges(
+            self.v4.iter().map(|range| (range.start.into(), range.location_id)),
+            location_count,
+            &mut writer,
+        );
+        encode_ranges(
+            self.v6.iter().map(|range| (range.start, range.location_id)),
+            location_count,
+            &mut writer,
+        );
+        writer.0
+    }
+
+    /// Decodes a table. Returns `None` if the input is truncated, has trailing bytes, or is inconsistent.
+    pub fn decode(bytes: &[u8]) -> Option<LocationTable> {
+        let reader = &mut BinaryReader(bytes);
+        let (count, byte_len) = (reader.read_u32()? as usize, usize::try_from(reader.read_u64()?).ok()?);
+        let locations = BinaryReader(reader.read_bytes(byte_len)?);
+        let (v4, v6) = (RangeColumns::parse(reader)?, RangeColumns::parse(reader)?);
+        if !reader.0.is_empty() || count > byte_len {
+            return None;
+        }
+        let v4 = || {
+            Some((
+                decode_locations(locations, count)?,
+                v4.decode_ranges(count, |start| start.try_into().ok())?,
+            ))
+        };
+        let (first, v6) = join(v4, || v6.decode_ranges(count, Some));
+        let ((locations, v4), v6) = (first?, v6?);
+        Some(LocationTable { locations, v4: v4.into(), v6: v6.into() })
+    }
+}
+
+/// Decodes `count` locations. The first must be the unknown location.
+fn decode_locations(mut reader: BinaryReader<'_>, count: usize) -> Option<Vec<GeoLocation>> {
+    let mut locations = Vec::with_capacity(count);
+    for _ in 0..count {
+        locations.push(decode_location(&mut reader)?);
+    }
+    (reader.0.is_empty() && locations.first() == Some(&GeoLocation::default())).then_some(locations)
+}
+
+fn encode_location(location_id: &GeoLocation, writer: &mut BinaryWriter) {
+    let GeoLocation { continent, country, subdivision, point, asn } = location_id;
+    let field = |is_known: bool, field: u8| if is_known { field } else { 0 };
+    writer.write_u8(
+        field(continent.is_some(), CONTINENT)
+            | field(country.is_some(), COUNTRY)
+            | field(subdivision.is_some(), SUBDIVISION)
+            | field(point.is_some(), POINT)
+            | field(asn.is_some(), ASN),
+    );
+    continent.iter().for_each(|continent| writer.write_u8(*continent as u8));
+    country.iter().for_each(|country| writer.write_bytes(&country.to_bytes()));
+    subdivision.iter().for_each(|subdivision| writer.write_bytes(&subdivision.to_bytes()));
+    point
+        .iter()
+        .flat_map(|point| [point.lat(), point.lon()])
+        .for_each(|degrees| writer.write_u64(degrees.to_bits()));
+    asn.iter().for_each(|asn| writer.write_u32(*asn));
+}
+
+fn decode_location(reader: &mut BinaryReader<'_>) -> Option<GeoLocation> {
+    let field_mask = reader.read_u8()?;
+    let mut location = GeoLocation::default();
+    if field_mask & CONTINENT != 0 {
+        location.continent = Some(*Continent::ALL.get(usize::from(reader.read_u8()?))?);
+    }
+    if field_mask & COUNTRY != 0 {
+        location.country = Some(Country::from_bytes(reader.read_array()?)?);
+    }
+    if field_mask & SUBDIVISION != 0 {
+        location.subdivision = Some(Subdivision::from_bytes(reader.read_array()?)?);
+    }
+    if field_mask & POINT != 0 {
+        let (lat, lon) = (f64::from_bits(reader.read_u64()?), f64::from_bits(reader.read_u64()?));
+        location.point = Some(GeoPoint::new(lat, lon)?);
+    }
+    if field_mask & ASN != 0 {
+        location.asn = Some(reader.read_u32()?);
+    }
+    Some(location)
+}
+
+/// Encodes the `(start, location ID)` ranges of one family. All IDs are below `location_count`.
+fn encode_ranges(
+    ranges: impl Iterator<Item = (u64, u32)> + Clone,
+    location_count: usize,
+    writer: &mut BinaryWriter,
+) {
+    let width = id_width(location_count);
+    writer.write_u32(ranges.clone().count() as u32);
+    writer.write_u8(width as u8);
+    let mut deltas = BinaryWriter::default();
+    let mut previous = 0;
+    for (start, _) in ranges.clone().skip(1) {
+        encode_delta(start - previous, &mut deltas);
+        previous = start;
+    }
+    writer.write_u64(deltas.0.len() as u64);
+    writer.write_bytes(&deltas.0);
+    ranges.for_each(|(_, location_id)| writer.write_bytes(&location_id.to_le_bytes()[..width]));
+}
+
+/// Returns the number of bytes per location ID.
+fn id_width(location_count: usize) -> usize {
+    if location_count <= 1 << 16 {
+        2
+    } else if location_count <= 1 << 24 {
+        3
+    } else {
+        4
+    }
+}
+
+/// Encodes a nonzero delta, usually the size of a network.
+///
+/// The first byte holds the number of trailing zeros (6 bits) and the bit above the lowest set bit. Each
+/// further byte holds the next 7 bits. The top bit of each byte is the continuation flag.
+fn encode_delta(delta: u64, writer: &mut BinaryWriter) {
+    let zeros = delta.trailing_zeros();
+    let mut rest = delta >> zeros >> 1;
+    let mut byte = zeros as u8 | (rest as u8 & 1) << 6;
+    rest >>= 1;
+    while rest > 0 {
+        writer.write_u8(byte | 0x80);
+        byte = rest as u8 & 0x7f;
+        rest >>= 7;
+    }
+    writer.write_u8(byte);
+}
+
+/// Decodes the next delta. Invalid input yields a wrong value or 0, which the caller rejects.
+#[inline]
+fn decode_delta(bytes: &mut std::slice::Iter<'_, u8>) -> Option<u64> {
+    let first = u64::from(*bytes.next()?);
+    let mut delta = 1 | (first >> 6 & 1) << 1;
+    let (mut byte, mut shift) = (first, 2);
+    while byte & 0x80 != 0 {
+        byte = u64::from(*bytes.next()?);
+        delta |= (byte & 0x7f).checked_shl(shift)?;
+        shift += 7;
+    }
+    Some(delta << (first & 63))
+}
+
+/// The encoded ranges of one family, stored by column.
+struct RangeColumns<'o> {
+    count: usize,
+    deltas: &'o [u8],
+    id_width: usize,
+    location_ids: &'o [u8],
+}
+
+impl<'o> RangeColumns<'o> {
+    fn parse(reader: &mut BinaryReader<'o>) -> Option<RangeColumns<'o>> {
+        let (count, id_width) = (reader.read_u32()? as usize, usize::from(reader.read_u8()?));
+        let deltas = usize::try_from(reader.read_u64()?).ok()?;
+        let deltas = reader.read_bytes(deltas)?;
+        Some(RangeColumns {
+            count,
+            deltas,
+            id_width,
+            location_ids: reader.read_bytes(count.checked_mul(id_width)?)?,
+        })
+    }
+
+    /// Decodes and validates the ranges. `start` converts a key to the family's address type.
+    fn decode_ranges<A>(
+        self,
+        location_count: usize,
+        start: impl Fn(u64) -> Option<A>,
+    ) -> Option<Vec<LocationRange<A>>> {
+        match self.id_width {
+            2 => self.decode_with_id_width::<2, A>(location_count, start),
+            3 => self.decode_with_id_width::<3, A>(location_count, start),
+            4 => self.decode_with_id_width::<4, A>(location_count, start),
+            _ => None,
+        }
+    }
+
+    /// Decodes and validates ranges whose location IDs are `N` bytes wide.
+    fn decode_with_id_width<const N: usize, A>(
+        self,
+        location_count: usize,
+        start: impl Fn(u64) -> Option<A>,
+    ) -> Option<Vec<LocationRange<A>>> {
+        let mut ranges = Vec::with_capacity(self.count);
+        let (ids, _) = self.location_ids.as_chunks::<N>();
+        let mut deltas = self.deltas.iter();
+        let (mut key, mut previous_id) = (0_u64, None);
+        for bytes in ids {
+            let mut id_bytes = [0; 4];
+            id_bytes[..N].copy_from_slice(bytes);
+            let location_id = u32::from_le_bytes(id_bytes);
+            if let Some(previous_id) = previous_id {
+                let next = key.wrapping_add(decode_delta(&mut deltas)?);
+                if next <= key || location_id == previous_id {
+                    return None;
+                }
+                key = next;
+            }
+            if location_id as usize >= location_count {
+                return None;
+            }
+            previous_id = Some(location_id);
+            ranges.push(LocationRange { start: start(key)?, location_id });
+        }
+        (deltas.as_slice().is_empty() && !ranges.is_empty()).then_some(ranges)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn arb_location() -> impl Strategy<Value = GeoLocation> {
+        let country = prop::sample::select(vec!["MY", "BR", "US"]);
+        let country = country.prop_map(|code| Country::parse(code).unwrap());
+        let subdivision = prop::sample::select(vec!["MY-14", "US-CA", "FR-IDF", "AU-X"]);
+        let subdivision = subdivision.prop_map(|code| Subdivision::parse(code).unwrap());
+        let point = (-90.0..=90.0, -180.0..=180.0).prop_map(|(lat, lon)| GeoPoint::new(lat, lon).unwrap());
+        let fields = (
+            prop::option::of(prop::sample::select(Continent::ALL.to_vec())),
+            prop::option::of(country),
+            prop::option::of(subdivision),
+            prop::option::of(point),
+            prop::option::of(any::<u32>()),
+        );
+        fields.prop_map(|(continent, country, subdivision, point, asn)| GeoLocation {
+            continent,
+            country,
+            subdivision,
+            point,
+            asn,
+        })
+    }
+
+    /// Generates ranges whose lengths are either network sizes or arbitrary.
+    fn arb_ranges(bits: u32, location_count: u32) -> impl Strategy<Value = Vec<LocationRange<u64>>> {
+        let start = prop_oneof![(0..bits).prop_map(|bit| 1 << bit), 0..=u64::MAX >> (64 - bits)];
+        prop::collection::btree_map(start, 0..location_count, 0..40).prop_map(|starts| {
+            let mut ranges = vec![LocationRange { start: 0, location_id: 0 }];
+            ranges
+                .extend(starts.into_iter().map(|(start, location_id)| LocationRange { start, location_id }));
+            ranges.dedup_by_key(|range| range.start);
+            ranges.dedup_by_key(|range| range.location_id);
+            ranges
+        })
+    }
+
+    fn arb_table() -> impl Strategy<Value = LocationTable> {
+        let locations = prop::collection::vec(arb_location(), 3);
+        (locations, arb_ranges(32, 4), arb_ranges(64, 4)).prop_map(|(mut locations, v4, v6)| {
+            locations.insert(0, GeoLocation::default());
+            let v4 = v4
+                .into_iter()
+                .map(|range| LocationRange { start: range.start as u32, location_id: range.location_id });
+            LocationTable { locations, v4: v4.collect::<Vec<_>>().into(), v6: v6.into() }
+        })
+    }
+
+    fn is_same(a: &LocationTable, b: &LocationTable) -> bool {
+        a.locations == b.locations && a.v4 == b.v4 && a.v6 == b.v6
+    }
+
+    proptest! {
+        // Tables survive a round trip. Truncated or extended input is rejected, and corrupt input never
+        // panics.
+        #[test]
+        fn table_round_trips_and_rejects_wrong_length(table in arb_table(), index in any::<prop::sample::Index>(), bit in 0..8_u32) {
+            let mut bytes = table.encode();
+            prop_assert!(is_same(&LocationTable::decode(&bytes).unwrap(), &table));
+            for cut in 0..bytes.len() {
+                prop_assert!(LocationTable::decode(&bytes[..cut]).is_none(), "{cut} of {}", bytes.len());
+            }
+            prop_assert!(LocationTable::decode(&[&bytes[..], &[0]].concat()).is_none());
+            let index = index.index(bytes.len());
+            bytes[index] ^= 1 << bit;
+            let _ = LocationTable::decode(&bytes);
+        }
+    }
+
+    #[test]
+    fn encodes_largest_delta_and_many_locations() {
+        let locations =
+            (0..70_000).map(|asn| GeoLocation { asn: (asn > 0).then_some(asn), ..GeoLocation::default() });
+        let v6 = vec![
+            LocationRange { start: 0, location_id: 0 },
+            LocationRange { start: u64::MAX, location_id: 69_999 },
+        ];
+        let v4 =
+            vec![LocationRange { start: 0, location_id: 65_536 }, LocationRange { start: 1, location_id: 7 }];
+        let table = LocationTable { locations: locations.collect(), v4: v4.into(), v6: v6.into() };
+        assert!(is_same(&LocationTable::decode(&table.encode()).unwrap(), &table));
+    }
+
+    #[test]
+    fn rejects_inconsistent_ranges() {
+        let locations = vec![GeoLocation::default(), GeoLocation { asn: Some(1), ..GeoLocation::default() }];
+        let encode = |ranges: &[(u32, u32)]| {
+            let v4 = ranges.iter().map(|&(start, location_id)| LocationRange { start, location_id });
+            let v6 = vec![LocationRange { start: 0, location_id: 0 }];
+            LocationTable { locations: locations.clone(), v4: v4.collect::<Vec<_>>().into(), v6: v6.into() }
+                .encode()
+        };
+        assert!(LocationTable::decode(&encode(&[(0, 0), (1, 1)])).is_some());
+        assert!(LocationTable::decode(&encode(&[(0, 0), (1, 2)])).is_none(), "a place that is none");
+        assert!(LocationTable::decode(&encode(&[(0, 1), (1, 1)])).is_none(), "neighbours of one place");
+        assert!(LocationTable::decode(&encode(&[])).is_none(), "no stretch");
+    }
+}
