@@ -16,11 +16,11 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns::health::check::{Check, Http, HttpMethod, HttpVersion, Kind};
-use steerdns::health::known::TargetVerdict;
-use steerdns::health::rounds::{List, Listed};
-use steerdns::health::target::{Aim, TargetKey};
-use steerdns::health::verdict::Outcome;
+use steerdns::health::check::{CheckKind, HealthCheck, HttpCheck, HttpMethod, HttpVersion};
+use steerdns::health::scheduler::{ProbeList, ProbeListEntry};
+use steerdns::health::target::{ProbeSpec, TargetKey};
+use steerdns::health::target_status::TargetVerdict;
+use steerdns::health::verdict::ProbeResult;
 use steerdns::io::probe::schedule::{AT_ONCE_DEFAULT, ProberMessage, run};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket};
@@ -119,17 +119,20 @@ async fn measure(load: Load, port: u16, servers: &mut Child) {
         let (end, cpu) = (Instant::now() + Duration::from_secs(1), cpu_ms());
         while let Ok(Some(told)) = tokio::time::timeout_at(end.into(), seen.recv()).await {
             let ProberMessage::Seen(observation) = told else { continue };
-            match observation.seen.outcome {
-                Outcome::Succeeded(_) => {
+            match observation.timed.result {
+                ProbeResult::Succeeded(_) => {
                     succeeded += 1;
-                    if second < LIVES && observation.seen.started > begun + WARMS_UP {
-                        starts.entry(observation.aim.key.address).or_default().push(observation.seen.started);
+                    if second < LIVES && observation.timed.started > begun + WARMS_UP {
+                        starts
+                            .entry(observation.spec.key.address)
+                            .or_default()
+                            .push(observation.timed.started);
                     }
                 }
-                Outcome::Late => late += 1,
-                Outcome::Failed(_) => failed += 1,
-                Outcome::Local(_) | Outcome::Unsent(_) | Outcome::Interrupted => local += 1,
-                Outcome::SucceededUntimed => succeeded += 1,
+                ProbeResult::Late => late += 1,
+                ProbeResult::Failed(_) => failed += 1,
+                ProbeResult::LocalError(_) | ProbeResult::Unsent(_) | ProbeResult::Interrupted => local += 1,
+                ProbeResult::SucceededUntimed => succeeded += 1,
             }
         }
         let cpu = (cpu_ms() - cpu) / 10;
@@ -166,9 +169,9 @@ fn behind(starts: &[Instant], interval: Duration) -> Vec<Duration> {
     starts.iter().map(|start| off(start) - earliest).filter(|behind| *behind < interval / 4).collect()
 }
 
-fn list(load: &Load, port: u16) -> List {
-    let asked = Http {
-        version: HttpVersion::One,
+fn list(load: &Load, port: u16) -> ProbeList {
+    let asked = HttpCheck {
+        version: HttpVersion::Http1,
         method: HttpMethod::Get,
         path: "/".into(),
         host: None,
@@ -179,15 +182,24 @@ fn list(load: &Load, port: u16) -> List {
         json: Vec::new(),
         load: None,
     };
-    let kind = if load.http { Kind::Http(asked) } else { Kind::Tcp };
-    let check = Arc::new(Check { interval: load.interval, ..Check::new("c", kind, port) });
+    let kind = if load.http { CheckKind::Http(asked) } else { CheckKind::Tcp };
+    let check = Arc::new(HealthCheck { interval: load.interval, ..HealthCheck::new("c", kind, port) });
     let aims = (0..load.targets).map(|n| {
         let address = IpAddr::V4(Ipv4Addr::from(0x7f01_0000 + n));
         let key = TargetKey { cluster: "c".into(), node: "n".into(), address, check: "c".into() };
-        let aim = Aim { key, probe: SocketAddr::new(address, port), check: check.clone(), by_name: None };
-        Listed { aim: Arc::new(aim), known: TargetVerdict::unknown(Instant::now()), withdrawn: false }
+        let aim = ProbeSpec {
+            key,
+            probe_addr: SocketAddr::new(address, port),
+            check: check.clone(),
+            named_host: None,
+        };
+        ProbeListEntry {
+            spec: Arc::new(aim),
+            status: TargetVerdict::unknown(Instant::now()),
+            is_withdrawn: false,
+        }
     });
-    List { targets: aims.collect(), ..List::default() }
+    ProbeList { targets: aims.collect(), ..ProbeList::default() }
 }
 
 /// The processor time of this process, kernel included, in ms: /proc/self/stat, fields 14 and 15, in ticks of 10 ms.

@@ -65,7 +65,7 @@
 //! operator's word.
 //!
 //! In a fleet, `server::fleet` writes this server's verdicts and operators' changes for the other nameservers
-//! ([`io::fleet`]), and hears theirs: `Event::Heard` has their votes, and [`health::council`] makes one
+//! ([`io::fleet`]), and hears theirs: `Event::Heard` has their votes, and [`health::quorum`] makes one
 //! verdict of all.
 //!
 //! An UPDATE goes from the cold lane to [`server::writing`]: [`serving::update`] judges it, the journal in
@@ -74,8 +74,8 @@
 //!
 //! Reloads, overrides by command (`Event::Override`), and what probes learn beside their outcome
 //! (`Event::Noted`) are events for the Publisher, too. So a server's life can be replayed as a list of events
-//! with times. A reload and an override also change the [`health::rounds::List`] of targets for the state
-//! machines.
+//! with times. A reload and an override also change the [`health::scheduler::ProbeList`] of targets for the
+//! state machines.
 //!
 //! # Rooms, bottom first
 //!
@@ -166,11 +166,11 @@
 //!
 //! | stage | type |
 //! | --- | --- |
-//! | the result of one probe; with its times; with its target | [`health::verdict::Outcome`], [`health::verdict::TimedOutcome`], [`health::rounds::TargetOutcome`] |
-//! | the state machine that concludes from them | [`health::tracker::Tracker`] |
+//! | the result of one probe; with its times; with its target | [`health::verdict::ProbeResult`], [`health::verdict::TimedProbeResult`], [`health::scheduler::TargetResult`] |
+//! | the state machine that concludes from them | [`health::state_machine::VerdictTracker`] |
 //! | its conclusion; with its age and cause | [`health::verdict::Verdict`], [`health::verdict::DatedVerdict`] |
-//! | what the publisher knows of the target | [`health::known::TargetVerdict`] |
-//! | the same for one check of a pool, after hold-down and the fleet's votes | [`health::board::MemberVerdict`] |
+//! | what the publisher knows of the target | [`health::target_status::TargetVerdict`] |
+//! | the same for one check of a pool, after hold-down and the fleet's votes | [`health::state_table::MemberVerdict`] |
 //! | what a Snapshot tells of the target | [`serving::snapshot::TargetState`] |
 //!
 //! # Deliberately absent

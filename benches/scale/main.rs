@@ -29,9 +29,9 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Instant;
 
-use steerdns::health::known::TargetVerdict;
-use steerdns::health::rounds::Report;
-use steerdns::health::tracker::Tracker;
+use steerdns::health::scheduler::HealthReport;
+use steerdns::health::state_machine::VerdictTracker;
+use steerdns::health::target_status::TargetVerdict;
 use steerdns::health::verdict::Verdict;
 use steerdns::io::load::geography::Sources;
 use steerdns::io::load::kept::KeptMaps;
@@ -285,11 +285,11 @@ impl<'q> Asker<'q> {
 fn ms_to_the_last_old_answer(plan: Arc<Plan>, questions: Vec<Vec<u8>>) -> [f64; 2] {
     let now = Instant::now();
     let mut publisher = Publisher::rehearsed(plan, |_| false, now);
-    let targets: Vec<_> = publisher.board().ids().collect();
+    let targets: Vec<_> = publisher.board().target_ids().collect();
     let turn = |publisher: &mut Publisher, target, verdict| {
-        let (aim, at) = (Arc::clone(&publisher.board().target(target).aim), Instant::now());
-        let known = vec![(aim, TargetVerdict::of(Tracker::holding(verdict, at, None)))];
-        publisher.handle(Event::Reported(Report { known, ..Report::default() }), at);
+        let (aim, at) = (Arc::clone(&publisher.board().target(target).spec), Instant::now());
+        let known = vec![(aim, TargetVerdict::from_tracker(VerdictTracker::from_verdict(verdict, at, None)))];
+        publisher.handle(Event::Reported(HealthReport { statuses: known, ..HealthReport::default() }), at);
     };
     let live = Arc::new(Live::new(publisher.publish(now).0.expect("the first one is new")));
     let reader = Reader::start(Arc::clone(&live), questions);

@@ -1,7 +1,9 @@
-//! Simulates paths that lose packets and servers that die, in virtual time, and what `Rounds` makes of them.
+//! Simulates paths that lose packets and servers that die, in virtual time, and what `ProbeScheduler` makes
+//! of them.
 //!
-//! The model includes the kernel's retransmissions: a SYN after 1 s, 3 s and 7 s, data after RTT + max(200 ms, 2 RTT), then after twice
-//! as long each time. Packets are lost independently, with the same probability each way, or as in a recording.
+//! The model includes the kernel's retransmissions: a SYN after 1 s, 3 s and 7 s, data after RTT + max(200
+//! ms, 2 RTT), then after twice as long each time. Packets are lost independently, with the same probability
+//! each way, or as in a recording.
 
 #![allow(dead_code, reason = "the example and the tests each use their part")]
 #![allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
@@ -13,14 +15,16 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns::health::check::{Check, HoldDown, Kind};
-use steerdns::health::doubt::Distrust;
-use steerdns::health::known::TargetVerdict;
-use steerdns::health::quality::Quality;
-use steerdns::health::rounds::{Action, List, Listed, ProbeId, Report, Rounds};
-use steerdns::health::target::{Aim, TargetKey};
-use steerdns::health::tracker::Tracker;
-use steerdns::health::verdict::{Cause, Death, Outcome, Verdict};
+use steerdns::health::check::{CheckKind, HealthCheck, HoldDown};
+use steerdns::health::isolation_detector::IsolationConfig;
+use steerdns::health::quality::QualityMonitor;
+use steerdns::health::scheduler::{
+    HealthReport, ProbeId, ProbeList, ProbeListEntry, ProbeScheduler, SchedulerAction,
+};
+use steerdns::health::state_machine::VerdictTracker;
+use steerdns::health::target::{ProbeSpec, TargetKey};
+use steerdns::health::target_status::TargetVerdict;
+use steerdns::health::verdict::{FailureCause, FailureTimeline, ProbeResult, Verdict};
 
 /// A fixed sequence of random numbers (splitmix64).
 pub(crate) struct Dice(pub u64);
@@ -153,8 +157,8 @@ pub(crate) enum Faulty {
 pub(crate) struct World {
     pub(crate) now: Instant,
     /// The targets, with their checks.
-    pub(crate) aims: Vec<Arc<Aim>>,
-    pub(crate) deaths: Vec<(u32, Death)>,
+    pub(crate) aims: Vec<Arc<ProbeSpec>>,
+    pub(crate) deaths: Vec<(u32, FailureTimeline)>,
     /// The number of probes started.
     pub(crate) started: u64,
     /// The number of doubts.
@@ -163,10 +167,10 @@ pub(crate) struct World {
     pub(crate) overdue: Duration,
     /// Whether reports for the publisher are collected, and those reports.
     pub(crate) is_told: bool,
-    pub(crate) reports: Vec<Report>,
+    pub(crate) reports: Vec<HealthReport>,
     /// The state that the publisher would have.
-    pub(crate) quality: Option<Quality>,
-    check: Arc<Check>,
+    pub(crate) quality: Option<QualityMonitor>,
+    check: Arc<HealthCheck>,
     began: Instant,
     path: Path,
     died: Vec<Option<(Instant, Dying)>>,
@@ -175,7 +179,7 @@ pub(crate) struct World {
     asked: Vec<u32>,
     /// When each server last came up from down.
     raised: Vec<Option<Instant>>,
-    rounds: Rounds,
+    rounds: ProbeScheduler,
     dice: Dice,
     ends: BinaryHeap<Reverse<End>>,
 }
@@ -199,11 +203,11 @@ enum Ended {
     Hung,
 }
 
-pub(crate) fn check(interval_ms: u64, timeout_ms: u64, fall: u32, rise: u32) -> Check {
+pub(crate) fn check(interval_ms: u64, timeout_ms: u64, fall: u32, rise: u32) -> HealthCheck {
     let (interval, timeout) = (Duration::from_millis(interval_ms), Duration::from_millis(timeout_ms));
-    Check {
+    HealthCheck {
         key: "edge".into(),
-        kind: Kind::Tcp,
+        kind: CheckKind::Tcp,
         port: 80,
         interval,
         timeout,
@@ -217,14 +221,19 @@ pub(crate) fn check(interval_ms: u64, timeout_ms: u64, fall: u32, rise: u32) -> 
 
 impl World {
     /// A number of servers that are all up, with their first probes from `now` on.
-    pub(crate) fn new(servers: u32, check: Check, path: Path, seed: u64) -> World {
+    pub(crate) fn new(servers: u32, check: HealthCheck, path: Path, seed: u64) -> World {
         let now = Instant::now();
         let check = Arc::new(check);
         let aims = (0..servers).map(|n| {
             let address = IpAddr::V4(Ipv4Addr::from(0x0a00_0000 + n));
             let node = format!("node-{n}").into();
             let key = TargetKey { cluster: "sin".into(), node, address, check: check.key.clone() };
-            Arc::new(Aim { key, probe: SocketAddr::new(address, 80), check: check.clone(), by_name: None })
+            Arc::new(ProbeSpec {
+                key,
+                probe_addr: SocketAddr::new(address, 80),
+                check: check.clone(),
+                named_host: None,
+            })
         });
         let aims: Vec<_> = aims.collect();
         let mut world = World {
@@ -244,18 +253,22 @@ impl World {
             faulty: vec![None; servers as usize],
             asked: vec![0; servers as usize],
             raised: vec![None; servers as usize],
-            rounds: Rounds::new(now),
+            rounds: ProbeScheduler::new(now),
             dice: Dice(seed),
             ends: BinaryHeap::new(),
         };
         let mut actions = Vec::new();
-        let listed = |aim: &Arc<Aim>| Listed {
-            aim: aim.clone(),
-            known: TargetVerdict::unknown(now),
-            withdrawn: false,
+        let listed = |aim: &Arc<ProbeSpec>| ProbeListEntry {
+            spec: aim.clone(),
+            status: TargetVerdict::unknown(now),
+            is_withdrawn: false,
         };
         let targets = world.aims.iter().map(listed).collect();
-        world.rounds.load(&List { targets, distrust: Distrust::default() }, now, &mut actions);
+        world.rounds.set_targets(
+            &ProbeList { targets, isolation_config: IsolationConfig::default() },
+            now,
+            &mut actions,
+        );
         world.act(actions);
         world
     }
@@ -265,14 +278,14 @@ impl World {
         let until = self.now + span;
         loop {
             let end = self.ends.peek().map(|Reverse(end)| end.at);
-            let next = [end, self.rounds.wake()].into_iter().flatten().min();
+            let next = [end, self.rounds.next_wakeup()].into_iter().flatten().min();
             let Some(next) = next.filter(|next| *next <= until) else { break };
             self.now = next.max(self.now);
             let mut actions = Vec::new();
             if end == Some(next) {
                 let Reverse(end) = self.ends.pop().expect("peeked");
                 self.look_for_overdue(end.server);
-                self.rounds.ended(end.probe, self.outcome(end.ended), self.now, &mut actions);
+                self.rounds.complete_probe(end.probe, self.outcome(end.ended), self.now, &mut actions);
             } else {
                 self.rounds.tick(self.now, &mut actions);
             }
@@ -320,8 +333,8 @@ impl World {
     /// `None`: it was down before.
     pub(crate) fn unseen(&self, server: u32) -> Option<Duration> {
         let (died, _) = self.died[server as usize]?;
-        let seen = self.deaths.iter().rfind(|(of, death)| *of == server && death.decided >= died);
-        seen.map(|(_, death)| death.decided - died)
+        let seen = self.deaths.iter().rfind(|(of, death)| *of == server && death.detected_at >= died);
+        seen.map(|(_, death)| death.detected_at - died)
     }
 
     /// Whether an answer that was under way when a server died raised it from down.
@@ -332,12 +345,12 @@ impl World {
 
     /// The verdicts of all servers.
     pub(crate) fn verdicts(&self) -> HashMap<TargetKey, Verdict> {
-        let on_path = |server| self.tracker(server).dated().on_path();
+        let on_path = |server| self.tracker(server).dated_verdict().verdict_for_path_stats();
         (0..).zip(&self.aims).map(|(server, aim)| (aim.key.clone(), on_path(server))).collect()
     }
 
     /// The state of a server's verdict.
-    pub(crate) fn tracker(&self, server: u32) -> &Tracker {
+    pub(crate) fn tracker(&self, server: u32) -> &VerdictTracker {
         self.rounds.tracker(&self.aims[server as usize]).expect("it is probed")
     }
 
@@ -354,7 +367,7 @@ impl World {
     }
 
     /// The number of the server that is probed.
-    fn server(aim: &Aim) -> u32 {
+    fn server(aim: &ProbeSpec) -> u32 {
         let IpAddr::V4(address) = aim.key.address else { unreachable!("all are IPv4") };
         u32::from(address) - 0x0a00_0000
     }
@@ -364,42 +377,48 @@ impl World {
         self.verdict(server) == Verdict::Down
     }
 
-    fn outcome(&self, ended: Ended) -> Outcome {
+    fn outcome(&self, ended: Ended) -> ProbeResult {
         match ended {
-            Ended::Well(took) => Outcome::Succeeded(took),
-            Ended::Refused => Outcome::Failed(Cause { layer: "connect", what: "refused".into() }),
-            Ended::Unanswered => Outcome::Failed(Cause { layer: "connect", what: "no answer".into() }),
-            Ended::Error => Outcome::Failed(Cause { layer: "status", what: "503".into() }),
-            Ended::Hung => Outcome::Failed(Cause { layer: "request", what: "no answer".into() }),
+            Ended::Well(took) => ProbeResult::Succeeded(took),
+            Ended::Refused => {
+                ProbeResult::Failed(FailureCause { layer: "connect", message: "refused".into() })
+            }
+            Ended::Unanswered => {
+                ProbeResult::Failed(FailureCause { layer: "connect", message: "no answer".into() })
+            }
+            Ended::Error => ProbeResult::Failed(FailureCause { layer: "status", message: "503".into() }),
+            Ended::Hung => {
+                ProbeResult::Failed(FailureCause { layer: "request", message: "no answer".into() })
+            }
         }
     }
 
-    fn act(&mut self, actions: Vec<Action>) {
+    fn act(&mut self, actions: Vec<SchedulerAction>) {
         for action in actions {
             match action {
-                Action::Start { probe, aim, allowed } => {
+                SchedulerAction::Start { probe, spec: aim, timeout: allowed } => {
                     self.started += 1;
                     let server = World::server(&aim);
                     let end = self.end(probe, server, allowed);
                     self.ends.push(Reverse(self.fate(end)));
                 }
-                Action::Withdraw(_) => {}
-                Action::Report(observation) => {
+                SchedulerAction::Cancel(_) => {}
+                SchedulerAction::Report(observation) => {
                     if let Some(quality) = &mut self.quality {
-                        quality.observe(&observation);
+                        quality.record_result(&observation);
                     }
                 }
             }
         }
-        let Some(report) = self.rounds.report(self.now) else { return };
-        for turned in &report.turned {
-            let server = World::server(&turned.aim);
+        let Some(report) = self.rounds.take_report(self.now) else { return };
+        for turned in &report.verdict_changes {
+            let server = World::server(&turned.spec);
             self.doubts +=
                 u64::from(matches!((turned.from, turned.to), (Verdict::Up, Verdict::Suspect { .. })));
             if turned.from == Verdict::Down {
                 self.raised[server as usize] = Some(self.now);
             }
-            self.deaths.extend(turned.death.map(|death| (server, death)));
+            self.deaths.extend(turned.failure.map(|death| (server, death)));
         }
         if self.is_told {
             self.reports.push(report);

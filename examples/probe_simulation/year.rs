@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use steerdns::files::read::Disk;
-use steerdns::health::check::{Check, HoldDown};
-use steerdns::health::known::TargetVerdict;
-use steerdns::health::rounds::Report;
+use steerdns::health::check::{HealthCheck, HoldDown};
+use steerdns::health::scheduler::HealthReport;
+use steerdns::health::state_machine::VerdictTracker;
 use steerdns::health::target::TargetId;
-use steerdns::health::tracker::Tracker;
+use steerdns::health::target_status::TargetVerdict;
 use steerdns::health::verdict::Verdict;
 use steerdns::io::load::Loading;
 use steerdns::places::cluster::ClusterId;
@@ -105,17 +105,18 @@ struct Life {
 
 impl Life {
     fn new(plan: &Arc<Plan>, seed: u64) -> Life {
-        let hold_down = HoldDown { first: Duration::from_secs(30), most: Duration::from_secs(600) };
-        let how = Check { hold_down, ..check(1000, 2500, 5, 5) };
+        let hold_down = HoldDown { initial: Duration::from_secs(30), max: Duration::from_secs(600) };
+        let how = HealthCheck { hold_down, ..check(1000, 2500, 5, 5) };
         let path = Path { loss: Loss::Even(0.01), rtt: Duration::from_millis(20), jitter: 0.3, answers: TCP };
         let mut world = World::new(NODES, how, path, seed);
         world.is_told = true;
         let mut publisher = Publisher::new(Arc::clone(plan), &[], world.now);
         let far =
-            plan.targets.iter().find(|target| &*target.aim.key.cluster == "far").expect("it has a node");
-        let up = TargetVerdict::of(Tracker::holding(Verdict::Up, world.now, None));
-        let known = vec![(far.aim.clone(), up)];
-        publisher.handle(Event::Reported(Report { known, ..Report::default() }), world.now);
+            plan.targets.iter().find(|target| &*target.spec.key.cluster == "far").expect("it has a node");
+        let up = TargetVerdict::from_tracker(VerdictTracker::from_verdict(Verdict::Up, world.now, None));
+        let known = vec![(far.spec.clone(), up)];
+        publisher
+            .handle(Event::Reported(HealthReport { statuses: known, ..HealthReport::default() }), world.now);
         let mut life = Life {
             world,
             publisher,
@@ -157,9 +158,9 @@ impl Life {
             self.far += usize::from(!is_near && is_any_well);
             let board = self.publisher.board();
             let counts = |id: TargetId| {
-                board.target(id).cluster == ClusterId(0) && board.known(id).settled() == Some(Verdict::Up)
+                board.target(id).cluster == ClusterId(0) && board.status(id).up_or_down() == Some(Verdict::Up)
             };
-            self.far_if_held += usize::from(!board.ids().any(counts) && is_any_well);
+            self.far_if_held += usize::from(!board.target_ids().any(counts) && is_any_well);
         }
     }
 

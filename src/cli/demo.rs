@@ -21,7 +21,7 @@ use crate::files::issue::Issue;
 use crate::files::link::Linked;
 use crate::files::server::admin::Admin;
 use crate::files::server::logs::{Format, LogLevel};
-use crate::health::overrides::Selector;
+use crate::health::overrides::NodeSelector;
 use crate::io::load::Loading;
 use crate::io::load::disk::disk;
 use crate::io::logs::Logs;
@@ -260,9 +260,9 @@ async fn turn(server: &Server, nodes: &Nodes, target: &str, life: Life) {
 fn matching(server: &Server, target: &str) -> Result<Vec<Key>, String> {
     let snapshot = server.live().now();
     let inventory = &snapshot.plan.inventory;
-    let target = resolve(&Selector::parse(target)?, inventory).map_err(|unclear| unclear.to_string())?;
+    let target = resolve(&NodeSelector::parse(target)?, inventory).map_err(|unclear| unclear.to_string())?;
     let of = |cluster: &Cluster| -> Vec<Key> {
-        let nodes = cluster.nodes.iter().filter(|node| target.matches(cluster, node));
+        let nodes = cluster.nodes.iter().filter(|node| target.matches_node(cluster, node));
         nodes.map(|node| (Arc::clone(&cluster.key), Arc::clone(&node.key))).collect()
     };
     Ok(inventory.clusters.iter().flat_map(of).collect())
@@ -282,15 +282,15 @@ fn list(server: &Server) {
     let snapshot = server.live().now();
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
         for held in &pools.targets {
-            let key = &held.target.aim.key;
-            let cause = held.own.cause_now().map(|cause| format!("  {cause}")).unwrap_or_default();
+            let key = &held.target.spec.key;
+            let cause = held.own.current_cause().map(|cause| format!("  {cause}")).unwrap_or_default();
             print(format_args!(
                 "{:<5} {:<7} {:<18} {:<7} {:<8}{cause}\n",
                 cluster.key,
                 key.node,
                 key.address.to_string(),
                 key.check,
-                held.own.verdict.word()
+                held.own.verdict.as_str()
             ));
         }
     }

@@ -19,8 +19,8 @@ use crate::dns::zone::record::Record;
 use crate::files::issue::show;
 use crate::files::link::Linked;
 use crate::files::read::{Disk, directory_of};
-use crate::health::check::probing;
-use crate::health::promise::Detection;
+use crate::health::check::leaf_checks;
+use crate::health::detection_bound::DetectionBound;
 use crate::insight::expectation::spec::Expectation;
 use crate::io::load::disk::disk;
 use crate::io::load::{Loaded, Loading};
@@ -266,8 +266,9 @@ fn slow(plan: &Plan) -> BTreeMap<String, String> {
         let clusters = &plan.policies[usize::from(service.policy.0)].clusters;
         let own = clusters.iter().filter_map(|id| plan.inventory.cluster(*id).check);
         let checks = service.check.map_or_else(|| own.collect::<Vec<_>>(), |check| vec![check]);
-        let probing = checks.into_iter().flat_map(|check| probing(&plan.checks, check));
-        let worst = probing.map(|id| Detection::worst(&plan.checks[usize::from(id.0)]).total()).max()?;
+        let probing = checks.into_iter().flat_map(|check| leaf_checks(&plan.checks, check));
+        let worst =
+            probing.map(|id| DetectionBound::worst_case(&plan.checks[usize::from(id.0)]).total()).max()?;
         (worst.as_secs_f64() > f64::from(service.ttl_s)).then(|| {
             let [name, ttl_s] = [service.owner.to_string(), service.ttl_s.to_string()];
             let what = format!(

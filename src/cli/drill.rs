@@ -15,7 +15,7 @@ use super::summary::answers;
 use super::{failed, print};
 use crate::files::clusters::targets::resolve;
 use crate::files::issue::show;
-use crate::health::overrides::Selector;
+use crate::health::overrides::NodeSelector;
 use crate::insight::history::document::{ReportRow, ReportSection};
 use crate::io::load::Loading;
 use crate::places::cluster::Inventory;
@@ -30,14 +30,14 @@ use crate::serving::plan::Plan;
 #[derive(Debug, clap::Args)]
 pub(super) struct Drill {
     /// What fails: `cluster`, `cluster/node`, `node` or `region:name`; `*` stands for any characters
-    #[arg(long, value_name = "TARGET", value_parser = Selector::parse)]
-    kill: Vec<Selector>,
+    #[arg(long, value_name = "TARGET", value_parser = NodeSelector::parse)]
+    kill: Vec<NodeSelector>,
     /// Show the worst single failure of this kind
     #[arg(long, value_enum, value_name = "KIND", conflicts_with = "kill")]
     worst: Option<Kind>,
     /// What is down before the failure
-    #[arg(long, value_name = "TARGET", value_parser = Selector::parse)]
-    down: Vec<Selector>,
+    #[arg(long, value_name = "TARGET", value_parser = NodeSelector::parse)]
+    down: Vec<NodeSelector>,
     /// In which format the report is printed
     #[arg(long, value_enum, default_value_t = Format::Text)]
     format: Format,
@@ -94,7 +94,7 @@ impl Kind {
     }
 
     /// All nodes, clusters or regions of the files.
-    pub(super) fn all(self, inventory: &Inventory) -> Vec<Selector> {
+    pub(super) fn all(self, inventory: &Inventory) -> Vec<NodeSelector> {
         let clusters = &inventory.clusters;
         let keys: Vec<String> = match self {
             Kind::Cluster => clusters.iter().map(|cluster| cluster.key.to_string()).collect(),
@@ -111,7 +111,7 @@ impl Kind {
                 clusters.iter().flat_map(nodes).collect()
             }
         };
-        keys.iter().filter_map(|key| Selector::parse(key).ok()).collect()
+        keys.iter().filter_map(|key| NodeSelector::parse(key).ok()).collect()
     }
 }
 
@@ -156,7 +156,7 @@ impl Drill {
             Demand::Space
         };
         let plan = Arc::new(loaded.plan);
-        let resolved = |targets: &[Selector]| -> Result<Vec<Selector>, (u8, String)> {
+        let resolved = |targets: &[NodeSelector]| -> Result<Vec<NodeSelector>, (u8, String)> {
             let each = targets.iter().map(|target| resolve(target, &plan.inventory));
             each.collect::<Result<_, _>>().map_err(|unclear| (USAGE, unclear.to_string()))
         };
@@ -178,7 +178,12 @@ impl Drill {
     }
 
     /// The effects of the failure that --kill names, or of the worst one of each kind.
-    fn impacts(&self, kill: &[Selector], failing: &Failing<'_>, plan: &Plan) -> Vec<(Option<Kind>, Impact)> {
+    fn impacts(
+        &self,
+        kill: &[NodeSelector],
+        failing: &Failing<'_>,
+        plan: &Plan,
+    ) -> Vec<(Option<Kind>, Impact)> {
         if !kill.is_empty() {
             return vec![(None, failing.impact(kill))];
         }

@@ -16,7 +16,7 @@ use super::drill_record::Drilled;
 use super::drill_report::{Asking, INTERRUPTED, RECOVERY_MAX, Report};
 use super::print;
 use super::running::{Running, json_from};
-use crate::health::overrides::Selector;
+use crate::health::overrides::NodeSelector;
 use crate::server::drill_requests::{DrillRequest, LOOK_EVERY};
 use crate::steering::slots::SLOTS;
 
@@ -55,7 +55,12 @@ impl Real {
     ///
     /// # Errors
     /// Why the drill did not begin, or broke off.
-    pub(super) fn run(&self, server: &Running, kill: &[Selector], format: Format) -> Result<Drilled, String> {
+    pub(super) fn run(
+        &self,
+        server: &Running,
+        kill: &[NodeSelector],
+        format: Format,
+    ) -> Result<Drilled, String> {
         let socket = server.socket()?;
         let kill = kill.iter().map(ToString::to_string).collect();
         let request = DrillRequest {

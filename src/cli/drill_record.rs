@@ -14,7 +14,7 @@ use super::report::{Histories, server_file};
 use super::report_period::{Written, period};
 use super::running::Running;
 use crate::files::issue::show;
-use crate::health::verdict::DRILL;
+use crate::health::verdict::DRILL_LAYER;
 use crate::insight::alert::message::moment;
 use crate::insight::history::document::{ReportDocument, ReportRow, ReportSection};
 use crate::insight::history::period::Period;
@@ -177,7 +177,7 @@ fn story(server: &Running, since_ms: u64, drilled: &Drilled) -> Result<Story, St
         let mut histories = Histories::new(Period { since_ms, until_ms: ms(since_1970()).max(since_ms) });
         histories.add_own(&server)?;
         let story = histories.story();
-        let goes_on = story.failures.iter().any(|of| !of.ended && of.cause.starts_with(DRILL))
+        let goes_on = story.failures.iter().any(|of| !of.ended && of.cause.starts_with(DRILL_LAYER))
             || story.moves.iter().any(|of| !of.ended && of.key.why == PassedOver::Drill);
         if !goes_on || drilled.is_called_off || begun.elapsed() > RECORDED_WITHIN {
             return histories.add_fleet(&server).map(|()| histories.story());

@@ -15,8 +15,8 @@ use super::status::Form;
 use super::{failed, print, query};
 use crate::files::clusters::targets::resolve;
 use crate::files::issue::show;
-use crate::health::overrides::Selector;
-use crate::health::target::Target;
+use crate::health::overrides::NodeSelector;
+use crate::health::target::ProbeTarget;
 use crate::io::load::{Loaded, Loading};
 use crate::io::state;
 use crate::places::geo::location_table::LocationTable;
@@ -42,8 +42,8 @@ pub(super) struct Explain {
     #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
     resolver: IpAddr,
     /// Take these to be down: a node (`sin-1`), a cluster (`sin`), or `region:name`
-    #[arg(long, value_name = "TARGET", value_parser = Selector::parse)]
-    down: Vec<Selector>,
+    #[arg(long, value_name = "TARGET", value_parser = NodeSelector::parse)]
+    down: Vec<NodeSelector>,
     /// Read the files, and do not ask the running server: all nodes are up but those that --down names
     #[arg(long)]
     offline: bool,
@@ -101,8 +101,8 @@ impl Explain {
             plan = dynamic.seated(&plan);
         }
         let resolved =
-            |down: &Selector| resolve(down, &plan.inventory).map_err(|unclear| unclear.to_string());
-        let down = self.down.iter().map(resolved).collect::<Result<Vec<Selector>, String>>()?;
+            |down: &NodeSelector| resolve(down, &plan.inventory).map_err(|unclear| unclear.to_string());
+        let down = self.down.iter().map(resolved).collect::<Result<Vec<NodeSelector>, String>>()?;
         let now = Instant::now();
 
         let out = if down.is_empty() || self.offline { HashSet::new() } else { self.out_now() };
@@ -111,10 +111,12 @@ impl Explain {
                 "steerdns: what is out of the running server's answers now stays out; with --offline it is up"
             );
         }
-        let dead = |target: &Target| {
-            let key = &target.aim.key;
+        let dead = |target: &ProbeTarget| {
+            let key = &target.spec.key;
             down.iter().any(|down| down.matches_target(&plan.inventory, target))
-                || out.contains(&[&*key.cluster, &*key.node, &target.aim.address(), &*key.check].join(" "))
+                || out.contains(
+                    &[&*key.cluster, &*key.node, &target.spec.format_address(), &*key.check].join(" "),
+                )
         };
         if !down.is_empty() && is_load_known(&plan) {
             let full = PEAK * 100.0;

@@ -5,9 +5,9 @@ use std::cell::{OnceCell, RefCell};
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::health::board::Board;
-use crate::health::overrides::Selector;
-use crate::health::target::Target;
+use crate::health::overrides::NodeSelector;
+use crate::health::state_table::HealthTable;
+use crate::health::target::ProbeTarget;
 use crate::places::cluster::{Cluster, ClusterId, Node};
 use crate::serving::impact::result::{Impact, Sums};
 use crate::serving::impact::stage::Stage;
@@ -28,16 +28,17 @@ pub(super) const PEAK: f64 = 0.7;
 pub(super) struct Paper {
     publisher: Publisher,
     pub(super) before: Snapshot,
-    down: Vec<Selector>,
+    down: Vec<NodeSelector>,
     now: Instant,
 }
 
 impl Paper {
     /// The world with these nodes down, and all others up.
-    pub(super) fn new(plan: &Arc<Plan>, down: &[Selector]) -> Paper {
+    pub(super) fn new(plan: &Arc<Plan>, down: &[NodeSelector]) -> Paper {
         let now = Instant::now();
-        let dead =
-            |target: &Target| down.iter().any(|selector| selector.matches_target(&plan.inventory, target));
+        let dead = |target: &ProbeTarget| {
+            down.iter().any(|selector| selector.matches_target(&plan.inventory, target))
+        };
         let mut publisher = Publisher::rehearsed(Arc::clone(plan), dead, now);
         let (before, _) = publisher.publish(now);
         Paper { publisher, before: before.unwrap_or_default(), down: down.to_vec(), now }
@@ -54,21 +55,21 @@ impl Paper {
 pub(super) struct Failing<'p> {
     paper: &'p Paper,
     stage: &'p Stage<'p>,
-    board: RefCell<Board>,
+    board: RefCell<HealthTable>,
     /// Balanced load before any failure; `None`: load is not balanced.
     resting: OnceCell<Option<Resting>>,
 }
 
 /// A failure, and its effect before load is balanced again.
 pub(super) struct Failure {
-    pub(super) target: Selector,
+    pub(super) target: NodeSelector,
     pub(super) sums: Sums,
 }
 
 impl Failing<'_> {
     /// The effect of each target's failure alone, in the order of `targets`. Leaves out targets whose nodes are all down already.
-    pub(super) fn each(&self, targets: Vec<Selector>) -> Vec<Failure> {
-        let fails = |target: Selector| {
+    pub(super) fn each(&self, targets: Vec<NodeSelector>) -> Vec<Failure> {
+        let fails = |target: NodeSelector| {
             let kill = std::slice::from_ref(&target);
             let sums = (self.nodes(kill) > 0).then(|| self.stage.sums(&self.after(kill)))?;
             Some(Failure { target, sums })
@@ -77,7 +78,7 @@ impl Failing<'_> {
     }
 
     /// The gravest failures, as many as load may be balanced for, in the order of `failures`.
-    pub(super) fn gravest(&self, failures: Vec<Failure>) -> Vec<Selector> {
+    pub(super) fn gravest(&self, failures: Vec<Failure>) -> Vec<NodeSelector> {
         let most = (RESTS_OF_LISTS / self.stage.lists().max(1)).clamp(1, RESTS_MAX);
         let mut ranked: Vec<(usize, Failure)> = failures.into_iter().enumerate().collect();
         ranked.sort_by(|(_, a), (_, b)| b.sums.gravity(&a.sums));
@@ -87,7 +88,7 @@ impl Failing<'_> {
     }
 
     /// The effect of these targets failing together, after load is balanced again.
-    pub(super) fn impact(&self, kill: &[Selector]) -> Impact {
+    pub(super) fn impact(&self, kill: &[NodeSelector]) -> Impact {
         let Paper { before, down, now, .. } = self.paper;
         let after = self.after(kill);
         let resting = self.resting.get_or_init(|| Resting::new(self.stage, before, *now));
@@ -96,32 +97,33 @@ impl Failing<'_> {
         if let Some(known) = known(&before.plan) {
             impact.demand = format!("{}; {known}", impact.demand);
         }
-        let words = |selectors: &[Selector]| selectors.iter().map(ToString::to_string).collect();
+        let words = |selectors: &[NodeSelector]| selectors.iter().map(ToString::to_string).collect();
         Impact { killed: words(kill), down: words(down), nodes: self.nodes(kill), ..impact }
     }
 
     /// The world with these targets down, too.
-    fn after(&self, kill: &[Selector]) -> Snapshot {
+    fn after(&self, kill: &[NodeSelector]) -> Snapshot {
         let inventory = &self.paper.before.plan.inventory;
-        let dead = |target: &Target| kill.iter().any(|selector| selector.matches_target(inventory, target));
+        let dead =
+            |target: &ProbeTarget| kill.iter().any(|selector| selector.matches_target(inventory, target));
         let (board, clusters) = (&mut *self.board.borrow_mut(), self.reached(kill));
         self.paper.publisher.without_some(board, &clusters, dead, self.paper.now)
     }
 
     /// The clusters in which these targets match nodes.
-    fn reached(&self, kill: &[Selector]) -> Vec<ClusterId> {
+    fn reached(&self, kill: &[NodeSelector]) -> Vec<ClusterId> {
         let inventory = &self.paper.before.plan.inventory;
-        let is_reached = |id: &ClusterId| kill.iter().any(|of| of.reaches(inventory.cluster(*id)));
+        let is_reached = |id: &ClusterId| kill.iter().any(|of| of.matches_cluster(inventory.cluster(*id)));
         inventory.ids().filter(is_reached).collect()
     }
 
     /// How many nodes these targets match that are not down already.
-    fn nodes(&self, kill: &[Selector]) -> usize {
+    fn nodes(&self, kill: &[NodeSelector]) -> usize {
         let is_down = |cluster: &Cluster, node: &Node| {
-            self.paper.down.iter().any(|selector| selector.matches(cluster, node))
+            self.paper.down.iter().any(|selector| selector.matches_node(cluster, node))
         };
         let falls = |cluster: &Cluster, node: &Node| {
-            kill.iter().any(|of| of.matches(cluster, node)) && !is_down(cluster, node)
+            kill.iter().any(|of| of.matches_node(cluster, node)) && !is_down(cluster, node)
         };
         let inventory = &self.paper.before.plan.inventory;
         let clusters = self.reached(kill).into_iter().map(|id| inventory.cluster(id));

@@ -11,7 +11,7 @@ use crate::files::issue::{At, Issue, Source};
 use crate::files::keys;
 use crate::files::text::networks;
 use crate::files::text::values::within;
-use crate::health::overrides::Selector;
+use crate::health::overrides::NodeSelector;
 use crate::insight::expectation::spec::{Clients, Expectation, Gets};
 use crate::places::cluster::IpFamily;
 use crate::serving::impact::ground::KnownBy;
@@ -30,9 +30,9 @@ pub struct WrittenExpectation {
     /// Where `gets` or `addresses` is written.
     pub at: At,
     /// The clusters, nodes and regions that are down while the answer is tested.
-    pub down: Vec<Written<Selector>>,
+    pub down: Vec<Written<NodeSelector>>,
     /// The clusters of `gets`.
-    pub gets: Vec<Written<Selector>>,
+    pub gets: Vec<Written<NodeSelector>>,
 }
 
 /// Reads the expectations of the zone `origin`.
@@ -128,10 +128,10 @@ fn clients_of(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Clients> {
 }
 
 /// Clusters, nodes and regions, as commands name them.
-fn selectors(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<Written<Selector>> {
+fn selectors(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<Written<NodeSelector>> {
     let elements = value.list(issues);
     let selector = |element: &Value<'_>| {
-        let parsed = Selector::parse(element.text(issues)?);
+        let parsed = NodeSelector::parse(element.text(issues)?);
         let selector = parsed.map_err(|what| issues.push(Issue::error(element.at.clone(), what)));
         Some(element.written(selector.ok()?))
     };
@@ -139,14 +139,17 @@ fn selectors(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<Written<Selector
 }
 
 /// Reports nodes in `gets`: no client is certain to get a particular node of a cluster.
-fn whole_clusters(selectors: &[Written<Selector>], issues: &mut Vec<Issue>) {
+fn whole_clusters(selectors: &[Written<NodeSelector>], issues: &mut Vec<Issue>) {
     issues.extend(
-        selectors.iter().filter(|of| !of.value.is_whole()).map(|of| no_cluster(&of.value, of.at.clone())),
+        selectors
+            .iter()
+            .filter(|of| !of.value.selects_entire_clusters())
+            .map(|of| no_cluster(&of.value, of.at.clone())),
     );
 }
 
 /// The error that `gets` names a node.
-pub(in crate::files) fn no_cluster(node: &Selector, at: At) -> Issue {
+pub(in crate::files) fn no_cluster(node: &NodeSelector, at: At) -> Issue {
     let what = format!("`{node}` is a node: `gets` names clusters and regions");
     Issue::error(at, what).remedy("`addresses` names all that is answered")
 }

@@ -1,133 +1,143 @@
-//! The usual latency and loss of the path to a target: medians over a day.
+//! Baseline latency and loss of the path to a target: medians over one day.
 
 use std::collections::VecDeque;
 use std::mem;
 
 /// The length of a bucket, in seconds. The baseline is the median of the buckets' medians.
-pub const BUCKET_S: i32 = 300;
-/// The most buckets of a baseline: a day of them.
-pub const BUCKETS: usize = 288;
-/// The greatest age of a bucket, in seconds; older ones are dropped.
-pub const DAY_S: i32 = 86_400;
-/// Latencies are sampled this far apart: a hundred samples are enough for a bucket's median.
-const APART_S: i32 = 3;
+pub const BUCKET_SECS: i32 = 300;
+/// The maximum number of buckets in a baseline: one day's worth.
+pub const MAX_BUCKETS: usize = 288;
+/// The maximum age of a bucket, in seconds. Older buckets are dropped.
+pub const MAX_BUCKET_AGE_SECS: i32 = 86_400;
+/// The minimum time between latency samples. A hundred samples are enough for a bucket's median.
+const SAMPLE_INTERVAL_SECS: i32 = 3;
 
-/// The usual latency and loss of the path to a target. Times are seconds since any fixed moment.
+/// Tracks the normal latency and loss of the path to a target. Times are seconds since an arbitrary epoch.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Baseline {
+pub(super) struct PathBaseline {
     /// Closed buckets, oldest first.
-    buckets: VecDeque<Bucket>,
-    /// When the open bucket began; the fields below belong to it.
-    begun_s: Option<i32>,
-    times: Vec<f32>,
-    taken_s: i32,
+    buckets: VecDeque<BaselineBucket>,
+    /// When the open bucket started. The next four fields belong to that bucket.
+    bucket_start_secs: Option<i32>,
+    latencies_ms: Vec<f32>,
+    last_sample_secs: i32,
     probes: u32,
     lost: u32,
     /// Recomputed when a bucket closes. Until the first bucket has closed, each sample recomputes it.
-    usual: UsualWay,
+    stats: BaselineStats,
 }
 
-/// The usual latency and loss of a path.
+/// The baseline latency and loss of a path.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct UsualWay {
+pub struct BaselineStats {
     /// The duration of a probe, in ms.
-    pub ms: f32,
-    /// The share of probes that lose a packet, 0..=1.
+    pub latency_ms: f32,
+    /// The fraction of probes that lose a packet, 0..=1.
     pub loss: f32,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Bucket {
-    begun_s: i32,
-    usual: UsualWay,
+struct BaselineBucket {
+    start_secs: i32,
+    stats: BaselineStats,
 }
 
-impl Baseline {
-    /// Restores a baseline that was made of this number of `buckets`, the last of which began at `last_s`.
-    pub(super) fn restored(usual: UsualWay, buckets: usize, last_s: i32) -> Baseline {
-        let begun = (0..buckets.min(BUCKETS) as i32).rev().map(|back| last_s - back * BUCKET_S);
-        let buckets = begun.map(|begun_s| Bucket { begun_s, usual }).collect();
-        Baseline { buckets, usual, ..Baseline::default() }
+impl PathBaseline {
+    /// Restores a persisted baseline of `buckets` buckets, the last of which started at `last_start_secs`.
+    pub(super) fn from_stored(stats: BaselineStats, buckets: usize, last_start_secs: i32) -> PathBaseline {
+        let start_times =
+            (0..buckets.min(MAX_BUCKETS) as i32).rev().map(|age| last_start_secs - age * BUCKET_SECS);
+        let buckets = start_times.map(|start_secs| BaselineBucket { start_secs, stats }).collect();
+        PathBaseline { buckets, stats, ..PathBaseline::default() }
     }
 
-    /// The usual latency and loss.
-    pub(super) fn usual(&self) -> UsualWay {
-        self.usual
+    /// Returns the baseline latency and loss.
+    pub(super) fn stats(&self) -> BaselineStats {
+        self.stats
     }
 
-    /// The number of closed buckets and when the last one began; `None` before the first.
-    pub(super) fn made_of(&self) -> Option<(usize, i32)> {
-        self.buckets.back().map(|last| (self.buckets.len(), last.begun_s))
+    /// Returns the number of closed buckets and the start time of the last one, or `None` if none has closed
+    /// yet.
+    pub(super) fn bucket_count_and_last_start(&self) -> Option<(usize, i32)> {
+        self.buckets.back().map(|last| (self.buckets.len(), last.start_secs))
     }
 
-    /// Adds the latency of a probe.
-    pub(super) fn took(&mut self, ms: f32, at_s: i32) {
-        self.turn(at_s);
-        if self.times.is_empty() || at_s - self.taken_s >= APART_S {
-            self.taken_s = at_s;
-            self.times.push(ms);
+    /// Records the latency of a successful probe.
+    pub(super) fn record_latency(&mut self, latency_ms: f32, now_secs: i32) {
+        self.rotate_bucket(now_secs);
+        if self.latencies_ms.is_empty() || now_secs - self.last_sample_secs >= SAMPLE_INTERVAL_SECS {
+            self.last_sample_secs = now_secs;
+            self.latencies_ms.push(latency_ms);
             if self.buckets.is_empty() {
                 // Until the first bucket closes, the open one is the baseline.
-                self.usual.ms = median(&mut self.times.clone());
+                self.stats.latency_ms = median(&mut self.latencies_ms.clone());
             }
         }
     }
 
-    /// Counts a probe, and whether it lost a packet.
-    pub(super) fn probed(&mut self, was_lost: bool, at_s: i32) {
-        self.turn(at_s);
+    /// Records a probe, and whether it lost a packet.
+    pub(super) fn record_probe(&mut self, was_lost: bool, now_secs: i32) {
+        self.rotate_bucket(now_secs);
         self.probes += 1;
         self.lost += u32::from(was_lost);
         if self.buckets.is_empty() {
-            self.usual.loss = self.loss();
+            self.stats.loss = self.open_bucket_loss();
         }
     }
 
-    /// Takes back one lost probe: its answer was only late.
-    pub(super) fn found(&mut self) {
+    /// Retracts one recorded loss, because the response was only late.
+    pub(super) fn retract_loss(&mut self) {
         self.lost = self.lost.saturating_sub(1);
     }
 
     /// Discards the open bucket.
-    pub(super) fn forget_fresh(&mut self) {
-        self.begun_s = None;
-        self.times.clear();
+    pub(super) fn discard_open_bucket(&mut self) {
+        self.bucket_start_secs = None;
+        self.latencies_ms.clear();
         (self.probes, self.lost) = (0, 0);
     }
 
-    /// Closes the open bucket if its time is over.
-    fn turn(&mut self, at_s: i32) {
-        let begun_s = *self.begun_s.get_or_insert(at_s);
-        if at_s - begun_s < BUCKET_S {
+    /// Closes the open bucket and starts a new one, if the open bucket's period has ended.
+    fn rotate_bucket(&mut self, now_secs: i32) {
+        let start_secs = *self.bucket_start_secs.get_or_insert(now_secs);
+        if now_secs - start_secs < BUCKET_SECS {
             return;
         }
-        if !self.times.is_empty() {
-            let usual = UsualWay { ms: median(&mut mem::take(&mut self.times)), loss: self.loss() };
-            self.buckets.push_back(Bucket { begun_s, usual });
-            while self.buckets.len() > BUCKETS
-                || self.buckets.front().is_some_and(|oldest| at_s - oldest.begun_s > DAY_S)
+        if !self.latencies_ms.is_empty() {
+            let stats = BaselineStats {
+                latency_ms: median(&mut mem::take(&mut self.latencies_ms)),
+                loss: self.open_bucket_loss(),
+            };
+            self.buckets.push_back(BaselineBucket { start_secs, stats });
+            while self.buckets.len() > MAX_BUCKETS
+                || self
+                    .buckets
+                    .front()
+                    .is_some_and(|oldest| now_secs - oldest.start_secs > MAX_BUCKET_AGE_SECS)
             {
                 self.buckets.pop_front();
             }
-            let median_of =
-                |of: fn(&Bucket) -> f32| median(&mut self.buckets.iter().map(of).collect::<Vec<_>>());
+            let median_of = |field: fn(&BaselineBucket) -> f32| {
+                median(&mut self.buckets.iter().map(field).collect::<Vec<_>>())
+            };
             if !self.buckets.is_empty() {
-                self.usual = UsualWay {
-                    ms: median_of(|bucket| bucket.usual.ms),
-                    loss: median_of(|bucket| bucket.usual.loss),
+                self.stats = BaselineStats {
+                    latency_ms: median_of(|bucket| bucket.stats.latency_ms),
+                    loss: median_of(|bucket| bucket.stats.loss),
                 };
             }
         }
-        self.forget_fresh();
-        self.begun_s = Some(at_s);
+        self.discard_open_bucket();
+        self.bucket_start_secs = Some(now_secs);
     }
 
-    fn loss(&self) -> f32 {
+    fn open_bucket_loss(&self) -> f32 {
         self.lost as f32 / self.probes.max(1) as f32
     }
 }
 
-/// The median; 0 if there are no values. Of two middle values the lower, so that one outlier among two does not count.
+/// Sorts `values` and returns the median, or 0 if there are none. Takes the lower of two middle values, so
+/// that one outlier among two values is ignored.
 pub(super) fn median(values: &mut [f32]) -> f32 {
     values.sort_unstable_by(f32::total_cmp);
     values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or(0.0)
@@ -137,70 +147,73 @@ pub(super) fn median(values: &mut [f32]) -> f32 {
 mod tests {
     use super::*;
 
-    /// One probe a second for so many seconds; returns the next second.
-    fn pass(baseline: &mut Baseline, from_s: i32, seconds: i32, ms: f32) -> i32 {
-        for second in from_s..from_s + seconds {
-            baseline.probed(false, second);
-            baseline.took(ms, second);
+    /// Records one probe per second for `seconds`, and returns the time after the last one.
+    fn record_probes(baseline: &mut PathBaseline, from_secs: i32, seconds: i32, latency_ms: f32) -> i32 {
+        for second in from_secs..from_secs + seconds {
+            baseline.record_probe(false, second);
+            baseline.record_latency(latency_ms, second);
         }
-        from_s + seconds
+        from_secs + seconds
     }
 
-    const HOUR_S: i32 = 3600;
+    const HOUR_SECS: i32 = 3600;
 
     #[test]
-    fn the_first_minutes_are_their_own_measure() {
-        let mut baseline = Baseline::default();
-        let at = pass(&mut baseline, 0, 60, 10.0);
-        assert_eq!((baseline.usual().ms, baseline.made_of()), (10.0, None));
-        pass(&mut baseline, at, 61, 50.0);
-        assert_eq!(baseline.usual().ms, 50.0);
-    }
-
-    #[test]
-    fn a_new_way_is_the_usual_one_when_it_has_lasted_for_half_of_what_is_known() {
-        let mut baseline = Baseline::default();
-        let mut at = pass(&mut baseline, 0, 24 * HOUR_S, 10.0);
-        at = pass(&mut baseline, at, 12 * HOUR_S - 600, 50.0);
-        assert_eq!(baseline.usual().ms, 10.0);
-        pass(&mut baseline, at, 1200, 50.0);
-        assert_eq!(baseline.usual().ms, 50.0);
+    fn open_bucket_is_the_baseline_until_one_closes() {
+        let mut baseline = PathBaseline::default();
+        let now_secs = record_probes(&mut baseline, 0, 60, 10.0);
+        assert_eq!((baseline.stats().latency_ms, baseline.bucket_count_and_last_start()), (10.0, None));
+        record_probes(&mut baseline, now_secs, 61, 50.0);
+        assert_eq!(baseline.stats().latency_ms, 50.0);
     }
 
     #[test]
-    fn a_day_without_probes_is_no_part_of_a_baseline() {
-        let mut baseline = Baseline::default();
-        let at = pass(&mut baseline, 0, HOUR_S, 10.0);
-        pass(&mut baseline, at + 2 * DAY_S, 700, 50.0);
-        assert_eq!(baseline.usual().ms, 50.0, "two days later nothing of before counts");
-        assert_eq!(baseline.made_of().unwrap().0, 2);
+    fn new_latency_becomes_the_baseline_after_half_of_the_history() {
+        let mut baseline = PathBaseline::default();
+        let mut now_secs = record_probes(&mut baseline, 0, 24 * HOUR_SECS, 10.0);
+        now_secs = record_probes(&mut baseline, now_secs, 12 * HOUR_SECS - 600, 50.0);
+        assert_eq!(baseline.stats().latency_ms, 10.0);
+        record_probes(&mut baseline, now_secs, 1200, 50.0);
+        assert_eq!(baseline.stats().latency_ms, 50.0);
     }
 
     #[test]
-    fn loss_has_its_usual_share_too() {
-        let mut baseline = Baseline::default();
-        for second in 0..HOUR_S {
-            baseline.probed(second % 20 == 0, second);
-            baseline.took(10.0, second);
+    fn buckets_older_than_a_day_are_dropped() {
+        let mut baseline = PathBaseline::default();
+        let now_secs = record_probes(&mut baseline, 0, HOUR_SECS, 10.0);
+        record_probes(&mut baseline, now_secs + 2 * MAX_BUCKET_AGE_SECS, 700, 50.0);
+        assert_eq!(baseline.stats().latency_ms, 50.0, "two days later nothing of before counts");
+        assert_eq!(baseline.bucket_count_and_last_start().unwrap().0, 2);
+    }
+
+    #[test]
+    fn baseline_tracks_loss() {
+        let mut baseline = PathBaseline::default();
+        for second in 0..HOUR_SECS {
+            baseline.record_probe(second % 20 == 0, second);
+            baseline.record_latency(10.0, second);
         }
-        assert!((0.04..0.06).contains(&baseline.usual().loss), "{:?}", baseline.usual());
+        assert!((0.04..0.06).contains(&baseline.stats().loss), "{:?}", baseline.stats());
     }
 
     #[test]
-    fn what_is_restored_ages_as_if_it_had_been_measured_here() {
-        let usual = UsualWay { ms: 10.0, loss: 0.01 };
+    fn restored_buckets_age_like_measured_ones() {
+        let stats = BaselineStats { latency_ms: 10.0, loss: 0.01 };
         // One hour of buckets, which ended twenty hours ago.
-        let mut baseline = Baseline::restored(usual, 12, -20 * HOUR_S);
-        assert_eq!((baseline.usual(), baseline.made_of()), (usual, Some((12, -20 * HOUR_S))));
-        let at = pass(&mut baseline, 0, HOUR_S - 600, 50.0);
-        assert_eq!(baseline.usual(), usual, "not yet half of what is known");
-        pass(&mut baseline, at, 5 * HOUR_S, 50.0);
-        assert_eq!((baseline.usual().ms, baseline.usual().loss), (50.0, 0.0));
-        assert!(baseline.buckets.iter().all(|bucket| bucket.begun_s >= 0));
+        let mut baseline = PathBaseline::from_stored(stats, 12, -20 * HOUR_SECS);
+        assert_eq!(
+            (baseline.stats(), baseline.bucket_count_and_last_start()),
+            (stats, Some((12, -20 * HOUR_SECS)))
+        );
+        let now_secs = record_probes(&mut baseline, 0, HOUR_SECS - 600, 50.0);
+        assert_eq!(baseline.stats(), stats, "not yet half of what is known");
+        record_probes(&mut baseline, now_secs, 5 * HOUR_SECS, 50.0);
+        assert_eq!((baseline.stats().latency_ms, baseline.stats().loss), (50.0, 0.0));
+        assert!(baseline.buckets.iter().all(|bucket| bucket.start_secs >= 0));
     }
 
     #[test]
-    fn the_middle_of_two_is_the_lower() {
+    fn median_of_two_values_is_the_lower() {
         assert_eq!(median(&mut []), 0.0);
         assert_eq!(median(&mut [3.0, 1.0]), 1.0);
         assert_eq!(median(&mut [3.0, 1.0, 2.0]), 2.0);

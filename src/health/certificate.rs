@@ -1,63 +1,73 @@
-//! Tracks when a target's certificate expires, and detects what is worth a warning.
+//! Tracks when a target's certificate expires, and detects changes that need a warning.
 
 use std::time::{Duration, Instant};
 
-/// Expiry times closer together than this are the same one: probes compute it anew from a wall clock that may be adjusted.
-const SAME: Duration = Duration::from_secs(60);
+/// Expiry times closer than this are considered equal: each probe recomputes the expiry from a wall clock
+/// that may be adjusted.
+const EXPIRY_TOLERANCE: Duration = Duration::from_secs(60);
 
-/// The certificate that a target last presented.
+/// The expiry of the certificate that a target last presented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Certificate {
-    ends: Instant,
-    near: bool,
+pub struct CertificateExpiry {
+    expires_at: Instant,
+    is_expiring_soon: bool,
 }
 
-/// How a target's certificate differs from the last one.
+/// How a target's certificate differs from the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CertificateChange {
-    /// The certificate expires at another time than the last one, or is the first. That causes no message.
+    /// The certificate is the first one seen, or has a different expiry time than the previous one. Not
+    /// reported.
     Other,
-    /// The certificate now expires within the check's `expires_within`: operators get one warning.
-    Near,
-    /// The last certificate expired within `expires_within`, and the new one does not.
+    /// The certificate now expires within the check's `expires_within`. Operators are warned once.
+    ExpiringSoon,
+    /// The previous certificate was due to expire within `expires_within`, and the new one is not.
     Renewed,
 }
 
-impl Certificate {
-    /// When the certificate expires; in the past if it has expired.
-    pub fn ends(&self) -> Instant {
-        self.ends
+impl CertificateExpiry {
+    /// Returns when the certificate expires, which is in the past if it already has.
+    pub fn expires_at(&self) -> Instant {
+        self.expires_at
     }
 
-    /// Whether the certificate expires within the check's `expires_within`.
-    pub fn is_near(&self) -> bool {
-        self.near
+    /// Returns whether the certificate expires within the check's `expires_within`.
+    pub fn is_expiring_soon(&self) -> bool {
+        self.is_expiring_soon
     }
 
-    /// Compares a certificate that is valid for `left` with the `last` one. It expires too soon if that is less than `within`. `None` if
-    /// nothing has changed.
-    pub fn look(
-        last: Option<Certificate>,
-        left: Duration,
-        within: Duration,
+    /// Compares a certificate that is valid for `remaining` with the `previous` one, and returns its expiry
+    /// and the change, or `None` if nothing changed. A certificate is expiring soon if `remaining` is less
+    /// than `warn_within`.
+    pub fn detect_change(
+        previous: Option<CertificateExpiry>,
+        remaining: Duration,
+        warn_within: Duration,
         now: Instant,
-    ) -> Option<(Certificate, CertificateChange)> {
-        let ends = now.checked_add(left)?;
-        let same = |last: &Certificate| {
-            let gone = left.is_zero() && last.ends <= now;
-            gone || ends.saturating_duration_since(last.ends) + last.ends.saturating_duration_since(ends)
-                < SAME
+    ) -> Option<(CertificateExpiry, CertificateChange)> {
+        let expires_at = now.checked_add(remaining)?;
+        let is_same = |previous: &CertificateExpiry| {
+            let both_expired = remaining.is_zero() && previous.expires_at <= now;
+            both_expired
+                || expires_at.saturating_duration_since(previous.expires_at)
+                    + previous.expires_at.saturating_duration_since(expires_at)
+                    < EXPIRY_TOLERANCE
         };
-        // A known expiry time stays as it was first computed, so that an adjusted clock does not look like another certificate.
-        let ends = last.filter(same).map_or(ends, |last| last.ends);
-        let near = ends.saturating_duration_since(now) < within;
-        let fresh = Certificate { ends, near };
-        match last {
-            Some(last) if last == fresh => None,
-            Some(Certificate { near: true, .. }) if near => Some((fresh, CertificateChange::Other)),
-            Some(Certificate { near: true, .. }) => Some((fresh, CertificateChange::Renewed)),
-            _ if near => Some((fresh, CertificateChange::Near)),
-            _ => Some((fresh, CertificateChange::Other)),
+        // Keep a known expiry time as first computed, so that a clock adjustment does not look like a new
+        // certificate.
+        let expires_at = previous.filter(is_same).map_or(expires_at, |previous| previous.expires_at);
+        let is_expiring_soon = expires_at.saturating_duration_since(now) < warn_within;
+        let current = CertificateExpiry { expires_at, is_expiring_soon };
+        match previous {
+            Some(previous) if previous == current => None,
+            Some(CertificateExpiry { is_expiring_soon: true, .. }) if is_expiring_soon => {
+                Some((current, CertificateChange::Other))
+            }
+            Some(CertificateExpiry { is_expiring_soon: true, .. }) => {
+                Some((current, CertificateChange::Renewed))
+            }
+            _ if is_expiring_soon => Some((current, CertificateChange::ExpiringSoon)),
+            _ => Some((current, CertificateChange::Other)),
         }
     }
 }
@@ -68,50 +78,64 @@ mod tests {
     use super::*;
 
     const DAY: Duration = Duration::from_secs(86_400);
-    const WITHIN: Duration = Duration::from_secs(14 * 86_400);
+    const WARN_WITHIN: Duration = Duration::from_secs(14 * 86_400);
 
-    /// The changes seen in daily looks at a certificate that is valid for these numbers of days.
-    fn looks(days: &[u32]) -> Vec<Option<CertificateChange>> {
-        let (start, mut last) = (Instant::now(), None);
-        let look = |(day, left): (u32, &u32)| {
-            let look = Certificate::look(last, DAY * *left, WITHIN, start + DAY * day);
-            if let Some((fresh, _)) = look {
-                last = Some(fresh);
+    /// Returns the change detected on each day, given the days of validity that remain on that day.
+    fn daily_changes(days: &[u32]) -> Vec<Option<CertificateChange>> {
+        let (start, mut previous) = (Instant::now(), None);
+        let observe_day = |(day, remaining): (u32, &u32)| {
+            let observed =
+                CertificateExpiry::detect_change(previous, DAY * *remaining, WARN_WITHIN, start + DAY * day);
+            if let Some((current, _)) = observed {
+                previous = Some(current);
             }
-            look.map(|(_, look)| look)
+            observed.map(|(_, change)| change)
         };
-        (0..).zip(days).map(look).collect()
+        (0..).zip(days).map(observe_day).collect()
     }
 
     #[test]
-    fn an_expiry_that_comes_near_is_reported_once_and_its_renewal_once() {
-        let changes = looks(&[16, 15, 14, 13, 12, 90, 89]);
-        let (other, near, renewed) =
-            (Some(CertificateChange::Other), Some(CertificateChange::Near), Some(CertificateChange::Renewed));
-        assert_eq!(changes, [other, None, None, near, None, renewed, None]);
+    fn approaching_expiry_and_renewal_are_each_reported_once() {
+        let changes = daily_changes(&[16, 15, 14, 13, 12, 90, 89]);
+        let (other, expiring, renewed) = (
+            Some(CertificateChange::Other),
+            Some(CertificateChange::ExpiringSoon),
+            Some(CertificateChange::Renewed),
+        );
+        assert_eq!(changes, [other, None, None, expiring, None, renewed, None]);
     }
 
     #[test]
-    fn a_certificate_that_expires_soon_is_reported_at_the_first_look() {
-        assert_eq!(looks(&[3, 2]), [Some(CertificateChange::Near), None]);
+    fn expiring_certificate_is_reported_when_first_seen() {
+        assert_eq!(daily_changes(&[3, 2]), [Some(CertificateChange::ExpiringSoon), None]);
         assert_eq!(
-            looks(&[0, 0, 0]),
-            [Some(CertificateChange::Near), None, None],
+            daily_changes(&[0, 0, 0]),
+            [Some(CertificateChange::ExpiringSoon), None, None],
             "one that has ended goes on having ended"
         );
     }
 
     #[test]
     fn a_renewal_that_expires_soon_again_is_reported_as_another_certificate() {
-        assert_eq!(looks(&[3, 10]), [Some(CertificateChange::Near), Some(CertificateChange::Other)]);
+        assert_eq!(
+            daily_changes(&[3, 10]),
+            [Some(CertificateChange::ExpiringSoon), Some(CertificateChange::Other)]
+        );
     }
 
     #[test]
-    fn a_clock_that_is_set_by_a_second_changes_nothing() {
+    fn one_second_clock_adjustment_is_not_a_change() {
         let start = Instant::now();
-        let (first, _) = Certificate::look(None, WITHIN + DAY, WITHIN, start).unwrap();
+        let (first, _) =
+            CertificateExpiry::detect_change(None, WARN_WITHIN + DAY, WARN_WITHIN, start).unwrap();
         let second = Duration::from_secs(1);
-        assert_eq!(Certificate::look(Some(first), WITHIN + DAY + second, WITHIN, start), None);
-        assert_eq!(Certificate::look(Some(first), WITHIN + DAY - second, WITHIN, start), None);
+        assert_eq!(
+            CertificateExpiry::detect_change(Some(first), WARN_WITHIN + DAY + second, WARN_WITHIN, start),
+            None
+        );
+        assert_eq!(
+            CertificateExpiry::detect_change(Some(first), WARN_WITHIN + DAY - second, WARN_WITHIN, start),
+            None
+        );
     }
 }

@@ -1,56 +1,64 @@
-//! Checks: how nodes are probed.
+//! Health check definitions: how nodes are probed.
 
 mod kinds;
-mod push;
+mod publish;
 mod secrets;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::kinds::{
-    Dns, DnsOver, Exec, Http, HttpMethod, HttpVersion, Icmp, Loss, ProxyProtocol, RCODES, Rejected, Rtmp,
-    Srt, Tls, VARIABLES, Wanted,
+    CheckTlsConfig, DnsCheck, DnsCheckTransport, EXEC_VARIABLES, ExecCheck, ExpectedJsonValue, HttpCheck,
+    HttpMethod, HttpVersion, IcmpCheck, IcmpLossLimit, ProxyProtocol, RCODES, RtmpCheck, SrtCheck,
+    SrtRejectPolicy,
 };
-pub use self::push::{PUSH_INTERVAL, PUSH_RISE, PUSH_TIMEOUT, STREAM, STREAMID_MAX, StreamSuffix};
-pub use self::secrets::{CheckSecrets, KEY};
-use super::resource::{Flv, Grpc, Hls, Whip};
+pub use self::publish::{
+    MAX_STREAMID_LEN, PUBLISH_INTERVAL, PUBLISH_RISE, PUBLISH_TIMEOUT, STREAM_PLACEHOLDER, StreamSuffix,
+};
+pub use self::secrets::{CheckSecrets, KEY_PLACEHOLDER};
+use super::http_resource::{FlvCheck, GrpcCheck, HlsCheck, WhipCheck};
 use crate::places::cluster::CheckId;
 
-/// The most probes of one target in flight at once, unless `fall` is more.
-pub const OUT_MAX: u32 = 16;
-/// `OUT_MAX` for kinds that connect before they ask: each of their probes holds a connection.
-const TALKING_MAX: u32 = 5;
+/// The maximum number of probes in flight for one target, unless `fall` is larger.
+pub const MAX_IN_FLIGHT: u32 = 16;
+/// `MAX_IN_FLIGHT` for check kinds that connect and then send a request, since each of their probes holds a
+/// connection.
+const MAX_SESSIONS_IN_FLIGHT: u32 = 5;
 
-/// A check: what a probe does, where, how often, and how many outcomes turn a verdict.
+/// A health check: what a probe does, on which port, how often, and how many results it takes to change a
+/// verdict.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Check {
-    /// The check's key, one LDH label; outlives a reload.
+pub struct HealthCheck {
+    /// The check's key: one LDH label, stable across reloads.
     pub key: Arc<str>,
     /// What a probe does.
-    pub kind: Kind,
-    /// The probed port, unless the address names its own; 1..=65535, or 0 for kinds without ports.
+    pub kind: CheckKind,
+    /// The probed port, unless the address specifies its own; 1..=65535, or 0 for kinds without ports.
     pub port: u16,
-    /// The time between probes of an undoubted target; 100 ms ..= 1 h, default 1 s, or [`PUSH_INTERVAL`].
+    /// The time between probes of a target that is not suspect; 100 ms ..= 1 h, default 1 s, or
+    /// [`PUBLISH_INTERVAL`].
     pub interval: Duration,
-    /// The longest deadline of a probe; 50 ms ..= 60 s, default 2.5 s, or [`PUSH_TIMEOUT`]. A target that usually answers fast gets a
-    /// shorter one ([`Usual`](super::usual::Usual)).
+    /// The maximum timeout of a probe; 50 ms ..= 60 s, default 2.5 s, or [`PUBLISH_TIMEOUT`]. A target that
+    /// usually responds quickly gets a shorter one
+    /// ([`AdaptiveTimeout`](super::adaptive_timeout::AdaptiveTimeout)).
     pub timeout: Duration,
-    /// Consecutive failures that turn up into down; 1..=100, default 5.
+    /// The number of consecutive failures that mark a target down; 1..=100, default 5.
     pub fall: u32,
-    /// Consecutive successes that turn down into up; 1..=100, default 5, or [`PUSH_RISE`].
+    /// The number of consecutive successes that mark a target up; 1..=100, default 5, or [`PUBLISH_RISE`].
     pub rise: u32,
-    /// The least time that a flapping target stays down.
+    /// The minimum time that a flapping target stays down.
     pub hold_down: HoldDown,
     /// The PROXY protocol header that starts each TCP connection; default: none.
     pub proxy_protocol: Option<ProxyProtocol>,
-    /// The key, the passphrase and the client certificate. They are no part of `kind`, so a target keeps its verdict when they change.
+    /// The key, passphrase and client certificate. They are not part of `kind`, so that a target keeps its
+    /// verdict when they change.
     pub secrets: CheckSecrets,
 }
 
-impl Check {
-    /// A check with the default timing and thresholds.
-    pub fn new(key: &str, kind: Kind, port: u16) -> Check {
-        Check {
+impl HealthCheck {
+    /// Creates a check with the default timing and thresholds.
+    pub fn new(key: &str, kind: CheckKind, port: u16) -> HealthCheck {
+        HealthCheck {
             key: key.into(),
             kind,
             port,
@@ -64,199 +72,228 @@ impl Check {
         }
     }
 
-    /// The deadline of a probe that has connected within `allowed`: 1.6 times `allowed` for kinds that then send a request, but at most the
-    /// timeout. The extra time keeps busy nodes up in a traffic spike: if they went down, their viewers would overload the next nodes. With
-    /// a larger factor, a hung process would stay in DNS answers for over 3 s.
-    pub fn longest(&self, allowed: Duration) -> Duration {
-        if self.kind.is_conversation() { (allowed * 8 / 5).min(self.timeout).max(allowed) } else { allowed }
+    /// Returns the total timeout of a probe that connected within `base_timeout`. For kinds that then send a
+    /// request, this is 1.6 times `base_timeout`, capped at the check's timeout.
+    ///
+    /// The extra time keeps busy nodes up during a traffic spike: if they went down, their clients would
+    /// overload the next nodes. With a larger factor, a hung process would stay in DNS responses for over 3
+    /// s.
+    pub fn extended_timeout(&self, base_timeout: Duration) -> Duration {
+        if self.kind.is_session_based() {
+            (base_timeout * 8 / 5).min(self.timeout).max(base_timeout)
+        } else {
+            base_timeout
+        }
     }
 
-    /// The most probes of one target in flight at once. At least `fall`, so that this limit never delays a verdict.
-    pub fn out_max(&self) -> usize {
-        let most = if self.kind.is_conversation() { TALKING_MAX } else { OUT_MAX };
-        self.fall.max(most) as usize
+    /// Returns the maximum number of probes in flight for one target. It is at least `fall`, so that the
+    /// limit never delays a verdict.
+    pub fn max_in_flight(&self) -> usize {
+        let limit = if self.kind.is_session_based() { MAX_SESSIONS_IN_FLIGHT } else { MAX_IN_FLIGHT };
+        self.fall.max(limit) as usize
     }
 }
 
-/// Hold-down: the least time that a flapping target stays down, however well it answers.
+/// Hold-down settings: the minimum time that a flapping target stays down, even if its probes succeed.
 ///
-/// A target that goes down within `most` of its last recovery has relapsed: it is held down for `first`, and twice as long at each further
-/// relapse, up to `most`. After a longer time up, counting begins anew. `HoldDown::default()` holds no target down; the defaults of the
-/// fields below are those of files.
+/// A target flaps if it goes down within `max` of its last recovery. It is then held down for `initial`, and
+/// twice as long after each further flap, up to `max`. If it stays up for longer, the count is reset.
+/// `HoldDown::default()` disables hold-down; the defaults given for the fields are those of the
+/// configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HoldDown {
-    /// The hold at the first relapse; 0 disables hold-down. At most `most`; default 30 s.
-    pub first: Duration,
-    /// The longest hold; up to 24 h, default 10 min.
-    pub most: Duration,
+    /// The hold-down after the first flap; 0 disables hold-down. At most `max`; default 30 s.
+    pub initial: Duration,
+    /// The maximum hold-down; up to 24 h, default 10 min.
+    pub max: Duration,
 }
 
 impl HoldDown {
-    /// The hold at the n-th consecutive relapse, n from 1.
-    pub fn of(&self, relapses: u32) -> Duration {
-        let doubled = 1u32.checked_shl(relapses.saturating_sub(1)).filter(|times| *times != 0);
-        doubled.and_then(|times| self.first.checked_mul(times)).unwrap_or(self.most).min(self.most)
+    /// Returns the hold-down after `flaps` consecutive flaps, counted from 1.
+    pub fn duration_after_flaps(&self, flaps: u32) -> Duration {
+        let multiplier = 1u32.checked_shl(flaps.saturating_sub(1)).filter(|factor| *factor != 0);
+        multiplier.and_then(|factor| self.initial.checked_mul(factor)).unwrap_or(self.max).min(self.max)
     }
 }
 
 /// What a probe does.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Kind {
+pub enum CheckKind {
     /// A TCP connection.
     Tcp,
     /// One HTTP exchange.
-    Http(Http),
+    Http(HttpCheck),
     /// One HTTP exchange over TLS.
-    Https(Http, Tls),
-    /// The RTMP handshake and `connect`, answered by `_result`; then a stream is played or published, if one is named.
-    Rtmp(Rtmp),
-    /// `Rtmp` over TLS.
-    Rtmps(Rtmp, Tls),
-    /// The SRT handshake: induction, and a conclusion if a stream is named; then a picture, if the check publishes.
-    Srt(Srt),
+    Https(HttpCheck, CheckTlsConfig),
+    /// The RTMP handshake and a `connect` that is answered by `_result`. Then plays or publishes a stream, if
+    /// one is configured.
+    Rtmp(RtmpCheck),
+    /// `RtmpCheck` over TLS.
+    Rtmps(RtmpCheck, CheckTlsConfig),
+    /// The SRT handshake: induction, and conclusion if a stream is configured. Then sends a video frame, if
+    /// the check publishes.
+    Srt(SrtCheck),
     /// A STUN binding request.
     Stun,
     /// A DNS query.
-    Dns(Dns),
+    Dns(DnsCheck),
     /// An ICMP echo.
-    Icmp(Icmp),
+    Icmp(IcmpCheck),
     /// A command that follows the conventions of Nagios plugins.
-    Exec(Exec),
+    Exec(ExecCheck),
     /// The status line of an HAProxy agent.
     Agent,
     /// The TLS handshake. If protocols are listed, the server must choose one of them (ALPN, RFC 7301).
-    Tls(Tls, Vec<String>),
+    Tls(CheckTlsConfig, Vec<String>),
     /// An HLS playlist that advances.
-    Hls(Hls),
+    Hls(HlsCheck),
     /// An HTTP-FLV stream that sends media.
-    Flv(Flv),
-    /// A WHIP endpoint that answers `OPTIONS`, or accepts a session.
-    Whip(Whip),
+    Flv(FlvCheck),
+    /// A WHIP endpoint that responds to `OPTIONS`, or accepts a session.
+    Whip(WhipCheck),
     /// A gRPC health service that reports SERVING.
-    Grpc(Grpc),
+    Grpc(GrpcCheck),
     /// A combination of other checks, without a probe of its own.
-    Several(Several),
+    Composite(CompositeCheck),
 }
 
 /// A check that combines the verdicts of others.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Several {
-    /// How many of the combined checks must be up.
-    pub least: u8,
-    /// The combined checks, lowest layer first. Each occurs once; none of them is this check.
-    pub of: Vec<CheckId>,
+pub struct CompositeCheck {
+    /// How many of the component checks must be up.
+    pub min_up: u8,
+    /// The component checks, lowest layer first. Each occurs once, and none is this check itself.
+    pub components: Vec<CheckId>,
 }
 
-impl Kind {
-    /// The kind's name in files, alerts and the state directory. In files, a `several` is an `all`, `any` or
-    /// `at-least`.
-    pub fn word(&self) -> &'static str {
+impl CheckKind {
+    /// Returns the kind's name in the configuration, alerts and the state directory. In the configuration,
+    /// `several` is written as `all`, `any` or `at-least`.
+    pub fn as_str(&self) -> &'static str {
         match self {
-            Kind::Tcp => "tcp",
-            Kind::Http(_) => "http",
-            Kind::Https(..) => "https",
-            Kind::Rtmp(_) => "rtmp",
-            Kind::Rtmps(..) => "rtmps",
-            Kind::Srt(_) => "srt",
-            Kind::Stun => "stun",
-            Kind::Dns(_) => "dns",
-            Kind::Icmp(_) => "icmp",
-            Kind::Exec(_) => "exec",
-            Kind::Agent => "agent",
-            Kind::Tls(..) => "tls",
-            Kind::Hls(_) => "hls",
-            Kind::Flv(_) => "flv",
-            Kind::Whip(_) => "whip",
-            Kind::Grpc(_) => "grpc",
-            Kind::Several(_) => "several",
+            CheckKind::Tcp => "tcp",
+            CheckKind::Http(_) => "http",
+            CheckKind::Https(..) => "https",
+            CheckKind::Rtmp(_) => "rtmp",
+            CheckKind::Rtmps(..) => "rtmps",
+            CheckKind::Srt(_) => "srt",
+            CheckKind::Stun => "stun",
+            CheckKind::Dns(_) => "dns",
+            CheckKind::Icmp(_) => "icmp",
+            CheckKind::Exec(_) => "exec",
+            CheckKind::Agent => "agent",
+            CheckKind::Tls(..) => "tls",
+            CheckKind::Hls(_) => "hls",
+            CheckKind::Flv(_) => "flv",
+            CheckKind::Whip(_) => "whip",
+            CheckKind::Grpc(_) => "grpc",
+            CheckKind::Composite(_) => "several",
         }
     }
 
-    /// Whether a probe connects first and then waits for an answer.
-    pub(super) fn is_conversation(&self) -> bool {
+    /// Returns whether a probe first connects and then waits for a response.
+    pub(super) fn is_session_based(&self) -> bool {
         match self {
-            Kind::Http(_) | Kind::Https(..) | Kind::Rtmp(_) | Kind::Rtmps(..) | Kind::Agent => true,
-            Kind::Tls(..) | Kind::Hls(_) | Kind::Flv(_) | Kind::Whip(_) | Kind::Grpc(_) => true,
-            Kind::Tcp | Kind::Srt(_) | Kind::Stun | Kind::Dns(_) | Kind::Icmp(_) => false,
-            Kind::Exec(_) | Kind::Several(_) => false,
+            CheckKind::Http(_)
+            | CheckKind::Https(..)
+            | CheckKind::Rtmp(_)
+            | CheckKind::Rtmps(..)
+            | CheckKind::Agent => true,
+            CheckKind::Tls(..)
+            | CheckKind::Hls(_)
+            | CheckKind::Flv(_)
+            | CheckKind::Whip(_)
+            | CheckKind::Grpc(_) => true,
+            CheckKind::Tcp | CheckKind::Srt(_) | CheckKind::Stun | CheckKind::Dns(_) | CheckKind::Icmp(_) => {
+                false
+            }
+            CheckKind::Exec(_) | CheckKind::Composite(_) => false,
         }
     }
 
-    /// Whether a probe opens a TCP connection.
+    /// Returns whether a probe opens a TCP connection.
     pub fn uses_tcp(&self) -> bool {
-        self.is_conversation() || matches!(self, Kind::Tcp | Kind::Dns(Dns { over: DnsOver::Tcp, .. }))
+        self.is_session_based()
+            || matches!(
+                self,
+                CheckKind::Tcp | CheckKind::Dns(DnsCheck { transport: DnsCheckTransport::Tcp, .. })
+            )
     }
 
-    /// Whether a probe publishes a stream.
-    pub fn publishes(&self) -> bool {
+    /// Returns whether a probe publishes a stream.
+    pub fn publishes_stream(&self) -> bool {
         match self {
-            Kind::Rtmp(rtmp) | Kind::Rtmps(rtmp, _) => rtmp.publish.is_some(),
-            Kind::Srt(srt) => srt.publish.is_some(),
+            CheckKind::Rtmp(rtmp) | CheckKind::Rtmps(rtmp, _) => rtmp.publish.is_some(),
+            CheckKind::Srt(srt) => srt.publish.is_some(),
             _ => false,
         }
     }
 
-    /// Whether a probe's duration measures the network path: not if it runs a command, or waits for media or for a server's hooks.
-    pub fn measures_way(&self) -> bool {
+    /// Returns whether a probe's duration measures the network path. It does not if the probe runs a command,
+    /// or waits for media or for a server's hooks.
+    pub fn measures_path(&self) -> bool {
         match self {
-            _ if self.publishes() => false,
-            Kind::Rtmp(rtmp) | Kind::Rtmps(rtmp, _) => rtmp.play.is_none(),
-            Kind::Exec(_) | Kind::Flv(_) | Kind::Several(_) => false,
+            _ if self.publishes_stream() => false,
+            CheckKind::Rtmp(rtmp) | CheckKind::Rtmps(rtmp, _) => rtmp.play.is_none(),
+            CheckKind::Exec(_) | CheckKind::Flv(_) | CheckKind::Composite(_) => false,
             _ => true,
         }
     }
 
-    /// The TLS settings; `None` for kinds without TLS.
-    pub fn tls(&self) -> Option<&Tls> {
+    /// Returns the TLS settings, or `None` for kinds without TLS.
+    pub fn tls(&self) -> Option<&CheckTlsConfig> {
         match self {
-            Kind::Https(_, tls) | Kind::Tls(tls, _) | Kind::Rtmps(_, tls) => Some(tls),
-            Kind::Hls(Hls { at, .. })
-            | Kind::Flv(Flv { at, .. })
-            | Kind::Whip(Whip { at, .. })
-            | Kind::Grpc(Grpc { at, .. }) => at.tls.as_ref(),
+            CheckKind::Https(_, tls) | CheckKind::Tls(tls, _) | CheckKind::Rtmps(_, tls) => Some(tls),
+            CheckKind::Hls(HlsCheck { resource, .. })
+            | CheckKind::Flv(FlvCheck { resource, .. })
+            | CheckKind::Whip(WhipCheck { resource, .. })
+            | CheckKind::Grpc(GrpcCheck { resource, .. }) => resource.tls.as_ref(),
             _ => None,
         }
     }
 
-    /// Lets probes name this host in the Host header, SNI or URL, unless the check names one.
-    pub fn name_host(&mut self, name: &str) {
+    /// Sets the host name that probes send in the Host header, SNI or URL, unless the check already has one.
+    pub fn set_default_host(&mut self, name: &str) {
         let host = match self {
-            Kind::Http(http) | Kind::Https(http, _) => &mut http.host,
-            Kind::Rtmp(rtmp) | Kind::Rtmps(rtmp, _) => &mut rtmp.host,
-            Kind::Tls(tls, _) => &mut tls.sni,
-            Kind::Hls(Hls { at, .. })
-            | Kind::Flv(Flv { at, .. })
-            | Kind::Whip(Whip { at, .. })
-            | Kind::Grpc(Grpc { at, .. }) => &mut at.host,
-            Kind::Srt(_) | Kind::Stun | Kind::Dns(_) | Kind::Icmp(_) | Kind::Tcp => return,
-            Kind::Exec(_) | Kind::Agent | Kind::Several(_) => return,
+            CheckKind::Http(http) | CheckKind::Https(http, _) => &mut http.host,
+            CheckKind::Rtmp(rtmp) | CheckKind::Rtmps(rtmp, _) => &mut rtmp.host,
+            CheckKind::Tls(tls, _) => &mut tls.sni,
+            CheckKind::Hls(HlsCheck { resource, .. })
+            | CheckKind::Flv(FlvCheck { resource, .. })
+            | CheckKind::Whip(WhipCheck { resource, .. })
+            | CheckKind::Grpc(GrpcCheck { resource, .. }) => &mut resource.host,
+            CheckKind::Srt(_) | CheckKind::Stun | CheckKind::Dns(_) | CheckKind::Icmp(_) | CheckKind::Tcp => {
+                return;
+            }
+            CheckKind::Exec(_) | CheckKind::Agent | CheckKind::Composite(_) => return,
         };
         host.get_or_insert_with(|| name.into());
     }
 
-    /// The TLS settings, in which the reader of the files sets the roots.
-    pub fn tls_mut(&mut self) -> Option<&mut Tls> {
+    /// Returns the TLS settings mutably, so that the configuration loader can set the root certificates.
+    pub fn tls_mut(&mut self) -> Option<&mut CheckTlsConfig> {
         match self {
-            Kind::Https(_, tls) | Kind::Tls(tls, _) | Kind::Rtmps(_, tls) => Some(tls),
-            Kind::Hls(Hls { at, .. })
-            | Kind::Flv(Flv { at, .. })
-            | Kind::Whip(Whip { at, .. })
-            | Kind::Grpc(Grpc { at, .. }) => at.tls.as_mut(),
+            CheckKind::Https(_, tls) | CheckKind::Tls(tls, _) | CheckKind::Rtmps(_, tls) => Some(tls),
+            CheckKind::Hls(HlsCheck { resource, .. })
+            | CheckKind::Flv(FlvCheck { resource, .. })
+            | CheckKind::Whip(WhipCheck { resource, .. })
+            | CheckKind::Grpc(GrpcCheck { resource, .. }) => resource.tls.as_mut(),
             _ => None,
         }
     }
 }
 
-/// The checks that send probes for this one: itself, or those that it combines, each once.
-pub fn probing(checks: &[Arc<Check>], check: CheckId) -> Vec<CheckId> {
+/// Returns the checks that send probes for `check`, without duplicates: the check itself or, for a composite
+/// check, its components at all levels.
+pub fn leaf_checks(checks: &[Arc<HealthCheck>], check: CheckId) -> Vec<CheckId> {
     let mut found = Vec::new();
-    let (mut next, mut seen) = (vec![check], vec![false; checks.len()]);
-    while let Some(id) = next.pop() {
-        if std::mem::replace(&mut seen[usize::from(id.0)], true) {
+    let (mut stack, mut visited) = (vec![check], vec![false; checks.len()]);
+    while let Some(id) = stack.pop() {
+        if std::mem::replace(&mut visited[usize::from(id.0)], true) {
             continue;
         }
         match &checks[usize::from(id.0)].kind {
-            Kind::Several(several) => next.extend(several.of.iter().rev()),
+            CheckKind::Composite(composite) => stack.extend(composite.components.iter().rev()),
             _ => found.push(id),
         }
     }
@@ -268,11 +305,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_relapse_is_held_for_twice_as_long_up_to_a_limit() {
-        let hold = HoldDown { first: Duration::from_secs(30), most: Duration::from_secs(600) };
-        let held: Vec<u64> = (1..=7).map(|relapses| hold.of(relapses).as_secs()).collect();
+    fn hold_down_doubles_with_each_flap_up_to_the_maximum() {
+        let hold = HoldDown { initial: Duration::from_secs(30), max: Duration::from_secs(600) };
+        let held: Vec<u64> = (1..=7).map(|flaps| hold.duration_after_flaps(flaps).as_secs()).collect();
         assert_eq!(held, [30, 60, 120, 240, 480, 600, 600]);
-        assert_eq!(hold.of(1000).as_secs(), 600);
-        assert_eq!(HoldDown::default().of(5), Duration::ZERO);
+        assert_eq!(hold.duration_after_flaps(1000).as_secs(), 600);
+        assert_eq!(HoldDown::default().duration_after_flaps(5), Duration::ZERO);
     }
 }

@@ -1,46 +1,48 @@
-//! A drill: the probes of some nodes fail for a limited time. Doubts, verdicts, answers and alerts that follow are real.
+//! Drills: makes the probes of selected nodes fail for a limited time. The resulting verdicts, DNS responses
+//! and alerts are real.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::target::TargetKey;
-use super::verdict::{Cause, DRILL, Outcome};
+use super::verdict::{DRILL_LAYER, FailureCause, ProbeResult};
 
-/// The longest drill. `steerdns down` takes nodes out for longer.
-pub const DRILL_MAX: Duration = Duration::from_secs(600);
-/// A drill ends if nobody has requested its state for so long: its operator is gone.
-pub const WATCHED_WITHIN: Duration = Duration::from_secs(10);
+/// The maximum duration of a drill. Use `steerdns down` to take nodes out of rotation for longer.
+pub const MAX_DRILL_DURATION: Duration = Duration::from_secs(600);
+/// A drill ends if nobody has polled its state for this long, since its operator is gone.
+pub const DRILL_POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The nodes whose probes fail in a drill.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DrilledNodes {
-    /// Keys of cluster and node.
+    /// Cluster and node keys.
     nodes: BTreeSet<(Arc<str>, Arc<str>)>,
-    /// When the drill ends by itself.
+    /// When the drill expires.
     until: Instant,
-    cause: Cause,
+    cause: FailureCause,
 }
 
 impl DrilledNodes {
-    /// Lets these nodes fail until the time `until`. `what` names the drill and its operator, for causes.
-    pub fn new(nodes: BTreeSet<(Arc<str>, Arc<str>)>, until: Instant, what: &str) -> DrilledNodes {
-        DrilledNodes { nodes, until, cause: Cause { layer: DRILL, what: what.into() } }
+    /// Creates a drill in which `nodes` fail until `until`. `description` names the drill and its operator in
+    /// failure causes.
+    pub fn new(nodes: BTreeSet<(Arc<str>, Arc<str>)>, until: Instant, description: &str) -> DrilledNodes {
+        DrilledNodes { nodes, until, cause: FailureCause { layer: DRILL_LAYER, message: description.into() } }
     }
 
-    /// This drill with another end.
-    pub fn until(&self, until: Instant) -> DrilledNodes {
+    /// Returns a copy of this drill with a different end time.
+    pub fn with_end_time(&self, until: Instant) -> DrilledNodes {
         DrilledNodes { until, ..self.clone() }
     }
 
-    /// Whether the probes of a target fail now.
-    pub fn includes(&self, key: &TargetKey, now: Instant) -> bool {
+    /// Returns whether the drill makes a target's probes fail at `now`.
+    pub fn affects_target(&self, key: &TargetKey, now: Instant) -> bool {
         now < self.until && self.nodes.contains(&(Arc::clone(&key.cluster), Arc::clone(&key.node)))
     }
 
-    /// The outcome of the drill's probes.
-    pub fn outcome(&self) -> Outcome {
-        Outcome::Failed(self.cause.clone())
+    /// Returns the failure that probes report during the drill.
+    pub fn probe_result(&self) -> ProbeResult {
+        ProbeResult::Failed(self.cause.clone())
     }
 }
 
@@ -50,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nodes_of_a_drill_fail_until_it_ends_by_itself() {
+    fn drilled_nodes_fail_until_the_drill_expires() {
         let now = Instant::now();
         let key = |node: &str| TargetKey {
             cluster: "sin".into(),
@@ -59,12 +61,18 @@ mod tests {
             check: "edge".into(),
         };
         let nodes = BTreeSet::from([(Arc::from("sin"), Arc::from("sin-1"))]);
-        let felled = DrilledNodes::new(nodes, now + WATCHED_WITHIN, "a drill by ana");
-        let just_before = now + WATCHED_WITHIN - Duration::from_millis(1);
-        assert!(felled.includes(&key("sin-1"), just_before) && !felled.includes(&key("sin-2"), now));
-        assert!(!felled.includes(&key("sin-1"), now + WATCHED_WITHIN));
-        assert!(felled.until(now + DRILL_MAX).includes(&key("sin-1"), now + WATCHED_WITHIN));
-        let Outcome::Failed(cause) = felled.outcome() else { panic!("it fails") };
+        let drilled = DrilledNodes::new(nodes, now + DRILL_POLL_TIMEOUT, "a drill by ana");
+        let just_before = now + DRILL_POLL_TIMEOUT - Duration::from_millis(1);
+        assert!(
+            drilled.affects_target(&key("sin-1"), just_before) && !drilled.affects_target(&key("sin-2"), now)
+        );
+        assert!(!drilled.affects_target(&key("sin-1"), now + DRILL_POLL_TIMEOUT));
+        assert!(
+            drilled
+                .with_end_time(now + MAX_DRILL_DURATION)
+                .affects_target(&key("sin-1"), now + DRILL_POLL_TIMEOUT)
+        );
+        let ProbeResult::Failed(cause) = drilled.probe_result() else { panic!("it fails") };
         assert_eq!(cause.to_string(), "drill: a drill by ana");
     }
 }

@@ -1,14 +1,14 @@
-//! Manual failback: remembers which pools have failed as a whole, until an operator lets their clients back.
+//! Manual failback: records which pools have failed, until an operator returns them to rotation.
 //!
 //! ```text
 //!        too few nodes up              enough nodes up                 `steerdns clear`
-//! open ------------------> failed ------------------> held back --------------------------> open, a round later
+//! open ------------------> failed ------------------> held back --------------------------> open, in the next round
 //!                            ^------ too few nodes up -----/
 //! ```
 //!
-//! Each `steerdns clear` begins a new *round* of a pool. The nameservers of a fleet tell each other what they remember,
-//! and all follow the same rule. The latest round counts, so a clear at one nameserver holds at all. Within a round,
-//! the majority decides, since a nameserver that was cut off may have seen a failure that was none.
+//! Each `steerdns clear` starts a new *round* for a pool. The nameservers of a fleet exchange their records
+//! and all apply the same rule. The latest round wins, so a clear on one nameserver applies to all of them.
+//! Within a round the majority decides, since a nameserver that was cut off may have seen a false failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,174 +16,193 @@ use std::time::{Duration, Instant};
 
 use crate::places::cluster::IpFamily;
 
-/// The nameservers of a fleet may remember different things for this long: they notice a failure one after the other.
-const APART_MAX: Duration = Duration::from_secs(10);
+/// How long the nameservers of a fleet may disagree, since they do not all detect a failure at the same time.
+const MAX_DISAGREEMENT: Duration = Duration::from_secs(10);
 
-/// A cluster's nodes of one family under one check, by names that outlive reloads.
+/// Identifies a pool (a cluster's nodes in one address family under one check) by keys that are stable across
+/// reloads.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PoolName {
     /// The cluster's key.
     pub cluster: Arc<str>,
     /// The check's key.
     pub check: Arc<str>,
-    /// The family.
+    /// The address family.
     pub family: IpFamily,
 }
 
-/// Whether the nodes of a pool suffice (`min_nodes`), judged by verdicts alone.
+/// Whether a pool has enough nodes (`min_nodes`), based only on verdicts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Strength {
+pub enum PoolSufficiency {
     /// Enough are up, or would be without a drill.
     Enough,
     /// Too few are up.
     TooFew,
-    /// Too few are known to be up, but with those whose verdict is unknown there may be enough.
+    /// Too few are known to be up, but there may be enough if those with an unknown verdict are counted.
     Unknown,
-    /// Overrides leave too few nodes, whatever their verdicts are.
+    /// Overrides leave too few nodes, regardless of their verdicts.
     Withdrawn,
 }
 
-/// What a nameserver remembers of a pool, as it tells the other nameservers of its fleet.
+/// The failback state of a pool, as a nameserver sends it to the rest of its fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Memory {
-    /// How many times operators have let the pool's clients back.
+pub struct FailbackRecord {
+    /// How many times operators have returned the pool to rotation.
     pub round: u32,
-    /// Whether the pool has failed since operators last let its clients back.
+    /// Whether the pool has failed since it was last returned to rotation.
     pub has_failed: bool,
-    /// Whether the nameserver has not yet compared its memory of the pool with that of another since it started: then
-    /// it may have missed a failure or a clear.
-    pub is_new: bool,
+    /// Whether the nameserver has not yet compared this record with a peer's since startup. If so, it may
+    /// have missed a failure or a clear.
+    pub is_unsynced: bool,
 }
 
-/// What a nameserver remembers of all pools with manual failback.
-pub type Memories = BTreeMap<PoolName, Memory>;
+/// A nameserver's records of all pools with manual failback.
+pub type FailbackRecords = BTreeMap<PoolName, FailbackRecord>;
 
-/// What the state file keeps of a pool.
+/// The failback state of a pool, as stored in the state file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeptFailback {
+pub struct StoredFailback {
     /// The pool.
     pub pool: PoolName,
-    /// See [`Memory::round`].
+    /// See [`FailbackRecord::round`].
     pub round: u32,
-    /// How long ago the pool failed; `None`: it has not, or its clients were let back.
-    pub failed: Option<Duration>,
-    /// How long ago the pool's clients were last let back.
-    pub back: Option<Duration>,
+    /// How long ago the pool failed. `None` if it has not failed, or was returned to rotation.
+    pub failed_ago: Option<Duration>,
+    /// How long ago the pool was last returned to rotation.
+    pub cleared_ago: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Past {
+struct PoolFailbackState {
     round: u32,
-    failed: Option<Instant>,
-    back: Option<Instant>,
-    /// Whether the pool had enough nodes when it was last judged: only then can it fail.
-    works: bool,
-    /// Whether other nameservers were heard since the start: see [`Memory::is_new`].
-    has_conferred: bool,
-    /// Since when most of the fleet remembers something else than this nameserver.
-    apart: Option<Instant>,
+    failed_at: Option<Instant>,
+    cleared_at: Option<Instant>,
+    /// Whether the pool had enough nodes when it was last evaluated. Only then can it fail.
+    had_enough_nodes: bool,
+    /// Whether this state has been compared with a peer's since startup. See [`FailbackRecord::is_unsynced`].
+    is_synced: bool,
+    /// Since when most of the fleet has disagreed with this nameserver.
+    disagrees_since: Option<Instant>,
 }
 
-impl Past {
-    fn memory(&self) -> Memory {
-        Memory { round: self.round, has_failed: self.failed.is_some(), is_new: !self.has_conferred }
-    }
-
-    /// Takes over what a fleet remembers.
-    fn follow(&mut self, round: u32, has_failed: bool, now: Instant) {
-        if self.failed.is_some() && !has_failed {
-            self.back = Some(now);
+impl PoolFailbackState {
+    /// Returns this state as the record that is sent to the fleet.
+    fn fleet_record(&self) -> FailbackRecord {
+        FailbackRecord {
+            round: self.round,
+            has_failed: self.failed_at.is_some(),
+            is_unsynced: !self.is_synced,
         }
-        self.failed = has_failed.then(|| self.failed.unwrap_or(now));
-        (self.round, self.has_conferred, self.apart) = (round, true, None);
+    }
+
+    /// Adopts the fleet's round and failure state.
+    fn adopt_fleet_state(&mut self, round: u32, has_failed: bool, now: Instant) {
+        if self.failed_at.is_some() && !has_failed {
+            self.cleared_at = Some(now);
+        }
+        self.failed_at = has_failed.then(|| self.failed_at.unwrap_or(now));
+        (self.round, self.is_synced, self.disagrees_since) = (round, true, None);
     }
 }
 
-/// The memory of all pools with manual failback.
+/// The failback state of all pools with manual failback.
 #[derive(Clone, Debug, Default)]
-pub struct Failbacks {
-    pools: BTreeMap<PoolName, Past>,
-    /// What the other nameservers of a fleet are told; `None` after a change, until [`memories`](Failbacks::memories) is asked again.
-    memories: Option<Arc<Memories>>,
+pub struct FailbackTracker {
+    pools: BTreeMap<PoolName, PoolFailbackState>,
+    /// The cached records for the rest of the fleet. `None` after a change, until the next call of
+    /// [`memories`](FailbackTracker::records).
+    cached_records: Option<Arc<FailbackRecords>>,
 }
 
-impl Failbacks {
-    /// When a pool failed, if nobody has let its clients back since.
-    pub fn failed(&self, pool: &PoolName) -> Option<Instant> {
-        self.pools.get(pool)?.failed
+impl FailbackTracker {
+    /// Returns when a pool failed, unless it has been returned to rotation since.
+    pub fn failed_at(&self, pool: &PoolName) -> Option<Instant> {
+        self.pools.get(pool)?.failed_at
     }
 
-    /// When a pool's clients were last let back: the pool's slow start counts from then.
-    pub fn back(&self, pool: &PoolName) -> Option<Instant> {
-        self.pools.get(pool)?.back
+    /// Returns when a pool was last returned to rotation. Its slow start begins at that time.
+    pub fn cleared_at(&self, pool: &PoolName) -> Option<Instant> {
+        self.pools.get(pool)?.cleared_at
     }
 
-    /// The clusters of which a pool has failed, if nobody has let its clients back since.
-    pub fn clusters(&self) -> BTreeSet<&Arc<str>> {
-        self.pools.iter().filter(|(_, past)| past.failed.is_some()).map(|(pool, _)| &pool.cluster).collect()
+    /// Returns the clusters with a pool that has failed and has not been returned to rotation.
+    pub fn failed_clusters(&self) -> BTreeSet<&Arc<str>> {
+        self.pools
+            .iter()
+            .filter(|(_, state)| state.failed_at.is_some())
+            .map(|(pool, _)| &pool.cluster)
+            .collect()
     }
 
-    /// What the other nameservers of a fleet are told.
-    pub fn memories(&mut self) -> Arc<Memories> {
-        let all = || Arc::new(self.pools.iter().map(|(pool, past)| (pool.clone(), past.memory())).collect());
-        Arc::clone(self.memories.get_or_insert_with(all))
-    }
-
-    /// Takes the current state of a pool. Returns whether it has just failed.
-    pub fn judge(&mut self, pool: &PoolName, strength: Strength, now: Instant) -> bool {
-        if !self.pools.contains_key(pool) {
-            self.pools.insert(pool.clone(), Past::default());
-            self.memories = None;
-        }
-        let Some(past) = self.pools.get_mut(pool) else { return false };
-        let worked = past.works;
-        past.works = match strength {
-            Strength::Enough => true,
-            Strength::Unknown => worked,
-            Strength::TooFew | Strength::Withdrawn => false,
+    /// Returns the records to send to the other nameservers of the fleet.
+    pub fn records(&mut self) -> Arc<FailbackRecords> {
+        let collect_records = || {
+            Arc::new(self.pools.iter().map(|(pool, state)| (pool.clone(), state.fleet_record())).collect())
         };
-        let fails = worked && strength == Strength::TooFew && past.failed.is_none();
-        if fails {
-            past.failed = Some(now);
-            self.memories = None;
-        }
-        fails
+        Arc::clone(self.cached_records.get_or_insert_with(collect_records))
     }
 
-    /// Lets clients back to all clusters that `is_meant` accepts. Returns the clusters that had failed.
-    pub fn let_back(&mut self, is_meant: impl Fn(&str) -> bool, now: Instant) -> BTreeSet<Arc<str>> {
-        let failed = self.pools.iter_mut().filter(|(_, past)| past.failed.is_some());
+    /// Records whether a pool currently has enough nodes. Returns whether it has just failed.
+    pub fn update_pool(&mut self, pool: &PoolName, sufficiency: PoolSufficiency, now: Instant) -> bool {
+        if !self.pools.contains_key(pool) {
+            self.pools.insert(pool.clone(), PoolFailbackState::default());
+            self.cached_records = None;
+        }
+        let Some(state) = self.pools.get_mut(pool) else { return false };
+        let had_enough = state.had_enough_nodes;
+        state.had_enough_nodes = match sufficiency {
+            PoolSufficiency::Enough => true,
+            PoolSufficiency::Unknown => had_enough,
+            PoolSufficiency::TooFew | PoolSufficiency::Withdrawn => false,
+        };
+        let just_failed = had_enough && sufficiency == PoolSufficiency::TooFew && state.failed_at.is_none();
+        if just_failed {
+            state.failed_at = Some(now);
+            self.cached_records = None;
+        }
+        just_failed
+    }
+
+    /// Returns to rotation all failed clusters whose key `is_selected` accepts, and returns their keys.
+    pub fn clear_failed(&mut self, is_selected: impl Fn(&str) -> bool, now: Instant) -> BTreeSet<Arc<str>> {
+        let failed = self.pools.iter_mut().filter(|(_, state)| state.failed_at.is_some());
         let mut changed = BTreeSet::new();
-        for (pool, past) in failed.filter(|(pool, _)| is_meant(&pool.cluster)) {
-            (past.round, past.failed, past.back) = (past.round.saturating_add(1), None, Some(now));
+        for (pool, state) in failed.filter(|(pool, _)| is_selected(&pool.cluster)) {
+            (state.round, state.failed_at, state.cleared_at) =
+                (state.round.saturating_add(1), None, Some(now));
             changed.insert(Arc::clone(&pool.cluster));
-            self.memories = None;
+            self.cached_records = None;
         }
         changed
     }
 
-    /// Compares with what the `others` of the fleet remember, and takes over what most of them do once that is due.
-    /// Returns the clusters for which the memory of this nameserver changed.
-    pub fn confer(&mut self, others: &[&Memories], now: Instant) -> BTreeSet<Arc<str>> {
+    /// Compares the local records with those of `peers`, and adopts the majority's state when that is due.
+    /// Returns the clusters whose local state changed.
+    pub fn sync_with_peers(&mut self, peers: &[&FailbackRecords], now: Instant) -> BTreeSet<Arc<str>> {
         let mut changed = BTreeSet::new();
-        for (pool, past) in &mut self.pools {
-            let told: Vec<Memory> = others.iter().filter_map(|of| of.get(pool)).copied().collect();
-            let Some(latest) = told.iter().map(|memory| memory.round).max() else { continue };
-            let (own, round) = (past.memory(), latest.max(past.round));
-            let has_failed = most(told.into_iter().chain([own]).filter(|memory| memory.round == round));
-            let agrees = round == own.round && has_failed == own.has_failed;
+        for (pool, state) in &mut self.pools {
+            let peer_records: Vec<FailbackRecord> =
+                peers.iter().filter_map(|records| records.get(pool)).copied().collect();
+            let Some(latest) = peer_records.iter().map(|record| record.round).max() else { continue };
+            let (local, round) = (state.fleet_record(), latest.max(state.round));
+            let has_failed = majority_has_failed(
+                peer_records.into_iter().chain([local]).filter(|record| record.round == round),
+            );
+            let agrees = round == local.round && has_failed == local.has_failed;
             if agrees {
-                past.apart = None;
+                state.disagrees_since = None;
             }
-            let since = if agrees { now } else { *past.apart.get_or_insert(now) };
-            let is_due = own.is_new || round > own.round || now.saturating_duration_since(since) >= APART_MAX;
-            // A pool that is down here has failed, whatever the other nameservers remember.
-            let is_down = own.has_failed && !past.works && round == own.round;
+            let since = if agrees { now } else { *state.disagrees_since.get_or_insert(now) };
+            let is_due = local.is_unsynced
+                || round > local.round
+                || now.saturating_duration_since(since) >= MAX_DISAGREEMENT;
+            // A pool that is down locally has failed, regardless of the peers' records.
+            let is_down = local.has_failed && !state.had_enough_nodes && round == local.round;
             if !is_due || is_down && !has_failed {
                 continue;
             }
-            past.follow(round, has_failed, now);
-            self.memories = None;
+            state.adopt_fleet_state(round, has_failed, now);
+            self.cached_records = None;
             if !agrees {
                 changed.insert(Arc::clone(&pool.cluster));
             }
@@ -191,55 +210,62 @@ impl Failbacks {
         changed
     }
 
-    /// Forgets all pools but these, since the files no longer set `failback = "manual"` for them. Returns whether it
-    /// forgot any.
-    pub fn retain(&mut self, pools: &BTreeSet<PoolName>) -> bool {
+    /// Drops all pools except `pools`, since the configuration no longer sets `failback = "manual"` for the
+    /// others. Returns whether any were dropped.
+    pub fn retain_pools(&mut self, pools: &BTreeSet<PoolName>) -> bool {
         let before = self.pools.len();
         self.pools.retain(|pool, _| pools.contains(pool));
-        let is_less = self.pools.len() < before;
-        if is_less {
-            self.memories = None;
+        let dropped_any = self.pools.len() < before;
+        if dropped_any {
+            self.cached_records = None;
         }
-        is_less
+        dropped_any
     }
 
-    /// What the state file keeps.
-    pub fn kept(&self, now: Instant) -> Vec<KeptFailback> {
-        let age = |at: Instant| now.saturating_duration_since(at);
-        let known = self.pools.iter().filter(|(_, past)| past.round > 0 || past.failed.is_some());
-        let kept = known.map(|(pool, past)| KeptFailback {
+    /// Returns the state to persist in the state file.
+    pub fn to_stored(&self, now: Instant) -> Vec<StoredFailback> {
+        let age = |time: Instant| now.saturating_duration_since(time);
+        let with_history =
+            self.pools.iter().filter(|(_, state)| state.round > 0 || state.failed_at.is_some());
+        let stored = with_history.map(|(pool, state)| StoredFailback {
             pool: pool.clone(),
-            round: past.round,
-            failed: past.failed.map(age),
-            back: past.back.map(age),
+            round: state.round,
+            failed_ago: state.failed_at.map(age),
+            cleared_ago: state.cleared_at.map(age),
         });
-        kept.collect()
+        stored.collect()
     }
 
-    /// Restores what the state file kept.
-    pub fn restore(&mut self, kept: Vec<KeptFailback>, now: Instant) {
-        // An Instant cannot lie before the machine's start.
-        let at = |age: Duration| now.checked_sub(age).unwrap_or(now);
-        for KeptFailback { pool, round, failed, back } in kept {
-            let past = Past { round, failed: failed.map(at), back: back.map(at), ..Past::default() };
-            self.pools.insert(pool, past);
+    /// Restores the state from the state file.
+    pub fn restore(&mut self, stored: Vec<StoredFailback>, now: Instant) {
+        // An `Instant` cannot be earlier than the machine's boot.
+        let to_instant = |age: Duration| now.checked_sub(age).unwrap_or(now);
+        for StoredFailback { pool, round, failed_ago, cleared_ago } in stored {
+            let state = PoolFailbackState {
+                round,
+                failed_at: failed_ago.map(to_instant),
+                cleared_at: cleared_ago.map(to_instant),
+                ..PoolFailbackState::default()
+            };
+            self.pools.insert(pool, state);
         }
-        self.memories = None;
+        self.cached_records = None;
     }
 }
 
-/// Whether most nameservers remember a failure; a tie means that there was none. Nameservers that are new count only if
-/// all are, and then one that remembers a failure suffices, since the rest may have missed it.
-fn most(memories: impl Iterator<Item = Memory>) -> bool {
-    let (mut failed, mut fine, mut heard) = (0, 0, false);
-    for memory in memories {
-        match (memory.is_new, memory.has_failed) {
-            (true, has_failed) => heard |= has_failed,
+/// Returns whether most nameservers have recorded a failure; a tie means no failure. Unsynced records count
+/// only if all are unsynced. In that case one recorded failure is enough, since the others may have missed
+/// it.
+fn majority_has_failed(records: impl Iterator<Item = FailbackRecord>) -> bool {
+    let (mut failed, mut healthy, mut unsynced_failure) = (0, 0, false);
+    for record in records {
+        match (record.is_unsynced, record.has_failed) {
+            (true, has_failed) => unsynced_failure |= has_failed,
             (false, true) => failed += 1,
-            (false, false) => fine += 1,
+            (false, false) => healthy += 1,
         }
     }
-    if failed + fine == 0 { heard } else { failed > fine }
+    if failed + healthy == 0 { unsynced_failure } else { failed > healthy }
 }
 
 #[cfg(test)]

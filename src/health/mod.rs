@@ -1,44 +1,46 @@
-//! Health: outcomes of probes become verdicts on targets. Each suspect target has a deadline by which it is up or down.
+//! Health checking: turns probe results into a verdict on each target. A suspect target is resolved to up or
+//! down by a deadline.
 //!
 //! ```text
-//! rounds   all targets' state machines, on the prober's thread    List -> Start, Withdraw, Report
-//!   pace     one target: when to probe it           tracker  its verdict, outcome by outcome
-//!                                                   lapses   whether it fails partly
-//! stalls   times in which this nameserver could not run; they count against no target
-//! known    what the publisher knows of one target, and the form in which it survives a restart
-//! board    what the publisher knows of all targets of a Plan
-//! council  one verdict from the votes of all nameservers of a fleet
-//! failback which clusters have failed, until an operator lets their clients back
-//! quality  latency and loss to each cluster   Observation -> Measure   (a Way for each target, with its Baseline)
+//! scheduler        state machines of all targets, on the prober thread    ProbeList -> Start, Cancel, Report
+//!   probe_timer      when to probe one target
+//!   state_machine    the target's verdict, updated by each probe result
+//!   partial_failure  whether the target fails intermittently
+//! stalls           periods in which this nameserver could not run; they do not count against any target
+//! target_status    the publisher's view of one target, and its persisted form
+//! state_table      the publisher's view of all targets of a Plan
+//! quorum           combines the votes of all nameservers of a fleet into one verdict
+//! failback         clusters that have failed and wait for a manual failback
+//! quality          latency and loss to each cluster    TargetResult -> PathQuality (PathStats for each target)
 //! ```
 
+pub mod adaptive_timeout;
 pub mod baseline;
-pub mod board;
-pub mod budget;
 pub mod certificate;
 pub mod check;
-pub mod clocks;
-pub mod council;
-pub mod doubt;
+pub mod clock_skew;
+pub mod clock_step;
+pub mod composite;
+pub mod detection_bound;
 pub mod drill;
 pub mod failback;
-pub mod known;
-pub mod lag;
-pub mod lapses;
-pub mod layers;
-pub mod load;
-pub mod note;
+pub mod http_resource;
+pub mod isolation_detector;
+pub mod load_source;
 pub mod overrides;
-pub mod pace;
-pub mod promise;
+pub mod partial_failure;
+pub mod path_stats;
+pub mod probe_details;
+pub mod probe_lag;
+pub mod probe_timer;
 pub mod quality;
-pub mod resource;
-pub mod rounds;
+pub mod quorum;
+pub mod reprobe_budget;
+pub mod scheduler;
 pub mod stalls;
+pub mod state_machine;
+pub mod state_table;
 pub mod stats;
 pub mod target;
-pub mod tracker;
-pub mod usual;
+pub mod target_status;
 pub mod verdict;
-pub mod wall_clock;
-pub mod way;

@@ -1,212 +1,234 @@
-//! Overrides: operators' `drain`, `down` and `up`, which outrank verdicts. An operator writes them in the files, or
-//! gives them while the server runs: this module keeps those that were given at run time.
+//! Operator overrides (`drain`, `down` and `up`), which take precedence over verdicts. They are set in the
+//! configuration or at runtime; this module stores the runtime ones.
 
-mod beginning;
 mod change;
-mod outliving;
+mod lifecycle;
+mod persistence;
+mod scheduled;
 mod selector;
-mod stage;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub use self::beginning::Beginning;
-pub use self::change::{Identity, OverrideChange, Reach};
-pub use self::outliving::KeptOverride;
-pub use self::selector::Selector;
-pub use self::stage::{OverrideEvent, OverrideStage};
+pub use self::change::{ClearScope, OverrideChange, OverrideIdentity};
+pub use self::lifecycle::{OverrideEvent, OverrideStage};
+pub use self::persistence::OverrideEntry;
+pub use self::scheduled::ScheduledStart;
+pub use self::selector::NodeSelector;
 use crate::places::cluster::{Cluster, Node, OverrideKind};
 
-/// The most overrides that stand or are scheduled at a time. More belong in the files.
-pub const OVERRIDES_MAX: usize = 1000;
-/// An override is reported as ending this long before its end, if it was given for more than twice that time.
-pub const ENDING_BEFORE: Duration = Duration::from_secs(600);
+/// The maximum number of active and scheduled runtime overrides. Any more belong in the configuration.
+pub const MAX_OVERRIDES: usize = 1000;
+/// An override is reported as expiring this long before its end, if its duration is more than twice this.
+pub const EXPIRY_NOTICE: Duration = Duration::from_secs(600);
 /// How long an expired override stays listed, for alerts.
-pub const EXPIRED_KEPT: Duration = Duration::from_secs(600);
-/// The most expired overrides that are listed: nobody reads more.
-const EXPIRED_MAX: usize = 100;
-/// The longest `why` and `who`, in characters.
-pub const WORDS_MAX: usize = 200;
+pub const EXPIRED_RETENTION: Duration = Duration::from_secs(600);
+/// The maximum number of expired overrides that are listed. Nobody reads more.
+const MAX_EXPIRED: usize = 100;
+/// The maximum length of an override's reason and operator name, in characters.
+pub const MAX_TEXT_CHARS: usize = 200;
 
-/// An override that an operator gave while the server runs. It outranks the files.
+/// An override that an operator set at runtime. It takes precedence over the configuration.
 #[derive(Clone, Debug, PartialEq)]
-pub struct LiveOverride {
-    /// The nodes that the override concerns.
-    pub target: Selector,
+pub struct RuntimeOverride {
+    /// The nodes that the override applies to.
+    pub target: NodeSelector,
     /// `drain`, `down` or `up`.
     pub kind: OverrideKind,
     /// The operator's reason.
-    pub why: Arc<str>,
+    pub reason: Arc<str>,
     /// The operator's name.
-    pub who: Arc<str>,
-    /// When the override was given.
+    pub operator: Arc<str>,
+    /// When the override was set.
     pub since: Instant,
-    /// When the override begins, if it was given for a later time; `None`: it began when it was given.
-    pub begins: Option<Beginning>,
-    /// When the override ends; `None`: once an operator clears it.
+    /// When the override starts, if it was scheduled. `None` if it took effect immediately.
+    pub scheduled_start: Option<ScheduledStart>,
+    /// When the override expires. `None` if it lasts until an operator clears it.
     pub until: Option<Instant>,
-    /// When the override was given to a fleet, whose nameservers all have it; `None`: only this one has it.
-    pub stamp: Option<Stamp>,
+    /// The fleet timestamp, if the override applies to all nameservers of a fleet. `None` if it is local to
+    /// this one.
+    pub stamp: Option<FleetStamp>,
 }
 
-/// When an override was given to a fleet. All nameservers of the fleet order overrides by their stamps, so in the same
-/// way.
+/// When an override was submitted to a fleet. All nameservers sort overrides by this stamp, so they agree on
+/// the order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Stamp {
-    /// The time by the fleet's clock: microseconds since 1970, but later than any change that the author had heard of.
+pub struct FleetStamp {
+    /// The time on the fleet's clock: Unix time in microseconds, but later than any change that the author
+    /// had received.
     pub clock: u64,
-    /// The name of the nameserver to which the override was given.
+    /// The name of the nameserver on which the override was set.
     pub author: Arc<str>,
 }
 
-impl LiveOverride {
-    /// What distinguishes the override from others: a new one with the same identity replaces it.
-    pub fn identity(&self) -> Identity<'_> {
-        let begins_ms = self.begins.map(|begins| begins.unix_ms);
-        Identity { target: &self.target, is_fleets: self.stamp.is_some(), begins_ms }
+impl RuntimeOverride {
+    /// Returns the override's identity. A new override with the same identity replaces it.
+    pub fn identity(&self) -> OverrideIdentity<'_> {
+        let start_unix_ms = self.scheduled_start.map(|scheduled_start| scheduled_start.unix_ms);
+        OverrideIdentity { target: &self.target, is_fleet_wide: self.stamp.is_some(), start_unix_ms }
     }
 
-    /// When the override began, or will begin.
-    pub fn start(&self) -> Instant {
-        self.begins.map_or(self.since, |begins| begins.at)
+    /// Returns when the override started, or will start.
+    pub fn start_time(&self) -> Instant {
+        self.scheduled_start.map_or(self.since, |scheduled_start| scheduled_start.instant)
     }
 
-    /// When the override began by its fleet's clock, in microseconds since 1970: the same on all nameservers. `None`:
-    /// it holds on this nameserver alone.
-    fn rank(&self) -> Option<(u64, &Stamp)> {
+    /// Returns a sort key that is the same on all nameservers: the start on the fleet's clock, as Unix time
+    /// in microseconds, and the stamp. Returns `None` for a local override.
+    fn fleet_sort_key(&self) -> Option<(u64, &FleetStamp)> {
         let stamp = self.stamp.as_ref()?;
-        Some((self.begins.map_or(stamp.clock, |begins| begins.unix_ms.saturating_mul(1000)), stamp))
+        Some((
+            self.scheduled_start
+                .map_or(stamp.clock, |scheduled_start| scheduled_start.unix_ms.saturating_mul(1000)),
+            stamp,
+        ))
     }
 
-    /// Whether the override's time is over.
-    fn is_over(&self, now: Instant) -> bool {
+    /// Returns whether the override has expired.
+    fn is_expired(&self, now: Instant) -> bool {
         self.until.is_some_and(|until| until <= now)
     }
 
-    /// Whether the override ends within [`ENDING_BEFORE`] and was given for more than twice that.
-    pub fn is_ending(&self, now: Instant) -> bool {
+    /// Returns whether the override expires within [`EXPIRY_NOTICE`] and its duration is more than twice
+    /// that.
+    pub fn is_expiring_soon(&self, now: Instant) -> bool {
         let Some(until) = self.until else { return false };
-        let is_long = until.saturating_duration_since(self.start()) > 2 * ENDING_BEFORE;
-        is_long && until > now && until - now <= ENDING_BEFORE
+        let is_long = until.saturating_duration_since(self.start_time()) > 2 * EXPIRY_NOTICE;
+        is_long && until > now && until - now <= EXPIRY_NOTICE
     }
 }
 
-/// The override that is in force for a node.
+/// The override that currently applies to a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EffectiveOverride {
     /// `drain`, `down` or `up`.
     pub kind: OverrideKind,
     /// The operator's reason.
-    pub why: Arc<str>,
-    /// The override given at run time; `None`: it is written in the files.
-    pub live: Option<Arc<LiveOverride>>,
+    pub reason: Arc<str>,
+    /// The runtime override, or `None` if the override comes from the configuration.
+    pub runtime: Option<Arc<RuntimeOverride>>,
 }
 
-/// All overrides that were given at run time.
+/// All overrides that were set at runtime.
 #[derive(Clone, Debug, Default)]
-pub struct LiveOverrides {
-    /// The overrides in force, in the order in which they began; then the scheduled ones, the next one first.
-    current: Vec<KeptOverride>,
-    /// Recently expired overrides, the latest last.
-    expired: Vec<Arc<LiveOverride>>,
-    /// Overrides whose end had passed by the wall clock when the server started, or when that clock was set. They stand
-    /// again if the clock proves to have been ahead.
-    overslept: Vec<KeptOverride>,
+pub struct OverrideStore {
+    /// The active overrides in order of their start, followed by the scheduled ones, earliest first.
+    current: Vec<OverrideEntry>,
+    /// Recently expired overrides, most recent last.
+    expired: Vec<Arc<RuntimeOverride>>,
+    /// Overrides that had expired according to the wall clock at startup, or when that clock was set. They
+    /// are reactivated if the clock turns out to have been ahead.
+    clock_expired: Vec<OverrideEntry>,
 }
 
-impl LiveOverrides {
-    /// The standing overrides, newest last.
-    pub fn standing(&self) -> impl DoubleEndedIterator<Item = &Arc<LiveOverride>> {
-        self.current.iter().filter(|kept| kept.has_begun()).map(|kept| &kept.live)
+impl OverrideStore {
+    /// Returns the active overrides, newest last.
+    pub fn active_overrides(&self) -> impl DoubleEndedIterator<Item = &Arc<RuntimeOverride>> {
+        self.current.iter().filter(|entry| entry.has_started()).map(|entry| &entry.runtime)
     }
 
-    /// The overrides that begin later, the next one first.
-    pub fn scheduled(&self) -> impl Iterator<Item = &Arc<LiveOverride>> {
-        self.current.iter().filter(|kept| !kept.has_begun()).map(|kept| &kept.live)
+    /// Returns the overrides that have not started yet, earliest first.
+    pub fn scheduled_overrides(&self) -> impl Iterator<Item = &Arc<RuntimeOverride>> {
+        self.current.iter().filter(|entry| !entry.has_started()).map(|entry| &entry.runtime)
     }
 
-    /// Overrides that expired within [`EXPIRED_KEPT`] and whose target has no newer one.
-    pub fn expired(&self) -> impl Iterator<Item = &Arc<LiveOverride>> {
+    /// Returns the overrides that expired within [`EXPIRED_RETENTION`] and whose target has no newer
+    /// override.
+    pub fn recently_expired(&self) -> impl Iterator<Item = &Arc<RuntimeOverride>> {
         self.expired.iter()
     }
 
-    /// Applies a change. With [`OVERRIDES_MAX`] standing or scheduled, a new override is dropped.
-    pub fn change(&mut self, change: OverrideChange, events: &mut Vec<OverrideEvent>) {
+    /// Applies a change and appends the resulting events to `events`. A new override is dropped if
+    /// [`MAX_OVERRIDES`] are already active or scheduled.
+    pub fn apply_change(&mut self, change: OverrideChange, events: &mut Vec<OverrideEvent>) {
         if let OverrideChange::Clear(target, _) = &change {
             self.expired.retain(|expired| expired.target != *target);
         }
-        self.overslept.retain(|kept| !change.ends(kept.live.identity()));
-        let cleared = self.current.extract_if(.., |kept| change.ends(kept.live.identity()));
-        events.extend(cleared.map(|kept| OverrideEvent { live: kept.live, what: OverrideStage::Cleared }));
-        if let OverrideChange::Give(live) = change
-            && self.current.len() < OVERRIDES_MAX
+        self.clock_expired.retain(|entry| !change.removes_override(entry.runtime.identity()));
+        let cleared = self.current.extract_if(.., |entry| change.removes_override(entry.runtime.identity()));
+        events.extend(
+            cleared.map(|entry| OverrideEvent { runtime: entry.runtime, stage: OverrideStage::Cleared }),
+        );
+        if let OverrideChange::Set(runtime) = change
+            && self.current.len() < MAX_OVERRIDES
         {
-            self.put(KeptOverride::new(live), events);
+            self.insert_entry(OverrideEntry::new(runtime), events);
         }
     }
 
-    /// Puts an override in force, or lets it wait for its beginning.
-    fn put(&mut self, kept: KeptOverride, events: &mut Vec<OverrideEvent>) {
-        let live = &kept.live;
-        self.expired.retain(|expired| match kept.has_begun() {
-            true => expired.target != live.target,
-            // By a clock that was ahead, the whole time of this scheduled override had passed.
-            false => expired.identity() != live.identity(),
+    /// Inserts an active or scheduled override at its position in the list, and appends an event for it.
+    fn insert_entry(&mut self, entry: OverrideEntry, events: &mut Vec<OverrideEvent>) {
+        let runtime = &entry.runtime;
+        self.expired.retain(|expired| match entry.has_started() {
+            true => expired.target != runtime.target,
+            // This scheduled override had expired only because the clock was ahead.
+            false => expired.identity() != runtime.identity(),
         });
-        events.push(OverrideEvent { live: Arc::clone(live), what: kept.stage });
-        let at = self.current.iter().position(|other| kept.precedes(other)).unwrap_or(self.current.len());
-        self.current.insert(at, kept);
+        events.push(OverrideEvent { runtime: Arc::clone(runtime), stage: entry.stage });
+        let index =
+            self.current.iter().position(|other| entry.sorts_before(other)).unwrap_or(self.current.len());
+        self.current.insert(index, entry);
     }
 
-    /// Begins scheduled overrides, removes expired ones, and reports those that began, expired, or soon will.
-    pub fn pass(&mut self, now: Instant, events: &mut Vec<OverrideEvent>) {
-        self.expired.retain(|live| {
-            live.until.is_some_and(|until| now.saturating_duration_since(until) < EXPIRED_KEPT)
+    /// Starts scheduled overrides that are due and removes expired ones. Appends an event for each override
+    /// that started, expired, or will expire soon.
+    pub fn advance_time(&mut self, now: Instant, events: &mut Vec<OverrideEvent>) {
+        self.expired.retain(|runtime| {
+            runtime.until.is_some_and(|until| now.saturating_duration_since(until) < EXPIRED_RETENTION)
         });
-        let known = self.expired.len();
-        // The whole time of a scheduled one may have passed while the server was stopped: then it only expires.
-        let is_due = |kept: &mut KeptOverride| {
-            !kept.has_begun() && kept.live.start() <= now && !kept.live.is_over(now)
+        let expired_before = self.expired.len();
+        // A scheduled override's whole period may have passed while the server was stopped. It then expires
+        // without starting.
+        let is_due = |entry: &mut OverrideEntry| {
+            !entry.has_started() && entry.runtime.start_time() <= now && !entry.runtime.is_expired(now)
         };
-        let due: Vec<KeptOverride> = self.current.extract_if(.., is_due).collect();
-        due.into_iter()
-            .for_each(|kept| self.put(KeptOverride { stage: OverrideStage::Given, ..kept }, events));
-        self.current.retain_mut(|kept| {
-            let stage = match kept.live.is_over(now) {
+        let due: Vec<OverrideEntry> = self.current.extract_if(.., is_due).collect();
+        due.into_iter().for_each(|entry| {
+            self.insert_entry(OverrideEntry { stage: OverrideStage::Active, ..entry }, events)
+        });
+        self.current.retain_mut(|entry| {
+            let stage = match entry.runtime.is_expired(now) {
                 true => OverrideStage::Expired,
-                false if kept.live.is_ending(now) => OverrideStage::Ending,
+                false if entry.runtime.is_expiring_soon(now) => OverrideStage::Expiring,
                 false => return true,
             };
-            if kept.stage != stage {
-                kept.stage = stage;
-                events.push(OverrideEvent { live: Arc::clone(&kept.live), what: stage });
+            if entry.stage != stage {
+                entry.stage = stage;
+                events.push(OverrideEvent { runtime: Arc::clone(&entry.runtime), stage });
             }
             if stage == OverrideStage::Expired {
-                self.expired.push(Arc::clone(&kept.live));
+                self.expired.push(Arc::clone(&entry.runtime));
             }
             stage != OverrideStage::Expired
         });
-        if self.expired.len() > known {
-            let is_newer = |kept: &KeptOverride, expired: &LiveOverride| {
-                kept.has_begun() && kept.live.target == expired.target && kept.live.start() > expired.start()
+        if self.expired.len() > expired_before {
+            let is_newer = |entry: &OverrideEntry, expired: &RuntimeOverride| {
+                entry.has_started()
+                    && entry.runtime.target == expired.target
+                    && entry.runtime.start_time() > expired.start_time()
             };
-            self.expired.retain(|expired| !self.current.iter().any(|kept| is_newer(kept, expired)));
+            self.expired.retain(|expired| !self.current.iter().any(|entry| is_newer(entry, expired)));
         }
-        let beyond = self.expired.len().saturating_sub(EXPIRED_MAX);
-        self.expired.drain(..beyond);
+        let excess = self.expired.len().saturating_sub(MAX_EXPIRED);
+        self.expired.drain(..excess);
     }
 
-    /// The override in force for a node: the newest given one that matches it, else the one in the files.
-    pub fn effective(&self, cluster: &Cluster, node: &Node) -> Option<EffectiveOverride> {
-        match self.standing().rev().find(|live| live.target.matches(cluster, node)) {
-            Some(live) => Some(EffectiveOverride {
-                kind: live.kind,
-                why: live.why.clone(),
-                live: Some(Arc::clone(live)),
+    /// Returns the override that applies to a node: the newest matching runtime override, or else the
+    /// configured one.
+    pub fn effective_override(&self, cluster: &Cluster, node: &Node) -> Option<EffectiveOverride> {
+        match self.active_overrides().rev().find(|runtime| runtime.target.matches_node(cluster, node)) {
+            Some(runtime) => Some(EffectiveOverride {
+                kind: runtime.kind,
+                reason: runtime.reason.clone(),
+                runtime: Some(Arc::clone(runtime)),
             }),
             None => {
-                let pinned = node.static_override.as_ref().or(cluster.static_override.as_ref())?;
-                Some(EffectiveOverride { kind: pinned.kind, why: pinned.reason.as_str().into(), live: None })
+                let configured = node.static_override.as_ref().or(cluster.static_override.as_ref())?;
+                Some(EffectiveOverride {
+                    kind: configured.kind,
+                    reason: configured.reason.as_str().into(),
+                    runtime: None,
+                })
             }
         }
     }
@@ -219,164 +241,189 @@ mod tests {
     use crate::places::cluster::StaticOverride;
     use crate::places::geo::location::GeoPoint;
 
-    fn node(key: &str) -> Node {
+    fn make_node(key: &str) -> Node {
         Node { key: key.into(), addresses: Vec::new(), weight: 1, static_override: None }
     }
 
-    fn sin() -> Cluster {
-        let nodes = vec![node("sin-1"), node("sin-2"), node("edge-1")];
-        let place = GeoPoint::new(1.35, 103.82).unwrap();
-        Cluster { region: Some("southeast-asia".into()), ..Cluster::new("sin", place, nodes) }
+    fn sin_cluster() -> Cluster {
+        let nodes = vec![make_node("sin-1"), make_node("sin-2"), make_node("edge-1")];
+        let location = GeoPoint::new(1.35, 103.82).unwrap();
+        Cluster { region: Some("southeast-asia".into()), ..Cluster::new("sin", location, nodes) }
     }
 
-    fn give(target: &str, kind: OverrideKind, since: Instant, until_s: Option<u64>) -> OverrideChange {
-        OverrideChange::Give(LiveOverride {
-            target: Selector::parse(target).unwrap(),
+    fn set_override(
+        target: &str,
+        kind: OverrideKind,
+        since: Instant,
+        duration_secs: Option<u64>,
+    ) -> OverrideChange {
+        OverrideChange::Set(RuntimeOverride {
+            target: NodeSelector::parse(target).unwrap(),
             kind,
-            why: "disk".into(),
-            who: "ana".into(),
+            reason: "disk".into(),
+            operator: "ana".into(),
             since,
-            begins: None,
-            until: until_s.map(|s| since + Duration::from_secs(s)),
+            scheduled_start: None,
+            until: duration_secs.map(|s| since + Duration::from_secs(s)),
             stamp: None,
         })
     }
 
-    fn words(overrides: &LiveOverrides) -> Vec<Option<OverrideKind>> {
-        let sin = sin();
-        sin.nodes.iter().map(|node| overrides.effective(&sin, node).map(|effective| effective.kind)).collect()
+    fn effective_kinds(overrides: &OverrideStore) -> Vec<Option<OverrideKind>> {
+        let sin = sin_cluster();
+        sin.nodes
+            .iter()
+            .map(|node| overrides.effective_override(&sin, node).map(|effective| effective.kind))
+            .collect()
     }
 
     #[test]
-    fn the_newest_matching_override_is_in_force_and_outranks_the_files() {
+    fn newest_matching_override_applies_and_beats_the_configuration() {
         let start = Instant::now();
-        let (mut overrides, mut events) = (LiveOverrides::default(), Vec::new());
-        overrides.change(give("sin", OverrideKind::Drain, start, None), &mut events);
-        overrides.change(give("sin/sin-1", OverrideKind::Up, start, None), &mut events);
+        let (mut overrides, mut events) = (OverrideStore::default(), Vec::new());
+        overrides.apply_change(set_override("sin", OverrideKind::Drain, start, None), &mut events);
+        overrides.apply_change(set_override("sin/sin-1", OverrideKind::Up, start, None), &mut events);
         assert_eq!(
-            words(&overrides),
+            effective_kinds(&overrides),
             [Some(OverrideKind::Up), Some(OverrideKind::Drain), Some(OverrideKind::Drain)]
         );
-        overrides.change(OverrideChange::Clear(Selector::parse("sin").unwrap(), Reach::All), &mut events);
-        assert_eq!(words(&overrides), [Some(OverrideKind::Up), None, None]);
-        let seen: Vec<_> = events.iter().map(|event| (event.live.target.to_string(), event.what)).collect();
-        let of = |target: &str, what| (target.to_owned(), what);
+        overrides.apply_change(
+            OverrideChange::Clear(NodeSelector::parse("sin").unwrap(), ClearScope::All),
+            &mut events,
+        );
+        assert_eq!(effective_kinds(&overrides), [Some(OverrideKind::Up), None, None]);
+        let seen: Vec<_> =
+            events.iter().map(|event| (event.runtime.target.to_string(), event.stage)).collect();
+        let expected = |target: &str, stage| (target.to_owned(), stage);
         assert_eq!(
             seen,
             [
-                of("sin", OverrideStage::Given),
-                of("sin/sin-1", OverrideStage::Given),
-                of("sin", OverrideStage::Cleared)
+                expected("sin", OverrideStage::Active),
+                expected("sin/sin-1", OverrideStage::Active),
+                expected("sin", OverrideStage::Cleared)
             ]
         );
-        let mut pinned = sin();
-        pinned.nodes[0].static_override =
+        let mut configured = sin_cluster();
+        configured.nodes[0].static_override =
             Some(StaticOverride { kind: OverrideKind::Down, reason: "file".into() });
-        let effective = overrides.effective(&pinned, &pinned.nodes[0]).unwrap();
-        assert_eq!((effective.kind, &*effective.why), (OverrideKind::Up, "disk"));
-        let effective = LiveOverrides::default().effective(&pinned, &pinned.nodes[0]).unwrap();
-        assert_eq!((effective.kind, &*effective.why, effective.live), (OverrideKind::Down, "file", None));
-        // In the files, a node's own override outranks its cluster's.
-        pinned.static_override =
+        let effective = overrides.effective_override(&configured, &configured.nodes[0]).unwrap();
+        assert_eq!((effective.kind, &*effective.reason), (OverrideKind::Up, "disk"));
+        let effective =
+            OverrideStore::default().effective_override(&configured, &configured.nodes[0]).unwrap();
+        assert_eq!(
+            (effective.kind, &*effective.reason, effective.runtime),
+            (OverrideKind::Down, "file", None)
+        );
+        // In the configuration, a node's own override takes precedence over its cluster's.
+        configured.static_override =
             Some(StaticOverride { kind: OverrideKind::Drain, reason: "all of it".into() });
-        let words: Vec<_> = pinned
+        let kinds: Vec<_> = configured
             .nodes
             .iter()
-            .map(|node| LiveOverrides::default().effective(&pinned, node).unwrap().kind)
+            .map(|node| OverrideStore::default().effective_override(&configured, node).unwrap().kind)
             .collect();
-        assert_eq!(words, [OverrideKind::Down, OverrideKind::Drain, OverrideKind::Drain]);
+        assert_eq!(kinds, [OverrideKind::Down, OverrideKind::Drain, OverrideKind::Drain]);
     }
 
     #[test]
     fn a_second_override_of_the_same_target_replaces_the_first() {
         let start = Instant::now();
-        let (mut overrides, mut events) = (LiveOverrides::default(), Vec::new());
-        overrides.change(give("sin", OverrideKind::Drain, start, Some(60)), &mut events);
-        overrides.change(give("sin", OverrideKind::Down, start, None), &mut events);
-        assert_eq!(overrides.standing().count(), 1);
-        overrides.pass(start + Duration::from_secs(61), &mut events);
-        assert_eq!(words(&overrides), [Some(OverrideKind::Down); 3]);
+        let (mut overrides, mut events) = (OverrideStore::default(), Vec::new());
+        overrides.apply_change(set_override("sin", OverrideKind::Drain, start, Some(60)), &mut events);
+        overrides.apply_change(set_override("sin", OverrideKind::Down, start, None), &mut events);
+        assert_eq!(overrides.active_overrides().count(), 1);
+        overrides.advance_time(start + Duration::from_secs(61), &mut events);
+        assert_eq!(effective_kinds(&overrides), [Some(OverrideKind::Down); 3]);
     }
 
     #[test]
-    fn the_end_of_a_long_override_is_announced_once_and_then_reported() {
+    fn long_override_is_reported_once_as_expiring_and_once_as_expired() {
         let start = Instant::now();
-        let (mut overrides, mut events) = (LiveOverrides::default(), Vec::new());
-        overrides.change(give("sin", OverrideKind::Drain, start, Some(7200)), &mut events);
-        overrides.change(give("sin/sin-1", OverrideKind::Drain, start, Some(60)), &mut events);
+        let (mut overrides, mut events) = (OverrideStore::default(), Vec::new());
+        overrides.apply_change(set_override("sin", OverrideKind::Drain, start, Some(7200)), &mut events);
+        overrides.apply_change(set_override("sin/sin-1", OverrideKind::Drain, start, Some(60)), &mut events);
         let mut seen = Vec::new();
         for second in [59, 60, 6599, 6600, 6601, 7199, 7200, 7201] {
             events.clear();
-            overrides.pass(start + Duration::from_secs(second), &mut events);
-            seen.extend(events.iter().map(|event| (second, event.what)));
+            overrides.advance_time(start + Duration::from_secs(second), &mut events);
+            seen.extend(events.iter().map(|event| (second, event.stage)));
         }
         assert_eq!(
             seen,
-            [(60, OverrideStage::Expired), (6600, OverrideStage::Ending), (7200, OverrideStage::Expired)]
+            [(60, OverrideStage::Expired), (6600, OverrideStage::Expiring), (7200, OverrideStage::Expired)]
         );
-        assert_eq!(words(&overrides), [None; 3]);
+        assert_eq!(effective_kinds(&overrides), [None; 3]);
     }
 
     #[test]
     fn an_expired_override_is_listed_for_a_while_unless_its_target_has_a_newer_one() {
         let start = Instant::now();
         let at = |s| start + Duration::from_secs(s);
-        let (mut overrides, mut events) = (LiveOverrides::default(), Vec::new());
+        let (mut overrides, mut events) = (OverrideStore::default(), Vec::new());
         for target in ["sin", "fra", "gru"] {
-            overrides.change(give(target, OverrideKind::Drain, start, Some(60)), &mut events);
+            overrides.apply_change(set_override(target, OverrideKind::Drain, start, Some(60)), &mut events);
         }
-        let expired = |overrides: &LiveOverrides| -> Vec<String> {
-            overrides.expired().map(|live| live.target.to_string()).collect()
+        let expired = |overrides: &OverrideStore| -> Vec<String> {
+            overrides.recently_expired().map(|runtime| runtime.target.to_string()).collect()
         };
-        overrides.pass(at(59), &mut events);
+        overrides.advance_time(at(59), &mut events);
         assert!(expired(&overrides).is_empty());
-        overrides.pass(at(60), &mut events);
+        overrides.advance_time(at(60), &mut events);
         assert_eq!(expired(&overrides), ["sin", "fra", "gru"]);
-        overrides.change(give("sin", OverrideKind::Down, at(61), None), &mut events);
-        overrides.change(OverrideChange::Clear(Selector::parse("fra").unwrap(), Reach::All), &mut events);
+        overrides.apply_change(set_override("sin", OverrideKind::Down, at(61), None), &mut events);
+        overrides.apply_change(
+            OverrideChange::Clear(NodeSelector::parse("fra").unwrap(), ClearScope::All),
+            &mut events,
+        );
         assert_eq!(expired(&overrides), ["gru"]);
-        overrides.pass(at(659), &mut events);
+        overrides.advance_time(at(659), &mut events);
         assert_eq!(expired(&overrides), ["gru"]);
-        overrides.pass(at(660), &mut events);
+        overrides.advance_time(at(660), &mut events);
         assert!(expired(&overrides).is_empty());
-        // Of very many, the latest stay.
-        for number in 0..OVERRIDES_MAX - 1 {
-            overrides.change(give(&format!("c{number}"), OverrideKind::Drain, at(700), Some(1)), &mut events);
+        // If there are too many, the most recent ones are kept.
+        for number in 0..MAX_OVERRIDES - 1 {
+            overrides.apply_change(
+                set_override(&format!("c{number}"), OverrideKind::Drain, at(700), Some(1)),
+                &mut events,
+            );
         }
-        overrides.pass(at(701), &mut events);
-        let kept = expired(&overrides);
-        assert_eq!((kept.len(), &*kept[EXPIRED_MAX - 1]), (EXPIRED_MAX, "c998"));
+        overrides.advance_time(at(701), &mut events);
+        let listed = expired(&overrides);
+        assert_eq!((listed.len(), &*listed[MAX_EXPIRED - 1]), (MAX_EXPIRED, "c998"));
     }
 
     #[test]
-    fn in_a_fleet_the_order_of_their_stamps_counts_and_one_for_this_nameserver_stays_apart() {
+    fn fleet_overrides_are_ordered_by_stamp_and_separate_from_local_ones() {
         let start = Instant::now();
-        let (mut overrides, mut events) = (LiveOverrides::default(), Vec::new());
-        let fleet = |target: &str, kind, clock| match give(target, kind, start, None) {
-            OverrideChange::Give(live) => OverrideChange::Give(LiveOverride {
-                stamp: Some(Stamp { clock, author: "ns1".into() }),
-                ..live
+        let (mut overrides, mut events) = (OverrideStore::default(), Vec::new());
+        let fleet = |target: &str, kind, clock| match set_override(target, kind, start, None) {
+            OverrideChange::Set(runtime) => OverrideChange::Set(RuntimeOverride {
+                stamp: Some(FleetStamp { clock, author: "ns1".into() }),
+                ..runtime
             }),
             other => other,
         };
-        overrides.change(fleet("sin/sin-1", OverrideKind::Up, 9), &mut events);
-        overrides.change(fleet("sin", OverrideKind::Drain, 5), &mut events);
-        assert_eq!(words(&overrides)[0], Some(OverrideKind::Up), "the older one came later");
-        overrides.change(give("sin", OverrideKind::Down, start, None), &mut events);
-        let clear = |reach| OverrideChange::Clear(Selector::parse("sin").unwrap(), reach);
-        overrides.change(clear(Reach::Fleet(None)), &mut events);
-        assert_eq!(words(&overrides), [Some(OverrideKind::Down); 3]);
-        overrides.change(clear(Reach::Here), &mut events);
-        assert_eq!(words(&overrides), [Some(OverrideKind::Up), None, None]);
+        overrides.apply_change(fleet("sin/sin-1", OverrideKind::Up, 9), &mut events);
+        overrides.apply_change(fleet("sin", OverrideKind::Drain, 5), &mut events);
+        assert_eq!(effective_kinds(&overrides)[0], Some(OverrideKind::Up), "the older one came later");
+        overrides.apply_change(set_override("sin", OverrideKind::Down, start, None), &mut events);
+        let clear = |scope| OverrideChange::Clear(NodeSelector::parse("sin").unwrap(), scope);
+        overrides.apply_change(clear(ClearScope::Fleet(None)), &mut events);
+        assert_eq!(effective_kinds(&overrides), [Some(OverrideKind::Down); 3]);
+        overrides.apply_change(clear(ClearScope::Local), &mut events);
+        assert_eq!(effective_kinds(&overrides), [Some(OverrideKind::Up), None, None]);
     }
 
     #[test]
     fn the_number_of_overrides_is_bounded() {
         let start = Instant::now();
-        let (mut overrides, mut events) = (LiveOverrides::default(), Vec::new());
-        for number in 0..OVERRIDES_MAX + 10 {
-            overrides.change(give(&format!("c{number}"), OverrideKind::Drain, start, None), &mut events);
+        let (mut overrides, mut events) = (OverrideStore::default(), Vec::new());
+        for number in 0..MAX_OVERRIDES + 10 {
+            overrides.apply_change(
+                set_override(&format!("c{number}"), OverrideKind::Drain, start, None),
+                &mut events,
+            );
         }
-        assert_eq!((overrides.standing().count(), events.len()), (OVERRIDES_MAX, OVERRIDES_MAX));
+        assert_eq!((overrides.active_overrides().count(), events.len()), (MAX_OVERRIDES, MAX_OVERRIDES));
     }
 }

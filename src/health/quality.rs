@@ -1,12 +1,12 @@
-//! Quality: how much slower and lossier the network paths to clusters are than usual.
+//! Path quality: how far the latency and loss to each cluster exceed their baseline.
 //!
 //! ```text
-//! a target              the median of its last probes - the median of a day    -> how much slower its path is than usual
-//! a cluster and family  the median over its targets, and the cost of unusual loss  -> its rise
-//!                       minus the median rise of all clusters in that family: this server's own network
+//! a target              median of recent probes - median over a day            -> its latency increase
+//! a cluster and family  median over its targets, plus the cost of excess loss  -> its increase
+//!                       minus the median increase of all clusters in that family, which is due to this server's network
 //! ```
 //!
-//! The formulas and their sources: docs/steering.md, "Quality".
+//! For the formulas and their sources, see docs/steering.md, "Quality".
 
 mod measure;
 
@@ -15,210 +15,227 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub use self::measure::{Measure, Ways, measure};
-use super::baseline::{Baseline, DAY_S, UsualWay};
-use super::note::Note;
-use super::rounds::TargetOutcome;
-use super::target::{Aim, TargetKey, inherit};
+pub use self::measure::{PathQuality, PathQualityByFamily, compute_path_quality};
+use super::baseline::{BaselineStats, MAX_BUCKET_AGE_SECS, PathBaseline};
+use super::path_stats::{PathStats, RecentPathStats};
+use super::probe_details::ProbeDetail;
+use super::scheduler::TargetResult;
+use super::target::{ProbeSpec, TargetKey, carry_over_state};
 use super::verdict::Verdict;
-use super::way::{Recent, Way};
 
-/// The greatest age of a reported load.
-pub const LOAD_AGE_MAX: Duration = Duration::from_secs(600);
+/// The maximum age of a reported load.
+pub const MAX_LOAD_AGE: Duration = Duration::from_secs(600);
 
-/// What probes measure of paths, and what nodes report of their load.
+/// Collects path measurements from probes and load reports from nodes.
 #[derive(Debug)]
-pub struct Quality {
-    began: Instant,
-    targets: HashMap<TargetKey, Probed>,
+pub struct QualityMonitor {
+    epoch: Instant,
+    targets: HashMap<TargetKey, TargetMeasurements>,
     /// Loads that nodes pushed, by cluster and node.
-    pushed: HashMap<(Arc<str>, Arc<str>), (f64, Instant)>,
+    pushed_loads: HashMap<(Arc<str>, Arc<str>), (f64, Instant)>,
 }
 
-/// What is known of a target.
+/// The path statistics and load of one target.
 #[derive(Debug)]
-struct Probed {
-    aim: Arc<Aim>,
-    way: Way,
+struct TargetMeasurements {
+    spec: Arc<ProbeSpec>,
+    path: PathStats,
     /// The load that the target last reported, and when.
     load: Option<(f64, Instant)>,
 }
 
 /// The load that a node reported.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Load {
+pub struct ReportedLoad {
     /// The cluster's key.
     pub cluster: Arc<str>,
     /// The node's key.
     pub node: Arc<str>,
-    /// The used share of the node's capacity.
+    /// The fraction of the node's capacity in use.
     pub used: f64,
     /// When the load was reported.
-    pub at: Instant,
+    pub reported_at: Instant,
 }
 
-/// The baseline of a target, as the state file stores it.
+/// A target's baseline, as stored in the state file.
 #[derive(Clone, Debug, PartialEq)]
-pub struct KeptUsual {
+pub struct StoredBaseline {
     /// The target.
     pub key: TargetKey,
     /// The probed address and port.
-    pub probe: SocketAddr,
+    pub probe_addr: SocketAddr,
     /// The name of the check's kind.
     pub kind: String,
-    /// The usual latency and loss.
-    pub usual: UsualWay,
-    /// The number of five-minute buckets behind `usual`.
+    /// The baseline latency and loss.
+    pub stats: BaselineStats,
+    /// The number of five-minute buckets that `stats` is based on.
     pub buckets: usize,
-    /// How long ago the last bucket began.
+    /// How long ago the last bucket started.
     pub age: Duration,
 }
 
-impl Quality {
-    /// Nothing measured yet.
-    pub fn new(now: Instant) -> Quality {
-        Quality { began: now, targets: HashMap::new(), pushed: HashMap::new() }
+impl QualityMonitor {
+    /// Creates a monitor without measurements.
+    pub fn new(now: Instant) -> QualityMonitor {
+        QualityMonitor { epoch: now, targets: HashMap::new(), pushed_loads: HashMap::new() }
     }
 
-    /// Takes an outcome.
-    pub fn observe(&mut self, observation: &TargetOutcome) {
-        let (aim, seen) = (&observation.aim, &observation.seen);
-        if !aim.check.kind.measures_way() {
+    /// Records a probe result, if the target's check measures the network path.
+    pub fn record_result(&mut self, target_result: &TargetResult) {
+        let (spec, timed) = (&target_result.spec, &target_result.timed);
+        if !spec.check.kind.measures_path() {
             return;
         }
-        let at_s = self.second(seen.at);
-        self.probed(aim).way.observe(seen, aim.check.timeout, at_s);
+        let now_secs = self.secs_since_epoch(timed.timestamp);
+        self.measurements_mut(spec).path.record_result(timed, spec.check.timeout, now_secs);
     }
 
-    /// Takes the load that a probe learned; ignores all other details.
-    pub fn note(&mut self, aim: &Arc<Aim>, note: &Note, now: Instant) {
-        if let Note::Load { used } = note {
-            self.probed(aim).load = Some((*used, now));
+    /// Records the load that a probe read. Ignores all other details.
+    pub fn record_detail(&mut self, spec: &Arc<ProbeSpec>, detail: &ProbeDetail, now: Instant) {
+        if let ProbeDetail::Load { used } = detail {
+            self.measurements_mut(spec).load = Some((*used, now));
         }
     }
 
-    /// Takes a load that a node pushed. The caller checks that the node exists: loads of unknown nodes would pile up until the next
-    /// [`Quality::keep`].
-    pub fn push(&mut self, cluster: Arc<str>, node: Arc<str>, used: f64, now: Instant) {
-        self.pushed.insert((cluster, node), (used, now));
+    /// Records a load that a node pushed. The caller must check that the node exists: loads of unknown nodes
+    /// would accumulate until the next [`QualityMonitor::retain_targets`].
+    pub fn record_pushed_load(&mut self, cluster: Arc<str>, node: Arc<str>, used: f64, now: Instant) {
+        self.pushed_loads.insert((cluster, node), (used, now));
     }
 
-    /// Keeps the data of these targets, though their names may have changed, and drops all other data.
-    pub fn keep<'t>(&mut self, aims: impl Iterator<Item = &'t Arc<Aim>> + Clone) {
-        let old = std::mem::take(&mut self.targets).into_values().map(|probed| (probed.aim.clone(), probed));
-        let heirs = aims.clone().zip(inherit(old, aims.clone()));
-        let kept =
-            heirs.filter_map(|(aim, probed)| Some((aim.key.clone(), Probed { aim: aim.clone(), ..probed? })));
-        self.targets = kept.collect();
-        let mut pushed = std::mem::take(&mut self.pushed);
+    /// Keeps the data of these targets, even if they were renamed, and drops all other data.
+    pub fn retain_targets<'t>(&mut self, specs: impl Iterator<Item = &'t Arc<ProbeSpec>> + Clone) {
+        let old = std::mem::take(&mut self.targets)
+            .into_values()
+            .map(|measurements| (measurements.spec.clone(), measurements));
+        let inherited = specs.clone().zip(carry_over_state(old, specs.clone()));
+        let retained = inherited.filter_map(|(spec, measurements)| {
+            Some((spec.key.clone(), TargetMeasurements { spec: spec.clone(), ..measurements? }))
+        });
+        self.targets = retained.collect();
+        let mut pushed = std::mem::take(&mut self.pushed_loads);
         let nodes =
-            aims.filter_map(|aim| pushed.remove_entry(&(aim.key.cluster.clone(), aim.key.node.clone())));
-        self.pushed = nodes.collect();
+            specs.filter_map(|spec| pushed.remove_entry(&(spec.key.cluster.clone(), spec.key.node.clone())));
+        self.pushed_loads = nodes.collect();
     }
 
-    /// The state of the paths to all targets that are up. [`measure`] evaluates it, which takes longer.
+    /// Returns the recent path statistics of all targets that are up. [`compute_path_quality`] evaluates
+    /// them, which takes longer.
     ///
-    /// Suspect targets are left out until their verdict is certain. Targets that are down are measured anew once they are up.
-    pub fn recent(
+    /// Suspect targets are omitted until their verdict is resolved. The recent data of down targets is
+    /// discarded, so they are measured from scratch once they are up.
+    pub fn collect_recent_stats(
         &mut self,
         verdict: impl Fn(&TargetKey) -> Verdict,
         now: Instant,
-    ) -> Vec<(Arc<Aim>, Recent)> {
-        let now_s = self.second(now);
-        let recent = self.targets.iter_mut().filter_map(|(key, probed)| match verdict(key) {
-            Verdict::Up => Some((probed.aim.clone(), probed.way.recent(now_s)?)),
+    ) -> Vec<(Arc<ProbeSpec>, RecentPathStats)> {
+        let now_secs = self.secs_since_epoch(now);
+        let recent = self.targets.iter_mut().filter_map(|(key, measurements)| match verdict(key) {
+            Verdict::Up => Some((measurements.spec.clone(), measurements.path.recent_stats(now_secs)?)),
             Verdict::Suspect { .. } | Verdict::Unknown => None,
             Verdict::Down => {
-                probed.way.forget();
+                measurements.path.clear_recent();
                 None
             }
         });
         recent.collect()
     }
 
-    /// Forgets recent latencies and losses, since this server's own network caused them. Baselines stay.
-    pub fn forget_recent(&mut self) {
-        self.targets.values_mut().for_each(|probed| probed.way.forget());
+    /// Discards recent latencies and losses, because this server's own network caused them. Baselines are
+    /// kept.
+    pub fn clear_recent(&mut self) {
+        self.targets.values_mut().for_each(|measurements| measurements.path.clear_recent());
     }
 
-    /// The loads that probes read, as far as they are not too old.
-    pub fn read(&self, now: Instant) -> Vec<Load> {
-        let read = self.targets.iter().filter_map(|(key, probed)| {
-            let (used, at) = probed.load?;
-            Some(Load { cluster: key.cluster.clone(), node: key.node.clone(), used, at })
+    /// Returns the unexpired loads that probes read.
+    pub fn probed_loads(&self, now: Instant) -> Vec<ReportedLoad> {
+        let loads = self.targets.iter().filter_map(|(key, measurements)| {
+            let (used, reported_at) = measurements.load?;
+            Some(ReportedLoad { cluster: key.cluster.clone(), node: key.node.clone(), used, reported_at })
         });
-        read.filter(|load| now.saturating_duration_since(load.at) <= LOAD_AGE_MAX).collect()
+        loads.filter(|load| now.saturating_duration_since(load.reported_at) <= MAX_LOAD_AGE).collect()
     }
 
-    /// All reported loads that are not too old.
-    pub fn loads(&self, now: Instant) -> Vec<Load> {
-        let pulled =
-            self.targets.iter().filter_map(|(key, probed)| Some((&key.cluster, &key.node, probed.load?)));
-        let pushed = self.pushed.iter().map(|((cluster, node), load)| (cluster, node, *load));
-        let fresh = |at: Instant| now.saturating_duration_since(at) <= LOAD_AGE_MAX;
+    /// Returns all unexpired loads, whether read by probes or pushed by nodes.
+    pub fn current_loads(&self, now: Instant) -> Vec<ReportedLoad> {
+        let pulled = self
+            .targets
+            .iter()
+            .filter_map(|(key, measurements)| Some((&key.cluster, &key.node, measurements.load?)));
+        let pushed = self.pushed_loads.iter().map(|((cluster, node), load)| (cluster, node, *load));
+        let is_fresh = |reported_at: Instant| now.saturating_duration_since(reported_at) <= MAX_LOAD_AGE;
         pulled
             .chain(pushed)
-            .filter(|(_, _, (_, at))| fresh(*at))
-            .map(|(cluster, node, (used, at))| Load {
+            .filter(|(_, _, (_, reported_at))| is_fresh(*reported_at))
+            .map(|(cluster, node, (used, reported_at))| ReportedLoad {
                 cluster: cluster.clone(),
                 node: node.clone(),
                 used,
-                at,
+                reported_at,
             })
             .collect()
     }
 
-    /// All baselines, for the state file.
-    pub fn kept(&self, now: Instant) -> Vec<KeptUsual> {
-        let now_s = self.second(now);
-        let kept = self.targets.iter().filter_map(|(key, probed)| {
-            let (buckets, last_s) = probed.way.baseline.made_of()?;
-            Some(KeptUsual {
+    /// Returns all baselines, for the state file.
+    pub fn stored_baselines(&self, now: Instant) -> Vec<StoredBaseline> {
+        let now_secs = self.secs_since_epoch(now);
+        let stored = self.targets.iter().filter_map(|(key, measurements)| {
+            let (buckets, last_start_secs) = measurements.path.baseline.bucket_count_and_last_start()?;
+            Some(StoredBaseline {
                 key: key.clone(),
-                probe: probed.aim.probe,
-                kind: probed.aim.check.kind.word().to_owned(),
-                usual: probed.way.baseline.usual(),
+                probe_addr: measurements.spec.probe_addr,
+                kind: measurements.spec.check.kind.as_str().to_owned(),
+                stats: measurements.path.baseline.stats(),
                 buckets,
-                age: Duration::from_secs(u64::try_from(now_s - last_s).unwrap_or_default()),
+                age: Duration::from_secs(u64::try_from(now_secs - last_start_secs).unwrap_or_default()),
             })
         });
-        kept.collect()
+        stored.collect()
     }
 
-    /// Restores stored baselines of these targets, unless they are older than a day or the target is probed in another way.
-    pub fn restore<'t>(
+    /// Restores the stored baselines of these targets, except those that are older than a day or whose target
+    /// is now probed differently.
+    pub fn restore_baselines<'t>(
         &mut self,
-        kept: &[KeptUsual],
-        aims: impl Iterator<Item = &'t Arc<Aim>>,
+        stored: &[StoredBaseline],
+        specs: impl Iterator<Item = &'t Arc<ProbeSpec>>,
         now: Instant,
     ) {
-        let kept: HashMap<&TargetKey, &KeptUsual> = kept.iter().map(|kept| (&kept.key, kept)).collect();
-        let now_s = self.second(now);
-        for aim in aims {
-            let Some(old) = kept.get(&aim.key) else { continue };
-            let age_s = i32::try_from(old.age.as_secs()).unwrap_or(i32::MAX);
-            if age_s <= DAY_S && aim.probe == old.probe && aim.check.kind.word() == old.kind {
-                self.probed(aim).way.baseline = Baseline::restored(old.usual, old.buckets, now_s - age_s);
+        let stored: HashMap<&TargetKey, &StoredBaseline> =
+            stored.iter().map(|stored| (&stored.key, stored)).collect();
+        let now_secs = self.secs_since_epoch(now);
+        for spec in specs {
+            let Some(old) = stored.get(&spec.key) else { continue };
+            let age_secs = i32::try_from(old.age.as_secs()).unwrap_or(i32::MAX);
+            if age_secs <= MAX_BUCKET_AGE_SECS
+                && spec.probe_addr == old.probe_addr
+                && spec.check.kind.as_str() == old.kind
+            {
+                self.measurements_mut(spec).path.baseline =
+                    PathBaseline::from_stored(old.stats, old.buckets, now_secs - age_secs);
             }
         }
     }
 
-    fn probed(&mut self, aim: &Arc<Aim>) -> &mut Probed {
-        let probed = self.targets.entry(aim.key.clone()).or_insert_with(|| Probed::new(aim));
-        if !Arc::ptr_eq(&probed.aim, aim) && !probed.aim.same(aim) {
-            *probed = Probed::new(aim);
+    /// Returns a target's measurements, starting new ones if it is unknown or is now probed differently.
+    fn measurements_mut(&mut self, spec: &Arc<ProbeSpec>) -> &mut TargetMeasurements {
+        let measurements =
+            self.targets.entry(spec.key.clone()).or_insert_with(|| TargetMeasurements::new(spec));
+        if !Arc::ptr_eq(&measurements.spec, spec) && !measurements.spec.is_same_target(spec) {
+            *measurements = TargetMeasurements::new(spec);
         }
-        probed
+        measurements
     }
 
-    fn second(&self, at: Instant) -> i32 {
-        i32::try_from(at.saturating_duration_since(self.began).as_secs()).unwrap_or(i32::MAX)
+    /// Converts `time` to seconds since this monitor was created.
+    fn secs_since_epoch(&self, time: Instant) -> i32 {
+        i32::try_from(time.saturating_duration_since(self.epoch).as_secs()).unwrap_or(i32::MAX)
     }
 }
 
-impl Probed {
-    fn new(aim: &Arc<Aim>) -> Probed {
-        Probed { aim: aim.clone(), way: Way::default(), load: None }
+impl TargetMeasurements {
+    fn new(spec: &Arc<ProbeSpec>) -> TargetMeasurements {
+        TargetMeasurements { spec: spec.clone(), path: PathStats::default(), load: None }
     }
 }
 

@@ -1,57 +1,59 @@
-//! Targets: one address of a node under one check.
+//! Probe targets: one address of a node under one check.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use super::check::{Check, probing};
+use super::check::{HealthCheck, leaf_checks};
 use crate::dns::wire::name::Name;
 use crate::places::cluster::{CheckId, ClusterId, Inventory, IpFamily};
 use crate::places::geo::location::Prefix;
 
-/// A target's index in the [`Board`](super::board::Board); it changes with each load.
+/// A target's index in the [`HealthTable`](super::state_table::HealthTable). It changes with each reload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TargetId(pub u32);
 
-/// The name of a target; stable over reloads.
+/// Identifies a target by name, which is stable across reloads.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TargetKey {
     /// The cluster's key.
     pub cluster: Arc<str>,
     /// The node's key.
     pub node: Arc<str>,
-    /// The address in the answers.
+    /// The address used in DNS responses.
     pub address: IpAddr,
     /// The check's key.
     pub check: Arc<str>,
 }
 
-/// What a prober needs to know about a target.
+/// What the prober needs to probe a target.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Aim {
-    /// The target's name.
+pub struct ProbeSpec {
+    /// The target's key.
     pub key: TargetKey,
     /// The probed address and port.
-    pub probe: SocketAddr,
+    pub probe_addr: SocketAddr,
     /// How the target is probed.
-    pub check: Arc<Check>,
-    /// For a target that clients reach by name: probes go to an address of that name, and to the port of `probe`.
-    pub by_name: Option<Arc<ByName>>,
+    pub check: Arc<HealthCheck>,
+    /// Set if clients reach the target by name. Probes then go to an address of that name, on the port of
+    /// `probe_addr`.
+    pub named_host: Option<Arc<NamedHost>>,
 }
 
-/// How to find the addresses of a target that clients reach by name.
+/// How to resolve a target that clients reach by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ByName {
-    /// The name.
+pub struct NamedHost {
+    /// The host name.
     pub name: Name,
-    /// The resolvers to ask; empty: those of the system.
+    /// The resolvers to query. If empty, the system's are used.
     pub resolvers: Arc<[SocketAddr]>,
-    /// If the name comes from a dynamic update: the only networks in which addresses that are not public may be probed.
+    /// Set if the name comes from a dynamic update: the only networks in which non-public addresses may be
+    /// probed.
     pub private_networks: Option<Arc<[Prefix]>>,
 }
 
-impl ByName {
-    /// Whether probes may go to an address of the name.
+impl NamedHost {
+    /// Returns whether `ip`, an address that the name resolved to, may be probed.
     pub fn may_probe(&self, ip: IpAddr) -> bool {
         let ip = ip.to_canonical();
         let is_listed = |networks: &Arc<[Prefix]>| networks.iter().any(|network| network.contains(ip));
@@ -59,11 +61,13 @@ impl ByName {
     }
 }
 
-/// Whether an address is neither private, loopback, link-local nor multicast. Documentation addresses count as public.
+/// Returns whether an address is public: not private, loopback, link-local or multicast. Documentation
+/// addresses count as public.
 fn is_public(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(v4) => {
-            // RFC 6890: "this network", shared address space, protocol assignments, benchmarking, multicast and reserved.
+            // RFC 6890: "this network", shared address space, protocol assignments, benchmarking, multicast
+            // and reserved.
             let is_special = matches!(
                 v4.octets(),
                 [0 | 224.., ..] | [100, 64..=127, ..] | [192, 0, 0, _] | [198, 18 | 19, ..]
@@ -71,7 +75,7 @@ fn is_public(ip: IpAddr) -> bool {
             !(is_special || v4.is_private() || v4.is_loopback() || v4.is_link_local())
         }
         IpAddr::V6(v6) => match v6.segments() {
-            // NAT64 (RFC 6052) and 6to4 (RFC 3056) lead to the IPv4 address within.
+            // NAT64 (RFC 6052) and 6to4 (RFC 3056) addresses route to the embedded IPv4 address.
             [0x64, 0xff9b, 0, 0, 0, 0, high, low] | [0x2002, high, low, ..] => {
                 is_public(IpAddr::V4((u32::from(high) << 16 | u32::from(low)).into()))
             }
@@ -80,191 +84,216 @@ fn is_public(ip: IpAddr) -> bool {
     }
 }
 
-impl Aim {
-    /// Whether both have the same name and are probed alike. Intervals and thresholds may differ.
-    pub fn same(&self, other: &Aim) -> bool {
-        self.key == other.key && self.is_probed_as(other)
+impl ProbeSpec {
+    /// Returns whether both have the same key and are probed the same way. Intervals and thresholds may
+    /// differ.
+    pub fn is_same_target(&self, other: &ProbeSpec) -> bool {
+        self.key == other.key && self.has_same_probe(other)
     }
 
-    /// Whether both are probed at the same address and port for the same thing, whatever their names: then a verdict on one holds for the
-    /// other.
-    pub fn is_probed_as(&self, other: &Aim) -> bool {
-        self.probe == other.probe
+    /// Returns whether both send the same kind of probe to the same address and port, regardless of their
+    /// keys. If so, a verdict on one applies to the other.
+    pub fn has_same_probe(&self, other: &ProbeSpec) -> bool {
+        self.probe_addr == other.probe_addr
             && self.check.kind == other.check.kind
             && self.check.proxy_protocol == other.check.proxy_protocol
-            && self.by_name == other.by_name
+            && self.named_host == other.named_host
     }
 
-    /// The target's address, or the name by which clients reach the target, for people and programs.
-    pub fn address(&self) -> String {
-        self.by_name.as_ref().map_or_else(|| self.key.address.to_string(), |by| by.name.to_string())
+    /// Formats the target's address, or the host name by which clients reach it.
+    pub fn format_address(&self) -> String {
+        self.named_host.as_ref().map_or_else(|| self.key.address.to_string(), |host| host.name.to_string())
     }
 
-    /// Where the target is probed, for people and programs: an address and a port, or a host name and a port.
-    pub fn probed_at(&self) -> String {
-        let by_name =
-            |by: &Arc<ByName>| format!("{}:{}", by.name.to_string().trim_end_matches('.'), self.probe.port());
-        self.by_name.as_ref().map_or_else(|| self.probe.to_string(), by_name)
+    /// Formats where the target is probed: an address and port, or a host name and port.
+    pub fn format_probe_endpoint(&self) -> String {
+        let format_named = |host: &Arc<NamedHost>| {
+            format!("{}:{}", host.name.to_string().trim_end_matches('.'), self.probe_addr.port())
+        };
+        self.named_host.as_ref().map_or_else(|| self.probe_addr.to_string(), format_named)
     }
 }
 
-/// A target: one address of a node by one check.
+/// A probe target: one address of a node under one check.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Target {
+pub struct ProbeTarget {
     /// The cluster.
     pub cluster: ClusterId,
     /// The node's index in [`Cluster::nodes`](crate::places::cluster::Cluster::nodes).
     pub node: u16,
-    /// The address's index among the [`Cluster::members`](crate::places::cluster::Cluster::members) of its family, 0..128: its bit in masks.
+    /// The address's index among the [`Cluster::members`](crate::places::cluster::Cluster::members) of its
+    /// family, 0..128. This is its bit in masks.
     pub member: u8,
     /// The check.
     pub check: CheckId,
-    /// The target's name, and how it is probed: what survives a reload.
-    pub aim: Arc<Aim>,
+    /// The target's key and how it is probed. This part is stable across reloads.
+    pub spec: Arc<ProbeSpec>,
 }
 
-impl Target {
-    /// The family of the address in the answers. The probed one may belong to the other family.
+impl ProbeTarget {
+    /// Returns the family of the address used in DNS responses. The probed address may belong to the other
+    /// family.
     pub fn family(&self) -> IpFamily {
-        IpFamily::from_address(self.aim.key.address)
+        IpFamily::from_address(self.spec.key.address)
     }
 }
 
-/// For each new target, the state of the old target that it continues: the one with its name, if that is probed alike
-/// ([`Aim::is_probed_as`]), or else any other that is, since a reload may have renamed it. Each old state goes to one new target at most.
-pub fn inherit<'t, T>(
-    old: impl Iterator<Item = (Arc<Aim>, T)>,
-    new: impl Iterator<Item = &'t Arc<Aim>> + Clone,
+/// Returns, for each `new` target, the state of the `old` target that it continues. That is the target with
+/// the same key if it is probed the same way ([`ProbeSpec::has_same_probe`]), or else any other that is,
+/// since a reload may have renamed it. Each old state is used at most once.
+pub fn carry_over_state<'t, T>(
+    old: impl Iterator<Item = (Arc<ProbeSpec>, T)>,
+    new: impl Iterator<Item = &'t Arc<ProbeSpec>> + Clone,
 ) -> Vec<Option<T>> {
-    let mut by_key: HashMap<TargetKey, (Arc<Aim>, T)> =
-        old.map(|(aim, known)| (aim.key.clone(), (aim, known))).collect();
-    let named = |aim: &Arc<Aim>| {
-        let is_same = by_key.get(&aim.key).is_some_and(|(old, _)| old.same(aim));
-        is_same.then(|| by_key.remove(&aim.key)).flatten().map(|(_, known)| known)
+    let mut by_key: HashMap<TargetKey, (Arc<ProbeSpec>, T)> =
+        old.map(|(spec, state)| (spec.key.clone(), (spec, state))).collect();
+    let take_by_key = |spec: &Arc<ProbeSpec>| {
+        let is_same = by_key.get(&spec.key).is_some_and(|(old, _)| old.is_same_target(spec));
+        is_same.then(|| by_key.remove(&spec.key)).flatten().map(|(_, state)| state)
     };
-    let mut heirs: Vec<Option<T>> = new.clone().map(named).collect();
-    let mut by_probe: HashMap<SocketAddr, Vec<(Arc<Aim>, T)>> = HashMap::new();
-    for left in by_key.into_values() {
-        by_probe.entry(left.0.probe).or_default().push(left);
+    let mut states: Vec<Option<T>> = new.clone().map(take_by_key).collect();
+    let mut by_probe_addr: HashMap<SocketAddr, Vec<(Arc<ProbeSpec>, T)>> = HashMap::new();
+    for unmatched in by_key.into_values() {
+        by_probe_addr.entry(unmatched.0.probe_addr).or_default().push(unmatched);
     }
-    for (aim, heir) in new.zip(&mut heirs).filter(|(_, heir)| heir.is_none()) {
-        let Some(left) = by_probe.get_mut(&aim.probe) else { continue };
-        let alike = left.iter().position(|(old, _)| old.is_probed_as(aim));
-        *heir = alike.map(|at| left.swap_remove(at).1);
+    for (spec, new_state) in new.zip(&mut states).filter(|(_, new_state)| new_state.is_none()) {
+        let Some(unmatched) = by_probe_addr.get_mut(&spec.probe_addr) else { continue };
+        let position = unmatched.iter().position(|(old, _)| old.has_same_probe(spec));
+        *new_state = position.map(|index| unmatched.swap_remove(index).1);
     }
-    heirs
+    states
 }
 
-/// The targets of these (cluster, check) pairs, duplicates removed: every address of the cluster under that check, or under the checks
-/// that it combines. `checks` are the Plan's: a [`CheckId`] is an index into them.
-pub fn targets(
+/// Builds the targets for these (cluster, check) pairs, without duplicates: every address of the cluster
+/// under that check, or under its component checks. `checks` is the Plan's list, which a [`CheckId`] indexes.
+pub fn build_targets(
     inventory: &Inventory,
-    checks: &[Arc<Check>],
+    checks: &[Arc<HealthCheck>],
     pairs: impl IntoIterator<Item = (ClusterId, CheckId)>,
-) -> Vec<Target> {
+) -> Vec<ProbeTarget> {
     let pairs = pairs.into_iter();
     let mut pairs: Vec<_> = pairs
-        .flat_map(|(cluster, check)| probing(checks, check).into_iter().map(move |id| (cluster, id)))
+        .flat_map(|(cluster, check)| leaf_checks(checks, check).into_iter().map(move |id| (cluster, id)))
         .collect();
     pairs.sort_unstable();
     pairs.dedup();
-    pairs.into_iter().flat_map(|(cluster, check)| of_pair(inventory, checks, cluster, check)).collect()
+    pairs
+        .into_iter()
+        .flat_map(|(cluster, check)| build_cluster_targets(inventory, checks, cluster, check))
+        .collect()
 }
 
-fn of_pair(inventory: &Inventory, checks: &[Arc<Check>], cluster: ClusterId, check: CheckId) -> Vec<Target> {
-    let place = inventory.cluster(cluster);
-    let how = &checks[usize::from(check.0)];
-    let mut members = [0u8; 2];
-    let mut all = Vec::new();
-    for (node, at) in place.nodes.iter().zip(0u16..) {
+/// Builds a target for every address of a cluster under one check.
+fn build_cluster_targets(
+    inventory: &Inventory,
+    checks: &[Arc<HealthCheck>],
+    cluster: ClusterId,
+    check: CheckId,
+) -> Vec<ProbeTarget> {
+    let site = inventory.cluster(cluster);
+    let health_check = &checks[usize::from(check.0)];
+    let mut member_counts = [0u8; 2];
+    let mut targets = Vec::new();
+    for (node, node_index) in site.nodes.iter().zip(0u16..) {
         for address in &node.addresses {
-            let member = &mut members[usize::from(address.ip.is_ipv6())];
+            let member = &mut member_counts[usize::from(address.ip.is_ipv6())];
             let key = TargetKey {
-                cluster: place.key.clone(),
+                cluster: site.key.clone(),
                 node: node.key.clone(),
                 address: address.ip,
-                check: how.key.clone(),
+                check: health_check.key.clone(),
             };
-            let probe = address.probe_endpoint(&how.key, how.port);
-            let aim = Arc::new(Aim { key, probe, check: how.clone(), by_name: None });
-            all.push(Target { cluster, node: at, member: *member, check, aim });
+            let probe_addr = address.probe_endpoint(&health_check.key, health_check.port);
+            let spec = Arc::new(ProbeSpec { key, probe_addr, check: health_check.clone(), named_host: None });
+            targets.push(ProbeTarget { cluster, node: node_index, member: *member, check, spec });
             *member += 1;
         }
     }
-    all
+    targets
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::check::Kind;
+    use crate::health::check::CheckKind;
     use crate::places::cluster::{Cluster, Node, NodeAddress};
     use crate::places::geo::location::GeoPoint;
 
-    fn address(ip: &str) -> NodeAddress {
+    fn make_address(ip: &str) -> NodeAddress {
         NodeAddress::new(ip.parse().unwrap())
     }
 
-    fn check(key: &str, port: u16) -> Arc<Check> {
-        Arc::new(Check::new(key, Kind::Tcp, port))
+    fn make_check(key: &str, port: u16) -> Arc<HealthCheck> {
+        Arc::new(HealthCheck::new(key, CheckKind::Tcp, port))
     }
 
-    fn two_nodes() -> Inventory {
+    fn two_node_inventory() -> Inventory {
         let node =
             |key: &str, addresses| Node { key: key.into(), addresses, weight: 1, static_override: None };
-        let elsewhere = NodeAddress {
+        let probed_elsewhere = NodeAddress {
             probe_ip: "10.0.0.12".parse().unwrap(),
             probe_port: Some(9),
-            ..address("192.0.2.12")
+            ..make_address("192.0.2.12")
         };
         let nodes = vec![
-            node("sin-1", vec![address("192.0.2.11"), address("2001:db8::11")]),
-            node("sin-2", vec![elsewhere, address("2001:db8::12")]),
+            node("sin-1", vec![make_address("192.0.2.11"), make_address("2001:db8::11")]),
+            node("sin-2", vec![probed_elsewhere, make_address("2001:db8::12")]),
         ];
-        let place = GeoPoint::new(1.35, 103.82).unwrap();
-        let sin = Cluster::new("sin", place, nodes);
+        let location = GeoPoint::new(1.35, 103.82).unwrap();
+        let sin = Cluster::new("sin", location, nodes);
         Inventory { clusters: vec![sin] }
     }
 
     #[test]
     fn members_are_counted_per_family_as_the_cluster_counts_them() {
-        let inventory = two_nodes();
-        let all = targets(&inventory, &[check("ingest", 1935)], [(ClusterId(0), CheckId(0))]);
+        let inventory = two_node_inventory();
+        let all = build_targets(&inventory, &[make_check("ingest", 1935)], [(ClusterId(0), CheckId(0))]);
         for family in IpFamily::ALL {
-            let theirs: Vec<_> = inventory.clusters[0].members(family).map(|(_, a)| a.ip).collect();
-            let ours: Vec<_> = all.iter().filter(|t| t.family() == family).collect();
-            assert_eq!(ours.len(), theirs.len());
-            for target in ours {
-                assert_eq!(target.aim.key.address, theirs[usize::from(target.member)]);
+            let expected: Vec<_> = inventory.clusters[0].members(family).map(|(_, a)| a.ip).collect();
+            let actual: Vec<_> = all.iter().filter(|t| t.family() == family).collect();
+            assert_eq!(actual.len(), expected.len());
+            for target in actual {
+                assert_eq!(target.spec.key.address, expected[usize::from(target.member)]);
             }
         }
     }
 
     #[test]
-    fn an_address_is_probed_where_it_says_and_else_at_the_checks_port() {
-        let all = targets(&two_nodes(), &[check("ingest", 1935)], [(ClusterId(0), CheckId(0))]);
-        let at: Vec<_> = all.iter().map(|t| t.aim.probe.to_string()).collect();
-        assert_eq!(at, ["192.0.2.11:1935", "[2001:db8::11]:1935", "10.0.0.12:9", "[2001:db8::12]:1935"]);
+    fn address_is_probed_at_its_own_endpoint_or_else_on_the_check_port() {
+        let all =
+            build_targets(&two_node_inventory(), &[make_check("ingest", 1935)], [(ClusterId(0), CheckId(0))]);
+        let endpoints: Vec<_> = all.iter().map(|t| t.spec.probe_addr.to_string()).collect();
+        assert_eq!(
+            endpoints,
+            ["192.0.2.11:1935", "[2001:db8::11]:1935", "10.0.0.12:9", "[2001:db8::12]:1935"]
+        );
     }
 
     #[test]
-    fn a_check_with_a_place_of_its_own_is_not_probed_where_the_others_are() {
-        let mut inventory = two_nodes();
+    fn per_check_probe_endpoint_applies_only_to_that_check() {
+        let mut inventory = two_node_inventory();
         let forwarded = &mut inventory.clusters[0].nodes[1].addresses[0];
         forwarded.check_endpoints = vec![("ingest".into(), "10.0.0.13".parse().unwrap(), Some(20_001))];
-        let at = |check| {
+        let endpoint = |check| {
             let checks = [check];
-            let all = targets(&inventory, &checks, [(ClusterId(0), CheckId(0))]);
-            all[2].aim.probe.to_string()
+            let all = build_targets(&inventory, &checks, [(ClusterId(0), CheckId(0))]);
+            all[2].spec.probe_addr.to_string()
         };
-        assert_eq!([at(check("ingest", 1935)), at(check("edge", 80))], ["10.0.0.13:20001", "10.0.0.12:9"]);
+        assert_eq!(
+            [endpoint(make_check("ingest", 1935)), endpoint(make_check("edge", 80))],
+            ["10.0.0.13:20001", "10.0.0.12:9"]
+        );
     }
 
     #[test]
-    fn a_pair_named_twice_is_probed_once() {
+    fn duplicate_pair_is_probed_once() {
         let pair = (ClusterId(0), CheckId(1));
-        let all = targets(&two_nodes(), &[check("ingest", 1935), check("edge", 80)], [pair, pair]);
+        let all = build_targets(
+            &two_node_inventory(),
+            &[make_check("ingest", 1935), make_check("edge", 80)],
+            [pair, pair],
+        );
         assert_eq!(all.len(), 4);
-        assert!(all.iter().all(|t| &*t.aim.key.check == "edge"));
+        assert!(all.iter().all(|t| &*t.spec.key.check == "edge"));
     }
 }

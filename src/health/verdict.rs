@@ -1,29 +1,29 @@
-//! Outcomes of single probes, and the verdicts that follow from several.
+//! The results of single probes, and the verdicts derived from them.
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The verdict on a target: an address under a check.
+/// The health status of a target, which is an address under a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// Probes succeed.
     Up,
-    /// A probe was late or failed: by `until` the target is up or down. Counts as up.
+    /// A probe was late or failed, and the target will be marked up or down by `until`. Counts as up.
     Suspect {
-        /// The latest time at which the doubt is decided.
+        /// The latest time at which the verdict is resolved.
         until: Instant,
     },
     /// Probes fail.
     Down,
-    /// Never probed, or without an outcome for [`KEPT_MAX`](super::known::KEPT_MAX). Such an address is in answers only
-    /// if no address on the client's list is up.
+    /// Never probed, or without a result for [`MAX_VERDICT_AGE`](super::target_status::MAX_VERDICT_AGE). Such
+    /// an address is used in responses only if no address on the client's ranked list is up.
     Unknown,
 }
 
 impl Verdict {
-    /// The verdict's name in files, logs, metrics and answers.
-    pub fn word(self) -> &'static str {
+    /// Returns the verdict's name in files, logs, metrics and responses.
+    pub fn as_str(self) -> &'static str {
         match self {
             Verdict::Up => "up",
             Verdict::Suspect { .. } => "suspect",
@@ -33,90 +33,94 @@ impl Verdict {
     }
 }
 
-/// A verdict with its cause and age.
+/// A verdict with its cause and start time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DatedVerdict {
     /// The verdict.
     pub verdict: Verdict,
-    /// When the verdict began; for a suspect target, when its first probe was late or failed.
+    /// When the verdict took effect. For a suspect target, this is when its first probe was late or failed.
     pub since: Instant,
-    /// The last failure; `None` if there was none.
-    pub cause: Option<Cause>,
+    /// The last failure, if there was one.
+    pub cause: Option<FailureCause>,
 }
 
 impl DatedVerdict {
-    /// The failure that keeps the target from being up; `None` if it is up.
-    pub fn cause_now(&self) -> Option<&Cause> {
+    /// Returns the failure that keeps the target from being up, or `None` if it is up.
+    pub fn current_cause(&self) -> Option<&FailureCause> {
         self.cause.as_ref().filter(|_| self.verdict != Verdict::Up)
     }
 
-    /// Whether the target fails too many of its probes and passes others.
-    pub fn fails_partly(&self) -> bool {
-        self.cause_now().is_some_and(|cause| cause.layer == PARTLY)
+    /// Returns whether the target fails too many of its probes while passing others.
+    pub fn is_partially_failing(&self) -> bool {
+        self.current_cause().is_some_and(|cause| cause.layer == PARTIAL_LAYER)
     }
 
-    /// The verdict that decides whether the path to the target is measured. A target that fails partly counts as up: it
-    /// does answer, and losses on the path may be why it fails.
-    pub fn on_path(&self) -> Verdict {
-        if self.fails_partly() { Verdict::Up } else { self.verdict }
+    /// Returns the verdict that decides whether the path to the target is measured. A partially failing
+    /// target counts as up: it does respond, and loss on the path may be why it fails.
+    pub fn verdict_for_path_stats(&self) -> Verdict {
+        if self.is_partially_failing() { Verdict::Up } else { self.verdict }
     }
 }
 
-/// How a death was detected. The target died between `last_success` and the end of the probe that started at `first_failure`, so it
-/// stayed undetected for at most `decided - last_success`.
+/// When a target's failure was detected. The target failed between `last_success` and the end of the probe
+/// that started at `first_failure`, so the failure went undetected for at most `detected_at - last_success`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Death {
-    /// The end of the last successful probe; `None`: no success since the program started.
+pub struct FailureTimeline {
+    /// The end of the last successful probe. `None` if there has been none since startup.
     pub last_success: Option<Instant>,
     /// The start of the first probe that was late or failed.
     pub first_failure: Instant,
     /// When the verdict became down.
-    pub decided: Instant,
+    pub detected_at: Instant,
 }
 
 /// The result of one probe.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Outcome {
-    /// Success, after this long.
+pub enum ProbeResult {
+    /// Success, with the probe's duration.
     Succeeded(Duration),
     /// Success, but this server was stalled during the probe, so its duration is unknown.
     SucceededUntimed,
-    /// No result after twice the usual duration, and at least 200 ms. The probe goes on, and ends with another outcome.
+    /// No result after twice the typical duration, and at least 200 ms. The probe continues, and ends with
+    /// another result.
     Late,
-    /// Failure of the target.
-    Failed(Cause),
-    /// This server could not make the probe for want of something (descriptors, a right, a program): it says nothing about the target.
-    Local(Arc<str>),
-    /// The probe could not leave this server (no route for that family, no source address, an interface that is down, the own firewall):
-    /// it says nothing about the target.
+    /// The target failed the probe.
+    Failed(FailureCause),
+    /// This server could not run the probe for lack of a resource (file descriptors, a permission, a
+    /// program). This says nothing about the target.
+    LocalError(Arc<str>),
+    /// The probe could not leave this server (no route for the address family, no source address, an
+    /// interface that is down, the local firewall). This says nothing about the target.
     Unsent(Arc<str>),
-    /// The probe failed, and a stall of this server may be the cause: it says nothing about the target or the network.
+    /// The probe failed, possibly because this server stalled. This says nothing about the target or the
+    /// network.
     Interrupted,
 }
 
-impl Outcome {
-    /// Whether the probe succeeded, with or without a duration.
+impl ProbeResult {
+    /// Returns whether the probe succeeded, with or without a duration.
     pub fn is_success(&self) -> bool {
-        matches!(self, Outcome::Succeeded(_) | Outcome::SucceededUntimed)
+        matches!(self, ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed)
     }
 }
 
-/// An outcome, with its times and the deadline of a doubt.
+/// A probe result with its timestamps and decision deadline.
 #[derive(Clone, Debug, PartialEq)]
-pub struct TimedOutcome {
-    /// The outcome.
-    pub outcome: Outcome,
+pub struct TimedProbeResult {
+    /// The result.
+    pub result: ProbeResult,
     /// When the probe started.
     pub started: Instant,
-    /// When the outcome was known.
-    pub at: Instant,
-    /// If the outcome leaves the target in doubt: the latest time at which that is decided.
-    pub decided_by: Instant,
+    /// When the result was known.
+    pub timestamp: Instant,
+    /// If the result leaves the target suspect: the latest time at which that is resolved.
+    pub decision_deadline: Instant,
 }
 
-/// How far a failed probe came, in order; also `late` for one that has not ended, [`HERE`] for one that could not be made, [`DRILL`] for
-/// one that a drill failed, and [`PARTLY`] for a target that fails some probes and passes others.
-pub const LAYERS: &[&str] = &[
+/// The layers at which a probe can fail, in order. Also includes `late` for a probe that is still running,
+/// [`LOCAL_LAYER`] for one that could not be run, [`DRILL_LAYER`] for one failed by a drill, and
+/// [`PARTIAL_LAYER`] for a target that fails some probes and passes others.
+pub const FAILURE_LAYERS: &[&str] = &[
     "late",
     "connect",
     "tls",
@@ -137,31 +141,31 @@ pub const LAYERS: &[&str] = &[
     "echo",
     "command",
     "agent",
-    HERE,
-    DRILL,
-    PARTLY,
+    LOCAL_LAYER,
+    DRILL_LAYER,
+    PARTIAL_LAYER,
 ];
 
-/// The layer of probes that this server could not make.
-pub const HERE: &str = "here";
+/// The failure layer of probes that this server could not run.
+pub const LOCAL_LAYER: &str = "here";
 
 /// The layer of failures that a drill simulates.
-pub const DRILL: &str = "drill";
+pub const DRILL_LAYER: &str = "drill";
 
-/// The layer of targets that fail too large a share of their probes, though never `fall` in a row.
-pub const PARTLY: &str = "partly";
+/// The failure layer of targets that fail too many of their probes, though never `fall` in a row.
+pub const PARTIAL_LAYER: &str = "partly";
 
 /// Why a probe failed.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Cause {
-    /// How far the probe came: one of [`LAYERS`].
+pub struct FailureCause {
+    /// How far the probe got: one of [`FAILURE_LAYERS`].
     pub layer: &'static str,
     /// The failure, in one line: `refused`, `no answer within 750 ms`, `503`, …
-    pub what: Arc<str>,
+    pub message: Arc<str>,
 }
 
-impl fmt::Display for Cause {
+impl fmt::Display for FailureCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.layer, self.what)
+        write!(f, "{}: {}", self.layer, self.message)
     }
 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::{self, BUFFER_LEN_MIN};
-use crate::health::quality::Ways;
+use crate::health::quality::PathQualityByFamily;
 use crate::insight::explain::{Beside, explain, explain_name};
 use crate::places::geo::subnet_locations::SubnetLocations;
 use crate::serving::answer::dynamic::why_written;
@@ -22,7 +22,7 @@ pub fn why(
     query: &[u8],
     peer: IpAddr,
     now: Instant,
-    ways: &[Ways],
+    ways: &[PathQualityByFamily],
     known: impl Fn(IpAddr) -> Result<SubnetLocations, String>,
 ) -> Option<Why> {
     let mut message = query.to_vec();

@@ -231,7 +231,7 @@ fn others(live: &Live, stats: &Stats, facts: &Facts, lane: &mut Lane, now: Durat
     standing.extend(lane.see(stats.refused_by_lane(), Instant::now(), now));
     standing.extend({
         let (mut clocks, instant) = (stats.clocks(), Instant::now());
-        of_clock(clocks.ahead_s(instant), clocks.behind(instant, now), now)
+        of_clock(clocks.skew_secs(instant), clocks.lag_behind_files(instant, now), now)
     });
     standing.extend(of_secondaries(&stats.behind_secondaries(), Instant::now(), now));
     standing.extend(stats.updates().conditions(Instant::now()));

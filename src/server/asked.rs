@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
-use crate::health::quality::Ways;
+use crate::health::quality::PathQualityByFamily;
 use crate::insight::explain::{Beside, Explanation, explain_name};
 use crate::io::clock::since_1970;
 use crate::places::cluster::IpFamily;
@@ -72,7 +72,7 @@ impl Asked {
         &self,
         snapshot: &Snapshot,
         located: impl FnOnce(IpAddr) -> Result<SubnetLocations, String>,
-        ways: &[Ways],
+        ways: &[PathQualityByFamily],
         now: Instant,
     ) -> Result<Explanation, String> {
         let plan = &*snapshot.plan;

@@ -11,7 +11,7 @@ use super::keeping::Keeper;
 use super::requests::Request;
 use super::shared::Shared;
 use crate::base::lock::lock_ignore_poison;
-use crate::health::quality::{Quality, measure};
+use crate::health::quality::{QualityMonitor, compute_path_quality};
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
 use crate::io::state::{load, ways};
@@ -28,18 +28,18 @@ const KEEP: Duration = Duration::from_secs(300);
 const KEEP_LOAD: Duration = Duration::from_secs(60);
 
 /// The latencies and loads that probes measured or nodes reported. Balancing reads them once a second.
-pub(super) type Senses = Arc<Mutex<Quality>>;
+pub(super) type Senses = Arc<Mutex<QualityMonitor>>;
 
 /// Locks the measurements. They stay usable after a panic.
-pub(super) fn senses(senses: &Senses) -> std::sync::MutexGuard<'_, Quality> {
+pub(super) fn senses(senses: &Senses) -> std::sync::MutexGuard<'_, QualityMonitor> {
     lock_ignore_poison(senses)
 }
 
 /// Measurements that begin with the usual latencies of the state directory.
 pub(super) fn remembered(state: &Path, plan: &Plan, now: Instant) -> Senses {
-    let mut quality = Quality::new(now);
+    let mut quality = QualityMonitor::new(now);
     match ways::read(state, SystemTime::now()) {
-        Ok(kept) => quality.restore(&kept, plan.targets.iter().map(|target| &target.aim), now),
+        Ok(kept) => quality.restore_baselines(&kept, plan.targets.iter().map(|target| &target.spec), now),
         Err(error) => tracing::warn!("{error}"),
     }
     Arc::new(Mutex::new(quality))
@@ -79,7 +79,7 @@ pub(super) async fn run(shared: Shared, fleet: Joined) {
             let mut measured = measured(&snapshot, &shared, now);
             if let Some(fleet) = fleet {
                 measured.apart = fleet.ways(&snapshot, &measured.ways);
-                fleet.tell_read(&senses(&shared).read(now), now);
+                fleet.tell_read(&senses(&shared).probed_loads(now), now);
             }
             let bends = bending.step(&snapshot, &measured, now);
             (bending, snapshot, measured, bends)
@@ -123,29 +123,29 @@ fn keep_load(keeper: &Keeper, state: &Path, learnt: Vec<(Arc<str>, Learnt)>) {
 fn measured(snapshot: &Snapshot, quality: &Senses, now: Instant) -> Measured {
     if snapshot.doubting.is_some() {
         let mut quality = senses(quality);
-        quality.forget_recent();
-        return Measured { loads: quality.loads(now), ..Measured::default() };
+        quality.clear_recent();
+        return Measured { loads: quality.current_loads(now), ..Measured::default() };
     }
     let clusters: Vec<_> =
         snapshot.plan.inventory.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
     let held = snapshot.pools.iter().flat_map(|pools| &pools.targets);
     let ill: HashMap<&TargetKey, Verdict> = held
-        .map(|held| (&held.target.aim.key, held.own.on_path()))
+        .map(|held| (&held.target.spec.key, held.own.verdict_for_path_stats()))
         .filter(|(_, verdict)| *verdict != Verdict::Up)
         .collect();
     let verdict = |key: &TargetKey| ill.get(key).copied().unwrap_or(Verdict::Up);
     let (recent, loads) = {
         let mut quality = senses(quality);
-        (quality.recent(verdict, now), quality.loads(now))
+        (quality.collect_recent_stats(verdict, now), quality.current_loads(now))
     };
-    Measured { ways: measure(&recent, &clusters), apart: Vec::new(), loads }
+    Measured { ways: compute_path_quality(&recent, &clusters), apart: Vec::new(), loads }
 }
 
 /// Has usual latencies written for the next start.
 fn keep(keeper: &Keeper, state: &Path, quality: &Senses) {
     let (state, quality) = (state.to_owned(), Arc::clone(quality));
     keeper.keep(ways::FILE, move || {
-        let kept = senses(&quality).kept(Instant::now());
+        let kept = senses(&quality).stored_baselines(Instant::now());
         ways::write(&state, &kept, SystemTime::now()).map_err(|error| error.to_string())
     });
 }
@@ -183,7 +183,7 @@ mod tests {
         let plan = Arc::new(Plan { groups: vec![group], ..Plan::default() });
         let live = Arc::new(Live::new(Snapshot { plan: Arc::clone(&plan), ..Snapshot::default() }));
         let now = Instant::now();
-        let (senses, stats) = (Arc::new(Mutex::new(Quality::new(now))), Arc::new(Stats::new(now)));
+        let (senses, stats) = (Arc::new(Mutex::new(QualityMonitor::new(now))), Arc::new(Stats::new(now)));
         let (requests, mut received) = Requests::channel();
         let (ending, ended) = watch::channel(false);
         let directory = tempfile::tempdir().unwrap();

@@ -19,8 +19,8 @@ const EACH: Duration = Duration::from_secs(60);
 pub(super) fn begin(directory: &Path, stats: &Stats) {
     let Some(newest) = state::newest(directory) else { return };
     let mut clocks = stats.clocks();
-    clocks.follow(newest, Instant::now());
-    let behind = clocks.behind(Instant::now(), since_1970());
+    clocks.set_newest_file_time(newest, Instant::now());
+    let behind = clocks.lag_behind_files(Instant::now(), since_1970());
     if !behind.is_zero() {
         let hours = behind.as_secs() / 3600;
         tracing::error!(
@@ -36,7 +36,7 @@ pub(super) async fn run(directory: PathBuf, stats: Arc<Stats>) {
     loop {
         tokio::time::sleep(EACH).await;
         let (now, directory) = (since_1970(), directory.clone());
-        if stats.clocks().behind(Instant::now(), now).is_zero() {
+        if stats.clocks().lag_behind_files(Instant::now(), now).is_zero() {
             // If this fails, other files cannot be written either, and raise the alert `StateUnwritten`.
             let _ = tokio::task::spawn_blocking(move || state::date(&directory, now)).await;
         }

@@ -23,7 +23,7 @@ use super::shared::Shared;
 use super::start::NotStarted;
 use crate::files::clusters::targets::resolve;
 use crate::files::server::ServerFile;
-use crate::health::overrides::Selector;
+use crate::health::overrides::NodeSelector;
 use crate::insight::status::{Status, Target};
 use crate::io::admin::control::{self, SOCKET, Unbound};
 use crate::io::admin::desk::{By, Change, Deed, Desk, HistoryOf, Push, Refused, Whose};
@@ -199,7 +199,7 @@ impl Behind {
     fn nodes(&self, target: Option<&str>) -> Result<Vec<Target>, String> {
         let snapshot = arc_swap::Guard::into_inner(self.shared.live.now());
         let meant = |target| {
-            let target = Selector::parse(target)?;
+            let target = NodeSelector::parse(target)?;
             resolve(&target, &snapshot.plan.inventory).map_err(|unclear| unclear.to_string())
         };
         let selector = target.map(meant).transpose()?;
@@ -267,7 +267,7 @@ fn take_load(push: &Push, plan: &Plan, quality: &Senses) -> Result<(Arc<str>, Ar
             "load is not balanced: see `[balance]` and `capacity` in clusters.toml".into(),
         ));
     }
-    senses(quality).push(cluster.key.clone(), node.key.clone(), push.used, Instant::now());
+    senses(quality).record_pushed_load(cluster.key.clone(), node.key.clone(), push.used, Instant::now());
     Ok((cluster.key.clone(), node.key.clone()))
 }
 

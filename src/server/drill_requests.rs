@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::handle::Handle;
 use crate::files::clusters::targets::resolve;
-use crate::health::overrides::Selector;
+use crate::health::overrides::NodeSelector;
 use crate::io::admin::desk::By;
 use crate::places::cluster::Inventory;
 use crate::places::cluster::IpFamily;
@@ -18,7 +18,8 @@ use crate::serving::impact::clients::watched;
 use crate::serving::plan::{Plan, Route};
 use crate::serving::snapshot::Snapshot;
 
-/// How often the command of a drill asks for a report: many times within each [`WATCHED_WITHIN`](crate::health::drill::WATCHED_WITHIN).
+/// How often the command of a drill asks for a report: many times within each
+/// [`DRILL_POLL_TIMEOUT`](crate::health::drill::DRILL_POLL_TIMEOUT).
 pub const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The most targets of a request.
 const KILLS_MAX: usize = 100;
@@ -27,9 +28,10 @@ const KILLS_MAX: usize = 100;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DrillRequest {
-    /// The nodes that fail: see [`Selector`].
+    /// The nodes that fail: see [`NodeSelector`].
     pub kill: Vec<String>,
-    /// How long the drill lasts, written as in files; at most [`DRILL_MAX`](crate::health::drill::DRILL_MAX).
+    /// How long the drill lasts, written as in files; at most
+    /// [`MAX_DRILL_DURATION`](crate::health::drill::MAX_DRILL_DURATION).
     #[serde(rename = "for")]
     pub length: String,
     /// The operator's name.
@@ -52,7 +54,7 @@ pub(super) enum DrillCommand {
     /// Begin a drill.
     Begin(DrillRequest),
     /// Report the drill of this ID, and let it go on: without such a request it ends after
-    /// [`WATCHED_WITHIN`](crate::health::drill::WATCHED_WITHIN). Without an ID, report the last one.
+    /// [`DRILL_POLL_TIMEOUT`](crate::health::drill::DRILL_POLL_TIMEOUT). Without an ID, report the last one.
     Watch(Option<u64>),
     /// End the drill of this ID.
     End(u64),
@@ -117,9 +119,10 @@ fn asked_at(listening: SocketAddr) -> SocketAddr {
 }
 
 /// Resolves the targets: `sin-1` to `sin/sin-1`.
-pub(super) fn selectors(kill: &[String], inventory: &Inventory) -> Result<Vec<Selector>, String> {
-    let selector =
-        |text: &String| resolve(&Selector::parse(text)?, inventory).map_err(|unclear| unclear.to_string());
+pub(super) fn selectors(kill: &[String], inventory: &Inventory) -> Result<Vec<NodeSelector>, String> {
+    let selector = |text: &String| {
+        resolve(&NodeSelector::parse(text)?, inventory).map_err(|unclear| unclear.to_string())
+    };
     match kill.len() {
         0 => Err("no target is given, e.g. --kill sin/sin-1".into()),
         1..=KILLS_MAX => kill.iter().map(selector).collect(),
@@ -128,7 +131,7 @@ pub(super) fn selectors(kill: &[String], inventory: &Inventory) -> Result<Vec<Se
 }
 
 /// Questions whose answers now hold nodes that will fail, if they come from `from`.
-fn questions(snapshot: &Snapshot, kill: &[Selector], from: IpAddr) -> Vec<Value> {
+fn questions(snapshot: &Snapshot, kill: &[NodeSelector], from: IpAddr) -> Vec<Value> {
     let felled: Vec<IpAddr> = addresses(&snapshot.plan, kill).into_keys().collect();
     // Of a dynamic zone, the name that most clusters wrote among those that lead to a failing node.
     let asked = |route: &Route| {
@@ -152,10 +155,10 @@ fn questions(snapshot: &Snapshot, kill: &[Selector], from: IpAddr) -> Vec<Value>
 }
 
 /// The addresses of the nodes that match, each with the keys of its cluster and node.
-pub(super) fn addresses(plan: &Plan, kill: &[Selector]) -> BTreeMap<IpAddr, (Arc<str>, Arc<str>)> {
+pub(super) fn addresses(plan: &Plan, kill: &[NodeSelector]) -> BTreeMap<IpAddr, (Arc<str>, Arc<str>)> {
     let mut all = BTreeMap::new();
     for cluster in &plan.inventory.clusters {
-        for node in cluster.nodes.iter().filter(|node| kill.iter().any(|of| of.matches(cluster, node))) {
+        for node in cluster.nodes.iter().filter(|node| kill.iter().any(|of| of.matches_node(cluster, node))) {
             let keys = (Arc::clone(&cluster.key), Arc::clone(&node.key));
             all.extend(node.addresses.iter().map(|address| (address.ip, keys.clone())));
         }

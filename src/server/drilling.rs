@@ -13,8 +13,8 @@ use super::alerting::since_1970;
 use super::drill_requests::{DrillCommand, DrillRequest, addresses, selectors};
 use super::listening::chance;
 use crate::files::text::duration;
-use crate::health::drill::{DRILL_MAX, DrilledNodes, WATCHED_WITHIN};
-use crate::health::overrides::WORDS_MAX;
+use crate::health::drill::{DRILL_POLL_TIMEOUT, DrilledNodes, MAX_DRILL_DURATION};
+use crate::health::overrides::MAX_TEXT_CHARS;
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
 use crate::io::admin::events::Kind;
@@ -96,7 +96,7 @@ impl Drilling {
                     last.looked = now;
                     let until = last.until();
                     let later = |nodes: &mut Option<Arc<DrilledNodes>>| {
-                        *nodes = nodes.as_ref().map(|nodes| Arc::new(nodes.until(until)));
+                        *nodes = nodes.as_ref().map(|nodes| Arc::new(nodes.with_end_time(until)));
                     };
                     self.nodes.send_modify(later);
                 }
@@ -129,8 +129,8 @@ impl Drilling {
     ) -> Result<Value, String> {
         let plan = publisher.plan();
         let kill = selectors(&request.kill, &plan.inventory)?;
-        let length =
-            duration::parse(&request.length).filter(|length| !length.is_zero() && *length <= DRILL_MAX);
+        let length = duration::parse(&request.length)
+            .filter(|length| !length.is_zero() && *length <= MAX_DRILL_DURATION);
         let length = length.ok_or_else(|| {
             format!("`{}` is no length of a drill: write e.g. `60s`, at most 10m", request.length)
         })?;
@@ -191,12 +191,12 @@ impl Drilling {
             report["state"] = "dry".into();
             return Ok(report);
         }
-        let who: String = request.who.chars().filter(|c| !c.is_control()).take(WORDS_MAX).collect();
+        let who: String = request.who.chars().filter(|c| !c.is_control()).take(MAX_TEXT_CHARS).collect();
         let gone =
             |ip: &IpAddr| (*ip, AddressTimes { cluster: felled[ip].0.clone(), removed: None, back: None });
         let held = before.pools.iter().flat_map(|pools| &pools.targets);
         let falls = held.filter(|held| {
-            let key = &held.target.aim.key;
+            let key = &held.target.spec.key;
             dead(&held.target) && answered.contains(&key.address) && held.own.verdict != Verdict::Down
         });
         let last = Rehearsal {
@@ -207,7 +207,7 @@ impl Drilling {
             end: now + length,
             looked: now,
             ended: None,
-            targets: falls.map(|held| (held.target.aim.key.clone(), TargetTimes::default())).collect(),
+            targets: falls.map(|held| (held.target.spec.key.clone(), TargetTimes::default())).collect(),
             addresses: answered.iter().map(gone).collect(),
             who,
         };
@@ -240,7 +240,7 @@ impl Drilling {
         let Some(last) = &mut self.last else { return };
         let is_over = last.ended.is_some();
         for turned in &news.turned {
-            let Some(seen) = last.targets.get_mut(&turned.aim.key) else { continue };
+            let Some(seen) = last.targets.get_mut(&turned.spec.key) else { continue };
             let of = match turned.to {
                 Verdict::Suspect { .. } => &mut seen.suspect,
                 Verdict::Down => &mut seen.down,
@@ -296,7 +296,7 @@ impl Drilling {
 impl Rehearsal {
     /// When the drill ends if nobody asks for a report any more.
     fn until(&self) -> Instant {
-        self.end.min(self.looked + WATCHED_WITHIN)
+        self.end.min(self.looked + DRILL_POLL_TIMEOUT)
     }
 }
 

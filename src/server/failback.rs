@@ -9,7 +9,7 @@ use serde_json::json;
 use super::alerting::since_1970;
 use super::keeping::Keeper;
 use crate::files::text::duration;
-use crate::health::overrides::{Reach, Selector};
+use crate::health::overrides::{ClearScope, NodeSelector};
 use crate::io::admin::events::Kind;
 use crate::io::state::{self, FAILBACKS};
 use crate::server::stats::Stats;
@@ -17,9 +17,9 @@ use crate::serving::publisher::Publisher;
 use crate::serving::publisher::news::FailbackNews;
 
 /// The clusters whose clients a `clear` lets back, a line each; empty: there are none.
-pub(super) fn returning(publisher: &Publisher, target: &Selector, reach: Reach) -> Vec<String> {
+pub(super) fn returning(publisher: &Publisher, target: &NodeSelector, reach: ClearScope) -> Vec<String> {
     let inventory = &publisher.plan().inventory;
-    let of_all = if reach == Reach::All { publisher.lets_back(target) } else { Vec::new() };
+    let of_all = if reach == ClearScope::All { publisher.lets_back(target) } else { Vec::new() };
     let line = |id| {
         let cluster = inventory.cluster(id);
         match publisher.is_held_back(id) {
@@ -41,7 +41,7 @@ pub(super) fn returning(publisher: &Publisher, target: &Selector, reach: Reach) 
 /// Has the memory of clusters that failed written.
 pub(super) fn keep(keeper: &Keeper, state: &Path, publisher: &Publisher) {
     let (state, kept, now) =
-        (state.to_owned(), publisher.failbacks().kept(Instant::now()), SystemTime::now());
+        (state.to_owned(), publisher.failbacks().to_stored(Instant::now()), SystemTime::now());
     keeper.keep(FAILBACKS, move || {
         state::write_failbacks(&state, &kept, now).map_err(|error| error.to_string())
     });

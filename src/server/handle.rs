@@ -127,7 +127,7 @@ impl Handle {
             Some(fleet) => Some(fleet.turn().await),
             None => None,
         };
-        if let (OverrideChange::Give(live), Some(turn)) = (&mut change, &turn) {
+        if let (OverrideChange::Set(live), Some(turn)) = (&mut change, &turn) {
             live.stamp = Some(turn.stamp());
         }
         let word = if request.yes { Word::Accepted } else { Word::Unsaid };

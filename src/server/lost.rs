@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::alerting::since_1970;
 use super::overrides::OverrideRequest;
 use crate::files::text::duration;
-use crate::health::overrides::KeptOverride;
+use crate::health::overrides::OverrideEntry;
 use crate::io::state::{self, OVERRIDES};
 use crate::server::stats::Stats;
 
@@ -21,12 +21,12 @@ const ENTRIES_MAX: usize = 15_000;
 const NAMED_MAX: usize = 3;
 
 /// Records overrides that cannot be read, with the commands that give them again as far as the audit log knows them.
-pub(super) fn lose_overrides(stats: &Stats, state: &Path, kept: &[KeptOverride], is_in_fleet: bool) {
+pub(super) fn lose_overrides(stats: &Stats, state: &Path, kept: &[OverrideEntry], is_in_fleet: bool) {
     let audit = state::read_audit(state, ENTRIES_MAX).unwrap_or_default();
     let mut lost = given(&audit, since_1970());
     lost.retain(|(target, _), (asked, _)| {
         // The other nameservers of a fleet have those that hold on all.
-        (asked.here || !is_in_fleet) && !kept.iter().any(|kept| kept.live.target.to_string() == *target)
+        (asked.here || !is_in_fleet) && !kept.iter().any(|kept| kept.runtime.target.to_string() == *target)
     });
     let commands: Vec<String> =
         lost.iter().map(|((target, _), (asked, left))| command(target, asked, *left)).collect();

@@ -20,8 +20,8 @@ use crate::files::clusters::targets::resolve;
 use crate::files::text::duration;
 use crate::files::text::words;
 use crate::health::overrides::{
-    Beginning, LiveOverride, OVERRIDES_MAX, OverrideChange, OverrideEvent, OverrideStage, Reach, Selector,
-    WORDS_MAX,
+    ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideEvent, OverrideStage,
+    RuntimeOverride, ScheduledStart,
 };
 use crate::io::admin::events::Kind;
 use crate::io::state::{self, OVERRIDES};
@@ -43,7 +43,7 @@ const NAMED_MAX: usize = 5;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OverrideRequest {
-    /// The nodes: see [`Selector`].
+    /// The nodes: see [`NodeSelector`].
     pub target: String,
     /// `drain`, `down`, `up`, or `clear`.
     pub verdict: String,
@@ -113,7 +113,7 @@ impl Effect {
     pub(super) fn words(self) -> Result<String, String> {
         let Effect { what, worlds, missed, unwritten, change, .. } = self;
         let moves = worlds.map(|worlds| moves(&worlds[0], &worlds[1])).unwrap_or_default();
-        let is_scheduled = matches!(&change, OverrideChange::Give(given) if given.begins.is_some());
+        let is_scheduled = matches!(&change, OverrideChange::Set(given) if given.scheduled_start.is_some());
         let (is, health) = match is_scheduled {
             true if moves.is_empty() && missed.is_empty() => ("scheduled", ""),
             true => ("scheduled", "\nif the health of all nodes is then as it is now:"),
@@ -140,10 +140,13 @@ impl OverrideRequest {
     /// # Errors
     /// A sentence.
     pub fn change(&self, now: Instant, shown: Duration) -> Result<OverrideChange, String> {
-        let target = Selector::parse(&self.target)?;
+        let target = NodeSelector::parse(&self.target)?;
         let verdict = &*self.verdict;
         if verdict == "clear" {
-            return Ok(OverrideChange::Clear(target, if self.here { Reach::Here } else { Reach::All }));
+            return Ok(OverrideChange::Clear(
+                target,
+                if self.here { ClearScope::Local } else { ClearScope::All },
+            ));
         }
         let no_override = || format!("`{verdict}` is no override: use `drain`, `down`, `up` or `clear`");
         let kind = OverrideKind::parse(verdict).ok_or_else(no_override)?;
@@ -153,7 +156,7 @@ impl OverrideRequest {
         }
         let begins = match &*self.at {
             "" => None,
-            text => Some(Beginning::new(set_time::parse(text, shown)?, shown, now)),
+            text => Some(ScheduledStart::new(set_time::parse(text, shown)?, shown, now)),
         };
         let until = match &*self.length {
             "" => None,
@@ -162,18 +165,18 @@ impl OverrideRequest {
                     duration::parse(text).filter(|length| !length.is_zero() && *length <= LENGTH_MAX);
                 let wrong =
                     || format!("`{text}` is no length: write e.g. `30m`, `2h` or `7d`, at most a year");
-                Some(begins.map_or(now, |begins| begins.at) + length.ok_or_else(wrong)?)
+                Some(begins.map_or(now, |begins| begins.instant) + length.ok_or_else(wrong)?)
             }
         };
         let who = one_line(&self.who);
         let who = if who.is_empty() { "unknown" } else { &*who };
-        Ok(OverrideChange::Give(LiveOverride {
+        Ok(OverrideChange::Set(RuntimeOverride {
             target,
             kind,
-            why: (&*why).into(),
-            who: who.into(),
+            reason: (&*why).into(),
+            operator: who.into(),
             since: now,
-            begins,
+            scheduled_start: begins,
             until,
             stamp: None,
         }))
@@ -182,7 +185,8 @@ impl OverrideRequest {
 
 /// An operator's text as one short line.
 pub(super) fn one_line(words: &str) -> String {
-    let plain: String = words.chars().take(WORDS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();
+    let plain: String =
+        words.chars().take(MAX_TEXT_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect();
     plain.trim().to_owned()
 }
 
@@ -196,26 +200,27 @@ pub(super) fn prepare(
 ) -> Result<(OverrideChange, Effect), String> {
     let inventory = &publisher.plan().inventory;
     match change {
-        OverrideChange::Give(given) => {
+        OverrideChange::Set(given) => {
             let target = resolve(&given.target, inventory).map_err(|unclear| unclear.to_string())?;
-            let (count, given) = (target.count(inventory), LiveOverride { target, ..given });
+            let (count, given) =
+                (target.count_matching_nodes(inventory), RuntimeOverride { target, ..given });
             let overrides = publisher.overrides();
-            let standing = overrides.standing().chain(overrides.scheduled());
-            let replaces = |standing: &LiveOverride| standing.identity() == given.identity();
+            let standing = overrides.active_overrides().chain(overrides.scheduled_overrides());
+            let replaces = |standing: &RuntimeOverride| standing.identity() == given.identity();
             let (others, all) = standing
                 .fold((0, 0), |(others, all), standing| (others + usize::from(!replaces(standing)), all + 1));
-            if others >= OVERRIDES_MAX {
+            if others >= MAX_OVERRIDES {
                 return Err(format!("there are {all} overrides already: write some into the files"));
             }
             let end = match given.until {
                 Some(until) => {
-                    format!("for {}", duration::shown(until.saturating_duration_since(given.start())))
+                    format!("for {}", duration::shown(until.saturating_duration_since(given.start_time())))
                 }
                 None => "until it is cleared".into(),
             };
             let count = words::counted(count, "node");
-            let begins = given.begins.map_or_else(String::new, |begins| {
-                let left = begins.at.saturating_duration_since(given.since);
+            let begins = given.scheduled_start.map_or_else(String::new, |begins| {
+                let left = begins.instant.saturating_duration_since(given.since);
                 format!("at {}, in {}, ", set_time::shown(begins.unix_ms), wait(left))
             });
             let what = format!("{} ({count}): {} {begins}{end}", given.target, given.kind.keyword());
@@ -226,14 +231,15 @@ pub(super) fn prepare(
             let worlds = (given.kind != OverrideKind::Up).then(|| Box::new([false, true].map(takes_out)));
             let (missed, is_last) =
                 worlds.as_ref().map(|worlds| missed(publisher, &given, worlds)).unwrap_or_default();
-            let change = OverrideChange::Give(given);
+            let change = OverrideChange::Set(given);
             Ok((change.clone(), Effect { what, worlds, missed, is_last, unwritten: None, change }))
         }
         OverrideChange::Clear(written, reach) => {
             let overrides = publisher.overrides();
-            let is_meant = |given: &&Arc<LiveOverride>| reach.includes(given.identity());
-            let mut standing: Vec<&Selector> = Vec::new();
-            for given in overrides.standing().chain(overrides.scheduled()).filter(is_meant) {
+            let is_meant = |given: &&Arc<RuntimeOverride>| reach.includes(given.identity());
+            let mut standing: Vec<&NodeSelector> = Vec::new();
+            for given in overrides.active_overrides().chain(overrides.scheduled_overrides()).filter(is_meant)
+            {
                 if !standing.contains(&&given.target) {
                     standing.push(&given.target);
                 }
@@ -247,12 +253,14 @@ pub(super) fn prepare(
             let returning = failback::returning(publisher, &written, reach).join("\n");
             match known {
                 Some(target) => {
-                    let is_its = |given: &&Arc<LiveOverride>| is_meant(given) && given.target == *target;
-                    let stands = overrides.standing().any(|given| is_its(&given));
+                    let is_its = |given: &&Arc<RuntimeOverride>| is_meant(given) && given.target == *target;
+                    let stands = overrides.active_overrides().any(|given| is_its(&given));
                     let cleared = stands.then(|| format!("{target}: override cleared, probes decide again"));
-                    let cancelled = overrides.scheduled().filter(is_its).map(|given| {
-                        let at =
-                            given.begins.map(|begins| set_time::shown(begins.unix_ms)).unwrap_or_default();
+                    let cancelled = overrides.scheduled_overrides().filter(is_its).map(|given| {
+                        let at = given
+                            .scheduled_start
+                            .map(|begins| set_time::shown(begins.unix_ms))
+                            .unwrap_or_default();
                         format!("{target}: {} at {at} cancelled", given.kind.keyword())
                     });
                     let returning = Some(returning).filter(|returning| !returning.is_empty());
@@ -265,7 +273,7 @@ pub(super) fn prepare(
                     let change = OverrideChange::Clear(written, reach);
                     Ok((change.clone(), Effect { what: returning, ..Effect::elsewhere(change) }))
                 }
-                None if standing.is_empty() && reach == Reach::Here => {
+                None if standing.is_empty() && reach == ClearScope::Local => {
                     Err("there are no overrides for this nameserver alone".into())
                 }
                 None if standing.is_empty() => Err("there are no overrides".into()),
@@ -276,7 +284,7 @@ pub(super) fn prepare(
 }
 
 /// Names the first targets, and counts the others.
-fn some_of(targets: &[&Selector]) -> String {
+fn some_of(targets: &[&NodeSelector]) -> String {
     let first: Vec<String> = targets.iter().take(NAMED_MAX).map(ToString::to_string).collect();
     match targets.len().saturating_sub(NAMED_MAX) {
         0 => words::listed(&first, "and"),
@@ -315,7 +323,7 @@ fn moves(before: &Snapshot, after: &Snapshot) -> String {
 
 /// The services without a node that is up, and the clusters with fewer than `min_nodes`, because of this override: a line each. And whether
 /// there is such a service.
-fn missed(publisher: &Publisher, given: &LiveOverride, [before, after]: &[Snapshot; 2]) -> (String, bool) {
+fn missed(publisher: &Publisher, given: &RuntimeOverride, [before, after]: &[Snapshot; 2]) -> (String, bool) {
     let plan = publisher.plan();
     let (groups, short) = publisher.missed(after);
     let mut words = String::new();
@@ -352,10 +360,10 @@ fn missed(publisher: &Publisher, given: &LiveOverride, [before, after]: &[Snapsh
 
 /// Logs that an override was set or cleared, or ends, and adds that to the events.
 pub(super) fn report(news: &OverrideEvent, stats: &Stats) {
-    let given = &news.live;
-    let (target, who, why) = (&given.target, &given.who, &given.why);
-    let (word, became) = (given.kind.keyword(), news.what.word());
-    let begins = given.begins.filter(|_| news.what == OverrideStage::Scheduled);
+    let given = &news.runtime;
+    let (target, who, why) = (&given.target, &given.operator, &given.reason);
+    let (word, became) = (given.kind.keyword(), news.stage.as_str());
+    let begins = given.scheduled_start.filter(|_| news.stage == OverrideStage::Scheduled);
     let at = begins.map_or_else(String::new, |at| format!(" at {}", set_time::shown(at.unix_ms)));
     let what = format!("override {became}: {target} {word}{at}");
     tracing::warn!(nodes = %target, verdict = %word, %who, %why, "{what}");
@@ -373,7 +381,7 @@ pub(super) fn keep(
     last: Option<(Reply<Effect>, Effect)>,
 ) {
     let (state, now, at) = (state.to_owned(), SystemTime::now(), Instant::now());
-    let overrides = publisher.overrides().kept(at);
+    let overrides = publisher.overrides().to_stored(at);
     let write =
         move || state::write_overrides(&state, &overrides, now, at).map_err(|error| error.to_string());
     let Some((reply, effect)) = last else { return keeper.keep(OVERRIDES, write) };

@@ -6,7 +6,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use crate::health::rounds::List;
+use crate::health::scheduler::ProbeList;
 use crate::io::probe::schedule::{self, Drill, ProberMessage};
 
 /// Reports that may wait for the publishing task. A prober that finds the queue full goes on, and reports later what holds by then.
@@ -18,7 +18,7 @@ pub(super) const PROBES: usize = schedule::AT_ONCE_DEFAULT;
 pub(super) struct Probing {
     /// Probes run on threads of their own, which nothing else keeps busy.
     runtime: Handle,
-    targets: watch::Sender<Arc<List>>,
+    targets: watch::Sender<Arc<ProbeList>>,
     drill: Drill,
     task: JoinHandle<()>,
     reports: mpsc::Receiver<ProberMessage>,
@@ -26,14 +26,14 @@ pub(super) struct Probing {
 
 impl Probing {
     /// Starts probing these targets; `drill` names those that fail whatever they answer.
-    pub(super) fn start(runtime: Handle, list: List, drill: Drill) -> Probing {
+    pub(super) fn start(runtime: Handle, list: ProbeList, drill: Drill) -> Probing {
         let targets = watch::Sender::new(Arc::new(list));
         let (task, reports) = spawn(&runtime, &targets, &drill);
         Probing { runtime, targets, drill, task, reports }
     }
 
     /// Replaces the targets.
-    pub(super) fn relist(&self, list: List) {
+    pub(super) fn relist(&self, list: ProbeList) {
         self.targets.send_replace(Arc::new(list));
     }
 
@@ -43,7 +43,7 @@ impl Probing {
     }
 
     /// Starts the task again.
-    pub(super) fn restart(&mut self, list: List) {
+    pub(super) fn restart(&mut self, list: ProbeList) {
         self.task.abort();
         self.relist(list);
         (self.task, self.reports) = spawn(&self.runtime, &self.targets, &self.drill);
@@ -58,7 +58,7 @@ impl Drop for Probing {
 
 fn spawn(
     runtime: &Handle,
-    targets: &watch::Sender<Arc<List>>,
+    targets: &watch::Sender<Arc<ProbeList>>,
     drill: &Drill,
 ) -> (JoinHandle<()>, mpsc::Receiver<ProberMessage>) {
     let (told, reports) = mpsc::channel(REPORTS);

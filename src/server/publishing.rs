@@ -25,9 +25,9 @@ use super::signing_ahead::Changed;
 use super::telling::{LocalFailures, tell};
 use super::threads::named;
 use crate::files::server::Losing;
-use crate::health::note::Note;
-use crate::health::rounds::TargetOutcome;
-use crate::health::wall_clock::WallClock;
+use crate::health::clock_step::WallClock;
+use crate::health::probe_details::ProbeDetail;
+use crate::health::scheduler::TargetResult;
 use crate::io::probe::schedule::ProberMessage;
 use crate::io::state;
 use crate::serving::publisher::news::News;
@@ -66,7 +66,7 @@ pub(super) struct Publishing {
 /// What a turn of the loop has left to do once its changes are in the answers.
 #[derive(Default)]
 struct Afterwards {
-    observations: Vec<TargetOutcome>,
+    observations: Vec<TargetResult>,
     /// The reply to an override, which waits for the disk.
     overridden: Option<(Reply<Effect>, Effect)>,
     /// The reply to a change of records.
@@ -127,8 +127,8 @@ impl Publishing {
             }
             for observation in after.observations.drain(..) {
                 self.shared.stats.observed(&observation);
-                senses(&self.shared.senses).observe(&observation);
-                local.tell(&observation, observation.seen.at);
+                senses(&self.shared.senses).record_result(&observation);
+                local.tell(&observation, observation.timed.timestamp);
             }
             is_unsaved |= !news.turned.is_empty();
             self.follow_up(&news, after);
@@ -146,11 +146,11 @@ impl Publishing {
         for report in reports.drain(..) {
             match report {
                 ProberMessage::Reported(report) => self.publisher.handle(Event::Reported(report), now),
-                ProberMessage::Noted(aim, Note::Clock { ahead_s }) => {
-                    self.shared.stats.clocks().hear(&aim.key, ahead_s, now);
+                ProberMessage::Noted(aim, ProbeDetail::Clock { ahead_secs: ahead_s }) => {
+                    self.shared.stats.clocks().record_node_offset(&aim.key, ahead_s, now);
                 }
                 ProberMessage::Noted(aim, note) => {
-                    senses(&self.shared.senses).note(&aim, &note, now);
+                    senses(&self.shared.senses).record_detail(&aim, &note, now);
                     self.publisher.handle(Event::Noted(aim, note), now);
                 }
                 ProberMessage::Pulse { at, behind } => self.shared.stats.pulse(at, behind, now),
@@ -168,9 +168,9 @@ impl Publishing {
 
     /// Tells the publisher whether this machine's clock was set.
     fn look_at_clock(&mut self, after: &mut Afterwards) {
-        if let Some(step) = self.wall_clock.step(Instant::now(), since_1970()) {
+        if let Some(step) = self.wall_clock.detect_step(Instant::now(), since_1970()) {
             tracing::warn!("this machine's clock was set: {step:?}");
-            self.shared.stats.clocks().were_set();
+            self.shared.stats.clocks().mark_clock_set();
             self.publisher.handle(Event::Reclocked(step), Instant::now());
             after.is_reclocked = true;
         }
@@ -230,7 +230,8 @@ impl Publishing {
         self.drilling.watch(&self.shared.live.now(), news, Instant::now());
         tell(news, &self.shared.stats, Instant::now());
         if news.loaded || news.shared {
-            senses(&self.shared.senses).keep(self.publisher.plan().targets.iter().map(|target| &target.aim));
+            senses(&self.shared.senses)
+                .retain_targets(self.publisher.plan().targets.iter().map(|target| &target.spec));
         }
         if news.loaded {
             self.reloading.finish();
@@ -254,7 +255,7 @@ impl Publishing {
     /// Has the verdicts written to the state file.
     fn save_verdicts(&self) {
         let (state, now) = (self.shared.state.clone(), SystemTime::now());
-        let verdicts = self.publisher.board().kept(Instant::now());
+        let verdicts = self.publisher.board().to_stored(Instant::now());
         self.shared.keeper.keep(state::FILE, move || {
             state::write_verdicts(&state, &verdicts, now).map_err(|error| error.to_string())
         });

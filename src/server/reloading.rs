@@ -36,7 +36,7 @@ use crate::dns::dnssec::signer::ZoneSigner;
 use crate::files::issue::show;
 use crate::files::issue::{Issue, Severity};
 use crate::files::server::ServerFile;
-use crate::health::overrides::Selector;
+use crate::health::overrides::NodeSelector;
 use crate::insight::alert::losses::Loss;
 use crate::io::admin::events::Kind;
 use crate::io::load::contents::Contents;
@@ -243,12 +243,16 @@ impl Reloading {
         loaded.unusable = self.shared.stats.unusable(std::mem::take(&mut loaded.unusable));
         let (last, new) = (&publisher.plan().inventory, &loaded.plan.inventory);
         // The files have none of the addresses that clusters wrote.
-        let is_written = |target: &Selector| {
-            last.clusters.iter().any(|cluster| cluster.writer.is_some() && target.reaches(cluster))
+        let is_written = |target: &NodeSelector| {
+            last.clusters.iter().any(|cluster| cluster.writer.is_some() && target.matches_cluster(cluster))
         };
-        let overrides = publisher.overrides().standing().map(|live| &live.target);
+        let overrides = publisher.overrides().active_overrides().map(|live| &live.target);
         let overrides: Vec<Arc<str>> = overrides
-            .filter(|target| target.count(last) > 0 && target.count(new) == 0 && !is_written(target))
+            .filter(|target| {
+                target.count_matching_nodes(last) > 0
+                    && target.count_matching_nodes(new) == 0
+                    && !is_written(target)
+            })
             .map(|target| target.to_string().into())
             .collect();
         let records = publisher.dynamic().lost(publisher.plan(), &loaded.plan);

@@ -13,8 +13,8 @@ use crate::dns::dnssec::signer::SigningState;
 use crate::dns::dynamic::rrset_write::RrsetWrite;
 use crate::dns::zone::version::ZoneVersion;
 use crate::files::server::ServerFile;
-use crate::health::council::Council;
 use crate::health::overrides::OverrideChange;
+use crate::health::quorum::Quorum;
 use crate::io::load::Reading;
 use crate::serving::plan::Plan;
 use crate::serving::plan::parts::Commit;
@@ -42,7 +42,7 @@ pub(super) enum Request {
     /// Set or clear an override as another nameserver of the fleet did. The reply comes as for [`Request::Override`].
     FleetOverride(OverrideChange, Reply<Effect>),
     /// Count these votes of the other nameservers.
-    Council(Arc<Council>),
+    Council(Arc<Quorum>),
     /// Put these writes in force, with which the journal has this head. The reply comes once they are.
     Write(Vec<Arc<RrsetWrite>>, u64, Reply<()>),
     /// The server starts or stops waiting for the records of its fleet.

@@ -195,7 +195,7 @@ impl KeyHolder {
 
     /// Notes by how much this machine's clock may be behind: new signatures hold for so much longer.
     pub(super) fn look_at_clock(&self, stats: &Stats) {
-        self.signatures.set_clock_lag(stats.clocks().behind(Instant::now(), since_1970()));
+        self.signatures.set_clock_lag(stats.clocks().lag_behind_files(Instant::now(), since_1970()));
     }
 
     /// A sentence if a key of the zone was made over a day from now by this machine's clock, which must be behind then:
@@ -203,7 +203,8 @@ impl KeyHolder {
     fn is_behind(&self, origin: &Name, stats: &Stats) -> Option<String> {
         let (now, held) = (since_1970().as_secs(), self.keys(origin).ok()?);
         let made = held.iter().filter_map(|held| held.times.created).max()?;
-        let may_be = || stats.clocks().may_be(Duration::from_secs(made), Instant::now(), since_1970());
+        let may_be =
+            || stats.clocks().is_plausible_time(Duration::from_secs(made), Instant::now(), since_1970());
         (made > now + self.signatures.clock_lag_secs() + 86_400 && may_be()).then(|| {
             let days = (made - now) / 86_400;
             format!("one was made {days} days from now, by this machine's clock: set it, or validators refuse all signatures")

@@ -60,7 +60,7 @@ use crate::dns::dynamic::journal::RecordJournal;
 use crate::files::issue::show;
 use crate::files::issue::{Issue, Severity};
 use crate::files::server::ServerFile;
-use crate::health::wall_clock::WallClock;
+use crate::health::clock_step::WallClock;
 use crate::insight::alert::losses::Loss;
 use crate::io::admin::events::Kind;
 use crate::io::clock::ms;

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use super::alerting::since_1970;
 use super::{failback, overrides};
 use crate::files::text::duration;
-use crate::health::rounds::{DoubtNews, TargetOutcome};
-use crate::health::target::Aim;
-use crate::health::verdict::Outcome;
+use crate::health::scheduler::{IsolationEvent, TargetResult};
+use crate::health::target::ProbeSpec;
+use crate::health::verdict::ProbeResult;
 use crate::io::admin::events::Kind;
 use crate::server::stats::Stats;
 use crate::serving::publisher::news::News;
@@ -24,7 +24,7 @@ pub(super) fn tell(news: &News, stats: &Stats, now: Instant) {
     let event = |kind, what: &str, details| stats.events().tell(since_1970(), kind, what, details);
     for certificate in &news.certificates {
         let (key, days) = (&certificate.aim.key, certificate.left.as_secs() / 86_400);
-        let address = certificate.aim.address();
+        let address = certificate.aim.format_address();
         let Some(within) = certificate.aim.check.kind.tls().map(|tls| duration::shown(tls.expires_within))
         else {
             continue;
@@ -66,9 +66,15 @@ pub(super) fn tell(news: &News, stats: &Stats, now: Instant) {
     news.overrides.iter().for_each(|event| overrides::report(event, stats));
     news.failbacks.iter().for_each(|news| failback::report(news, stats));
     for doubt in &news.doubts {
-        let DoubtNews { family, began, fallen, failing, no_way } = doubt;
+        let IsolationEvent {
+            family,
+            began,
+            recently_failed: fallen,
+            failing_canaries: failing,
+            connectivity_loss: no_way,
+        } = doubt;
         let family = family.name();
-        let (fallen, targets, canaries, of) = (fallen.some, fallen.all, failing.some, failing.all);
+        let (fallen, targets, canaries, of) = (fallen.count, fallen.total, failing.count, failing.total);
         let what = match (began, no_way) {
             (true, Some(no_way)) => format!("{no_way}; answers keep using the verdicts from before"),
             (true, None) => format!(
@@ -90,16 +96,16 @@ pub(super) fn tell(news: &News, stats: &Stats, now: Instant) {
         stats.buried(aim, death, now);
     }
     for turned in &news.turned {
-        let (key, address) = (&turned.aim.key, turned.aim.address());
+        let (key, address) = (&turned.spec.key, turned.spec.format_address());
         let cause = turned.cause.as_ref().map(ToString::to_string).unwrap_or_default();
-        let (from, to) = (turned.from.word(), turned.to.word());
+        let (from, to) = (turned.from.as_str(), turned.to.as_str());
         tracing::info!(
             cluster = %key.cluster, node = %key.node, address = %address, check = %key.check, verdict = %to, %cause,
             "{from} -> {to}"
         );
         let why = if cause.is_empty() || to == "up" { String::new() } else { format!(": {cause}") };
         let what = format!("{}/{} {} by {}: {from} -> {to}{why}", key.cluster, key.node, address, key.check);
-        let mut details = of(&turned.aim);
+        let mut details = of(&turned.spec);
         (details["from"], details["to"], details["cause"]) = (from.into(), to.into(), cause.into());
         event(Kind::Verdict, &what, details);
         stats.turned(turned, now);
@@ -107,9 +113,9 @@ pub(super) fn tell(news: &News, stats: &Stats, now: Instant) {
 }
 
 /// The target in an event.
-fn of(aim: &Aim) -> Value {
+fn of(aim: &ProbeSpec) -> Value {
     let key = &aim.key;
-    json!({ "cluster": &*key.cluster, "node": &*key.node, "address": aim.address(), "check": &*key.check })
+    json!({ "cluster": &*key.cluster, "node": &*key.node, "address": aim.format_address(), "check": &*key.check })
 }
 
 /// Logs probes that cannot run on this machine, at most once a minute for each check, since there may be many.
@@ -120,9 +126,11 @@ pub(super) struct LocalFailures {
 }
 
 impl LocalFailures {
-    pub(super) fn tell(&mut self, observation: &TargetOutcome, now: Instant) {
-        let (Outcome::Local(what) | Outcome::Unsent(what)) = &observation.seen.outcome else { return };
-        let (key, address) = (&observation.aim.key, observation.aim.address());
+    pub(super) fn tell(&mut self, observation: &TargetResult, now: Instant) {
+        let (ProbeResult::LocalError(what) | ProbeResult::Unsent(what)) = &observation.timed.result else {
+            return;
+        };
+        let (key, address) = (&observation.spec.key, observation.spec.format_address());
         let (logged, unlogged) = self.logged.entry(Arc::clone(&key.check)).or_default();
         *unlogged += 1;
         if logged.is_none_or(|logged| now.saturating_duration_since(logged) >= LOG_LOCAL) {

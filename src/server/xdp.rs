@@ -14,7 +14,7 @@ use super::threads::named;
 use crate::files::server::ServerFile;
 use crate::files::server::udp::XdpWish;
 use crate::files::text::words::counted;
-use crate::health::check::Kind;
+use crate::health::check::CheckKind;
 use crate::io::net::answering::{Answering, Respond, STOP_SEEN};
 use crate::io::net::xdp::attached::{Attached, NoXdp, usable};
 use crate::io::net::xdp::interface::is_for_xdp;
@@ -140,7 +140,7 @@ pub(super) fn drop_capabilities(server: &ServerFile, plan: &Plan) {
     if server.udp.xdp.is_none() {
         return;
     }
-    let pings = plan.checks.iter().any(|check| matches!(check.kind, Kind::Icmp(_)));
+    let pings = plan.checks.iter().any(|check| matches!(check.kind, CheckKind::Icmp(_)));
     let opens = |kind| Socket::new(Domain::IPV4, kind, Some(Protocol::ICMPV4)).is_ok();
     let dropped = if pings && !opens(Type::DGRAM) && opens(Type::RAW) {
         tracing::info!(

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use self::kin::Kin;
 pub use self::kin::carried;
 use self::there::{reports, there};
-use crate::health::quality::{Load, Ways};
+use crate::health::quality::{PathQualityByFamily, ReportedLoad};
 use crate::places::cluster::{Cluster, ClusterId};
 use crate::serving::plan::{Group, Plan};
 use crate::serving::snapshot::Snapshot;
@@ -70,11 +70,11 @@ struct Reloaded {
 #[derive(Clone, Debug, Default)]
 pub struct Measured {
     /// Path measurements by cluster. Clusters beyond the end of this list have none.
-    pub ways: Vec<Ways>,
+    pub ways: Vec<PathQualityByFamily>,
     /// In a fleet, what the vantages of each region measured, by region and cluster. Empty: only `ways` count, for all clients.
-    pub apart: Vec<Vec<Ways>>,
+    pub apart: Vec<Vec<PathQualityByFamily>>,
     /// The loads that nodes reported.
-    pub loads: Vec<Load>,
+    pub loads: Vec<ReportedLoad>,
 }
 
 impl Bending {
@@ -163,7 +163,7 @@ impl Bending {
         &mut self,
         snapshot: &Snapshot,
         bent: &[Vec<Bent>],
-        loads: &[Load],
+        loads: &[ReportedLoad],
         now: Instant,
     ) -> Option<Summary> {
         let plan = &*self.plan;
@@ -246,7 +246,7 @@ impl Bending {
 fn follow(
     plan: &Plan,
     penalties: &mut [Vec<Penalty>],
-    ways: &[Ways],
+    ways: &[PathQualityByFamily],
     doubting: bool,
     now: Instant,
 ) -> Vec<Vec<f32>> {

@@ -176,7 +176,7 @@ impl Turn {
     fn is_over(&self, pools: &ClusterPools, now: Instant) -> bool {
         let drained = pools.overrides.iter().flatten().filter(|own| own.kind == OverrideKind::Drain);
         // Of an override in the files nobody knows when it began.
-        let since = drained.filter_map(|own| own.live.as_ref()).map(|live| live.start()).max();
+        let since = drained.filter_map(|own| own.runtime.as_ref()).map(|live| live.start_time()).max();
         since.is_none_or(|since| now.saturating_duration_since(since).as_secs_f64() > self.after_s())
     }
 

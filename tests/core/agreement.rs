@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::support::ask::{Answer, Question, at};
 use crate::support::world::{Files, World};
 use serde_json::Value;
-use steerdns::health::note::Note;
-use steerdns::health::rounds::VerdictChange;
+use steerdns::health::probe_details::ProbeDetail;
+use steerdns::health::scheduler::VerdictChange;
 use steerdns::insight::explain::Explanation;
 use steerdns::insight::why::why;
 use steerdns::server::asked::Asked;
@@ -162,8 +162,8 @@ impl Story {
             assert_eq!(target["cause"], cause, "status");
         }
 
-        if let Some(turned) = self.news.iter().rev().find(|turned| *turned.aim.key.node == *node) {
-            assert_eq!(turned.to.word(), verdict, "what is logged");
+        if let Some(turned) = self.news.iter().rev().find(|turned| *turned.spec.key.node == *node) {
+            assert_eq!(turned.to.as_str(), verdict, "what is logged");
             let logged = turned.cause.as_ref().map(|logged| logged.to_string());
             assert!(cause.is_none() || logged.as_deref() == cause, "what is logged: {logged:?}");
         }
@@ -190,12 +190,12 @@ fn what_a_node_says_of_itself_is_shown_until_it_says_another_thing() {
         ["load", "drain", "warning"].map(|key| target[key].to_string())
     };
     assert_eq!(shown(&mut world), ["null", "false", "null"]);
-    world.noted(&one, Note::Load { used: 0.4249 });
-    world.noted(&one, Note::Drain(true));
-    world.noted(&one, Note::Warning(Some("disk is filling".into())));
+    world.noted(&one, ProbeDetail::Load { used: 0.4249 });
+    world.noted(&one, ProbeDetail::Drain(true));
+    world.noted(&one, ProbeDetail::Warning(Some("disk is filling".into())));
     assert_eq!(shown(&mut world), ["0.42", "true", "\"disk is filling\""]);
-    world.noted(&one, Note::Drain(false));
-    world.noted(&one, Note::Warning(None));
+    world.noted(&one, ProbeDetail::Drain(false));
+    world.noted(&one, ProbeDetail::Warning(None));
     assert_eq!(shown(&mut world), ["0.42", "false", "null"]);
 }
 
@@ -206,16 +206,16 @@ fn who_asks_for_no_newcomers_gets_none_while_others_are_there() {
     let answers = |world: &mut World, cluster: &str, reason: &str, addresses: &[&str]| {
         story(world).tells(cluster, reason, addresses, 20);
     };
-    world.noted(&one, Note::Drain(true));
+    world.noted(&one, ProbeDetail::Drain(true));
     answers(&mut world, "fra", "first", &["198.51.100.22"]);
-    world.noted(&two, Note::Drain(true));
+    world.noted(&two, ProbeDetail::Drain(true));
     answers(&mut world, "lhr", "next", &["198.51.100.31"]);
     // The last clusters left serve although they are suspect.
     for other in ["lhr", "sin"].map(|cluster| world.targets(cluster, None)).concat() {
         world.down(&other);
     }
     answers(&mut world, "fra", "short", &["198.51.100.21", "198.51.100.22"]);
-    world.noted(&two, Note::Drain(false));
+    world.noted(&two, ProbeDetail::Drain(false));
     answers(&mut world, "fra", "first", &["198.51.100.22"]);
     // An override outranks the verdict.
     world.order("hold-up", "fra/fra-1", None).unwrap();
@@ -228,7 +228,7 @@ fn a_death_a_doubt_and_a_recovery_are_told_alike_everywhere() {
     let all_up = story(&mut world);
     all_up.tells("fra", "first", &["198.51.100.21", "198.51.100.22"], 20);
     all_up.tells_of("fra-1", "up", None);
-    assert!(all_up.news.iter().all(|turned| turned.to.word() == "up") && all_up.news.len() == 4);
+    assert!(all_up.news.iter().all(|turned| turned.to.as_str() == "up") && all_up.news.len() == 4);
 
     let [one, two] = ["fra/fra-1", "fra/fra-2"].map(|node| world.targets(node, None)[0].clone());
     world.suspect(&one, Duration::from_secs(7));
@@ -243,7 +243,7 @@ fn a_death_a_doubt_and_a_recovery_are_told_alike_everywhere() {
     let one_dead = story(&mut world);
     one_dead.tells("fra", "first", &["198.51.100.22"], 20);
     one_dead.tells_of("fra-1", "down", Some("connect: refused"));
-    assert!(one_dead.news.last().unwrap().death.is_some());
+    assert!(one_dead.news.last().unwrap().failure.is_some());
 
     world.down(&two);
     let both_dead = story(&mut world);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::alert_standing::{CLUSTERS, files, standing};
 use crate::support::world::World;
-use steerdns::health::verdict::{Outcome, Verdict};
+use steerdns::health::verdict::{ProbeResult, Verdict};
 use steerdns::insight::alert::condition::{Condition, Kind};
 
 const NO_ROUTE: &str = "192.0.2.11:80: Network is unreachable (os error 101)";
@@ -17,14 +17,14 @@ fn doubts(conditions: &[Condition]) -> Vec<&str> {
 
 fn counts(world: &World) -> Vec<&'static str> {
     let held = world.snapshot.pools.iter().flat_map(|pools| &pools.targets);
-    held.map(|held| held.standing.word()).collect()
+    held.map(|held| held.standing.as_str()).collect()
 }
 
 /// No probe of these families leaves the server.
 fn cut_off(world: &mut World, is_in: impl Fn(bool) -> bool) {
     for target in world.targets("all", None) {
-        if is_in(target.aim.probe.is_ipv4()) {
-            world.observe(&target, Outcome::Unsent(NO_ROUTE.into()), world.now);
+        if is_in(target.spec.probe_addr.is_ipv4()) {
+            world.observe(&target, ProbeResult::Unsent(NO_ROUTE.into()), world.now);
         }
     }
     world.after(Duration::from_secs(1));
@@ -61,7 +61,7 @@ fn a_server_whose_interface_is_down_says_that_it_reaches_nothing_and_not_that_al
     let dead = world.targets("sin/sin-2/192.0.2.12", None).remove(0);
     world.down(&dead);
     let held = world.snapshot.pools.iter().flat_map(|pools| &pools.targets);
-    let mut dead = held.filter(|held| held.target.aim.key.address == dead.aim.key.address);
+    let mut dead = held.filter(|held| held.target.spec.key.address == dead.spec.key.address);
     assert_eq!(dead.next().unwrap().standing, Verdict::Down);
 }
 
@@ -81,7 +81,7 @@ fn a_server_that_loses_one_family_says_which() {
 fn a_server_that_never_had_a_route_for_a_family_is_not_blind() {
     let mut world = World::start(&files(CLUSTERS)).unwrap();
     for target in world.targets("all", None) {
-        if target.aim.probe.is_ipv4() {
+        if target.spec.probe_addr.is_ipv4() {
             world.up(&target);
         }
     }

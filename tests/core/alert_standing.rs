@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::world::{Files, World};
-use steerdns::health::note::Note;
+use steerdns::health::probe_details::ProbeDetail;
 use steerdns::insight::alert::condition::{Condition, Kind, Label};
 use steerdns::insight::alert::standing::{Dated, of_databases, of_snapshot};
 use steerdns::insight::alert::term::of_terms;
@@ -363,7 +363,7 @@ fn certified(left: Duration) -> World {
     let https = CLUSTERS.replace("kind = \"tcp\"\nport = 80", "kind = \"https\"");
     let mut world = world(&https, &[]);
     let target = world.targets("sin/sin-1/192.0.2.11", None).remove(0);
-    world.noted(&target, Note::Certificate { left });
+    world.noted(&target, ProbeDetail::Certificate { remaining: left });
     world
 }
 
@@ -390,7 +390,7 @@ fn a_certificate_that_ends_soon_is_a_warning_and_in_its_last_days_a_graver_one()
     world.after(DAY * 3);
     assert!(terms(&world)[0].summary.contains(" has expired "), "{:?}", terms(&world));
     let target = world.targets("sin/sin-1/192.0.2.11", None).remove(0);
-    world.noted(&target, Note::Certificate { left: DAY * 90 });
+    world.noted(&target, ProbeDetail::Certificate { remaining: DAY * 90 });
     assert_eq!(terms(&world), []);
 }
 

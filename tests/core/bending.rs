@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::support::world::{Files, World};
 use steerdns::dns::wire::edns::ClientSubnet;
-use steerdns::health::note::Note;
-use steerdns::health::quality::{Load, Measure, Ways};
+use steerdns::health::probe_details::ProbeDetail;
+use steerdns::health::quality::{PathQuality, PathQualityByFamily, ReportedLoad};
 use steerdns::insight::explain::{Beside, explain};
 use steerdns::serving::bending::{Bending, Measured};
 use steerdns::serving::publisher::Event;
@@ -114,9 +114,15 @@ fn all(key: &str) -> BTreeMap<String, u32> {
 }
 
 /// The measure of a path that is this much worse than usual, in ms, plus the common rise of 5.
-fn way(rise_ms: f32) -> Measure {
+fn way(rise_ms: f32) -> PathQuality {
     let (usual_ms, common_ms) = (15.0, 5.0);
-    Measure { time_ms: usual_ms + common_ms + rise_ms, usual_ms, common_ms, rise_ms, ..Measure::default() }
+    PathQuality {
+        time_ms: usual_ms + common_ms + rise_ms,
+        usual_ms,
+        common_ms,
+        rise_ms,
+        ..PathQuality::default()
+    }
 }
 
 /// The IPv4 paths to sin, jkt, bkk and fra, this much worse than usual, in ms.
@@ -128,8 +134,13 @@ fn ways(rises: [f32; 4]) -> Measured {
     }
 }
 
-fn load(world: &World, cluster: &str, used: f64) -> Load {
-    Load { cluster: cluster.into(), node: format!("{cluster}-1").into(), used, at: world.now }
+fn load(world: &World, cluster: &str, used: f64) -> ReportedLoad {
+    ReportedLoad {
+        cluster: cluster.into(),
+        node: format!("{cluster}-1").into(),
+        used,
+        reported_at: world.now,
+    }
 }
 
 /// The balance's result for a cluster.
@@ -204,7 +215,7 @@ fn explain_tells_what_is_held_against_a_cluster() {
 #[test]
 fn a_way_of_one_family_moves_clients_of_that_family_alone() {
     let mut world = world("quality = {}\n", "[balance]\nenabled = false\n");
-    let none: Ways = [None, None];
+    let none: PathQualityByFamily = [None, None];
     let v6_alone = Measured {
         apart: Vec::new(),
         ways: vec![none, [None, Some(way(60.0))], none, none],
@@ -347,8 +358,9 @@ fn what_the_dead_last_said_of_their_load_is_not_held_against_them_nor_blinds_to_
     let mut world = world_of(&clusters, "", "");
     let mut bending = Bending::default();
     let said = |world: &World, second: f64| {
-        let mut loads: Vec<Load> = ["sin", "jkt", "bkk", "fra"].map(|key| load(world, key, 0.5)).into();
-        loads.push(Load { node: "jkt-2".into(), used: second, ..load(world, "jkt", 0.0) });
+        let mut loads: Vec<ReportedLoad> =
+            ["sin", "jkt", "bkk", "fra"].map(|key| load(world, key, 0.5)).into();
+        loads.push(ReportedLoad { node: "jkt-2".into(), used: second, ..load(world, "jkt", 0.0) });
         loads
     };
     for _ in 0..90 {
@@ -363,9 +375,12 @@ fn what_the_dead_last_said_of_their_load_is_not_held_against_them_nor_blinds_to_
         world.down(&target);
     }
     for second in 0..90 {
-        let mut loads: Vec<Load> = ["sin", "bkk", "fra"].map(|key| load(&world, key, 0.5)).into();
+        let mut loads: Vec<ReportedLoad> = ["sin", "bkk", "fra"].map(|key| load(&world, key, 0.5)).into();
         loads.push(load(&world, "jkt", 1.0));
-        loads.push(Load { at: if second < 20 { world.now } else { last.at }, ..last.clone() });
+        loads.push(ReportedLoad {
+            reported_at: if second < 20 { world.now } else { last.reported_at },
+            ..last.clone()
+        });
         step(&mut world, &mut bending, &Measured { apart: Vec::new(), ways: Vec::new(), loads });
     }
     let after = share(&world, "jkt");
@@ -420,7 +435,7 @@ fn a_half_dead_node_and_one_that_drains_count_for_what_is_left() {
     steps(&mut world, &mut bending, &none, 1);
     assert_eq!(share(&world, "jkt").capacity, 50.0);
     let sin = world.targets("sin", None).remove(0);
-    world.noted(&sin, Note::Drain(true));
+    world.noted(&sin, ProbeDetail::Drain(true));
     steps(&mut world, &mut bending, &none, 1);
     assert!(share(&world, "sin").capacity < 1.0);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::support::world::{Files, World};
 use serde_json::{Value, json};
-use steerdns::health::note::Note;
+use steerdns::health::probe_details::ProbeDetail;
 use steerdns::server::stats::Stats;
 use steerdns::serving::publisher::Event;
 use steerdns::serving::publisher::news::CertificateNews;
@@ -42,8 +42,8 @@ fn world() -> World {
 /// Supplies a certificate that is valid for `left`, and returns the resulting events.
 fn shown(world: &mut World, left: Duration) -> Vec<CertificateNews> {
     world.news.clear();
-    let aim = world.targets("fra", None)[0].aim.clone();
-    world.handle(Event::Noted(aim, Note::Certificate { left }));
+    let aim = world.targets("fra", None)[0].spec.clone();
+    world.handle(Event::Noted(aim, ProbeDetail::Certificate { remaining: left }));
     world.news.iter().flat_map(|news| news.certificates.clone()).collect()
 }
 
@@ -74,7 +74,7 @@ fn its_end_is_told_when_it_comes_near_and_its_renewal_when_it_is_there() {
     assert_eq!(seen(&world), (json!(11), json!(false), metric(11 * 86_400)));
 
     world.after(DAY + DAY / 2);
-    let aim = world.targets("fra", None)[0].aim.clone();
+    let aim = world.targets("fra", None)[0].spec.clone();
     let near = CertificateNews { aim: Arc::clone(&aim), left: DAY * 9 + DAY / 2, renewed: false };
     assert_eq!(shown(&mut world, DAY * 9 + DAY / 2), [near]);
     assert_eq!(seen(&world), (json!(9), json!(true), metric(9 * 86_400 + 43_200)));

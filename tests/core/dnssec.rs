@@ -371,7 +371,7 @@ fn signed_without_ipv6(plan: Plan) -> (Snapshot, Vec<PublicKey>) {
     let (all_up, keys) = signed_of(plan);
     let mut world = World::of(Arc::clone(&all_up.plan));
     for target in world.targets("all", None) {
-        if target.aim.probe.is_ipv4() { world.up(&target) } else { world.down(&target) }
+        if target.spec.probe_addr.is_ipv4() { world.up(&target) } else { world.down(&target) }
     }
     (Snapshot { signing: Arc::clone(&all_up.signing), ..world.snapshot }, keys)
 }

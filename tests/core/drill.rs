@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use crate::support::ask::Question;
 use crate::support::dice::Dice;
 use crate::support::world::{Files, World};
-use steerdns::health::overrides::Selector;
-use steerdns::health::quality::Load;
-use steerdns::health::target::Target;
+use steerdns::health::overrides::NodeSelector;
+use steerdns::health::quality::ReportedLoad;
+use steerdns::health::target::ProbeTarget;
 use steerdns::places::cluster::Node;
 use steerdns::places::geo::location_table::{LocationRange, LocationTable};
 use steerdns::serving::answer::worker::{Transport, Worker};
@@ -62,15 +62,16 @@ fn places() -> LocationTable {
     LocationTable { locations: vec![Default::default(); 2], v4: v4.to_vec().into(), v6: v6.to_vec().into() }
 }
 
-fn selectors(words: &[&str]) -> Vec<Selector> {
-    words.iter().map(|word| Selector::parse(word).unwrap()).collect()
+fn selectors(words: &[&str]) -> Vec<NodeSelector> {
+    words.iter().map(|word| NodeSelector::parse(word).unwrap()).collect()
 }
 
 /// The impact if `kill` fails while `down` is already down.
 fn impact(plan: &Arc<Plan>, kill: &[&str], down: &[&str]) -> Impact {
     let (now, kill, down) = (Instant::now(), selectors(kill), selectors(down));
-    let means =
-        |of: &[Selector], target: &Target| of.iter().any(|of| of.matches_target(&plan.inventory, target));
+    let means = |of: &[NodeSelector], target: &ProbeTarget| {
+        of.iter().any(|of| of.matches_target(&plan.inventory, target))
+    };
     let mut publisher = Publisher::rehearsed(Arc::clone(plan), |target| means(&down, target), now);
     let before = publisher.publish(now).0.unwrap();
     let after = publisher.without(|target| means(&kill, target), now);
@@ -82,7 +83,7 @@ fn worlds(plan: &Arc<Plan>, kill: &[&str]) -> (Snapshot, Snapshot) {
     let (now, kill) = (Instant::now(), selectors(kill));
     let mut publisher = Publisher::rehearsed(Arc::clone(plan), |_| false, now);
     let before = publisher.publish(now).0.unwrap();
-    let dead = |target: &Target| kill.iter().any(|of| of.matches_target(&plan.inventory, target));
+    let dead = |target: &ProbeTarget| kill.iter().any(|of| of.matches_target(&plan.inventory, target));
     let after = publisher.without(dead, now);
     (before, after)
 }
@@ -260,11 +261,11 @@ fn capacity_after_is_what_the_balance_comes_to() {
                 let nodes = plan.inventory.clusters.iter().zip(&carried).filter(|_| tells);
                 let loads = nodes.flat_map(|(cluster, carried)| {
                     let used = carried / cluster.capacity.unwrap() as f64;
-                    let load = |node: &Node| Load {
+                    let load = |node: &Node| ReportedLoad {
                         cluster: cluster.key.clone(),
                         node: node.key.clone(),
                         used,
-                        at: now,
+                        reported_at: now,
                     };
                     cluster.nodes.iter().map(load).collect::<Vec<_>>()
                 });
@@ -348,8 +349,8 @@ fn what_a_drill_says_is_what_clients_then_get() {
             let cluster = plan.inventory.cluster(plan.inventory.find_id(&kill[0]).unwrap());
             kill[0] = format!("{}/{}", cluster.key, cluster.nodes[0].key);
         }
-        let kill: Vec<Selector> = kill.iter().map(|key| Selector::parse(key).unwrap()).collect();
-        let dead = |target: &Target| kill.iter().any(|of| of.matches_target(&plan.inventory, target));
+        let kill: Vec<NodeSelector> = kill.iter().map(|key| NodeSelector::parse(key).unwrap()).collect();
+        let dead = |target: &ProbeTarget| kill.iter().any(|of| of.matches_target(&plan.inventory, target));
         let impact = stage.impact(&publisher.without(dead, now), None);
         sums(&impact);
 
@@ -380,9 +381,9 @@ fn what_a_drill_says_is_what_clients_then_get() {
             let [from, to] = [&before, &world.snapshot].map(|of| cluster_of(&plan, &ask(of, network)));
             let lives = |key: &Option<String>| {
                 key.as_ref().is_some_and(|key| {
-                    !kill
-                        .iter()
-                        .any(|of| of.reaches(plan.inventory.cluster(plan.inventory.find_id(key).unwrap())))
+                    !kill.iter().any(|of| {
+                        of.matches_cluster(plan.inventory.cluster(plan.inventory.find_id(key).unwrap()))
+                    })
                 })
             };
             assert!(

@@ -4,8 +4,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use proptest::prelude::*;
-use steerdns::health::council::{Council, Voice};
-use steerdns::health::verdict::{Cause, DRILL, Outcome};
+use steerdns::health::quorum::{Quorum, QuorumPeer};
+use steerdns::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult};
 use steerdns::insight::alert::condition::{Condition, Kind, Severity};
 use steerdns::insight::alert::standing::of_snapshot;
 use steerdns::serving::plan::{Placed, Plan, Route};
@@ -146,9 +146,9 @@ fn it_ends_with_the_files_that_say_it() {
 fn a_drill_leaves_nothing_held_back() {
     let mut world = world();
     for target in world.targets("sin", None) {
-        let cause = Cause { layer: DRILL, what: "a drill by ana".into() };
-        for _ in 0..target.aim.check.fall {
-            world.observe(&target, Outcome::Failed(cause.clone()), world.now + Duration::from_secs(3));
+        let cause = FailureCause { layer: DRILL_LAYER, message: "a drill by ana".into() };
+        for _ in 0..target.spec.check.fall {
+            world.observe(&target, ProbeResult::Failed(cause.clone()), world.now + Duration::from_secs(3));
         }
     }
     assert_eq!(answering(&world), ["fra"; 2]);
@@ -157,9 +157,9 @@ fn a_drill_leaves_nothing_held_back() {
     // A real failure during the drill is one.
     down(&mut world, "sin/sin-1");
     let sin_2 = world.targets("sin/sin-2", None);
-    let cause = Cause { layer: DRILL, what: "a drill by ana".into() };
+    let cause = FailureCause { layer: DRILL_LAYER, message: "a drill by ana".into() };
     for _ in 0..2 {
-        world.observe(&sin_2[0], Outcome::Failed(cause.clone()), world.now + Duration::from_secs(3));
+        world.observe(&sin_2[0], ProbeResult::Failed(cause.clone()), world.now + Duration::from_secs(3));
     }
     assert_eq!(answering(&world), ["fra"; 2]);
     down(&mut world, "sin/sin-2");
@@ -190,14 +190,14 @@ fn confer(fleet: &mut [World], seconds: u64) {
         let told: Vec<_> = fleet.iter().map(|world| Arc::clone(&world.snapshot.failbacks)).collect();
         for (at, world) in fleet.iter_mut().enumerate() {
             let others = told.iter().enumerate().filter(|(other, _)| *other != at);
-            let voices = others.map(|(other, failbacks)| Voice {
+            let voices = others.map(|(other, failbacks)| QuorumPeer {
                 name: format!("ns{other}").into(),
                 region: "".into(),
-                ballots: Arc::default(),
+                cluster_votes: Arc::default(),
                 failbacks: Arc::clone(failbacks),
             });
             let council =
-                Council { name: format!("ns{at}").into(), voices: voices.collect(), ..Council::default() };
+                Quorum { name: format!("ns{at}").into(), peers: voices.collect(), ..Quorum::default() };
             world.handle(Event::Heard(Arc::new(council)));
             world.after(Duration::from_secs(1));
         }

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use steerdns::dns::wire::name::Name;
-use steerdns::health::target::Target;
-use steerdns::health::verdict::{Cause, Outcome};
+use steerdns::health::target::ProbeTarget;
+use steerdns::health::verdict::{FailureCause, ProbeResult};
 use steerdns::insight::alert::account::Account;
 use steerdns::insight::alert::condition::Kind;
 use steerdns::insight::alert::standing::of_snapshot;
@@ -42,23 +42,26 @@ fn healthy_world(health: &str) -> World {
     world
 }
 
-fn nodes(world: &World, family: IpFamily) -> Vec<Target> {
+fn nodes(world: &World, family: IpFamily) -> Vec<ProbeTarget> {
     world.targets("all", None).into_iter().filter(|target| target.family() == family).collect()
 }
 
-fn nodes_and_canaries(world: &World, family: IpFamily) -> Vec<Target> {
-    let canaries = world.snapshot.plan.distrust.targets().into_iter();
+fn nodes_and_canaries(world: &World, family: IpFamily) -> Vec<ProbeTarget> {
+    let canaries = world.snapshot.plan.distrust.canary_targets().into_iter();
     canaries.filter(|canary| canary.family() == family).chain(nodes(world, family)).collect()
 }
 
-fn fail_with(world: &mut World, targets: &[Target], what: &str) {
-    for _ in 0..targets.iter().map(|target| target.aim.check.fall).max().unwrap() {
-        world.observe_all(targets, &Outcome::Failed(Cause { layer: "connect", what: what.into() }));
+fn fail_with(world: &mut World, targets: &[ProbeTarget], what: &str) {
+    for _ in 0..targets.iter().map(|target| target.spec.check.fall).max().unwrap() {
+        world.observe_all(
+            targets,
+            &ProbeResult::Failed(FailureCause { layer: "connect", message: what.into() }),
+        );
         world.after(Duration::from_secs(1));
     }
 }
 
-fn time_out(world: &mut World, targets: &[Target]) {
+fn time_out(world: &mut World, targets: &[ProbeTarget]) {
     fail_with(world, targets, "no answer within 1000 ms");
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use steerdns::health::council::{Ballot, SPREAD_MAX, Sight, Vote, judge};
+use steerdns::health::quorum::{ClusterVotes, MAX_VOTE_PROPAGATION, TargetVote, VoteStatus, tally_votes};
 use steerdns::io::fleet::credentials::{Credentials, FleetSigner};
 use steerdns::io::fleet::gossip::{Gossip, Haste, Heard, VALUE_MAX, Wires, Written};
 use steerdns::io::fleet::members::{CERTIFICATE, Members, seal};
@@ -70,16 +70,19 @@ struct Server {
     told: mpsc::UnboundedReceiver<Written>,
     heard: mpsc::UnboundedReceiver<Written>,
     members: Members,
-    own: Sight,
+    own: VoteStatus,
     stamp: u64,
 }
 
 impl Server {
-    fn vote(&mut self, sight: Sight) {
+    fn vote(&mut self, sight: VoteStatus) {
         self.own = sight;
         self.stamp += 1;
-        let ballot = Ballot { roll: 1, votes: vec![Vote { sight, drains: false }] };
-        let value = seal(&self.signer, "votes/sin", self.stamp, &ballot.text());
+        let ballot = ClusterVotes {
+            targets_fingerprint: 1,
+            votes: vec![TargetVote { status: sight, drain_flag: false }],
+        };
+        let value = seal(&self.signer, "votes/sin", self.stamp, &ballot.encode());
         self.gossip.write("votes/sin", value, Haste::Soon);
     }
 
@@ -99,10 +102,10 @@ impl Server {
     /// Whether the node is down, by all votes that have come.
     fn is_down(&self, regions: &HashMap<Arc<str>, u8>) -> bool {
         let others = self.members.all().filter_map(|(name, member)| {
-            let ballot = Ballot::parse(member.value("votes/sin")?)?;
-            Some((regions[name], ballot.votes[0].sight))
+            let ballot = ClusterVotes::parse(member.value("votes/sin")?)?;
+            Some((regions[name], ballot.votes[0].status))
         });
-        judge(others.chain([(self.region, self.own)])).is_some_and(|judged| judged.is_down)
+        tally_votes(others.chain([(self.region, self.own)])).is_some_and(|judged| judged.is_down)
     }
 }
 
@@ -132,7 +135,7 @@ fn fleet(count: usize) -> (Arc<Net>, Vec<Server>) {
         let certificate = serde_json::to_value(&credentials.certificate).unwrap();
         gossip.write(CERTIFICATE, certificate.as_str().unwrap().to_owned(), Haste::Usual);
         let signer = credentials.signer().unwrap();
-        let (members, own, region) = (Members::default(), Sight::Up, (number % 3) as u8);
+        let (members, own, region) = (Members::default(), VoteStatus::Up, (number % 3) as u8);
         servers.push(Server {
             name,
             region,
@@ -149,7 +152,7 @@ fn fleet(count: usize) -> (Arc<Net>, Vec<Server>) {
     let names: Vec<Arc<str>> = servers.iter().map(|server| Arc::clone(&server.name)).collect();
     for server in &mut servers {
         names.iter().filter(|name| **name != server.name).for_each(|name| server.gossip.greet(name));
-        server.vote(Sight::Up);
+        server.vote(VoteStatus::Up);
     }
     (net, servers)
 }
@@ -179,7 +182,9 @@ async fn life(count: usize) {
 
     let mut worst = Duration::ZERO;
     for is_down in [true, false, true, false] {
-        servers.iter_mut().for_each(|server| server.vote(if is_down { Sight::Down } else { Sight::Up }));
+        servers
+            .iter_mut()
+            .for_each(|server| server.vote(if is_down { VoteStatus::Down } else { VoteStatus::Up }));
         worst = worst.max(until(&mut servers, |server| server.is_down(&regions) == is_down).await);
     }
     let (before, quiet) = (net.octets.load(Ordering::Relaxed), Duration::from_secs(10));
@@ -190,7 +195,7 @@ async fn life(count: usize) {
     let apart = servers.iter().filter(|server| server.region == 2).map(|server| server.name.clone());
     *net.apart.lock().unwrap() = apart.collect();
     for server in &mut servers {
-        server.vote(if server.region == 2 { Sight::Up } else { Sight::Down });
+        server.vote(if server.region == 2 { VoteStatus::Up } else { VoteStatus::Down });
     }
     time::sleep(Duration::from_secs(20)).await;
     servers.iter_mut().for_each(Server::listen);
@@ -202,7 +207,7 @@ async fn life(count: usize) {
          {:.1} kbit/s each while nothing happens",
         octets as f64 * 8.0 / 1000.0 / quiet.as_secs_f64() / count as f64
     );
-    assert!(worst <= SPREAD_MAX, "{worst:?}");
+    assert!(worst <= MAX_VOTE_PROPAGATION, "{worst:?}");
     assert!(met < Duration::from_secs(10) && healed < Duration::from_secs(10), "{met:?} {healed:?}");
 }
 
@@ -223,7 +228,7 @@ async fn malformed_messages_of_one_server_stop_nobody() {
     time::sleep(Duration::from_secs(60)).await;
     assert!(net.malformed.load(Ordering::Relaxed) > 100);
     let mut sound: Vec<Server> = servers.drain(..3).collect();
-    sound.iter_mut().for_each(|server| server.vote(Sight::Down));
+    sound.iter_mut().for_each(|server| server.vote(VoteStatus::Down));
     until(&mut sound, |server| server.is_down(&regions)).await;
 }
 
@@ -236,7 +241,7 @@ async fn a_value_that_is_too_long_holds_back_none_that_follow() {
         servers.iter().for_each(|server| server.gossip.write("long", "x".repeat(octets), Haste::Usual));
         time::sleep(Duration::from_secs(1)).await;
     }
-    servers.iter_mut().for_each(|server| server.vote(Sight::Down));
+    servers.iter_mut().for_each(|server| server.vote(VoteStatus::Down));
     until(&mut servers, |server| server.is_down(&regions)).await;
 }
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use steerdns::health::check::{Check, HoldDown, Kind};
+use steerdns::health::check::{CheckKind, HealthCheck, HoldDown};
 
 use crate::probing::{Dying, Faulty, HTTP, Loss, Path, World, check};
 
@@ -72,9 +72,9 @@ impl Judged {
 
 /// Lets days pass. Returns the fates of all servers: by failures in a row alone, and with the share of failures.
 fn live(days: u64) -> Vec<[Fate; 2]> {
-    let hold_down = HoldDown { first: Duration::from_secs(30), most: Duration::from_secs(600) };
+    let hold_down = HoldDown { initial: Duration::from_secs(30), max: Duration::from_secs(600) };
     // An agent connects before it answers, as http does.
-    let how = Check { hold_down, kind: Kind::Agent, ..check(1000, 2500, 5, 5) };
+    let how = HealthCheck { hold_down, kind: CheckKind::Agent, ..check(1000, 2500, 5, 5) };
     // One probe in a thousand meets a lost packet.
     let path =
         Path { loss: Loss::Even(0.000_25), rtt: Duration::from_millis(20), jitter: 0.3, answers: HTTP };
@@ -101,9 +101,9 @@ fn live(days: u64) -> Vec<[Fate; 2]> {
             let bad_s = Some(second).filter(|second| is_faulty && *second < HOUR);
             let is_excused = restarts(server) || is_faulty && second < HOUR + BACK_WITHIN;
             let tracker = world.tracker(server);
-            let is_held = tracker.relapses().1.is_some_and(|until| until > world.now);
+            let is_held = tracker.flap_state().1.is_some_and(|until| until > world.now);
             let [in_a_row, with_share] = &mut judged[server as usize];
-            in_a_row.see(!tracker.passes() || is_held, bad_s, is_excused);
+            in_a_row.see(!tracker.is_passing() || is_held, bad_s, is_excused);
             with_share.see(world.down(server), bad_s, is_excused);
         }
     }

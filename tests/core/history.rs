@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
-use steerdns::health::verdict::{Cause, Outcome};
+use steerdns::health::verdict::{FailureCause, ProbeResult};
 use steerdns::insight::history::entry::{Happening, HistoryEntry, Outage};
 use steerdns::insight::history::moves::OpenMoves;
 use steerdns::insight::history::outages::Outages;
@@ -80,7 +80,7 @@ impl Recorded {
         let at = BothClocks { instant: self.world.now, ms: BEGUN + self.world.age().as_millis() as u64 };
         let turned = self.world.news.drain(..).flat_map(|news| news.turned);
         self.outages
-            .hear(turned.filter_map(|turned| Some((turned.aim, turned.death?))).collect(), at.instant);
+            .hear(turned.filter_map(|turned| Some((turned.spec, turned.failure?))).collect(), at.instant);
         let snapshot = Arc::new(self.world.snapshot.clone());
         self.moves.see(&snapshot, at);
         let outages = self.outages.see(&snapshot, self.moves.answered_dead(), at).into_iter();
@@ -99,7 +99,7 @@ impl Recorded {
         self.record();
     }
 
-    fn turn(&mut self, whose: &str, turn: fn(&mut World, &steerdns::health::target::Target)) {
+    fn turn(&mut self, whose: &str, turn: fn(&mut World, &steerdns::health::target::ProbeTarget)) {
         self.world.targets(whose, None).iter().for_each(|target| turn(&mut self.world, target));
         self.record();
     }
@@ -250,17 +250,20 @@ fn ten_thousand_dead_nodes_take_a_tenth_of_the_history_and_a_page_of_the_report(
     let mut world = World::start(&files).unwrap();
     let targets = world.targets("all", None);
     // One report to the publisher for all targets, as the prober makes them in an outage.
-    let all = |world: &mut World, outcome: Outcome| {
+    let all = |world: &mut World, outcome: ProbeResult| {
         world.observe_all(&targets, &outcome);
         world.observe_all(&targets, &outcome);
     };
-    all(&mut world, Outcome::Succeeded(s(0)));
+    all(&mut world, ProbeResult::Succeeded(s(0)));
     let (outages, moves, entries) = Default::default();
     let mut own = Recorded { world, outages, moves, entries };
     own.wait(1);
-    all(&mut own.world, Outcome::Failed(Cause { layer: "connect", what: "no answer within 750 ms".into() }));
+    all(
+        &mut own.world,
+        ProbeResult::Failed(FailureCause { layer: "connect", message: "no answer within 750 ms".into() }),
+    );
     own.wait(20);
-    all(&mut own.world, Outcome::Succeeded(s(0)));
+    all(&mut own.world, ProbeResult::Succeeded(s(0)));
     own.wait(1);
     let octets: usize = own.entries.iter().map(|entry| entry.line().len()).sum();
     assert!((octets as u64) < HISTORY_MAX / 10, "{octets}");

@@ -12,7 +12,7 @@ use crate::support::scenario::answer;
 use crate::support::world::{Files, World};
 use proptest::prelude::*;
 use steerdns::dns::wire::edns::ClientSubnet;
-use steerdns::health::verdict::{Cause, Outcome, Verdict};
+use steerdns::health::verdict::{FailureCause, ProbeResult, Verdict};
 use steerdns::places::geo::location::Prefix;
 use steerdns::serving::answer::ahead::Ahead;
 use steerdns::serving::answer::respond::respond;
@@ -258,10 +258,10 @@ fn happen(world: &mut World, happens: &Happens) {
     let plan = Arc::clone(&world.snapshot.plan);
     let target = happens.target.get(&plan.targets);
     let outcome = match happens.what {
-        What::Succeeds => Outcome::Succeeded(Duration::from_millis(8)),
-        What::Fails => Outcome::Failed(Cause { layer: "connect", what: "refused".into() }),
-        What::IsLate => Outcome::Late,
-        What::CannotBeProbed => Outcome::Local("no descriptor".into()),
+        What::Succeeds => ProbeResult::Succeeded(Duration::from_millis(8)),
+        What::Fails => ProbeResult::Failed(FailureCause { layer: "connect", message: "refused".into() }),
+        What::IsLate => ProbeResult::Late,
+        What::CannotBeProbed => ProbeResult::LocalError("no descriptor".into()),
         What::Reloaded => return world.handle(Event::Loaded(Arc::clone(&plan))),
     };
     world.observe(target, outcome, world.now + Duration::from_millis(u64::from(happens.after_ms) * 3));
@@ -437,7 +437,7 @@ proptest! {
     ) {
         let mut world = up(setting.plan());
         let target = gone.get(&world.snapshot.plan.targets).clone();
-        let gone = target.aim.key.address;
+        let gone = target.spec.key.address;
         let qtype = if gone.is_ipv4() { "A" } else { "AAAA" };
         let sets = |world: &World| -> Vec<BTreeSet<IpAddr>> {
             clients.iter().map(|client| set(&ask(world, &question("s.x.test.", qtype, *client)))).collect()
@@ -513,7 +513,7 @@ proptest! {
             prop_assert!(by_resolver.windows(2).all(|pair| pair[0] == pair[1]));
             return Ok(());
         }
-        let of = |address: &IpAddr| world.snapshot.plan.targets.iter().find(|target| target.aim.key.address == *address).unwrap().cluster;
+        let of = |address: &IpAddr| world.snapshot.plan.targets.iter().find(|target| target.spec.key.address == *address).unwrap().cluster;
         let given: BTreeSet<IpAddr> = by_resolver.into_iter().flatten().collect();
         let Some(first) = given.first() else {
             // The single node of an `only` rule is down.
@@ -522,9 +522,9 @@ proptest! {
         };
         let cluster = of(first);
         prop_assert!(given.iter().all(|address| of(address) == cluster), "one cluster, and no other region mixed in");
-        let all = world.snapshot.plan.targets.iter().filter(|target| target.cluster == cluster && target.aim.key.address.is_ipv4());
+        let all = world.snapshot.plan.targets.iter().filter(|target| target.cluster == cluster && target.spec.key.address.is_ipv4());
         let alone = setting.clusters[usize::from(cluster.0)].2.len() == 1;
-        let living = all.map(|target| target.aim.key.address).filter(|address| alone || *address != target.aim.key.address);
+        let living = all.map(|target| target.spec.key.address).filter(|address| alone || *address != target.spec.key.address);
         prop_assert_eq!(given, living.collect::<BTreeSet<_>>());
     }
 
@@ -644,7 +644,7 @@ proptest! {
                 let held = world.snapshot.pools.iter().flat_map(|pools| &pools.targets);
                 let given = set(&answer);
                 // `standing` is in doubt for nodes in hold-down too, which answer where their cluster needs them.
-                let dates = held.filter(|held| is_by_verdicts && given.contains(&held.target.aim.key.address)).filter_map(|held| match held.standing {
+                let dates = held.filter(|held| is_by_verdicts && given.contains(&held.target.spec.key.address)).filter_map(|held| match held.standing {
                     Verdict::Suspect { until } => Some(until),
                     _ => None,
                 });

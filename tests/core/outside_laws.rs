@@ -125,8 +125,8 @@ proptest! {
     ) {
         let mut world = up(setting.plan());
         let dead = gone.get(&world.snapshot.plan.targets).clone();
-        let address = dead.aim.address();
-        let qtype = if dead.aim.key.address.is_ipv4() { "A" } else { "AAAA" };
+        let address = dead.spec.format_address();
+        let qtype = if dead.spec.key.address.is_ipv4() { "A" } else { "AAAA" };
         let before: Vec<_> = clients.iter().map(|client| end(&world, *client, qtype)).collect();
         world.down(&dead);
         for (client, before) in clients.into_iter().zip(before) {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use steerdns::health::council::Ballot;
-use steerdns::health::target::Target;
+use steerdns::health::quorum::ClusterVotes;
+use steerdns::health::target::ProbeTarget;
 use steerdns::insight::alert::condition::{Condition, Kind};
 
 use crate::alert_standing::{files, standing};
@@ -85,7 +85,7 @@ fn a_cluster_whose_nodes_all_fail_most_requests_leaves_its_viewers_to_another_on
 #[test]
 fn a_prediction_counts_on_nodes_that_fail_partly_as_the_server_does() {
     let world = world(&[("sin/sin-2", 3)]);
-    let is_first = |target: &Target| &*target.aim.key.node == "sin-1";
+    let is_first = |target: &ProbeTarget| &*target.spec.key.node == "sin-1";
     let after = world.publisher().without(is_first, world.now);
     let mut real = self::world(&[("sin/sin-2", 3)]);
     let first = real.targets("sin/sin-1", None).remove(0);
@@ -114,6 +114,6 @@ fn earlier_releases_understand_the_vote_on_a_node_that_fails_partly() {
     for (of_four, letter) in [(0, 'u'), (1, 'h'), (3, 'H')] {
         let world = world(&[("fra", of_four)]);
         let votes = world.snapshot.pools[1].targets.iter().map(|held| held.vote).collect();
-        assert_eq!(Ballot { roll: 1, votes }.text(), format!("1 {letter}"));
+        assert_eq!(ClusterVotes { targets_fingerprint: 1, votes }.encode(), format!("1 {letter}"));
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::probing::{Dying, HTTP, Loss, Path, RTMP, TCP, World, check};
 use proptest::prelude::{any, prop_assert_eq, proptest};
-use steerdns::health::check::Check;
-use steerdns::health::promise::{Detection, PUBLICATION_MAX};
+use steerdns::health::check::HealthCheck;
+use steerdns::health::detection_bound::{DetectionBound, MAX_PUBLICATION_DELAY};
 
 fn path(loss: f64, rtt_ms: u64, answers: &'static [u32]) -> Path {
     Path { loss: Loss::Even(loss), rtt: Duration::from_millis(rtt_ms), jitter: 0.3, answers }
@@ -36,8 +36,8 @@ proptest! {
 }
 
 /// Checks the promise with six servers that die three times each.
-fn promise_holds(how: Check, path: Path, dying: Dying, seed: u64) -> Result<(), String> {
-    let promised = Detection::worst(&how).total() - PUBLICATION_MAX;
+fn promise_holds(how: HealthCheck, path: Path, dying: Dying, seed: u64) -> Result<(), String> {
+    let promised = DetectionBound::worst_case(&how).total() - MAX_PUBLICATION_DELAY;
     let last_answer = (path.rtt / 2).saturating_sub(how.interval);
     let mut world = World::new(6, how, path, seed);
     for _ in 0..3 {
@@ -94,7 +94,7 @@ fn near_deaths_are_seen_within_three_seconds_and_refused_ports_within_two() {
             (0..60).for_each(|server| world.kill_at_random(server, dying));
             world.run(Duration::from_secs(10));
             for server in 0..60 {
-                let unseen = world.unseen(server).expect("seen") + PUBLICATION_MAX;
+                let unseen = world.unseen(server).expect("seen") + MAX_PUBLICATION_DELAY;
                 assert!(unseen.as_secs_f64() <= limit, "{dying:?} at {rtt_ms} ms: {unseen:?}");
             }
         }
@@ -147,7 +147,7 @@ fn packets_lost_as_recorded_hold_fewer_than_one_living_address_dead_in_an_hour()
 #[test]
 fn a_region_that_dies_is_no_storm_and_no_doubt_outlives_its_date() {
     let how = check(1000, 2500, 5, 5);
-    let in_a_storm = Detection::in_a_storm(&how);
+    let in_a_storm = DetectionBound::worst_case_without_reprobes(&how);
     let mut world = World::new(1500, how, path(0.0, 20, TCP), 5);
     world.run(Duration::from_secs(5));
     (0..1500).for_each(|server| world.kill(server, Dying::Silent));

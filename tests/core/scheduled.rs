@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use steerdns::health::clock_step::ClockStep;
 use steerdns::health::overrides::{
-    Beginning, LiveOverride, LiveOverrides, OverrideChange, OverrideEvent, Reach, Selector, Stamp,
+    ClearScope, FleetStamp, NodeSelector, OverrideChange, OverrideEvent, OverrideStore, RuntimeOverride,
+    ScheduledStart,
 };
-use steerdns::health::wall_clock::ClockStep;
 use steerdns::io::state;
 use steerdns::places::cluster::OverrideKind::{self, Drain, Up};
 use steerdns::places::cluster::{Cluster, Node};
@@ -16,7 +17,7 @@ const SHOWN_S: u64 = 1_800_000_000;
 
 /// Overrides in virtual time, in minutes since the start.
 struct Life {
-    overrides: LiveOverrides,
+    overrides: OverrideStore,
     start: Instant,
     events: Vec<(u64, String)>,
 }
@@ -28,48 +29,64 @@ fn minutes(minutes: u64) -> Duration {
 impl Life {
     fn new() -> Life {
         let start = Instant::now() + minutes(1000);
-        Life { overrides: LiveOverrides::default(), start, events: Vec::new() }
+        Life { overrides: OverrideStore::default(), start, events: Vec::new() }
     }
 
     /// Gives an override at `now` that begins at `begins`; the clock is right.
     fn give(&mut self, now: u64, kind: OverrideKind, begins: Option<u64>, length: Option<u64>) {
-        self.change(now, OverrideChange::Give(self.live(now, kind, begins, length)));
+        self.change(now, OverrideChange::Set(self.live(now, kind, begins, length)));
     }
 
-    fn live(&self, now: u64, kind: OverrideKind, begins: Option<u64>, length: Option<u64>) -> LiveOverride {
+    fn live(
+        &self,
+        now: u64,
+        kind: OverrideKind,
+        begins: Option<u64>,
+        length: Option<u64>,
+    ) -> RuntimeOverride {
         let (since, shown) = (self.start + minutes(now), Duration::from_secs(SHOWN_S) + minutes(now));
         let unix_ms = |at: u64| (SHOWN_S + 60 * at) * 1000;
-        let begins = begins.map(|at| Beginning::new(unix_ms(at), shown, since));
-        let until = length.map(|length| begins.map_or(since, |begins| begins.at) + minutes(length));
-        let (target, why, who) = (Selector::parse("sin").unwrap(), "kernel".into(), "ana".into());
-        LiveOverride { target, kind, why, who, since, begins, until, stamp: None }
+        let begins = begins.map(|at| ScheduledStart::new(unix_ms(at), shown, since));
+        let until = length.map(|length| begins.map_or(since, |begins| begins.instant) + minutes(length));
+        let (target, why, who) = (NodeSelector::parse("sin").unwrap(), "kernel".into(), "ana".into());
+        RuntimeOverride {
+            target,
+            kind,
+            reason: why,
+            operator: who,
+            since,
+            scheduled_start: begins,
+            until,
+            stamp: None,
+        }
     }
 
     fn change(&mut self, now: u64, change: OverrideChange) {
         let mut events = Vec::new();
-        self.overrides.change(change, &mut events);
-        self.overrides.pass(self.start + minutes(now), &mut events);
+        self.overrides.apply_change(change, &mut events);
+        self.overrides.advance_time(self.start + minutes(now), &mut events);
         self.note(now, events);
     }
 
     fn note(&mut self, now: u64, events: Vec<OverrideEvent>) {
-        let word = |event: &OverrideEvent| format!("{} {}", event.live.kind.keyword(), event.what.word());
+        let word =
+            |event: &OverrideEvent| format!("{} {}", event.runtime.kind.keyword(), event.stage.as_str());
         self.events.extend(events.iter().map(|event| (now, word(event))));
     }
 
     /// What is in force at `now`.
     fn at(&mut self, now: u64) -> Option<OverrideKind> {
         let mut events = Vec::new();
-        self.overrides.pass(self.start + minutes(now), &mut events);
+        self.overrides.advance_time(self.start + minutes(now), &mut events);
         self.note(now, events);
         let node = Node { key: "sin-1".into(), addresses: Vec::new(), weight: 1, static_override: None };
         let sin = Cluster::new("sin", GeoPoint::new(1.35, 103.82).unwrap(), vec![node]);
-        self.overrides.effective(&sin, &sin.nodes[0]).map(|effective| effective.kind)
+        self.overrides.effective_override(&sin, &sin.nodes[0]).map(|effective| effective.kind)
     }
 
     fn step(&mut self, now: u64, step: ClockStep) {
         let mut events = Vec::new();
-        self.overrides.reclock(step, self.start + minutes(now), &mut events);
+        self.overrides.apply_clock_step(step, self.start + minutes(now), &mut events);
         self.note(now, events);
     }
 
@@ -80,11 +97,11 @@ impl Life {
             UNIX_EPOCH + minutes((SHOWN_S / 60 + now).checked_add_signed(ahead).unwrap())
         };
         let [stopped, started] = [stop, start].map(|now| self.start + minutes(now));
-        let kept = self.overrides.kept(stopped);
+        let kept = self.overrides.to_stored(stopped);
         state::write_overrides(directory.path(), &kept, wall(stop, 0), stopped).unwrap();
         let (kept, problems) = state::read_overrides(directory.path(), wall(start, ahead), started);
         assert!(problems.is_empty(), "{problems:?}");
-        self.overrides = LiveOverrides::default();
+        self.overrides = OverrideStore::default();
         self.overrides.restore(kept, started);
     }
 
@@ -127,10 +144,11 @@ fn the_same_time_replaces_and_clearing_a_target_clears_what_is_scheduled_for_it(
     life.give(1, Up, Some(100), None);
     life.give(2, Drain, Some(200), None);
     life.give(3, Drain, None, None);
-    let scheduled = |life: &Life| life.overrides.scheduled().map(|live| live.kind).collect::<Vec<_>>();
-    assert_eq!((scheduled(&life), life.overrides.standing().count()), (vec![Up, Drain], 1));
+    let scheduled =
+        |life: &Life| life.overrides.scheduled_overrides().map(|live| live.kind).collect::<Vec<_>>();
+    assert_eq!((scheduled(&life), life.overrides.active_overrides().count()), (vec![Up, Drain], 1));
     life.told();
-    life.change(4, OverrideChange::Clear(Selector::parse("sin").unwrap(), Reach::All));
+    life.change(4, OverrideChange::Clear(NodeSelector::parse("sin").unwrap(), ClearScope::All));
     assert_eq!(life.told(), events([(4, "drain cleared"), (4, "up cleared"), (4, "drain cleared")]));
     assert_eq!([100, 200].map(|now| life.at(now)), [None; 2]);
 }
@@ -205,9 +223,12 @@ fn a_clock_that_is_wrong_after_boot_neither_loses_nor_ends_it() {
 fn in_a_fleet_the_order_is_that_of_the_beginnings_in_whatever_order_they_are_heard() {
     for is_reversed in [false, true] {
         let mut life = Life::new();
-        let of = |live: LiveOverride, minute: u64| {
+        let of = |live: RuntimeOverride, minute: u64| {
             let clock = (SHOWN_S + 60 * minute) * 1_000_000;
-            OverrideChange::Give(LiveOverride { stamp: Some(Stamp { clock, author: "ns1".into() }), ..live })
+            OverrideChange::Set(RuntimeOverride {
+                stamp: Some(FleetStamp { clock, author: "ns1".into() }),
+                ..live
+            })
         };
         let mut heard = [of(life.live(0, Up, Some(100), None), 0), of(life.live(0, Drain, None, None), 50)];
         if is_reversed {
@@ -216,10 +237,10 @@ fn in_a_fleet_the_order_is_that_of_the_beginnings_in_whatever_order_they_are_hea
         heard.into_iter().for_each(|change| life.change(200, change));
         assert_eq!(life.at(200), Some(Up), "it began last");
         let cleared = SHOWN_S + 60 * 100;
-        let clear = |reach| OverrideChange::Clear(Selector::parse("sin").unwrap(), reach);
-        life.change(201, clear(Reach::Fleet(Some(cleared * 1000))));
+        let clear = |reach| OverrideChange::Clear(NodeSelector::parse("sin").unwrap(), reach);
+        life.change(201, clear(ClearScope::Fleet(Some(cleared * 1000))));
         assert_eq!(life.at(201), Some(Drain));
-        life.change(202, clear(Reach::Fleet(None)));
+        life.change(202, clear(ClearScope::Fleet(None)));
         assert_eq!(life.at(202), None);
     }
 }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::health::council::{Ballot, Ballots, Council, Sight, Voice, Vote, roll};
+use steerdns::health::quorum::{
+    ClusterVotes, Quorum, QuorumPeer, TargetVote, VoteStatus, VotesByCluster, fingerprint_targets,
+};
 use steerdns::insight::alert::condition::Kind;
 use steerdns::insight::alert::standing::of_snapshot;
 use steerdns::serving::answer::worker::Worker;
@@ -56,28 +58,36 @@ fn up(world: &mut World, whose: &str) {
 }
 
 /// The ballots of a server with the same files that finds all nodes of a cluster the same.
-fn ballots(world: &World, sight: impl Fn(&str) -> Sight) -> Arc<Ballots> {
+fn ballots(world: &World, sight: impl Fn(&str) -> VoteStatus) -> Arc<VotesByCluster> {
     let of_cluster = |cluster: &str| {
         let targets = world.targets(cluster, None);
-        let votes = vec![Vote { sight: sight(cluster), drains: false }; targets.len()];
-        (Arc::from(cluster), Arc::new(Ballot { roll: roll(targets.iter()), votes }))
+        let votes = vec![TargetVote { status: sight(cluster), drain_flag: false }; targets.len()];
+        (
+            Arc::from(cluster),
+            Arc::new(ClusterVotes { targets_fingerprint: fingerprint_targets(targets.iter()), votes }),
+        )
     };
     Arc::new(["fra", "sin"].map(of_cluster).into())
 }
 
 /// Lets the server hear others of its region, each with these ballots.
-fn hear(world: &mut World, others: &[(&str, Arc<Ballots>)]) {
-    let voice = |(name, ballots): &(&str, Arc<Ballots>)| Voice {
+fn hear(world: &mut World, others: &[(&str, Arc<VotesByCluster>)]) {
+    let voice = |(name, ballots): &(&str, Arc<VotesByCluster>)| QuorumPeer {
         name: (*name).into(),
         region: "".into(),
-        ballots: Arc::clone(ballots),
+        cluster_votes: Arc::clone(ballots),
         failbacks: Arc::default(),
     };
     let mut sharers: Vec<Arc<str>> =
         others.iter().map(|(name, _)| (*name).into()).chain(["ns1".into()]).collect();
     sharers.sort();
     let voices = others.iter().map(voice).collect();
-    world.handle(Event::Heard(Arc::new(Council { name: "ns1".into(), region: "".into(), voices, sharers })));
+    world.handle(Event::Heard(Arc::new(Quorum {
+        name: "ns1".into(),
+        region: "".into(),
+        peers: voices,
+        region_probers: sharers,
+    })));
 }
 
 #[test]
@@ -121,13 +131,13 @@ fn a_server_votes_on_a_node_only_once_it_has_probed_it_in_this_life() {
     let mut world = before.restarted(Duration::from_secs(30));
     let sights = |world: &World| {
         let held = world.snapshot.pools.iter().flat_map(|pools| &pools.targets);
-        held.filter(|held| &*held.target.aim.key.cluster == "sin")
-            .map(|held| held.vote.sight)
+        held.filter(|held| &*held.target.spec.key.cluster == "sin")
+            .map(|held| held.vote.status)
             .collect::<Vec<_>>()
     };
-    assert_eq!(sights(&world), [Sight::Nothing; 2]);
+    assert_eq!(sights(&world), [VoteStatus::Abstain; 2]);
     up(&mut world, "sin/sin-1");
-    assert_eq!(sights(&world), [Sight::Up, Sight::Nothing]);
+    assert_eq!(sights(&world), [VoteStatus::Up, VoteStatus::Abstain]);
 }
 
 #[test]
@@ -135,7 +145,7 @@ fn until_it_has_probed_a_node_the_verdict_of_the_others_counts() {
     let mut before = world();
     before.all_up();
     let mut world = before.restarted(Duration::from_secs(30));
-    let seen = ballots(&world, |cluster| if cluster == "sin" { Sight::Down } else { Sight::Up });
+    let seen = ballots(&world, |cluster| if cluster == "sin" { VoteStatus::Down } else { VoteStatus::Up });
     hear(&mut world, &[("ns2", seen)]);
     let (addresses, ttl_s) = answer(&world);
     assert!(
@@ -165,7 +175,7 @@ fn live(world: &mut World, seconds: u64) {
 fn a_target_that_others_probe_is_not_one_that_cannot_be_probed() {
     let mut world = world();
     world.all_up();
-    let seen = ballots(&world, |_| Sight::Up);
+    let seen = ballots(&world, |_| VoteStatus::Up);
     hear(&mut world, &[("ns2", Arc::clone(&seen)), ("ns3", Arc::clone(&seen))]);
     let left =
         world.snapshot.pools.iter().flat_map(|pools| &pools.targets).filter(|held| held.is_left).count();
@@ -173,7 +183,7 @@ fn a_target_that_others_probe_is_not_one_that_cannot_be_probed() {
     live(&mut world, 100);
     assert!(!is_blind(&world));
     // Those who should probe them find nothing either.
-    let nothing = ballots(&world, |_| Sight::Nothing);
+    let nothing = ballots(&world, |_| VoteStatus::Abstain);
     hear(&mut world, &[("ns2", Arc::clone(&nothing)), ("ns3", nothing)]);
     live(&mut world, 100);
     assert!(is_blind(&world));
@@ -183,14 +193,14 @@ fn a_target_that_others_probe_is_not_one_that_cannot_be_probed() {
 fn servers_without_a_cluster_leave_no_gap_in_its_probes() {
     let mut world = world();
     world.all_up();
-    let seen = ballots(&world, |_| Sight::Up);
-    let mut others = Ballots::clone(&seen);
+    let seen = ballots(&world, |_| VoteStatus::Up);
+    let mut others = VotesByCluster::clone(&seen);
     others.remove("fra");
     // Half of a region has other files: each target of `fra` needs this server.
     hear(&mut world, &[("ns2", Arc::new(others.clone())), ("ns3", Arc::new(others)), ("ns4", seen)]);
     let is_left = |cluster: &str| {
         let held = world.snapshot.pools.iter().flat_map(|pools| &pools.targets);
-        held.filter(|held| *held.target.aim.key.cluster == *cluster).any(|held| held.is_left)
+        held.filter(|held| *held.target.spec.key.cluster == *cluster).any(|held| held.is_left)
     };
     assert!(!is_left("fra"));
 }

@@ -10,10 +10,10 @@ use std::time::Duration;
 use crate::probing::{Dice, Dying, HTTP, Loss, Path, TCP, check};
 use crate::support::world::{Files, World};
 use steerdns::dns::wire::edns::ClientSubnet;
-use steerdns::health::quality::{Measure, Quality, measure};
-use steerdns::health::rounds::TargetOutcome;
-use steerdns::health::target::{Target, TargetKey};
-use steerdns::health::verdict::{Cause, Outcome, TimedOutcome, Verdict};
+use steerdns::health::quality::{PathQuality, QualityMonitor, compute_path_quality};
+use steerdns::health::scheduler::TargetResult;
+use steerdns::health::target::{ProbeTarget, TargetKey};
+use steerdns::health::verdict::{FailureCause, ProbeResult, TimedProbeResult, Verdict};
 use steerdns::serving::bending::{Bending, Measured};
 use steerdns::serving::publisher::Event;
 use steerdns::steering::bend::{PENALTY_HOLD, PENALTY_RELEASE};
@@ -25,16 +25,16 @@ fn path(loss: f64, rtt_ms: u64, answers: &'static [u32]) -> Path {
 /// Servers of one cluster after a quarter of an hour of real pacing, with a probe each second.
 fn probed(servers: u32, path: Path) -> probing::World {
     let mut world = probing::World::new(servers, check(1000, 2500, 5, 5), path, 7);
-    world.quality = Some(Quality::new(world.now));
+    world.quality = Some(QualityMonitor::new(world.now));
     world.run(Duration::from_secs(900));
     world
 }
 
 /// The path to the cluster, as the balancing task measures it.
-fn way(world: &mut probing::World) -> Option<Measure> {
+fn way(world: &mut probing::World) -> Option<PathQuality> {
     let held = world.verdicts();
-    let recent = world.quality.as_mut()?.recent(|key| held[key], world.now);
-    measure(&recent, &["sin".into()])[0][0]
+    let recent = world.quality.as_mut()?.collect_recent_stats(|key| held[key], world.now);
+    compute_path_quality(&recent, &["sin".into()])[0][0]
 }
 
 #[test]
@@ -157,7 +157,7 @@ struct Change {
 /// A server that runs for days.
 struct Life {
     world: World,
-    quality: Quality,
+    quality: QualityMonitor,
     bending: Bending,
     dice: Dice,
     second: u64,
@@ -180,7 +180,7 @@ impl Life {
         files.put("zones/clusters.toml", &text);
         let mut world = World::start(&files).unwrap();
         world.all_up();
-        let quality = Quality::new(world.now);
+        let quality = QualityMonitor::new(world.now);
         Life { world, quality, bending: Bending::default(), dice: Dice(seed), second: 0, changes: Vec::new() }
     }
 
@@ -192,17 +192,17 @@ impl Life {
             self.world.after(STEP);
             let answers = self.answers();
             for target in self.world.targets("all", None) {
-                let key = &target.aim.key;
+                let key = &target.spec.key;
                 match meets(&mut self.dice, &answers, &key.cluster, &key.node, self.second) {
-                    Meets::Ms(ms) => self.told(&target, ms, Outcome::Succeeded(millis(ms))),
+                    Meets::Ms(ms) => self.told(&target, ms, ProbeResult::Succeeded(millis(ms))),
                     Meets::Lost(ms) => {
-                        self.told(&target, 200.0, Outcome::Late);
-                        self.told(&target, ms, Outcome::Succeeded(millis(ms)));
+                        self.told(&target, 200.0, ProbeResult::Late);
+                        self.told(&target, ms, ProbeResult::Succeeded(millis(ms)));
                     }
                     Meets::Silence => {
-                        let timeout_ms = target.aim.check.timeout.as_secs_f64() * 1000.0;
-                        let cause = Cause { layer: "connect", what: "no answer".into() };
-                        self.told(&target, timeout_ms, Outcome::Failed(cause));
+                        let timeout_ms = target.spec.check.timeout.as_secs_f64() * 1000.0;
+                        let cause = FailureCause { layer: "connect", message: "no answer".into() };
+                        self.told(&target, timeout_ms, ProbeResult::Failed(cause));
                     }
                 }
             }
@@ -211,12 +211,17 @@ impl Life {
         }
     }
 
-    fn told(&mut self, target: &Target, took_ms: f64, outcome: Outcome) {
-        let (aim, at) = (Arc::clone(&target.aim), self.world.now);
+    fn told(&mut self, target: &ProbeTarget, took_ms: f64, outcome: ProbeResult) {
+        let (aim, at) = (Arc::clone(&target.spec), self.world.now);
         let decided_by = at + Duration::from_secs(3);
-        let seen = TimedOutcome { outcome, started: at - millis(took_ms), at, decided_by };
-        let observation = TargetOutcome { aim, seen };
-        self.quality.observe(&observation);
+        let seen = TimedProbeResult {
+            result: outcome,
+            started: at - millis(took_ms),
+            timestamp: at,
+            decision_deadline: decided_by,
+        };
+        let observation = TargetResult { spec: aim, timed: seen };
+        self.quality.record_result(&observation);
         self.world.observed(&observation);
     }
 
@@ -227,8 +232,8 @@ impl Life {
             snapshot.plan.inventory.clusters.iter().map(|cluster| cluster.key.clone()).collect();
         let held = snapshot.pools.iter().flat_map(|pools| &pools.targets);
         let held: HashMap<&TargetKey, Verdict> =
-            held.map(|held| (&held.target.aim.key, held.own.on_path())).collect();
-        let ways = measure(&self.quality.recent(|key| held[key], now), &clusters);
+            held.map(|held| (&held.target.spec.key, held.own.verdict_for_path_stats())).collect();
+        let ways = compute_path_quality(&self.quality.collect_recent_stats(|key| held[key], now), &clusters);
         let bends =
             self.bending.step(snapshot, &Measured { apart: Vec::new(), ways, loads: Vec::new() }, now);
         let before = self.penalties();

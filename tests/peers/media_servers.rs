@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 use crate::support::ports::free_port;
 use crate::support::programs::{Program, found, node_module, python_module};
 use crate::support::web::Prober;
-use steerdns::health::check::Kind;
-use steerdns::health::resource::{Flv, Grpc, Hls, Resource, Whip};
+use steerdns::health::check::CheckKind;
+use steerdns::health::http_resource::{FlvCheck, GrpcCheck, HlsCheck, HttpResource, WhipCheck};
 use tempfile::TempDir;
 
 /// The time for a server to start and have its first segment.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-fn at(path: &str) -> Resource {
-    Resource { path: path.into(), host: None, headers: Vec::new(), tls: None }
+fn at(path: &str) -> HttpResource {
+    HttpResource { path: path.into(), host: None, headers: Vec::new(), tls: None }
 }
 
 /// Probes until the outcome is the wanted one.
@@ -66,15 +66,15 @@ async fn an_encoder_pushes_to_an_address_that_it_was_told() {
     words.pop();
     words.extend(end.split_whitespace().map(String::from));
     let _encoder = Program::run(words);
-    let stream = Hls { at: at("/hls/KEY.m3u8"), live: true, max_age: None };
-    until(&Prober::new(Kind::Hls(stream), http).within(Duration::from_secs(2)), succeeded).await;
+    let stream = HlsCheck { resource: at("/hls/KEY.m3u8"), live: true, max_age: None };
+    until(&Prober::new(CheckKind::Hls(stream), http).within(Duration::from_secs(2)), succeeded).await;
 }
 
 #[tokio::test]
 async fn a_playlist_of_nginx_advances_while_somebody_publishes_and_stands_still_when_nobody_does() {
     let Some((_nginx, rtmp, http)) = nginx().await else { return };
-    let hls = |live| Hls { at: at("/hls/show.m3u8"), live, max_age: Some(Duration::from_secs(8)) };
-    let prober = Prober::new(Kind::Hls(hls(true)), http).within(Duration::from_secs(2));
+    let hls = |live| HlsCheck { resource: at("/hls/show.m3u8"), live, max_age: Some(Duration::from_secs(8)) };
+    let prober = Prober::new(CheckKind::Hls(hls(true)), http).within(Duration::from_secs(2));
     assert_eq!(prober.outcome().await, "status: 404 for `/hls/show.m3u8`");
 
     let publisher = publish(rtmp, "show");
@@ -97,13 +97,14 @@ async fn a_playlist_of_nginx_advances_while_somebody_publishes_and_stands_still_
     drop(publisher);
     let told = until(&prober, |outcome| !succeeded(outcome)).await;
     assert!(told.starts_with("playlist: "), "{told}");
-    let recorded = Prober::new(Kind::Hls(hls(false)), http).within(Duration::from_secs(2));
+    let recorded = Prober::new(CheckKind::Hls(hls(false)), http).within(Duration::from_secs(2));
     assert_eq!(recorded.outcome().await, "succeeded");
 }
 
 async fn rtmp_listens(at: SocketAddr) {
-    let rtmp = steerdns::health::check::Rtmp { app: "live".into(), host: None, play: None, publish: None };
-    until(&Prober::new(Kind::Rtmp(rtmp), at), succeeded).await;
+    let rtmp =
+        steerdns::health::check::RtmpCheck { app: "live".into(), host: None, play: None, publish: None };
+    until(&Prober::new(CheckKind::Rtmp(rtmp), at), succeeded).await;
 }
 
 /// node-media-server answers 200 for a stream without a publisher, and sends nothing: an http check would accept that.
@@ -118,7 +119,7 @@ async fn node_media_server_says_200_for_a_stream_that_is_not_there_and_is_not_be
     let _server = Program::start_in(&words[0], &words[1..], &modules);
     rtmp_listens(rtmp).await;
     let flv = |tags, patience| {
-        let kind = Kind::Flv(Flv { at: at("/live/show.flv"), tags });
+        let kind = CheckKind::Flv(FlvCheck { resource: at("/live/show.flv"), min_tags: tags });
         Prober::new(kind, http).within(Duration::from_secs(patience))
     };
     let one = flv(1, 1);
@@ -169,7 +170,7 @@ async fn grpcs_own_server_is_understood() {
     let _two = Program::start(python, &["-c", HEALTH, &bare.to_string(), "none"]);
     let grpc = |service: &str| {
         let at = at("/grpc.health.v1.Health/Check");
-        Kind::Grpc(Grpc { at, service: service.into() })
+        CheckKind::Grpc(GrpcCheck { resource: at, service: service.into() })
     };
     let of = |service: &str, to| Prober::new(grpc(service), to).within(Duration::from_secs(2));
     until(&of("", healthy), succeeded).await;
@@ -219,13 +220,13 @@ async fn aiortcs_ice_is_met_behind_whip_and_no_session_stays() {
     }
     let to = free_port();
     let _server = Program::start(python, &["-c", WHIP, &to.port().to_string()]);
-    let whip = |post| Kind::Whip(Whip { at: at("/whip"), post, token: None });
+    let whip = |post| CheckKind::Whip(WhipCheck { resource: at("/whip"), post, token: None });
     let options = Prober::new(whip(false), to).within(Duration::from_secs(2));
     until(&options, succeeded).await;
     let sessions = |wanted: f64| {
-        let json = vec![("/sessions".to_owned(), steerdns::health::check::Wanted::Number(wanted))];
-        let http = steerdns::health::check::Http { path: "/count".into(), json, ..web::http() };
-        Prober::new(Kind::Http(http), to)
+        let json = vec![("/sessions".to_owned(), steerdns::health::check::ExpectedJsonValue::Number(wanted))];
+        let http = steerdns::health::check::HttpCheck { path: "/count".into(), json, ..web::http() };
+        Prober::new(CheckKind::Http(http), to)
     };
     // aiortc offers only this machine's non-loopback addresses: the probe fails with that reason, and ends the session.
     let at_loopback = Prober::new(whip(true), to).within(Duration::from_secs(10));

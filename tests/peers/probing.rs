@@ -8,8 +8,11 @@ use std::time::{Duration, Instant};
 
 use rcgen::generate_simple_self_signed;
 use steerdns::dns::wire::name::Name;
-use steerdns::health::check::{Dns, DnsOver, Exec, Http, Kind, Rejected, Rtmp, Srt, Tls};
-use steerdns::health::note::Note;
+use steerdns::health::check::{
+    CheckKind, CheckTlsConfig, DnsCheck, DnsCheckTransport, ExecCheck, HttpCheck, RtmpCheck, SrtCheck,
+    SrtRejectPolicy,
+};
+use steerdns::health::probe_details::ProbeDetail;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
@@ -30,33 +33,44 @@ const FFMPEG: &str = "/usr/bin/ffmpeg";
 const SRT: &str = "/usr/bin/srt-live-transmit";
 const TURNSERVER: &str = "/usr/bin/turnserver";
 
-fn dns(name: &str) -> Dns {
+fn dns(name: &str) -> DnsCheck {
     let name = Name::parse(name, Some(&Name::root())).unwrap();
-    Dns { name, rtype: 1, over: DnsOver::Udp, rcode: 0, answers: 1, authoritative: true }
+    DnsCheck {
+        name,
+        rtype: 1,
+        transport: DnsCheckTransport::Udp,
+        rcode: 0,
+        min_answers: 1,
+        authoritative: true,
+    }
 }
 
 #[tokio::test]
 async fn nsd_is_understood_in_all_its_answers() {
     let zone = ZoneText { origin: "example.com.".into(), text: ZONE.into() };
     let Some(nsd) = Peer::start(Server::Nsd, &[zone]) else { return };
-    for over in [DnsOver::Udp, DnsOver::Tcp] {
+    for over in [DnsCheckTransport::Udp, DnsCheckTransport::Tcp] {
         let cases = [
             (dns("www.example.com"), "succeeded"),
-            (Dns { answers: 2, ..dns("www.example.com") }, "succeeded"),
-            (Dns { answers: 3, ..dns("www.example.com") }, "answer: 2 of 3 records"),
+            (DnsCheck { min_answers: 2, ..dns("www.example.com") }, "succeeded"),
+            (DnsCheck { min_answers: 3, ..dns("www.example.com") }, "answer: 2 of 3 records"),
             (dns("alias.example.com"), "succeeded"),
             (dns("nope.example.com"), "answer: NXDOMAIN, not NOERROR"),
-            (Dns { rcode: 3, answers: 0, ..dns("nope.example.com") }, "succeeded"),
-            (Dns { rtype: 28, ..dns("www.example.com") }, "answer: 0 of 1 records"),
+            (DnsCheck { rcode: 3, min_answers: 0, ..dns("nope.example.com") }, "succeeded"),
+            (DnsCheck { rtype: 28, ..dns("www.example.com") }, "answer: 0 of 1 records"),
             (dns("www.example.org"), "answer: REFUSED, not NOERROR"),
         ];
         for (how, told) in cases {
-            assert_eq!(probe(Kind::Dns(Dns { over, ..how }), nsd.address, LONG).await, told, "{over:?}");
+            assert_eq!(
+                probe(CheckKind::Dns(DnsCheck { transport: over, ..how }), nsd.address, LONG).await,
+                told,
+                "{over:?}"
+            );
         }
     }
     let at = nsd.address;
     drop(nsd);
-    assert_eq!(probe(Kind::Dns(dns("www.example.com")), at, LONG).await, "connect: refused");
+    assert_eq!(probe(CheckKind::Dns(dns("www.example.com")), at, LONG).await, "connect: refused");
 }
 
 #[tokio::test]
@@ -64,12 +78,12 @@ async fn nginx_is_understood_in_all_its_answers() {
     let Some(nginx) = nginx::start().await else { return };
     let verifying = |verify| {
         let roots = Some(nginx.roots.clone());
-        Tls { sni: None, verify, roots, expires_within: Duration::ZERO }
+        CheckTlsConfig { sni: None, verify, roots, expires_within: Duration::ZERO }
     };
-    let at = |path: &str, status| Http { path: path.into(), status: vec![status], ..http() };
-    let body = |text: &str| Http { body: Some(text.into()), ..http() };
+    let at = |path: &str, status| HttpCheck { path: path.into(), status: vec![status], ..http() };
+    let body = |text: &str| HttpCheck { body: Some(text.into()), ..http() };
     let app = |app: &str| {
-        Kind::Rtmp(Rtmp {
+        CheckKind::Rtmp(RtmpCheck {
             app: app.into(),
             host: Some("ingest.example.com".into()),
             play: None,
@@ -77,14 +91,14 @@ async fn nginx_is_understood_in_all_its_answers() {
         })
     };
     let cases = [
-        (Kind::Tcp, nginx.http, "succeeded"),
-        (Kind::Http(body("alive")), nginx.http, "succeeded"),
-        (Kind::Http(body("dead")), nginx.http, "body: does not contain `dead`"),
-        (Kind::Http(at("/broken", (200, 299))), nginx.http, "status: 503 for `/broken`, not 200-299"),
-        (Kind::Http(at("/broken", (503, 503))), nginx.http, "succeeded"),
-        (Kind::Https(body("alive"), verifying(true)), nginx.https, "succeeded"),
-        (Kind::Https(http(), verifying(false)), nginx.https, "succeeded"),
-        (Kind::Http(http()), nginx.https, "status: 400 for `/`, not 200-299"),
+        (CheckKind::Tcp, nginx.http, "succeeded"),
+        (CheckKind::Http(body("alive")), nginx.http, "succeeded"),
+        (CheckKind::Http(body("dead")), nginx.http, "body: does not contain `dead`"),
+        (CheckKind::Http(at("/broken", (200, 299))), nginx.http, "status: 503 for `/broken`, not 200-299"),
+        (CheckKind::Http(at("/broken", (503, 503))), nginx.http, "succeeded"),
+        (CheckKind::Https(body("alive"), verifying(true)), nginx.https, "succeeded"),
+        (CheckKind::Https(http(), verifying(false)), nginx.https, "succeeded"),
+        (CheckKind::Http(http()), nginx.https, "status: 400 for `/`, not 200-299"),
         (app("live"), nginx.rtmp, "succeeded"),
         (app("nope"), nginx.rtmp, "application: closed after `connect`: is there such an application?"),
     ];
@@ -93,8 +107,8 @@ async fn nginx_is_understood_in_all_its_answers() {
     }
 }
 
-fn playing(stream: &str) -> Rtmp {
-    Rtmp { app: "live".into(), host: None, play: Some(stream.into()), publish: None }
+fn playing(stream: &str) -> RtmpCheck {
+    RtmpCheck { app: "live".into(), host: None, play: Some(stream.into()), publish: None }
 }
 
 /// A TLS proxy in front of a plain server, and its root as PEM.
@@ -126,7 +140,7 @@ pub(crate) async fn encrypted(behind: SocketAddr) -> (SocketAddr, Arc<[u8]>) {
 #[tokio::test]
 async fn nginx_starts_to_play_what_nobody_publishes_and_we_are_not_deceived() {
     let Some(nginx) = nginx::start().await else { return };
-    let told = probe(Kind::Rtmp(playing("show")), nginx.rtmp, SHORT).await;
+    let told = probe(CheckKind::Rtmp(playing("show")), nginx.rtmp, SHORT).await;
     assert_eq!(told, "media: no answer within 400 ms");
 }
 
@@ -137,7 +151,12 @@ async fn nginx_plays_what_ffmpeg_publishes_over_rtmp_and_rtmps_until_it_stops() 
     }
     let Some(nginx) = nginx::start().await else { return };
     let (tls_at, roots) = encrypted(nginx.rtmp).await;
-    let tls = Tls { sni: None, verify: true, roots: Some(roots), expires_within: std::time::Duration::ZERO };
+    let tls = CheckTlsConfig {
+        sni: None,
+        verify: true,
+        roots: Some(roots),
+        expires_within: std::time::Duration::ZERO,
+    };
     let url = format!("rtmp://{}/live/show", nginx.rtmp);
     let (pictures, sound) = ("testsrc2=size=128x72:rate=10", "sine");
     let words = [
@@ -147,26 +166,26 @@ async fn nginx_plays_what_ffmpeg_publishes_over_rtmp_and_rtmps_until_it_stops() 
     .concat();
     let mut publisher = Program::start(FFMPEG, &words);
     let begun = Instant::now();
-    let plain = || probe(Kind::Rtmp(playing("show")), nginx.rtmp, LONG);
+    let plain = || probe(CheckKind::Rtmp(playing("show")), nginx.rtmp, LONG);
     while plain().await != "succeeded" {
         assert!(!publisher.ended() && begun.elapsed() < 2 * LONG, "it is not played");
     }
-    assert_eq!(probe(Kind::Rtmps(playing("show"), tls.clone()), tls_at, LONG).await, "succeeded");
-    let other = probe(Kind::Rtmps(playing("other"), tls.clone()), tls_at, SHORT).await;
+    assert_eq!(probe(CheckKind::Rtmps(playing("show"), tls.clone()), tls_at, LONG).await, "succeeded");
+    let other = probe(CheckKind::Rtmps(playing("other"), tls.clone()), tls_at, SHORT).await;
     assert_eq!(other, "media: no answer within 400 ms");
-    let stranger = Tls { roots: None, ..tls };
-    let told = probe(Kind::Rtmps(playing("show"), stranger), tls_at, LONG).await;
+    let stranger = CheckTlsConfig { roots: None, ..tls };
+    let told = probe(CheckKind::Rtmps(playing("show"), stranger), tls_at, LONG).await;
     assert!(told.starts_with("tls: invalid peer certificate"), "{told}");
 
     drop(publisher);
     let gone = Instant::now();
-    while probe(Kind::Rtmp(playing("show")), nginx.rtmp, SHORT).await == "succeeded" {
+    while probe(CheckKind::Rtmp(playing("show")), nginx.rtmp, SHORT).await == "succeeded" {
         assert!(gone.elapsed() < LONG, "it is played, and nobody publishes");
     }
 }
 
-fn srt(streamid: Option<&str>, rejected: Rejected) -> Kind {
-    Kind::Srt(Srt { streamid: streamid.map(Into::into), rejected, publish: None })
+fn srt(streamid: Option<&str>, rejected: SrtRejectPolicy) -> CheckKind {
+    CheckKind::Srt(SrtCheck { streamid: streamid.map(Into::into), on_reject: rejected, publish: None })
 }
 
 /// Starts srt-live-transmit as a listener with these options; `None` if it is not installed.
@@ -180,7 +199,7 @@ async fn listener(options: &str) -> Option<(Program, SocketAddr)> {
         let mut server = Program::start(SRT, &[&url, "file://con"]);
         let begun = Instant::now();
         while !server.ended() && begun.elapsed() < LONG {
-            if probe(srt(None, Rejected::Succeeds), at, SHORT).await == "succeeded" {
+            if probe(srt(None, SrtRejectPolicy::Pass), at, SHORT).await == "succeeded" {
                 return Some((server, at));
             }
         }
@@ -191,10 +210,10 @@ async fn listener(options: &str) -> Option<(Program, SocketAddr)> {
 #[tokio::test]
 async fn srt_live_transmit_takes_us_and_is_left_in_good_order() {
     let Some((_server, at)) = listener("").await else { return };
-    assert_eq!(probe(srt(Some("live/a"), Rejected::Fails), at, LONG).await, "succeeded");
+    assert_eq!(probe(srt(Some("live/a"), SrtRejectPolicy::Fail), at, LONG).await, "succeeded");
     // It accepts one caller at a time, and would keep the probe's connection for five seconds without a shutdown.
     let begun = Instant::now();
-    while probe(srt(Some("live/a"), Rejected::Fails), at, SHORT).await != "succeeded" {
+    while probe(srt(Some("live/a"), SrtRejectPolicy::Fail), at, SHORT).await != "succeeded" {
         assert!(begun.elapsed().as_secs() < 4, "it was not told that we go");
     }
 }
@@ -202,8 +221,8 @@ async fn srt_live_transmit_takes_us_and_is_left_in_good_order() {
 #[tokio::test]
 async fn srt_live_transmit_with_a_passphrase_rejects_us_and_so_lives() {
     let Some((_server, at)) = listener("&passphrase=0123456789").await else { return };
-    assert_eq!(probe(srt(Some("live/a"), Rejected::Succeeds), at, LONG).await, "succeeded");
-    let told = probe(srt(Some("live/a"), Rejected::Fails), at, LONG).await;
+    assert_eq!(probe(srt(Some("live/a"), SrtRejectPolicy::Pass), at, LONG).await, "succeeded");
+    let told = probe(srt(Some("live/a"), SrtRejectPolicy::Fail), at, LONG).await;
     assert_eq!(told, "stream: rejected: 1011 (a passphrase on one side alone)");
 }
 
@@ -211,7 +230,7 @@ async fn srt_live_transmit_with_a_passphrase_rejects_us_and_so_lives() {
 async fn srt_live_transmit_that_has_gone_is_refused() {
     let Some((server, at)) = listener("").await else { return };
     drop(server);
-    assert_eq!(probe(srt(None, Rejected::Succeeds), at, LONG).await, "connect: refused");
+    assert_eq!(probe(srt(None, SrtRejectPolicy::Pass), at, LONG).await, "connect: refused");
 }
 
 #[tokio::test]
@@ -232,18 +251,18 @@ async fn coturn_tells_us_our_address_until_it_goes() {
         ["-n", "--stun-only", "--no-cli", "--no-tls", "--no-dtls", "--log-file=stdout"].map(String::from);
     let mut server = Program::start(TURNSERVER, &[&words[..], &more].concat());
     let begun = Instant::now();
-    while probe(Kind::Stun, at, SHORT).await != "succeeded" {
+    while probe(CheckKind::Stun, at, SHORT).await != "succeeded" {
         assert!(!server.ended() && begun.elapsed() < LONG, "coturn does not answer");
     }
     drop(server);
-    assert_eq!(probe(Kind::Stun, at, LONG).await, "connect: refused");
+    assert_eq!(probe(CheckKind::Stun, at, LONG).await, "connect: refused");
 }
 
-fn exec(words: &[&str]) -> Kind {
-    Kind::Exec(Exec {
+fn exec(words: &[&str]) -> CheckKind {
+    CheckKind::Exec(ExecCheck {
         command: words.iter().map(|word| (*word).to_owned()).collect(),
-        load: "load".into(),
-        unknown_fails: false,
+        load_label: "load".into(),
+        unknown_is_failure: false,
     })
 }
 
@@ -257,19 +276,19 @@ async fn check_tcp_of_the_monitoring_plugins_is_understood() {
     let open = listener.local_addr().unwrap();
     let check = |more: &[&str]| exec(&[&[PLUGIN, "-H", "${TARGET}", "-p", "${PORT}"], more].concat());
     let (told, notes) = learned(check(&[]), open, LONG).await;
-    assert_eq!((told.as_str(), &notes[..]), ("succeeded", &[Note::Warning(None)][..]));
+    assert_eq!((told.as_str(), &notes[..]), ("succeeded", &[ProbeDetail::Warning(None)][..]));
     // Its performance data has the time with a maximum, which `load = "time"` reads.
-    let timed = Kind::Exec(Exec {
+    let timed = CheckKind::Exec(ExecCheck {
         command: [PLUGIN, "-H", "${TARGET}", "-p", "${PORT}"].map(String::from).into(),
-        load: "time".into(),
-        unknown_fails: false,
+        load_label: "time".into(),
+        unknown_is_failure: false,
     });
     let (_, notes) = learned(timed, open, LONG).await;
-    assert!(matches!(notes[..], [_, Note::Load { used }] if (0.0..0.5).contains(&used)), "{notes:?}");
+    assert!(matches!(notes[..], [_, ProbeDetail::Load { used }] if (0.0..0.5).contains(&used)), "{notes:?}");
     let (told, notes) = learned(check(&["-w", "0.0000001"]), open, LONG).await;
     assert_eq!(told, "succeeded");
     assert!(
-        matches!(&notes[..], [Note::Warning(Some(words))] if words.starts_with("TCP WARNING")),
+        matches!(&notes[..], [ProbeDetail::Warning(Some(words))] if words.starts_with("TCP WARNING")),
         "{notes:?}"
     );
     drop(listener);

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use steerdns::files::clusters;
 use steerdns::files::issue::Source;
-use steerdns::health::check::{Kind, Rejected, Rtmp, Srt};
-use steerdns::health::note::Note;
+use steerdns::health::check::{CheckKind, RtmpCheck, SrtCheck, SrtRejectPolicy};
+use steerdns::health::probe_details::ProbeDetail;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
@@ -40,22 +40,26 @@ fn shown(section: &str, language: &str) -> Vec<String> {
 }
 
 /// A check of a section of the page.
-fn check(section: &str, key: &str) -> Kind {
+fn check(section: &str, key: &str) -> CheckKind {
     let source = Source { path: "clusters.toml".into(), text: shown(section, "toml").remove(0) };
     let checks = clusters::read(&Arc::new(source), &mut Vec::new()).checks;
     checks.into_iter().find(|check| &*check.key.value == key).unwrap().check.kind
 }
 
-fn rtmp(app: &str, publish: Option<&str>) -> Rtmp {
-    Rtmp { app: app.into(), host: None, play: None, publish: publish.map(Into::into) }
+fn rtmp(app: &str, publish: Option<&str>) -> RtmpCheck {
+    RtmpCheck { app: app.into(), host: None, play: None, publish: publish.map(Into::into) }
 }
 
-fn srt(publish: Option<&str>) -> Kind {
-    Kind::Srt(Srt { streamid: None, rejected: Rejected::Fails, publish: publish.map(Into::into) })
+fn srt(publish: Option<&str>) -> CheckKind {
+    CheckKind::Srt(SrtCheck {
+        streamid: None,
+        on_reject: SrtRejectPolicy::Fail,
+        publish: publish.map(Into::into),
+    })
 }
 
 /// Probes until the outcome and the notes are the wanted ones.
-async fn until(prober: &Prober, wanted: impl Fn(&str, &[Note]) -> bool) -> String {
+async fn until(prober: &Prober, wanted: impl Fn(&str, &[ProbeDetail]) -> bool) -> String {
     let began = Instant::now();
     loop {
         let (outcome, notes) = prober.probe().await;
@@ -67,7 +71,7 @@ async fn until(prober: &Prober, wanted: impl Fn(&str, &[Note]) -> bool) -> Strin
     }
 }
 
-async fn listens(kind: Kind, at: SocketAddr) {
+async fn listens(kind: CheckKind, at: SocketAddr) {
     until(&Prober::new(kind, at).within(SHORT), |outcome, _| outcome == "succeeded").await;
 }
 
@@ -78,7 +82,7 @@ async fn reads_load(section: &str, at: SocketAddr, rtmp: SocketAddr, stream: &st
         "until ffmpeg -nostdin -v quiet -i 'rtmp://{rtmp}/live/{stream}' -c copy -f null -; do sleep 0.2; done"
     );
     let _viewer = Program::start("sh", &["-c", &play]);
-    let is_load = |note: &Note| matches!(note, Note::Load { used } if *used > 0.0);
+    let is_load = |note: &ProbeDetail| matches!(note, ProbeDetail::Load { used } if *used > 0.0);
     until(&Prober::new(check(section, "load"), at), |_, notes| notes.iter().any(is_load)).await;
 }
 
@@ -104,7 +108,12 @@ async fn ffmpeg_as_a_listener_gets_the_picture() {
     }
     let (scratch, [one, other]) = (tempfile::tempdir().unwrap(), [(); 2].map(|()| free_port()));
     let listeners = [
-        (format!("-listen 1 -i rtmp://{one}/live/probe"), Kind::Rtmp(rtmp("live", Some("probe"))), one, None),
+        (
+            format!("-listen 1 -i rtmp://{one}/live/probe"),
+            CheckKind::Rtmp(rtmp("live", Some("probe"))),
+            one,
+            None,
+        ),
         (
             format!("-f mpegts -i srt://{other}?mode=listener&passphrase=0123456789"),
             srt(Some("probe")),
@@ -164,8 +173,8 @@ async fn node_media_server_starts_a_stream_that_it_refuses_and_is_not_believed()
         let mut words = media::node_media_server(at, http);
         words[2] = words[2].replace("publish: false", auth);
         let _server = Program::start_in(&words[0], &words[1..], &modules);
-        listens(Kind::Rtmp(rtmp("live", None)), at).await;
-        let prober = Prober::new(Kind::Rtmp(rtmp("live", Some("probe"))), at).within(LONG);
+        listens(CheckKind::Rtmp(rtmp("live", None)), at).await;
+        let prober = Prober::new(CheckKind::Rtmp(rtmp("live", Some("probe"))), at).within(LONG);
         // A busy server may close only after the probe has stopped waiting.
         until(&prober, |outcome, _| outcome == told).await;
     }

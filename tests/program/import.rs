@@ -196,8 +196,8 @@ fn gdnsds_maps_and_resources_are_clusters_rules_and_checks() {
             ("mail.example.com", "A", GERMAN, "192.0.2.25"),
         ],
     );
-    let check = &world.targets("fra-play", None)[0].aim.check;
-    assert_eq!((check.kind.word(), check.interval.as_secs(), check.fall), ("http", 5, 5));
+    let check = &world.targets("fra-play", None)[0].spec.check;
+    assert_eq!((check.kind.as_str(), check.interval.as_secs(), check.fall), ("http", 5, 5));
     let cdn = shares(&world, "cdn.example.com", "A");
     assert!(cdn["cdn.example.net"] > 80 && cdn["cdn.example.org"] > 2, "{cdn:?}");
     assert!(

@@ -10,12 +10,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rcgen::{CertificateParams, CertifiedKey, KeyPair, date_time_ymd, generate_simple_self_signed};
-use steerdns::health::board::Board;
-use steerdns::health::check::{Check, Http, HttpMethod, HttpVersion, Kind, Rtmp, Tls};
-use steerdns::health::promise::Detection;
-use steerdns::health::rounds::List;
-use steerdns::health::target::{Aim, Target, TargetId, TargetKey};
-use steerdns::health::verdict::{Outcome, Verdict};
+use steerdns::health::check::{
+    CheckKind, CheckTlsConfig, HealthCheck, HttpCheck, HttpMethod, HttpVersion, RtmpCheck,
+};
+use steerdns::health::detection_bound::DetectionBound;
+use steerdns::health::scheduler::ProbeList;
+use steerdns::health::state_table::HealthTable;
+use steerdns::health::target::{ProbeSpec, ProbeTarget, TargetId, TargetKey};
+use steerdns::health::verdict::{ProbeResult, Verdict};
 use steerdns::io::probe::prepared::Prepared;
 use steerdns::io::probe::schedule::{self, ProberMessage};
 use steerdns::io::probe::{Memory, once};
@@ -32,21 +34,21 @@ const DEADLINE: Duration = Duration::from_secs(2);
 /// The timeout of checks.
 const TIMEOUT: Duration = Duration::from_millis(400);
 
-fn aim(kind: Kind, to: SocketAddr) -> Aim {
+fn aim(kind: CheckKind, to: SocketAddr) -> ProbeSpec {
     let key = TargetKey { cluster: "sin".into(), node: "n".into(), address: to.ip(), check: "c".into() };
-    Aim { key, probe: to, check: Arc::new(check(kind, to.port())), by_name: None }
+    ProbeSpec { key, probe_addr: to, check: Arc::new(check(kind, to.port())), named_host: None }
 }
 
 /// A check with the defaults of clusters.toml.
-fn check(kind: Kind, port: u16) -> Check {
-    Check { timeout: TIMEOUT, ..Check::new("c", kind, port) }
+fn check(kind: CheckKind, port: u16) -> HealthCheck {
+    HealthCheck { timeout: TIMEOUT, ..HealthCheck::new("c", kind, port) }
 }
 
-fn http() -> Http {
+fn http() -> HttpCheck {
     let (path, status) = ("/".into(), vec![(200, 299)]);
     let (headers, expect_headers) = (Vec::new(), Vec::new());
-    let version = HttpVersion::One;
-    Http {
+    let version = HttpVersion::Http1;
+    HttpCheck {
         version,
         method: HttpMethod::Get,
         path,
@@ -60,32 +62,32 @@ fn http() -> Http {
     }
 }
 
-fn tls(sni: Option<&str>, verify: bool, roots: Option<Arc<[u8]>>) -> Tls {
-    Tls { sni: sni.map(Into::into), verify, roots, expires_within: Duration::ZERO }
+fn tls(sni: Option<&str>, verify: bool, roots: Option<Arc<[u8]>>) -> CheckTlsConfig {
+    CheckTlsConfig { sni: sni.map(Into::into), verify, roots, expires_within: Duration::ZERO }
 }
 
-fn unverified() -> Tls {
+fn unverified() -> CheckTlsConfig {
     tls(None, false, None)
 }
 
-fn rtmp() -> Kind {
-    Kind::Rtmp(Rtmp { app: "live".into(), host: None, play: None, publish: None })
+fn rtmp() -> CheckKind {
+    CheckKind::Rtmp(RtmpCheck { app: "live".into(), host: None, play: None, publish: None })
 }
 
 /// Probes once, and returns the outcome in words. Panics if the probe exceeds its deadline.
-async fn probe(kind: Kind, to: SocketAddr) -> String {
+async fn probe(kind: CheckKind, to: SocketAddr) -> String {
     let aim = aim(kind, to);
     let prepared = Prepared::new(&aim.check);
     let started = Instant::now();
     let (outcome, _) = once(&aim, &prepared, &Memory::default(), DEADLINE).await;
     assert!(started.elapsed() < DEADLINE + BUSY, "outlived its deadline");
     match outcome {
-        Outcome::Succeeded(took) => {
+        ProbeResult::Succeeded(took) => {
             assert!(took <= started.elapsed());
             "succeeded".into()
         }
-        Outcome::SucceededUntimed => "succeeded".into(),
-        Outcome::Failed(cause) => cause.to_string(),
+        ProbeResult::SucceededUntimed => "succeeded".into(),
+        ProbeResult::Failed(cause) => cause.to_string(),
         other => format!("{other:?}"),
     }
 }
@@ -170,13 +172,13 @@ async fn nobody() -> SocketAddr {
 
 #[tokio::test]
 async fn an_open_port_is_all_that_tcp_asks() {
-    assert_eq!(probe(Kind::Tcp, mute().await).await, "succeeded");
+    assert_eq!(probe(CheckKind::Tcp, mute().await).await, "succeeded");
 }
 
 #[tokio::test]
 async fn a_closed_port_is_refused_by_every_kind_of_probe() {
     let tls = unverified();
-    for kind in [Kind::Tcp, Kind::Http(http()), Kind::Https(http(), tls), rtmp()] {
+    for kind in [CheckKind::Tcp, CheckKind::Http(http()), CheckKind::Https(http(), tls), rtmp()] {
         assert_eq!(probe(kind, nobody().await).await, "connect: refused");
     }
 }
@@ -185,8 +187,8 @@ async fn a_closed_port_is_refused_by_every_kind_of_probe() {
 async fn a_mute_server_fails_at_the_deadline_and_the_layer_is_told() {
     let tls = unverified();
     let to = mute().await;
-    assert_eq!(probe(Kind::Http(http()), to).await, "request: no answer within 2000 ms");
-    assert_eq!(probe(Kind::Https(http(), tls), to).await, "tls: no answer within 2000 ms");
+    assert_eq!(probe(CheckKind::Http(http()), to).await, "request: no answer within 2000 ms");
+    assert_eq!(probe(CheckKind::Https(http(), tls), to).await, "tls: no answer within 2000 ms");
     assert_eq!(probe(rtmp(), to).await, "handshake: no answer within 2000 ms");
 }
 
@@ -200,30 +202,36 @@ async fn who_connects_may_take_longer_than_who_does_not() {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await;
         drain(stream).await;
     });
-    let (aim, kind) = (aim(Kind::Tcp, slow.await), Kind::Http(http()));
-    let aim = Aim { check: Arc::new(Check { timeout: 2 * LONGER, ..check(kind, aim.probe.port()) }), ..aim };
+    let (aim, kind) = (aim(CheckKind::Tcp, slow.await), CheckKind::Http(http()));
+    let aim = ProbeSpec {
+        check: Arc::new(HealthCheck { timeout: 2 * LONGER, ..check(kind, aim.probe_addr.port()) }),
+        ..aim
+    };
     let (outcome, _) = once(&aim, &Prepared::new(&aim.check), &Memory::default(), LONGER).await;
-    assert!(matches!(outcome, Outcome::Succeeded(took) if took > LONGER), "{outcome:?}");
+    assert!(matches!(outcome, ProbeResult::Succeeded(took) if took > LONGER), "{outcome:?}");
 }
 
 #[tokio::test]
 async fn http_status_headers_and_body_are_compared() {
     let to = says("HTTP/1.1 206 Partial\r\nX-Role: edge, live\r\nContent-Length: 5\r\n\r\nalive").await;
     let expect =
-        |name: &str, value: &str| Http { expect_headers: vec![(name.into(), value.into())], ..http() };
+        |name: &str, value: &str| HttpCheck { expect_headers: vec![(name.into(), value.into())], ..http() };
     let cases = [
         (http(), "succeeded"),
-        (Http { status: vec![(200, 200), (301, 302)], ..http() }, "status: 206 for `/`, not 200, 301-302"),
-        (Http { body: Some("liv".into()), ..http() }, "succeeded"),
-        (Http { body: Some("dead".into()), ..http() }, "body: does not contain `dead`"),
-        (Http { method: HttpMethod::Head, ..http() }, "succeeded"),
+        (
+            HttpCheck { status: vec![(200, 200), (301, 302)], ..http() },
+            "status: 206 for `/`, not 200, 301-302",
+        ),
+        (HttpCheck { body: Some("liv".into()), ..http() }, "succeeded"),
+        (HttpCheck { body: Some("dead".into()), ..http() }, "body: does not contain `dead`"),
+        (HttpCheck { method: HttpMethod::Head, ..http() }, "succeeded"),
         (expect("x-role", "live"), "succeeded"),
         (expect("x-role", ""), "succeeded"),
         (expect("x-role", "ingest"), "header: `x-role` does not contain `ingest`"),
         (expect("x-load", ""), "header: no `x-load`"),
     ];
     for (how, told) in cases {
-        assert_eq!(probe(Kind::Http(how), to).await, told);
+        assert_eq!(probe(CheckKind::Http(how), to).await, told);
     }
 }
 
@@ -241,13 +249,14 @@ async fn http_asks_for_the_path_and_host_that_it_was_told() {
     })
     .await;
     let headers = vec![("X-Token".into(), "t".into())];
-    let how = Http { path: "/live?a=b".into(), host: Some("play.example.com".into()), headers, ..http() };
-    assert_eq!(probe(Kind::Http(how), to).await, "succeeded");
+    let how =
+        HttpCheck { path: "/live?a=b".into(), host: Some("play.example.com".into()), headers, ..http() };
+    assert_eq!(probe(CheckKind::Http(how), to).await, "succeeded");
     let request = heard.recv().await.unwrap().to_lowercase();
     for line in ["get /live?a=b http/1.1", "host: play.example.com", "x-token: t", "connection: close"] {
         assert!(request.lines().any(|said| said == line), "{line} is not in {request}");
     }
-    assert_eq!(probe(Kind::Http(http()), to).await, "succeeded");
+    assert_eq!(probe(CheckKind::Http(http()), to).await, "succeeded");
     assert!(heard.recv().await.unwrap().contains(&format!("host: {to}\r\n")));
 }
 
@@ -255,7 +264,7 @@ async fn http_asks_for_the_path_and_host_that_it_was_told() {
 async fn http_failures_are_told() {
     let head = "HTTP/1.1 200 OK\r\n";
     let closed = "request: closed before the end of the answer";
-    let wants_body = || Http { body: Some("alive".into()), ..http() };
+    let wants_body = || HttpCheck { body: Some("alive".into()), ..http() };
     let cases = [
         (says("").await, http(), closed),
         (says(head).await, http(), closed),
@@ -282,7 +291,7 @@ async fn http_failures_are_told() {
         ),
     ];
     for (at, (to, how, told)) in cases.into_iter().enumerate() {
-        let what = probe(Kind::Http(how), to).await;
+        let what = probe(CheckKind::Http(how), to).await;
         assert!(what.starts_with(told), "{at}: {what} is not {told}");
     }
 }
@@ -379,8 +388,8 @@ async fn https_demands_a_certificate_for_that_name_that_is_valid_now() {
     let named = generate_simple_self_signed(["play.example.com".into(), "127.0.0.1".into()]).unwrap();
     let (to, roots) = https_server(named).await;
     let trusting = |sni: Option<&str>| tls(sni, true, Some(roots.clone()));
-    let https = |http, tls| Kind::Https(http, tls);
-    let hosted = Http { host: Some("play.example.com:443".into()), ..http() };
+    let https = |http, tls| CheckKind::Https(http, tls);
+    let hosted = HttpCheck { host: Some("play.example.com:443".into()), ..http() };
     assert_eq!(probe(https(http(), trusting(Some("play.example.com"))), to).await, "succeeded");
     assert_eq!(probe(https(hosted, trusting(None)), to).await, "succeeded");
     assert_eq!(probe(https(http(), trusting(None)), to).await, "succeeded", "the address itself");
@@ -389,7 +398,7 @@ async fn https_demands_a_certificate_for_that_name_that_is_valid_now() {
     let strange = probe(https(http(), tls(None, true, None)), to).await;
     assert!(strange.starts_with("tls: invalid peer certificate"), "{strange}");
     let any = unverified();
-    assert_eq!(probe(https(Http { body: Some("alive".into()), ..http() }, any), to).await, "succeeded");
+    assert_eq!(probe(https(HttpCheck { body: Some("alive".into()), ..http() }, any), to).await, "succeeded");
 
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(["127.0.0.1".into()]).unwrap();
@@ -406,68 +415,70 @@ async fn https_to_a_server_that_speaks_something_else_fails_in_words() {
     for to in
         [says("HTTP/1.1 400 Bad Request\r\n\r\n").await, says("").await, repeats("", [0x16; 1000]).await]
     {
-        let what = probe(Kind::Https(http(), any()), to).await;
+        let what = probe(CheckKind::Https(http(), any()), to).await;
         assert!(what.starts_with("tls: "), "{what}");
     }
 }
 
 #[tokio::test]
 async fn what_is_wrong_with_the_check_itself_says_nothing_of_the_target() {
-    let bad = Http { path: "not a path".into(), ..http() };
-    assert!(probe(Kind::Http(bad), mute().await).await.starts_with("Local(\"the request cannot be made"));
+    let bad = HttpCheck { path: "not a path".into(), ..http() };
+    assert!(
+        probe(CheckKind::Http(bad), mute().await).await.starts_with("Local(\"the request cannot be made")
+    );
     let roots = tls(None, true, Some(Arc::from(&b"?"[..])));
-    assert!(probe(Kind::Https(http(), roots), mute().await).await.starts_with("Local(\"roots: "));
+    assert!(probe(CheckKind::Https(http(), roots), mute().await).await.starts_with("Local(\"roots: "));
 }
 
 #[tokio::test]
 async fn without_a_source_address_nothing_is_said_of_the_target() {
     // A link-local address without an interface: the kernel has no source address for it.
     let to: SocketAddr = "[fe80::1]:80".parse().unwrap();
-    assert!(probe(Kind::Tcp, to).await.starts_with("Unsent("));
+    assert!(probe(CheckKind::Tcp, to).await.starts_with("Unsent("));
 }
 
 /// A running prober, and what it reports.
 struct Watch {
-    board: Board,
-    lists: watch::Sender<Arc<List>>,
+    board: HealthTable,
+    lists: watch::Sender<Arc<ProbeList>>,
     told: mpsc::Receiver<ProberMessage>,
 }
 
-fn list(board: &Board) -> Arc<List> {
-    Arc::new(List { targets: board.listed(|_| false).collect(), ..List::default() })
+fn list(board: &HealthTable) -> Arc<ProbeList> {
+    Arc::new(ProbeList { targets: board.probe_list_entries(|_| false).collect(), ..ProbeList::default() })
 }
 
 impl Watch {
-    fn new(kinds: &[(Kind, SocketAddr)], at_once: usize) -> Watch {
-        let board = Board::default().carried(targets(kinds), Instant::now());
+    fn new(kinds: &[(CheckKind, SocketAddr)], at_once: usize) -> Watch {
+        let board = HealthTable::default().rebuild_for_targets(targets(kinds), Instant::now());
         let (lists, listed) = watch::channel(list(&board));
         let (tell, told) = mpsc::channel(64);
         tokio::spawn(schedule::run(listed, watch::channel(None).1, tell, at_once));
         Watch { board, lists, told }
     }
 
-    fn reload(&mut self, kinds: &[(Kind, SocketAddr)]) {
-        self.board = self.board.carried(targets(kinds), Instant::now());
+    fn reload(&mut self, kinds: &[(CheckKind, SocketAddr)]) {
+        self.board = self.board.rebuild_for_targets(targets(kinds), Instant::now());
         self.lists.send(list(&self.board)).unwrap();
     }
 
     /// Takes the next message; the outcome, if it is one.
-    async fn next(&mut self) -> Option<Outcome> {
+    async fn next(&mut self) -> Option<ProbeResult> {
         match self.told.recv().await.unwrap() {
             ProberMessage::Reported(report) => {
-                for (aim, known) in &report.known {
-                    self.board.kin(aim).for_each(|id| _ = self.board.update(id, known));
+                for (aim, known) in &report.statuses {
+                    self.board.matching_targets(aim).for_each(|id| _ = self.board.update_status(id, known));
                 }
                 None
             }
-            ProberMessage::Seen(observation) => Some(observation.seen.outcome),
+            ProberMessage::Seen(observation) => Some(observation.timed.result),
             ProberMessage::Noted(..) | ProberMessage::Pulse { .. } => None,
         }
     }
 
     /// Waits until all these targets are down, which may take as long as is promised, and what this machine needs beside other tests.
     async fn until_down(&mut self, ids: &[u32]) {
-        let promised = Detection::worst(&check(Kind::Tcp, 1)).total() + Duration::from_secs(1);
+        let promised = DetectionBound::worst_case(&check(CheckKind::Tcp, 1)).total() + Duration::from_secs(1);
         let (pulse, since) = (Pulse::start(), Instant::now());
         let took = self.until(ids, Verdict::Down).await;
         let stalled = pulse.stalled(since, Instant::now());
@@ -477,22 +488,22 @@ impl Watch {
     /// Waits until all these targets have `verdict`, and returns the time that took.
     async fn until(&mut self, ids: &[u32], verdict: Verdict) -> Duration {
         let started = Instant::now();
-        while ids.iter().any(|id| self.board.dated(TargetId(*id)).verdict != verdict) {
+        while ids.iter().any(|id| self.board.dated_verdict(TargetId(*id)).verdict != verdict) {
             let left = Duration::from_secs(30).saturating_sub(started.elapsed());
             let next = tokio::time::timeout(left, self.next());
-            next.await.unwrap_or_else(|_| panic!("{ids:?} do not become {}", verdict.word()));
+            next.await.unwrap_or_else(|_| panic!("{ids:?} do not become {}", verdict.as_str()));
         }
         started.elapsed()
     }
 }
 
-fn targets(kinds: &[(Kind, SocketAddr)]) -> Vec<Target> {
-    let target = |(at, (kind, to)): (usize, &(Kind, SocketAddr))| {
+fn targets(kinds: &[(CheckKind, SocketAddr)]) -> Vec<ProbeTarget> {
+    let target = |(at, (kind, to)): (usize, &(CheckKind, SocketAddr))| {
         let address = IpAddr::from([192, 0, 2, at as u8]);
-        let how = Check { key: kind.word().into(), ..check(kind.clone(), to.port()) };
+        let how = HealthCheck { key: kind.as_str().into(), ..check(kind.clone(), to.port()) };
         let key = TargetKey { cluster: "sin".into(), node: "n".into(), address, check: how.key.clone() };
-        let aim = Arc::new(Aim { key, probe: *to, check: Arc::new(how), by_name: None });
-        Target { cluster: ClusterId(0), node: 0, member: at as u8, check: CheckId(0), aim }
+        let aim = Arc::new(ProbeSpec { key, probe_addr: *to, check: Arc::new(how), named_host: None });
+        ProbeTarget { cluster: ClusterId(0), node: 0, member: at as u8, check: CheckId(0), spec: aim }
     };
     kinds.iter().enumerate().map(target).collect()
 }
@@ -500,42 +511,42 @@ fn targets(kinds: &[(Kind, SocketAddr)]) -> Vec<Target> {
 #[tokio::test]
 async fn a_first_outcome_is_a_verdict() {
     for (to, verdict) in [(mute().await, Verdict::Up), (nobody().await, Verdict::Down)] {
-        let (mut watch, mut outcomes) = (Watch::new(&[(Kind::Tcp, to)], 100), 0);
-        while watch.board.dated(TargetId(0)).verdict == Verdict::Unknown {
+        let (mut watch, mut outcomes) = (Watch::new(&[(CheckKind::Tcp, to)], 100), 0);
+        while watch.board.dated_verdict(TargetId(0)).verdict == Verdict::Unknown {
             outcomes += usize::from(watch.next().await.is_some());
         }
-        assert_eq!((outcomes, watch.board.dated(TargetId(0)).verdict), (1, verdict));
+        assert_eq!((outcomes, watch.board.dated_verdict(TargetId(0)).verdict), (1, verdict));
     }
 }
 
 #[tokio::test]
 async fn a_reload_keeps_verdicts_and_probes_what_is_new() {
-    let (stays, new) = ((Kind::Tcp, mute().await), (Kind::Tcp, nobody().await));
+    let (stays, new) = ((CheckKind::Tcp, mute().await), (CheckKind::Tcp, nobody().await));
     let mut watch = Watch::new(std::slice::from_ref(&stays), 100);
     watch.until(&[0], Verdict::Up).await;
     watch.reload(&[stays, new]);
-    assert_eq!(watch.board.dated(TargetId(0)).verdict, Verdict::Up);
+    assert_eq!(watch.board.dated_verdict(TargetId(0)).verdict, Verdict::Up);
     watch.until(&[1], Verdict::Down).await;
-    assert_eq!(watch.board.dated(TargetId(0)).verdict, Verdict::Up);
+    assert_eq!(watch.board.dated_verdict(TargetId(0)).verdict, Verdict::Up);
 }
 
 #[tokio::test]
 async fn beyond_the_limit_of_probes_nothing_is_said_of_the_target() {
-    let mut watch = Watch::new(&[(Kind::Tcp, mute().await)], 0);
+    let mut watch = Watch::new(&[(CheckKind::Tcp, mute().await)], 0);
     let outcome = loop {
         if let Some(outcome) = watch.next().await {
             break outcome;
         }
     };
-    assert_eq!(outcome, Outcome::Local("0 probes are already in flight".into()));
-    assert_eq!(watch.board.dated(TargetId(0)).verdict, Verdict::Unknown);
+    assert_eq!(outcome, ProbeResult::LocalError("0 probes are already in flight".into()));
+    assert_eq!(watch.board.dated_verdict(TargetId(0)).verdict, Verdict::Unknown);
 }
 
 #[tokio::test]
 async fn a_publisher_that_hears_nothing_for_a_while_holds_up_no_probe_and_hears_the_last_word() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let to = listener.local_addr().unwrap();
-    let board = Board::default().carried(targets(&[(Kind::Tcp, to)]), Instant::now());
+    let board = HealthTable::default().rebuild_for_targets(targets(&[(CheckKind::Tcp, to)]), Instant::now());
     let (_lists, listed) = watch::channel(list(&board));
     // A channel with room for one message, which is never read.
     let (tell, told) = mpsc::channel(1);
@@ -551,7 +562,7 @@ async fn a_publisher_that_hears_nothing_for_a_while_holds_up_no_probe_and_hears_
 
 #[tokio::test]
 async fn it_ends_when_nobody_listens_any_more() {
-    let (lists, listed) = watch::channel(Arc::<List>::default());
+    let (lists, listed) = watch::channel(Arc::<ProbeList>::default());
     let (tell, _seen) = mpsc::channel(1);
     let running = tokio::spawn(schedule::run(listed, watch::channel(None).1, tell, 1));
     drop(lists);
@@ -562,7 +573,7 @@ async fn it_ends_when_nobody_listens_any_more() {
 async fn a_port_that_closes_is_down_as_promised_and_up_when_it_opens_again() {
     let listener = TcpListener::bind(free_port()).await.unwrap();
     let to = listener.local_addr().unwrap();
-    let mut watch = Watch::new(&[(Kind::Tcp, to)], 100);
+    let mut watch = Watch::new(&[(CheckKind::Tcp, to)], 100);
     watch.until(&[0], Verdict::Up).await;
     close(&listener);
     drop(listener);
@@ -575,8 +586,11 @@ async fn a_port_that_closes_is_down_as_promised_and_up_when_it_opens_again() {
 async fn nginx_that_is_killed_or_held_is_down_as_promised() {
     let Some(mut nginx) = nginx::start().await else { return };
     let tls = tls(None, true, Some(nginx.roots.clone()));
-    let kinds =
-        [(Kind::Http(http()), nginx.http), (Kind::Https(http(), tls), nginx.https), (rtmp(), nginx.rtmp)];
+    let kinds = [
+        (CheckKind::Http(http()), nginx.http),
+        (CheckKind::Https(http(), tls), nginx.https),
+        (rtmp(), nginx.rtmp),
+    ];
     let mut watch = Watch::new(&kinds, 100);
     watch.until(&[0, 1, 2], Verdict::Up).await;
 
@@ -587,6 +601,6 @@ async fn nginx_that_is_killed_or_held_is_down_as_promised() {
 
     nginx.kill();
     watch.until_down(&[0, 1, 2]).await;
-    let cause = watch.board.dated(TargetId(2)).cause.clone().unwrap();
+    let cause = watch.board.dated_verdict(TargetId(2)).cause.clone().unwrap();
     assert_eq!(cause.to_string(), "connect: refused");
 }

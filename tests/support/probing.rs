@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns::health::check::{Check, Kind};
-use steerdns::health::note::Note;
-use steerdns::health::target::{Aim, TargetKey};
-use steerdns::health::verdict::Outcome;
+use steerdns::health::check::{CheckKind, HealthCheck};
+use steerdns::health::probe_details::ProbeDetail;
+use steerdns::health::target::{ProbeSpec, TargetKey};
+use steerdns::health::verdict::ProbeResult;
 use steerdns::io::probe::prepared::Prepared;
 use steerdns::io::probe::{Memory, once};
 
@@ -20,16 +20,16 @@ pub const SHORT: Duration = Duration::from_millis(400);
 /// The deadline of probes that get an answer: machines stall.
 pub const LONG: Duration = Duration::from_secs(20);
 
-pub fn aim(kind: Kind, to: SocketAddr) -> Aim {
+pub fn aim(kind: CheckKind, to: SocketAddr) -> ProbeSpec {
     // No extension after connecting: the test's deadline is final.
-    let check = Check { timeout: Duration::ZERO, ..Check::new("c", kind, to.port()) };
+    let check = HealthCheck { timeout: Duration::ZERO, ..HealthCheck::new("c", kind, to.port()) };
     let address = "192.0.2.11".parse().unwrap();
     let key = TargetKey { cluster: "sin".into(), node: "sin-1".into(), address, check: "c".into() };
-    Aim { key, probe: to, check: Arc::new(check), by_name: None }
+    ProbeSpec { key, probe_addr: to, check: Arc::new(check), named_host: None }
 }
 
 /// Probes once, and returns the outcome in words, with the notes. Panics if the probe exceeds its deadline.
-pub async fn learned(kind: Kind, to: SocketAddr, allowed: Duration) -> (String, Vec<Note>) {
+pub async fn learned(kind: CheckKind, to: SocketAddr, allowed: Duration) -> (String, Vec<ProbeDetail>) {
     let aim = aim(kind, to);
     let prepared = Prepared::new(&aim.check);
     remembering(&aim, &prepared, &Memory::default(), allowed).await
@@ -37,29 +37,29 @@ pub async fn learned(kind: Kind, to: SocketAddr, allowed: Duration) -> (String, 
 
 /// Probes once with the memory of earlier probes, and returns the outcome in words, with the notes.
 pub async fn remembering(
-    aim: &Aim,
+    aim: &ProbeSpec,
     prepared: &Prepared,
     memory: &Memory,
     allowed: Duration,
-) -> (String, Vec<Note>) {
+) -> (String, Vec<ProbeDetail>) {
     let started = Instant::now();
     let (outcome, mut notes) = once(aim, prepared, memory, allowed).await;
     // That is always right here.
-    notes.retain(|note| !matches!(note, Note::Clock { ahead_s: -5..=5 }));
+    notes.retain(|note| !matches!(note, ProbeDetail::Clock { ahead_secs: -5..=5 }));
     assert!(started.elapsed() < allowed + BUSY, "outlived its deadline");
     let told = match outcome {
-        Outcome::Succeeded(took) => {
+        ProbeResult::Succeeded(took) => {
             assert!(took <= started.elapsed());
             "succeeded".into()
         }
-        Outcome::SucceededUntimed => "succeeded".into(),
-        Outcome::Failed(cause) => cause.to_string(),
+        ProbeResult::SucceededUntimed => "succeeded".into(),
+        ProbeResult::Failed(cause) => cause.to_string(),
         other => format!("{other:?}"),
     };
     (told, notes)
 }
 
 /// Probes once, and returns the outcome in words.
-pub async fn probe(kind: Kind, to: SocketAddr, allowed: Duration) -> String {
+pub async fn probe(kind: CheckKind, to: SocketAddr, allowed: Duration) -> String {
     learned(kind, to, allowed).await.0
 }

@@ -14,10 +14,12 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rcgen::{CertificateParams, CertifiedKey, KeyPair};
-use steerdns::health::check::{Check, CheckSecrets, Http, HttpMethod, HttpVersion, Kind, Tls};
-use steerdns::health::note::Note;
-use steerdns::health::target::{Aim, TargetKey};
-use steerdns::health::verdict::Outcome;
+use steerdns::health::check::{
+    CheckKind, CheckSecrets, CheckTlsConfig, HealthCheck, HttpCheck, HttpMethod, HttpVersion,
+};
+use steerdns::health::probe_details::ProbeDetail;
+use steerdns::health::target::{ProbeSpec, TargetKey};
+use steerdns::health::verdict::ProbeResult;
 use steerdns::io::probe::prepared::Prepared;
 use steerdns::io::probe::{Memory, once};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -32,22 +34,22 @@ use tokio_rustls::rustls::{ServerConfig, crypto::ring};
 pub(crate) const DEADLINE: Duration = Duration::from_secs(2);
 
 /// A target at this address, under a check with the defaults of clusters.toml, but for the timeout: no deadline is extended after connecting.
-pub(crate) fn aim(kind: Kind, to: SocketAddr) -> Aim {
+pub(crate) fn aim(kind: CheckKind, to: SocketAddr) -> ProbeSpec {
     let key = TargetKey { cluster: "sin".into(), node: "n".into(), address: to.ip(), check: "c".into() };
-    let check = Check { timeout: Duration::ZERO, ..Check::new("c", kind, to.port()) };
-    Aim { key, probe: to, check: Arc::new(check), by_name: None }
+    let check = HealthCheck { timeout: Duration::ZERO, ..HealthCheck::new("c", kind, to.port()) };
+    ProbeSpec { key, probe_addr: to, check: Arc::new(check), named_host: None }
 }
 
 /// A prober that keeps its memory between probes, as the schedule does.
 pub(crate) struct Prober {
-    aim: Aim,
+    aim: ProbeSpec,
     prepared: Prepared,
     memory: Memory,
     allowed: Duration,
 }
 
 impl Prober {
-    pub(crate) fn new(kind: Kind, to: SocketAddr) -> Prober {
+    pub(crate) fn new(kind: CheckKind, to: SocketAddr) -> Prober {
         let aim = aim(kind, to);
         Prober { prepared: Prepared::new(&aim.check), aim, memory: Memory::default(), allowed: DEADLINE }
     }
@@ -75,15 +77,15 @@ impl Prober {
     }
 
     /// Probes once, and returns the outcome in words, with the notes. Panics if the probe exceeds its deadline.
-    pub(crate) async fn probe(&self) -> (String, Vec<Note>) {
+    pub(crate) async fn probe(&self) -> (String, Vec<ProbeDetail>) {
         let started = Instant::now();
         let (outcome, mut notes) = once(&self.aim, &self.prepared, &self.memory, self.allowed).await;
         // That is always right here.
-        notes.retain(|note| !matches!(note, Note::Clock { ahead_s: -5..=5 }));
+        notes.retain(|note| !matches!(note, ProbeDetail::Clock { ahead_secs: -5..=5 }));
         assert!(started.elapsed() < self.allowed + BUSY, "outlived its deadline");
         let words = match outcome {
-            Outcome::Succeeded(_) | Outcome::SucceededUntimed => "succeeded".into(),
-            Outcome::Failed(cause) => cause.to_string(),
+            ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => "succeeded".into(),
+            ProbeResult::Failed(cause) => cause.to_string(),
             other => format!("{other:?}"),
         };
         (words, notes)
@@ -96,14 +98,14 @@ impl Prober {
 }
 
 /// Makes a first probe, and returns the outcome in words.
-pub(crate) async fn probe(kind: Kind, to: SocketAddr) -> String {
+pub(crate) async fn probe(kind: CheckKind, to: SocketAddr) -> String {
     Prober::new(kind, to).outcome().await
 }
 
 /// `GET /`, 200-299.
-pub(crate) fn http() -> Http {
-    Http {
-        version: HttpVersion::One,
+pub(crate) fn http() -> HttpCheck {
+    HttpCheck {
+        version: HttpVersion::Http1,
         method: HttpMethod::Get,
         path: "/".into(),
         host: None,
@@ -117,8 +119,13 @@ pub(crate) fn http() -> Http {
 }
 
 /// TLS settings that trust only these roots (PEM); `None`: any certificate.
-pub(crate) fn tls(roots: Option<&Arc<[u8]>>) -> Tls {
-    Tls { sni: None, verify: roots.is_some(), roots: roots.cloned(), expires_within: Duration::ZERO }
+pub(crate) fn tls(roots: Option<&Arc<[u8]>>) -> CheckTlsConfig {
+    CheckTlsConfig {
+        sni: None,
+        verify: roots.is_some(),
+        roots: roots.cloned(),
+        expires_within: Duration::ZERO,
+    }
 }
 
 /// A certificate for 127.0.0.1 that is valid for so many days, of which a day and an hour have passed.

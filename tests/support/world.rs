@@ -11,13 +11,15 @@ use steerdns::dns::wire::name::Name;
 use steerdns::files::issue::Issue;
 use steerdns::files::issue::show::{Format, issues as shown};
 use steerdns::files::read::Disk;
-use steerdns::health::known::{Kept, TargetVerdict};
-use steerdns::health::lapses::Regular;
-use steerdns::health::note::Note;
-use steerdns::health::overrides::{Beginning, LiveOverride, OverrideChange, Reach, Selector};
-use steerdns::health::rounds::{Report, Rounds, TargetOutcome};
-use steerdns::health::target::Target;
-use steerdns::health::verdict::{Cause, Outcome, TimedOutcome};
+use steerdns::health::overrides::{
+    ClearScope, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
+};
+use steerdns::health::partial_failure::RegularProbe;
+use steerdns::health::probe_details::ProbeDetail;
+use steerdns::health::scheduler::{HealthReport, ProbeScheduler, TargetResult};
+use steerdns::health::target::ProbeTarget;
+use steerdns::health::target_status::{StoredVerdict, TargetVerdict};
+use steerdns::health::verdict::{FailureCause, ProbeResult, TimedProbeResult};
 use steerdns::io::load::geography::Geography;
 use steerdns::io::load::{Loaded, Loading};
 use steerdns::places::cluster::OverrideKind;
@@ -102,12 +104,12 @@ pub struct World {
     /// The geography of the last load.
     pub geography: Geography,
     /// Reports to the publisher since the test last took them.
-    pub told: Vec<Report>,
+    pub told: Vec<HealthReport>,
     /// The last loaded Plan, which may not be in force yet.
     read: Arc<Plan>,
     publisher: Publisher,
     /// The targets' state machines. Their probes never end: tests supply the outcomes.
-    rounds: Rounds,
+    rounds: ProbeScheduler,
     began: Instant,
 }
 
@@ -126,15 +128,15 @@ impl World {
 
     /// The next life of this server, which was away for so long.
     pub fn restarted(&self, away: Duration) -> World {
-        World::remembering(Arc::clone(&self.read), &self.publisher.board().kept(self.now + away))
+        World::remembering(Arc::clone(&self.read), &self.publisher.board().to_stored(self.now + away))
     }
 
     /// Starts with a Plan and the verdicts of an earlier life.
-    fn remembering(plan: Arc<Plan>, kept: &[Kept]) -> World {
+    fn remembering(plan: Arc<Plan>, kept: &[StoredVerdict]) -> World {
         let now = Instant::now();
         let publisher = Publisher::new(Arc::clone(&plan), kept, now);
         let (news, geography) = (Vec::new(), Geography::default());
-        let (snapshot, rounds) = (Snapshot::default(), Rounds::new(now));
+        let (snapshot, rounds) = (Snapshot::default(), ProbeScheduler::new(now));
         let told = Vec::new();
         let mut world =
             World { snapshot, now, news, geography, told, read: plan, publisher, rounds, began: now };
@@ -153,7 +155,7 @@ impl World {
         self.geography = geography;
         self.handle(Event::Loaded(Arc::new(plan)));
         // Targets of a Plan that is not in force yet are probed, too.
-        self.rounds.load(&self.publisher.list(), self.now, &mut Vec::new());
+        self.rounds.set_targets(&self.publisher.list(), self.now, &mut Vec::new());
         Ok(())
     }
 
@@ -187,13 +189,13 @@ impl World {
         wait: Option<Duration>,
         length: Option<Duration>,
     ) -> Result<(), String> {
-        let target = Selector::parse(target)?;
+        let target = NodeSelector::parse(target)?;
         let word = match word {
             "drain" => OverrideKind::Drain,
             "hold-down" => OverrideKind::Down,
             "hold-up" => OverrideKind::Up,
             "clear" => {
-                self.handle(Event::Override(OverrideChange::Clear(target, Reach::All)));
+                self.handle(Event::Override(OverrideChange::Clear(target, ClearScope::All)));
                 return Ok(());
             }
             other => return Err(format!("`{other}` is no override")),
@@ -201,16 +203,16 @@ impl World {
         let (why, who, since) = ("a scenario".into(), "nobody".into(), self.now);
         let begins = wait.map(|wait| {
             let shown = Duration::from_secs(UNIX_S) + self.age();
-            Beginning::new((shown + wait).as_millis().try_into().unwrap(), shown, since)
+            ScheduledStart::new((shown + wait).as_millis().try_into().unwrap(), shown, since)
         });
         let until = length.map(|length| since + wait.unwrap_or_default() + length);
-        self.handle(Event::Override(OverrideChange::Give(LiveOverride {
+        self.handle(Event::Override(OverrideChange::Set(RuntimeOverride {
             target,
             kind: word,
-            why,
-            who,
+            reason: why,
+            operator: who,
             since,
-            begins,
+            scheduled_start: begins,
             until,
             stamp: None,
         })));
@@ -219,8 +221,8 @@ impl World {
 
     /// Lets all canaries answer or fail.
     pub fn canaries(&mut self, answer: bool) {
-        for target in self.snapshot.plan.distrust.targets() {
-            for _ in 0..target.aim.check.fall {
+        for target in self.snapshot.plan.distrust.canary_targets() {
+            for _ in 0..target.spec.check.fall {
                 if answer { self.succeed(&target) } else { self.fail(&target) }
             }
         }
@@ -240,25 +242,25 @@ impl World {
         let (snapshot, news) = self.publisher.publish(self.now);
         self.snapshot = snapshot.unwrap_or_else(|| self.snapshot.clone());
         if news.loaded || news.shared || !news.overrides.is_empty() {
-            self.rounds.load(&self.publisher.list(), self.now, &mut Vec::new());
+            self.rounds.set_targets(&self.publisher.list(), self.now, &mut Vec::new());
         }
         self.news.push(news);
     }
 
     /// Reports the state of targets to the publisher.
     fn report(&mut self) {
-        if let Some(report) = self.rounds.report(self.now) {
+        if let Some(report) = self.rounds.take_report(self.now) {
             self.told.push(report.clone());
             self.handle(Event::Reported(report));
         }
     }
 
     /// The targets that a text selects: `sin`, `sin/sin-1`, `sin/sin-1/192.0.2.11`, `all`; under one check or all.
-    pub fn targets(&self, whose: &str, check: Option<&str>) -> Vec<Target> {
+    pub fn targets(&self, whose: &str, check: Option<&str>) -> Vec<ProbeTarget> {
         let mut words = whose.split('/');
         let (cluster, node, address) = (words.next().unwrap(), words.next(), words.next());
         let of = self.read.targets.iter().filter(|target| {
-            let key = &target.aim.key;
+            let key = &target.spec.key;
             (cluster == "all" || *key.cluster == *cluster)
                 && node.is_none_or(|node| *key.node == *node)
                 && address.is_none_or(|address| key.address.to_string() == address)
@@ -268,69 +270,77 @@ impl World {
     }
 
     /// Supplies an outcome for `target`; a doubt would be decided at `decided_by`.
-    pub fn observe(&mut self, target: &Target, outcome: Outcome, decided_by: Instant) {
+    pub fn observe(&mut self, target: &ProbeTarget, outcome: ProbeResult, decided_by: Instant) {
         let started = self.now.checked_sub(Duration::from_millis(10)).unwrap_or(self.now);
-        let seen = TimedOutcome { outcome, started, at: self.now, decided_by };
-        self.observed(&TargetOutcome { aim: target.aim.clone(), seen });
+        let seen =
+            TimedProbeResult { result: outcome, started, timestamp: self.now, decision_deadline: decided_by };
+        self.observed(&TargetResult { spec: target.spec.clone(), timed: seen });
     }
 
     /// Supplies the same outcome for many targets, and reports once.
-    pub fn observe_all(&mut self, targets: &[Target], outcome: &Outcome) {
+    pub fn observe_all(&mut self, targets: &[ProbeTarget], outcome: &ProbeResult) {
         for target in targets {
             let (started, at, decided_by) = (self.now, self.now, self.now + Duration::from_secs(3));
-            let seen = TimedOutcome { outcome: outcome.clone(), started, at, decided_by };
-            self.rounds.observe(&TargetOutcome { aim: target.aim.clone(), seen }, &mut Vec::new());
+            let seen = TimedProbeResult {
+                result: outcome.clone(),
+                started,
+                timestamp: at,
+                decision_deadline: decided_by,
+            };
+            self.rounds
+                .replay_result(&TargetResult { spec: target.spec.clone(), timed: seen }, &mut Vec::new());
         }
         self.report();
     }
 
     /// Supplies an outcome.
-    pub fn observed(&mut self, observation: &TargetOutcome) {
-        self.rounds.observe(observation, &mut Vec::new());
+    pub fn observed(&mut self, observation: &TargetResult) {
+        self.rounds.replay_result(observation, &mut Vec::new());
         self.report();
     }
 
     /// Supplies a detail that a probe of `target` learned.
-    pub fn noted(&mut self, target: &Target, note: Note) {
-        self.handle(Event::Noted(target.aim.clone(), note));
+    pub fn noted(&mut self, target: &ProbeTarget, note: ProbeDetail) {
+        self.handle(Event::Noted(target.spec.clone(), note));
     }
 
     /// Brings a target up by successes.
-    pub fn up(&mut self, target: &Target) {
-        for _ in 0..target.aim.check.rise {
+    pub fn up(&mut self, target: &ProbeTarget) {
+        for _ in 0..target.spec.check.rise {
             self.succeed(target);
         }
     }
 
     /// Brings a target down by failures.
-    pub fn down(&mut self, target: &Target) {
-        for _ in 0..target.aim.check.fall {
+    pub fn down(&mut self, target: &ProbeTarget) {
+        for _ in 0..target.spec.check.fall {
             self.fail(target);
         }
     }
 
     /// One success.
-    pub fn succeed(&mut self, target: &Target) {
-        self.observe(target, Outcome::Succeeded(Duration::from_millis(10)), self.now);
+    pub fn succeed(&mut self, target: &ProbeTarget) {
+        self.observe(target, ProbeResult::Succeeded(Duration::from_millis(10)), self.now);
     }
 
     /// One failure; a doubt would be decided 3 s later.
-    pub fn fail(&mut self, target: &Target) {
-        let cause = Cause { layer: "connect", what: "refused".into() };
-        self.observe(target, Outcome::Failed(cause), self.now + Duration::from_secs(3));
+    pub fn fail(&mut self, target: &ProbeTarget) {
+        let cause = FailureCause { layer: "connect", message: "refused".into() };
+        self.observe(target, ProbeResult::Failed(cause), self.now + Duration::from_secs(3));
     }
 
     /// A late probe: the target is suspect for so long.
-    pub fn suspect(&mut self, target: &Target, decided_within: Duration) {
-        self.observe(target, Outcome::Late, self.now + decided_within);
+    pub fn suspect(&mut self, target: &ProbeTarget, decided_within: Duration) {
+        self.observe(target, ProbeResult::Late, self.now + decided_within);
     }
 
     /// Lets a target fail so many of every four regular probes for a minute, one a second, while re-probes succeed.
-    pub fn fail_partly(&mut self, target: &Target, of_four: u32) {
-        let aim = target.aim.clone();
+    pub fn fail_partly(&mut self, target: &ProbeTarget, of_four: u32) {
+        let aim = target.spec.clone();
         let mut tracker = self.rounds.tracker(&aim).expect("it is probed").clone();
-        let cause = Cause { layer: "status", what: "503".into() };
-        let (failed, succeeded) = (Outcome::Failed(cause), Outcome::Succeeded(Duration::from_millis(10)));
+        let cause = FailureCause { layer: "status", message: "503".into() };
+        let (failed, succeeded) =
+            (ProbeResult::Failed(cause), ProbeResult::Succeeded(Duration::from_millis(10)));
         for second in 0..60 {
             let is_lapse = second % 4 < of_four;
             let started = self.now + Duration::from_secs(second.into());
@@ -339,15 +349,23 @@ impl World {
                 let ended = started + ended;
                 if !is_lapse || outcome == &failed {
                     let allowed = Duration::from_secs(1);
-                    tracker.sample(Regular { started, ended, allowed, outcome }, &aim.check);
+                    tracker.record_regular_probe(
+                        RegularProbe { started, ended, timeout: allowed, result: outcome },
+                        &aim.check,
+                    );
                 }
-                let seen = TimedOutcome { outcome: outcome.clone(), started, at: ended, decided_by: ended };
-                tracker.observe(&seen, &aim.check);
+                let seen = TimedProbeResult {
+                    result: outcome.clone(),
+                    started,
+                    timestamp: ended,
+                    decision_deadline: ended,
+                };
+                tracker.apply_result(&seen, &aim.check);
             }
         }
         self.now += Duration::from_secs(60);
-        let known = vec![(aim, TargetVerdict::of(tracker))];
-        self.handle(Event::Reported(Report { known, ..Report::default() }));
+        let known = vec![(aim, TargetVerdict::from_tracker(tracker))];
+        self.handle(Event::Reported(HealthReport { statuses: known, ..HealthReport::default() }));
     }
 
     /// Brings all targets up.

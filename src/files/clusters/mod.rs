@@ -22,7 +22,7 @@ use crate::files::issue::{At, Issue, Source, defer, is_grave};
 use crate::files::keys;
 use crate::files::server::fleet::{WrittenVantage, vantage};
 use crate::files::text::words::shown;
-use crate::health::council::VANTAGES_MAX;
+use crate::health::quorum::MAX_VANTAGES;
 use crate::places::cluster::{
     CLUSTERS_MAX, FAMILY_ADDRESSES_MAX, FailbackMode, IpFamily, Node, StaticOverride,
 };
@@ -121,7 +121,7 @@ fn root(mut table: Table<'_>, issues: &mut Vec<Issue>) -> ClustersFile {
     at_most(checks.len(), CHECKS_MAX, "checks", &at, issues);
     at_most(clusters.len(), CLUSTERS_MAX, "clusters", &at, issues);
     same_keys(vantages.iter().map(|vantage| &vantage.key), "vantage", issues);
-    at_most(vantages.len(), VANTAGES_MAX, "vantages", &at, issues);
+    at_most(vantages.len(), MAX_VANTAGES, "vantages", &at, issues);
     let wholeness = Wholeness::Whole;
     ClustersFile { checks, clusters, policies, balancing, vantages, is_there: true, wholeness }
 }
@@ -247,9 +247,10 @@ fn short_of_nodes(needed: &Written<u16>, key: &str, nodes: &[WrittenNode], issue
 mod tests {
     use super::*;
     use crate::health::check::{
-        Dns, DnsOver, Exec, HttpMethod, HttpVersion, Icmp, Kind, Loss, Rejected, Srt, Wanted,
+        CheckKind, DnsCheck, DnsCheckTransport, ExecCheck, ExpectedJsonValue, HttpMethod, HttpVersion,
+        IcmpCheck, IcmpLossLimit, SrtCheck, SrtRejectPolicy,
     };
-    use crate::health::load::{Figure, LoadSource, Series};
+    use crate::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
     use crate::places::cluster::OverrideKind;
     use std::time::Duration;
 
@@ -302,9 +303,9 @@ mod tests {
         assert_eq!(ports, [8890, 80, 443, 1935, 443]);
         let [_, http, https, rtmp, _] = &file.checks[..] else { panic!("five checks") };
         assert!(
-            matches!(&http.check.kind, Kind::Http(http) if http.path == "/" && http.status == [(200, 299)])
+            matches!(&http.check.kind, CheckKind::Http(http) if http.path == "/" && http.status == [(200, 299)])
         );
-        assert!(matches!(&https.check.kind, Kind::Https(_, tls) if tls.verify));
+        assert!(matches!(&https.check.kind, CheckKind::Https(_, tls) if tls.verify));
         let two_weeks = Duration::from_secs(14 * 86_400);
         assert!(
             file.checks
@@ -312,7 +313,7 @@ mod tests {
                 .filter_map(|check| check.check.kind.tls())
                 .all(|tls| tls.expires_within == two_weeks)
         );
-        assert!(matches!(&rtmp.check.kind, Kind::Rtmp(rtmp) if rtmp.app == "live"));
+        assert!(matches!(&rtmp.check.kind, CheckKind::Rtmp(rtmp) if rtmp.app == "live"));
         assert_eq!((http.check.fall, http.check.rise), (5, 5));
     }
 
@@ -329,16 +330,29 @@ mod tests {
         assert_eq!(ports, [443, 9000, 3478, 53, 0, 0, 9999]);
         let kinds: Vec<_> = file.checks.into_iter().map(|check| check.check.kind).collect();
         let [rtmps, srt, stun, dns, icmp, exec, agent] = &kinds[..] else { panic!("seven checks") };
-        let Kind::Rtmps(rtmp, tls) = rtmps else { panic!("{rtmps:?}") };
+        let CheckKind::Rtmps(rtmp, tls) = rtmps else { panic!("{rtmps:?}") };
         assert_eq!((rtmp.play.as_deref(), tls.verify), (Some("show"), true));
-        assert_eq!(srt, &Kind::Srt(Srt { streamid: None, rejected: Rejected::Succeeds, publish: None }));
+        assert_eq!(
+            srt,
+            &CheckKind::Srt(SrtCheck { streamid: None, on_reject: SrtRejectPolicy::Pass, publish: None })
+        );
         let name = Name::parse("www.example.com.", None).unwrap();
-        let asked = Dns { name, rtype: 1, over: DnsOver::Udp, rcode: 0, answers: 1, authoritative: false };
-        assert_eq!(dns, &Kind::Dns(asked));
-        assert_eq!(icmp, &Kind::Icmp(Icmp { loss: Some(Loss { max: 0.2, window: 20 }) }));
+        let asked = DnsCheck {
+            name,
+            rtype: 1,
+            transport: DnsCheckTransport::Udp,
+            rcode: 0,
+            min_answers: 1,
+            authoritative: false,
+        };
+        assert_eq!(dns, &CheckKind::Dns(asked));
+        assert_eq!(icmp, &CheckKind::Icmp(IcmpCheck { loss: Some(IcmpLossLimit { max: 0.2, window: 20 }) }));
         let command = vec!["/bin/true".into(), "${NODE}".into()];
-        assert_eq!(exec, &Kind::Exec(Exec { command, load: "load".into(), unknown_fails: false }));
-        assert_eq!((stun, agent), (&Kind::Stun, &Kind::Agent));
+        assert_eq!(
+            exec,
+            &CheckKind::Exec(ExecCheck { command, load_label: "load".into(), unknown_is_failure: false })
+        );
+        assert_eq!((stun, agent), (&CheckKind::Stun, &CheckKind::Agent));
     }
 
     #[test]
@@ -346,8 +360,8 @@ mod tests {
         let file = file(
             "check.d = { kind = \"dns\", name = \".\", rcode = \"REFUSED\", type = \"SOA\", tcp = true }",
         );
-        let Kind::Dns(dns) = &file.checks[0].check.kind else { panic!("dns") };
-        assert_eq!((dns.rcode, dns.answers, dns.rtype, dns.over), (5, 0, 6, DnsOver::Tcp));
+        let CheckKind::Dns(dns) = &file.checks[0].check.kind else { panic!("dns") };
+        assert_eq!((dns.rcode, dns.min_answers, dns.rtype, dns.transport), (5, 0, 6, DnsCheckTransport::Tcp));
     }
 
     #[test]
@@ -357,7 +371,7 @@ mod tests {
              host = \"play.example.com\"\nheaders = { X-Probe = \"1\" }\nsni = \"edge.example.com\"\nroots = \"own.pem\"\n\
              expect = { status = [200, \"301-302\"], body = \"ok\", header = { Server = \"nginx\" } }",
         );
-        let Kind::Https(http, tls) = &file.checks[0].check.kind else { panic!("https") };
+        let CheckKind::Https(http, tls) = &file.checks[0].check.kind else { panic!("https") };
         assert_eq!((http.method, &*http.path), (HttpMethod::Get, "/live?x=1"));
         assert_eq!(http.host.as_deref(), Some("play.example.com"));
         assert_eq!(http.headers, [("X-Probe".into(), "1".into())]);
@@ -380,21 +394,24 @@ mod tests {
         let [h, f, w, g] = &file.checks[..] else { panic!("four checks") };
         let ports: Vec<u16> = file.checks.iter().map(|check| check.check.port).collect();
         assert_eq!(ports, [80, 443, 80, 50051]);
-        let Kind::Hls(hls) = &h.check.kind else { panic!("hls") };
+        let CheckKind::Hls(hls) = &h.check.kind else { panic!("hls") };
         assert_eq!(
-            (&*hls.at.path, hls.live, hls.max_age),
+            (&*hls.resource.path, hls.live, hls.max_age),
             ("/live/a.m3u8", true, Some(Duration::from_secs(9)))
         );
-        let Kind::Flv(flv) = &f.check.kind else { panic!("flv") };
-        let tls = flv.at.tls.as_ref().unwrap();
-        assert_eq!((flv.tags, tls.verify, tls.expires_within), (150, true, Duration::from_secs(3 * 86_400)));
+        let CheckKind::Flv(flv) = &f.check.kind else { panic!("flv") };
+        let tls = flv.resource.tls.as_ref().unwrap();
+        assert_eq!(
+            (flv.min_tags, tls.verify, tls.expires_within),
+            (150, true, Duration::from_secs(3 * 86_400))
+        );
         assert_eq!(f.roots.as_ref().map(|roots| roots.value.clone()), Some("zones/own.pem".into()));
-        let Kind::Whip(whip) = &w.check.kind else { panic!("whip") };
+        let CheckKind::Whip(whip) = &w.check.kind else { panic!("whip") };
         assert_eq!((whip.post, whip.token.as_deref()), (true, Some("t0ken")));
-        assert_eq!((whip.at.host.as_deref(), &whip.at.tls), (Some("in.example.com"), &None));
-        let Kind::Grpc(grpc) = &g.check.kind else { panic!("grpc") };
-        assert_eq!((&*grpc.service, &*grpc.at.path), ("live.Ingest", "/grpc.health.v1.Health/Check"));
-        assert_eq!(grpc.at.headers, [("X-Probe".into(), "1".into())]);
+        assert_eq!((whip.resource.host.as_deref(), &whip.resource.tls), (Some("in.example.com"), &None));
+        let CheckKind::Grpc(grpc) = &g.check.kind else { panic!("grpc") };
+        assert_eq!((&*grpc.service, &*grpc.resource.path), ("live.Ingest", "/grpc.health.v1.Health/Check"));
+        assert_eq!(grpc.resource.headers, [("X-Probe".into(), "1".into())]);
     }
 
     #[test]
@@ -405,18 +422,22 @@ mod tests {
              [check.b]\nkind = \"https\"\nhttp = \"any\"\nload = { prometheus = 'out{dev=\"e\"}', max = 5, rate = true }\n",
         );
         let [a, b] = &file.checks[..] else { panic!("two checks") };
-        let (Kind::Http(a), Kind::Https(b, _)) = (&a.check.kind, &b.check.kind) else {
+        let (CheckKind::Http(a), CheckKind::Https(b, _)) = (&a.check.kind, &b.check.kind) else {
             panic!("http, https")
         };
-        assert_eq!((a.version, b.version), (HttpVersion::Two, HttpVersion::Any));
-        let wanted = [Wanted::Flag(true), Wanted::Number(2.0), Wanted::Text("up".into())];
+        assert_eq!((a.version, b.version), (HttpVersion::Http2, HttpVersion::Any));
+        let wanted = [
+            ExpectedJsonValue::Boolean(true),
+            ExpectedJsonValue::Number(2.0),
+            ExpectedJsonValue::String("up".into()),
+        ];
         assert_eq!(a.json.len(), wanted.len());
         for wanted in wanted {
             assert!(a.json.iter().any(|(_, is)| *is == wanted), "{wanted}");
         }
-        let figure = Figure::Json("/out".into());
-        assert_eq!(a.load, Some(LoadSource { figure, max: 9e9, rate: false }));
-        let figure = Figure::Prometheus(Series::parse("out{dev=\"e\"}").unwrap());
-        assert_eq!(b.load, Some(LoadSource { figure, max: 5.0, rate: true }));
+        let figure = LoadMetric::Json("/out".into());
+        assert_eq!(a.load, Some(LoadSource { metric: figure, max: 9e9, is_rate: false }));
+        let figure = LoadMetric::Prometheus(PrometheusSeries::parse("out{dev=\"e\"}").unwrap());
+        assert_eq!(b.load, Some(LoadSource { metric: figure, max: 5.0, is_rate: true }));
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::files::text::words::{listed, nearest};
-use crate::health::overrides::Selector;
+use crate::health::overrides::NodeSelector;
 use crate::places::cluster::Inventory;
 
 /// The most nodes of the same key that a sentence names.
@@ -14,13 +14,13 @@ const NAMED_MAX: usize = 5;
 ///
 /// # Errors
 /// No node matches, or nodes of several clusters have this key.
-pub fn resolve(target: &Selector, inventory: &Inventory) -> Result<Selector, Unclear> {
-    if target.count(inventory) > 0 || target.awaits_nodes(inventory) {
+pub fn resolve(target: &NodeSelector, inventory: &Inventory) -> Result<NodeSelector, Unclear> {
+    if target.count_matching_nodes(inventory) > 0 || target.matches_future_nodes(inventory) {
         return Ok(target.clone());
     }
     let nodes = nodes_called(target, inventory);
     match &nodes[..] {
-        [(cluster, node)] => Ok(Selector::Nodes { cluster: (*cluster).into(), node: (*node).into() }),
+        [(cluster, node)] => Ok(NodeSelector::Nodes { cluster: (*cluster).into(), node: (*node).into() }),
         [] => {
             let target = target.to_string();
             Err(Unclear::Nothing { near: near(&target, inventory), target })
@@ -89,8 +89,8 @@ impl fmt::Display for Unclear {
 }
 
 /// All nodes whose key is the whole of a target, with the keys of their clusters.
-fn nodes_called<'i>(target: &Selector, inventory: &'i Inventory) -> Vec<(&'i str, &'i str)> {
-    let Selector::Nodes { cluster: key, node: all } = target else { return Vec::new() };
+fn nodes_called<'i>(target: &NodeSelector, inventory: &'i Inventory) -> Vec<(&'i str, &'i str)> {
+    let NodeSelector::Nodes { cluster: key, node: all } = target else { return Vec::new() };
     if &**all != "*" {
         return Vec::new();
     }
@@ -104,7 +104,9 @@ fn nodes_called<'i>(target: &Selector, inventory: &'i Inventory) -> Vec<(&'i str
 /// The target of an inventory that is most like what was written: a cluster, a node or a region. `asia` finds `region:asia`, and `edge-*`
 /// finds `*/edge-*`, before any target that is only spelled alike.
 fn near(written: &str, inventory: &Inventory) -> Option<String> {
-    let matches = |target: &String| Selector::parse(target).is_ok_and(|target| target.count(inventory) > 0);
+    let matches = |target: &String| {
+        NodeSelector::parse(target).is_ok_and(|target| target.count_matching_nodes(inventory) > 0)
+    };
     if !written.contains(['/', ':'])
         && let Some(known) =
             ["region:", "*/"].map(|before| format!("{before}{written}")).into_iter().find(matches)
@@ -150,7 +152,7 @@ mod tests {
     }
 
     fn resolved(target: &str) -> String {
-        let resolved = resolve(&Selector::parse(target).unwrap(), &inventory());
+        let resolved = resolve(&NodeSelector::parse(target).unwrap(), &inventory());
         resolved.map_or_else(|unclear| unclear.to_string(), |target| target.to_string())
     }
 

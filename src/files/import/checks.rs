@@ -6,8 +6,8 @@ use super::draft::{Probe, Service, Site};
 use super::settle::{distinct, label};
 use crate::files::issue::Issue;
 use crate::files::text::duration::shown;
-use crate::health::check::{Check, HoldDown, Kind};
-use crate::health::promise::Detection;
+use crate::health::check::{CheckKind, HealthCheck, HoldDown};
+use crate::health::detection_bound::DetectionBound;
 
 /// Interval, timeout, and `fall`, the number of failures that turn a verdict.
 pub(super) type Pace = (Duration, Duration, u32);
@@ -29,7 +29,7 @@ pub(super) struct SettledCheck {
 
 /// What a check does.
 pub(super) enum What {
-    Probe(Box<Check>),
+    Probe(Box<HealthCheck>),
     /// A check of kind `all`, made of the checks with these keys.
     All(Vec<String>),
 }
@@ -37,16 +37,16 @@ pub(super) enum What {
 /// All checks of all services.
 pub(super) struct Checks {
     /// The source's check, and what is written for it.
-    probes: Vec<(Check, SettledCheck)>,
+    probes: Vec<(HealthCheck, SettledCheck)>,
     together: Vec<SettledCheck>,
     /// The check for sites that the source does not probe.
-    otherwise: Check,
+    otherwise: HealthCheck,
 }
 
 impl Checks {
     /// The checks of these services; `port` is probed where the source probes nothing.
     pub(super) fn of(services: &[&Service], port: u16, remarks: &mut Vec<Issue>) -> Checks {
-        let otherwise = check(&format!("tcp-{port}"), Kind::Tcp, port, PACES[0]);
+        let otherwise = check(&format!("tcp-{port}"), CheckKind::Tcp, port, PACES[0]);
         let mut checks = Checks { probes: Vec::new(), together: Vec::new(), otherwise };
         let bare = services.iter().find(|service| service.sites.iter().any(|site| site.probes.is_empty()));
         if let Some(service) = bare {
@@ -97,17 +97,17 @@ impl Checks {
     /// `ttl` by them; else takes faster ones.
     fn settle(&self, probe: &Probe, ttl: Duration, remarks: &mut Vec<Issue>) -> SettledCheck {
         let key = distinct(&label(&probe.check.key, "check"), |key| self.is_taken(key));
-        let mut check = Check { key: key.as_str().into(), ..probe.check.clone() };
+        let mut check = HealthCheck { key: key.as_str().into(), ..probe.check.clone() };
         check.interval = check.interval.clamp(Duration::from_millis(100), Duration::from_secs(3600));
         check.timeout = check.timeout.clamp(Duration::from_millis(50), Duration::from_secs(60));
         check.fall = check.fall.clamp(1, 100);
         check.rise = check.rise.clamp(1, 100);
-        let is_kept = |check: &Check| Detection::worst(check).total() <= ttl;
+        let is_kept = |check: &HealthCheck| DetectionBound::worst_case(check).total() <= ttl;
         if probe.unseen > ttl || !is_kept(&check) {
             let faster = PACES.into_iter().map(|pace| paced(&check, pace));
             check = faster.clone().find(is_kept).or_else(|| faster.clone().next_back()).unwrap_or(check);
         }
-        let now = shown(Detection::worst(&check).total());
+        let now = shown(DetectionBound::worst_case(&check).total());
         let about = match probe.unseen {
             Duration::ZERO => format!("A silent death is seen within {now}."),
             unseen => format!("A silent death is seen within {now}; it was {} before.", shown(unseen)),
@@ -130,7 +130,7 @@ impl Checks {
 
     fn keys(&self, site: &Site) -> Vec<String> {
         let bare = [&self.otherwise];
-        let own: Vec<&Check> = site.probes.iter().map(|probe| &probe.check).collect();
+        let own: Vec<&HealthCheck> = site.probes.iter().map(|probe| &probe.check).collect();
         let own = if own.is_empty() { &bare[..] } else { &own };
         let settled = own.iter().filter_map(|own| self.probes.iter().find(|(check, _)| check == *own));
         settled.map(|(_, settled)| settled.key.clone()).collect()
@@ -149,8 +149,8 @@ impl Checks {
     }
 }
 
-fn paced(check: &Check, (interval, timeout, fall): Pace) -> Check {
-    Check {
+fn paced(check: &HealthCheck, (interval, timeout, fall): Pace) -> HealthCheck {
+    HealthCheck {
         interval: interval.min(check.interval),
         timeout: timeout.min(check.timeout),
         fall: fall.min(check.fall),
@@ -159,8 +159,8 @@ fn paced(check: &Check, (interval, timeout, fall): Pace) -> Check {
 }
 
 /// A check with this pace, and with a `rise` that equals its `fall`.
-pub(super) fn check(key: &str, kind: Kind, port: u16, (interval, timeout, fall): Pace) -> Check {
-    Check {
+pub(super) fn check(key: &str, kind: CheckKind, port: u16, (interval, timeout, fall): Pace) -> HealthCheck {
+    HealthCheck {
         key: key.into(),
         kind,
         port,

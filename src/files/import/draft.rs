@@ -12,7 +12,7 @@ use super::choice::Choice;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::Record;
 use crate::files::issue::{At, Issue, Source};
-use crate::health::check::Check;
+use crate::health::check::HealthCheck;
 use crate::places::cluster::IpFamily;
 use crate::places::geo::location::GeoPoint;
 use crate::steering::rules::From;
@@ -127,7 +127,7 @@ pub(super) struct Rule {
 /// A check of the source.
 #[derive(Clone, Debug)]
 pub(super) struct Probe {
-    pub(super) check: Check,
+    pub(super) check: HealthCheck,
     pub(super) at: At,
     /// The longest time for which the source does not notice a silent death.
     pub(super) unseen: Duration,

@@ -8,7 +8,7 @@ use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
-use crate::health::check::Kind;
+use crate::health::check::CheckKind;
 
 /// Makes the services of all zones fit.
 pub(super) fn fit(zones: &mut [Zone], remarks: &mut Vec<Issue>) {
@@ -75,7 +75,7 @@ fn addresses(service: &mut Service, remarks: &mut Vec<Issue>) {
 
 /// Leaves out the parts of a check's request that HTTP or the file of clusters cannot hold.
 fn request(probe: &mut Probe, remarks: &mut Vec<Issue>) {
-    let (Kind::Http(http) | Kind::Https(http, _)) = &mut probe.check.kind else { return };
+    let (CheckKind::Http(http) | CheckKind::Https(http, _)) = &mut probe.check.kind else { return };
     let mut lost = |what: String| {
         remarks.push(Issue::warning(probe.at.clone(), what).remedy("the check is imported without it"))
     };

@@ -12,7 +12,7 @@ use super::draft::Node;
 use super::settle::{Cluster, Order, Policy, Settled, Steered};
 use crate::dns::wire::name::Name;
 use crate::files::text::duration::shown;
-use crate::health::check::{Check, Exec, Http, HttpMethod, Kind, Tls};
+use crate::health::check::{CheckKind, CheckTlsConfig, ExecCheck, HealthCheck, HttpCheck, HttpMethod};
 use crate::steering::rules::From;
 
 /// The longest line, in octets: longer lists go over several lines.
@@ -93,14 +93,14 @@ fn check_of(SettledCheck { key, about, what }: &SettledCheck) -> String {
         }
         What::Probe(check) => check,
     };
-    line(&mut out, "kind", &quoted(check.kind.word()));
+    line(&mut out, "kind", &quoted(check.kind.as_str()));
     if check.port != 0 {
         line(&mut out, "port", &check.port.to_string());
     }
     match &check.kind {
-        Kind::Http(http) => out += &http_of(http),
-        Kind::Https(http, tls) => out += &(http_of(http) + &tls_of(tls)),
-        Kind::Exec(Exec { command, .. }) => {
+        CheckKind::Http(http) => out += &http_of(http),
+        CheckKind::Https(http, tls) => out += &(http_of(http) + &tls_of(tls)),
+        CheckKind::Exec(ExecCheck { command, .. }) => {
             let words = command.iter().map(|word| quoted(word)).collect();
             line(&mut out, "command", &list(words, "command = ".len()));
         }
@@ -109,7 +109,7 @@ fn check_of(SettledCheck { key, about, what }: &SettledCheck) -> String {
     out + &pace_of(check) + "\n"
 }
 
-fn pace_of(check: &Check) -> String {
+fn pace_of(check: &HealthCheck) -> String {
     let (interval, timeout) = (shown(check.interval), shown(check.timeout));
     format!(
         "interval = \"{interval}\"\ntimeout = \"{timeout}\"\nfall = {}\nrise = {}\n",
@@ -117,7 +117,7 @@ fn pace_of(check: &Check) -> String {
     )
 }
 
-fn http_of(http: &Http) -> String {
+fn http_of(http: &HttpCheck) -> String {
     let mut out = String::new();
     if http.method == HttpMethod::Head {
         line(&mut out, "method", "\"HEAD\"");
@@ -141,7 +141,7 @@ fn http_of(http: &Http) -> String {
     out
 }
 
-fn tls_of(tls: &Tls) -> String {
+fn tls_of(tls: &CheckTlsConfig) -> String {
     let mut out = String::new();
     if let Some(sni) = &tls.sni {
         line(&mut out, "sni", &quoted(sni));

@@ -3,13 +3,13 @@
 use url::{Position, Url};
 
 use crate::base::uri;
-use crate::health::check::{Http, HttpMethod, HttpVersion, Kind, Tls};
+use crate::health::check::{CheckKind, CheckTlsConfig, HttpCheck, HttpMethod, HttpVersion};
 
 /// The default of `expires_within`, which is why it is not written.
 const EXPIRES_WITHIN: std::time::Duration = std::time::Duration::from_secs(14 * 86_400);
 
 /// The check that requests a URL, and its port; `None`: it is not an HTTP URL.
-pub(super) fn check(url: &str, status: (u16, u16), body: Option<&str>) -> Option<(Kind, u16)> {
+pub(super) fn check(url: &str, status: (u16, u16), body: Option<&str>) -> Option<(CheckKind, u16)> {
     let url = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"))?;
     let path = &url[Position::BeforePath..Position::AfterQuery];
     Some((kind(url.scheme() == "https", url.host_str(), path, status, body), url.port_or_known_default()?))
@@ -28,10 +28,10 @@ pub(super) fn kind(
     path: &str,
     status: (u16, u16),
     body: Option<&str>,
-) -> Kind {
+) -> CheckKind {
     let path = uri::encode_target(path.trim_start_matches('/'));
-    let http = Http {
-        version: HttpVersion::One,
+    let http = HttpCheck {
+        version: HttpVersion::Http1,
         method: HttpMethod::Get,
         path: format!("/{path}"),
         host: host.filter(|host| !host.is_empty()).map(Into::into),
@@ -43,9 +43,12 @@ pub(super) fn kind(
         load: None,
     };
     if !is_encrypted {
-        return Kind::Http(http);
+        return CheckKind::Http(http);
     }
-    Kind::Https(http, Tls { sni: None, verify: false, roots: None, expires_within: EXPIRES_WITHIN })
+    CheckKind::Https(
+        http,
+        CheckTlsConfig { sni: None, verify: false, roots: None, expires_within: EXPIRES_WITHIN },
+    )
 }
 
 /// What to call the check of a URL: its host.
@@ -66,7 +69,9 @@ mod tests {
             ("http://直播.example/", "xn--z6ut02b.example", 80, "/"),
         ];
         for (url, host, port, path) in cases {
-            let Some((Kind::Http(http) | Kind::Https(http, _), found)) = check(url, (200, 200), None) else {
+            let Some((CheckKind::Http(http) | CheckKind::Https(http, _), found)) =
+                check(url, (200, 200), None)
+            else {
                 panic!("{url}")
             };
             assert_eq!((http.host.as_deref(), found, &*http.path), (Some(host), port, path));

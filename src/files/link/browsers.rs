@@ -9,7 +9,7 @@ use super::world::World;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 use crate::files::issue::{At, Issue, is_grave};
-use crate::health::check::{Check, Kind, probing};
+use crate::health::check::{CheckKind, HealthCheck, leaf_checks};
 use crate::places::cluster::{CheckId, Inventory};
 
 /// The ports of `http://` and `https://`.
@@ -20,7 +20,7 @@ const HTTPS: u16 = 443;
 /// record as an order to use TLS (RFC 9460 §9.5).
 pub(super) fn check(
     world: &World,
-    (inventory, checks): (&Inventory, &[Arc<Check>]),
+    (inventory, checks): (&Inventory, &[Arc<HealthCheck>]),
     policies: &Policies<'_>,
     services: &[Resolved<'_>],
     issues: &mut Vec<Issue>,
@@ -53,14 +53,15 @@ pub(super) fn check(
 }
 
 /// The layer of a check that speaks plain HTTP, unless another layer probes TLS or its port.
-fn plain_alone(checks: &[Arc<Check>], id: CheckId) -> Option<&Check> {
-    let layers: Vec<&Check> = probing(checks, id).into_iter().map(|id| &*checks[usize::from(id.0)]).collect();
+fn plain_alone(checks: &[Arc<HealthCheck>], id: CheckId) -> Option<&HealthCheck> {
+    let layers: Vec<&HealthCheck> =
+        leaf_checks(checks, id).into_iter().map(|id| &*checks[usize::from(id.0)]).collect();
     if layers.iter().any(|check| check.kind.tls().is_some() || check.port == HTTPS) {
         return None;
     }
     layers.into_iter().find(|check| match check.kind {
-        Kind::Http(_) | Kind::Hls(_) | Kind::Flv(_) | Kind::Whip(_) => true,
-        Kind::Tcp => check.port == HTTP,
+        CheckKind::Http(_) | CheckKind::Hls(_) | CheckKind::Flv(_) | CheckKind::Whip(_) => true,
+        CheckKind::Tcp => check.port == HTTP,
         _ => false,
     })
 }

@@ -10,7 +10,7 @@ use crate::files::document::Written;
 use crate::files::issue::Issue;
 use crate::files::read::secrets;
 use crate::files::text::words::shown;
-use crate::health::check::{CheckSecrets, Kind, STREAMID_MAX, StreamSuffix};
+use crate::health::check::{CheckKind, CheckSecrets, MAX_STREAMID_LEN, StreamSuffix};
 
 /// The secrets of a check. One whose file is unreadable or unfit is absent, and reported.
 pub(super) fn check_secrets(written: &WrittenCheck, world: &World, issues: &mut Vec<Issue>) -> CheckSecrets {
@@ -25,12 +25,15 @@ pub(super) fn check_secrets(written: &WrittenCheck, world: &World, issues: &mut 
     let identity_files = written.secrets.client_identity.as_ref();
     let client_identity = identity_files.and_then(|files| client_identity(files, world, issues));
     let found = CheckSecrets { key, passphrase, client_identity };
-    if let Kind::Srt(srt) = &written.check.kind {
-        let published = srt.publish.as_ref().map(|publish| StreamSuffix::default().streamid(srt, publish));
-        let length = published.as_ref().or(srt.streamid.as_ref()).map_or(0, |id| found.filled(id).len());
-        if length > STREAMID_MAX {
-            let what =
-                format!("with its key and name the stream id has {length} octets, more than {STREAMID_MAX}");
+    if let CheckKind::Srt(srt) = &written.check.kind {
+        let published =
+            srt.publish.as_ref().map(|publish| StreamSuffix::default().srt_stream_id(srt, publish));
+        let length =
+            published.as_ref().or(srt.streamid.as_ref()).map_or(0, |id| found.substitute_key(id).len());
+        if length > MAX_STREAMID_LEN {
+            let what = format!(
+                "with its key and name the stream id has {length} octets, more than {MAX_STREAMID_LEN}"
+            );
             issues.push(Issue::error(written.key.at.clone(), what));
         }
     }

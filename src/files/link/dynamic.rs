@@ -20,7 +20,7 @@ use crate::files::issue::{At, Issue};
 use crate::files::steering::WrittenService;
 use crate::files::steering::dynamic::{ClusterKeys, WrittenDynamic};
 use crate::files::text::words::shown;
-use crate::health::check::{Check, probing};
+use crate::health::check::{HealthCheck, leaf_checks};
 use crate::places::cluster::{
     CLUSTERS_MAX, Cluster, ClusterId, Inventory, IpFamily, Node, NodeAddress, placeholder_address,
 };
@@ -220,11 +220,11 @@ fn stand_in(dynamic: &Dynamic) -> Node {
 }
 
 /// Whether the probes of a service's check would differ by name: they send a host name, and the check sets none.
-fn takes_host(service: &Service, checks: &[Arc<Check>]) -> bool {
-    service.check.into_iter().flat_map(|check| probing(checks, check)).any(|id| {
+fn takes_host(service: &Service, checks: &[Arc<HealthCheck>]) -> bool {
+    service.check.into_iter().flat_map(|check| leaf_checks(checks, check)).any(|id| {
         let kind = &checks[usize::from(id.0)].kind;
         let mut named = kind.clone();
-        named.name_host("host");
+        named.set_default_host("host");
         named != *kind
     })
 }

@@ -5,7 +5,7 @@ use crate::files::clusters::targets::resolve;
 use crate::files::document::{Wholeness, Written};
 use crate::files::expect::{WrittenExpectation, no_cluster};
 use crate::files::issue::Issue;
-use crate::health::overrides::Selector;
+use crate::health::overrides::NodeSelector;
 use crate::places::cluster::Inventory;
 
 /// Reports names that match no node, and nodes in `gets`.
@@ -13,7 +13,7 @@ pub(super) fn check(world: &World, inventory: &Inventory, issues: &mut Vec<Issue
     if world.clusters.wholeness == Wholeness::Torn {
         return;
     }
-    let mut resolved = |written: &Written<Selector>| match resolve(&written.value, inventory) {
+    let mut resolved = |written: &Written<NodeSelector>| match resolve(&written.value, inventory) {
         Ok(target) => Some(target),
         Err(unclear) => {
             let issue = Issue::error(written.at.clone(), unclear.what());
@@ -25,8 +25,8 @@ pub(super) fn check(world: &World, inventory: &Inventory, issues: &mut Vec<Issue
     for written in world.zones.iter().flat_map(|zone| &zone.expectations) {
         written.down.iter().for_each(|down| _ = resolved(down));
         // `sin/sin-1` was reported when it was read. That `sin-1` is a node shows only here.
-        for gets in written.gets.iter().filter(|gets| gets.value.is_whole()) {
-            let node = resolved(gets).filter(|target| !target.is_whole());
+        for gets in written.gets.iter().filter(|gets| gets.value.selects_entire_clusters()) {
+            let node = resolved(gets).filter(|target| !target.selects_entire_clusters());
             nodes.extend(node.map(|node| no_cluster(&node, gets.at.clone())));
         }
     }

@@ -15,7 +15,7 @@ use crate::files::document::Written;
 use crate::files::issue::{At, Issue};
 use crate::files::steering::expose::{Clusters, WrittenExpose};
 use crate::files::steering::{ServicePolicy, SteeringFile, WrittenAllDown, WrittenService};
-use crate::health::check::Kind;
+use crate::health::check::CheckKind;
 use crate::places::cluster::FailbackMode;
 
 use crate::steering::service::Ipv6;
@@ -73,7 +73,7 @@ fn unchecked(expose: &WrittenExpose, zone: &SteeringFile, file: &ClustersFile) -
     // Players fetch by HTTP.
     let is_web = |key: &Arc<str>| {
         let check = file.checks.iter().find(|check| check.key.value == *key);
-        check.is_some_and(|own| matches!(own.check.kind, Kind::Http(_) | Kind::Https(..)))
+        check.is_some_and(|own| matches!(own.check.kind, CheckKind::Http(_) | CheckKind::Https(..)))
     };
     if expose.clusters == Clusters::Plain || expose.check.is_some() {
         return None;

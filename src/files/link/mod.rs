@@ -38,7 +38,7 @@ use crate::files::expect::WrittenExpectation;
 use crate::files::issue::{At, Issue, is_grave};
 use crate::files::server::ServerFile;
 use crate::files::text::words::listed;
-use crate::health::check::Kind;
+use crate::health::check::CheckKind;
 use crate::insight::alert::receiver::Alerting;
 use crate::places::cluster::{Cluster, Inventory};
 use crate::serving::plan::access::Access;
@@ -270,7 +270,8 @@ fn balance(file: &ClustersFile, issues: &mut Vec<Issue>) -> Option<Settings> {
 fn rare_reports(file: &ClustersFile, issues: &mut Vec<Issue>) {
     let expiry = file.balancing.settings.expiry;
     for WrittenCheck { key, check, .. } in &file.checks {
-        let tells = matches!(&check.kind, Kind::Http(http) | Kind::Https(http, _) if http.load.is_some());
+        let tells =
+            matches!(&check.kind, CheckKind::Http(http) | CheckKind::Https(http, _) if http.load.is_some());
         if tells && check.interval > expiry {
             let what =
                 format!("`{}` reads the load less often than it expires: `expiry` is {expiry:?}", key.value);

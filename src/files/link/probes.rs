@@ -9,14 +9,14 @@ use super::services::Resolved;
 use super::world::World;
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
-use crate::health::check::{Check, Kind, probing};
+use crate::health::check::{CheckKind, HealthCheck, leaf_checks};
 use crate::places::cluster::{CheckId, Cluster, ClusterId, Inventory, NodeAddress};
 
 /// Reports unknown checks, and notes ports that vouch for several services of a node.
 pub(super) fn check(
     world: &World,
     names: &Names<'_>,
-    (inventory, checks): (&Inventory, &[Arc<Check>]),
+    (inventory, checks): (&Inventory, &[Arc<HealthCheck>]),
     policies: &Policies<'_>,
     services: &[Resolved<'_>],
     issues: &mut Vec<Issue>,
@@ -24,7 +24,7 @@ pub(super) fn check(
     let nodes = world.clusters.clusters.iter().flat_map(|cluster| &cluster.nodes);
     for key in nodes.flat_map(|node| &node.probed_by) {
         let check = names.check(key, issues).map(|id| &checks[usize::from(id.0)]);
-        if check.is_some_and(|check| matches!(check.kind, Kind::Several(_))) {
+        if check.is_some_and(|check| matches!(check.kind, CheckKind::Composite(_))) {
             let what = format!("check `{}` sends no probes of its own", shown(&key.value));
             issues.push(Issue::error(key.at.clone(), what).remedy("name the checks that it is made of"));
         }
@@ -41,23 +41,23 @@ pub(super) fn check(
         let Some(policy) = policy.map(|at| &policies.all[at].policy) else { continue };
         for id in policy.clusters.iter().copied().chain(fallback) {
             let check = check.or(inventory.cluster(id).check);
-            probed.entry(id).or_default().extend(check.into_iter().flat_map(|id| probing(checks, id)));
+            probed.entry(id).or_default().extend(check.into_iter().flat_map(|id| leaf_checks(checks, id)));
         }
     }
     for (id, ids) in probed {
-        let checks: Vec<&Check> = ids.iter().map(|id| &*checks[usize::from(id.0)]).collect();
+        let checks: Vec<&HealthCheck> = ids.iter().map(|id| &*checks[usize::from(id.0)]).collect();
         issues.extend(vouching(world, id, inventory.cluster(id), &checks));
     }
 }
 
 /// Notes the first node of a cluster that checks of different ports probe at one port.
-fn vouching(world: &World, id: ClusterId, cluster: &Cluster, checks: &[&Check]) -> Option<Issue> {
+fn vouching(world: &World, id: ClusterId, cluster: &Cluster, checks: &[&HealthCheck]) -> Option<Issue> {
     // A check without a port, such as `icmp`, is not concerned.
     let at_port = |address: &NodeAddress| {
-        let common = |check: &&&Check| {
+        let common = |check: &&&HealthCheck| {
             check.port != 0 && address.check_endpoints.iter().all(|(key, ..)| *key != check.key)
         };
-        let common: Vec<&Check> = checks.iter().filter(common).copied().collect();
+        let common: Vec<&HealthCheck> = checks.iter().filter(common).copied().collect();
         let ports: BTreeSet<u16> = common.iter().map(|check| check.port).collect();
         (ports.len() > 1).then_some((address.probe_port?, common))
     };

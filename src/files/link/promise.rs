@@ -9,9 +9,9 @@ use super::services::{Resolved, called};
 use super::world::World;
 use crate::files::issue::Issue;
 use crate::files::text::duration::shown;
-use crate::health::check::{Check, probing};
-use crate::health::council::SPREAD_MAX;
-use crate::health::promise::Detection;
+use crate::health::check::{HealthCheck, leaf_checks};
+use crate::health::detection_bound::DetectionBound;
+use crate::health::quorum::MAX_VOTE_PROPAGATION;
 use crate::places::cluster::Inventory;
 
 /// The longest TTL without a warning.
@@ -29,13 +29,13 @@ const FALL_MIN: u32 = 2;
 pub(super) fn check(
     world: &World,
     inventory: &Inventory,
-    checks: &[Arc<Check>],
+    checks: &[Arc<HealthCheck>],
     policies: &Policies<'_>,
     services: &[Resolved<'_>],
     issues: &mut Vec<Issue>,
 ) {
     // In a fleet, the other nameservers have to hear of the death, too.
-    let spread = if world.server.fleet.is_some() { SPREAD_MAX } else { Duration::ZERO };
+    let spread = if world.server.fleet.is_some() { MAX_VOTE_PROPAGATION } else { Duration::ZERO };
     for service in services {
         let Some(policy) = service.policy.map(|at| &policies.all[at].policy) else { continue };
         // The promise is one of services, and not of clusters' own names (`expose`).
@@ -49,7 +49,7 @@ pub(super) fn check(
             (None, Some(_)) => BTreeSet::new(),
             (None, None) => clusters.filter_map(|id| inventory.cluster(id).check).collect(),
         };
-        let probing: BTreeSet<_> = used.into_iter().flat_map(|check| probing(checks, check)).collect();
+        let probing: BTreeSet<_> = used.into_iter().flat_map(|check| leaf_checks(checks, check)).collect();
         for check in probing {
             issues.extend(verdict(service, &checks[usize::from(check.0)], spread));
         }
@@ -72,12 +72,12 @@ fn kept_long(service: &Resolved<'_>) -> Option<Issue> {
 }
 
 /// The result of the one-TTL check for a service and a check. `spread` is how long votes take to reach all nameservers.
-fn verdict(service: &Resolved<'_>, check: &Check, spread: Duration) -> Option<Issue> {
+fn verdict(service: &Resolved<'_>, check: &HealthCheck, spread: Duration) -> Option<Issue> {
     let ttl_s = &service.written.ttl_s;
     let ttl = Duration::from_secs(ttl_s.value.into());
     let within = service.written.detect_within.as_ref();
     let (limit, at) = within.map_or((ttl, &ttl_s.at), |within| (within.value, &within.at));
-    let worst = Detection::worst(check);
+    let worst = DetectionBound::worst_case(check);
     let total = worst.total() + spread;
     if total <= limit && total <= ttl {
         return None;
@@ -107,7 +107,7 @@ fn verdict(service: &Resolved<'_>, check: &Check, spread: Duration) -> Option<Is
 }
 
 /// The parts of the longest time to detect a death, in the order in which they pass.
-fn parts(worst: &Detection, check: &Check, spread: Duration) -> String {
+fn parts(worst: &DetectionBound, check: &HealthCheck, spread: Duration) -> String {
     let gossip = if spread.is_zero() { String::new() } else { format!(" + gossip {}", shown(spread)) };
     format!(
         "interval {} + lateness {} + {} re-probes {} + deadline {} + publication {}{gossip}",
@@ -115,14 +115,20 @@ fn parts(worst: &Detection, check: &Check, spread: Duration) -> String {
         shown(worst.lateness),
         check.fall.saturating_sub(1),
         shown(worst.reprobes),
-        shown(worst.deadline),
+        shown(worst.timeout),
         shown(worst.publication),
     )
 }
 
 /// The remedy: which setting of the check to lower, and how far, or which settings of the service to raise.
-fn remedy(check: &Check, spread: Duration, limit: Duration, total: Duration, has_within: bool) -> String {
-    let fits = |turned: &Check| Detection::worst(turned).total() + spread <= limit;
+fn remedy(
+    check: &HealthCheck,
+    spread: Duration,
+    limit: Duration,
+    total: Duration,
+    has_within: bool,
+) -> String {
+    let fits = |turned: &HealthCheck| DetectionBound::worst_case(turned).total() + spread <= limit;
     let excess_ms = (total - limit).as_millis();
     let less = |duration: Duration, by_ms: u128| {
         let ms = duration.as_millis().saturating_sub(by_ms) / STEP_MS * STEP_MS;
@@ -131,14 +137,14 @@ fn remedy(check: &Check, spread: Duration, limit: Duration, total: Duration, has
     // Unless `fall` is 1, the timeout counts twice: until the first probe is late, and as the deadline of the last
     // re-probe.
     let times = if check.fall == 1 { 1 } else { 2 };
-    let timeout = Check { timeout: less(check.timeout, excess_ms.div_ceil(times)), ..check.clone() };
-    let interval = Check { interval: less(check.interval, excess_ms), ..check.clone() };
-    let fewer = (FALL_MIN..check.fall).rev().map(|fall| Check { fall, ..check.clone() });
+    let timeout = HealthCheck { timeout: less(check.timeout, excess_ms.div_ceil(times)), ..check.clone() };
+    let interval = HealthCheck { interval: less(check.interval, excess_ms), ..check.clone() };
+    let fewer = (FALL_MIN..check.fall).rev().map(|fall| HealthCheck { fall, ..check.clone() });
     let fall = fewer.into_iter().find(fits).unwrap_or_else(|| check.clone());
-    let worst = Detection::worst(check);
+    let worst = DetectionBound::worst_case(check);
     let mut turns = [
         (
-            worst.lateness + worst.deadline,
+            worst.lateness + worst.timeout,
             timeout.timeout >= TIMEOUT_MIN && fits(&timeout),
             format!("`timeout` of check `{}` at most \"{}\"", check.key, shown(timeout.timeout)),
         ),
@@ -169,13 +175,13 @@ fn remedy(check: &Check, spread: Duration, limit: Duration, total: Duration, has
 mod tests {
     use super::*;
     use crate::files::text::duration::parse;
-    use crate::health::check::{HoldDown, Kind};
+    use crate::health::check::{CheckKind, HoldDown};
     use proptest::prelude::*;
 
-    fn check(interval_ms: u64, timeout_ms: u64, fall: u32) -> Check {
-        Check {
+    fn check(interval_ms: u64, timeout_ms: u64, fall: u32) -> HealthCheck {
+        HealthCheck {
             key: "ingest".into(),
-            kind: Kind::Tcp,
+            kind: CheckKind::Tcp,
             port: 1935,
             interval: Duration::from_millis(interval_ms),
             timeout: Duration::from_millis(timeout_ms),
@@ -195,10 +201,10 @@ mod tests {
             timeout_ms in 50u64..60_000,
             fall in 1u32..=100,
             limit_s in 1u64..60,
-            spread in prop_oneof![Just(Duration::ZERO), Just(SPREAD_MAX)],
+            spread in prop_oneof![Just(Duration::ZERO), Just(MAX_VOTE_PROPAGATION)],
         ) {
             let check = check(interval_ms, timeout_ms, fall);
-            let (limit, total) = (Duration::from_secs(limit_s), Detection::worst(&check).total() + spread);
+            let (limit, total) = (Duration::from_secs(limit_s), DetectionBound::worst_case(&check).total() + spread);
             prop_assume!(total > limit);
             let told = remedy(&check, spread, limit, total, false);
             let ttl = told.split("`ttl` at least \"").nth(1).and_then(|rest| rest.split('"').next());
@@ -212,7 +218,7 @@ mod tests {
                 ("fall", Some(value)) => turned.fall = value.parse().unwrap(),
                 _ => return Ok(()),
             }
-            prop_assert!(Detection::worst(&turned).total() + spread <= limit, "{}", told);
+            prop_assert!(DetectionBound::worst_case(&turned).total() + spread <= limit, "{}", told);
         }
     }
 }

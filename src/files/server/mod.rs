@@ -33,7 +33,7 @@ use crate::files::issue::{Issue, Source};
 use crate::files::keys;
 use crate::files::text::networks::prefixes;
 use crate::files::text::values::{listener, peer};
-use crate::health::doubt::{CANARIES_MAX, Distrust};
+use crate::health::isolation_detector::{IsolationConfig, MAX_CANARIES};
 use crate::places::geo::embedded::BuiltinTable;
 use crate::places::geo::location::Prefix;
 
@@ -80,7 +80,7 @@ pub struct ServerFile {
     /// The networks that may query `_why.<service>`.
     pub explain_allow: Vec<Prefix>,
     /// When the server distrusts its own probes.
-    pub distrust: Distrust,
+    pub distrust: IsolationConfig,
     /// The resolvers that find the addresses of clusters that are reached by name; empty: those of the system.
     pub resolvers: Vec<SocketAddr>,
     /// The admin listener, with `/metrics` and `/status`; `None`: there is none.
@@ -395,14 +395,14 @@ fn explain(mut table: Table<'_>, issues: &mut Vec<Issue>) -> Vec<Prefix> {
 }
 
 /// `[health]`.
-fn health(mut table: Table<'_>, issues: &mut Vec<Issue>) -> (Distrust, Vec<SocketAddr>) {
+fn health(mut table: Table<'_>, issues: &mut Vec<Issue>) -> (IsolationConfig, Vec<SocketAddr>) {
     let written = table.peek("distrust");
     let share = table.number("distrust", issues);
     let elements = table.take("canaries").map(|value| value.list(issues)).unwrap_or_default();
     let remedy = "e.g. `\"9.9.9.9:53\"` or `\"[2620:fe::fe]:53\"`";
     let canary = |element: &Value<'_>| Some(element.written(peer(element, remedy, issues)?));
     let addresses: Vec<_> = elements.iter().filter_map(canary).collect();
-    at_most(addresses.len(), CANARIES_MAX, "canaries", table.at(), issues);
+    at_most(addresses.len(), MAX_CANARIES, "canaries", table.at(), issues);
     let canaries = each_once(addresses, issues);
     if let Some(value) = written.filter(|_| elements.is_empty()) {
         let what = "`distrust` does nothing without `canaries`";
@@ -413,7 +413,13 @@ fn health(mut table: Table<'_>, issues: &mut Vec<Issue>) -> (Distrust, Vec<Socke
     let remedy = "e.g. `\"127.0.0.1:53\"` or `\"[::1]:53\"`";
     let resolvers = resolvers.iter().filter_map(|element| peer(element, remedy, issues)).collect();
     table.finish(issues);
-    (Distrust { share, canaries: canaries.into_iter().map(|canary| canary.value).collect() }, resolvers)
+    (
+        IsolationConfig {
+            threshold: share,
+            canaries: canaries.into_iter().map(|canary| canary.value).collect(),
+        },
+        resolvers,
+    )
 }
 
 fn nsid(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Arc<str>> {

@@ -1,4 +1,4 @@
-//! The settings of each kind of check.
+//! Settings for each kind of health check.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
-use crate::health::load::LoadSource;
+use crate::health::load_source::LoadSource;
 
-/// An HTTP request and the response it must get.
+/// An HTTP check: the request to send and the response to expect.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Http {
+pub struct HttpCheck {
     /// The HTTP version; default 1.1.
     pub version: HttpVersion,
     /// `GET` (default) or `HEAD`.
@@ -19,7 +19,7 @@ pub struct Http {
     pub path: String,
     /// The Host header; default: the probed address, with its port unless that is the scheme's default.
     pub host: Option<String>,
-    /// Additional request headers, in order. A User-Agent is sent unless it is among them.
+    /// Additional request headers, in order. A default User-Agent is sent unless they include one.
     pub headers: Vec<(String, String)>,
     /// The accepted status codes, inclusive ranges; default 200-299.
     pub status: Vec<(u16, u16)>,
@@ -28,51 +28,51 @@ pub struct Http {
     /// Required response headers: the name, and text that the value must contain (empty: any value).
     pub expect_headers: Vec<(String, String)>,
     /// Required values in a JSON body of at most 64 KiB, by JSON pointer (RFC 6901).
-    pub json: Vec<(String, Wanted)>,
-    /// Where the body reports the node's load. It never changes the outcome.
+    pub json: Vec<(String, ExpectedJsonValue)>,
+    /// Where the body reports the node's load. This never affects the probe result.
     pub load: Option<LoadSource>,
 }
 
-/// The value that a JSON pointer must lead to.
+/// The value expected at a JSON pointer.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Wanted {
+pub enum ExpectedJsonValue {
     /// A string.
-    Text(String),
+    String(String),
     /// A number.
     Number(f64),
     /// `true` or `false`.
-    Flag(bool),
+    Boolean(bool),
 }
 
-impl Wanted {
-    /// Whether a value of JSON is this one.
-    pub fn is(&self, value: &serde_json::Value) -> bool {
+impl ExpectedJsonValue {
+    /// Returns whether `value` equals the expected value.
+    pub fn matches(&self, value: &serde_json::Value) -> bool {
         match self {
-            Wanted::Text(text) => value.as_str() == Some(text),
-            Wanted::Number(number) => value.as_f64() == Some(*number),
-            Wanted::Flag(flag) => value.as_bool() == Some(*flag),
+            ExpectedJsonValue::String(text) => value.as_str() == Some(text),
+            ExpectedJsonValue::Number(number) => value.as_f64() == Some(*number),
+            ExpectedJsonValue::Boolean(flag) => value.as_bool() == Some(*flag),
         }
     }
 }
 
-impl fmt::Display for Wanted {
+impl fmt::Display for ExpectedJsonValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Wanted::Text(text) => write!(f, "\"{text}\""),
-            Wanted::Number(number) => number.fmt(f),
-            Wanted::Flag(flag) => flag.fmt(f),
+            ExpectedJsonValue::String(text) => write!(f, "\"{text}\""),
+            ExpectedJsonValue::Number(number) => number.fmt(f),
+            ExpectedJsonValue::Boolean(flag) => flag.fmt(f),
         }
     }
 }
 
-/// The version of HTTP that a probe speaks.
+/// The HTTP version that a probe uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HttpVersion {
     /// HTTP/1.1 (RFC 9112).
-    One,
-    /// HTTP/2 (RFC 9113): over TLS by ALPN, else with prior knowledge.
-    Two,
-    /// Over TLS, whichever the server chooses.
+    Http1,
+    /// HTTP/2 (RFC 9113): negotiated by ALPN over TLS, otherwise with prior knowledge.
+    Http2,
+    /// Whichever version the server chooses over TLS.
     Any,
 }
 
@@ -85,16 +85,17 @@ pub enum HttpMethod {
     Head,
 }
 
-/// TLS settings, and the requirements on the certificate.
+/// The TLS settings of a check, and its requirements for the certificate.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Tls {
-    /// The server name (SNI) that is sent and verified; default: `host`, else the address.
+pub struct CheckTlsConfig {
+    /// The server name (SNI) that is sent and verified; default: `host`, or else the address.
     pub sni: Option<String>,
-    /// Whether the certificate must be valid now and for the server name that is sent; default true.
+    /// Whether the certificate must be currently valid and match the server name; default true.
     pub verify: bool,
     /// Trusted root or server certificates in PEM, instead of the built-in ones.
     pub roots: Option<Arc<[u8]>>,
-    /// A certificate that expires sooner causes a warning, never a verdict. 0 s (never) ..= 365 d, default 14 d.
+    /// A certificate that expires within this time causes a warning, but never affects the verdict. 0 s
+    /// (never) ..= 365 d, default 14 d.
     pub expires_within: Duration,
 }
 
@@ -107,66 +108,70 @@ pub enum ProxyProtocol {
     V2,
 }
 
-/// What an RTMP probe connects to.
+/// The settings of an RTMP check.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Rtmp {
-    /// The application; default `live`. Empty with `connect = false`: the probe ends after the handshake.
+pub struct RtmpCheck {
+    /// The application name; default `live`. Empty if `connect = false`, in which case the probe ends after
+    /// the handshake.
     pub app: String,
     /// The host of `tcUrl`; default: the probed address.
     pub host: Option<String>,
     /// The stream that must send media; default: none is played.
     pub play: Option<String>,
-    /// The beginning of the name under which a probe publishes, and a query; default: none is published. Never beside `play`.
+    /// The prefix of the stream name that a probe publishes, with an optional query; default: nothing is
+    /// published. Mutually exclusive with `play`.
     pub publish: Option<String>,
 }
 
-/// What an SRT probe asks of a listener.
+/// The settings of an SRT check.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Srt {
-    /// The stream id, 1 to 512 octets; default: none, and a probe that does not publish ends after the induction.
+pub struct SrtCheck {
+    /// The stream ID, 1 to 512 bytes; default: none, in which case a probe that does not publish ends after
+    /// the induction.
     pub streamid: Option<String>,
-    /// What a rejection of the stream means.
-    pub rejected: Rejected,
-    /// The beginning of the name under which a probe publishes; default: none is published.
+    /// How to treat a rejection of the stream.
+    pub on_reject: SrtRejectPolicy,
+    /// The prefix of the stream name that a probe publishes; default: nothing is published.
     pub publish: Option<String>,
 }
 
-/// What it means that an SRT listener rejects a probe.
+/// How to treat an SRT listener's rejection of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rejected {
+pub enum SrtRejectPolicy {
     /// The listener is alive: the probe succeeds.
-    Succeeds,
+    Pass,
     /// The stream must be accepted: the probe fails.
-    Fails,
+    Fail,
 }
 
-/// A DNS query and the response it must get.
+/// A DNS check: the query to send and the response to expect.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Dns {
+pub struct DnsCheck {
     /// The queried name, absolute.
     pub name: Name,
     /// The queried type; default A.
     pub rtype: u16,
     /// UDP (default) or TCP.
-    pub over: DnsOver,
+    pub transport: DnsCheckTransport,
     /// The required RCODE, one of [`RCODES`]; default NOERROR.
     pub rcode: u16,
-    /// The fewest records of the queried type in the answer section; default 1 for NOERROR, else 0.
-    pub answers: u16,
+    /// The minimum number of records of the queried type in the answer section; default 1 for NOERROR,
+    /// otherwise 0.
+    pub min_answers: u16,
     /// Whether the response must be authoritative (AA); default false.
     pub authoritative: bool,
 }
 
 /// The transport of a DNS query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DnsOver {
+pub enum DnsCheckTransport {
     /// UDP.
     Udp,
     /// TCP, with a connection for each query.
     Tcp,
 }
 
-/// The RCODEs that a check can require, as RFC 1035 and RFC 2136 name them.
+/// The RCODEs that a check can require, with their names from RFC 1035 and RFC 2136.
 pub const RCODES: [(&str, u16); 7] = [
     ("NOERROR", rcode::NOERROR),
     ("FORMERR", rcode::FORMERR),
@@ -177,34 +182,35 @@ pub const RCODES: [(&str, u16); 7] = [
     ("NOTAUTH", rcode::NOTAUTH),
 ];
 
-/// An ICMP check: a lost echo is a failure, and optionally too high a loss.
+/// An ICMP check. A lost echo is a failure, and so, optionally, is excessive packet loss.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Icmp {
+pub struct IcmpCheck {
     /// The tolerated loss; default: any.
-    pub loss: Option<Loss>,
+    pub loss: Option<IcmpLossLimit>,
 }
 
-/// The tolerated loss of echoes.
+/// The tolerated packet loss of an ICMP check.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Loss {
-    /// While the loss is above this share, echoes that come back count as failures, too; between 0 and 1, exclusive.
+pub struct IcmpLossLimit {
+    /// While loss is above this fraction, answered echoes also count as failures; between 0 and 1, exclusive.
     pub max: f64,
-    /// The number of last echoes that the share refers to; 5..=1000, default 20.
+    /// The number of recent echoes over which loss is measured; 5..=1000, default 20.
     pub window: u16,
 }
 
-/// A command that judges a target.
+/// A check that runs an external command.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Exec {
-    /// The program's absolute path, then its arguments, in which `${NAME}` is replaced for each name of [`VARIABLES`].
+pub struct ExecCheck {
+    /// The program's absolute path, followed by its arguments. `${NAME}` in an argument is expanded for each
+    /// name in [`EXEC_VARIABLES`].
     pub command: Vec<String>,
     /// The label of the performance data that holds the load; default `load`.
-    pub load: String,
-    /// Whether exit status 3 (UNKNOWN) is a failure of the target: some plugins use it where they cannot connect. Otherwise the outcome
-    /// is local and the verdict stands.
-    pub unknown_fails: bool,
+    pub load_label: String,
+    /// Whether exit status 3 (UNKNOWN) is a failure of the target: some plugins use it when they cannot
+    /// connect. Otherwise it is a local error and the verdict does not change.
+    pub unknown_is_failure: bool,
 }
 
-/// The variables of a command, in its environment and its arguments: the probed address and port, the node, its cluster, and the address
-/// in the answers.
-pub const VARIABLES: [&str; 5] = ["TARGET", "PORT", "NODE", "CLUSTER", "ADDRESS"];
+/// The variables available in a command's environment and arguments: the probed address and port, the node,
+/// its cluster, and the address used in DNS responses.
+pub const EXEC_VARIABLES: [&str; 5] = ["TARGET", "PORT", "NODE", "CLUSTER", "ADDRESS"];

@@ -1,34 +1,36 @@
-//! The secrets of a check, which stand in files of their own.
+//! The secrets of a check, which are loaded from separate files.
 
 use std::fmt;
 use std::sync::Arc;
 
 use crate::base::tls_client::ClientIdentity;
 
-/// The placeholder of the content of `key_file`.
-pub const KEY: &str = "${KEY}";
+/// The placeholder for the contents of `key_file`.
+pub const KEY_PLACEHOLDER: &str = "${KEY}";
 
-/// The contents of a check's `key_file`, `passphrase_file` and `client_key`. The check's other settings keep the placeholder [`KEY`], so
-/// that no message that repeats a setting has the key.
+/// The contents of a check's `key_file`, `passphrase_file` and `client_key`. The check's other settings keep
+/// the placeholder [`KEY_PLACEHOLDER`], so that a message that quotes a setting never reveals the key.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct CheckSecrets {
-    /// What [`KEY`] stands for: one word of visible ASCII.
+    /// The value of [`KEY_PLACEHOLDER`]: a single token of visible ASCII.
     pub key: Option<Arc<str>>,
-    /// The passphrase of SRT, 10 to 79 octets.
+    /// The SRT passphrase, 10 to 79 bytes.
     pub passphrase: Option<Arc<str>>,
     /// The client certificate for TLS, with its private key.
     pub client_identity: Option<ClientIdentity>,
 }
 
 impl CheckSecrets {
-    /// A setting with the key in place of [`KEY`]. Without a key, the placeholder is ordinary text.
-    pub fn filled(&self, setting: &str) -> String {
-        self.key.as_ref().map_or_else(|| setting.into(), |key| setting.replace(KEY, key))
+    /// Returns `setting` with [`KEY_PLACEHOLDER`] replaced by the key. If there is no key, the placeholder is
+    /// left as ordinary text.
+    pub fn substitute_key(&self, setting: &str) -> String {
+        self.key.as_ref().map_or_else(|| setting.into(), |key| setting.replace(KEY_PLACEHOLDER, key))
     }
 
-    /// A server's words with [`KEY`] in place of the key: servers repeat the name of a stream that they refuse.
-    pub fn hidden(&self, words: &str) -> String {
-        self.key.as_ref().map_or_else(|| words.into(), |key| words.replace(&**key, KEY))
+    /// Returns a server's `message` with the key replaced by [`KEY_PLACEHOLDER`]. Servers echo the name of a
+    /// stream that they reject.
+    pub fn redact_key(&self, message: &str) -> String {
+        self.key.as_ref().map_or_else(|| message.into(), |key| message.replace(&**key, KEY_PLACEHOLDER))
     }
 }
 

@@ -2,32 +2,32 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn sin() -> PoolName {
+fn sin_pool() -> PoolName {
     PoolName { cluster: "sin".into(), check: "edge".into(), family: IpFamily::V4 }
 }
 
-fn second(seconds: u64) -> Duration {
+fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// A memory after these states of a pool, a second apart, and the time then.
-fn after(states: &[Strength], start: Instant) -> (Failbacks, Instant) {
-    let mut failbacks = Failbacks::default();
+/// Returns a tracker that has seen these pool states, one second apart, and the time of the last one.
+fn tracker_after(states: &[PoolSufficiency], start: Instant) -> (FailbackTracker, Instant) {
+    let mut tracker = FailbackTracker::default();
     let mut now = start;
-    for strength in states {
-        now += second(1);
-        failbacks.judge(&sin(), *strength, now);
+    for sufficiency in states {
+        now += secs(1);
+        tracker.update_pool(&sin_pool(), *sufficiency, now);
     }
-    (failbacks, now)
+    (tracker, now)
 }
 
 #[test]
-fn only_what_was_up_fails_and_only_by_verdicts() {
-    use Strength::{Enough, TooFew, Unknown, Withdrawn};
+fn pool_fails_only_if_it_was_up_and_only_because_of_verdicts() {
+    use PoolSufficiency::{Enough, TooFew, Unknown, Withdrawn};
     let start = Instant::now();
-    let failed = |states: &[Strength]| {
-        let (failbacks, _) = after(states, start);
-        failbacks.failed(&sin()).map(|at| (at - start).as_secs())
+    let failed = |states: &[PoolSufficiency]| {
+        let (tracker, _) = tracker_after(states, start);
+        tracker.failed_at(&sin_pool()).map(|time| (time - start).as_secs())
     };
     assert_eq!(failed(&[Enough, TooFew, Enough, TooFew]), Some(2), "since the first failure");
     assert_eq!(failed(&[Unknown, TooFew]), None, "at a start");
@@ -36,113 +36,117 @@ fn only_what_was_up_fails_and_only_by_verdicts() {
 }
 
 #[test]
-fn what_is_let_back_fails_anew_and_a_restart_forgets_nothing() {
-    let (mut failbacks, now) = after(&[Strength::Enough, Strength::TooFew, Strength::Enough], Instant::now());
-    assert!(failbacks.let_back(|cluster| cluster == "fra", now).is_empty());
-    let mut again = Failbacks::default();
-    again.restore(failbacks.kept(now + second(5)), now + second(5));
-    assert_eq!(again.failed(&sin()), failbacks.failed(&sin()));
-    assert_eq!(failbacks.let_back(|cluster| cluster == "sin", now), BTreeSet::from(["sin".into()]));
-    assert_eq!((failbacks.failed(&sin()), failbacks.back(&sin())), (None, Some(now)));
-    again.restore(failbacks.kept(now + second(5)), now + second(5));
-    assert_eq!((again.failed(&sin()), again.back(&sin())), (None, Some(now)));
-    assert!(failbacks.judge(&sin(), Strength::TooFew, now));
+fn cleared_pool_can_fail_again_and_state_survives_a_restart() {
+    let (mut tracker, now) = tracker_after(
+        &[PoolSufficiency::Enough, PoolSufficiency::TooFew, PoolSufficiency::Enough],
+        Instant::now(),
+    );
+    assert!(tracker.clear_failed(|cluster| cluster == "fra", now).is_empty());
+    let mut restarted = FailbackTracker::default();
+    restarted.restore(tracker.to_stored(now + secs(5)), now + secs(5));
+    assert_eq!(restarted.failed_at(&sin_pool()), tracker.failed_at(&sin_pool()));
+    assert_eq!(tracker.clear_failed(|cluster| cluster == "sin", now), BTreeSet::from(["sin".into()]));
+    assert_eq!((tracker.failed_at(&sin_pool()), tracker.cleared_at(&sin_pool())), (None, Some(now)));
+    restarted.restore(tracker.to_stored(now + secs(5)), now + secs(5));
+    assert_eq!((restarted.failed_at(&sin_pool()), restarted.cleared_at(&sin_pool())), (None, Some(now)));
+    assert!(tracker.update_pool(&sin_pool(), PoolSufficiency::TooFew, now));
 }
 
-/// Lets nameservers confer once a second, for so long.
-fn confer(fleet: &mut [Failbacks], now: &mut Instant, seconds: u64) {
+/// Syncs all nameservers with each other once per second, for `seconds`.
+fn sync_fleet(fleet: &mut [FailbackTracker], now: &mut Instant, seconds: u64) {
     for _ in 0..seconds {
-        *now += second(1);
-        let told: Vec<_> = fleet.iter_mut().map(Failbacks::memories).collect();
-        for (at, own) in fleet.iter_mut().enumerate() {
-            let others = told.iter().enumerate().filter(|(other, _)| *other != at);
-            own.confer(&others.map(|(_, told)| &**told).collect::<Vec<_>>(), *now);
+        *now += secs(1);
+        let records: Vec<_> = fleet.iter_mut().map(FailbackTracker::records).collect();
+        for (index, tracker) in fleet.iter_mut().enumerate() {
+            let others = records.iter().enumerate().filter(|(other, _)| *other != index);
+            tracker.sync_with_peers(&others.map(|(_, records)| &**records).collect::<Vec<_>>(), *now);
         }
     }
 }
 
-fn failed(fleet: &[Failbacks]) -> Vec<bool> {
-    fleet.iter().map(|of| of.failed(&sin()).is_some()).collect()
+fn failed_flags(fleet: &[FailbackTracker]) -> Vec<bool> {
+    fleet.iter().map(|tracker| tracker.failed_at(&sin_pool()).is_some()).collect()
 }
 
 #[test]
-fn a_nameserver_that_was_away_or_joins_learns_of_a_failure_and_of_a_clear() {
+fn returning_or_new_nameserver_learns_of_failures_and_clears() {
     let mut now = Instant::now();
-    let mut fleet = vec![after(&[Strength::Enough], now).0; 3];
-    confer(&mut fleet, &mut now, 1);
-    for own in &mut fleet[..2] {
-        own.judge(&sin(), Strength::TooFew, now);
-        own.judge(&sin(), Strength::Enough, now);
+    let mut fleet = vec![tracker_after(&[PoolSufficiency::Enough], now).0; 3];
+    sync_fleet(&mut fleet, &mut now, 1);
+    for tracker in &mut fleet[..2] {
+        tracker.update_pool(&sin_pool(), PoolSufficiency::TooFew, now);
+        tracker.update_pool(&sin_pool(), PoolSufficiency::Enough, now);
     }
-    // The third one starts without a memory.
-    fleet[2] = after(&[Strength::Enough], now).0;
-    confer(&mut fleet, &mut now, 1);
-    assert_eq!(failed(&fleet), [true; 3]);
-    // It is away again while an operator clears the cluster, and brings the failure back.
-    let away = fleet.pop().unwrap();
-    fleet[0].let_back(|_| true, now);
-    confer(&mut fleet, &mut now, 1);
-    assert_eq!(failed(&fleet), [false; 2]);
-    let mut back = Failbacks::default();
-    back.restore(away.kept(now), now);
-    back.judge(&sin(), Strength::Enough, now);
-    fleet.push(back);
-    confer(&mut fleet, &mut now, 1);
-    assert_eq!(failed(&fleet), [false; 3]);
+    // The third nameserver starts without any state.
+    fleet[2] = tracker_after(&[PoolSufficiency::Enough], now).0;
+    sync_fleet(&mut fleet, &mut now, 1);
+    assert_eq!(failed_flags(&fleet), [true; 3]);
+    // It is offline while an operator clears the cluster, and comes back with the stale failure.
+    let offline = fleet.pop().unwrap();
+    fleet[0].clear_failed(|_| true, now);
+    sync_fleet(&mut fleet, &mut now, 1);
+    assert_eq!(failed_flags(&fleet), [false; 2]);
+    let mut rejoined = FailbackTracker::default();
+    rejoined.restore(offline.to_stored(now), now);
+    rejoined.update_pool(&sin_pool(), PoolSufficiency::Enough, now);
+    fleet.push(rejoined);
+    sync_fleet(&mut fleet, &mut now, 1);
+    assert_eq!(failed_flags(&fleet), [false; 3]);
 }
 
 #[test]
-fn what_only_a_nameserver_saw_that_was_cut_off_was_no_failure() {
+fn failure_seen_only_by_an_isolated_nameserver_is_discarded() {
     let mut now = Instant::now();
     for count in [2, 3] {
-        let mut fleet = vec![after(&[Strength::Enough], now).0; count];
-        confer(&mut fleet, &mut now, 1);
-        fleet[0].judge(&sin(), Strength::TooFew, now);
-        confer(&mut fleet, &mut now, 20);
-        assert!(failed(&fleet)[0], "it is down there still");
-        fleet[0].judge(&sin(), Strength::Enough, now);
-        confer(&mut fleet, &mut now, 1);
-        assert_eq!(failed(&fleet), vec![false; count]);
+        let mut fleet = vec![tracker_after(&[PoolSufficiency::Enough], now).0; count];
+        sync_fleet(&mut fleet, &mut now, 1);
+        fleet[0].update_pool(&sin_pool(), PoolSufficiency::TooFew, now);
+        sync_fleet(&mut fleet, &mut now, 20);
+        assert!(failed_flags(&fleet)[0], "it is down there still");
+        fleet[0].update_pool(&sin_pool(), PoolSufficiency::Enough, now);
+        sync_fleet(&mut fleet, &mut now, 1);
+        assert_eq!(failed_flags(&fleet), vec![false; count]);
     }
 }
 
 #[test]
-fn they_may_notice_a_failure_one_after_the_other() {
+fn nameservers_may_detect_a_failure_at_different_times() {
     let mut now = Instant::now();
-    let mut fleet = vec![after(&[Strength::Enough], now).0; 3];
-    confer(&mut fleet, &mut now, 1);
-    for at in 0..3 {
-        fleet[at].judge(&sin(), Strength::TooFew, now);
-        confer(&mut fleet, &mut now, 2);
+    let mut fleet = vec![tracker_after(&[PoolSufficiency::Enough], now).0; 3];
+    sync_fleet(&mut fleet, &mut now, 1);
+    for index in 0..3 {
+        fleet[index].update_pool(&sin_pool(), PoolSufficiency::TooFew, now);
+        sync_fleet(&mut fleet, &mut now, 2);
     }
-    fleet.iter_mut().for_each(|own| _ = own.judge(&sin(), Strength::Enough, now));
-    confer(&mut fleet, &mut now, 30);
-    assert_eq!(failed(&fleet), [true; 3]);
+    fleet.iter_mut().for_each(|tracker| _ = tracker.update_pool(&sin_pool(), PoolSufficiency::Enough, now));
+    sync_fleet(&mut fleet, &mut now, 30);
+    assert_eq!(failed_flags(&fleet), [true; 3]);
 }
 
 proptest! {
-    // Whatever each of them saw, missed and was told: once they hear each other and the cluster is up, all come to the same.
+    // Regardless of what each nameserver saw, missed or received, all converge once they can reach each other
+    // and the cluster is up.
     #[test]
-    fn all_nameservers_come_to_the_same(events in prop::collection::vec((0..4_usize, 0..5_u8), 0..30)) {
-        let mut now = Instant::now() + second(10);
-        let mut fleet = vec![after(&[Strength::Enough], now).0; 4];
-        for (at, what) in events {
-            let own = &mut fleet[at];
-            match what {
-                0 => _ = own.judge(&sin(), Strength::TooFew, now),
-                1 => _ = own.judge(&sin(), Strength::Enough, now),
-                2 => _ = own.let_back(|_| true, now),
+    fn all_nameservers_converge(events in prop::collection::vec((0..4_usize, 0..5_u8), 0..30)) {
+        let mut now = Instant::now() + secs(10);
+        let mut fleet = vec![tracker_after(&[PoolSufficiency::Enough], now).0; 4];
+        for (index, event) in events {
+            let tracker = &mut fleet[index];
+            match event {
+                0 => _ = tracker.update_pool(&sin_pool(), PoolSufficiency::TooFew, now),
+                1 => _ = tracker.update_pool(&sin_pool(), PoolSufficiency::Enough, now),
+                2 => _ = tracker.clear_failed(|_| true, now),
                 3 => {
-                    let kept = own.kept(now);
-                    *own = Failbacks::default();
-                    own.restore(kept, now);
+                    let stored = tracker.to_stored(now);
+                    *tracker = FailbackTracker::default();
+                    tracker.restore(stored, now);
                 }
-                _ => confer(&mut fleet, &mut now, 3),
+                _ => sync_fleet(&mut fleet, &mut now, 3),
             }
         }
-        fleet.iter_mut().for_each(|own| _ = own.judge(&sin(), Strength::Enough, now));
-        confer(&mut fleet, &mut now, 30);
-        let memories: Vec<_> = fleet.iter_mut().map(|own| own.memories()[&sin()]).collect();
-        prop_assert!(memories.iter().all(|memory| *memory == memories[0]), "{:?}", memories);
+        fleet.iter_mut().for_each(|tracker| _ = tracker.update_pool(&sin_pool(), PoolSufficiency::Enough, now));
+        sync_fleet(&mut fleet, &mut now, 30);
+        let records: Vec<_> = fleet.iter_mut().map(|tracker| tracker.records()[&sin_pool()]).collect();
+        prop_assert!(records.iter().all(|record| *record == records[0]), "{:?}", records);
     }
 }

@@ -1,57 +1,58 @@
-//! Operators' changes to the overrides.
+//! Operator commands that set or clear overrides.
 
-use super::{LiveOverride, Selector};
+use super::{NodeSelector, RuntimeOverride};
 
 /// An operator's change to the overrides.
 #[derive(Clone, Debug, PartialEq)]
 pub enum OverrideChange {
-    /// Gives an override. It replaces the one with the same [`Identity`].
-    Give(LiveOverride),
+    /// Sets an override, replacing any with the same [`OverrideIdentity`].
+    Set(RuntimeOverride),
     /// Clears the overrides with this target.
-    Clear(Selector, Reach),
+    Clear(NodeSelector, ClearScope),
 }
 
 /// Which overrides of a target to clear.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
-    /// Overrides that hold on this nameserver alone.
-    Here,
-    /// The fleet's override that was given for this wall-clock time, in milliseconds since 1970; `None`: the one that
-    /// began when it was given.
+pub enum ClearScope {
+    /// Overrides that apply only to this nameserver.
+    Local,
+    /// The fleet override scheduled for this Unix time, in milliseconds. `None` selects the one that took
+    /// effect immediately.
     Fleet(Option<u64>),
     /// All overrides of the target.
     All,
 }
 
-/// What distinguishes overrides.
+/// The properties that identify an override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Identity<'o> {
+pub struct OverrideIdentity<'o> {
     /// The override's nodes.
-    pub target: &'o Selector,
-    /// Whether all nameservers of the fleet have it.
-    pub is_fleets: bool,
-    /// The wall-clock time for which the override was given, in milliseconds since 1970; `None`: it began when it was
-    /// given.
-    pub begins_ms: Option<u64>,
+    pub target: &'o NodeSelector,
+    /// Whether the override applies to all nameservers of the fleet.
+    pub is_fleet_wide: bool,
+    /// The scheduled start, as Unix time in milliseconds. `None` if the override took effect immediately.
+    pub start_unix_ms: Option<u64>,
 }
 
 impl OverrideChange {
-    /// Whether an override stands no longer after this change.
-    pub(super) fn ends(&self, own: Identity<'_>) -> bool {
+    /// Returns whether this change replaces or clears the override with this identity.
+    pub(super) fn removes_override(&self, identity: OverrideIdentity<'_>) -> bool {
         match self {
-            OverrideChange::Give(live) => live.identity() == own,
-            OverrideChange::Clear(target, reach) => own.target == target && reach.includes(own),
+            OverrideChange::Set(runtime) => runtime.identity() == identity,
+            OverrideChange::Clear(target, scope) => identity.target == target && scope.includes(identity),
         }
     }
 }
 
-impl Reach {
-    /// Whether these overrides include the one with this identity.
-    pub fn includes(self, own: Identity<'_>) -> bool {
+impl ClearScope {
+    /// Returns whether this scope includes the override with this identity.
+    pub fn includes(self, identity: OverrideIdentity<'_>) -> bool {
         match self {
-            Reach::Here => !own.is_fleets,
-            Reach::Fleet(begins_ms) => own.is_fleets && own.begins_ms == begins_ms,
-            Reach::All => true,
+            ClearScope::Local => !identity.is_fleet_wide,
+            ClearScope::Fleet(start_unix_ms) => {
+                identity.is_fleet_wide && identity.start_unix_ms == start_unix_ms
+            }
+            ClearScope::All => true,
         }
     }
 }

@@ -1,14 +1,15 @@
-//! Selectors: which nodes an override, a drill or an expectation concerns.
+//! Node selectors: which nodes an override, a drill or an expectation applies to.
 
 use std::fmt;
 
-use super::WORDS_MAX;
-use crate::health::target::Target;
+use super::MAX_TEXT_CHARS;
+use crate::health::target::ProbeTarget;
 use crate::places::cluster::{Cluster, HOST_SEPARATOR, Inventory, Node};
 
-/// Selects nodes: `sin/sin-1`, `sin` (a whole cluster), `region:southeast-asia`. `*` matches any characters (`*/edge-*`).
+/// Selects nodes: `sin/sin-1`, `sin` (a whole cluster), `region:southeast-asia`. `*` matches any characters
+/// (`*/edge-*`).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Selector {
+pub enum NodeSelector {
     /// Nodes by cluster and name.
     Nodes {
         /// A cluster's key, or a pattern.
@@ -20,128 +21,138 @@ pub enum Selector {
     Region(Box<str>),
 }
 
-impl Selector {
+impl NodeSelector {
     /// Parses a selector.
     ///
     /// # Errors
-    /// A sentence with the valid forms.
-    pub fn parse(text: &str) -> Result<Selector, String> {
+    /// Returns a message that lists the valid forms.
+    pub fn parse(text: &str) -> Result<NodeSelector, String> {
         let pattern = |part: &str| {
-            let plain = |octet: u8| octet.is_ascii_alphanumeric() || b"-_*".contains(&octet);
-            match (1..=63).contains(&part.len()) && part.bytes().all(plain) {
+            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_*".contains(&byte);
+            match (1..=63).contains(&part.len()) && part.bytes().all(is_allowed) {
                 true => Ok(Box::from(part)),
                 false => Err(format!(
                     "`{}` is not a node selector: write `cluster`, `cluster/node` or `region:name`, with `*` for any characters",
-                    text.chars().filter(|c| !c.is_control()).take(WORDS_MAX).collect::<String>()
+                    text.chars().filter(|c| !c.is_control()).take(MAX_TEXT_CHARS).collect::<String>()
                 )),
             }
         };
         match (text.strip_prefix("region:"), text.split_once('/')) {
-            (Some(region), _) => Ok(Selector::Region(pattern(region)?)),
+            (Some(region), _) => Ok(NodeSelector::Region(pattern(region)?)),
             (None, Some((cluster, node))) => {
-                Ok(Selector::Nodes { cluster: pattern(cluster)?, node: pattern(node)? })
+                Ok(NodeSelector::Nodes { cluster: pattern(cluster)?, node: pattern(node)? })
             }
-            (None, None) => Ok(Selector::Nodes { cluster: pattern(text)?, node: "*".into() }),
+            (None, None) => Ok(NodeSelector::Nodes { cluster: pattern(text)?, node: "*".into() }),
         }
     }
 
-    /// Whether the selector matches any node of this cluster.
-    pub fn reaches(&self, cluster: &Cluster) -> bool {
+    /// Returns whether the selector matches any node of this cluster.
+    pub fn matches_cluster(&self, cluster: &Cluster) -> bool {
         match self {
-            Selector::Nodes { cluster: pattern, node } => {
-                is_called(pattern, cluster) && cluster.nodes.iter().any(|own| is_node_called(node, own))
+            NodeSelector::Nodes { cluster: pattern, node } => {
+                matches_cluster_name(pattern, cluster)
+                    && cluster.nodes.iter().any(|candidate| matches_node_name(node, candidate))
             }
-            Selector::Region(pattern) => {
-                cluster.region.as_ref().is_some_and(|region| matches(pattern, region))
+            NodeSelector::Region(pattern) => {
+                cluster.region.as_ref().is_some_and(|region| glob_match(pattern, region))
             }
         }
     }
 
-    /// Whether the selector matches this node.
-    pub fn matches(&self, cluster: &Cluster, node: &Node) -> bool {
+    /// Returns whether the selector matches this node.
+    pub fn matches_node(&self, cluster: &Cluster, node: &Node) -> bool {
         match self {
-            Selector::Nodes { cluster: pattern, node: own } => {
-                is_called(pattern, cluster) && is_node_called(own, node)
+            NodeSelector::Nodes { cluster: pattern, node: node_pattern } => {
+                matches_cluster_name(pattern, cluster) && matches_node_name(node_pattern, node)
             }
-            Selector::Region(_) => self.reaches(cluster),
+            NodeSelector::Region(_) => self.matches_cluster(cluster),
         }
     }
 
-    /// Whether the selector matches the node of a target.
-    pub fn matches_target(&self, inventory: &Inventory, target: &Target) -> bool {
+    /// Returns whether the selector matches a target's node.
+    pub fn matches_target(&self, inventory: &Inventory, target: &ProbeTarget) -> bool {
         let cluster = inventory.cluster(target.cluster);
-        cluster.nodes.get(usize::from(target.node)).is_some_and(|node| self.matches(cluster, node))
+        cluster.nodes.get(usize::from(target.node)).is_some_and(|node| self.matches_node(cluster, node))
     }
 
-    /// Whether the selector always matches whole clusters.
-    pub fn is_whole(&self) -> bool {
+    /// Returns whether the selector always matches entire clusters.
+    pub fn selects_entire_clusters(&self) -> bool {
         match self {
-            Selector::Nodes { node, .. } => &**node == "*",
-            Selector::Region(_) => true,
+            NodeSelector::Nodes { node, .. } => &**node == "*",
+            NodeSelector::Region(_) => true,
         }
     }
 
-    /// Whether the selector matches the nodes that a cluster has yet to write into a dynamic zone.
-    pub fn awaits_nodes(&self, inventory: &Inventory) -> bool {
-        let names = |cluster: &Cluster| match self {
-            Selector::Nodes { cluster: pattern, .. } => self.is_whole() && is_called(pattern, cluster),
-            Selector::Region(_) => self.reaches(cluster),
+    /// Returns whether the selector matches nodes that a cluster has yet to register in a dynamic zone.
+    pub fn matches_future_nodes(&self, inventory: &Inventory) -> bool {
+        let is_selected = |cluster: &Cluster| match self {
+            NodeSelector::Nodes { cluster: pattern, .. } => {
+                self.selects_entire_clusters() && matches_cluster_name(pattern, cluster)
+            }
+            NodeSelector::Region(_) => self.matches_cluster(cluster),
         };
-        inventory.clusters.iter().any(|cluster| cluster.writer.is_some() && names(cluster))
+        inventory.clusters.iter().any(|cluster| cluster.writer.is_some() && is_selected(cluster))
     }
 
-    /// The number of nodes that the selector matches.
-    pub fn count(&self, inventory: &Inventory) -> usize {
-        let of = |cluster: &Cluster| cluster.nodes.iter().filter(|node| self.matches(cluster, node)).count();
-        inventory.clusters.iter().map(of).sum()
+    /// Returns the number of nodes that the selector matches.
+    pub fn count_matching_nodes(&self, inventory: &Inventory) -> usize {
+        let count_in =
+            |cluster: &Cluster| cluster.nodes.iter().filter(|node| self.matches_node(cluster, node)).count();
+        inventory.clusters.iter().map(count_in).sum()
     }
 }
 
-impl fmt::Display for Selector {
+impl fmt::Display for NodeSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Selector::Nodes { cluster, node } if &**node == "*" => f.write_str(cluster),
-            Selector::Nodes { cluster, node } => write!(f, "{cluster}/{node}"),
-            Selector::Region(region) => write!(f, "region:{region}"),
+            NodeSelector::Nodes { cluster, node } if &**node == "*" => f.write_str(cluster),
+            NodeSelector::Nodes { cluster, node } => write!(f, "{cluster}/{node}"),
+            NodeSelector::Region(region) => write!(f, "region:{region}"),
         }
     }
 }
 
-/// Whether a pattern matches a cluster's key, or that of the cluster that wrote its nodes' addresses.
-fn is_called(pattern: &str, cluster: &Cluster) -> bool {
-    matches(pattern, &cluster.key) || cluster.writer.as_ref().is_some_and(|writer| matches(pattern, writer))
+/// Returns whether `pattern` matches a cluster's key, or the key of the cluster that registered its nodes'
+/// addresses.
+fn matches_cluster_name(pattern: &str, cluster: &Cluster) -> bool {
+    glob_match(pattern, &cluster.key)
+        || cluster.writer.as_ref().is_some_and(|writer| glob_match(pattern, writer))
 }
 
-/// Whether a pattern matches a node's key, or the machine of a node that is probed for one dynamic name.
-fn is_node_called(pattern: &str, node: &Node) -> bool {
-    matches(pattern, &node.key)
-        || node.key.split_once(HOST_SEPARATOR).is_some_and(|(machine, _)| matches(pattern, machine))
+/// Returns whether `pattern` matches a node's key or, for a node that is probed for one dynamic name, its
+/// machine name.
+fn matches_node_name(pattern: &str, node: &Node) -> bool {
+    glob_match(pattern, &node.key)
+        || node.key.split_once(HOST_SEPARATOR).is_some_and(|(machine, _)| glob_match(pattern, machine))
 }
 
-/// Whether a pattern matches a text, whatever the case of letters; `*` matches any characters. Each `*` takes as few as
-/// possible and is extended only while it is the last one, so the time is at most the product of both lengths.
-fn matches(pattern: &str, text: &str) -> bool {
+/// Returns whether `pattern` matches `text`, ignoring ASCII case; `*` matches any characters. Each `*`
+/// matches as little as possible and only the last one backtracks, so the time is bounded by the product of
+/// both lengths.
+fn glob_match(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
-    let (mut at, mut read) = (0, 0);
-    // The last `*`, and up to where it has matched.
+    let (mut pattern_pos, mut text_pos) = (0, 0);
+    // The position of the last `*`, and how far into the text it has matched.
     let mut star: Option<(usize, usize)> = None;
-    while read < text.len() {
-        match pattern.get(at) {
+    while text_pos < text.len() {
+        match pattern.get(pattern_pos) {
             Some(b'*') => {
-                star = Some((at, read));
-                at += 1;
+                star = Some((pattern_pos, text_pos));
+                pattern_pos += 1;
             }
-            Some(octet) if octet.eq_ignore_ascii_case(&text[read]) => (at, read) = (at + 1, read + 1),
+            Some(byte) if byte.eq_ignore_ascii_case(&text[text_pos]) => {
+                (pattern_pos, text_pos) = (pattern_pos + 1, text_pos + 1)
+            }
             _ => match star {
-                Some((from, taken)) => {
-                    star = Some((from, taken + 1));
-                    (at, read) = (from + 1, taken + 1);
+                Some((star_pos, matched_to)) => {
+                    star = Some((star_pos, matched_to + 1));
+                    (pattern_pos, text_pos) = (star_pos + 1, matched_to + 1);
                 }
                 None => return false,
             },
         }
     }
-    pattern[at..].iter().all(|octet| *octet == b'*')
+    pattern[pattern_pos..].iter().all(|byte| *byte == b'*')
 }
 
 #[cfg(test)]
@@ -151,29 +162,29 @@ mod tests {
     use super::*;
     use crate::places::geo::location::GeoPoint;
 
-    fn node(key: &str) -> Node {
+    fn make_node(key: &str) -> Node {
         Node { key: key.into(), addresses: Vec::new(), weight: 1, static_override: None }
     }
 
-    fn sin() -> Cluster {
-        let nodes = vec![node("sin-1"), node("sin-2"), node("edge-1")];
-        let place = GeoPoint::new(1.35, 103.82).unwrap();
-        Cluster { region: Some("southeast-asia".into()), ..Cluster::new("sin", place, nodes) }
+    fn sin_cluster() -> Cluster {
+        let nodes = vec![make_node("sin-1"), make_node("sin-2"), make_node("edge-1")];
+        let location = GeoPoint::new(1.35, 103.82).unwrap();
+        Cluster { region: Some("southeast-asia".into()), ..Cluster::new("sin", location, nodes) }
     }
 
     #[test]
-    fn a_target_is_a_cluster_a_node_a_region_or_a_pattern() {
-        let meant = |text: &str| {
-            let (sin, selector) = (sin(), Selector::parse(text).unwrap());
+    fn selects_by_cluster_node_region_or_pattern() {
+        let count_matches = |text: &str| {
+            let (sin, selector) = (sin_cluster(), NodeSelector::parse(text).unwrap());
             assert_eq!(selector.to_string(), text);
-            sin.nodes.iter().filter(|node| selector.matches(&sin, node)).count()
+            sin.nodes.iter().filter(|node| selector.matches_node(&sin, node)).count()
         };
         let counts =
             ["sin", "sin/sin-1", "region:southeast-asia", "region:s*", "*/edge-*", "s*n/*-1", "fra", "sin/x"]
-                .map(meant);
+                .map(count_matches);
         assert_eq!(counts, [3, 1, 3, 3, 1, 2, 0, 0]);
-        for wrong in ["", "/", "sin/", "a b", "region:", "sin/a/b", "\x1b[2J", &"x".repeat(64)] {
-            let error = Selector::parse(wrong).unwrap_err();
+        for invalid in ["", "/", "sin/", "a b", "region:", "sin/a/b", "\x1b[2J", &"x".repeat(64)] {
+            let error = NodeSelector::parse(invalid).unwrap_err();
             assert!(error.contains("is not a node selector") && !error.contains('\x1b'), "{error}");
         }
     }
@@ -182,20 +193,20 @@ mod tests {
         // The fast matcher agrees with the naive definition.
         #[test]
         fn patterns_match_as_defined(pattern in "[ab*]{0,8}", text in "[ab]{0,10}") {
-            fn naive(pattern: &[u8], text: &[u8]) -> bool {
+            fn naive_match(pattern: &[u8], text: &[u8]) -> bool {
                 match pattern {
                     [] => text.is_empty(),
-                    [b'*', rest @ ..] => (0..=text.len()).any(|take| naive(rest, &text[take..])),
-                    [octet, rest @ ..] => text.first() == Some(octet) && naive(rest, &text[1..]),
+                    [b'*', rest @ ..] => (0..=text.len()).any(|take| naive_match(rest, &text[take..])),
+                    [byte, rest @ ..] => text.first() == Some(byte) && naive_match(rest, &text[1..]),
                 }
             }
-            prop_assert_eq!(matches(&pattern, &text), naive(pattern.as_bytes(), text.as_bytes()));
+            prop_assert_eq!(glob_match(&pattern, &text), naive_match(pattern.as_bytes(), text.as_bytes()));
         }
 
         #[test]
-        fn any_text_is_a_selector_or_an_error(text in "\\PC{0,40}") {
-            if let Ok(selector) = Selector::parse(&text) {
-                prop_assert!(Selector::parse(&selector.to_string()).unwrap() == selector);
+        fn parsed_selectors_round_trip(text in "\\PC{0,40}") {
+            if let Ok(selector) = NodeSelector::parse(&text) {
+                prop_assert!(NodeSelector::parse(&selector.to_string()).unwrap() == selector);
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Measures of the paths to clusters: latency and loss, now and usually, minus the rise that all clusters share.
+//! Computes the path quality of each cluster: current and baseline latency and loss, minus the increase
+//! common to all clusters.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,114 +7,126 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::health::baseline::median;
-use crate::health::target::Aim;
-use crate::health::way::Recent;
+use crate::health::path_stats::RecentPathStats;
+use crate::health::target::ProbeSpec;
 use crate::places::cluster::IpFamily;
 
 /// The delay that a lost packet causes, in ms: the first retransmission timeout (RFC 6298 §2.1).
 const RETRANSMISSION_MS: f64 = 1000.0;
 /// Loss is capped here, to keep its cost finite.
-const LOSS_MAX: f64 = 0.9;
-/// The fewest lost probes that count: one or two are accidents.
-const LOST_MIN: u32 = 3;
-/// The significance of loss in standard deviations. Three, as on Shewhart's control charts, since it is judged once a second, day and
-/// night.
+const MAX_LOSS: f64 = 0.9;
+/// The minimum number of lost probes that is significant. One or two are noise.
+const MIN_LOST_PROBES: u32 = 3;
+/// The significance threshold for loss, in standard deviations. It is three, as in Shewhart control charts,
+/// since loss is evaluated every second around the clock.
 pub(super) const SIGMAS: f64 = 3.0;
-/// The fewest measured clusters with which a rise can be attributed to this server's own network.
-const CLUSTERS_MIN: usize = 3;
+/// The minimum number of measured clusters needed to attribute an increase to this server's own network.
+const MIN_CLUSTERS: usize = 3;
 
-/// The paths to a cluster, by [`IpFamily`]; `None`: too few probes.
-pub type Ways = [Option<Measure>; 2];
+/// The path quality of a cluster, indexed by [`IpFamily`]. `None` if there are too few probes.
+pub type PathQualityByFamily = [Option<PathQuality>; 2];
 
-/// The latency and loss of the path to a cluster, now and usually.
+/// The current and baseline latency and loss of the path to a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Measure {
-    /// The recent median probe duration of one target, in ms: the middle one when the cluster's targets are sorted by their rise over the
-    /// usual.
+pub struct PathQuality {
+    /// The recent median probe duration, in ms, of the cluster's middle target when its targets are sorted by
+    /// increase over their baseline.
     pub time_ms: f32,
-    /// The usual probe duration, in ms, of the target that `time_ms` is about.
+    /// The baseline probe duration, in ms, of the same target as `time_ms`.
     pub usual_ms: f32,
-    /// The cluster's probes in the window in which loss counts.
+    /// The number of probes to the cluster within the loss window.
     pub probes: u32,
     /// How many of `probes` lost a packet.
     pub lost: u32,
-    /// The share of lost probes.
+    /// The fraction of probes that were lost.
     pub loss: f32,
-    /// The usual share of lost probes.
+    /// The baseline fraction of lost probes.
     pub usual_loss: f32,
-    /// By how much the lost share has risen for all clusters: the fault of this server's own network.
+    /// The increase in loss common to all clusters, which is attributed to this server's own network.
     pub common_loss: f32,
-    /// The delay, in ms, that excess loss causes: the loss that is significantly above the sum of the usual and the common one.
+    /// The delay, in ms, caused by excess loss: loss significantly above the sum of the baseline and common
+    /// loss.
     pub loss_ms: f32,
-    /// By how much latency has risen for all clusters, in ms: the fault of this server's own network.
+    /// The increase in latency common to all clusters, in ms, which is attributed to this server's own
+    /// network.
     pub common_ms: f32,
-    /// By how much latency and the cost of loss exceed the usual, minus the common rise, in ms.
+    /// How far latency plus the cost of loss exceeds the baseline, minus the common increase, in ms.
     pub rise_ms: f32,
 }
 
-/// Measures the paths to these clusters, by family.
-pub fn measure(recent: &[(Arc<Aim>, Recent)], clusters: &[Arc<str>]) -> Vec<Ways> {
-    let places: HashMap<&str, usize> = clusters.iter().map(|key| &**key).zip(0..).collect();
-    let mut targets: Vec<[Vec<&Recent>; 2]> = clusters.iter().map(|_| Default::default()).collect();
-    for (aim, recent) in recent {
-        if let Some(at) = places.get(&*aim.key.cluster) {
-            targets[*at][IpFamily::from_address(aim.key.address) as usize].push(recent);
+/// Computes the path quality of each of `clusters`, by address family, from the recent statistics of their
+/// targets.
+pub fn compute_path_quality(
+    recent: &[(Arc<ProbeSpec>, RecentPathStats)],
+    clusters: &[Arc<str>],
+) -> Vec<PathQualityByFamily> {
+    let indexes: HashMap<&str, usize> = clusters.iter().map(|key| &**key).zip(0..).collect();
+    let mut targets: Vec<[Vec<&RecentPathStats>; 2]> = clusters.iter().map(|_| Default::default()).collect();
+    for (spec, recent) in recent {
+        if let Some(index) = indexes.get(&*spec.key.cluster) {
+            targets[*index][IpFamily::from_address(spec.key.address) as usize].push(recent);
         }
     }
-    let mut ways: Vec<Ways> = targets.iter().map(|of| [Measure::of(&of[0]), Measure::of(&of[1])]).collect();
+    let mut by_cluster: Vec<PathQualityByFamily> = targets
+        .iter()
+        .map(|by_family| [PathQuality::from_targets(&by_family[0]), PathQuality::from_targets(&by_family[1])])
+        .collect();
     for family in IpFamily::ALL {
-        let mut measures: Vec<&mut Measure> =
-            ways.iter_mut().filter_map(|ways| ways[family as usize].as_mut()).collect();
-        let common = |of: fn(&Measure) -> f32| match measures.len() >= CLUSTERS_MIN {
-            true => median(&mut measures.iter().map(|measure| of(measure)).collect::<Vec<_>>()).max(0.0),
+        let mut qualities: Vec<&mut PathQuality> =
+            by_cluster.iter_mut().filter_map(|by_family| by_family[family as usize].as_mut()).collect();
+        let common_increase = |field: fn(&PathQuality) -> f32| match qualities.len() >= MIN_CLUSTERS {
+            true => median(&mut qualities.iter().map(|quality| field(quality)).collect::<Vec<_>>()).max(0.0),
             false => 0.0,
         };
-        let common_ms = common(|measure| measure.time_ms - measure.usual_ms);
-        let common_loss = common(|measure| measure.loss - measure.usual_loss);
-        let probes = measures.iter().map(|measure| measure.probes).sum();
-        for measure in &mut measures {
-            measure.less(common_ms, common_loss, probes);
+        let common_ms = common_increase(|quality| quality.time_ms - quality.usual_ms);
+        let common_loss = common_increase(|quality| quality.loss - quality.usual_loss);
+        let probes = qualities.iter().map(|quality| quality.probes).sum();
+        for quality in &mut qualities {
+            quality.subtract_common(common_ms, common_loss, probes);
         }
     }
-    ways
+    by_cluster
 }
 
-impl Measure {
-    /// The measure of a cluster's targets of one family, before the common rise is subtracted.
-    fn of(targets: &[&Recent]) -> Option<Measure> {
+impl PathQuality {
+    /// Computes the quality of a cluster's targets in one address family, before the common increase is
+    /// subtracted. Returns `None` if there are no targets.
+    fn from_targets(targets: &[&RecentPathStats]) -> Option<PathQuality> {
         let mut times: Vec<(f32, f32)> =
-            targets.iter().map(|target| (target.time_ms(), target.usual.ms)).collect();
-        times.sort_unstable_by(|one, other| (one.0 - one.1).total_cmp(&(other.0 - other.1)));
+            targets.iter().map(|target| (target.median_latency_ms(), target.baseline.latency_ms)).collect();
+        times.sort_unstable_by(|a, b| (a.0 - a.1).total_cmp(&(b.0 - b.1)));
         let (time_ms, usual_ms) = *times.get(times.len().checked_sub(1)? / 2)?;
         let probes: u32 = targets.iter().map(|target| target.probes).sum();
         let lost: u32 = targets.iter().map(|target| target.lost).sum();
-        let usually: f64 =
-            targets.iter().map(|target| f64::from(target.probes) * f64::from(target.usual.loss)).sum();
-        let of_all = f64::from(probes.max(1));
-        let usual_loss = usually / of_all;
-        Some(Measure {
+        let expected_lost: f64 =
+            targets.iter().map(|target| f64::from(target.probes) * f64::from(target.baseline.loss)).sum();
+        let total = f64::from(probes.max(1));
+        let usual_loss = expected_lost / total;
+        Some(PathQuality {
             time_ms,
             usual_ms,
             probes,
             lost,
-            loss: (f64::from(lost) / of_all) as f32,
+            loss: (f64::from(lost) / total) as f32,
             usual_loss: usual_loss as f32,
-            ..Measure::default()
+            ..PathQuality::default()
         })
     }
 
-    /// Subtracts what all clusters have in common. `probes` is the number of probes behind the common loss.
+    /// Subtracts the latency and loss common to all clusters. `probes` is the number of probes that
+    /// `common_loss` is based on.
     ///
-    /// Only the significant part of the excess loss counts: the lower bound of Newcombe's interval for a difference (method 10 of *Interval
-    /// Estimation for the Difference between Independent Proportions*, 1998).
-    fn less(&mut self, common_ms: f32, common_loss: f32, probes: u32) {
+    /// Only the significant part of the excess loss counts: the lower bound of Newcombe's interval for a
+    /// difference (method 10 of *Interval Estimation for the Difference between Independent Proportions*,
+    /// 1998).
+    fn subtract_common(&mut self, common_ms: f32, common_loss: f32, probes: u32) {
         let (loss, common) = (f64::from(self.loss), f64::from(common_loss));
-        let (least, _) = score(loss, self.probes, SIGMAS);
-        let most = if common > 0.0 { score(common, probes, SIGMAS).1 } else { 0.0 };
+        let (loss_lower, _) = wilson_interval(loss, self.probes, SIGMAS);
+        let common_upper = if common > 0.0 { wilson_interval(common, probes, SIGMAS).1 } else { 0.0 };
         let expected = f64::from(self.usual_loss) + common;
-        let beyond = loss - expected - (loss - least).hypot(most - common);
-        self.loss_ms = match self.lost >= LOST_MIN && beyond > 0.0 {
-            true => (loss_ms(expected + beyond) - loss_ms(expected)) as f32,
+        let excess = loss - expected - (loss - loss_lower).hypot(common_upper - common);
+        self.loss_ms = match self.lost >= MIN_LOST_PROBES && excess > 0.0 {
+            true => (retransmission_delay_ms(expected + excess) - retransmission_delay_ms(expected)) as f32,
             false => 0.0,
         };
         (self.common_ms, self.common_loss) = (common_ms, common_loss);
@@ -121,17 +134,18 @@ impl Measure {
     }
 }
 
-/// The confidence interval of a share that was observed in this number of `probes`: Wilson's score interval (*Probable
-/// Inference, the Law of Succession, and Statistical Inference*, 1927).
-pub(super) fn score(share: f64, probes: u32, sigmas: f64) -> (f64, f64) {
+/// Returns the confidence interval of a `proportion` observed in this number of `probes`: Wilson's score
+/// interval (*Probable Inference, the Law of Succession, and Statistical Inference*, 1927).
+pub(super) fn wilson_interval(proportion: f64, probes: u32, sigmas: f64) -> (f64, f64) {
     let (n, z2) = (f64::from(probes.max(1)), sigmas * sigmas);
-    let (middle, of) = (share + z2 / (2.0 * n), 1.0 + z2 / n);
-    let around = sigmas * (share * (1.0 - share) / n + z2 / (4.0 * n * n)).sqrt();
-    (((middle - around) / of).max(0.0), ((middle + around) / of).min(1.0))
+    let (center, denominator) = (proportion + z2 / (2.0 * n), 1.0 + z2 / n);
+    let margin = sigmas * (proportion * (1.0 - proportion) / n + z2 / (4.0 * n * n)).sqrt();
+    (((center - margin) / denominator).max(0.0), ((center + margin) / denominator).min(1.0))
 }
 
-/// The average delay from retransmissions at this loss, in ms. Retransmissions may be lost, too.
-fn loss_ms(loss: f64) -> f64 {
-    let loss = loss.clamp(0.0, LOSS_MAX);
+/// Returns the average retransmission delay at this loss rate, in ms. Accounts for retransmissions being lost
+/// too.
+fn retransmission_delay_ms(loss: f64) -> f64 {
+    let loss = loss.clamp(0.0, MAX_LOSS);
     RETRANSMISSION_MS * loss / (1.0 - loss)
 }

@@ -1,155 +1,170 @@
-use super::measure::{SIGMAS, score};
+use super::measure::{SIGMAS, wilson_interval};
 use super::*;
-use crate::health::check::{Check, Kind};
-use crate::health::verdict::{Outcome, TimedOutcome};
+use crate::health::check::{CheckKind, HealthCheck};
+use crate::health::verdict::{ProbeResult, TimedProbeResult};
 
-/// Targets, each probed once a second.
-struct Bench {
-    quality: Quality,
+/// Simulates targets that are each probed once per second.
+struct QualityFixture {
+    quality: QualityMonitor,
     clusters: Vec<Arc<str>>,
-    aims: Vec<Arc<Aim>>,
+    specs: Vec<Arc<ProbeSpec>>,
     /// The verdicts on nodes that are not up.
-    ill: HashMap<Arc<str>, Verdict>,
+    unhealthy: HashMap<Arc<str>, Verdict>,
     now: Instant,
 }
 
-impl Bench {
-    /// Targets as `cluster/node/address`.
-    fn new(targets: &[&str]) -> Bench {
+impl QualityFixture {
+    /// Creates a fixture from targets written as `cluster/node/address`.
+    fn new(targets: &[&str]) -> QualityFixture {
         let mut clusters: Vec<Arc<str>> =
             targets.iter().map(|target| target.split('/').next().unwrap().into()).collect();
         clusters.dedup();
         let now = Instant::now();
-        let aims = targets.iter().map(|target| aim(target, Kind::Tcp)).collect();
-        Bench { quality: Quality::new(now), clusters, aims, ill: HashMap::new(), now }
+        let specs = targets.iter().map(|target| make_spec(target, CheckKind::Tcp)).collect();
+        QualityFixture { quality: QualityMonitor::new(now), clusters, specs, unhealthy: HashMap::new(), now }
     }
 
-    /// Probes each target once a second, for `seconds`. `took_ms` has the duration of its probes; `None`: it is not probed.
-    fn pass(&mut self, seconds: u32, took_ms: &[Option<u64>]) -> Vec<Ways> {
+    /// Probes each target once per second for `seconds`. `latencies_ms` has each target's probe duration, or
+    /// `None` if it is not probed.
+    fn run_probes(&mut self, seconds: u32, latencies_ms: &[Option<u64>]) -> Vec<PathQualityByFamily> {
         for _ in 0..seconds {
             self.now += Duration::from_secs(1);
-            for (at, took) in took_ms.iter().enumerate() {
-                if let Some(ms) = took {
-                    self.observe(at, Outcome::Succeeded(Duration::from_millis(*ms)));
+            for (index, latency_ms) in latencies_ms.iter().enumerate() {
+                if let Some(ms) = latency_ms {
+                    self.record_result(index, ProbeResult::Succeeded(Duration::from_millis(*ms)));
                 }
             }
         }
-        self.ways()
+        self.path_quality()
     }
 
-    fn observe(&mut self, target: usize, outcome: Outcome) {
-        let seen = TimedOutcome { outcome, started: self.now, at: self.now, decided_by: self.now };
-        self.quality.observe(&TargetOutcome { aim: self.aims[target].clone(), seen });
+    fn record_result(&mut self, target: usize, result: ProbeResult) {
+        let timed =
+            TimedProbeResult { result, started: self.now, timestamp: self.now, decision_deadline: self.now };
+        self.quality.record_result(&TargetResult { spec: self.specs[target].clone(), timed });
     }
 
-    fn ways(&mut self) -> Vec<Ways> {
-        let ill = &self.ill;
-        let verdict = |key: &TargetKey| ill.get(&key.node).copied().unwrap_or(Verdict::Up);
-        measure(&self.quality.recent(verdict, self.now), &self.clusters)
+    fn path_quality(&mut self) -> Vec<PathQualityByFamily> {
+        let unhealthy = &self.unhealthy;
+        let verdict = |key: &TargetKey| unhealthy.get(&key.node).copied().unwrap_or(Verdict::Up);
+        compute_path_quality(&self.quality.collect_recent_stats(verdict, self.now), &self.clusters)
     }
 
-    /// Probes a target `probes` times. The first `lost` probes are late, and newer ones succeed before they end.
-    fn lossy(&mut self, target: usize, probes: u32, lost: u32) -> Measure {
+    /// Probes a target `probes` times. The first `lost` probes are late, and newer ones succeed before they
+    /// end.
+    fn run_lossy_probes(&mut self, target: usize, probes: u32, lost: u32) -> PathQuality {
         for probe in 0..probes {
             self.now += Duration::from_secs(1);
             if probe < lost {
-                self.observe(target, Outcome::Late);
+                self.record_result(target, ProbeResult::Late);
                 self.now += Duration::from_millis(200);
             }
-            self.observe(target, Outcome::Succeeded(Duration::from_millis(10)));
+            self.record_result(target, ProbeResult::Succeeded(Duration::from_millis(10)));
         }
-        self.ways()[0][0].unwrap()
+        self.path_quality()[0][0].unwrap()
     }
 }
 
-fn aim(target: &str, kind: Kind) -> Arc<Aim> {
-    let mut words = target.split('/');
-    let (cluster, node) = (words.next().unwrap().into(), words.next().unwrap().into());
-    let address = words.next().unwrap_or("192.0.2.1").parse().unwrap();
-    let check = Check { timeout: Duration::from_secs(1), ..Check::new("c", kind, 1) };
+fn make_spec(target: &str, kind: CheckKind) -> Arc<ProbeSpec> {
+    let mut parts = target.split('/');
+    let (cluster, node) = (parts.next().unwrap().into(), parts.next().unwrap().into());
+    let address = parts.next().unwrap_or("192.0.2.1").parse().unwrap();
+    let check = HealthCheck { timeout: Duration::from_secs(1), ..HealthCheck::new("c", kind, 1) };
     let key = TargetKey { cluster, node, address, check: check.key.clone() };
-    Arc::new(Aim { key, probe: "192.0.2.1:1".parse().unwrap(), check: Arc::new(check), by_name: None })
+    Arc::new(ProbeSpec {
+        key,
+        probe_addr: "192.0.2.1:1".parse().unwrap(),
+        check: Arc::new(check),
+        named_host: None,
+    })
 }
 
-/// The rise of the IPv4 path to each cluster, in ms.
-fn rises(ways: &[Ways]) -> Vec<Option<i32>> {
-    ways.iter().map(|ways| ways[0].map(|way| way.rise_ms.round() as i32)).collect()
+/// Returns the latency increase of the IPv4 path to each cluster, in ms.
+fn increases_ms(paths: &[PathQualityByFamily]) -> Vec<Option<i32>> {
+    paths.iter().map(|paths| paths[0].map(|path| path.rise_ms.round() as i32)).collect()
 }
 
 #[test]
 fn checks_that_wait_for_media_or_run_a_program_measure_no_path() {
-    use crate::health::check::{Exec, Rtmp};
+    use crate::health::check::{ExecCheck, RtmpCheck};
     let rtmp = |play: Option<&str>| {
-        Kind::Rtmp(Rtmp { app: "live".into(), host: None, play: play.map(str::to_owned), publish: None })
+        CheckKind::Rtmp(RtmpCheck {
+            app: "live".into(),
+            host: None,
+            play: play.map(str::to_owned),
+            publish: None,
+        })
     };
-    let exec = Kind::Exec(Exec { command: vec![], load: "load".into(), unknown_fails: false });
-    let measures = [Kind::Tcp, rtmp(None), rtmp(Some("a")), exec].map(|kind| kind.measures_way());
+    let exec =
+        CheckKind::Exec(ExecCheck { command: vec![], load_label: "load".into(), unknown_is_failure: false });
+    let measures = [CheckKind::Tcp, rtmp(None), rtmp(Some("a")), exec].map(|kind| kind.measures_path());
     assert_eq!(measures, [true, true, false, false]);
 }
 
 #[test]
-fn only_the_rise_over_the_usual_counts() {
-    let mut bench = Bench::new(&["near/a", "far/a", "farther/a", "farthest/a"]);
-    let usual = [Some(5), Some(150), Some(200), Some(250)];
-    assert_eq!(rises(&bench.pass(600, &usual)), [Some(0), Some(0), Some(0), Some(0)]);
-    let ways = bench.pass(20, &[Some(5), Some(190), Some(200), Some(250)]);
-    assert_eq!(rises(&ways), [Some(0), Some(40), Some(0), Some(0)]);
-    assert_eq!(ways[1][0].unwrap().usual_ms, 150.0);
-    assert_eq!(rises(&bench.pass(20, &usual)), [Some(0), Some(0), Some(0), Some(0)]);
+fn only_the_increase_over_the_baseline_counts() {
+    let mut fixture = QualityFixture::new(&["near/a", "far/a", "farther/a", "farthest/a"]);
+    let baseline = [Some(5), Some(150), Some(200), Some(250)];
+    assert_eq!(increases_ms(&fixture.run_probes(600, &baseline)), [Some(0), Some(0), Some(0), Some(0)]);
+    let paths = fixture.run_probes(20, &[Some(5), Some(190), Some(200), Some(250)]);
+    assert_eq!(increases_ms(&paths), [Some(0), Some(40), Some(0), Some(0)]);
+    assert_eq!(paths[1][0].unwrap().usual_ms, 150.0);
+    assert_eq!(increases_ms(&fixture.run_probes(20, &baseline)), [Some(0), Some(0), Some(0), Some(0)]);
 }
 
 #[test]
-fn a_rise_common_to_all_clusters_is_our_own_networks() {
-    let mut bench = Bench::new(&["a/a", "b/a", "c/a"]);
-    bench.pass(600, &[Some(10), Some(100), Some(200)]);
-    let ways = bench.pass(20, &[Some(40), Some(130), Some(290)]);
-    assert_eq!(rises(&ways), [Some(0), Some(0), Some(60)]);
-    assert_eq!(ways[2][0].unwrap().common_ms, 30.0);
+fn increase_common_to_all_clusters_is_attributed_to_the_local_network() {
+    let mut fixture = QualityFixture::new(&["a/a", "b/a", "c/a"]);
+    fixture.run_probes(600, &[Some(10), Some(100), Some(200)]);
+    let paths = fixture.run_probes(20, &[Some(40), Some(130), Some(290)]);
+    assert_eq!(increases_ms(&paths), [Some(0), Some(0), Some(60)]);
+    assert_eq!(paths[2][0].unwrap().common_ms, 30.0);
 }
 
 #[test]
-fn two_clusters_are_too_few_to_find_a_common_rise() {
-    let mut bench = Bench::new(&["a/a", "b/a"]);
-    bench.pass(600, &[Some(10), Some(100)]);
-    assert_eq!(rises(&bench.pass(20, &[Some(40), Some(130)])), [Some(30), Some(30)]);
+fn two_clusters_are_too_few_to_detect_a_common_increase() {
+    let mut fixture = QualityFixture::new(&["a/a", "b/a"]);
+    fixture.run_probes(600, &[Some(10), Some(100)]);
+    assert_eq!(increases_ms(&fixture.run_probes(20, &[Some(40), Some(130)])), [Some(30), Some(30)]);
 }
 
 #[test]
 fn a_target_that_leaves_does_not_make_its_cluster_slower() {
-    // An http check near by, an rtmp check that takes three round trips.
-    let mut bench = Bench::new(&["a/http", "a/rtmp"]);
-    assert_eq!(rises(&bench.pass(600, &[Some(30), Some(90)])), [Some(0)]);
-    bench.ill = HashMap::from([("http".into(), Verdict::Down)]);
-    assert_eq!(rises(&bench.pass(60, &[None, Some(90)])), [Some(0)]);
-    bench.ill.clear();
-    assert_eq!(rises(&bench.pass(20, &[Some(30), Some(90)])), [Some(0)]);
+    // A nearby HTTP check, and an RTMP check that takes three round trips.
+    let mut fixture = QualityFixture::new(&["a/http", "a/rtmp"]);
+    assert_eq!(increases_ms(&fixture.run_probes(600, &[Some(30), Some(90)])), [Some(0)]);
+    fixture.unhealthy = HashMap::from([("http".into(), Verdict::Down)]);
+    assert_eq!(increases_ms(&fixture.run_probes(60, &[None, Some(90)])), [Some(0)]);
+    fixture.unhealthy.clear();
+    assert_eq!(increases_ms(&fixture.run_probes(20, &[Some(30), Some(90)])), [Some(0)]);
 }
 
 #[test]
-fn each_family_has_a_path_of_its_own() {
-    let mut bench = Bench::new(&["a/a/192.0.2.1", "a/a/2001:db8::1"]);
-    bench.pass(600, &[Some(10), Some(10)]);
-    let [v4, v6] = bench.pass(20, &[Some(10), Some(60)])[0];
+fn each_address_family_is_measured_separately() {
+    let mut fixture = QualityFixture::new(&["a/a/192.0.2.1", "a/a/2001:db8::1"]);
+    fixture.run_probes(600, &[Some(10), Some(10)]);
+    let [v4, v6] = fixture.run_probes(20, &[Some(10), Some(60)])[0];
     assert_eq!((v4.unwrap().rise_ms, v6.unwrap().rise_ms), (0.0, 50.0));
-    // A common rise is subtracted within its own family only.
-    let mut bench =
-        Bench::new(&["a/a", "a/a/2001:db8::1", "b/a", "b/a/2001:db8::1", "c/a", "c/a/2001:db8::1"]);
-    bench.pass(600, &[Some(10); 6]);
-    let ways = bench.pass(20, &[Some(50), Some(60), Some(10), Some(60), Some(10), Some(60)]);
-    let of = |family: usize| ways.iter().map(move |ways| ways[family].unwrap().rise_ms).collect::<Vec<_>>();
-    assert_eq!((of(0), of(1)), (vec![40.0, 0.0, 0.0], vec![0.0; 3]));
+    // A common increase is subtracted only within its own address family.
+    let mut fixture =
+        QualityFixture::new(&["a/a", "a/a/2001:db8::1", "b/a", "b/a/2001:db8::1", "c/a", "c/a/2001:db8::1"]);
+    fixture.run_probes(600, &[Some(10); 6]);
+    let paths = fixture.run_probes(20, &[Some(50), Some(60), Some(10), Some(60), Some(10), Some(60)]);
+    let family_increases =
+        |family: usize| paths.iter().map(move |paths| paths[family].unwrap().rise_ms).collect::<Vec<_>>();
+    assert_eq!((family_increases(0), family_increases(1)), (vec![40.0, 0.0, 0.0], vec![0.0; 3]));
 }
 
 #[test]
-fn one_or_two_lost_probes_are_held_against_nobody_and_many_are() {
-    let of = |probes, lost| {
-        let mut bench = Bench::new(&["a/a"]);
-        bench.pass(600, &[Some(10)]);
-        bench.lossy(0, probes, lost)
+fn one_or_two_lost_probes_are_ignored_but_many_count() {
+    let with_loss = |probes, lost| {
+        let mut fixture = QualityFixture::new(&["a/a"]);
+        fixture.run_probes(600, &[Some(10)]);
+        fixture.run_lossy_probes(0, probes, lost)
     };
-    assert_eq!((of(60, 1).rise_ms, of(60, 2).rise_ms), (0.0, 0.0));
-    assert!(of(60, 3).rise_ms < 15.0, "{:?}", of(60, 3));
-    let many = of(170, 17);
+    assert_eq!((with_loss(60, 1).rise_ms, with_loss(60, 2).rise_ms), (0.0, 0.0));
+    assert!(with_loss(60, 3).rise_ms < 15.0, "{:?}", with_loss(60, 3));
+    let many = with_loss(170, 17);
     assert!((0.08..0.1).contains(&many.loss), "{many:?}");
     assert!((40.0..90.0).contains(&many.rise_ms), "{many:?}");
     assert_eq!(many.time_ms, 10.0, "the median does not see it");
@@ -157,130 +172,139 @@ fn one_or_two_lost_probes_are_held_against_nobody_and_many_are() {
 
 #[test]
 fn more_targets_make_loss_certain_sooner() {
-    let [few, more, most] = [100, 1000, 10_000].map(|probes| score(0.05, probes, SIGMAS).0);
-    assert!(few < more && more < most && most < 0.05, "{few} {more} {most}");
-    assert_eq!(score(0.0, 100, SIGMAS).0, 0.0);
+    let [few, more, upper] = [100, 1000, 10_000].map(|probes| wilson_interval(0.05, probes, SIGMAS).0);
+    assert!(few < more && more < upper && upper < 0.05, "{few} {more} {upper}");
+    assert_eq!(wilson_interval(0.0, 100, SIGMAS).0, 0.0);
     // Newcombe, 1998, table I: 15 of 148, method 3.
-    let (least, most) = score(15.0 / 148.0, 148, 1.96);
-    assert!((least - 0.0624).abs() < 1e-4 && (most - 0.1605).abs() < 1e-4, "{least} {most}");
+    let (lower, upper) = wilson_interval(15.0 / 148.0, 148, 1.96);
+    assert!((lower - 0.0624).abs() < 1e-4 && (upper - 0.1605).abs() < 1e-4, "{lower} {upper}");
 }
 
 #[test]
-fn a_loss_common_to_all_clusters_is_our_own_networks() {
-    let mut bench = Bench::new(&["a/a", "b/a", "c/a", "d/a"]);
-    bench.pass(600, &[Some(10); 4]);
+fn loss_common_to_all_clusters_is_attributed_to_the_local_network() {
+    let mut fixture = QualityFixture::new(&["a/a", "b/a", "c/a", "d/a"]);
+    fixture.run_probes(600, &[Some(10); 4]);
     for probe in 0..150 {
-        bench.now += Duration::from_secs(1);
-        for (at, every) in [10, 12, 16, 2].into_iter().enumerate() {
+        fixture.now += Duration::from_secs(1);
+        for (index, every) in [10, 12, 16, 2].into_iter().enumerate() {
             if probe % every == 0 {
-                bench.observe(at, Outcome::Late);
+                fixture.record_result(index, ProbeResult::Late);
             }
-            let started = bench.now + Duration::from_millis(200);
-            let outcome = Outcome::Succeeded(Duration::from_millis(10));
-            let seen = TimedOutcome { outcome, started, at: started, decided_by: started };
-            bench.quality.observe(&TargetOutcome { aim: bench.aims[at].clone(), seen });
+            let started = fixture.now + Duration::from_millis(200);
+            let result = ProbeResult::Succeeded(Duration::from_millis(10));
+            let timed = TimedProbeResult { result, started, timestamp: started, decision_deadline: started };
+            fixture.quality.record_result(&TargetResult { spec: fixture.specs[index].clone(), timed });
         }
     }
-    let ways = bench.ways();
-    let rises = rises(&ways);
-    assert_eq!(rises[..3], [Some(0); 3]);
-    assert!(rises[3] > Some(100), "{ways:?}");
+    let paths = fixture.path_quality();
+    let increases = increases_ms(&paths);
+    assert_eq!(increases[..3], [Some(0); 3]);
+    assert!(increases[3] > Some(100), "{paths:?}");
 }
 
 #[test]
-fn a_path_that_always_loses_some_is_as_usual() {
-    let mut bench = Bench::new(&["a/a"]);
+fn constant_loss_becomes_part_of_the_baseline() {
+    let mut fixture = QualityFixture::new(&["a/a"]);
     for _ in 0..60 {
-        bench.lossy(0, 20, 1);
+        fixture.run_lossy_probes(0, 20, 1);
     }
-    let measure = bench.lossy(0, 20, 1);
-    assert!((0.03..0.06).contains(&measure.usual_loss), "{measure:?}");
-    assert_eq!(measure.rise_ms, 0.0, "{measure:?}");
+    let quality = fixture.run_lossy_probes(0, 20, 1);
+    assert!((0.03..0.06).contains(&quality.usual_loss), "{quality:?}");
+    assert_eq!(quality.rise_ms, 0.0, "{quality:?}");
 }
 
 #[test]
 fn suspect_and_down_nodes_do_not_count_for_the_path_to_their_cluster() {
-    let mut bench = Bench::new(&["a/a", "a/b", "b/a", "c/a"]);
-    let usual = [Some(10), Some(10), Some(20), Some(30)];
-    bench.pass(600, &usual);
-    for verdict in [Verdict::Suspect { until: bench.now }, Verdict::Unknown, Verdict::Down] {
-        bench.ill = HashMap::from([("b".into(), verdict)]);
-        let ways = bench.pass(60, &[Some(10), Some(500), Some(20), Some(30)]);
-        assert_eq!(rises(&ways), [Some(0), Some(0), Some(0)], "{verdict:?}");
+    let mut fixture = QualityFixture::new(&["a/a", "a/b", "b/a", "c/a"]);
+    let baseline = [Some(10), Some(10), Some(20), Some(30)];
+    fixture.run_probes(600, &baseline);
+    for verdict in [Verdict::Suspect { until: fixture.now }, Verdict::Unknown, Verdict::Down] {
+        fixture.unhealthy = HashMap::from([("b".into(), verdict)]);
+        let paths = fixture.run_probes(60, &[Some(10), Some(500), Some(20), Some(30)]);
+        assert_eq!(increases_ms(&paths), [Some(0), Some(0), Some(0)], "{verdict:?}");
     }
-    // Latencies from while it was down are forgotten when it is back.
-    bench.ill.clear();
-    assert_eq!(rises(&bench.pass(5, &usual)), [Some(0), Some(0), Some(0)]);
-    // With all nodes down, there is no measure.
-    bench.ill = ["a", "b"].map(|node| (node.into(), Verdict::Down)).into();
-    assert_eq!(rises(&bench.pass(1, &usual)), [None, None, None]);
+    // Latencies from while the node was down are discarded when it recovers.
+    fixture.unhealthy.clear();
+    assert_eq!(increases_ms(&fixture.run_probes(5, &baseline)), [Some(0), Some(0), Some(0)]);
+    // With all nodes down, there is no measurement.
+    fixture.unhealthy = ["a", "b"].map(|node| (node.into(), Verdict::Down)).into();
+    assert_eq!(increases_ms(&fixture.run_probes(1, &baseline)), [None, None, None]);
 }
 
 #[test]
-fn without_enough_probes_there_is_no_measure() {
-    let mut bench = Bench::new(&["a/a"]);
-    assert_eq!(rises(&bench.pass(4, &[Some(10)])), [None]);
-    assert_eq!(rises(&bench.pass(600, &[Some(10)])), [Some(0)]);
-    // Out of descriptors for ten hours: the last latencies are too old, and the baseline stays.
-    bench.pass(20, &[Some(90)]);
+fn no_measurement_without_enough_probes() {
+    let mut fixture = QualityFixture::new(&["a/a"]);
+    assert_eq!(increases_ms(&fixture.run_probes(4, &[Some(10)])), [None]);
+    assert_eq!(increases_ms(&fixture.run_probes(600, &[Some(10)])), [Some(0)]);
+    // Out of file descriptors for ten hours: the last latencies expire, and the baseline is kept.
+    fixture.run_probes(20, &[Some(90)]);
     for _ in 0..36_000 {
-        bench.now += Duration::from_secs(1);
-        bench.observe(0, Outcome::Local("too many open files".into()));
+        fixture.now += Duration::from_secs(1);
+        fixture.record_result(0, ProbeResult::LocalError("too many open files".into()));
     }
-    assert_eq!(rises(&bench.ways()), [None]);
-    let ways = bench.pass(20, &[Some(10)]);
-    assert_eq!((rises(&ways), ways[0][0].unwrap().usual_ms), (vec![Some(0)], 10.0));
+    assert_eq!(increases_ms(&fixture.path_quality()), [None]);
+    let paths = fixture.run_probes(20, &[Some(10)]);
+    assert_eq!((increases_ms(&paths), paths[0][0].unwrap().usual_ms), (vec![Some(0)], 10.0));
 }
 
 #[test]
-fn recent_data_can_be_forgotten_while_baselines_stay() {
-    let mut bench = Bench::new(&["a/a"]);
-    bench.pass(600, &[Some(10)]);
-    bench.pass(60, &[Some(300)]);
-    bench.quality.forget_recent();
-    assert_eq!(rises(&bench.ways()), [None]);
-    let ways = bench.pass(5, &[Some(50)]);
-    assert_eq!(rises(&ways), [Some(40)]);
+fn clearing_recent_data_keeps_baselines() {
+    let mut fixture = QualityFixture::new(&["a/a"]);
+    fixture.run_probes(600, &[Some(10)]);
+    fixture.run_probes(60, &[Some(300)]);
+    fixture.quality.clear_recent();
+    assert_eq!(increases_ms(&fixture.path_quality()), [None]);
+    let paths = fixture.run_probes(5, &[Some(50)]);
+    assert_eq!(increases_ms(&paths), [Some(40)]);
 }
 
 #[test]
-fn targets_that_are_gone_or_probed_in_another_way_are_forgotten() {
-    let mut bench = Bench::new(&["a/a", "b/a"]);
-    bench.pass(600, &[Some(10), Some(20)]);
-    let stays = aim("a/a", Kind::Tcp);
-    bench.quality.keep([&stays].into_iter());
-    assert_eq!(rises(&bench.ways()), [Some(0), None]);
-    bench.quality.note(&stays, &Note::Load { used: 0.4 }, bench.now);
-    let loads = bench.quality.loads(bench.now + LOAD_AGE_MAX);
+fn removed_or_differently_probed_targets_are_dropped() {
+    let mut fixture = QualityFixture::new(&["a/a", "b/a"]);
+    fixture.run_probes(600, &[Some(10), Some(20)]);
+    let retained = make_spec("a/a", CheckKind::Tcp);
+    fixture.quality.retain_targets([&retained].into_iter());
+    assert_eq!(increases_ms(&fixture.path_quality()), [Some(0), None]);
+    fixture.quality.record_detail(&retained, &ProbeDetail::Load { used: 0.4 }, fixture.now);
+    let loads = fixture.quality.current_loads(fixture.now + MAX_LOAD_AGE);
     assert_eq!(loads.iter().map(|load| load.used).collect::<Vec<_>>(), [0.4]);
-    assert_eq!(bench.quality.loads(bench.now + LOAD_AGE_MAX + Duration::from_secs(1)), []);
-    // Another kind of probe has another latency.
-    let kind = Kind::Icmp(crate::health::check::Icmp { loss: None });
-    bench.quality.keep([&aim("a/a", kind)].into_iter());
-    assert_eq!(rises(&bench.ways()), [None, None]);
+    assert_eq!(fixture.quality.current_loads(fixture.now + MAX_LOAD_AGE + Duration::from_secs(1)), []);
+    // A different kind of probe has a different latency.
+    let kind = CheckKind::Icmp(crate::health::check::IcmpCheck { loss: None });
+    fixture.quality.retain_targets([&make_spec("a/a", kind)].into_iter());
+    assert_eq!(increases_ms(&fixture.path_quality()), [None, None]);
 }
 
 #[test]
-fn a_restart_during_a_slow_spell_does_not_take_it_for_the_usual() {
-    let mut bench = Bench::new(&["a/a", "b/a", "c/a"]);
-    bench.pass(3600, &[Some(10), Some(20), Some(30)]);
-    assert_eq!(rises(&bench.pass(20, &[Some(60), Some(20), Some(30)])), [Some(50), Some(0), Some(0)]);
-    let kept = bench.quality.kept(bench.now);
-    let later = |hours: u64| -> Vec<KeptUsual> {
-        let aged =
-            |old: &KeptUsual| KeptUsual { age: old.age + Duration::from_secs(3600 * hours), ..old.clone() };
-        kept.iter().map(aged).collect()
+fn restart_during_a_slow_period_keeps_the_old_baseline() {
+    let mut fixture = QualityFixture::new(&["a/a", "b/a", "c/a"]);
+    fixture.run_probes(3600, &[Some(10), Some(20), Some(30)]);
+    assert_eq!(
+        increases_ms(&fixture.run_probes(20, &[Some(60), Some(20), Some(30)])),
+        [Some(50), Some(0), Some(0)]
+    );
+    let stored = fixture.quality.stored_baselines(fixture.now);
+    let later = |hours: u64| -> Vec<StoredBaseline> {
+        let aged = |old: &StoredBaseline| StoredBaseline {
+            age: old.age + Duration::from_secs(3600 * hours),
+            ..old.clone()
+        };
+        stored.iter().map(aged).collect()
     };
-    let mut after = |kept: &[KeptUsual]| {
-        bench.quality = Quality::new(bench.now);
-        let mut aims = bench.aims.clone();
-        // The last one is probed at another address now.
-        let elsewhere = Aim { probe: "192.0.2.9:1".parse().unwrap(), ..(*aims[2]).clone() };
-        aims[2] = Arc::new(elsewhere);
-        bench.quality.restore(kept, aims.iter(), bench.now);
-        bench.pass(20, &[Some(60), Some(20), Some(90)])
+    let mut restart_with = |stored: &[StoredBaseline]| {
+        fixture.quality = QualityMonitor::new(fixture.now);
+        let mut specs = fixture.specs.clone();
+        // The last target is now probed at a different address.
+        let moved = ProbeSpec { probe_addr: "192.0.2.9:1".parse().unwrap(), ..(*specs[2]).clone() };
+        specs[2] = Arc::new(moved);
+        fixture.quality.restore_baselines(stored, specs.iter(), fixture.now);
+        fixture.run_probes(20, &[Some(60), Some(20), Some(90)])
     };
-    assert_eq!(rises(&after(&later(1))), [Some(50), Some(0), Some(0)]);
-    assert_eq!(rises(&after(&later(23))), [Some(50), Some(0), Some(0)]);
-    assert_eq!(rises(&after(&later(25))), [Some(0), Some(0), Some(0)], "too old to say what is usual");
+    assert_eq!(increases_ms(&restart_with(&later(1))), [Some(50), Some(0), Some(0)]);
+    assert_eq!(increases_ms(&restart_with(&later(23))), [Some(50), Some(0), Some(0)]);
+    assert_eq!(
+        increases_ms(&restart_with(&later(25))),
+        [Some(0), Some(0), Some(0)],
+        "too old to say what is usual"
+    );
 }

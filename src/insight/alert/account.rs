@@ -316,7 +316,7 @@ impl Scene<'_> {
         }
         let held = at.into_iter().flat_map(|at| &self.snapshot.pools[at].targets);
         let causes: BTreeSet<String> =
-            held.filter_map(|held| Some(held.own.cause_now()?.to_string())).collect();
+            held.filter_map(|held| Some(held.own.current_cause()?.to_string())).collect();
         let others = if causes.len() > 1 { " and others" } else { "" };
         let cause = causes.first().map_or_else(String::new, |first| format!(", {first}{others}"));
         let noun = if nodes.len() == 1 { "node" } else { "nodes" };
@@ -328,10 +328,10 @@ impl Scene<'_> {
         let [cluster, node] = [Label::Cluster, Label::Node].map(|label| wrong.label(label));
         let held = self.snapshot.pools.iter().flat_map(|pools| &pools.targets);
         let mut down = held.filter(|held| {
-            let key = &held.target.aim.key;
+            let key = &held.target.spec.key;
             (&*key.cluster, &*key.node) == (cluster, node) && held.standing == Verdict::Down
         });
-        if down.clone().next().is_some() && down.all(|held| held.own.fails_partly()) {
+        if down.clone().next().is_some() && down.all(|held| held.own.is_partially_failing()) {
             return format!("{cluster}/{node} fails partly, and is out of the answers");
         }
         let mut clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.states);

@@ -16,7 +16,7 @@ const UNKNOWN_MAX: Duration = Duration::from_secs(60);
 pub(super) fn blind(snapshot: &Snapshot, now: Instant, unix: Duration) -> Vec<Condition> {
     let mut checks: BTreeMap<&Arc<str>, Blind<'_>> = BTreeMap::new();
     for held in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
-        let key = &held.target.aim.key;
+        let key = &held.target.spec.key;
         let blind =
             checks.entry(&key.check).or_insert(Blind { unknown: 0, all: 0, since: unix, first: None });
         blind.all += 1;
@@ -25,7 +25,7 @@ pub(super) fn blind(snapshot: &Snapshot, now: Instant, unix: Duration) -> Vec<Co
             true => held.standing == Verdict::Unknown,
             false => held.own.verdict == Verdict::Unknown,
         };
-        if is_unknown && stood >= held.target.aim.check.interval + UNKNOWN_MAX {
+        if is_unknown && stood >= held.target.spec.check.interval + UNKNOWN_MAX {
             blind.unknown += 1;
             blind.since = blind.since.min(unix.saturating_sub(stood));
             blind.first = blind.first.or(Some(held));
@@ -33,14 +33,14 @@ pub(super) fn blind(snapshot: &Snapshot, now: Instant, unix: Duration) -> Vec<Co
     }
     let condition = |(check, blind): (&Arc<str>, Blind<'_>)| {
         let first = blind.first?;
-        let key = &first.target.aim.key;
+        let key = &first.target.spec.key;
         let (unknown, all) = (blind.unknown, blind.all);
         let summary = format!(
             "check {check}: this server cannot probe {unknown} of {all} targets; the first is {}/{} at {}{}",
             key.cluster,
             key.node,
-            first.target.aim.address(),
-            first.own.cause_now().map(|cause| format!(": {}", cause.what)).unwrap_or_default()
+            first.target.spec.format_address(),
+            first.own.current_cause().map(|cause| format!(": {}", cause.message)).unwrap_or_default()
         );
         Some(Condition {
             identity: Identity { kind: Kind::CheckBlind, labels: vec![(Label::Check, Arc::clone(check))] },

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::condition::{Condition, Kind, one_line};
-use crate::health::council::Sight;
-use crate::health::doubt::WINDOW;
+use crate::health::isolation_detector::FAILURE_WINDOW;
+use crate::health::quorum::VoteStatus;
 use crate::health::verdict::Verdict;
 use crate::places::cluster::IpFamily;
 use crate::serving::snapshot::{Snapshot, TargetState};
@@ -40,24 +40,24 @@ fn in_doubt(snapshot: &Snapshot) -> String {
 /// The summary, and since when, if this server reaches no node and most failed at once, while neither canaries nor
 /// other nameservers could tell whether the nodes or its network failed. Verdicts count then.
 fn undecided(snapshot: &Snapshot) -> Option<(String, Instant)> {
-    if !snapshot.plan.distrust.canaries.is_empty() || !snapshot.council.voices.is_empty() {
+    if !snapshot.plan.distrust.canaries.is_empty() || !snapshot.council.peers.is_empty() {
         return None;
     }
     let known = || targets(snapshot).filter(|held| held.own.verdict != Verdict::Unknown);
-    let is_reached = |held: &TargetState| match held.vote.sight {
-        Sight::Down => false,
-        Sight::Up => held.own.verdict == Verdict::Up,
+    let is_reached = |held: &TargetState| match held.vote.status {
+        VoteStatus::Down => false,
+        VoteStatus::Up => held.own.verdict == Verdict::Up,
         // The target passes its checks and is held down, or is in a drill.
-        Sight::Held | Sight::Nothing => true,
+        VoteStatus::HeldDown | VoteStatus::Abstain => true,
     };
     if known().any(is_reached) {
         return None;
     }
-    let down = || known().filter(|held| held.vote.sight == Sight::Down);
+    let down = || known().filter(|held| held.vote.status == VoteStatus::Down);
     let last = down().map(|held| held.own.since).max()?;
     let fell_with_it = |held: &&TargetState| {
-        let check = &held.target.aim.check;
-        last.saturating_duration_since(held.own.since) <= WINDOW + check.interval * check.fall
+        let check = &held.target.spec.check;
+        last.saturating_duration_since(held.own.since) <= FAILURE_WINDOW + check.interval * check.fall
     };
     let fallen: Vec<&TargetState> = down().filter(fell_with_it).collect();
     let clusters = fallen.iter().map(|held| held.target.cluster).collect::<BTreeSet<_>>().len();

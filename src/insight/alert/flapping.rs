@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::condition::{Condition, Identity, Kind, Label};
 use super::desk::Kept;
-use crate::health::verdict::DRILL;
+use crate::health::verdict::DRILL_LAYER;
 use crate::places::cluster::OverrideKind;
 use crate::serving::snapshot::{ClusterPools, Snapshot};
 
@@ -125,7 +125,7 @@ fn pools_of<'s>(snapshot: &'s Snapshot, cluster: &str) -> Option<&'s ClusterPool
 }
 
 fn is_drilled(pools: &ClusterPools) -> bool {
-    pools.targets.iter().any(|held| held.own.cause_now().is_some_and(|cause| cause.layer == DRILL))
+    pools.targets.iter().any(|held| held.own.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER))
 }
 
 /// Whether overrides keep all nodes of a cluster out of the answers.

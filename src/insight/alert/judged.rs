@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::condition::Condition;
-use crate::health::check::{Kind, probing};
-use crate::health::layers::together;
+use crate::health::check::{CheckKind, leaf_checks};
+use crate::health::composite::combine_verdicts;
 use crate::health::overrides::EffectiveOverride;
 use crate::health::verdict::Verdict;
 use crate::places::cluster::{CheckId, Cluster, ClusterId, IpFamily, Node, OverrideKind};
@@ -143,7 +143,7 @@ impl<'s> Judged<'s> {
 
     /// The layers of a member that are down or fail partly, lowest first; for a simple check, the check itself.
     pub(super) fn failing(&self, member: &Member<'_>) -> impl Iterator<Item = &'s TargetState> {
-        let layers = probing(&self.plan.checks, self.check).into_iter();
+        let layers = leaf_checks(&self.plan.checks, self.check).into_iter();
         let held = layers.filter_map(|layer| self.held.get(&(layer, member.number)).copied());
         held.filter(|held| is_failing(held))
     }
@@ -154,11 +154,12 @@ impl<'s> Judged<'s> {
     }
 
     fn combined(&self, check: CheckId, member: u8) -> Option<Verdict> {
-        let Kind::Several(several) = &self.plan.checks[usize::from(check.0)].kind else {
+        let CheckKind::Composite(several) = &self.plan.checks[usize::from(check.0)].kind else {
             return Some(self.held.get(&(check, member))?.standing);
         };
-        let layers: Option<Vec<_>> = several.of.iter().map(|layer| self.combined(*layer, member)).collect();
-        Some(together(several.least, layers?))
+        let layers: Option<Vec<_>> =
+            several.components.iter().map(|layer| self.combined(*layer, member)).collect();
+        Some(combine_verdicts(several.min_up, layers?))
     }
 
     /// The states of all targets of the cluster.
@@ -168,7 +169,7 @@ impl<'s> Judged<'s> {
 
     /// Whether the check combines others.
     pub(super) fn is_layered(&self) -> bool {
-        matches!(self.plan.checks[usize::from(self.check.0)].kind, Kind::Several(_))
+        matches!(self.plan.checks[usize::from(self.check.0)].kind, CheckKind::Composite(_))
     }
 
     /// The nodes that are down, unknown or taken out, in the order in which they went.
@@ -193,8 +194,8 @@ impl<'s> Judged<'s> {
     fn went(&self, members: &[Member<'s>]) -> Option<Gone<'s>> {
         let first = members.first()?;
         if first.is_withdrawn() {
-            let live = first.effective.and_then(|effective| effective.live.as_ref());
-            return Some((live.map(|live| live.start()), first.node));
+            let live = first.effective.and_then(|effective| effective.runtime.as_ref());
+            return Some((live.map(|live| live.start_time()), first.node));
         }
         if first.is_forced() {
             return None;
@@ -207,19 +208,19 @@ impl<'s> Judged<'s> {
 
     /// When the check's verdict on a member became one that `is` accepts.
     fn since(&self, check: CheckId, member: u8, is: &impl Fn(&TargetState) -> bool) -> Option<Instant> {
-        let Kind::Several(several) = &self.plan.checks[usize::from(check.0)].kind else {
+        let CheckKind::Composite(several) = &self.plan.checks[usize::from(check.0)].kind else {
             let held = self.held.get(&(check, member))?;
             return is(held).then_some(held.own.since);
         };
-        let layers = several.of.iter().filter_map(|layer| self.since(*layer, member, is));
+        let layers = several.components.iter().filter_map(|layer| self.since(*layer, member, is));
         let mut layers: Vec<_> = layers.collect();
         layers.sort_unstable();
         // The loss of this layer left too few.
-        layers.get(several.of.len().saturating_sub(usize::from(several.least))).copied()
+        layers.get(several.components.len().saturating_sub(usize::from(several.min_up))).copied()
     }
 }
 
 /// Whether a target is down, or fails partly but stays in the answers.
 fn is_failing(held: &TargetState) -> bool {
-    held.standing == Verdict::Down || held.is_needed && held.own.fails_partly()
+    held.standing == Verdict::Down || held.is_needed && held.own.is_partially_failing()
 }

@@ -33,8 +33,8 @@ pub(super) fn all_overridden(snapshot: &Snapshot, ago: impl Fn(Instant) -> Durat
     let mut found: BTreeMap<Identity, (Instant, BTreeSet<ServiceId>)> = BTreeMap::new();
     for group in &snapshot.plan.groups {
         let Some(all) = overrides(snapshot, group) else { continue };
-        let live = || all.iter().filter_map(|own| own.live.as_ref());
-        let Some(since) = live().map(|live| live.start()).max() else { continue };
+        let live = || all.iter().filter_map(|own| own.runtime.as_ref());
+        let Some(since) = live().map(|live| live.start_time()).max() else { continue };
         let targets: BTreeSet<String> = live().map(|live| live.target.to_string()).collect();
         // The gravest of several: out of all answers, no new clients, in all answers.
         let gravest = [OverrideKind::Down, OverrideKind::Drain, OverrideKind::Up];

@@ -10,7 +10,7 @@ use super::runbook::Runbook;
 use super::selection::Selection;
 use super::template::{Escaping, Template};
 use super::timing::Timing;
-use crate::health::check::Wanted;
+use crate::health::check::ExpectedJsonValue;
 
 /// The settings of alerts.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -106,7 +106,7 @@ pub struct Acceptance {
     /// A text that the body, or the output of a program, contains.
     pub body: Option<String>,
     /// JSON pointers into it, and the value of each.
-    pub json: Vec<(String, Wanted)>,
+    pub json: Vec<(String, ExpectedJsonValue)>,
 }
 
 /// A robot that posts to a group chat.

@@ -14,9 +14,9 @@ use super::names::{ipv6_incomplete, names_down, subject};
 use super::overloaded::overloaded;
 use super::overridden::all_overridden;
 use super::viewers::Served;
-use crate::health::lag::BEHIND_MAX;
-use crate::health::target::Aim;
-use crate::health::verdict::DRILL;
+use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
+use crate::health::target::ProbeSpec;
+use crate::health::verdict::DRILL_LAYER;
 use crate::places::cluster::{CheckId, Cluster, ClusterId, Inventory, IpFamily};
 use crate::serving::plan::{Group, Plan};
 use crate::serving::snapshot::{Snapshot, TargetState};
@@ -146,7 +146,7 @@ pub fn of_probes(behind: Duration, unix: Duration) -> Option<Condition> {
         behind.as_secs_f64()
     );
     let since = unix.saturating_sub(behind);
-    (behind >= BEHIND_MAX).then(|| Condition::of_server(Kind::ProbesBehind, one_line(&what), since))
+    (behind >= LAG_ALERT_THRESHOLD).then(|| Condition::of_server(Kind::ProbesBehind, one_line(&what), since))
 }
 
 /// A refused reload.
@@ -281,22 +281,22 @@ fn all_down(snapshot: &Snapshot, group: &Group, since: Duration) -> Condition {
 fn of_node(kind: Kind, judged: &Judged<'_>, member: &Member<'_>, served: &Served<'_>) -> Condition {
     let (cluster, check) = (&judged.cluster.key, judged.check_key());
     let layer = |held: &TargetState| {
-        let cause = held.own.cause_now().map(|cause| match held.own.fails_partly() {
-            true => format!(": {}", cause.what),
+        let cause = held.own.current_cause().map(|cause| match held.own.is_partially_failing() {
+            true => format!(": {}", cause.message),
             false => format!(": {cause}"),
         });
         let cause = cause.unwrap_or_default();
         match judged.is_layered() {
-            true => format!("; {} ({}){cause}", held.target.aim.check.key, tried(&held.target.aim)),
+            true => format!("; {} ({}){cause}", held.target.spec.check.key, tried(&held.target.spec)),
             false => cause,
         }
     };
     let causes: String = judged.failing(member).map(layer).collect();
     let how = judged.failing(member).next().filter(|_| !judged.is_layered());
-    let how = how.map(|held| format!(", {}", tried(&held.target.aim))).unwrap_or_default();
+    let how = how.map(|held| format!(", {}", tried(&held.target.spec))).unwrap_or_default();
     let state = match kind {
         Kind::NodePartlyFailing => "fails partly",
-        _ if judged.failing(member).all(|held| held.own.fails_partly()) => {
+        _ if judged.failing(member).all(|held| held.own.is_partially_failing()) => {
             "fails partly, and is out of the answers"
         }
         _ => "is down",
@@ -334,9 +334,9 @@ fn of_node(kind: Kind, judged: &Judged<'_>, member: &Member<'_>, served: &Served
 }
 
 /// What a probe tries, in words: its kind, and the port or the whole address if that is not the one in the answers.
-fn tried(aim: &Aim) -> String {
-    let (kind, probe) = (aim.check.kind.word(), aim.probe);
-    match (probe.ip() == aim.key.address || aim.by_name.is_some(), probe.port()) {
+fn tried(aim: &ProbeSpec) -> String {
+    let (kind, probe) = (aim.check.kind.as_str(), aim.probe_addr);
+    match (probe.ip() == aim.key.address || aim.named_host.is_some(), probe.port()) {
         (true, 0) => kind.to_owned(),
         (true, port) => format!("{kind} port {port}"),
         (false, 0) => format!("{kind} {}", probe.ip()),
@@ -371,7 +371,8 @@ pub(super) fn places(inventory: &Inventory) -> Vec<Place> {
 /// A note for summaries if addresses of a family are down because of a drill; else empty.
 fn drilled(held: &[TargetState], family: IpFamily) -> &'static str {
     let in_drill = |held: &TargetState| {
-        held.target.family() == family && held.own.cause_now().is_some_and(|cause| cause.layer == DRILL)
+        held.target.family() == family
+            && held.own.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER)
     };
     if held.iter().any(in_drill) { ": this is a drill" } else { "" }
 }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use super::condition::{Condition, Identity, Kind, Label, one_line};
 use super::judged::retain_used;
 use super::standing::places;
-use crate::health::certificate::Certificate;
-use crate::health::overrides::{ENDING_BEFORE, EXPIRED_KEPT, LiveOverride};
+use crate::health::certificate::CertificateExpiry;
+use crate::health::overrides::{EXPIRED_RETENTION, EXPIRY_NOTICE, RuntimeOverride};
 use crate::places::cluster::ClusterId;
 use crate::serving::snapshot::{Snapshot, TargetState};
 
@@ -20,7 +20,7 @@ pub fn of_terms(snapshot: &Snapshot, now: Instant, unix: Duration) -> Vec<Condit
     let mut found = Vec::new();
     for (id, pools) in (0..).map(ClusterId).zip(&snapshot.pools) {
         let near = pools.targets.iter().filter_map(|held| Some((held, held.certificate?)));
-        for (held, certificate) in near.filter(|(_, certificate)| certificate.is_near()) {
+        for (held, certificate) in near.filter(|(_, certificate)| certificate.is_expiring_soon()) {
             let place = Some(places[usize::from(id.0)].clone());
             let of_one = of_certificate(held, certificate, now, unix);
             found.extend(of_one.into_iter().map(|own| Condition { place: place.clone(), ..own }));
@@ -28,19 +28,19 @@ pub fn of_terms(snapshot: &Snapshot, now: Instant, unix: Duration) -> Vec<Condit
     }
     retain_used(&mut found, snapshot);
     // If a newer override has the same target, the end of the older one changes nothing.
-    let is_last = |live: &&Arc<LiveOverride>| {
+    let is_last = |live: &&Arc<RuntimeOverride>| {
         let newer = snapshot.overrides.iter().rev().take_while(|other| !Arc::ptr_eq(other, live));
         newer.into_iter().all(|other| other.target != live.target)
     };
-    let ending = snapshot.overrides.iter().filter(|live| live.is_ending(now)).filter(is_last);
+    let ending = snapshot.overrides.iter().filter(|live| live.is_expiring_soon(now)).filter(is_last);
     found.extend(ending.map(|live| {
         let left = left(live, now);
-        let since = unix.saturating_sub(ENDING_BEFORE.saturating_sub(left));
+        let since = unix.saturating_sub(EXPIRY_NOTICE.saturating_sub(left));
         of_override(live, Kind::OverrideExpiring, &format!("ends in {}", shown(left)), since)
     }));
     for live in &snapshot.expired {
         let Some(past) = live.until.map(|until| now.saturating_duration_since(until)) else { continue };
-        if past < EXPIRED_KEPT {
+        if past < EXPIRED_RETENTION {
             let since = unix.saturating_sub(past);
             found.push(of_override(live, Kind::OverrideExpired, "has ended", since));
         }
@@ -51,26 +51,26 @@ pub fn of_terms(snapshot: &Snapshot, now: Instant, unix: Duration) -> Vec<Condit
 /// The conditions of a certificate that expires soon: a warning, and a critical one in its last days.
 fn of_certificate(
     held: &TargetState,
-    certificate: Certificate,
+    certificate: CertificateExpiry,
     now: Instant,
     unix: Duration,
 ) -> impl Iterator<Item = Condition> {
-    let aim = &held.target.aim;
+    let aim = &held.target.spec;
     let key = &aim.key;
-    let left = certificate.ends().saturating_duration_since(now);
+    let left = certificate.expires_at().saturating_duration_since(now);
     let within = aim.check.kind.tls().map(|tls| tls.expires_within).unwrap_or_default();
     let words = if left.is_zero() { "has expired".into() } else { format!("expires in {}", shown(left)) };
     let summary = one_line(&format!(
         "the certificate of {} ({}) in {} {words} (check {})",
         key.node,
-        aim.address(),
+        aim.format_address(),
         key.cluster,
         key.check
     ));
     let labels = vec![
         (Label::Cluster, Arc::clone(&key.cluster)),
         (Label::Node, Arc::clone(&key.node)),
-        (Label::Address, aim.address().into()),
+        (Label::Address, aim.format_address().into()),
         (Label::Check, Arc::clone(&key.check)),
     ];
     let is_grave = left < LAST_DAYS;
@@ -85,12 +85,12 @@ fn of_certificate(
     grave.into_iter().chain([condition(Kind::CertificateExpiring, within, is_grave)])
 }
 
-fn of_override(live: &LiveOverride, kind: Kind, words: &str, since: Duration) -> Condition {
+fn of_override(live: &RuntimeOverride, kind: Kind, words: &str, since: Duration) -> Condition {
     let (target, word) = (live.target.to_string(), live.kind.keyword());
     Condition {
         summary: one_line(&format!(
             "the override `{word}` of {target} {words} (given by {}: {})",
-            live.who, live.why
+            live.operator, live.reason
         )),
         identity: Identity {
             kind,
@@ -103,7 +103,7 @@ fn of_override(live: &LiveOverride, kind: Kind, words: &str, since: Duration) ->
 }
 
 /// The remaining time of an override.
-fn left(live: &LiveOverride, now: Instant) -> Duration {
+fn left(live: &RuntimeOverride, now: Instant) -> Duration {
     live.until.map(|until| until.saturating_duration_since(now)).unwrap_or_default()
 }
 

@@ -9,7 +9,7 @@ use std::time::Instant;
 use super::crowd::{Crowd, Party, subnet_bits};
 use super::spec::{Clients, Expectation, Gets};
 use crate::dns::wire::edns::ClientSubnet;
-use crate::health::overrides::Selector;
+use crate::health::overrides::NodeSelector;
 use crate::insight::explain::{Beside, Explanation, addresses, explain};
 use crate::places::cluster::IpFamily;
 use crate::places::geo::location::Prefix;
@@ -93,7 +93,7 @@ struct Given {
 
 impl Judge<'_> {
     /// The Snapshot with these nodes down.
-    fn world(&self, down: &[Selector]) -> Snapshot {
+    fn world(&self, down: &[NodeSelector]) -> Snapshot {
         let inventory = &self.plan.inventory;
         self.publisher.without(|target| down.iter().any(|of| of.matches_target(inventory, target)), self.now)
     }
@@ -152,13 +152,13 @@ impl Judge<'_> {
     fn other_clusters(
         &self,
         expectation: &Expectation,
-        wanted: &[Selector],
+        wanted: &[NodeSelector],
         given: &[Given],
     ) -> Option<(String, IpAddr)> {
         let cluster = |choice: Choice| self.plan.inventory.cluster(choice.cluster);
         let is_wanted = |given: &&Given| {
             let lives = given.choice.ok().filter(|choice| choice.reason != Reason::ServeAll);
-            lives.is_some_and(|choice| wanted.iter().any(|of| of.reaches(cluster(choice))))
+            lives.is_some_and(|choice| wanted.iter().any(|of| of.matches_cluster(cluster(choice))))
         };
         let (right, wrong): (Vec<_>, Vec<_>) = given.iter().partition(is_wanted);
         let share: f64 = right.iter().map(|given| given.share).sum();
@@ -265,7 +265,7 @@ fn asking(by: KnownBy, client: IpAddr) -> (Option<ClientSubnet>, IpAddr) {
 }
 
 /// Selectors as a list: `` `sin`, `region:europe` ``.
-fn listed(selectors: &[Selector]) -> String {
+fn listed(selectors: &[NodeSelector]) -> String {
     selectors.iter().map(|of| format!("`{of}`")).collect::<Vec<_>>().join(", ")
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::dns::wire::name::Name;
-use crate::health::overrides::Selector;
+use crate::health::overrides::NodeSelector;
 use crate::places::cluster::IpFamily;
 use crate::places::geo::location::Prefix;
 use crate::serving::impact::ground::KnownBy;
@@ -22,7 +22,7 @@ pub struct Expectation {
     /// The clients.
     pub clients: Clients,
     /// The nodes that are down. All others are up, except where the files exclude them.
-    pub down: Vec<Selector>,
+    pub down: Vec<NodeSelector>,
     /// What the clients must get.
     pub gets: Gets,
     /// The least share of the clients that must get it: above 0, at most 1.
@@ -42,7 +42,7 @@ pub enum Clients {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Gets {
     /// Living nodes of these clusters.
-    Clusters(Vec<Selector>),
+    Clusters(Vec<NodeSelector>),
     /// Exactly these addresses: each of them goes to some clients, and no other to any.
     Addresses(BTreeSet<IpAddr>),
 }

@@ -7,9 +7,9 @@ use std::time::Instant;
 
 use serde::Serialize;
 
-use crate::health::check::probing;
+use crate::health::check::leaf_checks;
 use crate::health::overrides::EffectiveOverride;
-use crate::health::quality::Measure;
+use crate::health::quality::PathQuality;
 use crate::places::cluster::ClusterId;
 use crate::serving::plan::Placed;
 use crate::serving::snapshot::TargetState;
@@ -57,7 +57,7 @@ impl Listed {
 pub struct ListedWay {
     /// The measured values.
     #[serde(flatten)]
-    pub measure: Measure,
+    pub measure: PathQuality,
     /// How the policy weighs the measured values.
     #[serde(flatten)]
     pub quality: QualityWeight,
@@ -73,8 +73,9 @@ impl ListedWay {
 impl fmt::Display for ListedWay {
     /// The formula with its values.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Measure { time_ms, usual_ms, loss, usual_loss, common_loss, loss_ms, common_ms, rise_ms, .. } =
-            self.measure;
+        let PathQuality {
+            time_ms, usual_ms, loss, usual_loss, common_loss, loss_ms, common_ms, rise_ms, ..
+        } = self.measure;
         let QualityWeight { weight, tolerate_ms } = self.quality;
         // Avoids `-0`.
         let rise_ms = rise_ms.round() + 0.0;
@@ -185,7 +186,7 @@ fn nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<ListedNod
     let plan = &*snapshot.plan;
     let cluster = plan.inventory.cluster(id);
     let check = plan.kind(route).check_in(cluster);
-    let checks = check.map(|check| probing(&plan.checks, check)).unwrap_or_default();
+    let checks = check.map(|check| leaf_checks(&plan.checks, check)).unwrap_or_default();
     let pools = &snapshot.pools[usize::from(id.0)];
     let asked = |held: &&TargetState| {
         checks.contains(&held.target.check)
@@ -199,21 +200,21 @@ fn nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<ListedNod
     let of = of.into_iter();
     let nodes = of.map(|(nth, of)| {
         let node = &cluster.nodes[usize::from(of.target.node)];
-        let cause = of.own.cause_now();
+        let cause = of.own.current_cause();
         ListedNode {
             node: node.key.to_string(),
-            address: of.target.aim.address(),
-            verdict: of.standing.word(),
+            address: of.target.spec.format_address(),
+            verdict: of.standing.as_str(),
             age_s: now.saturating_duration_since(of.own.since).as_secs(),
             cause: cause.map(|cause| cause.to_string()).unwrap_or_default(),
-            check: if is_layered { of.target.aim.check.key.to_string() } else { String::new() },
+            check: if is_layered { of.target.spec.check.key.to_string() } else { String::new() },
             pinned: pools
                 .overrides
                 .get(usize::from(of.target.node))
                 .and_then(Option::as_ref)
                 .map_or_else(String::new, override_text),
             drains: of.says.drain,
-            votes: snapshot.council.votes(&cluster.key, nth, pools.targets.len(), of.vote),
+            votes: snapshot.council.votes_by_nameserver(&cluster.key, nth, pools.targets.len(), of.vote),
             held_down_s: of.held_until.map(|until| until.saturating_duration_since(now).as_secs()),
         }
     });
@@ -222,8 +223,8 @@ fn nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<ListedNod
 
 /// Describes an override.
 fn override_text(own: &EffectiveOverride) -> String {
-    match &own.live {
-        Some(live) => format!("{} by {}: {}", own.kind.keyword(), live.who, own.why),
-        None => format!("{}: {}", own.kind.keyword(), own.why),
+    match &own.runtime {
+        Some(live) => format!("{} by {}: {}", own.kind.keyword(), live.operator, own.reason),
+        None => format!("{}: {}", own.kind.keyword(), own.reason),
     }
 }

@@ -13,7 +13,7 @@ use self::followed::followed;
 use self::listed::{Listed, ListedWay, listed};
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
-use crate::health::quality::Ways;
+use crate::health::quality::PathQualityByFamily;
 use crate::places::cluster::{ClusterId, IpFamily};
 use crate::places::geo::location::{GeoLocation, GeoPoint};
 use crate::places::geo::sources::SourceLookup;
@@ -85,7 +85,7 @@ pub struct Beside<'b> {
     /// The places around the client's address; `None` where the sources were not read.
     pub vicinity: Option<&'b SubnetLocations>,
     /// The path measurements of each cluster, where there are any.
-    pub ways: &'b [Ways],
+    pub ways: &'b [PathQualityByFamily],
     /// The time since 1970, for the age of measurements; `None`: it is not told.
     pub unix: Option<Duration>,
 }

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use super::entry::Outage;
 use super::period::{BothClocks, whole_ms};
-use crate::health::check::probing;
-use crate::health::target::{Aim, TargetKey, inherit};
-use crate::health::verdict::{Death, Verdict};
+use crate::health::check::leaf_checks;
+use crate::health::target::{ProbeSpec, TargetKey, carry_over_state};
+use crate::health::verdict::{FailureTimeline, Verdict};
 use crate::insight::alert::condition::one_line;
 use crate::places::cluster::{ClusterId, OverrideKind};
 use crate::serving::snapshot::{ClusterPools, Snapshot, TargetState};
@@ -28,7 +28,7 @@ pub struct Outages {
     /// For each cluster, a watch for each of its targets.
     clusters: Vec<Vec<Watch>>,
     promises: HashMap<Arc<str>, Duration>,
-    deaths: HashMap<TargetKey, Death>,
+    deaths: HashMap<TargetKey, FailureTimeline>,
 }
 
 /// What the last Snapshots told of a target.
@@ -45,8 +45,8 @@ struct Watch {
 
 impl Outages {
     /// Takes how the deaths of targets were detected, for the Snapshots that show them.
-    pub fn hear(&mut self, deaths: Vec<(Arc<Aim>, Death)>, now: Instant) {
-        self.deaths.retain(|_, death| now.saturating_duration_since(death.decided) < DEATH_KEPT);
+    pub fn hear(&mut self, deaths: Vec<(Arc<ProbeSpec>, FailureTimeline)>, now: Instant) {
+        self.deaths.retain(|_, death| now.saturating_duration_since(death.detected_at) < DEATH_KEPT);
         self.deaths.extend(deaths.into_iter().map(|(aim, death)| (aim.key.clone(), death)));
     }
 
@@ -81,12 +81,12 @@ impl Outages {
 
     /// Gives the watches to the targets of a new Plan, renamed ones too. Returns the outages of targets that are gone.
     fn reload(&mut self, last: Option<&Snapshot>, snapshot: &Snapshot, at: BothClocks) -> Vec<Outage> {
-        fn aims(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Aim>> + Clone {
-            snapshot.pools.iter().flat_map(|pools| &pools.targets).map(|state| &state.target.aim)
+        fn aims(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<ProbeSpec>> + Clone {
+            snapshot.pools.iter().flat_map(|pools| &pools.targets).map(|state| &state.target.spec)
         }
         let mut old: Vec<Watch> = self.clusters.drain(..).flatten().collect();
         let numbered = last.into_iter().flat_map(aims).cloned().zip(0_usize..);
-        let mut heirs = inherit(numbered, aims(snapshot)).into_iter();
+        let mut heirs = carry_over_state(numbered, aims(snapshot)).into_iter();
         for pools in &snapshot.pools {
             let heirs = heirs.by_ref().take(pools.targets.len());
             let watches = heirs.map(|heir| heir.map(|at| std::mem::take(&mut old[at])).unwrap_or_default());
@@ -106,7 +106,7 @@ impl Watch {
     fn see(
         &mut self,
         sight: &Sighting<'_>,
-        deaths: &mut HashMap<TargetKey, Death>,
+        deaths: &mut HashMap<TargetKey, FailureTimeline>,
         promises: &HashMap<Arc<str>, Duration>,
     ) -> Option<Outage> {
         let Sighting { state, at, .. } = *sight;
@@ -122,7 +122,7 @@ impl Watch {
         }
         let before = self.outage.clone();
         let mut outage = self.outage.take().unwrap_or_else(|| self.begin(sight, is_same_verdict));
-        let key = &state.target.aim.key;
+        let key = &state.target.spec.key;
         outage.promise_ms = outage.promise_ms.or(promises.get(&key.check).copied().map(whole_ms));
         if let Some(death) = deaths.remove(key).filter(|_| outage.out_ms.is_none()) {
             outage.alive_ms = death.last_success.map(|alive| at.of(alive));
@@ -147,8 +147,8 @@ impl Watch {
     /// The outage of a target that is down now. `is_same_verdict`: this server's own verdict is that of the last Snapshot.
     fn begin(&mut self, sight: &Sighting<'_>, is_same_verdict: bool) -> Outage {
         let Sighting { state, at, .. } = *sight;
-        let (aim, own) = (&state.target.aim, &state.own);
-        let cause = own.cause_now().map(|cause| one_line(&cause.to_string()));
+        let (aim, own) = (&state.target.spec, &state.own);
+        let cause = own.current_cause().map(|cause| one_line(&cause.to_string()));
         let is_own = own.verdict == Verdict::Down;
         // The target answered in spite of its hold-down, and other nodes of its cluster are back now.
         let is_released = is_own && is_same_verdict;
@@ -160,10 +160,10 @@ impl Watch {
         Outage {
             cluster: aim.key.cluster.to_string(),
             node: aim.key.node.to_string(),
-            address: aim.address(),
+            address: aim.format_address(),
             check: aim.key.check.to_string(),
             cause: cause.unwrap_or_else(|| "down by the votes of the fleet".into()),
-            failed_ms: self.doubted_ms.take().filter(|_| !own.fails_partly() && !is_released),
+            failed_ms: self.doubted_ms.take().filter(|_| !own.is_partially_failing() && !is_released),
             // A verdict from before a restart keeps its age.
             down_ms: if is_own && !self.was_in && !is_released { at.of(own.since) } else { at.ms },
             was_out: !self.was_in,
@@ -197,7 +197,7 @@ impl Sighting<'_> {
         let (plan, target) = (&self.snapshot.plan, &self.state.target);
         let cluster = plan.inventory.cluster(target.cluster);
         let kinds = plan.kinds.iter().zip(&self.pools.pools).zip(0..).filter(|((kind, _), _)| {
-            let rests_on = |check| probing(&plan.checks, check).contains(&target.check);
+            let rests_on = |check| leaf_checks(&plan.checks, check).contains(&target.check);
             kind.family == target.family() && kind.check_in(cluster).is_some_and(rests_on)
         });
         let (mut is_chosen, mut is_last_resort) = (false, false);
@@ -211,7 +211,7 @@ impl Sighting<'_> {
                             & 1
                             == 1
                     }
-                    None => target.aim.by_name.is_some() || live.sets.holds(target.aim.key.address),
+                    None => target.spec.named_host.is_some() || live.sets.holds(target.spec.key.address),
                 };
             is_last_resort |= self.answered_dead.contains(&(target.cluster, kind)) && !self.is_taken_out();
         }

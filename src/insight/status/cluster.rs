@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Word;
-use crate::health::quality::Measure;
+use crate::health::quality::PathQuality;
 use crate::insight::alert::state::State;
 use crate::places::cluster::OverrideKind;
 
@@ -28,7 +28,7 @@ pub struct Cluster {
     /// How long ago the cluster failed, if it is up again and its viewers wait for an operator.
     pub held_back_s: Option<u64>,
     /// The paths to the cluster, by record type.
-    pub ways: Option<BTreeMap<Word, Option<Measure>>>,
+    pub ways: Option<BTreeMap<Word, Option<PathQuality>>>,
     /// The cluster's load; `None`: load is not balanced.
     pub load: Option<Load>,
     /// The cluster's state.

@@ -81,7 +81,8 @@ pub(super) fn unmet(expect: &Acceptance, body: &str, json: &Value) -> Option<Str
         return Some(format!("`{text}` is missing"));
     }
     let mut all = expect.json.iter();
-    let unmet = all.find(|(pointer, wanted)| !json.pointer(pointer).is_some_and(|value| wanted.is(value)));
+    let unmet =
+        all.find(|(pointer, wanted)| !json.pointer(pointer).is_some_and(|value| wanted.matches(value)));
     unmet.map(|(pointer, wanted)| format!("`{pointer}` is not {wanted}"))
 }
 
@@ -151,7 +152,7 @@ fn number(value: &Value) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::check::Wanted;
+    use crate::health::check::ExpectedJsonValue;
     use crate::insight::alert::receiver::Hook;
 
     fn judged(status: u16, body: &str, messenger: Option<Messenger>, expect: Option<&Acceptance>) -> String {
@@ -217,7 +218,7 @@ mod tests {
     #[test]
     fn expect_alone_says_what_success_is() {
         let any = Acceptance { status: vec![(200, 299), (409, 409)], body: None, json: Vec::new() };
-        let code = Acceptance { json: vec![("/code".into(), Wanted::Number(1.0))], ..any.clone() };
+        let code = Acceptance { json: vec![("/code".into(), ExpectedJsonValue::Number(1.0))], ..any.clone() };
         let text = Acceptance { body: Some("sent".into()), ..any.clone() };
         for (expect, status, body, expected) in [
             (&any, 409, r#"{"ok": false}"#, "accepted"),

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::delivered::{DELIVERED, Delivered, NOTICE, Notice};
-use crate::health::council::{Ballot, Ballots};
-use crate::health::failback::{Memories, Memory, PoolName};
+use crate::health::failback::{FailbackRecord, FailbackRecords, PoolName};
+use crate::health::quorum::{ClusterVotes, VotesByCluster};
 use crate::places::cluster::IpFamily;
 
 /// The key of [`Facts`].
@@ -55,9 +55,9 @@ pub struct MemberState {
     /// The other servers to which the server has links, and their addresses.
     pub links: HashMap<String, SocketAddr>,
     /// The server's votes.
-    pub ballots: Arc<Ballots>,
+    pub ballots: Arc<VotesByCluster>,
     /// Which clusters have failed, as far as the server remembers.
-    pub failbacks: Arc<Memories>,
+    pub failbacks: Arc<FailbackRecords>,
     /// By cluster and family, how many milliseconds longer than usual the path from the server takes.
     pub rises: HashMap<String, [Option<f32>; 2]>,
     /// How far the server is with its notices; `None`: it runs an earlier release, or has not told yet.
@@ -67,9 +67,11 @@ pub struct MemberState {
 }
 
 /// What a server remembers of its pools, as a value for each cluster.
-pub fn failback_values(memories: &Memories) -> BTreeMap<Arc<str>, String> {
+pub fn failback_values(memories: &FailbackRecords) -> BTreeMap<Arc<str>, String> {
     let mut values: BTreeMap<Arc<str>, Vec<Value>> = BTreeMap::new();
-    for (PoolName { cluster, check, family }, Memory { round, has_failed, is_new }) in memories {
+    for (PoolName { cluster, check, family }, FailbackRecord { round, has_failed, is_unsynced: is_new }) in
+        memories
+    {
         let memory = json!([check, family.label(), round, has_failed, is_new]);
         values.entry(Arc::clone(cluster)).or_default().push(memory);
     }
@@ -96,7 +98,7 @@ impl MemberState {
                 Ok(notice) => _ = self.notices.insert(number.into(), Arc::new(notice)),
                 Err(_) => _ = self.notices.remove(number),
             },
-            (VOTES, cluster) => match (Arc::make_mut(&mut self.ballots), Ballot::parse(text)) {
+            (VOTES, cluster) => match (Arc::make_mut(&mut self.ballots), ClusterVotes::parse(text)) {
                 (ballots, Some(ballot)) => _ = ballots.insert(cluster.into(), Arc::new(ballot)),
                 (ballots, None) => _ = ballots.remove(cluster),
             },
@@ -107,7 +109,7 @@ impl MemberState {
                 for (check, family, round, has_failed, is_new) in told {
                     if let Some(family) = IpFamily::from_label(&family) {
                         let pool = PoolName { cluster: cluster.into(), check, family };
-                        memories.insert(pool, Memory { round, has_failed, is_new });
+                        memories.insert(pool, FailbackRecord { round, has_failed, is_unsynced: is_new });
                     }
                 }
             }

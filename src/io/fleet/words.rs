@@ -29,7 +29,7 @@ const AHEAD_MAX: Duration = Duration::from_secs(366 * 86_400);
 pub enum Said {
     /// An override; `verdict` is `drain`, `down`, `up` or `clear`.
     Override {
-        /// The nodes that it affects: a [`Selector`](crate::health::overrides::Selector).
+        /// The nodes that it affects: a [`NodeSelector`](crate::health::overrides::NodeSelector).
         target: String,
         /// The verdict that it gives them.
         verdict: String,

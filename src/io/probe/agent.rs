@@ -7,7 +7,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::deadline::Deadline;
 use super::fault::Fault;
-use crate::health::note::Note;
+use crate::health::probe_details::ProbeDetail;
 
 const LAYER: &str = "agent";
 /// The longest line, in octets.
@@ -30,7 +30,7 @@ struct Status {
 /// Reads the status line and judges the node by it.
 pub(super) async fn hear(
     mut stream: impl AsyncRead + Unpin,
-    notes: &mut Vec<Note>,
+    notes: &mut Vec<ProbeDetail>,
     deadline: &Deadline,
 ) -> Result<(), Fault> {
     let line = deadline.step(LAYER, line(&mut stream)).await?;
@@ -42,11 +42,11 @@ pub(super) async fn hear(
     if !status.known {
         return Err(Fault::at(LAYER, format!("says `{}`", line.trim())));
     }
-    notes.push(Note::Drain(status.drain));
+    notes.push(ProbeDetail::Drain(status.drain));
     if let Some(percent) = status.percent {
         // A weight of 75 % means a load of 25 %. 100 % and more say nothing about load: many agents always send that.
         if percent < 100 {
-            notes.push(Note::Load { used: 1.0 - f64::from(percent) / 100.0 });
+            notes.push(ProbeDetail::Load { used: 1.0 - f64::from(percent) / 100.0 });
         }
     }
     Ok(())
@@ -150,7 +150,7 @@ mod tests {
             let deadline = Deadline::from_now(std::time::Duration::from_secs(5));
             assert!(hear(line.as_bytes(), &mut notes, &deadline).await.is_ok());
             let load = notes.iter().find_map(|note| match note {
-                Note::Load { used } => Some(*used),
+                ProbeDetail::Load { used } => Some(*used),
                 _ => None,
             });
             assert_eq!(load, used, "{line}");

@@ -24,7 +24,7 @@ use super::{Probe, reference, tcp, tls};
 use crate::base::io_error;
 use crate::base::lock::lock_ignore_poison;
 use crate::health::check::{HttpVersion, ProxyProtocol};
-use crate::health::note::Note;
+use crate::health::probe_details::ProbeDetail;
 
 /// The default port of `http`.
 const DEFAULT_PORT: u16 = 80;
@@ -38,8 +38,8 @@ const WINDOW: u32 = 64 * 1024;
 /// The protocols that are offered for a version (ALPN, RFC 7301), best first.
 pub(super) fn protocols(version: HttpVersion) -> Vec<Vec<u8>> {
     let words: &[&[u8]] = match version {
-        HttpVersion::One => &[b"http/1.1"],
-        HttpVersion::Two => &[b"h2"],
+        HttpVersion::Http1 => &[b"http/1.1"],
+        HttpVersion::Http2 => &[b"h2"],
         HttpVersion::Any => &[b"h2", b"http/1.1"],
     };
     words.iter().map(|word| word.to_vec()).collect()
@@ -90,7 +90,7 @@ impl<'q> Question<'q> {
 impl Origin {
     /// The server that a probe addresses, over TLS if its check says so. `host` is the Host header; `None`: the address.
     pub(super) fn of(probe: &Probe<'_>, host: Option<&str>, version: HttpVersion) -> Result<Origin, Fault> {
-        let to = probe.aim.probe;
+        let to = probe.aim.probe_addr;
         let tls = match probe.aim.check.kind.tls() {
             Some(how) => Some((probe.prepared.tls()?.clone(), tls::server_name(how, host, to.ip())?)),
             None => None,
@@ -119,15 +119,15 @@ impl Origin {
     pub(super) async fn open(
         &self,
         deadline: &Deadline,
-        notes: &mut Vec<Note>,
+        notes: &mut Vec<ProbeDetail>,
     ) -> Result<Conversation, Fault> {
         let stream = tcp::connect(self.to, self.proxy_protocol, deadline).await?;
         let Some((config, name)) = &self.tls else {
-            return self.over(stream, self.version == HttpVersion::Two, deadline).await;
+            return self.over(stream, self.version == HttpVersion::Http2, deadline).await;
         };
         let stream = tls::handshake(stream, config, name.clone(), deadline, notes).await?;
         let two = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-        if self.version == HttpVersion::Two && !two {
+        if self.version == HttpVersion::Http2 && !two {
             return Err(Fault::at("tls", "the server does not choose HTTP/2"));
         }
         self.over(stream, two, deadline).await

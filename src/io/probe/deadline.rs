@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::clock::{ClockReading, StallClock};
 use super::fault::Fault;
-use crate::health::stalls::FailureKind;
+use crate::health::stalls::ProbeFailureKind;
 
 /// The least time for which a probe keeps a stream that it has published. It exceeds SRT's default latency of 120 ms.
 const HOLD_MIN: Duration = Duration::from_millis(250);
@@ -83,7 +83,7 @@ impl Deadline {
 
     /// Whether a stall of this nameserver may be why the probe has just failed.
     pub(super) fn is_failure_excused(&self) -> bool {
-        let failure = if self.left().is_zero() { FailureKind::Timeout } else { FailureKind::Error };
+        let failure = if self.left().is_zero() { ProbeFailureKind::Timeout } else { ProbeFailureKind::Error };
         self.clock.may_have_caused(failure, self.started.at)
     }
 

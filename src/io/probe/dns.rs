@@ -8,22 +8,22 @@ use tokio::net::TcpStream;
 use super::fault::Fault;
 use super::{Probe, udp};
 use crate::dns::wire::client::{OutgoingQuery, ParsedResponse, ResponseParseError};
-use crate::health::check::{Dns, DnsOver, RCODES};
+use crate::health::check::{DnsCheck, DnsCheckTransport, RCODES};
 
 const LAYER: &str = "answer";
 
 /// Sends the query and judges the response.
-pub(super) async fn ask(probe: &Probe<'_>, dns: &Dns) -> Result<(), Fault> {
-    let (to, deadline) = (probe.aim.probe, &probe.deadline);
+pub(super) async fn ask(probe: &Probe<'_>, dns: &DnsCheck) -> Result<(), Fault> {
+    let (to, deadline) = (probe.aim.probe_addr, &probe.deadline);
     let id = super::random()?;
     let mut question = OutgoingQuery::new(&dns.name, dns.rtype, None);
     let query = question.encode_with_id(id).to_vec();
-    match dns.over {
-        DnsOver::Udp => {
+    match dns.transport {
+        DnsCheckTransport::Udp => {
             let asking = udp::connect(to).await?;
             asking.ask("query", &query, deadline, |octets| judged(octets, &question, dns)).await?
         }
-        DnsOver::Tcp => {
+        DnsCheckTransport::Tcp => {
             let mut stream = probe.connect().await?;
             let asked =
                 async { exchange(&mut stream, &query).await.map_err(|error| Fault::io("query", &error)) };
@@ -47,7 +47,7 @@ pub async fn exchange(stream: &mut TcpStream, query: &[u8]) -> io::Result<Vec<u8
 }
 
 /// Judges a message; `None` where it answers another question.
-fn judged(message: &[u8], question: &OutgoingQuery, dns: &Dns) -> Option<Result<(), Fault>> {
+fn judged(message: &[u8], question: &OutgoingQuery, dns: &DnsCheck) -> Option<Result<(), Fault>> {
     match question.parse_response(message) {
         Ok(response) => Some(judge(&response, dns)),
         Err(ResponseParseError::Malformed) => Some(Err(Fault::at(LAYER, "the response is malformed"))),
@@ -55,7 +55,7 @@ fn judged(message: &[u8], question: &OutgoingQuery, dns: &Dns) -> Option<Result<
     }
 }
 
-fn judge(answer: &ParsedResponse<'_>, dns: &Dns) -> Result<(), Fault> {
+fn judge(answer: &ParsedResponse<'_>, dns: &DnsCheck) -> Result<(), Fault> {
     let word = |rcode: u16| match RCODES.iter().find(|(_, known)| *known == rcode) {
         Some((word, _)) => (*word).into(),
         None => format!("RCODE {rcode}"),
@@ -66,7 +66,7 @@ fn judge(answer: &ParsedResponse<'_>, dns: &Dns) -> Result<(), Fault> {
     if dns.authoritative && !answer.authoritative {
         return Err(Fault::at(LAYER, "not authoritative"));
     }
-    let (records, wanted) = (answer.records.len(), usize::from(dns.answers));
+    let (records, wanted) = (answer.records.len(), usize::from(dns.min_answers));
     match records >= wanted {
         true => Ok(()),
         false if answer.truncated => {
@@ -82,9 +82,16 @@ mod tests {
     use crate::dns::wire::name::Name;
     use crate::dns::wire::query::HEADER_LEN;
 
-    fn dns() -> Dns {
+    fn dns() -> DnsCheck {
         let name = Name::parse("play.example.com.", None).unwrap();
-        Dns { name, rtype: 1, over: DnsOver::Udp, rcode: 0, answers: 1, authoritative: false }
+        DnsCheck {
+            name,
+            rtype: 1,
+            transport: DnsCheckTransport::Udp,
+            rcode: 0,
+            min_answers: 1,
+            authoritative: false,
+        }
     }
 
     fn question() -> (OutgoingQuery, Vec<u8>) {
@@ -102,7 +109,7 @@ mod tests {
 
     const A: [u8; 16] = [0xC0, 12, 0, 1, 0, 1, 0, 0, 0, 20, 0, 4, 192, 0, 2, 1];
 
-    fn outcome(octets: &[u8], dns: &Dns) -> String {
+    fn outcome(octets: &[u8], dns: &DnsCheck) -> String {
         match judged(octets, &question().0, dns) {
             Some(Ok(())) => "succeeded".into(),
             Some(Err(Fault::Target(cause))) => cause.to_string(),
@@ -114,9 +121,12 @@ mod tests {
     fn an_answer_is_judged_by_rcode_records_and_authority() {
         let good = answer([0x80, 0], [1, 0, 0], &A);
         assert_eq!(outcome(&good, &dns()), "succeeded");
-        assert_eq!(outcome(&good, &Dns { answers: 2, ..dns() }), "answer: 1 of 2 records");
-        assert_eq!(outcome(&good, &Dns { authoritative: true, ..dns() }), "answer: not authoritative");
-        assert_eq!(outcome(&good, &Dns { rcode: 3, answers: 0, ..dns() }), "answer: NOERROR, not NXDOMAIN");
+        assert_eq!(outcome(&good, &DnsCheck { min_answers: 2, ..dns() }), "answer: 1 of 2 records");
+        assert_eq!(outcome(&good, &DnsCheck { authoritative: true, ..dns() }), "answer: not authoritative");
+        assert_eq!(
+            outcome(&good, &DnsCheck { rcode: 3, min_answers: 0, ..dns() }),
+            "answer: NOERROR, not NXDOMAIN"
+        );
         assert_eq!(outcome(&answer([0x84, 2], [0, 0, 0], &[]), &dns()), "answer: SERVFAIL, not NOERROR");
         let cut = outcome(&answer([0x82, 0], [0, 0, 0], &[]), &dns());
         assert_eq!(cut, "answer: truncated after 0 of 1: ask with `tcp = true`");
@@ -134,7 +144,7 @@ mod tests {
     fn the_upper_bits_of_the_rcode_count() {
         // BADVERS: 16, whose lower bits are those of NOERROR.
         let opt = [0, 0, 41, 4, 208, 1, 0, 0, 0, 0, 0];
-        let ended = outcome(&answer([0x80, 0], [0, 0, 1], &opt), &Dns { answers: 0, ..dns() });
+        let ended = outcome(&answer([0x80, 0], [0, 0, 1], &opt), &DnsCheck { min_answers: 0, ..dns() });
         assert_eq!(ended, "answer: RCODE 16, not NOERROR");
     }
 

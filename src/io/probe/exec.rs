@@ -15,9 +15,9 @@ use super::deadline::Deadline;
 use super::fault::Fault;
 use super::{Memory, perfdata, stderr};
 use crate::base::processes::{COMMAND_PATH, ProcessGroupGuard};
-use crate::health::check::Exec;
-use crate::health::note::Note;
-use crate::health::target::Aim;
+use crate::health::check::ExecCheck;
+use crate::health::probe_details::ProbeDetail;
+use crate::health::target::ProbeSpec;
 
 const LAYER: &str = "command";
 /// The most commands of a check that run at once. Others wait for a slot, for half of their time at most.
@@ -30,7 +30,7 @@ const OUTPUT_MAX: usize = 4096;
 const SUMMARY_MAX: usize = 70;
 /// How long to wait for remaining output after the command's end: a process that left its group may hold the pipe open.
 const REST_WITHIN: Duration = Duration::from_millis(100);
-/// The environment of commands, beside [`VARIABLES`](crate::health::check::VARIABLES).
+/// The environment of commands, beside [`EXEC_VARIABLES`](crate::health::check::EXEC_VARIABLES).
 const ENVIRONMENT: [(&str, &str); 2] = [("PATH", COMMAND_PATH), ("LC_ALL", "C")];
 
 /// The slots for a check's commands.
@@ -55,11 +55,11 @@ struct Output {
 
 /// Runs the command and judges the target by its exit status.
 pub(super) async fn run(
-    aim: &Aim,
-    exec: &Exec,
+    aim: &ProbeSpec,
+    exec: &ExecCheck,
     slots: &Slots,
     memory: &Memory,
-    notes: &mut Vec<Note>,
+    notes: &mut Vec<ProbeDetail>,
     deadline: &Deadline,
 ) -> Result<(), Fault> {
     let (slots, at_once) = match memory.hung.load(Relaxed) >= aim.check.fall {
@@ -80,18 +80,18 @@ pub(super) async fn run(
     }
     let error = stderr::first_line(&output.stderr, &exec.command, |text| expand(text, &variables(aim)));
     let status = ran.map_err(|fault| match fault {
-        Fault::Target(timeout) => Fault::at(LAYER, with_stderr(&timeout.what, &error)),
+        Fault::Target(timeout) => Fault::at(LAYER, with_stderr(&timeout.message, &error)),
         local => local,
     })?;
     let output = String::from_utf8_lossy(&output.stdout);
     let summary = output.lines().next().and_then(|line| line.split('|').next()).unwrap_or_default().trim();
-    let ended = judge(status, &with_stderr(summary, &error), exec.unknown_fails);
+    let ended = judge(status, &with_stderr(summary, &error), exec.unknown_is_failure);
     if ended.is_ok() {
         let warning = if summary.is_empty() { &error } else { summary };
-        notes.push(Note::Warning((status.code() == Some(1)).then(|| super::fault::one_line(warning))));
+        notes.push(ProbeDetail::Warning((status.code() == Some(1)).then(|| super::fault::one_line(warning))));
     }
-    if let Some(used) = perfdata::share(&perfdata::of(&output), &exec.load) {
-        notes.push(Note::Load { used });
+    if let Some(used) = perfdata::share(&perfdata::of(&output), &exec.load_label) {
+        notes.push(ProbeDetail::Load { used });
     }
     ended
 }
@@ -125,7 +125,7 @@ fn ours(what: &str) -> Fault {
 }
 
 /// Runs the command, and returns its exit status. Dropping the future kills its whole process group; `output` keeps what it wrote.
-async fn ran(aim: &Aim, exec: &Exec, output: &mut Output) -> Result<ExitStatus, Fault> {
+async fn ran(aim: &ProbeSpec, exec: &ExecCheck, output: &mut Output) -> Result<ExitStatus, Fault> {
     let mut child = command(aim, exec).spawn().map_err(|error| {
         let program = exec.command.first().map_or("", String::as_str);
         ours(&format!("`{program}` does not start: {error}"))
@@ -155,7 +155,7 @@ fn expand(argument: &str, variables: &[(&str, String)]) -> String {
     variables.iter().fold(argument.into(), |text, (name, value)| text.replace(&format!("${{{name}}}"), value))
 }
 
-fn command(aim: &Aim, exec: &Exec) -> Command {
+fn command(aim: &ProbeSpec, exec: &ExecCheck) -> Command {
     let variables = variables(aim);
     let mut words = exec.command.iter();
     // The program itself is taken literally: variables are replaced in its arguments alone.
@@ -168,17 +168,18 @@ fn command(aim: &Aim, exec: &Exec) -> Command {
     Command::from(command)
 }
 
-/// The values of [`VARIABLES`](crate::health::check::VARIABLES) for a target; a missing port is empty.
-fn variables(aim: &Aim) -> [(&'static str, String); 5] {
-    let port = aim.probe.port();
+/// The values of [`EXEC_VARIABLES`](crate::health::check::EXEC_VARIABLES) for a target; a missing port is
+/// empty.
+fn variables(aim: &ProbeSpec) -> [(&'static str, String); 5] {
+    let port = aim.probe_addr.port();
     let values = [
-        aim.probe.ip().to_string(),
+        aim.probe_addr.ip().to_string(),
         if port == 0 { String::new() } else { port.to_string() },
         aim.key.node.to_string(),
         aim.key.cluster.to_string(),
-        aim.address(),
+        aim.format_address(),
     ];
-    let mut names = crate::health::check::VARIABLES.into_iter();
+    let mut names = crate::health::check::EXEC_VARIABLES.into_iter();
     values.map(|value| (names.next().expect("as many names as values"), value))
 }
 

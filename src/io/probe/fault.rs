@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::base::io_error;
-use crate::health::verdict::Cause;
+use crate::health::verdict::FailureCause;
 
 /// The longest text that is taken from a target, in characters.
 const WORDS_MAX: usize = 160;
@@ -13,7 +13,7 @@ const WORDS_MAX: usize = 160;
 #[derive(Debug)]
 pub(super) enum Fault {
     /// The target's fault.
-    Target(Cause),
+    Target(FailureCause),
     /// This server's fault: nothing was learned about the target.
     Local(Arc<str>),
     /// This server's fault: the probe cannot leave it, e.g. for lack of a route or because of its own firewall.
@@ -23,7 +23,7 @@ pub(super) enum Fault {
 impl Fault {
     /// A fault of the target at `layer`; `what` may contain text from the target, and paths, which lose their queries.
     pub(super) fn at(layer: &'static str, what: impl AsRef<str>) -> Fault {
-        Fault::Target(Cause { layer, what: one_line(&without_queries(what.as_ref())) })
+        Fault::Target(FailureCause { layer, message: one_line(&without_queries(what.as_ref())) })
     }
 
     /// A fault of an established connection.

@@ -9,8 +9,8 @@ use super::Probe;
 use super::conversation::{Origin, Question};
 use super::fault::Fault;
 use crate::health::check::HttpVersion;
-use crate::health::note::Note;
-use crate::health::resource::Grpc;
+use crate::health::http_resource::GrpcCheck;
+use crate::health::probe_details::ProbeDetail;
 
 const LAYER: &str = "application";
 /// The longest response that is read, in octets. A normal one has about ten.
@@ -40,17 +40,24 @@ const NOT_FOUND: usize = 5;
 const UNIMPLEMENTED: usize = 12;
 
 /// Asks for the health of the service.
-pub(super) async fn check(probe: &Probe<'_>, grpc: &Grpc, notes: &mut Vec<Note>) -> Result<(), Fault> {
-    let origin = Origin::of(probe, grpc.at.host.as_deref(), HttpVersion::Two)?;
+pub(super) async fn check(
+    probe: &Probe<'_>,
+    grpc: &GrpcCheck,
+    notes: &mut Vec<ProbeDetail>,
+) -> Result<(), Fault> {
+    let origin = Origin::of(probe, grpc.resource.host.as_deref(), HttpVersion::Http2)?;
     let mut conversation = origin.open(&probe.deadline, notes).await?;
     let own = [("content-type", "application/grpc"), ("te", "trailers")];
     let own = own.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let headers: Vec<_> = own.chain(grpc.at.headers.iter().cloned()).collect();
+    let headers: Vec<_> = own.chain(grpc.resource.headers.iter().cloned()).collect();
     let body = Bytes::from(framed(&request(&grpc.service)));
-    let question = Question { method: Method::POST, path: &grpc.at.path, headers: &headers, body };
+    let question = Question { method: Method::POST, path: &grpc.resource.path, headers: &headers, body };
     let response = conversation.ask(question, &probe.deadline).await?;
     if response.status() != 200 {
-        return Err(Fault::at("status", format!("{} for `{}`", response.status().as_u16(), grpc.at.path)));
+        return Err(Fault::at(
+            "status",
+            format!("{} for `{}`", response.status().as_u16(), grpc.resource.path),
+        ));
     }
     // A response without a message has its status in the head.
     if let Some(status) = status(response.headers()) {
@@ -74,7 +81,7 @@ pub(super) async fn check(probe: &Probe<'_>, grpc: &Grpc, notes: &mut Vec<Note>)
     }
 }
 
-fn named(grpc: &Grpc) -> String {
+fn named(grpc: &GrpcCheck) -> String {
     match &*grpc.service {
         "" => "the server".into(),
         service => format!("`{service}`"),
@@ -85,7 +92,7 @@ fn status(headers: &HeaderMap) -> Option<usize> {
     headers.get("grpc-status")?.to_str().ok()?.parse().ok()
 }
 
-fn judge_status(status: usize, headers: &HeaderMap, grpc: &Grpc) -> Result<(), Fault> {
+fn judge_status(status: usize, headers: &HeaderMap, grpc: &GrpcCheck) -> Result<(), Fault> {
     let word = STATUSES.get(status).map_or_else(|| format!("status {status}"), |word| (*word).to_owned());
     let what = match status {
         OK => return Ok(()),

@@ -14,8 +14,8 @@ use super::position::Positions;
 use crate::base::lock::lock_ignore_poison;
 use crate::base::uri;
 use crate::health::check::HttpVersion;
-use crate::health::note::Note;
-use crate::health::resource::Hls;
+use crate::health::http_resource::HlsCheck;
+use crate::health::probe_details::ProbeDetail;
 
 const LAYER: &str = "playlist";
 /// The longest playlist that is read, in octets: hours of segments.
@@ -26,9 +26,13 @@ const STANDSTILL_MAX: u32 = 3;
 const REDIRECTS_MAX: usize = 5;
 
 /// Fetches the playlist, or the first variant of a master playlist, and checks that it has advanced.
-pub(super) async fn look(probe: &Probe<'_>, hls: &Hls, notes: &mut Vec<Note>) -> Result<(), Fault> {
-    let origin = Origin::of(probe, hls.at.host.as_deref(), HttpVersion::One)?;
-    let mut fetched = fetch(probe, hls, &origin, hls.at.path.clone(), notes).await?;
+pub(super) async fn look(
+    probe: &Probe<'_>,
+    hls: &HlsCheck,
+    notes: &mut Vec<ProbeDetail>,
+) -> Result<(), Fault> {
+    let origin = Origin::of(probe, hls.resource.host.as_deref(), HttpVersion::Http1)?;
+    let mut fetched = fetch(probe, hls, &origin, hls.resource.path.clone(), notes).await?;
     let media = match read(&fetched.text)? {
         Playlist::Media(media) => media,
         Playlist::Master(variant) => {
@@ -61,14 +65,14 @@ struct Fetched {
 /// Fetches a playlist as players do, following redirects within the same host.
 async fn fetch(
     probe: &Probe<'_>,
-    hls: &Hls,
+    hls: &HlsCheck,
     origin: &Origin,
     mut path: String,
-    notes: &mut Vec<Note>,
+    notes: &mut Vec<ProbeDetail>,
 ) -> Result<Fetched, Fault> {
     for _ in 0..=REDIRECTS_MAX {
         let mut conversation = origin.open(&probe.deadline, notes).await?;
-        let question = Question { headers: &hls.at.headers, ..Question::get(&path) };
+        let question = Question { headers: &hls.resource.headers, ..Question::get(&path) };
         let response = conversation.ask(question, &probe.deadline).await?;
         let status = response.status();
         let to = response.headers().get(header::LOCATION).filter(|_| status.is_redirection());
@@ -105,7 +109,7 @@ fn read(text: &[u8]) -> Result<Playlist<'_>, Fault> {
 ///
 /// A playlist that is already too old at the first probe is neither success nor failure; the next probe decides.
 fn judge(
-    hls: &Hls,
+    hls: &HlsCheck,
     media: &Media,
     age: Duration,
     positions: &mut Positions,
@@ -154,11 +158,11 @@ fn seconds(duration: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::resource::Resource;
+    use crate::health::http_resource::HttpResource;
 
-    fn hls(max_age: Option<Duration>) -> Hls {
-        let at = Resource { path: "/live.m3u8".into(), host: None, headers: vec![], tls: None };
-        Hls { at, live: true, max_age }
+    fn hls(max_age: Option<Duration>) -> HlsCheck {
+        let at = HttpResource { path: "/live.m3u8".into(), host: None, headers: vec![], tls: None };
+        HlsCheck { resource: at, live: true, max_age }
     }
 
     fn media(sequence: u64, segments: u64, parts: u64) -> Media {
@@ -166,12 +170,12 @@ mod tests {
     }
 
     /// The failures of a playlist that is seen in these states at these seconds.
-    fn failures(hls: &Hls, looks: &[(u64, Media)]) -> Vec<Option<String>> {
+    fn failures(hls: &HlsCheck, looks: &[(u64, Media)]) -> Vec<Option<String>> {
         failures_at_age(hls, Duration::ZERO, looks)
     }
 
     /// `failures` for a playlist of this age at the first look.
-    fn failures_at_age(hls: &Hls, age: Duration, looks: &[(u64, Media)]) -> Vec<Option<String>> {
+    fn failures_at_age(hls: &HlsCheck, age: Duration, looks: &[(u64, Media)]) -> Vec<Option<String>> {
         let (start, mut last) = (Instant::now() + age, Positions::default());
         let look = |(second, media): &(u64, Media)| {
             let now = start + Duration::from_secs(*second);
@@ -272,7 +276,7 @@ mod tests {
                 Some("playlist: empty at sequence 5".into()),
             ]
         );
-        let recorded = Hls { live: false, ..hls(None) };
+        let recorded = HlsCheck { live: false, ..hls(None) };
         assert_eq!(failures(&recorded, &[(0, ended.clone()), (100, ended)]), [None, None]);
         assert!(failures(&recorded, &[(0, media(5, 0, 0))])[0].is_some());
     }

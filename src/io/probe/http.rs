@@ -13,9 +13,9 @@ use super::conversation::{Origin, Question};
 use super::fault::Fault;
 use super::{Memory, Probe, load};
 use crate::base::lock::lock_ignore_poison;
-use crate::health::check::{CheckSecrets, Http, HttpMethod, KEY, Wanted};
-use crate::health::load::Figure;
-use crate::health::note::Note;
+use crate::health::check::{CheckSecrets, ExpectedJsonValue, HttpCheck, HttpMethod, KEY_PLACEHOLDER};
+use crate::health::load_source::LoadMetric;
+use crate::health::probe_details::ProbeDetail;
 use crate::io::clock::since_1970;
 
 /// A server's clock is reported again if its distance from ours has changed by so many seconds.
@@ -24,7 +24,11 @@ const SAME_S: u64 = 60;
 const AGAIN: Duration = Duration::from_secs(600);
 
 /// Sends the request and judges the response.
-pub(super) async fn exchange(probe: &Probe<'_>, http: &Http, notes: &mut Vec<Note>) -> Result<(), Fault> {
+pub(super) async fn exchange(
+    probe: &Probe<'_>,
+    http: &HttpCheck,
+    notes: &mut Vec<ProbeDetail>,
+) -> Result<(), Fault> {
     let origin = Origin::of(probe, http.host.as_deref(), http.version)?;
     let mut conversation = origin.open(&probe.deadline, notes).await?;
     let method = match http.method {
@@ -51,15 +55,17 @@ pub(super) async fn exchange(probe: &Probe<'_>, http: &Http, notes: &mut Vec<Not
 }
 
 /// The path and the headers with the key in them. In the path it is percent-encoded, so that `&`, `+` and `#` stay a part of it.
-fn with_key(http: &Http, secrets: &CheckSecrets) -> (String, Vec<(String, String)>) {
+fn with_key(http: &HttpCheck, secrets: &CheckSecrets) -> (String, Vec<(String, String)>) {
     let encoded = |key: &str| form_urlencoded::byte_serialize(key.as_bytes()).collect::<String>();
-    let path =
-        secrets.key.as_ref().map_or_else(|| http.path.clone(), |key| http.path.replace(KEY, &encoded(key)));
-    (path, http.headers.iter().map(|(name, value)| (name.clone(), secrets.filled(value))).collect())
+    let path = secrets
+        .key
+        .as_ref()
+        .map_or_else(|| http.path.clone(), |key| http.path.replace(KEY_PLACEHOLDER, &encoded(key)));
+    (path, http.headers.iter().map(|(name, value)| (name.clone(), secrets.substitute_key(value))).collect())
 }
 
 /// How far the server's clock is ahead of ours, if that has changed or was not reported for a while.
-fn clock(headers: &HeaderMap, memory: &Memory) -> Option<Note> {
+fn clock(headers: &HeaderMap, memory: &Memory) -> Option<ProbeDetail> {
     if headers.contains_key(header::AGE) {
         return None; // From a cache: `Date` is that of the original response.
     }
@@ -74,18 +80,18 @@ fn clock(headers: &HeaderMap, memory: &Memory) -> Option<Note> {
         return None;
     }
     *last = Some((ahead_s, now));
-    Some(Note::Clock { ahead_s })
+    Some(ProbeDetail::Clock { ahead_secs: ahead_s })
 }
 
 /// How much of the body is read. Prometheus expositions are often longer than other responses.
-fn octets_max(http: &Http) -> usize {
-    match http.load.as_ref().map(|source| &source.figure) {
-        Some(Figure::Prometheus(_)) => EXPOSITION_MAX,
+fn octets_max(http: &HttpCheck) -> usize {
+    match http.load.as_ref().map(|source| &source.metric) {
+        Some(LoadMetric::Prometheus(_)) => EXPOSITION_MAX,
         _ => BODY_MAX,
     }
 }
 
-fn judge_head(response: &Response<Incoming>, http: &Http) -> Result<(), Fault> {
+fn judge_head(response: &Response<Incoming>, http: &HttpCheck) -> Result<(), Fault> {
     let status = response.status().as_u16();
     if !http.status.iter().any(|(first, last)| (*first..=*last).contains(&status)) {
         let (path, wanted) = (&http.path, ranges(&http.status));
@@ -112,14 +118,14 @@ fn ranges(status: &[(u16, u16)]) -> String {
     status.iter().map(range).collect::<Vec<_>>().join(", ")
 }
 
-fn judge_json(body: &[u8], wanted: &[(String, Wanted)]) -> Result<(), Fault> {
+fn judge_json(body: &[u8], wanted: &[(String, ExpectedJsonValue)]) -> Result<(), Fault> {
     let document: Value =
         serde_json::from_slice(body).map_err(|error| Fault::at("body", format!("not JSON: {error}")))?;
     for (pointer, wanted) in wanted {
         let Some(is) = document.pointer(pointer) else {
             return Err(Fault::at("body", format!("no `{pointer}` in the JSON")));
         };
-        if !wanted.is(is) {
+        if !wanted.matches(is) {
             return Err(Fault::at("body", format!("`{pointer}` is {is}, not {wanted}")));
         }
     }

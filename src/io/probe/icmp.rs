@@ -15,7 +15,7 @@ use super::fault::Fault;
 use super::memory::Memory;
 use super::tcp;
 use crate::base::lock::lock_ignore_poison;
-use crate::health::check::Icmp;
+use crate::health::check::IcmpCheck;
 
 const LAYER: &str = "echo";
 /// The length of an ICMP header, and of the token after it that identifies an echo, in octets.
@@ -52,7 +52,7 @@ type Waiting = Mutex<HashMap<Token, (IpAddr, oneshot::Sender<()>)>>;
 /// Sends an echo, waits for the reply, and judges the loss in the window.
 pub(super) async fn echo(
     to: SocketAddr,
-    icmp: &Icmp,
+    icmp: &IcmpCheck,
     echoes: &Echoes,
     memory: &Memory,
     deadline: &Deadline,

@@ -10,8 +10,8 @@ use super::Probe;
 use super::body::Reading;
 use super::fault::{Fault, one_line};
 use crate::base::lock::lock_ignore_poison;
-use crate::health::load::{Figure, LoadSource, Series};
-use crate::health::note::Note;
+use crate::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
+use crate::health::probe_details::ProbeDetail;
 
 /// The header of Open Request Cost Aggregation (ORCA: xds.data.orca.v3, gRFC A51).
 const HEADER: &str = "endpoint-load-metrics";
@@ -31,15 +31,20 @@ pub(super) struct Sample {
 }
 
 /// The load in the headers of a response.
-pub(super) fn from_headers(headers: &HeaderMap) -> Option<Note> {
+pub(super) fn from_headers(headers: &HeaderMap) -> Option<ProbeDetail> {
     noted(orca(headers.get(HEADER)?.to_str().ok()?)?)
 }
 
 /// Reads the load in the body of a successful response. The body gets as long again as the probe has taken so far. If the load cannot be
 /// read, the target gets a warning and the probe still succeeds.
-pub(super) async fn read(probe: &Probe<'_>, source: &LoadSource, body: &mut Reading, notes: &mut Vec<Note>) {
+pub(super) async fn read(
+    probe: &Probe<'_>,
+    source: &LoadSource,
+    body: &mut Reading,
+    notes: &mut Vec<ProbeDetail>,
+) {
     let load = number(probe, source, body).await.and_then(|number| {
-        let number = match source.rate {
+        let number = match source.is_rate {
             false => Some(number),
             true if probe.deadline.stalled() > STALL_MAX => None,
             true => {
@@ -50,7 +55,7 @@ pub(super) async fn read(probe: &Probe<'_>, source: &LoadSource, body: &mut Read
         let note = |number: f64| noted(number / source.max).ok_or_else(|| format!("{number} is not a load"));
         number.map(note).transpose()
     });
-    notes.push(Note::Warning(load.as_ref().err().map(|what| one_line(&format!("no load: {what}")))));
+    notes.push(ProbeDetail::Warning(load.as_ref().err().map(|what| one_line(&format!("no load: {what}")))));
     notes.extend(load.ok().flatten());
 }
 
@@ -63,7 +68,7 @@ async fn number(probe: &Probe<'_>, source: &LoadSource, body: &mut Reading) -> R
         Some(Some(Err(Fault::Local(what) | Fault::Unsent(what)))) => return Err(what.to_string()),
         Some(None) | None => return Err("the body arrived too late".into()),
     };
-    figure(&source.figure, whole).ok_or_else(|| "it is not in the body".into())
+    figure(&source.metric, whole).ok_or_else(|| "it is not in the body".into())
 }
 
 /// The growth per second since the last reading; `None` without a usable one.
@@ -81,18 +86,18 @@ fn rate(last: &mut Option<Sample>, now: Sample) -> Option<f64> {
     (now.number >= before.number).then(|| (now.number - before.number) / apart.as_secs_f64())
 }
 
-fn noted(used: f64) -> Option<Note> {
-    (used.is_finite() && used >= 0.0).then_some(Note::Load { used })
+fn noted(used: f64) -> Option<ProbeDetail> {
+    (used.is_finite() && used >= 0.0).then_some(ProbeDetail::Load { used })
 }
 
-fn figure(figure: &Figure, body: &[u8]) -> Option<f64> {
+fn figure(figure: &LoadMetric, body: &[u8]) -> Option<f64> {
     match figure {
-        Figure::Json(pointer) => {
+        LoadMetric::Json(pointer) => {
             let numbers = numbers(&serde_json::from_slice(body).ok()?, pointer);
             (!numbers.is_empty()).then(|| numbers.iter().sum::<f64>() / numbers.len() as f64)
         }
-        Figure::Prometheus(meant) => {
-            let samples = str::from_utf8(body).ok()?.lines().filter_map(Series::sample);
+        LoadMetric::Prometheus(meant) => {
+            let samples = str::from_utf8(body).ok()?.lines().filter_map(PrometheusSeries::parse_sample);
             samples.filter(|(series, _)| meant.matches(series)).map(|(_, number)| number).reduce(|a, b| a + b)
         }
     }
@@ -192,11 +197,11 @@ mod tests {
 
     #[test]
     fn the_load_is_a_json_number_or_the_sum_of_series() {
-        let json = Figure::Json("/network/outBps".into());
+        let json = LoadMetric::Json("/network/outBps".into());
         assert_eq!(figure(&json, br#"{"network":{"outBps":4500}}"#), Some(4500.0));
         assert_eq!(figure(&json, br#"{"network":{"outBps":"4500"}}"#), None);
         assert_eq!(figure(&json, b"{"), None);
-        let out = Figure::Prometheus(Series::parse(r#"out{device="eth0"}"#).unwrap());
+        let out = LoadMetric::Prometheus(PrometheusSeries::parse(r#"out{device="eth0"}"#).unwrap());
         let text = b"# TYPE out counter\nout{device=\"lo\"} 9\nout{device=\"eth0\",q=\"1\"} 4\nout{device=\"eth0\",q=\"2\"} 5\n";
         assert_eq!(figure(&out, text), Some(9.0));
         assert_eq!(figure(&out, b"in 3\n"), None);

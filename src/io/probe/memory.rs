@@ -12,9 +12,9 @@ use super::load::Sample;
 use super::position::Positions;
 use super::resolve::Found;
 use crate::base::lock::lock_ignore_poison;
-use crate::health::check::{Icmp, StreamSuffix};
-use crate::health::stalls::FailureKind;
-use crate::health::tracker::Tracker;
+use crate::health::check::{IcmpCheck, StreamSuffix};
+use crate::health::stalls::ProbeFailureKind;
+use crate::health::state_machine::VerdictTracker;
 use crate::health::verdict::Verdict;
 
 /// State that a target's probes leave for later ones, for checks that need more than a single look.
@@ -56,8 +56,8 @@ pub(super) struct SentEcho<'m> {
 impl Memory {
     /// The memory of a target before its first probe. If the target is down, its commands count as hung from the start; if its verdict is
     /// unknown, after one timeout. So it does not take the slots of living targets for long.
-    pub(super) fn of(tracker: Option<&Tracker>, fall: u32, stall_clock: StallClock) -> Memory {
-        let hung = match tracker.map(|tracker| tracker.seen().verdict) {
+    pub(super) fn of(tracker: Option<&VerdictTracker>, fall: u32, stall_clock: StallClock) -> Memory {
+        let hung = match tracker.map(|tracker| tracker.raw_verdict().verdict) {
             None | Some(Verdict::Up | Verdict::Suspect { .. }) => 0,
             Some(Verdict::Unknown) => fall.saturating_sub(1),
             Some(Verdict::Down) => fall,
@@ -75,7 +75,7 @@ impl Memory {
     }
 
     /// Records that an echo was sent.
-    pub(super) fn echo_sent(&self, icmp: &Icmp) -> SentEcho<'_> {
+    pub(super) fn echo_sent(&self, icmp: &IcmpCheck) -> SentEcho<'_> {
         let window = icmp.loss.as_ref().map_or(0, |loss| usize::from(loss.window));
         SentEcho {
             memory: self,
@@ -87,7 +87,7 @@ impl Memory {
     }
 
     /// The share of lost echoes in the window; `None` until the window is full, and if the check has none.
-    pub(super) fn echo_loss(&self, icmp: &Icmp) -> Option<f64> {
+    pub(super) fn echo_loss(&self, icmp: &IcmpCheck) -> Option<f64> {
         let window = usize::from(icmp.loss.as_ref()?.window);
         let echoes = self.echoes();
         let lost = echoes.iter().filter(|returned| !**returned).count();
@@ -113,7 +113,7 @@ impl SentEcho<'_> {
 
 impl Drop for SentEcho<'_> {
     fn drop(&mut self) {
-        let is_excused = || self.memory.stall_clock.may_have_caused(FailureKind::Error, self.sent);
+        let is_excused = || self.memory.stall_clock.may_have_caused(ProbeFailureKind::Error, self.sent);
         if !self.counts || (!self.returned && is_excused()) {
             return;
         }
@@ -128,13 +128,13 @@ impl Drop for SentEcho<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::check::Loss;
+    use crate::health::check::IcmpLossLimit;
 
-    fn icmp(window: u16) -> Icmp {
-        Icmp { loss: Some(Loss { max: 0.2, window }) }
+    fn icmp(window: u16) -> IcmpCheck {
+        IcmpCheck { loss: Some(IcmpLossLimit { max: 0.2, window }) }
     }
 
-    fn send(memory: &Memory, icmp: &Icmp, returns: bool) {
+    fn send(memory: &Memory, icmp: &IcmpCheck, returns: bool) {
         let mut sent = memory.echo_sent(icmp);
         if returns {
             sent.returned();
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn without_a_window_nothing_is_kept() {
-        let (memory, none) = (Memory::default(), Icmp { loss: None });
+        let (memory, none) = (Memory::default(), IcmpCheck { loss: None });
         send(&memory, &none, false);
         assert_eq!(memory.echo_loss(&none), None);
         assert!(memory.echoes().is_empty());

@@ -1,4 +1,4 @@
-//! Probes: each reaches one [`Outcome`] by its deadline, over a fresh connection if it needs one.
+//! Probes: each reaches one [`ProbeResult`] by its deadline, over a fresh connection if it needs one.
 //!
 //! ```text
 //! schedule   carries out the actions of Rounds: starts and withdraws probes, reports to the publisher
@@ -75,15 +75,15 @@ use prepared::Prepared;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-use crate::health::check::{Kind, Rtmp};
-use crate::health::note::Note;
+use crate::health::check::{CheckKind, RtmpCheck};
+use crate::health::probe_details::ProbeDetail;
 use crate::health::stalls::LONG_STALL;
-use crate::health::target::Aim;
-use crate::health::verdict::Outcome;
+use crate::health::target::ProbeSpec;
+use crate::health::verdict::ProbeResult;
 
 /// One probe of a target.
 struct Probe<'p> {
-    aim: &'p Aim,
+    aim: &'p ProbeSpec,
     prepared: &'p Prepared,
     /// What earlier probes of the same target left.
     memory: &'p Memory,
@@ -93,33 +93,35 @@ struct Probe<'p> {
 impl Probe<'_> {
     /// Opens a TCP connection to the target.
     async fn connect(&self) -> Result<TcpStream, Fault> {
-        tcp::connect(self.aim.probe, self.aim.check.proxy_protocol, &self.deadline).await
+        tcp::connect(self.aim.probe_addr, self.aim.check.proxy_protocol, &self.deadline).await
     }
 }
 
 /// Makes one probe, and returns its outcome with the details that it learned.
 ///
-/// The deadline is `allowed` from now. `Check::longest` extends it once the probe has connected, and a command gets all of it from the
-/// time when it has a slot. Stalls of this server, which the clock in `memory` counts, extend it too.
+/// The deadline is `allowed` from now. `HealthCheck::extended_timeout` extends it once the probe has
+/// connected, and a command gets all of it from the time when it has a slot. Stalls of this server, which the
+/// clock in `memory` counts, extend it too.
 ///
-/// Dropping the future ends the probe. Only `memory` remains, and for some seconds the tasks that end the session of a
-/// whip, srt or rtmp probe, or look up the target's name.
+/// Dropping the future ends the probe. Only `memory` remains, and for some seconds the tasks that end the
+/// session of a whip, srt or rtmp probe, or look up the target's name.
 pub async fn once(
-    aim: &Aim,
+    aim: &ProbeSpec,
     prepared: &Prepared,
     memory: &Memory,
     allowed: Duration,
-) -> (Outcome, Vec<Note>) {
-    let deadline =
-        Deadline::on_clock(memory.stall_clock.clone(), allowed).once_connected(aim.check.longest(allowed));
+) -> (ProbeResult, Vec<ProbeDetail>) {
+    let deadline = Deadline::on_clock(memory.stall_clock.clone(), allowed)
+        .once_connected(aim.check.extended_timeout(allowed));
     let mut notes = Vec::new();
     let resolved_aim;
     let mut probe = Probe { aim, prepared, memory, deadline };
-    let ended = match &aim.by_name {
+    let ended = match &aim.named_host {
         None => by_kind(&probe, &mut notes).await,
         Some(by) => match prepared.resolving().address(by, memory, &probe.deadline).await {
             Ok(ip) => {
-                resolved_aim = Aim { probe: SocketAddr::new(ip, aim.probe.port()), ..aim.clone() };
+                resolved_aim =
+                    ProbeSpec { probe_addr: SocketAddr::new(ip, aim.probe_addr.port()), ..aim.clone() };
                 probe.aim = &resolved_aim;
                 // The resolver's time tells nothing about the path to the CDN.
                 let resolved = probe.deadline.passed();
@@ -131,66 +133,68 @@ pub async fn once(
     let stalled = probe.deadline.stalled();
     if stalled >= LONG_STALL {
         // The target's `Date` was compared with a later time.
-        notes.retain(|note| !matches!(note, Note::Clock { .. }));
+        notes.retain(|note| !matches!(note, ProbeDetail::Clock { .. }));
     }
     let outcome = match ended {
-        Ok(took) if stalled.is_zero() => Outcome::Succeeded(took),
+        Ok(took) if stalled.is_zero() => ProbeResult::Succeeded(took),
         // Subtracting the stall would be wrong too: the response may have been on its way meanwhile.
-        Ok(_) => Outcome::SucceededUntimed,
-        Err(Fault::Target(_)) if probe.deadline.is_failure_excused() => Outcome::Interrupted,
-        Err(Fault::Target(cause)) => Outcome::Failed(cause),
-        Err(Fault::Local(what)) => Outcome::Local(what),
-        Err(Fault::Unsent(what)) => Outcome::Unsent(what),
+        Ok(_) => ProbeResult::SucceededUntimed,
+        Err(Fault::Target(_)) if probe.deadline.is_failure_excused() => ProbeResult::Interrupted,
+        Err(Fault::Target(cause)) => ProbeResult::Failed(cause),
+        Err(Fault::Local(what)) => ProbeResult::LocalError(what),
+        Err(Fault::Unsent(what)) => ProbeResult::Unsent(what),
     };
     (outcome, notes)
 }
 
 /// Makes the probe of the check's kind; returns how long it took.
-async fn by_kind(probe: &Probe<'_>, notes: &mut Vec<Note>) -> Result<Duration, Fault> {
+async fn by_kind(probe: &Probe<'_>, notes: &mut Vec<ProbeDetail>) -> Result<Duration, Fault> {
     let Probe { aim, deadline, .. } = probe;
     let ended = match &aim.check.kind {
-        Kind::Tcp => {
+        CheckKind::Tcp => {
             let stream = probe.connect().await?;
             probe.prepared.closings().close(stream);
             Ok(())
         }
-        Kind::Http(http) | Kind::Https(http, _) => http::exchange(probe, http, notes).await,
-        Kind::Rtmp(rtmp) => {
+        CheckKind::Http(http) | CheckKind::Https(http, _) => http::exchange(probe, http, notes).await,
+        CheckKind::Rtmp(rtmp) => {
             let stream = probe.connect().await?;
             over_rtmp(stream, rtmp, rtmp::PLAIN, probe).await
         }
-        Kind::Rtmps(rtmp, how) => {
+        CheckKind::Rtmps(rtmp, how) => {
             let config = probe.prepared.tls()?;
-            let name = tls::server_name(how, rtmp.host.as_deref(), aim.probe.ip())?;
+            let name = tls::server_name(how, rtmp.host.as_deref(), aim.probe_addr.ip())?;
             let stream = probe.connect().await?;
             let stream = tls::handshake(stream, config, name, deadline, notes).await?;
             over_rtmp(stream, rtmp, rtmp::ENCRYPTED, probe).await
         }
-        Kind::Srt(srt) => srt::shake(probe, srt).await,
-        Kind::Stun => stun::bind(aim.probe, deadline).await,
-        Kind::Dns(dns) => dns::ask(probe, dns).await,
-        Kind::Icmp(icmp) => {
-            icmp::echo(aim.probe, icmp, probe.prepared.echoes(), probe.memory, deadline).await
+        CheckKind::Srt(srt) => srt::shake(probe, srt).await,
+        CheckKind::Stun => stun::bind(aim.probe_addr, deadline).await,
+        CheckKind::Dns(dns) => dns::ask(probe, dns).await,
+        CheckKind::Icmp(icmp) => {
+            icmp::echo(aim.probe_addr, icmp, probe.prepared.echoes(), probe.memory, deadline).await
         }
-        Kind::Exec(exec) => exec::run(aim, exec, probe.prepared.slots(), probe.memory, notes, deadline).await,
-        Kind::Agent => {
+        CheckKind::Exec(exec) => {
+            exec::run(aim, exec, probe.prepared.slots(), probe.memory, notes, deadline).await
+        }
+        CheckKind::Agent => {
             let stream = probe.connect().await?;
             agent::hear(stream, notes, deadline).await
         }
-        Kind::Tls(how, protocols) => tls::shake(probe, how, protocols, notes).await,
-        Kind::Hls(hls) => hls::look(probe, hls, notes).await,
-        Kind::Flv(flv) => flv::play(probe, flv, notes).await,
-        Kind::Whip(whip) => whip::ask(probe, whip, notes).await,
-        Kind::Grpc(grpc) => grpc::check(probe, grpc, notes).await,
+        CheckKind::Tls(how, protocols) => tls::shake(probe, how, protocols, notes).await,
+        CheckKind::Hls(hls) => hls::look(probe, hls, notes).await,
+        CheckKind::Flv(flv) => flv::play(probe, flv, notes).await,
+        CheckKind::Whip(whip) => whip::ask(probe, whip, notes).await,
+        CheckKind::Grpc(grpc) => grpc::check(probe, grpc, notes).await,
         // A check that combines others has no targets: these belong to the checks that it combines.
-        Kind::Several(_) => Err(Fault::Local("this check probes nothing itself".into())),
+        CheckKind::Composite(_) => Err(Fault::Local("this check probes nothing itself".into())),
     };
     ended.map(|()| deadline.passed())
 }
 
 async fn over_rtmp(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    rtmp: &Rtmp,
+    rtmp: &RtmpCheck,
     scheme: rtmp::Scheme,
     probe: &Probe<'_>,
 ) -> Result<(), Fault> {
@@ -198,13 +202,13 @@ async fn over_rtmp(
     if rtmp.app.is_empty() {
         return deadline.step("handshake", rtmp::handshake_only(stream)).await;
     }
-    let session = rtmp::connect(stream, rtmp, secrets, scheme, probe.aim.probe, deadline).await?;
+    let session = rtmp::connect(stream, rtmp, secrets, scheme, probe.aim.probe_addr, deadline).await?;
     match (&rtmp.publish, &rtmp.play) {
         (Some(name), _) => {
-            let name = probe.memory.next_stream()?.name(name);
-            publish::publish(session, &secrets.filled(&name), deadline).await
+            let name = probe.memory.next_stream()?.stream_name(name);
+            publish::publish(session, &secrets.substitute_key(&name), deadline).await
         }
-        (None, Some(name)) => play::play(session, &secrets.filled(name), deadline).await,
+        (None, Some(name)) => play::play(session, &secrets.substitute_key(name), deadline).await,
         (None, None) => Ok(()),
     }
 }

@@ -8,7 +8,7 @@ use super::icmp::Echoes;
 use super::keying::{StreamKey, WrappingKey};
 use super::resolve::Resolving;
 use super::{conversation, exec, tls};
-use crate::health::check::{Check, HttpVersion, Kind};
+use crate::health::check::{CheckKind, HealthCheck, HttpVersion};
 
 /// State that all probes of a check share. It is built when the check is new, and again when a reload changes what the check probes
 /// or its secrets.
@@ -24,13 +24,13 @@ pub struct Prepared {
 
 impl Prepared {
     /// Prepares a check. If that fails, each of its probes is a local failure with the reason.
-    pub fn new(check: &Check) -> Prepared {
+    pub fn new(check: &HealthCheck) -> Prepared {
         let protocols = match &check.kind {
-            Kind::Tls(_, protocols) => protocols.iter().map(|word| word.clone().into_bytes()).collect(),
-            Kind::Https(http, _) => conversation::protocols(http.version),
-            Kind::Grpc(_) => conversation::protocols(HttpVersion::Two),
-            Kind::Rtmps(..) => Vec::new(),
-            _ => conversation::protocols(HttpVersion::One),
+            CheckKind::Tls(_, protocols) => protocols.iter().map(|word| word.clone().into_bytes()).collect(),
+            CheckKind::Https(http, _) => conversation::protocols(http.version),
+            CheckKind::Grpc(_) => conversation::protocols(HttpVersion::Http2),
+            CheckKind::Rtmps(..) => Vec::new(),
+            _ => conversation::protocols(HttpVersion::Http1),
         };
         let identity = check.secrets.client_identity.as_ref();
         let tls = check.kind.tls().map(|tls| tls::config(tls, identity, protocols));

@@ -18,14 +18,15 @@ use super::fault::Fault;
 use super::memory::Memory;
 use super::tcp;
 use crate::base::lock::lock_ignore_poison;
-use crate::health::target::ByName;
+use crate::health::target::NamedHost;
 
 const LAYER: &str = "resolve";
 /// How long a resolver may take for one query, so that a second one fits into a probe.
 const PATIENCE: Duration = Duration::from_millis(800);
 /// How long a name counts as missing, whatever its zone says: a CDN that comes back must be found soon.
 const MISSING_MAX: Duration = Duration::from_secs(5);
-/// How long a probe waits for a new answer while it has an old one: so little that the wait makes no probe late (`usual::LATE_MIN`).
+/// How long a probe waits for a new answer while it has an old one: so little that the wait makes no probe
+/// late (`adaptive_timeout::MIN_LATE_THRESHOLD`).
 const RENEWED_WITHIN: Duration = Duration::from_millis(100);
 /// How long the last addresses are probed while no resolver answers. The fault may be that of our resolvers, and many resolvers of clients
 /// keep old addresses for longer (RFC 8767).
@@ -64,7 +65,7 @@ impl Resolving {
     /// An address of the target, each time the next one: clients get all of them. Answers are kept for their TTL.
     pub(super) async fn address(
         &self,
-        by: &ByName,
+        by: &NamedHost,
         memory: &Memory,
         deadline: &Deadline,
     ) -> Result<IpAddr, Fault> {
@@ -96,7 +97,7 @@ impl Resolving {
 /// answer itself.
 async fn look_up(
     resolver: TokioResolver,
-    by: ByName,
+    by: NamedHost,
     found: Arc<Mutex<Option<Found>>>,
 ) -> Result<(), NetError> {
     let name = by.name.to_string();

@@ -9,7 +9,7 @@ use super::amf::{NULL, called, counted, property, read_number, read_string, stri
 use super::chunks::{Chunks, Message, chunked};
 use super::deadline::Deadline;
 use super::fault::Fault;
-use crate::health::check::{CheckSecrets, Rtmp};
+use crate::health::check::{CheckSecrets, RtmpCheck};
 
 /// The version in C0 and S0.
 const VERSION: u8 = 3;
@@ -56,7 +56,7 @@ pub(super) struct Session<S> {
 /// Shakes hands and sends `connect`.
 pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
-    rtmp: &Rtmp,
+    rtmp: &RtmpCheck,
     secrets: &CheckSecrets,
     scheme: Scheme,
     to: SocketAddr,
@@ -204,7 +204,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
 
 /// The `connect` command with its one argument, in AMF0.
 fn command(
-    rtmp: &Rtmp,
+    rtmp: &RtmpCheck,
     secrets: &CheckSecrets,
     Scheme(scheme, usual_port): Scheme,
     to: SocketAddr,
@@ -214,7 +214,7 @@ fn command(
         SocketAddr::V6(v6) => format!("[{}]", v6.ip()),
     });
     let port = if to.port() == usual_port { String::new() } else { format!(":{}", to.port()) };
-    let app = secrets.filled(&rtmp.app);
+    let app = secrets.substitute_key(&rtmp.app);
     let url = format!("{scheme}://{host}{port}/{app}");
     let mut body = called("connect", 1.0);
     body.push(3);
@@ -284,7 +284,7 @@ fn answer(
 fn refused(layer: &'static str, word: &str, values: &[u8], secrets: &CheckSecrets) -> Fault {
     let words = property(values, "description").filter(|words| !words.is_empty());
     let words = words.or_else(|| property(values, "code")).unwrap_or_default();
-    Fault::at(layer, format!("`{word}` refused: {}", secrets.hidden(&words)))
+    Fault::at(layer, format!("`{word}` refused: {}", secrets.redact_key(&words)))
 }
 
 #[cfg(test)]
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn the_url_names_scheme_host_port_and_application() {
-        let rtmp = Rtmp { app: "live".into(), host: None, play: None, publish: None };
+        let rtmp = RtmpCheck { app: "live".into(), host: None, play: None, publish: None };
         let has = |scheme: Scheme, to: &str, url: &str| {
             assert_eq!(
                 property(&command(&rtmp, &CheckSecrets::default(), scheme, to.parse().unwrap()), "tcUrl")

@@ -1,5 +1,5 @@
-//! The prober: carries out the actions of [`Rounds`] and reports to the publisher. It never waits for the publisher:
-//! while the channel is full, changes accumulate for the next report.
+//! The prober: carries out the actions of [`ProbeScheduler`] and reports to the publisher. It never waits for
+//! the publisher: while the channel is full, changes accumulate for the next report.
 #![allow(clippy::disallowed_methods, reason = "a shell knows the time")]
 
 use std::collections::HashMap;
@@ -14,13 +14,15 @@ use super::clock::StallClock;
 use super::memory::Memory;
 use super::once;
 use super::prepared::Prepared;
-use crate::health::check::Check;
+use crate::health::check::HealthCheck;
 use crate::health::drill::DrilledNodes;
-use crate::health::note::Note;
-use crate::health::rounds::{Action, List, ProbeId, Report, Rounds, TargetOutcome};
-use crate::health::stalls::HEARTBEAT;
-use crate::health::target::Aim;
-use crate::health::verdict::Outcome;
+use crate::health::probe_details::ProbeDetail;
+use crate::health::scheduler::{
+    HealthReport, ProbeId, ProbeList, ProbeScheduler, SchedulerAction, TargetResult,
+};
+use crate::health::stalls::HEARTBEAT_INTERVAL;
+use crate::health::target::ProbeSpec;
+use crate::health::verdict::ProbeResult;
 
 /// The default limit of probes in flight: each holds a descriptor. It is enough for 4096 targets that are down, which
 /// have one probe in flight each, and for any number of living ones that a machine can probe.
@@ -39,11 +41,11 @@ pub type Drill = watch::Receiver<Option<Arc<DrilledNodes>>>;
 #[derive(Clone, Debug)]
 pub enum ProberMessage {
     /// Targets whose state has changed.
-    Reported(Report),
+    Reported(HealthReport),
     /// An outcome, for metrics and measurements; dropped if the channel is full.
-    Seen(TargetOutcome),
+    Seen(TargetResult),
     /// A detail that a probe learned; dropped if the channel is full, since the next probe learns it again.
-    Noted(Arc<Aim>, Note),
+    Noted(Arc<ProbeSpec>, ProbeDetail),
     /// A sign of life, once a second.
     Pulse {
         /// When it was sent.
@@ -59,14 +61,14 @@ pub enum ProberMessage {
 /// `at_once` limits the probes in flight; a probe beyond it is a local failure. In a drill, the probes of its nodes
 /// fail without being made.
 pub async fn run(
-    mut lists: watch::Receiver<Arc<List>>,
+    mut lists: watch::Receiver<Arc<ProbeList>>,
     drill: Drill,
     publisher: mpsc::Sender<ProberMessage>,
     at_once: usize,
 ) {
     let now = Instant::now();
     let mut prober = Prober {
-        rounds: Rounds::new(now),
+        rounds: ProbeScheduler::new(now),
         prepared: HashMap::new(),
         memories: HashMap::new(),
         tasks: JoinSet::new(),
@@ -106,9 +108,9 @@ pub async fn run(
 }
 
 struct Prober {
-    rounds: Rounds,
+    rounds: ProbeScheduler,
     /// The state that all probes of a check share, by the check's key.
-    prepared: HashMap<Arc<str>, (Arc<Check>, Arc<Prepared>)>,
+    prepared: HashMap<Arc<str>, (Arc<HealthCheck>, Arc<Prepared>)>,
     /// The memory of each target, by the target's number.
     memories: HashMap<u64, Arc<Memory>>,
     tasks: JoinSet<Ended>,
@@ -132,26 +134,26 @@ struct Prober {
 
 /// The result of a probe's task.
 struct Ended {
-    aim: Arc<Aim>,
-    outcome: Outcome,
-    notes: Vec<Note>,
+    aim: Arc<ProbeSpec>,
+    outcome: ProbeResult,
+    notes: Vec<ProbeDetail>,
 }
 
 /// What to do next.
 #[derive(Default)]
 struct Next {
-    actions: Vec<Action>,
+    actions: Vec<SchedulerAction>,
     /// Details that probes learned, and their targets.
-    noted: Vec<(Arc<Aim>, Note)>,
+    noted: Vec<(Arc<ProbeSpec>, ProbeDetail)>,
 }
 
 /// The publisher has closed its channel.
 struct Closed;
 
 impl Prober {
-    fn load(&mut self, list: &List) -> Next {
+    fn load(&mut self, list: &ProbeList) -> Next {
         let mut old = std::mem::take(&mut self.prepared);
-        for aim in list.targets.iter().map(|listed| &listed.aim) {
+        for aim in list.targets.iter().map(|listed| &listed.spec) {
             let key = &aim.check.key;
             if !self.prepared.contains_key(key) {
                 let prepared = match old.remove(key) {
@@ -166,15 +168,18 @@ impl Prober {
             }
         }
         let (mut next, now) = (Next::default(), self.beat());
-        self.rounds.load(list, now, &mut next.actions);
-        self.memories.retain(|target, _| self.rounds.probes(*target));
+        self.rounds.set_targets(list, now, &mut next.actions);
+        self.memories.retain(|target, _| self.rounds.has_target(*target));
         next
     }
 
     /// When something is due, unless a probe ends earlier.
     fn wake(&self) -> Instant {
-        let heartbeat = (!self.out.is_empty()).then_some(self.last_beat + HEARTBEAT);
-        [self.rounds.wake(), self.again, heartbeat].into_iter().flatten().fold(self.pulse, Instant::min)
+        let heartbeat = (!self.out.is_empty()).then_some(self.last_beat + HEARTBEAT_INTERVAL);
+        [self.rounds.next_wakeup(), self.again, heartbeat]
+            .into_iter()
+            .flatten()
+            .fold(self.pulse, Instant::min)
     }
 
     /// Records a heartbeat, and returns its time. If this server was stalled since the last one, the probes in flight get that time
@@ -185,7 +190,7 @@ impl Prober {
         if !stall.is_zero() {
             self.behind = self.behind.max(stall);
             for probe in self.out.keys() {
-                self.rounds.extend(*probe, stall);
+                self.rounds.extend_deadline(*probe, stall);
             }
         }
         self.last_beat = now.at;
@@ -194,7 +199,7 @@ impl Prober {
 
     fn tick(&mut self) -> Next {
         let (mut next, now) = (Next::default(), self.beat());
-        let due = self.rounds.wake().unwrap_or(now);
+        let due = self.rounds.next_wakeup().unwrap_or(now);
         self.behind = self.behind.max(now.saturating_duration_since(due));
         self.rounds.tick(now, &mut next.actions);
         next
@@ -218,11 +223,13 @@ impl Prober {
             }
             // The outcome of a withdrawn probe is ignored. Any other error here is a bug in a probe, which tells
             // nothing about the target.
-            Err(error) => (error.id(), Outcome::Local("the probe crashed: a bug of steerdns".into())),
+            Err(error) => {
+                (error.id(), ProbeResult::LocalError("the probe crashed: a bug of steerdns".into()))
+            }
         };
         if let Some(probe) = self.probes.remove(&task) {
             self.out.remove(&probe);
-            self.rounds.ended(probe, outcome, now, &mut next.actions);
+            self.rounds.complete_probe(probe, outcome, now, &mut next.actions);
         }
     }
 
@@ -234,13 +241,17 @@ impl Prober {
         while !actions.is_empty() {
             for action in std::mem::take(&mut actions) {
                 match action {
-                    Action::Start { probe, aim, allowed } => self.start(probe, aim, allowed, &mut actions),
-                    Action::Withdraw(probe) => {
+                    SchedulerAction::Start { probe, spec: aim, timeout: allowed } => {
+                        self.start(probe, aim, allowed, &mut actions)
+                    }
+                    SchedulerAction::Cancel(probe) => {
                         if let Some(task) = self.out.get(&probe) {
                             task.abort();
                         }
                     }
-                    Action::Report(observation) => offer(publisher, ProberMessage::Seen(observation))?,
+                    SchedulerAction::Report(observation) => {
+                        offer(publisher, ProberMessage::Seen(observation))?
+                    }
                 }
             }
         }
@@ -256,7 +267,7 @@ impl Prober {
         }
         self.again = match publisher.try_reserve() {
             Ok(room) => {
-                if let Some(report) = self.rounds.report(now) {
+                if let Some(report) = self.rounds.take_report(now) {
                     room.send(ProberMessage::Reported(report));
                 }
                 None
@@ -267,14 +278,20 @@ impl Prober {
         Ok(())
     }
 
-    fn start(&mut self, probe: ProbeId, aim: Arc<Aim>, allowed: Duration, actions: &mut Vec<Action>) {
+    fn start(
+        &mut self,
+        probe: ProbeId,
+        aim: Arc<ProbeSpec>,
+        allowed: Duration,
+        actions: &mut Vec<SchedulerAction>,
+    ) {
         let (drilled, now) = (self.drill.borrow().clone(), self.last_beat);
-        if let Some(drilled) = drilled.filter(|drilled| drilled.includes(&aim.key, now)) {
-            return self.rounds.ended(probe, drilled.outcome(), now, actions);
+        if let Some(drilled) = drilled.filter(|drilled| drilled.affects_target(&aim.key, now)) {
+            return self.rounds.complete_probe(probe, drilled.probe_result(), now, actions);
         }
         if self.out.len() >= self.at_once {
             let what = format!("{} probes are already in flight", self.at_once);
-            return self.rounds.ended(probe, Outcome::Local(what.into()), now, actions);
+            return self.rounds.complete_probe(probe, ProbeResult::LocalError(what.into()), now, actions);
         }
         let prepared = self.prepared.get(&aim.check.key).map(|(_, prepared)| prepared.clone());
         let remembered =

@@ -17,7 +17,7 @@ use super::Probe;
 use super::fault::Fault;
 use super::sending::Accepted;
 use super::udp::{self, Datagrams};
-use crate::health::check::{Rejected, Srt};
+use crate::health::check::{SrtCheck, SrtRejectPolicy};
 
 /// The length of a packet header, in octets (§3).
 pub(super) const HEADER: usize = 16;
@@ -107,8 +107,8 @@ struct Reply {
 }
 
 /// Performs the handshake as far as the check requires.
-pub(super) async fn shake(probe: &Probe<'_>, srt: &Srt) -> Result<(), Fault> {
-    let (to, secrets, deadline) = (probe.aim.probe, &probe.aim.check.secrets, &probe.deadline);
+pub(super) async fn shake(probe: &Probe<'_>, srt: &SrtCheck) -> Result<(), Fault> {
+    let (to, secrets, deadline) = (probe.aim.probe_addr, &probe.aim.check.secrets, &probe.deadline);
     let [a, b, c, d, e, f, g, h] = super::random()?;
     // The top bits stay clear: in a socket id they mark groups, in a packet number control packets.
     let socket = u32::from_be_bytes([a & 0x3F, b, c, d]);
@@ -128,14 +128,14 @@ pub(super) async fn shake(probe: &Probe<'_>, srt: &Srt) -> Result<(), Fault> {
         return Err(Fault::at("handshake", what));
     }
     let streamid = match (&srt.publish, &srt.streamid) {
-        (Some(name), _) => probe.memory.next_stream()?.streamid(srt, name),
+        (Some(name), _) => probe.memory.next_stream()?.srt_stream_id(srt, name),
         (None, Some(streamid)) => streamid.clone(),
         (None, None) => return Ok(()),
     };
 
     let key = secrets.passphrase.as_ref().map(|words| probe.prepared.stream_key(words)).transpose()?;
     let material = key.as_ref().map(|key| extension(KMREQ, &key.message)).unwrap_or_default();
-    let extensions = [&HSREQ[..], &sid(&secrets.filled(&streamid)), &material].concat();
+    let extensions = [&HSREQ[..], &sid(&secrets.substitute_key(&streamid)), &material].concat();
     let flags = if key.is_some() { FLAGS | HAS_KEY } else { FLAGS };
     let wish = handshake([5, CONCLUSION, induced.cookie], flags, [first, socket], to.ip(), &extensions);
     let mut stream = Stream { asking: Arc::new(asking), socket, answered: None };
@@ -198,10 +198,10 @@ fn conclusion(octets: &[u8], socket: u32) -> Option<Reply> {
     read(octets, socket).filter(|reply| reply.kind != INDUCTION)
 }
 
-fn rejected(code: u32, srt: &Srt) -> Result<(), Fault> {
-    match srt.rejected {
-        Rejected::Succeeds if code != BACKLOG_FULL => Ok(()),
-        Rejected::Succeeds | Rejected::Fails => {
+fn rejected(code: u32, srt: &SrtCheck) -> Result<(), Fault> {
+    match srt.on_reject {
+        SrtRejectPolicy::Pass if code != BACKLOG_FULL => Ok(()),
+        SrtRejectPolicy::Pass | SrtRejectPolicy::Fail => {
             let reason = REASONS.iter().find(|(known, _)| *known == code);
             let reason = reason.map_or(String::new(), |(_, words)| format!(" ({words})"));
             Err(Fault::at("stream", format!("rejected: {code}{reason}")))
@@ -336,10 +336,13 @@ mod tests {
 
     #[test]
     fn a_rejection_has_its_reason_where_it_is_a_failure() {
-        let srt = |rejected| Srt { streamid: Some("s".into()), rejected, publish: None };
-        assert!(rejected(1011, &srt(Rejected::Succeeds)).is_ok());
-        assert!(rejected(BACKLOG_FULL, &srt(Rejected::Succeeds)).is_err(), "the program accepts no callers");
-        let cause = |code| match rejected(code, &srt(Rejected::Fails)) {
+        let srt = |rejected| SrtCheck { streamid: Some("s".into()), on_reject: rejected, publish: None };
+        assert!(rejected(1011, &srt(SrtRejectPolicy::Pass)).is_ok());
+        assert!(
+            rejected(BACKLOG_FULL, &srt(SrtRejectPolicy::Pass)).is_err(),
+            "the program accepts no callers"
+        );
+        let cause = |code| match rejected(code, &srt(SrtRejectPolicy::Fail)) {
             Err(Fault::Target(cause)) => cause.to_string(),
             other => panic!("{other:?}"),
         };

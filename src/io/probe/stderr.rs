@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use super::fault::without_queries;
-use crate::health::check::VARIABLES;
+use crate::health::check::EXEC_VARIABLES;
 
 /// Replaces a secret.
 const MASK: &str = "…";
@@ -42,7 +42,7 @@ fn secret_parts(argument: &str) -> Vec<&str> {
 /// Whether a text is long enough without its variables, and is not an absolute path, which errors about missing files need.
 fn may_be_secret(text: &str) -> bool {
     let literal =
-        VARIABLES.iter().fold(text.to_owned(), |text, name| text.replace(&format!("${{{name}}}"), ""));
+        EXEC_VARIABLES.iter().fold(text.to_owned(), |text, name| text.replace(&format!("${{{name}}}"), ""));
     literal.len() >= SECRET_LEN_MIN && !text.starts_with('/')
 }
 

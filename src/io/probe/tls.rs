@@ -20,8 +20,8 @@ use super::fault::Fault;
 use crate::base::cert_expiry;
 use crate::base::io_error;
 use crate::base::tls_client::{ClientIdentity, ServerTrust, client_config};
-use crate::health::check::Tls;
-use crate::health::note::Note;
+use crate::health::check::CheckTlsConfig;
+use crate::health::probe_details::ProbeDetail;
 
 /// The shortest wait for a server to reject the client certificate.
 const REJECTION_WAIT_MIN: Duration = Duration::from_millis(200);
@@ -32,7 +32,11 @@ pub(super) type Config = Result<Usable, Arc<str>>;
 pub(super) type Usable = Arc<ClientConfig>;
 
 /// Builds the TLS configuration of a check that offers these protocols (ALPN, RFC 7301).
-pub(super) fn config(tls: &Tls, identity: Option<&ClientIdentity>, protocols: Vec<Vec<u8>>) -> Config {
+pub(super) fn config(
+    tls: &CheckTlsConfig,
+    identity: Option<&ClientIdentity>,
+    protocols: Vec<Vec<u8>>,
+) -> Config {
     let trust = if tls.verify { ServerTrust::from_roots(tls.roots.as_deref()) } else { ServerTrust::Any };
     let mut config = client_config(trust, identity)?;
     config.alpn_protocols = protocols;
@@ -43,7 +47,7 @@ pub(super) fn config(tls: &Tls, identity: Option<&ClientIdentity>, protocols: Ve
 
 /// The server name (SNI) that is sent and verified: `sni`, else the Host header, else the address.
 pub(super) fn server_name(
-    tls: &Tls,
+    tls: &CheckTlsConfig,
     host: Option<&str>,
     address: IpAddr,
 ) -> Result<ServerName<'static>, Fault> {
@@ -68,13 +72,13 @@ fn without_port(host: &str) -> &str {
 /// TLS probes: the handshake alone. The server must choose one of `protocols`, if there are any.
 pub(super) async fn shake(
     probe: &Probe<'_>,
-    tls: &Tls,
+    tls: &CheckTlsConfig,
     protocols: &[String],
-    notes: &mut Vec<Note>,
+    notes: &mut Vec<ProbeDetail>,
 ) -> Result<(), Fault> {
     let Probe { aim, deadline, .. } = probe;
     let config = probe.prepared.tls()?;
-    let name = server_name(tls, None, aim.probe.ip())?;
+    let name = server_name(tls, None, aim.probe_addr.ip())?;
     let stream = probe.connect().await?;
     let mut stream = handshake(stream, config, name, deadline, notes).await?;
     let chosen = stream.get_ref().1.alpn_protocol().is_some();
@@ -110,13 +114,13 @@ pub(super) async fn handshake(
     config: &Usable,
     name: ServerName<'static>,
     deadline: &Deadline,
-    notes: &mut Vec<Note>,
+    notes: &mut Vec<ProbeDetail>,
 ) -> Result<TlsStream<TcpStream>, Fault> {
     let handshake = async {
         let connected = TlsConnector::from(config.clone()).connect(name, stream).await;
         connected.map_err(|error| {
             if has_ended(&error) {
-                notes.push(Note::Certificate { left: Duration::ZERO });
+                notes.push(ProbeDetail::Certificate { remaining: Duration::ZERO });
             }
             Fault::at("tls", describe(&error))
         })
@@ -124,7 +128,7 @@ pub(super) async fn handshake(
     let stream = deadline.step("tls", handshake).await?;
     let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     if let Some(left) = shown.and_then(|leaf| cert_expiry::remaining_validity(leaf, SystemTime::now())) {
-        notes.push(Note::Certificate { left });
+        notes.push(ProbeDetail::Certificate { remaining: left });
     }
     Ok(stream)
 }

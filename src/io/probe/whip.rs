@@ -21,8 +21,8 @@ use super::sdp::{self, Credentials};
 use super::{Probe, random};
 use crate::base::uri;
 use crate::health::check::HttpVersion;
-use crate::health::note::Note;
-use crate::health::resource::Whip;
+use crate::health::http_resource::WhipCheck;
+use crate::health::probe_details::ProbeDetail;
 
 /// The deadline for ending a session, after the probe.
 const DELETE_WITHIN: Duration = Duration::from_secs(5);
@@ -30,28 +30,33 @@ const DELETE_WITHIN: Duration = Duration::from_secs(5);
 const CANDIDATES_TOLD: usize = 3;
 
 /// Sends `OPTIONS`, or begins a session without media.
-pub(super) async fn ask(probe: &Probe<'_>, whip: &Whip, notes: &mut Vec<Note>) -> Result<(), Fault> {
-    let origin = Origin::of(probe, whip.at.host.as_deref(), HttpVersion::One)?;
+pub(super) async fn ask(
+    probe: &Probe<'_>,
+    whip: &WhipCheck,
+    notes: &mut Vec<ProbeDetail>,
+) -> Result<(), Fault> {
+    let origin = Origin::of(probe, whip.resource.host.as_deref(), HttpVersion::Http1)?;
     let bearer = whip.token.iter().map(|token| ("Authorization".to_owned(), format!("Bearer {token}")));
-    let headers: Vec<_> = whip.at.headers.iter().cloned().chain(bearer).collect();
+    let headers: Vec<_> = whip.resource.headers.iter().cloned().chain(bearer).collect();
     if whip.post {
         return publish(probe, whip, &origin, headers, notes).await;
     }
     let mut conversation = origin.open(&probe.deadline, notes).await?;
-    let question = Question { method: Method::OPTIONS, headers: &headers, ..Question::get(&whip.at.path) };
+    let question =
+        Question { method: Method::OPTIONS, headers: &headers, ..Question::get(&whip.resource.path) };
     let status = conversation.ask(question, &probe.deadline).await?.status();
     match status.is_success() {
         true => Ok(()),
-        false => Err(Fault::at("status", format!("{} for `{}`", status.as_u16(), whip.at.path))),
+        false => Err(Fault::at("status", format!("{} for `{}`", status.as_u16(), whip.resource.path))),
     }
 }
 
 async fn publish(
     probe: &Probe<'_>,
-    whip: &Whip,
+    whip: &WhipCheck,
     origin: &Origin,
     headers: Vec<(String, String)>,
-    notes: &mut Vec<Note>,
+    notes: &mut Vec<ProbeDetail>,
 ) -> Result<(), Fault> {
     let deadline = &probe.deadline;
     let own = Credentials { ufrag: random::<4>().map(hex)?, password: random::<16>().map(hex)? };
@@ -60,18 +65,18 @@ async fn publish(
     let kind = ("Content-Type".to_owned(), "application/sdp".to_owned());
     let with_kind: Vec<_> = headers.iter().cloned().chain([kind]).collect();
     let question =
-        Question { method: Method::POST, headers: &with_kind, body: offer.into(), path: &whip.at.path };
+        Question { method: Method::POST, headers: &with_kind, body: offer.into(), path: &whip.resource.path };
     let response = conversation.ask(question, deadline).await?;
     if response.status() != StatusCode::CREATED {
         return Err(Fault::at(
             "status",
-            format!("{} for `{}`, not 201", response.status().as_u16(), whip.at.path),
+            format!("{} for `{}`, not 201", response.status().as_u16(), whip.resource.path),
         ));
     }
     let location = response.headers().get(LOCATION);
     let location =
         location.ok_or_else(|| Fault::at("header", "no `location`: the session cannot be ended"))?;
-    let path = origin.resolve(location.as_bytes(), &whip.at.path).map_err(|why| {
+    let path = origin.resolve(location.as_bytes(), &whip.resource.path).map_err(|why| {
         Fault::at("header", format!("`location` is `{}`: {why}", uri::encode_target(location)))
     })?;
     // From here on, the session is ended whatever happens.
@@ -79,7 +84,7 @@ async fn publish(
     let mut body = Reading::new(response.into_body(), BODY_MAX);
     let answer = sdp::answer(deadline.step("body", body.whole()).await?);
     let answer = answer.map_err(|what| Fault::at("body", what))?;
-    let to = candidate(&answer.candidates, [probe.aim.probe.ip(), probe.aim.key.address])?;
+    let to = candidate(&answer.candidates, [probe.aim.probe_addr.ip(), probe.aim.key.address])?;
     let nonces = Nonces { transaction: random()?, tie_breaker: random()? };
     ice::bind(to, &own, &answer.credentials, &nonces, deadline).await
 }

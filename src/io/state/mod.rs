@@ -57,8 +57,8 @@ pub use verdicts::{FILE, read_verdicts, write_verdicts};
 
 use crate::base::private_dir;
 use crate::dns::wire::cookie::COOKIE_SECRET_LEN;
-use crate::health::known::KEPT_MAX;
 use crate::health::target::TargetKey;
+use crate::health::target_status::MAX_VERDICT_AGE;
 use crate::io::clock::ms;
 
 /// All files that must survive, beside those in [`KEYS`]. Anything else in the state directory is rebuilt, or is not
@@ -236,7 +236,7 @@ fn age(unix_ms: u64, now: SystemTime) -> Duration {
     let (then, now) = (Duration::from_millis(unix_ms), now.duration_since(UNIX_EPOCH).unwrap_or_default());
     match now.checked_sub(then) {
         Some(age) => age,
-        None if then - now <= KEPT_MAX => Duration::ZERO,
+        None if then - now <= MAX_VERDICT_AGE => Duration::ZERO,
         None => Duration::MAX,
     }
 }

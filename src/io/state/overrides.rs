@@ -9,8 +9,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{age, ms, preserve, read_json, write_json};
-use crate::health::overrides::{Beginning, KeptOverride, LiveOverride, OverrideStage, Selector, Stamp};
-use crate::health::wall_clock::WallClock;
+use crate::health::clock_step::WallClock;
+use crate::health::overrides::{
+    FleetStamp, NodeSelector, OverrideEntry, OverrideStage, RuntimeOverride, ScheduledStart,
+};
 use crate::places::cluster::OverrideKind as Override;
 
 /// The greatest age of an override. A clock that was set back far would otherwise yield nonsense.
@@ -58,34 +60,36 @@ fn wall_clock(now: SystemTime, at: Instant) -> WallClock {
 /// Writes the overrides. `now` and `at` are the same moment.
 pub fn write_overrides(
     directory: &Path,
-    overrides: &[KeptOverride],
+    overrides: &[OverrideEntry],
     now: SystemTime,
     at: Instant,
 ) -> io::Result<()> {
     let clock = wall_clock(now, at);
-    let unix_ms = |moment: Instant| ms(clock.shown(moment));
-    let rows = overrides.iter().map(|KeptOverride { live, stage, is_over, .. }| Row {
-        target: live.target.to_string(),
-        verdict: match live.kind {
-            Override::Drain => RowVerdict::Drain,
-            Override::Down => RowVerdict::Down,
-            Override::Up => RowVerdict::Up,
+    let unix_ms = |moment: Instant| ms(clock.unix_time_at(moment));
+    let rows = overrides.iter().map(
+        |OverrideEntry { runtime: live, stage, is_expiry_reported: is_over, .. }| Row {
+            target: live.target.to_string(),
+            verdict: match live.kind {
+                Override::Drain => RowVerdict::Drain,
+                Override::Down => RowVerdict::Down,
+                Override::Up => RowVerdict::Up,
+            },
+            why: live.reason.to_string(),
+            who: live.operator.to_string(),
+            since_unix_ms: unix_ms(live.since),
+            at_unix_ms: live.scheduled_start.map(|begins| begins.unix_ms),
+            begun: live.scheduled_start.is_some() && *stage != OverrideStage::Scheduled,
+            until_unix_ms: live.until.map(unix_ms),
+            over: *is_over,
+            fleet: live.stamp.as_ref().map(|stamp| (stamp.clock, Arc::clone(&stamp.author))),
         },
-        why: live.why.to_string(),
-        who: live.who.to_string(),
-        since_unix_ms: unix_ms(live.since),
-        at_unix_ms: live.begins.map(|begins| begins.unix_ms),
-        begun: live.begins.is_some() && *stage != OverrideStage::Scheduled,
-        until_unix_ms: live.until.map(unix_ms),
-        over: *is_over,
-        fleet: live.stamp.as_ref().map(|stamp| (stamp.clock, Arc::clone(&stamp.author))),
-    });
+    );
     write_json(directory, OVERRIDES, &rows.collect::<Vec<_>>())
 }
 
 /// Reads the overrides: the usable ones, and a sentence for each problem; without a file, neither. A file with problems is preserved under
 /// another name, since it is soon overwritten. `now` and `at` are the same moment.
-pub fn read_overrides(directory: &Path, now: SystemTime, at: Instant) -> (Vec<KeptOverride>, Vec<String>) {
+pub fn read_overrides(directory: &Path, now: SystemTime, at: Instant) -> (Vec<OverrideEntry>, Vec<String>) {
     let path = directory.join(OVERRIDES);
     let (mut overrides, mut errors) = (Vec::new(), Vec::new());
     let loss = "all overrides given at run time are lost";
@@ -106,34 +110,41 @@ pub fn read_overrides(directory: &Path, now: SystemTime, at: Instant) -> (Vec<Ke
     (overrides, errors)
 }
 
-fn parse(row: Value, now: SystemTime, at: Instant) -> Result<KeptOverride, String> {
+fn parse(row: Value, now: SystemTime, at: Instant) -> Result<OverrideEntry, String> {
     let row: Row = serde_json::from_value(row).map_err(|error| error.to_string())?;
     let clock = wall_clock(now, at);
     // The wall clock may have been set back since: the end of the override then moves back, too. An override that was
     // given for a set time follows the wall clock instead.
     let behind = match row.at_unix_ms {
-        None => Duration::from_millis(row.since_unix_ms).saturating_sub(clock.shown(at)),
+        None => Duration::from_millis(row.since_unix_ms).saturating_sub(clock.unix_time_at(at)),
         Some(_) => Duration::ZERO,
     };
-    let live = LiveOverride {
-        target: Selector::parse(&row.target)?,
+    let live = RuntimeOverride {
+        target: NodeSelector::parse(&row.target)?,
         kind: match row.verdict {
             RowVerdict::Drain => Override::Drain,
             RowVerdict::Down => Override::Down,
             RowVerdict::Up => Override::Up,
         },
-        why: row.why.into(),
-        who: row.who.into(),
+        reason: row.why.into(),
+        operator: row.who.into(),
         since: at.checked_sub(age(row.since_unix_ms, now).min(AGE_MAX)).unwrap_or(at),
-        begins: row.at_unix_ms.map(|unix_ms| Beginning::new(unix_ms, clock.shown(at), at)),
+        scheduled_start: row
+            .at_unix_ms
+            .map(|unix_ms| ScheduledStart::new(unix_ms, clock.unix_time_at(at), at)),
         until: row
             .until_unix_ms
-            .map(|until| clock.moment(Duration::from_millis(until).saturating_sub(behind))),
-        stamp: row.fleet.map(|(clock, author)| Stamp { clock, author }),
+            .map(|until| clock.instant_at(Duration::from_millis(until).saturating_sub(behind))),
+        stamp: row.fleet.map(|(clock, author)| FleetStamp { clock, author }),
     };
-    let is_scheduled = live.begins.is_some() && !row.begun;
-    let stage = if is_scheduled { OverrideStage::Scheduled } else { OverrideStage::Given };
-    Ok(KeptOverride { live: Arc::new(live), stage, is_over: row.over, behind: Some(behind) })
+    let is_scheduled = live.scheduled_start.is_some() && !row.begun;
+    let stage = if is_scheduled { OverrideStage::Scheduled } else { OverrideStage::Active };
+    Ok(OverrideEntry {
+        runtime: Arc::new(live),
+        stage,
+        is_expiry_reported: row.over,
+        clock_lag: Some(behind),
+    })
 }
 
 #[cfg(test)]
@@ -151,12 +162,21 @@ mod tests {
         kind: Override,
         since: Instant,
         until: Option<Instant>,
-        stamp: Option<Stamp>,
-    ) -> KeptOverride {
-        let (target, why, who) = (Selector::parse(target).unwrap(), "disk \"0\"".into(), "ana".into());
-        let live = LiveOverride { target, kind, why, who, since, begins: None, until, stamp };
-        let (stage, behind) = (OverrideStage::Given, Some(Duration::ZERO));
-        KeptOverride { live: Arc::new(live), stage, is_over: false, behind }
+        stamp: Option<FleetStamp>,
+    ) -> OverrideEntry {
+        let (target, why, who) = (NodeSelector::parse(target).unwrap(), "disk \"0\"".into(), "ana".into());
+        let live = RuntimeOverride {
+            target,
+            kind,
+            reason: why,
+            operator: who,
+            since,
+            scheduled_start: None,
+            until,
+            stamp,
+        };
+        let (stage, behind) = (OverrideStage::Active, Some(Duration::ZERO));
+        OverrideEntry { runtime: Arc::new(live), stage, is_expiry_reported: false, clock_lag: behind }
     }
 
     #[test]
@@ -164,7 +184,7 @@ mod tests {
         let (directory, start) = (tempfile::tempdir().unwrap(), Instant::now());
         assert_eq!(read_overrides(directory.path(), at(0), start), (vec![], vec![]));
         let second = |second| start + Duration::from_secs(second);
-        let stamp = Some(Stamp { clock: 7, author: "ns1".into() });
+        let stamp = Some(FleetStamp { clock: 7, author: "ns1".into() });
         let overrides = [
             one("sin/*-1", Override::Drain, start - Duration::from_secs(5), Some(second(100)), stamp.clone()),
             one("region:eu", Override::Down, start, None, stamp.clone()),
@@ -188,7 +208,7 @@ mod tests {
         let text = format!("[{good}, {}, {{}}]", good.replace("sin", "a//b"));
         fs::write(&path, &text).unwrap();
         let (kept, problems) = read_overrides(directory.path(), at(5), Instant::now());
-        assert_eq!(kept.iter().map(|one| one.live.target.to_string()).collect::<Vec<_>>(), ["sin"]);
+        assert_eq!(kept.iter().map(|one| one.runtime.target.to_string()).collect::<Vec<_>>(), ["sin"]);
         assert!(problems.len() == 3 && problems[2].ends_with("overrides.json.unusable"), "{problems:?}");
         assert_eq!(fs::read_to_string(directory.path().join("overrides.json.unusable")).unwrap(), text);
     }
@@ -200,6 +220,6 @@ mod tests {
         let one = one("sin", Override::Drain, now - hours(1), Some(now + hours(1)), None);
         write_overrides(directory.path(), &[one], at(0), now).unwrap();
         let (kept, _) = read_overrides(directory.path(), UNIX_EPOCH, now);
-        assert_eq!(kept[0].live.until, Some(now + hours(2)));
+        assert_eq!(kept[0].runtime.until, Some(now + hours(2)));
     }
 }

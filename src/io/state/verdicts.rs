@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 
 use super::{Target, VERSION, age, bounded, check_version, left, unix_ms, unix_ms_in, write_json};
-use crate::health::known::Kept;
+use crate::health::target_status::StoredVerdict;
 use crate::io::clock::ms;
 
 /// The file of verdicts.
@@ -15,7 +15,7 @@ pub const FILE: &str = "verdicts.json";
 
 /// Writes the verdicts as of `now`, and creates the directory if necessary. After a power failure the file has the old or the new
 /// content.
-pub fn write_verdicts(directory: &Path, kept: &[Kept], now: SystemTime) -> io::Result<()> {
+pub fn write_verdicts(directory: &Path, kept: &[StoredVerdict], now: SystemTime) -> io::Result<()> {
     write_json(directory, FILE, &written(kept, now))
 }
 
@@ -23,7 +23,7 @@ pub fn write_verdicts(directory: &Path, kept: &[Kept], now: SystemTime) -> io::R
 ///
 /// # Errors
 /// Why the file is unusable, in a sentence.
-pub fn read_verdicts(directory: &Path, now: SystemTime) -> Result<Vec<Kept>, String> {
+pub fn read_verdicts(directory: &Path, now: SystemTime) -> Result<Vec<StoredVerdict>, String> {
     let path = directory.join(FILE);
     let read = bounded(&path).and_then(|text| text.map(|text| parse(&text, now)).transpose());
     read.map(Option::unwrap_or_default).map_err(|what| {
@@ -72,42 +72,42 @@ enum UpOrDown {
 }
 
 /// The content of the file of verdicts as of `now`.
-fn written(kept: &[Kept], now: SystemTime) -> Written {
+fn written(kept: &[StoredVerdict], now: SystemTime) -> Written {
     let rows = kept.iter().map(|kept| Row {
-        target: Target::of(&kept.key, &kept.kind, kept.probe),
-        verdict: if kept.up { UpOrDown::Up } else { UpOrDown::Down },
-        since_unix_ms: unix_ms(now, kept.stood),
-        observed_unix_ms: unix_ms(now, kept.observed),
+        target: Target::of(&kept.key, &kept.kind, kept.probe_addr),
+        verdict: if kept.is_up { UpOrDown::Up } else { UpOrDown::Down },
+        since_unix_ms: unix_ms(now, kept.verdict_age),
+        observed_unix_ms: unix_ms(now, kept.last_result_age),
         cause: kept.cause.clone(),
         recovered: kept.recovered,
-        relapses: kept.relapses,
-        held_until_unix_ms: kept.held.map(|left| unix_ms_in(now, left)),
-        passes: kept.passes,
-        took_ms: kept.took.map(ms),
-        partly_since_unix_ms: kept.partly.map(|stood| unix_ms(now, stood)),
+        relapses: kept.flaps,
+        held_until_unix_ms: kept.hold_down_remaining.map(|left| unix_ms_in(now, left)),
+        passes: kept.is_passing,
+        took_ms: kept.last_latency.map(ms),
+        partly_since_unix_ms: kept.partial_failure_age.map(|stood| unix_ms(now, stood)),
     });
     Written { steerdns_state: VERSION, verdicts: rows.collect() }
 }
 
 /// Parses the file of verdicts; an error is one sentence.
-fn parse(text: &str, now: SystemTime) -> Result<Vec<Kept>, String> {
+fn parse(text: &str, now: SystemTime) -> Result<Vec<StoredVerdict>, String> {
     let written: Written =
         serde_json::from_str(text).map_err(|error| format!("not a state file of steerdns: {error}"))?;
     check_version("state", written.steerdns_state)?;
-    let kept = written.verdicts.into_iter().map(|row| Kept {
+    let kept = written.verdicts.into_iter().map(|row| StoredVerdict {
         key: row.target.key(),
-        probe: row.target.probe,
+        probe_addr: row.target.probe,
         kind: row.target.kind,
-        up: matches!(row.verdict, UpOrDown::Up),
-        stood: age(row.since_unix_ms, now),
-        observed: age(row.observed_unix_ms, now),
+        is_up: matches!(row.verdict, UpOrDown::Up),
+        verdict_age: age(row.since_unix_ms, now),
+        last_result_age: age(row.observed_unix_ms, now),
         cause: row.cause,
         recovered: row.recovered,
-        relapses: row.relapses,
-        held: row.held_until_unix_ms.map(|until| left(until, now)),
-        passes: row.passes,
-        took: row.took_ms.map(Duration::from_millis),
-        partly: row.partly_since_unix_ms.map(|since| age(since, now)),
+        flaps: row.relapses,
+        hold_down_remaining: row.held_until_unix_ms.map(|until| left(until, now)),
+        is_passing: row.passes,
+        last_latency: row.took_ms.map(Duration::from_millis),
+        partial_failure_age: row.partly_since_unix_ms.map(|since| age(since, now)),
     });
     Ok(kept.collect())
 }
@@ -121,25 +121,25 @@ mod tests {
     use proptest::prelude::{any, proptest};
 
     use super::*;
-    use crate::health::known::KEPT_MAX;
     use crate::health::target::TargetKey;
+    use crate::health::target_status::MAX_VERDICT_AGE;
 
-    fn kept(node: &str, observed_s: u64) -> Kept {
+    fn kept(node: &str, observed_s: u64) -> StoredVerdict {
         let address: IpAddr = "2001:db8::1".parse().unwrap();
-        Kept {
+        StoredVerdict {
             key: TargetKey { cluster: "sin".into(), node: node.into(), address, check: "ingest".into() },
-            probe: SocketAddr::new(address, 1935),
+            probe_addr: SocketAddr::new(address, 1935),
             kind: "rtmp".into(),
-            up: node == "sin-1",
-            stood: Duration::from_secs(observed_s + 60),
-            observed: Duration::from_secs(observed_s),
+            is_up: node == "sin-1",
+            verdict_age: Duration::from_secs(observed_s + 60),
+            last_result_age: Duration::from_secs(observed_s),
             cause: (node != "sin-1").then(|| ("connect".into(), "refused".into())),
             recovered: node == "sin-1",
-            relapses: 2,
-            held: (node != "sin-1").then(|| Duration::from_secs(100 - observed_s)),
-            passes: node == "sin-1",
-            took: Some(Duration::from_millis(34)),
-            partly: Some(Duration::from_secs(observed_s + 9)),
+            flaps: 2,
+            hold_down_remaining: (node != "sin-1").then(|| Duration::from_secs(100 - observed_s)),
+            is_passing: node == "sin-1",
+            last_latency: Some(Duration::from_millis(34)),
+            partial_failure_age: Some(Duration::from_secs(observed_s + 9)),
         }
     }
 
@@ -182,9 +182,9 @@ mod tests {
     #[test]
     fn a_clock_that_was_set_back_a_little_makes_it_just_now_and_far_makes_it_too_old() {
         let text = serde_json::to_string(&written(&[kept("sin-1", 0)], at(1000))).unwrap();
-        let observed = |now| parse(&text, now).unwrap()[0].observed;
+        let observed = |now| parse(&text, now).unwrap()[0].last_result_age;
         assert_eq!(observed(at(990)), Duration::ZERO);
-        assert!(observed(UNIX_EPOCH) > KEPT_MAX);
+        assert!(observed(UNIX_EPOCH) > MAX_VERDICT_AGE);
     }
 
     proptest! {

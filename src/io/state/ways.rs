@@ -9,8 +9,8 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 
 use super::{Target, VERSION, age, check_version, read_json, unix_ms, write_json};
-use crate::health::baseline::{BUCKETS, UsualWay};
-use crate::health::quality::KeptUsual;
+use crate::health::baseline::{BaselineStats, MAX_BUCKETS};
+use crate::health::quality::StoredBaseline;
 
 /// The file of baselines.
 pub const FILE: &str = "ways.json";
@@ -33,7 +33,7 @@ struct Row {
 }
 
 /// Writes the baselines as of `now`.
-pub fn write(directory: &Path, kept: &[KeptUsual], now: SystemTime) -> io::Result<()> {
+pub fn write(directory: &Path, kept: &[StoredBaseline], now: SystemTime) -> io::Result<()> {
     let mut rows: Vec<Row> = kept.iter().map(|kept| Row::of(kept, now)).collect();
     rows.sort_unstable_by(|one, other| one.key().cmp(&other.key()));
     write_json(directory, FILE, &Written { steerdns_ways: VERSION, ways: rows })
@@ -43,7 +43,7 @@ pub fn write(directory: &Path, kept: &[KeptUsual], now: SystemTime) -> io::Resul
 ///
 /// # Errors
 /// Why the file is unusable, in a sentence.
-pub fn read(directory: &Path, now: SystemTime) -> Result<Vec<KeptUsual>, String> {
+pub fn read(directory: &Path, now: SystemTime) -> Result<Vec<StoredBaseline>, String> {
     read_json(directory, FILE, "the usual latency and loss are measured anew", |read: Written| {
         check_version("ways", read.steerdns_ways)?;
         Ok(read.ways.into_iter().filter_map(|row| row.kept(now)).collect())
@@ -51,11 +51,11 @@ pub fn read(directory: &Path, now: SystemTime) -> Result<Vec<KeptUsual>, String>
 }
 
 impl Row {
-    fn of(kept: &KeptUsual, now: SystemTime) -> Row {
+    fn of(kept: &StoredBaseline, now: SystemTime) -> Row {
         Row {
-            target: Target::of(&kept.key, &kept.kind, kept.probe),
-            usual_ms: kept.usual.ms,
-            usual_loss: kept.usual.loss,
+            target: Target::of(&kept.key, &kept.kind, kept.probe_addr),
+            usual_ms: kept.stats.latency_ms,
+            usual_loss: kept.stats.loss,
             medians: kept.buckets,
             measured_unix_ms: unix_ms(now, kept.age),
         }
@@ -67,16 +67,16 @@ impl Row {
     }
 
     /// The baseline, aged up to `now`; `None` if its values are impossible.
-    fn kept(self, now: SystemTime) -> Option<KeptUsual> {
+    fn kept(self, now: SystemTime) -> Option<StoredBaseline> {
         let sound = self.usual_ms.is_finite()
             && self.usual_ms >= 0.0
             && (0.0..=1.0).contains(&self.usual_loss)
-            && (1..=BUCKETS).contains(&self.medians);
-        sound.then(|| KeptUsual {
+            && (1..=MAX_BUCKETS).contains(&self.medians);
+        sound.then(|| StoredBaseline {
             key: self.target.key(),
-            probe: self.target.probe,
+            probe_addr: self.target.probe,
             kind: self.target.kind,
-            usual: UsualWay { ms: self.usual_ms, loss: self.usual_loss },
+            stats: BaselineStats { latency_ms: self.usual_ms, loss: self.usual_loss },
             buckets: self.medians,
             age: age(self.measured_unix_ms, now),
         })
@@ -92,13 +92,13 @@ mod tests {
     use super::*;
     use crate::health::target::TargetKey;
 
-    fn kept(node: &str, age_s: u64) -> KeptUsual {
+    fn kept(node: &str, age_s: u64) -> StoredBaseline {
         let address: IpAddr = "2001:db8::1".parse().unwrap();
-        KeptUsual {
+        StoredBaseline {
             key: TargetKey { cluster: "sin".into(), node: node.into(), address, check: "ingest".into() },
-            probe: SocketAddr::new(address, 1935),
+            probe_addr: SocketAddr::new(address, 1935),
             kind: "rtmp".into(),
-            usual: UsualWay { ms: 34.567, loss: 0.012 },
+            stats: BaselineStats { latency_ms: 34.567, loss: 0.012 },
             buckets: 288,
             age: Duration::from_secs(age_s),
         }

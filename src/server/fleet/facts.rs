@@ -148,7 +148,7 @@ impl Fleet {
         }
         json!({
             "server": &*self.signer.name,
-            "alone": known.council.voices.is_empty(),
+            "alone": known.council.peers.is_empty(),
             "differ": known.differ.keys().copied().chain((!differing.is_empty()).then_some("records")).collect::<Vec<_>>(),
             "certificate_days_left": lock_ignore_poison(&self.credentials).left().as_secs() / 86_400,
             "servers": servers,

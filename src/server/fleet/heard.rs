@@ -11,7 +11,9 @@ use super::outside::Trouble;
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite};
 use crate::dns::wire::name::Name;
-use crate::health::overrides::{Beginning, LiveOverride, OverrideChange, Reach, Selector, Stamp};
+use crate::health::overrides::{
+    ClearScope, FleetStamp, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
+};
 use crate::insight::alert::message::{in_utc, moment};
 use crate::io::admin::desk::By;
 use crate::io::clock::{ms, since_1970};
@@ -60,7 +62,7 @@ impl Fleet {
                 let mut all = snapshot.overrides.iter().chain(&snapshot.scheduled);
                 let found = all.find(|live| {
                     let own = live.identity();
-                    own.is_fleets && own.begins_ms == from_ms && own.target.to_string() == *target
+                    own.is_fleet_wide && own.start_unix_ms == from_ms && own.target.to_string() == *target
                 });
                 match found.and_then(|live| live.stamp.as_ref()) {
                     Some(stamp) => (stamp.clock, &*stamp.author) == spoken.rank(),
@@ -134,9 +136,9 @@ impl Fleet {
             }
             Said::Scheduled { target, verdict, from_ms, until_ms } => {
                 // By this server's clock: that may be set until then, and is right when it matters.
-                let begins = Beginning::new(*from_ms, since_1970(), Instant::now());
+                let begins = ScheduledStart::new(*from_ms, since_1970(), Instant::now());
                 let length = |until_ms: u64| Duration::from_millis(until_ms.saturating_sub(*from_ms));
-                let until = until_ms.map(|until_ms| begins.at + length(until_ms));
+                let until = until_ms.map(|until_ms| begins.instant + length(until_ms));
                 self.overridden(spoken, target, verdict, Some(begins), until).await
             }
             Said::Proof { name, rdata, until_ms, client, .. } => {
@@ -192,23 +194,23 @@ impl Fleet {
         spoken: &Spoken,
         target: &str,
         verdict: &str,
-        begins: Option<Beginning>,
+        begins: Option<ScheduledStart>,
         until: Option<Instant>,
     ) -> Result<String, String> {
-        let target = Selector::parse(target)?;
+        let target = NodeSelector::parse(target)?;
         let (now, age) = (Instant::now(), spoken.age(ms(since_1970()), self.ahead_ms(spoken)));
         let change = match OverrideKind::parse(verdict) {
-            Some(kind) => OverrideChange::Give(LiveOverride {
+            Some(kind) => OverrideChange::Set(RuntimeOverride {
                 target,
                 kind,
-                why: (&*spoken.why).into(),
-                who: (&*spoken.who).into(),
+                reason: (&*spoken.why).into(),
+                operator: (&*spoken.who).into(),
                 since: now.checked_sub(age).unwrap_or(now),
-                begins,
+                scheduled_start: begins,
                 until,
-                stamp: Some(Stamp { clock: spoken.clock, author: Arc::clone(&spoken.author) }),
+                stamp: Some(FleetStamp { clock: spoken.clock, author: Arc::clone(&spoken.author) }),
             }),
-            None => OverrideChange::Clear(target, Reach::Fleet(begins.map(|begins| begins.unix_ms))),
+            None => OverrideChange::Clear(target, ClearScope::Fleet(begins.map(|begins| begins.unix_ms))),
         };
         self.shared.requests.ask(|reply| Request::FleetOverride(change, reply)).await?.words()
     }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use super::Fleet;
 use crate::base::lock::lock_ignore_poison;
-use crate::health::council::EYES;
-use crate::health::quality::Load;
+use crate::health::quality::ReportedLoad;
+use crate::health::quorum::PROBERS_PER_REGION;
 use crate::io::clock::{ms, since_1970};
 use crate::io::fleet::gossip::Haste;
 use crate::server::balancing::senses;
@@ -27,11 +27,11 @@ impl Fleet {
     }
 
     /// Tells the others the loads that probes read here, where servers of one region share the probes.
-    pub(in crate::server) fn tell_read(&self, loads: &[Load], now: Instant) {
+    pub(in crate::server) fn tell_read(&self, loads: &[ReportedLoad], now: Instant) {
         let mut fresh = Vec::new();
         {
             let mut known = lock_ignore_poison(&self.known);
-            if known.council.sharers.len() <= EYES {
+            if known.council.region_probers.len() <= PROBERS_PER_REGION {
                 return;
             }
             for load in loads {
@@ -55,7 +55,7 @@ impl Fleet {
         let age_ms = ms(since_1970()).saturating_add_signed(ahead_ms).saturating_sub(at_ms);
         let at = now.checked_sub(Duration::from_millis(age_ms))?;
         if (0.0..=USED_MAX).contains(&used) {
-            senses(&self.shared.senses).push(cluster.into(), node.into(), used, at);
+            senses(&self.shared.senses).record_pushed_load(cluster.into(), node.into(), used, at);
         }
         Some(())
     }

@@ -42,7 +42,7 @@ use super::requests::Request;
 use super::shared::Shared;
 use crate::base::lock::lock_ignore_poison;
 use crate::files::server::fleet as files;
-use crate::health::council::Council;
+use crate::health::quorum::Quorum;
 use crate::io::clock::{ms, since_1970};
 use crate::io::fleet::book::Book;
 use crate::io::fleet::credentials::{Credentials, FleetSigner, Octets};
@@ -103,7 +103,7 @@ struct Known {
     book: Book,
     /// The greatest stamp of any value that this server wrote.
     clock: u64,
-    council: Arc<Council>,
+    council: Arc<Quorum>,
     /// What this server serves.
     own: Facts,
     /// The values that this server wrote for the others, to write each again only once it has changed.

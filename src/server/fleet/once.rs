@@ -165,7 +165,7 @@ impl Fleet {
     /// How many servers have their turn before this one.
     fn before_us(&self) -> u32 {
         let known = lock_ignore_poison(&self.known);
-        let before = known.council.voices.iter().filter(|voice| voice.name < self.signer.name);
+        let before = known.council.peers.iter().filter(|voice| voice.name < self.signer.name);
         u32::try_from(before.count()).unwrap_or(u32::MAX)
     }
 

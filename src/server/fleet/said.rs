@@ -9,7 +9,7 @@ use crate::base::lock::lock_ignore_poison;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::acme_challenge::ChallengeToken;
 use crate::files::text::words::listed;
-use crate::health::overrides::{OverrideChange, Reach, Stamp};
+use crate::health::overrides::{ClearScope, FleetStamp, OverrideChange};
 use crate::insight::alert::followed::Pin;
 use crate::io::clock::{ms, since_1970};
 use crate::io::fleet::credentials::Octets;
@@ -148,8 +148,8 @@ impl Fleet {
 
 impl Turn<'_> {
     /// The stamp of the override that is given next.
-    pub(in crate::server) fn stamp(&self) -> Stamp {
-        Stamp { clock: self.fleet.word_clock(), author: Arc::clone(&self.fleet.signer.name) }
+    pub(in crate::server) fn stamp(&self) -> FleetStamp {
+        FleetStamp { clock: self.fleet.word_clock(), author: Arc::clone(&self.fleet.signer.name) }
     }
 
     /// Tells the others of an override that is in force here. Returns a line on who has it.
@@ -161,12 +161,12 @@ impl Turn<'_> {
     ) -> Option<String> {
         let mut subjects = Vec::new();
         match change {
-            OverrideChange::Give(live) => {
+            OverrideChange::Set(live) => {
                 let (target, verdict) = (live.target.to_string(), live.kind.keyword().into());
                 let left = |from: Instant| live.until.map(|until| ms(until.saturating_duration_since(from)));
-                let said = match live.begins {
+                let said = match live.scheduled_start {
                     Some(begins) => {
-                        let (from_ms, length_ms) = (begins.unix_ms, left(begins.at));
+                        let (from_ms, length_ms) = (begins.unix_ms, left(begins.instant));
                         let until_ms = length_ms.map(|length_ms| from_ms.saturating_add(length_ms));
                         Said::Scheduled { target, verdict, from_ms, until_ms }
                     }
@@ -177,7 +177,7 @@ impl Turn<'_> {
                 };
                 subjects.push(self.say(said, live.stamp.as_ref()?.clock, who, why).await);
             }
-            OverrideChange::Clear(_, Reach::Here) => return None,
+            OverrideChange::Clear(_, ClearScope::Local) => return None,
             OverrideChange::Clear(target, _) => {
                 for said in self.cleared(&target.to_string()) {
                     subjects.push(self.say(said, self.fleet.word_clock(), who, why).await);

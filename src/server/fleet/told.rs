@@ -65,7 +65,7 @@ impl Fleet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::council::Ballot;
+    use crate::health::quorum::ClusterVotes;
 
     #[test]
     fn what_is_gone_is_taken_back_once_though_an_earlier_life_told_it() {
@@ -78,6 +78,6 @@ mod tests {
         told.note("votes/fra", NOTHING);
         assert_eq!(told.gone("votes/", is_there), Vec::<String>::new());
         assert_eq!(told.keys(), ["votes/sin".to_owned(), "ways/fra".to_owned()].into());
-        assert_eq!(Ballot::parse(NOTHING), None, "it is no vote");
+        assert_eq!(ClusterVotes::parse(NOTHING), None, "it is no vote");
     }
 }

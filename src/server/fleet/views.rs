@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use super::Fleet;
 use crate::base::lock::lock_ignore_poison;
-use crate::health::council::{Ballot, Council, Voice, roll};
-use crate::health::failback::Memories;
-use crate::health::quality::{Measure, Ways};
+use crate::health::failback::FailbackRecords;
+use crate::health::quality::{PathQuality, PathQualityByFamily};
+use crate::health::quorum::{ClusterVotes, Quorum, QuorumPeer, fingerprint_targets};
 use crate::io::fleet::gossip::Haste;
 use crate::io::fleet::member_state::{FAILBACKS, VOTES, WAYS, failback_values};
 use crate::io::fleet::members::Member;
@@ -28,7 +28,7 @@ const MEETING: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(super) struct Own {
     snapshot: Option<Arc<Snapshot>>,
-    /// The [`roll`] of each cluster under the Plan of `snapshot`, by the cluster's key.
+    /// The [`fingerprint_targets`] of each cluster under the Plan of `snapshot`, by the cluster's key.
     rolls: HashMap<Arc<str>, u64>,
     /// When the file of what the next start must know was last written.
     pub(super) kept: Option<Instant>,
@@ -44,7 +44,7 @@ pub(super) struct Own {
 
 impl Fleet {
     /// Tells the others what has changed in this server's memory of clusters that failed.
-    fn tell_failbacks(&self, memories: &Memories) {
+    fn tell_failbacks(&self, memories: &FailbackRecords) {
         let told = failback_values(memories);
         // Clusters for which the files no longer say `manual` have no memory.
         self.take_back(FAILBACKS, |cluster| told.contains_key(cluster));
@@ -75,10 +75,13 @@ impl Fleet {
                 continue;
             }
             let ClusterPools { targets, .. } = &**pools;
-            let roll = || roll(targets.iter().map(|target| &target.target));
+            let roll = || fingerprint_targets(targets.iter().map(|target| &target.target));
             let roll = *own.rolls.entry(Arc::clone(key)).or_insert_with(roll);
-            let ballot = Ballot { roll, votes: targets.iter().map(|target| target.vote).collect() };
-            self.update(&format!("{VOTES}{key}"), &ballot.text(), Haste::Soon);
+            let ballot = ClusterVotes {
+                targets_fingerprint: roll,
+                votes: targets.iter().map(|target| target.vote).collect(),
+            };
+            self.update(&format!("{VOTES}{key}"), &ballot.encode(), Haste::Soon);
         }
     }
 
@@ -102,7 +105,7 @@ impl Fleet {
     }
 
     /// The council, if it has changed.
-    pub(super) fn convened(&self) -> Option<Arc<Council>> {
+    pub(super) fn convened(&self) -> Option<Arc<Quorum>> {
         let (now, is_heard) = (Instant::now(), self.hearing());
         let is_new = self.began.elapsed() < MEETING;
         // A server that is heard from this one's start on was not cut off, so its votes are of today.
@@ -125,10 +128,16 @@ impl Fleet {
                 failbacks = Arc::clone(&member.state.failbacks);
                 sharers.extend((its_region == region).then(|| Arc::clone(name)));
             }
-            voices.push(Voice { name: Arc::clone(name), region: its_region, ballots, failbacks });
+            voices.push(QuorumPeer {
+                name: Arc::clone(name),
+                region: its_region,
+                cluster_votes: ballots,
+                failbacks,
+            });
         }
         sharers.sort_unstable();
-        let council = Council { name: Arc::clone(&self.signer.name), region, voices, sharers };
+        let council =
+            Quorum { name: Arc::clone(&self.signer.name), region, peers: voices, region_probers: sharers };
         (*known.council != council).then(|| {
             known.council = Arc::new(council);
             Arc::clone(&known.council)
@@ -140,8 +149,8 @@ impl Fleet {
 const STEP_MS: f32 = 5.0;
 
 /// How much longer paths take than usual, by family, as text: `35 -`.
-fn risen(ways: &Ways) -> String {
-    let rise = |way: &Option<Measure>| match way {
+fn risen(ways: &PathQualityByFamily) -> String {
+    let rise = |way: &Option<PathQuality>| match way {
         Some(way) => ((way.rise_ms / STEP_MS).round() * STEP_MS).max(0.0).to_string(),
         None => "-".into(),
     };
@@ -151,19 +160,23 @@ fn risen(ways: &Ways) -> String {
 impl Fleet {
     /// Writes how the paths from here to the clusters have changed. Returns what the vantages of each region find, this one included.
     /// Empty: the files name no regions, or nobody is heard.
-    pub(in crate::server) fn ways(&self, snapshot: &Snapshot, own: &[Ways]) -> Vec<Vec<Ways>> {
+    pub(in crate::server) fn ways(
+        &self,
+        snapshot: &Snapshot,
+        own: &[PathQualityByFamily],
+    ) -> Vec<Vec<PathQualityByFamily>> {
         let plan = &snapshot.plan;
         for (cluster, ways) in plan.inventory.clusters.iter().zip(own) {
             self.update(&format!("{WAYS}{}", cluster.key), &risen(ways), Haste::Usual);
         }
         let known = lock_ignore_poison(&self.known);
         let council = &known.council;
-        let of_region = |region: &Arc<str>| -> Vec<Ways> {
-            let voices = council.voices.iter().filter(|voice| voice.region == *region);
+        let of_region = |region: &Arc<str>| -> Vec<PathQualityByFamily> {
+            let voices = council.peers.iter().filter(|voice| voice.region == *region);
             let members: Vec<&Member> =
                 voices.filter_map(|voice| known.members.member(&voice.name)).collect();
             let is_own = council.region == *region;
-            let of_cluster = |(at, cluster): (usize, &Cluster)| -> Ways {
+            let of_cluster = |(at, cluster): (usize, &Cluster)| -> PathQualityByFamily {
                 [0, 1].map(|family| {
                     let told =
                         members.iter().filter_map(|member| member.state.rises.get(&*cluster.key)?[family]);
@@ -173,12 +186,12 @@ impl Fleet {
                     rises.sort_by(f32::total_cmp);
                     // The middle one; of two the lesser, since a path that one vantage finds good may be.
                     let middle = rises.get(rises.len().saturating_sub(1) / 2).copied();
-                    middle.map(|rise_ms| Measure { rise_ms, ..Measure::default() })
+                    middle.map(|rise_ms| PathQuality { rise_ms, ..PathQuality::default() })
                 })
             };
             plan.inventory.clusters.iter().enumerate().map(of_cluster).collect()
         };
-        match council.voices.is_empty() {
+        match council.peers.is_empty() {
             true => Vec::new(),
             false => plan.settings.vantages.iter().map(of_region).collect(),
         }

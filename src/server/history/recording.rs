@@ -10,8 +10,8 @@ use super::countries::Locator;
 use super::{Historian, Written};
 use crate::base::lock::lock_ignore_poison;
 use crate::files::server::ServerFile;
-use crate::health::target::Aim;
-use crate::health::verdict::Death;
+use crate::health::target::ProbeSpec;
+use crate::health::verdict::FailureTimeline;
 use crate::insight::history::entry::{ALIVE_EVERY, Happening, RESTATED_EVERY};
 use crate::insight::history::moves::{MoveChange, OpenMoves};
 use crate::insight::history::outages::Outages;
@@ -55,7 +55,7 @@ struct Waiting {
 struct Turn {
     snapshot: Arc<Snapshot>,
     at: BothClocks,
-    deaths: Vec<(Arc<Aim>, Death)>,
+    deaths: Vec<(Arc<ProbeSpec>, FailureTimeline)>,
     /// When the first Snapshot came that this one replaced in the queue.
     skipped_ms: Option<u64>,
 }
@@ -89,7 +89,8 @@ impl Recording {
 
     /// Takes the Snapshot in force, and the News that came with it. Never waits for the thread's work.
     pub(in crate::server) fn published(&self, snapshot: Arc<Snapshot>, news: &News) {
-        let deaths = news.turned.iter().filter_map(|turned| Some((Arc::clone(&turned.aim), turned.death?)));
+        let deaths =
+            news.turned.iter().filter_map(|turned| Some((Arc::clone(&turned.spec), turned.failure?)));
         let mut turn = Turn { snapshot, at: now(), deaths: deaths.collect(), skipped_ms: None };
         let mut waiting = lock_ignore_poison(&self.inbox.waiting);
         let is_full = waiting.turns.len() >= SNAPSHOTS_MAX;

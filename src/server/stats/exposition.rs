@@ -41,7 +41,7 @@ impl Stats {
         }
         self.write_kernel_drops(&mut text);
         self.udp.write(&mut text);
-        self.health.write(&mut text);
+        self.health.write_metrics(&mut text);
         self.write_reloads(&mut text);
         let builtin = self.sources().builtin();
         write_databases(&mut text, &lock_ignore_poison(&self.databases), builtin);
@@ -201,8 +201,8 @@ fn write_verdicts(text: &mut Exposition, snapshot: &Snapshot) {
             Verdict::Down => 0.0,
             Verdict::Unknown => f64::NAN,
         };
-        let address = held.target.aim.address();
-        states.add_sample(&labels(&held.target.aim.key, &address), up);
+        let address = held.target.spec.format_address();
+        states.add_sample(&labels(&held.target.spec.key, &address), up);
     }
 }
 
@@ -242,9 +242,9 @@ fn write_certificates(text: &mut Exposition, snapshot: &Snapshot, now: Instant) 
     let mut left = text.family("steerdns_certificate_expiry_seconds", MetricKind::Gauge, help);
     for held in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
         let Some(certificate) = held.certificate else { continue };
-        let address = held.target.aim.address();
-        let seconds = certificate.ends().saturating_duration_since(now).as_secs();
-        left.add_sample(&labels(&held.target.aim.key, &address), seconds);
+        let address = held.target.spec.format_address();
+        let seconds = certificate.expires_at().saturating_duration_since(now).as_secs();
+        left.add_sample(&labels(&held.target.spec.key, &address), seconds);
     }
 }
 

@@ -19,13 +19,13 @@ use self::unwritten::Unwritten;
 use self::updates::UpdateStats;
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::Counter;
-use crate::health::clocks::Clocks;
-use crate::health::lag::Lag;
-use crate::health::quality::Ways;
-use crate::health::rounds::{TargetOutcome, VerdictChange};
+use crate::health::clock_skew::ClockSkewDetector;
+use crate::health::probe_lag::ProbeLag;
+use crate::health::quality::PathQualityByFamily;
+use crate::health::scheduler::{TargetResult, VerdictChange};
 use crate::health::stats::HealthStats;
-use crate::health::target::Aim;
-use crate::health::verdict::Death;
+use crate::health::target::ProbeSpec;
+use crate::health::verdict::FailureTimeline;
 use crate::insight::alert::current::CurrentAlerts;
 use crate::insight::alert::file_faults::FileFault;
 use crate::insight::alert::followed::Followed;
@@ -76,7 +76,7 @@ pub struct Stats {
     /// State files that were damaged at the start.
     lost: Mutex<Vec<FileFault>>,
     /// What nodes and the files of the state directory say of this machine's clock.
-    clocks: Mutex<Clocks>,
+    clocks: Mutex<ClockSkewDetector>,
     /// What is wrong with signed zones.
     zone_faults: Mutex<Vec<ZoneFault>>,
     /// What secondaries have of each zone.
@@ -88,7 +88,7 @@ pub struct Stats {
     /// The current balance of load, and the paths to clusters.
     today: Mutex<Option<Arc<Today>>>,
     /// How late probes and verdicts are.
-    lag: Mutex<Lag>,
+    lag: Mutex<ProbeLag>,
     /// Metrics of health. Only the publishing task writes this field and the next one.
     health: HealthStats,
     reloads: Reloads,
@@ -112,7 +112,7 @@ pub struct Stats {
 struct Today {
     plan: Arc<Plan>,
     bends: Arc<Bends>,
-    ways: Vec<Ways>,
+    ways: Vec<PathQualityByFamily>,
 }
 
 /// Counts of reloads.
@@ -141,13 +141,13 @@ impl Stats {
             databases: Mutex::default(),
             sources: Mutex::default(),
             lost: Mutex::default(),
-            clocks: Mutex::new(Clocks::new(now)),
+            clocks: Mutex::new(ClockSkewDetector::new(now)),
             zone_faults: Mutex::default(),
             secondaries: Mutex::default(),
             behind: Mutex::default(),
             unwritten: Unwritten::default(),
             today: Mutex::default(),
-            lag: Mutex::new(Lag::new(now)),
+            lag: Mutex::new(ProbeLag::new(now)),
             health: HealthStats::default(),
             reloads: Reloads {
                 counts: Default::default(),
@@ -258,7 +258,7 @@ impl Stats {
     /// Prepares a Plan: its answers are counted by zone, service and cluster, and deaths are compared with its promises.
     pub fn count(&self, plan: &mut Plan) {
         lock_ignore_poison(&self.accounts).open(plan);
-        self.health.promise(plan.promises());
+        self.health.set_detection_deadlines(plan.promises());
     }
 
     /// Stores the databases and geofeeds in force, and the age of the databases.
@@ -299,13 +299,13 @@ impl Stats {
     }
 
     /// Stores the current balance of load, and the paths to clusters.
-    pub fn bent(&self, plan: &Arc<Plan>, bends: &Arc<Bends>, ways: Vec<Ways>) {
+    pub fn bent(&self, plan: &Arc<Plan>, bends: &Arc<Bends>, ways: Vec<PathQualityByFamily>) {
         let today = Today { plan: Arc::clone(plan), bends: Arc::clone(bends), ways };
         *lock_ignore_poison(&self.today) = Some(Arc::new(today));
     }
 
     /// The paths to the clusters of a Plan, in order; empty if nothing was measured under it yet.
-    pub fn ways(&self, plan: &Arc<Plan>) -> Vec<Ways> {
+    pub fn ways(&self, plan: &Arc<Plan>) -> Vec<PathQualityByFamily> {
         let today = lock_ignore_poison(&self.today);
         let today = today.as_ref().filter(|today| Arc::ptr_eq(&today.plan, plan));
         today.map(|today| today.ways.clone()).unwrap_or_default()
@@ -372,7 +372,7 @@ impl Stats {
     }
 
     /// What nodes and the files of the state directory say of this machine's clock.
-    pub fn clocks(&self) -> MutexGuard<'_, Clocks> {
+    pub fn clocks(&self) -> MutexGuard<'_, ClockSkewDetector> {
         lock_ignore_poison(&self.clocks)
     }
 
@@ -388,28 +388,28 @@ impl Stats {
 
     /// Takes a report of the prober, sent `at`, about the delay of its probes.
     pub fn pulse(&self, at: Instant, behind: Duration, now: Instant) {
-        lock_ignore_poison(&self.lag).hear(at, behind, now);
+        lock_ignore_poison(&self.lag).record_report(at, behind, now);
     }
 
     /// How late probes and verdicts are: the worst of the last seconds.
     pub fn behind(&self, now: Instant) -> Duration {
-        lock_ignore_poison(&self.lag).worst(now)
+        lock_ignore_poison(&self.lag).max_recent_delay(now)
     }
 
     /// Counts an outcome.
-    pub fn observed(&self, observation: &TargetOutcome) {
-        self.health.observed(observation);
+    pub fn observed(&self, observation: &TargetResult) {
+        self.health.record_result(observation);
     }
 
     /// Counts a verdict that changed; `now` is when the answers changed.
     pub fn turned(&self, turned: &VerdictChange, now: Instant) {
-        self.health.turned(&turned.aim, turned.to, turned.death.as_ref(), now);
+        self.health.record_verdict_change(&turned.spec, turned.to, turned.failure.as_ref(), now);
     }
 
     /// Counts the death of a target that leaves the answers late, since the server doubted its own network; `now` is
     /// when the answers changed.
-    pub fn buried(&self, aim: &Aim, death: &Death, now: Instant) {
-        self.health.died(aim, death, now);
+    pub fn buried(&self, aim: &ProbeSpec, death: &FailureTimeline, now: Instant) {
+        self.health.record_removal(aim, death, now);
     }
 
     /// Counts a reload, taken or refused.

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use super::{Stats, all_down};
 use crate::base::lock::lock_ignore_poison;
-use crate::health::certificate::Certificate;
-use crate::health::lag::BEHIND_MAX;
-use crate::health::overrides::{LiveOverride, Selector};
+use crate::health::certificate::CertificateExpiry;
+use crate::health::overrides::{NodeSelector, RuntimeOverride};
+use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
 use crate::health::verdict::Verdict;
 use crate::insight::alert::account::Wrong;
 use crate::insight::alert::desk::Stage;
@@ -52,7 +52,7 @@ impl Stats {
             repository: self.followed().map(|followed| repository(&followed)),
             warming: snapshot.warming,
             doubting_s: snapshot.doubting.map(|since| now.saturating_duration_since(since).as_secs()),
-            probes_behind_s: (behind >= BEHIND_MAX).then_some(behind.as_secs_f64()),
+            probes_behind_s: (behind >= LAG_ALERT_THRESHOLD).then_some(behind.as_secs_f64()),
             udp: self.udp.engine(),
             account,
             alerts: self.alerts.stages().into_iter().map(alert).collect(),
@@ -118,26 +118,26 @@ impl Stats {
 
     /// The overrides given at run time; those that begin later come last.
     pub fn overrides(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::Override> {
-        let one = |live: &Arc<LiveOverride>| status::Override {
+        let one = |live: &Arc<RuntimeOverride>| status::Override {
             kept: !self.unwritten().lacks(OVERRIDES, live.since),
             ..override_of(live, &snapshot.plan, now)
         };
         let scheduled = snapshot
             .scheduled
             .iter()
-            .map(|live| status::Override { begins_in_s: Some(left_s(live.start(), now)), ..one(live) });
+            .map(|live| status::Override { begins_in_s: Some(left_s(live.start_time(), now)), ..one(live) });
         snapshot.overrides.iter().map(one).chain(scheduled).collect()
     }
 }
 
 /// The targets of the selected nodes, each with its cluster and region; `None`: all nodes.
-pub fn nodes(snapshot: &Snapshot, selector: Option<&Selector>, now: Instant) -> Vec<status::Target> {
+pub fn nodes(snapshot: &Snapshot, selector: Option<&NodeSelector>, now: Instant) -> Vec<status::Target> {
     let inventory = &snapshot.plan.inventory;
     let held = snapshot.pools.iter().flat_map(|pools| &pools.targets);
     let selected = held.filter_map(|held| {
         let cluster = inventory.cluster(held.target.cluster);
         let node = &cluster.nodes[usize::from(held.target.node)];
-        selector.is_none_or(|selector| selector.matches(cluster, node)).then(|| status::Target {
+        selector.is_none_or(|selector| selector.matches_node(cluster, node)).then(|| status::Target {
             cluster: Arc::clone(&cluster.key),
             region: Some(cluster.region.clone()),
             ..target(held, snapshot, now)
@@ -179,9 +179,9 @@ fn target(held: &TargetState, snapshot: &Snapshot, now: Instant) -> status::Targ
         cluster: Arc::default(),
         region: None,
         node: Arc::clone(&node.key),
-        address: held.target.aim.address(),
-        check: Arc::clone(&held.target.aim.key.check),
-        probe: held.target.aim.probed_at(),
+        address: held.target.spec.format_address(),
+        check: Arc::clone(&held.target.spec.key.check),
+        probe: held.target.spec.format_probe_endpoint(),
         verdict: held.own.verdict.into(),
         counts_as: held.standing.into(),
         age_s: now.saturating_duration_since(held.own.since).as_secs(),
@@ -189,14 +189,15 @@ fn target(held: &TargetState, snapshot: &Snapshot, now: Instant) -> status::Targ
             Verdict::Suspect { until } => Some(until.saturating_duration_since(now).as_secs_f64()),
             _ => None,
         },
-        cause: held.own.cause_now().map(ToString::to_string),
+        cause: held.own.current_cause().map(ToString::to_string),
         relapses: held.relapses,
         held_down_for_s: held.held_until.map(|until| left_s(until, now)),
-        pinned: effective
-            .and_then(Option::as_ref)
-            .map(|own| status::PinnedNode { verdict: own.kind.keyword().into(), why: Arc::clone(&own.why) }),
+        pinned: effective.and_then(Option::as_ref).map(|own| status::PinnedNode {
+            verdict: own.kind.keyword().into(),
+            why: Arc::clone(&own.reason),
+        }),
         certificate_days_left: held.certificate.map(|certificate| days_left(&certificate, now)),
-        certificate_ends_soon: held.certificate.map(|certificate| certificate.is_near()),
+        certificate_ends_soon: held.certificate.map(|certificate| certificate.is_expiring_soon()),
         load: held.says.load,
         drain: held.says.drain,
         warning: held.says.warning.as_deref().map(Into::into),
@@ -243,11 +244,11 @@ fn files(faults: &[FileFault]) -> Vec<status::FileFault> {
 }
 
 /// An override given at run time.
-fn override_of(live: &LiveOverride, plan: &Plan, now: Instant) -> status::Override {
+fn override_of(live: &RuntimeOverride, plan: &Plan, now: Instant) -> status::Override {
     let nodes = |wanted: fn(&Node) -> bool| -> Vec<String> {
         let of = |cluster: &Cluster| -> Vec<String> {
             let matching =
-                cluster.nodes.iter().filter(|node| live.target.matches(cluster, node) && wanted(node));
+                cluster.nodes.iter().filter(|node| live.target.matches_node(cluster, node) && wanted(node));
             matching.map(|node| format!("{}/{}", cluster.key, node.key)).collect()
         };
         plan.inventory.clusters.iter().flat_map(of).collect()
@@ -255,10 +256,10 @@ fn override_of(live: &LiveOverride, plan: &Plan, now: Instant) -> status::Overri
     status::Override {
         target: live.target.to_string(),
         verdict: live.kind.keyword().into(),
-        why: Arc::clone(&live.why),
-        who: Arc::clone(&live.who),
+        why: Arc::clone(&live.reason),
+        who: Arc::clone(&live.operator),
         age_s: now.saturating_duration_since(live.since).as_secs(),
-        begins: live.begins.map(|begins| moment(Duration::from_millis(begins.unix_ms))),
+        begins: live.scheduled_start.map(|begins| moment(Duration::from_millis(begins.unix_ms))),
         begins_in_s: None,
         ends_in_s: live.until.map(|until| left_s(until, now)),
         fleet: live.stamp.is_some(),
@@ -274,6 +275,6 @@ fn left_s(until: Instant, now: Instant) -> u64 {
 }
 
 /// Whole days until a certificate expires.
-fn days_left(certificate: &Certificate, now: Instant) -> u64 {
-    certificate.ends().saturating_duration_since(now).as_secs() / 86_400
+fn days_left(certificate: &CertificateExpiry, now: Instant) -> u64 {
+    certificate.expires_at().saturating_duration_since(now).as_secs() / 86_400
 }

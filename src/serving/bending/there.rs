@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use crate::health::quality::Load;
+use crate::health::quality::ReportedLoad;
 use crate::places::cluster::{Cluster, IpFamily};
 use crate::serving::plan::Plan;
 use crate::serving::snapshot::{ClusterPools, Snapshot};
@@ -64,15 +64,15 @@ impl There {
 pub(super) fn reports(
     plan: &Plan,
     there: &[There],
-    loads: &[Load],
+    loads: &[ReportedLoad],
     expiry: Duration,
     now: Instant,
 ) -> Vec<Option<Report>> {
-    let age = |load: &Load| now.saturating_duration_since(load.at);
-    let mut newest: HashMap<(&str, &str), &Load> = HashMap::new();
+    let age = |load: &ReportedLoad| now.saturating_duration_since(load.reported_at);
+    let mut newest: HashMap<(&str, &str), &ReportedLoad> = HashMap::new();
     for load in loads.iter().filter(|load| (0.0..=USED_MAX).contains(&load.used) && age(load) <= expiry) {
         let last = newest.entry((&load.cluster, &load.node)).or_insert(load);
-        if load.at > last.at {
+        if load.reported_at > last.reported_at {
             *last = load;
         }
     }

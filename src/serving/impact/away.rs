@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::flow::added_ms;
 use super::ground::Share;
 use super::seats::{Chooser, Seat, chosen};
-use crate::health::verdict::DRILL;
+use crate::health::verdict::DRILL_LAYER;
 use crate::places::cluster::{ClusterId, IpFamily};
 use crate::serving::dynamic::nodes::NodeSet;
 use crate::serving::plan::{Placed, Plan, Route};
@@ -194,7 +194,7 @@ struct Nodes {
 impl Nodes {
     fn of(pools: &ClusterPools) -> Nodes {
         let is_drilled =
-            |state: &TargetState| state.own.cause_now().is_some_and(|cause| cause.layer == DRILL);
+            |state: &TargetState| state.own.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER);
         Nodes {
             is_overridden: pools.overrides.iter().any(Option::is_some),
             drilled: IpFamily::ALL.map(|family| pools.members_where(family, is_drilled)),

@@ -7,7 +7,7 @@ use serde_json::{Map as Object, Value, json};
 use super::parts::Commit;
 use super::served::ServedZone;
 use super::{Map, Plan};
-use crate::health::check::{Check, Kind};
+use crate::health::check::{CheckKind, HealthCheck};
 use crate::places::cluster::{CheckId, Cluster, ClusterId, Node, StaticOverride};
 use crate::steering::rules::{From, Order, Policy, Rule};
 use crate::steering::service::{AllDown, Ipv6, Service};
@@ -84,17 +84,17 @@ impl Plan {
         json!({ "from": from(&rule.from), word: named })
     }
 
-    fn check(&self, check: &Check) -> Value {
+    fn check(&self, check: &HealthCheck) -> Value {
         let of = match &check.kind {
-            Kind::Several(several) => Some(json!({
-                "least": several.least,
-                "checks": several.of.iter().map(|id| self.check_key(Some(*id))).collect::<Vec<_>>(),
+            CheckKind::Composite(several) => Some(json!({
+                "least": several.min_up,
+                "checks": several.components.iter().map(|id| self.check_key(Some(*id))).collect::<Vec<_>>(),
             })),
             _ => None,
         };
         json!({
             "check": &*check.key,
-            "kind": check.kind.word(),
+            "kind": check.kind.as_str(),
             "port": check.port,
             "interval_s": check.interval.as_secs_f64(),
             "timeout_s": check.timeout.as_secs_f64(),

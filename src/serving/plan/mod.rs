@@ -32,9 +32,9 @@ use crate::dns::zone::lookup::CompiledZones;
 use crate::dns::zone::record::{negative_ttl_secs, rtype};
 use crate::dns::zone::tree::{BindingId, RouteId, SteeredKind, SteeredName, ZoneRecords};
 use crate::dns::zone::version::{ZoneVersion, read_soa_serial};
-use crate::health::check::Check;
-use crate::health::doubt::Distrust;
-use crate::health::target::{ByName, Target, targets};
+use crate::health::check::HealthCheck;
+use crate::health::isolation_detector::IsolationConfig;
+use crate::health::target::{NamedHost, ProbeTarget, build_targets};
 use crate::places::cluster::{
     AnswerCounterId, CheckId, Cluster, ClusterId, FAMILY_ADDRESSES_MAX, FailbackMode, Inventory, IpFamily,
     OverrideMasks,
@@ -73,7 +73,7 @@ pub struct Plan {
     /// The clusters.
     pub inventory: Inventory,
     /// The checks, indexed by [`CheckId`].
-    pub checks: Vec<Arc<Check>>,
+    pub checks: Vec<Arc<HealthCheck>>,
     /// Counters of answers: one for each cluster, then one row of these for each service with its own counters
     /// ([`Route::counted_at`]). A fresh Plan numbers them like the clusters, until the server, which knows earlier
     /// Plans, assigns the lasting ones.
@@ -91,9 +91,9 @@ pub struct Plan {
     /// For each cluster and kind of pool: what slots answer when all nodes are down.
     pub serve_all: Vec<Vec<SlotSets>>,
     /// All targets of probes.
-    pub targets: Vec<Target>,
+    pub targets: Vec<ProbeTarget>,
     /// When the server distrusts its own network instead of the nodes.
-    pub distrust: Distrust,
+    pub distrust: IsolationConfig,
     /// How load is balanced; `None` where it is not.
     pub balance: Option<balance::Settings>,
     /// Identity, limits and access settings of the server.
@@ -436,7 +436,7 @@ impl Plan {
             let clusters = policy.clusters.iter().copied().chain(route.all_down.fallback());
             clusters.filter_map(|id| Some((id, kind.check_in(inventory.cluster(id))?))).collect()
         });
-        let mut targets = targets(&inventory, &checks, pairs);
+        let mut targets = build_targets(&inventory, &checks, pairs);
         reach_by_name(&mut targets, &inventory, &services, &policies, &settings.resolvers);
         Ok(Plan {
             zones: Arc::new(CompiledZones::new(records, settings.extras)?),
@@ -468,7 +468,7 @@ impl Plan {
 /// Completes the targets of clusters that clients reach by name: the name that probes resolve, and the host that they
 /// ask for, as viewers do: the first service that may choose the cluster.
 fn reach_by_name(
-    targets: &mut [Target],
+    targets: &mut [ProbeTarget],
     inventory: &Inventory,
     services: &[Service],
     policies: &[Policy],
@@ -480,13 +480,13 @@ fn reach_by_name(
             policies[usize::from(service.policy.0)].clusters.contains(&target.cluster)
                 || service.all_down.fallback() == Some(target.cluster)
         };
-        let aim = Arc::make_mut(&mut target.aim);
+        let aim = Arc::make_mut(&mut target.spec);
         if let Some(service) = services.iter().find(may_choose) {
             let host = service.owner.to_string().replace('*', "any");
-            Arc::make_mut(&mut aim.check).kind.name_host(host.trim_end_matches('.'));
+            Arc::make_mut(&mut aim.check).kind.set_default_host(host.trim_end_matches('.'));
         }
-        aim.by_name =
-            Some(Arc::new(ByName { name, resolvers: Arc::clone(resolvers), private_networks: None }));
+        aim.named_host =
+            Some(Arc::new(NamedHost { name, resolvers: Arc::clone(resolvers), private_networks: None }));
     }
 }
 

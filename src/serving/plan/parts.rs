@@ -13,8 +13,8 @@ use crate::dns::wire::tsig::TsigKey;
 use crate::dns::zone::acme_challenge::ChallengeName;
 use crate::dns::zone::compile::AdditionalRecords;
 use crate::dns::zone::record::Record;
-use crate::health::check::Check;
-use crate::health::doubt::Distrust;
+use crate::health::check::HealthCheck;
+use crate::health::isolation_detector::IsolationConfig;
 use crate::places::cluster::Inventory;
 use crate::places::geo::location::Prefix;
 use crate::steering::balance::settings as balance;
@@ -34,13 +34,13 @@ pub struct Parts {
     /// The clusters.
     pub inventory: Inventory,
     /// The checks.
-    pub checks: Vec<Arc<Check>>,
+    pub checks: Vec<Arc<HealthCheck>>,
     /// The policies.
     pub policies: Vec<Policy>,
     /// Identity, limits and access settings of the server.
     pub settings: Settings,
     /// When the server distrusts its own network instead of the nodes.
-    pub distrust: Distrust,
+    pub distrust: IsolationConfig,
     /// How load is balanced; `None` where it is not.
     pub balance: Option<balance::Settings>,
     /// Networks that geofeeds place. They also count for addresses that are not on the public internet.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Plan;
-use crate::health::check::probing;
+use crate::health::check::leaf_checks;
 
 impl Plan {
     /// For each check, by key: how soon a node that it finds dead must have left the answers. That is the TTL of the service,
@@ -23,7 +23,7 @@ impl Plan {
         for ((policy, fallback, check), within) in judged {
             let clusters = self.policies[usize::from(policy.0)].clusters.iter().copied().chain(fallback);
             let checks = clusters.filter_map(|id| check.or(self.inventory.cluster(id).check));
-            for id in checks.flat_map(|check| probing(&self.checks, check)) {
+            for id in checks.flat_map(|check| leaf_checks(&self.checks, check)) {
                 let least = promises.entry(Arc::clone(&self.checks[usize::from(id.0)].key));
                 least.and_modify(|least: &mut Duration| *least = within.min(*least)).or_insert(within);
             }

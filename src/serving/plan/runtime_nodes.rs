@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::{Deal, NO_GROUP, Plan, Role, Route, groups, serve_all};
-use crate::health::target::{ByName, Target, targets};
+use crate::health::target::{NamedHost, ProbeTarget, build_targets};
 use crate::places::cluster::{ClusterId, IpFamily, Node};
 use crate::places::geo::location::Prefix;
 use crate::steering::deal::EarlierOrders;
@@ -58,27 +58,28 @@ impl Plan {
         let uses =
             |route: &&Route| may_choose[usize::from(route.map)] || route.all_down.fallback() == Some(id);
         let checks = self.routes.iter().filter(uses).filter_map(|route| self.kind(route).check_in(cluster));
-        let mut own = targets(&self.inventory, &self.checks, checks.map(|check| (id, check)));
+        let mut own = build_targets(&self.inventory, &self.checks, checks.map(|check| (id, check)));
         own.iter_mut().for_each(|target| self.apply_names(target, &networks));
         self.targets.retain(|target| target.cluster != id);
         self.targets.extend(own);
     }
 
     /// Adds to a target the names of its address: the one that probes resolve, and the one that they request.
-    fn apply_names(&self, target: &mut Target, networks: &Arc<[Prefix]>) {
+    fn apply_names(&self, target: &mut ProbeTarget, networks: &Arc<[Prefix]>) {
         let node = &self.inventory.cluster(target.cluster).nodes[usize::from(target.node)];
-        let Some(address) = node.addresses.iter().find(|address| address.ip == target.aim.key.address) else {
+        let Some(address) = node.addresses.iter().find(|address| address.ip == target.spec.key.address)
+        else {
             return;
         };
-        let aim = Arc::make_mut(&mut target.aim);
+        let aim = Arc::make_mut(&mut target.spec);
         if let Some(host) = &address.host {
             Arc::make_mut(&mut aim.check)
                 .kind
-                .name_host(host.to_string().replace('*', "any").trim_end_matches('.'));
+                .set_default_host(host.to_string().replace('*', "any").trim_end_matches('.'));
         }
-        aim.by_name = address.target.clone().map(|name| {
+        aim.named_host = address.target.clone().map(|name| {
             let resolvers = Arc::clone(&self.settings.resolvers);
-            Arc::new(ByName { name, resolvers, private_networks: Some(Arc::clone(networks)) })
+            Arc::new(NamedHost { name, resolvers, private_networks: Some(Arc::clone(networks)) })
         });
     }
 }

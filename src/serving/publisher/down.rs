@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use super::Publisher;
 use super::news::AllDownNews;
 use crate::dns::wire::name::Name;
-use crate::health::check::probing;
-use crate::health::rounds::Isolation;
+use crate::health::check::leaf_checks;
+use crate::health::scheduler::IsolationLevel;
 use crate::health::verdict::Verdict;
 use crate::places::cluster::{ClusterId, IpFamily};
 use crate::serving::plan::{Group, Plan};
@@ -50,13 +50,13 @@ impl Publisher {
         let (mut first, mut longest) = (None, Duration::ZERO);
         for id in &group.candidates {
             let Some(check) = kind.check_in(plan.inventory.cluster(*id)) else { continue };
-            for judged in self.board.judged(&plan.checks, *id, check, kind.family) {
-                if let Verdict::Up | Verdict::Suspect { .. } = judged.unheld {
-                    let back = judged.returned?;
+            for judged in self.board.pool_verdicts(&plan.checks, *id, check, kind.family) {
+                if let Verdict::Up | Verdict::Suspect { .. } = judged.without_hold_down {
+                    let back = judged.recovered_at?;
                     first = Some(first.map_or(back, |first: Instant| first.min(back)));
                 }
             }
-            let all = probing(&plan.checks, check).into_iter().map(|id| &plan.checks[usize::from(id.0)]);
+            let all = leaf_checks(&plan.checks, check).into_iter().map(|id| &plan.checks[usize::from(id.0)]);
             longest = all.map(|check| check.interval + check.timeout).fold(longest, Duration::max);
         }
         Some(first? + longest.min(RETURNING_MAX))
@@ -93,8 +93,9 @@ impl Publisher {
     /// For each address family, whether this server's health checks prove nothing about it. In a fleet, the votes of the other
     /// nameservers settle a mere suspicion.
     pub(super) fn isolated(&self) -> [bool; 2] {
-        let is_alone = self.fleet.council.voices.is_empty();
-        self.isolation.map(|own| own == Isolation::Confirmed || own == Isolation::Suspected && is_alone)
+        let is_alone = self.fleet.council.peers.is_empty();
+        self.isolation
+            .map(|own| own == IsolationLevel::Confirmed || own == IsolationLevel::Suspected && is_alone)
     }
 
     /// For each group, whether recovered clusters wait for the others. Empty: none does.

@@ -31,16 +31,16 @@ use crate::dns::dynamic::rrset_write::RrsetWrite;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::acme_challenge::{self, ChallengeStore};
 use crate::dns::zone::version::ZoneVersion;
-use crate::health::board::Board;
-use crate::health::council::Council;
-use crate::health::doubt::NoWay;
-use crate::health::failback::Failbacks;
-use crate::health::known::Kept;
-use crate::health::note::Note;
-use crate::health::overrides::{KeptOverride, LiveOverrides, OverrideChange, Reach};
-use crate::health::rounds::{Isolation, List, Report};
-use crate::health::target::{Aim, Target, TargetId};
-use crate::health::wall_clock::ClockStep;
+use crate::health::clock_step::ClockStep;
+use crate::health::failback::FailbackTracker;
+use crate::health::isolation_detector::ConnectivityLoss;
+use crate::health::overrides::{ClearScope, OverrideChange, OverrideEntry, OverrideStore};
+use crate::health::probe_details::ProbeDetail;
+use crate::health::quorum::Quorum;
+use crate::health::scheduler::{HealthReport, IsolationLevel, ProbeList};
+use crate::health::state_table::HealthTable;
+use crate::health::target::{ProbeSpec, ProbeTarget, TargetId};
+use crate::health::target_status::StoredVerdict;
 use crate::places::cluster::{ClusterId, OverrideKind};
 use crate::serving::dynamic::DynamicZones;
 use crate::serving::plan::Plan;
@@ -62,9 +62,9 @@ pub enum Event {
     /// The files are unchanged, but their commit is now this one.
     Committed(Option<Commit>),
     /// The state of targets changed.
-    Reported(Report),
+    Reported(HealthReport),
     /// A probe learnt something beside its outcome.
-    Noted(Arc<Aim>, Note),
+    Noted(Arc<ProbeSpec>, ProbeDetail),
     /// A zone's secondaries get new content.
     Edited(Arc<ZoneVersion>),
     /// An operator set or cleared an override.
@@ -78,7 +78,7 @@ pub enum Event {
     /// Whether the server may lack records that others of its fleet have.
     CatchingUp(bool),
     /// Other nameservers of the fleet voted, came or went.
-    Heard(Arc<Council>),
+    Heard(Arc<Quorum>),
     /// The ranked lists of this Plan have a new current order, by path quality and load.
     Bent(Arc<Plan>, Arc<Bends>),
     /// The keys that sign the zones of this Plan are now these.
@@ -91,15 +91,15 @@ pub enum Event {
 #[derive(Debug)]
 pub struct Publisher {
     plan: Arc<Plan>,
-    board: Board,
+    board: HealthTable,
     /// A reload that waits for first outcomes of its clusters.
     coming: Option<Coming>,
     /// Since when the server distrusts its own network; `None` while it does not.
     doubting: Option<Instant>,
     /// Why probes cannot leave this server, if it distrusts its network for that.
-    no_way: Option<Arc<NoWay>>,
+    no_way: Option<Arc<ConnectivityLoss>>,
     /// For each address family, whether this server may have lost its own connectivity.
-    isolation: [Isolation; 2],
+    isolation: [IsolationLevel; 2],
     pools: Vec<Arc<ClusterPools>>,
     /// The targets of each cluster, which are consecutive.
     targets: Vec<Range<u32>>,
@@ -108,9 +108,9 @@ pub struct Publisher {
     /// The other nameservers of a fleet, with their votes.
     fleet: Fleet,
     /// Overrides that operators set at run time.
-    overrides: LiveOverrides,
+    overrides: OverrideStore,
     /// The clusters with manual failback that have failed, until an operator lets their clients back.
-    failbacks: Failbacks,
+    failbacks: FailbackTracker,
     /// The keys of clusters that were reported as up again while their clients wait for an operator.
     held_back: BTreeSet<Arc<str>>,
     /// The current order of ranked lists, where path quality or load changes it.
@@ -146,20 +146,25 @@ pub struct Publisher {
 
 impl Publisher {
     /// Begins with a first Plan, and the verdicts that an earlier run kept.
-    pub fn new(plan: Arc<Plan>, kept: &[Kept], now: Instant) -> Publisher {
+    pub fn new(plan: Arc<Plan>, kept: &[StoredVerdict], now: Instant) -> Publisher {
         Publisher::with_records(&plan, &RecordJournal::default(), kept, now)
     }
 
     /// Begins like [`Publisher::new`], and with the records of dynamic zones that an earlier run kept.
-    pub fn with_records(plan: &Arc<Plan>, journal: &RecordJournal, kept: &[Kept], now: Instant) -> Publisher {
+    pub fn with_records(
+        plan: &Arc<Plan>,
+        journal: &RecordJournal,
+        kept: &[StoredVerdict],
+        now: Instant,
+    ) -> Publisher {
         let dynamic = DynamicZones::of(journal, plan);
         Publisher::begin(dynamic.seated(plan), Arc::new(dynamic), kept, now)
     }
 
-    fn begin(plan: Arc<Plan>, dynamic: Arc<DynamicZones>, kept: &[Kept], now: Instant) -> Publisher {
+    fn begin(plan: Arc<Plan>, dynamic: Arc<DynamicZones>, kept: &[StoredVerdict], now: Instant) -> Publisher {
         let mut publisher = Publisher {
             plan: plan.clone(),
-            board: Board::default(),
+            board: HealthTable::default(),
             coming: None,
             doubting: None,
             no_way: None,
@@ -168,8 +173,8 @@ impl Publisher {
             targets: Vec::new(),
             all_down: Vec::new(),
             fleet: Fleet::default(),
-            overrides: LiveOverrides::default(),
-            failbacks: Failbacks::default(),
+            overrides: OverrideStore::default(),
+            failbacks: FailbackTracker::default(),
             held_back: BTreeSet::new(),
             bends: Arc::default(),
             proofs: Arc::default(),
@@ -187,14 +192,14 @@ impl Publisher {
             signing: Arc::default(),
             news: News::default(),
         };
-        let board = publisher.board.carried(plan.targets.clone(), now);
+        let board = publisher.board.rebuild_for_targets(plan.targets.clone(), now);
         publisher.take(plan, board, now);
-        publisher.board.restore(kept, now);
+        publisher.board.restore_verdicts(kept, now);
         publisher
     }
 
     /// Restores the overrides that an earlier run kept.
-    pub fn restore_overrides(&mut self, kept: Vec<KeptOverride>, now: Instant) {
+    pub fn restore_overrides(&mut self, kept: Vec<OverrideEntry>, now: Instant) {
         self.overrides.restore(kept, now);
         self.dirty = self.plan.inventory.ids().collect();
     }
@@ -212,7 +217,7 @@ impl Publisher {
             Event::Edited(edition) => self.edit(edition),
             Event::Override(change) => self.override_nodes(change, now),
             Event::Reclocked(set) => {
-                self.overrides.reclock(set, now, &mut self.news.overrides);
+                self.overrides.apply_clock_step(set, now, &mut self.news.overrides);
                 self.dirty = self.plan.inventory.ids().collect();
                 self.changed = true;
             }
@@ -251,9 +256,9 @@ impl Publisher {
         let (warming, all_down) = (self.warming.is_some(), self.all_down.clone());
         let news = std::mem::take(&mut self.news);
         let (plan, pools, editions) = (self.plan.clone(), self.pools.clone(), self.editions.clone());
-        let (overrides, expired) = (&self.overrides, self.overrides.expired().cloned().collect());
-        let scheduled = overrides.scheduled().cloned().collect();
-        let (overrides, doubting) = (overrides.standing().cloned().collect(), self.doubting);
+        let (overrides, expired) = (&self.overrides, self.overrides.recently_expired().cloned().collect());
+        let scheduled = overrides.scheduled_overrides().cloned().collect();
+        let (overrides, doubting) = (overrides.active_overrides().cloned().collect(), self.doubting);
         let (bends, proofs) = (Arc::clone(&self.bends), Arc::clone(&self.proofs));
         let commit = self.commit.clone();
         let snapshot = Snapshot {
@@ -262,7 +267,7 @@ impl Publisher {
             pools,
             regional: self.regional(),
             council: Arc::clone(&self.fleet.council),
-            failbacks: self.failbacks.memories(),
+            failbacks: self.failbacks.records(),
             warming,
             all_down,
             returning: self.returning(),
@@ -305,7 +310,7 @@ impl Publisher {
     }
 
     /// Overrides that operators set at run time.
-    pub fn overrides(&self) -> &LiveOverrides {
+    pub fn overrides(&self) -> &OverrideStore {
         &self.overrides
     }
 
@@ -315,30 +320,31 @@ impl Publisher {
     }
 
     /// All targets to probe: those of the files in force, and those of a reload that waits.
-    pub fn list(&self) -> List {
+    pub fn list(&self) -> ProbeList {
         let (mut targets, mut distrust) = (Vec::new(), &self.plan.distrust);
         if let Some(Coming { plan, board, shares, .. }) = &self.coming {
-            let coming = board.listed(|target| self.is_withdrawn(plan, target));
-            targets.extend(coming.filter(|listed| shares.probes(&listed.aim.key)));
+            let coming = board.probe_list_entries(|target| self.is_withdrawn(plan, target));
+            targets.extend(coming.filter(|listed| shares.should_probe(&listed.spec.key)));
             distrust = &plan.distrust;
         }
-        let is_there =
-            |aim: &Aim| self.coming.as_ref().is_some_and(|coming| coming.board.kin(aim).next().is_some());
-        let own = self.board.listed(|target| self.is_withdrawn(&self.plan, target));
-        let own = own.filter(|listed| self.fleet.shares.probes(&listed.aim.key));
-        targets.extend(own.filter(|listed| !is_there(&listed.aim)));
-        List { targets, distrust: distrust.clone() }
+        let is_there = |aim: &ProbeSpec| {
+            self.coming.as_ref().is_some_and(|coming| coming.board.matching_targets(aim).next().is_some())
+        };
+        let own = self.board.probe_list_entries(|target| self.is_withdrawn(&self.plan, target));
+        let own = own.filter(|listed| self.fleet.shares.should_probe(&listed.spec.key));
+        targets.extend(own.filter(|listed| !is_there(&listed.spec)));
+        ProbeList { targets, isolation_config: distrust.clone() }
     }
 
     /// Whether an override excludes a target's node from answers, be it from the files or set at run time.
-    fn is_withdrawn(&self, plan: &Plan, target: &Target) -> bool {
+    fn is_withdrawn(&self, plan: &Plan, target: &ProbeTarget) -> bool {
         let cluster = plan.inventory.cluster(target.cluster);
-        let said = self.overrides.effective(cluster, &cluster.nodes[usize::from(target.node)]);
+        let said = self.overrides.effective_override(cluster, &cluster.nodes[usize::from(target.node)]);
         said.is_some_and(|said| matches!(said.kind, OverrideKind::Drain | OverrideKind::Down))
     }
 
     /// The state of all targets.
-    pub fn board(&self) -> &Board {
+    pub fn board(&self) -> &HealthTable {
         &self.board
     }
 
@@ -354,12 +360,13 @@ impl Publisher {
     }
 
     fn override_nodes(&mut self, change: OverrideChange, now: Instant) {
-        // Lets clients return to the cleared clusters. Other nameservers of a fleet follow: see `Failbacks::confer`.
-        if let OverrideChange::Clear(target, Reach::All) = &change {
+        // Lets clients return to the cleared clusters. Other nameservers of a fleet follow: see
+        // `FailbackTracker::sync_with_peers`.
+        if let OverrideChange::Clear(target, ClearScope::All) = &change {
             self.let_back(target, now);
         }
         let before = self.news.overrides.len();
-        self.overrides.change(change, &mut self.news.overrides);
+        self.overrides.apply_change(change, &mut self.news.overrides);
         self.outdate_overridden(before);
     }
 
@@ -378,7 +385,7 @@ impl Publisher {
             self.expire_proofs(now);
         }
         let before = self.news.overrides.len();
-        self.overrides.pass(now, &mut self.news.overrides);
+        self.overrides.advance_time(now, &mut self.news.overrides);
         self.outdate_overridden(before);
         let due: Vec<_> = self.steps.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id).collect();
         self.changed |= !due.is_empty() || self.returning.values().any(|until| *until <= now);
@@ -390,7 +397,8 @@ impl Publisher {
     /// Marks the clusters as out of date that are affected by override news from index `from` on.
     fn outdate_overridden(&mut self, from: usize) {
         for news in &self.news.overrides[from..] {
-            let reached = |id: &ClusterId| news.live.target.reaches(self.plan.inventory.cluster(*id));
+            let reached =
+                |id: &ClusterId| news.runtime.target.matches_cluster(self.plan.inventory.cluster(*id));
             self.dirty.extend(self.plan.inventory.ids().filter(reached));
             self.changed = true;
         }
@@ -400,7 +408,7 @@ impl Publisher {
     fn warm(&mut self, now: Instant) {
         let Some(until) = self.warming else { return };
         // Targets that cannot be probed here never get an outcome, and are not awaited.
-        let awaited = self.board.ids().any(|id| self.board.known(id).is_awaited());
+        let awaited = self.board.target_ids().any(|id| self.board.status(id).is_awaiting_first_result());
         if !awaited || now >= until {
             self.warming = None;
             self.changed = true;

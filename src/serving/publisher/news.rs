@@ -6,9 +6,9 @@ use std::time::Duration;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::version::ZoneVersion;
 use crate::health::overrides::OverrideEvent;
-use crate::health::rounds::{DoubtNews, VerdictChange};
-use crate::health::target::Aim;
-use crate::health::verdict::Death;
+use crate::health::scheduler::{IsolationEvent, VerdictChange};
+use crate::health::target::ProbeSpec;
+use crate::health::verdict::FailureTimeline;
 use crate::places::cluster::IpFamily;
 
 /// The results of events, for alerts, logs, the page and the state directory.
@@ -22,12 +22,13 @@ pub struct News {
     pub overrides: Vec<OverrideEvent>,
     /// Clusters that are up again while their clients must wait for an operator, and those to which clients return.
     pub failbacks: Vec<FailbackNews>,
-    /// Whether [`Failbacks::kept`](crate::health::failback::Failbacks::kept) has changed.
+    /// Whether [`FailbackTracker::to_stored`](crate::health::failback::FailbackTracker::to_stored) has
+    /// changed.
     pub remembers: bool,
     /// Begins and ends of the server's distrust of its own network.
-    pub doubts: Vec<DoubtNews>,
+    pub doubts: Vec<IsolationEvent>,
     /// Nodes that died while the server distrusted its network, and that leave the answers only now.
-    pub buried: Vec<(Arc<Aim>, Death)>,
+    pub buried: Vec<(Arc<ProbeSpec>, FailureTimeline)>,
     /// Whether a new Plan came into force.
     pub loaded: bool,
     /// Whether other targets are to be probed from now on, since nameservers of the region came or went, or clusters wrote addresses.
@@ -39,12 +40,13 @@ pub struct News {
     pub certificates: Vec<CertificateNews>,
 }
 
-/// A certificate that expires soon ([`Tls::expires_within`](crate::health::check::Tls::expires_within)), or that was renewed
-/// after that.
+/// A certificate that expires soon
+/// ([`CheckTlsConfig::expires_within`](crate::health::check::CheckTlsConfig::expires_within)), or that was
+/// renewed after that.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CertificateNews {
     /// The target that presented the certificate.
-    pub aim: Arc<Aim>,
+    pub aim: Arc<ProbeSpec>,
     /// The certificate's remaining time; zero once it has expired.
     pub left: Duration,
     /// Whether the certificate was renewed; else it expires soon.

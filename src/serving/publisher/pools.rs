@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use super::failback::by_hand;
 use super::relief::Relief;
-use crate::health::board::{Board, MemberVerdict};
-use crate::health::check::probing;
-use crate::health::council::Shares;
-use crate::health::failback::{Failbacks, PoolName, Strength};
-use crate::health::overrides::{EffectiveOverride, LiveOverrides};
-use crate::health::target::{Target, TargetId};
+use crate::health::check::leaf_checks;
+use crate::health::failback::{FailbackTracker, PoolName, PoolSufficiency};
+use crate::health::overrides::{EffectiveOverride, OverrideStore};
+use crate::health::quorum::ProbeAssignment;
+use crate::health::state_table::{HealthTable, MemberVerdict};
+use crate::health::target::{ProbeTarget, TargetId};
 use crate::health::verdict::Verdict;
 use crate::places::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, IpFamily, OverrideMasks};
 use crate::serving::plan::{Plan, PoolKind};
@@ -23,11 +23,11 @@ use crate::steering::sets::SlotSets;
 /// The inputs for pools.
 pub(super) struct World<'w> {
     pub(super) plan: &'w Plan,
-    pub(super) board: &'w Board,
-    pub(super) overrides: &'w LiveOverrides,
-    pub(super) failbacks: &'w Failbacks,
+    pub(super) board: &'w HealthTable,
+    pub(super) overrides: &'w OverrideStore,
+    pub(super) failbacks: &'w FailbackTracker,
     /// Which targets this nameserver probes.
-    pub(super) shares: &'w Shares,
+    pub(super) shares: &'w ProbeAssignment,
     /// What other clusters can take.
     pub(super) relief: Relief<'w>,
     /// The vantage region whose clients the pools are for; `None`: for the clients of all regions that find the same
@@ -42,7 +42,7 @@ pub(super) struct Made {
     /// When the next step of a slow start changes the pools; `None` without a slow start.
     pub(super) step: Option<Instant>,
     /// The strengths of the pools with manual failback.
-    pub(super) strengths: Vec<(PoolName, Strength)>,
+    pub(super) strengths: Vec<(PoolName, PoolSufficiency)>,
 }
 
 /// Makes the pools of a cluster.
@@ -50,7 +50,7 @@ pub(super) fn pools_of(world: &World<'_>, id: ClusterId, targets: impl Iterator<
     let World { plan, board, overrides, now, .. } = *world;
     let cluster = plan.inventory.cluster(id);
     let effective: Vec<Option<EffectiveOverride>> =
-        cluster.nodes.iter().map(|node| overrides.effective(cluster, node)).collect();
+        cluster.nodes.iter().map(|node| overrides.effective_override(cluster, node)).collect();
     let members = IpFamily::ALL.map(|family| Members::of(cluster, family, &effective));
     let (mut next, mut strengths) = (None, Vec::new());
     let pools = plan.kinds.iter().enumerate().map(|(number, kind)| {
@@ -62,24 +62,24 @@ pub(super) fn pools_of(world: &World<'_>, id: ClusterId, targets: impl Iterator<
     });
     let pools: Vec<LivePool> = pools.collect();
     let states = targets.map(|id| {
-        let (target, known) = (board.target(id), board.known(id));
-        let (relapses, held_until) = known.tracker.relapses();
-        let judged = board.judged_alone(id);
+        let (target, known) = (board.target(id), board.status(id));
+        let (relapses, held_until) = known.tracker.flap_state();
+        let judged = board.target_verdict(id);
         // A node in hold-down that answers because its cluster needs it is not shown as down.
         let is_needed = judged.verdict == Verdict::Down
-            && judged.unheld != Verdict::Down
+            && judged.without_hold_down != Verdict::Down
             && is_answered(plan, cluster, &pools, target);
         TargetState {
             target: target.clone(),
-            own: known.tracker.dated(),
-            standing: if is_needed { judged.unheld } else { judged.verdict },
+            own: known.tracker.dated_verdict(),
+            standing: if is_needed { judged.without_hold_down } else { judged.verdict },
             is_needed,
-            vote: board.vote(id),
-            is_left: !world.shares.probes(&target.aim.key),
+            vote: board.local_vote(id),
+            is_left: !world.shares.should_probe(&target.spec.key),
             relapses,
             held_until: held_until.filter(|until| *until > now),
             certificate: board.certificate(id),
-            says: board.reported(id).clone(),
+            says: board.self_report(id).clone(),
         }
     });
     let targets = states.collect();
@@ -87,13 +87,13 @@ pub(super) fn pools_of(world: &World<'_>, id: ClusterId, targets: impl Iterator<
 }
 
 /// Whether a target's node is in any answer for which the target's check decides.
-fn is_answered(plan: &Plan, cluster: &Cluster, pools: &[LivePool], target: &Target) -> bool {
+fn is_answered(plan: &Plan, cluster: &Cluster, pools: &[LivePool], target: &ProbeTarget) -> bool {
     plan.kinds.iter().zip(pools).any(|(kind, live)| {
         kind.family == target.family()
             && live.slots.get(usize::from(target.node)).is_some_and(|slots| *slots > 0)
             && kind
                 .check_in(cluster)
-                .is_some_and(|check| probing(&plan.checks, check).contains(&target.check))
+                .is_some_and(|check| leaf_checks(&plan.checks, check).contains(&target.check))
     })
 }
 
@@ -126,7 +126,7 @@ fn pool_of(
     number: usize,
     kind: &PoolKind,
     members: &Members,
-) -> (LivePool, Option<Instant>, Option<(PoolName, Strength)>) {
+) -> (LivePool, Option<Instant>, Option<(PoolName, PoolSufficiency)>) {
     let World { plan, board, failbacks, region, now, .. } = *world;
     let cluster = plan.inventory.cluster(id);
     let deal = &plan.deals[usize::from(id.0)][kind.family as usize];
@@ -155,13 +155,13 @@ fn pool_of(
             None,
         );
     };
-    let judged = board.judged(&plan.checks, id, check, kind.family);
+    let judged = board.pool_verdicts(&plan.checks, id, check, kind.family);
     let (checked, overrides) = (member_masks(&judged, region), members.overrides);
     let name = by_hand(plan, cluster, kind);
-    let back = name.as_ref().and_then(|name| failbacks.back(name));
+    let back = name.as_ref().and_then(|name| failbacks.cleared_at(name));
     let may_start = (checked.up | checked.held) & overrides.eligible_members() & !overrides.forced_up;
     let (slow_starts, next_step) = slow_starts(&judged, may_start, cluster.slow_start, back, now);
-    let suspects = with_bits(&judged).filter_map(|(judged, bit)| match judged.unheld {
+    let suspects = with_bits(&judged).filter_map(|(judged, bit)| match judged.without_hold_down {
         Verdict::Suspect { until } if overrides.forced_up & bit == 0 => Some((bit, until)),
         _ => None,
     });
@@ -172,7 +172,7 @@ fn pool_of(
         slow_starts,
         suspects: suspects.collect(),
         min_nodes: cluster.min_nodes,
-        failed_at: name.as_ref().and_then(|name| failbacks.failed(name)),
+        failed_at: name.as_ref().and_then(|name| failbacks.failed_at(name)),
     };
     let mut state = health.state();
     if state.is_mostly_failing && world.relief.is_there(id, number) {
@@ -194,14 +194,14 @@ fn pool_of(
 }
 
 /// Whether a pool whose `working` members count as up has failed, for manual failback.
-fn strength(health: &PoolHealth, working: u128) -> Strength {
+fn strength(health: &PoolHealth, working: u128) -> PoolSufficiency {
     let (admitted, checked) = (health.overrides.eligible_members(), &health.checked);
     let is_enough = |set: u128| health.count_nodes(set) >= usize::from(health.min_nodes).max(1);
     match working | checked.drilled & admitted {
-        works if is_enough(works) => Strength::Enough,
-        _ if !is_enough(admitted) => Strength::Withdrawn,
-        works if is_enough(works | checked.unknown & admitted) => Strength::Unknown,
-        _ => Strength::TooFew,
+        works if is_enough(works) => PoolSufficiency::Enough,
+        _ if !is_enough(admitted) => PoolSufficiency::Withdrawn,
+        works if is_enough(works | checked.unknown & admitted) => PoolSufficiency::Unknown,
+        _ => PoolSufficiency::TooFew,
     }
 }
 
@@ -214,19 +214,20 @@ fn with_bits(judged: &[MemberVerdict]) -> impl Iterator<Item = (&MemberVerdict, 
 fn member_masks(judged: &[MemberVerdict], region: Option<u8>) -> MemberMasks {
     let mut masks = MemberMasks::default();
     for (judged, bit) in with_bits(judged) {
-        masks.draining |= if judged.drains { bit } else { 0 };
+        masks.draining |= if judged.is_draining { bit } else { 0 };
         masks.drilled |= if judged.is_drilled { bit } else { 0 };
-        if region.is_some_and(|region| judged.apart >> region & 1 == 1) {
-            let seen = if judged.unheld == Verdict::Down { &mut masks.near } else { &mut masks.away };
+        if region.is_some_and(|region| judged.dissenting_regions >> region & 1 == 1) {
+            let seen =
+                if judged.without_hold_down == Verdict::Down { &mut masks.near } else { &mut masks.away };
             *seen |= bit;
             continue;
         }
         match judged.verdict {
             Verdict::Up | Verdict::Suspect { .. } => masks.up |= bit,
             Verdict::Unknown => masks.unknown |= bit,
-            Verdict::Down if matches!(judged.unheld, Verdict::Up | Verdict::Suspect { .. }) => {
+            Verdict::Down if matches!(judged.without_hold_down, Verdict::Up | Verdict::Suspect { .. }) => {
                 masks.held |= bit;
-                masks.failing |= if judged.mostly_fails { bit } else { 0 };
+                masks.failing |= if judged.is_mostly_failing { bit } else { 0 };
             }
             Verdict::Down => {}
         }
@@ -245,7 +246,7 @@ fn slow_starts(
 ) -> (Vec<(u128, u8)>, Option<Instant>) {
     let (mut under_way, mut first) = (Vec::new(), None);
     for (judged, bit) in with_bits(judged).filter(|(_, bit)| !length.is_zero() && up & bit != 0) {
-        let Some(since) = judged.returned.max(back) else { continue };
+        let Some(since) = judged.recovered_at.max(back) else { continue };
         let ramp = Ramp { since, length };
         if let Some(next) = ramp.next(now) {
             under_way.push((bit, ramp.slots(now)));

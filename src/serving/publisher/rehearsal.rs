@@ -8,8 +8,8 @@ use super::Publisher;
 use super::down::is_down;
 use super::pools::{World, pools_of};
 use super::relief::{Relief, needing};
-use crate::health::board::Board;
-use crate::health::target::{Target, TargetId};
+use crate::health::state_table::HealthTable;
+use crate::health::target::{ProbeTarget, TargetId};
 use crate::health::verdict::Verdict;
 use crate::places::cluster::ClusterId;
 use crate::serving::plan::{Group, Plan};
@@ -18,11 +18,11 @@ use crate::steering::choose::Standing;
 
 impl Publisher {
     /// A publisher with all targets of a Plan up, except those that are `dead`.
-    pub fn rehearsed(plan: Arc<Plan>, dead: impl Fn(&Target) -> bool, now: Instant) -> Publisher {
+    pub fn rehearsed(plan: Arc<Plan>, dead: impl Fn(&ProbeTarget) -> bool, now: Instant) -> Publisher {
         let mut publisher = Publisher::begin(plan, Arc::default(), &[], now);
-        for id in publisher.board.ids() {
+        for id in publisher.board.target_ids() {
             let verdict = if dead(publisher.board.target(id)) { Verdict::Down } else { Verdict::Up };
-            publisher.board.presume(id, verdict, now);
+            publisher.board.simulate_verdict(id, verdict, now);
         }
         publisher
     }
@@ -43,7 +43,7 @@ impl Publisher {
     }
 
     /// The Snapshot that would follow if these targets went down too. Changes nothing in the publisher.
-    pub fn without(&self, dead: impl Fn(&Target) -> bool, now: Instant) -> Snapshot {
+    pub fn without(&self, dead: impl Fn(&ProbeTarget) -> bool, now: Instant) -> Snapshot {
         let all: Vec<ClusterId> = self.plan.inventory.ids().collect();
         self.without_some(&mut self.board.clone(), &all, dead, now)
     }
@@ -52,9 +52,9 @@ impl Publisher {
     /// publisher's, and is restored afterwards, so that thousands of failures need only one copy.
     pub fn without_some(
         &self,
-        board: &mut Board,
+        board: &mut HealthTable,
         clusters: &[ClusterId],
-        dead: impl Fn(&Target) -> bool,
+        dead: impl Fn(&ProbeTarget) -> bool,
         now: Instant,
     ) -> Snapshot {
         let mut touched: BTreeSet<_> = self.dirty.clone();
@@ -63,7 +63,7 @@ impl Publisher {
             let target = self.board.target(id);
             if dead(target) {
                 touched.insert(target.cluster);
-                presumed.push(board.presume(id, Verdict::Down, now));
+                presumed.push(board.simulate_verdict(id, Verdict::Down, now));
             }
         }
         let mut pools = self.pools.clone();
@@ -83,7 +83,7 @@ impl Publisher {
             pools[usize::from(cluster.0)] = remade(&pools, cluster);
         }
         // In reverse, since a target may have been presumed down twice.
-        presumed.into_iter().rev().for_each(|presumed| board.put_back(presumed));
+        presumed.into_iter().rev().for_each(|presumed| board.undo_simulation(presumed));
         let all_down = self.plan.groups.iter().map(|group| is_down(group, &pools)).collect();
         Snapshot {
             plan: Arc::clone(&self.plan),
@@ -96,7 +96,7 @@ impl Publisher {
             all_down,
             returning: Vec::new(),
             editions: self.editions.clone(),
-            overrides: self.overrides.standing().cloned().collect(),
+            overrides: self.overrides.active_overrides().cloned().collect(),
             doubting: self.doubting,
             no_way: self.no_way.clone(),
             isolated: self.isolated(),

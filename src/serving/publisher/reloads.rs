@@ -7,7 +7,7 @@ use std::time::Instant;
 use super::Publisher;
 use super::coming::Coming;
 use crate::dns::zone::version::{ZoneVersion, is_newer_serial};
-use crate::health::board::Board;
+use crate::health::state_table::HealthTable;
 use crate::serving::bending::{carried, same_lists};
 use crate::serving::dynamic::DynamicZones;
 use crate::serving::plan::Plan;
@@ -21,7 +21,7 @@ impl Publisher {
         let mut dynamic = DynamicZones::clone(&self.dynamic);
         dynamic.follow(&plan);
         let plan = dynamic.seated(&plan);
-        let board = self.board.carried(plan.targets.clone(), now);
+        let board = self.board.rebuild_for_targets(plan.targets.clone(), now);
         let shares = self.fleet.shares_of(&plan);
         let coming = Coming::new(plan, Arc::new(dynamic), board, shares, now);
         match self.warming.is_none() && coming.would_lose_a_cluster(&self.plan, &self.board) {
@@ -34,7 +34,7 @@ impl Publisher {
     }
 
     /// Puts the Plan of a load in force.
-    pub(super) fn take(&mut self, plan: Arc<Plan>, board: Board, now: Instant) {
+    pub(super) fn take(&mut self, plan: Arc<Plan>, board: HealthTable, now: Instant) {
         let editions = self.following(&plan);
         let known = |edition: &Arc<ZoneVersion>| {
             self.editions.iter().flatten().any(|last| Arc::ptr_eq(last, edition))
@@ -49,7 +49,7 @@ impl Publisher {
     }
 
     /// Puts the clusters, nodes and services of a Plan in force.
-    pub(super) fn seat(&mut self, plan: Arc<Plan>, board: Board, now: Instant) {
+    pub(super) fn seat(&mut self, plan: Arc<Plan>, board: HealthTable, now: Instant) {
         self.board = board;
         self.pools = plan.inventory.ids().map(|_| Arc::new(ClusterPools::default())).collect();
         self.dirty = plan.inventory.ids().collect();

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Publisher;
-use crate::health::check::{Http, Kind};
-use crate::health::quality::Load;
-use crate::health::target::Target;
+use crate::health::check::{CheckKind, HttpCheck};
+use crate::health::quality::ReportedLoad;
+use crate::health::target::ProbeTarget;
 use crate::places::cluster::ClusterId;
 use crate::places::geo::location_table::LocationTable;
 use crate::serving::bending::{Bending, Measured};
@@ -29,7 +29,7 @@ const LEARNT: f64 = 1e-3;
 /// taken to be at `fullest` of its capacity before: 1 is full.
 pub fn foreseen(
     plan: &Arc<Plan>,
-    dead: impl Fn(&Target) -> bool,
+    dead: impl Fn(&ProbeTarget) -> bool,
     places: &LocationTable,
     fullest: f64,
     now: Instant,
@@ -64,16 +64,18 @@ pub fn known(plan: &Plan) -> Option<String> {
 fn reports_load(plan: &Plan) -> Vec<bool> {
     let tells = |id: ClusterId| {
         let mut targets = plan.targets.iter().filter(|target| target.cluster == id);
-        plan.settings.access.tells_load() || targets.any(|target| pulls_load(&target.aim.check.kind))
+        plan.settings.access.tells_load() || targets.any(|target| pulls_load(&target.spec.check.kind))
     };
     plan.inventory.ids().map(tells).collect()
 }
 
 /// Whether a check is configured to read a node's load. Nodes may also send it unasked in a header, which the files cannot show.
-fn pulls_load(kind: &Kind) -> bool {
+fn pulls_load(kind: &CheckKind) -> bool {
     match kind {
-        Kind::Http(Http { load, .. }) | Kind::Https(Http { load, .. }, _) => load.is_some(),
-        Kind::Exec(_) | Kind::Agent => true,
+        CheckKind::Http(HttpCheck { load, .. }) | CheckKind::Https(HttpCheck { load, .. }, _) => {
+            load.is_some()
+        }
+        CheckKind::Exec(_) | CheckKind::Agent => true,
         _ => false,
     }
 }
@@ -138,16 +140,16 @@ impl Resting {
     }
 
     /// The loads that nodes report, in clusters that do so.
-    fn loads(&self, snapshot: &Snapshot, carried: &[f64], capacities: &[f64]) -> Vec<Load> {
+    fn loads(&self, snapshot: &Snapshot, carried: &[f64], capacities: &[f64]) -> Vec<ReportedLoad> {
         let clusters = snapshot.plan.inventory.clusters.iter().zip(carried.iter().zip(capacities));
         let reporting = clusters.zip(&self.reporting).filter(|(_, tells)| **tells);
         let loads = reporting.flat_map(|((cluster, (carried, capacity)), _)| {
             let used = (carried / capacity).min(USED_MAX);
-            cluster.nodes.iter().map(move |node| Load {
+            cluster.nodes.iter().map(move |node| ReportedLoad {
                 cluster: Arc::clone(&cluster.key),
                 node: Arc::clone(&node.key),
                 used,
-                at: self.now,
+                reported_at: self.now,
             })
         });
         loads.collect()

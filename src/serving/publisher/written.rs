@@ -84,7 +84,7 @@ impl Publisher {
             && change(Arc::make_mut(&mut coming.dynamic))
         {
             coming.plan = coming.dynamic.seated(&coming.plan);
-            coming.board = coming.board.carried(coming.plan.targets.clone(), now);
+            coming.board = coming.board.rebuild_for_targets(coming.plan.targets.clone(), now);
             self.news.shared = true;
         }
         change(Arc::make_mut(&mut self.dynamic))
@@ -94,7 +94,7 @@ impl Publisher {
     fn update_nodes(&mut self, now: Instant) {
         let plan = self.dynamic.seated(&self.plan);
         if !Arc::ptr_eq(&plan, &self.plan) {
-            let board = self.board.carried(plan.targets.clone(), now);
+            let board = self.board.rebuild_for_targets(plan.targets.clone(), now);
             self.seat(plan, board, now);
             self.news.shared = true;
         }

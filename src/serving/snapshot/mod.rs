@@ -13,13 +13,13 @@ use self::outage::Outage;
 use crate::dns::dnssec::signer::SigningState;
 use crate::dns::zone::acme_challenge::ChallengeStore;
 use crate::dns::zone::version::ZoneVersion;
-use crate::health::certificate::Certificate;
-use crate::health::council::{Council, Vote};
-use crate::health::doubt::NoWay;
-use crate::health::failback::Memories;
-use crate::health::note::SelfReport;
-use crate::health::overrides::{EffectiveOverride, LiveOverride};
-use crate::health::target::Target;
+use crate::health::certificate::CertificateExpiry;
+use crate::health::failback::FailbackRecords;
+use crate::health::isolation_detector::ConnectivityLoss;
+use crate::health::overrides::{EffectiveOverride, RuntimeOverride};
+use crate::health::probe_details::SelfReport;
+use crate::health::quorum::{Quorum, TargetVote};
+use crate::health::target::ProbeTarget;
 use crate::health::verdict::{DatedVerdict, Verdict};
 use crate::places::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, IpFamily, Node};
 use crate::serving::dynamic::DynamicZones;
@@ -99,7 +99,7 @@ impl LivePool {
 #[derive(Clone, Debug)]
 pub struct TargetState {
     /// The target.
-    pub target: Target,
+    pub target: ProbeTarget,
     /// This nameserver's own verdict on the target, with its age and cause.
     pub own: DatedVerdict,
     /// The verdict that answers use. It differs from `own` where a fleet decides, while verdicts are frozen, until
@@ -110,7 +110,7 @@ pub struct TargetState {
     /// cluster are up.
     pub is_needed: bool,
     /// This nameserver's vote in a fleet.
-    pub vote: Vote,
+    pub vote: TargetVote,
     /// Whether other nameservers of the fleet probe the target instead of this one.
     pub is_left: bool,
     /// How many times in a row the target went down soon after it had recovered.
@@ -118,7 +118,7 @@ pub struct TargetState {
     /// When the target's hold-down for such relapses ends; `None`: it is not held down.
     pub held_until: Option<Instant>,
     /// The target's last certificate; `None` where it has shown none.
-    pub certificate: Option<Certificate>,
+    pub certificate: Option<CertificateExpiry>,
     /// What the node last reported about itself.
     pub says: SelfReport,
 }
@@ -143,9 +143,9 @@ pub struct Snapshot {
     /// list for any other region. Empty: no region differs.
     pub regional: Vec<Vec<Arc<ClusterPools>>>,
     /// The votes of the other nameservers in a fleet.
-    pub council: Arc<Council>,
+    pub council: Arc<Quorum>,
     /// What this nameserver remembers of clusters with manual failback, for the others of its fleet.
-    pub failbacks: Arc<Memories>,
+    pub failbacks: Arc<FailbackRecords>,
     /// Whether the first probes are still under way. Steered answers wait for them.
     pub warming: bool,
     /// For each group of the Plan, whether all of its clusters are down.
@@ -165,16 +165,16 @@ pub struct Snapshot {
     /// Since when the server distrusts its own network; verdicts are frozen meanwhile.
     pub doubting: Option<Instant>,
     /// Why probes cannot leave this server, if it distrusts its network for that reason.
-    pub no_way: Option<Arc<NoWay>>,
+    pub no_way: Option<Arc<ConnectivityLoss>>,
     /// For each address family, whether this server may have lost its own connectivity to the nodes, so that its health checks
     /// prove nothing about them.
     pub isolated: [bool; 2],
     /// Overrides in force, the newest last.
-    pub overrides: Vec<Arc<LiveOverride>>,
+    pub overrides: Vec<Arc<RuntimeOverride>>,
     /// Overrides that begin later, the next one first.
-    pub scheduled: Vec<Arc<LiveOverride>>,
+    pub scheduled: Vec<Arc<RuntimeOverride>>,
     /// Overrides that expired recently.
-    pub expired: Vec<Arc<LiveOverride>>,
+    pub expired: Vec<Arc<RuntimeOverride>>,
     /// What signs answers.
     pub signing: Arc<SigningState>,
 }

@@ -95,8 +95,11 @@ impl Setup {
             }
             Step::Suspect { address } => {
                 let targets = &zone.desk.world.snapshot.plan.targets;
-                let target =
-                    targets.iter().find(|of| of.aim.address() == all[address % all.len()]).unwrap().clone();
+                let target = targets
+                    .iter()
+                    .find(|of| of.spec.format_address() == all[address % all.len()])
+                    .unwrap()
+                    .clone();
                 zone.desk.world.suspect(&target, Duration::from_secs(3));
             }
             // Only dynamic names raise an alert if an override removes the one cluster that a rule allows.
@@ -165,7 +168,7 @@ fn moves(zone: &Zone, moves: &mut OpenMoves) -> Vec<String> {
 fn prediction(zone: &Zone) -> Vec<String> {
     let world = &zone.desk.world;
     let [before, after] = [false, true]
-        .map(|is_out| world.publisher().without(|of| is_out && &*of.aim.key.cluster == "sgp", world.now));
+        .map(|is_out| world.publisher().without(|of| is_out && &*of.spec.key.cluster == "sgp", world.now));
     let key = |id| &before.plan.inventory.cluster(id).key;
     let elsewhere = next(&before, &after).elsewhere;
     let mut lines: Vec<_> =

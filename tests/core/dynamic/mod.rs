@@ -100,7 +100,7 @@ impl Zone {
     fn probe(&mut self, address: &str, is_up: bool) {
         let world = &mut self.desk.world;
         for target in world.snapshot.plan.targets.clone() {
-            match address == "all" || target.aim.address() == address {
+            match address == "all" || target.spec.format_address() == address {
                 true if is_up => world.up(&target),
                 true => world.down(&target),
                 false => {}

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::health::check::Kind;
-use steerdns::health::target::Target;
+use steerdns::health::check::CheckKind;
+use steerdns::health::target::ProbeTarget;
 use steerdns::insight::alert::account::{Account, Wrong};
 use steerdns::insight::alert::standing::of_snapshot;
 use steerdns::insight::alert::viewers::Viewers;
@@ -52,9 +52,9 @@ fn impacts(zone: &Zone) -> Vec<(String, Viewers)> {
 }
 
 /// The target of a node under any check.
-fn target(zone: &Zone, node: &str) -> Target {
+fn target(zone: &Zone, node: &str) -> ProbeTarget {
     let targets = &zone.desk.world.snapshot.plan.targets;
-    targets.iter().find(|target| target.aim.key.node.starts_with(node)).unwrap().clone()
+    targets.iter().find(|target| target.spec.key.node.starts_with(node)).unwrap().clone()
 }
 
 /// The probes of written nodes: cluster, node, check and HTTP Host.
@@ -62,9 +62,10 @@ fn probes(zone: &Zone) -> Vec<String> {
     let plan = &zone.desk.world.snapshot.plan;
     let written =
         plan.targets.iter().filter(|target| plan.inventory.cluster(target.cluster).writer.is_some());
-    let line = |target: &Target| {
-        let host = if let Kind::Http(http) = &target.aim.check.kind { http.host.as_deref() } else { None };
-        let key = &target.aim.key;
+    let line = |target: &ProbeTarget| {
+        let host =
+            if let CheckKind::Http(http) = &target.spec.check.kind { http.host.as_deref() } else { None };
+        let key = &target.spec.key;
         format!("{}/{} {} {}", key.cluster, key.node, key.check, host.unwrap_or("-"))
     };
     written.map(line).collect()
@@ -128,7 +129,7 @@ fn the_history_records_the_failover_of_a_single_name_until_the_name_is_deleted()
 fn a_drain_of_one_address_predicts_the_failover_of_its_name() {
     let zone = two_names("");
     let world = &zone.desk.world;
-    let after = world.publisher().without(|target| target.aim.address() == "203.0.113.2", world.now);
+    let after = world.publisher().without(|target| target.spec.format_address() == "203.0.113.2", world.now);
     let elsewhere = next(&world.snapshot, &after).elsewhere;
     let keys: Vec<&str> =
         elsewhere.iter().map(|gets| &*after.plan.inventory.cluster(gets.cluster).key).collect();
@@ -331,7 +332,7 @@ fn cnames_to_load_balancers_are_probed_and_steered() {
         assert_eq!(cnames(&mut zone, rtype), [&*east, &*west]);
     }
     assert_eq!(zone.ask(Some("ams"), "app", "A").1, ["app 300 CNAME west.elb.example.net."]);
-    let by_name = target(&zone, "east-").aim.by_name.clone().unwrap();
+    let by_name = target(&zone, "east-").spec.named_host.clone().unwrap();
     let may_probe = |ip: &str| by_name.may_probe(ip.parse().unwrap());
     assert!(["198.51.100.7", "2001:db8::1"].into_iter().all(may_probe));
     let private = [

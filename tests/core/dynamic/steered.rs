@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::health::target::Target;
+use steerdns::health::target::ProbeTarget;
 use steerdns::server::asked::Asked;
 use steerdns::serving::impact::away::{Audience, away};
 use steerdns::serving::impact::clients::names_left;
@@ -66,7 +66,7 @@ fn steered_answers_have_the_ttl_that_probes_keep_and_less_in_doubt() {
     let ttl_s = |zone: &mut Zone| zone.answer("solo", "A", NEAR_SIN).message.answers[0].ttl;
     assert_eq!(ttl_s(&mut zone), 20, "the cluster wrote 0");
     let targets = zone.desk.world.snapshot.plan.targets.clone();
-    let target = targets.iter().find(|target| target.aim.address() == "203.0.113.2").unwrap();
+    let target = targets.iter().find(|target| target.spec.format_address() == "203.0.113.2").unwrap();
     zone.desk.world.suspect(target, Duration::from_secs(3));
     assert_eq!(ttl_s(&mut zone), 3);
 }
@@ -95,9 +95,9 @@ fn an_address_is_probed_once_and_further_names_for_it_make_no_plan() {
     assert!(Arc::ptr_eq(&plan, &zone.desk.world.snapshot.plan));
     let probed = |zone: &Zone| {
         let list = zone.desk.world.publisher().list().targets;
-        let written = list.iter().filter(|listed| listed.aim.address().starts_with("203."));
+        let written = list.iter().filter(|listed| listed.spec.format_address().starts_with("203."));
         written
-            .map(|listed| format!("{}/{}", listed.aim.key.cluster, listed.aim.key.node))
+            .map(|listed| format!("{}/{}", listed.spec.key.cluster, listed.spec.key.node))
             .collect::<Vec<_>>()
     };
     assert_eq!(probed(&zone), ["ams/203-0-113-101", "sin-k8s/203-0-113-1", "sin-k8s/203-0-113-2"]);
@@ -178,7 +178,7 @@ fn records_that_a_reload_stops_serving_come_back_with_a_revert() {
     );
     let snapshot = &zone.desk.world.snapshot;
     assert!(
-        snapshot.plan.targets.iter().all(|target| target.aim.address() != "203.0.113.1"),
+        snapshot.plan.targets.iter().all(|target| target.spec.format_address() != "203.0.113.1"),
         "no probe leaves `networks`"
     );
     assert_eq!(
@@ -217,7 +217,7 @@ fn guards_count_the_names_that_only_the_clusters_taken_out_wrote() {
     let zone = written();
     let world = &zone.desk.world;
     let left = |cluster: &str| {
-        let after = world.publisher().without(|target| &*target.aim.key.cluster == cluster, world.now);
+        let after = world.publisher().without(|target| &*target.spec.key.cluster == cluster, world.now);
         names_left(&world.snapshot, &after)
     };
     assert_eq!(left("sin-k8s"), ["solo.k8s.example.com. A"]);
@@ -287,8 +287,8 @@ fn written_addresses_take_no_viewers_of_services_from_a_cluster_that_mostly_fail
     let mut zone = written();
     zone.probe("198.51.100.21", false);
     let world = &mut zone.desk.world;
-    let own = |target: &&Target| &*target.aim.key.cluster == "sin";
-    let failing: Vec<Target> = world.snapshot.plan.targets.iter().filter(own).cloned().collect();
+    let own = |target: &&ProbeTarget| &*target.spec.key.cluster == "sin";
+    let failing: Vec<ProbeTarget> = world.snapshot.plan.targets.iter().filter(own).cloned().collect();
     failing.iter().for_each(|target| world.fail_partly(target, 3));
     let pools = &world.snapshot.pools[usize::from(failing[0].cluster.0)].pools;
     let failing: Vec<_> = pools.iter().filter(|live| live.is_mostly_failing).collect();

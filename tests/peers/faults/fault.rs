@@ -3,8 +3,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use steerdns::health::check::{Http, HttpMethod, HttpVersion, Kind, Rejected, Rtmp, Srt};
-use steerdns::health::resource::{Flv, Hls, Resource};
+use steerdns::health::check::{
+    CheckKind, HttpCheck, HttpMethod, HttpVersion, RtmpCheck, SrtCheck, SrtRejectPolicy,
+};
+use steerdns::health::http_resource::{FlvCheck, HlsCheck, HttpResource};
 
 use super::farm::{Ports, Role};
 use super::relay::Over;
@@ -78,7 +80,7 @@ impl Fault {
 pub(crate) struct Subject {
     /// What it is called in tables.
     pub(crate) word: &'static str,
-    pub(crate) kind: Kind,
+    pub(crate) kind: CheckKind,
     pub(crate) at: SocketAddr,
     pub(crate) server: Role,
     /// Whether the probe judges a stream.
@@ -93,30 +95,35 @@ pub(crate) struct Subject {
 /// All probed subjects.
 pub(crate) fn subjects(at: &Ports) -> Vec<Subject> {
     let rtmp = |play: Option<&str>| {
-        Kind::Rtmp(Rtmp { app: "live".into(), host: None, play: play.map(String::from), publish: None })
+        CheckKind::Rtmp(RtmpCheck {
+            app: "live".into(),
+            host: None,
+            play: play.map(String::from),
+            publish: None,
+        })
     };
-    let hls = Hls { at: resource("/hls/show.m3u8"), live: true, max_age: Some(MAX_AGE) };
-    let flv = Flv { at: resource("/live/show.flv"), tags: TAGS };
-    let srt = Srt { streamid: None, rejected: Rejected::Succeeds, publish: None };
+    let hls = HlsCheck { resource: resource("/hls/show.m3u8"), live: true, max_age: Some(MAX_AGE) };
+    let flv = FlvCheck { resource: resource("/live/show.flv"), min_tags: TAGS };
+    let srt = SrtCheck { streamid: None, on_reject: SrtRejectPolicy::Pass, publish: None };
     let subject = |word, kind, at, server, of_stream, over, wrong: fn(&[u8]) -> Vec<u8>| {
         let rule = if word == "hls" { MAX_AGE } else { Duration::ZERO };
         Subject { word, kind, at, server, of_stream, over, wrong, rule }
     };
     vec![
-        subject("http", Kind::Http(alive()), at.http, Role::Nginx, false, Over::Tcp, unavailable),
+        subject("http", CheckKind::Http(alive()), at.http, Role::Nginx, false, Over::Tcp, unavailable),
         subject("rtmp", rtmp(None), at.rtmp, Role::Nginx, false, Over::Tcp, other_version),
         subject("rtmp, play", rtmp(Some("show")), at.rtmp, Role::Nginx, true, Over::Tcp, other_version),
-        subject("hls", Kind::Hls(hls), at.http, Role::Nginx, true, Over::Tcp, unavailable),
-        subject("flv", Kind::Flv(flv), at.node_http, Role::Node, true, Over::Tcp, unavailable),
-        subject("srt", Kind::Srt(srt), at.srt, Role::Srt, false, Over::Udp, old_srt),
-        subject("stun", Kind::Stun, at.stun, Role::Turn, false, Over::Udp, unauthorized),
+        subject("hls", CheckKind::Hls(hls), at.http, Role::Nginx, true, Over::Tcp, unavailable),
+        subject("flv", CheckKind::Flv(flv), at.node_http, Role::Node, true, Over::Tcp, unavailable),
+        subject("srt", CheckKind::Srt(srt), at.srt, Role::Srt, false, Over::Udp, old_srt),
+        subject("stun", CheckKind::Stun, at.stun, Role::Turn, false, Over::Udp, unauthorized),
     ]
 }
 
 /// A request for a file that contains `alive`.
-fn alive() -> Http {
-    Http {
-        version: HttpVersion::One,
+fn alive() -> HttpCheck {
+    HttpCheck {
+        version: HttpVersion::Http1,
         method: HttpMethod::Get,
         path: "/alive".into(),
         host: None,
@@ -129,8 +136,8 @@ fn alive() -> Http {
     }
 }
 
-fn resource(path: &str) -> Resource {
-    Resource { path: path.into(), host: None, headers: Vec::new(), tls: None }
+fn resource(path: &str) -> HttpResource {
+    HttpResource { path: path.into(), host: None, headers: Vec::new(), tls: None }
 }
 
 /// An HTTP response with status 503.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use steerdns::health::check::{Check, Http, HttpMethod, HttpVersion, Kind, Rtmp};
+use steerdns::health::check::{CheckKind, HealthCheck, HttpCheck, HttpMethod, HttpVersion, RtmpCheck};
 
 use super::watch::{Watch, check};
 use crate::support::home::{Home, command};
@@ -47,12 +47,18 @@ pub(crate) fn prove(long: bool) {
     let lossy: Vec<_> =
         LOSSES.into_iter().zip(1..).map(|(percent, n)| Lossy::new(percent, n, http, rtmp, &extent)).collect();
     let checks = [
-        (check("tcp", Kind::Tcp), http),
-        (check("http", Kind::Http(asked())), http),
-        (check("rtmp", Kind::Rtmp(Rtmp { app: "live".into(), host: None, play: None, publish: None })), rtmp),
+        (check("tcp", CheckKind::Tcp), http),
+        (check("http", CheckKind::Http(asked())), http),
+        (
+            check(
+                "rtmp",
+                CheckKind::Rtmp(RtmpCheck { app: "live".into(), host: None, play: None, publish: None }),
+            ),
+            rtmp,
+        ),
     ];
-    let targets = |lossy: &Lossy| -> Vec<(Arc<Check>, SocketAddr)> {
-        let to = |(check, port): &(Arc<Check>, u16)| {
+    let targets = |lossy: &Lossy| -> Vec<(Arc<HealthCheck>, SocketAddr)> {
+        let to = |(check, port): &(Arc<HealthCheck>, u16)| {
             let (check, port) = (check.clone(), *port);
             lossy
                 .addresses
@@ -115,9 +121,9 @@ impl Lossy {
     }
 }
 
-fn asked() -> Http {
-    Http {
-        version: HttpVersion::One,
+fn asked() -> HttpCheck {
+    HttpCheck {
+        version: HttpVersion::Http1,
         method: HttpMethod::Get,
         path: "/".into(),
         host: None,

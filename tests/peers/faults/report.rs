@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use steerdns::health::promise::Detection;
+use steerdns::health::detection_bound::DetectionBound;
 
 use super::fault::Fault;
 use super::watch::check;
@@ -41,11 +41,11 @@ pub(crate) struct Report {
 impl Measured {
     /// The limits for removal and recovery, from the check's settings and the probe's extra time.
     fn limits(&self) -> [Duration; 2] {
-        let check = check(self.probe, steerdns::health::check::Kind::Tcp);
+        let check = check(self.probe, steerdns::health::check::CheckKind::Tcp);
         let to_come_back = check.interval * (check.rise + 1) + check.timeout + STARTS;
         let [before, behind] = self.stalled;
         [
-            Detection::worst(&check).total() + self.rule + GRANTED + before,
+            DetectionBound::worst_case(&check).total() + self.rule + GRANTED + before,
             to_come_back + self.rule + GRANTED + behind,
         ]
     }

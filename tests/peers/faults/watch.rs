@@ -5,18 +5,18 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use steerdns::health::check::{Check, Kind};
-use steerdns::health::known::TargetVerdict;
-use steerdns::health::rounds::{List, Listed};
-use steerdns::health::target::{Aim, TargetKey};
-use steerdns::health::verdict::{Outcome, Verdict};
+use steerdns::health::check::{CheckKind, HealthCheck};
+use steerdns::health::scheduler::{ProbeList, ProbeListEntry};
+use steerdns::health::target::{ProbeSpec, TargetKey};
+use steerdns::health::target_status::TargetVerdict;
+use steerdns::health::verdict::{ProbeResult, Verdict};
 use steerdns::io::probe::schedule::{AT_ONCE_DEFAULT, ProberMessage, run};
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 
 /// A check with the defaults of clusters.toml.
-pub(crate) fn check(key: &str, kind: Kind) -> Arc<Check> {
-    Arc::new(Check::new(key, kind, 1))
+pub(crate) fn check(key: &str, kind: CheckKind) -> Arc<HealthCheck> {
+    Arc::new(HealthCheck::new(key, kind, 1))
 }
 
 /// A prober at work.
@@ -25,7 +25,7 @@ pub(crate) struct Watch {
     held: Arc<Mutex<Held>>,
     /// The prober's threads, which end with it.
     _threads: Runtime,
-    _lists: watch::Sender<Arc<List>>,
+    _lists: watch::Sender<Arc<ProbeList>>,
 }
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ struct Held {
     known: Vec<TargetVerdict>,
     turns: Vec<Turn>,
     /// The last outcome of each target.
-    last: HashMap<usize, (Instant, Outcome)>,
+    last: HashMap<usize, (Instant, ProbeResult)>,
 }
 
 /// Counts of a target's verdict changes.
@@ -57,15 +57,15 @@ pub(crate) struct Turn {
 
 impl Watch {
     /// Starts to probe these targets, which are numbered by position. Checks with the same key are the same.
-    pub(crate) fn start(list: &[(Arc<Check>, SocketAddr)]) -> Watch {
+    pub(crate) fn start(list: &[(Arc<HealthCheck>, SocketAddr)]) -> Watch {
         let now = Instant::now();
         let targets = list.iter().enumerate().map(|(n, (check, at))| {
             let node = n.to_string().into();
             let key = TargetKey { cluster: "c".into(), node, address: at.ip(), check: check.key.clone() };
-            let aim = Arc::new(Aim { key, probe: *at, check: check.clone(), by_name: None });
-            Listed { aim, known: TargetVerdict::unknown(now), withdrawn: false }
+            let aim = Arc::new(ProbeSpec { key, probe_addr: *at, check: check.clone(), named_host: None });
+            ProbeListEntry { spec: aim, status: TargetVerdict::unknown(now), is_withdrawn: false }
         });
-        let listed = List { targets: targets.collect(), ..List::default() };
+        let listed = ProbeList { targets: targets.collect(), ..ProbeList::default() };
         let known = vec![TargetVerdict::unknown(now); list.len()];
         let (lists, taken) = watch::channel(Arc::new(listed));
         let (tell, told) = mpsc::channel(4096);
@@ -100,10 +100,10 @@ impl Watch {
     /// The state of a target in words.
     pub(crate) fn told(&self, target: usize) -> String {
         let held = self.held.lock().unwrap();
-        let what = held.known[target].tracker.dated();
+        let what = held.known[target].tracker.dated_verdict();
         let cause = what.cause.as_ref().map(ToString::to_string).unwrap_or_default();
         let last = held.last.get(&target).map(|(at, outcome)| (at.elapsed(), outcome));
-        format!("{}, {cause}; last seen: {last:?}", what.verdict.word())
+        format!("{}, {cause}; last seen: {last:?}", what.verdict.as_str())
     }
 
     /// The verdict changes of a target since a moment, oldest first.
@@ -113,7 +113,7 @@ impl Watch {
     }
 }
 
-fn number(aim: &Aim) -> usize {
+fn number(aim: &ProbeSpec) -> usize {
     aim.key.node.parse().unwrap()
 }
 
@@ -122,16 +122,16 @@ async fn hear(mut told: mpsc::Receiver<ProberMessage>, held: Arc<Mutex<Held>>) {
         let mut held = held.lock().unwrap();
         match told {
             ProberMessage::Seen(observation) => {
-                let seen = (observation.seen.at, observation.seen.outcome);
-                held.last.insert(number(&observation.aim), seen);
+                let seen = (observation.timed.timestamp, observation.timed.result);
+                held.last.insert(number(&observation.spec), seen);
             }
             ProberMessage::Reported(report) => {
-                for (aim, known) in report.known {
+                for (aim, known) in report.statuses {
                     held.known[number(&aim)] = known;
                 }
-                for turned in report.turned {
+                for turned in report.verdict_changes {
                     let cause = turned.cause.as_ref().map(ToString::to_string).unwrap_or_default();
-                    let target = number(&turned.aim);
+                    let target = number(&turned.spec);
                     held.turns.push(Turn { target, at: Instant::now(), to: turned.to, cause });
                 }
             }

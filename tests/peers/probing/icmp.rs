@@ -4,7 +4,7 @@ use crate::support::missing;
 use std::net::SocketAddr;
 use std::process::Command;
 
-use steerdns::health::check::{Icmp, Kind, Loss};
+use steerdns::health::check::{CheckKind, IcmpCheck, IcmpLossLimit};
 use steerdns::io::probe::Memory;
 use steerdns::io::probe::prepared::Prepared;
 
@@ -16,8 +16,8 @@ const WITHIN: &str = "STEERDNS_WITHIN";
 const V4: &str = "127.0.0.1:0";
 const V6: &str = "[::1]:0";
 
-fn icmp() -> Kind {
-    Kind::Icmp(Icmp { loss: None })
+fn icmp() -> CheckKind {
+    CheckKind::Icmp(IcmpCheck { loss: None })
 }
 
 fn at(text: &str) -> SocketAddr {
@@ -112,7 +112,7 @@ async fn while_too_many_are_lost_an_echo_that_comes_back_fails_too() {
     if !within("probing::icmp::while_too_many_are_lost_an_echo_that_comes_back_fails_too", "1 0", true) {
         return;
     }
-    let aim = aim(Kind::Icmp(Icmp { loss: Some(Loss { max: 0.2, window: 10 }) }), at(V4));
+    let aim = aim(CheckKind::Icmp(IcmpCheck { loss: Some(IcmpLossLimit { max: 0.2, window: 10 }) }), at(V4));
     let (prepared, memory) = (Prepared::new(&aim.check), Memory::default());
     let probe = |allowed| remembering(&aim, &prepared, &memory, allowed);
     for _ in 0..7 {
@@ -134,7 +134,7 @@ async fn a_withdrawn_echo_is_a_lost_one() {
     if !within("probing::icmp::a_withdrawn_echo_is_a_lost_one", "1 0", true) {
         return;
     }
-    let aim = aim(Kind::Icmp(Icmp { loss: Some(Loss { max: 0.2, window: 5 }) }), at(V4));
+    let aim = aim(CheckKind::Icmp(IcmpCheck { loss: Some(IcmpLossLimit { max: 0.2, window: 5 }) }), at(V4));
     let (prepared, memory) = (Prepared::new(&aim.check), Memory::default());
     lose("icmp type echo-request");
     for _ in 0..4 {

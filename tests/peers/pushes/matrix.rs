@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::health::check::{Kind, PUSH_TIMEOUT, Rejected, Srt};
+use steerdns::health::check::{CheckKind, PUBLISH_TIMEOUT, SrtCheck, SrtRejectPolicy};
 use tempfile::TempDir;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
@@ -26,7 +26,7 @@ const HAPROXY: &str = "/usr/sbin/haproxy";
 #[derive(Clone)]
 struct Route {
     name: &'static str,
-    kind: Kind,
+    kind: CheckKind,
     at: SocketAddr,
     passphrase: Option<&'static str>,
 }
@@ -49,7 +49,7 @@ async fn run_matrix(name: &str, server: &Program, routes: &[Route], refusal: &st
     expect(&format!("{name}, right key"), routes, KEY, LONG, "succeeded").await;
     expect(&format!("{name}, wrong key"), routes, "wrong", LONG, refusal).await;
     server.signal("STOP");
-    expect(&format!("{name}, frozen"), routes, KEY, PUSH_TIMEOUT, "no answer within").await;
+    expect(&format!("{name}, frozen"), routes, KEY, PUBLISH_TIMEOUT, "no answer within").await;
     server.signal("CONT");
     expect(&format!("{name}, resumed"), routes, KEY, LONG, "succeeded").await;
 }
@@ -63,7 +63,7 @@ fn home_with_certificate() -> TempDir {
 }
 
 /// The routes to an RTMP server, directly and through HAProxy, which runs until it is dropped.
-async fn rtmp_routes(plain: Kind, server: SocketAddr) -> (Vec<Route>, Program) {
+async fn rtmp_routes(plain: CheckKind, server: SocketAddr) -> (Vec<Route>, Program) {
     let (home, [tcp, encrypted, impatient]) = (home_with_certificate(), [(); 3].map(|()| free_port()));
     let config = format!(
         "global\n maxconn 100\ndefaults\n mode tcp\n timeout connect 20s\n timeout client 60s\n timeout server 60s\n\
@@ -72,8 +72,8 @@ async fn rtmp_routes(plain: Kind, server: SocketAddr) -> (Vec<Route>, Program) {
     );
     fs::write(home.path().join("haproxy.cfg"), config).unwrap();
     let haproxy = Program::start_in(HAPROXY, &["-db", "-q", "-f", "haproxy.cfg"], home.path());
-    listens(Kind::Rtmp(rtmp("live", None)), impatient).await;
-    let route = |name, kind: &Kind, at| Route { name, kind: kind.clone(), at, passphrase: None };
+    listens(CheckKind::Rtmp(rtmp("live", None)), impatient).await;
+    let route = |name, kind: &CheckKind, at| Route { name, kind: kind.clone(), at, passphrase: None };
     let routes = vec![
         route("direct", &plain, server),
         route("HAProxy", &plain, tcp),
@@ -83,13 +83,13 @@ async fn rtmp_routes(plain: Kind, server: SocketAddr) -> (Vec<Route>, Program) {
     (routes, haproxy)
 }
 
-fn over_tls(plain: &Kind) -> Kind {
-    let Kind::Rtmp(rtmp) = plain else { panic!("not RTMP: {plain:?}") };
-    Kind::Rtmps(rtmp.clone(), tls(None))
+fn over_tls(plain: &CheckKind) -> CheckKind {
+    let CheckKind::Rtmp(rtmp) = plain else { panic!("not RTMP: {plain:?}") };
+    CheckKind::Rtmps(rtmp.clone(), tls(None))
 }
 
 /// The routes to an SRT listener, directly and through a relay.
-async fn srt_routes(kind: Kind, server: SocketAddr, passphrase: Option<&'static str>) -> [Route; 2] {
+async fn srt_routes(kind: CheckKind, server: SocketAddr, passphrase: Option<&'static str>) -> [Route; 2] {
     listens(srt(None), server).await;
     let routes = [("direct", server), ("UDP relay", udp_relay(server).await)];
     routes.map(|(name, at)| Route { name, kind: kind.clone(), at, passphrase })
@@ -162,8 +162,12 @@ async fn libsrt(
     let (port, latency_ms) = (at.port().to_string(), latency_ms.to_string());
     let words: Vec<_> = [script, &port, mode, KEY, &latency_ms].into_iter().chain(passphrase).collect();
     let listener = Program::start(python, &words);
-    let push = Srt { streamid: None, rejected: Rejected::Fails, publish: Some("probe?key=${KEY}".into()) };
-    Some((srt_routes(Kind::Srt(push), at, passphrase).await, listener))
+    let push = SrtCheck {
+        streamid: None,
+        on_reject: SrtRejectPolicy::Fail,
+        publish: Some("probe?key=${KEY}".into()),
+    };
+    Some((srt_routes(CheckKind::Srt(push), at, passphrase).await, listener))
 }
 
 async fn mediamtx_over_rtmp() {
@@ -195,7 +199,7 @@ async fn libsrt_over_srt(name: &str, passphrase: Option<&'static str>) {
 async fn push_to_libsrt(mode: &str, latency_ms: u32, passphrase: Option<&'static str>, expected: &str) {
     let Some((routes, _listener)) = libsrt(mode, latency_ms, passphrase).await else { return };
     let case = format!("libsrt that {mode}, latency {latency_ms} ms, passphrase {}", passphrase.is_some());
-    expect(&case, &routes, KEY, PUSH_TIMEOUT, expected).await;
+    expect(&case, &routes, KEY, PUBLISH_TIMEOUT, expected).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -240,10 +244,10 @@ async fn play_back(
     let [script, key_file] = ["script", "key"].map(|file| home.path().join(file).display().to_string());
     fs::write(&script, shown(SECTION, "sh").remove(0)).unwrap();
     fs::write(&key_file, format!("{key}\n")).unwrap();
-    let Kind::Exec(mut exec) = check(SECTION, name) else { panic!("`{name}` is not an exec check") };
+    let CheckKind::Exec(mut exec) = check(SECTION, name) else { panic!("`{name}` is not an exec check") };
     let urls = exec.command[2..].iter().map(|url| url.replace(from, to));
     exec.command = ["/bin/bash".into(), script, key_file].into_iter().chain(urls).collect();
-    Prober::new(Kind::Exec(exec), at).within(allowed).outcome().await
+    Prober::new(CheckKind::Exec(exec), at).within(allowed).outcome().await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use steerdns::health::check::{Exec, Kind};
+use steerdns::health::check::{CheckKind, ExecCheck};
 use tempfile::TempDir;
 
 use super::{FFMPEG, KEY, check, holds_the_picture, listens, reads_load, rtmp, shown};
@@ -80,7 +80,7 @@ impl Nginx {
         fs::write(home.path().join("nginx.conf"), config).unwrap();
         fs::write(home.path().join("load.xsl"), shown("nginx-rtmp", "xml").remove(0)).unwrap();
         let program = Program::start(NGINX, &["-p", &root, "-c", "nginx.conf", "-e", "error.log"]);
-        listens(Kind::Rtmp(rtmp("live", None)), at).await;
+        listens(CheckKind::Rtmp(rtmp("live", None)), at).await;
         Some(Nginx { rtmp: at, http, backend, calls, program, home })
     }
 
@@ -93,7 +93,7 @@ impl Nginx {
 async fn nginx_takes_the_pushes_of_the_page_and_tells_its_load() {
     let Some(nginx) = Nginx::start().await else { return };
     let push = |kind, at, key| Prober::new(kind, at).knowing(Some(key), None).within(LONG);
-    let apart = push(Kind::Rtmp(rtmp("probe", Some("probe"))), nginx.rtmp, "");
+    let apart = push(CheckKind::Rtmp(rtmp("probe", Some("probe"))), nginx.rtmp, "");
     assert_eq!(apart.outcome().await, "succeeded");
     assert!(nginx.calls.lock().unwrap().is_empty(), "the application for probes runs no hooks");
 
@@ -107,7 +107,7 @@ async fn nginx_takes_the_pushes_of_the_page_and_tells_its_load() {
     assert_eq!(refused, "publish: closed after `publish`: does the server let the probe publish?");
 
     let (proxy, roots) = encrypted(nginx.rtmp).await;
-    let rtmps = Kind::Rtmps(rtmp("live", Some("probe?key=${KEY}")), tls(Some(&roots)));
+    let rtmps = CheckKind::Rtmps(rtmp("live", Some("probe?key=${KEY}")), tls(Some(&roots)));
     assert_eq!(push(rtmps, proxy, KEY).outcome().await, "succeeded");
     reads_load("nginx-rtmp", nginx.http, nginx.rtmp, &format!("show?key={KEY}")).await;
 }
@@ -118,7 +118,7 @@ async fn the_wrapper_of_the_page_lets_a_push_by_ffmpeg_fail() {
     // The patience is that of a busy machine.
     let script = shown("A push by ffmpeg", "sh").remove(0).replace("KILL 4", "KILL 19");
     let command = vec!["/bin/sh".into(), "-c".into(), script];
-    let exec = Kind::Exec(Exec { command, load: "load".into(), unknown_fails: false });
+    let exec = CheckKind::Exec(ExecCheck { command, load_label: "load".into(), unknown_is_failure: false });
     let prober = Prober::new(exec, nginx.rtmp).within(LONG);
     let told = prober.outcome().await;
     assert!(told.starts_with("command: ") && told.contains("ffmpeg could not publish"), "{told}");
@@ -154,7 +154,7 @@ async fn a_server_that_accepts_connections_but_no_streams_leaves_the_answers_wit
         answers(&["192.0.2.12"]);
         let unseen = began.elapsed();
         assert!(unseen < Duration::from_secs(ttl_s), "{fault:?}: {unseen:?}");
-        let connects = Prober::new(Kind::Rtmp(rtmp("live", None)), one.rtmp).within(LONG);
+        let connects = Prober::new(CheckKind::Rtmp(rtmp("live", None)), one.rtmp).within(LONG);
         assert_eq!(connects.outcome().await, "succeeded", "a check without `publish` sees nothing");
 
         let began = Instant::now();

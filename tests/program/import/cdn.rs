@@ -117,12 +117,12 @@ fn route_53s_cnames_and_aliases_lead_to_names_each_with_its_own_check() {
         let hosts: Vec<String> = world
             .targets(cluster, None)
             .iter()
-            .map(|target| format!("{:?}", target.aim.check.kind))
+            .map(|target| format!("{:?}", target.spec.check.kind))
             .filter(|kind| kind.contains("Https"))
             .collect();
         assert!(hosts.iter().all(|kind| kind.contains(&host)) && !hosts.is_empty(), "{hosts:?}");
     }
-    for target in world.targets("all", None).iter().filter(|target| target.aim.by_name.is_none()) {
+    for target in world.targets("all", None).iter().filter(|target| target.spec.named_host.is_none()) {
         world.down(target);
     }
     gets(&world, &[("spare.example.com", "A", GERMAN, "dualstack.lb-1.eu-central-1.elb.amazonaws.com")]);

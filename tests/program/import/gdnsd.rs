@@ -72,7 +72,7 @@ fn a_backup_behind_a_map_takes_no_clients_from_it() {
     for target in world
         .targets("all", None)
         .iter()
-        .filter(|target| target.aim.key.address.to_string().starts_with("192.0.2."))
+        .filter(|target| target.spec.key.address.to_string().starts_with("192.0.2."))
     {
         world.down(target);
     }

@@ -118,7 +118,7 @@ fn of_the_first_group_that_is_up_the_nearest_answers() {
     let (mut world, _) = started(written(Peer::Pdns, &[("example.com.zone", &zone)]));
     gets(&world, &[("b.example.com", "A", GERMAN, "91.0.0.1"), ("b.example.com", "A", AMERICAN, "8.8.8.8")]);
     for target in
-        world.targets("all", None).iter().filter(|target| target.aim.key.address.to_string() != "192.0.2.9")
+        world.targets("all", None).iter().filter(|target| target.spec.key.address.to_string() != "192.0.2.9")
     {
         world.down(target);
     }

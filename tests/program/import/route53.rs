@@ -102,7 +102,7 @@ fn a_failover_to_names_by_place_keeps_the_places() {
         ],
     );
     let all = world.targets("all", None);
-    for target in all.iter().filter(|target| !target.aim.key.address.to_string().ends_with(".250")) {
+    for target in all.iter().filter(|target| !target.spec.key.address.to_string().ends_with(".250")) {
         world.down(target);
     }
     gets(&world, &[(play, "A", GERMAN, "192.0.2.250"), (play, "A", AMERICAN, "192.0.2.250")]);
@@ -172,7 +172,7 @@ fn places_that_lead_to_a_failover_keep_both() {
     let www = "www.example.com";
     gets(&world, &[(www, "A", GERMAN, "192.0.2.2"), (www, "A", AMERICAN, "192.0.2.1")]);
     for target in
-        world.targets("all", None).iter().filter(|target| target.aim.key.address.to_string() == "192.0.2.1")
+        world.targets("all", None).iter().filter(|target| target.spec.key.address.to_string() == "192.0.2.1")
     {
         world.down(target);
     }
@@ -214,7 +214,7 @@ fn a_check_that_is_disabled_holds_its_nodes() {
         gets(&world, &[(&format!("{name}.example.com"), "A", GERMAN, address)]);
     }
     let primaries = world.targets("all", None);
-    for target in primaries.iter().filter(|target| target.aim.key.address.to_string().ends_with('1')) {
+    for target in primaries.iter().filter(|target| target.spec.key.address.to_string().ends_with('1')) {
         world.down(target);
     }
     for (name, address) in

@@ -45,7 +45,7 @@ fn a_plan_of_new_resources_has_its_zones_checks_and_pools_by_their_references() 
         "the private zone is not published"
     );
     assert_eq!(
-        ["eu-central-1", "us-east-1"].map(|key| world.targets(key, None)[0].aim.check.port),
+        ["eu-central-1", "us-east-1"].map(|key| world.targets(key, None)[0].spec.check.port),
         [1935, 1936]
     );
     kill(&mut world, "eu");
@@ -106,7 +106,7 @@ fn route53s_routing_policies_are_those_of_its_own_lists() {
             ("any.example.com", "A", GERMAN, "192.0.2.9"),
         ],
     );
-    assert_eq!(world.targets("primary", None)[0].aim.check.port, 80);
+    assert_eq!(world.targets("primary", None)[0].spec.check.port, 80);
     kill(&mut world, "primary");
     gets(&world, &[("in.example.com", "A", GERMAN, "192.0.2.4")]);
     tells(
@@ -153,7 +153,7 @@ fn googles_policies_are_regions_weights_and_a_backup() {
     );
     let shares = shares(&world, "some.example.com", "A");
     assert!(shares["192.0.2.5"] > 80 && shares["192.0.2.6"] > 2, "{shares:?}");
-    assert_eq!(world.targets("primary", None)[0].aim.check.port, 8080);
+    assert_eq!(world.targets("primary", None)[0].spec.check.port, 8080);
     kill(&mut world, "primary");
     gets(&world, &[("in.example.com", "A", JAPANESE, "192.0.2.2")]);
     tells(&remarks, &["`trickle_ratio`", "`enable_geo_fencing`", "is signed there"]);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rcgen::{BasicConstraints, CertificateParams, CustomExtension, DnType, IsCa, KeyPair};
-use steerdns::health::check::{Kind, Tls};
+use steerdns::health::check::{CheckKind, CheckTlsConfig};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
@@ -50,7 +50,7 @@ fn pem(der: &[u8]) -> String {
     format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(der))
 }
 
-fn trusting(der: &[u8]) -> Tls {
+fn trusting(der: &[u8]) -> CheckTlsConfig {
     tls(Some(&pem(der).into_bytes().into()))
 }
 
@@ -74,12 +74,12 @@ async fn unusual_certificates_pass_if_unverified_or_listed_in_roots() {
         for version in ALL_VERSIONS {
             let to = server(certificate, &key, version).await;
             for accepting in [tls(None), trusting(certificate)] {
-                assert_eq!(probe(Kind::Https(http(), accepting.clone()), to).await, "succeeded");
-                assert_eq!(probe(Kind::Tls(accepting, vec![]), to).await, "succeeded");
+                assert_eq!(probe(CheckKind::Https(http(), accepting.clone()), to).await, "succeeded");
+                assert_eq!(probe(CheckKind::Tls(accepting, vec![]), to).await, "succeeded");
             }
-            let other_name = Tls { sni: Some("other.example".into()), ..trusting(certificate) };
-            for rejecting in [other_name, trusting(other), Tls { verify: true, ..tls(None) }] {
-                let outcome = probe(Kind::Tls(rejecting, vec![]), to).await;
+            let other_name = CheckTlsConfig { sni: Some("other.example".into()), ..trusting(certificate) };
+            for rejecting in [other_name, trusting(other), CheckTlsConfig { verify: true, ..tls(None) }] {
+                let outcome = probe(CheckKind::Tls(rejecting, vec![]), to).await;
                 assert!(outcome.starts_with("tls: invalid peer certificate"), "{outcome}");
             }
         }
@@ -92,7 +92,7 @@ async fn a_server_without_the_certificates_key_always_fails() {
         for version in ALL_VERSIONS {
             let to = server(&certificate, &KeyPair::generate().unwrap(), version).await;
             for how in [tls(None), trusting(&certificate)] {
-                let outcome = probe(Kind::Tls(how, vec![]), to).await;
+                let outcome = probe(CheckKind::Tls(how, vec![]), to).await;
                 assert_eq!(outcome, "tls: invalid peer certificate: BadSignature");
             }
         }

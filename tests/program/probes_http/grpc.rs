@@ -7,18 +7,18 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
 use hyper::header::HeaderMap;
 use hyper::{Response, Version};
-use steerdns::health::check::Kind;
-use steerdns::health::resource::{Grpc, Resource};
+use steerdns::health::check::CheckKind;
+use steerdns::health::http_resource::{GrpcCheck, HttpResource};
 
 use crate::support::web::{Asked, acceptor, certificate, probe, roots, tls, web};
 
 type Answering = fn(&Asked) -> Answer;
 type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
-fn grpc(service: &str, tls: Option<steerdns::health::check::Tls>) -> Kind {
+fn grpc(service: &str, tls: Option<steerdns::health::check::CheckTlsConfig>) -> CheckKind {
     let path = "/grpc.health.v1.Health/Check".into();
-    let at = Resource { path, host: None, headers: Vec::new(), tls };
-    Kind::Grpc(Grpc { at, service: service.into() })
+    let at = HttpResource { path, host: None, headers: Vec::new(), tls };
+    CheckKind::Grpc(GrpcCheck { resource: at, service: service.into() })
 }
 
 /// The server's answer: `up` is serving, `down` is not, others are unknown.

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::Response;
-use steerdns::health::check::Kind;
-use steerdns::health::resource::{Flv, Hls, Resource};
+use steerdns::health::check::CheckKind;
+use steerdns::health::http_resource::{FlvCheck, HlsCheck, HttpResource};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -17,12 +17,12 @@ use crate::support::checks::{CheckCase, until_cases_hold, write_cases};
 use crate::support::site::World;
 use crate::support::web::{Asked, Prober, acceptor, certificate, ok, probe, roots, status, tls, web};
 
-fn at(path: &str) -> Resource {
-    Resource { path: path.into(), host: None, headers: Vec::new(), tls: None }
+fn at(path: &str) -> HttpResource {
+    HttpResource { path: path.into(), host: None, headers: Vec::new(), tls: None }
 }
 
-fn hls(path: &str) -> Hls {
-    Hls { at: at(path), live: true, max_age: None }
+fn hls(path: &str) -> HlsCheck {
+    HlsCheck { resource: at(path), live: true, max_age: None }
 }
 
 /// A media playlist of three segments of one second.
@@ -45,8 +45,8 @@ async fn shows(text: &Arc<Mutex<String>>) -> SocketAddr {
 async fn a_playlist_that_stands_still_fails_after_its_age_and_recovers_with_the_next_segment() {
     let text = Arc::new(Mutex::new(playlist(7)));
     let to = shows(&text).await;
-    let how = Hls { max_age: Some(Duration::from_millis(300)), ..hls("/live.m3u8") };
-    let prober = Prober::new(Kind::Hls(how), to);
+    let how = HlsCheck { max_age: Some(Duration::from_millis(300)), ..hls("/live.m3u8") };
+    let prober = Prober::new(CheckKind::Hls(how), to);
     let began = std::time::Instant::now();
     assert_eq!(prober.outcome().await, "succeeded", "the first look");
     // The probe fails, but not before `max_age`.
@@ -77,14 +77,14 @@ async fn an_ended_an_empty_and_a_foreign_playlist_are_told() {
     ];
     for (text, told) in cases {
         let to = shows(&Arc::new(Mutex::new(text))).await;
-        let prober = Prober::new(Kind::Hls(hls("/")), to).within(Duration::from_secs(5));
+        let prober = Prober::new(CheckKind::Hls(hls("/")), to).within(Duration::from_secs(5));
         assert_eq!(prober.outcome().await, told);
     }
-    let recorded = Hls { live: false, ..hls("/") };
+    let recorded = HlsCheck { live: false, ..hls("/") };
     let to = shows(&Arc::new(Mutex::new(playlist(1) + "#EXT-X-ENDLIST\n"))).await;
-    assert_eq!(probe(Kind::Hls(recorded), to).await, "succeeded");
+    assert_eq!(probe(CheckKind::Hls(recorded), to).await, "succeeded");
     let gone = web(None, |_| async { status(404, "") }).await;
-    assert_eq!(probe(Kind::Hls(hls("/a.m3u8")), gone).await, "status: 404 for `/a.m3u8`");
+    assert_eq!(probe(CheckKind::Hls(hls("/a.m3u8")), gone).await, "status: 404 for `/a.m3u8`");
 }
 
 /// A server with a master playlist for this first variant; the media playlist is at `/live/low/a.m3u8?t=1`.
@@ -103,7 +103,7 @@ async fn master(variant: &str) -> SocketAddr {
 
 #[tokio::test]
 async fn the_first_variant_of_a_master_playlist_is_followed_at_the_same_host_alone() {
-    let kind = || Kind::Hls(hls("/live/all.m3u8"));
+    let kind = || CheckKind::Hls(hls("/live/all.m3u8"));
     for variant in ["low/a.m3u8?t=1", "./low/../low/a.m3u8?t=1", "/live/low/a.m3u8?t=1"] {
         assert_eq!(probe(kind(), master(variant).await).await, "succeeded", "{variant}");
     }
@@ -142,8 +142,8 @@ async fn variants_and_redirects_may_have_spaces_and_non_ascii_names() {
         }
     })
     .await;
-    assert_eq!(probe(Kind::Hls(hls("/index.m3u8")), to).await, "succeeded");
-    let missing = probe(Kind::Hls(hls("/live/all.m3u8")), master("é.m3u8").await).await;
+    assert_eq!(probe(CheckKind::Hls(hls("/index.m3u8")), to).await, "succeeded");
+    let missing = probe(CheckKind::Hls(hls("/live/all.m3u8")), master("é.m3u8").await).await;
     assert_eq!(missing, "status: 404 for `/live/%C3%A9.m3u8`");
 }
 
@@ -174,9 +174,9 @@ async fn a_stream_of_mediamtx_is_played_by_its_session() {
         }
     })
     .await;
-    assert_eq!(probe(Kind::Hls(hls("/live/index.m3u8")), to).await, "succeeded");
+    assert_eq!(probe(CheckKind::Hls(hls("/live/index.m3u8")), to).await, "succeeded");
     assert_eq!(
-        probe(Kind::Hls(hls("/live/video1_stream.m3u8")), to).await,
+        probe(CheckKind::Hls(hls("/live/video1_stream.m3u8")), to).await,
         "status: 401 for `/live/video1_stream.m3u8`"
     );
 }
@@ -191,11 +191,11 @@ async fn a_redirect_to_another_host_or_without_end_is_told() {
     })
     .await;
     assert_eq!(
-        probe(Kind::Hls(hls("/away.m3u8")), to).await,
+        probe(CheckKind::Hls(hls("/away.m3u8")), to).await,
         "status: 302 for `/away.m3u8` leads to `http://cdn.example.com/a.m3u8`: it lies at another host, which is not probed"
     );
     assert_eq!(
-        probe(Kind::Hls(hls("/live.m3u8")), to).await,
+        probe(CheckKind::Hls(hls("/live.m3u8")), to).await,
         "status: more than 5 redirects, the last to `/again.m3u8`"
     );
 }
@@ -217,13 +217,13 @@ async fn a_playlist_behind_tls_is_followed_with_its_host_and_headers() {
     let mut how = tls(Some(&roots(&valid)));
     how.sni = Some("127.0.0.1".into());
     let (host, headers) = (Some("play.example.com".into()), vec![("X-Token".into(), "t".into())]);
-    let resource = Resource { host, headers, tls: Some(how), ..at("/all.m3u8") };
-    assert_eq!(probe(Kind::Hls(Hls { at: resource, ..hls("/") }), to).await, "succeeded");
+    let resource = HttpResource { host, headers, tls: Some(how), ..at("/all.m3u8") };
+    assert_eq!(probe(CheckKind::Hls(HlsCheck { resource, ..hls("/") }), to).await, "succeeded");
     assert_eq!(fetched.load(Ordering::Relaxed), 2);
 }
 
-fn flv(tags: u32) -> Kind {
-    Kind::Flv(Flv { at: at("/live/a.flv"), tags })
+fn flv(tags: u32) -> CheckKind {
+    CheckKind::Flv(FlvCheck { resource: at("/live/a.flv"), min_tags: tags })
 }
 
 /// A server that answers 200 with these octets in chunks, and then ends or falls silent.

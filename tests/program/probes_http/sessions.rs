@@ -9,8 +9,8 @@ use hmac::{Hmac, KeyInit, Mac};
 use http_body_util::Full;
 use hyper::{Method, Response};
 use sha1::Sha1;
-use steerdns::health::check::Kind;
-use steerdns::health::resource::{Resource, Whip};
+use steerdns::health::check::CheckKind;
+use steerdns::health::http_resource::{HttpResource, WhipCheck};
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
@@ -122,9 +122,9 @@ fn mac(before: &[u8], password: &str) -> Vec<u8> {
     mac.finalize().into_bytes().to_vec()
 }
 
-fn whip(post: bool) -> Kind {
-    let at = Resource { path: "/whip".into(), host: None, headers: Vec::new(), tls: None };
-    Kind::Whip(Whip { at, post, token: Some("t0ken".into()) })
+fn whip(post: bool) -> CheckKind {
+    let at = HttpResource { path: "/whip".into(), host: None, headers: Vec::new(), tls: None };
+    CheckKind::Whip(WhipCheck { resource: at, post, token: Some("t0ken".into()) })
 }
 
 const OWN: &str = "1 1 udp 1 127.0.0.1 {port} typ host";

@@ -1,7 +1,7 @@
 //! HTTP/1.1 and HTTP/2.
 
 use hyper::{Response, Version};
-use steerdns::health::check::{Http, HttpVersion, Kind};
+use steerdns::health::check::{CheckKind, HttpCheck, HttpVersion};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -15,27 +15,27 @@ async fn version(asked: Asked) -> Response<http_body_util::Full<bytes::Bytes>> {
     }
 }
 
-fn speaks(version: HttpVersion, body: &str) -> Http {
-    Http { version, body: Some(body.into()), ..http() }
+fn speaks(version: HttpVersion, body: &str) -> HttpCheck {
+    HttpCheck { version, body: Some(body.into()), ..http() }
 }
 
 #[tokio::test]
 async fn over_tls_the_version_is_agreed_on() {
     let valid = certificate(30);
-    let https = |http| Kind::Https(http, tls(Some(&roots(&valid))));
+    let https = |http| CheckKind::Https(http, tls(Some(&roots(&valid))));
     let both = web(Some(acceptor(&valid, &["h2", "http/1.1"])), version).await;
     let old = web(Some(acceptor(&valid, &["http/1.1"])), version).await;
     let silent = web(Some(acceptor(&valid, &[])), version).await;
     for (how, body, to) in [
-        (HttpVersion::One, "one", both),
-        (HttpVersion::Two, "two", both),
+        (HttpVersion::Http1, "one", both),
+        (HttpVersion::Http2, "two", both),
         (HttpVersion::Any, "two", both),
         (HttpVersion::Any, "one", old),
         (HttpVersion::Any, "one", silent),
     ] {
         assert_eq!(probe(https(speaks(how, body)), to).await, "succeeded", "{how:?}");
     }
-    let two = || https(speaks(HttpVersion::Two, "two"));
+    let two = || https(speaks(HttpVersion::Http2, "two"));
     let refused = probe(two(), old).await;
     assert!(refused.starts_with("tls: received fatal alert"), "{refused}");
     assert_eq!(probe(two(), silent).await, "tls: the server does not choose HTTP/2");
@@ -44,8 +44,8 @@ async fn over_tls_the_version_is_agreed_on() {
 #[tokio::test]
 async fn without_tls_http_2_is_spoken_with_prior_knowledge() {
     let to = web(None, version).await;
-    assert_eq!(probe(Kind::Http(speaks(HttpVersion::Two, "two")), to).await, "succeeded");
-    assert_eq!(probe(Kind::Http(speaks(HttpVersion::One, "one")), to).await, "succeeded");
+    assert_eq!(probe(CheckKind::Http(speaks(HttpVersion::Http2, "two")), to).await, "succeeded");
+    assert_eq!(probe(CheckKind::Http(speaks(HttpVersion::Http1, "one")), to).await, "succeeded");
 }
 
 #[tokio::test]
@@ -58,37 +58,37 @@ async fn over_http_2_host_path_and_headers_are_those_of_the_check() {
         status(if asked { 200 } else { 400 }, "")
     })
     .await;
-    let how = Http {
-        version: HttpVersion::Two,
+    let how = HttpCheck {
+        version: HttpVersion::Http2,
         host: Some("play.example.com".into()),
         path: "/live?a=b".into(),
         headers: vec![("X-Token".into(), "t".into())],
         ..http()
     };
-    assert_eq!(probe(Kind::Http(how), to).await, "succeeded");
+    assert_eq!(probe(CheckKind::Http(how), to).await, "succeeded");
 }
 
 #[tokio::test]
 async fn failures_over_http_2_are_told() {
-    let two = || Http { version: HttpVersion::Two, ..http() };
+    let two = || HttpCheck { version: HttpVersion::Http2, ..http() };
     let broken = web(None, |_| async { status(503, "") }).await;
-    assert_eq!(probe(Kind::Http(two()), broken).await, "status: 503 for `/`, not 200-299");
+    assert_eq!(probe(CheckKind::Http(two()), broken).await, "status: 503 for `/`, not 200-299");
     let mute = raw(|mut stream| async move {
         let mut octets = [0; 4096];
         while matches!(stream.read(&mut octets).await, Ok(1..)) {}
     })
     .await;
-    assert_eq!(probe(Kind::Http(two()), mute).await, "request: no answer within 2000 ms");
+    assert_eq!(probe(CheckKind::Http(two()), mute).await, "request: no answer within 2000 ms");
     let old = raw(|mut stream| async move {
         let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
         let mut octets = [0; 4096];
         while matches!(stream.read(&mut octets).await, Ok(1..)) {}
     })
     .await;
-    let told = probe(Kind::Http(two()), old).await;
+    let told = probe(CheckKind::Http(two()), old).await;
     assert!(told.starts_with("request: http2 error"), "{told}");
     let closing = raw(|_| async {}).await;
-    let told = probe(Kind::Http(two()), closing).await;
+    let told = probe(CheckKind::Http(two()), closing).await;
     assert!(told.starts_with("request: "), "{told}");
 }
 
@@ -107,7 +107,7 @@ async fn a_peer_that_never_stops_pinging_holds_no_probe() {
         }
     })
     .await;
-    let told = probe(Kind::Http(Http { version: HttpVersion::Two, ..http() }), to).await;
+    let told = probe(CheckKind::Http(HttpCheck { version: HttpVersion::Http2, ..http() }), to).await;
     assert!(told.starts_with("request: "), "{told}");
     went.recv().await.unwrap();
 }

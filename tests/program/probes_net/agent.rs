@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use steerdns::health::check::Kind;
-use steerdns::health::note::Note;
+use steerdns::health::check::CheckKind;
+use steerdns::health::probe_details::ProbeDetail;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
@@ -25,13 +25,13 @@ async fn agent(says: &str, stays: bool) -> SocketAddr {
 
 #[tokio::test]
 async fn an_agent_is_taken_at_its_word() {
-    let load = |used: f64| Note::Load { used };
+    let load = |used: f64| ProbeDetail::Load { used };
     let cases = [
-        ("up\n", "succeeded", vec![Note::Drain(false)]),
-        ("ready 75%\r\n", "succeeded", vec![Note::Drain(false), load(0.25)]),
-        ("up 120%\n", "succeeded", vec![Note::Drain(false)]),
-        ("drain\n", "succeeded", vec![Note::Drain(true)]),
-        ("0%\n", "succeeded", vec![Note::Drain(true), load(1.0)]),
+        ("up\n", "succeeded", vec![ProbeDetail::Drain(false)]),
+        ("ready 75%\r\n", "succeeded", vec![ProbeDetail::Drain(false), load(0.25)]),
+        ("up 120%\n", "succeeded", vec![ProbeDetail::Drain(false)]),
+        ("drain\n", "succeeded", vec![ProbeDetail::Drain(true)]),
+        ("0%\n", "succeeded", vec![ProbeDetail::Drain(true), load(1.0)]),
         ("down#disk full\n", "agent: down: disk full", vec![]),
         ("maint\nup\n", "agent: maint", vec![]),
         ("up stopped\n", "agent: stopped", vec![]),
@@ -40,7 +40,7 @@ async fn an_agent_is_taken_at_its_word() {
     for (says, told, notes) in cases {
         // The line's end is enough: the agent need not close.
         for stays in [true, false] {
-            let heard = learned(Kind::Agent, agent(says, stays).await, LONG).await;
+            let heard = learned(CheckKind::Agent, agent(says, stays).await, LONG).await;
             assert_eq!(heard, (told.to_owned(), notes.clone()), "{says}");
         }
     }
@@ -56,6 +56,6 @@ async fn an_agent_without_a_whole_line_fails() {
     ];
     for (says, stays, told) in cases {
         let allowed = if told.contains("no answer") { SHORT } else { LONG };
-        assert_eq!(learned(Kind::Agent, agent(says, stays).await, allowed).await.0, told, "{says}");
+        assert_eq!(learned(CheckKind::Agent, agent(says, stays).await, allowed).await.0, told, "{says}");
     }
 }

@@ -1,14 +1,21 @@
 //! DNS: NSD over UDP and TCP, and servers that misbehave.
 
 use steerdns::dns::wire::name::Name;
-use steerdns::health::check::{Dns, DnsOver, Kind};
+use steerdns::health::check::{CheckKind, DnsCheck, DnsCheckTransport};
 
 use super::fake::{datagrams, nobody};
 use crate::support::probing::{LONG, SHORT, probe};
 
-fn dns(name: &str) -> Dns {
+fn dns(name: &str) -> DnsCheck {
     let name = Name::parse(name, Some(&Name::root())).unwrap();
-    Dns { name, rtype: 1, over: DnsOver::Udp, rcode: 0, answers: 1, authoritative: true }
+    DnsCheck {
+        name,
+        rtype: 1,
+        transport: DnsCheckTransport::Udp,
+        rcode: 0,
+        min_answers: 1,
+        authoritative: true,
+    }
 }
 
 #[tokio::test]
@@ -24,9 +31,9 @@ async fn what_answers_another_question_is_not_heard() {
         vec![vec![], response(1, b'w'), response(0, b'v'), heard.to_vec()]
     })
     .await;
-    let told = probe(Kind::Dns(dns("www.example.com")), strangers.at, SHORT).await;
+    let told = probe(CheckKind::Dns(dns("www.example.com")), strangers.at, SHORT).await;
     assert_eq!(told, "query: no answer within 400 ms");
-    assert_eq!(probe(Kind::Dns(dns("a.example")), nobody().await, LONG).await, "connect: refused");
+    assert_eq!(probe(CheckKind::Dns(dns("a.example")), nobody().await, LONG).await, "connect: refused");
 }
 
 #[tokio::test]
@@ -37,6 +44,6 @@ async fn a_lost_query_is_no_failure() {
         if number == 0 { vec![] } else { vec![octets] }
     })
     .await;
-    let how = Dns { answers: 0, ..dns("www.example.com") };
-    assert_eq!(probe(Kind::Dns(how), answers.at, LONG / 4).await, "succeeded");
+    let how = DnsCheck { min_answers: 0, ..dns("www.example.com") };
+    assert_eq!(probe(CheckKind::Dns(how), answers.at, LONG / 4).await, "succeeded");
 }

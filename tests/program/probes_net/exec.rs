@@ -4,23 +4,23 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
-use steerdns::health::check::{Exec, Kind};
-use steerdns::health::note::Note;
+use steerdns::health::check::{CheckKind, ExecCheck};
+use steerdns::health::probe_details::ProbeDetail;
 use steerdns::io::probe::prepared::Prepared;
 use steerdns::io::probe::{Memory, once};
 use tempfile::TempDir;
 
 use crate::support::probing::{LONG, aim, learned};
 
-fn exec(words: &[&str]) -> Kind {
-    Kind::Exec(Exec {
+fn exec(words: &[&str]) -> CheckKind {
+    CheckKind::Exec(ExecCheck {
         command: words.iter().map(|word| (*word).to_owned()).collect(),
-        load: "load".into(),
-        unknown_fails: false,
+        load_label: "load".into(),
+        unknown_is_failure: false,
     })
 }
 
-fn shell(script: &str) -> Kind {
+fn shell(script: &str) -> CheckKind {
     exec(&["/bin/sh", "-c", script])
 }
 
@@ -32,11 +32,11 @@ fn somewhere() -> SocketAddr {
 async fn the_exit_status_judges_and_the_first_line_tells_why() {
     let local = |what: &str| format!("Local({what:?})");
     let cases = [
-        ("echo all is well", "succeeded".into(), vec![Note::Warning(None)]),
+        ("echo all is well", "succeeded".into(), vec![ProbeDetail::Warning(None)]),
         (
             "echo 'disk is filling | load=37%;;;;'; exit 1",
             "succeeded".into(),
-            vec![Note::Warning(Some("disk is filling".into())), Note::Load { used: 0.37 }],
+            vec![ProbeDetail::Warning(Some("disk is filling".into())), ProbeDetail::Load { used: 0.37 }],
         ),
         ("echo CRITICAL - refused; echo more; exit 2", "command: CRITICAL - refused".into(), vec![]),
         ("exit 2", "command: critical".into(), vec![]),
@@ -109,7 +109,7 @@ async fn a_flood_of_words_is_cut_and_no_obstacle() {
 }
 
 /// A script that writes the PIDs of its processes into a file of the directory, one a line.
-fn script(directory: &TempDir, text: &str) -> Kind {
+fn script(directory: &TempDir, text: &str) -> CheckKind {
     let path = directory.path().join("probe");
     std::fs::write(&path, format!("#!/bin/sh\ncd {}\n{text}\n", directory.path().display())).unwrap();
     std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).unwrap();
@@ -176,7 +176,7 @@ async fn a_withdrawn_probe_takes_all_that_its_command_started_with_it() {
 async fn what_a_command_leaves_running_neither_holds_it_up_nor_stays() {
     let directory = tempfile::tempdir().unwrap();
     let kind = script(&directory, "sleep 1000 & echo $! >>pids\necho fine\nexit 1");
-    let warning = vec![Note::Warning(Some("fine".into()))];
+    let warning = vec![ProbeDetail::Warning(Some("fine".into()))];
     assert_eq!(learned(kind, somewhere(), LONG).await, ("succeeded".into(), warning));
     gone(&pids(&directory)).await;
 }
@@ -222,7 +222,7 @@ async fn the_dead_take_no_turn_of_the_living() {
 /// Runs all probes concurrently, and returns their outcomes in words.
 async fn join<F>(probes: impl Iterator<Item = F>) -> Vec<String>
 where
-    F: Future<Output = (steerdns::health::verdict::Outcome, Vec<Note>)>,
+    F: Future<Output = (steerdns::health::verdict::ProbeResult, Vec<ProbeDetail>)>,
 {
     let mut probes: Vec<_> = probes.map(Box::pin).collect();
     let mut told = vec![None; probes.len()];

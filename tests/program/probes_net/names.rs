@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Instant;
 
 use steerdns::dns::wire::name::{Name, wire_len};
-use steerdns::health::check::Kind;
-use steerdns::health::target::{Aim, ByName};
+use steerdns::health::check::CheckKind;
+use steerdns::health::target::{NamedHost, ProbeSpec};
 use steerdns::io::probe::Memory;
 use steerdns::io::probe::prepared::Prepared;
 use steerdns::places::geo::location::Prefix;
@@ -32,7 +32,7 @@ enum Mode {
 
 /// A target with the name [`NAME`], its resolver, and what its probes remember.
 struct Named {
-    aim: Aim,
+    aim: ProbeSpec,
     prepared: Prepared,
     memory: Memory,
     mode: Arc<AtomicU8>,
@@ -44,10 +44,10 @@ impl Named {
         let mode = Arc::new(AtomicU8::new(Mode::Answers as u8));
         let now = Arc::clone(&mode);
         let resolver = datagrams(move |_, heard| response(heard, now.load(Ordering::SeqCst))).await;
-        let mut aim = aim(Kind::Tcp, ([0, 1, 2, 3], port).into());
+        let mut aim = aim(CheckKind::Tcp, ([0, 1, 2, 3], port).into());
         let name = Name::parse(NAME, None).unwrap();
-        aim.by_name =
-            Some(Arc::new(ByName { name, resolvers: [resolver.at].into(), private_networks: None }));
+        aim.named_host =
+            Some(Arc::new(NamedHost { name, resolvers: [resolver.at].into(), private_networks: None }));
         Named { prepared: Prepared::new(&aim.check), aim, memory: Memory::default(), mode }
     }
 
@@ -99,7 +99,7 @@ async fn a_name_from_an_update_leads_probes_to_loopback_only_if_networks_has_it(
     let edge = TcpListener::bind(free_port()).await.unwrap();
     for (network, expected) in [("127.0.0.0/8", "succeeded"), ("203.0.113.0/24", "which is not public")] {
         let mut named = Named::new(edge.local_addr().unwrap().port()).await;
-        let by_name = Arc::make_mut(named.aim.by_name.as_mut().unwrap());
+        let by_name = Arc::make_mut(named.aim.named_host.as_mut().unwrap());
         by_name.private_networks = Some([Prefix::parse(network).unwrap()].into());
         let outcome = named.probe().await;
         assert!(outcome.contains(expected), "{outcome}");

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use steerdns::health::check::{Kind, Rejected, Rtmp, Srt};
+use steerdns::health::check::{CheckKind, RtmpCheck, SrtCheck, SrtRejectPolicy};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -128,8 +128,9 @@ impl Ingest {
     }
 
     fn prober(&self) -> Prober {
-        let rtmp = Rtmp { app: "live".into(), host: None, play: None, publish: Some("p?k=${KEY}".into()) };
-        Prober::new(Kind::Rtmp(rtmp), self.at).knowing(Some("s3cret"), None).within(LONG)
+        let rtmp =
+            RtmpCheck { app: "live".into(), host: None, play: None, publish: Some("p?k=${KEY}".into()) };
+        Prober::new(CheckKind::Rtmp(rtmp), self.at).knowing(Some("s3cret"), None).within(LONG)
     }
 }
 
@@ -236,9 +237,9 @@ async fn over_srt(answers: &'static [u8], passphrase: Option<&str>) -> String {
         }
     })
     .await;
-    let srt = Srt { streamid: None, rejected: Rejected::Fails, publish: Some("probe".into()) };
+    let srt = SrtCheck { streamid: None, on_reject: SrtRejectPolicy::Fail, publish: Some("probe".into()) };
     let allowed = if answers.is_empty() { 5 * SHORT } else { LONG };
-    Prober::new(Kind::Srt(srt), server.at).knowing(None, passphrase).within(allowed).outcome().await
+    Prober::new(CheckKind::Srt(srt), server.at).knowing(None, passphrase).within(allowed).outcome().await
 }
 
 #[tokio::test]
@@ -271,8 +272,8 @@ async fn over_srt_with_buffer(free: fn(u32) -> u32, allowed: Duration) -> String
         }
     })
     .await;
-    let srt = Srt { streamid: None, rejected: Rejected::Fails, publish: Some("probe".into()) };
-    Prober::new(Kind::Srt(srt), server.at).within(allowed).outcome().await
+    let srt = SrtCheck { streamid: None, on_reject: SrtRejectPolicy::Fail, publish: Some("probe".into()) };
+    Prober::new(CheckKind::Srt(srt), server.at).within(allowed).outcome().await
 }
 
 #[tokio::test]

@@ -2,14 +2,14 @@
 
 use std::net::SocketAddr;
 
-use steerdns::health::check::{Kind, Rtmp};
+use steerdns::health::check::{CheckKind, RtmpCheck};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::probing::{LONG, SHORT, probe};
 
-fn playing(stream: &str) -> Rtmp {
-    Rtmp { app: "live".into(), host: None, play: Some(stream.into()), publish: None }
+fn playing(stream: &str) -> RtmpCheck {
+    RtmpCheck { app: "live".into(), host: None, play: Some(stream.into()), publish: None }
 }
 
 /// A command in AMF0 as one chunk: its name, transaction, null, then these octets.
@@ -89,7 +89,7 @@ async fn a_stream_is_live_where_sound_or_pictures_come() {
     let picture = [&[6, 0, 0, 0, 0xFF, 0xFF, 0xFF, 9, 1, 0, 0, 0], &[0x17, 1, 0][..]].concat();
     for media in [sound, aggregate, picture] {
         let says = [start(), metadata.clone(), configures.clone(), media].concat();
-        assert_eq!(probe(Kind::Rtmp(playing("a")), server(says, true).await, LONG).await, "succeeded");
+        assert_eq!(probe(CheckKind::Rtmp(playing("a")), server(says, true).await, LONG).await, "succeeded");
     }
 }
 
@@ -109,6 +109,6 @@ async fn what_only_seems_to_play_fails() {
     for (at, (says, stays, told)) in cases.into_iter().enumerate() {
         let to = server(says, stays).await;
         let allowed = if told.contains("no answer") { SHORT * 5 } else { LONG };
-        assert_eq!(probe(Kind::Rtmp(playing("a")), to, allowed).await, told, "{at}");
+        assert_eq!(probe(CheckKind::Rtmp(playing("a")), to, allowed).await, told, "{at}");
     }
 }

@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use steerdns::health::check::{Kind, Rejected, Srt};
+use steerdns::health::check::{CheckKind, SrtCheck, SrtRejectPolicy};
 use tokio::net::UdpSocket;
 
 use super::fake::{datagrams, nobody};
 use crate::support::probing::{LONG, SHORT, probe};
 
-fn srt(streamid: Option<&str>, rejected: Rejected) -> Kind {
-    Kind::Srt(Srt { streamid: streamid.map(Into::into), rejected, publish: None })
+fn srt(streamid: Option<&str>, rejected: SrtRejectPolicy) -> CheckKind {
+    CheckKind::Srt(SrtCheck { streamid: streamid.map(Into::into), on_reject: rejected, publish: None })
 }
 
 /// A reply to the received handshake, with this version, extension field and type, for its socket.
@@ -29,7 +29,7 @@ pub(super) fn reply(heard: &[u8], version: u32, field: u16, kind: u32) -> Vec<u8
 #[tokio::test]
 async fn an_induction_is_enough_where_no_stream_is_named() {
     let server = datagrams(|_, heard| vec![reply(heard, 5, 0x4A17, 1)]).await;
-    assert_eq!(probe(srt(None, Rejected::Succeeds), server.at, LONG).await, "succeeded");
+    assert_eq!(probe(srt(None, SrtRejectPolicy::Pass), server.at, LONG).await, "succeeded");
     assert_eq!(server.heard.load(Ordering::SeqCst), 1, "nothing more is asked");
 }
 
@@ -45,7 +45,7 @@ async fn a_conclusion_carries_the_cookie_and_the_stream_and_is_shut_down() {
         }
     })
     .await;
-    assert_eq!(probe(srt(Some("#!::r=a"), Rejected::Fails), server.at, LONG).await, "succeeded");
+    assert_eq!(probe(srt(Some("#!::r=a"), SrtRejectPolicy::Fail), server.at, LONG).await, "succeeded");
     let three = async { [told.recv().await, told.recv().await, told.recv().await].map(Option::unwrap) };
     let accepted = Instant::now();
     let [hello, wish, end] = tokio::time::timeout(LONG, three).await.unwrap();
@@ -65,7 +65,8 @@ async fn a_stream_that_is_accepted_too_late_is_shut_down_all_the_same() {
         server.send_to(&reply(&hello, 5, 0x4A17, 1), from).await.unwrap();
         receive(&server).await
     };
-    let (told, (wish, from)) = tokio::join!(probe(srt(Some("a"), Rejected::Fails), at, 5 * SHORT), late);
+    let (told, (wish, from)) =
+        tokio::join!(probe(srt(Some("a"), SrtRejectPolicy::Fail), at, 5 * SHORT), late);
     assert_eq!(told, "stream: no answer within 2000 ms");
     server.send_to(&reply(&wish, 5, 5, 0xFFFF_FFFF), from).await.unwrap();
     let (mut end, _) = receive(&server).await;
@@ -88,29 +89,29 @@ async fn a_lost_datagram_is_no_failure() {
         _ => vec![reply(heard, 5, 0x4A17, 1)],
     })
     .await;
-    assert_eq!(probe(srt(None, Rejected::Succeeds), server.at, LONG / 4).await, "succeeded");
+    assert_eq!(probe(srt(None, SrtRejectPolicy::Pass), server.at, LONG / 4).await, "succeeded");
 }
 
 #[tokio::test]
 async fn what_no_listener_says_is_told() {
     let silent = datagrams(|_, _| vec![]).await;
-    let told = probe(srt(None, Rejected::Succeeds), silent.at, 5 * SHORT).await;
+    let told = probe(srt(None, SrtRejectPolicy::Pass), silent.at, 5 * SHORT).await;
     assert_eq!(told, "handshake: no answer within 2000 ms");
     assert_eq!(silent.heard.load(Ordering::SeqCst), 2, "once, and once again");
 
     let noise =
         datagrams(|_, heard| vec![vec![], vec![0xFF; 2000], heard.to_vec(), heard[..63].to_vec()]).await;
-    let told = probe(srt(None, Rejected::Succeeds), noise.at, SHORT).await;
+    let told = probe(srt(None, SrtRejectPolicy::Pass), noise.at, SHORT).await;
     assert_eq!(told, "handshake: no answer within 400 ms");
 
     let old = datagrams(|_, heard| vec![reply(heard, 4, 2, 1)]).await;
-    let told = probe(srt(None, Rejected::Succeeds), old.at, LONG).await;
+    let told = probe(srt(None, SrtRejectPolicy::Pass), old.at, LONG).await;
     assert_eq!(told, "handshake: version 4 with 0x0002, not 5 with 0x4a17");
 
     let stuck = datagrams(|_, heard| vec![reply(heard, 5, 0x4A17, 1)]).await;
-    let told = probe(srt(Some("a"), Rejected::Succeeds), stuck.at, 5 * SHORT).await;
+    let told = probe(srt(Some("a"), SrtRejectPolicy::Pass), stuck.at, 5 * SHORT).await;
     assert_eq!(told, "stream: no answer within 2000 ms");
 
-    let refused = probe(srt(None, Rejected::Succeeds), nobody().await, LONG).await;
+    let refused = probe(srt(None, SrtRejectPolicy::Pass), nobody().await, LONG).await;
     assert_eq!(refused, "connect: refused");
 }

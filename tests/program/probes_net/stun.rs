@@ -1,6 +1,6 @@
 //! STUN: coturn, and servers that misbehave.
 
-use steerdns::health::check::Kind;
+use steerdns::health::check::CheckKind;
 
 use super::fake::{datagrams, nobody};
 use crate::support::probing::{LONG, SHORT, probe};
@@ -21,10 +21,10 @@ async fn responses_are_judged_and_those_of_others_are_not_heard() {
         vec![b"noise".to_vec(), other, heard.to_vec(), response(heard, 0x0101, &mapped)]
     })
     .await;
-    assert_eq!(probe(Kind::Stun, good.at, LONG).await, "succeeded");
+    assert_eq!(probe(CheckKind::Stun, good.at, LONG).await, "succeeded");
     let bad = datagrams(move |_, heard| vec![response(heard, 0x0111, &error[..18])]).await;
-    assert!(probe(Kind::Stun, bad.at, LONG).await.starts_with("binding: "));
+    assert!(probe(CheckKind::Stun, bad.at, LONG).await.starts_with("binding: "));
     let echo = datagrams(|_, heard| vec![heard.to_vec()]).await;
-    assert_eq!(probe(Kind::Stun, echo.at, SHORT).await, "binding: no answer within 400 ms");
-    assert_eq!(probe(Kind::Stun, nobody().await, LONG).await, "connect: refused");
+    assert_eq!(probe(CheckKind::Stun, echo.at, SHORT).await, "binding: no answer within 400 ms");
+    assert_eq!(probe(CheckKind::Stun, nobody().await, LONG).await, "connect: refused");
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::files::document::{Table, Value, Written};
 use crate::files::issue::Issue;
-use crate::health::check::{Kind, ProxyProtocol};
+use crate::health::check::{CheckKind, ProxyProtocol};
 
 /// The values of `proxy_protocol`.
 const VERSIONS: [(&str, ProxyProtocol); 2] = [("v1", ProxyProtocol::V1), ("v2", ProxyProtocol::V2)];
@@ -21,20 +21,20 @@ pub struct ClientIdentityFiles {
 /// Reads `proxy_protocol`, which only kinds that connect over TCP may have.
 pub(super) fn proxy_protocol(
     table: &mut Table<'_>,
-    kind: &Kind,
+    kind: &CheckKind,
     issues: &mut Vec<Issue>,
 ) -> Option<ProxyProtocol> {
     const NAME: &str = "proxy_protocol";
     if !kind.uses_tcp() {
         let (what, remedy) = match kind {
-            Kind::Several(_) => {
+            CheckKind::Composite(_) => {
                 ("a combined check opens no connection".into(), "set it on the checks in `of`")
             }
-            Kind::Dns(_) => ("this `dns` check uses UDP".into(), "add `tcp = true`, or remove it"),
-            _ => (format!("a check of kind `{}` opens none", kind.word()), "remove it"),
+            CheckKind::Dns(_) => ("this `dns` check uses UDP".into(), "add `tcp = true`, or remove it"),
+            _ => (format!("a check of kind `{}` opens none", kind.as_str()), "remove it"),
         };
         table.refuse(NAME, &format!("`{NAME}` needs a TCP connection, but {what}"), remedy, issues);
-        if !matches!(kind, Kind::Dns(_)) {
+        if !matches!(kind, CheckKind::Dns(_)) {
             return None;
         }
     }
@@ -44,10 +44,11 @@ pub(super) fn proxy_protocol(
 /// Reads `client_certificate` and `client_key`, for kinds that can use TLS.
 pub(super) fn client_identity(
     table: &mut Table<'_>,
-    kind: &Kind,
+    kind: &CheckKind,
     issues: &mut Vec<Issue>,
 ) -> Option<ClientIdentityFiles> {
-    let is_web = matches!(kind, Kind::Hls(_) | Kind::Flv(_) | Kind::Whip(_) | Kind::Grpc(_));
+    let is_web =
+        matches!(kind, CheckKind::Hls(_) | CheckKind::Flv(_) | CheckKind::Whip(_) | CheckKind::Grpc(_));
     if kind.tls().is_none() && !is_web {
         return None;
     }

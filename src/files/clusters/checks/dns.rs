@@ -5,21 +5,21 @@ use crate::dns::wire::query::rcode;
 use crate::files::document::{Table, Value};
 use crate::files::issue::Issue;
 use crate::files::zone::rdata;
-use crate::health::check::{Dns, DnsOver, RCODES};
+use crate::health::check::{DnsCheck, DnsCheckTransport, RCODES};
 
-pub(super) fn dns(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> Dns {
+pub(super) fn dns(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> DnsCheck {
     let name = table.need("name", issues);
     let name = name.and_then(|value| name_of(&value, issues)).unwrap_or_else(Name::root);
     let rtype = table.take("type").and_then(|value| type_of(&value, issues));
     let rtype = rtype.unwrap_or_else(|| table.usual("type", rdata::rtype));
-    let over = if table.flag("tcp", issues) { DnsOver::Tcp } else { DnsOver::Udp };
+    let over = if table.flag("tcp", issues) { DnsCheckTransport::Tcp } else { DnsCheckTransport::Udp };
     let rcode = table.word("rcode", &RCODES, issues);
     let has_answers = table.peek("answers").is_some();
     let answers = table.whole("answers", issues);
     // The default holds for NOERROR: responses with other RCODEs have no answers.
     let answers = if has_answers || rcode == rcode::NOERROR { answers } else { 0 };
     let authoritative = table.flag("aa", issues);
-    Dns { name, rtype, over, rcode, answers, authoritative }
+    DnsCheck { name, rtype, transport: over, rcode, min_answers: answers, authoritative }
 }
 
 /// A domain name, which is absolute even without a dot at its end.

@@ -3,16 +3,16 @@
 use crate::files::document::{Table, Value};
 use crate::files::issue::Issue;
 use crate::files::text::words::{listed, nearest};
-use crate::health::check::{Exec, VARIABLES};
+use crate::health::check::{EXEC_VARIABLES, ExecCheck};
 
 /// The most words of a command.
 const WORDS_MAX: usize = 64;
 
-pub(super) fn exec(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> Exec {
+pub(super) fn exec(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> ExecCheck {
     let command = table.need("command", issues).map(|value| command_of(&value, issues)).unwrap_or_default();
     let load = table.text("load", issues).value.into();
     let unknown_fails = table.word("unknown", &[("stands", false), ("fails", true)], issues);
-    Exec { command, load, unknown_fails }
+    ExecCheck { command, load_label: load, unknown_is_failure: unknown_fails }
 }
 
 fn command_of(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<String> {
@@ -55,16 +55,18 @@ fn argument(word: &Value<'_>, issues: &mut Vec<Issue>) -> Option<String> {
             issues.push(Issue::warning(word.at.clone(), "a `${` has no `}`: it stays as it is"));
             break;
         };
-        if !VARIABLES.contains(&name) {
-            let remedy = match nearest(name, VARIABLES) {
+        if !EXEC_VARIABLES.contains(&name) {
+            let remedy = match nearest(name, EXEC_VARIABLES) {
                 Some(meant) => format!("there is `${{{meant}}}`"),
-                None => format!("there is {}", listed(&VARIABLES.map(|name| format!("${{{name}}}")), "and")),
+                None => {
+                    format!("there is {}", listed(&EXEC_VARIABLES.map(|name| format!("${{{name}}}")), "and"))
+                }
             };
             issues.push(Issue::error(word.at.clone(), "a `${…}` is not known").remedy(remedy));
             return None;
         }
     }
-    if let Some(name) = VARIABLES.iter().find(|name| text.strip_prefix('$') == Some(**name)) {
+    if let Some(name) = EXEC_VARIABLES.iter().find(|name| text.strip_prefix('$') == Some(**name)) {
         let issue = Issue::error(word.at.clone(), format!("no shell replaces `${name}`"));
         issues.push(issue.remedy(format!("write `${{{name}}}`")));
         return None;

@@ -4,15 +4,15 @@ use super::request::header;
 use crate::files::document::{Table, Value};
 use crate::files::issue::{At, Issue};
 use crate::files::text::words::shown;
-use crate::health::check::{HttpMethod, Wanted};
-use crate::health::load::{Figure, LoadSource, Series};
+use crate::health::check::{ExpectedJsonValue, HttpMethod};
+use crate::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
 
 /// The response that a probe requires.
 pub(super) struct Expect {
     pub(super) status: Vec<(u16, u16)>,
     pub(super) body: Option<String>,
     pub(super) headers: Vec<(String, String)>,
-    pub(super) json: Vec<(String, Wanted)>,
+    pub(super) json: Vec<(String, ExpectedJsonValue)>,
 }
 
 pub(super) fn expect(mut table: Table<'_>, method: HttpMethod, issues: &mut Vec<Issue>) -> Expect {
@@ -40,16 +40,16 @@ fn no_body(at: &At, key: &str, method: HttpMethod, issues: &mut Vec<Issue>) {
 }
 
 /// JSON pointers, and their expected values.
-pub(in crate::files) fn json(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<(String, Wanted)> {
+pub(in crate::files) fn json(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<(String, ExpectedJsonValue)> {
     let entries = value.entries(issues);
     let entry = |entry: &Value<'_>| {
         pointer(entry.key, &entry.key_at, issues)?;
         let wanted = if entry.is_flag() {
-            Wanted::Flag(entry.flag(issues)?)
+            ExpectedJsonValue::Boolean(entry.flag(issues)?)
         } else if entry.is_number() {
-            Wanted::Number(entry.number(issues)?)
+            ExpectedJsonValue::Number(entry.number(issues)?)
         } else if let Some(text) = entry.as_text() {
-            Wanted::Text(text.into())
+            ExpectedJsonValue::String(text.into())
         } else {
             issues.push(entry.unfit("a string, a number, true or false"));
             return None;
@@ -85,10 +85,10 @@ pub(super) fn load(value: &Value<'_>, method: HttpMethod, issues: &mut Vec<Issue
     let figure = match (json, prometheus) {
         (Some(json), None) => json.text(issues).and_then(|text| {
             pointer(text, &json.at, issues)?;
-            Some(Figure::Json(text.into()))
+            Some(LoadMetric::Json(text.into()))
         }),
         (None, Some(prometheus)) => prometheus.text(issues).and_then(|text| {
-            let series = Series::parse(text).map(Figure::Prometheus);
+            let series = PrometheusSeries::parse(text).map(LoadMetric::Prometheus);
             if series.is_none() {
                 let issue = prometheus.unfit("a metric, with labels or without");
                 issues.push(issue.remedy("e.g. `'node_network_transmit_bytes_total{device=\"eth0\"}'`"));
@@ -107,7 +107,7 @@ pub(super) fn load(value: &Value<'_>, method: HttpMethod, issues: &mut Vec<Issue
         }
     };
     table.finish(issues);
-    Some(LoadSource { figure: figure?, max: max?, rate })
+    Some(LoadSource { metric: figure?, max: max?, is_rate: rate })
 }
 
 /// Status codes: `200`, `"200-299"`, or a list of these.

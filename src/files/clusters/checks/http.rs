@@ -6,20 +6,20 @@ use super::expect::{expect, load};
 use super::request::{headers, host, path};
 use crate::files::document::{Table, Value, Written};
 use crate::files::issue::Issue;
-use crate::health::check::{Http, HttpMethod, HttpVersion, Tls};
+use crate::health::check::{CheckTlsConfig, HttpCheck, HttpMethod, HttpVersion};
 
 /// The words of `http`.
 const VERSIONS: [(&str, HttpVersion); 3] =
-    [("1.1", HttpVersion::One), ("2", HttpVersion::Two), ("any", HttpVersion::Any)];
+    [("1.1", HttpVersion::Http1), ("2", HttpVersion::Http2), ("any", HttpVersion::Any)];
 /// The words of `method`.
 const METHODS: [(&str, HttpMethod); 2] = [("GET", HttpMethod::Get), ("HEAD", HttpMethod::Head)];
 
 /// Reads a check of kind `http` or `https`, but for its TLS.
-pub(super) fn http(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> Http {
+pub(super) fn http(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> HttpCheck {
     let method = table.word("method", &METHODS, issues);
     let path = table.take("path").and_then(|value| path(&value, issues));
     let expect = expect(table.part("expect", issues), method, issues);
-    Http {
+    HttpCheck {
         version: table.word("http", &VERSIONS, issues),
         method,
         path: path.unwrap_or_else(|| table.usual("path", |usual| Some(usual.into()))),
@@ -38,7 +38,7 @@ pub(super) fn tls(
     table: &mut Table<'_>,
     roots: &mut Option<Written<PathBuf>>,
     issues: &mut Vec<Issue>,
-) -> Tls {
+) -> CheckTlsConfig {
     let sni = table.take("sni").and_then(|value| host(&value, issues));
     let verify = table.flag("verify", issues);
     *roots = table.take("roots").and_then(|value| value.path(issues));
@@ -46,7 +46,7 @@ pub(super) fn tls(
         let issue = Issue::error(roots.at.clone(), "`roots` do nothing where `verify` is false");
         issues.push(issue.remedy("leave one of them out"));
     }
-    Tls { sni, verify, roots: None, expires_within: table.duration("expires_within", issues) }
+    CheckTlsConfig { sni, verify, roots: None, expires_within: table.duration("expires_within", issues) }
 }
 
 /// The protocols that a check of kind `tls` offers (RFC 7301 §3.1: 1 to 255 octets each).

@@ -6,7 +6,7 @@ use super::http::tls;
 use super::request::{headers, host, path};
 use crate::files::document::{Table, Value, Written};
 use crate::files::issue::Issue;
-use crate::health::resource::{Flv, Grpc, Hls, Resource, Whip};
+use crate::health::http_resource::{FlvCheck, GrpcCheck, HlsCheck, HttpResource, WhipCheck};
 
 /// The keys that have no effect without TLS.
 const TLS_KEYS: [&str; 6] = ["sni", "verify", "roots", "expires_within", "client_certificate", "client_key"];
@@ -16,7 +16,7 @@ const GRPC_PATH: &str = "/grpc.health.v1.Health/Check";
 /// The path of a check's `roots`, which the functions here fill in.
 type Roots = Option<Written<PathBuf>>;
 
-pub(super) fn hls(table: &mut Table<'_>, roots: &mut Roots, issues: &mut Vec<Issue>) -> Hls {
+pub(super) fn hls(table: &mut Table<'_>, roots: &mut Roots, issues: &mut Vec<Issue>) -> HlsCheck {
     let path = needed_path(table, issues);
     let at = resource(table, path, roots, issues);
     let live = table.flag("live", issues);
@@ -26,33 +26,33 @@ pub(super) fn hls(table: &mut Table<'_>, roots: &mut Roots, issues: &mut Vec<Iss
         let issue = Issue::error(value.key_at, "`max_age` does nothing where `live` is false");
         issues.push(issue.remedy("leave one of them out"));
     }
-    Hls { at, live, max_age }
+    HlsCheck { resource: at, live, max_age }
 }
 
-pub(super) fn flv(table: &mut Table<'_>, roots: &mut Roots, issues: &mut Vec<Issue>) -> Flv {
+pub(super) fn flv(table: &mut Table<'_>, roots: &mut Roots, issues: &mut Vec<Issue>) -> FlvCheck {
     let path = needed_path(table, issues);
-    Flv { at: resource(table, path, roots, issues), tags: table.whole("tags", issues) }
+    FlvCheck { resource: resource(table, path, roots, issues), min_tags: table.whole("tags", issues) }
 }
 
-pub(super) fn whip(table: &mut Table<'_>, roots: &mut Roots, issues: &mut Vec<Issue>) -> Whip {
+pub(super) fn whip(table: &mut Table<'_>, roots: &mut Roots, issues: &mut Vec<Issue>) -> WhipCheck {
     let path = needed_path(table, issues);
     let at = resource(table, path, roots, issues);
     let post = table.flag("post", issues);
     let token = table.take("token").and_then(|value| token(&value, issues));
-    Whip { at, post, token }
+    WhipCheck { resource: at, post, token }
 }
 
-pub(super) fn grpc(table: &mut Table<'_>, roots: &mut Roots, issues: &mut Vec<Issue>) -> Grpc {
+pub(super) fn grpc(table: &mut Table<'_>, roots: &mut Roots, issues: &mut Vec<Issue>) -> GrpcCheck {
     let at = resource(table, GRPC_PATH.into(), roots, issues);
     let service = table.take("service").and_then(|value| value.text(issues)).unwrap_or_default();
-    Grpc { at, service: service.into() }
+    GrpcCheck { resource: at, service: service.into() }
 }
 
 fn needed_path(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> String {
     table.need("path", issues).and_then(|value| path(&value, issues)).unwrap_or_default()
 }
 
-fn resource(table: &mut Table<'_>, path: String, roots: &mut Roots, issues: &mut Vec<Issue>) -> Resource {
+fn resource(table: &mut Table<'_>, path: String, roots: &mut Roots, issues: &mut Vec<Issue>) -> HttpResource {
     let host = table.take("host").and_then(|value| host(&value, issues));
     let headers = table.take("headers").map(|value| headers(&value, issues)).unwrap_or_default();
     let encrypted = table.flag("tls", issues);
@@ -63,7 +63,7 @@ fn resource(table: &mut Table<'_>, path: String, roots: &mut Roots, issues: &mut
         }
     }
     let tls = tls(table, roots, issues);
-    Resource { path, host, headers, tls: encrypted.then_some(tls) }
+    HttpResource { path, host, headers, tls: encrypted.then_some(tls) }
 }
 
 /// A bearer token (RFC 6750 §2.1).

@@ -35,9 +35,10 @@ use crate::files::document::{Table, Value, Written};
 use crate::files::issue::Issue;
 use crate::files::text::duration::shown as shown_duration;
 use crate::health::check::{
-    Check, CheckSecrets, HoldDown, Kind, PUSH_INTERVAL, PUSH_RISE, PUSH_TIMEOUT, Several,
+    CheckKind, CheckSecrets, CompositeCheck, HealthCheck, HoldDown, PUBLISH_INTERVAL, PUBLISH_RISE,
+    PUBLISH_TIMEOUT,
 };
-use crate::health::resource::Resource;
+use crate::health::http_resource::HttpResource;
 
 /// The port of kinds that have none.
 const NO_PORT: u16 = 0;
@@ -48,7 +49,7 @@ pub struct WrittenCheck {
     /// The name of the check.
     pub key: Written<Arc<str>>,
     /// The check, without its `roots`, secrets and layers.
-    pub check: Check,
+    pub check: HealthCheck,
     /// The file of the root certificates that a probe trusts.
     pub roots: Option<Written<PathBuf>>,
     /// The files of its key, its passphrase and its client certificate.
@@ -111,56 +112,56 @@ pub fn check(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenCheck>
     let port = port(&mut table, word, issues);
     let (mut roots, mut made_of) = (None, None);
     let kind = match word {
-        Some(Word::Tcp) | None => Kind::Tcp,
-        Some(Word::Http) => Kind::Http(http(&mut table, issues)),
-        Some(Word::Https) => Kind::Https(http(&mut table, issues), tls(&mut table, &mut roots, issues)),
-        Some(Word::Rtmp) => Kind::Rtmp(rtmp(&mut table, issues)),
-        Some(Word::Rtmps) => Kind::Rtmps(rtmp(&mut table, issues), tls(&mut table, &mut roots, issues)),
-        Some(Word::Srt) => Kind::Srt(srt(&mut table, issues)),
-        Some(Word::Stun) => Kind::Stun,
-        Some(Word::Dns) => Kind::Dns(dns(&mut table, issues)),
-        Some(Word::Icmp) => Kind::Icmp(icmp(&mut table, issues)),
-        Some(Word::Exec) => Kind::Exec(exec(&mut table, issues)),
-        Some(Word::Agent) => Kind::Agent,
+        Some(Word::Tcp) | None => CheckKind::Tcp,
+        Some(Word::Http) => CheckKind::Http(http(&mut table, issues)),
+        Some(Word::Https) => CheckKind::Https(http(&mut table, issues), tls(&mut table, &mut roots, issues)),
+        Some(Word::Rtmp) => CheckKind::Rtmp(rtmp(&mut table, issues)),
+        Some(Word::Rtmps) => CheckKind::Rtmps(rtmp(&mut table, issues), tls(&mut table, &mut roots, issues)),
+        Some(Word::Srt) => CheckKind::Srt(srt(&mut table, issues)),
+        Some(Word::Stun) => CheckKind::Stun,
+        Some(Word::Dns) => CheckKind::Dns(dns(&mut table, issues)),
+        Some(Word::Icmp) => CheckKind::Icmp(icmp(&mut table, issues)),
+        Some(Word::Exec) => CheckKind::Exec(exec(&mut table, issues)),
+        Some(Word::Agent) => CheckKind::Agent,
         Some(Word::Tls) => {
             let protocols = table.take("alpn").map(|value| protocols(&value, issues)).unwrap_or_default();
-            Kind::Tls(tls(&mut table, &mut roots, issues), protocols)
+            CheckKind::Tls(tls(&mut table, &mut roots, issues), protocols)
         }
-        Some(Word::Hls) => Kind::Hls(hls(&mut table, &mut roots, issues)),
-        Some(Word::Flv) => Kind::Flv(flv(&mut table, &mut roots, issues)),
-        Some(Word::Whip) => Kind::Whip(whip(&mut table, &mut roots, issues)),
-        Some(Word::Grpc) => Kind::Grpc(grpc(&mut table, &mut roots, issues)),
+        Some(Word::Hls) => CheckKind::Hls(hls(&mut table, &mut roots, issues)),
+        Some(Word::Flv) => CheckKind::Flv(flv(&mut table, &mut roots, issues)),
+        Some(Word::Whip) => CheckKind::Whip(whip(&mut table, &mut roots, issues)),
+        Some(Word::Grpc) => CheckKind::Grpc(grpc(&mut table, &mut roots, issues)),
         Some(Word::Several(least)) => {
             let layers = layers(&mut table, least, port.is_some(), issues);
             let least = layers.least;
             made_of = Some(layers);
             // The ids of the layers are known once all files are read.
-            Kind::Several(Several { least, of: Vec::new() })
+            CheckKind::Composite(CompositeCheck { min_up: least, components: Vec::new() })
         }
     };
     let usual_port = match &kind {
-        Kind::Hls(hls) => web_port(&hls.at),
-        Kind::Flv(flv) => web_port(&flv.at),
-        Kind::Whip(whip) => web_port(&whip.at),
+        CheckKind::Hls(hls) => web_port(&hls.resource),
+        CheckKind::Flv(flv) => web_port(&flv.resource),
+        CheckKind::Whip(whip) => web_port(&whip.resource),
         _ => NO_PORT,
     };
-    let (secrets, pushes) = (secret_files(&mut table, &kind, issues), kind.publishes());
+    let (secrets, pushes) = (secret_files(&mut table, &kind, issues), kind.publishes_stream());
     let proxy_protocol = proxy_protocol(&mut table, &kind, issues);
     // A check that is made of others has no `interval` and the like: it gets their defaults, which nothing uses.
     let mut unwritten = value.unwritten();
     let pace = if made_of.is_some() { &mut unwritten } else { &mut table };
-    let check = Check {
+    let check = HealthCheck {
         key: key.value.clone(),
         kind,
         port: port.unwrap_or(usual_port),
-        interval: paced(pace, "interval", pushes.then_some(PUSH_INTERVAL), |pace, key| {
+        interval: paced(pace, "interval", pushes.then_some(PUBLISH_INTERVAL), |pace, key| {
             pace.duration(key, issues)
         }),
-        timeout: paced(pace, "timeout", pushes.then_some(PUSH_TIMEOUT), |pace, key| {
+        timeout: paced(pace, "timeout", pushes.then_some(PUBLISH_TIMEOUT), |pace, key| {
             pace.duration(key, issues)
         }),
         fall: pace.whole("fall", issues),
-        rise: paced(pace, "rise", pushes.then_some(PUSH_RISE), |pace, key| pace.whole(key, issues)),
+        rise: paced(pace, "rise", pushes.then_some(PUBLISH_RISE), |pace, key| pace.whole(key, issues)),
         hold_down: if made_of.is_some() { HoldDown::default() } else { hold_down(pace, issues) },
         proxy_protocol,
         secrets: CheckSecrets::default(),
@@ -191,15 +192,15 @@ fn port(table: &mut Table<'_>, word: Option<Word>, issues: &mut Vec<Issue>) -> O
 fn hold_down(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> HoldDown {
     let written = table.peek("hold_down");
     let (first, most) = (table.duration("hold_down", issues), table.duration("hold_down_max", issues));
-    let Some(value) = written else { return HoldDown { first: first.min(most), most } };
+    let Some(value) = written else { return HoldDown { initial: first.min(most), max: most } };
     if first > most {
         let what = format!("`hold_down` is longer than `hold_down_max`, {}", shown_duration(most));
         issues.push(Issue::error(value.at, what).remedy("the first hold is the shortest one"));
     }
-    HoldDown { first, most }
+    HoldDown { initial: first, max: most }
 }
 
 /// The default port of a resource on a web server.
-fn web_port(at: &Resource) -> u16 {
+fn web_port(at: &HttpResource) -> u16 {
     if at.tls.is_some() { 443 } else { 80 }
 }

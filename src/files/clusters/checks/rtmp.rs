@@ -4,9 +4,9 @@ use super::push::publish;
 use super::request::host;
 use crate::files::document::Table;
 use crate::files::issue::Issue;
-use crate::health::check::Rtmp;
+use crate::health::check::RtmpCheck;
 
-pub(super) fn rtmp(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> Rtmp {
+pub(super) fn rtmp(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> RtmpCheck {
     let connects = table.flag("connect", issues);
     if !connects {
         for key in ["app", "play", "publish"] {
@@ -23,5 +23,5 @@ pub(super) fn rtmp(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> Rtmp {
         let issue = Issue::error(value.key_at.clone(), "a probe plays or publishes, not both");
         issues.push(issue.remedy("write two checks, and a third with `kind = \"all\"` that is made of them"));
     }
-    Rtmp { app, host, play, publish: written.and_then(|value| publish(&value, issues)) }
+    RtmpCheck { app, host, play, publish: written.and_then(|value| publish(&value, issues)) }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::connection::{ClientIdentityFiles, client_identity};
 use crate::files::document::{Table, Written};
 use crate::files::issue::Issue;
-use crate::health::check::{KEY, Kind};
+use crate::health::check::{CheckKind, KEY_PLACEHOLDER};
 
 /// The files of a check's secrets.
 #[derive(Clone, Debug, Default)]
@@ -26,35 +26,36 @@ impl SecretFiles {
 }
 
 /// Reads the keys that name files of secrets, for kinds that have them.
-pub(super) fn secret_files(table: &mut Table<'_>, kind: &Kind, issues: &mut Vec<Issue>) -> SecretFiles {
+pub(super) fn secret_files(table: &mut Table<'_>, kind: &CheckKind, issues: &mut Vec<Issue>) -> SecretFiles {
     let client_identity = client_identity(table, kind, issues);
     let (settings, places): (Vec<&String>, _) = match kind {
-        Kind::Http(http) | Kind::Https(http, _) => {
+        CheckKind::Http(http) | CheckKind::Https(http, _) => {
             let values = http.headers.iter().map(|(_, value)| value);
             (values.chain([&http.path]).collect(), "`path` or a value of `headers`")
         }
-        Kind::Rtmp(rtmp) | Kind::Rtmps(rtmp, _) => {
+        CheckKind::Rtmp(rtmp) | CheckKind::Rtmps(rtmp, _) => {
             (rtmp.publish.iter().chain(&rtmp.play).chain([&rtmp.app]).collect(), "`publish`, `play` or `app`")
         }
-        Kind::Srt(srt) => (srt.publish.iter().chain(&srt.streamid).collect(), "`publish` or `streamid`"),
+        CheckKind::Srt(srt) => (srt.publish.iter().chain(&srt.streamid).collect(), "`publish` or `streamid`"),
         _ => return SecretFiles { client_identity, ..SecretFiles::default() },
     };
-    let is_used = settings.iter().any(|setting| setting.contains(KEY));
+    let is_used = settings.iter().any(|setting| setting.contains(KEY_PLACEHOLDER));
     let key = table.take("key_file");
     match &key {
         Some(value) if !is_used => {
             let issue = Issue::error(value.key_at.clone(), "the key in `key_file` is used nowhere");
-            issues.push(issue.remedy(format!("write `{KEY}` in {places}")));
+            issues.push(issue.remedy(format!("write `{KEY_PLACEHOLDER}` in {places}")));
         }
-        None if is_used && kind.publishes() => table.missing("key_file", issues),
+        None if is_used && kind.publishes_stream() => table.missing("key_file", issues),
         // A server may expect these very characters.
         None if is_used => {
-            let issue = Issue::note(table.at().clone(), format!("`{KEY}` is sent as it is written"));
+            let issue =
+                Issue::note(table.at().clone(), format!("`{KEY_PLACEHOLDER}` is sent as it is written"));
             issues.push(issue.remedy("name the file of the key in `key_file`"));
         }
         _ => {}
     }
-    let passphrase = matches!(kind, Kind::Srt(_)).then(|| table.take("passphrase_file")).flatten();
+    let passphrase = matches!(kind, CheckKind::Srt(_)).then(|| table.take("passphrase_file")).flatten();
     SecretFiles {
         key: key.and_then(|value| value.path(issues)),
         passphrase: passphrase.and_then(|value| value.path(issues)),

@@ -7,7 +7,7 @@ use crate::files::import::draft::Probe;
 use crate::files::import::tree::Value;
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
-use crate::health::check::{Check, Exec, Http, HttpMethod, HttpVersion, Kind};
+use crate::health::check::{CheckKind, ExecCheck, HealthCheck, HttpCheck, HttpMethod, HttpVersion};
 
 /// The check for a service type. `None`: it monitors nothing, or cannot be carried over; then there is a remark.
 pub(super) fn probe(types: Option<&Value>, name: &Value, remarks: &mut Vec<Issue>) -> Option<Probe> {
@@ -25,17 +25,23 @@ pub(super) fn probe(types: Option<&Value>, name: &Value, remarks: &mut Vec<Issue
     let (kind, lost) = match of.text_of("plugin").unwrap_or_default() {
         "http_status" => {
             port = port.or(Some(80));
-            (Some(Kind::Http(http(of))), None)
+            (Some(CheckKind::Http(http(of))), None)
         }
-        "tcp_connect" => {
-            (port.map(|_| Kind::Tcp), port.is_none().then(|| lost("has no port", "write a check")).flatten())
-        }
+        "tcp_connect" => (
+            port.map(|_| CheckKind::Tcp),
+            port.is_none().then(|| lost("has no port", "write a check")).flatten(),
+        ),
         "extmon" => {
             port = Some(0);
             match command(of) {
-                Some(command) => {
-                    (Some(Kind::Exec(Exec { command, load: "load".into(), unknown_fails: true })), None)
-                }
+                Some(command) => (
+                    Some(CheckKind::Exec(ExecCheck {
+                        command,
+                        load_label: "load".into(),
+                        unknown_is_failure: true,
+                    })),
+                    None,
+                ),
                 None => (
                     None,
                     lost(
@@ -60,17 +66,18 @@ pub(super) fn probe(types: Option<&Value>, name: &Value, remarks: &mut Vec<Issue
     let timeout = timeout.map_or(Duration::from_secs(interval) / 2, Duration::from_secs_f64);
     let interval = Duration::from_secs(interval);
     let rise = of.number_of("up_thresh").unwrap_or(20);
-    let check = Check { rise, ..check(word, kind?, port.unwrap_or_default(), (interval, timeout, fall)) };
+    let check =
+        HealthCheck { rise, ..check(word, kind?, port.unwrap_or_default(), (interval, timeout, fall)) };
     let unseen = interval * fall.min(65_535) + timeout;
     Some(Probe { check, at: of.at.clone(), unseen })
 }
 
-fn http(of: &Value) -> Http {
+fn http(of: &Value) -> HttpCheck {
     let codes = of.get("ok_codes").map(Value::texts).unwrap_or_default();
     let codes: Vec<(u16, u16)> =
         codes.iter().filter_map(|code| code.parse().ok()).map(|code: u16| (code, code)).collect();
-    Http {
-        version: HttpVersion::One,
+    HttpCheck {
+        version: HttpVersion::Http1,
         method: HttpMethod::Get,
         path: of.text_of("url_path").filter(|path| path.starts_with('/')).unwrap_or("/").into(),
         host: of.text_of("vhost").map(Into::into),

@@ -9,7 +9,7 @@ use crate::files::import::tree::{Form, Value};
 use crate::files::import::web;
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
-use crate::health::check::Kind;
+use crate::health::check::CheckKind;
 use crate::places::geo::countries;
 use crate::places::geo::location::{Continent, Country, Prefix, Subdivision};
 use crate::steering::rules::From;
@@ -171,7 +171,7 @@ fn probe(owner: &Name, record: &Value, remarks: &mut Vec<Issue>) -> Option<Probe
     let name = owner.to_string();
     let host = text("host").unwrap_or(name.trim_start_matches("*.").trim_end_matches('.'));
     let kind = match protocol.as_str() {
-        "TCP" => Kind::Tcp,
+        "TCP" => CheckKind::Tcp,
         "HTTP" | "HTTPS" => {
             web::kind(protocol == "HTTPS", Some(host), text("path").unwrap_or("/_dns"), (200, 200), None)
         }
@@ -183,8 +183,8 @@ fn probe(owner: &Name, record: &Value, remarks: &mut Vec<Issue>) -> Option<Probe
     };
     let port = port.unwrap_or(if protocol == "HTTP" { 80 } else { 443 });
     let key = match kind {
-        Kind::Tcp => format!("tcp-{port}"),
-        _ => format!("{}-{host}", kind.word()),
+        CheckKind::Tcp => format!("tcp-{port}"),
+        _ => format!("{}-{host}", kind.as_str()),
     };
     let at = options.map_or(&record.at, |options| &options.at).clone();
     let check = check(&key, kind, port, (INTERVAL, TIMEOUT, FALL));

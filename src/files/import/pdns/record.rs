@@ -14,7 +14,7 @@ use crate::files::issue::Issue;
 use crate::files::text::words::shown;
 use crate::files::zone::Foreign;
 use crate::files::zone::ttl::seconds;
-use crate::health::check::Kind;
+use crate::health::check::CheckKind;
 use crate::steering::rules::From;
 
 /// The service for a LUA record or an ALIAS. `None`, with a remark: it cannot be carried over.
@@ -232,12 +232,12 @@ impl Reader<'_> {
         }
         let (key, kind, port) = match what {
             Expr::Number(port) if (1.0..=65_535.0).contains(port) => {
-                (format!("tcp-{port}"), Kind::Tcp, *port as u16)
+                (format!("tcp-{port}"), CheckKind::Tcp, *port as u16)
             }
             Expr::Text(url) => {
                 let (mut kind, port) = web::check(url, (options.status, options.status), options.body)
                     .ok_or(format!("`{url}`"))?;
-                if let Kind::Http(http) | Kind::Https(http, _) = &mut kind {
+                if let CheckKind::Http(http) | CheckKind::Https(http, _) = &mut kind {
                     http.headers = options.headers;
                 }
                 if web::has_credentials(url) {

@@ -10,7 +10,7 @@ use crate::files::import::tree::Value;
 use crate::files::import::web;
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
-use crate::health::check::Kind;
+use crate::health::check::CheckKind;
 
 impl Lists<'_> {
     /// Gives a site the health check of its record, if that has one.
@@ -60,7 +60,7 @@ impl Lists<'_> {
         let (host, path) =
             (config.text_of("FullyQualifiedDomainName"), config.text_of("ResourcePath").unwrap_or("/"));
         let (kind, port) = match kind {
-            "TCP" if port.is_some() => (Kind::Tcp, port?),
+            "TCP" if port.is_some() => (CheckKind::Tcp, port?),
             "HTTP" | "HTTPS" | "HTTP_STR_MATCH" | "HTTPS_STR_MATCH" => {
                 let is_encrypted = kind.starts_with("HTTPS");
                 let body = config.text_of("SearchString").filter(|_| kind.ends_with("MATCH"));
@@ -80,8 +80,8 @@ impl Lists<'_> {
         };
         let interval = Duration::from_secs(config.number_of("RequestInterval").unwrap_or(30));
         let fall: u32 = config.number_of("FailureThreshold").unwrap_or(3);
-        let name =
-            host.map_or_else(|| format!("{}-{port}", kind.word()), |host| format!("{}-{host}", kind.word()));
+        let name = host
+            .map_or_else(|| format!("{}-{port}", kind.as_str()), |host| format!("{}-{host}", kind.as_str()));
         let timeout = Duration::from_secs(4);
         let check = checks::check(&name, kind, port, (interval, timeout, fall));
         Some(Probe { check, at: config.at.clone(), unseen: interval * fall.min(1000) + timeout })

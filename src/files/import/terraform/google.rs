@@ -8,7 +8,7 @@ use crate::files::import::draft::{Probe, Rule, Service, Site};
 use crate::files::import::tree::Value;
 use crate::files::import::web;
 use crate::files::issue::Issue;
-use crate::health::check::Kind;
+use crate::health::check::CheckKind;
 use crate::steering::rules::From;
 
 pub(super) const RECORDS: [&str; 1] = ["google_dns_record_set"];
@@ -120,7 +120,7 @@ fn site(
         let port = balancer
             .number_of("port")
             .filter(|port| *port > 0 && text(balancer, "ip_protocol") != Some("udp"));
-        site.probes.extend(port.map(|port| pools::probe(Kind::Tcp, port, (5, 5, 2), balancer)));
+        site.probes.extend(port.map(|port| pools::probe(CheckKind::Tcp, port, (5, 5, 2), balancer)));
         let what = "Cloud DNS knows the health of the backends of `internal_load_balancers`";
         remarks.push(balancer.remark(
             what,
@@ -150,7 +150,7 @@ fn probe(check: &Value, remarks: &mut Vec<Issue>) -> Option<Probe> {
                     "here it only connects",
                 ));
             }
-            Kind::Tcp
+            CheckKind::Tcp
         }
         _ => {
             let path = text(own, "request_path").unwrap_or("/");

@@ -9,7 +9,7 @@ use crate::files::import::draft::{Node, Probe, Site, Target, add};
 use crate::files::import::tree::Value;
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
-use crate::health::check::{Http, Kind};
+use crate::health::check::{CheckKind, HttpCheck};
 use crate::places::cluster::WEIGHT_MAX;
 
 /// The node with an address or a name. `None`, with a remark: the text is neither.
@@ -89,27 +89,27 @@ pub(super) fn whole_weights(weights: &[f64]) -> Vec<u32> {
 
 /// A check of the source that fails after `fall` probes, `interval_secs` apart.
 pub(super) fn probe(
-    kind: Kind,
+    kind: CheckKind,
     port: u16,
     (interval_s, timeout_s, fall): (u32, u32, u32),
     of: &Value,
 ) -> Probe {
     let [interval, timeout] = [interval_s, timeout_s].map(|seconds| Duration::from_secs(seconds.into()));
-    let name = if port == 0 { kind.word().to_owned() } else { format!("{}-{port}", kind.word()) };
+    let name = if port == 0 { kind.as_str().to_owned() } else { format!("{}-{port}", kind.as_str()) };
     let check = checks::check(&name, kind, port, (interval, timeout, fall));
     Probe { check, at: of.at.clone(), unseen: interval * fall.min(1000) + timeout }
 }
 
 /// The request of a check, if it has one.
-pub(super) fn request(kind: &mut Kind) -> Option<&mut Http> {
+pub(super) fn request(kind: &mut CheckKind) -> Option<&mut HttpCheck> {
     match kind {
-        Kind::Http(http) | Kind::Https(http, _) => Some(http),
+        CheckKind::Http(http) | CheckKind::Https(http, _) => Some(http),
         _ => None,
     }
 }
 
 /// Sets a header of a request, in place of one with the same name.
-pub(super) fn set_header(http: &mut Http, name: &str, value: &str) {
+pub(super) fn set_header(http: &mut HttpCheck, name: &str, value: &str) {
     if name.eq_ignore_ascii_case("host") {
         http.host = Some(value.into());
         return;
@@ -119,7 +119,7 @@ pub(super) fn set_header(http: &mut Http, name: &str, value: &str) {
 }
 
 /// Sets the statuses that a request expects, written as `200`, `2xx` or `200-299`. A remark names any other text.
-pub(super) fn expect(http: &mut Http, written: &[&str], of: &Value, remarks: &mut Vec<Issue>) {
+pub(super) fn expect(http: &mut HttpCheck, written: &[&str], of: &Value, remarks: &mut Vec<Issue>) {
     let range = |written: &str| {
         let written = written.trim().to_ascii_lowercase();
         let (from, to) = written.split_once('-').unwrap_or((&written, &written));

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::shown::{ago, counted, percent};
 use super::{heading, state};
-use crate::health::verdict::PARTLY;
+use crate::health::verdict::PARTIAL_LAYER;
 use crate::insight::alert::state::State;
 use crate::insight::status::{Cluster, Node, Status, Target};
 use crate::serving::impact::territory::Territory;
@@ -154,7 +154,7 @@ fn troubles<'t>(targets: &[&'t Target]) -> Vec<Vec<&'t Target>> {
 
 /// Whether a target stays in answers although it keeps failing or fails partly.
 fn is_needed(target: &Target) -> bool {
-    let fails_partly = target.cause.as_ref().is_some_and(|cause| cause.starts_with(PARTLY));
+    let fails_partly = target.cause.as_ref().is_some_and(|cause| cause.starts_with(PARTIAL_LAYER));
     (target.held_down_for_s.is_some() || fails_partly) && target.counts_as != State::Down
 }
 

@@ -15,7 +15,7 @@ use crate::files::import::tree::Value;
 use crate::files::import::web;
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
-use crate::health::check::Kind;
+use crate::health::check::CheckKind;
 
 const DOMAIN: &str = "trafficmanager.net";
 /// The most profiles that are followed for one name, and how deep Azure lets them nest: a file may still have them in a circle.
@@ -292,7 +292,7 @@ impl<'s> Managers<'s> {
 fn probe(monitor: &Value, endpoint: &Value, remarks: &mut Vec<Issue>) -> Probe {
     let protocol = text(monitor, "protocol").unwrap_or_default().to_ascii_uppercase();
     let mut kind = match &*protocol {
-        "TCP" => Kind::Tcp,
+        "TCP" => CheckKind::Tcp,
         _ => web::kind(protocol == "HTTPS", None, text(monitor, "path").unwrap_or("/"), (200, 200), None),
     };
     if let Some(http) = pools::request(&mut kind) {

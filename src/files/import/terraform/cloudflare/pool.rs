@@ -7,7 +7,7 @@ use crate::files::import::tree::Value;
 use crate::files::import::web;
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
-use crate::health::check::{HttpMethod, Icmp, Kind};
+use crate::health::check::{CheckKind, HttpMethod, IcmpCheck};
 use crate::places::geo::location::GeoPoint;
 
 /// The attributes that are read, or change no answer.
@@ -93,8 +93,8 @@ fn probe(monitor: &Value, host: Option<&str>, remarks: &mut Vec<Issue>) -> Optio
     let (mut kind, port) = match (text(monitor, "type").unwrap_or("http"), port) {
         ("http", _) => (web::kind(false, None, path, (200, 200), body), port.unwrap_or(80)),
         ("https", _) => (web::kind(true, None, path, (200, 200), body), port.unwrap_or(443)),
-        ("tcp", Some(port)) => (Kind::Tcp, port),
-        ("icmp_ping", _) => (Kind::Icmp(Icmp { loss: None }), 0),
+        ("tcp", Some(port)) => (CheckKind::Tcp, port),
+        ("icmp_ping", _) => (CheckKind::Icmp(IcmpCheck { loss: None }), 0),
         (kind, _) => {
             remarks.push(monitor.remark(
                 format!("a monitor of type `{}`", shown(kind)),
@@ -103,7 +103,7 @@ fn probe(monitor: &Value, host: Option<&str>, remarks: &mut Vec<Issue>) -> Optio
             return None;
         }
     };
-    if matches!(kind, Kind::Https(..)) && !monitor.flag_of("allow_insecure") {
+    if matches!(kind, CheckKind::Https(..)) && !monitor.flag_of("allow_insecure") {
         let remedy = "here it does not, since only Cloudflare trusts its origin certificates: remove `verify = false` if yours are public";
         remarks.push(monitor.remark("the monitor verifies certificates", remedy));
     }

@@ -1,0 +1,95 @@
+//! The detection bound: how long a node failure can go undetected. The goal is at most one TTL.
+//!
+//! Derived in docs/health.md, "How long a death can go unseen".
+
+use std::time::Duration;
+
+use super::check::HealthCheck;
+
+/// The interval between probes while an address is suspect.
+pub const REPROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// The maximum time from the last probe result to the last response with the failed address: the publisher's
+/// batch, plus one loop iteration of each worker thread.
+pub const MAX_PUBLICATION_DELAY: Duration = Duration::from_millis(100);
+
+/// The maximum time from a node becoming unresponsive to the first response without its address, broken down
+/// by phase.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DetectionBound {
+    /// The wait for the next probe, if the node fails just after responding to one.
+    pub interval: Duration,
+    /// The time until that probe is late.
+    pub lateness: Duration,
+    /// The time in which re-probes start one after another. It has one interval more than `fall` requires, as
+    /// slack for the prober's timers.
+    pub reprobes: Duration,
+    /// The time until the last re-probe times out.
+    pub timeout: Duration,
+    /// The time for the verdict to reach the worker threads.
+    pub publication: Duration,
+}
+
+impl DetectionBound {
+    /// Returns the worst case for a check, regardless of the target's typical probe duration.
+    pub fn worst_case(check: &HealthCheck) -> DetectionBound {
+        DetectionBound {
+            interval: check.interval,
+            // A probe is late after twice its typical duration. At worst, it times out first.
+            lateness: if check.fall > 1 { check.timeout } else { Duration::ZERO },
+            reprobes: REPROBE_INTERVAL * check.fall.saturating_sub(1),
+            timeout: check.timeout,
+            publication: MAX_PUBLICATION_DELAY,
+        }
+    }
+
+    /// Returns the worst case if so many addresses fail at once that the
+    /// [`ReprobeBudget`](super::reprobe_budget::ReprobeBudget) grants no re-probes and only regular probes
+    /// decide. Up to 250 nearby addresses can become suspect at once without waiting.
+    pub fn worst_case_without_reprobes(check: &HealthCheck) -> Duration {
+        let regular = check.interval * check.fall + check.timeout + MAX_PUBLICATION_DELAY;
+        regular.max(DetectionBound::worst_case(check).total())
+    }
+
+    /// Returns the sum of all phases.
+    pub fn total(&self) -> Duration {
+        self.interval + self.lateness + self.reprobes + self.timeout + self.publication
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::check::CheckKind;
+
+    fn make_check(interval_secs: u64, timeout_ms: u64, fall: u32) -> HealthCheck {
+        let (interval, timeout) = (Duration::from_secs(interval_secs), Duration::from_millis(timeout_ms));
+        HealthCheck { interval, timeout, fall, ..HealthCheck::new("c", CheckKind::Tcp, 80) }
+    }
+
+    #[test]
+    fn defaults_detect_a_failure_within_a_20_s_ttl_even_without_reprobes() {
+        let defaults = make_check(1, 2500, 5);
+        assert_eq!(DetectionBound::worst_case(&defaults).total(), Duration::from_millis(6900));
+        assert_eq!(DetectionBound::worst_case_without_reprobes(&defaults), Duration::from_millis(7600));
+    }
+
+    #[test]
+    fn fall_of_one_adds_no_time_for_lateness_or_reprobes() {
+        assert_eq!(
+            DetectionBound::worst_case(&make_check(10, 2000, 1)).total(),
+            Duration::from_millis(12_100)
+        );
+    }
+
+    #[test]
+    fn interval_counts_once_with_reprobes_and_fall_times_without() {
+        assert_eq!(
+            DetectionBound::worst_case(&make_check(10, 2500, 3)).total(),
+            Duration::from_millis(15_500)
+        );
+        assert_eq!(
+            DetectionBound::worst_case_without_reprobes(&make_check(10, 2500, 3)),
+            Duration::from_millis(32_600)
+        );
+    }
+}

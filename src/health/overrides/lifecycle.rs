@@ -1,0 +1,42 @@
+//! The lifecycle of an override, from being set to expiring or being cleared.
+
+use std::sync::Arc;
+
+use super::RuntimeOverride;
+
+/// An override's transition to a new stage.
+#[derive(Clone, Debug, PartialEq)]
+pub struct OverrideEvent {
+    /// The override.
+    pub runtime: Arc<RuntimeOverride>,
+    /// The override's new stage.
+    pub stage: OverrideStage,
+}
+
+/// The stages of an override.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OverrideStage {
+    /// The override will start later.
+    Scheduled,
+    /// The override is now in effect.
+    Active,
+    /// The override will expire soon.
+    Expiring,
+    /// The override has expired.
+    Expired,
+    /// An operator cleared the override, or replaced it with one for the same target.
+    Cleared,
+}
+
+impl OverrideStage {
+    /// Returns the stage's name in logs and events.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            OverrideStage::Scheduled => "scheduled",
+            OverrideStage::Active => "given",
+            OverrideStage::Expiring => "ending",
+            OverrideStage::Expired => "expired",
+            OverrideStage::Cleared => "cleared",
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Detects partial failure: regular probes that fail between successes. A node with one broken worker out of
+//! four never fails `fall` times in a row, so its failure rate is tracked too.
+//!
+//! ```text
+//! healthy           --5 of the last 20 regular probes failed with an error, or 12 in any way--> partially failing
+//! partially failing --60 in a row without an error and with few lost, and `hold_down` after a flap--> healthy
+//!                   --10 of the last 20 failed--> mostly failing, until it is healthy
+//! ```
+//!
+//! Consecutive failures count as one, so a service that restarts once has one failure. Re-probes are not
+//! counted, since their number grows with a node's failures.
+
+use std::time::{Duration, Instant};
+
+use super::check::{HealthCheck, HoldDown};
+use super::verdict::{DRILL_LAYER, FailureCause, PARTIAL_LAYER, ProbeResult};
+
+/// The number of recent regular probes that are considered.
+const WINDOW_LEN: u32 = 20;
+/// A target is partially failing if this many of the last [`WINDOW_LEN`] regular probes failed with an error.
+const ERROR_THRESHOLD: u32 = 5;
+/// A target is also partially failing if this many of the last [`WINDOW_LEN`] regular probes failed in any
+/// way. This is higher than [`ERROR_THRESHOLD`], since packet loss on the path also causes timeouts.
+const FAILURE_THRESHOLD: u32 = 12;
+/// A partially failing target is mostly failing once this many of the last [`WINDOW_LEN`] regular probes
+/// failed.
+const MOSTLY_FAILING_THRESHOLD: u32 = 10;
+/// A target is healthy again after this many consecutive regular probes without an error. A lost probe resets
+/// the count only if [`ERROR_THRESHOLD`] of the last [`WINDOW_LEN`] failed.
+const RECOVERY_STREAK: u32 = 60;
+/// A partial failure that began within this time before this server became isolated may not be the target's
+/// fault.
+const ISOLATION_LOOKBACK: Duration = Duration::from_secs(60);
+
+/// Tracks the intermittent probe failures of one target.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PartialFailureTracker {
+    /// One bit per recent regular probe, newest in bit 0: set if the probe failed.
+    failure_bits: u32,
+    /// One bit per recent regular probe, newest in bit 0: set if the probe failed with an error.
+    error_bits: u32,
+    /// How many regular probes `failure_bits` and `error_bits` cover, at most [`WINDOW_LEN`].
+    sample_count: u32,
+    /// When the probe of the last counted failure started.
+    last_failure_start: Option<Instant>,
+    /// The cause of the last counted failure.
+    last_cause: Option<FailureCause>,
+    /// Since when the target has been partially failing, or `None` if it is not.
+    since: Option<Instant>,
+    /// Whether the target is mostly failing: [`MOSTLY_FAILING_THRESHOLD`] of its last [`WINDOW_LEN`] regular
+    /// probes failed, and it has not been healthy since.
+    is_mostly_failing: bool,
+    /// The number of consecutive regular probes that count toward [`RECOVERY_STREAK`].
+    clean_streak: u32,
+    /// When the target last recovered from a partial failure.
+    recovered_at: Option<Instant>,
+    /// How many times in a row the partial failure returned soon after a recovery.
+    flaps: u32,
+}
+
+/// A completed regular probe, as opposed to a re-probe.
+#[derive(Clone, Copy, Debug)]
+pub struct RegularProbe<'p> {
+    /// When the probe started.
+    pub started: Instant,
+    /// When the probe ended.
+    pub ended: Instant,
+    /// The time that the probe had to connect or, if it is connectionless, to get a response.
+    pub timeout: Duration,
+    /// The probe's result.
+    pub result: &'p ProbeResult,
+}
+
+impl RegularProbe<'_> {
+    /// Returns whether the probe got no response at all, which may be caused by the network path. A server
+    /// that is silent after accepting a connection is hung instead.
+    fn is_lost(&self, cause: &FailureCause, check: &HealthCheck) -> bool {
+        let timed_out = self.ended.saturating_duration_since(self.started) >= self.timeout;
+        timed_out && (cause.layer == "connect" || !check.kind.is_session_based())
+    }
+}
+
+impl PartialFailureTracker {
+    /// Creates the tracker after a server restart, for a target that has been partially failing since
+    /// `since`, if at all.
+    pub fn from_stored(since: Option<Instant>) -> PartialFailureTracker {
+        PartialFailureTracker { since, ..PartialFailureTracker::default() }
+    }
+
+    /// Returns since when the target has been partially failing, or `None` if it is not.
+    pub fn failing_since(&self) -> Option<Instant> {
+        self.since
+    }
+
+    /// Returns whether the target is mostly failing: half of its recent regular probes failed, and it has not
+    /// been healthy since.
+    pub fn is_mostly_failing(&self) -> bool {
+        self.is_mostly_failing
+    }
+
+    /// Describes the partial failure as a failure cause.
+    pub fn failure_cause(&self) -> FailureCause {
+        let suffix = self.last_cause.as_ref().map(|cause| format!("; last {cause}")).unwrap_or_default();
+        let message = match self.failure_bits.count_ones() {
+            0 => format!("some probes failed, and others succeeded{suffix}"),
+            failures => {
+                format!(
+                    "{failures} of the last {} regular probes failed, and others succeeded{suffix}",
+                    self.sample_count
+                )
+            }
+        };
+        FailureCause { layer: PARTIAL_LAYER, message: message.into() }
+    }
+
+    /// Records a regular probe. `last_success` is when the last successful probe of any kind ended.
+    pub fn record_probe(
+        &mut self,
+        probe: RegularProbe<'_>,
+        last_success: Option<Instant>,
+        check: &HealthCheck,
+    ) {
+        let (cause, is_error) = match probe.result {
+            ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => (None, false),
+            ProbeResult::Failed(cause) if cause.layer == DRILL_LAYER => return,
+            // Without a success in between, this failure is part of the previous one.
+            ProbeResult::Failed(_) if last_success.is_none() || last_success <= self.last_failure_start => {
+                return;
+            }
+            ProbeResult::Failed(cause) => (Some(cause), !probe.is_lost(cause, check)),
+            ProbeResult::Late
+            | ProbeResult::LocalError(_)
+            | ProbeResult::Unsent(_)
+            | ProbeResult::Interrupted => return,
+        };
+        let push_bit = |bits: u32, bit: bool| (bits << 1 | u32::from(bit)) & ((1 << WINDOW_LEN) - 1);
+        (self.failure_bits, self.error_bits) =
+            (push_bit(self.failure_bits, cause.is_some()), push_bit(self.error_bits, is_error));
+        self.sample_count = (self.sample_count + 1).min(WINDOW_LEN);
+        self.clean_streak = self.clean_streak.saturating_add(1);
+        if let Some(cause) = cause {
+            (self.last_failure_start, self.last_cause) = (Some(probe.started), Some(cause.clone()));
+            // Occasional packet loss on the path does not keep a target out of rotation.
+            if is_error || self.failure_bits.count_ones() >= ERROR_THRESHOLD {
+                self.clean_streak = 0;
+            }
+        }
+    }
+
+    /// Updates whether the target is partially failing, based on the recorded probes.
+    pub fn evaluate(&mut self, hold_down: &HoldDown, now: Instant) {
+        let elapsed = |time: Instant| now.saturating_duration_since(time);
+        match self.since {
+            // `hold_down = "0s"` means that the operator wants each node back as soon as it responds.
+            None if hold_down.initial.is_zero() => {}
+            None if self.error_bits.count_ones() >= ERROR_THRESHOLD
+                || self.failure_bits.count_ones() >= FAILURE_THRESHOLD =>
+            {
+                let is_flap = self.recovered_at.is_some_and(|time| elapsed(time) < hold_down.max);
+                self.flaps = if is_flap { self.flaps.saturating_add(1) } else { 0 };
+                self.since = Some(now);
+            }
+            Some(since) if self.clean_streak >= RECOVERY_STREAK => {
+                let hold =
+                    if self.flaps == 0 { Duration::ZERO } else { hold_down.duration_after_flaps(self.flaps) };
+                if elapsed(since) >= hold {
+                    (self.since, self.recovered_at) = (None, Some(now));
+                }
+            }
+            None | Some(_) => {}
+        }
+        self.is_mostly_failing = self.since.is_some()
+            && (self.is_mostly_failing || self.failure_bits.count_ones() >= MOSTLY_FAILING_THRESHOLD);
+    }
+
+    /// Discards recent failures, which this server's own network may have caused. Returns whether that
+    /// changes the verdict.
+    pub fn discard_recent_failures(&mut self, now: Instant) -> bool {
+        let since = self.since.filter(|since| now.saturating_duration_since(*since) > ISOLATION_LOOKBACK);
+        let has_changed = since != self.since;
+        let is_mostly_failing = self.is_mostly_failing && since.is_some();
+        *self = PartialFailureTracker {
+            since,
+            is_mostly_failing,
+            recovered_at: self.recovered_at,
+            flaps: self.flaps,
+            ..PartialFailureTracker::default()
+        };
+        has_changed
+    }
+}

@@ -1,0 +1,40 @@
+//! Details that a probe collects in addition to its result.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A detail that a probe collects in addition to its result. It never changes a verdict.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ProbeDetail {
+    /// How long the target's certificate is still valid; zero if it has expired.
+    Certificate {
+        /// The remaining time.
+        remaining: Duration,
+    },
+    /// The load that the target reports.
+    Load {
+        /// The fraction of the target's capacity in use: 0 is idle, 1 is full, above 1 is overloaded.
+        used: f64,
+    },
+    /// Whether the target has asked not to receive new clients.
+    Drain(bool),
+    /// The offset of the target's clock from this machine's.
+    Clock {
+        /// How many seconds the target's clock is ahead; negative if it is behind.
+        ahead_secs: i64,
+    },
+    /// A one-line warning about the target. `None` clears the previous warning.
+    Warning(Option<Arc<str>>),
+}
+
+/// What a target last reported about itself.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SelfReport {
+    /// The fraction of the target's capacity in use: 0 is idle, 1 is full, above 1 is overloaded. `None` if
+    /// never reported.
+    pub load: Option<f64>,
+    /// Whether the target has asked not to receive new clients.
+    pub drain: bool,
+    /// The current warning.
+    pub warning: Option<Arc<str>>,
+}

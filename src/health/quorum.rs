@@ -1,0 +1,529 @@
+//! Combines the votes of all nameservers of a fleet into one verdict on each target.
+//!
+//! ```text
+//! local probes -> a TargetVote per target -> ClusterVotes --gossip--> Quorum -> tally_votes -> QuorumResult
+//! ```
+//!
+//! The vantage points of a region share one vote, decided by their majority. A target is down for everyone if
+//! more regions see it as down than as up. A region that sees the opposite is *dissenting*, and only its own
+//! clients get different responses. The verdict is a pure function of the votes, so all nameservers with the
+//! same votes respond identically.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+use siphasher::sip::SipHasher13;
+
+use super::failback::FailbackRecords;
+use super::state_machine::VerdictTracker;
+use super::target::{ProbeTarget, TargetKey};
+use super::verdict::{DRILL_LAYER, Verdict};
+
+/// The maximum number of vantage regions in clusters.toml.
+pub const MAX_VANTAGES: usize = 32;
+/// The maximum number of voting regions. Servers in additional regions vote with the last one.
+const MAX_REGIONS: usize = 64;
+/// How many vantage points of a region probe each target, if the region has more than that.
+pub const PROBERS_PER_REGION: usize = 2;
+/// How long votes may take to reach all nameservers, in addition to the times in
+/// [`DetectionBound`](super::detection_bound::DetectionBound). A target is suspect while vantage points have
+/// disagreed for less than this.
+pub const MAX_VOTE_PROPAGATION: Duration = Duration::from_secs(2);
+
+/// The status of a target as seen from one vantage point.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum VoteStatus {
+    /// No vote: the vantage point does not probe the target, has had no result since startup, or is running a
+    /// drill on it.
+    #[default]
+    Abstain,
+    /// Up, or suspect.
+    Up,
+    /// Probes succeed, but the target is held down because of flapping or partial failure.
+    HeldDown,
+    /// Down.
+    Down,
+}
+
+/// A vantage point's vote on one target.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct TargetVote {
+    /// The status that the vantage point sees.
+    pub status: VoteStatus,
+    /// Whether the node has asked not to receive new clients. With [`VoteStatus::HeldDown`], it means instead
+    /// that the node fails most of its probes. Earlier releases know only the first meaning, so they also
+    /// keep new clients away from such a node.
+    pub drain_flag: bool,
+}
+
+impl TargetVote {
+    /// Derives this nameserver's vote from its verdict on a target, and from whether the node is draining.
+    pub fn from_tracker(tracker: &VerdictTracker, is_draining: bool) -> TargetVote {
+        let status = match (tracker.verdict(), tracker.is_passing()) {
+            _ if is_drilled(tracker) || tracker.is_unconfirmed() => VoteStatus::Abstain,
+            (Verdict::Unknown, _) => VoteStatus::Abstain,
+            (Verdict::Up | Verdict::Suspect { .. }, _) => VoteStatus::Up,
+            // A held-down vote cannot signal that the node is draining. A drain keeps more clients away than
+            // hold-down, which is ignored when a cluster has too few nodes left.
+            (Verdict::Down, true) if is_draining => VoteStatus::Up,
+            (Verdict::Down, true) => VoteStatus::HeldDown,
+            (Verdict::Down, false) => VoteStatus::Down,
+        };
+        TargetVote {
+            status,
+            drain_flag: is_draining || status == VoteStatus::HeldDown && tracker.is_mostly_failing(),
+        }
+    }
+
+    /// Returns whether the node has asked not to receive new clients.
+    pub fn is_draining(self) -> bool {
+        self.drain_flag && self.status != VoteStatus::HeldDown
+    }
+
+    /// Returns whether the node fails most of its probes but passes some.
+    pub fn is_mostly_failing(self) -> bool {
+        self.drain_flag && self.status == VoteStatus::HeldDown
+    }
+
+    /// Encodes the vote as one letter, in upper case if the drain flag is set.
+    fn to_letter(self) -> char {
+        let letter = match self.status {
+            VoteStatus::Abstain => 'n',
+            VoteStatus::Up => 'u',
+            VoteStatus::HeldDown => 'h',
+            VoteStatus::Down => 'd',
+        };
+        if self.drain_flag { letter.to_ascii_uppercase() } else { letter }
+    }
+
+    /// Decodes the letter that `to_letter` produces.
+    fn from_letter(letter: char) -> Option<TargetVote> {
+        let status = match letter.to_ascii_lowercase() {
+            'n' => VoteStatus::Abstain,
+            'u' => VoteStatus::Up,
+            'h' => VoteStatus::HeldDown,
+            'd' => VoteStatus::Down,
+            _ => return None,
+        };
+        Some(TargetVote { status, drain_flag: letter.is_ascii_uppercase() })
+    }
+}
+
+/// Returns whether a drill is keeping a target down. A drill affects only one nameserver: there the target is
+/// down regardless of what the others see, and that nameserver does not vote on it.
+pub fn is_drilled(tracker: &VerdictTracker) -> bool {
+    let raw = tracker.raw_verdict();
+    raw.verdict == Verdict::Down && raw.cause.as_ref().is_some_and(|cause| cause.layer == DRILL_LAYER)
+}
+
+/// A vantage point's votes on all targets of one cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClusterVotes {
+    /// Identifies the targets and their order. See [`fingerprint_targets`].
+    pub targets_fingerprint: u64,
+    /// A vote for each of these targets.
+    pub votes: Vec<TargetVote>,
+}
+
+/// The maximum number of votes accepted from the network for one cluster. No cluster can have that many
+/// targets.
+const MAX_VOTES: usize = 1 << 16;
+
+impl ClusterVotes {
+    /// Encodes the votes as text: the fingerprint, followed by the run-length encoded votes (`u598d2`).
+    pub fn encode(&self) -> String {
+        let mut text = format!("{:x} ", self.targets_fingerprint);
+        for run in self.votes.chunk_by(|a, b| a == b) {
+            text.push(run[0].to_letter());
+            if run.len() > 1 {
+                let _ = write!(text, "{}", run.len());
+            }
+        }
+        text
+    }
+
+    /// Parses the output of [`ClusterVotes::encode`]. Returns `None` for any other text.
+    pub fn parse(text: &str) -> Option<ClusterVotes> {
+        let (targets_fingerprint, runs) = text.split_once(' ')?;
+        let mut votes = Vec::new();
+        let mut rest = runs;
+        while let Some(letter) = rest.chars().next() {
+            let vote = TargetVote::from_letter(letter)?;
+            rest = &rest[1..];
+            let digits = rest.len() - rest.trim_start_matches(|c: char| c.is_ascii_digit()).len();
+            let count: usize = if digits == 0 { 1 } else { rest[..digits].parse().ok()? };
+            if count > MAX_VOTES - votes.len() {
+                return None;
+            }
+            votes.resize(votes.len() + count, vote);
+            rest = &rest[digits..];
+        }
+        Some(ClusterVotes { targets_fingerprint: u64::from_str_radix(targets_fingerprint, 16).ok()?, votes })
+    }
+}
+
+/// Returns a fingerprint of a cluster's targets and their order. Votes count only among nameservers that are
+/// configured with the same targets, probed the same way.
+pub fn fingerprint_targets<'t>(targets: impl Iterator<Item = &'t ProbeTarget>) -> u64 {
+    let mut hasher = SipHasher13::new();
+    for target in targets {
+        let TargetKey { cluster, node, address, check } = &target.spec.key;
+        // Hash the text form, since the hash of an address may differ between builds.
+        let text = format!(
+            "{cluster} {node} {address} {check} {} {}\n",
+            target.spec.probe_addr,
+            target.spec.check.kind.as_str()
+        );
+        hasher.write(text.as_bytes());
+    }
+    hasher.finish()
+}
+
+/// A vantage point's votes, by cluster key.
+pub type VotesByCluster = BTreeMap<Arc<str>, Arc<ClusterVotes>>;
+
+/// Another vantage point that is reachable from this nameserver and does not consider itself isolated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QuorumPeer {
+    /// The name of its nameserver.
+    pub name: Arc<str>,
+    /// Its region.
+    pub region: Arc<str>,
+    /// Its votes, by cluster.
+    pub cluster_votes: Arc<VotesByCluster>,
+    /// The peer's record of which clusters with manual failback have failed.
+    pub failbacks: Arc<FailbackRecords>,
+}
+
+/// This vantage point and its voting peers. The default has no peers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Quorum {
+    /// The name of this nameserver.
+    pub name: Arc<str>,
+    /// The region of this nameserver.
+    pub region: Arc<str>,
+    /// The other vantage points, sorted by name.
+    pub peers: Vec<QuorumPeer>,
+    /// The vantage points that share this region's probes, including this one.
+    pub region_probers: Vec<Arc<str>>,
+}
+
+/// The index of each voter's region: its position among the vantage regions of clusters.toml, or a higher
+/// number for other regions.
+#[derive(Clone, Debug, Default)]
+pub struct RegionIndexes {
+    /// The index of this nameserver's region.
+    pub local: u8,
+    /// The region indexes of [`Quorum::peers`], in the same order.
+    pub peers: Vec<u8>,
+}
+
+impl Quorum {
+    /// Assigns an index to each voter's region. `vantages` is the Plan's list of vantage regions.
+    pub fn region_indexes(&self, vantages: &[Arc<str>]) -> RegionIndexes {
+        let mut regions: Vec<&Arc<str>> = vantages.iter().collect();
+        let mut others: Vec<&Arc<str>> =
+            self.peers.iter().map(|peer| &peer.region).chain([&self.region]).collect();
+        others.sort_unstable();
+        others.dedup();
+        others.retain(|region| !vantages.contains(region));
+        regions.extend(others);
+        let region_index = |region: &Arc<str>| {
+            let index = regions.iter().position(|candidate| *candidate == region).unwrap_or(MAX_REGIONS);
+            index.min(MAX_REGIONS - 1) as u8
+        };
+        RegionIndexes {
+            local: region_index(&self.region),
+            peers: self.peers.iter().map(|peer| region_index(&peer.region)).collect(),
+        }
+    }
+
+    /// Returns, by nameserver, the vote on target `target_index` of a cluster with `target_count` targets.
+    /// `local_vote` is this nameserver's. The result is empty if there are no peers.
+    pub fn votes_by_nameserver(
+        &self,
+        cluster: &str,
+        target_index: usize,
+        target_count: usize,
+        local_vote: TargetVote,
+    ) -> BTreeMap<Arc<str>, &'static str> {
+        if self.peers.is_empty() {
+            return BTreeMap::new();
+        }
+        let peer_votes =
+            self.peers.iter().filter_map(|peer| Some((&peer.name, peer.cluster_votes.get(cluster)?)));
+        let others = peer_votes
+            .filter(|(_, cluster_votes)| cluster_votes.votes.len() == target_count)
+            .map(|(name, cluster_votes)| (name, cluster_votes.votes[target_index]));
+        let all = others.chain([(&self.name, local_vote)]);
+        let label = |vote: TargetVote| match vote.status {
+            VoteStatus::Abstain => None,
+            VoteStatus::Up => Some("up"),
+            VoteStatus::HeldDown => Some("held down"),
+            VoteStatus::Down => Some("down"),
+        };
+        all.filter_map(|(name, vote)| Some((Arc::clone(name), label(vote)?))).collect()
+    }
+
+    /// Divides the probes among the vantage points of this region. `clusters` yields the key and fingerprint
+    /// ([`fingerprint_targets`]) of each cluster in this nameserver's configuration. A vantage point that is
+    /// configured with different targets for a cluster neither probes nor votes on these, so the others take
+    /// over its share.
+    pub fn assign_probes<'c>(&self, clusters: impl Iterator<Item = (&'c Arc<str>, u64)>) -> ProbeAssignment {
+        if self.region_probers.len() <= PROBERS_PER_REGION {
+            return ProbeAssignment::default();
+        }
+        let has_same_targets = |name: &Arc<str>, cluster: &str, targets_fingerprint| {
+            let peer = self.peers.iter().find(|peer| peer.name == *name);
+            peer.and_then(|peer| peer.cluster_votes.get(cluster))
+                .is_some_and(|cluster_votes| cluster_votes.targets_fingerprint == targets_fingerprint)
+        };
+        let cluster_probers = |(cluster, targets_fingerprint): (&'c Arc<str>, u64)| {
+            let probers = self
+                .region_probers
+                .iter()
+                .filter(|name| **name == self.name || has_same_targets(name, cluster, targets_fingerprint));
+            (Arc::clone(cluster), probers.cloned().collect())
+        };
+        ProbeAssignment { name: Arc::clone(&self.name), probers: clusters.map(cluster_probers).collect() }
+    }
+}
+
+/// Which targets this nameserver probes. The default: all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProbeAssignment {
+    name: Arc<str>,
+    /// By cluster, the vantage points of this region that have the same targets, including this one.
+    probers: BTreeMap<Arc<str>, Vec<Arc<str>>>,
+}
+
+impl ProbeAssignment {
+    /// Returns whether this nameserver should probe a target. If more than two vantage points of a region
+    /// could probe it, two are chosen.
+    pub fn should_probe(&self, key: &TargetKey) -> bool {
+        let Some(probers) =
+            self.probers.get(&key.cluster).filter(|probers| probers.len() > PROBERS_PER_REGION)
+        else {
+            return true;
+        };
+        let weight = |name: &Arc<str>| {
+            let mut hasher = SipHasher13::new();
+            hasher.write(name.as_bytes());
+            hasher.write(format!(" {} {} {} {}", key.cluster, key.node, key.address, key.check).as_bytes());
+            (hasher.finish(), Arc::clone(name))
+        };
+        let local_weight = weight(&self.name);
+        probers.iter().filter(|name| weight(name) > local_weight).count() < PROBERS_PER_REGION
+    }
+}
+
+/// The quorum's verdict on one target.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QuorumResult {
+    /// Whether most regions see the target fail its probes.
+    pub is_down: bool,
+    /// Whether most regions see the target as down or held down.
+    pub is_held: bool,
+    /// Whether some vantage point sees the target as down although most regions do not.
+    pub is_split: bool,
+    /// Whether the target is held down and fails most of its probes.
+    pub is_mostly_failing: bool,
+    /// Bit n is set if the region with index n sees the opposite of `is_down`.
+    pub dissenting_regions: u64,
+}
+
+/// Counts votes, each given with the index of its region. Returns `None` if every vote is
+/// [`VoteStatus::Abstain`].
+pub fn tally_votes(votes: impl Iterator<Item = (u8, VoteStatus)>) -> Option<QuorumResult> {
+    // For each region, how many vantage points see the target as up, held down, and down.
+    let mut regions = [[0_u16; 3]; MAX_REGIONS];
+    let (mut has_votes, mut region_count) = (false, 0);
+    for (region, status) in votes {
+        let region = usize::from(region).min(MAX_REGIONS - 1);
+        let column = match status {
+            VoteStatus::Abstain => continue,
+            VoteStatus::Up => 0,
+            VoteStatus::HeldDown => 1,
+            VoteStatus::Down => 2,
+        };
+        regions[region][column] += 1;
+        (has_votes, region_count) = (true, region_count.max(region + 1));
+    }
+    if !has_votes {
+        return None;
+    }
+    // The number of regions that see the target as down, minus the others. `held` counts held down as down.
+    let (mut down, mut held, mut is_split) = (0_i32, 0_i32, false);
+    let mut down_by_region = [None; MAX_REGIONS];
+    for (counts, region_down) in regions[..region_count].iter().zip(&mut down_by_region) {
+        let [up, held_down, failing] = *counts;
+        if up + held_down + failing == 0 {
+            continue;
+        }
+        // A tie means up: one node too many does less harm than one too few.
+        let is_down = failing > up + held_down;
+        down += if is_down { 1 } else { -1 };
+        held += if failing + held_down > up { 1 } else { -1 };
+        is_split |= failing > 0;
+        *region_down = Some(is_down);
+    }
+    let is_down = down > 0;
+    let dissenting_regions = down_by_region
+        .iter()
+        .enumerate()
+        .filter(|(_, region_down)| region_down.is_some_and(|region_down| region_down != is_down));
+    let dissenting_regions =
+        dissenting_regions.fold(0, |dissenting_regions, (region, _)| dissenting_regions | 1 << region);
+    let is_held = is_down || held > 0;
+    Some(QuorumResult {
+        is_down,
+        is_held,
+        is_split: is_split && !is_down,
+        is_mostly_failing: false,
+        dissenting_regions,
+    })
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
+mod tests {
+    use std::time::Instant;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn parse_votes(text: &str) -> Vec<(u8, VoteStatus)> {
+        // `0d 0u 1d`: each token is a region index and a vote letter.
+        let vote = |token: &str| {
+            let (region, letter) = token.split_at(token.len() - 1);
+            (region.parse().unwrap(), TargetVote::from_letter(letter.chars().next().unwrap()).unwrap().status)
+        };
+        text.split_whitespace().map(vote).collect()
+    }
+
+    fn tally_text(text: &str) -> QuorumResult {
+        tally_votes(parse_votes(text).into_iter()).unwrap()
+    }
+
+    #[test]
+    fn most_regions_decide_and_a_tie_means_up() {
+        assert!(tally_text("0d 1d 2u").is_down);
+        assert!(!tally_text("0d 1u").is_down);
+        assert!(tally_text("0d").is_down, "a vantage that is alone has its own view");
+        assert_eq!(tally_votes(parse_votes("0n 1n").into_iter()), None);
+    }
+
+    #[test]
+    fn vantage_points_of_one_region_share_one_vote() {
+        assert!(!tally_text("0d 0d 0d 1u 2u").is_down);
+        assert!(!tally_text("0d 0u").is_down, "a tie within a region means up, too");
+        assert!(tally_text("0d 0d 0u 1d").is_down);
+    }
+
+    #[test]
+    fn region_that_disagrees_is_dissenting() {
+        assert_eq!(
+            tally_text("0d 1u 2u"),
+            QuorumResult { is_split: true, dissenting_regions: 0b001, ..QuorumResult::default() }
+        );
+        let cut_off = tally_text("0d 1d 2u");
+        assert_eq!((cut_off.is_down, cut_off.dissenting_regions), (true, 0b100), "it lives for somebody");
+        assert_eq!(tally_text("0u 1u").dissenting_regions, 0);
+    }
+
+    #[test]
+    fn hold_down_is_tallied_separately_from_reachability() {
+        let held = tally_text("0h 1h 2u");
+        assert_eq!((held.is_down, held.is_held, held.dissenting_regions), (false, true, 0));
+        assert!(!tally_text("0h 1u").is_held);
+    }
+
+    #[test]
+    fn held_down_node_that_is_draining_drains_fleet_wide() {
+        let now = Instant::now();
+        let until = Some(now + Duration::from_secs(60));
+        let held = VerdictTracker::from_verdict(Verdict::Up, now, None).with_flaps(3, until);
+        for tracker in [held.clone(), held.with_partial_failure(Some(now))] {
+            assert_eq!(
+                TargetVote::from_tracker(&tracker, false),
+                TargetVote { status: VoteStatus::HeldDown, drain_flag: false }
+            );
+            let received =
+                TargetVote::from_letter(TargetVote::from_tracker(&tracker, true).to_letter()).unwrap();
+            assert!(received.is_draining() && !received.is_mostly_failing(), "{received:?}");
+        }
+    }
+
+    #[test]
+    fn cluster_votes_round_trip_and_invalid_text_is_rejected() {
+        let vote = |letter| TargetVote::from_letter(letter).unwrap();
+        let votes = ["uuuu", "d", "NN", "h"].concat().chars().map(vote).collect();
+        let cluster_votes = ClusterVotes { targets_fingerprint: 0xfeed, votes };
+        assert_eq!(cluster_votes.encode(), "feed u4dN2h");
+        assert_eq!(ClusterVotes::parse(&cluster_votes.encode()), Some(cluster_votes));
+        for invalid in
+            ["", "feed", "feed x", "feed u99999999999999999999", "feed u65537", "feed 4u", "g u", "feed ué"]
+        {
+            assert_eq!(ClusterVotes::parse(invalid), None, "{invalid}");
+        }
+    }
+
+    #[test]
+    fn two_vantage_points_probe_each_target_and_few_targets_move_when_one_leaves() {
+        let names: Vec<Arc<str>> = (1..=5).map(|number| format!("ns{number}").into()).collect();
+        let assignment = |name: &Arc<str>, probers: &[Arc<str>]| ProbeAssignment {
+            name: name.clone(),
+            probers: BTreeMap::from([("sin".into(), probers.to_vec())]),
+        };
+        let key = |node: u8| TargetKey {
+            cluster: "sin".into(),
+            node: format!("sin-{node}").into(),
+            address: [192, 0, 2, node].into(),
+            check: "edge".into(),
+        };
+        let assigned = |probers: &[Arc<str>], node| -> Vec<Arc<str>> {
+            probers
+                .iter()
+                .filter(|name| assignment(name, probers).should_probe(&key(node)))
+                .cloned()
+                .collect()
+        };
+        for node in 0..200 {
+            let all = assigned(&names, node);
+            assert_eq!(all.len(), 2);
+            let remaining = assigned(&names[..4], node);
+            assert_eq!(remaining.len(), 2);
+            assert!(all.iter().filter(|name| **name != names[4]).all(|name| remaining.contains(name)));
+            assert_eq!(assigned(&names[..2], node).len(), 2);
+        }
+    }
+
+    fn any_vote_status() -> impl Strategy<Value = VoteStatus> {
+        prop_oneof![
+            Just(VoteStatus::Abstain),
+            Just(VoteStatus::Up),
+            Just(VoteStatus::HeldDown),
+            Just(VoteStatus::Down)
+        ]
+    }
+
+    proptest! {
+        // The order of votes does not matter, and an additional "up" vote never marks a target down.
+        #[test]
+        fn verdicts_are_order_independent_and_monotonic(
+            votes in prop::collection::vec((0..5_u8, any_vote_status()), 1..12), region in 0..5_u8, rotation in 0..12_usize,
+        ) {
+            let verdict = tally_votes(votes.iter().copied());
+            let mut rotated = votes.clone();
+            rotated.rotate_left(rotation % votes.len());
+            prop_assert_eq!(verdict, tally_votes(rotated.into_iter()));
+            let more = tally_votes(votes.into_iter().chain([(region, VoteStatus::Up)])).unwrap();
+            prop_assert!(!more.is_down || verdict.is_some_and(|verdict| verdict.is_down));
+            prop_assert!(!more.is_held || verdict.is_some_and(|verdict| verdict.is_held));
+        }
+    }
+}

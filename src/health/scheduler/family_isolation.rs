@@ -1,0 +1,108 @@
+//! Detects that this server may have lost its own connectivity in one address family.
+//!
+//! An address family that is down is removed from DNS responses, which cuts off the clients that have no
+//! other. That requires evidence that the fault is not this server's.
+//! [`isolation_detector`](crate::health::isolation_detector) reacts to many targets failing at once. This
+//! module looks at the current state, so it also covers a server that starts without connectivity, or has no
+//! canaries in that family.
+
+use std::collections::HashSet;
+
+use super::{ProbeScheduler, ScheduledTarget};
+use crate::base::io_error::REFUSED;
+use crate::health::check::CheckKind;
+use crate::health::verdict::{DRILL_LAYER, PARTIAL_LAYER, Verdict};
+use crate::places::cluster::IpFamily;
+
+/// How likely it is that this server, and not the nodes, has lost an address family.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum IsolationLevel {
+    /// Something responds over this family, or the failures look like those of the nodes.
+    #[default]
+    None,
+    /// Nothing responds over this family although nodes work over the other one, and the family has no
+    /// canaries.
+    Suspected,
+    /// The canaries of this family fail too, or probes cannot be sent.
+    Confirmed,
+}
+
+impl ProbeScheduler {
+    /// Returns the isolation level for each family of node addresses. An address may be probed over the other
+    /// family (`probe`).
+    pub(super) fn isolation_levels(&self) -> [IsolationLevel; 2] {
+        let by_probe_family = IpFamily::ALL.map(|family| self.family_isolation_level(family));
+        let mut by_address_family = [IsolationLevel::None; 2];
+        if by_probe_family != by_address_family {
+            for scheduled in self.targets.values().filter(|scheduled| !scheduled.is_canary) {
+                let level =
+                    &mut by_address_family[IpFamily::from_address(scheduled.spec.key.address) as usize];
+                *level = by_probe_family[IpFamily::from_address(scheduled.spec.probe_addr.ip()) as usize]
+                    .max(*level);
+            }
+        }
+        by_address_family
+    }
+
+    /// Returns the isolation level of the probes that are sent over an address family.
+    fn family_isolation_level(&self, family: IpFamily) -> IsolationLevel {
+        if self.detectors[family as usize].since.is_some() {
+            return IsolationLevel::Confirmed;
+        }
+        let candidates = || {
+            let all = self
+                .targets
+                .values()
+                .filter(|scheduled| scheduled.is_probed_over(family) && scheduled.is_probed_directly());
+            all.filter(|scheduled| scheduled.tracked_verdict() != Verdict::Unknown)
+        };
+        let nodes = || candidates().filter(|scheduled| !scheduled.is_canary);
+        if candidates().any(ScheduledTarget::is_host_responding)
+            || !nodes().any(|scheduled| scheduled.tracked_verdict() == Verdict::Down)
+        {
+            return IsolationLevel::None;
+        }
+        if candidates().any(|scheduled| scheduled.is_canary) {
+            return IsolationLevel::Confirmed;
+        }
+        let silent: HashSet<&str> = nodes().map(|scheduled| &*scheduled.spec.key.cluster).collect();
+        let other_family_works = self.targets.values().any(|scheduled| {
+            !scheduled.is_probed_over(family)
+                && scheduled.tracked_verdict() == Verdict::Up
+                && silent.contains(&*scheduled.spec.key.cluster)
+        });
+        // If a single cluster goes silent, its own network is the likelier cause, unless this server never
+        // reached it.
+        let was_reached =
+            nodes().any(|scheduled| scheduled.timer.tracker().failure_timeline().last_success.is_some());
+        if other_family_works && (silent.len() > 1 || !was_reached) {
+            IsolationLevel::Suspected
+        } else {
+            IsolationLevel::None
+        }
+    }
+}
+
+impl ScheduledTarget {
+    fn tracked_verdict(&self) -> Verdict {
+        self.timer.tracker().verdict()
+    }
+
+    /// Returns whether the target's host responds to probes, even if only with an error or a refused
+    /// connection.
+    fn is_host_responding(&self) -> bool {
+        let tracker = self.timer.tracker();
+        if tracker.verdict() == Verdict::Up || tracker.verdict() == Verdict::Down && tracker.is_passing() {
+            return true;
+        }
+        let is_connectionless = matches!(
+            self.spec.check.kind,
+            CheckKind::Srt(_) | CheckKind::Stun | CheckKind::Dns(_) | CheckKind::Icmp(_)
+        );
+        tracker.dated_verdict().cause.is_some_and(|cause| match cause.layer {
+            DRILL_LAYER | PARTIAL_LAYER => true,
+            "late" | "connect" => &*cause.message == REFUSED,
+            _ => !is_connectionless || &*cause.message == REFUSED,
+        })
+    }
+}

@@ -1,0 +1,284 @@
+//! Freezes and thaws verdicts as directed by isolation detection
+//! ([`isolation_detector`](crate::health::isolation_detector)).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::{IsolationEvent, ProbeScheduler, ScheduledTarget};
+use crate::health::isolation_detector::{
+    ConnectivityLoss, FAILURE_WINDOW, FreezeAction, IsolationSignals, RECOVERY_GRACE, TargetFraction,
+};
+use crate::health::target_status::MAX_VERDICT_AGE;
+use crate::health::verdict::Verdict;
+use crate::places::cluster::IpFamily;
+
+impl ProbeScheduler {
+    /// Returns whether this server is isolated or any canary is not up.
+    pub(super) fn may_be_isolated(&self) -> bool {
+        let is_up = |serial: &u64| self.targets[serial].timer.tracker().verdict() == Verdict::Up;
+        self.detectors.iter().any(|detector| detector.since.is_some()) || !self.canaries.iter().all(is_up)
+    }
+
+    /// Evaluates whether failures are caused by the targets or by this server's own network, and freezes or
+    /// thaws verdicts accordingly.
+    pub(super) fn evaluate_isolation(&mut self, now: Instant) {
+        if !self.has_unsent_probes && !self.may_be_isolated() {
+            return;
+        }
+        let [v4, v6] = IpFamily::ALL.map(|family| self.count_failing_canaries(family));
+        // An address family without canaries uses those of the other family.
+        let with_fallback = |primary: TargetFraction, fallback: TargetFraction| {
+            if primary.total > 0 { primary } else { fallback }
+        };
+        self.evaluate_family_isolation(IpFamily::V4, with_fallback(v4, v6), now);
+        self.evaluate_family_isolation(IpFamily::V6, with_fallback(v6, v4), now);
+    }
+
+    /// Evaluates isolation for one address family, freezes or thaws its verdicts, and reports when isolation
+    /// begins or ends.
+    fn evaluate_family_isolation(
+        &mut self,
+        family: IpFamily,
+        failing_canaries: TargetFraction,
+        now: Instant,
+    ) {
+        let unsent =
+            if self.has_unsent_probes { self.count_unsent(family, now) } else { TargetFraction::default() };
+        if !self.detectors[family as usize].needs_evaluation(failing_canaries, unsent) {
+            return; // The common case, which avoids visiting each target.
+        }
+        let (recently_failed, masked_failures) =
+            (self.count_recently_failed(family, now), self.count_masked_failures(family, now));
+        let detector = &mut self.detectors[family as usize];
+        let isolated_before = detector.since;
+        match detector.evaluate(
+            &self.isolation_config,
+            IsolationSignals { recently_failed, masked_failures, failing_canaries, unsent },
+            now,
+        ) {
+            FreezeAction::NoChange => return,
+            FreezeAction::Freeze => self.freeze_verdicts(family, now),
+            FreezeAction::Thaw(recovering_for) => {
+                if !self.thaw_verdicts(family, recovering_for) {
+                    self.detectors[family as usize].reset();
+                }
+            }
+        }
+        let isolated_now = self.detectors[family as usize].since;
+        if isolated_before.is_some() != isolated_now.is_some() {
+            let connectivity_loss = self.connectivity_loss();
+            self.pending_report.isolation_events.push(IsolationEvent {
+                family,
+                began: isolated_before.is_none(),
+                recently_failed,
+                failing_canaries,
+                connectivity_loss,
+            });
+        }
+    }
+
+    /// Counts the targets of an address family whose probes cannot be sent. Probes that fail for lack of a
+    /// local resource, such as file descriptors, count only if no probe can be sent at all, since otherwise
+    /// some get through.
+    fn count_unsent(&self, family: IpFamily, now: Instant) -> TargetFraction {
+        // Targets that this server has never reached, or not within `MAX_VERDICT_AGE`, count only if it
+        // reaches no other target either.
+        let reaches_any = self.targets.values().any(|scheduled| {
+            scheduled.send_error.is_none() && scheduled.timer.tracker().last_result_at().is_some()
+        });
+        let was_reached = |scheduled: &ScheduledTarget| {
+            scheduled
+                .timer
+                .tracker()
+                .last_result_at()
+                .is_some_and(|time| now.saturating_duration_since(time) < MAX_VERDICT_AGE)
+        };
+        let (mut unroutable, mut unsent, mut total) = (0, 0, 0);
+        for scheduled in self
+            .family_targets(family)
+            .filter(|scheduled| scheduled.is_probed_directly() && (!reaches_any || was_reached(scheduled)))
+        {
+            total += 1;
+            unsent += usize::from(scheduled.send_error.is_some());
+            unroutable +=
+                usize::from(scheduled.send_error.as_ref().is_some_and(|unsent| unsent.is_network_error));
+        }
+        TargetFraction { count: if unsent == total { total } else { unroutable }, total }
+    }
+
+    /// Returns why probes cannot be sent, or `None` unless the server is isolated for that reason.
+    pub(super) fn connectivity_loss(&self) -> Option<Arc<ConnectivityLoss>> {
+        let is_cut_off = |family: IpFamily| {
+            let detector = &self.detectors[family as usize];
+            detector.since.is_some() && detector.is_certain
+        };
+        let family = IpFamily::ALL.into_iter().find(|family| is_cut_off(*family))?;
+        let other_family_works = IpFamily::ALL
+            .into_iter()
+            .any(|other| !is_cut_off(other) && self.family_targets(other).next().is_some());
+        let last_error = self
+            .family_targets(family)
+            .find_map(|scheduled| Some(Arc::clone(&scheduled.send_error.as_ref()?.message)))?;
+        Some(Arc::new(ConnectivityLoss { only_family: other_family_works.then_some(family), last_error }))
+    }
+
+    /// Handles a target's first success after probes that could not be sent, by clearing the send errors of
+    /// all targets in its address family. A target that still cannot be probed is marked again by its next
+    /// probe.
+    pub(super) fn clear_send_errors(&mut self, serial: u64) {
+        let Some(family) =
+            self.targets.get(&serial).map(|scheduled| IpFamily::from_address(scheduled.spec.probe_addr.ip()))
+        else {
+            return;
+        };
+        let others = self.targets.values_mut().filter(|scheduled| scheduled.is_probed_over(family));
+        others.for_each(|scheduled| scheduled.send_error = None);
+    }
+
+    /// Counts the canaries of an address family that are down or suspect, out of those with a known verdict.
+    fn count_failing_canaries(&self, family: IpFamily) -> TargetFraction {
+        let canaries = self.canaries.iter().map(|serial| &self.targets[serial]);
+        let canaries = canaries.filter(|scheduled| scheduled.is_probed_over(family));
+        let verdicts = canaries.map(|scheduled| scheduled.timer.tracker().verdict());
+        let known: Vec<_> = verdicts.filter(|verdict| *verdict != Verdict::Unknown).collect();
+        TargetFraction {
+            count: known.iter().filter(|verdict| **verdict != Verdict::Up).count(),
+            total: known.len(),
+        }
+    }
+
+    /// Returns the targets probed over an address family, excluding canaries.
+    fn family_targets(&self, family: IpFamily) -> impl Iterator<Item = &ScheduledTarget> {
+        self.targets
+            .values()
+            .filter(move |scheduled| !scheduled.is_canary && scheduled.is_probed_over(family))
+    }
+
+    /// Counts the targets of an address family that are suspect or went down recently, out of those that were
+    /// up before.
+    pub(super) fn count_recently_failed(&self, family: IpFamily, now: Instant) -> TargetFraction {
+        let mut recently_failed = TargetFraction::default();
+        for scheduled in self.family_targets(family) {
+            let has_failed = match scheduled.timer.tracker().verdict() {
+                Verdict::Up => false,
+                Verdict::Suspect { .. } => true,
+                Verdict::Down if scheduled.has_failed_recently(now) => true,
+                Verdict::Down | Verdict::Unknown => continue,
+            };
+            recently_failed.count += usize::from(has_failed);
+            recently_failed.total += 1;
+        }
+        recently_failed
+    }
+
+    /// Counts the targets whose probes fail, out of those in an address family that count as up or did until
+    /// recently. Targets that respond again are part of the total: once most do, a few failed ones do not
+    /// indicate isolation.
+    pub(super) fn count_masked_failures(&self, family: IpFamily, now: Instant) -> TargetFraction {
+        let up = self.family_targets(family).filter(|scheduled| match scheduled.effective_verdict() {
+            Verdict::Up | Verdict::Suspect { .. } => true,
+            Verdict::Down => scheduled.frozen.is_none() && scheduled.has_failed_recently(now),
+            Verdict::Unknown => false,
+        });
+        up.fold(TargetFraction::default(), |fraction, scheduled| TargetFraction {
+            count: fraction.count + usize::from(scheduled.timer.tracker().verdict() != Verdict::Up),
+            total: fraction.total + 1,
+        })
+    }
+
+    /// Freezes the verdicts of an address family: recently failed targets as up, all others as they are.
+    /// Verdicts that are already frozen do not change.
+    ///
+    /// If probes cannot be sent, failures after the last success of any target are reverted, since those
+    /// probes were in flight when the network failed. Probes that cannot be sent do not change any verdict.
+    pub(super) fn freeze_verdicts(&mut self, family: IpFamily, now: Instant) {
+        let is_certain = self.detectors[family as usize].is_certain;
+        let last_success = self
+            .family_targets(family)
+            .filter_map(|scheduled| scheduled.timer.tracker().failure_timeline().last_success)
+            .max();
+        for (serial, scheduled) in &mut self.targets {
+            if scheduled.is_canary || !scheduled.is_probed_over(family) {
+                continue;
+            }
+            if is_certain
+                && scheduled
+                    .timer
+                    .tracker()
+                    .went_down_at()
+                    .is_some_and(|failed_at| Some(failed_at) > last_success)
+            {
+                scheduled.timer.tracker_mut().revert_failure(now);
+                self.dirty.insert(*serial);
+            }
+            if scheduled.timer.tracker_mut().discard_recent_failures(now) {
+                self.dirty.insert(*serial);
+            }
+            let tracked = scheduled.timer.tracker().verdict();
+            if scheduled.frozen.is_none() {
+                scheduled.frozen = Some(match tracked {
+                    Verdict::Suspect { .. } => Verdict::Up,
+                    Verdict::Down if !is_certain && scheduled.has_failed_recently(now) => Verdict::Up,
+                    _ => scheduled.effective_verdict(),
+                });
+                self.dirty.insert(*serial);
+            }
+            if scheduled.frozen == Some(Verdict::Up) && tracked == Verdict::Down {
+                scheduled.timer.tracker_mut().mark_local_fault();
+                self.dirty.insert(*serial);
+            }
+        }
+    }
+
+    /// Thaws the verdicts of an address family's targets that respond, or that have had enough time to.
+    /// `recovering_for` is the time since the canaries, or nearly all targets, started to respond again.
+    /// Returns whether any verdicts remain frozen.
+    pub(super) fn thaw_verdicts(&mut self, family: IpFamily, recovering_for: Duration) -> bool {
+        // Probes that could not be sent did not fail, so no target needs time to recover.
+        let is_certain = self.detectors[family as usize].is_certain;
+        let mut any_frozen = false;
+        for (serial, scheduled) in &mut self.targets {
+            if scheduled.is_canary || !scheduled.is_probed_over(family) {
+                continue;
+            }
+            let tracked = scheduled.timer.tracker().verdict();
+            match scheduled.frozen {
+                Some(frozen)
+                    if is_certain
+                        || tracked == Verdict::Up
+                        || frozen == tracked
+                        || recovering_for >= scheduled.max_recovery_time(RECOVERY_GRACE) =>
+                {
+                    scheduled.frozen = None;
+                    self.dirty.insert(*serial);
+                    let has_failed = tracked == Verdict::Down && !scheduled.timer.tracker().is_passing();
+                    if has_failed && frozen != tracked && scheduled.effective_verdict() == tracked {
+                        self.pending_report
+                            .deferred_failures
+                            .push((scheduled.spec.clone(), scheduled.timer.tracker().failure_timeline()));
+                    }
+                }
+                Some(_) => any_frozen = true,
+                None => {}
+            }
+        }
+        any_frozen
+    }
+}
+
+impl ScheduledTarget {
+    /// Returns whether the probed address belongs to this address family.
+    pub(super) fn is_probed_over(&self, family: IpFamily) -> bool {
+        IpFamily::from_address(self.spec.probe_addr.ip()) == family
+    }
+
+    /// Returns whether the target went down recently enough to share a cause with current failures. This
+    /// allows for each target being probed only once per interval.
+    fn has_failed_recently(&self, now: Instant) -> bool {
+        let window = FAILURE_WINDOW + self.spec.check.interval;
+        self.timer
+            .tracker()
+            .went_down_at()
+            .is_some_and(|failed_at| now.saturating_duration_since(failed_at) <= window)
+    }
+}

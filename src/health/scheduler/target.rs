@@ -1,0 +1,111 @@
+//! The scheduler's state for one target: its probe timer, and the verdict that responses use.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::health::check::CheckKind;
+use crate::health::probe_timer::ProbeTimer;
+use crate::health::reprobe_budget::ReprobeBudget;
+use crate::health::state_machine::VerdictTracker;
+use crate::health::target::ProbeSpec;
+use crate::health::target_status::{MAX_VERDICT_AGE, TargetVerdict};
+use crate::health::verdict::{DRILL_LAYER, ProbeResult, TimedProbeResult, Verdict};
+
+/// A target in the probe scheduler.
+#[derive(Debug)]
+pub(super) struct ScheduledTarget {
+    pub(super) spec: Arc<ProbeSpec>,
+    pub(super) timer: ProbeTimer,
+    pub(super) is_canary: bool,
+    /// For a target that a reload has changed: the last verdict on its address, and when that expires if no
+    /// probe completes first.
+    pub(super) provisional: Option<(Verdict, Instant)>,
+    /// The verdict that applies while this server is isolated, until the target is up again.
+    pub(super) frozen: Option<Verdict>,
+    /// The status last reported to the publisher.
+    pub(super) reported: TargetVerdict,
+    /// The target's time in `ProbeScheduler::wakeups`.
+    pub(super) wakeup: Option<Instant>,
+    /// Why this server cannot probe the target, or `None` if it can.
+    pub(super) send_error: Option<ProbeSendError>,
+}
+
+/// Why probes of a target cannot be sent.
+#[derive(Debug)]
+pub(super) struct ProbeSendError {
+    since: Instant,
+    pub(super) message: Arc<str>,
+    /// Whether the probe had no network path out of this server. Otherwise the server lacked a resource,
+    /// possibly only briefly.
+    pub(super) is_network_error: bool,
+}
+
+impl ScheduledTarget {
+    /// Records whether the target can be probed, based on a probe result. Returns whether the result is a
+    /// success after probes that could not be sent.
+    pub(super) fn update_send_error(&mut self, timed: &TimedProbeResult) -> bool {
+        let (message, is_network_error) = match &timed.result {
+            ProbeResult::Unsent(message) => (message, true),
+            ProbeResult::LocalError(message) if self.is_probed_directly() => (message, false),
+            ProbeResult::Failed(cause) if cause.layer == DRILL_LAYER => return false,
+            ProbeResult::LocalError(_) | ProbeResult::Late | ProbeResult::Interrupted => return false,
+            ProbeResult::Failed(_) | ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => {
+                // An older probe may have been sent before connectivity was lost.
+                let cleared = self.send_error.take_if(|error| error.since < timed.started);
+                return cleared.is_some() && timed.result.is_success();
+            }
+        };
+        let since = self.send_error.as_ref().map_or(timed.timestamp, |error| error.since);
+        self.send_error = Some(ProbeSendError { since, message: Arc::clone(message), is_network_error });
+        false
+    }
+
+    /// Returns whether this server sends the target's probes itself. An external command may fail for reasons
+    /// of its own.
+    pub(super) fn is_probed_directly(&self) -> bool {
+        !matches!(self.spec.check.kind, CheckKind::Exec(_))
+    }
+
+    /// Returns the verdict that responses use: the frozen one, the provisional one for a target without
+    /// results, or else the tracked one.
+    pub(super) fn effective_verdict(&self) -> Verdict {
+        match (self.timer.tracker().verdict(), self.frozen, self.provisional) {
+            (Verdict::Up, ..) => Verdict::Up,
+            (_, Some(frozen), _) => frozen,
+            (Verdict::Unknown, None, Some((provisional, _))) => provisional,
+            (tracked, ..) => tracked,
+        }
+    }
+
+    /// Returns the longest time that probes need to mark a working target up, whatever its current verdict,
+    /// but at least `min`.
+    pub(super) fn max_recovery_time(&self, min: Duration) -> Duration {
+        let check = &self.spec.check;
+        min.max(check.interval * (check.rise + 1) + check.timeout)
+    }
+
+    /// Expires stale state: a provisional verdict, a suspect verdict past its deadline, or a verdict without
+    /// recent results.
+    pub(super) fn expire_stale_state(&mut self, now: Instant, budget: &mut ReprobeBudget) {
+        self.provisional = self.provisional.filter(|(_, until)| now < *until);
+        if self.frozen.is_some() {
+            return; // Verdicts do not expire during isolation.
+        }
+        let check = &self.spec.check;
+        let is_older_than = |time: Instant, max_age: Duration| now.saturating_duration_since(time) > max_age;
+        let tracker = self.timer.tracker();
+        match tracker.raw_verdict().verdict {
+            Verdict::Unknown => {}
+            _ if tracker
+                .last_result_at()
+                .is_some_and(|time| is_older_than(time, MAX_VERDICT_AGE.max(3 * check.interval))) =>
+            {
+                *self.timer.tracker_mut() = VerdictTracker::unknown(now);
+            }
+            Verdict::Suspect { until } if is_older_than(until, check.interval + check.timeout) => {
+                self.timer.expire_suspicion(budget);
+            }
+            Verdict::Up | Verdict::Suspect { .. } | Verdict::Down => {}
+        }
+    }
+}

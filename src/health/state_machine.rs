@@ -1,0 +1,448 @@
+//! The state machine that updates one target's verdict with each probe result.
+//!
+//! | verdict   | success                       | late    | failure                                   |
+//! | --------- | ----------------------------- | ------- | ----------------------------------------- |
+//! | `unknown` | up                            | –       | down                                      |
+//! | `up`      | –                             | suspect | suspect; down if `fall` is 1              |
+//! | `suspect` | up                            | –       | down after `fall` in a row                |
+//! | `down`    | up after `rise` in a row      | –       | resets the count of successes             |
+//!
+//! A local error never changes the verdict. A flapping target is held down for a while
+//! ([`HoldDown`](super::check::HoldDown)), and a partially failing one for as long as that lasts
+//! ([`PartialFailureTracker`]). Its verdict is then down although its probes succeed, as
+//! [`VerdictTracker::is_passing`] shows.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::check::HealthCheck;
+use super::partial_failure::{PartialFailureTracker, RegularProbe};
+use super::verdict::{
+    DRILL_LAYER, DatedVerdict, FailureCause, FailureTimeline, LOCAL_LAYER, ProbeResult, TimedProbeResult,
+    Verdict,
+};
+
+/// One target's verdict, and the counters that determine the next one.
+#[derive(Clone, Debug, PartialEq)]
+pub struct VerdictTracker {
+    /// The verdict from probes only, without hold-down.
+    raw: DatedVerdict,
+    /// When the target last became up or down. Suspect periods that ended in up do not count.
+    stable_since: Instant,
+    /// Consecutive results that contradict the verdict: failures while up or suspect, successes while down.
+    opposing_streak: u32,
+    /// When the target recovered from down. `None` if it did not, or if the failure was attributed to the
+    /// local network.
+    recovered_at: Option<Instant>,
+    /// Whether the target is down after having been up, as opposed to unknown.
+    is_down_after_up: bool,
+    /// Whether an override keeps the node out of rotation. If so, going down is not a flap.
+    is_withdrawn: bool,
+    /// Whether the target last went down during a drill, or while an override kept its node out of rotation.
+    is_flap_exempt: bool,
+    /// Whether the target's last failure was attributed to this server's own network.
+    is_local_fault: bool,
+    /// The number of consecutive flaps.
+    flaps: u32,
+    hold: Option<HoldDownPeriod>,
+    /// Failures between successes.
+    partial_failures: PartialFailureTracker,
+    /// Whether the verdict was restored after a restart, and no probe has confirmed or refuted it since.
+    is_unconfirmed: bool,
+    /// When the last successful or failed probe ended.
+    last_result_at: Option<Instant>,
+    /// The duration of the last successful probe.
+    last_latency: Option<Duration>,
+    /// When the last successful probe ended.
+    last_success_at: Option<Instant>,
+    /// When the first late or failed probe since the last success started.
+    first_failure_at: Option<Instant>,
+}
+
+/// The hold-down period of a flapping target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct HoldDownPeriod {
+    /// When the target went down.
+    since: Instant,
+    /// When the hold-down ends. Successful probes do not shorten it.
+    until: Instant,
+}
+
+/// A verdict change, or a suspect verdict whose deadline moved earlier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VerdictTransition {
+    /// The old verdict.
+    pub from: Verdict,
+    /// The new verdict.
+    pub to: Verdict,
+    /// When the failure was detected, if the target went from up to down.
+    pub failure: Option<FailureTimeline>,
+}
+
+impl VerdictTracker {
+    /// Creates a tracker for a target that was never probed.
+    pub fn unknown(now: Instant) -> VerdictTracker {
+        VerdictTracker::from_verdict(Verdict::Unknown, now, None)
+    }
+
+    /// Creates a tracker with a known verdict. A suspect verdict becomes up, since its probes no longer
+    /// exist.
+    pub fn from_verdict(verdict: Verdict, since: Instant, cause: Option<FailureCause>) -> VerdictTracker {
+        let verdict = match verdict {
+            Verdict::Suspect { .. } => Verdict::Up,
+            other => other,
+        };
+        VerdictTracker {
+            raw: DatedVerdict { verdict, since, cause },
+            stable_since: since,
+            opposing_streak: 0,
+            recovered_at: None,
+            is_down_after_up: false,
+            is_withdrawn: false,
+            is_flap_exempt: false,
+            is_local_fault: false,
+            flaps: 0,
+            hold: None,
+            partial_failures: PartialFailureTracker::default(),
+            is_unconfirmed: false,
+            last_result_at: None,
+            last_latency: None,
+            last_success_at: None,
+            first_failure_at: None,
+        }
+    }
+
+    /// Resets a suspect verdict to up, since its probes no longer exist.
+    pub fn without_suspicion(mut self) -> VerdictTracker {
+        if let Verdict::Suspect { .. } = self.raw.verdict {
+            self.raw.verdict = Verdict::Up;
+            self.raw.since = self.stable_since;
+            self.opposing_streak = 0;
+        }
+        self
+    }
+
+    /// Sets the number of flaps and the end of the hold-down.
+    pub fn with_flaps(self, flaps: u32, held_until: Option<Instant>) -> VerdictTracker {
+        let hold = held_until.map(|until| HoldDownPeriod { since: self.stable_since, until });
+        VerdictTracker { flaps, hold, ..self }
+    }
+
+    /// Sets since when the target has been partially failing.
+    pub fn with_partial_failure(self, since: Option<Instant>) -> VerdictTracker {
+        VerdictTracker { partial_failures: PartialFailureTracker::from_stored(since), ..self }
+    }
+
+    /// Sets when the target recovered from down.
+    pub fn with_recovery_time(self, recovered_at: Option<Instant>) -> VerdictTracker {
+        VerdictTracker { recovered_at, ..self }
+    }
+
+    /// Marks the verdict as restored after a restart and not yet confirmed, with the end of the last probe
+    /// and the duration of the last successful one.
+    pub fn into_unconfirmed(self, last_result_at: Instant, last_latency: Option<Duration>) -> VerdictTracker {
+        VerdictTracker { is_unconfirmed: true, last_result_at: Some(last_result_at), last_latency, ..self }
+    }
+
+    /// Returns the verdict from probes only, ignoring hold-down and partial failure.
+    pub fn raw_verdict(&self) -> &DatedVerdict {
+        &self.raw
+    }
+
+    /// Returns the verdict with its cause and start time. It is down during hold-down and partial failure.
+    pub fn dated_verdict(&self) -> DatedVerdict {
+        let (since, cause) = match (self.partially_failing_since(), self.hold.filter(|_| self.is_passing())) {
+            (Some(since), _) => (since, Some(self.partial_failures.failure_cause())),
+            (None, Some(HoldDownPeriod { since, .. })) => (since, self.raw.cause.clone()),
+            (None, None) => return self.raw.clone(),
+        };
+        DatedVerdict { verdict: Verdict::Down, since, cause }
+    }
+
+    /// Returns the verdict. It is down during hold-down and partial failure.
+    pub fn verdict(&self) -> Verdict {
+        let is_held = self.hold.is_some() || self.partial_failures.failing_since().is_some();
+        if is_held && self.is_passing() { Verdict::Down } else { self.raw.verdict }
+    }
+
+    /// Returns since when the target has been failing too many probes while passing others. Returns `None` if
+    /// it is not, or if it would be down anyway.
+    pub fn partially_failing_since(&self) -> Option<Instant> {
+        self.partial_failures.failing_since().filter(|_| self.is_passing())
+    }
+
+    /// Returns whether the target passes some probes but fails most. See
+    /// [`PartialFailureTracker::is_mostly_failing`].
+    pub fn is_mostly_failing(&self) -> bool {
+        self.partial_failures.is_mostly_failing() && self.is_passing()
+    }
+
+    /// Returns whether the target's probes succeed: it is up or suspect, or would be without hold-down.
+    pub fn is_passing(&self) -> bool {
+        matches!(self.raw.verdict, Verdict::Up | Verdict::Suspect { .. })
+    }
+
+    /// Returns when probes last marked the target up or down. Suspect periods that ended in up do not count.
+    pub fn stable_since(&self) -> Instant {
+        self.stable_since
+    }
+
+    /// Returns when the target recovered from down. Returns `None` if it was not down before, or if that
+    /// failure was attributed to the local network.
+    pub fn recovered_at(&self) -> Option<Instant> {
+        self.recovered_at
+    }
+
+    /// Returns when the target went down, if it was up before.
+    pub fn went_down_at(&self) -> Option<Instant> {
+        self.is_down_after_up.then_some(self.stable_since)
+    }
+
+    /// Returns the number of consecutive flaps, and when their hold-down ends.
+    pub fn flap_state(&self) -> (u32, Option<Instant>) {
+        (self.flaps, self.hold.map(|hold| hold.until))
+    }
+
+    /// Returns whether the verdict was restored after a restart and is unconfirmed: no probe has succeeded
+    /// since, and too few have failed to mark the target down.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.is_unconfirmed
+    }
+
+    /// Returns the duration of the last successful probe, even if that was before a restart.
+    pub fn last_latency(&self) -> Option<Duration> {
+        self.last_latency
+    }
+
+    /// Returns when the last successful or failed probe ended, if there was one.
+    pub fn last_result_at(&self) -> Option<Instant> {
+        self.last_result_at
+    }
+
+    /// Returns the timeline of the target's failure. It is meaningful if the target is down.
+    pub fn failure_timeline(&self) -> FailureTimeline {
+        let detected_at = self.raw.since;
+        FailureTimeline {
+            last_success: self.last_success_at,
+            first_failure: self.first_failure_at.unwrap_or(detected_at),
+            detected_at,
+        }
+    }
+
+    /// Sets whether an override keeps the node out of rotation. When the override ends, partial failure
+    /// tracking is reset.
+    pub fn set_withdrawn(&mut self, is_withdrawn: bool) {
+        if std::mem::replace(&mut self.is_withdrawn, is_withdrawn) && !is_withdrawn {
+            self.partial_failures = PartialFailureTracker::default();
+        }
+    }
+
+    /// Adds a regular probe to the [`PartialFailureTracker`], which the next [`VerdictTracker::apply_result`]
+    /// evaluates.
+    pub fn record_regular_probe(&mut self, probe: RegularProbe<'_>, check: &HealthCheck) {
+        self.partial_failures.record_probe(probe, self.last_success_at, check);
+    }
+
+    /// Discards intermittent failures that this server's own network may have caused. Returns whether that
+    /// changes the verdict.
+    pub fn discard_recent_failures(&mut self, now: Instant) -> bool {
+        self.partial_failures.discard_recent_failures(now)
+    }
+
+    /// Attributes the target's last failure to this server's own network. It does not count as a flap, and
+    /// recovering from it does not trigger a slow start.
+    pub fn mark_local_fault(&mut self) {
+        if self.raw.verdict != Verdict::Down || self.is_local_fault {
+            return;
+        }
+        self.is_local_fault = true;
+        let was_held = self.hold.take().is_some();
+        self.flaps -= u32::from(was_held && self.flaps > 0);
+    }
+
+    /// Marks a down target up again, because the probes that failed never left this server.
+    pub fn revert_failure(&mut self, now: Instant) {
+        if self.raw.verdict == Verdict::Down {
+            self.mark_local_fault();
+            self.set_verdict(Verdict::Up, now);
+        }
+    }
+
+    /// Resets a suspect target to up because no probe result decided it. Its failure count is kept.
+    pub fn expire_suspicion(&mut self) {
+        if let Verdict::Suspect { .. } = self.raw.verdict {
+            self.raw.verdict = Verdict::Up;
+            self.raw.since = self.stable_since;
+        }
+    }
+
+    /// Returns how many more consecutive failures would mark the target down; at least 1.
+    pub fn failures_until_down(&self, check: &HealthCheck) -> u32 {
+        match self.raw.verdict {
+            Verdict::Unknown | Verdict::Down => 1,
+            Verdict::Up | Verdict::Suspect { .. } => check.fall.saturating_sub(self.opposing_streak).max(1),
+        }
+    }
+
+    /// Applies a probe result. Returns the transition if the verdict changed, or if the deadline of a suspect
+    /// verdict moved earlier.
+    pub fn apply_result(
+        &mut self,
+        timed: &TimedProbeResult,
+        check: &HealthCheck,
+    ) -> Option<VerdictTransition> {
+        let from = self.verdict();
+        self.record_times(timed);
+        match &timed.result {
+            ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => {
+                self.handle_success(timed.timestamp, check)
+            }
+            ProbeResult::Late => self.handle_late_probe(timed),
+            ProbeResult::Failed(cause) => self.handle_failure(cause, timed, check),
+            ProbeResult::LocalError(message) | ProbeResult::Unsent(message) => {
+                self.handle_local_error(message)
+            }
+            ProbeResult::Interrupted => {}
+        }
+        self.partial_failures.evaluate(&check.hold_down, timed.timestamp);
+        let to = self.verdict();
+        let went_down =
+            self.raw.verdict == Verdict::Down && matches!(from, Verdict::Up | Verdict::Suspect { .. });
+        (to != from).then(|| VerdictTransition {
+            from,
+            to,
+            failure: went_down.then(|| self.failure_timeline()),
+        })
+    }
+
+    /// Records the timestamps of a probe result.
+    fn record_times(&mut self, timed: &TimedProbeResult) {
+        match timed.result {
+            ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => {
+                if let ProbeResult::Succeeded(latency) = timed.result {
+                    self.last_latency = Some(latency);
+                }
+                self.is_unconfirmed = false;
+                self.last_result_at = Some(timed.timestamp);
+                self.last_success_at = Some(timed.timestamp);
+                self.first_failure_at = None;
+            }
+            ProbeResult::Failed(_) => {
+                self.last_result_at = Some(timed.timestamp);
+                self.first_failure_at.get_or_insert(timed.started);
+            }
+            ProbeResult::Late => _ = self.first_failure_at.get_or_insert(timed.started),
+            ProbeResult::LocalError(_) | ProbeResult::Unsent(_) | ProbeResult::Interrupted => {}
+        }
+    }
+
+    /// Applies a successful probe that ended at `now`, and ends a hold-down that has elapsed.
+    fn handle_success(&mut self, now: Instant, check: &HealthCheck) {
+        match self.raw.verdict {
+            Verdict::Up => self.opposing_streak = 0,
+            Verdict::Unknown => self.set_verdict(Verdict::Up, now),
+            Verdict::Suspect { .. } => {
+                self.raw.verdict = Verdict::Up;
+                self.raw.since = self.stable_since;
+                self.opposing_streak = 0;
+            }
+            Verdict::Down => {
+                self.opposing_streak = self.opposing_streak.saturating_add(1);
+                if self.opposing_streak >= check.rise {
+                    self.set_verdict(Verdict::Up, now);
+                }
+            }
+        }
+        if self.raw.verdict == Verdict::Up && self.hold.take_if(|hold| hold.until <= now).is_some() {
+            // The target counts as up from now on, and going down again soon is a flap. Its slow start still
+            // begins at `recovered_at`, when its probes marked it up.
+            (self.raw.since, self.stable_since) = (now, now);
+        }
+    }
+
+    /// Handles a probe that could not be run. The message is kept as the cause if the target's verdict is
+    /// unknown.
+    fn handle_local_error(&mut self, message: &Arc<str>) {
+        if self.raw.verdict == Verdict::Unknown {
+            self.raw.cause = Some(FailureCause { layer: LOCAL_LAYER, message: Arc::clone(message) });
+        }
+    }
+
+    /// Marks a target that is up as suspect because a probe is late.
+    fn handle_late_probe(&mut self, timed: &TimedProbeResult) {
+        if self.raw.verdict != Verdict::Up {
+            return;
+        }
+        let waited = timed.timestamp.saturating_duration_since(timed.started).as_millis();
+        let message: Arc<str> = format!("no answer after {waited} ms").into();
+        self.raw = DatedVerdict {
+            verdict: Verdict::Suspect { until: timed.decision_deadline },
+            since: timed.timestamp,
+            cause: Some(FailureCause { layer: "late", message }),
+        };
+    }
+
+    /// Applies a failed probe: marks the target suspect, or down after `fall` consecutive failures.
+    fn handle_failure(&mut self, cause: &FailureCause, timed: &TimedProbeResult, check: &HealthCheck) {
+        self.raw.cause = Some(cause.clone());
+        match self.raw.verdict {
+            Verdict::Unknown => return self.set_verdict(Verdict::Down, timed.timestamp),
+            Verdict::Down => {
+                (self.opposing_streak, self.is_unconfirmed) = (0, false);
+                return;
+            }
+            Verdict::Up | Verdict::Suspect { .. } => self.opposing_streak += 1,
+        }
+        if self.opposing_streak >= check.fall {
+            // Clients are not affected by a failure during a drill, or of a node that an override keeps out
+            // of rotation. Neither that failure nor the recovery from it counts toward a flap.
+            match cause.layer == DRILL_LAYER || self.is_withdrawn {
+                true => self.is_flap_exempt = true,
+                false => self.count_flap(timed.timestamp, check),
+            }
+            return self.set_verdict(Verdict::Down, timed.timestamp);
+        }
+        match &mut self.raw.verdict {
+            Verdict::Suspect { until } => *until = timed.decision_deadline.min(*until),
+            _ => {
+                self.raw.verdict = Verdict::Suspect { until: timed.decision_deadline };
+                self.raw.since = timed.timestamp;
+            }
+        }
+    }
+
+    /// Updates the flap count for a target that goes down at `now`, and starts its hold-down. Going down
+    /// during a hold-down does not extend it.
+    fn count_flap(&mut self, now: Instant, check: &HealthCheck) {
+        let was_exempt = std::mem::take(&mut self.is_flap_exempt);
+        if self.hold.is_some_and(|hold| hold.until > now) {
+            return;
+        }
+        let uptime = now.saturating_duration_since(self.stable_since);
+        let had_recovered = self.recovered_at.is_some() && !was_exempt;
+        self.flaps = match had_recovered && uptime < check.hold_down.max {
+            true => self.flaps.saturating_add(1),
+            false => 0,
+        };
+        let hold =
+            if self.flaps == 0 { Duration::ZERO } else { check.hold_down.duration_after_flaps(self.flaps) };
+        self.hold = (!hold.is_zero()).then(|| HoldDownPeriod { since: now, until: now + hold });
+    }
+
+    /// Sets the verdict to up or down as of `now`, and resets the counters.
+    fn set_verdict(&mut self, verdict: Verdict, now: Instant) {
+        let was_local_fault = std::mem::take(&mut self.is_local_fault);
+        let has_recovered = verdict == Verdict::Up && self.raw.verdict == Verdict::Down && !was_local_fault;
+        self.recovered_at = has_recovered.then_some(now);
+        self.is_down_after_up = verdict == Verdict::Down && self.raw.verdict != Verdict::Unknown;
+        self.raw.verdict = verdict;
+        self.raw.since = now;
+        self.stable_since = now;
+        self.opposing_streak = 0;
+        self.is_unconfirmed = false;
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
+mod tests;

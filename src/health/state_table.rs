@@ -1,0 +1,507 @@
+//! The publisher's table of the health of all targets of a Plan, as reported by the probe scheduler
+//! ([`ProbeScheduler`](super::scheduler::ProbeScheduler)).
+
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::certificate::{CertificateChange, CertificateExpiry};
+use super::check::{CheckKind, HealthCheck};
+use super::composite::combine_verdicts;
+use super::probe_details::{ProbeDetail, SelfReport};
+use super::quorum::{MAX_VOTE_PROPAGATION, QuorumResult, TargetVote, VoteStatus, is_drilled};
+use super::scheduler::ProbeListEntry;
+use super::state_machine::VerdictTracker;
+use super::target::{ProbeSpec, ProbeTarget, TargetId, TargetKey};
+use super::target_status::{StoredVerdict, TargetVerdict};
+use super::verdict::{DatedVerdict, Verdict};
+use crate::places::cluster::{CheckId, ClusterId, IpFamily};
+
+/// The health status of every probe target.
+#[derive(Clone, Debug, Default)]
+pub struct HealthTable {
+    entries: Vec<HealthTableEntry>,
+    by_key: HashMap<TargetKey, TargetId>,
+    by_probe_addr: HashMap<SocketAddr, Vec<TargetId>>,
+    pools: HashMap<(ClusterId, CheckId, IpFamily), Vec<TargetId>>,
+}
+
+#[derive(Clone, Debug)]
+struct HealthTableEntry {
+    target: ProbeTarget,
+    status: TargetVerdict,
+    /// The certificate that the target last presented.
+    certificate: Option<CertificateExpiry>,
+    /// What the target last reported about itself.
+    self_report: SelfReport,
+    /// The fleet's verdict, which responses use. If `None`, they use this nameserver's own.
+    fleet_verdict: Option<FleetVerdict>,
+    /// If other nameservers have taken over probing the target: when this nameserver's last verdict expires.
+    /// `None` if this nameserver probes the target.
+    handoff_expiry: Option<Instant>,
+}
+
+/// How long this nameserver's last verdict stays valid after a handoff, if no other nameserver votes on the
+/// target.
+const HANDOFF_GRACE: Duration = Duration::from_secs(30);
+
+/// The verdict of a fleet on a target.
+#[derive(Clone, Copy, Debug)]
+struct FleetVerdict {
+    member: MemberVerdict,
+    /// Since when some vantage point has seen the target as down while the fleet's verdict is up.
+    split_since: Option<Instant>,
+}
+
+/// The status that a target had before [`HealthTable::simulate_verdict`] replaced it.
+#[derive(Debug)]
+pub struct SavedTargetStatus(TargetId, TargetVerdict, Option<FleetVerdict>);
+
+/// The verdict of a pool's check on one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemberVerdict {
+    /// The verdict that responses use.
+    pub verdict: Verdict,
+    /// The verdict without hold-down.
+    pub without_hold_down: Verdict,
+    /// When the member recovered from down. `None` if it was not down before, or if this server's own network
+    /// caused the failure.
+    pub recovered_at: Option<Instant>,
+    /// Whether the node has asked not to receive new clients.
+    pub is_draining: bool,
+    /// Whether the member is held down and fails most of its probes.
+    pub is_mostly_failing: bool,
+    /// Whether the member is down because of a drill.
+    pub is_drilled: bool,
+    /// Bit n is set if the vantage points of region n see the opposite of `without_hold_down`. 0 without a
+    /// fleet.
+    pub dissenting_regions: u64,
+}
+
+impl MemberVerdict {
+    /// Returns whether the member passes its probes, ignoring hold-down.
+    fn is_passing(&self) -> bool {
+        matches!(self.without_hold_down, Verdict::Up | Verdict::Suspect { .. })
+    }
+
+    /// Returns the verdict, ignoring hold-down, as seen by the vantage points of the region with this index.
+    fn verdict_in_region(&self, region: u32) -> Verdict {
+        match (self.dissenting_regions >> region & 1, self.is_passing()) {
+            (0, _) => self.without_hold_down,
+            (_, true) => Verdict::Down,
+            (_, false) => Verdict::Up,
+        }
+    }
+}
+
+/// What a change to a target affects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeEffect {
+    /// DNS responses may change.
+    Answers,
+    /// Only displayed details change.
+    Display,
+}
+
+impl HealthTable {
+    /// Builds the table for the targets of a new Plan, carrying over the state in this table.
+    ///
+    /// A target inherits the state of an old target that was probed the same way
+    /// ([`ProbeSpec::has_same_probe`]), even if its node, cluster or check was renamed. If an address is now
+    /// probed differently, responses use its best old verdict until probes produce a new one. All other
+    /// targets are unknown.
+    pub fn rebuild_for_targets(&self, targets: Vec<ProbeTarget>, now: Instant) -> HealthTable {
+        let best_verdicts = self.best_verdict_by_address();
+        let mut table = HealthTable::default();
+        for target in targets {
+            let id = TargetId(
+                u32::try_from(table.entries.len()).expect("clusters x addresses x checks of a Plan"),
+            );
+            let entry = match self.matching_targets(&target.spec).next() {
+                Some(old_id) => HealthTableEntry { target, ..self.entry(old_id).clone() },
+                None => {
+                    let status = TargetVerdict::unknown(now);
+                    let effective =
+                        best_verdicts.get(&target.spec.key.address).copied().unwrap_or(Verdict::Unknown);
+                    let status = TargetVerdict { effective, ..status };
+                    let self_report = SelfReport::default();
+                    HealthTableEntry {
+                        target,
+                        status,
+                        certificate: None,
+                        self_report,
+                        fleet_verdict: None,
+                        handoff_expiry: None,
+                    }
+                }
+            };
+            table.by_key.insert(entry.target.spec.key.clone(), id);
+            table.by_probe_addr.entry(entry.target.spec.probe_addr).or_default().push(id);
+            let pool = (entry.target.cluster, entry.target.check, entry.target.family());
+            table.pools.entry(pool).or_default().push(id);
+            table.entries.push(entry);
+        }
+        table
+    }
+
+    /// Returns the best verdict on each address under any check, for use by targets whose check is new. A
+    /// wrong "up" is corrected quickly, whereas a reload that changes a check or the probed addresses must
+    /// not make a whole cluster's health uncertain.
+    fn best_verdict_by_address(&self) -> HashMap<IpAddr, Verdict> {
+        let mut verdicts = HashMap::new();
+        for entry in &self.entries {
+            let Some(verdict) = entry.status.up_or_down() else { continue };
+            let best = verdicts.entry(entry.target.spec.key.address).or_insert(verdict);
+            if verdict == Verdict::Up {
+                *best = verdict;
+            }
+        }
+        verdicts
+    }
+
+    /// Finds the target with the key of `spec`. Returns `None` if it was removed or is now probed
+    /// differently.
+    pub fn find_target(&self, spec: &ProbeSpec) -> Option<TargetId> {
+        let id = *self.by_key.get(&spec.key)?;
+        self.target(id).spec.is_same_target(spec).then_some(id)
+    }
+
+    /// Returns the targets to which a probe result for `spec` applies: the target with its key or, since a
+    /// reload may have renamed that, all targets that are probed the same way.
+    pub fn matching_targets(&self, spec: &ProbeSpec) -> impl Iterator<Item = TargetId> + use<> {
+        let exact = self.find_target(spec);
+        let candidates =
+            self.by_probe_addr.get(&spec.probe_addr).filter(|_| exact.is_none()).into_iter().flatten();
+        let candidates: Vec<TargetId> =
+            candidates.filter(|id| self.target(**id).spec.has_same_probe(spec)).copied().collect();
+        exact.into_iter().chain(candidates)
+    }
+
+    /// Returns the IDs of all targets.
+    pub fn target_ids(&self) -> impl Iterator<Item = TargetId> + use<> {
+        (0..u32::try_from(self.entries.len()).expect("as many as carried counted")).map(TargetId)
+    }
+
+    /// Returns the target with this ID.
+    pub fn target(&self, id: TargetId) -> &ProbeTarget {
+        &self.entry(id).target
+    }
+
+    /// Returns the status of a target.
+    pub fn status(&self, id: TargetId) -> &TargetVerdict {
+        &self.entry(id).status
+    }
+
+    /// Returns this nameserver's own verdict on a target, with its start time and cause.
+    pub fn dated_verdict(&self, id: TargetId) -> DatedVerdict {
+        self.entry(id).status.tracker.dated_verdict()
+    }
+
+    /// Returns the expiry of the certificate that a target last presented, if any.
+    pub fn certificate(&self, id: TargetId) -> Option<CertificateExpiry> {
+        self.entry(id).certificate
+    }
+
+    /// Returns what a target last reported about itself.
+    pub fn self_report(&self, id: TargetId) -> &SelfReport {
+        &self.entry(id).self_report
+    }
+
+    /// Lists the targets to probe, for
+    /// [`ProbeScheduler::set_targets`](super::scheduler::ProbeScheduler::set_targets). `is_withdrawn` returns
+    /// whether an operator has taken a target's node out of rotation.
+    pub fn probe_list_entries<'b>(
+        &'b self,
+        is_withdrawn: impl Fn(&ProbeTarget) -> bool + 'b,
+    ) -> impl Iterator<Item = ProbeListEntry> + 'b {
+        self.entries.iter().map(move |entry| ProbeListEntry {
+            spec: entry.target.spec.clone(),
+            status: entry.status.clone(),
+            is_withdrawn: is_withdrawn(&entry.target),
+        })
+    }
+
+    /// Returns the verdicts of `check` on the members of a pool, in the order of
+    /// [`Cluster::members`](crate::places::cluster::Cluster::members). `checks` is the Plan's list of checks.
+    pub fn pool_verdicts(
+        &self,
+        checks: &[Arc<HealthCheck>],
+        cluster: ClusterId,
+        check: CheckId,
+        family: IpFamily,
+    ) -> Vec<MemberVerdict> {
+        let CheckKind::Composite(composite) = &checks[usize::from(check.0)].kind else {
+            let ids = self.pools.get(&(cluster, check, family)).into_iter().flatten();
+            return ids.map(|id| self.entry(*id).member_verdict()).collect();
+        };
+        let layers =
+            composite.components.iter().map(|layer| self.pool_verdicts(checks, cluster, *layer, family));
+        let layers: Vec<_> = layers.collect();
+        let members = layers.iter().map(Vec::len).min().unwrap_or(0);
+        let combine_member = |member: usize| {
+            let layers = || layers.iter().map(|layer| layer[member]);
+            let combined = MemberVerdict {
+                verdict: combine_verdicts(composite.min_up, layers().map(|layer| layer.verdict)),
+                without_hold_down: combine_verdicts(
+                    composite.min_up,
+                    layers().map(|layer| layer.without_hold_down),
+                ),
+                recovered_at: composite_recovery_time(composite.min_up, layers()),
+                is_draining: layers().any(|layer| layer.is_draining),
+                is_mostly_failing: layers().any(|layer| layer.is_mostly_failing),
+                is_drilled: layers().any(|layer| layer.is_drilled),
+                dissenting_regions: 0,
+            };
+            let dissenting = layers().fold(0, |dissenting, layer| dissenting | layer.dissenting_regions);
+            let is_dissenting = |region: &u32| {
+                let regional = combine_verdicts(
+                    composite.min_up,
+                    layers().map(|layer| layer.verdict_in_region(*region)),
+                );
+                dissenting >> region & 1 == 1 && (regional == Verdict::Down) == combined.is_passing()
+            };
+            let dissenting_regions = if dissenting == 0 {
+                0
+            } else {
+                (0..64)
+                    .filter(is_dissenting)
+                    .fold(0, |dissenting_regions, region| dissenting_regions | 1 << region)
+            };
+            MemberVerdict { dissenting_regions, ..combined }
+        };
+        (0..members).map(combine_member).collect()
+    }
+
+    /// Stores the status that a target's state machine reported. Returns `None` if neither responses nor
+    /// displayed details change.
+    pub fn update_status(&mut self, target: TargetId, status: &TargetVerdict) -> Option<ChangeEffect> {
+        let entry = &mut self.entries[target.0 as usize];
+        entry.handoff_expiry = None;
+        let previous = std::mem::replace(&mut entry.status, status.clone());
+        let routing_state = |status: &TargetVerdict| {
+            let tracker = &status.tracker;
+            let raw = tracker.raw_verdict().verdict;
+            (status.effective, tracker.verdict(), raw, tracker.recovered_at(), tracker.is_unconfirmed())
+        };
+        let display_state = |status: &TargetVerdict| {
+            (status.tracker.dated_verdict().current_cause().cloned(), status.tracker.flap_state())
+        };
+        match (
+            routing_state(&previous) == routing_state(status),
+            display_state(&previous) == display_state(status),
+        ) {
+            (false, _) => Some(ChangeEffect::Answers),
+            (true, false) => Some(ChangeEffect::Display),
+            (true, true) => None,
+        }
+    }
+
+    /// Replaces a target's status with a verdict of up or down, for simulations. Pass the result to
+    /// [`HealthTable::undo_simulation`] to undo this.
+    pub fn simulate_verdict(
+        &mut self,
+        target: TargetId,
+        verdict: Verdict,
+        now: Instant,
+    ) -> SavedTargetStatus {
+        let simulated = TargetVerdict::from_tracker(VerdictTracker::from_verdict(verdict, now, None));
+        let entry = &mut self.entries[target.0 as usize];
+        SavedTargetStatus(target, std::mem::replace(&mut entry.status, simulated), entry.fleet_verdict.take())
+    }
+
+    /// Undoes [`HealthTable::simulate_verdict`].
+    pub fn undo_simulation(&mut self, SavedTargetStatus(target, before, fleet_verdict): SavedTargetStatus) {
+        let entry = &mut self.entries[target.0 as usize];
+        (entry.status, entry.fleet_verdict) = (before, fleet_verdict);
+    }
+
+    /// Returns this nameserver's vote on a target.
+    pub fn local_vote(&self, target: TargetId) -> TargetVote {
+        let entry = self.entry(target);
+        TargetVote::from_tracker(&entry.status.tracker, entry.self_report.drain)
+    }
+
+    /// Returns the verdict that responses use for a single target.
+    pub fn target_verdict(&self, target: TargetId) -> MemberVerdict {
+        self.entry(target).member_verdict()
+    }
+
+    /// Stores the fleet's verdict on a target. If `quorum` is `None`, this nameserver's own verdict applies.
+    ///
+    /// Returns when to call this again: disagreement between vantage points makes a target suspect only
+    /// temporarily, and this nameserver's last verdict on a target that others probe expires.
+    pub fn apply_quorum_result(
+        &mut self,
+        target: TargetId,
+        quorum: Option<QuorumResult>,
+        is_draining: bool,
+        now: Instant,
+    ) -> Option<Instant> {
+        let entry = &mut self.entries[target.0 as usize];
+        let previous = entry.fleet_verdict.take();
+        let Some(QuorumResult { is_down, is_held, is_split, is_mostly_failing, dissenting_regions }) = quorum
+        else {
+            if let (Some(until), Some(previous)) = (&mut entry.handoff_expiry, previous) {
+                // The nameservers that probed this target are gone. Their verdict applies until this one has
+                // its own.
+                (entry.status.effective, *until) = (previous.member.verdict, now + HANDOFF_GRACE);
+            }
+            let expiry = entry.handoff_expiry.filter(|until| *until > now);
+            if entry.handoff_expiry.is_some() && expiry.is_none() {
+                entry.status.effective = Verdict::Unknown;
+            }
+            return expiry;
+        };
+        let (local, before) = (entry.member_verdict(), previous.map(|previous| previous.member));
+        let suspect_until = match entry.status.effective {
+            Verdict::Suspect { until }
+                if TargetVote::from_tracker(&entry.status.tracker, false).status == VoteStatus::Up =>
+            {
+                Some(until)
+            }
+            _ => None,
+        };
+        let split_since = is_split.then(|| previous.and_then(|previous| previous.split_since).unwrap_or(now));
+        let until = split_since.map(|since| since + MAX_VOTE_PROPAGATION).filter(|until| *until > now);
+        let without_hold_down = match (is_down, suspect_until.or(until)) {
+            (true, _) => Verdict::Down,
+            (false, Some(until)) => Verdict::Suspect { until },
+            (false, None) => Verdict::Up,
+        };
+        let recovered_at = match before {
+            _ if is_down => None,
+            Some(before) if before.without_hold_down == Verdict::Down => Some(now),
+            Some(before) => before.recovered_at,
+            None => local.recovered_at,
+        };
+        let verdict = if is_held { Verdict::Down } else { without_hold_down };
+        let member_verdict = MemberVerdict {
+            verdict,
+            without_hold_down,
+            recovered_at,
+            is_draining,
+            is_mostly_failing,
+            is_drilled: false,
+            dissenting_regions,
+        };
+        entry.fleet_verdict = Some(FleetVerdict { member: member_verdict, split_since });
+        until
+    }
+
+    /// Discards this nameserver's verdict on a target that other vantage points probe from now on. Responses
+    /// keep using it for a short time, until those vote.
+    pub fn hand_off_target(&mut self, target: TargetId, now: Instant) {
+        let effective = self.entry(target).member_verdict().verdict;
+        let entry = &mut self.entries[target.0 as usize];
+        if entry.handoff_expiry.is_none() {
+            (entry.status, entry.handoff_expiry) =
+                (TargetVerdict { effective, ..TargetVerdict::unknown(now) }, Some(now + HANDOFF_GRACE));
+        }
+    }
+
+    /// Stores a detail that a probe collected. Returns `None` if the target was removed, is now probed
+    /// differently, or reported the same detail before. Loads are compared as whole percentages. The returned
+    /// change is `CertificateChange::Other` for every detail except certificates.
+    pub fn record_detail(
+        &mut self,
+        spec: &ProbeSpec,
+        detail: &ProbeDetail,
+        now: Instant,
+    ) -> Option<(TargetId, CertificateChange)> {
+        let id = self.find_target(spec)?;
+        let entry = &mut self.entries[id.0 as usize];
+        let before = entry.self_report.clone();
+        match detail {
+            ProbeDetail::Certificate { remaining } => {
+                let warn_within = spec.check.kind.tls()?.expires_within;
+                let (current, change) =
+                    CertificateExpiry::detect_change(entry.certificate, *remaining, warn_within, now)?;
+                entry.certificate = Some(current);
+                return Some((id, change));
+            }
+            ProbeDetail::Load { used } => entry.self_report.load = Some((used * 100.0).round() / 100.0),
+            ProbeDetail::Drain(drain) => entry.self_report.drain = *drain,
+            // Clock offsets are used to check this machine's clock. They say nothing about the target.
+            ProbeDetail::Clock { .. } => return None,
+            ProbeDetail::Warning(warning) => entry.self_report.warning.clone_from(warning),
+        }
+        (entry.self_report != before).then_some((id, CertificateChange::Other))
+    }
+
+    /// Returns the verdicts on all targets that were ever probed, for the state file.
+    pub fn to_stored(&self, now: Instant) -> Vec<StoredVerdict> {
+        self.entries.iter().filter_map(|entry| entry.status.to_stored(&entry.target.spec, now)).collect()
+    }
+
+    /// Restores stored verdicts on targets that are still unknown. An entry must match the target's probed
+    /// address, port and check kind. If several match, the one with the target's key is used.
+    pub fn restore_verdicts(&mut self, stored: &[StoredVerdict], now: Instant) {
+        let mut by_probe_addr: HashMap<(SocketAddr, &str), Vec<&StoredVerdict>> = HashMap::new();
+        for old in stored {
+            by_probe_addr.entry((old.probe_addr, &old.kind)).or_default().push(old);
+        }
+        for entry in &mut self.entries {
+            let spec = &entry.target.spec;
+            let Some(candidates) = by_probe_addr.get(&(spec.probe_addr, spec.check.kind.as_str())) else {
+                continue;
+            };
+            let old = candidates.iter().find(|old| old.key == spec.key).or(candidates.first());
+            if let Some(status) = old.and_then(|old| old.to_target_verdict(now))
+                && entry.status.tracker.verdict() == Verdict::Unknown
+            {
+                entry.status = status;
+            }
+        }
+    }
+
+    fn entry(&self, id: TargetId) -> &HealthTableEntry {
+        &self.entries[id.0 as usize]
+    }
+}
+
+/// Returns when a member that must pass `min_up` of several checks recovered, which is when the `min_up`-th
+/// of them recovered. Checks that were never down count as the earliest.
+fn composite_recovery_time(min_up: u8, layers: impl Iterator<Item = MemberVerdict>) -> Option<Instant> {
+    let up = layers.filter(|layer| matches!(layer.without_hold_down, Verdict::Up | Verdict::Suspect { .. }));
+    let mut times: Vec<_> = up.map(|layer| layer.recovered_at).collect();
+    times.sort_unstable();
+    times.get(usize::from(min_up).saturating_sub(1)).copied().flatten()
+}
+
+impl HealthTableEntry {
+    /// Returns the verdict that responses use: the fleet's if there is one, otherwise this nameserver's own.
+    fn member_verdict(&self) -> MemberVerdict {
+        if let Some(fleet) = &self.fleet_verdict {
+            return fleet.member;
+        }
+        let TargetVerdict { tracker, effective } = &self.status;
+        let is_held = *effective == Verdict::Down && tracker.is_passing();
+        // A verdict restored after a restart counts as suspect until a probe confirms it, which shortens the
+        // TTL. After a late or failed probe it counts as unknown, so that nodes known to be up are preferred.
+        let downgrade_restored =
+            |verdict| match (tracker.last_result_at().filter(|_| tracker.is_unconfirmed()), verdict) {
+                (Some(until), Verdict::Up) => Verdict::Suspect { until },
+                (Some(_), Verdict::Suspect { .. }) => Verdict::Unknown,
+                (_, verdict) => verdict,
+            };
+        let without_hold_down =
+            downgrade_restored(if is_held { tracker.raw_verdict().verdict } else { *effective });
+        let recovered_at = tracker.recovered_at().filter(|_| without_hold_down != Verdict::Down);
+        let (is_draining, is_drilled) = (self.self_report.drain, is_drilled(tracker));
+        let is_mostly_failing = is_held && tracker.is_mostly_failing();
+        MemberVerdict {
+            verdict: downgrade_restored(*effective),
+            without_hold_down,
+            recovered_at,
+            is_draining,
+            is_mostly_failing,
+            is_drilled,
+            dissenting_regions: 0,
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
+mod tests;

@@ -1,0 +1,158 @@
+//! The status of one target, as its state machine reports it for DNS responses, displays and the state file.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use super::state_machine::VerdictTracker;
+use super::target::{ProbeSpec, TargetKey};
+use super::verdict::{FAILURE_LAYERS, FailureCause, Verdict};
+
+/// A verdict becomes unknown once its last probe result is older than this. While the server is running, the
+/// result must also be older than three check intervals.
+pub const MAX_VERDICT_AGE: Duration = Duration::from_secs(600);
+/// The longest hold-down accepted from a state file.
+const MAX_RESTORED_HOLD_DOWN: Duration = Duration::from_secs(24 * 3600);
+/// How stale the reported time of the last probe result may get if nothing else has changed.
+const MAX_RESULT_TIME_LAG: Duration = Duration::from_secs(30);
+
+/// The health status of one target.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TargetVerdict {
+    /// The verdict from this server's own probes, and the counters that determine the next one.
+    pub tracker: VerdictTracker,
+    /// The verdict that responses use. It differs from the tracker's while this server is isolated, and for a
+    /// new target whose address was known under another check.
+    pub effective: Verdict,
+}
+
+/// A verdict as stored in the state file.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StoredVerdict {
+    /// The target.
+    pub key: TargetKey,
+    /// The probed address and port.
+    pub probe_addr: SocketAddr,
+    /// The name of the check's kind.
+    pub kind: String,
+    /// Whether the target was up rather than down.
+    pub is_up: bool,
+    /// How long the target had had this verdict.
+    pub verdict_age: Duration,
+    /// The age of the last probe result.
+    pub last_result_age: Duration,
+    /// The last failure: layer and message of its [`FailureCause`].
+    pub cause: Option<(String, String)>,
+    /// Whether the target had recovered from down.
+    pub recovered: bool,
+    /// The number of consecutive flaps ([`HoldDown`](super::check::HoldDown)).
+    pub flaps: u32,
+    /// The remaining hold-down, or `None` if the target is not held down.
+    pub hold_down_remaining: Option<Duration>,
+    /// Whether the target's probes succeeded, even if it was held down.
+    pub is_passing: bool,
+    /// The duration of the last successful probe.
+    pub last_latency: Option<Duration>,
+    /// How long the target had been partially failing.
+    pub partial_failure_age: Option<Duration>,
+}
+
+impl TargetVerdict {
+    /// Returns the status of a target that was never probed.
+    pub fn unknown(now: Instant) -> TargetVerdict {
+        TargetVerdict::from_tracker(VerdictTracker::unknown(now))
+    }
+
+    /// Creates a status whose effective verdict is the tracker's.
+    pub fn from_tracker(tracker: VerdictTracker) -> TargetVerdict {
+        let effective = tracker.verdict();
+        TargetVerdict { tracker, effective }
+    }
+
+    /// Returns whether this status still matches a state machine closely enough that responses, displays and
+    /// the state file would not differ.
+    pub fn is_up_to_date(&self, tracker: &VerdictTracker, effective: Verdict) -> bool {
+        let old = &self.tracker;
+        let result_time = |tracker: &VerdictTracker| tracker.last_result_at();
+        let is_recent = match (result_time(old), result_time(tracker)) {
+            (Some(old), Some(new)) => new.saturating_duration_since(old) < MAX_RESULT_TIME_LAG,
+            (old, new) => old == new,
+        };
+        is_recent
+            && self.effective == effective
+            && old.verdict() == tracker.verdict()
+            && old.is_passing() == tracker.is_passing()
+            && old.raw_verdict() == tracker.raw_verdict()
+            && old.recovered_at() == tracker.recovered_at()
+            && old.flap_state() == tracker.flap_state()
+            && old.is_unconfirmed() == tracker.is_unconfirmed()
+    }
+
+    /// Returns whether the first probe result is still pending. It is not for a target that this server
+    /// cannot probe.
+    pub fn is_awaiting_first_result(&self) -> bool {
+        self.tracker.verdict() == Verdict::Unknown && self.tracker.raw_verdict().cause.is_none()
+    }
+
+    /// Returns the effective verdict as up (which includes suspect) or down, or `None` if it is unknown.
+    pub fn up_or_down(&self) -> Option<Verdict> {
+        match self.effective {
+            Verdict::Up | Verdict::Suspect { .. } => Some(Verdict::Up),
+            Verdict::Down => Some(Verdict::Down),
+            Verdict::Unknown => None,
+        }
+    }
+
+    /// Converts the status for the state file. Returns `None` for a target that was never probed. A suspect
+    /// target is stored as up.
+    pub fn to_stored(&self, spec: &ProbeSpec, now: Instant) -> Option<StoredVerdict> {
+        let tracker = &self.tracker;
+        // While this server is isolated, a tracked failure does not prove that the target is down.
+        let is_up = self.up_or_down()? == Verdict::Up || tracker.verdict() == Verdict::Up;
+        let (flaps, held_until) = tracker.flap_state();
+        let cause = &tracker.raw_verdict().cause;
+        Some(StoredVerdict {
+            key: spec.key.clone(),
+            probe_addr: spec.probe_addr,
+            kind: spec.check.kind.as_str().to_owned(),
+            is_up,
+            verdict_age: now.saturating_duration_since(tracker.stable_since()),
+            last_result_age: now.saturating_duration_since(tracker.last_result_at()?),
+            cause: cause.as_ref().map(|cause| (cause.layer.to_owned(), cause.message.to_string())),
+            recovered: tracker.recovered_at().is_some(),
+            flaps,
+            hold_down_remaining: held_until.map(|until| until.saturating_duration_since(now)),
+            is_passing: tracker.is_passing(),
+            last_latency: tracker.last_latency(),
+            partial_failure_age: tracker
+                .partially_failing_since()
+                .map(|since| now.saturating_duration_since(since)),
+        })
+    }
+}
+
+impl StoredVerdict {
+    /// Restores a stored verdict. Returns `None` if its last probe result is older than [`MAX_VERDICT_AGE`].
+    /// Like any verdict, it changes only after `rise` or `fall` results, but responses treat it as
+    /// unconfirmed until a probe confirms it. See [`VerdictTracker::is_unconfirmed`].
+    pub fn to_target_verdict(&self, now: Instant) -> Option<TargetVerdict> {
+        if self.last_result_age > MAX_VERDICT_AGE {
+            return None;
+        }
+        let verdict = if self.is_up || self.is_passing { Verdict::Up } else { Verdict::Down };
+        let cause = self.cause.as_ref().and_then(|(layer, message)| {
+            let layer = FAILURE_LAYERS.iter().find(|candidate| **candidate == *layer)?;
+            Some(FailureCause { layer, message: message.as_str().into() })
+        });
+        // An `Instant` cannot be earlier than the machine's boot.
+        let ago = |age: Duration| now.checked_sub(age).unwrap_or(now);
+        let since = ago(self.verdict_age);
+        let held_until =
+            self.hold_down_remaining.map(|remaining| now + remaining.min(MAX_RESTORED_HOLD_DOWN));
+        let tracker = VerdictTracker::from_verdict(verdict, since, cause)
+            .with_recovery_time(self.recovered.then_some(since))
+            .with_flaps(self.flaps, held_until)
+            .with_partial_failure(self.partial_failure_age.map(ago))
+            .into_unconfirmed(ago(self.last_result_age), self.last_latency);
+        Some(TargetVerdict::from_tracker(tracker))
+    }
+}
