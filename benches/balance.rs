@@ -11,9 +11,9 @@ mod worlds;
 
 use std::time::{Duration, Instant};
 
-use steerdns::steering::balance::settings::Settings;
-use steerdns::steering::balance::steps::Balance;
-use steerdns::steering::balance::table::Summary;
+use steerdns::steering::balance::balancer::LoadBalancer;
+use steerdns::steering::balance::output::BalanceSummary;
+use steerdns::steering::balance::settings::BalanceConfig;
 use support::dice::Dice;
 use worlds::Made;
 
@@ -35,7 +35,8 @@ fn round(lists: usize, clusters: usize, used: f64, dead: usize) {
     let mut made = Made::random(&mut Dice::new(7), lists, clusters, 0);
     let per_weight = used * made.capacity() / made.weight();
     let per_slot: Vec<f64> = made.lists.iter().map(|list| list.weight * per_weight / 64.0).collect();
-    let mut balance = Balance::new(Settings { assumed: used, ..Settings::default() });
+    let mut balance =
+        LoadBalancer::new(BalanceConfig { assumed_utilization: used, ..BalanceConfig::default() });
     let mut took = Vec::new();
     let (mut moved, mut short) = (0, 0);
     if dead > 0 {
@@ -50,7 +51,7 @@ fn round(lists: usize, clusters: usize, used: f64, dead: usize) {
     for _ in 0..60 {
         let (time, summary) = step(&mut made, &mut balance, &per_slot);
         took.push(time.as_secs_f64() * 1e3);
-        moved += summary.moved;
+        moved += summary.moved_slots;
         short = summary.clusters.iter().filter(|share| share.assigned > share.capacity * 1.001).count();
     }
     let (mut added, mut all) = (0.0, 0.0);
@@ -74,7 +75,7 @@ fn round(lists: usize, clusters: usize, used: f64, dead: usize) {
     );
 }
 
-fn step(made: &mut Made, balance: &mut Balance, per_slot: &[f64]) -> (Duration, Summary) {
+fn step(made: &mut Made, balance: &mut LoadBalancer, per_slot: &[f64]) -> (Duration, BalanceSummary) {
     let loads = made.loads(balance.table(), |list| per_slot[list]);
     made.report(&loads);
     made.told(|world| {

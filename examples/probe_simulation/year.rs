@@ -18,7 +18,7 @@ use steerdns::places::cluster::ClusterId;
 use steerdns::serving::plan::Plan;
 use steerdns::serving::publisher::{Event, Publisher};
 use steerdns::serving::snapshot::Snapshot;
-use steerdns::steering::choose::Standing;
+use steerdns::steering::choose::PoolStatus;
 
 use crate::world::{Dice, Dying, Loss, Path, TCP, World, check};
 
@@ -153,7 +153,7 @@ impl Life {
             self.false_deaths += died.filter(|(_, answers)| *answers).count();
             let is_well =
                 |(since, answers): &(Duration, bool)| *answers && self.second - *since > BACK_WITHIN;
-            let is_near = self.snapshot.pools[0].pools[0].pool.standing == Standing::Up;
+            let is_near = self.snapshot.pools[0].pools[0].pool.status == PoolStatus::Up;
             let is_any_well = self.nodes.iter().any(is_well);
             self.far += usize::from(!is_near && is_any_well);
             let board = self.publisher.board();

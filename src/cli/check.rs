@@ -198,7 +198,7 @@ fn summary(loaded: &Loaded) -> String {
             mapped.lists.len(),
             mapped.v4.prefix_count(),
             mapped.v6.prefix_count(),
-            mapped.bytes() as f64 / 1e6,
+            mapped.memory_bytes() as f64 / 1e6,
         ));
     }
     if loaded.expected.held > 0 {

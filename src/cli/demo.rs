@@ -275,7 +275,7 @@ fn is_answered(server: &Server, (cluster, node): &Key) -> bool {
     let Some((cluster, pools)) = clusters.find(|(own, _)| own.key == *cluster) else { return false };
     let addresses = cluster.nodes.iter().filter(|own| own.key == *node).flat_map(|node| &node.addresses);
     let mut addresses = addresses.map(|address| address.ip);
-    addresses.any(|ip| pools.pools.iter().any(|pool| pool.sets.holds(ip) && pool.pool.open != 0))
+    addresses.any(|ip| pools.pools.iter().any(|pool| pool.sets.contains(ip) && pool.pool.open_slots != 0))
 }
 
 fn list(server: &Server) {

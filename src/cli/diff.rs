@@ -269,8 +269,8 @@ fn slow(plan: &Plan) -> BTreeMap<String, String> {
         let probing = checks.into_iter().flat_map(|check| leaf_checks(&plan.checks, check));
         let worst =
             probing.map(|id| DetectionBound::worst_case(&plan.checks[usize::from(id.0)]).total()).max()?;
-        (worst.as_secs_f64() > f64::from(service.ttl_s)).then(|| {
-            let [name, ttl_s] = [service.owner.to_string(), service.ttl_s.to_string()];
+        (worst.as_secs_f64() > f64::from(service.ttl_secs)).then(|| {
+            let [name, ttl_s] = [service.owner.to_string(), service.ttl_secs.to_string()];
             let what = format!(
                 "a silent death at {name} may go unseen for {:.1} s: longer than its TTL of {ttl_s} s",
                 worst.as_secs_f64()

@@ -15,7 +15,7 @@ use crate::files::text::duration;
 use crate::files::text::words::{counted, listed, shown};
 use crate::io::load::{Loading, Located};
 use crate::places::cluster::Inventory;
-use crate::steering::learn::{Account, Lesson, learn};
+use crate::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
 
 /// Turns access logs into a table of round-trip times, for the `rtt` of a policy. Each cluster's log has the time of each viewer's connection;
 /// viewers who never sent one get the times of their neighbours.
@@ -73,10 +73,11 @@ impl Learn {
             reader.log(log).map_err(|what| format!("`{}`: {what}", shown(&log.to_string_lossy())))?;
         }
         let (samples, until, mut told) = reader.end();
-        if self.recent.is_some() && samples.newest().is_none() {
+        if self.recent.is_some() && samples.newest_timestamp().is_none() {
             told += "no line begins with a unix time, so `--recent` has no effect\n";
         }
-        let Lesson { rows, account } = learn(samples, &places, &inventory, ROWS_MAX);
+        let LearnedRttTable { rows, stats: account } =
+            learn_rtt_table(samples, &places, &inventory, ROWS_MAX);
         told += &told_of(&account, &inventory);
         if rows.is_empty() {
             return Err(format!("the logs teach nothing, so no table is written:\n{}", told.trim_end()));
@@ -91,8 +92,17 @@ impl Learn {
 }
 
 /// What became of the networks, a line each.
-fn told_of(account: &Account, inventory: &Inventory) -> String {
-    let Account { networks, one_of, unplaced, elsewhere, proxied, countries, risen, left_out } = account;
+fn told_of(account: &LearnStats, inventory: &Inventory) -> String {
+    let LearnStats {
+        networks,
+        sampling_interval: one_of,
+        unlocated: unplaced,
+        implausible: elsewhere,
+        proxied,
+        countries,
+        slowed_routes: risen,
+        dropped_rows: left_out,
+    } = account;
     let countries = if *countries == 1 { "1 country".into() } else { format!("{countries} countries") };
     let mut told = format!("{} in {countries}\n", counted(*networks, "network"));
     if *one_of > 1 {

@@ -14,7 +14,7 @@ use crate::files::text::packed::Packing;
 use crate::files::text::words::{counted, shown};
 use crate::io::clock::since_1970;
 use crate::places::cluster::{ClusterId, Inventory};
-use crate::steering::learn::samples::Samples;
+use crate::steering::learn::samples::SampleCollector;
 
 /// A line may be so much later than this machine's clock.
 const AHEAD: Duration = Duration::from_secs(3600);
@@ -64,7 +64,7 @@ impl Lines {
 /// Reads logs.
 pub(super) struct Reader<'i> {
     clusters: HashMap<&'i str, ClusterId>,
-    samples: Samples,
+    samples: SampleCollector,
     lines: Lines,
     /// The latest time that a line may have, in seconds since 1970.
     latest: u32,
@@ -79,7 +79,7 @@ impl<'i> Reader<'i> {
         let latest = seconds(since_1970() + AHEAD);
         Reader {
             clusters: clusters.collect(),
-            samples: Samples::new(seconds(recent)),
+            samples: SampleCollector::new(seconds(recent)),
             lines: Lines::default(),
             latest,
             written: Duration::ZERO,
@@ -112,8 +112,8 @@ impl<'i> Reader<'i> {
 
     /// The samples, the time of the newest one since 1970, and what to say of the lines. Where no line has a time, the hour in which the newest
     /// log was written stands for it.
-    pub(super) fn end(self) -> (Samples, Duration, String) {
-        let until = self.samples.newest().map_or(self.written.as_secs() / 3600 * 3600, u64::from);
+    pub(super) fn end(self) -> (SampleCollector, Duration, String) {
+        let until = self.samples.newest_timestamp().map_or(self.written.as_secs() / 3600 * 3600, u64::from);
         (self.samples, Duration::from_secs(until), self.lines.told())
     }
 
@@ -174,7 +174,7 @@ impl<'i> Reader<'i> {
         match sample.micros {
             None => self.lines.timeless += 1,
             Some(_) if sample.at.is_some_and(|at| at > self.latest) => self.lines.ahead += 1,
-            Some(micros) => self.samples.add(sample.address, cluster, micros, sample.at),
+            Some(micros) => self.samples.add_sample(sample.address, cluster, micros, sample.at),
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::io::state::{load, ways};
 use crate::serving::bending::{Bending, Measured, learnt};
 use crate::serving::plan::Plan;
 use crate::serving::snapshot::Snapshot;
-use crate::steering::balance::steps::Learnt;
+use crate::steering::balance::balancer::LearnedDemand;
 
 /// The time between two steps of the balance.
 const STEP: Duration = Duration::from_secs(1);
@@ -97,8 +97,8 @@ pub(super) async fn run(shared: Shared, fleet: Joined) {
         let last = &snapshot.bends;
         let is_other = bends.groups != last.groups
             || bends.penalties != last.penalties
-            || bends.apart != last.apart
-            || is_other_shortage(bends.short, last.short);
+            || bends.vantage_penalties != last.vantage_penalties
+            || is_other_shortage(bends.shortage, last.shortage);
         known = learnt(&plan, &bends);
         let bends = Arc::new(bends);
         stats.bent(&plan, &bends, measured.ways);
@@ -111,7 +111,7 @@ pub(super) async fn run(shared: Shared, fleet: Joined) {
 }
 
 /// Has learnt loads written for the next start, if any node reports its load.
-fn keep_load(keeper: &Keeper, state: &Path, learnt: Vec<(Arc<str>, Learnt)>) {
+fn keep_load(keeper: &Keeper, state: &Path, learnt: Vec<(Arc<str>, LearnedDemand)>) {
     if !learnt.is_empty() {
         let (state, now) = (state.to_owned(), SystemTime::now());
         keeper.keep(load::FILE, move || load::write(&state, &learnt, now).map_err(|error| error.to_string()));
@@ -167,7 +167,7 @@ mod tests {
     use crate::server::writing::scribe::Scribe;
     use crate::serving::plan::Group;
     use crate::serving::snapshot::Live;
-    use crate::steering::bend::Bends;
+    use crate::steering::rerank::RankAdjustments;
 
     #[tokio::test]
     async fn a_step_that_fails_leaves_lists_as_they_always_stand() {
@@ -207,7 +207,7 @@ mod tests {
         let running = tokio::spawn(run(shared, Joined::default()));
         let Some(Request::Bend(of, bends)) = received.recv().await else { panic!("another request") };
         assert!(Arc::ptr_eq(&of, &plan));
-        assert_eq!(*bends, Bends::default());
+        assert_eq!(*bends, RankAdjustments::default());
         ending.send(true).unwrap();
         running.await.unwrap();
     }

@@ -34,7 +34,7 @@ use crate::server::asked::Asked;
 use crate::server::stats::Stats;
 use crate::server::stats::status;
 use crate::serving::plan::Plan;
-use crate::steering::balance::world::USED_MAX;
+use crate::steering::balance::input::UTILIZATION_MAX;
 
 /// Starts the admin listener if the files have one. Gives its address, and the task that ends after its last response.
 pub(super) fn admin(
@@ -256,9 +256,9 @@ impl Behind {
 
 /// Takes the load that a node reports. Returns the keys of the node's cluster and of the node.
 fn take_load(push: &Push, plan: &Plan, quality: &Senses) -> Result<(Arc<str>, Arc<str>), Refused> {
-    if !(0.0..=USED_MAX).contains(&push.used) {
+    if !(0.0..=UTILIZATION_MAX).contains(&push.used) {
         return Err(Refused::Nonsense(format!(
-            "a load is from 0 to {USED_MAX}: the used share of what the node can carry"
+            "a load is from 0 to {UTILIZATION_MAX}: the used share of what the node can carry"
         )));
     }
     let (cluster, node) = node_of(&push.whose, &plan.inventory)?;

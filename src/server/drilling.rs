@@ -26,7 +26,7 @@ use crate::serving::plan::Route;
 use crate::serving::publisher::Publisher;
 use crate::serving::publisher::news::News;
 use crate::serving::snapshot::{LivePool, Snapshot};
-use crate::steering::choose::Standing;
+use crate::steering::choose::PoolStatus;
 
 /// How many targets and addresses a report lists.
 const TARGETS_MAX: usize = 1000;
@@ -307,8 +307,8 @@ fn is_answered(snapshot: &Snapshot, cluster: &Arc<str>, address: IpAddr) -> bool
     // The only node of a cluster that is reached by name has a made-up address, which no answer holds.
     let is_named = snapshot.plan.inventory.cluster(id).target.is_some();
     let holds = |pool: &LivePool| match is_named {
-        true => pool.pool.standing == Standing::Up && pool.slots.iter().any(|slots| *slots > 0),
-        false => pool.sets.holds(address),
+        true => pool.pool.status == PoolStatus::Up && pool.slots.iter().any(|slots| *slots > 0),
+        false => pool.sets.contains(address),
     };
     let kinds = snapshot.plan.kinds.iter().zip(&pools.pools);
     kinds.into_iter().any(|(kind, pool)| kind.family == IpFamily::from_address(address) && holds(pool))

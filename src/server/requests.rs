@@ -19,7 +19,7 @@ use crate::io::load::Reading;
 use crate::serving::plan::Plan;
 use crate::serving::plan::parts::Commit;
 
-use crate::steering::bend::Bends;
+use crate::steering::rerank::RankAdjustments;
 
 /// Requests that may wait; beyond that, whoever sends one waits. Each takes microseconds, so a longer queue would hide a bug.
 const WAITING_MAX: usize = 64;
@@ -54,7 +54,7 @@ pub(super) enum Request {
     /// Sign the zones of this Plan by these keys.
     Keyed(Arc<Plan>, Arc<SigningState>),
     /// Bend the ranked lists of this Plan.
-    Bend(Arc<Plan>, Arc<Bends>),
+    Bend(Arc<Plan>, Arc<RankAdjustments>),
     /// The files in force, which this steerdns.toml names, now belong to this commit.
     Commit(Arc<ServerFile>, Option<Commit>),
 }

@@ -84,7 +84,7 @@ fn sign(snapshot: &Snapshot, routes: &[usize], is_outdated: &dyn Fn() -> bool) {
         let (rtype, width) = if route.family == IpFamily::V4 { (rtype::A, 4) } else { (rtype::AAAA, 16) };
         let group = plan.groups.get(usize::from(route.group));
         for cluster in group.into_iter().flat_map(|group| &group.candidates) {
-            for set in snapshot.pool(*cluster, route).sets.all().filter(|set| !set.is_empty()) {
+            for set in snapshot.pool(*cluster, route).sets.iter_sets().filter(|set| !set.is_empty()) {
                 let rdatas: Vec<&[u8]> = set.chunks_exact(width).collect();
                 make(snapshot, signer, &service.owner, rtype, route.ttl_s, &rdatas);
             }

@@ -16,13 +16,15 @@ use crate::health::quality::{PathQualityByFamily, ReportedLoad};
 use crate::places::cluster::{Cluster, ClusterId};
 use crate::serving::plan::{Group, Plan};
 use crate::serving::snapshot::Snapshot;
-use crate::steering::balance::settings::Settings;
-use crate::steering::balance::steps::{Balance, Learnt, Was};
-use crate::steering::balance::table::{Row, Share, Summary, Why, kept};
-use crate::steering::balance::world::{Cluster as Carrier, List, RANKS_MAX, World};
-use crate::steering::bend::{Bends, BentGroup, BentList, Penalty, bend};
-use crate::steering::choose::Standing;
-use crate::steering::kinds::RankedList;
+use crate::steering::balance::balancer::{LearnedDemand, LoadBalancer, PreviousList};
+use crate::steering::balance::input::{BalanceInput, ClusterCapacity as Carrier, RANKS_MAX, WeightedList};
+use crate::steering::balance::output::{
+    BalanceRole, BalanceSummary, ClusterBalance, StartRanks, share_if_modified,
+};
+use crate::steering::balance::settings::BalanceConfig;
+use crate::steering::choose::PoolStatus;
+use crate::steering::client_classes::RankedList;
+use crate::steering::rerank::{PathPenalty, RankAdjustments, RerankedGroup, RerankedList, rerank};
 use crate::steering::rules::Policy;
 use crate::steering::slots::SLOTS;
 
@@ -30,18 +32,18 @@ use crate::steering::slots::SLOTS;
 #[derive(Clone, Debug, Default)]
 pub struct Bending {
     plan: Arc<Plan>,
-    balance: Option<Balance>,
+    balance: Option<LoadBalancer>,
     stepped: Option<Instant>,
     /// The penalty of each cluster, by group.
-    penalties: Vec<Vec<Penalty>>,
+    penalties: Vec<Vec<PathPenalty>>,
     /// In a fleet, the penalties for the clients of each vantage region, by region, group and cluster.
-    apart: Vec<Vec<Vec<Penalty>>>,
+    apart: Vec<Vec<Vec<PathPenalty>>>,
     /// The weight of each list's clients, by group.
     weights: Vec<Vec<f64>>,
     /// A reload that the next step passes on to the balance.
     reloaded: Option<Reloaded>,
     /// The load of clusters that an earlier run learnt, by key; kept until the first Plan.
-    recalled: HashMap<Arc<str>, Learnt>,
+    recalled: HashMap<Arc<str>, LearnedDemand>,
 }
 
 /// The list of the old Plan that a list continues after a reload.
@@ -59,7 +61,7 @@ struct Origin {
 /// How lists and clusters of the new Plan correspond to those of the old one.
 #[derive(Clone, Debug)]
 struct Reloaded {
-    settings: Settings,
+    settings: BalanceConfig,
     old: Arc<Plan>,
     /// For each row of the balance's new table, the list that it continues.
     lists: Vec<Option<Origin>>,
@@ -79,12 +81,12 @@ pub struct Measured {
 
 impl Bending {
     /// Begins with the load of clusters that an earlier run learnt.
-    pub fn recalling(learnt: HashMap<Arc<str>, Learnt>) -> Bending {
+    pub fn recalling(learnt: HashMap<Arc<str>, LearnedDemand>) -> Bending {
         Bending { recalled: learnt, ..Bending::default() }
     }
 
     /// Computes the state of lists at `now`.
-    pub fn step(&mut self, snapshot: &Snapshot, measured: &Measured, now: Instant) -> Bends {
+    pub fn step(&mut self, snapshot: &Snapshot, measured: &Measured, now: Instant) -> RankAdjustments {
         if !Arc::ptr_eq(&self.plan, &snapshot.plan) {
             self.load(&snapshot.plan);
         }
@@ -97,7 +99,7 @@ impl Bending {
         let apart = self.apart.iter_mut().zip(&measured.apart);
         let apart: Vec<_> = apart.map(|(own, ways)| follow(&plan, own, ways, false, now)).collect();
         let none = |of_group: &Vec<f32>| of_group.iter().all(|ms| *ms == 0.0);
-        let mut bends = Bends { penalties, apart, ..Bends::default() };
+        let mut bends = RankAdjustments { penalties, vantage_penalties: apart, ..RankAdjustments::default() };
         let mut ranks = vec![0; plan.inventory.clusters.len()];
         let lists: Vec<Vec<Bent>> = plan
             .groups
@@ -106,9 +108,10 @@ impl Bending {
             .map(|(at, group)| {
                 let mapped = &plan.maps[usize::from(group.map)].mapped;
                 let calm = none(&bends.penalties[at]);
-                let calm_apart: Vec<bool> = bends.apart.iter().map(|apart| none(&apart[at])).collect();
+                let calm_apart: Vec<bool> =
+                    bends.vantage_penalties.iter().map(|apart| none(&apart[at])).collect();
                 let bent = |(list, number)| {
-                    let vantage = mapped.vantage(number);
+                    let vantage = mapped.vantage_for_list(number);
                     let is_calm = vantage.and_then(|vantage| calm_apart.get(usize::from(vantage)));
                     if *is_calm.unwrap_or(&calm) {
                         return Bent::default();
@@ -124,11 +127,11 @@ impl Bending {
         if bends.penalties.iter().all(none) {
             bends.penalties = Vec::new();
         }
-        if bends.apart.iter().flatten().all(none) && bends.penalties.is_empty() {
-            bends.apart = Vec::new();
+        if bends.vantage_penalties.iter().flatten().all(none) && bends.penalties.is_empty() {
+            bends.vantage_penalties = Vec::new();
         }
-        let Summary { clusters, short, .. } = summary.unwrap_or_default();
-        Bends { groups, shares: clusters, short, ..bends }
+        let BalanceSummary { clusters, shortage: short, .. } = summary.unwrap_or_default();
+        RankAdjustments { groups, cluster_balances: clusters, shortage: short, ..bends }
     }
 
     /// Switches to another Plan, and keeps the state of lists and clusters that operators would consider the same.
@@ -147,11 +150,11 @@ impl Bending {
             old: Arc::clone(&self.plan),
         });
         if self.reloaded.is_none() {
-            self.balance = plan.balance.map(Balance::new);
+            self.balance = plan.balance.map(LoadBalancer::new);
             let recalled = std::mem::take(&mut self.recalled);
             if let Some(balance) = self.balance.as_mut().filter(|_| !recalled.is_empty()) {
                 let clusters = plan.inventory.clusters.iter();
-                balance.recall(clusters.map(|cluster| recalled.get(&cluster.key).copied()).collect());
+                balance.restore_demand(clusters.map(|cluster| recalled.get(&cluster.key).copied()).collect());
             }
         }
         self.weights = weights;
@@ -165,17 +168,17 @@ impl Bending {
         bent: &[Vec<Bent>],
         loads: &[ReportedLoad],
         now: Instant,
-    ) -> Option<Summary> {
+    ) -> Option<BalanceSummary> {
         let plan = &*self.plan;
         let balance = self.balance.as_mut()?;
         let there = there(snapshot);
-        let reports = reports(plan, &there, loads, plan.balance?.expiry, now);
+        let reports = reports(plan, &there, loads, plan.balance?.report_expiry, now);
         let opens: Vec<Vec<u64>> = snapshot
             .pools
             .iter()
             .map(|pools| {
-                let open = |pool: &crate::serving::snapshot::LivePool| match pool.pool.standing {
-                    Standing::Up => pool.pool.open,
+                let open = |pool: &crate::serving::snapshot::LivePool| match pool.pool.status {
+                    PoolStatus::Up => pool.pool.open_slots,
                     _ => 0,
                 };
                 pools.pools.iter().map(open).collect()
@@ -188,28 +191,32 @@ impl Bending {
             .zip(&opens)
             .zip(there.iter().zip(reports))
             .map(|((cluster, open), (there, report))| {
-                Some(Carrier::new(cluster.capacity? as f64, open, report)?.in_part(there.share))
+                Some(
+                    Carrier::new(cluster.capacity? as f64, open, report)?
+                        .with_available_fraction(there.share),
+                )
             })
             .collect::<Option<_>>()?;
         let mut lists = Vec::new();
         for ((group, bent), weights) in plan.groups.iter().zip(bent).zip(&self.weights) {
             for ((list, bent), weight) in lists_of(plan, group).iter().zip(bent).zip(weights) {
-                let as_always = List::new(&list.clusters, &list.costs_ms, *weight, usize::from(group.kind))?;
+                let as_always =
+                    WeightedList::new(&list.clusters, &list.costs_ms, *weight, usize::from(group.kind))?;
                 lists.push(match &bent.today {
-                    Some(today) => as_always.today(&today.costs_ms, &today.order)?,
+                    Some(today) => as_always.with_current_costs(&today.costs_ms, &today.order)?,
                     None => as_always,
                 });
             }
         }
-        let world = World::new(&lists, &clusters)?;
+        let world = BalanceInput::new(&lists, &clusters)?;
         if let Some(reloaded) = self.reloaded.take() {
             let was = |was: &Option<Origin>| {
                 let Origin { row, group, list, more } = (*was)?;
                 let clusters = &lists_of(&reloaded.old, &reloaded.old.groups[group])[list].clusters;
-                Some(Was { list: row, clusters, more })
+                Some(PreviousList { index: row, clusters, demand_scale: more })
             };
             let lists: Vec<_> = reloaded.lists.iter().map(was).collect();
-            balance.carry(reloaded.settings, &world, &lists, &reloaded.clusters);
+            balance.migrate(reloaded.settings, &world, &lists, &reloaded.clusters);
         }
         let elapsed = self.stepped.map(|last| now.saturating_duration_since(last)).unwrap_or_default();
         self.stepped = Some(now);
@@ -217,12 +224,12 @@ impl Bending {
     }
 
     /// Converts the results into the form that queries read.
-    fn written(&self, plan: &Plan, bent: Vec<Vec<Bent>>) -> Vec<BentGroup> {
-        let table = self.balance.as_ref().map(Balance::table);
+    fn written(&self, plan: &Plan, bent: Vec<Vec<Bent>>) -> Vec<RerankedGroup> {
+        let table = self.balance.as_ref().map(LoadBalancer::table);
         let mut row = 0;
         let group = |(group, bent): (&Group, Vec<Bent>)| {
             let lists = lists_of(plan, group).iter().zip(bent).map(|(list, bent)| {
-                let row_now = table.and_then(|table| table.row(row));
+                let row_now = table.and_then(|table| table.start_ranks(row));
                 row += 1;
                 let first = match (&bent.today, table) {
                     (Some(today), Some(_)) if bent.order.is_some() => today.first(row_now.map(|row| &**row)),
@@ -232,10 +239,10 @@ impl Bending {
                     return None;
                 }
                 let costs_ms = bent.costs_ms.unwrap_or_else(|| list.costs_ms.clone());
-                Some(BentList { clusters: bent.order, costs_ms, first })
+                Some(RerankedList { clusters: bent.order, costs_ms, start_ranks: first })
             });
             let lists: Vec<_> = lists.collect();
-            BentGroup { lists: if lists.iter().all(Option::is_none) { Vec::new() } else { lists } }
+            RerankedGroup { lists: if lists.iter().all(Option::is_none) { Vec::new() } else { lists } }
         };
         let groups: Vec<_> = plan.groups.iter().zip(bent).map(group).collect();
         if groups.iter().all(|group| group.lists.is_empty()) { Vec::new() } else { groups }
@@ -245,21 +252,21 @@ impl Bending {
 /// Updates penalties; returns them in ms, by group and cluster. While the server doubts its own network, they stay as they are.
 fn follow(
     plan: &Plan,
-    penalties: &mut [Vec<Penalty>],
+    penalties: &mut [Vec<PathPenalty>],
     ways: &[PathQualityByFamily],
     doubting: bool,
     now: Instant,
 ) -> Vec<Vec<f32>> {
-    let of_group = |(group, penalties): (&Group, &mut Vec<Penalty>)| {
+    let of_group = |(group, penalties): (&Group, &mut Vec<PathPenalty>)| {
         let quality = policy_of(plan, group).quality;
         let family = plan.kinds[usize::from(group.kind)].family as usize;
-        let follow = |(at, penalty): (usize, &mut Penalty)| {
+        let follow = |(at, penalty): (usize, &mut PathPenalty)| {
             let way = ways.get(at).and_then(|ways| ways[family]);
             match quality {
                 // A policy without `quality` drops its penalties.
-                None => *penalty = Penalty::default(),
-                Some(_) if doubting => penalty.stay(),
-                Some(quality) => penalty.follow(way.map(|way| way.rise_ms), quality, now),
+                None => *penalty = PathPenalty::default(),
+                Some(_) if doubting => penalty.reset_pending(),
+                Some(quality) => penalty.update(way.map(|way| way.rise_ms), quality, now),
             }
             penalty.ms
         };
@@ -269,13 +276,13 @@ fn follow(
 }
 
 /// The load of clusters that the next run should know: of those that are up and whose nodes report it.
-pub fn learnt(plan: &Plan, bends: &Bends) -> Vec<(Arc<str>, Learnt)> {
-    let clusters = plan.inventory.clusters.iter().zip(&bends.shares);
-    let known = clusters.filter(|(_, share)| share.is_known && share.why != Why::Down);
-    let of = |(cluster, share): (&Cluster, &Share)| {
-        let demand = share.demand / cluster.capacity? as f64;
+pub fn learnt(plan: &Plan, bends: &RankAdjustments) -> Vec<(Arc<str>, LearnedDemand)> {
+    let clusters = plan.inventory.clusters.iter().zip(&bends.cluster_balances);
+    let known = clusters.filter(|(_, share)| share.is_load_known && share.role != BalanceRole::Down);
+    let of = |(cluster, share): (&Cluster, &ClusterBalance)| {
+        let demand = share.home_demand / cluster.capacity? as f64;
         let is_sound = demand.is_finite() && demand > 0.0;
-        is_sound.then(|| (Arc::clone(&cluster.key), Learnt { demand, age: Duration::ZERO }))
+        is_sound.then(|| (Arc::clone(&cluster.key), LearnedDemand { demand, age: Duration::ZERO }))
     };
     known.filter_map(of).collect()
 }
@@ -304,7 +311,7 @@ impl Bent {
     fn new(list: &RankedList, penalty_ms: impl Fn(ClusterId) -> f32, ranks: &mut [usize]) -> Bent {
         let costs_ms = list.clusters.iter().zip(&list.costs_ms).take(RANKS_MAX);
         let costs_ms = costs_ms.map(|(id, cost)| cost + penalty_ms(*id)).collect();
-        let (order, sorted_ms) = bend(list, penalty_ms);
+        let (order, sorted_ms) = rerank(list, penalty_ms);
         list.clusters.iter().enumerate().for_each(|(rank, id)| ranks[usize::from(id.0)] = rank);
         let of = order.as_deref().unwrap_or(&list.clusters).iter();
         let by_cost = of.filter_map(|id| u8::try_from(ranks[usize::from(id.0)]).ok()).collect();
@@ -314,11 +321,11 @@ impl Bent {
 
 impl Today {
     /// Converts a row of the balance's table to ranks in the current order; `None` where all slots begin at the first.
-    fn first(&self, row: Option<&Row>) -> Option<Arc<Row>> {
+    fn first(&self, row: Option<&StartRanks>) -> Option<Arc<StartRanks>> {
         let mut of_rank = [0; RANKS_MAX];
         self.order.iter().zip(0u8..=u8::MAX).for_each(|(rank, now)| of_rank[usize::from(*rank)] = now);
         let now = row.copied().unwrap_or([0; SLOTS as usize]).map(|rank| of_rank[usize::from(rank)]);
-        kept(&now)
+        share_if_modified(&now)
     }
 }
 

@@ -15,7 +15,7 @@ use crate::places::cluster::{ClusterId, OverrideKind};
 use crate::serving::answer::worker::Now;
 use crate::serving::plan::{Plan, Route};
 use crate::serving::snapshot::{ClusterPools, Snapshot};
-use crate::steering::choose::{Choice, Reason, Standing};
+use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
 use crate::steering::slots::SLOTS;
 
 /// The most pathways of a player: it goes on to the next one when one fails, and asks again within a TTL.
@@ -101,27 +101,27 @@ fn along(
     let stays = player.at.filter(|&(at, since)| {
         let pools = &pools[usize::from(at.0)];
         let pool = pools.pools[usize::from(route.kind)].pool;
-        let is_kept = match pool.standing {
-            Standing::Drained => !turn.is_over(pools, now.instant),
+        let is_kept = match pool.status {
+            PoolStatus::Drained => !turn.is_over(pools, now.instant),
             // DNS sends this client to a better cluster, which was out: it would get everybody back at once, with empty caches.
-            Standing::Up => pool.takes(placed.slot) && !is_bent && !turn.comes(since, now.unix_s),
+            PoolStatus::Up => pool.accepts_slot(placed.slot) && !is_bent && !turn.comes(since, now.unix_s),
             _ => false,
         };
         list.contains(&at) && is_kept
     });
     let stays = stays.map(|(at, _)| at);
     // The order holds as long as the answers for the cluster that the player uses, and for the one that DNS answers.
-    let used = stays.map(|cluster| Choice { cluster, reason: Reason::Next });
+    let used = stays.map(|cluster| ClusterChoice { cluster, reason: ChoiceReason::Next });
     let ttl_s = chosen.into_iter().chain(used).fold(route.ttl_s, |least, choice| {
-        let addresses = snapshot.addresses_for(route, &choice, &placed, client.whose, 0);
-        least.min(addresses.ttl_s(route.ttl_s, now.instant))
+        let addresses = snapshot.addresses_for(route, &choice, &placed, client.source, 0);
+        least.min(addresses.effective_ttl_secs(route.ttl_s, now.instant))
     });
     let mut order: Vec<ClusterId> = stays.into_iter().chain(chosen.map(|choice| choice.cluster)).collect();
     let standing = |id: ClusterId| pools[usize::from(id.0)].pools[usize::from(route.kind)].pool;
     let mut others: Vec<ClusterId> =
-        list.iter().copied().filter(|&id| standing(id).standing == Standing::Up).collect();
+        list.iter().copied().filter(|&id| standing(id).status == PoolStatus::Up).collect();
     // Open ones first; the sort keeps the order of the list otherwise.
-    others.sort_by_key(|&id| !standing(id).takes(placed.slot));
+    others.sort_by_key(|&id| !standing(id).accepts_slot(placed.slot));
     order.extend(others);
     let is_in = order.len();
     order.extend(list);
@@ -138,7 +138,7 @@ fn along(
         return Err(Unsteered::Unnamed);
     }
     let is_last_resort =
-        clusters.is_empty() || chosen.is_some_and(|choice| choice.reason == Reason::ServeAll);
+        clusters.is_empty() || chosen.is_some_and(|choice| choice.reason == ChoiceReason::ServeAll);
     Ok(Pathways { clusters, out, ttl_s, is_last_resort })
 }
 

@@ -1,184 +1,216 @@
-//! The choice: a ranked list, a slot and the state of pools -> a cluster.
+//! Chooses a cluster from a ranked list, given the client's slot and the state of the pools.
 
-use super::service::AllDown;
+use super::service::AllDownAction;
 use crate::places::cluster::ClusterId;
 
-/// The state of one cluster's addresses in the answer's family, under the service's check.
+/// The availability of a pool: one cluster's addresses in the answer's family, under the service's health
+/// check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Pool {
-    /// Bit n is set while the pool accepts slot n. A slow start clears some bits. No bit is set during an outage, while
-    /// clients wait for manual failback, or while the nodes fail most probes and other clusters have room.
-    pub open: u64,
+pub struct PoolAvailability {
+    /// Bit n is set while the pool accepts slot n. A slow start clears some bits. No bit is set during an
+    /// outage, while waiting for manual failback, or while the nodes fail most probes and other clusters have
+    /// spare capacity.
+    pub open_slots: u64,
     /// How usable the pool is.
-    pub standing: Standing,
+    pub status: PoolStatus,
 }
 
-impl Pool {
-    /// Whether the pool is up and accepts `slot`.
+impl PoolAvailability {
+    /// Returns whether the pool is up and open for `slot`.
     #[inline]
-    pub fn takes(self, slot: u8) -> bool {
-        self.standing == Standing::Up && self.open >> (slot & 63) & 1 == 1
+    pub fn accepts_slot(self, slot: u8) -> bool {
+        self.status == PoolStatus::Up && self.open_slots >> (slot & 63) & 1 == 1
     }
 }
 
 /// How usable a pool is, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Standing {
-    /// Enough nodes are up (`min_nodes`). Suspect ones count, those that report themselves as draining do not.
+pub enum PoolStatus {
+    /// At least `min_nodes` nodes are up. Suspect nodes count; nodes that report themselves as draining do
+    /// not.
     Up,
-    /// Some addresses are up, but on fewer nodes than the cluster needs (`min_nodes`).
-    Short,
-    /// No address is up, and at least one was never observed.
+    /// Some addresses are up, but on fewer than `min_nodes` nodes.
+    BelowMinNodes,
+    /// No address is up, and at least one has never been probed.
     Unknown,
-    /// Only drained addresses are up: better than none.
+    /// Only drained addresses are up, which is better than none.
     Drained,
     /// All addresses are down.
-    Dead,
-    /// The pool has no addresses, or overrides exclude all of them: not chosen even when all clusters are down.
+    Down,
+    /// The pool has no addresses, or overrides exclude all of them. It is not chosen even when all clusters
+    /// are down.
     Withdrawn,
 }
 
 /// Which cluster was chosen, and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Choice {
-    /// The cluster to answer.
+pub struct ClusterChoice {
+    /// The cluster whose addresses go into the answer.
     pub cluster: ClusterId,
     /// Why that cluster was chosen.
-    pub reason: Reason,
+    pub reason: ChoiceReason,
 }
 
 /// Why no cluster was chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoCluster {
-    /// The queried address family has no usable address, but the other family has one. The answer is NODATA: an error next to a
-    /// good answer for the other family makes some clients fail altogether (RFC 4074 §4.3).
+pub enum NoClusterReason {
+    /// The queried address family has no usable address, but the other family has one. The answer is NODATA:
+    /// an error next to a good answer for the other family makes some clients fail altogether
+    /// (RFC 4074 §4.3).
     FamilyDown,
-    /// No family has a usable address, and `all_down` or overrides rule out the dead ones. The answer is SERVFAIL.
+    /// No family has a usable address, and `all_down` or overrides rule out the addresses that are down. The
+    /// answer is SERVFAIL.
     AllDown,
 }
 
-impl NoCluster {
-    /// The name of the answer in `explain`, drills and reports.
-    pub fn word(self) -> &'static str {
+impl NoClusterReason {
+    /// Returns the name of the resulting answer in `explain`, drills and reports.
+    pub fn name(self) -> &'static str {
         match self {
-            NoCluster::FamilyDown => "nodata",
-            NoCluster::AllDown => "servfail",
+            NoClusterReason::FamilyDown => "nodata",
+            NoClusterReason::AllDown => "servfail",
         }
     }
 }
 
-/// Why a cluster was answered.
+/// Why a cluster was chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Reason {
-    /// The first of the client's ranked list.
+pub enum ChoiceReason {
+    /// It is the first cluster in the client's ranked list.
     First,
-    /// The cluster at the rank where load balancing lets the slot begin.
+    /// Load balancing makes the slot start at this cluster's rank.
     Load,
-    /// A later cluster of the list, since those before it are not up, or closed for the slot.
+    /// The clusters before it in the list are not up, or are closed for the slot.
     Next,
-    /// The first cluster that is up, although closed for the slot, since all others that are up are closed too.
+    /// It is the first cluster that is up, and all clusters that are up are closed for the slot.
     Closed,
-    /// The first cluster that is short of nodes, since no cluster is up. Or the first in which only drained addresses
-    /// are up, since no cluster is any better.
+    /// No cluster is up, even with too few nodes, and this is the first one that has never been probed.
     Short,
-    /// The first cluster that was never observed, since no cluster is up or short of nodes.
+    /// All clusters are down, and this is the first one that no override excludes.
     Unknown,
-    /// The first cluster that no override excludes, although all are down.
+    /// All clusters of the policy are down, and this is the service's fallback.
     ServeAll,
     /// The service's fallback, since all clusters of its policy are down.
     Fallback,
 }
 
-impl Reason {
-    /// All reasons, as indices for counters.
-    pub const ALL: [Reason; 8] = [
-        Reason::First,
-        Reason::Load,
-        Reason::Next,
-        Reason::Closed,
-        Reason::Short,
-        Reason::Unknown,
-        Reason::ServeAll,
-        Reason::Fallback,
+impl ChoiceReason {
+    /// All reasons, in the order used to index counters.
+    pub const ALL: [ChoiceReason; 8] = [
+        ChoiceReason::First,
+        ChoiceReason::Load,
+        ChoiceReason::Next,
+        ChoiceReason::Closed,
+        ChoiceReason::Short,
+        ChoiceReason::Unknown,
+        ChoiceReason::ServeAll,
+        ChoiceReason::Fallback,
     ];
 
-    /// The reason's name in `explain`, metrics and logs.
-    pub fn word(self) -> &'static str {
+    /// Returns the reason's name in `explain`, metrics and logs.
+    pub fn name(self) -> &'static str {
         match self {
-            Reason::First => "first",
-            Reason::Load => "load",
-            Reason::Next => "next",
-            Reason::Closed => "closed",
-            Reason::Short => "short",
-            Reason::Unknown => "unknown",
-            Reason::ServeAll => "serve-all",
-            Reason::Fallback => "fallback",
+            ChoiceReason::First => "first",
+            ChoiceReason::Load => "load",
+            ChoiceReason::Next => "next",
+            ChoiceReason::Closed => "closed",
+            ChoiceReason::Short => "short",
+            ChoiceReason::Unknown => "unknown",
+            ChoiceReason::ServeAll => "serve-all",
+            ChoiceReason::Fallback => "fallback",
         }
     }
 }
 
-/// Chooses a cluster of `list`, which is sorted best first; begins at rank `first` and wraps around at the end. Takes
-/// the first cluster that is up and open for `slot`; else the first that is up, one that is open for no slot at all
-/// last; else the first that is short of nodes; else the first that was never observed; else the first that is drained.
-/// `None` where all are down: see [`last_resort`].
-#[inline]
-pub fn choose(list: &[ClusterId], first: u8, slot: u8, pool: impl Fn(ClusterId) -> Pool) -> Option<Choice> {
-    // Nearly every choice ends here.
-    let at_first = list.get(usize::from(first));
-    if let Some(&cluster) = at_first
-        && pool(cluster).takes(slot)
-    {
-        return Some(Choice { cluster, reason: if first == 0 { Reason::First } else { Reason::Load } });
-    }
-    later(list, first, slot, pool)
-}
-
-/// Slow path of `choose`: the first cluster is closed for this slot.
-fn later(list: &[ClusterId], first: u8, slot: u8, pool: impl Fn(ClusterId) -> Pool) -> Option<Choice> {
-    let (mut closed, mut shut, mut short, mut unknown, mut drained) = (None, None, None, None, None);
-    let (top, rest) = list.split_at_checked(usize::from(first)).unwrap_or((list, &[]));
-    for &cluster in rest.iter().chain(top) {
-        let pool = pool(cluster);
-        match pool.standing {
-            Standing::Up if pool.takes(slot) => return Some(Choice { cluster, reason: Reason::Next }),
-            Standing::Up if pool.open == 0 => {
-                shut = shut.or(Some(Choice { cluster, reason: Reason::Closed }));
-            }
-            Standing::Up => closed = closed.or(Some(Choice { cluster, reason: Reason::Closed })),
-            Standing::Short => short = short.or(Some(Choice { cluster, reason: Reason::Short })),
-            Standing::Unknown => unknown = unknown.or(Some(Choice { cluster, reason: Reason::Unknown })),
-            Standing::Drained => drained = drained.or(Some(Choice { cluster, reason: Reason::Short })),
-            Standing::Dead | Standing::Withdrawn => {}
-        }
-    }
-    closed.or(shut).or(short).or(unknown).or(drained)
-}
-
-/// The answer where [`choose`] found all of `list` down. `None`: SERVFAIL.
+/// Chooses a cluster from `list` (best first), starting at `start_rank` and wrapping around at the end.
 ///
-/// `ServeAll` takes the first cluster, as if its nodes were up, but skips those that overrides exclude. `Fallback` does
-/// so too where its cluster is down.
-#[cold]
-pub fn last_resort(
+/// Takes the first cluster in the best of these categories: up and open for `slot`; up and open for other
+/// slots; up and fully closed; below `min_nodes`; never probed; drained. Returns `None` if all are down: see
+/// [`choose_last_resort`].
+#[inline]
+pub fn choose_cluster(
     list: &[ClusterId],
-    all_down: AllDown,
-    pool: impl Fn(ClusterId) -> Pool,
-) -> Option<Choice> {
+    start_rank: u8,
+    slot: u8,
+    availability: impl Fn(ClusterId) -> PoolAvailability,
+) -> Option<ClusterChoice> {
+    // Fast path: nearly every query ends here.
+    let preferred = list.get(usize::from(start_rank));
+    if let Some(&cluster) = preferred
+        && availability(cluster).accepts_slot(slot)
+    {
+        return Some(ClusterChoice {
+            cluster,
+            reason: if start_rank == 0 { ChoiceReason::First } else { ChoiceReason::Load },
+        });
+    }
+    choose_alternative(list, start_rank, slot, availability)
+}
+
+/// Slow path of `choose_cluster`, for when the cluster at `start_rank` does not accept the slot.
+fn choose_alternative(
+    list: &[ClusterId],
+    start_rank: u8,
+    slot: u8,
+    availability: impl Fn(ClusterId) -> PoolAvailability,
+) -> Option<ClusterChoice> {
+    let (mut closed, mut fully_closed, mut below_min, mut unknown, mut drained) =
+        (None, None, None, None, None);
+    let (top, rest) = list.split_at_checked(usize::from(start_rank)).unwrap_or((list, &[]));
+    for &cluster in rest.iter().chain(top) {
+        let availability = availability(cluster);
+        match availability.status {
+            PoolStatus::Up if availability.accepts_slot(slot) => {
+                return Some(ClusterChoice { cluster, reason: ChoiceReason::Next });
+            }
+            PoolStatus::Up if availability.open_slots == 0 => {
+                fully_closed = fully_closed.or(Some(ClusterChoice { cluster, reason: ChoiceReason::Closed }));
+            }
+            PoolStatus::Up => {
+                closed = closed.or(Some(ClusterChoice { cluster, reason: ChoiceReason::Closed }))
+            }
+            PoolStatus::BelowMinNodes => {
+                below_min = below_min.or(Some(ClusterChoice { cluster, reason: ChoiceReason::Short }))
+            }
+            PoolStatus::Unknown => {
+                unknown = unknown.or(Some(ClusterChoice { cluster, reason: ChoiceReason::Unknown }))
+            }
+            PoolStatus::Drained => {
+                drained = drained.or(Some(ClusterChoice { cluster, reason: ChoiceReason::Short }))
+            }
+            PoolStatus::Down | PoolStatus::Withdrawn => {}
+        }
+    }
+    closed.or(fully_closed).or(below_min).or(unknown).or(drained)
+}
+
+/// Applies the `all_down` action after [`choose_cluster`] found every cluster in `list` down. `None` means
+/// SERVFAIL.
+///
+/// `ServeAll` takes the first cluster that overrides do not exclude, as if its nodes were up. `Fallback` does
+/// the same if the fallback cluster is down.
+#[cold]
+pub fn choose_last_resort(
+    list: &[ClusterId],
+    all_down: AllDownAction,
+    availability: impl Fn(ClusterId) -> PoolAvailability,
+) -> Option<ClusterChoice> {
     let serve_all = || {
-        // While recovered clusters wait for the others, this function is asked, too, though drained nodes are up: these
-        // must stay out.
-        let is_out = |cluster| matches!(pool(cluster).standing, Standing::Withdrawn | Standing::Drained);
-        let cluster = list.iter().copied().find(|&cluster| !is_out(cluster))?;
-        Some(Choice { cluster, reason: Reason::ServeAll })
+        // This function is also called while recovered clusters wait for the others. Drained nodes may be up
+        // then, and must stay out of rotation.
+        let is_excluded =
+            |cluster| matches!(availability(cluster).status, PoolStatus::Withdrawn | PoolStatus::Drained);
+        let cluster = list.iter().copied().find(|&cluster| !is_excluded(cluster))?;
+        Some(ClusterChoice { cluster, reason: ChoiceReason::ServeAll })
     };
     match all_down {
-        AllDown::ServFail => None,
-        AllDown::ServeAll => serve_all(),
-        AllDown::Fallback(cluster) => match pool(cluster).standing {
-            Standing::Up | Standing::Short | Standing::Unknown | Standing::Drained => {
-                Some(Choice { cluster, reason: Reason::Fallback })
+        AllDownAction::ServFail => None,
+        AllDownAction::ServeAll => serve_all(),
+        AllDownAction::Fallback(cluster) => match availability(cluster).status {
+            PoolStatus::Up | PoolStatus::BelowMinNodes | PoolStatus::Unknown | PoolStatus::Drained => {
+                Some(ClusterChoice { cluster, reason: ChoiceReason::Fallback })
             }
-            Standing::Dead | Standing::Withdrawn => serve_all(),
+            PoolStatus::Down | PoolStatus::Withdrawn => serve_all(),
         },
     }
 }
@@ -188,98 +220,130 @@ mod tests {
     use super::*;
 
     const LIST: [ClusterId; 3] = [ClusterId(4), ClusterId(0), ClusterId(2)];
-    const DEAD: Pool = Pool { open: 0, standing: Standing::Dead };
-    const GONE: Pool = Pool { open: 0, standing: Standing::Withdrawn };
-    const UNKNOWN: Pool = Pool { open: u64::MAX, standing: Standing::Unknown };
-    const UP: Pool = Pool { open: u64::MAX, standing: Standing::Up };
-    const SHED: Pool = Pool { open: 0, standing: Standing::Up };
+    const DOWN: PoolAvailability = PoolAvailability { open_slots: 0, status: PoolStatus::Down };
+    const WITHDRAWN: PoolAvailability = PoolAvailability { open_slots: 0, status: PoolStatus::Withdrawn };
+    const UNKNOWN: PoolAvailability = PoolAvailability { open_slots: u64::MAX, status: PoolStatus::Unknown };
+    const UP: PoolAvailability = PoolAvailability { open_slots: u64::MAX, status: PoolStatus::Up };
+    const CLOSED: PoolAvailability = PoolAvailability { open_slots: 0, status: PoolStatus::Up };
 
-    /// The pools of clusters 4, 0, 2 in this order, and of cluster 9.
-    fn pools(of: [Pool; 4]) -> impl Fn(ClusterId) -> Pool {
-        move |id| of[[4, 0, 2, 9].iter().position(|&known| known == id.0).unwrap()]
+    /// Returns a lookup for the pools of clusters 4, 0, 2 and 9, in this order.
+    fn pool_lookup(pools: [PoolAvailability; 4]) -> impl Fn(ClusterId) -> PoolAvailability {
+        move |id| pools[[4, 0, 2, 9].iter().position(|&cluster| cluster == id.0).unwrap()]
     }
 
-    fn chosen(of: [Pool; 3], slot: u8) -> Option<(u16, Reason)> {
-        let choice = choose(&LIST, 0, slot, pools([of[0], of[1], of[2], DEAD]))?;
+    fn choose_from(pools: [PoolAvailability; 3], slot: u8) -> Option<(u16, ChoiceReason)> {
+        let choice = choose_cluster(&LIST, 0, slot, pool_lookup([pools[0], pools[1], pools[2], DOWN]))?;
         Some((choice.cluster.0, choice.reason))
     }
 
     #[test]
-    fn the_first_of_the_list_answers_while_it_is_up() {
-        assert_eq!(chosen([UP, UP, UP], 0), Some((4, Reason::First)));
+    fn first_cluster_is_chosen_while_up() {
+        assert_eq!(choose_from([UP, UP, UP], 0), Some((4, ChoiceReason::First)));
     }
 
     #[test]
-    fn the_next_one_answers_for_a_dead_one() {
-        assert_eq!(chosen([DEAD, UP, UP], 0), Some((0, Reason::Next)));
-        assert_eq!(chosen([DEAD, GONE, UP], 63), Some((2, Reason::Next)));
+    fn next_cluster_is_chosen_when_first_is_down() {
+        assert_eq!(choose_from([DOWN, UP, UP], 0), Some((0, ChoiceReason::Next)));
+        assert_eq!(choose_from([DOWN, WITHDRAWN, UP], 63), Some((2, ChoiceReason::Next)));
     }
 
     #[test]
-    fn a_closed_slot_goes_to_the_next_and_the_others_stay() {
-        let half = Pool { open: 0xffff_ffff, standing: Standing::Up };
-        assert_eq!(chosen([half, UP, UP], 31), Some((4, Reason::First)));
-        assert_eq!(chosen([half, UP, UP], 32), Some((0, Reason::Next)));
+    fn only_closed_slots_move_to_the_next_cluster() {
+        let half = PoolAvailability { open_slots: 0xffff_ffff, status: PoolStatus::Up };
+        assert_eq!(choose_from([half, UP, UP], 31), Some((4, ChoiceReason::First)));
+        assert_eq!(choose_from([half, UP, UP], 32), Some((0, ChoiceReason::Next)));
     }
 
     #[test]
-    fn where_every_up_cluster_is_closed_the_first_up_one_answers_and_never_an_unknown_one() {
-        assert_eq!(chosen([UNKNOWN, SHED, SHED], 5), Some((0, Reason::Closed)));
+    fn closed_up_cluster_is_preferred_to_unknown_cluster() {
+        assert_eq!(choose_from([UNKNOWN, CLOSED, CLOSED], 5), Some((0, ChoiceReason::Closed)));
     }
 
     #[test]
-    fn a_cluster_that_is_shut_answers_after_one_that_is_only_closed_for_the_slot() {
-        let half = Pool { open: 0xffff_ffff, standing: Standing::Up };
-        assert_eq!(chosen([SHED, half, SHED], 40), Some((0, Reason::Closed)));
-        assert_eq!(chosen([SHED, UNKNOWN, SHED], 40), Some((4, Reason::Closed)));
+    fn partly_open_cluster_is_preferred_to_fully_closed_cluster() {
+        let half = PoolAvailability { open_slots: 0xffff_ffff, status: PoolStatus::Up };
+        assert_eq!(choose_from([CLOSED, half, CLOSED], 40), Some((0, ChoiceReason::Closed)));
+        assert_eq!(choose_from([CLOSED, UNKNOWN, CLOSED], 40), Some((4, ChoiceReason::Closed)));
     }
 
     #[test]
-    fn a_far_up_cluster_goes_before_a_near_unknown_one() {
-        assert_eq!(chosen([UNKNOWN, DEAD, UP], 5), Some((2, Reason::Next)));
-        assert_eq!(chosen([DEAD, UNKNOWN, UNKNOWN], 5), Some((0, Reason::Unknown)));
+    fn distant_up_cluster_is_preferred_to_near_unknown_cluster() {
+        assert_eq!(choose_from([UNKNOWN, DOWN, UP], 5), Some((2, ChoiceReason::Next)));
+        assert_eq!(choose_from([DOWN, UNKNOWN, UNKNOWN], 5), Some((0, ChoiceReason::Unknown)));
     }
 
     #[test]
-    fn a_slot_that_begins_elsewhere_goes_on_from_there_and_comes_round() {
-        let from = |of: [Pool; 3], first| {
-            let choice = choose(&LIST, first, 5, pools([of[0], of[1], of[2], DEAD])).unwrap();
+    fn selection_starts_at_start_rank_and_wraps_around() {
+        let choose_at = |pools: [PoolAvailability; 3], start_rank| {
+            let choice =
+                choose_cluster(&LIST, start_rank, 5, pool_lookup([pools[0], pools[1], pools[2], DOWN]))
+                    .unwrap();
             (choice.cluster.0, choice.reason)
         };
-        assert_eq!(from([UP, UP, UP], 1), (0, Reason::Load));
-        assert_eq!(from([UP, UP, UP], 2), (2, Reason::Load));
-        assert_eq!(from([UP, DEAD, UP], 1), (2, Reason::Next));
-        assert_eq!(from([UP, DEAD, DEAD], 1), (4, Reason::Next));
-        assert_eq!(from([UP, UP, UP], 200), (4, Reason::Next), "a rank that is not there: from the top");
+        assert_eq!(choose_at([UP, UP, UP], 1), (0, ChoiceReason::Load));
+        assert_eq!(choose_at([UP, UP, UP], 2), (2, ChoiceReason::Load));
+        assert_eq!(choose_at([UP, DOWN, UP], 1), (2, ChoiceReason::Next));
+        assert_eq!(choose_at([UP, DOWN, DOWN], 1), (4, ChoiceReason::Next));
+        assert_eq!(
+            choose_at([UP, UP, UP], 200),
+            (4, ChoiceReason::Next),
+            "a rank that is not there: from the top"
+        );
     }
 
     #[test]
-    fn a_cluster_short_of_nodes_goes_before_an_unknown_one_and_behind_every_whole_one() {
-        const SHORT: Pool = Pool { open: 0, standing: Standing::Short };
-        assert_eq!(chosen([SHORT, DEAD, UP], 5), Some((2, Reason::Next)));
-        assert_eq!(chosen([SHORT, DEAD, SHED], 5), Some((2, Reason::Closed)));
-        assert_eq!(chosen([UNKNOWN, SHORT, SHORT], 5), Some((0, Reason::Short)));
+    fn cluster_below_min_nodes_ranks_between_up_and_unknown() {
+        const BELOW_MIN: PoolAvailability =
+            PoolAvailability { open_slots: 0, status: PoolStatus::BelowMinNodes };
+        assert_eq!(choose_from([BELOW_MIN, DOWN, UP], 5), Some((2, ChoiceReason::Next)));
+        assert_eq!(choose_from([BELOW_MIN, DOWN, CLOSED], 5), Some((2, ChoiceReason::Closed)));
+        assert_eq!(choose_from([UNKNOWN, BELOW_MIN, BELOW_MIN], 5), Some((0, ChoiceReason::Short)));
     }
 
     #[test]
     fn all_down_serves_the_first_cluster_that_no_operator_withdrew() {
-        let resort = |of, word| last_resort(&LIST, word, pools(of)).map(|c| (c.cluster.0, c.reason));
-        assert_eq!(chosen([DEAD, DEAD, GONE], 5), None);
-        assert_eq!(resort([DEAD, DEAD, DEAD, DEAD], AllDown::ServeAll), Some((4, Reason::ServeAll)));
-        assert_eq!(resort([GONE, DEAD, DEAD, DEAD], AllDown::ServeAll), Some((0, Reason::ServeAll)));
-        assert_eq!(resort([GONE, GONE, GONE, DEAD], AllDown::ServeAll), None);
-        const DRAINED: Pool = Pool { open: 0, standing: Standing::Drained };
-        assert_eq!(resort([DRAINED, DEAD, UP, DEAD], AllDown::ServeAll), Some((0, Reason::ServeAll)));
-        assert_eq!(resort([DEAD, DEAD, DEAD, UP], AllDown::ServFail), None);
+        let last_resort = |pools, action| {
+            choose_last_resort(&LIST, action, pool_lookup(pools)).map(|c| (c.cluster.0, c.reason))
+        };
+        assert_eq!(choose_from([DOWN, DOWN, WITHDRAWN], 5), None);
+        assert_eq!(
+            last_resort([DOWN, DOWN, DOWN, DOWN], AllDownAction::ServeAll),
+            Some((4, ChoiceReason::ServeAll))
+        );
+        assert_eq!(
+            last_resort([WITHDRAWN, DOWN, DOWN, DOWN], AllDownAction::ServeAll),
+            Some((0, ChoiceReason::ServeAll))
+        );
+        assert_eq!(last_resort([WITHDRAWN, WITHDRAWN, WITHDRAWN, DOWN], AllDownAction::ServeAll), None);
+        const DRAINED: PoolAvailability = PoolAvailability { open_slots: 0, status: PoolStatus::Drained };
+        assert_eq!(
+            last_resort([DRAINED, DOWN, UP, DOWN], AllDownAction::ServeAll),
+            Some((0, ChoiceReason::ServeAll))
+        );
+        assert_eq!(last_resort([DOWN, DOWN, DOWN, UP], AllDownAction::ServFail), None);
     }
 
     #[test]
-    fn a_fallback_answers_unless_it_is_down_too() {
-        let resort = |of| last_resort(&LIST, AllDown::Fallback(ClusterId(9)), pools(of)).unwrap();
-        let of = |last| [DEAD, DEAD, DEAD, last];
-        assert_eq!(resort(of(UP)), Choice { cluster: ClusterId(9), reason: Reason::Fallback });
-        assert_eq!(resort(of(UNKNOWN)), Choice { cluster: ClusterId(9), reason: Reason::Fallback });
-        assert_eq!(resort(of(DEAD)), Choice { cluster: ClusterId(4), reason: Reason::ServeAll });
-        assert_eq!(resort(of(GONE)), Choice { cluster: ClusterId(4), reason: Reason::ServeAll });
+    fn fallback_is_chosen_unless_it_is_also_down() {
+        let last_resort = |pools| {
+            choose_last_resort(&LIST, AllDownAction::Fallback(ClusterId(9)), pool_lookup(pools)).unwrap()
+        };
+        let with_fallback = |fallback| [DOWN, DOWN, DOWN, fallback];
+        assert_eq!(
+            last_resort(with_fallback(UP)),
+            ClusterChoice { cluster: ClusterId(9), reason: ChoiceReason::Fallback }
+        );
+        assert_eq!(
+            last_resort(with_fallback(UNKNOWN)),
+            ClusterChoice { cluster: ClusterId(9), reason: ChoiceReason::Fallback }
+        );
+        assert_eq!(
+            last_resort(with_fallback(DOWN)),
+            ClusterChoice { cluster: ClusterId(4), reason: ChoiceReason::ServeAll }
+        );
+        assert_eq!(
+            last_resort(with_fallback(WITHDRAWN)),
+            ClusterChoice { cluster: ClusterId(4), reason: ChoiceReason::ServeAll }
+        );
     }
 }

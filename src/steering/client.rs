@@ -1,4 +1,4 @@
-//! The client of an answer: the query's client subnet, else the resolver.
+//! Determines the address to steer by: the query's client subnet (ECS), or else the resolver's address.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -7,124 +7,144 @@ use crate::places::geo::location::Prefix;
 
 /// The address for which an answer is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Client {
-    /// The address. IPv4 embedded in IPv6 is extracted.
+pub struct SteeringClient {
+    /// The address, with any IPv4 address embedded in IPv6 extracted.
     pub address: IpAddr,
-    /// Whose address it is, which determines the scope.
-    pub whose: Whose,
+    /// Where the address came from, which determines the ECS scope.
+    pub source: AddressSource,
     /// The source address of the query, which locates the client if its subnet has no known location.
     pub peer: IpAddr,
 }
 
-/// Whose address an answer is chosen for.
+/// Where the address used for steering came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whose {
-    /// The resolver's address: the query has no client subnet, or one with SOURCE 0. The scope is 0.
+pub enum AddressSource {
+    /// The resolver's address: the query has no client subnet, or one with SOURCE PREFIX-LENGTH 0. The scope
+    /// is 0.
     Resolver,
-    /// The resolver's address, since the client subnet lies in a special-purpose block. The scope is the length of that
-    /// block, or longer where needed to exclude networks within it that an operator placed, plus 16 bits for a 6to4
-    /// prefix.
+    /// The resolver's address, because the client subnet is in a special-purpose block. The value is the
+    /// scope: the length of that block, or longer if needed to exclude configured networks within it, plus 16
+    /// bits for a 6to4 prefix.
     Unroutable(u8),
-    /// The client subnet's address. The scope is that of the subnet's tile, plus `before` bits of a 6to4 prefix.
+    /// The client subnet's address. The scope comes from the policy map, plus `scope_offset` bits for a 6to4
+    /// prefix.
     Subnet {
-        /// 16 where the IPv4 address was extracted from a 6to4 one, else 0.
-        before: u8,
-        /// The least length of the scope: that of the operator's network where the subnet lies in a special-purpose block, else 0.
-        least: u8,
+        /// 16 if the IPv4 address was extracted from a 6to4 address, otherwise 0.
+        scope_offset: u8,
+        /// The minimum scope: the length of the configured network if the subnet is in a special-purpose
+        /// block, otherwise 0.
+        min_scope_len: u8,
     },
 }
 
-impl Client {
-    /// The client of a query from `peer`. `placed` are the special-purpose networks that an operator placed.
+impl SteeringClient {
+    /// Determines the client of a query from `peer` with an optional ECS `subnet`. `located` holds the
+    /// special-purpose networks that the operator has configured.
     #[inline]
-    pub fn new(subnet: Option<&ClientSubnet>, peer: IpAddr, placed: &PlacedNetworks) -> Client {
+    pub fn new(subnet: Option<&ClientSubnet>, peer: IpAddr, located: &LocatedNetworks) -> SteeringClient {
         let Some(address) = subnet.and_then(ClientSubnet::address) else {
-            return Client { address: plain(peer), whose: Whose::Resolver, peer };
+            return SteeringClient {
+                address: unwrap_embedded_ipv4(peer),
+                source: AddressSource::Resolver,
+                peer,
+            };
         };
-        let (inner, before) = match six_to_four(address) {
+        let (inner, scope_offset) = match extract_6to4(address) {
             Some(inner) => (IpAddr::V4(inner), 16),
             None => (address, 0),
         };
-        let Some(block) = unroutable(inner) else {
-            return Client { address: inner, whose: Whose::Subnet { before, least: 0 }, peer };
+        let Some(block_len) = unroutable_prefix_len(inner) else {
+            return SteeringClient {
+                address: inner,
+                source: AddressSource::Subnet { scope_offset, min_scope_len: 0 },
+                peer,
+            };
         };
-        match placed.around(inner) {
-            Placement::Within(least) => {
-                Client { address: inner, whose: Whose::Subnet { before, least }, peer }
-            }
-            Placement::Beside(clear) => {
-                Client { address: plain(peer), whose: Whose::Unroutable(before + block.max(clear)), peer }
-            }
+        match located.classify(inner) {
+            NetworkPosition::Inside(min_scope_len) => SteeringClient {
+                address: inner,
+                source: AddressSource::Subnet { scope_offset, min_scope_len },
+                peer,
+            },
+            NetworkPosition::Outside(excluding_len) => SteeringClient {
+                address: unwrap_embedded_ipv4(peer),
+                source: AddressSource::Unroutable(scope_offset + block_len.max(excluding_len)),
+                peer,
+            },
         }
     }
 }
 
-/// The position of an address relative to the networks that an operator placed.
+/// The position of an address relative to the operator's special-purpose networks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Placement {
-    /// Within a network that an operator placed, which has this length.
-    Within(u8),
-    /// In no network that an operator placed. The widest network around the address that excludes them all has this
-    /// length.
-    Beside(u8),
+pub enum NetworkPosition {
+    /// Inside a configured network with this prefix length.
+    Inside(u8),
+    /// Outside all configured networks. The value is the length of the widest prefix around the address that
+    /// excludes them all.
+    Outside(u8),
 }
 
-/// Special-purpose networks that an operator placed, by rules, measurements or geofeeds.
+/// Special-purpose networks that the operator has given a location through rules, measurements or geofeeds.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct PlacedNetworks {
-    /// First and last address and length, ascending, none within another. IPv4 addresses are in the upper 32 bits.
+pub struct LocatedNetworks {
+    /// First address, last address and prefix length; ascending and not nested. IPv4 addresses are in the
+    /// upper 32 bits.
     v4: Vec<(u128, u128, u8)>,
     v6: Vec<(u128, u128, u8)>,
 }
 
-impl PlacedNetworks {
-    /// Keeps the networks that overlap a special-purpose block.
-    pub fn new(networks: impl IntoIterator<Item = Prefix>) -> PlacedNetworks {
-        let mut placed = PlacedNetworks::default();
-        for network in networks.into_iter().filter(touches_special) {
-            let first = key(network.address());
+impl LocatedNetworks {
+    /// Collects those `networks` that overlap a special-purpose block.
+    pub fn new(networks: impl IntoIterator<Item = Prefix>) -> LocatedNetworks {
+        let mut located = LocatedNetworks::default();
+        for network in networks.into_iter().filter(overlaps_unroutable) {
+            let first = left_aligned_bits(network.address());
             let last = first | u128::MAX.checked_shr(network.prefix_len().into()).unwrap_or(0);
-            placed.of(network.address()).push((first, last, network.prefix_len()));
+            located.family_ranges_mut(network.address()).push((first, last, network.prefix_len()));
         }
-        for ranges in [&mut placed.v4, &mut placed.v6] {
+        for ranges in [&mut located.v4, &mut located.v6] {
             ranges.sort_unstable_by_key(|&(first, last, _)| (first, std::cmp::Reverse(last)));
             ranges.dedup_by(|inner, outer| inner.1 <= outer.1);
         }
-        placed
+        located
     }
 
-    fn of(&mut self, address: IpAddr) -> &mut Vec<(u128, u128, u8)> {
+    /// Returns the ranges of the family of `address`.
+    fn family_ranges_mut(&mut self, address: IpAddr) -> &mut Vec<(u128, u128, u8)> {
         if address.is_ipv4() { &mut self.v4 } else { &mut self.v6 }
     }
 
-    /// The position of an address relative to these networks.
-    pub fn around(&self, address: IpAddr) -> Placement {
+    /// Returns the position of an address relative to these networks.
+    pub fn classify(&self, address: IpAddr) -> NetworkPosition {
         let ranges = if address.is_ipv4() { &self.v4 } else { &self.v6 };
-        let key = key(address);
+        let key = left_aligned_bits(address);
         let next = ranges.partition_point(|&(first, ..)| first <= key);
-        let before = next.checked_sub(1).map(|at| ranges[at]);
-        if let Some((_, _, bits)) = before.filter(|&(_, last, _)| key <= last) {
-            return Placement::Within(bits);
+        let previous = next.checked_sub(1).map(|index| ranges[index]);
+        if let Some((_, _, prefix_len)) = previous.filter(|&(_, last, _)| key <= last) {
+            return NetworkPosition::Inside(prefix_len);
         }
-        let neighbours = [before.map(|(_, last, _)| last), ranges.get(next).map(|range| range.0)];
-        // A network with one bit more than the address shares with its neighbour excludes the neighbour.
-        let apart = neighbours.into_iter().flatten().map(|other| (other ^ key).leading_zeros() as u8 + 1);
-        Placement::Beside(apart.max().unwrap_or(0))
+        let neighbors = [previous.map(|(_, last, _)| last), ranges.get(next).map(|range| range.0)];
+        // A prefix one bit longer than what the address has in common with a neighbor excludes that neighbor.
+        let excluding_lens =
+            neighbors.into_iter().flatten().map(|other| (other ^ key).leading_zeros() as u8 + 1);
+        NetworkPosition::Outside(excluding_lens.max().unwrap_or(0))
     }
 }
 
-/// An address as a number that begins with its network's bits.
-fn key(address: IpAddr) -> u128 {
+/// Returns an address as a left-aligned 128-bit number.
+fn left_aligned_bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(v4) => u128::from(u32::from(v4)) << 96,
         IpAddr::V6(v6) => v6.into(),
     }
 }
 
-/// A resolver's address, with embedded IPv4 extracted: mapped (RFC 4291 §2.5.5.2), 6to4 (RFC 3056), Teredo (RFC 4380: the
-/// client's address, inverted), NAT64 (RFC 6052).
+/// Extracts the IPv4 address embedded in a resolver's IPv6 address: IPv4-mapped (RFC 4291 §2.5.5.2), 6to4
+/// (RFC 3056), Teredo (RFC 4380: the client's address, inverted) or NAT64 (RFC 6052). Returns other addresses
+/// unchanged.
 #[inline]
-pub fn plain(address: IpAddr) -> IpAddr {
+pub fn unwrap_embedded_ipv4(address: IpAddr) -> IpAddr {
     let IpAddr::V6(v6) = address else { return address };
     let bits = u128::from(v6);
     let v4 = if bits >> 32 == 0xffff || bits >> 32 == 0x0064_ff9b << 64 {
@@ -132,24 +152,27 @@ pub fn plain(address: IpAddr) -> IpAddr {
     } else if bits >> 96 == 0x2001_0000 {
         !(bits as u32)
     } else {
-        return six_to_four(address).map_or(address, IpAddr::V4);
+        return extract_6to4(address).map_or(address, IpAddr::V4);
     };
     IpAddr::V4(Ipv4Addr::from(v4))
 }
 
+/// Returns the IPv4 address embedded in a 6to4 address (2002::/16), or `None` for any other address.
 #[inline]
-fn six_to_four(address: IpAddr) -> Option<Ipv4Addr> {
+fn extract_6to4(address: IpAddr) -> Option<Ipv4Addr> {
     let IpAddr::V6(v6) = address else { return None };
     let bits = u128::from(v6);
     (bits >> 112 == 0x2002).then(|| Ipv4Addr::from((bits >> 80) as u32))
 }
 
-/// The length of the special-purpose block that contains an address; `None` on the public internet.
+/// Returns the prefix length of the special-purpose block that contains an address, or `None` for a public
+/// address.
 ///
-/// The blocks are multicast and those of the IANA registries (RFC 6890) that are not globally reachable. In IPv6, all addresses
-/// outside 2000::/3 count as special, and 2001::/23, which is reachable in part, counts as public.
+/// The blocks are multicast and the entries of the IANA registries (RFC 6890) that are not globally
+/// reachable. In IPv6, everything outside 2000::/3 counts as special, and 2001::/23, which is partly
+/// reachable, counts as public.
 #[inline]
-pub fn unroutable(address: IpAddr) -> Option<u8> {
+pub fn unroutable_prefix_len(address: IpAddr) -> Option<u8> {
     match address {
         IpAddr::V4(v4) => {
             let bits = u32::from(v4);
@@ -165,8 +188,8 @@ pub fn unroutable(address: IpAddr) -> Option<u8> {
         }
         IpAddr::V6(v6) => {
             let bits = u128::from(v6);
-            let global = bits >> 125 == 1 && bits >> 104 != 0x20_010d && bits >> 108 != 0x3_fff0;
-            if global {
+            let is_global = bits >> 125 == 1 && bits >> 104 != 0x20_010d && bits >> 108 != 0x3_fff0;
+            if is_global {
                 return None;
             }
             let blocks = UNROUTABLE_V6.iter();
@@ -178,17 +201,17 @@ pub fn unroutable(address: IpAddr) -> Option<u8> {
     }
 }
 
-/// Whether a network overlaps a special-purpose block.
-pub fn touches_special(network: &Prefix) -> bool {
-    unroutable(network.address()).is_some()
-        || network.prefix_len() < BLOCK_BITS_MAX
+/// Returns whether a network overlaps a special-purpose block.
+pub fn overlaps_unroutable(network: &Prefix) -> bool {
+    unroutable_prefix_len(network.address()).is_some()
+        || network.prefix_len() < BLOCK_PREFIX_LEN_MAX
             && unroutable_blocks().any(|block| network.contains(block.address()))
 }
 
-/// The length of the longest block that begins within a shorter network.
-const BLOCK_BITS_MAX: u8 = 32;
+/// The prefix length of the longest special-purpose block. Only shorter networks can contain a block.
+const BLOCK_PREFIX_LEN_MAX: u8 = 32;
 
-/// All special-purpose blocks; some lie within others.
+/// Returns all special-purpose blocks; some are nested in others.
 pub fn unroutable_blocks() -> impl Iterator<Item = Prefix> {
     let v4 = UNROUTABLE_V4.iter().map(|(net, len)| Prefix::new_masked(IpAddr::V4(*net), *len));
     v4.chain(UNROUTABLE_V6.iter().map(|(net, len)| Prefix::new_masked(IpAddr::V6(*net), *len)))
@@ -227,8 +250,8 @@ static HAS_UNROUTABLE_V4: [bool; 256] = {
     table
 };
 
-/// Specific blocks first, then the eighths of the address space that are not global unicast (2000::/3). 6to4 is absent: its
-/// embedded IPv4 address counts.
+/// Specific blocks first, then the /3s other than global unicast (2000::/3). 6to4 is not listed, because its
+/// embedded IPv4 address is checked instead.
 const UNROUTABLE_V6: [(Ipv6Addr, u8); 12] = [
     (Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0), 32),
     (Ipv6Addr::new(0x3fff, 0, 0, 0, 0, 0, 0, 0), 20),
@@ -252,38 +275,38 @@ mod tests {
         text.parse().unwrap()
     }
 
-    fn client(subnet: &str, source: u8, placed: &[&str]) -> Client {
-        let subnet = ClientSubnet::new(ip(subnet), source).unwrap();
-        let placed = PlacedNetworks::new(placed.iter().map(|network| Prefix::parse(network).unwrap()));
-        Client::new(Some(&subnet), ip("9.9.9.9"), &placed)
+    fn client_for(subnet: &str, source_len: u8, located: &[&str]) -> SteeringClient {
+        let subnet = ClientSubnet::new(ip(subnet), source_len).unwrap();
+        let located = LocatedNetworks::new(located.iter().map(|network| Prefix::parse(network).unwrap()));
+        SteeringClient::new(Some(&subnet), ip("9.9.9.9"), &located)
     }
 
     #[test]
-    fn a_resolvers_address_is_taken_out_of_ipv6() {
+    fn embedded_ipv4_is_extracted_from_resolver_address() {
         for v6 in ["::ffff:1.2.3.4", "2002:102:304::1", "64:ff9b::102:304", "2001:0:1:1::fefd:fcfb"] {
-            assert_eq!(plain(ip(v6)), ip("1.2.3.4"), "{v6}");
+            assert_eq!(unwrap_embedded_ipv4(ip(v6)), ip("1.2.3.4"), "{v6}");
         }
-        for stays in ["2001:4860::1", "1.2.3.4", "::1", "64:ff9b:1::102:304"] {
-            assert_eq!(plain(ip(stays)), ip(stays));
+        for unchanged in ["2001:4860::1", "1.2.3.4", "::1", "64:ff9b:1::102:304"] {
+            assert_eq!(unwrap_embedded_ipv4(ip(unchanged)), ip(unchanged));
         }
     }
 
     #[test]
-    fn in_a_client_subnet_only_6to4_is_ipv4() {
-        let inner = Client {
+    fn only_6to4_is_unwrapped_in_client_subnet() {
+        let inner = SteeringClient {
             address: ip("1.2.3.0"),
-            whose: Whose::Subnet { before: 16, least: 0 },
+            source: AddressSource::Subnet { scope_offset: 16, min_scope_len: 0 },
             peer: ip("9.9.9.9"),
         };
-        assert_eq!(client("2002:102:304::", 40, &[]), inner);
-        let outer = client("2001:0:1:1::", 64, &[]);
-        assert_eq!(outer.whose, Whose::Subnet { before: 0, least: 0 });
+        assert_eq!(client_for("2002:102:304::", 40, &[]), inner);
+        let outer = client_for("2001:0:1:1::", 64, &[]);
+        assert_eq!(outer.source, AddressSource::Subnet { scope_offset: 0, min_scope_len: 0 });
     }
 
     #[test]
-    fn a_private_network_is_answered_by_resolver_with_the_scope_of_its_block() {
+    fn private_subnet_uses_resolver_address_with_scope_of_its_block() {
         let resolver = ip("9.9.9.9");
-        for (subnet, source, bits) in [
+        for (subnet, source_len, scope_len) in [
             ("10.1.2.0", 24, 8),
             ("192.168.7.0", 24, 16),
             ("100.100.0.0", 16, 10),
@@ -292,42 +315,56 @@ mod tests {
             ("2001:db8:1::", 48, 32),
             ("2002:a01:203::", 48, 24),
         ] {
-            let expected = Client { address: resolver, whose: Whose::Unroutable(bits), peer: resolver };
-            assert_eq!(client(subnet, source, &[]), expected, "{subnet}");
+            let expected = SteeringClient {
+                address: resolver,
+                source: AddressSource::Unroutable(scope_len),
+                peer: resolver,
+            };
+            assert_eq!(client_for(subnet, source_len, &[]), expected, "{subnet}");
             let all = ["0.0.0.0/0", "::/0"];
-            assert!(matches!(client(subnet, source, &all).whose, Whose::Subnet { .. }), "{subnet} placed");
+            assert!(
+                matches!(client_for(subnet, source_len, &all).source, AddressSource::Subnet { .. }),
+                "{subnet} placed"
+            );
         }
-        assert!(matches!(client("8.8.8.0", 24, &[]).whose, Whose::Subnet { before: 0, least: 0 }));
-        assert!(matches!(client("192.1.2.0", 24, &[]).whose, Whose::Subnet { before: 0, least: 0 }));
+        assert!(matches!(
+            client_for("8.8.8.0", 24, &[]).source,
+            AddressSource::Subnet { scope_offset: 0, min_scope_len: 0 }
+        ));
+        assert!(matches!(
+            client_for("192.1.2.0", 24, &[]).source,
+            AddressSource::Subnet { scope_offset: 0, min_scope_len: 0 }
+        ));
     }
 
-    /// A resolver caches the answer for its whole scope, so the scope must exclude the operator's own networks.
+    /// A resolver caches the answer for the whole scope, so the scope must exclude the operator's own
+    /// networks.
     #[test]
-    fn the_scope_of_a_private_block_keeps_out_what_an_operator_placed_in_it() {
-        let own = ["10.20.0.0/16", "10.20.7.0/24", "192.0.2.0/25", "fd00:1::/32"];
-        for (subnet, source, whose) in [
-            ("10.20.9.0", 24, Whose::Subnet { before: 0, least: 16 }),
-            ("10.21.0.0", 24, Whose::Unroutable(16)),
-            ("10.1.2.0", 24, Whose::Unroutable(12)),
-            ("10.200.2.0", 24, Whose::Unroutable(9)),
-            ("192.168.0.0", 24, Whose::Unroutable(16)),
-            ("fd00:2::", 48, Whose::Unroutable(31)),
+    fn private_block_scope_excludes_configured_networks() {
+        let configured = ["10.20.0.0/16", "10.20.7.0/24", "192.0.2.0/25", "fd00:1::/32"];
+        for (subnet, source_len, expected) in [
+            ("10.20.9.0", 24, AddressSource::Subnet { scope_offset: 0, min_scope_len: 16 }),
+            ("10.21.0.0", 24, AddressSource::Unroutable(16)),
+            ("10.1.2.0", 24, AddressSource::Unroutable(12)),
+            ("10.200.2.0", 24, AddressSource::Unroutable(9)),
+            ("192.168.0.0", 24, AddressSource::Unroutable(16)),
+            ("fd00:2::", 48, AddressSource::Unroutable(31)),
         ] {
-            assert_eq!(client(subnet, source, &own).whose, whose, "{subnet}");
+            assert_eq!(client_for(subnet, source_len, &configured).source, expected, "{subnet}");
         }
     }
 
     #[test]
-    fn source_zero_means_the_resolver() {
+    fn source_prefix_length_zero_uses_resolver_address() {
         assert_eq!(
-            client("0.0.0.0", 0, &[]),
-            Client { address: ip("9.9.9.9"), whose: Whose::Resolver, peer: ip("9.9.9.9") }
+            client_for("0.0.0.0", 0, &[]),
+            SteeringClient { address: ip("9.9.9.9"), source: AddressSource::Resolver, peer: ip("9.9.9.9") }
         );
     }
 
-    /// The fast paths skip no block. (Where a specific block ends, an eighth may end too.)
+    /// The fast paths must not skip any block. (The end of a specific block may also be the end of a /3.)
     #[test]
-    fn every_block_is_found_at_both_its_ends() {
+    fn first_and_last_address_of_every_block_are_unroutable() {
         for block in unroutable_blocks() {
             let last = match block.address() {
                 IpAddr::V4(v4) => IpAddr::V4(
@@ -335,8 +372,8 @@ mod tests {
                 ),
                 IpAddr::V6(v6) => IpAddr::V6((u128::from(v6) | u128::MAX >> block.prefix_len()).into()),
             };
-            assert_eq!(unroutable(block.address()), Some(block.prefix_len()), "{block}");
-            assert!(unroutable(last).is_some_and(|bits| bits >= block.prefix_len()), "{block}");
+            assert_eq!(unroutable_prefix_len(block.address()), Some(block.prefix_len()), "{block}");
+            assert!(unroutable_prefix_len(last).is_some_and(|bits| bits >= block.prefix_len()), "{block}");
         }
     }
 }

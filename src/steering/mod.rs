@@ -1,56 +1,57 @@
 //! Steering: chooses a cluster and its nodes for each client.
 //!
 //! ```text
-//! rules, service, binding         what an operator wrote
-//! marks       address -> the policy's own prefixes that contain it
-//! measured    client -> the rows of the policy's RTT table that apply
-//! rule_index  client -> the first rule that matches
-//! ranker      what each cluster costs a client, and the class of clients that share a ranked list
-//! rank        one client -> the order of clusters, and why
-//! pieces, kinds, cells, exact     the steps of compiling
-//! idle        rules that apply to no client, and why
-//! compile     all places -> Mapped: address -> (ranked list, tile)
-//! alike       policies over clusters at the same sites share a Mapped; packed encodes it for the next start
-//! shares      the parts of clients that get certain clusters first: one ranked list -> one for each group of clusters
-//! slots       an address -> one of 64 slots, and one of 1000 parts
-//! deal        a slot -> the nodes of a pool
-//! ramp        slow start: how many slots a recovering cluster or node has regained
-//! pool        health checks, overrides and slow starts of a pool's members -> its state for a service
-//! client      the address that an answer is for: the query's client subnet, else the resolver's
-//! choose      ranked list, slot, state of the pools -> Choice
-//! census      how many clients each part of the address space counts for
-//! ways        the round-trip time to each cluster, whatever rules prefer
-//! bend        adds penalties for degraded paths to a ranked list, and sorts it again
-//! learn       the times that clusters measured to their clients -> a table of round-trip times
-//! balance     moves clients away from full clusters: (list, slot) -> the rank at which the choice begins
+//! rules, service, svcb_srv   the configured policies, services and their HTTPS/SVCB/SRV records
+//! prefix_match      address -> the policy prefixes that contain it
+//! rtt_lookup        client -> the rows of the policy's RTT table that apply
+//! rule_index        client -> the first matching rule
+//! ranker            client -> the cost of each cluster, and the class of clients that share its ranked list
+//! rank              one client -> the order of clusters, with reasons
+//! segments, client_classes, subnets, exact_prefixes   the stages of compilation
+//! unused_rules      rules that apply to no client, with reasons
+//! compile           all locations -> PolicyMap: address -> (ranked list, scope)
+//! map_sharing       policies with clusters at the same sites share a PolicyMap
+//! codec             serializes a PolicyMap for the next start
+//! shares            percentage splits: one ranked list -> one list per group of clusters
+//! slots             address -> one of 64 slots, and one of 1000 buckets
+//! node_assignment   slot -> the nodes of a pool
+//! slow_start        how many slots a recovering cluster or node has regained
+//! pool              health checks, overrides and slow starts of a pool's members -> its state for a service
+//! client            the address to steer by: the query's client subnet, or else the resolver's address
+//! choose            ranked list, slot, pool states -> ClusterChoice
+//! address_weights   how many clients each part of the address space represents
+//! path_cost         the RTT to each cluster, ignoring rule preferences
+//! rerank            adds penalties for degraded paths to a ranked list and sorts it again
+//! learn             RTT samples from clusters to their clients -> an RTT table
+//! balance           moves clients away from full clusters: (list, slot) -> the rank where selection starts
 //! ```
 
-pub mod alike;
+pub mod address_sets;
+pub mod address_weights;
 pub mod balance;
-pub mod bend;
-pub mod binding;
-pub mod cells;
-pub mod census;
 pub mod choose;
 pub mod client;
+pub mod client_classes;
+mod codec;
 pub mod compile;
-pub mod deal;
-pub mod exact;
-pub mod idle;
-pub mod kinds;
+pub mod exact_prefixes;
 pub mod learn;
-pub mod marks;
-mod measured;
-mod packed;
-mod pieces;
+pub mod map_sharing;
+pub mod node_assignment;
+pub mod path_cost;
 pub mod pool;
-pub mod ramp;
+pub mod prefix_match;
 pub mod rank;
 pub mod ranker;
+pub mod rerank;
+mod rtt_lookup;
 mod rule_index;
 pub mod rules;
+mod segments;
 pub mod service;
-pub mod sets;
 pub mod shares;
 pub mod slots;
-pub mod ways;
+pub mod slow_start;
+pub mod subnets;
+pub mod svcb_srv;
+pub mod unused_rules;

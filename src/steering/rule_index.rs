@@ -3,93 +3,103 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 
-use super::marks::Mark;
-use super::rules::Rule;
+use super::prefix_match::PrefixMatch;
+use super::rules::PolicyRule;
 use crate::places::geo::location::{Continent, Country, GeoLocation, Subdivision};
 
-/// The rules that name no prefix, each indexed by its most selective key. Rules with prefixes are found through the client's
-/// [`Mark`].
+/// An index of the rules without prefixes, each under its most selective condition. Rules with prefixes are
+/// found through the client's [`PrefixMatch`].
 #[derive(Debug)]
 pub(super) struct RuleIndex<'p> {
-    rules: &'p [Rule],
-    asns: ByKey<u32>,
-    subdivisions: ByKey<Subdivision>,
-    countries: ByKey<Country>,
-    continents: ByKey<Continent>,
+    rules: &'p [PolicyRule],
+    asns: RulesByValue<u32>,
+    subdivisions: RulesByValue<Subdivision>,
+    countries: RulesByValue<Country>,
+    continents: RulesByValue<Continent>,
     /// The first rule that applies to all clients.
-    everyone: Option<u32>,
+    catch_all: Option<u32>,
 }
 
-/// The rules that name each value, ascending.
-type ByKey<T> = HashMap<T, Vec<u32>>;
+/// For each value, the ascending indices of the rules that list it.
+type RulesByValue<T> = HashMap<T, Vec<u32>>;
 
 impl<'p> RuleIndex<'p> {
     /// Indexes the rules of a policy.
-    pub(super) fn new(rules: &'p [Rule]) -> RuleIndex<'p> {
+    pub(super) fn new(rules: &'p [PolicyRule]) -> RuleIndex<'p> {
         let mut index = RuleIndex {
             rules,
             asns: HashMap::new(),
             subdivisions: HashMap::new(),
             countries: HashMap::new(),
             continents: HashMap::new(),
-            everyone: None,
+            catch_all: None,
         };
-        for (number, rule) in (0..).zip(rules).filter(|(_, rule)| rule.from.prefixes.is_empty()) {
-            let from = &rule.from;
+        for (rule_index, rule) in (0..).zip(rules).filter(|(_, rule)| rule.clients.prefixes.is_empty()) {
+            let clients = &rule.clients;
             match () {
-                () if !from.asns.is_empty() => add(&mut index.asns, &from.asns, number),
-                () if !from.subdivisions.is_empty() => {
-                    add(&mut index.subdivisions, &from.subdivisions, number)
+                () if !clients.asns.is_empty() => index_rule(&mut index.asns, &clients.asns, rule_index),
+                () if !clients.subdivisions.is_empty() => {
+                    index_rule(&mut index.subdivisions, &clients.subdivisions, rule_index)
                 }
-                () if !from.countries.is_empty() => add(&mut index.countries, &from.countries, number),
-                () if !from.continents.is_empty() => add(&mut index.continents, &from.continents, number),
-                () => _ = index.everyone.get_or_insert(number),
+                () if !clients.countries.is_empty() => {
+                    index_rule(&mut index.countries, &clients.countries, rule_index)
+                }
+                () if !clients.continents.is_empty() => {
+                    index_rule(&mut index.continents, &clients.continents, rule_index)
+                }
+                () => _ = index.catch_all.get_or_insert(rule_index),
             }
         }
         index
     }
 
-    /// The first rule that matches a client.
-    pub(super) fn first(&self, place: &GeoLocation, mark: &Mark) -> Option<usize> {
-        let from = |number: &u32| &self.rules[*number as usize].from;
-        let mut first = self.everyone.unwrap_or(u32::MAX);
-        let marked = mark.rules.iter().take_while(|number| **number < first);
-        first = marked.copied().find(|number| from(number).matches_place(place)).unwrap_or(first);
-        // The key of each index matches already; only the remaining keys need checks.
-        let of_asn = named(&self.asns, place.asn, first, |rule| {
-            let from = from(rule);
-            from.matches_country(place) && from.matches_subdivision(place)
+    /// Returns the index of the first rule that matches a client.
+    pub(super) fn first_match(&self, location: &GeoLocation, prefix_match: &PrefixMatch) -> Option<usize> {
+        let conditions = |rule_index: &u32| &self.rules[*rule_index as usize].clients;
+        let mut first = self.catch_all.unwrap_or(u32::MAX);
+        let prefix_rules = prefix_match.rules.iter().take_while(|rule_index| **rule_index < first);
+        first = prefix_rules
+            .copied()
+            .find(|rule_index| conditions(rule_index).matches_location(location))
+            .unwrap_or(first);
+        // Each index has already matched its own condition, so only the remaining ones need checking.
+        let by_asn = find_rule_for_value(&self.asns, location.asn, first, |rule| {
+            let clients = conditions(rule);
+            clients.matches_country(location) && clients.matches_subdivision(location)
         });
-        first = of_asn.unwrap_or(first);
-        let of_part =
-            named(&self.subdivisions, place.subdivision, first, |rule| from(rule).matches_country(place));
-        first = of_part.unwrap_or(first);
-        let of_country =
-            named(&self.countries, place.country, first, |rule| from(rule).matches_continent(place));
-        first = of_country.unwrap_or(first);
-        first = named(&self.continents, place.continent, first, |_| true).unwrap_or(first);
+        first = by_asn.unwrap_or(first);
+        let by_subdivision = find_rule_for_value(&self.subdivisions, location.subdivision, first, |rule| {
+            conditions(rule).matches_country(location)
+        });
+        first = by_subdivision.unwrap_or(first);
+        let by_country = find_rule_for_value(&self.countries, location.country, first, |rule| {
+            conditions(rule).matches_continent(location)
+        });
+        first = by_country.unwrap_or(first);
+        first = find_rule_for_value(&self.continents, location.continent, first, |_| true).unwrap_or(first);
         (first != u32::MAX).then_some(first as usize)
     }
 }
 
-fn add<T: Copy + Eq + Hash>(rules: &mut ByKey<T>, values: &[T], number: u32) {
+/// Records that the rule at `rule_index` lists each of `values`.
+fn index_rule<T: Copy + Eq + Hash>(rules: &mut RulesByValue<T>, values: &[T], rule_index: u32) {
     for value in values {
-        let of_value = rules.entry(*value).or_default();
-        if of_value.last() != Some(&number) {
-            of_value.push(number);
+        let indices = rules.entry(*value).or_default();
+        if indices.last() != Some(&rule_index) {
+            indices.push(rule_index);
         }
     }
 }
 
-/// The first rule before `end` that names the client's value and whose other keys match.
-fn named<T: Eq + Hash>(
-    rules: &ByKey<T>,
+/// Returns the first rule before index `end` that lists the client's `value` and passes `others_match`.
+fn find_rule_for_value<T: Eq + Hash>(
+    rules: &RulesByValue<T>,
     value: Option<T>,
     end: u32,
-    others: impl Fn(&u32) -> bool,
+    others_match: impl Fn(&u32) -> bool,
 ) -> Option<u32> {
-    let of_value = rules.get(&value?)?;
-    of_value.iter().take_while(|number| **number < end).copied().find(others)
+    let indices = rules.get(&value?)?;
+    indices.iter().take_while(|rule_index| **rule_index < end).copied().find(others_match)
 }
 
 #[cfg(test)]
@@ -98,61 +108,62 @@ mod tests {
 
     use super::*;
     use crate::places::geo::location::Prefix;
-    use crate::steering::marks::tests::policy;
-    use crate::steering::rules::{From, Order};
+    use crate::steering::prefix_match::tests::test_policy;
+    use crate::steering::rules::{ClientMatch, RuleOrder};
 
     const COUNTRIES: [(&str, Continent); 3] =
         [("MY", Continent::Asia), ("ID", Continent::Asia), ("FR", Continent::Europe)];
 
-    fn some<T: Clone + std::fmt::Debug + 'static>(of: Vec<T>) -> impl Strategy<Value = Vec<T>> {
-        let most = of.len();
-        prop_oneof![2 => Just(Vec::new()), 1 => prop::sample::subsequence(of, 1..=most)]
+    fn arb_subset<T: Clone + std::fmt::Debug + 'static>(values: Vec<T>) -> impl Strategy<Value = Vec<T>> {
+        let max_len = values.len();
+        prop_oneof![2 => Just(Vec::new()), 1 => prop::sample::subsequence(values, 1..=max_len)]
     }
 
-    fn rule() -> impl Strategy<Value = Rule> {
-        let country = |at: usize| Country::parse(COUNTRIES[at].0).unwrap();
-        let part = |at: usize| Subdivision::new(country(at), "1").unwrap();
+    fn arb_rule() -> impl Strategy<Value = PolicyRule> {
+        let country = |index: usize| Country::parse(COUNTRIES[index].0).unwrap();
+        let subdivision = |index: usize| Subdivision::new(country(index), "1").unwrap();
         let prefixes = ["10.0.0.0/8", "10.1.0.0/16", "192.0.2.0/24"].map(|text| Prefix::parse(text).unwrap());
-        let from = (
-            some(vec![Continent::Asia, Continent::Europe]),
-            some((0..3).map(country).collect()),
-            some((0..3).map(part).collect()),
-            some(vec![1u32, 2, 3]),
-            some(prefixes.to_vec()),
+        let conditions = (
+            arb_subset(vec![Continent::Asia, Continent::Europe]),
+            arb_subset((0..3).map(country).collect()),
+            arb_subset((0..3).map(subdivision).collect()),
+            arb_subset(vec![1u32, 2, 3]),
+            arb_subset(prefixes.to_vec()),
         );
-        from.prop_map(|(continents, countries, subdivisions, asns, prefixes)| Rule {
-            from: From { continents, countries, subdivisions, asns, prefixes },
-            order: Order::Prefer(Vec::new()),
-            nearest: Vec::new(),
+        conditions.prop_map(|(continents, countries, subdivisions, asns, prefixes)| PolicyRule {
+            clients: ClientMatch { continents, countries, subdivisions, asns, prefixes },
+            order: RuleOrder::Prefer(Vec::new()),
+            distance_groups: Vec::new(),
             share: None,
         })
     }
 
-    fn place() -> impl Strategy<Value = GeoLocation> {
-        (0..4usize, any::<bool>(), prop::option::of(1..4u32)).prop_map(|(at, has_part, asn)| {
-            let of = COUNTRIES.get(at);
-            let country = of.and_then(|of| Country::parse(of.0));
-            let subdivision = country.filter(|_| has_part).and_then(|country| Subdivision::new(country, "1"));
-            GeoLocation { continent: of.map(|of| of.1), country, subdivision, asn, point: None }
+    fn arb_location() -> impl Strategy<Value = GeoLocation> {
+        (0..4usize, any::<bool>(), prop::option::of(1..4u32)).prop_map(|(index, has_subdivision, asn)| {
+            let entry = COUNTRIES.get(index);
+            let country = entry.and_then(|entry| Country::parse(entry.0));
+            let subdivision =
+                country.filter(|_| has_subdivision).and_then(|country| Subdivision::new(country, "1"));
+            GeoLocation { continent: entry.map(|entry| entry.1), country, subdivision, asn, point: None }
         })
     }
 
     proptest! {
         // The index finds the same rule as a scan.
         #[test]
-        fn the_first_rule_is_that_of_a_scan(
-            rules in prop::collection::vec(rule(), 0..12), place in place(), address in 0..4usize,
+        fn index_finds_same_rule_as_linear_scan(
+            rules in prop::collection::vec(arb_rule(), 0..12), location in arb_location(), address in 0..4usize,
         ) {
-            let mut policy = policy(1);
+            let mut policy = test_policy(1);
             policy.rules = rules;
             let address = [[10, 0, 0, 1], [10, 1, 0, 1], [192, 0, 2, 1], [198, 51, 100, 1]][address].into();
-            let mark = Mark::at(&policy, address);
+            let prefix_match = PrefixMatch::for_address(&policy, address);
             let scanned = policy.rules.iter().position(|rule| {
-                let from = &rule.from;
-                let is_in = from.prefixes.is_empty() || from.prefixes.iter().any(|prefix| prefix.contains(address));
-                is_in && from.matches_place(&place)
+                let clients = &rule.clients;
+                let matches_prefix = clients.prefixes.is_empty() || clients.prefixes.iter().any(|prefix| prefix.contains(address));
+                matches_prefix && clients.matches_location(&location)
             });
-            prop_assert_eq!(RuleIndex::new(&policy.rules).first(&place, &mark), scanned);
+            prop_assert_eq!(RuleIndex::new(&policy.rules).first_match(&location, &prefix_match), scanned);
         }
     }
 }

@@ -1,136 +1,142 @@
-//! Shares: which part of the clients gets which clusters first, whichever is nearest.
+//! Splits traffic by percentage: which clients get which clusters first, regardless of distance.
 //!
-//! A fixed hash of a client's network assigns it to one of 1000 parts ([`part`](super::slots::part)). A share gives each group of clusters a
-//! range of them, in the order of the file, so a client stays at its cluster, and a change from 90 and 10 to 80 and 20 moves only the tenth
-//! between. The other clusters follow in the client's list, for when all of the group are down.
+//! A fixed hash of a client's network assigns it to one of 1000 buckets ([`super::slots::share_bucket`]). A
+//! share gives each group of clusters a range of buckets, in file order. A client therefore stays with its
+//! cluster, and changing 90/10 to 80/20 moves only the 10% in between. The other clusters follow in the
+//! client's list, in case the whole group is down.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::compile::Mapped;
-use super::kinds::RankedList;
-use super::slots::PARTS;
+use super::client_classes::RankedList;
+use super::compile::PolicyMap;
+use super::slots::SHARE_BUCKETS;
 use crate::places::cluster::ClusterId;
 
 /// An index into [`Policy::shares`](super::rules::Policy::shares).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ShareId(pub u8);
 
-/// The most shares of a policy: its own, and those of its rules.
+/// The maximum number of shares in a policy, including those of its rules.
 pub const SHARES_MAX: usize = 255;
 
-/// A division of clients among groups of clusters.
+/// A percentage split of clients among groups of clusters.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Share {
-    /// The groups that have any parts, in the order of the file. Their parts follow one another and are all of 0..1000.
+pub struct TrafficShare {
+    /// The groups that have any buckets, in file order. Their ranges are consecutive and cover 0..1000.
     pub groups: Vec<ShareGroup>,
 }
 
-/// Clusters that a part of the clients gets first, the nearest of them first.
+/// Clusters that a fraction of the clients gets first, ordered by distance.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ShareGroup {
     /// The group's name in the file: a cluster, a region, or `own`.
     pub name: Arc<str>,
     /// The clusters.
     pub clusters: Vec<ClusterId>,
-    /// The parts of the clients.
-    pub parts: Range<u16>,
+    /// The buckets of those clients.
+    pub buckets: Range<u16>,
 }
 
-impl Share {
-    /// The group of a part.
-    pub fn group(&self, part: u16) -> Option<&ShareGroup> {
-        self.groups.iter().find(|group| group.parts.contains(&part))
+impl TrafficShare {
+    /// Returns the group that a bucket belongs to.
+    pub fn group_for_bucket(&self, bucket: u16) -> Option<&ShareGroup> {
+        self.groups.iter().find(|group| group.buckets.contains(&bucket))
     }
 }
 
-/// How the clients of one undivided list are divided: ranges of parts, and the list of each.
-type Parts = Box<[(Range<u16>, u32)]>;
+/// How the clients of one original list are split: bucket ranges and the list index for each.
+type BucketLists = Box<[(Range<u16>, u32)]>;
 
-/// The ranked lists of a map whose clients are divided by shares.
+/// The additional ranked lists of a map whose clients are split by shares.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Divided {
-    /// For each list of the undivided map, the division of its clients; empty where they are not divided.
-    lists: Box<[Parts]>,
-    /// [`Mapped::parts`] and [`Mapped::vantages`] of the undivided map.
-    parts: [Arc<[f64]>; 2],
+pub struct ShareSplit {
+    /// For each list of the original map, how its clients are split; empty if they are not.
+    lists: Box<[BucketLists]>,
+    /// [`PolicyMap::list_weights`] and [`PolicyMap::vantages`] of the original map.
+    list_weights: [Arc<[f64]>; 2],
     vantages: Arc<[u8]>,
 }
 
-impl Mapped {
-    /// Divides the clients of the lists: adds a list for each group of a share. The undivided lists stay, without
-    /// clients, so that [`undivided`](Mapped::undivided) can restore them.
-    pub(super) fn divided(mut self, shares: &[Share]) -> Mapped {
+impl PolicyMap {
+    /// Splits the clients by `shares`, adding a list for each group of a share. The original lists remain,
+    /// without clients, so that [`PolicyMap::without_share_split`] can restore them.
+    pub(super) fn split_by_shares(mut self, shares: &[TrafficShare]) -> PolicyMap {
         if shares.is_empty() {
             return self;
         }
-        let undivided = self.lists.len();
-        let mut parts = self.parts.each_ref().map(|parts| parts.to_vec());
+        let original_len = self.lists.len();
+        let mut weights = self.list_weights.each_ref().map(|weights| weights.to_vec());
         let mut vantages = self.vantages.to_vec();
-        let of_list = |number: usize| {
-            // `NO_SHARE` is beyond all shares.
-            let share = self.shares.get(number).and_then(|id| shares.get(usize::from(*id)));
+        let split_list = |index: usize| {
+            // `NO_SHARE` is out of range for `shares`.
+            let share = self.shares.get(index).and_then(|id| shares.get(usize::from(*id)));
             let Some(share) = share else { return Box::default() };
-            let whole = self.parts.each_ref().map(|parts| parts.get(number).copied().unwrap_or(0.0));
+            let original_weights =
+                self.list_weights.each_ref().map(|weights| weights.get(index).copied().unwrap_or(0.0));
             let lists = share.groups.iter().map(|group| {
-                let list = led_by(&self.lists[number], &group.clusters);
+                let list = promote_clusters(&self.lists[index], &group.clusters);
                 self.lists.push(list);
-                for (parts, whole) in parts.iter_mut().zip(whole) {
-                    parts.push(whole * share_of(&group.parts));
+                for (weights, original) in weights.iter_mut().zip(original_weights) {
+                    weights.push(original * bucket_fraction(&group.buckets));
                 }
-                vantages.extend(self.vantages.get(number));
-                (group.parts.clone(), (self.lists.len() - 1) as u32)
+                vantages.extend(self.vantages.get(index));
+                (group.buckets.clone(), (self.lists.len() - 1) as u32)
             });
             let lists: Box<[_]> = lists.collect();
-            parts.iter_mut().for_each(|parts| parts[number] = 0.0);
+            weights.iter_mut().for_each(|weights| weights[index] = 0.0);
             lists
         };
-        let lists = (0..undivided).map(of_list).collect();
-        let parts = std::mem::replace(&mut self.parts, parts.map(Into::into));
+        let lists = (0..original_len).map(split_list).collect();
+        let list_weights = std::mem::replace(&mut self.list_weights, weights.map(Into::into));
         let vantages = std::mem::replace(&mut self.vantages, vantages.into());
-        self.divided = Some(Arc::new(Divided { lists, parts, vantages }));
+        self.split = Some(Arc::new(ShareSplit { lists, list_weights, vantages }));
         self
     }
 
-    /// The map before its clients were divided.
-    pub(super) fn undivided(&self) -> Mapped {
-        let mut mapped = self.clone();
-        if let Some(divided) = mapped.divided.take() {
-            mapped.lists.truncate(divided.lists.len());
-            (mapped.parts, mapped.vantages) = (divided.parts.clone(), Arc::clone(&divided.vantages));
+    /// Returns the map as it was before it was split by shares.
+    pub(super) fn without_share_split(&self) -> PolicyMap {
+        let mut map = self.clone();
+        if let Some(split) = map.split.take() {
+            map.lists.truncate(split.lists.len());
+            (map.list_weights, map.vantages) = (split.list_weights.clone(), Arc::clone(&split.vantages));
         }
-        mapped
+        map
     }
 
-    /// The ranked list of a client whose tile has this `list`. `part` is computed only where clients are divided.
+    /// Returns the final list index for a client whose map entry has `list`. Calls `bucket` only if the map
+    /// is split by shares.
     #[inline]
-    pub fn list_for(&self, list: u32, part: impl FnOnce() -> u16) -> u32 {
-        match &self.divided {
+    pub fn list_for_bucket(&self, list: u32, bucket: impl FnOnce() -> u16) -> u32 {
+        match &self.split {
             None => list,
-            Some(divided) => {
-                let (lists, part) = (&divided.lists[list as usize], part());
-                lists.iter().find(|(parts, _)| parts.contains(&part)).map_or(list, |(_, own)| *own)
+            Some(split) => {
+                let (lists, bucket) = (&split.lists[list as usize], bucket());
+                lists
+                    .iter()
+                    .find(|(buckets, _)| buckets.contains(&bucket))
+                    .map_or(list, |(_, bucket_list)| *bucket_list)
             }
         }
     }
 
-    /// The ranked lists of the clients whose tiles have this `list`, with the parts of the clients who have each.
-    pub fn lists_of(&self, list: u32) -> impl Iterator<Item = (Range<u16>, u32)> {
-        let divided = self.divided.as_ref().map_or(&[][..], |divided| &divided.lists[list as usize]);
-        let whole = divided.is_empty().then_some((0..PARTS, list));
-        divided.iter().cloned().chain(whole)
+    /// Returns each bucket range and its final list index, for clients whose map entry has `list`.
+    pub fn bucket_lists(&self, list: u32) -> impl Iterator<Item = (Range<u16>, u32)> {
+        let split = self.split.as_ref().map_or(&[][..], |split| &split.lists[list as usize]);
+        let unsplit = split.is_empty().then_some((0..SHARE_BUCKETS, list));
+        split.iter().cloned().chain(unsplit)
     }
 }
 
-/// A range of parts as a share of all clients: 0..=1.
-pub fn share_of(parts: &Range<u16>) -> f64 {
-    f64::from(parts.end - parts.start) / f64::from(PARTS)
+/// Returns the fraction of all clients in a range of buckets, 0..=1.
+pub fn bucket_fraction(buckets: &Range<u16>) -> f64 {
+    f64::from(buckets.end - buckets.start) / f64::from(SHARE_BUCKETS)
 }
 
-/// The list with these clusters first, both halves in their old order. Where a cluster stands before a cheaper one, its
-/// cost is lowered to that of the cheaper one, as for clusters that a rule prefers: otherwise any penalty would sort
-/// the list anew, and send clients back.
-fn led_by(list: &RankedList, clusters: &[ClusterId]) -> RankedList {
+/// Returns the list with `clusters` moved to the front; both parts keep their order. A cluster that precedes
+/// a cheaper one gets the cheaper cost, as for clusters that a rule prefers. Otherwise any penalty would sort
+/// the list again and undo the split.
+fn promote_clusters(list: &RankedList, clusters: &[ClusterId]) -> RankedList {
     let ranked = || list.clusters.iter().copied().zip(list.costs_ms.iter().copied());
     let (first, rest): (Vec<_>, Vec<_>) = ranked().partition(|(id, _)| clusters.contains(id));
     let mut all: Vec<(ClusterId, f32)> = first.into_iter().chain(rest).collect();
@@ -148,57 +154,63 @@ fn led_by(list: &RankedList, clusters: &[ClusterId]) -> RankedList {
 mod tests {
     use super::*;
     use crate::places::geo::prefix_map::PrefixMap;
-    use crate::steering::rules::Spread;
+    use crate::steering::rules::SpreadPrefixLen;
 
-    fn ids(ids: &[u16]) -> Vec<ClusterId> {
+    fn cluster_ids(ids: &[u16]) -> Vec<ClusterId> {
         ids.iter().copied().map(ClusterId).collect()
     }
 
-    fn share(groups: &[(&[u16], Range<u16>)]) -> Share {
-        let group = |(clusters, parts): &(&[u16], Range<u16>)| ShareGroup {
+    fn traffic_share(groups: &[(&[u16], Range<u16>)]) -> TrafficShare {
+        let group = |(clusters, buckets): &(&[u16], Range<u16>)| ShareGroup {
             name: "group".into(),
-            clusters: ids(clusters),
-            parts: parts.clone(),
+            clusters: cluster_ids(clusters),
+            buckets: buckets.clone(),
         };
-        Share { groups: groups.iter().map(group).collect() }
+        TrafficShare { groups: groups.iter().map(group).collect() }
     }
 
-    /// A map with one list, `0 1 2 3` at 10, 20, 30 and 40 ms, whose clients have the first share.
-    fn mapped() -> Mapped {
+    /// Builds a map with one list, `0 1 2 3` at 10, 20, 30 and 40 ms, whose clients use the first share.
+    fn test_map() -> PolicyMap {
         let list = RankedList {
-            clusters: ids(&[0, 1, 2, 3]).into(),
+            clusters: cluster_ids(&[0, 1, 2, 3]).into(),
             costs_ms: [10.0, 20.0, 30.0, 40.0].into(),
             ..RankedList::default()
         };
-        let everywhere = Mapped::everywhere(ClusterId(0), Spread::default(), &PrefixMap::new_zeroed());
-        Mapped { lists: vec![list], shares: [0].into(), ..everywhere }
+        let base =
+            PolicyMap::single_cluster(ClusterId(0), SpreadPrefixLen::default(), &PrefixMap::new_zeroed());
+        PolicyMap { lists: vec![list], shares: [0].into(), ..base }
     }
 
     #[test]
-    fn each_part_gets_its_clusters_first_and_the_others_behind() {
-        let divided = mapped().divided(&[share(&[(&[0, 1], 0..900), (&[3, 2], 900..1000)])]);
-        let of = |part| &divided.lists[divided.list_for(0, || part) as usize];
+    fn each_bucket_gets_its_group_first_and_other_clusters_after() {
+        let split = test_map().split_by_shares(&[traffic_share(&[(&[0, 1], 0..900), (&[3, 2], 900..1000)])]);
+        let list_for = |bucket| &split.lists[split.list_for_bucket(0, || bucket) as usize];
         assert_eq!(
-            (&*of(899).clusters, &*of(900).clusters),
-            (&ids(&[0, 1, 2, 3])[..], &ids(&[2, 3, 0, 1])[..])
+            (&*list_for(899).clusters, &*list_for(900).clusters),
+            (&cluster_ids(&[0, 1, 2, 3])[..], &cluster_ids(&[2, 3, 0, 1])[..])
         );
-        assert_eq!(*of(900).costs_ms, [10.0, 10.0, 10.0, 20.0], "none costs more than those behind it");
-        let all: Vec<_> = divided
-            .lists_of(0)
-            .map(|(parts, list)| (share_of(&parts), divided.parts[0][list as usize]))
+        assert_eq!(*list_for(900).costs_ms, [10.0, 10.0, 10.0, 20.0], "none costs more than those behind it");
+        let all: Vec<_> = split
+            .bucket_lists(0)
+            .map(|(buckets, list)| (bucket_fraction(&buckets), split.list_weights[0][list as usize]))
             .collect();
         assert_eq!(all, [(0.9, 0.9), (0.1, 0.1)]);
-        let again = divided.undivided();
-        assert_eq!((again.lists.len(), &*again.parts[0], again.divided.is_none()), (1, &[1.0][..], true));
+        let restored = split.without_share_split();
+        assert_eq!(
+            (restored.lists.len(), &*restored.list_weights[0], restored.split.is_none()),
+            (1, &[1.0][..], true)
+        );
     }
 
     #[test]
-    fn a_step_from_ten_to_twenty_percent_moves_only_the_tenth_between() {
-        let first = |own: u16, part: u16| {
-            let divided = mapped().divided(&[share(&[(&[0, 1, 2], 0..own), (&[3], own..1000)])]);
-            divided.lists[divided.list_for(0, || part) as usize].clusters[0]
+    fn raising_share_from_10_to_20_percent_moves_only_the_difference() {
+        let first_cluster = |boundary: u16, bucket: u16| {
+            let split = test_map()
+                .split_by_shares(&[traffic_share(&[(&[0, 1, 2], 0..boundary), (&[3], boundary..1000)])]);
+            split.lists[split.list_for_bucket(0, || bucket) as usize].clusters[0]
         };
-        let moved: Vec<u16> = (0..1000).filter(|part| first(900, *part) != first(800, *part)).collect();
+        let moved: Vec<u16> =
+            (0..1000).filter(|bucket| first_cluster(900, *bucket) != first_cluster(800, *bucket)).collect();
         assert_eq!((moved.len(), moved[0]), (100, 800));
     }
 }

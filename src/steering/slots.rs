@@ -1,71 +1,73 @@
-//! Slots: 64 equal shares of a policy's clients, by a fixed hash of their network.
+//! Hashes a client's network to one of 64 slots, which divide a policy's clients evenly.
 //!
-//! A second hash of the same network divides clients into 1000 parts, for shares between clusters. Both hashes are documented promises
-//! (docs/steering.md), so that nameservers of different versions agree.
+//! A second hash of the same network selects one of 1000 buckets, for traffic shares between clusters. Both
+//! hashes are documented and stable (docs/steering.md), so that nameservers of different versions agree.
 
 use std::net::IpAddr;
 
 /// The number of slots, so that a mask of them fits a `u64`.
 pub const SLOTS: u8 = 64;
-/// How many leading bits of a resolver's IPv4 address determine its slot, where a query has no client subnet.
-pub const RESOLVER_BITS_V4: u8 = 24;
-/// How many leading bits of a resolver's IPv6 address determine its slot, where a query has no client subnet.
-pub const RESOLVER_BITS_V6: u8 = 48;
+/// The prefix length of a resolver's IPv4 address that determines its slot if a query has no client subnet.
+pub const RESOLVER_PREFIX_LEN_V4: u8 = 24;
+/// The prefix length of a resolver's IPv6 address that determines its slot if a query has no client subnet.
+pub const RESOLVER_PREFIX_LEN_V6: u8 = 48;
 
-/// The slot, 0..64, of the network of `bits` bits (at most 32) around an IPv4 address.
+/// Returns the slot, 0..64, for the first `prefix_len` bits (at most 32) of an IPv4 address.
 #[inline]
-pub fn slot_v4(address: u32, bits: u8) -> u8 {
-    slot(leading(u64::from(address) << 32, bits.min(32)) ^ 4)
+pub fn slot_v4(address: u32, prefix_len: u8) -> u8 {
+    hash_to_slot(mask_to_prefix(u64::from(address) << 32, prefix_len.min(32)) ^ 4)
 }
 
-/// The slot, 0..64, of the network of `bits` bits (at most 64) around an IPv6 address, given by its upper 64 bits.
+/// Returns the slot, 0..64, for the first `prefix_len` bits (at most 64) of an IPv6 address, given as its
+/// upper 64 bits.
 #[inline]
-pub fn slot_v6(upper: u64, bits: u8) -> u8 {
-    slot(leading(upper, bits) ^ 6)
+pub fn slot_v6(upper: u64, prefix_len: u8) -> u8 {
+    hash_to_slot(mask_to_prefix(upper, prefix_len) ^ 6)
 }
 
-/// The slot of a resolver whose query has no client subnet.
+/// Returns the slot of a resolver whose query has no client subnet.
 #[inline]
-pub fn slot_of_resolver(address: IpAddr) -> u8 {
+pub fn slot_for_resolver(address: IpAddr) -> u8 {
     match address {
-        IpAddr::V4(v4) => slot_v4(v4.into(), RESOLVER_BITS_V4),
-        IpAddr::V6(v6) => slot_v6((u128::from(v6) >> 64) as u64, RESOLVER_BITS_V6),
+        IpAddr::V4(v4) => slot_v4(v4.into(), RESOLVER_PREFIX_LEN_V4),
+        IpAddr::V6(v6) => slot_v6((u128::from(v6) >> 64) as u64, RESOLVER_PREFIX_LEN_V6),
     }
 }
 
-/// How many parts the clients of a policy with shares are divided into: a tenth of a percent each.
-pub const PARTS: u16 = 1000;
+/// The number of buckets that shares divide clients into; each is 0.1%.
+pub const SHARE_BUCKETS: u16 = 1000;
 
-/// The part, 0..1000, of the network of `bits` bits around an address.
-pub fn part(address: IpAddr, bits: u8) -> u16 {
+/// Returns the share bucket, 0..1000, for the first `prefix_len` bits of an address.
+pub fn share_bucket(address: IpAddr, prefix_len: u8) -> u16 {
     let key = match address {
-        IpAddr::V4(v4) => leading(u64::from(u32::from(v4)) << 32, bits.min(32)) ^ 4,
-        IpAddr::V6(v6) => leading((u128::from(v6) >> 64) as u64, bits) ^ 6,
+        IpAddr::V4(v4) => mask_to_prefix(u64::from(u32::from(v4)) << 32, prefix_len.min(32)) ^ 4,
+        IpAddr::V6(v6) => mask_to_prefix((u128::from(v6) >> 64) as u64, prefix_len) ^ 6,
     };
-    // The inverted key makes the part independent of the slot.
-    ((u128::from(mix(!key)) * u128::from(PARTS)) >> 64) as u16
+    // Inverting the key makes the bucket independent of the slot.
+    ((u128::from(splitmix64(!key)) * u128::from(SHARE_BUCKETS)) >> 64) as u16
 }
 
-/// The part of a resolver whose query has no client subnet.
-pub fn part_of_resolver(address: IpAddr) -> u16 {
-    part(address, if address.is_ipv4() { RESOLVER_BITS_V4 } else { RESOLVER_BITS_V6 })
+/// Returns the share bucket of a resolver whose query has no client subnet.
+pub fn share_bucket_for_resolver(address: IpAddr) -> u16 {
+    share_bucket(address, if address.is_ipv4() { RESOLVER_PREFIX_LEN_V4 } else { RESOLVER_PREFIX_LEN_V6 })
 }
 
-/// The six leading bits of the mixed key.
+/// Returns the slot for a key: the top six bits of its hash.
 #[inline]
-fn slot(key: u64) -> u8 {
-    (mix(key) >> 58) as u8
+fn hash_to_slot(key: u64) -> u8 {
+    (splitmix64(key) >> 58) as u8
 }
 
+/// Clears all but the first `prefix_len` bits of a key.
 #[inline]
-fn leading(key: u64, bits: u8) -> u64 {
-    key & !u64::MAX.checked_shr(u32::from(bits)).unwrap_or(0)
+fn mask_to_prefix(key: u64, prefix_len: u8) -> u64 {
+    key & !u64::MAX.checked_shr(u32::from(prefix_len)).unwrap_or(0)
 }
 
-/// The output function of SplitMix64 (Steele, Lea, Flood: "Fast Splittable Pseudorandom Number Generators", OOPSLA
-/// 2014, with the constants of Stafford's Mix13): a bijection of 64 bits that looks random.
+/// Applies the output function of SplitMix64, a pseudorandom bijection on 64 bits (Steele, Lea, Flood: "Fast
+/// Splittable Pseudorandom Number Generators", OOPSLA 2014, with the constants of Stafford's Mix13).
 #[inline]
-pub(super) fn mix(mut z: u64) -> u64 {
+pub(super) fn splitmix64(mut z: u64) -> u64 {
     z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
     z ^ z >> 31
@@ -75,16 +77,16 @@ pub(super) fn mix(mut z: u64) -> u64 {
 mod tests {
     use super::*;
 
-    fn slot_of(address: &str, bits: u8) -> u8 {
+    fn slot_for(address: &str, prefix_len: u8) -> u8 {
         match address.parse().unwrap() {
-            IpAddr::V4(v4) => slot_v4(v4.into(), bits),
-            IpAddr::V6(v6) => slot_v6((u128::from(v6) >> 64) as u64, bits),
+            IpAddr::V4(v4) => slot_v4(v4.into(), prefix_len),
+            IpAddr::V6(v6) => slot_v6((u128::from(v6) >> 64) as u64, prefix_len),
         }
     }
 
-    /// The table of docs/steering.md. If this fails, nameservers of different versions would disagree.
+    /// The table in docs/steering.md. If this fails, nameservers of different versions would disagree.
     #[test]
-    fn slots_are_the_same_for_ever() {
+    fn slots_are_stable_across_versions() {
         let golden = [
             ("0.0.0.0", 1, 45),
             ("192.0.2.0", 24, 22),
@@ -97,53 +99,57 @@ mod tests {
             ("2001:db8:1::", 48, 22),
             ("2001:db8:1:200::", 56, 11),
         ];
-        for (address, bits, slot) in golden {
-            assert_eq!(slot_of(address, bits), slot, "{address}/{bits}");
+        for (address, prefix_len, slot) in golden {
+            assert_eq!(slot_for(address, prefix_len), slot, "{address}/{prefix_len}");
         }
     }
 
-    /// The table of docs/steering.md. If this fails, nameservers of different versions would disagree.
+    /// The table in docs/steering.md. If this fails, nameservers of different versions would disagree.
     #[test]
-    fn parts_are_the_same_for_ever() {
+    fn buckets_are_stable_across_versions() {
         let networks = [("192.0.2.0", 24), ("198.51.100.0", 24), ("203.0.0.0", 16), ("2001:db8::", 40)];
-        let parts = networks.map(|(address, bits)| part(address.parse().unwrap(), bits));
-        assert_eq!(parts, [621, 275, 465, 787]);
+        let buckets =
+            networks.map(|(address, prefix_len)| share_bucket(address.parse().unwrap(), prefix_len));
+        assert_eq!(buckets, [621, 275, 465, 787]);
     }
 
     #[test]
-    fn parts_are_even_and_independent_of_slots() {
+    fn buckets_are_uniform_and_independent_of_slots() {
         let mut tenths = [[0u32; 10]; SLOTS as usize];
         for network in 0..1u32 << 20 {
             let address = network << 12;
-            let tenth = part(IpAddr::V4(address.into()), 20) / 100;
+            let tenth = share_bucket(IpAddr::V4(address.into()), 20) / 100;
             tenths[usize::from(slot_v4(address, 20))][usize::from(tenth)] += 1;
         }
         let mean = f64::from(1 << 20) / 640.0;
         for (slot, tenths) in tenths.iter().enumerate() {
-            let off = tenths.iter().map(|count| (f64::from(*count) - mean).abs() / mean.sqrt());
-            assert!(off.fold(0.0, f64::max) < 4.5, "slot {slot}: {tenths:?}");
+            let deviation = tenths.iter().map(|count| (f64::from(*count) - mean).abs() / mean.sqrt());
+            assert!(deviation.fold(0.0, f64::max) < 4.5, "slot {slot}: {tenths:?}");
         }
     }
 
     #[test]
-    fn what_lies_behind_the_length_does_not_matter() {
-        assert_eq!(slot_of("192.0.2.77", 24), slot_of("192.0.2.0", 24));
-        assert_eq!(slot_of("2001:db8:1:2ff::1", 56), slot_of("2001:db8:1:200::", 56));
-        assert_eq!(slot_of_resolver("192.0.2.53".parse().unwrap()), slot_of("192.0.2.0", 24));
-        assert_eq!(slot_of_resolver("2001:db8:1:2::53".parse().unwrap()), slot_of("2001:db8:1::", 48));
+    fn host_bits_do_not_affect_the_slot() {
+        assert_eq!(slot_for("192.0.2.77", 24), slot_for("192.0.2.0", 24));
+        assert_eq!(slot_for("2001:db8:1:2ff::1", 56), slot_for("2001:db8:1:200::", 56));
+        assert_eq!(slot_for_resolver("192.0.2.53".parse().unwrap()), slot_for("192.0.2.0", 24));
+        assert_eq!(slot_for_resolver("2001:db8:1:2::53".parse().unwrap()), slot_for("2001:db8:1::", 48));
     }
 
     #[test]
-    fn the_networks_of_the_world_spread_evenly_over_the_slots() {
-        for bits in [16, 20] {
+    fn networks_are_spread_evenly_over_the_slots() {
+        for prefix_len in [16, 20] {
             let mut clients = [0u32; SLOTS as usize];
-            for network in 0..1u32 << bits {
-                clients[usize::from(slot_v4(network << (32 - bits), bits as u8))] += 1;
+            for network in 0..1u32 << prefix_len {
+                clients[usize::from(slot_v4(network << (32 - prefix_len), prefix_len as u8))] += 1;
             }
-            let mean = f64::from(1 << (bits - 6));
+            let mean = f64::from(1 << (prefix_len - 6));
             for (slot, &count) in clients.iter().enumerate() {
-                let off = (f64::from(count) - mean).abs() / mean.sqrt();
-                assert!(off < 4.5, "slot {slot} of /{bits}: {count} networks, {off} standard deviations off");
+                let deviation = (f64::from(count) - mean).abs() / mean.sqrt();
+                assert!(
+                    deviation < 4.5,
+                    "slot {slot} of /{prefix_len}: {count} networks, {deviation} standard deviations off"
+                );
             }
         }
     }

@@ -9,7 +9,7 @@ use crate::support::world::{Files, World};
 use steerdns::insight::alert::account::Account;
 use steerdns::insight::alert::standing::of_snapshot;
 use steerdns::insight::alert::state::{State, states};
-use steerdns::steering::choose::choose;
+use steerdns::steering::choose::choose_cluster;
 
 const NOW: Duration = Duration::from_secs(1_800_000_000);
 
@@ -191,7 +191,7 @@ proptest! {
         let snapshot = &world.snapshot;
         let unanswered = snapshot.plan.groups.iter().any(|group| {
             let pool = |id: steerdns::places::cluster::ClusterId| snapshot.pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
-            choose(&group.candidates, 0, 0, pool).is_none()
+            choose_cluster(&group.candidates, 0, 0, pool).is_none()
         });
         prop_assert!(!unanswered || !said.starts_with("Viewers are served"), "{}", said);
     }

@@ -121,7 +121,7 @@ impl Story {
         assert_eq!(given(self.dig.addresses()), addresses, "dig");
         assert!(self.dig.message.answers.iter().all(|record| record.ttl == ttl_s), "dig: TTL {ttl_s}");
         let steered = self.dig.fact.unwrap().steered.unwrap();
-        assert_eq!(steered.reason.word(), reason, "what is counted");
+        assert_eq!(steered.reason.name(), reason, "what is counted");
 
         let explained = &self.explained;
         assert_eq!((explained.cluster.as_deref(), explained.reason), (Some(cluster), reason), "explain");

@@ -9,8 +9,8 @@ use steerdns::insight::alert::condition::{Condition, Kind, Label};
 use steerdns::insight::alert::standing::{Dated, of_databases, of_snapshot};
 use steerdns::insight::alert::term::of_terms;
 use steerdns::serving::publisher::Event;
-use steerdns::steering::balance::table::{Share, Why};
-use steerdns::steering::bend::Bends;
+use steerdns::steering::balance::output::{BalanceRole, ClusterBalance};
+use steerdns::steering::rerank::RankAdjustments;
 
 pub(crate) const NOW: Duration = Duration::from_secs(1_800_000_000);
 
@@ -281,12 +281,21 @@ fn more_than_all_clusters_can_carry_is_told_until_it_fits_again() {
     let plan = Arc::clone(&world.snapshot.plan);
     let short = |is_known| {
         let (demand, assigned, capacity) = (140.0, 140.0, 100.0);
-        let (price_ms, shed, taken, why) = (0.0, 0, 0, Why::Short);
-        let share = Share { demand, assigned, capacity, price_ms, shed, taken, is_known, why };
-        Arc::new(Bends {
-            short: 40.0,
-            shares: vec![share; plan.inventory.clusters.len()],
-            ..Bends::default()
+        let (price_ms, shed, taken, why) = (0.0, 0, 0, BalanceRole::Overloaded);
+        let share = ClusterBalance {
+            home_demand: demand,
+            assigned,
+            capacity,
+            price_ms,
+            shed_slots: shed,
+            taken_slots: taken,
+            is_load_known: is_known,
+            role: why,
+        };
+        Arc::new(RankAdjustments {
+            shortage: 40.0,
+            cluster_balances: vec![share; plan.inventory.clusters.len()],
+            ..RankAdjustments::default()
         })
     };
     world.handle(Event::Bent(Arc::clone(&plan), short(false)));
@@ -308,11 +317,24 @@ fn a_cluster_far_over_its_capacity_is_told_if_its_nodes_report_that() {
     let mut world = World::start(&files(CLUSTERS)).unwrap();
     world.all_up();
     let mut told_at = |assigned: f64, is_known: bool| {
-        let (demand, capacity, price_ms, shed, taken, why) = (assigned, 100.0, 0.0, 0, 0, Why::Own);
-        let share = Share { demand, assigned, capacity, price_ms, shed, taken, is_known, why };
-        let idle = Share { assigned: 10.0, ..share };
+        let (demand, capacity, price_ms, shed, taken, why) =
+            (assigned, 100.0, 0.0, 0, 0, BalanceRole::HomeOnly);
+        let share = ClusterBalance {
+            home_demand: demand,
+            assigned,
+            capacity,
+            price_ms,
+            shed_slots: shed,
+            taken_slots: taken,
+            is_load_known: is_known,
+            role: why,
+        };
+        let idle = ClusterBalance { assigned: 10.0, ..share };
         let plan = Arc::clone(&world.snapshot.plan);
-        world.handle(Event::Bent(plan, Arc::new(Bends { shares: vec![share, idle], ..Bends::default() })));
+        world.handle(Event::Bent(
+            plan,
+            Arc::new(RankAdjustments { cluster_balances: vec![share, idle], ..RankAdjustments::default() }),
+        ));
         standing(&world).into_iter().map(|condition| condition.summary).collect::<Vec<_>>()
     };
     assert_eq!(told_at(110.0, true), [""; 0]);

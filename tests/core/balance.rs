@@ -11,9 +11,9 @@ use crate::support::dice::Dice;
 use life::Life;
 use proptest::prelude::*;
 use steerdns::places::cluster::ClusterId;
-use steerdns::steering::balance::settings::{Marks, Settings};
-use steerdns::steering::balance::steps::Balance;
-use steerdns::steering::balance::world::Report;
+use steerdns::steering::balance::balancer::LoadBalancer;
+use steerdns::steering::balance::input::UtilizationReport;
+use steerdns::steering::balance::settings::{BalanceConfig, LoadWatermarks};
 use worlds::{Made, MadeCluster, MadeList, unit};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -23,23 +23,23 @@ fn is_long() -> bool {
 }
 
 /// Settings that leave the division alone to be tested: clusters may fill up completely, clients follow at once, and reports are exact.
-fn bare(assumed: f64) -> Settings {
-    Settings {
-        marks: Marks::new(1.0, 1.0).unwrap(),
-        assumed,
-        hold: SECOND,
-        follow: SECOND,
+fn bare(assumed: f64) -> BalanceConfig {
+    BalanceConfig {
+        watermarks: LoadWatermarks::new(1.0, 1.0).unwrap(),
+        assumed_utilization: assumed,
+        hold_time: SECOND,
+        follow_time: SECOND,
         damping: Duration::from_millis(1),
-        ..Settings::default()
+        ..BalanceConfig::default()
     }
 }
 
 /// Steps with true reports until nothing moves; `false` if it never settles.
-fn settle(made: &mut Made, balance: &mut Balance, per_slot: &[f64]) -> bool {
+fn settle(made: &mut Made, balance: &mut LoadBalancer, per_slot: &[f64]) -> bool {
     for _ in 0..200 {
         let loads = made.loads(balance.table(), |list| per_slot[list]);
         made.report(&loads);
-        if made.step(balance, SECOND).moved == 0 && made.step(balance, SECOND).moved == 0 {
+        if made.step(balance, SECOND).moved_slots == 0 && made.step(balance, SECOND).moved_slots == 0 {
             return true;
         }
     }
@@ -47,7 +47,7 @@ fn settle(made: &mut Made, balance: &mut Balance, per_slot: &[f64]) -> bool {
 }
 
 /// The average cost per client, in ms, of the balance, and of each client's first open cluster.
-fn costs(made: &Made, balance: &Balance, per_slot: &[f64]) -> (f64, f64) {
+fn costs(made: &Made, balance: &LoadBalancer, per_slot: &[f64]) -> (f64, f64) {
     let (mut cost, mut nearest) = (0.0, 0.0);
     for (list, per_slot) in per_slot.iter().enumerate() {
         for slot in 0..64 {
@@ -72,7 +72,7 @@ fn added_cost_is_near_the_least_possible_and_nobody_is_overloaded() {
         let used = 0.3 + 0.6 * unit(&mut dice);
         let per_weight = used * made.capacity() / made.weight();
         let per_slot: Vec<f64> = made.lists.iter().map(|list| list.weight * per_weight / 64.0).collect();
-        let mut balance = Balance::new(bare(used));
+        let mut balance = LoadBalancer::new(bare(used));
         let mut settles = settle(&mut made, &mut balance, &per_slot);
         for dead in 0..1 + dice.below(2) {
             made.set_up(dead, false);
@@ -150,7 +150,7 @@ fn live(life: &mut Life, seconds: u64) -> TimedOutcome {
             seen.over += usize::from(loads[cluster] > of.capacity);
             seen.over_by_table += usize::from(by_table[cluster] > of.capacity);
         }
-        seen.short = seen.short.max(life.last.short);
+        seen.short = seen.short.max(life.last.shortage);
     }
     seen
 }
@@ -158,7 +158,7 @@ fn live(life: &mut Life, seconds: u64) -> TimedOutcome {
 /// Six clusters and forty lists, after some minutes.
 fn a_life(seed: u64, used: f64, night: f64) -> Life {
     let made = Made::random(&mut Dice::new(seed), 40, 6, 0);
-    let mut life = Life::new(made, Settings::default(), used, night, 20.0);
+    let mut life = Life::new(made, BalanceConfig::default(), used, night, 20.0);
     live(&mut life, 900);
     life
 }
@@ -196,7 +196,7 @@ fn a_cut_cable_fills_nobody_while_there_is_room_and_all_come_home_when_it_is_men
         }
         (0..2).for_each(|cluster| life.made.set_up(cluster, true));
         live(&mut life, 900);
-        let away: u32 = life.last.clusters[..2].iter().map(|share| share.shed).sum();
+        let away: u32 = life.last.clusters[..2].iter().map(|share| share.shed_slots).sum();
         let full = life.last.clusters[..2].iter().any(|share| share.assigned > 0.75 * share.capacity);
         assert!(away == 0 || full, "world {seed}: {away} slots are still away");
     }
@@ -264,7 +264,7 @@ fn a_flapping_node_moves_a_slot_by_choice_no_more_than_once_a_hold_and_fills_nob
     live(&mut life, 900);
     println!("{} moves by choice, {over} seconds over capacity", life.by_choice);
     assert_eq!(life.restless, 0);
-    let away: u32 = life.last.clusters.iter().map(|share| share.shed).sum();
+    let away: u32 = life.last.clusters.iter().map(|share| share.shed_slots).sum();
     assert!(
         away == 0 || life.last.clusters.iter().any(|share| share.assigned > 0.75 * share.capacity),
         "{away}"
@@ -290,7 +290,7 @@ fn one_wild_report_moves_few_and_they_come_back() {
 fn clients_that_follow_slowly_make_it_err_but_not_swing() {
     // Clients stay connected ten times as long as the settings assume.
     let made = Made::random(&mut Dice::new(6), 40, 6, 0);
-    let mut life = Life::new(made, Settings::default(), 0.8, 0.9, 300.0);
+    let mut life = Life::new(made, BalanceConfig::default(), 0.8, 0.9, 300.0);
     live(&mut life, 3600);
     let before = life.by_choice;
     life.peaks.iter_mut().zip(&life.made.lists).for_each(|(peak, list)| {
@@ -330,7 +330,8 @@ fn tell(made: &mut Made, told: &[Told]) {
             2 => vec![u64::MAX, 0],
             _ => vec![u64::MAX, u64::MAX],
         };
-        cluster.report = used.map(|used| Report { used, age: Duration::from_secs(u64::from(how)) });
+        cluster.report = used
+            .map(|used| UtilizationReport { utilization: used, age: Duration::from_secs(u64::from(how)) });
     }
 }
 
@@ -351,17 +352,17 @@ proptest! {
         steps in prop::collection::vec((prop::collection::vec(told(), 5), 0..100_000u64), 1..12),
     ) {
         let mut made = two_kinds(seed, lists, 5);
-        let (mut one, mut other) = (Balance::new(Settings::default()), Balance::new(Settings::default()));
+        let (mut one, mut other) = (LoadBalancer::new(BalanceConfig::default()), LoadBalancer::new(BalanceConfig::default()));
         for (told, elapsed_ms) in steps {
             tell(&mut made, &told);
             let elapsed = Duration::from_millis(elapsed_ms);
             let summary = made.step(&mut one, elapsed);
             prop_assert_eq!(&summary, &made.step(&mut other, elapsed));
             prop_assert_eq!(one.table(), other.table());
-            prop_assert!(summary.short.is_finite());
+            prop_assert!(summary.shortage.is_finite());
             for list in 0..lists {
                 for slot in 0..64 {
-                    let first = usize::from(one.table().first(list, slot));
+                    let first = usize::from(one.table().start_rank(list, slot));
                     if let Some(chosen) = made.chosen(one.table(), list, slot).filter(|_| first != 0) {
                         prop_assert_eq!(chosen, first, "list {} slot {}", list, slot);
                     }
@@ -377,7 +378,7 @@ proptest! {
         deaths in prop::collection::vec(prop::collection::vec(any::<bool>(), 6), 1..6),
     ) {
         let mut made = Made::random(&mut Dice::new(seed), 12, 6, 20);
-        let mut balance = Balance::new(Settings::default());
+        let mut balance = LoadBalancer::new(BalanceConfig::default());
         let far = Duration::from_secs(120);
         for up in deaths {
             let before = balance.table().clone();
@@ -385,8 +386,8 @@ proptest! {
             made.step(&mut balance, far);
             for list in 0..12 {
                 for slot in 0..64 {
-                    if made.is_open(list, 0, slot) && before.first(list, slot) == 0 {
-                        prop_assert_eq!(balance.table().first(list, slot), 0);
+                    if made.is_open(list, 0, slot) && before.start_rank(list, slot) == 0 {
+                        prop_assert_eq!(balance.table().start_rank(list, slot), 0);
                     }
                 }
             }
@@ -394,7 +395,7 @@ proptest! {
         // Once all clusters are back, so are all clients.
         (0..6).for_each(|cluster| made.set_up(cluster, true));
         made.step(&mut balance, far);
-        prop_assert_eq!(balance.table().touched(), 0);
+        prop_assert_eq!(balance.table().count_modified_lists(), 0);
     }
 
     // The higher the demand on a cluster, the more slots leave: those that leave at a lower demand also leave at a higher one.
@@ -417,13 +418,13 @@ fn away_from_hot(seed: u64, used: f64) -> Vec<u64> {
     let capacity = [hot.max(1.0) / used, 1000.0, 1000.0];
     made.clusters.iter_mut().zip(capacity).for_each(|(cluster, capacity)| cluster.capacity = capacity);
     // Demand is proportional to weight.
-    let mut balance = Balance::new(bare(made.weight() / made.capacity()));
+    let mut balance = LoadBalancer::new(bare(made.weight() / made.capacity()));
     for _ in 0..100 {
         let loads = made.loads(balance.table(), |list| made.lists[list].weight / 64.0);
         made.report(&loads);
         made.step(&mut balance, SECOND);
     }
-    let is_away = |list: usize, slot: u8| balance.table().first(list, slot) != 0;
+    let is_away = |list: usize, slot: u8| balance.table().start_rank(list, slot) != 0;
     let away = |list| (0..64).filter(|&slot| is_away(list, slot)).fold(0, |all, slot| all | 1 << slot);
     (0..10).map(away).collect()
 }
@@ -442,7 +443,7 @@ fn half_told(seed: u64, reporting: usize) -> (Made, Vec<bool>, Vec<f64>) {
 }
 
 /// Lets some clusters report the load that the table gives them.
-fn tell_some(made: &mut Made, balance: &Balance, reports: &[bool], per_slot: &[f64]) {
+fn tell_some(made: &mut Made, balance: &LoadBalancer, reports: &[bool], per_slot: &[f64]) {
     let loads = made.loads(balance.table(), |list| per_slot[list]);
     made.report(&loads);
     made.clusters.iter_mut().zip(reports).filter(|(_, tells)| !**tells).for_each(|(of, _)| of.report = None);
@@ -454,9 +455,9 @@ fn a_load_that_is_only_assumed_sends_nobody_farther_when_a_cluster_dies() {
     for (reporting, seeds) in [(0, 0..200), (50, 200..400)] {
         for seed in seeds {
             let (mut made, reports, per_slot) = half_told(seed, reporting);
-            let mut balance = Balance::new(Settings::default());
-            let plain = Balance::new(Settings::default());
-            let used = |made: &Made, table: &Balance| -> Vec<f64> {
+            let mut balance = LoadBalancer::new(BalanceConfig::default());
+            let plain = LoadBalancer::new(BalanceConfig::default());
+            let used = |made: &Made, table: &LoadBalancer| -> Vec<f64> {
                 let loads = made.loads(table.table(), |list| per_slot[list]);
                 loads.iter().zip(&made.clusters).map(|(load, of)| load / of.capacity).collect()
             };
@@ -498,22 +499,27 @@ fn a_dead_region_does_not_melt_its_neighbour() {
     ];
     let cluster = MadeCluster { capacity: 120.0, share: 1.0, open: vec![u64::MAX], report: None };
     let mut made = Made { points: Vec::new(), lists, clusters: vec![cluster; 3] };
-    let mut balance = Balance::new(Settings::default());
+    let mut balance = LoadBalancer::new(BalanceConfig::default());
     for _ in 0..300 {
         made.report(&[60.0, 80.0, 60.0]);
-        assert_eq!(made.step(&mut balance, SECOND).moved, 0);
+        assert_eq!(made.step(&mut balance, SECOND).moved_slots, 0);
     }
     made.set_up(1, false);
     let summary = made.step(&mut balance, SECOND);
     let assigned: Vec<f64> = summary.clusters.iter().map(|share| share.assigned).collect();
     // Without the balance the left one would have 140 of 120.
     assert!(assigned[0] <= 0.95 * 120.0 && assigned[1] == 0.0 && assigned[2] <= 0.95 * 120.0, "{assigned:?}");
-    assert_eq!(summary.short, 0.0);
-    let away =
-        |list: usize, rank: u8| (0..64).filter(|&slot| balance.table().first(list, slot) == rank).count();
+    assert_eq!(summary.shortage, 0.0);
+    let away = |list: usize, rank: u8| {
+        (0..64).filter(|&slot| balance.table().start_rank(list, slot) == rank).count()
+    };
     assert_eq!(away(2, 1), 64, "they would lose 70 ms: those who lose 5 make room");
     assert!(away(1, 2) > 20, "{}", away(1, 2));
-    assert_eq!((balance.table().row(0), balance.table().row(3)), (None, None), "nobody else moves");
+    assert_eq!(
+        (balance.table().start_ranks(0), balance.table().start_ranks(3)),
+        (None, None),
+        "nobody else moves"
+    );
 }
 
 #[test]
@@ -521,13 +527,14 @@ fn a_world_that_is_short_of_capacity_is_short_everywhere_alike() {
     let mut made = Made::random(&mut Dice::new(11), 60, 6, 0);
     let per_weight = 0.9 * made.capacity() / made.weight();
     let per_slot: Vec<f64> = made.lists.iter().map(|list| list.weight * per_weight / 64.0).collect();
-    let mut balance = Balance::new(Settings { assumed: 0.9, ..Settings::default() });
+    let mut balance =
+        LoadBalancer::new(BalanceConfig { assumed_utilization: 0.9, ..BalanceConfig::default() });
     (0..2).for_each(|cluster| made.set_up(cluster, false));
     let mut short = 0.0;
     for _ in 0..900 {
         let loads = made.loads(balance.table(), |list| per_slot[list]);
         made.report(&loads);
-        short = made.step(&mut balance, SECOND).short;
+        short = made.step(&mut balance, SECOND).shortage;
     }
     let loads = made.loads(balance.table(), |list| per_slot[list]);
     let used: Vec<f64> = loads.iter().zip(&made.clusters).map(|(load, of)| load / of.capacity).collect();

@@ -12,7 +12,7 @@ use steerdns::health::quality::{PathQuality, PathQualityByFamily, ReportedLoad};
 use steerdns::insight::explain::{Beside, explain};
 use steerdns::serving::bending::{Bending, Measured};
 use steerdns::serving::publisher::Event;
-use steerdns::steering::balance::table::Share;
+use steerdns::steering::balance::output::ClusterBalance;
 
 const CLUSTERS: &str = r#"
 [check.edge]
@@ -144,8 +144,8 @@ fn load(world: &World, cluster: &str, used: f64) -> ReportedLoad {
 }
 
 /// The balance's result for a cluster.
-fn share(world: &World, key: &str) -> Share {
-    world.snapshot.bends.shares[usize::from(world.snapshot.plan.inventory.find_id(key).unwrap().0)]
+fn share(world: &World, key: &str) -> ClusterBalance {
+    world.snapshot.bends.cluster_balances[usize::from(world.snapshot.plan.inventory.find_id(key).unwrap().0)]
 }
 
 /// All clusters report this load once a second.
@@ -261,7 +261,7 @@ fn a_dead_regions_clients_are_divided_so_that_no_neighbour_is_overrun() {
     told_steps(&mut world, &mut bending, [0.6; 4], 2);
     let divided = counts(&world, 64);
     assert!(divided.len() > 1 && !divided.contains_key("jkt"), "{divided:?}");
-    let shares = &world.snapshot.bends.shares;
+    let shares = &world.snapshot.bends.cluster_balances;
     let fullest = |key: &str| {
         let at = usize::from(world.snapshot.plan.inventory.find_id(key).unwrap().0);
         shares[at].assigned / shares[at].capacity
@@ -335,11 +335,11 @@ fn ipv6_that_nobody_uses_is_nobodys_load() {
     let plan = Arc::clone(&world.snapshot.plan);
     let none = Measured { apart: Vec::new(), ways: Vec::new(), loads: Vec::new() };
     steps(&mut world, &mut bending, &none, 2);
-    let shares = &world.snapshot.bends.shares;
+    let shares = &world.snapshot.bends.cluster_balances;
     let capacity: f64 = shares.iter().map(|share| share.capacity).sum();
-    let demand: f64 = shares.iter().map(|share| share.demand).sum();
+    let demand: f64 = shares.iter().map(|share| share.home_demand).sum();
     assert!((demand - 0.6 * capacity).abs() < 0.001 * capacity, "{demand} of {capacity}");
-    let of = |key: &str| shares[usize::from(plan.inventory.find_id(key).unwrap().0)].demand;
+    let of = |key: &str| shares[usize::from(plan.inventory.find_id(key).unwrap().0)].home_demand;
     // Most of IPv6 is unallocated. Without a place, it would count for the first cluster of the file.
     assert!(of("sin") < 0.15 * demand, "{} of {demand}", of("sin"));
     assert!(of("fra") > 0.1 * demand && of("iad") > 0.1 * demand, "{shares:?}");
@@ -347,7 +347,11 @@ fn ipv6_that_nobody_uses_is_nobodys_load() {
     world.order("drain", "jkt", None).unwrap();
     steps(&mut world, &mut bending, &none, 2);
     let sin = usize::from(plan.inventory.find_id("sin").unwrap().0);
-    assert!(world.snapshot.bends.shares[sin].taken > 0, "{:?}", world.snapshot.bends.shares[sin]);
+    assert!(
+        world.snapshot.bends.cluster_balances[sin].taken_slots > 0,
+        "{:?}",
+        world.snapshot.bends.cluster_balances[sin]
+    );
 }
 
 #[test]
@@ -368,7 +372,7 @@ fn what_the_dead_last_said_of_their_load_is_not_held_against_them_nor_blinds_to_
         step(&mut world, &mut bending, &measured);
     }
     let before = share(&world, "jkt");
-    assert!(before.is_known && (before.demand - 50.0).abs() < 2.0, "{before:?}");
+    assert!(before.is_load_known && (before.home_demand - 50.0).abs() < 2.0, "{before:?}");
     // The second node dies: its last report is fresh, but the first node carries everything now.
     let last = said(&world, 0.5).pop().unwrap();
     for target in world.targets("jkt/jkt-2", None) {
@@ -385,7 +389,7 @@ fn what_the_dead_last_said_of_their_load_is_not_held_against_them_nor_blinds_to_
     }
     let after = share(&world, "jkt");
     assert_eq!(after.capacity, 50.0);
-    assert!(after.is_known && after.demand > 45.0, "{after:?}");
+    assert!(after.is_load_known && after.home_demand > 45.0, "{after:?}");
     // An invalid report of one node does not hide the other's.
     for target in world.targets("jkt/jkt-2", None) {
         world.up(&target);
@@ -395,7 +399,7 @@ fn what_the_dead_last_said_of_their_load_is_not_held_against_them_nor_blinds_to_
         step(&mut world, &mut bending, &measured);
     }
     let nonsense = share(&world, "jkt");
-    assert!(nonsense.is_known && (nonsense.demand - 50.0).abs() < 3.0, "{nonsense:?}");
+    assert!(nonsense.is_load_known && (nonsense.home_demand - 50.0).abs() < 3.0, "{nonsense:?}");
 }
 
 #[test]
@@ -411,7 +415,7 @@ fn a_dead_cluster_is_no_evidence_that_nobody_asks_in_whatever_unit_capacities_ar
         }
         // Its last report counts as fresh for a while.
         told_steps(&mut world, &mut bending, [0.6, 0.0, 0.6, 0.6], 25);
-        let lists: f64 = world.snapshot.bends.shares.iter().map(|share| share.assigned).sum();
+        let lists: f64 = world.snapshot.bends.cluster_balances.iter().map(|share| share.assigned).sum();
         let all = before.capacity * 4.0 * 0.6;
         assert!(lists > 0.93 * all, "capacity {unit}: {lists} of {all}");
         assert!(share(&world, "jkt").capacity < before.capacity / 100.0, "capacity {unit}");
@@ -469,10 +473,11 @@ fn two_that_began_at_different_times_assume_the_same() {
         world.up(&target);
     }
     steps(&mut world, &mut early, &none, 300);
-    let by_early = world.snapshot.bends.shares.clone();
+    let by_early = world.snapshot.bends.cluster_balances.clone();
     steps(&mut world, &mut late, &none, 2);
-    let demands = |shares: &[Share]| shares.iter().map(|share| share.demand).collect::<Vec<_>>();
-    assert_eq!(demands(&by_early), demands(&world.snapshot.bends.shares));
+    let demands =
+        |shares: &[ClusterBalance]| shares.iter().map(|share| share.home_demand).collect::<Vec<_>>();
+    assert_eq!(demands(&by_early), demands(&world.snapshot.bends.cluster_balances));
 }
 
 #[test]
@@ -481,7 +486,7 @@ fn clusters_that_no_service_uses_carry_nobody() {
     let mut world = world("clusters = [\"sin\", \"jkt\", \"bkk\", \"fra\"]\n", more);
     let none = Measured { apart: Vec::new(), ways: Vec::new(), loads: Vec::new() };
     steps(&mut world, &mut Bending::default(), &none, 2);
-    let demand: f64 = world.snapshot.bends.shares.iter().map(|share| share.demand).sum();
+    let demand: f64 = world.snapshot.bends.cluster_balances.iter().map(|share| share.home_demand).sum();
     assert!((demand - 240.0).abs() < 0.1, "{demand}");
 }
 
@@ -496,16 +501,19 @@ fn whoever_leaves_for_a_better_way_fills_nobody() {
     let mut world = world("quality = {}\n", "");
     let mut bending = Bending::default();
     told_steps(&mut world, &mut bending, [0.6; 4], 3);
-    let before = world.snapshot.bends.shares.clone();
+    let before = world.snapshot.bends.cluster_balances.clone();
     steps(&mut world, &mut bending, &bad_way(90.0), 120);
     let by_cluster = counts(&world, 64);
     assert!(by_cluster["sin"] > 500 && by_cluster["bkk"] > 500 && by_cluster["jkt"] > 500, "{by_cluster:?}");
     for (key, before) in [("sin", before[0]), ("bkk", before[2]), ("fra", before[3])] {
         let share = share(&world, key);
         assert!(share.assigned <= 0.8 * share.capacity + 1.0, "{key}: {share:?}");
-        assert!((share.demand - before.demand).abs() < 0.1, "strangers are nobody's own: {key} {share:?}");
+        assert!(
+            (share.home_demand - before.home_demand).abs() < 0.1,
+            "strangers are nobody's own: {key} {share:?}"
+        );
     }
-    assert_eq!(world.snapshot.bends.short, 0.0);
+    assert_eq!(world.snapshot.bends.shortage, 0.0);
     assert_eq!(
         (counts(&world, 16), counts(&world, 128)),
         (all("sin"), all("bkk")),
@@ -528,7 +536,7 @@ fn while_no_cluster_says_how_full_it_is_everybody_gets_the_nearest_that_is_up() 
             }
             steps(&mut world, &mut bending, &bad_way(rise_ms), 120);
             seen.push([16, 64, 128, 192].map(|first| counts(&world, first)));
-            assert_eq!(world.snapshot.bends.short, 0.0, "a shortage that nobody reported");
+            assert_eq!(world.snapshot.bends.shortage, 0.0, "a shortage that nobody reported");
         }
         seen
     });
@@ -592,7 +600,7 @@ fn an_edited_file_moves_nobody_and_forgets_nothing() {
         step(&mut world, &mut bending, &measured);
     }
     let before = [16, 64, 128, 192].map(|first| counts(&world, first));
-    let (demand, price) = (share(&world, "sin").demand, share(&world, "sin").price_ms);
+    let (demand, price) = (share(&world, "sin").home_demand, share(&world, "sin").price_ms);
     // Another cluster at the top of the file, which shifts all ids, and another service.
     let aaa = "[cluster.aaa]\nplace = [-33.9, 151.2]\ncheck = \"edge\"\ncapacity = 50\nnode.aaa-1 = [\"192.0.2.91\"]\n";
     let text = CLUSTERS.replacen("[cluster.sin]", &format!("{aaa}[cluster.sin]"), 1);
@@ -609,7 +617,7 @@ fn an_edited_file_moves_nobody_and_forgets_nothing() {
     assert_eq!([16, 64, 128, 192].map(|first| counts(&world, first)), before, "and behind it");
     let now = share(&world, "sin");
     assert!(
-        now.is_known && (now.demand / demand - 1.0).abs() < 0.05 && now.price_ms > 0.0,
+        now.is_load_known && (now.home_demand / demand - 1.0).abs() < 0.05 && now.price_ms > 0.0,
         "{demand} {price}: {now:?}"
     );
 }

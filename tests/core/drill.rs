@@ -373,7 +373,7 @@ fn what_a_drill_says_is_what_clients_then_get() {
         let mut asked = 0;
         while asked < CLIENTS {
             let network = Ipv4Addr::from((dice.next() as u32) & 0xffff_ff00);
-            let is_public = steerdns::steering::client::unroutable(network.into()).is_none();
+            let is_public = steerdns::steering::client::unroutable_prefix_len(network.into()).is_none();
             if !is_public || *places.lookup(network.into()) == Default::default() {
                 continue;
             }

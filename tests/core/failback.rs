@@ -11,7 +11,7 @@ use steerdns::insight::alert::standing::of_snapshot;
 use steerdns::serving::plan::{Placed, Plan, Route};
 use steerdns::serving::publisher::Event;
 use steerdns::serving::publisher::news::FailbackNews;
-use steerdns::steering::choose::Standing;
+use steerdns::steering::choose::PoolStatus;
 
 use crate::support::world::{Files, World};
 
@@ -263,7 +263,7 @@ proptest! {
             for route in &snapshot.plan.routes {
                 let pools = snapshot.pools.iter().map(|pools| &pools.pools[usize::from(route.kind)]);
                 let clusters = snapshot.plan.inventory.clusters.iter().zip(pools);
-                let up: Vec<_> = clusters.filter(|(_, pool)| pool.pool.standing == Standing::Up).collect();
+                let up: Vec<_> = clusters.filter(|(_, pool)| pool.pool.status == PoolStatus::Up).collect();
                 let open = up.iter().find(|(_, pool)| pool.held_back.is_none());
                 if let Some((cluster, _)) = open.or(up.first()) {
                     prop_assert_eq!(answers(&world, route), cluster.key.to_string());

@@ -46,7 +46,7 @@ fn answer(snapshot: &Snapshot, route: &Route, client: IpAddr) -> (String, Vec<u8
     let of = snapshot.plan.client(route, Some(&subnet), client);
     let placed = snapshot.plan.place(route, &of);
     let choice = snapshot.choose(route, &placed).unwrap();
-    let octets = snapshot.addresses(route, &choice, placed.slot, of.whose, 0).octets().to_vec();
+    let octets = snapshot.addresses(route, &choice, placed.slot, of.source, 0).as_bytes().to_vec();
     (snapshot.plan.inventory.cluster(choice.cluster).key.to_string(), octets)
 }
 

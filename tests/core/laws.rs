@@ -20,8 +20,8 @@ use steerdns::serving::answer::worker::{Reply, Transport, Worker};
 use steerdns::serving::plan::Plan;
 use steerdns::serving::publisher::{Event, Publisher};
 use steerdns::serving::snapshot::Snapshot;
-use steerdns::steering::choose::Reason;
-use steerdns::steering::client::{Client as By, PlacedNetworks, Whose};
+use steerdns::steering::choose::ChoiceReason;
+use steerdns::steering::client::{AddressSource, LocatedNetworks, SteeringClient as By};
 
 /// The service's TTL in these worlds.
 const TTL_S: u32 = 20;
@@ -198,8 +198,8 @@ pub(crate) fn client() -> impl Strategy<Value = Client> {
 /// Whether the client subnet decides the answer: it is on the public internet, as far as known.
 pub(crate) fn decides((address, bits): Client) -> bool {
     let client =
-        By::new(ClientSubnet::new(address, bits).as_ref(), IpAddr::V4(v4(0)), &PlacedNetworks::default());
-    matches!(client.whose, Whose::Subnet { .. })
+        By::new(ClientSubnet::new(address, bits).as_ref(), IpAddr::V4(v4(0)), &LocatedNetworks::default());
+    matches!(client.source, AddressSource::Subnet { .. })
 }
 
 /// A client that equals another one up to a bit, so that their networks may overlap.
@@ -640,7 +640,7 @@ proptest! {
             for qtype in QTYPES {
                 let answer = ask(&world, &question("s.x.test.", qtype, client));
                 let served = answer.fact.unwrap().steered;
-                let is_by_verdicts = served.is_some_and(|served| served.reason != Reason::ServeAll);
+                let is_by_verdicts = served.is_some_and(|served| served.reason != ChoiceReason::ServeAll);
                 let held = world.snapshot.pools.iter().flat_map(|pools| &pools.targets);
                 let given = set(&answer);
                 // `standing` is in doubt for nodes in hold-down too, which answer where their cluster needs them.

@@ -8,11 +8,11 @@ use std::time::Duration;
 use steerdns::places::cluster::{Cluster, ClusterId, Inventory};
 use steerdns::places::geo::location::{Country, GeoLocation, GeoPoint};
 use steerdns::places::geo::location_table::{LocationRange, LocationTable};
-use steerdns::steering::learn::samples::Samples;
-use steerdns::steering::learn::{Account, Lesson, learn};
-use steerdns::steering::rank::rank;
-use steerdns::steering::ranker::estimate_ms;
-use steerdns::steering::rules::{Policy, RttFrom, Spread};
+use steerdns::steering::learn::samples::SampleCollector;
+use steerdns::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
+use steerdns::steering::rank::rank_clusters;
+use steerdns::steering::ranker::estimate_rtt_ms;
+use steerdns::steering::rules::{Policy, RttSource, SpreadPrefixLen};
 
 use crate::support::dice::Dice;
 
@@ -68,14 +68,14 @@ fn places() -> LocationTable {
     places
 }
 
-fn learnt(detour: Detour, liars: usize) -> Lesson {
-    learn(sampled(detour, liars, |_| true), &places(), &inventory(), 1_000_000)
+fn learnt(detour: Detour, liars: usize) -> LearnedRttTable {
+    learn_rtt_table(sampled(detour, liars, |_| true), &places(), &inventory(), 1_000_000)
 }
 
 /// The round-trip time that the distance suggests.
 fn estimated(town: usize, cluster: usize) -> f64 {
     let point = |(_, lat, lon): (&str, f64, f64)| GeoPoint::new(lat, lon).unwrap();
-    estimate_ms(point(TOWNS[town]).distance_km(point(CLUSTERS[cluster])))
+    estimate_rtt_ms(point(TOWNS[town]).distance_km(point(CLUSTERS[cluster])))
 }
 
 /// Town, carrier, network and cluster of all routes that are measured: those of half of the networks.
@@ -89,8 +89,8 @@ fn routes() -> impl Iterator<Item = (usize, u32, u32, usize)> {
 }
 
 /// Samples of the carriers that `sends`, of yesterday and of the last hour. One network in `liars` sends any time; 0: none.
-fn sampled(detour: Detour, liars: usize, sends: fn(u32) -> bool) -> Samples {
-    let (mut samples, mut dice, mut lies) = (Samples::new(HOUR), Dice::new(1), false);
+fn sampled(detour: Detour, liars: usize, sends: fn(u32) -> bool) -> SampleCollector {
+    let (mut samples, mut dice, mut lies) = (SampleCollector::new(HOUR), Dice::new(1), false);
     for (town, carrier, network, cluster) in routes().filter(|route| sends(route.1)) {
         if cluster == 0 {
             lies = liars > 0 && dice.below(liars) == 0;
@@ -104,32 +104,32 @@ fn sampled(detour: Detour, liars: usize, sends: fn(u32) -> bool) -> Samples {
             let ms = if lies { 1.0 + dice.below(400) as f64 } else { true_ms };
             let at = if is_late { NOW - sample } else { NOW - 24 * HOUR - sample };
             let host = IpAddr::from(address(town, carrier, network));
-            samples.add(host, ClusterId(cluster as u16), (ms * 1000.0) as u32, Some(at));
+            samples.add_sample(host, ClusterId(cluster as u16), (ms * 1000.0) as u32, Some(at));
         }
     }
     samples
 }
 
 /// The first cluster of viewers whose networks sent no samples, by town and carrier, with the table in their policy.
-fn served(learnt: &Lesson) -> Vec<[&'static str; 4]> {
+fn served(learnt: &LearnedRttTable) -> Vec<[&'static str; 4]> {
     let (inventory, places) = (inventory(), places());
     let policy = Policy {
         key: "all".into(),
         clusters: (0..3).map(ClusterId).collect(),
         rules: Vec::new(),
         shares: Vec::new(),
-        share: None,
-        spread: Spread::default(),
+        default_share: None,
+        spread: SpreadPrefixLen::default(),
         ecs: true,
-        rtt: learnt.rows.clone(),
-        measured: None,
+        rtt_rows: learnt.rows.clone(),
+        rtt_date: None,
         rtt_margin: Duration::from_millis(5),
         quality: None,
         vantages: [].into(),
     };
     let first = |town: usize, carrier: u32| {
         let network = address(town, carrier, NETWORKS - 1).into();
-        let ranking = rank(&policy, &policy.clusters, &inventory, places.lookup(network), network);
+        let ranking = rank_clusters(&policy, &policy.clusters, &inventory, places.lookup(network), network);
         CLUSTERS[usize::from(ranking.order[0].cluster.0)].0
     };
     (0..TOWNS.len()).map(|town| CARRIERS.map(|carrier| first(town, carrier))).collect()
@@ -143,7 +143,7 @@ fn without_detours_everybody_stays_at_the_nearest_cluster_whatever_a_tenth_of_li
     for liars in [0, 10] {
         let learnt = learnt(|_, _, _, _| 0.0, liars);
         assert_eq!(served(&learnt), NEAREST);
-        assert!(learnt.account.countries == 3 && learnt.account.proxied.is_empty(), "{:?}", learnt.account);
+        assert!(learnt.stats.countries == 3 && learnt.stats.proxied.is_empty(), "{:?}", learnt.stats);
     }
 }
 
@@ -156,8 +156,9 @@ fn a_carrier_that_takes_a_detour_goes_elsewhere_in_that_country_and_its_neighbou
         assert_eq!(served(&learnt(detour, liars)), [["sin", "bkk", "sin", "sin"], NEAREST[1], NEAREST[2]]);
     }
     let learnt = learnt(detour, 0);
-    let of_carriers = learnt.rows.iter().filter(|row| matches!(row.from, RttFrom::Carrier(..)));
-    let of_carriers: Vec<_> = of_carriers.map(|row| (row.from.to_string(), row.to, row.only_in)).collect();
+    let of_carriers = learnt.rows.iter().filter(|row| matches!(row.source, RttSource::Carrier(..)));
+    let of_carriers: Vec<_> =
+        of_carriers.map(|row| (row.source.to_string(), row.cluster, row.country_filter)).collect();
     // Indonesia's town is 290 km away, and has viewers of the same AS number.
     assert_eq!(of_carriers, [("AS64501;3.1;101.7".into(), ClusterId(SIN as u16), Country::parse("MY"))]);
 }
@@ -170,9 +171,14 @@ fn a_carrier_whose_last_mile_is_slow_stays_although_it_measured_one_cluster_alon
     {
         // A mobile network: 40 ms more at best, and mostly 30 ms of queues on top, at any hour.
         let ms = if sample == 19 { 50 } else { 80 };
-        samples.add(address(0, 64503, network).into(), ClusterId(0), ms * 1000, Some(NOW - sample * 600));
+        samples.add_sample(
+            address(0, 64503, network).into(),
+            ClusterId(0),
+            ms * 1000,
+            Some(NOW - sample * 600),
+        );
     }
-    assert_eq!(served(&learn(samples, &places(), &inventory(), 1000)), NEAREST);
+    assert_eq!(served(&learn_rtt_table(samples, &places(), &inventory(), 1000)), NEAREST);
 }
 
 #[test]
@@ -180,12 +186,12 @@ fn one_network_of_a_large_carrier_does_not_move_the_others() {
     let mut samples =
         sampled(|_, _, cluster, _| if cluster == SIN { 15.0 } else { 0.0 }, 0, |carrier| carrier != 64503);
     for network in 0..NETWORKS / 2 {
-        samples.add(address(0, 64503, network).into(), ClusterId(0), 27_000, None);
+        samples.add_sample(address(0, 64503, network).into(), ClusterId(0), 27_000, None);
     }
     // As fast as light allows.
-    samples.add(address(0, 64503, 0).into(), ClusterId(1), 12_000, None);
-    let learnt = learn(samples, &places(), &inventory(), 1000);
-    assert!(learnt.rows.iter().all(|row| matches!(row.from, RttFrom::Point(_))), "{:?}", learnt.rows);
+    samples.add_sample(address(0, 64503, 0).into(), ClusterId(1), 12_000, None);
+    let learnt = learn_rtt_table(samples, &places(), &inventory(), 1000);
+    assert!(learnt.rows.iter().all(|row| matches!(row.source, RttSource::Point(_))), "{:?}", learnt.rows);
 }
 
 #[test]
@@ -194,9 +200,12 @@ fn a_city_keeps_its_own_route_however_many_networks_its_carriers_have_elsewhere(
     // All towns are of one country.
     places.locations.iter_mut().skip(1).for_each(|place| place.country = Country::parse("MY"));
     let detour: Detour = |town, _, cluster, _| if (town, cluster) == (2, SIN) { 120.0 } else { 0.0 };
-    let Lesson { rows, .. } = learn(sampled(detour, 0, |_| true), &places, &inventory(), 1000);
-    let to_sin =
-        rows.iter().filter(|row| row.to == ClusterId(0)).map(|row| (row.from.to_string(), row.ms > 100.0));
+    let LearnedRttTable { rows, .. } =
+        learn_rtt_table(sampled(detour, 0, |_| true), &places, &inventory(), 1000);
+    let to_sin = rows
+        .iter()
+        .filter(|row| row.cluster == ClusterId(0))
+        .map(|row| (row.source.to_string(), row.ms > 100.0));
     assert_eq!(to_sin.collect::<Vec<_>>(), [("1.8;101.55".into(), false), ("4.9;114.9".into(), true)]);
 }
 
@@ -211,7 +220,7 @@ fn a_cluster_that_is_slow_because_it_is_full_is_not_far_away() {
     // For half of the time, and just now.
     let detour: Detour = |_, _, cluster, is_late| if cluster == SIN && is_late { 80.0 } else { 0.0 };
     let learnt = learnt(detour, 10);
-    assert_eq!((served(&learnt), learnt.account.risen), (NEAREST.into(), 0));
+    assert_eq!((served(&learnt), learnt.stats.slowed_routes), (NEAREST.into(), 0));
 }
 
 #[test]
@@ -224,13 +233,13 @@ fn a_detour_that_one_carrier_takes_this_evening_counts_this_evening() {
     };
     let learnt = learnt(detour, 0);
     assert_eq!(served(&learnt), [NEAREST[0], ["sin", "sin", "bkk", "sin"], NEAREST[2]]);
-    assert_eq!(learnt.account.risen, 1);
+    assert_eq!(learnt.stats.slowed_routes, 1);
 }
 
 #[test]
 fn times_that_light_cannot_reach_tell_of_a_proxy_or_of_a_wrong_place() {
     let (inventory, places) = (inventory(), places());
-    let mut samples = Samples::new(0);
+    let mut samples = SampleCollector::new(0);
     for network in 0..NETWORKS {
         for cluster in 0..3 {
             // Frankfurt's log has the times to a proxy beside it. One network is in Europe, whatever the database says.
@@ -239,19 +248,19 @@ fn times_that_light_cannot_reach_tell_of_a_proxy_or_of_a_wrong_place() {
                 (_, 0) => 2,
                 _ => 60,
             };
-            samples.add(address(2, 64500, network).into(), ClusterId(cluster), ms * 1000, None);
+            samples.add_sample(address(2, 64500, network).into(), ClusterId(cluster), ms * 1000, None);
         }
     }
-    samples.add([8, 8, 8, 8].into(), ClusterId(0), 1000, None);
-    let Lesson { account, .. } = learn(samples, &places, &inventory, 1_000_000);
-    let expected = Account {
+    samples.add_sample([8, 8, 8, 8].into(), ClusterId(0), 1000, None);
+    let LearnedRttTable { stats: account, .. } = learn_rtt_table(samples, &places, &inventory, 1_000_000);
+    let expected = LearnStats {
         networks: 15,
-        one_of: 1,
-        unplaced: 1,
-        elsewhere: 1,
+        sampling_interval: 1,
+        unlocated: 1,
+        implausible: 1,
         proxied: vec![ClusterId(2)],
         countries: 1,
-        ..Account::default()
+        ..LearnStats::default()
     };
     assert_eq!(account, expected);
 }
@@ -259,14 +268,14 @@ fn times_that_light_cannot_reach_tell_of_a_proxy_or_of_a_wrong_place() {
 #[test]
 fn a_table_that_would_be_too_long_lacks_rows_of_carriers_first() {
     let detour: Detour = |_, carrier, cluster, _| if (carrier, cluster) == (64501, SIN) { 80.0 } else { 0.0 };
-    let learnt = |rows_max| learn(sampled(detour, 0, |_| true), &places(), &inventory(), rows_max);
+    let learnt = |rows_max| learn_rtt_table(sampled(detour, 0, |_| true), &places(), &inventory(), rows_max);
     let (all, cut) = (learnt(100), learnt(10));
     assert_eq!(
-        (all.rows.len(), all.account.left_out),
+        (all.rows.len(), all.stats.dropped_rows),
         (9 + 3, 0),
         "a row for each cluster and town, and one carrier in each"
     );
-    assert_eq!((&cut.rows[..9], cut.rows.len(), cut.account.left_out), (&all.rows[..9], 10, 2));
+    assert_eq!((&cut.rows[..9], cut.rows.len(), cut.stats.dropped_rows), (&all.rows[..9], 10, 2));
 }
 
 #[test]
@@ -306,15 +315,20 @@ fn in_a_week_of_evenings_a_carrier_leaves_once_and_returns_once_each_day_and_nob
             late.pop_front();
         }
         // The fastest times of the days before.
-        let mut samples = Samples::new(HOUR);
+        let mut samples = SampleCollector::new(HOUR);
         for (town, carrier, network, cluster) in routes() {
             let micros = ((estimated(town, cluster) + 5.0) * 1000.0) as u32;
-            samples.add(address(town, carrier, network).into(), ClusterId(cluster as u16), micros, None);
+            samples.add_sample(
+                address(town, carrier, network).into(),
+                ClusterId(cluster as u16),
+                micros,
+                None,
+            );
         }
         late.iter().for_each(|&(network, cluster, micros, at)| {
-            samples.add(network.into(), cluster, micros, Some(at))
+            samples.add_sample(network.into(), cluster, micros, Some(at))
         });
-        let next = served(&learn(samples, &places, &inventory, 1000));
+        let next = served(&learn_rtt_table(samples, &places, &inventory, 1000));
         for (town, carrier) in (0..TOWNS.len()).flat_map(|town| (0..4).map(move |carrier| (town, carrier))) {
             if next[town][carrier] != chosen[town][carrier] {
                 moves.push((town, carrier, next[town][carrier], f64::from(quarter % 96) / 4.0));

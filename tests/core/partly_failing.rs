@@ -41,7 +41,7 @@ fn world(partly: &[(&str, u32)]) -> World {
 /// For each cluster, in how many slots each of its nodes answers, and whether the cluster takes its clients.
 fn answering(world: &World) -> Vec<(Vec<u8>, bool)> {
     let pools = world.snapshot.pools.iter().map(|pools| &pools.pools[0]);
-    pools.map(|pool| (pool.slots.to_vec(), pool.pool.takes(0))).collect()
+    pools.map(|pool| (pool.slots.to_vec(), pool.pool.accepts_slot(0))).collect()
 }
 
 fn said(conditions: &[Condition]) -> Vec<(Kind, &str)> {

@@ -16,7 +16,7 @@ use steerdns::health::target::{ProbeTarget, TargetKey};
 use steerdns::health::verdict::{FailureCause, ProbeResult, TimedProbeResult, Verdict};
 use steerdns::serving::bending::{Bending, Measured};
 use steerdns::serving::publisher::Event;
-use steerdns::steering::bend::{PENALTY_HOLD, PENALTY_RELEASE};
+use steerdns::steering::rerank::{PENALTY_HOLD, PENALTY_RELEASE};
 
 fn path(loss: f64, rtt_ms: u64, answers: &'static [u32]) -> Path {
     Path { loss: Loss::Even(loss), rtt: Duration::from_millis(rtt_ms), jitter: 0.3, answers }

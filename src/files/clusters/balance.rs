@@ -2,7 +2,7 @@
 
 use crate::files::document::Table;
 use crate::files::issue::{At, Issue};
-use crate::steering::balance::settings::{Marks, Settings};
+use crate::steering::balance::settings::{BalanceConfig, LoadWatermarks};
 
 /// How load is balanced.
 #[derive(Clone, Debug)]
@@ -12,7 +12,7 @@ pub struct Balancing {
     /// Whether `enabled` is false.
     pub is_off: bool,
     /// The settings.
-    pub settings: Settings,
+    pub settings: BalanceConfig,
 }
 
 /// Takes `[balance]` from clusters.toml.
@@ -23,21 +23,21 @@ pub fn balance(root: &mut Table<'_>, issues: &mut Vec<Issue>) -> Balancing {
     let is_off = !table.flag("enabled", issues);
     let written = table.peek("low").or_else(|| table.peek("high"));
     let (low, high) = (table.number("low", issues), table.number("high", issues));
-    let marks = Marks::new(low, high);
+    let marks = LoadWatermarks::new(low, high);
     if let (None, Some(value)) = (marks, written) {
         let what = format!("`low` is {low}, and `high` is {high}");
         issues.push(Issue::error(value.at, what).remedy("`low` must not exceed `high`"));
     }
-    let settings = Settings {
-        marks: marks.unwrap_or_default(),
-        assumed: table.number("assumed", issues),
-        hold: table.duration("hold", issues),
-        follow: table.duration("follow", issues),
+    let settings = BalanceConfig {
+        watermarks: marks.unwrap_or_default(),
+        assumed_utilization: table.number("assumed", issues),
+        hold_time: table.duration("hold", issues),
+        follow_time: table.duration("follow", issues),
         damping: table.duration("damping", issues),
-        expiry: table.duration("expiry", issues),
-        memory: table.duration("memory", issues),
+        report_expiry: table.duration("expiry", issues),
+        demand_retention: table.duration("memory", issues),
     };
-    if settings.hold < settings.follow {
+    if settings.hold_time < settings.follow_time {
         let issue = Issue::error(table.at().clone(), "`hold` is shorter than `follow`");
         issues.push(issue.remedy("clients must be able to follow before a slot moves again"));
     }

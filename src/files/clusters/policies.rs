@@ -11,7 +11,7 @@ use crate::files::issue::{At, Issue};
 use crate::files::text::codes;
 use crate::files::text::networks;
 use crate::places::geo::location::Prefix;
-use crate::steering::rules::{From, QualityWeight, Spread};
+use crate::steering::rules::{ClientMatch, QualityWeight, SpreadPrefixLen};
 
 /// A policy as it is written: clusters are still names, not ids, and the files that it names are not read yet.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub struct WrittenPolicy {
     /// How the policy divides clients among clusters.
     pub share: Option<WrittenShare>,
     /// The widest network whose clients share a slot.
-    pub spread: Spread,
+    pub spread: SpreadPrefixLen,
     /// Whether EDNS Client Subnet is used.
     pub ecs: bool,
     /// The table of measured round-trip times.
@@ -44,7 +44,7 @@ impl WrittenPolicy {
             clusters: Some(clusters),
             rules: Vec::new(),
             share: None,
-            spread: Spread::default(),
+            spread: SpreadPrefixLen::default(),
             ecs: true,
             rtt: None,
             rtt_margin: Duration::ZERO,
@@ -59,7 +59,7 @@ pub struct WrittenRule {
     /// Where the rule begins.
     pub at: At,
     /// The clients that the rule matches, but for those of `prefix_file`.
-    pub from: From,
+    pub from: ClientMatch,
     /// The prefixes of `from`, and where each is written.
     pub prefixes: Vec<Written<Prefix>>,
     /// The file of further prefixes.
@@ -153,9 +153,9 @@ pub(in crate::files) fn clusters(
     value.written(each_once(clusters, issues))
 }
 
-fn spread(policy: &mut Table<'_>, issues: &mut Vec<Issue>) -> Spread {
+fn spread(policy: &mut Table<'_>, issues: &mut Vec<Issue>) -> SpreadPrefixLen {
     let mut table = policy.part("spread", issues);
-    let spread = Spread { ipv4: table.whole("ipv4", issues), ipv6: table.whole("ipv6", issues) };
+    let spread = SpreadPrefixLen { ipv4: table.whole("ipv4", issues), ipv6: table.whole("ipv6", issues) };
     table.finish(issues);
     spread
 }
@@ -165,7 +165,7 @@ fn rule(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenRule> {
     let at = table.at().clone();
     let mut rule = WrittenRule {
         at: at.clone(),
-        from: From::default(),
+        from: ClientMatch::default(),
         prefixes: Vec::new(),
         prefix_file: None,
         is_for_everyone: true,
@@ -236,7 +236,10 @@ fn from(value: &Value<'_>, rule: &mut WrittenRule, issues: &mut Vec<Issue>) {
 }
 
 /// Takes the keys that match clients, and returns them; the prefixes also with where each is written.
-pub(in crate::files) fn whom(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> (From, Vec<Written<Prefix>>) {
+pub(in crate::files) fn whom(
+    table: &mut Table<'_>,
+    issues: &mut Vec<Issue>,
+) -> (ClientMatch, Vec<Written<Prefix>>) {
     fn all<'d, T>(
         table: &mut Table<'d>,
         key: &'static str,
@@ -250,7 +253,7 @@ pub(in crate::files) fn whom(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> 
         networks::prefix(element, issues).map(|prefix| element.written(prefix))
     };
     let prefixes = all(table, "prefix", issues, written);
-    let from = From {
+    let from = ClientMatch {
         continents: all(table, "continent", issues, codes::continent),
         countries: all(table, "country", issues, codes::country),
         subdivisions: all(table, "subdivision", issues, codes::subdivision),
@@ -282,7 +285,7 @@ mod tests {
              asn = [7713], prefix = [\"192.0.2.0/24\"], prefix_file = \"telco.txt\" }\nprefer = [\"jkt\", \"sin\"]\n\
              [[policy.p.rule]]\nonly = [\"jkt\", [\"sin\", \"bkk\"]]",
         );
-        assert_eq!(policy.spread, Spread { ipv4: 16, ipv6: 48 });
+        assert_eq!(policy.spread, SpreadPrefixLen { ipv4: 16, ipv6: 48 });
         assert!(!policy.ecs && policy.clusters.is_none());
         assert_eq!(policy.rtt.as_ref().map(|rtt| rtt.value.clone()), Some("zones/../geoip/rtt.csv".into()));
         assert_eq!(policy.rtt_margin, Duration::from_millis(5));

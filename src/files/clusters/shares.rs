@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::files::document::{Value, Written};
 use crate::files::issue::{At, Issue};
 use crate::files::text::words::shown;
-use crate::steering::slots::PARTS;
+use crate::steering::slots::SHARE_BUCKETS;
 
 /// The word for all clusters of a policy that have nodes of their own.
 pub const OWN: &str = "own";
@@ -42,7 +42,7 @@ pub fn share(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenShare>
     if issues.len() > told {
         return None;
     }
-    if end != u32::from(PARTS) {
+    if end != u32::from(SHARE_BUCKETS) {
         let what = format!("the shares add up to {} %, not to 100", f64::from(end) / 10.0);
         let remedy = match groups.last() {
             None => "e.g. `share = { own = 90, cdn-a = 10 }`".to_owned(),
@@ -57,7 +57,7 @@ pub fn share(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenShare>
         issues.push(Issue::error(value.at.clone(), what).remedy(remedy));
         return None;
     }
-    let part = |at: u32| u16::try_from(at).unwrap_or(PARTS);
+    let part = |at: u32| u16::try_from(at).unwrap_or(SHARE_BUCKETS);
     let groups = groups.into_iter().map(|(name, parts)| (name, part(parts.start)..part(parts.end)));
     Some(WrittenShare { at: value.at.clone(), groups: groups.collect() })
 }

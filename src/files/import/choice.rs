@@ -2,7 +2,7 @@
 
 use super::draft::{Rule, Site};
 use crate::places::geo::location::Prefix;
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// The most rules of a combined choice: those of its parts multiply.
 pub(super) const RULES_MAX: usize = 1000;
@@ -17,8 +17,11 @@ pub(super) struct Choice {
 impl Choice {
     /// Every client gets the first of these sites that is up.
     pub(super) fn ordered(sites: Vec<Site>) -> Choice {
-        let rules =
-            if sites.is_empty() { Vec::new() } else { vec![Rule::ordered(From::default(), 0..sites.len())] };
+        let rules = if sites.is_empty() {
+            Vec::new()
+        } else {
+            vec![Rule::ordered(ClientMatch::default(), 0..sites.len())]
+        };
         Choice { sites, rules }
     }
 
@@ -38,7 +41,7 @@ impl Choice {
 
     /// Whether one rule holds for all clients.
     pub(super) fn is_for_all(&self) -> bool {
-        self.rules.len() == 1 && self.rules[0].from == From::default()
+        self.rules.len() == 1 && self.rules[0].from == ClientMatch::default()
     }
 
     /// Appends the sites of `next` to those of each rule: they answer when all before them are down.
@@ -50,7 +53,7 @@ impl Choice {
         }
         let mut rules: Vec<Rule> = both(&self.rules, &next).take(RULES_MAX).collect();
         // A client that matches no rule of `next` keeps the sites that it had.
-        if next.iter().all(|rule| rule.from != From::default()) {
+        if next.iter().all(|rule| rule.from != ClientMatch::default()) {
             rules.append(&mut self.rules);
         }
         self.rules = rules;
@@ -77,7 +80,7 @@ impl Choice {
     }
 
     /// Restricts all rules to the clients that `from` matches.
-    pub(super) fn within(mut self, from: &From) -> Choice {
+    pub(super) fn within(mut self, from: &ClientMatch) -> Choice {
         self.rules.retain_mut(|rule| {
             let common = common(&rule.from, from);
             common.is_some_and(|common| {
@@ -123,7 +126,7 @@ fn overlaps(ones: &[Prefix], others: &[Prefix]) -> Option<Vec<Prefix>> {
 }
 
 /// The clients that match both `one` and `other`; `None`: there are none.
-pub(super) fn common(one: &From, other: &From) -> Option<From> {
+pub(super) fn common(one: &ClientMatch, other: &ClientMatch) -> Option<ClientMatch> {
     fn common<T: Clone + PartialEq>(one: &[T], other: &[T]) -> Option<Vec<T>> {
         if one.is_empty() || other.is_empty() {
             return Some([one, other].concat());
@@ -131,7 +134,7 @@ pub(super) fn common(one: &From, other: &From) -> Option<From> {
         let common: Vec<T> = one.iter().filter(|value| other.contains(value)).cloned().collect();
         (!common.is_empty()).then_some(common)
     }
-    Some(From {
+    Some(ClientMatch {
         continents: common(&one.continents, &other.continents)?,
         countries: common(&one.countries, &other.countries)?,
         subdivisions: common(&one.subdivisions, &other.subdivisions)?,

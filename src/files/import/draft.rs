@@ -15,7 +15,7 @@ use crate::files::issue::{At, Issue, Source};
 use crate::health::check::HealthCheck;
 use crate::places::cluster::IpFamily;
 use crate::places::geo::location::GeoPoint;
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// All that is read from a source.
 #[derive(Default)]
@@ -116,7 +116,7 @@ pub(super) struct Target {
 /// Some clients, and the only sites that they get.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rule {
-    pub(super) from: From,
+    pub(super) from: ClientMatch,
     /// Indexes of the service's sites, in groups: the first group with a site that is up answers, with its nearest one.
     pub(super) sites: Vec<Vec<usize>>,
     /// The sites among which the rule's clients are divided, whichever is nearest, each with its tenths of a percent;
@@ -189,12 +189,12 @@ impl Node {
 
 impl Rule {
     /// A rule for these sites one after the other: the first that is up answers.
-    pub(super) fn ordered(from: From, sites: impl IntoIterator<Item = usize>) -> Rule {
+    pub(super) fn ordered(from: ClientMatch, sites: impl IntoIterator<Item = usize>) -> Rule {
         Rule { from, sites: sites.into_iter().map(|site| vec![site]).collect(), ..Rule::default() }
     }
 
     /// A rule by which the nearest of these sites answers.
-    pub(super) fn nearest(from: From, sites: impl IntoIterator<Item = usize>) -> Rule {
+    pub(super) fn nearest(from: ClientMatch, sites: impl IntoIterator<Item = usize>) -> Rule {
         Rule { from, sites: vec![sites.into_iter().collect()], ..Rule::default() }
     }
 
@@ -287,7 +287,7 @@ impl Service {
     /// The service's sites and rules. Where it has no rules, one says the same: every client gets the nearest site.
     fn choice(&self) -> Choice {
         let rules = match self.rules.is_empty() {
-            true => vec![Rule::nearest(From::default(), 0..self.sites.len())],
+            true => vec![Rule::nearest(ClientMatch::default(), 0..self.sites.len())],
             false => self.rules.clone(),
         };
         Choice { sites: self.sites.clone(), rules }

@@ -15,7 +15,7 @@ use crate::files::zone::Dialect;
 use crate::files::zone::ttl::seconds;
 use crate::places::cluster::IpFamily;
 use crate::places::geo::location::{Continent, Country, Prefix, Subdivision};
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// The default of `storage`, the directory of Knot's zone files.
 const STORAGE: &str = "/var/lib/knot";
@@ -247,8 +247,8 @@ fn otherwise(service: &mut Service, zone: &mut Zone) {
     if own.is_empty() {
         return;
     }
-    if service.rules.iter().all(|rule| rule.from != From::default()) {
-        service.rules.push(Rule::ordered(From::default(), []));
+    if service.rules.iter().all(|rule| rule.from != ClientMatch::default()) {
+        service.rules.push(Rule::ordered(ClientMatch::default(), []));
     }
     let (sites, rules) = (&service.sites, &mut service.rules);
     let lacks = |rule: &Rule, own: &Node| {
@@ -300,8 +300,8 @@ fn nodes(answer: &Value, owner: &Name, origin: &Name, remarks: &mut Vec<Issue>) 
 }
 
 /// The clients of an answer, and how specific it is: the length of its prefix, or the number of its keys.
-fn from(answer: &Value, keys: &[&str], remarks: &mut Vec<Issue>) -> Option<(usize, From)> {
-    let mut from = From::default();
+fn from(answer: &Value, keys: &[&str], remarks: &mut Vec<Issue>) -> Option<(usize, ClientMatch)> {
+    let mut from = ClientMatch::default();
     if let Some(net) = answer.get("net").or_else(|| answer.get("subnet")) {
         let prefix = net.text().and_then(Prefix::parse);
         if prefix.is_none() {

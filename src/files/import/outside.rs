@@ -13,9 +13,9 @@ use crate::files::issue::show;
 use crate::files::issue::{At, Issue};
 use crate::files::text::words::shown;
 use crate::places::cluster::IpFamily;
-use crate::steering::rules::From;
-use crate::steering::service::MADE;
-use crate::steering::slots::PARTS;
+use crate::steering::rules::ClientMatch;
+use crate::steering::service::GENERATED_LABEL;
+use crate::steering::slots::SHARE_BUCKETS;
 
 /// Whether a service leads some clients to a name, and so answers all of them with a CNAME.
 fn leads_out(service: &Service) -> bool {
@@ -38,7 +38,8 @@ pub(super) fn make_room(zones: &mut [Zone], remarks: &mut Vec<Issue>) {
     }
     for zone in zones {
         let makes = aliases.iter().find(|(owner, _)| owner.is_within(&zone.origin));
-        let made = makes.and_then(|(_, at)| Some((zone.origin.prepend_label(MADE.as_bytes())?, at)));
+        let made =
+            makes.and_then(|(_, at)| Some((zone.origin.prepend_label(GENERATED_LABEL.as_bytes())?, at)));
         let mut found = Vec::new();
         for at in (0..zone.records.len()).rev() {
             let Some((what, remedy, service)) = fault(&zone.records[at], &aliases, made.as_ref()) else {
@@ -95,7 +96,7 @@ pub(super) fn divide(service: &mut Service, remarks: &mut Vec<Issue>) {
         return;
     }
     if service.rules.is_empty() {
-        service.rules.push(Rule::nearest(From::default(), 0..service.sites.len()));
+        service.rules.push(Rule::nearest(ClientMatch::default(), 0..service.sites.len()));
     }
     // The parts of each site with their weights, the heaviest first.
     let mut parts: Vec<Vec<(usize, u32)>> = Vec::new();
@@ -176,7 +177,7 @@ fn parts_of(mut site: Site) -> Vec<(Site, u32)> {
 /// Whether a weight stands for so few clients that its share would be rounded to nothing.
 fn is_below_a_part(weights: &[u32]) -> bool {
     let sum: u64 = weights.iter().copied().map(u64::from).sum();
-    weights.iter().any(|weight| *weight > 0 && u64::from(*weight) * u64::from(PARTS) * 2 < sum)
+    weights.iter().any(|weight| *weight > 0 && u64::from(*weight) * u64::from(SHARE_BUCKETS) * 2 < sum)
 }
 
 /// Weights as tenths of a percent, which add up to 100 %. Only a weight of 0 gets none, unless all have 0.
@@ -184,12 +185,12 @@ fn shares(weights: &[u32]) -> Vec<u16> {
     let are_idle = weights.iter().all(|weight| *weight == 0);
     let weights: Vec<f64> =
         weights.iter().map(|weight| if are_idle { 1.0 } else { f64::from(*weight) }).collect();
-    let part = f64::from(PARTS) / weights.iter().sum::<f64>();
+    let part = f64::from(SHARE_BUCKETS) / weights.iter().sum::<f64>();
     let exact: Vec<f64> = weights.iter().map(|weight| weight * part).collect();
     let least = |exact: f64| if exact > 0.0 { 1.0 } else { 0.0 };
     let mut shares: Vec<f64> = exact.iter().map(|exact| exact.round().max(least(*exact))).collect();
     loop {
-        let missing = f64::from(PARTS) - shares.iter().sum::<f64>();
+        let missing = f64::from(SHARE_BUCKETS) - shares.iter().sum::<f64>();
         if missing == 0.0 {
             return shares.into_iter().map(|share| share as u16).collect();
         }

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use super::draft::{Rule, Service};
 use crate::places::cluster::WEIGHT_MAX;
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// The reason for draining a node of weight 0: the least weight in steerdns is 1.
 const WEIGHTLESS: &str = "its weight was 0";
 
 /// Removes sites without nodes and those that no client gets, joins rules, and scales weights down to the allowed range.
 pub(super) fn reduce(service: &mut Service) {
-    let everyone = service.rules.iter().position(|rule| rule.from == From::default());
+    let everyone = service.rules.iter().position(|rule| rule.from == ClientMatch::default());
     if let Some(last) = everyone {
         service.rules.truncate(last + 1);
     }
@@ -84,7 +84,7 @@ fn gathered(rules: Vec<Rule>) -> Vec<Rule> {
 }
 
 /// The number of the only key that a rule asks for. `None`: it asks for several or none, or for prefixes, which may overlap.
-fn kind(from: &From) -> Option<u8> {
+fn kind(from: &ClientMatch) -> Option<u8> {
     let is = [
         !from.continents.is_empty(),
         !from.countries.is_empty(),

@@ -15,7 +15,7 @@ use crate::files::issue::{At, Issue};
 use crate::places::cluster::IpFamily;
 use crate::places::geo::location::GeoPoint;
 use crate::places::geo::location_table::LocationTable;
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// The most addresses that an answer may have.
 const ANSWERS_MAX: usize = 64;
@@ -79,7 +79,7 @@ pub(super) struct Policy {
 /// `[[policy.….rule]]`
 #[derive(PartialEq)]
 pub(super) struct Order {
-    pub(super) from: From,
+    pub(super) from: ClientMatch,
     /// Whether clients get no other clusters: `only` instead of `prefer`.
     pub(super) is_only: bool,
     /// Indexes of clusters, in groups: within each, the nearest cluster comes first.
@@ -179,7 +179,7 @@ impl Settled {
         };
         let mut rules: Vec<Order> = rules.iter().map(order).collect();
         // A last rule with the nearest of all clusters is the default, and is not written.
-        rules.pop_if(|last| last.from == From::default() && last.clusters[0].len() == all.len());
+        rules.pop_if(|last| last.from == ClientMatch::default() && last.clusters[0].len() == all.len());
         let policy = Policy { key: String::new(), rules, ecs: service.ecs, is_shared: false, clusters: all };
         let same = self.policies.iter().position(|other| {
             (&other.clusters, &other.rules, other.ecs) == (&policy.clusters, &policy.rules, policy.ecs)

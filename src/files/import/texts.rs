@@ -13,7 +13,7 @@ use super::settle::{Cluster, Order, Policy, Settled, Steered};
 use crate::dns::wire::name::Name;
 use crate::files::text::duration::shown;
 use crate::health::check::{CheckKind, CheckTlsConfig, ExecCheck, HealthCheck, HttpCheck, HttpMethod};
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// The longest line, in octets: longer lists go over several lines.
 const LINE_MAX: usize = 110;
@@ -223,7 +223,7 @@ fn policy_of(policy: &Policy, all: &[Cluster]) -> String {
     let is_any_order =
         policy.clusters.len() <= 2 || policy.clusters.iter().all(|at| all[*at].target().is_some());
     if let [one] = rules
-        && one.from == From::default()
+        && one.from == ClientMatch::default()
         && !one.share.is_empty()
         && is_any_order
     {
@@ -232,7 +232,7 @@ fn policy_of(policy: &Policy, all: &[Cluster]) -> String {
     }
     for Order { from, is_only, clusters, share: own } in rules {
         writeln!(out, "[[policy.{}.rule]]", policy.key).expect("a String takes all");
-        if *from != From::default() {
+        if *from != ClientMatch::default() {
             line(&mut out, "from", &from_of(from));
         }
         let word = if *is_only { "only" } else { "prefer" };
@@ -248,7 +248,7 @@ fn policy_of(policy: &Policy, all: &[Cluster]) -> String {
     out + "\n"
 }
 
-fn from_of(from: &From) -> String {
+fn from_of(from: &ClientMatch) -> String {
     let texts = |texts: Vec<String>| -> Vec<String> { texts.iter().map(|text| quoted(text)).collect() };
     let keys = [
         ("continent", texts(from.continents.iter().map(|continent| continent.code().into()).collect())),

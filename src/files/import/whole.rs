@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::draft::{Rule, Service, Site};
 use crate::files::issue::Issue;
 use crate::places::cluster::IpFamily;
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// The most values that a remark names.
 const NAMED_MAX: usize = 6;
@@ -17,7 +17,7 @@ pub(super) fn answer_everyone(service: &mut Service, remarks: &mut Vec<Issue>) {
     let mut without: Vec<String> =
         service.rules.iter().filter(|rule| !is_answered(rule)).map(|rule| whom(&rule.from)).collect();
     let is_whole = service.rules.is_empty()
-        || service.rules.iter().any(|rule| rule.from == From::default() && is_answered(rule));
+        || service.rules.iter().any(|rule| rule.from == ClientMatch::default() && is_answered(rule));
     if !is_whole {
         without.retain(|whom| whom != ELSEWHERE);
         without.push(ELSEWHERE.into());
@@ -28,7 +28,7 @@ pub(super) fn answer_everyone(service: &mut Service, remarks: &mut Vec<Issue>) {
     let mut rules = std::mem::take(&mut service.rules);
     rules.retain(is_answered);
     if !is_whole {
-        rules.push(Rule::nearest(From::default(), others(service, &rules)));
+        rules.push(Rule::nearest(ClientMatch::default(), others(service, &rules)));
     }
     let last = rules.last().map(Rule::all).into_iter().flatten().map(|at| named(&service.sites[at]));
     let last: Vec<String> = last.collect();
@@ -88,7 +88,7 @@ fn named(site: &Site) -> String {
 const ELSEWHERE: &str = "elsewhere";
 
 /// The clients of a rule, in words that follow "clients".
-fn whom(from: &From) -> String {
+fn whom(from: &ClientMatch) -> String {
     let shown = |values: Vec<String>| {
         let more = values.len().saturating_sub(NAMED_MAX);
         let named = values.into_iter().take(NAMED_MAX).map(|value| format!("`{value}`"));
@@ -154,8 +154,8 @@ pub(super) fn ipv6(service: &Service, remarks: &mut Vec<Issue>) -> Option<&'stat
         sites.any(|site| site.target().is_some() || site.has(IpFamily::V6))
     };
     // Whether the source itself names a site with IPv6 for every client.
-    let is_said =
-        service.rules.iter().any(|rule| rule.from == From::default()) && service.rules.iter().all(has_ipv6);
+    let is_said = service.rules.iter().any(|rule| rule.from == ClientMatch::default())
+        && service.rules.iter().all(has_ipv6);
     if is_said {
         return Some("far");
     }

@@ -12,8 +12,8 @@ use crate::files::document::Written;
 use crate::files::issue::{At, Issue, Severity, defer, is_grave};
 use crate::files::text::words::listed;
 use crate::places::cluster::{ClusterId, Inventory, IpFamily};
-use crate::steering::rules::{Order, Policy};
-use crate::steering::service::Ipv6;
+use crate::steering::rules::{Policy, RuleOrder};
+use crate::steering::service::Ipv6Mode;
 
 /// The most clusters that a message names.
 const NAMED_MAX: usize = 4;
@@ -52,7 +52,7 @@ pub(super) fn check(
         fallback(service, &families, inventory, issues);
         for family in families.into_iter().filter(|family| checked_rules.insert((at, *family))) {
             for (rule, order) in policy.rules.iter().map(|rule| &rule.order).enumerate() {
-                let Order::Only(only) = order else { continue };
+                let RuleOrder::Only(only) = order else { continue };
                 let WrittenOrder::Only(list) = &policies.all[at].written.rules[rule].order else { continue };
                 let allowed: Vec<ClusterId> =
                     only.iter().copied().filter(|id| policy.clusters.contains(id)).collect();
@@ -121,7 +121,7 @@ fn families(
     let (with, without): (Vec<_>, Vec<_>) =
         policy.clusters.iter().filter(is_own).partition(has(IpFamily::V6));
     match service.written.ipv6 {
-        Some(Ipv6::Off) => {}
+        Some(Ipv6Mode::Off) => {}
         None if !with.is_empty() && !without.is_empty() => {
             let verb = if without.len() == 1 { "has" } else { "have" };
             let what = format!(

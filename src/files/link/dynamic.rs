@@ -27,7 +27,7 @@ use crate::places::cluster::{
 use crate::serving::plan::dynamic::{Dynamic, DynamicService, WritingCluster};
 use crate::serving::plan::parts::Parts;
 use crate::serving::plan::served::Secondaries;
-use crate::steering::rules::{Order, Policy, PolicyId};
+use crate::steering::rules::{Policy, PolicyId, RuleOrder};
 use crate::steering::service::Service;
 
 /// The key of the node that stands for a cluster's written addresses until a server knows them.
@@ -288,12 +288,12 @@ fn twin_key(cluster: &str, name: &Name, inventory: &Inventory) -> Arc<str> {
 fn renumbered(policy: &Policy, ids: &HashMap<ClusterId, ClusterId>) -> Policy {
     let mut policy = policy.clone();
     let of_rules = policy.rules.iter_mut().flat_map(|rule| {
-        let (Order::Prefer(clusters) | Order::Only(clusters)) = &mut rule.order;
+        let (RuleOrder::Prefer(clusters) | RuleOrder::Only(clusters)) = &mut rule.order;
         clusters
     });
     let of_shares =
         policy.shares.iter_mut().flat_map(|share| &mut share.groups).flat_map(|group| &mut group.clusters);
-    let of_rows = policy.rtt.iter_mut().map(|row| &mut row.to);
+    let of_rows = policy.rtt_rows.iter_mut().map(|row| &mut row.cluster);
     for id in policy.clusters.iter_mut().chain(of_rules).chain(of_shares).chain(of_rows) {
         *id = ids.get(id).copied().unwrap_or(*id);
     }

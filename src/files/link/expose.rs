@@ -18,7 +18,7 @@ use crate::files::steering::{ServicePolicy, SteeringFile, WrittenAllDown, Writte
 use crate::health::check::CheckKind;
 use crate::places::cluster::FailbackMode;
 
-use crate::steering::service::Ipv6;
+use crate::steering::service::Ipv6Mode;
 
 /// The most addresses in an answer for a cluster's name.
 const ANSWERS: u8 = 8;
@@ -174,7 +174,7 @@ fn service(
         answers: ANSWERS,
         spread_answers: 1,
         all_down: WrittenAllDown::ServeAll,
-        ipv6: Some(Ipv6::Far),
+        ipv6: Some(Ipv6Mode::Far),
         sticky: false,
         failback: FailbackMode::Auto,
         demand: 1.0,

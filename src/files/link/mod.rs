@@ -44,8 +44,8 @@ use crate::places::cluster::{Cluster, Inventory};
 use crate::serving::plan::access::Access;
 use crate::serving::plan::parts::{self, Parts, Rates, Steered, VERSION, ZonePart};
 use crate::serving::plan::served::Secondaries;
-use crate::steering::balance::settings::Settings;
-use crate::steering::deal::EarlierOrders;
+use crate::steering::balance::settings::BalanceConfig;
+use crate::steering::node_assignment::AssignmentCache;
 
 mod access;
 mod browsers;
@@ -183,7 +183,7 @@ pub fn link(mut world: World, issues: &mut Vec<Issue>) -> Option<Linked> {
         distrust,
         balance,
         fed: Vec::new(),
-        orders: EarlierOrders::new(),
+        orders: AssignmentCache::new(),
     };
     dynamic::seat(&mut parts, issues)?;
     Some(Linked { server, parts, exposed, expectations, alerts: world.includes.alerts, written_at })
@@ -239,7 +239,7 @@ fn settings(
 }
 
 /// How load is balanced; `None` unless each cluster with nodes of its own has a capacity.
-fn balance(file: &ClustersFile, issues: &mut Vec<Issue>) -> Option<Settings> {
+fn balance(file: &ClustersFile, issues: &mut Vec<Issue>) -> Option<BalanceConfig> {
     let own = file.clusters.iter().filter(|cluster| cluster.target.is_none() && cluster.no_nodes.is_none());
     let (with, without): (Vec<_>, Vec<_>) = own.partition(|cluster| cluster.capacity.is_some());
     if file.balancing.is_off {
@@ -268,7 +268,7 @@ fn balance(file: &ClustersFile, issues: &mut Vec<Issue>) -> Option<Settings> {
 
 /// Warns of checks whose reports of load expire before the next probe.
 fn rare_reports(file: &ClustersFile, issues: &mut Vec<Issue>) {
-    let expiry = file.balancing.settings.expiry;
+    let expiry = file.balancing.settings.report_expiry;
     for WrittenCheck { key, check, .. } in &file.checks {
         let tells =
             matches!(&check.kind, CheckKind::Http(http) | CheckKind::Https(http, _) if http.load.is_some());
@@ -313,8 +313,8 @@ mod tests {
     use crate::files::issue::show;
     use crate::files::server;
     use crate::files::steering;
-    use crate::steering::rules::Order;
-    use crate::steering::service::{AllDown, Service};
+    use crate::steering::rules::RuleOrder;
+    use crate::steering::service::{AllDownAction, Service};
 
     const CLUSTERS: &str = "
         check = { tcp = { kind = \"tcp\", port = 80 }, other = { kind = \"http\" } }
@@ -369,12 +369,12 @@ mod tests {
         assert_eq!((bkk.0, ams.0), (0, 1));
         let services: Vec<&Service> = linked.services().collect();
         let [a, b] = services[..] else { panic!("two services") };
-        assert_eq!(a.all_down, AllDown::Fallback(ams));
+        assert_eq!(a.all_down, AllDownAction::Fallback(ams));
         assert_eq!(a.check.map(|check| &*linked.checks[usize::from(check.0)].key), Some("other"));
         assert_eq!(b.check, None);
         let policy = |service: &Service| &linked.policies[usize::from(service.policy.0)];
         assert_eq!(policy(a).clusters, [bkk, ams]);
-        assert_eq!(policy(a).rules[0].order, Order::Prefer(vec![ams]));
+        assert_eq!(policy(a).rules[0].order, RuleOrder::Prefer(vec![ams]));
         assert_eq!(policy(b).clusters, [bkk]);
     }
 
@@ -405,12 +405,16 @@ mod tests {
         let (bkk, ams) = (found.inventory.find_id("bkk").unwrap(), found.inventory.find_id("ams").unwrap());
         let rules = |service: usize| {
             let policy = &found.policies[usize::from(services[service].policy.0)];
-            policy.rules.iter().map(|rule| (rule.order.clone(), rule.nearest.clone())).collect::<Vec<_>>()
+            policy
+                .rules
+                .iter()
+                .map(|rule| (rule.order.clone(), rule.distance_groups.clone()))
+                .collect::<Vec<_>>()
         };
-        assert_eq!(rules(2), [(Order::Only(vec![ams]), vec![]), (Order::Only(vec![ams]), vec![])]);
+        assert_eq!(rules(2), [(RuleOrder::Only(vec![ams]), vec![]), (RuleOrder::Only(vec![ams]), vec![])]);
         assert_eq!(
             rules(3),
-            [(Order::Only(vec![ams, bkk]), vec![]), (Order::Only(vec![bkk, ams]), vec![0..2])]
+            [(RuleOrder::Only(vec![ams, bkk]), vec![]), (RuleOrder::Only(vec![bkk, ams]), vec![0..2])]
         );
         let (_, said) = linked(&format!("{map}clusters = [\"par\"]\n"));
         assert!(said.contains("no cluster is called `par`"), "{said}");

@@ -11,9 +11,9 @@ use crate::dns::zone::tree::non_alias_target;
 use crate::files::issue::{At, Issue};
 use crate::files::zone::rdata::mnemonic;
 use crate::places::cluster::{ClusterId, Inventory, IpFamily};
-use crate::steering::binding::Form;
 use crate::steering::rules::Policy;
-use crate::steering::service::{AllDown, MADE, made_name, may_lead_out};
+use crate::steering::service::{AllDownAction, GENERATED_LABEL, generate_cluster_name, has_external_target};
+use crate::steering::svcb_srv::BindingRecords;
 
 /// Checks services that may lead outside, and the records that lead to them.
 pub(super) fn check(
@@ -27,8 +27,8 @@ pub(super) fn check(
     let mut made: HashSet<Name> = HashSet::new();
     for service in services {
         let Some(policy) = service.policy.map(|at| &policies.all[at].policy) else { continue };
-        let all_down = service.all_down.unwrap_or(AllDown::ServeAll);
-        if !may_lead_out(&policy.clusters, all_down, inventory) {
+        let all_down = service.all_down.unwrap_or(AllDownAction::ServeAll);
+        if !has_external_target(&policy.clusters, all_down, inventory) {
             continue;
         }
         let owner = &service.written.owner;
@@ -52,7 +52,7 @@ pub(super) fn check(
         own_clusters(service, policy, inventory, cdn, issues);
         for id in policy.clusters.iter().filter(|id| inventory.cluster(**id).target.is_none()) {
             let key = &inventory.cluster(*id).key;
-            let Some(name) = made_name(&owner.value, origin, key) else {
+            let Some(name) = generate_cluster_name(&owner.value, origin, key) else {
                 let what =
                     format!("the name of {} at cluster `{key}` would be too long", called(service.written));
                 issues.push(Issue::error(owner.at.clone(), what).remedy("a shorter name for one of them"));
@@ -80,7 +80,7 @@ pub(super) fn check(
 fn bindings(service: &Resolved<'_>, cdn: &str, issues: &mut Vec<Issue>) {
     for binding in &service.written.bindings {
         let is_own = binding.owner.value == service.written.owner.value;
-        if is_own && matches!(binding.form, Form::Service { .. }) {
+        if is_own && matches!(binding.form, BindingRecords::Svcb { .. }) {
             continue;
         }
         let what = format!(
@@ -118,7 +118,7 @@ fn own_clusters(
 /// records at or below `steerdns.<zone>`, where steerdns makes names for clusters.
 fn records(world: &World, aliases: &HashMap<&Name, &At>, issues: &mut Vec<Issue>) {
     for zone in &world.zones {
-        let made = zone.origin.prepend_label(MADE.as_bytes());
+        let made = zone.origin.prepend_label(GENERATED_LABEL.as_bytes());
         let makes = aliases.keys().any(|owner| owner.is_within(&zone.origin));
         for (record, at) in zone.records.iter().zip(&zone.records_at) {
             let word = mnemonic(record.rtype);

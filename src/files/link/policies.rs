@@ -15,8 +15,8 @@ use crate::files::steering::{ServicePolicy, WrittenService};
 use crate::files::text::networks::warn_of_long;
 use crate::files::text::words::shown;
 use crate::places::cluster::ClusterId;
-use crate::steering::rules::{Order, Policy, PolicyId, Rule};
-use crate::steering::shares::{SHARES_MAX, Share, ShareId};
+use crate::steering::rules::{Policy, PolicyId, PolicyRule, RuleOrder};
+use crate::steering::shares::{SHARES_MAX, ShareId, TrafficShare};
 
 /// The most different policies that services use: each has a map of the whole address space.
 pub const POLICIES_MAX: usize = 4096;
@@ -122,8 +122,10 @@ impl<'w> Policies<'w> {
             key: format!("{} for {}", whole.key, service.owner.value).into(),
             ..reduced(whole, &clusters)
         };
-        let empty =
-            policy.rules.iter().position(|rule| matches!(&rule.order, Order::Only(only) if only.is_empty()));
+        let empty = policy
+            .rules
+            .iter()
+            .position(|rule| matches!(&rule.order, RuleOrder::Only(only) if only.is_empty()));
         if let Some(empty) = empty.filter(|_| !clusters.is_empty()) {
             let what = format!("rule {} of policy `{}` allows none of these clusters", empty + 1, whole.key);
             let issue =
@@ -200,25 +202,25 @@ fn reduced(whole: &Policy, clusters: &[ClusterId]) -> Policy {
         clusters: whole.clusters.iter().filter(|id| clusters.contains(id)).copied().collect(),
         rules: whole.rules.iter().map(|rule| part(rule, clusters)).collect(),
         shares: whole.shares.iter().map(|share| shares::part(share, clusters)).collect(),
-        rtt: whole.rtt.iter().filter(|row| clusters.contains(&row.to)).copied().collect(),
+        rtt_rows: whole.rtt_rows.iter().filter(|row| clusters.contains(&row.cluster)).copied().collect(),
         ..whole.clone()
     }
 }
 
 /// A rule reduced to these clusters.
-fn part(rule: &Rule, clusters: &[ClusterId]) -> Rule {
-    let (Order::Prefer(order) | Order::Only(order)) = &rule.order;
+fn part(rule: &PolicyRule, clusters: &[ClusterId]) -> PolicyRule {
+    let (RuleOrder::Prefer(order) | RuleOrder::Only(order)) = &rule.order;
     let is_taken = |at: &usize| clusters.contains(&order[*at]);
     let taken: Vec<usize> = (0..order.len()).filter(is_taken).collect();
     let before = |end: usize| taken.partition_point(|at| *at < end);
-    let nearest = rule.nearest.iter().map(|run| before(run.start)..before(run.end));
+    let nearest = rule.distance_groups.iter().map(|run| before(run.start)..before(run.end));
     let nearest = nearest.filter(|run| run.len() > 1).collect();
     let own = taken.iter().map(|at| order[*at]).collect();
     let order = match &rule.order {
-        Order::Prefer(_) => Order::Prefer(own),
-        Order::Only(_) => Order::Only(own),
+        RuleOrder::Prefer(_) => RuleOrder::Prefer(own),
+        RuleOrder::Only(_) => RuleOrder::Only(own),
     };
-    Rule { order, nearest, ..rule.clone() }
+    PolicyRule { order, distance_groups: nearest, ..rule.clone() }
 }
 
 /// Whether two policies are equal except for their keys.
@@ -228,26 +230,26 @@ fn is_same(one: &Policy, other: &Policy) -> bool {
         clusters,
         rules,
         shares,
-        share,
+        default_share: share,
         spread,
         ecs,
-        rtt,
-        measured,
+        rtt_rows: rtt,
+        rtt_date: measured,
         rtt_margin,
         quality,
         vantages,
     } = one;
     *clusters == other.clusters
         && *shares == other.shares
-        && *share == other.share
+        && *share == other.default_share
         && *spread == other.spread
         && *ecs == other.ecs
         && *rtt_margin == other.rtt_margin
         && *quality == other.quality
         && *vantages == other.vantages
         && *rules == other.rules
-        && *rtt == other.rtt
-        && *measured == other.measured
+        && *rtt == other.rtt_rows
+        && *measured == other.rtt_date
 }
 
 fn resolve(
@@ -264,7 +266,7 @@ fn resolve(
         Some(listed) => ids(&listed.value),
         None => unlisted(written, names),
     };
-    let mut shares: Vec<Share> = Vec::new();
+    let mut shares: Vec<TrafficShare> = Vec::new();
     let mut share = |written: Option<&WrittenShare>, issues: &mut Vec<Issue>| {
         let id = u8::try_from(shares.len()).ok().filter(|id| usize::from(*id) < SHARES_MAX);
         let written = written?;
@@ -283,24 +285,29 @@ fn resolve(
         among_the_clusters(written, rule, &clusters, names, issues);
         let from = from(rule, written.ecs, world, issues);
         let order = match rule.order {
-            WrittenOrder::Only(_) => Order::Only(order),
-            WrittenOrder::Prefer(_) | WrittenOrder::Unread => Order::Prefer(order),
+            WrittenOrder::Only(_) => RuleOrder::Only(order),
+            WrittenOrder::Prefer(_) | WrittenOrder::Unread => RuleOrder::Prefer(order),
         };
-        rules.push(Rule { from, order, nearest, share: share(rule.share.as_ref(), issues) });
+        rules.push(PolicyRule {
+            clients: from,
+            order,
+            distance_groups: nearest,
+            share: share(rule.share.as_ref(), issues),
+        });
     }
     let rtt = written.rtt.as_ref().and_then(|path| world.includes.rtt.get(&path.value));
     let measured = rtt.and_then(|table| table.dated.clone());
     let rows = rtt.into_iter().flat_map(|table| &table.rows);
-    let rtt = rows.filter(|row| clusters.contains(&row.to)).copied().collect();
+    let rtt = rows.filter(|row| clusters.contains(&row.cluster)).copied().collect();
     Policy {
         key,
         rules,
         shares,
-        share: of_all,
+        default_share: of_all,
         spread: written.spread,
         ecs: written.ecs,
-        rtt,
-        measured,
+        rtt_rows: rtt,
+        rtt_date: measured,
         rtt_margin: written.rtt_margin,
         quality: written.quality,
         vantages: world.clusters.vantages.iter().map(|vantage| vantage.place).collect(),
@@ -358,7 +365,7 @@ fn from(
     ecs: bool,
     world: &World,
     issues: &mut Vec<Issue>,
-) -> crate::steering::rules::From {
+) -> crate::steering::rules::ClientMatch {
     let file = rule.prefix_file.as_ref().and_then(|path| world.includes.prefixes.get(&path.value));
     let file = file.map(Vec::as_slice).unwrap_or_default();
     if ecs {

@@ -12,9 +12,9 @@ use crate::files::steering::{WrittenAllDown, WrittenService};
 use crate::files::text::words::shown;
 use crate::files::zone::rdata::mnemonic;
 use crate::places::cluster::{CheckId, ClusterId};
-use crate::steering::binding::Form;
 use crate::steering::rules::PolicyId;
-use crate::steering::service::{AllDown, Ipv6, Service};
+use crate::steering::service::{AllDownAction, Ipv6Mode, Service};
+use crate::steering::svcb_srv::BindingRecords;
 
 /// A service, resolved.
 pub(super) struct Resolved<'w> {
@@ -27,7 +27,7 @@ pub(super) struct Resolved<'w> {
     /// The service's check; `None` if the service names none, or an unknown one, which is reported.
     pub(super) check: Option<CheckId>,
     /// The answer while no node is up; `None` if it names an unknown cluster, which is reported.
-    pub(super) all_down: Option<AllDown>,
+    pub(super) all_down: Option<AllDownAction>,
 }
 
 impl Resolved<'_> {
@@ -37,11 +37,11 @@ impl Resolved<'_> {
             owner: self.written.owner.value.clone(),
             policy: *ids.get(&self.policy?)?,
             check: self.check,
-            ttl_s: self.written.ttl_s.value,
-            answers: self.written.answers,
+            ttl_secs: self.written.ttl_s.value,
+            max_addresses: self.written.answers,
             spread_answers: self.written.spread_answers,
             all_down: self.all_down?,
-            ipv6: self.written.ipv6.unwrap_or(Ipv6::Far),
+            ipv6: self.written.ipv6.unwrap_or(Ipv6Mode::Far),
             sticky: self.written.sticky,
             failback: self.written.failback,
             demand: self.written.demand,
@@ -52,7 +52,7 @@ impl Resolved<'_> {
 
     /// The service's HTTPS, SVCB and SRV records: owner, type, form, and how many further clusters each names. Without
     /// `next` that is one if clusters have names, else none.
-    pub(super) fn bindings(&self, world: &World) -> Vec<(Name, u16, Form, u8)> {
+    pub(super) fn bindings(&self, world: &World) -> Vec<(Name, u16, BindingRecords, u8)> {
         let exposed = world.zones[self.zone].steering.expose.is_some();
         let linked = self.written.bindings.iter().map(|binding| {
             let next = binding.next.as_ref().map_or(u8::from(exposed), |next| next.value);
@@ -63,7 +63,7 @@ impl Resolved<'_> {
 
     /// The cluster that `all_down` names as the fallback.
     pub(super) fn fallback(&self) -> Option<ClusterId> {
-        self.all_down?.fallback()
+        self.all_down?.fallback_cluster()
     }
 }
 
@@ -112,9 +112,9 @@ pub(super) fn resolve<'w>(
                 policy: policies.of(written, zone, world, names, issues),
                 check: written.check.as_ref().and_then(|check| names.check(check, issues)),
                 all_down: match &written.all_down {
-                    WrittenAllDown::ServeAll => Some(AllDown::ServeAll),
-                    WrittenAllDown::ServFail => Some(AllDown::ServFail),
-                    WrittenAllDown::Fallback(key) => names.cluster(key, issues).map(AllDown::Fallback),
+                    WrittenAllDown::ServeAll => Some(AllDownAction::ServeAll),
+                    WrittenAllDown::ServFail => Some(AllDownAction::ServFail),
+                    WrittenAllDown::Fallback(key) => names.cluster(key, issues).map(AllDownAction::Fallback),
                 },
             });
         }
@@ -141,8 +141,8 @@ fn bindings<'w>(
         }
         let expose = file.steering.expose.as_ref();
         let (missing, wanted) = match &binding.form {
-            Form::Nodes { .. } => (expose.is_none_or(|expose| !expose.nodes), "nodes"),
-            Form::Service { .. } => {
+            BindingRecords::Srv { .. } => (expose.is_none_or(|expose| !expose.nodes), "nodes"),
+            BindingRecords::Svcb { .. } => {
                 (expose.is_none() && binding.next.as_ref().is_some_and(|next| next.value > 0), "clusters")
             }
         };

@@ -8,7 +8,7 @@ use crate::files::document::Written;
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
 use crate::places::cluster::ClusterId;
-use crate::steering::shares::{Share, ShareGroup};
+use crate::steering::shares::{ShareGroup, TrafficShare};
 
 /// The share of a policy with these `clusters`, or of one of its rules. Reports unknown names, and clusters that are missing in the policy or
 /// in two groups.
@@ -17,7 +17,7 @@ pub(super) fn share(
     clusters: &[ClusterId],
     names: &Names<'_>,
     issues: &mut Vec<Issue>,
-) -> Share {
+) -> TrafficShare {
     let mut taken: Vec<ClusterId> = Vec::new();
     let mut groups = Vec::new();
     for (name, parts) in &written.groups {
@@ -40,10 +40,10 @@ pub(super) fn share(
         issues.extend(fault.map(|(what, remedy)| Issue::error(name.at.clone(), what).remedy(remedy)));
         taken.extend(&own);
         if !parts.is_empty() {
-            groups.push(ShareGroup { name: name.value.clone(), clusters: own, parts: parts.clone() });
+            groups.push(ShareGroup { name: name.value.clone(), clusters: own, buckets: parts.clone() });
         }
     }
-    Share { groups }
+    TrafficShare { groups }
 }
 
 /// The clusters of a name: one by its key, all of a region, or those with nodes for `own`.
@@ -61,10 +61,10 @@ fn clusters_of(
 
 /// A share reduced to these clusters. Clients of a group that is then empty get the remaining clusters in their usual
 /// order.
-pub(super) fn part(share: &Share, clusters: &[ClusterId]) -> Share {
+pub(super) fn part(share: &TrafficShare, clusters: &[ClusterId]) -> TrafficShare {
     let group = |group: &ShareGroup| ShareGroup {
         clusters: group.clusters.iter().copied().filter(|id| clusters.contains(id)).collect(),
         ..group.clone()
     };
-    Share { groups: share.groups.iter().map(group).collect() }
+    TrafficShare { groups: share.groups.iter().map(group).collect() }
 }

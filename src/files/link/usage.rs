@@ -12,7 +12,7 @@ use crate::files::clusters::policies::WrittenPolicy;
 use crate::files::issue::{At, Issue, is_grave};
 use crate::files::text::words::shown;
 use crate::places::cluster::ClusterId;
-use crate::steering::rules::Order;
+use crate::steering::rules::RuleOrder;
 
 /// Warns of unused definitions, and reports repeated addresses.
 pub(super) fn check(
@@ -85,8 +85,8 @@ fn reach(policy: &Policy<'_>) -> Vec<ClusterId> {
     let mut reached = Vec::new();
     for (written, rule) in policy.written.rules.iter().zip(&policy.policy.rules) {
         match &rule.order {
-            Order::Prefer(_) => return policy.policy.clusters.clone(),
-            Order::Only(only) => reached.extend(only),
+            RuleOrder::Prefer(_) => return policy.policy.clusters.clone(),
+            RuleOrder::Only(only) => reached.extend(only),
         }
         if written.is_for_everyone {
             return reached;

@@ -7,7 +7,7 @@ use crate::files::issue::Issue;
 use crate::files::server::access::{WrittenAccess, access};
 use crate::files::text::values::listener;
 use crate::files::text::words::key_fault;
-use crate::steering::client::unroutable;
+use crate::steering::client::unroutable_prefix_len;
 
 /// The listener of operators and their tools.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(super) fn admin(
     if let Some(same) = listen.iter().find(|socket| socket.value == own && own.port() != 0) {
         let what = format!("`{own}` answers queries: it cannot be the admin address, too");
         issues.push(Issue::error(value.at, what).also(same.at.clone(), "queries are answered here"));
-    } else if own.ip().is_unspecified() || unroutable(own.ip()).is_none() {
+    } else if own.ip().is_unspecified() || unroutable_prefix_len(own.ip()).is_none() {
         let what = match granted.closed {
             Some(_) => format!("tokens travel to `{own}` unencrypted: anyone on the path can read them"),
             None => {

@@ -9,7 +9,7 @@ use crate::files::issue::Issue;
 use crate::files::text::networks::prefixes;
 use crate::files::text::values::{listener, ttl};
 use crate::places::geo::location::Prefix;
-use crate::steering::client::unroutable;
+use crate::steering::client::unroutable_prefix_len;
 
 /// The listeners for HTTPS, DNS over TLS and DNS over QUIC.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,9 +98,9 @@ pub(super) fn https(mut table: Table<'_>, issues: &mut Vec<Issue>) -> Option<Wri
                 let issue = Issue::error(needing.at.clone(), "DNS over TLS and QUIC need a certificate");
                 issues.push(issue.remedy("`certificate = \"fullchain.pem\"` and `key = \"privkey.pem\"`"));
             }
-            let open = listen
-                .iter()
-                .find(|own| own.value.ip().is_unspecified() || unroutable(own.value.ip()).is_none());
+            let open = listen.iter().find(|own| {
+                own.value.ip().is_unspecified() || unroutable_prefix_len(own.value.ip()).is_none()
+            });
             if let Some(open) = open.filter(|_| needing.is_none()) {
                 let what =
                     format!("`{}` answers HTTP without TLS: that is for a proxy which ends TLS", open.value);

@@ -5,7 +5,7 @@ use crate::dns::zone::record::rtype;
 use crate::files::document::{Table, Value, Written};
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
-use crate::steering::binding::Form;
+use crate::steering::svcb_srv::BindingRecords;
 
 /// SvcParamKeys (RFC 9460 §14.3.2).
 const ALPN: u16 = 1;
@@ -19,7 +19,7 @@ pub struct WrittenBinding {
     /// HTTPS, SVCB or SRV.
     pub rtype: u16,
     /// Target and parameters.
-    pub form: Form,
+    pub form: BindingRecords,
     /// How many clusters are named behind the first; `None`: one where clusters have names (`expose`), else none.
     pub next: Option<Written<u8>>,
 }
@@ -55,7 +55,7 @@ fn service(rtype: u16, value: &Value<'_>, owner: &Name, issues: &mut Vec<Issue>)
     let own = || Written { value: owner.clone(), at: value.key_at.clone() };
     if !value.is_table() {
         let wanted = value.flag(issues)?;
-        let form = Form::Service { target: [0].into(), params: [].into() };
+        let form = BindingRecords::Svcb { target: [0].into(), params: [].into() };
         return wanted.then(|| WrittenBinding { owner: own(), rtype, form, next: None });
     }
     let mut table = value.table(format!("`{}`", value.key), issues)?;
@@ -77,7 +77,7 @@ fn service(rtype: u16, value: &Value<'_>, owner: &Name, issues: &mut Vec<Issue>)
     }
     // RFC 9460 §2.5.2: the target `.` is the record's owner, and an owner like `_8443._https.play` has no addresses.
     let target: Box<[u8]> = if prefix.is_none() { [0].into() } else { owner.as_wire().into() };
-    let form = Form::Service { target, params: params.into() };
+    let form = BindingRecords::Svcb { target, params: params.into() };
     Some(WrittenBinding { owner: at?, rtype, form, next })
 }
 
@@ -99,7 +99,7 @@ fn nodes(value: &Value<'_>, owner: &Name, issues: &mut Vec<Issue>) -> Vec<Writte
     };
     let bindings = names.iter().filter_map(|name| {
         let owner = below(name, owner, issues)?;
-        let (form, next) = (Form::Nodes { port }, more.clone());
+        let (form, next) = (BindingRecords::Srv { port }, more.clone());
         Some(WrittenBinding { owner, rtype: rtype::SRV, form, next })
     });
     bindings.collect()

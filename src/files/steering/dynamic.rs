@@ -14,7 +14,7 @@ use crate::files::text::values::{ttl, within};
 use crate::files::text::words::shown;
 use crate::places::cluster::FailbackMode;
 use crate::places::geo::location::Prefix;
-use crate::steering::service::Ipv6;
+use crate::steering::service::Ipv6Mode;
 
 /// The demand of written names relative to a service's: next to none, since their load is not known, and must not move other clients.
 const DEMAND: f64 = 1e-6;
@@ -135,7 +135,7 @@ struct Pattern {
     clusters: Option<ClusterList>,
     ttl_s: Option<Written<u32>>,
     detect_within: Option<Written<Duration>>,
-    ipv6: Option<Ipv6>,
+    ipv6: Option<Ipv6Mode>,
 }
 
 /// Reads `[dynamic.name.…]`.

@@ -24,7 +24,7 @@ use crate::files::server::transfers::{WrittenTransfer, address, transfer};
 use crate::files::text::values::{ttl, within};
 use crate::files::text::words::{nearest, shown};
 use crate::places::cluster::FailbackMode;
-use crate::steering::service::Ipv6;
+use crate::steering::service::Ipv6Mode;
 
 /// A zone's TOML file as it is written: references are still names, not ids.
 #[derive(Clone, Debug, Default)]
@@ -83,7 +83,7 @@ pub struct WrittenService {
     /// The answer while no node is up.
     pub all_down: WrittenAllDown,
     /// The answer to AAAA where some clusters lack IPv6.
-    pub ipv6: Option<Ipv6>,
+    pub ipv6: Option<Ipv6Mode>,
     /// Whether a resolver that sends no client subnet always gets the same addresses.
     pub sticky: bool,
     /// How the service's clients return to a cluster that failed as a whole.
@@ -241,7 +241,7 @@ fn service(value: &Value<'_>, origin: &Name, issues: &mut Vec<Issue>) -> Option<
 }
 
 /// The words of `ipv6`.
-const IPV6: [(&str, Ipv6); 2] = [("far", Ipv6::Far), ("off", Ipv6::Off)];
+const IPV6: [(&str, Ipv6Mode); 2] = [("far", Ipv6Mode::Far), ("off", Ipv6Mode::Off)];
 
 /// Reports `[service.play.eu]`: a name with dots stands in quotes.
 fn split_owner(value: &Value<'_>, table: &mut Table<'_>, issues: &mut Vec<Issue>) {
@@ -353,7 +353,10 @@ mod tests {
         let play = &file.services[0];
         assert!(matches!(&play.policy, ServicePolicy::Named(key) if &*key.value == "everywhere"));
         assert!(matches!(&play.all_down, WrittenAllDown::Fallback(key) if &*key.value == "sin"));
-        assert_eq!((play.ttl_s.value, play.answers, play.sticky, play.ipv6), (60, 2, true, Some(Ipv6::Off)));
+        assert_eq!(
+            (play.ttl_s.value, play.answers, play.sticky, play.ipv6),
+            (60, 2, true, Some(Ipv6Mode::Off))
+        );
         assert_eq!(play.detect_within.as_ref().map(|within| within.value), Some(Duration::from_secs(90)));
     }
 }

@@ -34,7 +34,7 @@ use crate::files::text::words::{nearest, shown};
 use crate::places::cluster::ClusterId;
 use crate::places::geo::countries;
 use crate::places::geo::location::{Country, GeoPoint, Prefix, Subdivision};
-use crate::steering::rules::{Rtt, RttFrom, TableDate};
+use crate::steering::rules::{RttRow, RttSource, RttTableDate};
 
 /// The columns that are read.
 const COLUMNS: [&str; 3] = ["from", "cluster", "ms"];
@@ -56,9 +56,9 @@ const UNTIL_WITHIN: usize = 10;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Table {
     /// The valid rows.
-    pub rows: Vec<Rtt>,
+    pub rows: Vec<RttRow>,
     /// The date of the table, if it says one.
-    pub dated: Option<Arc<TableDate>>,
+    pub dated: Option<Arc<RttTableDate>>,
 }
 
 /// Reads a table, with warnings about lines that are left out. Alerts call it `name`.
@@ -69,11 +69,11 @@ pub fn read(source: &Arc<Source>, name: &str, clusters: &BTreeMap<&str, ClusterI
         let date: Timestamp = date.split([' ', ',', ';', '"']).next()?.parse().ok()?;
         u64::try_from(date.as_second()).ok().map(Duration::from_secs)
     });
-    let dated = until.map(|until| Arc::new(TableDate { file: name.into(), until }));
+    let dated = until.map(|until| Arc::new(RttTableDate { file: name.into(), measured_until: until }));
     (Table { rows, dated }, issues)
 }
 
-fn rows(source: &Arc<Source>, clusters: &BTreeMap<&str, ClusterId>) -> (Vec<Rtt>, Vec<Issue>) {
+fn rows(source: &Arc<Source>, clusters: &BTreeMap<&str, ClusterId>) -> (Vec<RttRow>, Vec<Issue>) {
     let mut all = lines(&source.text);
     let path = &source.path;
     let unusable = |what: String| (Vec::new(), vec![Issue::of_all(what).of_others(path)]);
@@ -84,7 +84,7 @@ fn rows(source: &Arc<Source>, clusters: &BTreeMap<&str, ClusterId>) -> (Vec<Rtt>
         return (rows, issues);
     };
     let mut reader = Reader { header, clusters, remarks: Remarks::new(source) };
-    let mut rows: Vec<Rtt> = Vec::new();
+    let mut rows: Vec<RttRow> = Vec::new();
     // Compares places, not their spelling: `us` and `US` are one country.
     let mut written: HashMap<(Origin, Option<Country>, ClusterId), f64> = HashMap::new();
     // The first prefix that is longer than client subnets, and how many more there are.
@@ -97,7 +97,7 @@ fn rows(source: &Arc<Source>, clusters: &BTreeMap<&str, ClusterId>) -> (Vec<Rtt>
             }
             continue;
         };
-        match written.get(&(Origin::of(rtt.from), rtt.only_in, rtt.to)) {
+        match written.get(&(Origin::of(rtt.source), rtt.country_filter, rtt.cluster)) {
             Some(first) if *first == rtt.ms => {}
             Some(first) => reader.leave_out(&line, None, || {
                 (format!("these two have a time already: the first one holds, {first} ms"), None)
@@ -106,8 +106,8 @@ fn rows(source: &Arc<Source>, clusters: &BTreeMap<&str, ClusterId>) -> (Vec<Rtt>
                 return unusable(format!("`{path}` has more than {ROWS_MAX} rows"));
             }
             None => {
-                written.insert((Origin::of(rtt.from), rtt.only_in, rtt.to), rtt.ms);
-                if let RttFrom::Prefix(value) = rtt.from
+                written.insert((Origin::of(rtt.source), rtt.country_filter, rtt.cluster), rtt.ms);
+                if let RttSource::Prefix(value) = rtt.source
                     && is_long(value)
                 {
                     let first =
@@ -124,11 +124,11 @@ fn rows(source: &Arc<Source>, clusters: &BTreeMap<&str, ClusterId>) -> (Vec<Rtt>
 }
 
 /// Writes a table. `keys` are those of the clusters, `until` is when the newest time was measured, since 1970.
-pub fn write(rows: &[Rtt], keys: &[&str], until: Option<Duration>) -> String {
+pub fn write(rows: &[RttRow], keys: &[&str], until: Option<Duration>) -> String {
     let until = until.and_then(|until| Timestamp::from_second(i64::try_from(until.as_secs()).ok()?).ok());
     let mut text = until.map_or_else(String::new, |until| format!("{UNTIL}{until}\n"));
     text += &format!("{},{NETWORKS},{ONLY_IN}\n", COLUMNS.join(","));
-    for Rtt { from, to, ms, networks, only_in } in rows {
+    for RttRow { source: from, cluster: to, ms, networks, country_filter: only_in } in rows {
         let only_in = only_in.map(|country| country.to_string()).unwrap_or_default();
         let _ = writeln!(text, "{from},{},{ms},{networks},{only_in}", keys[usize::from(to.0)]);
     }
@@ -149,16 +149,16 @@ enum Origin {
 }
 
 impl Origin {
-    fn of(from: RttFrom) -> Origin {
+    fn of(from: RttSource) -> Origin {
         match from {
-            RttFrom::Prefix(prefix) => Origin::Prefix(prefix),
-            RttFrom::Carrier(asn, point) => {
+            RttSource::Prefix(prefix) => Origin::Prefix(prefix),
+            RttSource::Carrier(asn, point) => {
                 Origin::Carrier(asn, point.lat().to_bits(), point.lon().to_bits())
             }
-            RttFrom::Asn(asn) => Origin::Asn(asn),
-            RttFrom::Subdivision(subdivision) => Origin::Subdivision(subdivision),
-            RttFrom::Country(country) => Origin::Country(country),
-            RttFrom::Point(point) => Origin::Point(point.lat().to_bits(), point.lon().to_bits()),
+            RttSource::Asn(asn) => Origin::Asn(asn),
+            RttSource::Subdivision(subdivision) => Origin::Subdivision(subdivision),
+            RttSource::Country(country) => Origin::Country(country),
+            RttSource::Point(point) => Origin::Point(point.lat().to_bits(), point.lon().to_bits()),
         }
     }
 }
@@ -210,7 +210,7 @@ impl Reader<'_> {
     }
 
     /// The row that a line writes; `None`: the line is left out.
-    fn row<'t>(&mut self, line: &Line<'t>, fields: &mut Vec<Field<'t>>) -> Option<Rtt> {
+    fn row<'t>(&mut self, line: &Line<'t>, fields: &mut Vec<Field<'t>>) -> Option<RttRow> {
         if line.fields(self.header.separator, fields).is_err() {
             self.leave_out(line, None, || ("a quotation has no end on this line".into(), None));
             return None;
@@ -239,7 +239,7 @@ impl Reader<'_> {
             });
             return None;
         };
-        if let RttFrom::Subdivision(subdivision) = known_from
+        if let RttSource::Subdivision(subdivision) = known_from
             && countries::is_invalid_subdivision(subdivision)
         {
             self.remarks.warn(&from.span, || (no_subdivision(subdivision), None));
@@ -261,7 +261,7 @@ impl Reader<'_> {
             return None;
         };
         let border = self.header.only_in.and_then(|at| fields.get(at)).filter(|field| !field.text.is_empty());
-        let is_point = matches!(known_from, RttFrom::Point(_) | RttFrom::Carrier(..));
+        let is_point = matches!(known_from, RttSource::Point(_) | RttSource::Carrier(..));
         let only_in = border.and_then(|field| country_meant(&field.text)).filter(|_| is_point);
         if let (Some(field), None) = (border, only_in) {
             self.leave_out(line, Some(field), || {
@@ -269,28 +269,34 @@ impl Reader<'_> {
             });
             return None;
         }
-        Some(Rtt { from: known_from, to, ms, networks: networks.unwrap_or(0), only_in })
+        Some(RttRow {
+            source: known_from,
+            cluster: to,
+            ms,
+            networks: networks.unwrap_or(0),
+            country_filter: only_in,
+        })
     }
 }
 
-fn measured_from(text: &str) -> Option<RttFrom> {
+fn measured_from(text: &str) -> Option<RttSource> {
     let asn = |text: &str| match text.split_at_checked(2) {
         Some((head, digits)) if head.eq_ignore_ascii_case("AS") && is_number(digits) => digits.parse().ok(),
         _ => None,
     };
     if let Some((head, at)) = text.split_once(';') {
         match asn(head.trim()) {
-            Some(asn) => point(at).map(|at| RttFrom::Carrier(asn, at)),
-            None => point(text).map(RttFrom::Point),
+            Some(asn) => point(at).map(|at| RttSource::Carrier(asn, at)),
+            None => point(text).map(RttSource::Point),
         }
     } else if text.contains(['/', ':', '.']) {
-        Prefix::parse(text).map(RttFrom::Prefix)
+        Prefix::parse(text).map(RttSource::Prefix)
     } else if text.contains('-') {
-        Subdivision::parse(text).map(RttFrom::Subdivision)
+        Subdivision::parse(text).map(RttSource::Subdivision)
     } else if text.len() > 2 {
-        asn(text).map(RttFrom::Asn)
+        asn(text).map(RttSource::Asn)
     } else {
-        country_meant(text).map(RttFrom::Country)
+        country_meant(text).map(RttSource::Country)
     }
 }
 
@@ -329,7 +335,7 @@ mod tests {
 
     use super::*;
 
-    fn read(text: &str) -> (Vec<Rtt>, Vec<Issue>) {
+    fn read(text: &str) -> (Vec<RttRow>, Vec<Issue>) {
         let clusters = BTreeMap::from([("sin", ClusterId(0)), ("fra-2", ClusterId(1))]);
         let source = Arc::new(Source { path: "rtt.csv".into(), text: text.into() });
         super::rows(&source, &clusters)
@@ -351,22 +357,22 @@ mod tests {
                     192.0.2.7,sin,2\r\nas64500,sin,18\r\nus-ca,fra-2,150\r\n\r\nAS,sin,9\r\n 3.139;101.687 , sin , 8 \r\nuk,sin,12ms\r\nAS64500;3.139;101.687,sin,11\r\n";
         let (rows, issues) = read(text);
         assert!(issues.iter().all(|issue| issue.what.contains("is longer than /24")), "{issues:?}");
-        let from: Vec<RttFrom> = rows.iter().map(|row| row.from).collect();
+        let from: Vec<RttSource> = rows.iter().map(|row| row.source).collect();
         assert_eq!(
             from,
             [
-                RttFrom::Prefix(Prefix::parse("203.0.113.0/24").unwrap()),
-                RttFrom::Prefix(Prefix::parse("2001:db8::/32").unwrap()),
-                RttFrom::Prefix(Prefix::parse("192.0.2.7/32").unwrap()),
-                RttFrom::Asn(64500),
-                RttFrom::Subdivision(Subdivision::parse("US-CA").unwrap()),
-                RttFrom::Country(Country::parse("AS").unwrap()),
-                RttFrom::Point(GeoPoint::new(3.139, 101.687).unwrap()),
-                RttFrom::Country(Country::parse("GB").unwrap()),
-                RttFrom::Carrier(64500, GeoPoint::new(3.139, 101.687).unwrap()),
+                RttSource::Prefix(Prefix::parse("203.0.113.0/24").unwrap()),
+                RttSource::Prefix(Prefix::parse("2001:db8::/32").unwrap()),
+                RttSource::Prefix(Prefix::parse("192.0.2.7/32").unwrap()),
+                RttSource::Asn(64500),
+                RttSource::Subdivision(Subdivision::parse("US-CA").unwrap()),
+                RttSource::Country(Country::parse("AS").unwrap()),
+                RttSource::Point(GeoPoint::new(3.139, 101.687).unwrap()),
+                RttSource::Country(Country::parse("GB").unwrap()),
+                RttSource::Carrier(64500, GeoPoint::new(3.139, 101.687).unwrap()),
             ]
         );
-        assert_eq!((rows[4].to, rows[4].ms, rows[7].ms), (ClusterId(1), 150.0, 12.0));
+        assert_eq!((rows[4].cluster, rows[4].ms, rows[7].ms), (ClusterId(1), 150.0, 12.0));
     }
 
     #[test]
@@ -379,7 +385,7 @@ mod tests {
                 &clusters,
             );
             assert!(issues.is_empty(), "{issues:?}");
-            (table.dated.map(|dated| dated.until.as_secs()), table.rows[0].networks)
+            (table.dated.map(|dated| dated.measured_until.as_secs()), table.rows[0].networks)
         };
         let text = "# measured until 2026-12-20T03:00:00Z\nfrom,cluster,ms,networks\nSG,sin,1,41\n";
         assert_eq!(table(text), (Some(1_797_735_600), 41));
@@ -394,7 +400,7 @@ mod tests {
         let text = "from,cluster,ms,networks,only_in\n3.1;101.7,sin,8,41,MY\n3.1;101.7,sin,9,1,SG\nAS64500;3.1;101.7,fra-2,9.5,2,\n";
         assert_eq!(write(&read(text).0, &["sin", "fra-2"], None), text);
         let (rows, issues) = read("from,cluster,ms,only_in\nSG,sin,1,MY\n1;1,sin,1,Mars\n1;1,sin,1,my\n");
-        assert_eq!((rows.len(), rows[0].only_in, issues.len()), (1, Country::parse("MY"), 2));
+        assert_eq!((rows.len(), rows[0].country_filter, issues.len()), (1, Country::parse("MY"), 2));
     }
 
     #[test]

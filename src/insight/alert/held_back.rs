@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::condition::{Condition, Identity, Kind, Label, Place, one_line};
 use crate::serving::snapshot::{ClusterPools, LivePool, Snapshot};
-use crate::steering::choose::Standing;
+use crate::steering::choose::PoolStatus;
 
 /// A condition for each cluster whose clients wait. `ago` converts times to those since 1970.
 pub(super) fn held_back(
@@ -17,7 +17,7 @@ pub(super) fn held_back(
     let condition = |(pools, place): (&Arc<ClusterPools>, &Place)| {
         let since = pools.held_back()?;
         // Another check may have held, and some services may let their clients return by themselves.
-        let is_open = |pool: &LivePool| pool.held_back.is_none() && pool.pool.standing == Standing::Up;
+        let is_open = |pool: &LivePool| pool.held_back.is_none() && pool.pool.status == PoolStatus::Up;
         let whose = if pools.pools.iter().any(is_open) { "some of its" } else { "its" };
         let key = &place.cluster;
         Some(Condition {

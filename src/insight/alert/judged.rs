@@ -13,7 +13,7 @@ use crate::health::verdict::Verdict;
 use crate::places::cluster::{CheckId, Cluster, ClusterId, IpFamily, Node, OverrideKind};
 use crate::serving::plan::Plan;
 use crate::serving::snapshot::{ClusterPools, Snapshot, TargetState};
-use crate::steering::choose::Standing;
+use crate::steering::choose::PoolStatus;
 
 /// Drops conditions of clusters that no service chooses: no viewer notices them.
 pub(super) fn retain_used(found: &mut Vec<Condition>, snapshot: &Snapshot) {
@@ -29,7 +29,7 @@ pub(super) struct Judged<'s> {
     pub(super) cluster: &'s Cluster,
     pub(super) check: CheckId,
     pub(super) family: IpFamily,
-    pub(super) standing: Standing,
+    pub(super) standing: PoolStatus,
     /// Whether a service chooses this cluster by this check: otherwise no viewer notices its state.
     pub(super) is_used: bool,
     plan: &'s Plan,
@@ -74,7 +74,7 @@ pub(super) type Key = (ClusterId, CheckId, IpFamily);
 fn used(plan: &Plan) -> BTreeSet<Key> {
     let groups = plan.groups.iter().flat_map(|group| group.candidates.iter().map(|id| (*id, group.kind)));
     let steering = plan.routes.iter().filter(|route| route.steers());
-    let fallbacks = steering.filter_map(|route| Some((route.all_down.fallback()?, route.kind)));
+    let fallbacks = steering.filter_map(|route| Some((route.all_down.fallback_cluster()?, route.kind)));
     let keys = groups.chain(fallbacks).filter_map(|(id, kind)| {
         let kind = &plan.kinds[usize::from(kind)];
         Some((id, kind.check_in(plan.inventory.cluster(id))?, kind.family))
@@ -96,7 +96,7 @@ impl<'s> Judged<'s> {
                 if !seen.insert((check, kind.family)) {
                     continue;
                 }
-                let (family, standing) = (kind.family, live.pool.standing);
+                let (family, standing) = (kind.family, live.pool.status);
                 let held = pools.targets.iter().filter(|held| held.target.family() == family);
                 let held = held.map(|held| ((held.target.check, held.target.member), held)).collect();
                 let is_used = used.contains(&(id, check, family));

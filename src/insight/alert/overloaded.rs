@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::condition::{Condition, Identity, Kind, Label, Place, one_line};
 use crate::serving::snapshot::{ClusterPools, Snapshot};
-use crate::steering::balance::table::Why;
+use crate::steering::balance::output::BalanceRole;
 
 /// The load from which on a cluster is far over its capacity. Balancing brings one that is a little over it back within a minute.
 const FAR_OVER: f64 = 1.2;
@@ -14,9 +14,11 @@ const FAR_OVER: f64 = 1.2;
 pub(super) fn overloaded(snapshot: &Snapshot, places: &[Place], unix: Duration) -> Vec<Condition> {
     let clusters = snapshot.pools.iter().zip(places).enumerate();
     let condition = |(at, (pools, place)): (usize, (&Arc<ClusterPools>, &Place))| {
-        let used = match snapshot.bends.shares.get(at) {
+        let used = match snapshot.bends.cluster_balances.get(at) {
             // `CapacityShort` tells that no other cluster has room.
-            Some(share) if !share.is_known || share.why == Why::Short || share.capacity <= 0.0 => {
+            Some(share)
+                if !share.is_load_known || share.role == BalanceRole::Overloaded || share.capacity <= 0.0 =>
+            {
                 return None;
             }
             Some(share) => share.assigned / share.capacity,

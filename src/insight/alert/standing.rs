@@ -20,9 +20,9 @@ use crate::health::verdict::DRILL_LAYER;
 use crate::places::cluster::{CheckId, Cluster, ClusterId, Inventory, IpFamily};
 use crate::serving::plan::{Group, Plan};
 use crate::serving::snapshot::{Snapshot, TargetState};
-use crate::steering::balance::table::Why;
-use crate::steering::choose::Standing;
-use crate::steering::rules::TableDate;
+use crate::steering::balance::output::BalanceRole;
+use crate::steering::choose::PoolStatus;
+use crate::steering::rules::RttTableDate;
 
 /// A GeoIP database in use, and its age.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,13 +126,13 @@ pub fn of_databases(databases: &[Dated], age_max: Duration, unix: Duration) -> V
 
 /// Tables of round-trip times whose newest measurement is older than `age_max`, each once. A table without a date has no age.
 pub fn of_measurements(plan: &Plan, age_max: Duration, unix: Duration) -> Vec<Condition> {
-    let tables = plan.policies.iter().filter_map(|policy| policy.measured.as_deref());
-    let old = tables.filter(|table| unix.saturating_sub(table.until) > age_max);
-    let old: BTreeMap<&Arc<str>, &TableDate> = old.map(|table| (&table.file, table)).collect();
-    let condition = |(file, table): (&Arc<str>, &TableDate)| Condition {
+    let tables = plan.policies.iter().filter_map(|policy| policy.rtt_date.as_deref());
+    let old = tables.filter(|table| unix.saturating_sub(table.measured_until) > age_max);
+    let old: BTreeMap<&Arc<str>, &RttTableDate> = old.map(|table| (&table.file, table)).collect();
+    let condition = |(file, table): (&Arc<str>, &RttTableDate)| Condition {
         identity: Identity { kind: Kind::MeasurementsTooOld, labels: vec![(Label::File, Arc::clone(file))] },
-        summary: one_line(&format!("the newest measurement in {file} is {} old", table.age(unix))),
-        since: table.until.saturating_add(age_max),
+        summary: one_line(&format!("the newest measurement in {file} is {} old", table.format_age(unix))),
+        since: table.measured_until.saturating_add(age_max),
         place: None,
         is_inhibited: false,
     };
@@ -171,20 +171,21 @@ const NAMED_MAX: usize = 5;
 fn capacity_short(snapshot: &Snapshot, now: Duration) -> Option<Condition> {
     let bends = &snapshot.bends;
     // Without any reported load, demand is only an assumption and no reason for an alert.
-    if bends.short <= 0.0 || !bends.shares.iter().any(|share| share.is_known) {
+    if bends.shortage <= 0.0 || !bends.cluster_balances.iter().any(|share| share.is_load_known) {
         return None;
     }
-    let clusters = snapshot.plan.inventory.clusters.iter().zip(&bends.shares);
-    let full = clusters.filter(|(_, share)| share.why == Why::Short).map(|(cluster, _)| &*cluster.key);
+    let clusters = snapshot.plan.inventory.clusters.iter().zip(&bends.cluster_balances);
+    let full =
+        clusters.filter(|(_, share)| share.role == BalanceRole::Overloaded).map(|(cluster, _)| &*cluster.key);
     let full: Vec<&str> = full.collect();
     // If other clusters have room, these clients cannot use them: because of `only`, or another address family.
-    let up = bends.shares.iter().filter(|share| share.why != Why::Down).count();
+    let up = bends.cluster_balances.iter().filter(|share| share.role != BalanceRole::Down).count();
     let full = match full.len() {
         all if all == up => "all clusters that are up".into(),
         many if many > NAMED_MAX => format!("the {many} clusters that these clients may use"),
         _ => format!("{}, the only ones that these clients may use,", full.join(", ")),
     };
-    let short = bends.short;
+    let short = bends.shortage;
     let summary = format!("demand exceeds the capacity of {full} by {short:.0}, according to reported load");
     Some(Condition::of_server(Kind::CapacityShort, summary, now))
 }
@@ -201,19 +202,19 @@ fn lost(judged: &Judged<'_>) -> Option<Lost> {
     let (cluster, check) = (&judged.cluster.key, judged.check_key());
     let family = judged.family.name();
     match judged.standing {
-        Standing::Up | Standing::Unknown | Standing::Withdrawn => None,
+        PoolStatus::Up | PoolStatus::Unknown | PoolStatus::Withdrawn => None,
         // An operator drained the whole cluster on purpose.
-        Standing::Drained if judged.members().all(|member| member.is_withdrawn()) => None,
-        Standing::Dead | Standing::Drained => Some(Lost {
+        PoolStatus::Drained if judged.members().all(|member| member.is_withdrawn()) => None,
+        PoolStatus::Down | PoolStatus::Drained => Some(Lost {
             kind: Kind::ClusterDown,
             summary: format!(
                 "{cluster} has no {family} address up{} (check {check}){}",
-                if judged.standing == Standing::Drained { " but drained ones" } else { "" },
+                if judged.standing == PoolStatus::Drained { " but drained ones" } else { "" },
                 drilled(judged.targets(), judged.family)
             ),
             since: judged.gone().last().and_then(|(since, _)| *since),
         }),
-        Standing::Short => {
+        PoolStatus::BelowMinNodes => {
             let (gone, all, needed) = (judged.gone(), judged.nodes(), usize::from(judged.cluster.min_nodes));
             let names: Vec<&str> = gone.iter().map(|(_, node)| &*node.key).collect();
             let up = all.saturating_sub(gone.len());

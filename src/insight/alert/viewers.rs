@@ -14,9 +14,9 @@ use crate::serving::plan::{ChoiceKey, Group, Placed, Route};
 use crate::serving::snapshot::Snapshot;
 use crate::serving::snapshot::names::{NameGroup, name_groups, name_groups_at};
 use crate::serving::snapshot::view::ServiceView;
-use crate::steering::choose::{NoCluster, Reason, Standing, choose};
-use crate::steering::kinds::RankedList;
-use crate::steering::rules::Order;
+use crate::steering::choose::{ChoiceReason, NoClusterReason, PoolStatus, choose_cluster};
+use crate::steering::client_classes::RankedList;
+use crate::steering::rules::RuleOrder;
 
 /// What viewers notice, the least first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -180,7 +180,7 @@ impl<'s> Served<'s> {
         let mut groups = endpoint.map(|endpoint| name_groups_at(snapshot, id, &endpoint)).unwrap_or_default();
         groups.retain(|group| {
             let state = group.view(snapshot).state(&snapshot.pools, id);
-            state.pool.standing != Standing::Up || state.is_mostly_failing
+            state.pool.status != PoolStatus::Up || state.is_mostly_failing
         });
         groups
     }
@@ -189,7 +189,7 @@ impl<'s> Served<'s> {
     pub(super) fn is_reported_for_all_names(&self, names: &NameGroup, viewers: Viewers) -> bool {
         let number = usize::from(names.route.group);
         let Some(group) = self.snapshot.plan.groups.get(number) else { return false };
-        let is_dead = |id: &ClusterId| self.snapshot.pool(*id, &names.route).pool.standing == Standing::Dead;
+        let is_dead = |id: &ClusterId| self.snapshot.pool(*id, &names.route).pool.status == PoolStatus::Down;
         self.snapshot.all_down[number]
             || self.groups()[number] == viewers && group.candidates.iter().any(is_dead)
     }
@@ -232,7 +232,7 @@ impl<'s> Served<'s> {
     fn is_relieved(&self, key: &str) -> bool {
         let clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.snapshot.pools);
         let pools = clusters.filter(|(cluster, _)| *cluster.key == *key).flat_map(|(_, pools)| &pools.pools);
-        pools.into_iter().any(|pool| pool.is_mostly_failing && pool.pool.open == 0)
+        pools.into_iter().any(|pool| pool.is_mostly_failing && pool.pool.open_slots == 0)
     }
 
     /// What viewers notice of a condition.
@@ -313,7 +313,7 @@ fn of_group(snapshot: &Snapshot, number: usize) -> Viewers {
     let plan = &snapshot.plan;
     let group = &plan.groups[number];
     let pool = |id: ClusterId| snapshot.pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
-    if group.candidates.iter().all(|id| pool(*id).standing == Standing::Up) {
+    if group.candidates.iter().all(|id| pool(*id).status == PoolStatus::Up) {
         return of_held_up(snapshot, group);
     }
     let routes = plan.routes.iter().filter(|route| usize::from(route.group) == number);
@@ -328,7 +328,7 @@ fn of_names(snapshot: &Snapshot, group: &NameGroup) -> Option<Viewers> {
     let policy = &plan.policies[usize::from(plan.services[group.route.service.0 as usize].policy.0)];
     // Healthy names leave viewers without an address only if the policy excludes their clusters.
     let is_served = !group.is_impaired
-        && policy.rules.iter().all(|rule| matches!(rule.order, Order::Prefer(_)))
+        && policy.rules.iter().all(|rule| matches!(rule.order, RuleOrder::Prefer(_)))
         && policy.clusters.iter().any(|id| service.has_nodes(*id));
     if is_served { None } else { of_outage(&[service]) }
 }
@@ -344,19 +344,22 @@ fn of_outage(services: &[ServiceView<'_>]) -> Option<Viewers> {
         let each = services.iter().filter_map(|service| {
             Some(match service.choose_among(&snapshot.pools, &placed) {
                 // These viewers never had this family.
-                Err(NoCluster::FamilyDown) if !list.clusters.iter().any(|id| service.has_nodes(*id)) => {
+                Err(NoClusterReason::FamilyDown)
+                    if !list.clusters.iter().any(|id| service.has_nodes(*id)) =>
+                {
                     return None;
                 }
-                Err(NoCluster::AllDown) => Viewers::Unanswered,
-                Ok(choice) if choice.reason == Reason::Fallback => Viewers::Farther,
-                Ok(choice) if choice.reason == Reason::ServeAll => Viewers::Dead,
+                Err(NoClusterReason::AllDown) => Viewers::Unanswered,
+                Ok(choice) if choice.reason == ChoiceReason::Fallback => Viewers::Farther,
+                Ok(choice) if choice.reason == ChoiceReason::ServeAll => Viewers::Dead,
                 // The only other choice is that of a CNAME, which leads to a cluster where the other family works.
-                Ok(_) | Err(NoCluster::FamilyDown) => Viewers::without_family(service.route.family),
+                Ok(_) | Err(NoClusterReason::FamilyDown) => Viewers::without_family(service.route.family),
             })
         });
         each.max()
     };
-    let unserved = || lists.iter().zip(0..).filter(|(list, _)| choose(&list.clusters, 0, 0, pool).is_none());
+    let unserved =
+        || lists.iter().zip(0..).filter(|(list, _)| choose_cluster(&list.clusters, 0, 0, pool).is_none());
     Some(match unserved().filter_map(of_list).max()? {
         // Other clusters are up, but rules keep these viewers from them.
         Viewers::Dead if unserved().count() < lists.len() => Viewers::SomeDead,

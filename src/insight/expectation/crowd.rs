@@ -8,11 +8,14 @@ use crate::dns::wire::edns::ECS_PREFIX_LEN_MAX;
 use crate::places::cluster::IpFamily;
 use crate::places::geo::location::Prefix;
 use crate::places::geo::location_table::LocationTable;
-use crate::steering::census::{clients, common, last_of, public, range_of, starts, stretches};
-use crate::steering::compile::Mapped;
-use crate::steering::rules::From;
-use crate::steering::shares::share_of;
-use crate::steering::slots::{PARTS, part};
+use crate::steering::address_weights::{
+    count_clients, for_each_list_range, intersect_ranges, last_key_in_prefix, location_starts,
+    prefix_key_range, public_ranges,
+};
+use crate::steering::compile::PolicyMap;
+use crate::steering::rules::ClientMatch;
+use crate::steering::shares::bucket_fraction;
+use crate::steering::slots::{SHARE_BUCKETS, share_bucket};
 
 /// The length of the client subnets that resolvers send (RFC 7871 §11.1). An answer is for all clients of the subnet.
 pub(super) fn subnet_bits(family: IpFamily) -> u8 {
@@ -39,30 +42,30 @@ pub(super) struct Party {
 
 impl Crowd {
     /// The crowds of several `from`, found in one pass over all places. Keys other than prefixes match public addresses only.
-    pub(super) fn all(whom: &[&From], places: &LocationTable) -> Vec<Crowd> {
+    pub(super) fn all(whom: &[&ClientMatch], places: &LocationTable) -> Vec<Crowd> {
         let mut crowds = vec![Crowd::default(); whom.len()];
         let placed: Vec<usize> = (0..whom.len()).filter(|at| is_of_places(whom[*at])).collect();
-        let meant = |place| placed.iter().copied().filter(|at| whom[*at].matches_place(place)).collect();
+        let meant = |place| placed.iter().copied().filter(|at| whom[*at].matches_location(place)).collect();
         // For each place, the crowds that include it. Most places are in none.
         let meant: Vec<Vec<usize>> = places.locations.iter().map(meant).collect();
         for family in IpFamily::ALL {
-            let mut starts = starts(family, places).peekable();
+            let mut starts = location_starts(family, places).peekable();
             while let Some((first, place)) = starts.next() {
                 let last = starts.peek().map_or(u64::MAX, |next| next.0 - 1);
                 for at in &meant[place as usize] {
                     add(&mut crowds[*at].0[family as usize], (first, last));
                 }
             }
-            let public = public(family);
+            let public = public_ranges(family);
             for (crowd, from) in crowds.iter_mut().zip(whom) {
                 let ranges = &mut crowd.0[family as usize];
                 if is_of_places(from) {
-                    *ranges = settled(&common(ranges, &public), family);
+                    *ranges = settled(&intersect_ranges(ranges, &public), family);
                 }
                 let networks = networks(&from.prefixes, family);
                 match (is_of_places(from), from.prefixes.is_empty()) {
                     (true, true) => {}
-                    (true, false) => *ranges = common(ranges, &networks),
+                    (true, false) => *ranges = intersect_ranges(ranges, &networks),
                     (false, _) => *ranges = networks,
                 }
             }
@@ -76,15 +79,15 @@ impl Crowd {
     }
 
     /// Splits the crowd by the ranked lists of a map.
-    pub(super) fn parties(&self, mapped: &Mapped) -> Vec<Party> {
+    pub(super) fn parties(&self, mapped: &PolicyMap) -> Vec<Party> {
         // By list and family: number of clients, size of their largest stretch, and that stretch's first key.
         let mut lists: BTreeMap<u32, [(f64, f64, u64); 2]> = BTreeMap::new();
         let mut totals = [0.0; 2];
         for family in IpFamily::ALL {
             let at = family as usize;
-            stretches(mapped, family, &self.0[at], |list, first, last| {
-                for (parts, list) in mapped.lists_of(list) {
-                    let many = clients(family, first, last) * share_of(&parts);
+            for_each_list_range(mapped, family, &self.0[at], |list, first, last| {
+                for (parts, list) in mapped.bucket_lists(list) {
+                    let many = count_clients(family, first, last) * bucket_fraction(&parts);
                     let (all, largest, key) = &mut lists.entry(list).or_default()[at];
                     *all += many;
                     totals[at] += many;
@@ -113,7 +116,7 @@ const TRIED_MAX: usize = 20_000;
 
 /// The key of a client from first to last who is in these parts; the first one where none is found.
 fn someone(
-    mapped: &Mapped,
+    mapped: &PolicyMap,
     family: IpFamily,
     (first, last): (u64, u64),
     parts: &std::ops::Range<u16>,
@@ -122,10 +125,11 @@ fn someone(
         IpFamily::V4 => IpAddr::V4(Ipv4Addr::from((key >> 32) as u32)),
         IpFamily::V6 => IpAddr::V6(Ipv6Addr::from(u128::from(key) << 64)),
     };
-    let is_in = |key: &u64| parts.contains(&part(address(*key), mapped.tile(address(*key)).scope));
-    let after = |key: &u64| last_of(*key, mapped.tile(address(*key)).scope).checked_add(1);
+    let is_in =
+        |key: &u64| parts.contains(&share_bucket(address(*key), mapped.lookup(address(*key)).scope_len));
+    let after = |key: &u64| last_key_in_prefix(*key, mapped.lookup(address(*key)).scope_len).checked_add(1);
     let mut networks = std::iter::successors(Some(first), after).take_while(|key| *key <= last);
-    if parts.len() == usize::from(PARTS) {
+    if parts.len() == usize::from(SHARE_BUCKETS) {
         first
     } else {
         networks.by_ref().take(TRIED_MAX).find(is_in).unwrap_or(first)
@@ -136,7 +140,7 @@ fn someone(
 /// each client subnet gets one ranked list.
 fn settled(ranges: &[Range], family: IpFamily) -> Vec<Range> {
     let most = 1 << (63 - u32::from(subnet_bits(family)));
-    let last_in = |key: u64| last_of(key, subnet_bits(family));
+    let last_in = |key: u64| last_key_in_prefix(key, subnet_bits(family));
     let mut settled = Vec::new();
     // The last subnet that the ranges cover partly: its last key, and how many of its keys they cover.
     let (mut open, mut keys) = (0, 0);
@@ -178,7 +182,7 @@ fn add(ranges: &mut Vec<Range>, (first, last): Range) {
 
 /// The networks of a family as sorted ranges.
 fn networks(networks: &[Prefix], family: IpFamily) -> Vec<Range> {
-    let range = |network: &Prefix| range_of(network.address(), network.prefix_len());
+    let range = |network: &Prefix| prefix_key_range(network.address(), network.prefix_len());
     let own = networks.iter().filter(|network| IpFamily::from_address(network.address()) == family);
     let mut sorted: Vec<Range> = own.map(range).collect();
     sorted.sort_unstable();
@@ -213,12 +217,12 @@ mod tests {
         (first << (24 + V4), ((last + 1) << (24 + V4)) - 1)
     }
 
-    fn from(countries: &[&str], asns: &[u32], prefixes: &[&str]) -> From {
-        From {
+    fn from(countries: &[&str], asns: &[u32], prefixes: &[&str]) -> ClientMatch {
+        ClientMatch {
             countries: countries.iter().filter_map(|code| Country::parse(code)).collect(),
             asns: asns.to_vec(),
             prefixes: prefixes.iter().filter_map(|text| Prefix::parse(text)).collect(),
-            ..From::default()
+            ..ClientMatch::default()
         }
     }
 

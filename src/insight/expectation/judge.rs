@@ -19,9 +19,9 @@ use crate::serving::impact::ground::KnownBy;
 use crate::serving::plan::{Placed, Plan, Route};
 use crate::serving::publisher::Publisher;
 use crate::serving::snapshot::Snapshot;
-use crate::steering::choose::{Choice, NoCluster, Reason};
-use crate::steering::client::Whose;
-use crate::steering::rules::From;
+use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason};
+use crate::steering::client::AddressSource;
+use crate::steering::rules::ClientMatch;
 use crate::steering::slots::SLOTS;
 
 /// The rounding error that sums of many shares may have.
@@ -54,7 +54,7 @@ pub fn judge(
     publisher.publish(now);
     let nothing = LocationTable::new_empty();
     let judge = Judge { plan, publisher, places, now };
-    let whom: Vec<From> = expectations.iter().map(|expectation| whom(&expectation.clients)).collect();
+    let whom: Vec<ClientMatch> = expectations.iter().map(|expectation| whom(&expectation.clients)).collect();
     let crowds = Crowd::all(&whom.iter().collect::<Vec<_>>(), places.unwrap_or(&nothing));
     let mut worlds: HashMap<String, Snapshot> = HashMap::new();
     let mut verdict = |(expectation, crowd): (&&Expectation, &Crowd)| {
@@ -66,9 +66,9 @@ pub fn judge(
 }
 
 /// The clients in the form of a rule.
-fn whom(clients: &Clients) -> From {
+fn whom(clients: &Clients) -> ClientMatch {
     match clients {
-        Clients::Network(network) => From { prefixes: vec![*network], ..From::default() },
+        Clients::Network(network) => ClientMatch { prefixes: vec![*network], ..ClientMatch::default() },
         Clients::From(from) => from.clone(),
     }
 }
@@ -86,7 +86,7 @@ struct Given {
     share: f64,
     /// The address of one of these clients.
     example: IpAddr,
-    choice: Result<Choice, NoCluster>,
+    choice: Result<ClusterChoice, NoClusterReason>,
     /// The slots of these clients.
     slots: std::ops::Range<u8>,
 }
@@ -131,7 +131,7 @@ impl Judge<'_> {
         let (subnet, resolver) = asking(of.known_by, client.address());
         let client = self.plan.client(route, subnet.as_ref(), resolver);
         let placed = self.plan.place(route, &client);
-        let stays = route.sticky || matches!(client.whose, Whose::Subnet { .. });
+        let stays = route.sticky || matches!(client.source, AddressSource::Subnet { .. });
         let slots = if stays { placed.slot..placed.slot + 1 } else { 0..SLOTS };
         Given { share: 1.0, example: resolver, choice: world.choose(route, &placed), slots }
     }
@@ -155,9 +155,9 @@ impl Judge<'_> {
         wanted: &[NodeSelector],
         given: &[Given],
     ) -> Option<(String, IpAddr)> {
-        let cluster = |choice: Choice| self.plan.inventory.cluster(choice.cluster);
+        let cluster = |choice: ClusterChoice| self.plan.inventory.cluster(choice.cluster);
         let is_wanted = |given: &&Given| {
-            let lives = given.choice.ok().filter(|choice| choice.reason != Reason::ServeAll);
+            let lives = given.choice.ok().filter(|choice| choice.reason != ChoiceReason::ServeAll);
             lives.is_some_and(|choice| wanted.iter().any(|of| of.matches_cluster(cluster(choice))))
         };
         let (right, wrong): (Vec<_>, Vec<_>) = given.iter().partition(is_wanted);
@@ -167,8 +167,8 @@ impl Judge<'_> {
             return None;
         }
         let gets = match most.choice {
-            Err(cause) => cause.word().to_uppercase(),
-            Ok(choice) if choice.reason == Reason::ServeAll => {
+            Err(cause) => cause.name().to_uppercase(),
+            Ok(choice) if choice.reason == ChoiceReason::ServeAll => {
                 format!("dead nodes of `{}`", cluster(choice).key)
             }
             Ok(choice) => format!("`{}`", cluster(choice).key),
@@ -216,8 +216,8 @@ fn other_addresses(
     for of in given {
         let Ok(choice) = of.choice else { continue };
         for slot in of.slots.clone() {
-            let whose = Whose::Subnet { before: 0, least: 0 };
-            let set = addresses(world.addresses(route, &choice, slot, whose, 0).octets(), route.family);
+            let whose = AddressSource::Subnet { scope_offset: 0, min_scope_len: 0 };
+            let set = addresses(world.addresses(route, &choice, slot, whose, 0).as_bytes(), route.family);
             if set.iter().any(|address| !wanted.contains(address)) {
                 other.get_or_insert(of.example);
             }
@@ -226,7 +226,7 @@ fn other_addresses(
     }
     if all == *wanted {
         let (cause, example) = given.iter().find_map(|of| Some((of.choice.err()?, of.example)))?;
-        return Some((format!("{} gets {}", subnet_of(example), cause.word().to_uppercase()), example));
+        return Some((format!("{} gets {}", subnet_of(example), cause.name().to_uppercase()), example));
     }
     let example = other.or(given.first().map(|given| given.example))?;
     let words =

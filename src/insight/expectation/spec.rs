@@ -8,7 +8,7 @@ use crate::health::overrides::NodeSelector;
 use crate::places::cluster::IpFamily;
 use crate::places::geo::location::Prefix;
 use crate::serving::impact::ground::KnownBy;
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// Which clients must get what of a service, while some nodes are down.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,7 +35,7 @@ pub enum Clients {
     /// A single network.
     Network(Prefix),
     /// All clients that a rule's `from` would match.
-    From(From),
+    From(ClientMatch),
 }
 
 /// What clients must get.
@@ -55,7 +55,7 @@ impl Expectation {
 }
 
 /// Whether a `from` has keys other than prefixes.
-pub(super) fn is_of_places(from: &From) -> bool {
-    let From { continents, countries, subdivisions, asns, prefixes: _ } = from;
+pub(super) fn is_of_places(from: &ClientMatch) -> bool {
+    let ClientMatch { continents, countries, subdivisions, asns, prefixes: _ } = from;
     !(continents.is_empty() && countries.is_empty() && subdivisions.is_empty() && asns.is_empty())
 }

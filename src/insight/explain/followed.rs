@@ -6,10 +6,10 @@ use std::net::IpAddr;
 
 use crate::places::geo::location::Prefix;
 use crate::places::geo::subnet_locations::{SubnetLocations, SubnetSegment, enclosing_subnet};
-use crate::steering::client::{Client, Whose};
-use crate::steering::compile::Mapped;
-use crate::steering::marks::{ends, prefixes};
-use crate::steering::rank::Ranking;
+use crate::steering::client::{AddressSource, SteeringClient};
+use crate::steering::compile::PolicyMap;
+use crate::steering::prefix_match::{policy_prefixes, prefix_bounds};
+use crate::steering::rank::ClientRanking;
 use crate::steering::rules::Policy;
 
 /// The part of a client's /24 or /56 that decides its answer.
@@ -17,7 +17,7 @@ pub(super) struct Followed<'v> {
     /// The place of the part, and what the sources have for it.
     pub(super) patch: &'v SubnetSegment,
     /// The order of clusters for the part.
-    pub(super) ranking: Ranking,
+    pub(super) ranking: ClientRanking,
     /// A sentence about which part it is; empty where the network has one part, or the client's own address decides.
     pub(super) why: String,
 }
@@ -32,33 +32,33 @@ struct Alike<'v> {
 /// Finds the largest part whose own order of clusters is that of the map. `rank` ranks the clusters for one address.
 pub(super) fn followed<'v>(
     vicinity: &'v SubnetLocations,
-    client: &Client,
+    client: &SteeringClient,
     policy: &Policy,
-    mapped: &Mapped,
-    rank: impl Fn(&SubnetSegment, IpAddr) -> Ranking,
+    mapped: &PolicyMap,
+    rank: impl Fn(&SubnetSegment, IpAddr) -> ClientRanking,
 ) -> Followed<'v> {
     let cell = enclosing_subnet(client.address);
-    let dividing = prefixes(policy).map(|(prefix, _)| prefix);
+    let dividing = policy_prefixes(policy).map(|(prefix, _)| prefix);
     let dividing: BTreeSet<Prefix> = dividing
         .filter(|prefix| prefix.prefix_len() > cell.prefix_len() && cell.contains(prefix.address()))
         .collect();
     // In a cell that the policy's prefixes divide, a resolver has the list of its own address.
-    let is_exact = !dividing.is_empty() && !matches!(client.whose, Whose::Subnet { .. });
+    let is_exact = !dividing.is_empty() && !matches!(client.source, AddressSource::Subnet { .. });
     let mut parts = if is_exact { Vec::new() } else { parts(vicinity, cell, &dividing) };
     if parts.len() < 2 {
         let patch = vicinity.find_segment(client.address);
         return Followed { patch, ranking: rank(patch, client.address), why: String::new() };
     }
-    let list = mapped.tile(client.address).list;
+    let list = mapped.lookup(client.address).list;
     // The sort is stable: of equal parts the first one counts, as in the map.
-    parts.sort_by_key(|part| (mapped.list_of_resolver(part.first) != list, Reverse(part.addresses)));
+    parts.sort_by_key(|part| (mapped.list_for_resolver(part.first) != list, Reverse(part.addresses)));
     let clusters = &mapped.lists[list as usize].clusters;
     let ranked = |part: &Alike<'_>| rank(part.patch, part.first);
     let agrees =
         |part: &&Alike<'_>| ranked(part).order.iter().map(|ranked| &ranked.cluster).eq(clusters.iter());
     // A map that classes clients coarsely may have the order of none of them.
     let part = parts.iter().take(TRIED_MAX).find(agrees).unwrap_or(&parts[0]);
-    let (first, last) = ends(cell);
+    let (first, last) = prefix_bounds(cell);
     let percent = (part.addresses * 100 / (last - first + 1)).max(1);
     let why =
         format!("{percent} % of {cell}, from {} on: a /{} gets one answer", part.first, cell.prefix_len());
@@ -70,11 +70,12 @@ const TRIED_MAX: usize = 256;
 
 /// Cuts a cell where places change and where `dividing` prefixes begin and end, and joins the pieces that are alike.
 fn parts<'v>(vicinity: &'v SubnetLocations, cell: Prefix, dividing: &BTreeSet<Prefix>) -> Vec<Alike<'v>> {
-    let (_, last) = ends(cell);
-    let of_places = vicinity.segments.iter().map(|patch| ends(Prefix::new_masked(patch.first, u8::MAX)).0);
+    let (_, last) = prefix_bounds(cell);
+    let of_places =
+        vicinity.segments.iter().map(|patch| prefix_bounds(Prefix::new_masked(patch.first, u8::MAX)).0);
     let of_prefixes = dividing
         .iter()
-        .map(|prefix| ends(*prefix))
+        .map(|prefix| prefix_bounds(*prefix))
         .flat_map(|(first, last)| [Some(first), last.checked_add(1)]);
     let mut starts: Vec<u128> =
         of_places.chain(of_prefixes.flatten()).filter(|start| *start <= last).collect();

@@ -14,10 +14,10 @@ use crate::places::cluster::ClusterId;
 use crate::serving::plan::Placed;
 use crate::serving::snapshot::TargetState;
 use crate::serving::snapshot::view::ServiceView;
-use crate::steering::bend::wanted_ms;
-use crate::steering::choose::Standing;
-use crate::steering::rank::Ranking;
-use crate::steering::ranker::Why;
+use crate::steering::choose::PoolStatus;
+use crate::steering::rank::ClientRanking;
+use crate::steering::ranker::RankReason;
+use crate::steering::rerank::undamped_penalty_ms;
 use crate::steering::rules::QualityWeight;
 
 /// A cluster of the ranked list.
@@ -66,7 +66,7 @@ pub struct ListedWay {
 impl ListedWay {
     /// The penalty by the current measurement, in ms. The actual penalty follows it with damping.
     pub(super) fn wanted_ms(&self) -> f32 {
-        wanted_ms(self.measure.rise_ms, self.quality)
+        undamped_penalty_ms(self.measure.rise_ms, self.quality)
     }
 }
 
@@ -130,13 +130,13 @@ impl ListedNode {
 pub(super) fn listed(
     service: ServiceView<'_>,
     placed: &Placed<'_>,
-    ranking: Option<&Ranking>,
+    ranking: Option<&ClientRanking>,
     way: impl Fn(ClusterId) -> Option<ListedWay>,
     now: Instant,
 ) -> Vec<Listed> {
     let ServiceView { snapshot, route, .. } = service;
     let (clusters, _) = snapshot.list(route, placed);
-    let vantage = snapshot.plan.maps[usize::from(route.map)].mapped.vantage(placed.number);
+    let vantage = snapshot.plan.maps[usize::from(route.map)].mapped.vantage_for_list(placed.number);
     let pools = snapshot.pools_for(route, placed);
     let cost = |id: &ClusterId| {
         let rank = placed.list.clusters.iter().position(|listed| listed == id);
@@ -146,11 +146,11 @@ pub(super) fn listed(
         let cluster = snapshot.plan.inventory.cluster(*id);
         let ranked = ranking.and_then(|ranking| ranking.order.iter().find(|ranked| ranked.cluster == *id));
         let why = ranked.map(|ranked| {
-            let basis = match ranked.why {
-                Why::Rule => "the rule",
-                Why::Cost => "cost",
-                Why::Nearness => "nearness to the best",
-                Why::File => "order of the file",
+            let basis = match ranked.reason {
+                RankReason::Rule => "the rule",
+                RankReason::Cost => "cost",
+                RankReason::Proximity => "nearness to the best",
+                RankReason::FileOrder => "order of the file",
             };
             match ranked.distance_km {
                 Some(km) => format!("{basis}, {km:.0} km"),
@@ -166,14 +166,14 @@ pub(super) fn listed(
             way: way(*id),
             why: why.unwrap_or_default(),
             held_back_s: pool.held_back.map(|since| now.saturating_duration_since(since).as_secs()),
-            standing: match pool.pool.standing {
+            standing: match pool.pool.status {
                 _ if service.nodes.is_some() && !service.has_nodes(*id) => "absent",
-                Standing::Up => "up",
-                Standing::Short => "short",
-                Standing::Unknown => "unknown",
-                Standing::Drained => "drained",
-                Standing::Dead => "dead",
-                Standing::Withdrawn => "withdrawn",
+                PoolStatus::Up => "up",
+                PoolStatus::BelowMinNodes => "short",
+                PoolStatus::Unknown => "unknown",
+                PoolStatus::Drained => "drained",
+                PoolStatus::Down => "dead",
+                PoolStatus::Withdrawn => "withdrawn",
             },
             nodes: nodes(service, *id, now),
         }

@@ -1,4 +1,4 @@
-//! Explains a [`Choice`]: uses the code that answers queries, and gives every reason.
+//! Explains a [`ClusterChoice`]: uses the code that answers queries, and gives every reason.
 
 mod followed;
 mod listed;
@@ -21,11 +21,11 @@ use crate::places::geo::subnet_locations::{SubnetLocations, SubnetSegment};
 use crate::serving::plan::{Placed, Plan, Route};
 use crate::serving::snapshot::Snapshot;
 use crate::serving::snapshot::view::ServiceView;
-use crate::steering::choose::{Choice, NoCluster};
-use crate::steering::client::{Client, Whose};
-use crate::steering::rank::{Ranking, rank};
-use crate::steering::ranker::Basis;
-use crate::steering::rules::{Order, Policy, RttFrom};
+use crate::steering::choose::{ClusterChoice, NoClusterReason};
+use crate::steering::client::{AddressSource, SteeringClient};
+use crate::steering::rank::{ClientRanking, rank_clusters};
+use crate::steering::ranker::CostBasis;
+use crate::steering::rules::{Policy, RttSource, RuleOrder};
 
 /// Everything that led to an answer.
 #[derive(Clone, Debug, Serialize)]
@@ -122,12 +122,12 @@ pub fn explain_name(
     let outcome = view.choose(&placed);
     let choice = outcome.ok();
     let (pools, buffer) = (snapshot.pools_for(route, &placed), &mut None);
-    let set = choice.map(|choice| view.addresses(pools, &choice, (placed.slot, client.whose, 0), buffer));
+    let set = choice.map(|choice| view.addresses(pools, &choice, (placed.slot, client.source, 0), buffer));
     let followed = beside.vicinity.map(|vicinity| {
         let having = |id: &ClusterId| plan.inventory.cluster(*id).has_family(route.family);
         let candidates: Vec<_> = policy.clusters.iter().copied().filter(having).collect();
         let rank = |patch: &SubnetSegment, address| {
-            rank(policy, &candidates, &plan.inventory, &patch.location, address)
+            rank_clusters(policy, &candidates, &plan.inventory, &patch.location, address)
         };
         followed(
             vicinity,
@@ -143,12 +143,12 @@ pub fn explain_name(
         policy.quality.zip(way).map(|(quality, measure)| ListedWay { quality, measure })
     };
     let ttl_s = match outcome {
-        Err(NoCluster::FamilyDown) => plan.family_down_ttl_s(route),
-        _ => set.map_or(0, |set| set.ttl_s(route.ttl_s, now)),
+        Err(NoClusterReason::FamilyDown) => plan.family_down_ttl_s(route),
+        _ => set.map_or(0, |set| set.effective_ttl_secs(route.ttl_s, now)),
     };
     let target = choice.and_then(|choice| view.target(pools, &choice, placed.slot));
     let share = plan.share_of(route, &client).map(|(part, group)| {
-        let (first, last) = (group.parts.start, group.parts.end - 1);
+        let (first, last) = (group.buckets.start, group.buckets.end - 1);
         format!("part {part} of 1000: {first} to {last} get `{}` first", group.name)
     });
     Explanation {
@@ -175,31 +175,40 @@ pub fn explain_name(
         scope: if subnet.is_some() { placed.scope } else { 0 },
         scope_why: scope_why(&client, subnet, &placed),
         cluster: choice.map(|choice| plan.inventory.cluster(choice.cluster).key.to_string()),
-        reason: outcome.map_or_else(NoCluster::word, |choice| choice.reason.word()),
-        answer: set.map(|set| addresses(set.octets(), route.family)).unwrap_or_default(),
+        reason: outcome.map_or_else(NoClusterReason::name, |choice| choice.reason.name()),
+        answer: set.map(|set| addresses(set.as_bytes(), route.family)).unwrap_or_default(),
         ttl_s,
         ttl_why: ttl_why(route, ttl_s, outcome),
     }
 }
 
-fn whose(client: &Client, subnet: Option<&ClientSubnet>, policy: &Policy, is_distrusted: bool) -> String {
+fn whose(
+    client: &SteeringClient,
+    subnet: Option<&ClientSubnet>,
+    policy: &Policy,
+    is_distrusted: bool,
+) -> String {
     let address = client.address;
-    match (client.whose, subnet) {
-        (Whose::Subnet { before: 0, .. }, Some(subnet)) => {
+    match (client.source, subnet) {
+        (AddressSource::Subnet { scope_offset: 0, .. }, Some(subnet)) => {
             format!("{address}/{}, the client subnet", subnet.source_len())
         }
-        (Whose::Subnet { .. }, _) => format!("{address}, within the 6to4 client subnet"),
-        (Whose::Unroutable(_), _) => {
+        (AddressSource::Subnet { .. }, _) => format!("{address}, within the 6to4 client subnet"),
+        (AddressSource::Unroutable(_), _) => {
             format!("{address}, the resolver's: the client subnet is not on the public internet")
         }
-        (Whose::Resolver, Some(_)) if !policy.ecs => {
+        (AddressSource::Resolver, Some(_)) if !policy.ecs => {
             format!("{address}, the resolver's: the policy does not use client subnets")
         }
-        (Whose::Resolver, Some(_)) if is_distrusted => {
+        (AddressSource::Resolver, Some(_)) if is_distrusted => {
             format!("{address}, the resolver's: `[ecs] distrust` has it, so its client subnets are ignored")
         }
-        (Whose::Resolver, Some(_)) => format!("{address}, the resolver's: the client subnet has length 0"),
-        (Whose::Resolver, None) => format!("{address}, the resolver's: the query has no client subnet"),
+        (AddressSource::Resolver, Some(_)) => {
+            format!("{address}, the resolver's: the client subnet has length 0")
+        }
+        (AddressSource::Resolver, None) => {
+            format!("{address}, the resolver's: the query has no client subnet")
+        }
     }
 }
 
@@ -223,64 +232,67 @@ fn place_text(place: &GeoLocation) -> String {
     if parts.is_empty() { "unknown".into() } else { parts.join(", ") }
 }
 
-fn basis(policy: &Policy, ranking: &Ranking, unix: Option<Duration>) -> String {
-    let first = ranking.order.first().and_then(|first| policy.rtt.get(first.row?));
+fn basis(policy: &Policy, ranking: &ClientRanking, unix: Option<Duration>) -> String {
+    let first = ranking.order.first().and_then(|first| policy.rtt_rows.get(first.rtt_row?));
     match (ranking.basis, first) {
-        (Basis::Estimate, _) => "great-circle distance".into(),
-        (Basis::File, _) => "the order of the file: no coordinates are known".into(),
-        (Basis::Measured, Some(row)) if row.networks > 0 => {
+        (CostBasis::Estimate, _) => "great-circle distance".into(),
+        (CostBasis::FileOrder, _) => "the order of the file: no coordinates are known".into(),
+        (CostBasis::Measured, Some(row)) if row.networks > 0 => {
             let at = |point: GeoPoint| format!("{};{}", point.lat(), point.lon());
-            let from = match row.from {
-                RttFrom::Point(point) => format!("point {}", at(point)),
-                RttFrom::Carrier(asn, point) => format!("AS{asn} near {}", at(point)),
+            let from = match row.source {
+                RttSource::Point(point) => format!("point {}", at(point)),
+                RttSource::Carrier(asn, point) => format!("AS{asn} near {}", at(point)),
                 other => other.to_string(),
             };
             let networks =
                 if row.networks == 1 { "1 network".into() } else { format!("{} networks", row.networks) };
-            let age =
-                policy.measured.as_ref().zip(unix).map(|(table, unix)| format!(", {} old", table.age(unix)));
+            let age = policy
+                .rtt_date
+                .as_ref()
+                .zip(unix)
+                .map(|(table, unix)| format!(", {} old", table.format_age(unix)));
             format!("measured: {from}, {networks}{}", age.unwrap_or_default())
         }
-        (Basis::Measured, _) => "measured round-trip times".into(),
+        (CostBasis::Measured, _) => "measured round-trip times".into(),
     }
 }
 
-fn rule(plan: &Plan, policy: &Policy, ranking: &Ranking) -> String {
+fn rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking) -> String {
     let Some(at) = ranking.rule else { return "none: by nearness".into() };
     let (word, clusters) = match &policy.rules[at].order {
-        Order::Prefer(clusters) => ("prefer", clusters),
-        Order::Only(clusters) => ("only", clusters),
+        RuleOrder::Prefer(clusters) => ("prefer", clusters),
+        RuleOrder::Only(clusters) => ("only", clusters),
     };
     let mut keys: Vec<String> =
         clusters.iter().map(|id| plan.inventory.cluster(*id).key.to_string()).collect();
-    for run in &policy.rules[at].nearest {
+    for run in &policy.rules[at].distance_groups {
         keys[run.start].insert_str(0, "the nearest of (");
         keys[run.end - 1].push(')');
     }
     format!("rule {} of `{}`: {word} {}", at + 1, policy.key, keys.join(", "))
 }
 
-fn scope_why(client: &Client, subnet: Option<&ClientSubnet>, placed: &Placed<'_>) -> String {
+fn scope_why(client: &SteeringClient, subnet: Option<&ClientSubnet>, placed: &Placed<'_>) -> String {
     let scope = placed.scope;
-    match (client.whose, subnet) {
+    match (client.source, subnet) {
         (_, None) => "no client subnet in the query".into(),
-        (Whose::Resolver, Some(_)) => "the client subnet was not used".into(),
-        (Whose::Unroutable(_), _) => {
+        (AddressSource::Resolver, Some(_)) => "the client subnet was not used".into(),
+        (AddressSource::Unroutable(_), _) => {
             format!("the special-purpose block, clear of operators' prefixes, is a /{scope}")
         }
-        (Whose::Subnet { before, .. }, _) if placed.tile_bits + before == scope => {
+        (AddressSource::Subnet { scope_offset: before, .. }, _) if placed.tile_bits + before == scope => {
             format!("all clients of this /{scope} share the ranked list")
         }
-        (Whose::Subnet { .. }, _) => {
+        (AddressSource::Subnet { .. }, _) => {
             format!("the tile is a /{}, spread over slots by /{scope}", placed.tile_bits)
         }
     }
 }
 
-fn ttl_why(route: &Route, ttl_s: u32, outcome: Result<Choice, NoCluster>) -> String {
+fn ttl_why(route: &Route, ttl_s: u32, outcome: Result<ClusterChoice, NoClusterReason>) -> String {
     match outcome {
-        Err(NoCluster::AllDown) => "nothing to keep".into(),
-        Err(NoCluster::FamilyDown) => "short, so that clients notice a recovery soon".into(),
+        Err(NoClusterReason::AllDown) => "nothing to keep".into(),
+        Err(NoClusterReason::FamilyDown) => "short, so that clients notice a recovery soon".into(),
         Ok(_) if ttl_s < route.ttl_s => {
             format!("in doubt: decided within {ttl_s} s (else {} s)", route.ttl_s)
         }
@@ -468,7 +480,7 @@ impl fmt::Display for Explanation {
         writeln!(f, "scope    {} ({})", self.scope, self.scope_why)?;
         match &self.cluster {
             Some(cluster) => writeln!(f, "answer   {cluster} ({})", self.reason)?,
-            None if self.reason == NoCluster::FamilyDown.word() => {
+            None if self.reason == NoClusterReason::FamilyDown.name() => {
                 writeln!(f, "answer   NODATA: this address family is down, so clients use the other one")?;
             }
             None => writeln!(f, "answer   SERVFAIL: all down")?,

@@ -11,7 +11,7 @@ use crate::places::cluster::ClusterId;
 use crate::serving::impact::away::{Audience, Away, PassedOver, away};
 use crate::serving::plan::{Map, Plan};
 use crate::serving::snapshot::{ClusterPools, Snapshot, TargetState};
-use crate::steering::choose::{Pool, Standing};
+use crate::steering::choose::{PoolAvailability, PoolStatus};
 use crate::steering::pool::PoolHealth;
 
 /// How often moves for load and quality are looked at. They may change each second, and would crowd outages out of the log.
@@ -53,7 +53,7 @@ pub struct OpenMoves {
 /// Everything about a pool that moves depend on.
 #[derive(Debug, PartialEq)]
 struct PoolSummary {
-    pool: Pool,
+    pool: PoolAvailability,
     is_held_back: bool,
     /// Whether an override keeps healthy nodes out of the answers.
     is_idle: bool,
@@ -67,7 +67,7 @@ impl PoolSummary {
             pool: live.pool,
             is_held_back: live.held_back.is_some(),
             is_idle: is_overridden
-                && matches!(live.pool.standing, Standing::Drained | Standing::Withdrawn)
+                && matches!(live.pool.status, PoolStatus::Drained | PoolStatus::Withdrawn)
                 && cluster.members_where(kind.family, TargetState::is_up) != 0,
             health: live.health.clone(),
         })

@@ -12,7 +12,7 @@ use crate::health::verdict::{FailureTimeline, Verdict};
 use crate::insight::alert::condition::one_line;
 use crate::places::cluster::{ClusterId, OverrideKind};
 use crate::serving::snapshot::{ClusterPools, Snapshot, TargetState};
-use crate::steering::choose::Standing;
+use crate::steering::choose::PoolStatus;
 
 /// How long a death waits for the Snapshot that shows it. A verdict that changes no answer is published up to a second later.
 const DEATH_KEPT: Duration = Duration::from_secs(10);
@@ -202,16 +202,17 @@ impl Sighting<'_> {
         });
         let (mut is_chosen, mut is_last_resort) = (false, false);
         for ((_, live), kind) in kinds {
-            is_chosen |= !matches!(live.pool.standing, Standing::Dead | Standing::Withdrawn)
+            is_chosen |= !matches!(live.pool.status, PoolStatus::Down | PoolStatus::Withdrawn)
                 && match &live.health {
                     // Several nodes may have this address, one for each dynamic name.
                     Some(health) => {
-                        (health.state().working | health.overrides.drained & health.checked.up)
+                        (health.state_for_all_members().working
+                            | health.overrides.drained & health.check_results.up)
                             >> target.member
                             & 1
                             == 1
                     }
-                    None => target.spec.named_host.is_some() || live.sets.holds(target.spec.key.address),
+                    None => target.spec.named_host.is_some() || live.sets.contains(target.spec.key.address),
                 };
             is_last_resort |= self.answered_dead.contains(&(target.cluster, kind)) && !self.is_taken_out();
         }

@@ -25,7 +25,7 @@ use crate::places::geo::location::Prefix;
 use crate::places::geo::location_table::LocationTable;
 use crate::places::geo::sources::lookup_in_each_source;
 use crate::places::geo::subnet_locations::SubnetLocations;
-use crate::steering::client::touches_special;
+use crate::steering::client::overlaps_unroutable;
 
 /// Databases up to this size, in octets, are read whole without ado: one of countries is smaller, one of cities far larger.
 const SMALL: u64 = 16 << 20;
@@ -166,7 +166,7 @@ impl ReadGeofeed {
         let source = Source { path: read.path.to_string_lossy().into(), text: csv::text(octets) };
         let (feed, found) = files::tables::geofeed::parse(&Arc::new(source));
         let prefixes = feed.entries.iter().map(|entry| entry.prefix);
-        let special = prefixes.filter(touches_special).collect();
+        let special = prefixes.filter(overlaps_unroutable).collect();
         let textless = Arc::new(Source { path: Arc::default(), text: String::new() });
         let kept = found.iter().cloned().map(|issue| issue.within(&textless)).collect();
         issues.extend(found);

@@ -32,9 +32,9 @@ use crate::places::geo::embedded::BuiltinTable;
 use crate::places::geo::location_table::LocationTable;
 use crate::serving::plan::parts::VERSION;
 use crate::serving::plan::{Map, Plan};
-use crate::steering::alike::numbered;
-use crate::steering::compile::Mapped;
-use crate::steering::deal::EarlierOrders;
+use crate::steering::compile::PolicyMap;
+use crate::steering::map_sharing::to_shareable;
+use crate::steering::node_assignment::AssignmentCache;
 
 /// The directory within the state directory. All its files can be made anew.
 pub const DIRECTORY: &str = "maps";
@@ -88,7 +88,7 @@ struct Known {
     databases: Option<Vec<KnownDatabase>>,
     geofeeds: Vec<Arc<ReadGeofeed>>,
     in_force: Vec<Arc<Map>>,
-    orders: EarlierOrders,
+    orders: AssignmentCache,
 }
 
 impl KeptMaps {
@@ -110,13 +110,13 @@ impl KeptMaps {
         looking.collect()
     }
 
-    /// The map with this fingerprint. Its clusters are indices among the candidates: see [`numbered`].
-    pub(super) fn find(&self, state: &Path, print: u128) -> Option<Mapped> {
+    /// The map with this fingerprint. Its clusters are indices among the candidates: see [`to_shareable`].
+    pub(super) fn find(&self, state: &Path, print: u128) -> Option<PolicyMap> {
         let in_force =
             lock_ignore_poison(&self.known).in_force.iter().find(|map| map.print == Some(print)).cloned();
         match in_force {
-            Some(map) => Some(numbered(&map.mapped, &map.candidates)),
-            None => sealed(&file_of(state, print, MAP), MAGIC, Mapped::unpack),
+            Some(map) => Some(to_shareable(&map.mapped, &map.candidates)),
+            None => sealed(&file_of(state, print, MAP), MAGIC, PolicyMap::decode),
         }
     }
 
@@ -126,7 +126,7 @@ impl KeptMaps {
     }
 
     /// The orders of nodes in force.
-    pub(super) fn orders(&self) -> EarlierOrders {
+    pub(super) fn orders(&self) -> AssignmentCache {
         lock_ignore_poison(&self.known).orders.clone()
     }
 
@@ -135,7 +135,8 @@ impl KeptMaps {
         let mut known = lock_ignore_poison(&self.known);
         known.geofeeds = geofeeds.to_vec();
         known.in_force.clone_from(&plan.maps);
-        let orders = plan.deals.iter().flatten().map(|deal| (deal.dealt.print(), Arc::clone(&deal.dealt)));
+        let orders =
+            plan.deals.iter().flatten().map(|deal| (deal.dealt.fingerprint(), Arc::clone(&deal.dealt)));
         known.orders = orders.collect();
         known.databases = Some(databases.to_vec());
     }
@@ -270,14 +271,14 @@ impl Upkeep {
         let (mut octets, mut wanted) = (0, HashSet::new());
         for map in &self.maps {
             let Some(print) = map.print.filter(|print| !wanted.contains(print)) else { continue };
-            octets += map.mapped.bytes() as u64;
+            octets += map.mapped.memory_bytes() as u64;
             if octets > OCTETS_MAX {
                 break;
             }
             wanted.insert(print);
             let path = file_of(&self.state, print, MAP);
             if !path.exists() {
-                seal(&path, MAGIC, &numbered(&map.mapped, &map.candidates).pack())?;
+                seal(&path, MAGIC, &to_shareable(&map.mapped, &map.candidates).encode())?;
             }
         }
         if self.keeps_places(octets)? {

@@ -10,7 +10,7 @@ use crate::places::cluster::{Cluster, Inventory};
 use crate::places::geo::location::{Country, GeoPoint, Prefix};
 use crate::places::geo::location_table::LocationTable;
 use crate::places::geo::plausibility::{LandPoints, typo_corrections};
-use crate::steering::client::touches_special;
+use crate::steering::client::overlaps_unroutable;
 
 /// A cluster may be this far from the country of its addresses: hosters use one block on both sides of a border.
 const ABROAD_KM: f64 = 1500.0;
@@ -63,7 +63,7 @@ pub(super) fn note(
 fn countries(cluster: &Cluster, places: &LocationTable) -> BTreeSet<Country> {
     let addresses = cluster.nodes.iter().flat_map(|node| &node.addresses).map(|address| address.ip);
     let public =
-        addresses.filter(|ip| cluster.target.is_none() && !touches_special(&Prefix::new_masked(*ip, 32)));
+        addresses.filter(|ip| cluster.target.is_none() && !overlaps_unroutable(&Prefix::new_masked(*ip, 32)));
     public.filter_map(|ip| places.lookup(ip).country).collect()
 }
 

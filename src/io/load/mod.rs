@@ -53,8 +53,8 @@ use crate::places::geo::location_table::LocationTable;
 use crate::places::geo::prefix_map::PrefixMap;
 use crate::serving::plan::Plan;
 use crate::serving::plan::router::{maps, wanted};
-use crate::steering::alike::MapOf;
-use crate::steering::compile::Mapped;
+use crate::steering::compile::PolicyMap;
+use crate::steering::map_sharing::PolicyMapInput;
 use crate::steering::rules::Policy;
 
 /// The loaded and compiled files.
@@ -197,8 +197,8 @@ impl<'a> Loading<'a> {
             let places = OnceCell::new();
             let located = Instant::now();
             let read = || (kept::places(&server.state, print), located.elapsed());
-            let compiled = |print, of: MapOf<'_>| {
-                find(print).or_else(|| Some(of.compiled(places.get_or_init(read).0.as_ref()?)))
+            let compiled = |print, of: PolicyMapInput<'_>| {
+                find(print).or_else(|| Some(of.compile_shareable(places.get_or_init(read).0.as_ref()?)))
             };
             let maps = maps(&wanted, &parts, print, compiled)?;
             if by_place {
@@ -221,7 +221,9 @@ impl<'a> Loading<'a> {
         let (maps, mut places, located) = mapped.unwrap_or_else(|| {
             let places = geography.places();
             let located = Instant::now();
-            let compiled = |print, of: MapOf<'_>| Some(find(print).unwrap_or_else(|| of.compiled(&places)));
+            let compiled = |print, of: PolicyMapInput<'_>| {
+                Some(find(print).unwrap_or_else(|| of.compile_shareable(&places)))
+            };
             (maps(&wanted, &parts, print, compiled).unwrap_or_default(), Some(places), located)
         });
         let plan = Plan::over(maps, wanted, parts).map(Arc::new).map_err(|large| {
@@ -451,7 +453,9 @@ pub fn without_geography(config: &Path) -> Option<(ServerFile, Plan)> {
     let linked = linked.filter(|_| !is_grave(&issues))?;
     let (Linked { server, parts, .. }, everywhere) = (linked, PrefixMap::new_zeroed());
     let wanted = wanted(&parts);
-    let one_list = |_, of: MapOf<'_>| Some(Mapped::everywhere(ClusterId(0), of.policy.spread, &everywhere));
+    let one_list = |_, of: PolicyMapInput<'_>| {
+        Some(PolicyMap::single_cluster(ClusterId(0), of.policy.spread, &everywhere))
+    };
     let maps = maps(&wanted, &parts, 0, one_list)?;
     Some((server, Plan::over(maps, wanted, parts).ok()?))
 }

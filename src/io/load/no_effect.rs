@@ -10,11 +10,11 @@ use crate::places::cluster::{Cluster, ClusterId, IpFamily, Node, OverrideKind, W
 use crate::places::geo::countries::subdivision_point;
 use crate::serving::plan::{Placed, Plan, PoolKind};
 use crate::serving::snapshot::Snapshot;
-use crate::steering::deal::Dealt;
-use crate::steering::idle::Because;
-use crate::steering::kinds::RankedList;
-use crate::steering::rules::{From, Policy};
+use crate::steering::client_classes::RankedList;
+use crate::steering::node_assignment::NodeAssignment;
+use crate::steering::rules::{ClientMatch, Policy};
 use crate::steering::slots::SLOTS;
+use crate::steering::unused_rules::UnusedRuleReason;
 
 /// For how many clusters to compute the least weight that would help. Warnings about others suggest only more `answers`.
 const WEIGHED_MAX: usize = 20;
@@ -32,7 +32,7 @@ fn idle_rules(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
     for route in &plan.routes {
         let policy = usize::from(plan.services[route.service.0 as usize].policy.0);
         let (Some(rules_at), true) = (at.rules.get(policy), reported.insert(policy)) else { continue };
-        let idle = &plan.maps[usize::from(route.map)].mapped.idle;
+        let idle = &plan.maps[usize::from(route.map)].mapped.unused_rules;
         let policy = &plan.policies[policy];
         let written = |rule: u32| rules_at.get(rule as usize).cloned();
         for &(rule, because) in &idle.explained {
@@ -40,8 +40,8 @@ fn idle_rules(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
             let warning = |what: &str| Issue::warning(rule_at.clone(), what);
             issues.push(match because {
                 // Rules behind one that matches everyone were reported when the files were linked.
-                Because::Behind(earlier) if is_for_everyone(policy, earlier) => continue,
-                Because::Behind(earlier) => {
+                UnusedRuleReason::Shadowed(earlier) if is_for_everyone(policy, earlier) => continue,
+                UnusedRuleReason::Shadowed(earlier) => {
                     let issue = warning("this rule never matches: earlier rules match all of its clients")
                         .remedy("the first match wins: move it above them");
                     match written(earlier) {
@@ -49,27 +49,28 @@ fn idle_rules(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
                         None => issue,
                     }
                 }
-                Because::NoSystems => warning("this rule matches no client: no source has AS numbers")
+                UnusedRuleReason::NoAsnData => warning("this rule matches no client: no source has AS numbers")
                     .remedy(
                         "add a GeoIP database that has them to `[geoip] databases`, such as GeoLite2-ASN",
                     ),
-                Because::NoSubdivisions => warning("this rule matches no client: no source has subdivisions")
+                UnusedRuleReason::NoSubdivisionData => warning("this rule matches no client: no source has subdivisions")
                     .remedy(
                         "set `[geoip] builtin = \"regions\"` (AU, BR, CA, CN, IN, RU, US), or add a City database to `databases`",
                     ),
-                Because::NoClients if names_only_unknown_subdivisions(&policy.rules[rule as usize].from) => {
+                UnusedRuleReason::NoMatchingAddress if names_only_unknown_subdivisions(&policy.rules[rule as usize].clients) => {
                     warning("this rule matches no client: no source places any client there").remedy(
                         "outside AU, BR, CA, CN, IN, RU and US, subdivisions need a geofeed, or a City database with ISO codes such as GeoLite2-City",
                     )
                 }
-                Because::NoClients => {
+                UnusedRuleReason::NoMatchingAddress => {
                     warning("this rule matches no client: no source places any client there")
                 }
             });
         }
-        let last = idle.explained.last().filter(|_| idle.others > 0).and_then(|(rule, _)| written(*rule));
+        let last =
+            idle.explained.last().filter(|_| idle.unexplained_count > 0).and_then(|(rule, _)| written(*rule));
         issues.extend(last.map(|last| {
-            let others = counted(idle.others as usize, "more rule");
+            let others = counted(idle.unexplained_count as usize, "more rule");
             Issue::warning(
                 last,
                 format!("{others} of policy `{}` after this one match no client", policy.key),
@@ -79,12 +80,12 @@ fn idle_rules(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
 }
 
 /// Whether a rule names subdivisions, and only such as the built-in region table lacks.
-fn names_only_unknown_subdivisions(from: &From) -> bool {
+fn names_only_unknown_subdivisions(from: &ClientMatch) -> bool {
     !from.subdivisions.is_empty() && from.subdivisions.iter().all(|code| subdivision_point(*code).is_none())
 }
 
 fn is_for_everyone(policy: &Policy, rule: u32) -> bool {
-    policy.rules[rule as usize].from == From::default()
+    policy.rules[rule as usize].clients == ClientMatch::default()
 }
 
 /// Warns of nodes that are in no answer although no override excludes them, since their weight is too small for a slot.
@@ -112,7 +113,7 @@ fn idle_nodes(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
                     .peekable();
                 own.peek().is_some()
                     && !is_out.is_some_and(|pinned| pinned.kind != OverrideKind::Up)
-                    && own.all(|own| !sets.holds(own.ip))
+                    && own.all(|own| !sets.contains(own.ip))
             };
             let nodes = cluster.nodes.iter().enumerate().filter(|(_, node)| is_idle(node));
             let nodes: Vec<usize> = nodes.map(|(at, _)| at).collect();
@@ -150,7 +151,7 @@ fn least_weight(cluster: &Cluster, node: usize, kind: &PoolKind) -> Option<u32> 
         let members = tried.members(kind.family).enumerate();
         let own = members.filter(|(_, (own, _))| own.key == tried.nodes[node].key);
         let own: u128 = own.map(|(member, _)| 1u128.checked_shl(member as u32).unwrap_or(0)).sum();
-        let table = Dealt::new(&tried, kind.family).table(kind.answers, |_| u128::MAX);
+        let table = NodeAssignment::new(&tried, kind.family).build_slot_table(kind.answers, |_| u128::MAX);
         table.sets.iter().any(|set| set & own != 0)
     };
     let (mut least, mut most) = (cluster.nodes[node].weight, WEIGHT_MAX);

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 
 use super::{VERSION, age, check_version, read_json, unix_ms, write_json};
-use crate::steering::balance::steps::Learnt;
+use crate::steering::balance::balancer::LearnedDemand;
 
 /// The file of learned demand.
 pub const FILE: &str = "load.json";
@@ -30,8 +30,8 @@ struct Row {
 }
 
 /// Writes the learned demand as of `now`.
-pub fn write(directory: &Path, learnt: &[(Arc<str>, Learnt)], now: SystemTime) -> io::Result<()> {
-    let row = |(cluster, learnt): &(Arc<str>, Learnt)| Row {
+pub fn write(directory: &Path, learnt: &[(Arc<str>, LearnedDemand)], now: SystemTime) -> io::Result<()> {
+    let row = |(cluster, learnt): &(Arc<str>, LearnedDemand)| Row {
         cluster: Arc::clone(cluster),
         demand: learnt.demand,
         learnt_unix_ms: unix_ms(now, learnt.age),
@@ -44,8 +44,9 @@ pub fn write(directory: &Path, learnt: &[(Arc<str>, Learnt)], now: SystemTime) -
 ///
 /// # Errors
 /// Why the file is unusable, in a sentence.
-pub fn read(directory: &Path, now: SystemTime) -> Result<Vec<(Arc<str>, Learnt)>, String> {
-    let learnt = |row: Row| (row.cluster, Learnt { demand: row.demand, age: age(row.learnt_unix_ms, now) });
+pub fn read(directory: &Path, now: SystemTime) -> Result<Vec<(Arc<str>, LearnedDemand)>, String> {
+    let learnt =
+        |row: Row| (row.cluster, LearnedDemand { demand: row.demand, age: age(row.learnt_unix_ms, now) });
     read_json(directory, FILE, "the load of clusters is learnt anew", |read: Written| {
         check_version("loads", read.steerdns_load)?;
         let sound = read.clusters.into_iter().filter(|row| row.demand.is_finite() && row.demand > 0.0);
@@ -63,7 +64,7 @@ mod tests {
     fn what_is_written_is_read_and_has_aged() {
         let directory = tempfile::tempdir().unwrap();
         let at = |seconds: u64| UNIX_EPOCH + Duration::from_secs(1_800_000_000 + seconds);
-        let learnt = |age_s| Learnt { demand: 1.25, age: Duration::from_secs(age_s) };
+        let learnt = |age_s| LearnedDemand { demand: 1.25, age: Duration::from_secs(age_s) };
         assert_eq!(read(directory.path(), at(0)), Ok(vec![]));
         write(directory.path(), &[("sin".into(), learnt(0))], at(0)).unwrap();
         assert_eq!(read(directory.path(), at(30)), Ok(vec![("sin".into(), learnt(30))]));

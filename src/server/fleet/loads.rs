@@ -10,7 +10,7 @@ use crate::health::quorum::PROBERS_PER_REGION;
 use crate::io::clock::{ms, since_1970};
 use crate::io::fleet::gossip::Haste;
 use crate::server::balancing::senses;
-use crate::steering::balance::world::USED_MAX;
+use crate::steering::balance::input::UTILIZATION_MAX;
 
 /// The prefix of the keys of loads.
 pub(super) const LOAD: &str = "load/";
@@ -54,7 +54,7 @@ impl Fleet {
         let ahead_ms = lock_ignore_poison(&self.known).members.member(owner)?.ahead_ms;
         let age_ms = ms(since_1970()).saturating_add_signed(ahead_ms).saturating_sub(at_ms);
         let at = now.checked_sub(Duration::from_millis(age_ms))?;
-        if (0.0..=USED_MAX).contains(&used) {
+        if (0.0..=UTILIZATION_MAX).contains(&used) {
             senses(&self.shared.senses).record_pushed_load(cluster.into(), node.into(), used, at);
         }
         Some(())

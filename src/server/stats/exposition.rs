@@ -177,7 +177,7 @@ fn write_today(text: &mut Exposition, today: &Today) {
     for (labels, way) in ways() {
         loss.add_sample(&labels, f64::from(way.loss));
     }
-    let shares = || clusters().zip(&today.bends.shares);
+    let shares = || clusters().zip(&today.bends.cluster_balances);
     let help = "The load that the balance assigns to a cluster, in units of capacity.";
     let mut assigned = text.family("steerdns_load_assigned", MetricKind::Gauge, help);
     for (cluster, share) in shares() {
@@ -189,7 +189,7 @@ fn write_today(text: &mut Exposition, today: &Today) {
         capacity.add_sample(&[("cluster", &cluster.key)], share.capacity);
     }
     let help = "The demand that exceeds the capacity of all clusters.";
-    text.family("steerdns_capacity_short", MetricKind::Gauge, help).add_sample(&[], today.bends.short);
+    text.family("steerdns_capacity_short", MetricKind::Gauge, help).add_sample(&[], today.bends.shortage);
 }
 
 fn write_verdicts(text: &mut Exposition, snapshot: &Snapshot) {

@@ -46,7 +46,7 @@ use crate::serving::answer::worker::Transport;
 use crate::serving::export::secondaries::{Behind, Secondaries};
 use crate::serving::plan::Plan;
 use crate::serving::snapshot::Snapshot;
-use crate::steering::bend::Bends;
+use crate::steering::rerank::RankAdjustments;
 use crate::steering::service::ServiceId;
 
 /// Counts and measurements of the server.
@@ -111,7 +111,7 @@ pub struct Stats {
 #[derive(Debug)]
 struct Today {
     plan: Arc<Plan>,
-    bends: Arc<Bends>,
+    bends: Arc<RankAdjustments>,
     ways: Vec<PathQualityByFamily>,
 }
 
@@ -299,7 +299,7 @@ impl Stats {
     }
 
     /// Stores the current balance of load, and the paths to clusters.
-    pub fn bent(&self, plan: &Arc<Plan>, bends: &Arc<Bends>, ways: Vec<PathQualityByFamily>) {
+    pub fn bent(&self, plan: &Arc<Plan>, bends: &Arc<RankAdjustments>, ways: Vec<PathQualityByFamily>) {
         let today = Today { plan: Arc::clone(plan), bends: Arc::clone(bends), ways };
         *lock_ignore_poison(&self.today) = Some(Arc::new(today));
     }

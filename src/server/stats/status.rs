@@ -68,7 +68,7 @@ impl Stats {
             zones: zones(snapshot),
             services: services(snapshot),
             clusters: self.clusters(snapshot, now),
-            capacity_short: snapshot.bends.short,
+            capacity_short: snapshot.bends.shortage,
             overrides: self.overrides(snapshot, now),
             unwritten: files(&self.unwritten().faults()),
             unusable: files(&lock_ignore_poison(&self.sources)),
@@ -92,15 +92,17 @@ impl Stats {
                 ways: today
                     .and_then(|today| today.ways.get(at))
                     .map(|ways| IpFamily::ALL.into_iter().zip(*ways).map(way).collect()),
-                load: today.and_then(|today| today.bends.shares.get(at)).map(|share| status::Load {
-                    demand: share.demand,
-                    assigned: share.assigned,
-                    capacity: share.capacity,
-                    price_ms: share.price_ms,
-                    shed_slots: share.shed,
-                    taken_slots: share.taken,
-                    known: share.is_known,
-                    why: share.why.word().into(),
+                load: today.and_then(|today| today.bends.cluster_balances.get(at)).map(|share| {
+                    status::Load {
+                        demand: share.home_demand,
+                        assigned: share.assigned,
+                        capacity: share.capacity,
+                        price_ms: share.price_ms,
+                        shed_slots: share.shed_slots,
+                        taken_slots: share.taken_slots,
+                        known: share.is_load_known,
+                        why: share.role.name().into(),
+                    }
                 }),
                 state: State::of_cluster(&nodes.states),
                 used: nodes.is_used,
@@ -164,7 +166,7 @@ fn services(snapshot: &Snapshot) -> Vec<status::Service> {
     let services = plan.services.iter().zip(0..).map(|(service, id)| status::Service {
         service: service.owner.to_string(),
         policy: Arc::clone(&plan.policies[usize::from(service.policy.0)].key),
-        ttl_s: service.ttl_s,
+        ttl_s: service.ttl_secs,
         all_down: down.contains(&ServiceId(id)),
     });
     services.collect()

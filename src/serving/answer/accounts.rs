@@ -130,7 +130,7 @@ impl Accounts {
         policy: &Policy,
         places: &[u16],
     ) -> Option<&HashMap<u16, AnswerCounterId>> {
-        let clusters = policy.clusters.iter().copied().chain(service.all_down.fallback());
+        let clusters = policy.clusters.iter().copied().chain(service.all_down.fallback_cluster());
         let name: Arc<str> = service.owner.to_string().into();
         let known = self.services.get(&name);
         let mut new: Vec<u16> = clusters.map(|id| places[usize::from(id.0)]).collect();

@@ -51,8 +51,8 @@ pub(super) fn answer_service(
         return Body { scope: placed.scope, zone: route.zone, ..all_down(query) };
     };
     let mut buffer = None;
-    let set = service.addresses(pools, &choice, (placed.slot, client.whose, 0), &mut buffer);
-    let (ttl_s, rdata) = (set.ttl_s(route.ttl_s, now.instant), target.as_wire());
+    let set = service.addresses(pools, &choice, (placed.slot, client.source, 0), &mut buffer);
+    let (ttl_s, rdata) = (set.effective_ttl_secs(route.ttl_s, now.instant), target.as_wire());
     let fixed = Fixed { owner: head.owner, rtype: rtype::CNAME, ttl_s, rdata_len: rdata.len() as u16 };
     let (at, end) = (head.at + FIXED, head.at + FIXED + rdata.len());
     let steered = Steered::of(plan, route, &placed, choice);

@@ -11,7 +11,7 @@ use crate::dns::wire::query::Query;
 use crate::dns::wire::tsig::TsigSigner;
 use crate::serving::plan::{Placed, Plan, Route};
 use crate::serving::snapshot::Snapshot;
-use crate::steering::client::Client;
+use crate::steering::client::SteeringClient;
 
 /// The longest answer for a client without EDNS (RFC 1035 §4.2.1).
 pub const PLAIN_MAX: usize = 512;
@@ -33,7 +33,7 @@ pub(super) struct Asking<'q> {
 
 impl<'q> Asking<'q> {
     /// The client whom a route answers, and its place on the route's map.
-    pub(super) fn place(&self, route: &Route) -> (Client, Placed<'q>) {
+    pub(super) fn place(&self, route: &Route) -> (SteeringClient, Placed<'q>) {
         let plan = &self.snapshot.plan;
         let subnet = self.query.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
         let client = plan.client(route, subnet, self.peer);

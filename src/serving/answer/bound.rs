@@ -19,10 +19,10 @@ use crate::places::cluster::{Cluster, ClusterId, IpFamily, NodeAddress};
 use crate::serving::plan::steered::BoundName;
 use crate::serving::plan::{Bound, Placed, Route};
 use crate::serving::snapshot::Snapshot;
-use crate::steering::binding::Form;
-use crate::steering::choose::{Choice, Reason};
-use crate::steering::client::Whose;
-use crate::steering::sets::AddressSet;
+use crate::steering::address_sets::AddressSet;
+use crate::steering::choose::{ChoiceReason, ClusterChoice};
+use crate::steering::client::AddressSource;
+use crate::steering::svcb_srv::BindingRecords;
 
 /// SvcParamKeys (RFC 9460 §14.3.2).
 const IPV4_HINT: u16 = 4;
@@ -36,8 +36,8 @@ const CLUSTERS_MAX: usize = 10;
 struct Side<'s> {
     route: &'s Route,
     placed: Placed<'s>,
-    whose: Whose,
-    choice: Option<Choice>,
+    whose: AddressSource,
+    choice: Option<ClusterChoice>,
 }
 
 impl<'s> Side<'s> {
@@ -45,7 +45,7 @@ impl<'s> Side<'s> {
         let (client, placed) = asking.place(route);
         let pools = asking.snapshot.pools_for(route, &placed);
         let choice = asking.snapshot.choose_at(home, pools, route, &placed).ok();
-        Side { route, placed, whose: client.whose, choice }
+        Side { route, placed, whose: client.source, choice }
     }
 
     /// The addresses of a cluster for this client: for the chosen one, those in the A or AAAA answer; for another, those that the client
@@ -53,7 +53,7 @@ impl<'s> Side<'s> {
     fn addresses(&self, snapshot: &'s Snapshot, id: ClusterId, turn: u32) -> Option<AddressSet<'s>> {
         let choice = match self.choice {
             Some(choice) if choice.cluster == id => choice,
-            _ if self.is_open(snapshot, id) => Choice { cluster: id, reason: Reason::Next },
+            _ if self.is_open(snapshot, id) => ClusterChoice { cluster: id, reason: ChoiceReason::Next },
             _ => return None,
         };
         Some(snapshot.addresses_for(self.route, &choice, &self.placed, self.whose, turn))
@@ -120,28 +120,31 @@ pub(super) fn answer(
     };
     let mut ranks = Ranks { ids: [choice.cluster; CLUSTERS_MAX], len: 1 };
     // SRV names the cluster chosen for AAAA too, where it differs from that for A.
-    let by_name = matches!(bound.binding.form, Form::Nodes { .. });
+    let by_name = matches!(bound.binding.records, BindingRecords::Srv { .. });
     each().filter_map(|side| side.choice).filter(|_| by_name).for_each(|choice| ranks.push(choice.cluster));
     let chosen = ranks.len;
     if let Some(side) = each().find(|side| side.choice.is_some()) {
         for &next in snapshot.list(side.route, &side.placed).0 {
-            if ranks.len < chosen + usize::from(bound.binding.next) && side.is_open(snapshot, next) {
+            if ranks.len < chosen + usize::from(bound.binding.extra_clusters) && side.is_open(snapshot, next)
+            {
                 ranks.push(next);
             }
         }
     }
     let ttl_s = each().filter_map(|side| {
         let set = side.addresses(snapshot, side.choice?.cluster, turn)?;
-        Some(set.ttl_s(side.route.ttl_s, asking.now.instant))
+        Some(set.effective_ttl_secs(side.route.ttl_s, asking.now.instant))
     });
     let fixed =
         Fixed { owner: head.owner, rtype: query.qtype, ttl_s: ttl_s.min().unwrap_or(1), rdata_len: 0 };
     let mut page = Page { buf, at: head.at, limit: room.records };
-    let laid = match &bound.binding.form {
-        Form::Service { target, params } => {
+    let laid = match &bound.binding.records {
+        BindingRecords::Svcb { target, params } => {
             put_services(&mut page, fixed, bound, &sides, &ranks, snapshot, turn, target, params)
         }
-        Form::Nodes { port } => put_nodes(&mut page, fixed, bound, &sides, &ranks, snapshot, turn, *port),
+        BindingRecords::Srv { port } => {
+            put_nodes(&mut page, fixed, bound, &sides, &ranks, snapshot, turn, *port)
+        }
     };
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
     let (end, header) = match laid {
@@ -204,7 +207,7 @@ fn put_services(
                 if let Some(set) = set.filter(|set| set.len() > 0) {
                     page.put(&key.to_be_bytes())?;
                     page.put(&(set.len() as u16).to_be_bytes())?;
-                    page.put(set.octets())?;
+                    page.put(set.as_bytes())?;
                 }
             }
             Some(())
@@ -238,7 +241,7 @@ fn put_nodes(
                     |address: &&NodeAddress| IpFamily::from_address(address.ip) == side.route.family;
                 let mut own = node.addresses.iter().filter(of_family);
                 let set = side.addresses(snapshot, id, turn);
-                set.is_some_and(|set| own.any(|address| set.holds(address.ip)))
+                set.is_some_and(|set| own.any(|address| set.contains(address.ip)))
             });
             if !is_answered || answers == NODES_MAX {
                 continue;

@@ -151,7 +151,7 @@ impl<'q> Asked<'q> {
         }
         // An answer's TTL may be lower than the service's, which is what was signed.
         let service = body.steered.as_ref().map(|of| &snapshot.plan.services[of.service.0 as usize]);
-        let ttl_s = service.map_or(u32::from_be_bytes([s0, s1, s2, s3]), |service| service.ttl_s);
+        let ttl_s = service.map_or(u32::from_be_bytes([s0, s1, s2, s3]), |service| service.ttl_secs);
         let owns = snapshot.plan.zones.has_exact_name(name);
         // Compressed names in RDATA: behind another record, or in an answer by a wildcard, the same octets may stand
         // for different names.

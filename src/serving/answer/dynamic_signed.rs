@@ -47,7 +47,7 @@ impl Asked<'_> {
         let mut proven: Vec<&[u8]> = (encloser > 0).then_some(closer).into_iter().collect();
         if header.answer_count() > 0 {
             let service = body.steered.map(|of| &self.snapshot.plan.services[of.service.0 as usize]);
-            let in_zone_s = service.map_or(set[0].ttl_secs, |service| service.ttl_s);
+            let in_zone_s = service.map_or(set[0].ttl_secs, |service| service.ttl_secs);
             sections.answer = self.with_rrsigs(signed, set, &source, in_zone_s)?;
         } else if let Some(own) = asked_for(signed, zone, &source, qtype).filter(|_| has_records) {
             let (own, in_zone_s) = (Record { owner: name.clone(), ..own.clone() }, own.ttl_secs);

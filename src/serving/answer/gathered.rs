@@ -10,7 +10,7 @@ use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
 use crate::places::cluster::IpFamily;
 use crate::serving::plan::steered::Gathered;
-use crate::steering::choose::{Choice, Reason};
+use crate::steering::choose::{ChoiceReason, ClusterChoice};
 
 /// The most clusters in an answer: the greatest `spread_answers`.
 const CLUSTERS_MAX: usize = 8;
@@ -45,19 +45,19 @@ pub(super) fn answer(
     let (mut chosen, mut count) = ([choice; CLUSTERS_MAX], 1);
     let wanted = usize::from(plan.services[route.service.0 as usize].spread_answers).min(CLUSTERS_MAX);
     // While all is down, one cluster is as good as several.
-    if wanted > 1 && choice.reason != Reason::ServeAll {
+    if wanted > 1 && choice.reason != ChoiceReason::ServeAll {
         for &cluster in snapshot.list(route, &placed).0 {
             let is_new = chosen[..count].iter().all(|choice| choice.cluster != cluster);
             if count < wanted && is_new && snapshot.takes(pools, route, &placed, cluster) {
-                chosen[count] = Choice { cluster, reason: Reason::Next };
+                chosen[count] = ClusterChoice { cluster, reason: ChoiceReason::Next };
                 count += 1;
             }
         }
     }
-    let at = (placed.slot, client.whose, turn);
+    let at = (placed.slot, client.source, turn);
     let sets = || chosen[..count].iter().map(|choice| snapshot.addresses_among(pools, route, choice, at));
     // RFC 2181 §5.2: all records of a set have one TTL.
-    let ttl_s = sets().map(|set| set.ttl_s(route.ttl_s, now.instant)).min().unwrap_or(1);
+    let ttl_s = sets().map(|set| set.effective_ttl_secs(route.ttl_s, now.instant)).min().unwrap_or(1);
     let (rtype, rdata_len) = match route.family {
         IpFamily::V4 => (rtype::A, 4),
         IpFamily::V6 => (rtype::AAAA, 16),
@@ -65,8 +65,8 @@ pub(super) fn answer(
     let fixed = Fixed { owner: head.owner, rtype, ttl_s, rdata_len }.octets();
     let laid = sets().try_fold((head.at, head.answers), |(at, answers), set| {
         let (end, more) = match route.family {
-            IpFamily::V4 => put_addresses::<4>(buf, at, room.records, fixed, set.octets(), turn),
-            IpFamily::V6 => put_addresses::<16>(buf, at, room.records, fixed, set.octets(), turn),
+            IpFamily::V4 => put_addresses::<4>(buf, at, room.records, fixed, set.as_bytes(), turn),
+            IpFamily::V6 => put_addresses::<16>(buf, at, room.records, fixed, set.as_bytes(), turn),
         }?;
         Some((end, answers + more))
     });

@@ -52,7 +52,7 @@ impl Line {
         let (rcode, steered, reason) = match exchange.fate {
             Fate::Answered(Fact { rcode, steered, slipped, .. }) => {
                 let reason = match steered {
-                    Some(steered) => Some(steered.reason.word()),
+                    Some(steered) => Some(steered.reason.name()),
                     None if slipped => Some(LIMITED),
                     // The word that `explain` uses where all nodes are down.
                     None if rcode == rcode::SERVFAIL => Some("servfail"),

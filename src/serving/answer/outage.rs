@@ -7,7 +7,7 @@ use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::{Record, rtype};
 use crate::serving::plan::Route;
 use crate::serving::snapshot::Snapshot;
-use crate::steering::choose::NoCluster;
+use crate::steering::choose::NoClusterReason;
 
 /// The bytes of a SOA's RDATA from its serial on: five 32-bit numbers (RFC 1035 §3.3.13).
 const SOA_NUMBERS_LEN: usize = 20;
@@ -21,10 +21,10 @@ pub(super) fn without_addresses(
     mut page: Page<'_>,
     head: Head,
     route: &Route,
-    cause: NoCluster,
+    cause: NoClusterReason,
 ) -> Body {
     let soa = snapshot.plan.served[route.zone as usize].soa.as_ref();
-    let (NoCluster::FamilyDown, Some(soa)) = (cause, soa) else {
+    let (NoClusterReason::FamilyDown, Some(soa)) = (cause, soa) else {
         return Body { zone: route.zone, ..all_down(query) };
     };
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();

@@ -14,7 +14,7 @@ use crate::places::cluster::IpFamily;
 use crate::serving::plan::Route;
 use crate::serving::snapshot::Snapshot;
 use crate::serving::snapshot::view::ServiceView;
-use crate::steering::choose::Reason;
+use crate::steering::choose::ChoiceReason;
 use crate::steering::slots::SLOTS;
 
 /// Answers with a service's addresses for this client.
@@ -65,19 +65,19 @@ pub(super) fn steer_service(
         }
     };
     let mut buffer = None;
-    let set = service.addresses(pools, &choice, (placed.slot, client.whose, turn), &mut buffer);
+    let set = service.addresses(pools, &choice, (placed.slot, client.source, turn), &mut buffer);
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
     let mut fixed = Fixed {
         owner: head.owner,
         rtype: rtype::A,
-        ttl_s: set.ttl_s(route.ttl_s, now.instant),
+        ttl_s: set.effective_ttl_secs(route.ttl_s, now.instant),
         rdata_len: 4,
     };
     let laid = match route.family {
-        IpFamily::V4 => put_addresses::<4>(buf, head.at, limit, fixed.octets(), set.octets(), turn),
+        IpFamily::V4 => put_addresses::<4>(buf, head.at, limit, fixed.octets(), set.as_bytes(), turn),
         IpFamily::V6 => {
             (fixed.rtype, fixed.rdata_len) = (rtype::AAAA, 16);
-            put_addresses::<16>(buf, head.at, limit, fixed.octets(), set.octets(), turn)
+            put_addresses::<16>(buf, head.at, limit, fixed.octets(), set.as_bytes(), turn)
         }
     };
     let (end, header) = match laid {
@@ -91,13 +91,16 @@ pub(super) fn steer_service(
 
 /// The extended error that belongs to a reason for choosing a cluster.
 #[inline]
-pub(super) fn trouble_of(reason: Reason) -> Option<&'static ExtendedError> {
+pub(super) fn trouble_of(reason: ChoiceReason) -> Option<&'static ExtendedError> {
     match reason {
-        Reason::First | Reason::Load | Reason::Next | Reason::Closed | Reason::Short | Reason::Unknown => {
-            None
-        }
-        Reason::ServeAll => Some(&trouble::SERVED_ALL),
-        Reason::Fallback => Some(&trouble::FALLBACK),
+        ChoiceReason::First
+        | ChoiceReason::Load
+        | ChoiceReason::Next
+        | ChoiceReason::Closed
+        | ChoiceReason::Short
+        | ChoiceReason::Unknown => None,
+        ChoiceReason::ServeAll => Some(&trouble::SERVED_ALL),
+        ChoiceReason::Fallback => Some(&trouble::FALLBACK),
     }
 }
 

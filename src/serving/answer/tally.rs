@@ -6,7 +6,7 @@ use super::worker::{Fact, Scope, Steered, Transport};
 use crate::base::metrics::{Counter, counters};
 use crate::dns::wire::query::rcode::{NOERROR, SERVFAIL};
 use crate::places::cluster::IpFamily;
-use crate::steering::choose::Reason;
+use crate::steering::choose::ChoiceReason;
 
 /// Types with their own counter; all others are `other`.
 pub(super) const TYPES: [(u16, &str); 27] = [
@@ -118,7 +118,7 @@ pub struct Tally {
     lane_full: Counter,
     /// Steered answers with a known location, and those without one.
     pub by_location: [Counter; 2],
-    pub(super) steered: Box<[[Counter; Reason::ALL.len()]; COUNTS]>,
+    pub(super) steered: Box<[[Counter; ChoiceReason::ALL.len()]; COUNTS]>,
     /// Where steered queries came from.
     pub recent: Recent,
 }
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn every_reason_stands_at_its_own_number() {
-        for (i, reason) in Reason::ALL.iter().enumerate() {
+        for (i, reason) in ChoiceReason::ALL.iter().enumerate() {
             assert_eq!(*reason as usize, i);
         }
     }

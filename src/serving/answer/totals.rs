@@ -7,7 +7,7 @@ use super::accounts::{Account, Accounts, COUNTS, ZONES_MAX};
 use super::tally::{QueryCount, RCODES, TYPES, Tally};
 use crate::base::metrics::{Exposition, MetricKind, sum_counters};
 use crate::places::cluster::{AnswerCounterId, IpFamily};
-use crate::steering::choose::Reason;
+use crate::steering::choose::ChoiceReason;
 
 /// The tallies of one transport and family; there is at least one.
 #[derive(Clone, Debug)]
@@ -72,10 +72,10 @@ impl Totals {
     }
 
     /// Steered answers by counter and reason, without zeros.
-    pub fn steered(&self) -> impl Iterator<Item = (AnswerCounterId, Reason, u64)> {
+    pub fn steered(&self) -> impl Iterator<Item = (AnswerCounterId, ChoiceReason, u64)> {
         (0..COUNTS).flat_map(|at| {
             let counts = sum_counters(&self.tallies, |tally| &tally.steered[at]);
-            let reasons = Reason::ALL.into_iter().zip(counts).filter(|(_, count)| *count > 0);
+            let reasons = ChoiceReason::ALL.into_iter().zip(counts).filter(|(_, count)| *count > 0);
             reasons.map(move |(reason, count)| (AnswerCounterId(at as u16), reason, count))
         })
     }
@@ -85,7 +85,7 @@ impl Totals {
         let mut sums = BTreeMap::new();
         for (id, reason, count) in self.steered() {
             if let Some(account) = accounts.account(id) {
-                *sums.entry((account.cluster, reason.word())).or_default() += count;
+                *sums.entry((account.cluster, reason.name())).or_default() += count;
             }
         }
         sums
@@ -111,7 +111,7 @@ impl Totals {
             if let Some(Account { service, cluster, region }) = accounts.account(id) {
                 let of = [("service", service), ("cluster", cluster), ("region", region)];
                 let [service, cluster, region] = of;
-                family.add_sample(&[service, cluster, region, ("reason", reason.word())], count);
+                family.add_sample(&[service, cluster, region, ("reason", reason.name())], count);
             }
         }
     }
@@ -172,7 +172,7 @@ mod tests {
         Fact { rcode, qtype, ..Fact::default() }
     }
 
-    fn steered(counted: u16, reason: Reason) -> Fact {
+    fn steered(counted: u16, reason: ChoiceReason) -> Fact {
         let (cluster, counted) = (ClusterId(0), AnswerCounterId(counted));
         let steered = Steered { service: ServiceId(0), cluster, counted, reason, is_unlocated: false };
         Fact { steered: Some(steered), ..fact(1, 0) }
@@ -211,11 +211,15 @@ mod tests {
     #[test]
     fn the_last_account_has_a_count_of_its_own() {
         let last = COUNTS as u16 - 1;
-        let totals = Totals::of(&[udp(&[steered(0, Reason::First), steered(last, Reason::Fallback)])]);
+        let totals =
+            Totals::of(&[udp(&[steered(0, ChoiceReason::First), steered(last, ChoiceReason::Fallback)])]);
         let all: Vec<_> = totals.steered().collect();
         assert_eq!(
             all,
-            [(AnswerCounterId(0), Reason::First, 1), (AnswerCounterId(last), Reason::Fallback, 1)]
+            [
+                (AnswerCounterId(0), ChoiceReason::First, 1),
+                (AnswerCounterId(last), ChoiceReason::Fallback, 1)
+            ]
         );
     }
 

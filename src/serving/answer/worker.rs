@@ -15,7 +15,7 @@ use crate::dns::wire::query::{self, Query, QueryRejection};
 use crate::places::cluster::{AnswerCounterId, ClusterId};
 use crate::serving::plan::served::ZoneCount;
 use crate::serving::plan::{Placed, Plan, Route};
-use crate::steering::choose::{Choice, Reason};
+use crate::steering::choose::{ChoiceReason, ClusterChoice};
 use crate::steering::service::ServiceId;
 
 /// The transport of a query.
@@ -218,7 +218,7 @@ pub struct Steered {
     /// The counter of the service's answers with that cluster.
     pub counted: AnswerCounterId,
     /// Why that cluster was chosen.
-    pub reason: Reason,
+    pub reason: ChoiceReason,
     /// Whether the client got the default order of clusters, because neither it nor its resolver has a known location.
     pub is_unlocated: bool,
 }
@@ -226,7 +226,7 @@ pub struct Steered {
 impl Steered {
     /// The choice of a cluster on a route.
     #[inline(always)]
-    pub(super) fn of(plan: &Plan, route: &Route, placed: &Placed<'_>, choice: Choice) -> Steered {
+    pub(super) fn of(plan: &Plan, route: &Route, placed: &Placed<'_>, choice: ClusterChoice) -> Steered {
         Steered {
             service: route.service,
             cluster: choice.cluster,

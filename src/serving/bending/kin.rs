@@ -7,9 +7,9 @@ use std::rc::Rc;
 use super::{lists_of, policy_of};
 use crate::places::cluster::{ClusterId, IpFamily};
 use crate::serving::plan::{Group, Plan};
-use crate::steering::balance::table::{Row, Share, Why, kept};
-use crate::steering::bend::{Bends, BentGroup, BentList, bend};
-use crate::steering::kinds::RankedList;
+use crate::steering::balance::output::{BalanceRole, ClusterBalance, StartRanks, share_if_modified};
+use crate::steering::client_classes::RankedList;
+use crate::steering::rerank::{RankAdjustments, RerankedGroup, RerankedList, rerank};
 use crate::steering::slots::SLOTS;
 
 /// How many lists with the same clusters are compared by cost to find the most similar one.
@@ -121,19 +121,19 @@ fn lists(old: &[RankedList], new: &[RankedList], clusters: &[Option<ClusterId>])
 
 /// Converts the bends of an old Plan for a new one. They are in force until the balance's first step with the new Plan, so that clients
 /// keep their cluster if it still exists.
-pub fn carried(bends: &Bends, old: &Plan, new: &Plan) -> Bends {
+pub fn carried(bends: &RankAdjustments, old: &Plan, new: &Plan) -> RankAdjustments {
     let kin = Kin::new(old, new);
     let over = |penalties: &Vec<Vec<f32>>| match penalties.is_empty() {
         true => Vec::new(),
         false => kin.by_policy(penalties),
     };
-    let (penalties, apart) = (over(&bends.penalties), bends.apart.iter().map(over).collect());
-    let now = Bends { penalties, apart, ..Bends::default() };
+    let (penalties, apart) = (over(&bends.penalties), bends.vantage_penalties.iter().map(over).collect());
+    let now = RankAdjustments { penalties, vantage_penalties: apart, ..RankAdjustments::default() };
     let group = |(at, group): (usize, &Group)| {
         let mapped = &new.maps[usize::from(group.map)].mapped;
         let was = kin.groups[at].and_then(|was| Some((&old.groups[was], bends.groups.get(was)?)));
         let lists = mapped.lists.iter().enumerate().map(|(number, list)| {
-            let penalties = now.penalties_for(mapped.vantage(number as u32)).get(at);
+            let penalties = now.penalties_for(mapped.vantage_for_list(number as u32)).get(at);
             let penalties = penalties.filter(|penalties| penalties.iter().any(|ms| *ms != 0.0));
             let was = was.and_then(|(group, bent)| {
                 let was = kin.lists[at].get(number).copied().flatten()?;
@@ -142,57 +142,69 @@ pub fn carried(bends: &Bends, old: &Plan, new: &Plan) -> Bends {
             if penalties.is_none() && was.is_none() {
                 return None;
             }
-            let (order, costs_ms) = bend(list, |id| penalties.map_or(0.0, |ms| ms[usize::from(id.0)]));
+            let (order, costs_ms) = rerank(list, |id| penalties.map_or(0.0, |ms| ms[usize::from(id.0)]));
             let today = order.as_deref().unwrap_or(&list.clusters);
             let first = was
                 .filter(|_| new.balance.is_some())
-                .and_then(|(was, bent)| kept(&kin.row(bent, was, list, today)));
-            (order.is_some() || first.is_some()).then_some(BentList { clusters: order, costs_ms, first })
+                .and_then(|(was, bent)| share_if_modified(&kin.row(bent, was, list, today)));
+            (order.is_some() || first.is_some()).then_some(RerankedList {
+                clusters: order,
+                costs_ms,
+                start_ranks: first,
+            })
         });
         let lists: Vec<_> = lists.collect();
-        BentGroup { lists: if lists.iter().all(Option::is_none) { Vec::new() } else { lists } }
+        RerankedGroup { lists: if lists.iter().all(Option::is_none) { Vec::new() } else { lists } }
     };
     let groups: Vec<_> = new.groups.iter().enumerate().map(group).collect();
     let groups = if groups.iter().all(|group| group.lists.is_empty()) { Vec::new() } else { groups };
     let (shares, short) = match new.balance {
-        Some(_) if !bends.shares.is_empty() => (kin.shares(&bends.shares, new), bends.short),
+        Some(_) if !bends.cluster_balances.is_empty() => {
+            (kin.shares(&bends.cluster_balances, new), bends.shortage)
+        }
         _ => (Vec::new(), 0.0),
     };
-    Bends { groups, shares, short, ..now }
+    RankAdjustments { groups, cluster_balances: shares, shortage: short, ..now }
 }
 
 impl Kin {
     /// For each slot, the cluster at which it began under the old Plan, as its rank in the current order.
-    fn row(&self, bent: &BentList, was: &RankedList, now: &RankedList, today: &[ClusterId]) -> Row {
+    fn row(
+        &self,
+        bent: &RerankedList,
+        was: &RankedList,
+        now: &RankedList,
+        today: &[ClusterId],
+    ) -> StartRanks {
         let order = bent.clusters.as_deref().unwrap_or(&was.clusters);
         let rank =
             |id: ClusterId| today.iter().position(|other| *other == id).and_then(|at| u8::try_from(at).ok());
         let slot = |slot: usize| {
-            let place = *order.get(bent.first.as_ref().map_or(0, |first| usize::from(first[slot])))?;
+            let place = *order.get(bent.start_ranks.as_ref().map_or(0, |first| usize::from(first[slot])))?;
             if was.clusters.first() == Some(&place) {
                 return rank(*now.clusters.first()?);
             }
             rank(*now.clusters.iter().find(|id| self.clusters[usize::from(id.0)] == Some(place))?)
         };
         let home = now.clusters.first().and_then(|home| rank(*home)).unwrap_or(0);
-        let mut row: Row = [home; SLOTS as usize];
+        let mut row: StartRanks = [home; SLOTS as usize];
         row.iter_mut().enumerate().for_each(|(at, rank)| *rank = slot(at).unwrap_or(home));
         row
     }
 
-    fn shares(&self, shares: &[Share], new: &Plan) -> Vec<Share> {
+    fn shares(&self, shares: &[ClusterBalance], new: &Plan) -> Vec<ClusterBalance> {
         let clusters = new.inventory.clusters.iter().zip(&self.clusters);
         let of = clusters.map(|(cluster, was)| {
             let was = was.and_then(|id| shares.get(usize::from(id.0)).copied());
-            was.unwrap_or(Share {
-                demand: 0.0,
+            was.unwrap_or(ClusterBalance {
+                home_demand: 0.0,
                 assigned: 0.0,
                 capacity: cluster.capacity.unwrap_or_default() as f64,
                 price_ms: 0.0,
-                shed: 0,
-                taken: 0,
-                is_known: false,
-                why: Why::Own,
+                shed_slots: 0,
+                taken_slots: 0,
+                is_load_known: false,
+                role: BalanceRole::HomeOnly,
             })
         });
         of.collect()

@@ -7,7 +7,7 @@ use crate::health::quality::ReportedLoad;
 use crate::places::cluster::{Cluster, IpFamily};
 use crate::serving::plan::Plan;
 use crate::serving::snapshot::{ClusterPools, Snapshot};
-use crate::steering::balance::world::{Report, USED_MAX};
+use crate::steering::balance::input::{UTILIZATION_MAX, UtilizationReport};
 use crate::steering::slots::SLOTS;
 
 /// The available part of a cluster.
@@ -67,10 +67,12 @@ pub(super) fn reports(
     loads: &[ReportedLoad],
     expiry: Duration,
     now: Instant,
-) -> Vec<Option<Report>> {
+) -> Vec<Option<UtilizationReport>> {
     let age = |load: &ReportedLoad| now.saturating_duration_since(load.reported_at);
     let mut newest: HashMap<(&str, &str), &ReportedLoad> = HashMap::new();
-    for load in loads.iter().filter(|load| (0.0..=USED_MAX).contains(&load.used) && age(load) <= expiry) {
+    for load in
+        loads.iter().filter(|load| (0.0..=UTILIZATION_MAX).contains(&load.used) && age(load) <= expiry)
+    {
         let last = newest.entry((&load.cluster, &load.node)).or_insert(load);
         if load.reported_at > last.reported_at {
             *last = load;
@@ -85,7 +87,8 @@ pub(super) fn reports(
                 oldest = oldest.max(age(load));
             }
         }
-        (room > 0.0).then(|| Report { used: (used / room).min(USED_MAX), age: oldest })
+        (room > 0.0)
+            .then(|| UtilizationReport { utilization: (used / room).min(UTILIZATION_MAX), age: oldest })
     };
     plan.inventory.clusters.iter().zip(there).map(of).collect()
 }

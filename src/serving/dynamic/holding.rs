@@ -14,7 +14,7 @@ use crate::dns::wire::rdata_rules::is_singleton;
 use crate::dns::zone::compile::DYNAMIC_TTL_S_MAX;
 use crate::dns::zone::record::rtype;
 use crate::serving::plan::dynamic::Dynamic;
-use crate::steering::service::Ipv6;
+use crate::steering::service::Ipv6Mode;
 
 /// The most octets of the RRset that joins those of all writers, with the fixed part of each record: it fits a message with its
 /// signatures.
@@ -109,7 +109,7 @@ impl Holding {
         plain.retain(|write| steered.iter().all(|of| of.key.rtype != write.key.rtype));
         let has_hidden_ipv6 = steered.iter().any(|write| write.key.rtype == rtype::AAAA)
             && dynamic.and_then(|dynamic| dynamic.services.get(dynamic.service_of(name))?.ipv6)
-                == Some(Ipv6::Off);
+                == Some(Ipv6Mode::Off);
         steered.retain(|write| !has_hidden_ipv6 || write.key.rtype != rtype::AAAA);
         let plain = plain.chunk_by(|one, other| one.key.rtype == other.key.rtype).map(joined).collect();
         Holding { written, plain, steered, nodes: None, has_hidden_ipv6, below }

@@ -13,7 +13,7 @@ use crate::dns::zone::version::{ZoneVersion, with_serial};
 use crate::serving::dynamic::zone::DynamicZone;
 use crate::serving::snapshot::Snapshot;
 use crate::serving::snapshot::view::ServiceView;
-use crate::steering::choose::NoCluster;
+use crate::steering::choose::NoClusterReason;
 
 /// Makes the records of a dynamic zone's names.
 pub(super) struct Rows<'s> {
@@ -57,7 +57,7 @@ impl Rows<'_> {
                 self.snapshots.map(|snapshot| snapshot.dynamic_service(self.number, holding, rtype));
             let [Some(current), Some(all_up)] = services else { continue };
             let mut answers = [current, all_up].into_iter().map(|service| steered_rdatas(service, rtype));
-            let rdatas = match answers.find(|answer| *answer != Err(NoCluster::AllDown)) {
+            let rdatas = match answers.find(|answer| *answer != Err(NoClusterReason::AllDown)) {
                 Some(Ok(rdatas)) => rdatas,
                 Some(Err(_)) => {
                     types_down.push(rtype);
@@ -75,7 +75,7 @@ impl Rows<'_> {
 }
 
 /// The RDATA of a steered RRset for a client without a known place.
-fn steered_rdatas(service: ServiceView<'_>, rtype: u16) -> Result<Vec<Box<[u8]>>, NoCluster> {
+fn steered_rdatas(service: ServiceView<'_>, rtype: u16) -> Result<Vec<Box<[u8]>>, NoClusterReason> {
     let ServiceView { snapshot, route, .. } = service;
     let client = snapshot.plan.client(route, None, UNKNOWN);
     let placed = snapshot.plan.place(route, &client);
@@ -84,8 +84,8 @@ fn steered_rdatas(service: ServiceView<'_>, rtype: u16) -> Result<Vec<Box<[u8]>>
     if let Some(target) = service.target(pools, &choice, placed.slot) {
         return Ok(vec![target.as_wire().into()]);
     }
-    let addresses = service.addresses(pools, &choice, (placed.slot, client.whose, 0), &mut buffer);
-    Ok(addresses.octets().chunks_exact(if rtype == rtype::AAAA { 16 } else { 4 }).map(Box::from).collect())
+    let addresses = service.addresses(pools, &choice, (placed.slot, client.source, 0), &mut buffer);
+    Ok(addresses.as_bytes().chunks_exact(if rtype == rtype::AAAA { 16 } else { 4 }).map(Box::from).collect())
 }
 
 /// The next edition of a dynamic zone whose files and keys are those of `last`: makes and signs only the names that

@@ -18,8 +18,8 @@ use crate::serving::plan::{Placed, Plan, Route};
 use crate::serving::snapshot::names::{LISTED_MAX, NameGroup, name_groups};
 use crate::serving::snapshot::view::ServiceView;
 use crate::serving::snapshot::{ClusterPools, Snapshot, TargetState};
-use crate::steering::choose::Standing;
-use crate::steering::kinds::RankedList;
+use crate::steering::choose::PoolStatus;
+use crate::steering::client_classes::RankedList;
 use crate::steering::slots::SLOTS;
 
 /// The most audiences of dynamic names. Beyond that the smallest are left out, so that an outage cannot flood the history.
@@ -155,8 +155,9 @@ pub fn away(snapshot: &Snapshot, audiences: &[Audience]) -> Vec<Away> {
         let mapped = &snapshot.plan.maps[usize::from(service.route.map)].mapped;
         let chooser = Chooser::of(service);
         for (list, number) in mapped.lists.iter().zip(0..) {
-            let part =
-                |family: IpFamily| mapped.parts[family as usize].get(number as usize).map_or(0.0, |of| *of);
+            let part = |family: IpFamily| {
+                mapped.list_weights[family as usize].get(number as usize).map_or(0.0, |of| *of)
+            };
             let share = Share { v4: part(IpFamily::V4), v6: part(IpFamily::V6) }.of_all([true, true]);
             let has_nodes = |id: &&ClusterId| service.has_nodes(**id);
             let Some(&from) = list.clusters.iter().find(has_nodes).filter(|_| share > 0.0) else { continue };
@@ -226,8 +227,8 @@ impl<'s> Clients<'s> {
     fn seats(&self, chooser: &Chooser<'_>, home: ClusterId) -> Vec<(Seat, u64)> {
         let ServiceView { snapshot, route, .. } = self.service;
         let pool = self.service.state(self.pools, home).pool;
-        let is_bent = snapshot.bends.list(route.group, self.placed.number).is_some();
-        let is_open = pool.standing == Standing::Up && pool.open == u64::MAX;
+        let is_bent = snapshot.bends.reranked_list(route.group, self.placed.number).is_some();
+        let is_open = pool.status == PoolStatus::Up && pool.open_slots == u64::MAX;
         let mut seats: Vec<(Seat, u64)> = Vec::new();
         if is_open && !is_bent && snapshot.returning.is_empty() {
             return seats;
@@ -251,18 +252,20 @@ impl<'s> Clients<'s> {
     fn why(&self, id: ClusterId, slot: u8, seat: Seat) -> PassedOver {
         let live = self.service.state(self.pools, id);
         let nodes = &self.clusters[usize::from(id.0)];
-        match live.pool.standing {
-            Standing::Dead | Standing::Short if self.uses_any(id, nodes.drilled) => PassedOver::Drill,
-            Standing::Drained | Standing::Withdrawn if nodes.is_overridden => PassedOver::Override,
+        match live.pool.status {
+            PoolStatus::Down | PoolStatus::BelowMinNodes if self.uses_any(id, nodes.drilled) => {
+                PassedOver::Drill
+            }
+            PoolStatus::Drained | PoolStatus::Withdrawn if nodes.is_overridden => PassedOver::Override,
             // Without an override, a pool is drained for a region whose nameservers find its nodes down.
-            Standing::Dead | Standing::Drained | Standing::Withdrawn => PassedOver::Down,
-            Standing::Short => PassedOver::Short,
-            Standing::Unknown => PassedOver::Unprobed,
-            Standing::Up if !matches!(seat, Seat::At(_)) => PassedOver::Waiting,
-            Standing::Up if live.held_back.is_some() => PassedOver::HeldBack,
-            Standing::Up if live.is_mostly_failing && live.pool.open == 0 => PassedOver::Failing,
-            Standing::Up if !live.pool.takes(slot) => PassedOver::SlowStart,
-            Standing::Up => {
+            PoolStatus::Down | PoolStatus::Drained | PoolStatus::Withdrawn => PassedOver::Down,
+            PoolStatus::BelowMinNodes => PassedOver::Short,
+            PoolStatus::Unknown => PassedOver::Unprobed,
+            PoolStatus::Up if !matches!(seat, Seat::At(_)) => PassedOver::Waiting,
+            PoolStatus::Up if live.held_back.is_some() => PassedOver::HeldBack,
+            PoolStatus::Up if live.is_mostly_failing && live.pool.open_slots == 0 => PassedOver::Failing,
+            PoolStatus::Up if !live.pool.accepts_slot(slot) => PassedOver::SlowStart,
+            PoolStatus::Up => {
                 match self.service.snapshot.list(self.service.route, &Placed { slot, ..self.placed }) {
                     (_, 0) => PassedOver::Quality,
                     _ => PassedOver::Load,

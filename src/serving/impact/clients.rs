@@ -10,8 +10,8 @@ use crate::serving::plan::Route;
 use crate::serving::snapshot::Snapshot;
 use crate::serving::snapshot::names::{NameGroup, first_and_others, name_groups};
 use crate::serving::snapshot::view::ServiceView;
-use crate::steering::client::Whose;
-use crate::steering::compile::Mapped;
+use crate::steering::client::AddressSource;
+use crate::steering::compile::PolicyMap;
 use crate::steering::slots::SLOTS;
 
 /// The most services to watch.
@@ -79,25 +79,33 @@ fn clients(
         let client = plan.client(route, subnet, resolver);
         let placed = plan.place(route, &client);
         let choice = snapshot.choose(route, &placed).ok()?;
-        let turns =
-            if matches!(client.whose, Whose::Subnet { .. }) || route.sticky { 1 } else { u32::from(SLOTS) };
-        let holds = |turn| {
-            let set = snapshot.addresses_for(route, &choice, &placed, client.whose, turn);
-            felled.iter().any(|ip| set.holds(*ip))
+        let turns = if matches!(client.source, AddressSource::Subnet { .. }) || route.sticky {
+            1
+        } else {
+            u32::from(SLOTS)
         };
-        (0..turns).any(holds).then_some(client.whose)
+        let holds = |turn| {
+            let set = snapshot.addresses_for(route, &choice, &placed, client.source, turn);
+            felled.iter().any(|ip| set.contains(*ip))
+        };
+        (0..turns).any(holds).then_some(client.source)
     };
     if !route.ecs {
         return gets(None).map(|_| None).into_iter().collect();
     }
     let mapped = &plan.maps[usize::from(route.map)].mapped;
-    let of =
-        |family| of_family(mapped, family, |subnet| matches!(gets(Some(subnet)), Some(Whose::Subnet { .. })));
+    let of = |family| {
+        of_family(mapped, family, |subnet| matches!(gets(Some(subnet)), Some(AddressSource::Subnet { .. })))
+    };
     IpFamily::ALL.into_iter().flat_map(of).map(Some).collect()
 }
 
 /// Client subnets of a family for which `gets` holds, each with another ranked list.
-fn of_family(mapped: &Mapped, family: IpFamily, gets: impl Fn(&ClientSubnet) -> bool) -> Vec<(IpAddr, u8)> {
+fn of_family(
+    mapped: &PolicyMap,
+    family: IpFamily,
+    gets: impl Fn(&ClientSubnet) -> bool,
+) -> Vec<(IpAddr, u8)> {
     let subnet_bits = ECS_PREFIX_LEN_MAX[family as usize];
     let map = match family {
         IpFamily::V4 => &mapped.v4,
@@ -109,8 +117,8 @@ fn of_family(mapped: &Mapped, family: IpFamily, gets: impl Fn(&ClientSubnet) -> 
             continue;
         }
         let scope = match family {
-            IpFamily::V4 => mapped.tile_v4((tile.key >> 32) as u32).scope,
-            IpFamily::V6 => mapped.tile_v6(tile.key).scope,
+            IpFamily::V4 => mapped.lookup_v4((tile.key >> 32) as u32).scope_len,
+            IpFamily::V6 => mapped.lookup_v6(tile.key).scope_len,
         };
         let bits = u32::from(scope.min(subnet_bits));
         // Keys are the leading 64 bits of an address.

@@ -5,8 +5,8 @@ use super::result::{Move, Part, Spread};
 use super::seats::{DEAD_NODES, Seat};
 use crate::places::cluster::ClusterId;
 use crate::serving::plan::Plan;
-use crate::steering::kinds::RankedList;
-use crate::steering::ranker::estimate_ms;
+use crate::steering::client_classes::RankedList;
+use crate::steering::ranker::estimate_rtt_ms;
 
 /// Clients who move between the same two seats.
 pub(super) struct Flow {
@@ -41,7 +41,7 @@ impl Flow {
             gets: self.to.gets(),
             outcome_class: if self.to == Seat::OtherFamily { DEAD_NODES } else { self.to.gets() },
             part,
-            added_km: added_ms.filter(|_| estimated).map(|ms| ms.map(|ms| ms / estimate_ms(1.0))),
+            added_km: added_ms.filter(|_| estimated).map(|ms| ms.map(|ms| ms / estimate_rtt_ms(1.0))),
             added_ms,
         }
     }

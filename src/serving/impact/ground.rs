@@ -2,10 +2,12 @@
 
 use crate::places::cluster::IpFamily;
 use crate::places::geo::location_table::LocationTable;
-use crate::steering::census::{clients, last_of, placed, stretches};
-use crate::steering::compile::Mapped;
-use crate::steering::shares::share_of;
-use crate::steering::slots::{RESOLVER_BITS_V4, RESOLVER_BITS_V6, SLOTS, slot_v4, slot_v6};
+use crate::steering::address_weights::{
+    count_clients, for_each_list_range, last_key_in_prefix, located_ranges,
+};
+use crate::steering::compile::PolicyMap;
+use crate::steering::shares::bucket_fraction;
+use crate::steering::slots::{RESOLVER_PREFIX_LEN_V4, RESOLVER_PREFIX_LEN_V6, SLOTS, slot_v4, slot_v6};
 
 /// A tile with at least this many networks counts as spread evenly over the slots, which the law of large numbers makes nearly
 /// true.
@@ -39,7 +41,7 @@ impl Share {
 
 /// How the clients of one map are spread over its ranked lists and slots.
 ///
-/// The [census](crate::steering::census) decides which addresses count as clients.
+/// The [census](crate::steering::address_weights) decides which addresses count as clients.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Ground {
     /// Shares by list and slot; they add up to 1 in each family.
@@ -59,11 +61,11 @@ pub enum KnownBy {
 
 impl Ground {
     /// Measures the ground of a map.
-    pub fn new(mapped: &Mapped, by: KnownBy, places: &LocationTable) -> Ground {
+    pub fn new(mapped: &PolicyMap, by: KnownBy, places: &LocationTable) -> Ground {
         let mut ground =
             Ground { lists: vec![[Share::default(); SLOTS as usize]; mapped.lists.len()], known: [false; 2] };
         for family in IpFamily::ALL {
-            let total = ground.lay(mapped, by, family, &placed(family, places));
+            let total = ground.lay(mapped, by, family, &located_ranges(family, places));
             ground.known[family as usize] = total > 0.0;
             for share in ground.lists.iter_mut().flatten() {
                 let of = share.of(family);
@@ -74,18 +76,18 @@ impl Ground {
     }
 
     /// Adds the clients in ranges of addresses; returns how many there are.
-    fn lay(&mut self, mapped: &Mapped, by: KnownBy, family: IpFamily, ranges: &[(u64, u64)]) -> f64 {
+    fn lay(&mut self, mapped: &PolicyMap, by: KnownBy, family: IpFamily, ranges: &[(u64, u64)]) -> f64 {
         let mut total = 0.0;
-        stretches(mapped, family, ranges, |list, first, last| {
+        for_each_list_range(mapped, family, ranges, |list, first, last| {
             let hashed = match (by, family) {
-                (KnownBy::Resolvers, IpFamily::V4) => RESOLVER_BITS_V4,
-                (KnownBy::Resolvers, IpFamily::V6) => RESOLVER_BITS_V6,
-                (KnownBy::Subnets, IpFamily::V4) => mapped.tile_v4((first >> 32) as u32).scope,
-                (KnownBy::Subnets, IpFamily::V6) => mapped.tile_v6(first).scope,
+                (KnownBy::Resolvers, IpFamily::V4) => RESOLVER_PREFIX_LEN_V4,
+                (KnownBy::Resolvers, IpFamily::V6) => RESOLVER_PREFIX_LEN_V6,
+                (KnownBy::Subnets, IpFamily::V4) => mapped.lookup_v4((first >> 32) as u32).scope_len,
+                (KnownBy::Subnets, IpFamily::V6) => mapped.lookup_v6(first).scope_len,
             };
-            for (parts, list) in mapped.lists_of(list) {
+            for (parts, list) in mapped.bucket_lists(list) {
                 let slots = &mut self.lists[list as usize];
-                total += spread(slots, family, (first, last), hashed, share_of(&parts));
+                total += spread(slots, family, (first, last), hashed, bucket_fraction(&parts));
             }
         });
         total
@@ -113,19 +115,19 @@ fn spread(
     let shift = 64 - u32::from(bits.min(64));
     let number = |key: u64| key.checked_shr(shift).unwrap_or(0);
     let networks = number(last) - number(first);
-    let all = clients(family, first, last) * part;
+    let all = count_clients(family, first, last) * part;
     if networks >= NETWORKS_MAX {
         slots.iter_mut().for_each(|share| *share.of(family) += all / f64::from(SLOTS));
         return all;
     }
     let mut at = first;
     loop {
-        let end = last_of(at, bits).min(last);
+        let end = last_key_in_prefix(at, bits).min(last);
         let slot = match family {
             IpFamily::V4 => slot_v4((at >> 32) as u32, bits),
             IpFamily::V6 => slot_v6(at, bits),
         };
-        *slots[usize::from(slot)].of(family) += clients(family, at, end) * part;
+        *slots[usize::from(slot)].of(family) += count_clients(family, at, end) * part;
         if end == last {
             return all;
         }
@@ -141,36 +143,36 @@ mod tests {
     use crate::places::cluster::ClusterId;
     use crate::places::geo::location_table::LocationRange;
     use crate::places::geo::prefix_map::PrefixMap;
-    use crate::steering::exact::Exact;
-    use crate::steering::kinds::RankedList;
-    use crate::steering::ranker::Grain;
-    use crate::steering::rules::Spread;
+    use crate::steering::client_classes::RankedList;
+    use crate::steering::exact_prefixes::ExactLists;
+    use crate::steering::ranker::ClassGranularity;
+    use crate::steering::rules::SpreadPrefixLen;
 
     fn v4(address: [u8; 4]) -> u64 {
         u64::from(u32::from(Ipv4Addr::from(address))) << 32
     }
 
     /// Two lists: list 1 begins at 32.0.0.0 (and 3000::), list 0 has everything before.
-    fn mapped(spread: Spread) -> Mapped {
+    fn mapped(spread: SpreadPrefixLen) -> PolicyMap {
         let list =
             RankedList { clusters: [ClusterId(0)].into(), costs_ms: [0.0].into(), ..RankedList::default() };
         let v4 = PrefixMap::new([(0, 0), (v4([32, 0, 0, 0]), 1)], 24);
         let v6 = PrefixMap::new([(0, 0), (0x3000 << 48, 1)], 56);
         let lists = vec![list.clone(), list];
-        let (exact, parts, idle) = (Exact::default(), Default::default(), Default::default());
-        Mapped {
+        let (exact, parts, idle) = (ExactLists::default(), Default::default(), Default::default());
+        PolicyMap {
             lists,
             vantages: [].into(),
             shares: [].into(),
-            divided: None,
+            split: None,
             v4,
             v6,
             exact,
-            parts,
+            list_weights: parts,
             spread,
-            finer: Vec::new(),
-            grain: Grain::FINEST,
-            idle,
+            long_prefixes: Vec::new(),
+            granularity: ClassGranularity::FINEST,
+            unused_rules: idle,
         }
     }
 
@@ -194,7 +196,7 @@ mod tests {
     fn only_what_is_placed_and_public_counts() {
         // The range from 16.0.0.0 to 48.0.0.0 is placed: half of it before 32.0.0.0, half behind.
         let places = places(&[(0, 0), (16 << 24, 1), (48 << 24, 0)]);
-        let ground = Ground::new(&mapped(Spread::default()), KnownBy::Subnets, &places);
+        let ground = Ground::new(&mapped(SpreadPrefixLen::default()), KnownBy::Subnets, &places);
         let [first, second] = [0, 1].map(|list| of_list(&ground, list));
         assert!((first.v4 - 0.5).abs() < 1e-9 && (second.v4 - 0.5).abs() < 1e-9, "{first:?} {second:?}");
         // No IPv6 address is placed, so all of 2000::/3 counts except some small blocks. Half of it lies before 3000::.
@@ -202,7 +204,7 @@ mod tests {
         assert_eq!(ground.known, [true, true]);
         // 10.0.0.0/8 is placed too, but private.
         let private = self::places(&[(0, 0), (10 << 24, 1), (11 << 24, 0), (40 << 24, 1), (41 << 24, 0)]);
-        let ground = Ground::new(&mapped(Spread::default()), KnownBy::Subnets, &private);
+        let ground = Ground::new(&mapped(SpreadPrefixLen::default()), KnownBy::Subnets, &private);
         assert_eq!((of_list(&ground, 0).v4, of_list(&ground, 1).v4.round()), (0.0, 1.0));
     }
 
@@ -210,7 +212,7 @@ mod tests {
     fn a_network_stands_in_its_slot() {
         // 40.0.0.0/15 has two networks of 16 bits, the policy's spread.
         let places = places(&[(0, 0), (40 << 24, 1), (40 << 24 | 2 << 16, 0)]);
-        let ground = Ground::new(&mapped(Spread::default()), KnownBy::Subnets, &places);
+        let ground = Ground::new(&mapped(SpreadPrefixLen::default()), KnownBy::Subnets, &places);
         let mut slots = [0.0; SLOTS as usize];
         for second in [0, 1] {
             slots[usize::from(slot_v4(40 << 24 | second << 16, 16))] += 0.5;
@@ -219,7 +221,7 @@ mod tests {
             assert!((share.v4 - slot).abs() < 1e-9);
         }
         // Resolvers are known by 24 bits, so there are 512 networks.
-        let ground = Ground::new(&mapped(Spread::default()), KnownBy::Resolvers, &places);
+        let ground = Ground::new(&mapped(SpreadPrefixLen::default()), KnownBy::Resolvers, &places);
         assert!(ground.lists[1].iter().filter(|share| share.v4 > 0.0).count() > 60);
     }
 }

@@ -100,7 +100,7 @@ impl Offer {
             }
             zones.entry(route.zone).or_default().insert(service.owner.to_string().into());
             used.extend(&plan.policies[usize::from(service.policy.0)].clusters);
-            used.extend(service.all_down.fallback());
+            used.extend(service.all_down.fallback_cluster());
         }
         let named = |(zone, services)| (plan.served[zone as usize].origin.to_string().into(), services);
         offer.services = zones.into_iter().map(named).collect();

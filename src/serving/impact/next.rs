@@ -41,8 +41,9 @@ pub fn next(before: &Snapshot, after: &Snapshot) -> Next {
         let mapped = &plan.maps[usize::from(audience.route.map)].mapped;
         let (was, is) = (Chooser::of(audience.view(before)), Chooser::of(audience.view(after)));
         for (number, list) in (0..).zip(&mapped.lists) {
-            let part =
-                |family: IpFamily| mapped.parts[family as usize].get(number as usize).copied().unwrap_or(0.0);
+            let part = |family: IpFamily| {
+                mapped.list_weights[family as usize].get(number as usize).copied().unwrap_or(0.0)
+            };
             let share = Share { v4: part(IpFamily::V4), v6: part(IpFamily::V6) }.of_all([true, true]);
             let of_slot = share * audience.demand / f64::from(SLOTS);
             let mut from = [Seat::Nothing; SLOTS as usize];
@@ -56,7 +57,9 @@ pub fn next(before: &Snapshot, after: &Snapshot) -> Next {
             });
         }
     }
-    let load = |id: ClusterId| before.bends.shares.get(usize::from(id.0)).filter(|load| load.is_known);
+    let load = |id: ClusterId| {
+        before.bends.cluster_balances.get(usize::from(id.0)).filter(|load| load.is_load_known)
+    };
     let mut came: BTreeMap<ClusterId, (f64, Option<f64>)> = BTreeMap::new();
     for ((from, to), clients) in &moves {
         let (all, asked) = came.entry(*to).or_insert((0.0, Some(0.0)));

@@ -7,9 +7,9 @@ use crate::places::cluster::{Cluster, ClusterId};
 use crate::serving::plan::{Placed, Route};
 use crate::serving::snapshot::Snapshot;
 use crate::serving::snapshot::view::ServiceView;
-use crate::steering::choose::{Choice, NoCluster, Reason};
-use crate::steering::client::Whose;
-use crate::steering::kinds::RankedList;
+use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason};
+use crate::steering::client::AddressSource;
+use crate::steering::client_classes::RankedList;
 use crate::steering::slots::SLOTS;
 
 /// The word for [`Seat::Dead`].
@@ -52,8 +52,8 @@ impl<C> Seat<C> {
         match self {
             Seat::At(_) => "answered",
             Seat::Dead(_) => DEAD_NODES,
-            Seat::OtherFamily => NoCluster::FamilyDown.word(),
-            Seat::Nothing => NoCluster::AllDown.word(),
+            Seat::OtherFamily => NoClusterReason::FamilyDown.name(),
+            Seat::Nothing => NoClusterReason::AllDown.name(),
         }
     }
 }
@@ -63,14 +63,14 @@ pub(super) fn chosen(
     service: ServiceView<'_>,
     (list, number): (&RankedList, u32),
     slot: u8,
-) -> (Seat, Option<Choice>) {
+) -> (Seat, Option<ClusterChoice>) {
     let placed = Placed { list, number, slot, scope: 0, tile_bits: 0 };
     let choice = service.choose(&placed);
     let seat = match choice {
-        Err(NoCluster::FamilyDown) => Seat::OtherFamily,
-        Err(NoCluster::AllDown) => Seat::Nothing,
-        Ok(Choice { cluster, reason: Reason::ServeAll }) => Seat::Dead(cluster),
-        Ok(Choice { cluster, .. }) => Seat::At(cluster),
+        Err(NoClusterReason::FamilyDown) => Seat::OtherFamily,
+        Err(NoClusterReason::AllDown) => Seat::Nothing,
+        Ok(ClusterChoice { cluster, reason: ChoiceReason::ServeAll }) => Seat::Dead(cluster),
+        Ok(ClusterChoice { cluster, .. }) => Seat::At(cluster),
     };
     (seat, choice.ok())
 }
@@ -90,7 +90,7 @@ impl<'s> Chooser<'s> {
     pub(super) fn of(service: ServiceView<'s>) -> Chooser<'s> {
         let ServiceView { snapshot, route, .. } = service;
         let candidates = snapshot.plan.maps[usize::from(route.map)].candidates.iter();
-        let mut open = candidates.map(|id| service.state(&snapshot.pools, *id).pool.open);
+        let mut open = candidates.map(|id| service.state(&snapshot.pools, *id).pool.open_slots);
         Chooser { service, is_even: open.all(|open| matches!(open, 0 | u64::MAX)) }
     }
 
@@ -99,10 +99,10 @@ impl<'s> Chooser<'s> {
         &self,
         (list, number): (&RankedList, u32),
         slots: u64,
-        mut tell: impl FnMut(u8, Seat, Option<Choice>),
+        mut tell: impl FnMut(u8, Seat, Option<ClusterChoice>),
     ) {
         let ServiceView { snapshot, route, .. } = self.service;
-        let is_even = self.is_even && snapshot.bends.list(route.group, number).is_none();
+        let is_even = self.is_even && snapshot.bends.reranked_list(route.group, number).is_none();
         let mut same = None;
         for slot in (0..SLOTS).filter(|slot| slots >> slot & 1 == 1) {
             let choose = || chosen(self.service, (list, number), slot);
@@ -124,7 +124,7 @@ pub(super) struct Served {
 /// Where the clients of a route are, by cluster and slot.
 pub(super) struct Seats {
     /// For each cluster, the shares of clients by slot, and the choice that led there; `None`: it has no clients.
-    clusters: Vec<Option<(Choice, [Share; SLOTS as usize])>>,
+    clusters: Vec<Option<(ClusterChoice, [Share; SLOTS as usize])>>,
     /// For each cluster, the slots that it answers, even with dead nodes.
     served: Vec<Vec<Served>>,
 }
@@ -187,8 +187,8 @@ impl Seats {
         for (slot, share) in (0..SLOTS).zip(slots) {
             let share = if turns { even } else { share.of_all(known) };
             if share > 0.0 {
-                let whose = Whose::Subnet { before: 0, least: 0 };
-                tell(slot, snapshot.addresses(route, choice, slot, whose, 0).octets(), share);
+                let whose = AddressSource::Subnet { scope_offset: 0, min_scope_len: 0 };
+                tell(slot, snapshot.addresses(route, choice, slot, whose, 0).as_bytes(), share);
             }
         }
     }

@@ -13,8 +13,8 @@ use crate::places::cluster::{ClusterId, IpFamily};
 use crate::places::geo::location_table::LocationTable;
 use crate::serving::plan::{ChoiceKey, Map, Route};
 use crate::serving::snapshot::Snapshot;
-use crate::steering::choose::Standing;
-use crate::steering::service::AllDown;
+use crate::steering::choose::PoolStatus;
+use crate::steering::service::AllDownAction;
 use crate::steering::slots::SLOTS;
 
 /// How to weigh clients.
@@ -73,7 +73,7 @@ impl<'s> Stage<'s> {
         let found = |map: &Map, ecs| {
             let is_same = |group: &&Group<'_>| {
                 let own = &self.before.plan.maps[usize::from(group.route.map)];
-                let is_alike = own.print == map.print && own.mapped.divided == map.mapped.divided;
+                let is_alike = own.print == map.print && own.mapped.split == map.mapped.split;
                 map.print.is_some() && is_alike && group.route.ecs == ecs
             };
             Some(Arc::clone(&self.groups.iter().find(is_same)?.ground))
@@ -278,7 +278,7 @@ impl<'s> Stage<'s> {
             for id in changed.iter().filter(|id| group.there[usize::from(id.0)] > 0.0) {
                 let gone =
                     gone.entry((group.route.kind, *id)).or_insert_with(|| self.gone(group.route, *id, after));
-                if !gone.is_empty() && after.pool(*id, group.route).pool.standing == Standing::Up {
+                if !gone.is_empty() && after.pool(*id, group.route).pool.status == PoolStatus::Up {
                     sums.lost = sums.lost.max(self.lost(group, *id, gone));
                 }
             }
@@ -409,15 +409,15 @@ impl<'s> Stage<'s> {
         flows.sort_by(|a, b| b.share.of_all(known).total_cmp(&a.share.of_all(known)));
         let moves = flows.into_iter().map(|flow| {
             let part = part(flow.share, asked(flow.share, flow.from));
-            flow.into_move(plan, part, policy.rtt.is_empty())
+            flow.into_move(plan, part, policy.rtt_rows.is_empty())
         });
         let moves = moves.collect();
         let key = |id: ClusterId| plan.inventory.cluster(id).key.to_string();
         let short = changed.iter().copied().filter(|id| {
-            let standing = |snapshot: &Snapshot| snapshot.pool(*id, route).pool.standing;
+            let standing = |snapshot: &Snapshot| snapshot.pool(*id, route).pool.status;
             policy.clusters.contains(id)
-                && standing(after) == Standing::Short
-                && standing(before) != Standing::Short
+                && standing(after) == PoolStatus::BelowMinNodes
+                && standing(before) != PoolStatus::BelowMinNodes
         });
         Affected {
             services: group.names.clone(),
@@ -427,9 +427,9 @@ impl<'s> Stage<'s> {
             moves,
             unanswered,
             all_down: match route.all_down {
-                AllDown::ServeAll => "serve-all".into(),
-                AllDown::ServFail => "servfail".into(),
-                AllDown::Fallback(cluster) => format!("fallback to {}", key(cluster)),
+                AllDownAction::ServeAll => "serve-all".into(),
+                AllDownAction::ServFail => "servfail".into(),
+                AllDownAction::Fallback(cluster) => format!("fallback to {}", key(cluster)),
             },
             short: short.map(key).collect(),
             thinned: self.thinned(group, after, changed),
@@ -469,7 +469,7 @@ impl<'s> Stage<'s> {
     fn gone(&self, route: &Route, id: ClusterId, after: &Snapshot) -> Vec<u8> {
         let [was, is] = [self.before, after].map(|snapshot| &snapshot.pool(id, route).sets);
         let members = self.before.plan.inventory.cluster(id).members(route.family);
-        let gone = members.filter(|(_, own)| was.holds(own.ip) && !is.holds(own.ip));
+        let gone = members.filter(|(_, own)| was.contains(own.ip) && !is.contains(own.ip));
         gone.flat_map(|(_, own)| match own.ip {
             IpAddr::V4(v4) => v4.octets().to_vec(),
             IpAddr::V6(v6) => v6.octets().to_vec(),

@@ -13,8 +13,8 @@ use crate::places::geo::grid::{WorldGridCell, land_cells};
 use crate::places::geo::location::Country;
 use crate::serving::plan::Route;
 use crate::serving::snapshot::{LivePool, Snapshot};
-use crate::steering::choose::Standing;
-use crate::steering::kinds::RankedList;
+use crate::steering::choose::PoolStatus;
+use crate::steering::client_classes::RankedList;
 use crate::steering::slots::SLOTS;
 
 /// A cluster with a smaller share of all clients counts as unused.
@@ -218,19 +218,19 @@ impl Territory {
 
 /// Why hardly any client gets a cluster. `is_best`: some clients have it first in their list.
 fn unused(pool: &LivePool, is_best: bool) -> &'static str {
-    match pool.pool.standing {
-        Standing::Up if pool.held_back.is_some() => {
+    match pool.pool.status {
+        PoolStatus::Up if pool.held_back.is_some() => {
             "it has failed, and its clients wait for `steerdns clear`"
         }
-        Standing::Up if is_best => {
+        PoolStatus::Up if is_best => {
             "its clients are sent elsewhere, because of load or since it has just come back"
         }
-        Standing::Up => OTHERS_ARE_BETTER,
-        Standing::Short => "fewer nodes are up than its `min_nodes`",
-        Standing::Unknown => "its nodes have not been probed yet",
-        Standing::Drained => "all of its nodes that are up are drained",
-        Standing::Dead => "all of its nodes are down",
-        Standing::Withdrawn => "it has no address that may be answered",
+        PoolStatus::Up => OTHERS_ARE_BETTER,
+        PoolStatus::BelowMinNodes => "fewer nodes are up than its `min_nodes`",
+        PoolStatus::Unknown => "its nodes have not been probed yet",
+        PoolStatus::Drained => "all of its nodes that are up are drained",
+        PoolStatus::Down => "all of its nodes are down",
+        PoolStatus::Withdrawn => "it has no address that may be answered",
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use super::result::{Affected, Carried, Impact, Move, Part, Queries, Spread, Thinned};
 use crate::base::markdown::escape_sentence;
-use crate::steering::choose::NoCluster;
+use crate::steering::choose::NoClusterReason;
 
 /// The most names of services to list; the rest is only counted.
 const NAMES: usize = 4;
@@ -167,7 +167,7 @@ fn changes(out: &mut String, affected: &Affected) {
     }
     if affected.unanswered.share > 0.0 {
         let (share, said) = (share(&affected.unanswered), &affected.all_down);
-        let _ = match others.iter().all(|of| of.gets == NoCluster::FamilyDown.word()) {
+        let _ = match others.iter().all(|of| of.gets == NoClusterReason::FamilyDown.name()) {
             true => {
                 writeln!(out, "  UNANSWERED  {share} (empty answer: clients use the other address family)")
             }

@@ -9,9 +9,11 @@ use crate::places::geo::grid::WorldGridCell;
 use crate::places::geo::location::{Country, GeoLocation};
 use crate::places::geo::location_table::LocationTable;
 use crate::places::geo::prefix_map::PrefixMap;
-use crate::steering::census::{clients, last_of, placed, starts, stretches};
-use crate::steering::compile::Mapped;
-use crate::steering::shares::share_of;
+use crate::steering::address_weights::{
+    count_clients, for_each_list_range, last_key_in_prefix, located_ranges, location_starts,
+};
+use crate::steering::compile::PolicyMap;
+use crate::steering::shares::bucket_fraction;
 
 /// The longest networks that are told apart, in bits: IPv4 client subnets have at most 24, and IPv6 clients are counted by /48.
 const BITS: [u8; 2] = [24, 48];
@@ -31,7 +33,8 @@ impl Spot {
     }
 }
 
-/// The country and grid cell of each address. The [census](crate::steering::census) decides which addresses count as clients.
+/// The country and grid cell of each address. The [census](crate::steering::address_weights) decides which
+/// addresses count as clients.
 #[derive(Clone, Debug)]
 pub struct Whereabouts {
     /// All distinct spots.
@@ -45,7 +48,7 @@ pub struct Whereabouts {
 pub struct Residents {
     /// The spot, as an index into [`Whereabouts::spots`].
     pub spot: u32,
-    /// The ranked list, as an index into [`Mapped::lists`].
+    /// The ranked list, as an index into [`PolicyMap::lists`].
     pub list: u32,
     /// The residents' share of all clients, 0..=1: the mean of both families' shares.
     pub share: f64,
@@ -64,8 +67,9 @@ impl Whereabouts {
         };
         let numbers: Vec<u32> = places.locations.iter().map(&mut number).collect();
         let of = IpFamily::ALL.map(|family| {
-            let numbers = starts(family, places).map(|(start, place)| (start, numbers[place as usize]));
-            numbered(numbers, &placed(family, places), BITS[family as usize])
+            let numbers =
+                location_starts(family, places).map(|(start, place)| (start, numbers[place as usize]));
+            numbered(numbers, &located_ranges(family, places), BITS[family as usize])
         });
         Whereabouts { spots, of }
     }
@@ -85,18 +89,18 @@ impl Whereabouts {
     }
 
     /// The clients by spot and by ranked list of a map.
-    pub fn residents(&self, mapped: &Mapped) -> Vec<Residents> {
+    pub fn residents(&self, mapped: &PolicyMap) -> Vec<Residents> {
         let mut all: HashMap<(u32, u32), Share> = HashMap::new();
         let mut totals = Share::default();
         for family in IpFamily::ALL {
             let tiles = self.of[family as usize].prefixes();
             for tile in tiles.filter(|tile| tile.value > 0) {
-                let range = (tile.key, last_of(tile.key, tile.prefix_len));
-                stretches(mapped, family, &[range], |list, first, last| {
-                    let count = clients(family, first, last);
-                    for (parts, list) in mapped.lists_of(list) {
+                let range = (tile.key, last_key_in_prefix(tile.key, tile.prefix_len));
+                for_each_list_range(mapped, family, &[range], |list, first, last| {
+                    let count = count_clients(family, first, last);
+                    for (parts, list) in mapped.bucket_lists(list) {
                         *all.entry((tile.value - 1, list)).or_default().of(family) +=
-                            count * share_of(&parts);
+                            count * bucket_fraction(&parts);
                     }
                     *totals.of(family) += count;
                 });

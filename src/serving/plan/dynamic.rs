@@ -15,7 +15,7 @@ use crate::dns::zone::record::{Record, rtype};
 use crate::dns::zone::tree::RouteId;
 use crate::places::cluster::{ClusterId, IpFamily};
 use crate::places::geo::location::Prefix;
-use crate::steering::service::Ipv6;
+use crate::steering::service::Ipv6Mode;
 
 /// `[dynamic]` of a zone.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -42,7 +42,7 @@ pub struct DynamicService {
     /// One name, or with a first label `*` all names below the rest.
     pub pattern: Name,
     /// `ipv6` as the operator set it.
-    pub ipv6: Option<Ipv6>,
+    pub ipv6: Option<Ipv6Mode>,
     /// Whether the pattern sets `check`. Otherwise it shares the nodes and probes of the default service.
     pub has_own_check: bool,
     /// Whether each name is probed separately, with the name as HTTP Host and TLS SNI.
@@ -132,7 +132,7 @@ impl Dynamic {
         let inputs = |of: &Dynamic| {
             let writers: Vec<_> = of.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
             let services = of.services.iter().map(|service| {
-                let is_off = service.ipv6 == Some(Ipv6::Off);
+                let is_off = service.ipv6 == Some(Ipv6Mode::Off);
                 (service.pattern.clone(), is_off, service.has_own_check, service.has_probes_per_name)
             });
             (writers, services.collect::<Vec<_>>(), of.networks.clone(), of.load_balancers.clone())

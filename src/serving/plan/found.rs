@@ -10,7 +10,7 @@ use crate::dns::zone::precompiled::TemplateId;
 use crate::dns::zone::record::rtype;
 use crate::dns::zone::tree::{RouteId, SteeredKind};
 use crate::places::cluster::IpFamily;
-use crate::steering::service::{Ipv6, ServiceId};
+use crate::steering::service::{Ipv6Mode, ServiceId};
 
 impl Plan {
     /// The route by which a service answers, directly or through CNAMEs; `None` for names that steerdns made, and where nothing is steered.
@@ -76,7 +76,7 @@ impl Plan {
             let service = self.dynamic(zone).map_or(0, |dynamic| dynamic.service_of(name));
             let ipv6 = self.dynamic(zone).and_then(|dynamic| dynamic.services.get(service)?.ipv6);
             return self.dynamic_route(zone, service, family).ok_or_else(|| match (family, ipv6) {
-                (IpFamily::V6, Some(Ipv6::Off)) => {
+                (IpFamily::V6, Some(Ipv6Mode::Off)) => {
                     format!("`{name}` has no AAAA because of `ipv6 = \"off\"`")
                 }
                 _ => format!(

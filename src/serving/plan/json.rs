@@ -9,8 +9,8 @@ use super::served::ServedZone;
 use super::{Map, Plan};
 use crate::health::check::{CheckKind, HealthCheck};
 use crate::places::cluster::{CheckId, Cluster, ClusterId, Node, StaticOverride};
-use crate::steering::rules::{From, Order, Policy, Rule};
-use crate::steering::service::{AllDown, Ipv6, Service};
+use crate::steering::rules::{ClientMatch, Policy, PolicyRule, RuleOrder};
+use crate::steering::service::{AllDownAction, Ipv6Mode, Service};
 
 impl Plan {
     /// The zones, services, policies, checks, clusters and maps, and the given commit.
@@ -42,14 +42,14 @@ impl Plan {
             "service": service.owner.to_string(),
             "policy": &*self.policies[usize::from(service.policy.0)].key,
             "check": self.check_key(service.check),
-            "ttl_s": service.ttl_s,
-            "answers": service.answers,
+            "ttl_s": service.ttl_secs,
+            "answers": service.max_addresses,
             "all_down": match service.all_down {
-                AllDown::ServeAll => json!("serve-all"),
-                AllDown::ServFail => json!("servfail"),
-                AllDown::Fallback(id) => json!({ "fallback": &*self.inventory.cluster(id).key }),
+                AllDownAction::ServeAll => json!("serve-all"),
+                AllDownAction::ServFail => json!("servfail"),
+                AllDownAction::Fallback(id) => json!({ "fallback": &*self.inventory.cluster(id).key }),
             },
-            "ipv6": match service.ipv6 { Ipv6::Far => "far", Ipv6::Off => "off" },
+            "ipv6": match service.ipv6 { Ipv6Mode::Far => "far", Ipv6Mode::Off => "off" },
             "sticky": service.sticky,
             "failback": service.failback.keyword(),
             "demand": service.demand,
@@ -65,23 +65,23 @@ impl Plan {
             "rules": policy.rules.iter().map(|rule| self.rule(rule)).collect::<Vec<_>>(),
             "spread": { "ipv4": policy.spread.ipv4, "ipv6": policy.spread.ipv6 },
             "ecs": policy.ecs,
-            "measured": policy.rtt.len(),
+            "measured": policy.rtt_rows.len(),
             "rtt_margin_s": policy.rtt_margin.as_secs_f64(),
             "quality": policy.quality,
         })
     }
 
-    fn rule(&self, rule: &Rule) -> Value {
+    fn rule(&self, rule: &PolicyRule) -> Value {
         let (word, clusters) = match &rule.order {
-            Order::Prefer(clusters) => ("prefer", clusters),
-            Order::Only(clusters) => ("only", clusters),
+            RuleOrder::Prefer(clusters) => ("prefer", clusters),
+            RuleOrder::Only(clusters) => ("only", clusters),
         };
         let mut named: Vec<Value> = self.keys(clusters).into_iter().map(Value::from).collect();
-        for run in rule.nearest.iter().rev() {
+        for run in rule.distance_groups.iter().rev() {
             let group: Vec<Value> = named.drain(run.clone()).collect();
             named.insert(run.start, group.into());
         }
-        json!({ "from": from(&rule.from), word: named })
+        json!({ "from": from(&rule.clients), word: named })
     }
 
     fn check(&self, check: &HealthCheck) -> Value {
@@ -125,7 +125,7 @@ impl Plan {
             "policy": &*map.policy,
             "clusters": self.keys(&map.candidates),
             "lists": map.mapped.lists.len(),
-            "octets": map.mapped.bytes(),
+            "octets": map.mapped.memory_bytes(),
         })
     }
 }
@@ -147,7 +147,7 @@ fn zone(zone: &ServedZone) -> Value {
 
 /// The clients of a rule: only the keys that are set, so nothing for a rule that applies to everyone. Counts networks instead
 /// of listing them, since there may be thousands.
-fn from(from: &From) -> Value {
+fn from(from: &ClientMatch) -> Value {
     let mut keys = Object::new();
     let mut list = |key: &str, words: Vec<Value>| {
         if !words.is_empty() {

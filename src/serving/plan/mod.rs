@@ -40,13 +40,13 @@ use crate::places::cluster::{
     OverrideMasks,
 };
 use crate::places::geo::location_table::LocationTable;
+use crate::steering::address_sets::SlotAddressSets;
 use crate::steering::balance::settings as balance;
-use crate::steering::client::PlacedNetworks;
-use crate::steering::compile::Mapped;
-use crate::steering::deal::{Dealt, EarlierOrders};
+use crate::steering::client::LocatedNetworks;
+use crate::steering::compile::PolicyMap;
+use crate::steering::node_assignment::{AssignmentCache, NodeAssignment};
 use crate::steering::rules::Policy;
-use crate::steering::service::{AllDown, Service, ServiceId};
-use crate::steering::sets::SlotSets;
+use crate::steering::service::{AllDownAction, Service, ServiceId};
 
 /// The operator's files, compiled. Immutable; each load makes a new one. The default has no zones and refuses all
 /// queries.
@@ -89,13 +89,13 @@ pub struct Plan {
     /// For each cluster and family: how its addresses are assigned to slots.
     pub deals: Vec<[Deal; 2]>,
     /// For each cluster and kind of pool: what slots answer when all nodes are down.
-    pub serve_all: Vec<Vec<SlotSets>>,
+    pub serve_all: Vec<Vec<SlotAddressSets>>,
     /// All targets of probes.
     pub targets: Vec<ProbeTarget>,
     /// When the server distrusts its own network instead of the nodes.
     pub distrust: IsolationConfig,
     /// How load is balanced; `None` where it is not.
-    pub balance: Option<balance::Settings>,
+    pub balance: Option<balance::BalanceConfig>,
     /// Identity, limits and access settings of the server.
     pub settings: Settings,
     /// The DNSSEC keys and signatures of the zones. A fresh Plan has none until the server, which has the keys, fills
@@ -166,7 +166,7 @@ pub struct Route {
     /// Whether resolvers without ECS get the same addresses each time.
     pub sticky: bool,
     /// What the service answers when all nodes are down.
-    pub all_down: AllDown,
+    pub all_down: AllDownAction,
     /// The service's route in the other address family, if it has one.
     pub other_family: Option<RouteId>,
 }
@@ -178,7 +178,7 @@ pub struct ChoiceKey {
     own: (u16, u16),
     /// The same for the other address family.
     other_family: Option<(u16, u16)>,
-    all_down: AllDown,
+    all_down: AllDownAction,
 }
 
 /// The longest negative TTL for an address family that is down, in seconds. It bounds how long clients miss a recovery.
@@ -238,16 +238,16 @@ pub struct Map {
     /// The fingerprint of the map's inputs, geography included; `None` where there is nothing to choose.
     pub print: Option<u128>,
     /// Address -> ranked list.
-    pub mapped: Mapped,
+    pub mapped: PolicyMap,
     /// Special-purpose networks that an operator placed.
-    pub placed: PlacedNetworks,
+    pub placed: LocatedNetworks,
 }
 
 /// The addresses of one family of one cluster, assigned to slots.
 #[derive(Clone, Debug)]
 pub struct Deal {
     /// Each slot's order of preference.
-    pub dealt: Arc<Dealt>,
+    pub dealt: Arc<NodeAssignment>,
     /// The addresses of the members.
     pub addresses: Vec<IpAddr>,
     /// Which of the members the files override.
@@ -256,8 +256,9 @@ pub struct Deal {
 
 impl Deal {
     /// Assigns a cluster's addresses of a family.
-    pub fn new(cluster: &Cluster, family: IpFamily, earlier: &EarlierOrders) -> Deal {
-        let (dealt, overrides) = (Dealt::known(cluster, family, earlier), OverrideMasks::default());
+    pub fn new(cluster: &Cluster, family: IpFamily, earlier: &AssignmentCache) -> Deal {
+        let (dealt, overrides) =
+            (NodeAssignment::new_cached(cluster, family, earlier), OverrideMasks::default());
         let mut deal = Deal { dealt, addresses: Vec::new(), overrides };
         for (node, address) in cluster.members(family).take(FAMILY_ADDRESSES_MAX) {
             // A cluster that is reached by name has a member, which is up or down, but no address.
@@ -342,7 +343,7 @@ impl Plan {
     /// Compiles `parts`, given the places of all addresses.
     pub fn new(parts: Parts, places: &LocationTable) -> Result<Plan, RrsetTooLargeError> {
         let wanted = wanted(&parts);
-        let maps = maps(&wanted, &parts, 0, |_, of| Some(of.compiled(places)));
+        let maps = maps(&wanted, &parts, 0, |_, of| Some(of.compile_shareable(places)));
         Plan::over(maps.unwrap_or_default(), wanted, parts)
     }
 
@@ -433,7 +434,7 @@ impl Plan {
             }
             let policy = &policies[usize::from(policy.0)];
             let kind: &PoolKind = &kinds[usize::from(route.kind)];
-            let clusters = policy.clusters.iter().copied().chain(route.all_down.fallback());
+            let clusters = policy.clusters.iter().copied().chain(route.all_down.fallback_cluster());
             clusters.filter_map(|id| Some((id, kind.check_in(inventory.cluster(id))?))).collect()
         });
         let mut targets = build_targets(&inventory, &checks, pairs);
@@ -478,7 +479,7 @@ fn reach_by_name(
         let Some(name) = inventory.cluster(target.cluster).target.clone() else { continue };
         let may_choose = |service: &&Service| {
             policies[usize::from(service.policy.0)].clusters.contains(&target.cluster)
-                || service.all_down.fallback() == Some(target.cluster)
+                || service.all_down.fallback_cluster() == Some(target.cluster)
         };
         let aim = Arc::make_mut(&mut target.spec);
         if let Some(service) = services.iter().find(may_choose) {
@@ -510,7 +511,7 @@ fn groups(
                 .filter(|id| inventory.cluster(*id).has_family(route.family))
                 .collect();
             let parts = if is_balanced {
-                Arc::clone(&map.mapped.parts[route.family as usize])
+                Arc::clone(&map.mapped.list_weights[route.family as usize])
             } else {
                 Arc::default()
             };
@@ -528,12 +529,12 @@ fn groups(
 }
 
 /// What each slot answers when all nodes are down, by cluster and kind of pool.
-fn serve_all(deals: &[[Deal; 2]], kinds: &[PoolKind]) -> Vec<Vec<SlotSets>> {
+fn serve_all(deals: &[[Deal; 2]], kinds: &[PoolKind]) -> Vec<Vec<SlotAddressSets>> {
     let of = |pair: &[Deal; 2]| {
         let kinds = kinds.iter().map(|kind| {
             let deal = &pair[kind.family as usize];
-            SlotSets::new(
-                &deal.dealt.table(kind.answers, |_| deal.overrides.eligible_members()),
+            SlotAddressSets::new(
+                &deal.dealt.build_slot_table(kind.answers, |_| deal.overrides.eligible_members()),
                 &deal.addresses,
                 |_| None,
             )

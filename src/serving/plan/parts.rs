@@ -18,10 +18,10 @@ use crate::health::isolation_detector::IsolationConfig;
 use crate::places::cluster::Inventory;
 use crate::places::geo::location::Prefix;
 use crate::steering::balance::settings as balance;
-use crate::steering::binding::Form;
-use crate::steering::deal::EarlierOrders;
+use crate::steering::node_assignment::AssignmentCache;
 use crate::steering::rules::Policy;
 use crate::steering::service::Service;
+use crate::steering::svcb_srv::BindingRecords;
 
 /// The answer to `version.bind`.
 pub const VERSION: &str = concat!("steerdns ", env!("CARGO_PKG_VERSION"));
@@ -42,11 +42,11 @@ pub struct Parts {
     /// When the server distrusts its own network instead of the nodes.
     pub distrust: IsolationConfig,
     /// How load is balanced; `None` where it is not.
-    pub balance: Option<balance::Settings>,
+    pub balance: Option<balance::BalanceConfig>,
     /// Networks that geofeeds place. They also count for addresses that are not on the public internet.
     pub fed: Vec<Prefix>,
     /// The orders of nodes that an earlier load made.
-    pub orders: EarlierOrders,
+    pub orders: AssignmentCache,
 }
 
 impl Parts {
@@ -81,7 +81,7 @@ pub struct Steered {
     /// The service.
     pub service: Service,
     /// Owner, type, form, and number of further clusters to name.
-    pub bindings: Vec<(Name, u16, Form, u8)>,
+    pub bindings: Vec<(Name, u16, BindingRecords, u8)>,
 }
 
 /// Identity, limits and access settings of the server.

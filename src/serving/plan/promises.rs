@@ -14,8 +14,8 @@ impl Plan {
         let mut judged = BTreeMap::new();
         // Excludes clusters' own names (`expose`): the promise is one of services.
         for service in self.services.iter().filter(|service| !service.is_exposed) {
-            let ttl = Duration::from_secs(service.ttl_s.into());
-            let key = (service.policy, service.all_down.fallback(), service.check);
+            let ttl = Duration::from_secs(service.ttl_secs.into());
+            let key = (service.policy, service.all_down.fallback_cluster(), service.check);
             let least = judged.entry(key).or_insert(Duration::MAX);
             *least = service.detect_within.unwrap_or(ttl).min(*least);
         }

@@ -9,11 +9,11 @@ use super::{Map, PoolKind, Role, Route};
 use crate::places::cluster::{ClusterId, Inventory, IpFamily};
 use crate::places::geo::location::Prefix;
 use crate::places::geo::prefix_map::PrefixMap;
-use crate::steering::alike::MapOf;
-use crate::steering::client::{PlacedNetworks, touches_special};
-use crate::steering::compile::Mapped;
-use crate::steering::rules::{Policy, PolicyId, RttFrom};
-use crate::steering::service::{Ipv6, Service, ServiceId, may_lead_out};
+use crate::steering::client::{LocatedNetworks, overlaps_unroutable};
+use crate::steering::compile::PolicyMap;
+use crate::steering::map_sharing::PolicyMapInput;
+use crate::steering::rules::{Policy, PolicyId, RttSource};
+use crate::steering::service::{Ipv6Mode, Service, ServiceId, has_external_target};
 
 /// A map that a Plan needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,9 +26,9 @@ pub struct Wanted {
 
 impl Wanted {
     /// The inputs from which the map is compiled.
-    pub fn of<'a>(&'a self, parts: &'a Parts) -> MapOf<'a> {
+    pub fn of<'a>(&'a self, parts: &'a Parts) -> PolicyMapInput<'a> {
         let policy = &parts.policies[usize::from(self.policy.0)];
-        MapOf { policy, candidates: &self.candidates, inventory: &parts.inventory }
+        PolicyMapInput { policy, candidates: &self.candidates, inventory: &parts.inventory }
     }
 }
 
@@ -39,7 +39,7 @@ fn wanted_by(
     policies: &[Policy],
     inventory: &Inventory,
 ) -> Option<Wanted> {
-    if family == IpFamily::V6 && service.ipv6 == Ipv6::Off {
+    if family == IpFamily::V6 && service.ipv6 == Ipv6Mode::Off {
         return None;
     }
     let policy = &policies[usize::from(service.policy.0)];
@@ -64,27 +64,28 @@ pub fn wanted(parts: &Parts) -> Vec<Wanted> {
     distinct
 }
 
-/// Makes the wanted maps. Calls `find` once for each distinct fingerprint of the inputs and the `geography`; policies with
-/// equal fingerprints share the result. `find` returns a map with numbered candidates ([`MapOf::compiled`]), or `None` to give up.
+/// Makes the wanted maps. Calls `find` once for each distinct fingerprint of the inputs and the `geography`;
+/// policies with equal fingerprints share the result. `find` returns a map with numbered candidates
+/// ([`PolicyMapInput::compile_shareable`]), or `None` to give up.
 pub fn maps(
     wanted: &[Wanted],
     parts: &Parts,
     geography: u64,
-    mut find: impl FnMut(u128, MapOf<'_>) -> Option<Mapped>,
+    mut find: impl FnMut(u128, PolicyMapInput<'_>) -> Option<PolicyMap>,
 ) -> Option<Vec<Arc<Map>>> {
     let everywhere = PrefixMap::new_zeroed();
-    let fed: Vec<Prefix> = parts.fed.iter().copied().filter(touches_special).collect();
-    let mut known: HashMap<u128, Mapped> = HashMap::new();
-    let mut placed_by: HashMap<PolicyId, PlacedNetworks> = HashMap::new();
+    let fed: Vec<Prefix> = parts.fed.iter().copied().filter(overlaps_unroutable).collect();
+    let mut known: HashMap<u128, PolicyMap> = HashMap::new();
+    let mut placed_by: HashMap<PolicyId, LocatedNetworks> = HashMap::new();
     let mut map = |wanted: &Wanted| {
         let of = wanted.of(parts);
-        let print = (!of.is_of_one()).then(|| of.fingerprint(geography));
+        let print = (!of.is_single_cluster()).then(|| of.fingerprint(geography));
         let mapped = match print {
-            Some(print) => of.named(match known.entry(print) {
+            Some(print) => of.instantiate(match known.entry(print) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(free) => free.insert(find(print, of)?),
             }),
-            None => Mapped::everywhere(wanted.candidates[0], of.policy.spread, &everywhere),
+            None => PolicyMap::single_cluster(wanted.candidates[0], of.policy.spread, &everywhere),
         };
         let placed = placed_by.entry(wanted.policy).or_insert_with(|| placed(of.policy, &fed)).clone();
         let policy = of.policy.key.clone();
@@ -111,12 +112,12 @@ impl Router<'_> {
         family: IpFamily,
     ) -> Option<Route> {
         let wanted = wanted_by(service, family, self.policies, self.inventory)?;
-        let Service { check, answers, spread_answers, failback, .. } = *service;
+        let Service { check, max_addresses: answers, spread_answers, failback, .. } = *service;
         // An answer with several clusters has the best node of each.
         let answers = if spread_answers > 1 { 1 } else { answers };
         let kind = PoolKind { check, answers, family, failback };
         let clusters = &self.policies[usize::from(service.policy.0)].clusters;
-        let role = match (may_lead_out(clusters, service.all_down, self.inventory), family) {
+        let role = match (has_external_target(clusters, service.all_down, self.inventory), family) {
             _ if service.is_exposed => Role::Nothing,
             (false, _) => Role::Addresses,
             (true, IpFamily::V4) => Role::Alias,
@@ -130,7 +131,7 @@ impl Router<'_> {
             role,
             kind: place_of(&mut self.kinds, kind),
             group: super::NO_GROUP,
-            ttl_s: service.ttl_s,
+            ttl_s: service.ttl_secs,
             ecs: self.policies[usize::from(wanted.policy.0)].ecs,
             map: place_of(&mut self.wanted, wanted),
             sticky: service.sticky,
@@ -141,13 +142,13 @@ impl Router<'_> {
 }
 
 /// The special-purpose networks that an operator placed, by rules, measured times or geofeeds.
-fn placed(policy: &Policy, fed: &[Prefix]) -> PlacedNetworks {
-    let ruled = policy.rules.iter().flat_map(|rule| &rule.from.prefixes);
-    let measured = policy.rtt.iter().filter_map(|rtt| match &rtt.from {
-        RttFrom::Prefix(prefix) => Some(prefix),
+fn placed(policy: &Policy, fed: &[Prefix]) -> LocatedNetworks {
+    let ruled = policy.rules.iter().flat_map(|rule| &rule.clients.prefixes);
+    let measured = policy.rtt_rows.iter().filter_map(|rtt| match &rtt.source {
+        RttSource::Prefix(prefix) => Some(prefix),
         _ => None,
     });
-    PlacedNetworks::new(ruled.chain(measured).chain(fed).copied())
+    LocatedNetworks::new(ruled.chain(measured).chain(fed).copied())
 }
 
 /// The index of `value` in `values`; appends it where it is missing.

@@ -10,7 +10,7 @@ use super::{Deal, NO_GROUP, Plan, Role, Route, groups, serve_all};
 use crate::health::target::{NamedHost, ProbeTarget, build_targets};
 use crate::places::cluster::{ClusterId, IpFamily, Node};
 use crate::places::geo::location::Prefix;
-use crate::steering::deal::EarlierOrders;
+use crate::steering::node_assignment::AssignmentCache;
 
 /// The current nodes of a cluster.
 #[derive(Clone, Debug)]
@@ -52,11 +52,12 @@ impl Plan {
         let at = usize::from(id.0);
         self.inventory.clusters[at].nodes = nodes;
         let cluster = self.inventory.cluster(id);
-        self.deals[at] = IpFamily::ALL.map(|family| Deal::new(cluster, family, &EarlierOrders::new()));
+        self.deals[at] = IpFamily::ALL.map(|family| Deal::new(cluster, family, &AssignmentCache::new()));
         self.serve_all[at] = serve_all(&self.deals[at..=at], &self.kinds).concat();
         let may_choose: Vec<bool> = self.maps.iter().map(|map| map.candidates.contains(&id)).collect();
-        let uses =
-            |route: &&Route| may_choose[usize::from(route.map)] || route.all_down.fallback() == Some(id);
+        let uses = |route: &&Route| {
+            may_choose[usize::from(route.map)] || route.all_down.fallback_cluster() == Some(id)
+        };
         let checks = self.routes.iter().filter(uses).filter_map(|route| self.kind(route).check_in(cluster));
         let mut own = build_targets(&self.inventory, &self.checks, checks.map(|check| (id, check)));
         own.iter_mut().for_each(|target| self.apply_names(target, &networks));

@@ -12,8 +12,8 @@ use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 use crate::dns::zone::tree::{BindingId, RouteId, SteeredKind, SteeredName};
 use crate::places::cluster::{ClusterId, IpFamily};
-use crate::steering::binding::{Binding, Form};
-use crate::steering::service::{Service, ServiceId, made_name};
+use crate::steering::service::{Service, ServiceId, generate_cluster_name};
+use crate::steering::svcb_srv::{BindingRecords, ServiceBinding};
 
 use super::{Bound, Role, Route};
 
@@ -21,7 +21,7 @@ use super::{Bound, Role, Route};
 #[derive(Clone, Debug)]
 pub struct BoundName {
     /// The form of the records.
-    pub binding: Binding,
+    pub binding: ServiceBinding,
     /// The routes of the service's A and AAAA answers.
     pub routes: [Option<RouteId>; 2],
     /// The service's zone, as an index into [`Plan::served`](super::Plan::served).
@@ -81,8 +81,8 @@ impl Layout<'_> {
             self.routes[a.0 as usize].other_family = Some(aaaa);
             self.routes[aaaa.0 as usize].other_family = Some(a);
         }
-        let bind = |(owner, rtype, form, next): (Name, u16, Form, u8)| {
-            let binding = Binding { service: id, form, next };
+        let bind = |(owner, rtype, form, next): (Name, u16, BindingRecords, u8)| {
+            let binding = ServiceBinding { service: id, records: form, extra_clusters: next };
             let origin = origin.as_wire().into();
             (owner, rtype, BoundName { binding, routes, zone, origin, home: None })
         };
@@ -121,10 +121,11 @@ impl Layout<'_> {
             ))
         });
         let types = types.collect();
-        let own = SteeredName { owner: service.owner.clone(), ttl_secs: service.ttl_s, types, alias: None };
+        let own =
+            SteeredName { owner: service.owner.clone(), ttl_secs: service.ttl_secs, types, alias: None };
         let bound = bindings.into_iter().map(|(owner, rtype, bound)| {
             let types = vec![(rtype, self.bind(Bound::Service(bound)))];
-            SteeredName { owner, ttl_secs: service.ttl_s, types, alias: None }
+            SteeredName { owner, ttl_secs: service.ttl_secs, types, alias: None }
         });
         let bound: Vec<_> = bound.collect();
         std::iter::once(own).chain(bound).collect()
@@ -139,9 +140,9 @@ impl Layout<'_> {
         route: RouteId,
         bindings: Vec<(Name, u16, BoundName)>,
     ) -> Vec<SteeredName> {
-        let (owner, ttl_s, inventory) = (&service.owner, service.ttl_s, self.router.inventory);
+        let (owner, ttl_s, inventory) = (&service.owner, service.ttl_secs, self.router.inventory);
         let mut clusters = self.router.policies[usize::from(service.policy.0)].clusters.clone();
-        clusters.extend(service.all_down.fallback());
+        clusters.extend(service.all_down.fallback_cluster());
         clusters.sort_unstable();
         clusters.dedup();
         let (mut targets, mut names) = (Vec::new(), Vec::new());
@@ -152,7 +153,7 @@ impl Layout<'_> {
                 continue;
             }
             // The files' checks refuse names that are too long.
-            let Some(made) = made_name(owner, origin, &cluster.key) else { continue };
+            let Some(made) = generate_cluster_name(owner, origin, &cluster.key) else { continue };
             let mut types = Vec::new();
             for (rtype, route) in [rtype::A, rtype::AAAA].into_iter().zip(routes) {
                 let gathered = route.map(|route| Bound::Gathered(Gathered { route, home: Some(id) }));

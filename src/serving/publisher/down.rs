@@ -14,7 +14,7 @@ use crate::health::verdict::Verdict;
 use crate::places::cluster::{ClusterId, IpFamily};
 use crate::serving::plan::{Group, Plan};
 use crate::serving::snapshot::ClusterPools;
-use crate::steering::choose::Standing;
+use crate::steering::choose::PoolStatus;
 
 /// The longest time that recovered clusters wait for the others, however long the probes' intervals are.
 const RETURNING_MAX: Duration = Duration::from_secs(30);
@@ -111,7 +111,7 @@ impl Publisher {
 pub(super) fn is_down(group: &Group, pools: &[Arc<ClusterPools>]) -> bool {
     let lives = |id: &ClusterId| {
         let pool = &pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
-        !matches!(pool.standing, Standing::Dead | Standing::Withdrawn)
+        !matches!(pool.status, PoolStatus::Down | PoolStatus::Withdrawn)
     };
     !group.candidates.iter().any(lives)
 }

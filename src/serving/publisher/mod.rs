@@ -46,7 +46,7 @@ use crate::serving::dynamic::DynamicZones;
 use crate::serving::plan::Plan;
 use crate::serving::plan::parts::Commit;
 use crate::serving::snapshot::{ClusterPools, Snapshot};
-use crate::steering::bend::Bends;
+use crate::steering::rerank::RankAdjustments;
 
 /// How long steered answers wait for the first outcomes after a start.
 pub const WARMING_MAX: Duration = Duration::from_secs(1);
@@ -80,7 +80,7 @@ pub enum Event {
     /// Other nameservers of the fleet voted, came or went.
     Heard(Arc<Quorum>),
     /// The ranked lists of this Plan have a new current order, by path quality and load.
-    Bent(Arc<Plan>, Arc<Bends>),
+    Bent(Arc<Plan>, Arc<RankAdjustments>),
     /// The keys that sign the zones of this Plan are now these.
     Keyed(Arc<Plan>, Arc<SigningState>),
     /// Time passed.
@@ -114,7 +114,7 @@ pub struct Publisher {
     /// The keys of clusters that were reported as up again while their clients wait for an operator.
     held_back: BTreeSet<Arc<str>>,
     /// The current order of ranked lists, where path quality or load changes it.
-    bends: Arc<Bends>,
+    bends: Arc<RankAdjustments>,
     /// The TXT records at ACME challenge names.
     proofs: Arc<ChallengeStore>,
     /// The records of dynamic zones.
@@ -371,7 +371,7 @@ impl Publisher {
     }
 
     /// Applies a new order of ranked lists, unless a reload has replaced their Plan.
-    fn bend(&mut self, plan: &Arc<Plan>, bends: Arc<Bends>) {
+    fn bend(&mut self, plan: &Arc<Plan>, bends: Arc<RankAdjustments>) {
         if Arc::ptr_eq(plan, &self.plan) {
             self.bends = bends;
             self.changed = true;

@@ -15,10 +15,10 @@ use crate::health::verdict::Verdict;
 use crate::places::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, IpFamily, OverrideMasks};
 use crate::serving::plan::{Plan, PoolKind};
 use crate::serving::snapshot::{ClusterPools, LivePool, TargetState};
-use crate::steering::choose::{Pool, Standing};
+use crate::steering::address_sets::SlotAddressSets;
+use crate::steering::choose::{PoolAvailability, PoolStatus};
 use crate::steering::pool::{MemberMasks, PoolHealth};
-use crate::steering::ramp::Ramp;
-use crate::steering::sets::SlotSets;
+use crate::steering::slow_start::SlowStart;
 
 /// The inputs for pools.
 pub(super) struct World<'w> {
@@ -132,12 +132,12 @@ fn pool_of(
     let deal = &plan.deals[usize::from(id.0)][kind.family as usize];
     // What slots answer when all nodes are down, where overrides at run time make it differ from the files.
     let resort = (members.overrides.eligible_members() != deal.overrides.eligible_members()).then(|| {
-        let table = deal.dealt.table(kind.answers, |_| members.overrides.eligible_members());
-        Arc::new(SlotSets::new(&table, &deal.addresses, |_| None))
+        let table = deal.dealt.build_slot_table(kind.answers, |_| members.overrides.eligible_members());
+        Arc::new(SlotAddressSets::new(&table, &deal.addresses, |_| None))
     });
     let of_files = || plan.serve_all[usize::from(id.0)][number].clone();
     let Some(check) = kind.check_in(cluster) else {
-        let pool = Pool { open: 0, standing: Standing::Withdrawn };
+        let pool = PoolAvailability { open_slots: 0, status: PoolStatus::Withdrawn };
         let slots = vec![0; cluster.nodes.len()].into();
         let (held_back, is_mostly_failing, is_forced_up) = (None, false, false);
         return (
@@ -159,7 +159,7 @@ fn pool_of(
     let (checked, overrides) = (member_masks(&judged, region), members.overrides);
     let name = by_hand(plan, cluster, kind);
     let back = name.as_ref().and_then(|name| failbacks.cleared_at(name));
-    let may_start = (checked.up | checked.held) & overrides.eligible_members() & !overrides.forced_up;
+    let may_start = (checked.up | checked.held_down) & overrides.eligible_members() & !overrides.forced_up;
     let (slow_starts, next_step) = slow_starts(&judged, may_start, cluster.slow_start, back, now);
     let suspects = with_bits(&judged).filter_map(|(judged, bit)| match judged.without_hold_down {
         Verdict::Suspect { until } if overrides.forced_up & bit == 0 => Some((bit, until)),
@@ -167,25 +167,27 @@ fn pool_of(
     });
     let health = PoolHealth {
         nodes: members.nodes.clone(),
-        checked,
+        check_results: checked,
         overrides,
         slow_starts,
         suspects: suspects.collect(),
         min_nodes: cluster.min_nodes,
         failed_at: name.as_ref().and_then(|name| failbacks.failed_at(name)),
     };
-    let mut state = health.state();
+    let mut state = health.state_for_all_members();
     if state.is_mostly_failing && world.relief.is_there(id, number) {
         state.close();
     }
     let strength = name.map(|name| (name, strength(&health, state.working)));
-    let table = deal.dealt.table(kind.answers, |slot| health.answering(&state, slot));
+    let table = deal.dealt.build_slot_table(kind.answers, |slot| health.eligible_members(&state, slot));
     let pool = LivePool {
-        pool: state.pool,
-        sets: SlotSets::new(&table, &deal.addresses, |member| health.decided_at(1 << member)),
+        pool: state.availability,
+        sets: SlotAddressSets::new(&table, &deal.addresses, |member| {
+            health.earliest_verdict_due(1 << member)
+        }),
         resort,
         slots: LivePool::slots_of(cluster, kind.family, |member| health.slot_count(&state, member)),
-        held_back: state.held_back,
+        held_back: state.awaiting_failback,
         is_mostly_failing: state.is_mostly_failing,
         is_forced_up: state.is_forced_up,
         health: cluster.writer.is_some().then(|| Arc::new(health)),
@@ -195,7 +197,7 @@ fn pool_of(
 
 /// Whether a pool whose `working` members count as up has failed, for manual failback.
 fn strength(health: &PoolHealth, working: u128) -> PoolSufficiency {
-    let (admitted, checked) = (health.overrides.eligible_members(), &health.checked);
+    let (admitted, checked) = (health.overrides.eligible_members(), &health.check_results);
     let is_enough = |set: u128| health.count_nodes(set) >= usize::from(health.min_nodes).max(1);
     match working | checked.drilled & admitted {
         works if is_enough(works) => PoolSufficiency::Enough,
@@ -217,8 +219,11 @@ fn member_masks(judged: &[MemberVerdict], region: Option<u8>) -> MemberMasks {
         masks.draining |= if judged.is_draining { bit } else { 0 };
         masks.drilled |= if judged.is_drilled { bit } else { 0 };
         if region.is_some_and(|region| judged.dissenting_regions >> region & 1 == 1) {
-            let seen =
-                if judged.without_hold_down == Verdict::Down { &mut masks.near } else { &mut masks.away };
+            let seen = if judged.without_hold_down == Verdict::Down {
+                &mut masks.regionally_up
+            } else {
+                &mut masks.regionally_down
+            };
             *seen |= bit;
             continue;
         }
@@ -226,8 +231,8 @@ fn member_masks(judged: &[MemberVerdict], region: Option<u8>) -> MemberMasks {
             Verdict::Up | Verdict::Suspect { .. } => masks.up |= bit,
             Verdict::Unknown => masks.unknown |= bit,
             Verdict::Down if matches!(judged.without_hold_down, Verdict::Up | Verdict::Suspect { .. }) => {
-                masks.held |= bit;
-                masks.failing |= if judged.is_mostly_failing { bit } else { 0 };
+                masks.held_down |= bit;
+                masks.mostly_failing |= if judged.is_mostly_failing { bit } else { 0 };
             }
             Verdict::Down => {}
         }
@@ -247,9 +252,9 @@ fn slow_starts(
     let (mut under_way, mut first) = (Vec::new(), None);
     for (judged, bit) in with_bits(judged).filter(|(_, bit)| !length.is_zero() && up & bit != 0) {
         let Some(since) = judged.recovered_at.max(back) else { continue };
-        let ramp = Ramp { since, length };
-        if let Some(next) = ramp.next(now) {
-            under_way.push((bit, ramp.slots(now)));
+        let ramp = SlowStart { started_at: since, duration: length };
+        if let Some(next) = ramp.next_step_at(now) {
+            under_way.push((bit, ramp.slots_at(now)));
             first = Some(first.map_or(next, |first: Instant| first.min(next)));
         }
     }

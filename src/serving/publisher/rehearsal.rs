@@ -14,7 +14,7 @@ use crate::health::verdict::Verdict;
 use crate::places::cluster::ClusterId;
 use crate::serving::plan::{Group, Plan};
 use crate::serving::snapshot::{ClusterPools, Snapshot};
-use crate::steering::choose::Standing;
+use crate::steering::choose::PoolStatus;
 
 impl Publisher {
     /// A publisher with all targets of a Plan up, except those that are `dead`.
@@ -33,8 +33,9 @@ impl Publisher {
         let turned = self.all_down.iter().zip(&after.all_down).map(|(was, is)| !was && *is);
         let groups =
             self.plan.groups.iter().zip(turned).filter(|(_, turned)| *turned).map(|(group, _)| group);
-        let is_short =
-            |pools: &ClusterPools| pools.pools.iter().any(|pool| pool.pool.standing == Standing::Short);
+        let is_short = |pools: &ClusterPools| {
+            pools.pools.iter().any(|pool| pool.pool.status == PoolStatus::BelowMinNodes)
+        };
         let short = |id: &ClusterId| {
             let at = usize::from(id.0);
             is_short(&after.pools[at]) && !is_short(&self.pools[at])

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::places::cluster::{ClusterId, Inventory};
 use crate::serving::snapshot::{ClusterPools, LivePool};
-use crate::steering::bend::Bends;
-use crate::steering::choose::Standing;
+use crate::steering::choose::PoolStatus;
+use crate::steering::rerank::RankAdjustments;
 
 /// The other clusters must have room for all viewers within this share of their capacity.
 const FULL: f64 = 0.9;
@@ -15,7 +15,7 @@ const FULL: f64 = 0.9;
 pub(super) struct Relief<'p> {
     pub(super) inventory: &'p Inventory,
     pub(super) pools: &'p [Arc<ClusterPools>],
-    pub(super) bends: &'p Bends,
+    pub(super) bends: &'p RankAdjustments,
 }
 
 impl Relief<'_> {
@@ -23,7 +23,7 @@ impl Relief<'_> {
     /// clusters together have room for everybody.
     pub(super) fn is_there(&self, id: ClusterId, kind: usize) -> bool {
         let is_well = |pool: &LivePool| {
-            pool.pool.standing == Standing::Up && pool.pool.open != 0 && !pool.is_mostly_failing
+            pool.pool.status == PoolStatus::Up && pool.pool.open_slots != 0 && !pool.is_mostly_failing
         };
         // Written addresses serve other names than the nodes of the files, and report no load.
         let writes = |at: usize| self.inventory.clusters[at].writer.is_some();
@@ -32,8 +32,8 @@ impl Relief<'_> {
             *at != id && writes(*at) == writes(id) && pools.pools.get(kind).is_some_and(is_well)
         });
         let others: Vec<usize> = others.map(|(at, _)| at).collect();
-        let shares = &self.bends.shares;
-        if writes(id) || !shares.iter().any(|share| share.is_known) {
+        let shares = &self.bends.cluster_balances;
+        if writes(id) || !shares.iter().any(|share| share.is_load_known) {
             // No cluster reports its load: the others take over the viewers, as they do when nodes die.
             return !others.is_empty();
         }

@@ -14,8 +14,8 @@ use crate::serving::bending::{Bending, Measured};
 use crate::serving::impact::stage::{Demand, Stage};
 use crate::serving::plan::Plan;
 use crate::serving::snapshot::Snapshot;
-use crate::steering::balance::settings::Settings;
-use crate::steering::balance::world::USED_MAX;
+use crate::steering::balance::input::UTILIZATION_MAX;
+use crate::steering::balance::settings::BalanceConfig;
 
 /// The most steps before the failure, and again after it. In each step, up to an eighth of a full cluster's load leaves it, so any
 /// balance that settles does so far earlier.
@@ -90,7 +90,7 @@ pub fn at_rest(stage: &Stage<'_>, before: &Snapshot, after: &Snapshot, now: Inst
 /// Each step lasts as long as a slot is held, so that all clients have followed, and clusters report the effect of the last step.
 #[derive(Clone, Debug)]
 pub struct Resting {
-    settings: Settings,
+    settings: BalanceConfig,
     reporting: Vec<bool>,
     bending: Bending,
     now: Instant,
@@ -121,16 +121,15 @@ impl Resting {
             let loads = self.loads(&snapshot, &stage.carried(&snapshot), &capacities);
             let measured = Measured { ways: vec![[None; 2]; capacities.len()], apart: Vec::new(), loads };
             let bends = self.bending.step(&snapshot, &measured, self.now);
-            self.now += self.settings.hold.max(self.settings.follow).max(Duration::from_secs(1));
-            let last = &snapshot.bends.shares;
-            let is_learnt = last.len() == bends.shares.len()
-                && last
-                    .iter()
-                    .zip(&bends.shares)
-                    .all(|(last, share)| (last.demand - share.demand).abs() <= LEARNT * share.capacity);
+            self.now += self.settings.hold_time.max(self.settings.follow_time).max(Duration::from_secs(1));
+            let last = &snapshot.bends.cluster_balances;
+            let is_learnt = last.len() == bends.cluster_balances.len()
+                && last.iter().zip(&bends.cluster_balances).all(|(last, share)| {
+                    (last.home_demand - share.home_demand).abs() <= LEARNT * share.capacity
+                });
             quiet = if is_learnt && bends.groups == snapshot.bends.groups { quiet + 1 } else { 0 };
             // The capacities of the nodes that are up.
-            capacities = bends.shares.iter().map(|share| share.capacity).collect();
+            capacities = bends.cluster_balances.iter().map(|share| share.capacity).collect();
             snapshot.bends = Arc::new(bends);
             if quiet == QUIET || capacities.is_empty() {
                 break;
@@ -144,7 +143,7 @@ impl Resting {
         let clusters = snapshot.plan.inventory.clusters.iter().zip(carried.iter().zip(capacities));
         let reporting = clusters.zip(&self.reporting).filter(|(_, tells)| **tells);
         let loads = reporting.flat_map(|((cluster, (carried, capacity)), _)| {
-            let used = (carried / capacity).min(USED_MAX);
+            let used = (carried / capacity).min(UTILIZATION_MAX);
             cluster.nodes.iter().map(move |node| ReportedLoad {
                 cluster: Arc::clone(&cluster.key),
                 node: Arc::clone(&node.key),

@@ -14,7 +14,7 @@ use crate::places::cluster::{Cluster, FAMILY_ADDRESSES_MAX, IpFamily};
 use crate::serving::dynamic::DynamicZones;
 use crate::serving::dynamic::nodes::{Endpoint, NodeSet};
 use crate::serving::plan::dynamic::Dynamic;
-use crate::steering::choose::Standing;
+use crate::steering::choose::PoolStatus;
 use crate::steering::pool::PoolHealth;
 
 /// The longest time that replaced addresses stay in rotation: twice the default timeout of a probe.
@@ -110,10 +110,11 @@ impl Publisher {
         let mut kept: Vec<(Arc<str>, Endpoint)> = Vec::new();
         for (cluster, family, health) in self.pools_of_name(zone, &new) {
             let Some(key) = &cluster.writer else { continue };
-            let is_unprobed = new.members(cluster, family) & !health.checked.unknown == 0;
+            let is_unprobed = new.members(cluster, family) & !health.check_results.unknown == 0;
             // Without another cluster, the new addresses are answered at once.
             let has_rival = new.endpoints.iter().any(|(other, own)| other != key && own.family() == family);
-            let was_up = health.state_of(old.members(cluster, family)).pool.standing == Standing::Up;
+            let was_up =
+                health.state_for_members(old.members(cluster, family)).availability.status == PoolStatus::Up;
             let count = cluster.members(family).count() + new.in_pool(cluster, family).count();
             if is_unprobed && has_rival && was_up && count <= FAMILY_ADDRESSES_MAX {
                 kept.extend(old.in_pool(cluster, family).map(|endpoint| (Arc::clone(key), endpoint.clone())));
@@ -130,7 +131,9 @@ impl Publisher {
     /// Whether each pool of a name has a node with a known health status.
     fn is_probed(&self, zone: &Name, nodes: &NodeSet) -> bool {
         let mut pools = self.pools_of_name(zone, nodes).into_iter();
-        pools.all(|(cluster, family, health)| nodes.members(cluster, family) & !health.checked.unknown != 0)
+        pools.all(|(cluster, family, health)| {
+            nodes.members(cluster, family) & !health.check_results.unknown != 0
+        })
     }
 
     fn nodes_of(&self, zone: &Name, name: &Name) -> Option<Arc<NodeSet>> {

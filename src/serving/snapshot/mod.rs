@@ -27,12 +27,14 @@ use crate::serving::dynamic::nodes::NodeSet;
 use crate::serving::dynamic::zone::DynamicZone;
 use crate::serving::plan::parts::Commit;
 use crate::serving::plan::{Placed, Plan, Role, Route};
-use crate::steering::bend::Bends;
-use crate::steering::choose::{self, Choice, NoCluster, Pool, Reason, Standing};
-use crate::steering::client::Whose;
-use crate::steering::kinds::RankedList;
+use crate::steering::address_sets::{AddressSet, SlotAddressSets};
+use crate::steering::choose::{
+    self, ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability, PoolStatus,
+};
+use crate::steering::client::AddressSource;
+use crate::steering::client_classes::RankedList;
 use crate::steering::pool::PoolHealth;
-use crate::steering::sets::{AddressSet, SlotSets};
+use crate::steering::rerank::RankAdjustments;
 use crate::steering::slots::SLOTS;
 
 /// The pools of one cluster at one instant, by kind.
@@ -50,11 +52,11 @@ pub struct ClusterPools {
 #[derive(Clone, Debug)]
 pub struct LivePool {
     /// The slots that the pool accepts, and how usable it is.
-    pub pool: Pool,
+    pub pool: PoolAvailability,
     /// The addresses that each slot answers: those that are up; if none is, those never observed; else drained ones.
-    pub sets: SlotSets,
+    pub sets: SlotAddressSets,
     /// What slots answer when all nodes are down, where overrides make it differ from [`Plan::serve_all`].
-    pub resort: Option<Arc<SlotSets>>,
+    pub resort: Option<Arc<SlotAddressSets>>,
     /// For each node, in how many of the 64 slots it may answer: fewer during a slow start; 0 while it is down,
     /// draining or excluded, or while other clusters take over the pool's clients.
     pub slots: Box<[u8]>,
@@ -157,7 +159,7 @@ pub struct Snapshot {
     /// used.
     pub editions: Vec<Option<Arc<ZoneVersion>>>,
     /// Current changes to ranked lists.
-    pub bends: Arc<Bends>,
+    pub bends: Arc<RankAdjustments>,
     /// The texts of challenge names.
     pub proofs: Arc<ChallengeStore>,
     /// The records of dynamic zones. Empty where the files alone are judged.
@@ -190,15 +192,15 @@ impl Snapshot {
                 let whole = |member: usize| if all >> member & 1 == 1 { SLOTS } else { 0 };
                 let slots = LivePool::slots_of(cluster, kind.family, whole);
                 let (standing, sets) = match (all, deal.overrides.drained) {
-                    (0, 0) => (Standing::Withdrawn, sets.clone()),
+                    (0, 0) => (PoolStatus::Withdrawn, sets.clone()),
                     (0, drained) => {
-                        let table = deal.dealt.table(kind.answers, |_| drained);
-                        (Standing::Drained, SlotSets::new(&table, &deal.addresses, |_| None))
+                        let table = deal.dealt.build_slot_table(kind.answers, |_| drained);
+                        (PoolStatus::Drained, SlotAddressSets::new(&table, &deal.addresses, |_| None))
                     }
-                    _ => (Standing::Up, sets.clone()),
+                    _ => (PoolStatus::Up, sets.clone()),
                 };
                 LivePool {
-                    pool: Pool { open: u64::MAX, standing },
+                    pool: PoolAvailability { open_slots: u64::MAX, status: standing },
                     sets,
                     resort: None,
                     slots,
@@ -243,7 +245,7 @@ impl Snapshot {
     /// # Errors
     /// The client gets no address.
     #[inline]
-    pub fn choose(&self, route: &Route, placed: &Placed<'_>) -> Result<Choice, NoCluster> {
+    pub fn choose(&self, route: &Route, placed: &Placed<'_>) -> Result<ClusterChoice, NoClusterReason> {
         self.choose_among(self.pools_for(route, placed), route, placed)
     }
 
@@ -257,7 +259,7 @@ impl Snapshot {
         pools: &[Arc<ClusterPools>],
         route: &Route,
         placed: &Placed<'_>,
-    ) -> Result<Choice, NoCluster> {
+    ) -> Result<ClusterChoice, NoClusterReason> {
         self.choose_from(route, None, placed, move |route, id| pool_in(pools, route, id))
     }
 
@@ -268,10 +270,10 @@ impl Snapshot {
         route: &Route,
         nodes: Option<&NodeSet>,
         placed: &Placed<'_>,
-        pool: impl Fn(&Route, ClusterId) -> Pool + Copy,
-    ) -> Result<Choice, NoCluster> {
+        pool: impl Fn(&Route, ClusterId) -> PoolAvailability + Copy,
+    ) -> Result<ClusterChoice, NoClusterReason> {
         let (list, first) = self.list(route, placed);
-        match choose::choose(list, first, placed.slot, |id| pool(route, id)) {
+        match choose::choose_cluster(list, first, placed.slot, |id| pool(route, id)) {
             Some(choice) if self.returning.is_empty() => Ok(choice),
             choice => self.choose_around_outage(pool, route, nodes, placed.list, list, choice),
         }
@@ -281,13 +283,13 @@ impl Snapshot {
     #[cold]
     fn choose_around_outage(
         &self,
-        pool: impl Fn(&Route, ClusterId) -> Pool,
+        pool: impl Fn(&Route, ClusterId) -> PoolAvailability,
         route: &Route,
         nodes: Option<&NodeSet>,
         ranked: &RankedList,
         list: &[ClusterId],
-        usual: Option<Choice>,
-    ) -> Result<Choice, NoCluster> {
+        usual: Option<ClusterChoice>,
+    ) -> Result<ClusterChoice, NoClusterReason> {
         let outage = Outage { snapshot: self, route, nodes, ranked, list, pool };
         match usual {
             Some(choice) => Ok(outage.choice_during_recovery().unwrap_or(choice)),
@@ -307,17 +309,17 @@ impl Snapshot {
         pools: &[Arc<ClusterPools>],
         route: &Route,
         placed: &Placed<'_>,
-    ) -> Result<Choice, NoCluster> {
+    ) -> Result<ClusterChoice, NoClusterReason> {
         let Some(home) = home else { return self.choose_among(pools, route, placed) };
         let pool = |route: &Route, id: ClusterId| match self.plan.inventory.cluster(id).target {
-            Some(_) => Pool { open: 0, standing: Standing::Withdrawn },
+            Some(_) => PoolAvailability { open_slots: 0, status: PoolStatus::Withdrawn },
             None => pool_in(pools, route, id),
         };
-        if pool(route, home).standing == Standing::Up {
-            return Ok(Choice { cluster: home, reason: Reason::First });
+        if pool(route, home).status == PoolStatus::Up {
+            return Ok(ClusterChoice { cluster: home, reason: ChoiceReason::First });
         }
         let (list, first) = self.list(route, placed);
-        match choose::choose(list, first, placed.slot, |id| pool(route, id)) {
+        match choose::choose_cluster(list, first, placed.slot, |id| pool(route, id)) {
             Some(choice) => Ok(choice),
             None => Outage { snapshot: self, route, nodes: None, ranked: placed.list, list, pool }
                 .address_choice(),
@@ -333,16 +335,16 @@ impl Snapshot {
         cluster: ClusterId,
     ) -> bool {
         let pool = pools[usize::from(cluster.0)].pools[usize::from(route.kind)].pool;
-        self.plan.inventory.cluster(cluster).target.is_none() && pool.takes(placed.slot)
+        self.plan.inventory.cluster(cluster).target.is_none() && pool.accepts_slot(placed.slot)
     }
 
     /// The client's clusters in their current order, best first, and the rank at which the choice begins.
     #[inline]
     pub fn list<'s>(&'s self, route: &Route, placed: &Placed<'s>) -> (&'s [ClusterId], u8) {
-        match self.bends.list(route.group, placed.number) {
+        match self.bends.reranked_list(route.group, placed.number) {
             None => (&placed.list.clusters, 0),
             Some(bent) => {
-                let first = bent.first.as_ref().map_or(0, |first| first[usize::from(placed.slot & 63)]);
+                let first = bent.start_ranks.as_ref().map_or(0, |first| first[usize::from(placed.slot & 63)]);
                 (bent.clusters.as_deref().unwrap_or(&placed.list.clusters), first)
             }
         }
@@ -352,9 +354,9 @@ impl Snapshot {
     pub fn addresses_for(
         &self,
         route: &Route,
-        choice: &Choice,
+        choice: &ClusterChoice,
         placed: &Placed<'_>,
-        whose: Whose,
+        whose: AddressSource,
         turn: u32,
     ) -> AddressSet<'_> {
         self.addresses_among(self.pools_for(route, placed), route, choice, (placed.slot, whose, turn))
@@ -364,9 +366,9 @@ impl Snapshot {
     pub fn addresses(
         &self,
         route: &Route,
-        choice: &Choice,
+        choice: &ClusterChoice,
         slot: u8,
-        whose: Whose,
+        whose: AddressSource,
         turn: u32,
     ) -> AddressSet<'_> {
         self.addresses_among(&self.pools, route, choice, (slot, whose, turn))
@@ -379,13 +381,13 @@ impl Snapshot {
         &'s self,
         pools: &'s [Arc<ClusterPools>],
         route: &Route,
-        choice: &Choice,
-        (slot, whose, turn): (u8, Whose, u32),
+        choice: &ClusterChoice,
+        (slot, whose, turn): (u8, AddressSource, u32),
     ) -> AddressSet<'s> {
         let slot = rotated(route, slot, whose, turn);
         let pool = &pools[usize::from(choice.cluster.0)].pools[usize::from(route.kind)];
         match choice.reason {
-            Reason::ServeAll => match &pool.resort {
+            ChoiceReason::ServeAll => match &pool.resort {
                 Some(resort) => resort.get(slot),
                 None => self.plan.serve_all[usize::from(choice.cluster.0)][usize::from(route.kind)].get(slot),
             },
@@ -407,7 +409,7 @@ impl Snapshot {
 
     #[cold]
     fn pools_of_region(&self, route: &Route, list: u32) -> &[Arc<ClusterPools>] {
-        let region = self.plan.maps[usize::from(route.map)].mapped.vantage(list);
+        let region = self.plan.maps[usize::from(route.map)].mapped.vantage_for_list(list);
         let own = region.and_then(|region| self.regional.get(usize::from(region)));
         own.filter(|pools| !pools.is_empty()).unwrap_or(&self.pools)
     }
@@ -421,14 +423,14 @@ impl Snapshot {
 
 /// The slot whose addresses a client gets. Without a client subnet it changes with each turn, unless the route is sticky.
 #[inline(always)]
-fn rotated(route: &Route, slot: u8, whose: Whose, turn: u32) -> u8 {
-    let moves = !route.sticky && !matches!(whose, Whose::Subnet { .. });
+fn rotated(route: &Route, slot: u8, whose: AddressSource, turn: u32) -> u8 {
+    let moves = !route.sticky && !matches!(whose, AddressSource::Subnet { .. });
     if moves { slot.wrapping_add(turn as u8) } else { slot }
 }
 
 /// The pool of a cluster on a route.
 #[inline]
-fn pool_in(pools: &[Arc<ClusterPools>], route: &Route, cluster: ClusterId) -> Pool {
+fn pool_in(pools: &[Arc<ClusterPools>], route: &Route, cluster: ClusterId) -> PoolAvailability {
     pools[usize::from(cluster.0)].pools[usize::from(route.kind)].pool
 }
 

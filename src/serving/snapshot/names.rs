@@ -29,7 +29,8 @@ pub struct NameGroup {
     pub names: Vec<Name>,
     /// The number of all names.
     pub count: usize,
-    /// Whether any node of the names is impaired: see [`PoolHealth::impaired`](crate::steering::pool::PoolHealth::impaired).
+    /// Whether any node of the names is impaired: see
+    /// [`PoolHealth::impaired_members`](crate::steering::pool::PoolHealth::impaired_members).
     pub is_impaired: bool,
 }
 
@@ -148,7 +149,7 @@ impl<'s> ZoneNames<'s> {
         };
         self.snapshots.iter().flat_map(|snapshot| snapshot.pools_of_all_regions()).any(|pools| {
             let health = pools[usize::from(id.0)].pools[usize::from(route.kind)].health.as_ref();
-            health.is_none_or(|health| health.impaired() >> member & 1 == 1)
+            health.is_none_or(|health| health.impaired_members() >> member & 1 == 1)
         })
     }
 

@@ -14,11 +14,11 @@ use crate::places::cluster::{ClusterId, IpFamily};
 use crate::serving::dynamic::holding::Holding;
 use crate::serving::dynamic::nodes::NodeSet;
 use crate::serving::plan::{Placed, Route};
-use crate::steering::choose::{Choice, NoCluster, Pool, Reason, Standing};
-use crate::steering::client::Whose;
-use crate::steering::deal::members;
+use crate::steering::address_sets::AddressSet;
+use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability, PoolStatus};
+use crate::steering::client::AddressSource;
+use crate::steering::node_assignment::member_indices;
 use crate::steering::pool::PoolHealth;
-use crate::steering::sets::AddressSet;
 
 /// The most addresses in an answer: the greatest `answers`.
 const ANSWERS_MAX: usize = 64;
@@ -41,7 +41,7 @@ pub struct ServiceView<'s> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClusterState {
     /// The slots that the cluster accepts, and how usable it is.
-    pub pool: Pool,
+    pub pool: PoolAvailability,
     /// See [`LivePool::held_back`](super::LivePool::held_back).
     pub held_back: Option<Instant>,
     /// See [`LivePool::is_mostly_failing`](super::LivePool::is_mostly_failing).
@@ -135,10 +135,12 @@ impl<'s> ServiceView<'s> {
         let live = &pools[usize::from(id.0)].pools[usize::from(self.route.kind)];
         let (pool, held_back, is_mostly_failing, is_forced_up) = match (self.nodes, &live.health) {
             (None, _) => (live.pool, live.held_back, live.is_mostly_failing, live.is_forced_up),
-            (Some(_), None) => (Pool { open: 0, standing: Standing::Withdrawn }, None, false, false),
+            (Some(_), None) => {
+                (PoolAvailability { open_slots: 0, status: PoolStatus::Withdrawn }, None, false, false)
+            }
             (Some(_), Some(health)) => {
-                let state = health.state_of(self.members(id));
-                (state.pool, state.held_back, state.is_mostly_failing, state.is_forced_up)
+                let state = health.state_for_members(self.members(id));
+                (state.availability, state.awaiting_failback, state.is_mostly_failing, state.is_forced_up)
             }
         };
         ClusterState { pool, held_back, is_mostly_failing, is_forced_up }
@@ -148,7 +150,7 @@ impl<'s> ServiceView<'s> {
     ///
     /// # Errors
     /// The client gets no address.
-    pub fn choose(&self, placed: &Placed<'_>) -> Result<Choice, NoCluster> {
+    pub fn choose(&self, placed: &Placed<'_>) -> Result<ClusterChoice, NoClusterReason> {
         self.choose_among(self.snapshot.pools_for(self.route, placed), placed)
     }
 
@@ -157,7 +159,11 @@ impl<'s> ServiceView<'s> {
     /// # Errors
     /// The client gets no address.
     #[inline(always)]
-    pub fn choose_among(self, pools: &[Arc<ClusterPools>], placed: &Placed<'_>) -> Result<Choice, NoCluster> {
+    pub fn choose_among(
+        self,
+        pools: &[Arc<ClusterPools>],
+        placed: &Placed<'_>,
+    ) -> Result<ClusterChoice, NoClusterReason> {
         let ServiceView { snapshot, route, nodes } = self;
         if nodes.is_none() {
             return snapshot.choose_among(pools, route, placed);
@@ -172,8 +178,8 @@ impl<'s> ServiceView<'s> {
     pub fn addresses<'b>(
         self,
         pools: &'b [Arc<ClusterPools>],
-        choice: &Choice,
-        client: (u8, Whose, u32),
+        choice: &ClusterChoice,
+        client: (u8, AddressSource, u32),
         buffer: &'b mut AddressBuffer,
     ) -> AddressSet<'b>
     where
@@ -186,12 +192,12 @@ impl<'s> ServiceView<'s> {
     }
 
     /// The name to which the service's CNAME leads for a choice; `None`: the service answers with addresses.
-    pub fn target(&self, pools: &[Arc<ClusterPools>], choice: &Choice, slot: u8) -> Option<&'s Name> {
+    pub fn target(&self, pools: &[Arc<ClusterPools>], choice: &ClusterChoice, slot: u8) -> Option<&'s Name> {
         let plan = &*self.snapshot.plan;
         if self.nodes.is_none() {
             return plan.alias_of(self.route.service)?.target(choice.cluster);
         }
-        let member = members(self.answering(pools, choice, slot)?.0).next()?;
+        let member = member_indices(self.answering(pools, choice, slot)?.0).next()?;
         let mut all = plan.inventory.cluster(choice.cluster).members(self.route.family);
         all.nth(member.into())?.1.target.as_ref()
     }
@@ -200,8 +206,8 @@ impl<'s> ServiceView<'s> {
     fn lay_out<'b>(
         &self,
         pools: &[Arc<ClusterPools>],
-        choice: &Choice,
-        (slot, whose, turn): (u8, Whose, u32),
+        choice: &ClusterChoice,
+        (slot, whose, turn): (u8, AddressSource, u32),
         octets: &'b mut [u8; 16 * ANSWERS_MAX],
     ) -> AddressSet<'b> {
         let slot = super::rotated(self.route, slot, whose, turn);
@@ -216,30 +222,35 @@ impl<'s> ServiceView<'s> {
         };
         // The address of a node that is reached by name is only a placeholder.
         let count = if self.nodes.is_some_and(NodeSet::is_alias) { 0 } else { ANSWERS_MAX };
-        for address in members(set).take(count).filter_map(|member| deal.addresses.get(usize::from(member))) {
+        for address in
+            member_indices(set).take(count).filter_map(|member| deal.addresses.get(usize::from(member)))
+        {
             match address {
                 IpAddr::V4(v4) => add(&v4.octets()),
                 IpAddr::V6(v6) => add(&v6.octets()),
             }
         }
-        AddressSet::new(&octets[..len], health.decided_at(set).filter(|_| choice.reason != Reason::ServeAll))
+        AddressSet::new(
+            &octets[..len],
+            health.earliest_verdict_due(set).filter(|_| choice.reason != ChoiceReason::ServeAll),
+        )
     }
 
     /// The members that answer a slot of a dynamic name, and the health of their pool.
     fn answering<'p>(
         &self,
         pools: &'p [Arc<ClusterPools>],
-        choice: &Choice,
+        choice: &ClusterChoice,
         slot: u8,
     ) -> Option<(u128, &'p PoolHealth)> {
         let (plan, at) = (&self.snapshot.plan, usize::from(choice.cluster.0));
         let health = pools[at].pools[usize::from(self.route.kind)].health.as_deref()?;
         let selected = self.members(choice.cluster);
         let usable = match choice.reason {
-            Reason::ServeAll => health.overrides.eligible_members() & selected,
-            _ => health.answering(&health.state_of(selected), slot & 63),
+            ChoiceReason::ServeAll => health.overrides.eligible_members() & selected,
+            _ => health.eligible_members(&health.state_for_members(selected), slot & 63),
         };
         let dealt = &plan.deals[at][self.route.family as usize].dealt;
-        Some((dealt.first(slot, plan.kind(self.route).answers, usable), health))
+        Some((dealt.select_members(slot, plan.kind(self.route).answers, usable), health))
     }
 }

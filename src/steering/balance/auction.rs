@@ -1,136 +1,147 @@
-//! Moves clients away from full clusters by an auction: full clusters count as farther until none exceeds its limit.
+//! Moves clients away from full clusters with an auction: full clusters become more expensive until none
+//! exceeds its limit.
 //!
-//! Each cluster has a *price* in ms, which its clients see on top of its cost. A cluster over its limit sheds those
-//! clients whose next best choice costs least more, prices included, and its price rises to that difference. The
-//! clusters where they go may do the same. This is the auction of Bertsekas (1979; with Castañón for the transportation
-//! problem, 1989). At its end, all clients are where the sum of cost and price is least, to within the least rise of a
-//! price, which also minimises the sum of all costs to within that.
+//! Each cluster has a *price* in ms that is added to its cost. A cluster over its limit sheds the clients
+//! whose next best choice adds the least cost, prices included, and its price rises to that difference. The
+//! receiving clusters may then do the same. This is the auction algorithm of Bertsekas (1979; with Castañón
+//! for the transportation problem, 1989). When it ends, every client is at the cluster with the lowest cost
+//! plus price, to within the minimum price increment. That also minimizes the total cost to within the same
+//! bound.
 //!
-//! A greedy rule would need a third of this code: a full cluster sheds the clients who lose least, to the nearest cluster with
-//! room, and no cluster makes room for others. Its clients lose hardly more. But where total capacity is short, it loads one
-//! cluster to half above its capacity while others are a sixth above theirs, and in one test world of fifty it never settles
+//! A greedy rule would need a third of this code: a full cluster sheds the clients that lose least to the
+//! nearest cluster with spare capacity, and no cluster makes space for others. It adds hardly more latency.
+//! But when total capacity is insufficient, it overloads one cluster by half while others are overloaded by a
+//! sixth, and in one of fifty test scenarios it never converges
 //! (`a_world_that_is_short_of_capacity_is_short_everywhere_alike`, `added_cost_is_near_the_least_possible_and_nobody_is_overloaded`).
 
 use std::cmp::Ordering;
 use std::collections::{BinaryHeap, VecDeque};
 
-use super::fair::levels;
-use super::ground::{Bond, Ground, Parcel, fitting};
-use super::settings::{RAMP_MS, Settings};
-use super::world::World;
+use super::fair_share::fair_utilization;
+use super::input::BalanceInput;
+use super::settings::{BalanceConfig, HIGH_WATERMARK_PRICE_MS};
+use super::working_state::{MoveConstraint, SlotGroup, StepState, count_fitting_slots};
 
-/// The least rise of a price when clients leave because of it. Smaller values give a better division, but take longer.
-const RISE_MS: f64 = 0.5;
-/// The least rise as a part of the price, where that is more than [`RISE_MS`].
-const RISE_PART: f64 = 1.0 / 64.0;
-/// The price at which a cluster stops shedding: no place on earth is farther away.
+/// The minimum price increment when clients leave because of the price. Smaller values give a better
+/// assignment but take longer.
+const MIN_INCREMENT_MS: f64 = 0.5;
+/// The minimum increment as a fraction of the price; used when it exceeds [`MIN_INCREMENT_MS`].
+const MIN_INCREMENT_FRACTION: f64 = 1.0 / 64.0;
+/// The price at which a cluster stops shedding. No location on earth is farther away than this.
 const PRICE_MAX_MS: f64 = 4000.0;
-/// How much fuller a cluster may be than in the fairest division where total capacity is short, as a share. One slot more is
-/// allowed on top, since slots are indivisible.
-const SLACK: f64 = 0.01;
-/// After this many evaluations per parcel, on average, the least rise doubles. So even a badly broken world is divided in time,
-/// if less well.
-const PATIENCE: usize = 1;
+/// The fraction by which a cluster may exceed its fair share when total capacity is insufficient. One more
+/// slot is allowed on top, since slots are indivisible.
+const FAIR_SHARE_SLACK: f64 = 0.01;
+/// The minimum increment doubles after this many evaluations per slot group, on average. This makes the
+/// auction finish in time even on pathological input, with a less optimal result.
+const EVALUATIONS_PER_GROUP: usize = 1;
 
-/// An auction.
-struct Auction<'a> {
-    world: &'a World<'a>,
-    settings: &'a Settings,
-    ground: &'a mut Ground,
+/// The state of one auction run.
+struct LoadAuction<'a> {
+    input: &'a BalanceInput<'a>,
+    config: &'a BalanceConfig,
+    state: &'a mut StepState,
     prices_ms: &'a mut [f64],
-    /// The load of each cluster in the fairest division, relative to its capacity; computed when needed.
-    levels: Option<Vec<f64>>,
+    /// The utilization of each cluster in the fairest assignment; computed lazily.
+    fair_utilization: Option<Vec<f64>>,
     /// The demand of the largest slot.
-    largest_slot: f64,
+    max_slot_demand: f64,
     /// Clusters that may be over their limits.
     queue: VecDeque<usize>,
     is_queued: Vec<bool>,
-    /// The offers of the parcels at each cluster.
-    offers: Vec<BinaryHeap<Offer>>,
-    /// The current least rise of a price.
-    rise_ms: f64,
-    /// How many offers were evaluated.
-    looks: usize,
-    /// The number of evaluations after which the least rise doubles.
-    patience: usize,
+    /// For each cluster, the bids of its slot groups.
+    bids: Vec<BinaryHeap<MoveBid>>,
+    /// The current minimum price increment.
+    min_increment_ms: f64,
+    /// The number of bids evaluated so far.
+    evaluations: usize,
+    /// The number of evaluations after which the minimum increment doubles.
+    doubling_interval: usize,
 }
 
-/// A parcel that would leave its cluster.
+/// A slot group's bid to leave its cluster.
 #[derive(Clone, Copy)]
-struct Offer {
-    /// The cost of the best other cluster, with its price, minus the cost here without the price: the loss from moving, plus
-    /// the price here.
-    worth_ms: f64,
-    parcel: u32,
-    /// How many times the parcel had moved when it made the offer. A later move voids the offer.
+struct MoveBid {
+    /// The cost of the best alternative including its price, minus the current cluster's cost without its
+    /// price. This is the price at which leaving breaks even.
+    break_even_ms: f64,
+    group: u32,
+    /// The group's move count when it made the bid. A later move invalidates the bid.
     moves: u32,
-    to: u8,
+    to_rank: u8,
 }
 
-/// Sheds clients until every cluster is within its limit or cannot shed any more. `prices_ms` are the prices after the last
-/// step, by cluster, and get updated.
-pub(super) fn settle(world: &World<'_>, settings: &Settings, ground: &mut Ground, prices_ms: &mut [f64]) {
-    let clusters = world.clusters().len();
-    let patience = (ground.parcels.len() + 64) * PATIENCE;
-    let queue = (0..clusters).collect();
-    let mut auction = Auction {
-        world,
-        settings,
-        largest_slot: ground.largest_slot(),
-        ground,
+/// Sheds clients until every cluster is within its limit or cannot shed more. `prices_ms` holds each
+/// cluster's price from the previous step and is updated in place.
+pub(super) fn run_auction(
+    input: &BalanceInput<'_>,
+    config: &BalanceConfig,
+    state: &mut StepState,
+    prices_ms: &mut [f64],
+) {
+    let cluster_count = input.clusters().len();
+    let doubling_interval = (state.groups.len() + 64) * EVALUATIONS_PER_GROUP;
+    let queue = (0..cluster_count).collect();
+    let mut auction = LoadAuction {
+        input,
+        config,
+        max_slot_demand: state.max_slot_demand(),
+        state,
         prices_ms,
-        levels: None,
+        fair_utilization: None,
         queue,
-        is_queued: vec![true; clusters],
-        offers: (0..clusters).map(|_| BinaryHeap::new()).collect(),
-        rise_ms: RISE_MS,
-        looks: 0,
-        patience,
+        is_queued: vec![true; cluster_count],
+        bids: (0..cluster_count).map(|_| BinaryHeap::new()).collect(),
+        min_increment_ms: MIN_INCREMENT_MS,
+        evaluations: 0,
+        doubling_interval,
     };
-    for cluster in 0..clusters {
-        // Lowers prices that the load no longer justifies.
-        let borne = auction.borne_ms(cluster);
-        auction.prices_ms[cluster] = auction.prices_ms[cluster].min(borne).min(PRICE_MAX_MS / 4.0);
+    for cluster in 0..cluster_count {
+        // Lower prices that the load no longer justifies.
+        let justified = auction.justified_price_ms(cluster);
+        auction.prices_ms[cluster] = auction.prices_ms[cluster].min(justified).min(PRICE_MAX_MS / 4.0);
     }
-    auction.place_forced();
+    auction.reassign_forced();
     while let Some(cluster) = auction.queue.pop_front() {
         auction.is_queued[cluster] = false;
-        auction.shed(cluster);
+        auction.shed_excess_load(cluster);
     }
 }
 
-impl Auction<'_> {
-    /// Assigns clients whose cluster is gone to their best choice, at the prices of the last step.
-    fn place_forced(&mut self) {
-        for number in 0..self.ground.parcels.len() as u32 {
-            let parcel = self.ground.parcels[number as usize];
-            if parcel.bond == Bond::Forced {
-                let here = self.price(&parcel, parcel.at);
-                if let Some((to, _)) = self.best_but(&parcel, parcel.at).filter(|(_, cost)| *cost < here) {
-                    self.ground.go(self.world, number, parcel.slots.count_ones(), to);
+impl LoadAuction<'_> {
+    /// Moves slot groups whose cluster has closed to their best choice, at the previous step's prices.
+    fn reassign_forced(&mut self) {
+        for group_index in 0..self.state.groups.len() as u32 {
+            let group = self.state.groups[group_index as usize];
+            if group.constraint == MoveConstraint::Forced {
+                let current_cost = self.cost_with_price(&group, group.rank);
+                if let Some((to_rank, _)) =
+                    self.best_alternative(&group, group.rank).filter(|(_, cost)| *cost < current_cost)
+                {
+                    self.state.move_slots(self.input, group_index, group.slots.count_ones(), to_rank);
                 }
             }
         }
     }
 
-    /// The cost of a rank for a parcel, price included.
-    fn price(&self, parcel: &Parcel, rank: u8) -> f64 {
-        let list = &self.world.lists()[parcel.list as usize];
-        self.ground.cost(list, parcel, rank) + self.prices_ms[list.cluster(rank)]
+    /// Returns the cost of `rank` for a slot group, including the cluster's price.
+    fn cost_with_price(&self, group: &SlotGroup, rank: u8) -> f64 {
+        let list = &self.input.lists()[group.list as usize];
+        self.state.cost_with_stickiness(list, group, rank) + self.prices_ms[list.cluster_at(rank)]
     }
 
-    /// The best rank other than `but`, and its cost.
-    fn best_but(&self, parcel: &Parcel, but: u8) -> Option<(u8, f64)> {
-        let list = &self.world.lists()[parcel.list as usize];
+    /// Returns the cheapest open rank other than `excluded`, and its cost including the price.
+    fn best_alternative(&self, group: &SlotGroup, excluded: u8) -> Option<(u8, f64)> {
+        let list = &self.input.lists()[group.list as usize];
         let mut best: Option<(u8, f64)> = None;
-        for rank in list.nearest() {
-            if best.is_some_and(|(_, least)| list.cost(rank) >= least) {
+        for rank in list.ranks_by_cost() {
+            if best.is_some_and(|(_, best_cost)| list.cost_at(rank) >= best_cost) {
                 break;
             }
-            let open = self.world.clusters()[list.cluster(rank)].open(list.kind());
-            if rank != but && open & parcel.slots != 0 {
-                let cost = self.price(parcel, rank);
-                if best.is_none_or(|(_, least)| cost < least) {
+            let open_slots = self.input.clusters()[list.cluster_at(rank)].open_slots(list.pool_kind());
+            if rank != excluded && open_slots & group.slots != 0 {
+                let cost = self.cost_with_price(group, rank);
+                if best.is_none_or(|(_, best_cost)| cost < best_cost) {
                     best = Some((rank, cost));
                 }
             }
@@ -138,189 +149,208 @@ impl Auction<'_> {
         best
     }
 
-    /// The load that a cluster may have at a price: rises from the middle mark at price 0 to the high mark at [`RAMP_MS`]. From
-    /// there, it is as high as a shortage of total capacity requires.
-    fn limit(&mut self, cluster: usize, price_ms: f64) -> f64 {
-        let (marks, capacity) = (&self.settings.marks, self.world.clusters()[cluster].capacity());
-        let ramp = marks.middle() + (marks.high() - marks.middle()) * (price_ms / RAMP_MS).min(1.0);
-        if price_ms < RAMP_MS || self.ground.load[cluster] <= marks.high() * capacity {
-            return ramp * capacity;
+    /// Returns the load that a cluster may carry at `price_ms`. The limit rises from the middle watermark at
+    /// price 0 to the high watermark at [`HIGH_WATERMARK_PRICE_MS`]. Beyond that price, it is as high as a
+    /// shortage of total capacity requires.
+    fn load_limit(&mut self, cluster: usize, price_ms: f64) -> f64 {
+        let (watermarks, capacity) = (&self.config.watermarks, self.input.clusters()[cluster].capacity());
+        let watermark = watermarks.middle()
+            + (watermarks.high() - watermarks.middle()) * (price_ms / HIGH_WATERMARK_PRICE_MS).min(1.0);
+        if price_ms < HIGH_WATERMARK_PRICE_MS || self.state.load[cluster] <= watermarks.high() * capacity {
+            return watermark * capacity;
         }
-        let (world, ground) = (self.world, &*self.ground);
-        let level = self
-            .levels
-            .get_or_insert_with(|| levels(world, ground, |parcel| ground.loose(world, parcel)))[cluster];
-        if level <= marks.high() * (1.0 - SLACK) {
-            return ramp * capacity;
+        let (input, state) = (self.input, &*self.state);
+        let fair = self.fair_utilization.get_or_insert_with(|| {
+            fair_utilization(input, state, |group| state.sheddable_fraction(input, group))
+        })[cluster];
+        if fair <= watermarks.high() * (1.0 - FAIR_SHARE_SLACK) {
+            return watermark * capacity;
         }
-        (ramp * capacity).max(level * (1.0 + SLACK) * capacity + self.largest_slot)
+        (watermark * capacity).max(fair * (1.0 + FAIR_SHARE_SLACK) * capacity + self.max_slot_demand)
     }
 
-    /// The price that justifies a cluster's load; infinite where the load exceeds the high mark.
-    fn borne_ms(&self, cluster: usize) -> f64 {
-        let (marks, capacity) = (&self.settings.marks, self.world.clusters()[cluster].capacity());
-        let used = self.ground.load[cluster] / capacity;
+    /// Returns the price that a cluster's current load justifies; infinite from the high watermark up.
+    fn justified_price_ms(&self, cluster: usize) -> f64 {
+        let (watermarks, capacity) = (&self.config.watermarks, self.input.clusters()[cluster].capacity());
+        let utilization = self.state.load[cluster] / capacity;
         match () {
-            () if used <= marks.middle() => 0.0,
-            () if used < marks.high() => RAMP_MS * (used - marks.middle()) / (marks.high() - marks.middle()),
+            () if utilization <= watermarks.middle() => 0.0,
+            () if utilization < watermarks.high() => {
+                HIGH_WATERMARK_PRICE_MS * (utilization - watermarks.middle())
+                    / (watermarks.high() - watermarks.middle())
+            }
             () => f64::INFINITY,
         }
     }
 
-    /// Sheds clients of one cluster until it is within its limit, as far as they may leave.
-    fn shed(&mut self, cluster: usize) {
+    /// Sheds clients from one cluster until it is within its limit or no more may leave.
+    fn shed_excess_load(&mut self, cluster: usize) {
         let price = self.prices_ms[cluster];
-        if price >= PRICE_MAX_MS || self.ground.load[cluster] <= self.limit(cluster, price) {
+        if price >= PRICE_MAX_MS || self.state.load[cluster] <= self.load_limit(cluster, price) {
             return;
         }
-        let mut offers = self.offers(cluster);
-        let (mut last, mut left, mut waiting) = (None, Vec::new(), false);
-        // The price at the first offer that is larger than the excess. Such clients wait until the excess has grown.
-        let mut larger = f64::INFINITY;
-        while let Some(offer) = offers.pop() {
-            let Some(offer) = self.look(cluster, offer, &mut offers) else { continue };
-            let asked = price + offer.loss_ms(price).max(0.0);
-            let excess = self.ground.load[cluster] - self.limit(cluster, asked);
-            if excess <= 0.0 || asked > PRICE_MAX_MS {
-                offers.push(offer);
+        let mut bids = self.take_bids(cluster);
+        let (mut last_price, mut deferred, mut is_waiting) = (None, Vec::new(), false);
+        // The price of the first bid whose slots are larger than the excess load. These clients wait until
+        // the excess has grown.
+        let mut oversized_price = f64::INFINITY;
+        while let Some(bid) = bids.pop() {
+            let Some(bid) = self.reevaluate_bid(cluster, bid, &mut bids) else { continue };
+            let bid_price = price + bid.loss_ms(price).max(0.0);
+            let excess = self.state.load[cluster] - self.load_limit(cluster, bid_price);
+            if excess <= 0.0 || bid_price > PRICE_MAX_MS {
+                bids.push(bid);
                 break;
             }
-            let parcel = self.ground.parcels[offer.parcel as usize];
-            let count = self.ground.movable_now(self.world, &parcel);
-            if count == 0 || waiting && parcel.bond == Bond::Free && parcel.at == parcel.from {
-                // The offer is postponed to a later step. Nobody with a greater loss may go first, except clients that
-                // only arrived in this step.
-                waiting = true;
-                left.push(offer);
+            let group = self.state.groups[bid.group as usize];
+            let count = self.state.sheddable_slots_now(self.input, &group);
+            if count == 0
+                || is_waiting && group.constraint == MoveConstraint::Free && group.rank == group.initial_rank
+            {
+                // Defer the bid to a later step. No group with a greater loss may leave before it, except
+                // groups that only arrived in this step.
+                is_waiting = true;
+                deferred.push(bid);
                 continue;
             }
-            let count = fitting(count, excess, parcel.per_slot);
+            let count = count_fitting_slots(count, excess, group.slot_demand);
             if count == 0 {
-                larger = larger.min(asked);
-                left.push(offer);
+                oversized_price = oversized_price.min(bid_price);
+                deferred.push(bid);
                 continue;
             }
-            self.ground.go(self.world, offer.parcel, count, offer.to);
-            if count < parcel.slots.count_ones() {
-                left.push(offer);
+            self.state.move_slots(self.input, bid.group, count, bid.to_rank);
+            if count < group.slots.count_ones() {
+                deferred.push(bid);
             }
-            let to = self.world.lists()[parcel.list as usize].cluster(offer.to);
-            if !self.is_queued[to] {
-                self.is_queued[to] = true;
-                self.queue.push_back(to);
+            let target = self.input.lists()[group.list as usize].cluster_at(bid.to_rank);
+            if !self.is_queued[target] {
+                self.is_queued[target] = true;
+                self.queue.push_back(target);
             }
-            last = Some(asked);
+            last_price = Some(bid_price);
         }
-        offers.extend(left);
-        self.offers[cluster] = offers;
-        // The price rises to the loss of the last clients that left, and to what the load justifies.
-        let risen = last.map_or(price, |last| last + self.rise_ms.max(last * RISE_PART));
-        let borne = self.borne_ms(cluster).min(RAMP_MS).min(larger);
-        self.prices_ms[cluster] = risen.max(borne);
+        bids.extend(deferred);
+        self.bids[cluster] = bids;
+        // Raise the price to the loss of the last clients that left, and to what the load justifies.
+        let raised = last_price.map_or(price, |last_price| {
+            last_price + self.min_increment_ms.max(last_price * MIN_INCREMENT_FRACTION)
+        });
+        let justified = self.justified_price_ms(cluster).min(HIGH_WATERMARK_PRICE_MS).min(oversized_price);
+        self.prices_ms[cluster] = raised.max(justified);
     }
 
-    /// The offers of a cluster's parcels from earlier evaluations, and new ones for parcels that have arrived since.
-    fn offers(&mut self, cluster: usize) -> BinaryHeap<Offer> {
-        let mut offers = std::mem::take(&mut self.offers[cluster]);
-        let came = &mut self.ground.there[cluster];
-        came.sort_unstable();
-        came.dedup();
-        for number in came.drain(..) {
-            let moves = self.ground.parcels[number as usize].moves;
-            offers.push(Offer { worth_ms: f64::NEG_INFINITY, parcel: number, moves, to: 0 });
+    /// Takes a cluster's existing bids, and adds new ones for the slot groups that have arrived since.
+    fn take_bids(&mut self, cluster: usize) -> BinaryHeap<MoveBid> {
+        let mut bids = std::mem::take(&mut self.bids[cluster]);
+        let arrivals = &mut self.state.arrivals[cluster];
+        arrivals.sort_unstable();
+        arrivals.dedup();
+        for group_index in arrivals.drain(..) {
+            let moves = self.state.groups[group_index as usize].moves;
+            bids.push(MoveBid { break_even_ms: f64::NEG_INFINITY, group: group_index, moves, to_rank: 0 });
         }
-        offers
+        bids
     }
 
-    /// Evaluates an offer again. Prices only rise, so its loss can only have grown. Returns `None` where the offer is void, or
-    /// puts it back where another one is now better.
-    fn look(&mut self, cluster: usize, offer: Offer, others: &mut BinaryHeap<Offer>) -> Option<Offer> {
-        let parcel = &self.ground.parcels[offer.parcel as usize];
-        let list = &self.world.lists()[parcel.list as usize];
-        let is_there = parcel.moves == offer.moves && list.cluster(parcel.at) == cluster;
-        if !is_there || parcel.per_slot <= 0.0 || self.ground.movable(self.world, parcel) == 0 {
+    /// Re-evaluates a bid. Prices only rise, so its loss can only have grown. Returns `None` if the bid is no
+    /// longer valid, or if another bid is now better; in that case the bid is pushed back onto `others`.
+    fn reevaluate_bid(
+        &mut self,
+        cluster: usize,
+        bid: MoveBid,
+        others: &mut BinaryHeap<MoveBid>,
+    ) -> Option<MoveBid> {
+        let group = &self.state.groups[bid.group as usize];
+        let list = &self.input.lists()[group.list as usize];
+        let is_current = group.moves == bid.moves && list.cluster_at(group.rank) == cluster;
+        if !is_current || group.slot_demand <= 0.0 || self.state.sheddable_slots(self.input, group) == 0 {
             return None;
         }
-        self.looks += 1;
-        if self.looks.is_multiple_of(self.patience) {
-            self.rise_ms *= 2.0;
+        self.evaluations += 1;
+        if self.evaluations.is_multiple_of(self.doubling_interval) {
+            self.min_increment_ms *= 2.0;
         }
-        let (to, cost) = self.best_but(parcel, parcel.at)?;
-        let worth_ms = cost - self.ground.cost(list, parcel, parcel.at);
-        let offer = Offer { worth_ms, to, ..offer };
-        if others.peek().is_some_and(|other| *other > offer) {
-            others.push(offer);
+        let (to_rank, cost) = self.best_alternative(group, group.rank)?;
+        let break_even_ms = cost - self.state.cost_with_stickiness(list, group, group.rank);
+        let bid = MoveBid { break_even_ms, to_rank, ..bid };
+        if others.peek().is_some_and(|other| *other > bid) {
+            others.push(bid);
             return None;
         }
-        Some(offer)
+        Some(bid)
     }
 }
 
-impl Offer {
-    /// The loss from leaving a cluster with this price.
+impl MoveBid {
+    /// Returns the extra cost of leaving a cluster whose price is `price_ms`.
     fn loss_ms(&self, price_ms: f64) -> f64 {
-        self.worth_ms - price_ms
+        self.break_even_ms - price_ms
     }
 }
 
-/// The offer with the least loss is the greatest.
-impl Ord for Offer {
-    fn cmp(&self, other: &Offer) -> Ordering {
-        let by_worth = other.worth_ms.total_cmp(&self.worth_ms);
-        by_worth.then_with(|| (other.parcel, other.moves, other.to).cmp(&(self.parcel, self.moves, self.to)))
+/// The bid with the smallest loss sorts greatest, so it is at the top of the heap.
+impl Ord for MoveBid {
+    fn cmp(&self, other: &MoveBid) -> Ordering {
+        let by_break_even = other.break_even_ms.total_cmp(&self.break_even_ms);
+        by_break_even.then_with(|| {
+            (other.group, other.moves, other.to_rank).cmp(&(self.group, self.moves, self.to_rank))
+        })
     }
 }
 
-impl PartialOrd for Offer {
-    fn partial_cmp(&self, other: &Offer) -> Option<Ordering> {
+impl PartialOrd for MoveBid {
+    fn partial_cmp(&self, other: &MoveBid) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Offer {
-    fn eq(&self, other: &Offer) -> bool {
+impl PartialEq for MoveBid {
+    fn eq(&self, other: &MoveBid) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Offer {}
+impl Eq for MoveBid {}
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::places::cluster::ClusterId;
-    use crate::steering::balance::demand::Demand;
-    use crate::steering::balance::world::{Cluster, List, Report};
+    use crate::steering::balance::demand::DemandEstimator;
+    use crate::steering::balance::input::{ClusterCapacity, UtilizationReport, WeightedList};
 
     #[test]
-    fn an_eighth_of_a_neighbours_clients_makes_room_at_once_for_those_of_the_dead_who_would_lose_more() {
-        // Cluster 0 dies. Its clients would lose 200 ms at cluster 2, but the clients of cluster 1 only 5 ms.
+    fn neighbor_sheds_an_eighth_immediately_for_failed_over_clients_that_would_lose_more() {
+        // Cluster 0 fails. Its clients would lose 200 ms at cluster 2, but the clients of cluster 1 would
+        // lose only 5 ms.
         let ids = [ClusterId(0), ClusterId(1), ClusterId(2)];
         let others = [ids[1], ids[2], ids[0]];
         let lists = [
-            List::new(&ids, &[1.0, 10.0, 210.0], 1.0, 0).unwrap(),
-            List::new(&others, &[1.0, 6.0, 10.0], 1.0, 0).unwrap(),
+            WeightedList::new(&ids, &[1.0, 10.0, 210.0], 1.0, 0).unwrap(),
+            WeightedList::new(&others, &[1.0, 6.0, 10.0], 1.0, 0).unwrap(),
         ];
-        let (up, dead) = ([u64::MAX], [0]);
-        let report = Some(Report { used: 0.9, age: std::time::Duration::ZERO });
+        let (up, down) = ([u64::MAX], [0]);
+        let report = Some(UtilizationReport { utilization: 0.9, age: std::time::Duration::ZERO });
         let clusters = [
-            Cluster::new(100.0, &dead, report).unwrap(),
-            Cluster::new(100.0, &up, report).unwrap(),
-            Cluster::new(100.0, &up, report).unwrap(),
+            ClusterCapacity::new(100.0, &down, report).unwrap(),
+            ClusterCapacity::new(100.0, &up, report).unwrap(),
+            ClusterCapacity::new(100.0, &up, report).unwrap(),
         ];
-        let world = World::new(&lists, &clusters).unwrap();
-        let (settings, mut ground) = (Settings { assumed: 0.9, ..Settings::default() }, Ground::default());
-        let mut demand = Demand::new(&world, &settings, 0);
-        demand.learn(&world, &[None, None], &settings, 0, std::time::Duration::ZERO);
-        ground.lay(&world, &[None, None], &demand, &settings, 0);
-        ground.let_leave(&[0.125; 3]);
-        assert_eq!(ground.load, [0.0, 180.0, 0.0]);
+        let input = BalanceInput::new(&lists, &clusters).unwrap();
+        let (config, mut state) =
+            (BalanceConfig { assumed_utilization: 0.9, ..BalanceConfig::default() }, StepState::default());
+        let mut demand = DemandEstimator::new(&input, &config, 0);
+        demand.update_from_reports(&input, &[None, None], &config, 0, std::time::Duration::ZERO);
+        state.rebuild(&input, &[None, None], &demand, &config, 0);
+        state.set_shed_budgets(&[0.125; 3]);
+        assert_eq!(state.load, [0.0, 180.0, 0.0]);
         let mut prices_ms = [0.0; 3];
-        settle(&world, &settings, &mut ground, &mut prices_ms);
+        run_auction(&input, &config, &mut state, &mut prices_ms);
         // Equal to within one slot.
-        assert!(ground.load[1] <= 96.5 && ground.load[2] <= 96.5, "{:?}", ground.load);
-        let at_home = ground.parcels.iter().filter(|parcel| parcel.list == 1 && parcel.at == 0);
-        let at_home: u32 = at_home.map(|parcel| parcel.slots.count_ones()).sum();
+        assert!(state.load[1] <= 96.5 && state.load[2] <= 96.5, "{:?}", state.load);
+        let at_home = state.groups.iter().filter(|group| group.list == 1 && group.rank == 0);
+        let at_home: u32 = at_home.map(|group| group.slots.count_ones()).sum();
         assert!((47..=49).contains(&at_home), "{at_home}: an eighth of 180 of 90");
         assert!(prices_ms[1] > 5.0 && prices_ms[0] == 0.0, "{prices_ms:?}");
     }

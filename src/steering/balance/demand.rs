@@ -1,248 +1,274 @@
-//! Learns the demand of clients from the loads that clusters report.
+//! Estimates client demand from the load that clusters report.
 //!
-//! Each list has a *rate*: units of capacity per weight. A report gives the load of a cluster. The clients that it carries follow
-//! from the table, with a delay, since clients follow a move late. The rates of their lists are then corrected by the ratio of
-//! reported to expected load. This is the iteration of Richardson (1972) and Lucy (1974), as Vardi uses it to estimate the
-//! flows of a network from counts on its links ("Network Tomography", 1996). A list whose clients are divided between two
-//! clusters learns from both.
+//! Each list has a *rate*: capacity units per unit of weight. A report gives a cluster's load. The table says
+//! which clients that cluster carries, with a delay because clients are slow to follow a move. The rates of
+//! their lists are then corrected by the ratio of reported to expected load. This is the iteration of
+//! Richardson (1972) and Lucy (1974), as Vardi uses it to estimate network flows from link counts ("Network
+//! Tomography", 1996). A list whose clients are split between two clusters learns from both.
 
 use std::time::Duration;
 
-use super::life::{Life, ms};
-use super::settings::{KEPT_MIN, Settings};
-use super::steps::Learnt;
-use super::world::{Cluster, List, World};
+use super::balancer::LearnedDemand;
+use super::input::{BalanceInput, ClusterCapacity, WeightedList};
+use super::settings::{BalanceConfig, MIN_RETAINED_FRACTION};
+use super::slot_state::{SlotPlacement, to_millis};
 use crate::steering::slots::SLOTS;
 
-/// The greatest factor by which one report can change a rate; larger changes take several reports. Each report counts once.
-const SURPRISE_MAX: f64 = 2.0;
-/// The greatest factor between a list's rate and the rate that its weight suggests, in either direction.
-const RATE_SPAN: f64 = 1024.0;
+/// The maximum factor by which one report can change a rate; larger changes take several reports. Each report
+/// is applied only once.
+const MAX_CORRECTION_FACTOR: f64 = 2.0;
+/// The maximum factor, in either direction, between a list's rate and the rate that its weight suggests.
+const MAX_RATE_DEVIATION: f64 = 1024.0;
 
-/// The greatest demand of a cluster's own clients, relative to its capacity. Beyond that, a report is false, or the cluster
-/// already sheds all that it may.
-const OWN_MAX: f64 = 1.0 / KEPT_MIN;
+/// The maximum demand of a cluster's home clients, relative to its capacity. Beyond this, either the report
+/// is wrong or the cluster already sheds all that it may.
+const MAX_HOME_DEMAND: f64 = 1.0 / MIN_RETAINED_FRACTION;
 
-/// The demand of clients.
+/// Estimates the demand of each list's clients.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Demand {
-    /// For each list, units of capacity per weight.
+pub(super) struct DemandEstimator {
+    /// For each list, capacity units per unit of weight.
     rates: Vec<f64>,
     /// For each list, the rate to assume without reports.
-    assumed: Vec<f64>,
-    /// For each list, how far its rate rests on reports: 0.0 assumed, 1.0 learnt.
-    learnt: Vec<f64>,
-    /// For each cluster, the state of its reports.
-    heard: Vec<Heard>,
+    assumed_rates: Vec<f64>,
+    /// For each list, how much of its rate is based on reports: 0.0 is fully assumed, 1.0 fully learned.
+    confidence: Vec<f64>,
+    /// For each cluster, the timing of its reports.
+    report_history: Vec<ReportHistory>,
 }
 
-/// The state of a cluster's reports.
+/// The timing of a cluster's load reports.
 #[derive(Clone, Copy, Debug, Default)]
-struct Heard {
-    /// The time since the last report; `None` without one, or once it is forgotten.
-    silent: Option<Duration>,
-    /// When the last report was measured that changed rates, in ms since the balance began.
+struct ReportHistory {
+    /// The time since the last report; `None` if there was none or it is no longer remembered.
+    since_last_report: Option<Duration>,
+    /// When the last report that changed rates was measured, in ms since the balancer started.
     measured_ms: Option<u64>,
     /// When that report was applied.
-    learnt_ms: u64,
+    applied_ms: u64,
 }
 
-/// What a step knows about a cluster's load.
+/// The information that a step has about a cluster's load.
 #[derive(Clone, Copy)]
-enum Evidence {
+enum LoadEvidence {
     /// The cluster has a new report.
-    Report {
-        /// The reported load relative to the expected one, within [`SURPRISE_MAX`].
+    NewReport {
+        /// The ratio of reported to expected load, clamped by [`MAX_CORRECTION_FACTOR`].
         factor: f64,
-        /// The part of the expected load that is there, at most 1.0.
-        found: f64,
-        /// The weight of this report against all earlier ones.
-        heed: f64,
+        /// The fraction of the expected load that was observed, at most 1.0.
+        observed: f64,
+        /// The weight of this report relative to all earlier ones.
+        gain: f64,
     },
-    /// The cluster has no new report, but a recent one, so its rates stay.
-    Silent,
+    /// The latest report is recent but already applied, so the rates are unchanged.
+    Unchanged,
     /// The cluster does not report.
-    None,
+    NotReporting,
 }
 
-impl Demand {
-    /// Starts without reports at `now_ms`: the own clients of each cluster demand the assumed share of its capacity.
-    pub(super) fn new(world: &World<'_>, settings: &Settings, now_ms: u64) -> Demand {
-        let assumed = assumed(world, settings);
-        let heard = Heard { learnt_ms: now_ms, ..Heard::default() };
+impl DemandEstimator {
+    /// Creates an estimator without reports at `now_ms`. Each cluster's home clients are taken to demand the
+    /// assumed fraction of its capacity.
+    pub(super) fn new(input: &BalanceInput<'_>, config: &BalanceConfig, now_ms: u64) -> DemandEstimator {
+        let assumed = assumed_rates(input, config);
+        let history = ReportHistory { applied_ms: now_ms, ..ReportHistory::default() };
         let (rates, learnt) = (assumed.clone(), vec![0.0; assumed.len()]);
-        Demand { rates, assumed, learnt, heard: vec![heard; world.clusters().len()] }
+        DemandEstimator {
+            rates,
+            assumed_rates: assumed,
+            confidence: learnt,
+            report_history: vec![history; input.clusters().len()],
+        }
     }
 
-    /// Restores what an earlier run learnt, by cluster: the demand of its own clients.
-    pub(super) fn recall(&mut self, world: &World<'_>, settings: &Settings, learnt: &[Option<Learnt>]) {
-        let learnt = |cluster: usize| {
-            let learnt = learnt.get(cluster).copied().flatten();
-            learnt.filter(|learnt| learnt.age <= settings.memory && learnt.demand > 0.0)
+    /// Restores the demand of each cluster's home clients, as learned by an earlier run. `saved` is indexed
+    /// by cluster.
+    pub(super) fn restore(
+        &mut self,
+        input: &BalanceInput<'_>,
+        config: &BalanceConfig,
+        saved: &[Option<LearnedDemand>],
+    ) {
+        let usable = |cluster: usize| {
+            let entry = saved.get(cluster).copied().flatten();
+            entry.filter(|entry| entry.age <= config.demand_retention && entry.demand > 0.0)
         };
-        for ((list, rate), assumed) in world.lists().iter().zip(&mut self.rates).zip(&self.assumed) {
-            if let Some(known) = list.clusters().first().and_then(|home| learnt(usize::from(home.0))) {
-                let more = known.demand / settings.assumed;
-                *rate = assumed * more.clamp(1.0 / RATE_SPAN, RATE_SPAN);
+        for ((list, rate), assumed) in input.lists().iter().zip(&mut self.rates).zip(&self.assumed_rates) {
+            if let Some(entry) = list.clusters().first().and_then(|home| usable(usize::from(home.0))) {
+                let scale = entry.demand / config.assumed_utilization;
+                *rate = assumed * scale.clamp(1.0 / MAX_RATE_DEVIATION, MAX_RATE_DEVIATION);
             }
         }
-        for (cluster, heard) in self.heard.iter_mut().enumerate() {
-            heard.silent = learnt(cluster).map(|learnt| learnt.age);
+        for (cluster, history) in self.report_history.iter_mut().enumerate() {
+            history.since_last_report = usable(cluster).map(|entry| entry.age);
         }
     }
 
-    /// Carries the demand over to a world with new numbers. `list` gives the old number of a list, and the factor by which its
-    /// weight changed in value.
-    pub(super) fn carried(
+    /// Returns this estimate translated to the renumbered lists and clusters of `input`. `old_list` gives a
+    /// list's old index and the factor by which the demand per unit of its weight changed. `old_clusters`
+    /// gives each cluster's old index.
+    pub(super) fn migrate(
         &self,
-        world: &World<'_>,
-        settings: &Settings,
-        list: impl Fn(usize) -> Option<(usize, f64)>,
-        clusters: &[Option<usize>],
+        input: &BalanceInput<'_>,
+        config: &BalanceConfig,
+        old_list: impl Fn(usize) -> Option<(usize, f64)>,
+        old_clusters: &[Option<usize>],
         now_ms: u64,
-    ) -> Demand {
-        let mut demand = Demand::new(world, settings, now_ms);
-        for (number, (rate, learnt)) in demand.rates.iter_mut().zip(&mut demand.learnt).enumerate() {
-            if let Some((of, more)) = list(number) {
-                (*rate, *learnt) = (self.rates[of] * more, self.learnt[of]);
+    ) -> DemandEstimator {
+        let mut demand = DemandEstimator::new(input, config, now_ms);
+        for (index, (rate, confidence)) in demand.rates.iter_mut().zip(&mut demand.confidence).enumerate() {
+            if let Some((old, scale)) = old_list(index) {
+                (*rate, *confidence) = (self.rates[old] * scale, self.confidence[old]);
             }
         }
-        for (heard, of) in demand.heard.iter_mut().zip(clusters) {
-            *heard = of.map_or(*heard, |of| self.heard[of]);
+        for (history, old) in demand.report_history.iter_mut().zip(old_clusters) {
+            *history = old.map_or(*history, |old| self.report_history[old]);
         }
         demand
     }
 
-    /// The demand of one slot of a list, in units of capacity.
-    pub(super) fn of_slot(&self, list: usize, weight: f64) -> f64 {
+    /// Returns the demand of one slot of a list with this `weight`, in capacity units.
+    pub(super) fn slot_demand(&self, list: usize, weight: f64) -> f64 {
         self.rates[list] * weight / f64::from(SLOTS)
     }
 
-    /// The part of a list's demand that reports have shown, 0.0 to 1.0. Demand that is merely assumed sends no clients
-    /// away from a cluster that reports its load.
-    pub(super) fn shown(&self, number: usize, list: &List<'_>) -> f64 {
+    /// Returns the fraction of a list's demand that reports have confirmed, 0.0 to 1.0. Demand that is only
+    /// assumed never moves clients away from a cluster that reports its load.
+    pub(super) fn confirmed_fraction(&self, index: usize, list: &WeightedList<'_>) -> f64 {
         match list.clusters().first() {
-            Some(home) if self.knows(usize::from(home.0)) => 1.0,
-            _ => self.learnt[number],
+            Some(home) if self.is_load_known(usize::from(home.0)) => 1.0,
+            _ => self.confidence[index],
         }
     }
 
-    /// Whether the load of a cluster is known. Only then may load send clients away from it whom the plain order sends there.
-    pub(super) fn knows(&self, cluster: usize) -> bool {
-        self.heard[cluster].silent.is_some()
+    /// Returns whether a cluster's load is known from reports. Only then may it shed clients that the
+    /// unbalanced order sends to it.
+    pub(super) fn is_load_known(&self, cluster: usize) -> bool {
+        self.report_history[cluster].since_last_report.is_some()
     }
 
-    /// Updates the rates from the reports of the last `elapsed` time.
-    pub(super) fn learn(
+    /// Updates the rates from the latest reports. `elapsed` is the time since the previous call.
+    pub(super) fn update_from_reports(
         &mut self,
-        world: &World<'_>,
-        lives: &[Option<Box<Life>>],
-        settings: &Settings,
+        input: &BalanceInput<'_>,
+        placements: &[Option<Box<SlotPlacement>>],
+        config: &BalanceConfig,
         now_ms: u64,
         elapsed: Duration,
     ) {
-        for (heard, cluster) in self.heard.iter_mut().zip(world.clusters()) {
-            let longer = heard.silent.map(|silent| silent.saturating_add(elapsed));
-            let reports = cluster.report(settings.expiry).is_some();
-            heard.silent = if reports {
+        for (history, cluster) in self.report_history.iter_mut().zip(input.clusters()) {
+            let aged = history.since_last_report.map(|age| age.saturating_add(elapsed));
+            let has_report = cluster.valid_report(config.report_expiry).is_some();
+            history.since_last_report = if has_report {
                 Some(Duration::ZERO)
             } else {
-                longer.filter(|silent| *silent <= settings.memory)
+                aged.filter(|age| *age <= config.demand_retention)
             };
         }
         let rates = &self.rates;
-        let mut own = vec![0.0; world.clusters().len()];
-        for (list, rate) in world.lists().iter().zip(rates).filter(|(list, _)| !list.clusters().is_empty()) {
-            own[list.cluster(0)] += rate * list.weight();
+        let mut home_demand = vec![0.0; input.clusters().len()];
+        for (list, rate) in input.lists().iter().zip(rates).filter(|(list, _)| !list.clusters().is_empty()) {
+            home_demand[list.cluster_at(0)] += rate * list.weight();
         }
-        let mut expected = vec![0.0; world.clusters().len()];
-        whereabouts(world, lives, settings.follow, now_ms, |list, cluster, part| {
-            expected[cluster] += rates[list] * world.lists()[list].weight() * part;
+        let mut expected = vec![0.0; input.clusters().len()];
+        for_each_client_fraction(input, placements, config.follow_time, now_ms, |list, cluster, fraction| {
+            expected[cluster] += rates[list] * input.lists()[list].weight() * fraction;
         });
-        let heed = |time: Duration| {
-            time.as_secs_f64() / (time + settings.damping).as_secs_f64().max(f64::MIN_POSITIVE)
+        let gain_for = |time: Duration| {
+            time.as_secs_f64() / (time + config.damping).as_secs_f64().max(f64::MIN_POSITIVE)
         };
-        let evidence_of = |(((of, expected), own), heard): (((&Cluster<'_>, f64), f64), &mut Heard)| {
-            let report = of.report(settings.expiry);
-            let measured_ms = report.map(|report| now_ms.saturating_sub(ms(report.age)));
+        let evaluate = |(((cluster, expected), home_demand), history): (
+            ((&ClusterCapacity<'_>, f64), f64),
+            &mut ReportHistory,
+        )| {
+            let report = cluster.valid_report(config.report_expiry);
+            let measured_ms = report.map(|report| now_ms.saturating_sub(to_millis(report.age)));
             match report {
-                Some(report) if expected > 0.0 && measured_ms > heard.measured_ms => {
-                    let since = Duration::from_millis(now_ms.saturating_sub(heard.learnt_ms));
-                    (heard.measured_ms, heard.learnt_ms) = (measured_ms, now_ms);
-                    let factor = report.used * of.capacity() / expected;
-                    // Ignores a further rise where the demand is implausibly high already.
-                    let most = if own > OWN_MAX * of.capacity() { 1.0 } else { SURPRISE_MAX };
-                    Evidence::Report {
-                        factor: factor.clamp(1.0 / SURPRISE_MAX, most),
-                        found: factor.min(1.0),
-                        heed: heed(since.min(settings.expiry)),
+                Some(report) if expected > 0.0 && measured_ms > history.measured_ms => {
+                    let since = Duration::from_millis(now_ms.saturating_sub(history.applied_ms));
+                    (history.measured_ms, history.applied_ms) = (measured_ms, now_ms);
+                    let factor = report.utilization * cluster.capacity() / expected;
+                    // Ignore further increases if the demand is already implausibly high.
+                    let max_factor = if home_demand > MAX_HOME_DEMAND * cluster.capacity() {
+                        1.0
+                    } else {
+                        MAX_CORRECTION_FACTOR
+                    };
+                    LoadEvidence::NewReport {
+                        factor: factor.clamp(1.0 / MAX_CORRECTION_FACTOR, max_factor),
+                        observed: factor.min(1.0),
+                        gain: gain_for(since.min(config.report_expiry)),
                     }
                 }
-                None if heard.silent.is_none() => Evidence::None,
-                _ => Evidence::Silent,
+                None if history.since_last_report.is_none() => LoadEvidence::NotReporting,
+                _ => LoadEvidence::Unchanged,
             }
         };
-        let clusters = world.clusters().iter().zip(expected).zip(own).zip(&mut self.heard);
-        let evidence: Vec<Evidence> = clusters.map(evidence_of).collect();
-        let heed = heed(elapsed);
+        let clusters = input.clusters().iter().zip(expected).zip(home_demand).zip(&mut self.report_history);
+        let evidence: Vec<LoadEvidence> = clusters.map(evaluate).collect();
+        let step_gain = gain_for(elapsed);
         let mut changes = vec![(0.0, 0.0); rates.len()];
-        whereabouts(world, lives, settings.follow, now_ms, |list, cluster, part| {
-            let (factor, learnt) = match evidence[cluster] {
-                // While less is found than expected, less counts as learnt: so what counts at a cluster never exceeds its report.
-                Evidence::Report { factor, found, heed } => {
-                    (heed * (factor - 1.0), heed * found * (1.0 - self.learnt[list]))
+        for_each_client_fraction(input, placements, config.follow_time, now_ms, |list, cluster, fraction| {
+            let (factor, confidence_delta) = match evidence[cluster] {
+                // If less load is observed than expected, confidence grows more slowly, so the demand counted
+                // at a cluster never exceeds its report.
+                LoadEvidence::NewReport { factor, observed, gain } => {
+                    (gain * (factor - 1.0), gain * observed * (1.0 - self.confidence[list]))
                 }
-                Evidence::Silent => (0.0, 0.0),
-                Evidence::None => {
-                    (heed * (self.assumed[list] / rates[list] - 1.0), -heed * self.learnt[list])
-                }
+                LoadEvidence::Unchanged => (0.0, 0.0),
+                LoadEvidence::NotReporting => (
+                    step_gain * (self.assumed_rates[list] / rates[list] - 1.0),
+                    -step_gain * self.confidence[list],
+                ),
             };
-            changes[list].0 += part * factor;
-            changes[list].1 += part * learnt;
+            changes[list].0 += fraction * factor;
+            changes[list].1 += fraction * confidence_delta;
         });
-        let lists = self.rates.iter_mut().zip(&mut self.learnt).zip(&self.assumed);
-        for (((rate, learnt), assumed), (factor, more)) in lists.zip(changes) {
+        let lists = self.rates.iter_mut().zip(&mut self.confidence).zip(&self.assumed_rates);
+        for (((rate, confidence), assumed), (factor, confidence_delta)) in lists.zip(changes) {
             *rate *= 1.0 + factor;
-            *rate = rate.clamp(assumed / RATE_SPAN, assumed * RATE_SPAN);
-            *learnt += more;
+            *rate = rate.clamp(assumed / MAX_RATE_DEVIATION, assumed * MAX_RATE_DEVIATION);
+            *confidence += confidence_delta;
         }
     }
 }
 
-/// The rates to assume without reports. Operators size clusters for the nearest clients, so all lists with the same first
-/// cluster together demand the assumed share of its full capacity, even while part of it is down. That makes the rates the same
-/// whenever the balance begins.
-fn assumed(world: &World<'_>, settings: &Settings) -> Vec<f64> {
-    let mut own = vec![0.0; world.clusters().len()];
-    for list in world.lists().iter().filter(|list| !list.clusters().is_empty()) {
-        own[list.cluster(0)] += list.weight();
+/// Returns each list's rate to assume without reports. Operators size clusters for their nearest clients, so
+/// all lists with the same first cluster together demand the assumed fraction of its full capacity, even
+/// while part of it is down. The rates therefore do not depend on when the balancer starts.
+fn assumed_rates(input: &BalanceInput<'_>, config: &BalanceConfig) -> Vec<f64> {
+    let mut home_weight = vec![0.0; input.clusters().len()];
+    for list in input.lists().iter().filter(|list| !list.clusters().is_empty()) {
+        home_weight[list.cluster_at(0)] += list.weight();
     }
-    let rate = |list: &List<'_>| match list.clusters() {
+    let rate = |list: &WeightedList<'_>| match list.clusters() {
         [] => 0.0,
-        _ if own[list.cluster(0)] > 0.0 => {
-            settings.assumed * world.clusters()[list.cluster(0)].nominal() / own[list.cluster(0)]
+        _ if home_weight[list.cluster_at(0)] > 0.0 => {
+            config.assumed_utilization * input.clusters()[list.cluster_at(0)].nominal_capacity()
+                / home_weight[list.cluster_at(0)]
         }
         _ => 0.0,
     };
-    world.lists().iter().map(rate).collect()
+    input.lists().iter().map(rate).collect()
 }
 
-/// Calls `tell` with list, cluster and share for the current location of each list's clients. Skips lists without weight.
-fn whereabouts(
-    world: &World<'_>,
-    lives: &[Option<Box<Life>>],
-    follow: Duration,
+/// Calls `visit(list, cluster, fraction)` for each cluster that currently serves a fraction of a list's
+/// clients. Skips lists without weight.
+fn for_each_client_fraction(
+    input: &BalanceInput<'_>,
+    placements: &[Option<Box<SlotPlacement>>],
+    follow_time: Duration,
     now_ms: u64,
-    mut tell: impl FnMut(usize, usize, f64),
+    mut visit: impl FnMut(usize, usize, f64),
 ) {
-    for (number, (list, life)) in world.lists().iter().zip(lives).enumerate() {
+    for (index, (list, placement)) in input.lists().iter().zip(placements).enumerate() {
         if list.clusters().is_empty() || list.weight() == 0.0 {
             continue;
         }
-        match life {
-            None => tell(number, list.cluster(0), 1.0),
-            Some(life) => life.whereabouts(now_ms, follow, |rank, slots| {
-                tell(number, list.cluster(rank), slots / f64::from(SLOTS));
+        match placement {
+            None => visit(index, list.cluster_at(0), 1.0),
+            Some(placement) => placement.for_each_occupied_rank(now_ms, follow_time, |rank, slots| {
+                visit(index, list.cluster_at(rank), slots / f64::from(SLOTS));
             }),
         }
     }
@@ -252,44 +278,50 @@ fn whereabouts(
 mod tests {
     use super::*;
     use crate::places::cluster::ClusterId;
-    use crate::steering::balance::world::Report;
+    use crate::steering::balance::input::UtilizationReport;
 
     const IDS: [ClusterId; 2] = [ClusterId(0), ClusterId(1)];
 
-    /// A world with one list of weight 1, whose home is the first of these clusters.
-    fn world<T>(clusters: &[Cluster<'_>], to: impl FnOnce(&World<'_>) -> T) -> T {
-        let lists = [List::new(&IDS, &[1.0, 2.0], 1.0, 0).unwrap()];
-        to(&World::new(&lists, clusters).unwrap())
+    /// Calls `f` with an input that has one list of weight 1, whose home is the first of `clusters`.
+    fn with_input<T>(clusters: &[ClusterCapacity<'_>], f: impl FnOnce(&BalanceInput<'_>) -> T) -> T {
+        let lists = [WeightedList::new(&IDS, &[1.0, 2.0], 1.0, 0).unwrap()];
+        f(&BalanceInput::new(&lists, clusters).unwrap())
     }
 
-    fn cluster(share: f64, report: Option<Report>) -> Cluster<'static> {
-        Cluster::new(50.0, &[u64::MAX], report).unwrap().in_part(share)
+    fn test_cluster(available: f64, report: Option<UtilizationReport>) -> ClusterCapacity<'static> {
+        ClusterCapacity::new(50.0, &[u64::MAX], report).unwrap().with_available_fraction(available)
     }
 
     #[test]
-    fn what_is_assumed_does_not_rest_on_what_is_up_nor_on_clusters_of_nobody() {
-        let new =
-            |clusters: &[Cluster<'_>]| world(clusters, |world| Demand::new(world, &Settings::default(), 0));
-        let unused = Cluster::new(1e6, &[], None).unwrap();
-        let assumed = [new(&[cluster(1.0, None); 2]), new(&[cluster(0.5, None), cluster(0.0, None), unused])];
+    fn assumed_rates_ignore_availability_and_unused_clusters() {
+        let estimator = |clusters: &[ClusterCapacity<'_>]| {
+            with_input(clusters, |input| DemandEstimator::new(input, &BalanceConfig::default(), 0))
+        };
+        let unused = ClusterCapacity::new(1e6, &[], None).unwrap();
+        let assumed = [
+            estimator(&[test_cluster(1.0, None); 2]),
+            estimator(&[test_cluster(0.5, None), test_cluster(0.0, None), unused]),
+        ];
         assert_eq!(assumed.map(|demand| demand.rates), [[30.0], [30.0]]);
     }
 
     #[test]
-    fn a_report_is_heard_once_and_less_sooner_after_the_last() {
-        let settings = Settings::default();
-        let mut demand = world(&[cluster(1.0, None); 2], |world| Demand::new(world, &settings, 0));
-        let mut at = |s: u64, age_s: u64| {
-            let report = Report { used: 9.0, age: Duration::from_secs(age_s) };
-            world(&[cluster(1.0, Some(report)), cluster(1.0, None)], |world| {
-                demand.learn(world, &[None], &settings, s * 1000, Duration::from_secs(1));
+    fn report_is_applied_once_and_weighted_by_time_since_the_last() {
+        let config = BalanceConfig::default();
+        let mut demand =
+            with_input(&[test_cluster(1.0, None); 2], |input| DemandEstimator::new(input, &config, 0));
+        let mut rate_at = |now_secs: u64, age_secs: u64| {
+            let report = UtilizationReport { utilization: 9.0, age: Duration::from_secs(age_secs) };
+            with_input(&[test_cluster(1.0, Some(report)), test_cluster(1.0, None)], |input| {
+                demand.update_from_reports(input, &[None], &config, now_secs * 1000, Duration::from_secs(1));
             });
             demand.rates[0]
         };
-        // It reports nine times its capacity, but only twice the expected load is believed, with a weight of 15 / (15 + 30).
-        let first = at(15, 0);
+        // The cluster reports nine times its capacity. That is clamped to twice the expected load, with a
+        // gain of 15 / (15 + 30).
+        let first = rate_at(15, 0);
         assert!((first - 30.0 * (1.0 + 1.0 / 3.0)).abs() < 1e-9, "{first}");
-        assert_eq!((at(16, 1), at(40, 25)), (first, first), "the same rates");
-        assert!(at(45, 0) > first);
+        assert_eq!((rate_at(16, 1), rate_at(40, 25)), (first, first), "the same rates");
+        assert!(rate_at(45, 0) > first);
     }
 }

@@ -1,30 +1,33 @@
-//! Load balancing: divides clients among clusters by capacity, so that nobody goes to a full cluster while another one
-//! has room.
+//! Load balancing: distributes clients among clusters by capacity, so that no client goes to a full cluster
+//! while another has spare capacity.
 //!
 //! ```text
-//! world     what is known of lists and clusters now
-//! settings  marks and times
-//! demand    reports of load -> what each list's clients ask for
-//! life      for each list with moved slots: the rank of each slot, when it moved, and whether load sent it away
-//! ground    parcels (slots of one list that may move to the same clusters), and the load that they put on clusters
-//! classes   slots that are open to the same clusters
-//! fair      how full each cluster must be where total capacity is short
-//! auction   full clusters count as farther, until none exceeds its limit
-//! nearer    moves slots back home, or to a cheaper cluster
-//! steps     Balance: all of it once a second -> Table
-//! table     (list, slot) -> the rank at which its choice begins; and a summary for operators
+//! input           the current ranked lists, clusters and load reports
+//! settings        watermarks and timing
+//! demand          load reports -> the demand of each list's clients
+//! slot_state      per list with moved slots: each slot's rank, when it moved, and whether it was shed
+//! working_state   slot groups (slots of one list that may move to the same clusters) and the resulting load
+//! slot_classes    sets of slots that are open at the same clusters
+//! fair_share      the utilization of each cluster when total capacity is insufficient
+//! auction         raises the price of full clusters until none exceeds its limit
+//! move_back       moves slots back home, or to a cheaper cluster
+//! balancer        LoadBalancer: runs all of this once a second -> BalanceTable
+//! output          (list, slot) -> the rank where selection starts, and a summary for operators
 //! ```
 //!
-//! Uses no clock, and only `+ - × ÷`, so that nameservers with the same input make the same table.
+//! The *home* of a list's clients is its first cluster (rank 0).
+//!
+//! This module reads no clock and uses only `+ - × ÷`, so nameservers with the same input compute the same
+//! table.
 
 mod auction;
-mod classes;
+pub mod balancer;
 mod demand;
-mod fair;
-mod ground;
-mod life;
-mod nearer;
+mod fair_share;
+pub mod input;
+mod move_back;
+pub mod output;
 pub mod settings;
-pub mod steps;
-pub mod table;
-pub mod world;
+mod slot_classes;
+mod slot_state;
+mod working_state;

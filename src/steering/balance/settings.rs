@@ -1,86 +1,89 @@
-//! Marks and times of load balancing.
+//! Watermarks and timing settings for load balancing.
 
 use std::time::Duration;
 
-/// How much farther a cluster at its high mark counts, in ms. Between the middle mark and the high one, it sheds clients who
-/// have another cluster within that difference. With 100 ms, viewers leave their continent only when it has no room left.
-pub const RAMP_MS: f64 = 100.0;
-/// How much better another cluster must be, in ms, for a slot to move between two that are not its home. A smaller gain is not
-/// worth a new connection.
-pub const STICK_MS: f64 = 5.0;
-/// The share of its own clients, by weight, that a cluster always keeps, so that false load reports cannot empty a region.
-pub const KEPT_MIN: f64 = 0.25;
-/// The share of a cluster's load that may leave at once because of load. The same amount may leave again once clients have
-/// followed, so that reports show the effect before more clients go.
-pub const LEAVE_MAX: f64 = 0.125;
+/// The price of a cluster at its high watermark, in ms. Between the middle and high watermarks, a cluster
+/// sheds clients that have an alternative within this difference. With 100 ms, clients leave their continent
+/// only when it has no spare capacity.
+pub const HIGH_WATERMARK_PRICE_MS: f64 = 100.0;
+/// The minimum gain, in ms, for a slot to move between two clusters that are not its home. A smaller gain is
+/// not worth a new connection.
+pub const STICKINESS_MS: f64 = 5.0;
+/// The fraction of its home clients, by weight, that a cluster always retains, so that false load reports
+/// cannot empty a region.
+pub const MIN_RETAINED_FRACTION: f64 = 0.25;
+/// The fraction of its load that a cluster may shed at once. It may shed as much again after clients have
+/// followed, so that reports show the effect before more clients move.
+pub const MAX_SHED_FRACTION: f64 = 0.125;
 
-/// Load limits of clusters, as shares of their capacity: 0 < low <= high <= 1.
+/// Load thresholds as fractions of a cluster's capacity: 0 < low <= high <= 1.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Marks {
+pub struct LoadWatermarks {
     low: f64,
     high: f64,
 }
 
-impl Marks {
-    /// `None` unless 0 < low <= high <= 1.
-    pub fn new(low: f64, high: f64) -> Option<Marks> {
-        (0.0 < low && low <= high && high <= 1.0).then_some(Marks { low, high })
+impl LoadWatermarks {
+    /// Returns `None` unless 0 < low <= high <= 1.
+    pub fn new(low: f64, high: f64) -> Option<LoadWatermarks> {
+        (0.0 < low && low <= high && high <= 1.0).then_some(LoadWatermarks { low, high })
     }
 
-    /// Below this load, a cluster takes back the clients that it shed.
+    /// Returns the low watermark. Below it, a cluster takes back the clients that it shed.
     pub fn low(&self) -> f64 {
         self.low
     }
 
-    /// From this load on, a cluster sheds the clients who lose least, and takes others only where their alternatives are much
-    /// farther.
+    /// Returns the midpoint of the two watermarks. From this load up, a cluster sheds the clients that lose
+    /// least, and accepts others only if their alternatives are much farther.
     pub fn middle(&self) -> f64 {
         f64::midpoint(self.low, self.high)
     }
 
-    /// The limit: a cluster exceeds it only if no other one has room.
+    /// Returns the high watermark. A cluster exceeds it only if no other cluster has spare capacity.
     pub fn high(&self) -> f64 {
         self.high
     }
 }
 
-impl Default for Marks {
-    fn default() -> Marks {
-        Marks { low: 0.8, high: 0.95 }
+impl Default for LoadWatermarks {
+    fn default() -> LoadWatermarks {
+        LoadWatermarks { low: 0.8, high: 0.95 }
     }
 }
 
 /// The operator's settings for load balancing.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Settings {
-    /// The load limits; default 0.8 and 0.95. Lower both where load rises faster than clients follow.
-    pub marks: Marks,
-    /// The share of its capacity that a cluster's own clients count as using while it sends no reports; above 0, at most 1, default
-    /// 0.6. It limits how many clients of full clusters such a cluster takes.
-    pub assumed: f64,
-    /// How long a slot stays after any move, unless its cluster closes; at least `follow`, default 60 s.
-    pub hold: Duration,
-    /// How long clients take to follow a change: the TTL, plus the time for which they keep their connections; default 30 s.
-    /// Turn it up where the load of clusters falls below `low` right after they shed.
-    pub follow: Duration,
+pub struct BalanceConfig {
+    /// The load thresholds; default 0.8 and 0.95. Lower both if load rises faster than clients follow a move.
+    pub watermarks: LoadWatermarks,
+    /// The fraction of its capacity that a cluster's home clients are assumed to use while it sends no
+    /// reports; above 0, at most 1, default 0.6. This limits how many shed clients such a cluster accepts.
+    pub assumed_utilization: f64,
+    /// How long a slot stays after any move, unless its cluster closes; at least `follow_time`, default 60 s.
+    pub hold_time: Duration,
+    /// How long clients take to follow a change: the TTL plus the lifetime of their connections; default 30
+    /// s. Increase this if load falls below the low watermark right after shedding.
+    pub follow_time: Duration,
     /// The time constant of the moving average over reports; default 30 s.
     pub damping: Duration,
-    /// The greatest age of a report; at least twice the interval between reports, default 30 s.
-    pub expiry: Duration,
-    /// How long learnt demand is kept after reports end; default 10 min. After that, load is assumed as if there had been none.
-    pub memory: Duration,
+    /// The maximum age of a report; at least twice the reporting interval, default 30 s.
+    pub report_expiry: Duration,
+    /// How long learned demand is retained after reports stop; default 10 min. After that, the assumed load
+    /// applies again.
+    pub demand_retention: Duration,
 }
 
-impl Default for Settings {
-    fn default() -> Settings {
-        Settings {
-            marks: Marks::default(),
-            assumed: 0.6,
-            hold: Duration::from_secs(60),
-            follow: Duration::from_secs(30),
+impl Default for BalanceConfig {
+    fn default() -> BalanceConfig {
+        BalanceConfig {
+            watermarks: LoadWatermarks::default(),
+            assumed_utilization: 0.6,
+            hold_time: Duration::from_secs(60),
+            follow_time: Duration::from_secs(30),
             damping: Duration::from_secs(30),
-            expiry: Duration::from_secs(30),
-            memory: Duration::from_secs(600),
+            report_expiry: Duration::from_secs(30),
+            demand_retention: Duration::from_secs(600),
         }
     }
 }
@@ -90,10 +93,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_are_shares_in_order() {
-        assert!(Marks::new(0.8, 0.95).is_some() && Marks::new(1.0, 1.0).is_some());
+    fn watermarks_must_be_ordered_fractions() {
+        assert!(LoadWatermarks::new(0.8, 0.95).is_some() && LoadWatermarks::new(1.0, 1.0).is_some());
         for (low, high) in [(0.0, 0.5), (0.9, 0.8), (0.8, 1.1), (f64::NAN, 0.9), (0.5, f64::NAN)] {
-            assert!(Marks::new(low, high).is_none(), "{low} {high}");
+            assert!(LoadWatermarks::new(low, high).is_none(), "{low} {high}");
         }
     }
 }

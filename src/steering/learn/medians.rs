@@ -1,48 +1,54 @@
-//! Medians of votes.
+//! Weighted medians and quantiles of RTT values.
 
 use std::collections::BTreeMap;
 
-use super::ground::Carrier;
+use super::regions::CarrierAsn;
 
 /// A value in ms, and its weight.
-pub(super) type Weighted = (f32, f32);
+pub(super) type WeightedMs = (f32, f32);
 
-/// The value below which `part` of the weight lies; of two such values, their mean. 0 where there are none.
-pub(super) fn quantile(votes: &mut [Weighted], part: f64) -> f32 {
-    votes.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
-    let below = votes.iter().map(|vote| f64::from(vote.1)).sum::<f64>() * part;
-    // Weights are fractions, whose sums may be off by their last digits.
-    let hair = below * 1e-7;
+/// Returns the value below which `fraction` of the total weight lies, or the mean if two values qualify.
+/// Returns 0 if `values` is empty. Sorts `values`.
+pub(super) fn weighted_quantile(values: &mut [WeightedMs], fraction: f64) -> f32 {
+    values.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
+    let threshold = values.iter().map(|value| f64::from(value.1)).sum::<f64>() * fraction;
+    // Weights are fractions, so their sums have rounding errors.
+    let epsilon = threshold * 1e-7;
     let mut sum = 0.0;
-    let mut reaches = votes.iter().map(|vote| {
-        sum += f64::from(vote.1);
-        (vote.0, sum)
+    let mut cumulative = values.iter().map(|value| {
+        sum += f64::from(value.1);
+        (value.0, sum)
     });
-    let Some((low, at_low)) = reaches.find(|(_, sum)| *sum >= below - hair) else { return 0.0 };
-    let high = if at_low <= below + hair { reaches.next().map_or(low, |next| next.0) } else { low };
+    let Some((low, low_sum)) = cumulative.find(|(_, sum)| *sum >= threshold - epsilon) else { return 0.0 };
+    let high =
+        if low_sum <= threshold + epsilon { cumulative.next().map_or(low, |next| next.0) } else { low };
     f32::midpoint(low, high)
 }
 
-/// The median; 0 where there are no values.
+/// Returns the median, or 0 if there are no values.
 pub(super) fn median(values: impl Iterator<Item = f32>) -> f32 {
-    quantile(&mut values.map(|value| (value, 1.0)).collect::<Vec<_>>(), 0.5)
+    weighted_quantile(&mut values.map(|value| (value, 1.0)).collect::<Vec<_>>(), 0.5)
 }
 
-/// The value that `part` of the others do not exceed, rounded down to one of the values; 0 where there are none.
-pub(super) fn lower(values: impl Iterator<Item = f32>, part: f64) -> f32 {
+/// Returns the quantile at `fraction`, rounded down to one of the values, or 0 if there are none.
+pub(super) fn lower_quantile(values: impl Iterator<Item = f32>, fraction: f64) -> f32 {
     let mut values: Vec<f32> = values.collect();
     let Some(last) = values.len().checked_sub(1) else { return 0.0 };
-    *values.select_nth_unstable_by((last as f64 * part) as usize, f32::total_cmp).1
+    *values.select_nth_unstable_by((last as f64 * fraction) as usize, f32::total_cmp).1
 }
 
-/// The median of networks' votes and of `besides`, which weighs one vote. The `n` networks of a carrier weigh √n together: they share their
-/// routes, so that one large carrier's detour must not count as everybody's.
-pub(super) fn of_networks(votes: impl Iterator<Item = (Carrier, f32)> + Clone, besides: f32) -> f32 {
-    let mut counts: BTreeMap<Carrier, u32> = BTreeMap::new();
-    votes.clone().for_each(|(carrier, _)| *counts.entry(carrier).or_default() += 1);
-    let weight = |carrier: Carrier| carrier.map_or(1.0, |_| (counts[&carrier] as f32).sqrt().recip());
-    let weighted = votes.map(|(carrier, ms)| (ms, weight(carrier))).chain([(besides, 1.0)]);
-    quantile(&mut weighted.collect::<Vec<_>>(), 0.5)
+/// Returns the weighted median of one value per network and of `prior`, which has weight 1. A carrier's `n`
+/// networks have a total weight of √n: they share routes, so one large carrier's detour must not dominate the
+/// result.
+pub(super) fn carrier_weighted_median(
+    values: impl Iterator<Item = (CarrierAsn, f32)> + Clone,
+    prior: f32,
+) -> f32 {
+    let mut counts: BTreeMap<CarrierAsn, u32> = BTreeMap::new();
+    values.clone().for_each(|(carrier, _)| *counts.entry(carrier).or_default() += 1);
+    let weight = |carrier: CarrierAsn| carrier.map_or(1.0, |_| (counts[&carrier] as f32).sqrt().recip());
+    let weighted = values.map(|(carrier, ms)| (ms, weight(carrier))).chain([(prior, 1.0)]);
+    weighted_quantile(&mut weighted.collect::<Vec<_>>(), 0.5)
 }
 
 #[cfg(test)]
@@ -52,8 +58,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_of_the_weight_lies_on_each_side() {
-        let median = |votes: &[Weighted]| quantile(&mut votes.to_vec(), 0.5);
+    fn weighted_median_splits_the_weight_in_half() {
+        let median = |values: &[WeightedMs]| weighted_quantile(&mut values.to_vec(), 0.5);
         assert_eq!(median(&[(7.0, 0.1)]), 7.0);
         assert_eq!(median(&[(9.0, 1.0), (1.0, 1.0)]), 5.0);
         assert_eq!(median(&[(9.0, 1.0), (1.0, 1.0), (2.0, 1.0)]), 2.0);
@@ -64,10 +70,10 @@ mod tests {
 
     #[test]
     fn one_large_carrier_does_not_outvote_several_small_ones() {
-        let votes = |large: Carrier| {
+        let median_with = |large: CarrierAsn| {
             let small = (2..6).map(|asn| (NonZeroU32::new(asn), 1.0));
-            of_networks(small.chain([(large, 80.0); 16]), 1.0)
+            carrier_weighted_median(small.chain([(large, 80.0); 16]), 1.0)
         };
-        assert_eq!((votes(NonZeroU32::new(1)), votes(None)), (1.0, 80.0));
+        assert_eq!((median_with(NonZeroU32::new(1)), median_with(None)), (1.0, 80.0));
     }
 }

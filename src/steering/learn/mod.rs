@@ -1,74 +1,81 @@
-//! Learns a table of round-trip times from those that clusters measured to their clients.
+//! Learns an RTT table from the round-trip times that clusters measured to their clients.
 //!
 //! ```text
-//! samples   address, cluster, time -> the fastest time of each network to each cluster, and the samples of the last hours
-//! ground    the country, cell and carrier of a network; the cells in which a country and its carriers have clients
-//! votes     a network's fastest time, less what its distance suggests; networks whose times contradict their place have no votes
-//! usual     votes -> corrections for each country, cell and carrier
-//! present   the samples of the last hours -> how much longer than usual routes take now
-//! rows      distance + correction + rise -> the rows of the table
+//! samples        address, cluster, RTT -> each network's minimum RTT to each cluster, and recent samples
+//! regions        a network's country, grid cell and carrier; the cells where a country and its carriers have clients
+//! residuals      a network's minimum RTT minus the distance estimate; skips RTTs that contradict the location
+//! baseline       residuals -> corrections for each country, grid cell and carrier
+//! recent_delay   recent samples -> how much slower than the baseline routes are now
+//! table_rows     distance estimate + correction + recent delay -> the rows of the table
 //! ```
 //!
-//! Networks that never sent a sample get the times of their neighbours. Medians keep liars out, and a network's fastest time has neither
-//! queues nor a full cluster in it.
+//! Networks without samples get the RTTs of their neighbors. Medians filter out false samples, and a
+//! network's minimum RTT includes neither queuing delay nor cluster overload.
 
-mod ground;
+mod baseline;
 mod medians;
-mod present;
-mod rows;
+mod recent_delay;
+mod regions;
+mod residuals;
+mod sampled_set;
 pub mod samples;
-mod thinned;
-mod usual;
-mod votes;
+mod table_rows;
 
-use self::ground::Ground;
-use self::samples::Samples;
-use self::votes::Votes;
+use self::regions::ClientGrid;
+use self::residuals::RttResiduals;
+use self::samples::SampleCollector;
 use crate::places::cluster::{ClusterId, Inventory};
 use crate::places::geo::location_table::LocationTable;
-use crate::steering::rules::Rtt;
+use crate::steering::rules::RttRow;
 
-/// What samples teach.
+/// The result of learning: the table and statistics about its input.
 #[derive(Debug, Default, PartialEq)]
-pub struct Lesson {
-    /// The rows of the table, in the order in which they are written.
-    pub rows: Vec<Rtt>,
-    /// What became of the samples.
-    pub account: Account,
+pub struct LearnedRttTable {
+    /// The rows of the table, in output order.
+    pub rows: Vec<RttRow>,
+    /// Statistics about how the samples were used.
+    pub stats: LearnStats,
 }
 
-/// What became of the samples.
+/// Statistics about how the samples were used.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Account {
-    /// Networks whose times count.
+pub struct LearnStats {
+    /// The number of networks whose RTTs were used.
     pub networks: usize,
-    /// Of how many networks one was looked at, since all would not fit into memory; a power of 2.
-    pub one_of: u64,
-    /// Networks that no source places.
-    pub unplaced: usize,
-    /// Networks that lie, or are elsewhere than the sources say: a time of theirs is shorter than light takes.
-    pub elsewhere: usize,
-    /// Clusters most of whose times are shorter than light takes: they are measured to a proxy, not to clients.
+    /// One in this many networks was sampled, to limit memory; a power of 2.
+    pub sampling_interval: u64,
+    /// The number of networks without a location.
+    pub unlocated: usize,
+    /// The number of networks with an RTT below the speed-of-light bound. Either their samples or their
+    /// location is wrong.
+    pub implausible: usize,
+    /// Clusters where most RTTs are below the speed-of-light bound. They measure the RTT to a proxy, not to
+    /// clients.
     pub proxied: Vec<ClusterId>,
-    /// Countries with networks that count.
+    /// The number of countries that have usable networks.
     pub countries: usize,
-    /// Routes of countries, cells and carriers that take longer now than usual.
-    pub risen: usize,
-    /// Rows beyond the greatest size of a table, which are left out.
-    pub left_out: usize,
+    /// The number of country, grid cell and carrier routes that are currently slower than their baseline.
+    pub slowed_routes: usize,
+    /// The number of rows dropped because the table reached its maximum size.
+    pub dropped_rows: usize,
 }
 
-/// Learns a table of at most `rows_max` rows.
-pub fn learn(samples: Samples, places: &LocationTable, inventory: &Inventory, rows_max: usize) -> Lesson {
-    let samples = samples.settled();
-    let mut account = Account { one_of: samples.one_of, ..Account::default() };
-    let (votes, excesses) = Votes::new(samples, places, inventory, &mut account);
-    let rises = present::rises(excesses, &votes);
-    account.risen = rises.0.values().filter(|rise| rise.ms > 0.0).count();
-    let usual = usual::corrections(votes);
-    account.countries = usual.countries.len();
-    let mut rows = rows::rows(&usual, &rises, &Ground::new(places), inventory);
-    account.left_out = rows.len().saturating_sub(rows_max);
-    rows.truncate(rows_max);
-    Lesson { rows, account }
+/// Learns an RTT table of at most `max_rows` rows from `samples`.
+pub fn learn_rtt_table(
+    samples: SampleCollector,
+    locations: &LocationTable,
+    inventory: &Inventory,
+    max_rows: usize,
+) -> LearnedRttTable {
+    let samples = samples.finish();
+    let mut stats = LearnStats { sampling_interval: samples.sampling_interval, ..LearnStats::default() };
+    let (residuals, excesses) = RttResiduals::new(samples, locations, inventory, &mut stats);
+    let delays = recent_delay::estimate_recent_delays(excesses, &residuals);
+    stats.slowed_routes = delays.0.values().filter(|delay| delay.ms > 0.0).count();
+    let baseline = baseline::compute_baseline(residuals);
+    stats.countries = baseline.countries.len();
+    let mut rows = table_rows::build_rows(&baseline, &delays, &ClientGrid::new(locations), inventory);
+    stats.dropped_rows = rows.len().saturating_sub(max_rows);
+    rows.truncate(max_rows);
+    LearnedRttTable { rows, stats }
 }

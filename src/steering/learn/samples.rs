@@ -1,189 +1,209 @@
-//! The samples of logs, in bounded memory.
+//! Collects RTT samples from logs in bounded memory.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::thinned::{Item, Thinned, mixed};
+use super::sampled_set::{SampledItem, SampledSet, splitmix64};
 use crate::places::cluster::{CLUSTERS_MAX, ClusterId};
-use crate::steering::client::plain;
+use crate::steering::client::unwrap_embedded_ipv4;
 
-/// The bits of a cluster in a [`Pair`].
+/// The number of bits for the cluster in a [`RouteKey`].
 const CLUSTER_BITS: u32 = CLUSTERS_MAX.next_power_of_two().ilog2();
-/// The bit of a [`Network`] that marks IPv6.
-const V6: u64 = 1 << 48;
-/// For how many times `--recent` samples are kept. A route that few viewers measure is judged by samples that old.
-pub(super) const LOOK_BACK: u32 = 4;
+/// The bit of a [`SampleNetwork`] that marks IPv6.
+const IPV6_FLAG: u64 = 1 << 48;
+/// How many `--recent` windows of samples are retained. A route that few clients measure is evaluated with
+/// samples up to that old.
+pub(super) const LOOKBACK_WINDOWS: u32 = 4;
 
-/// How much is kept; beyond it, half goes.
+/// Limits on the retained samples. When one is exceeded, half of the samples are dropped.
 #[derive(Clone, Copy, Debug)]
-struct Bounds {
+struct SampleLimits {
     networks: usize,
-    /// Pairs of network and cluster, 12 octets each.
+    /// Pairs of network and cluster, 12 bytes each.
     pairs: usize,
-    /// Samples of each span of `--recent`, and of all times, 16 octets each.
-    timed: usize,
+    /// Timestamped samples per `--recent` window, and overall; 16 bytes each.
+    timed_samples: usize,
 }
 
-/// Keeps `learn` within 100 MB.
-const BOUNDS: Bounds = Bounds { networks: 1 << 20, pairs: 3_200_000, timed: 100_000 };
+/// Keeps `steerdns learn` within 100 MB.
+const DEFAULT_LIMITS: SampleLimits =
+    SampleLimits { networks: 1 << 20, pairs: 3_200_000, timed_samples: 100_000 };
 
-/// A network that votes: a /24 or /48. The rest of an address is cut as it is read.
+/// A client network: a /24 or /48. The rest of the address is discarded on input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Network(u64);
+pub(super) struct SampleNetwork(u64);
 
-impl Network {
-    fn of(address: IpAddr) -> Network {
-        match plain(address) {
-            IpAddr::V4(v4) => Network(u64::from(u32::from(v4) >> 8)),
-            IpAddr::V6(v6) => Network(V6 | (u128::from(v6) >> 80) as u64),
+impl SampleNetwork {
+    fn from_address(address: IpAddr) -> SampleNetwork {
+        match unwrap_embedded_ipv4(address) {
+            IpAddr::V4(v4) => SampleNetwork(u64::from(u32::from(v4) >> 8)),
+            IpAddr::V6(v6) => SampleNetwork(IPV6_FLAG | (u128::from(v6) >> 80) as u64),
         }
     }
 
-    /// The first address.
-    pub(super) fn address(self) -> IpAddr {
-        match self.0 & V6 {
+    /// Returns the network's first address.
+    pub(super) fn first_address(self) -> IpAddr {
+        match self.0 & IPV6_FLAG {
             0 => Ipv4Addr::from((self.0 as u32) << 8).into(),
-            _ => Ipv6Addr::from(u128::from(self.0 & (V6 - 1)) << 80).into(),
+            _ => Ipv6Addr::from(u128::from(self.0 & (IPV6_FLAG - 1)) << 80).into(),
         }
     }
 }
 
-/// A network and a cluster in 8 octets, which need no alignment to 8.
+/// A network and a cluster, packed into 8 bytes that do not need 8-byte alignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Pair {
+pub(super) struct RouteKey {
     high: u32,
     low: u32,
 }
 
-impl Pair {
-    fn new(network: Network, cluster: ClusterId) -> Pair {
+impl RouteKey {
+    fn new(network: SampleNetwork, cluster: ClusterId) -> RouteKey {
         let key = network.0 << CLUSTER_BITS | u64::from(cluster.0);
-        Pair { high: (key >> 32) as u32, low: key as u32 }
+        RouteKey { high: (key >> 32) as u32, low: key as u32 }
     }
 
-    fn key(self) -> u64 {
+    fn to_u64(self) -> u64 {
         u64::from(self.high) << 32 | u64::from(self.low)
     }
 
-    pub(super) fn network(self) -> Network {
-        Network(self.key() >> CLUSTER_BITS)
+    pub(super) fn network(self) -> SampleNetwork {
+        SampleNetwork(self.to_u64() >> CLUSTER_BITS)
     }
 
     pub(super) fn cluster(self) -> ClusterId {
-        ClusterId((self.key() & ((1 << CLUSTER_BITS) - 1)) as u16)
+        ClusterId((self.to_u64() & ((1 << CLUSTER_BITS) - 1)) as u16)
     }
 }
 
-/// The fastest time of a network to a cluster.
+/// The minimum RTT from a network to a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Fastest {
-    pub(super) pair: Pair,
-    pub(super) micros: u32,
+pub(super) struct MinRtt {
+    pub(super) route: RouteKey,
+    pub(super) rtt_micros: u32,
 }
 
-impl Item for Fastest {
-    fn covers(&self, slower: &Fastest) -> bool {
-        self.pair == slower.pair
+impl SampledItem for MinRtt {
+    fn supersedes(&self, slower: &MinRtt) -> bool {
+        self.route == slower.route
     }
 
-    fn lot(&self) -> u64 {
-        self.pair.network().0
+    fn sampling_key(&self) -> u64 {
+        self.route.network().0
     }
 }
 
-/// A sample that says when it was measured.
+/// An RTT sample with a timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Timed {
-    pub(super) pair: Pair,
-    pub(super) micros: u32,
-    /// In seconds since 1970.
-    pub(super) at: u32,
+pub(super) struct TimedSample {
+    pub(super) route: RouteKey,
+    pub(super) rtt_micros: u32,
+    /// Unix time, in seconds.
+    pub(super) timestamp: u32,
 }
 
-impl Item for Timed {
-    fn covers(&self, other: &Timed) -> bool {
+impl SampledItem for TimedSample {
+    fn supersedes(&self, other: &TimedSample) -> bool {
         self == other
     }
 
-    fn lot(&self) -> u64 {
-        mixed(self.pair.key()) ^ (u64::from(self.micros) << 32 | u64::from(self.at))
+    fn sampling_key(&self) -> u64 {
+        splitmix64(self.route.to_u64()) ^ (u64::from(self.rtt_micros) << 32 | u64::from(self.timestamp))
     }
 }
 
-/// Collects samples. Neither their order nor repeated ones matter.
+/// Collects RTT samples. The result does not depend on their order or on duplicates.
 #[derive(Debug)]
-pub struct Samples {
-    fastest: Thinned<Fastest>,
-    /// Samples of all times.
-    always: Thinned<Timed>,
-    /// Samples of the newest spans of `recent_s` since 1970. Each span is thinned by itself, so that one which is forgotten leaves no trace.
-    spans: BTreeMap<u32, Thinned<Timed>>,
-    recent_s: u32,
-    newest: u32,
-    bounds: Bounds,
+pub struct SampleCollector {
+    min_rtts: SampledSet<MinRtt>,
+    /// Timestamped samples of any age.
+    all_time: SampledSet<TimedSample>,
+    /// Samples of the newest windows, keyed by Unix time divided by `window_secs`. Each window is downsampled
+    /// separately, so a dropped window has no effect on the others.
+    windows: BTreeMap<u32, SampledSet<TimedSample>>,
+    window_secs: u32,
+    newest_timestamp: u32,
+    limits: SampleLimits,
 }
 
-/// All samples that matter, each list in ascending order of [`Pair`]s.
+/// The retained samples. Each list is sorted by [`RouteKey`].
 #[derive(Debug, PartialEq)]
-pub(super) struct Settled {
-    pub(super) fastest: Vec<Fastest>,
-    /// Of how many networks one is in `fastest`.
-    pub(super) one_of: u64,
-    /// A random choice of the samples before `recent_from`.
-    pub(super) past: Vec<Timed>,
-    /// The samples of the last [`LOOK_BACK`] spans, span after span.
-    pub(super) late: Vec<Timed>,
-    /// The first second of the present.
-    pub(super) recent_from: u32,
+pub(super) struct CollectedSamples {
+    pub(super) min_rtts: Vec<MinRtt>,
+    /// One in this many networks is in `min_rtts`.
+    pub(super) sampling_interval: u64,
+    /// A random subset of the samples before `window_start`.
+    pub(super) past: Vec<TimedSample>,
+    /// The samples of the last [`LOOKBACK_WINDOWS`] windows, one window after another.
+    pub(super) recent: Vec<TimedSample>,
+    /// The start of the current window, in Unix seconds.
+    pub(super) window_start: u32,
 }
 
-impl Samples {
-    /// No samples. The last `recent_s` seconds up to the newest sample are the present; 0: the present does not matter.
-    pub fn new(recent_s: u32) -> Samples {
-        Samples::within(recent_s, BOUNDS)
+impl SampleCollector {
+    /// Creates an empty collector. The current window is the last `window_secs` seconds up to the newest
+    /// sample; 0 disables the tracking of recent delay.
+    pub fn new(window_secs: u32) -> SampleCollector {
+        SampleCollector::with_limits(window_secs, DEFAULT_LIMITS)
     }
 
-    fn within(recent_s: u32, bounds: Bounds) -> Samples {
-        let fastest = Thinned::new(bounds.pairs, bounds.networks);
-        let always = Thinned::new(bounds.timed, bounds.timed);
-        Samples { fastest, always, spans: BTreeMap::new(), recent_s, newest: 0, bounds }
-    }
-
-    /// Adds a sample: the round-trip time in microseconds, and when it was measured, in seconds since 1970, if that is known.
-    pub fn add(&mut self, address: IpAddr, cluster: ClusterId, micros: u32, at: Option<u32>) {
-        let pair = Pair::new(Network::of(address), cluster);
-        self.fastest.add(Fastest { pair, micros });
-        let Some(at) = at else { return };
-        self.newest = self.newest.max(at);
-        let Some(span) = at.checked_div(self.recent_s) else { return };
-        let (timed, kept) = (Timed { pair, micros, at }, self.bounds.timed);
-        self.always.add(timed);
-        let oldest = (self.newest / self.recent_s).saturating_sub(LOOK_BACK);
-        if span >= oldest {
-            self.spans.entry(span).or_insert_with(|| Thinned::new(kept, kept)).add(timed);
-            self.spans.retain(|span, _| *span >= oldest);
+    fn with_limits(window_secs: u32, limits: SampleLimits) -> SampleCollector {
+        let min_rtts = SampledSet::new(limits.pairs, limits.networks);
+        let all_time = SampledSet::new(limits.timed_samples, limits.timed_samples);
+        SampleCollector {
+            min_rtts,
+            all_time,
+            windows: BTreeMap::new(),
+            window_secs,
+            newest_timestamp: 0,
+            limits,
         }
     }
 
-    /// When the newest sample was measured, in seconds since 1970; `None`: no sample says.
-    pub fn newest(&self) -> Option<u32> {
-        Some(self.newest).filter(|newest| *newest > 0)
+    /// Adds an RTT sample from `address` to `cluster`. `timestamp` is the time of measurement in Unix
+    /// seconds, if known.
+    pub fn add_sample(
+        &mut self,
+        address: IpAddr,
+        cluster: ClusterId,
+        rtt_micros: u32,
+        timestamp: Option<u32>,
+    ) {
+        let route = RouteKey::new(SampleNetwork::from_address(address), cluster);
+        self.min_rtts.insert(MinRtt { route, rtt_micros });
+        let Some(timestamp) = timestamp else { return };
+        self.newest_timestamp = self.newest_timestamp.max(timestamp);
+        let Some(window) = timestamp.checked_div(self.window_secs) else { return };
+        let (sample, limit) = (TimedSample { route, rtt_micros, timestamp }, self.limits.timed_samples);
+        self.all_time.insert(sample);
+        let oldest = (self.newest_timestamp / self.window_secs).saturating_sub(LOOKBACK_WINDOWS);
+        if window >= oldest {
+            self.windows.entry(window).or_insert_with(|| SampledSet::new(limit, limit)).insert(sample);
+            self.windows.retain(|window, _| *window >= oldest);
+        }
     }
 
-    pub(super) fn settled(self) -> Settled {
-        let (fastest, one_of) = self.fastest.settled();
-        let from =
-            |spans: u32| self.newest.saturating_add(1).saturating_sub(self.recent_s.saturating_mul(spans));
-        let (recent_from, late_from) = (from(1), from(LOOK_BACK));
-        let (mut past, _) = self.always.settled();
-        past.retain(|timed| timed.at < recent_from);
-        let late = self.spans.into_values().flat_map(|span| span.settled().0);
-        Settled {
-            fastest,
-            one_of,
+    /// Returns the Unix time of the newest sample, or `None` if no sample has a timestamp.
+    pub fn newest_timestamp(&self) -> Option<u32> {
+        Some(self.newest_timestamp).filter(|newest| *newest > 0)
+    }
+
+    /// Ends the collection and returns the retained samples, sorted and split into past and recent ones.
+    pub(super) fn finish(self) -> CollectedSamples {
+        let (min_rtts, sampling_interval) = self.min_rtts.finish();
+        let start_before = |windows: u32| {
+            self.newest_timestamp.saturating_add(1).saturating_sub(self.window_secs.saturating_mul(windows))
+        };
+        let (window_start, lookback_start) = (start_before(1), start_before(LOOKBACK_WINDOWS));
+        let (mut past, _) = self.all_time.finish();
+        past.retain(|sample| sample.timestamp < window_start);
+        let recent = self.windows.into_values().flat_map(|window| window.finish().0);
+        CollectedSamples {
+            min_rtts,
+            sampling_interval,
             past,
-            late: late.filter(|timed| timed.at >= late_from).collect(),
-            recent_from,
+            recent: recent.filter(|sample| sample.timestamp >= lookback_start).collect(),
+            window_start,
         }
     }
 }
@@ -193,29 +213,32 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn settled(samples: &[(IpAddr, u16, u32, u32)], bounds: Bounds) -> Settled {
-        let mut all = Samples::within(10, bounds);
-        for &(address, cluster, micros, at) in samples {
-            all.add(address, ClusterId(cluster), micros, Some(at));
+    fn collect_samples(samples: &[(IpAddr, u16, u32, u32)], limits: SampleLimits) -> CollectedSamples {
+        let mut collector = SampleCollector::with_limits(10, limits);
+        for &(address, cluster, rtt_micros, timestamp) in samples {
+            collector.add_sample(address, ClusterId(cluster), rtt_micros, Some(timestamp));
         }
-        all.settled()
+        collector.finish()
     }
 
     #[test]
-    fn a_network_keeps_its_fastest_time_and_its_late_samples() {
+    fn network_retains_minimum_rtt_and_recent_samples() {
         let v6 = "2001:db8:1:2::3".parse().unwrap();
         let mapped = "::ffff:192.0.2.9".parse().unwrap();
         let samples = [([192, 0, 2, 1].into(), 3, 9000, 10), (mapped, 3, 70_000, 200), (v6, 1023, 8000, 161)];
-        let all = settled(&samples, BOUNDS);
-        let fastest =
-            all.fastest.iter().map(|of| (of.pair.network().address(), of.pair.cluster().0, of.micros));
+        let collected = collect_samples(&samples, DEFAULT_LIMITS);
+        let min_rtts = collected
+            .min_rtts
+            .iter()
+            .map(|min| (min.route.network().first_address(), min.route.cluster().0, min.rtt_micros));
         assert_eq!(
-            fastest.collect::<Vec<_>>(),
+            min_rtts.collect::<Vec<_>>(),
             [([192, 0, 2, 0].into(), 3, 9000), ("2001:db8:1::".parse().unwrap(), 1023, 8000)]
         );
-        let times = |of: &[Timed]| of.iter().map(|timed| timed.at).collect::<Vec<_>>();
+        let timestamps =
+            |list: &[TimedSample]| list.iter().map(|sample| sample.timestamp).collect::<Vec<_>>();
         assert_eq!(
-            (times(&all.past), times(&all.late), all.recent_from),
+            (timestamps(&collected.past), timestamps(&collected.recent), collected.window_start),
             (vec![10, 161], vec![161, 200], 191)
         );
     }
@@ -223,19 +246,19 @@ mod tests {
     proptest! {
         // Neither order nor repetition matters, even where there are too many samples to keep all.
         #[test]
-        fn order_and_repetition_change_nothing(
+        fn result_is_independent_of_order_and_duplicates(
             samples in prop::collection::vec((any::<u8>(), 0..3u16, 1..50u32, 1..100u32), 1..200),
-            (networks, pairs, timed) in (5..100usize, 5..100usize, 2..20usize),
+            (networks, pairs, timed_samples) in (5..100usize, 5..100usize, 2..20usize),
         ) {
-            let bounds = Bounds { networks, pairs, timed };
+            let limits = SampleLimits { networks, pairs, timed_samples };
             let mut samples: Vec<_> =
-                samples.into_iter().map(|(network, cluster, micros, at)| (IpAddr::from([10, 0, network, 1]), cluster, micros, at)).collect();
-            let once = settled(&samples, bounds);
+                samples.into_iter().map(|(network, cluster, rtt_micros, timestamp)| (IpAddr::from([10, 0, network, 1]), cluster, rtt_micros, timestamp)).collect();
+            let once = collect_samples(&samples, limits);
             samples.extend(samples.clone());
             samples.sort_by_key(|sample| sample.3);
-            prop_assert_eq!(&once, &settled(&samples, bounds));
-            prop_assert!(once.fastest.len() <= pairs && once.late.len() <= 5 * timed);
-            prop_assert!(once.fastest.chunk_by(|a, b| a.lot() == b.lot()).count() <= networks);
+            prop_assert_eq!(&once, &collect_samples(&samples, limits));
+            prop_assert!(once.min_rtts.len() <= pairs && once.recent.len() <= 5 * timed_samples);
+            prop_assert!(once.min_rtts.chunk_by(|a, b| a.sampling_key() == b.sampling_key()).count() <= networks);
         }
     }
 }

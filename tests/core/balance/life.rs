@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use steerdns::steering::balance::settings::Settings;
-use steerdns::steering::balance::steps::Balance;
-use steerdns::steering::balance::table::Summary;
-use steerdns::steering::balance::world::Report;
+use steerdns::steering::balance::balancer::LoadBalancer;
+use steerdns::steering::balance::input::UtilizationReport;
+use steerdns::steering::balance::output::BalanceSummary;
+use steerdns::steering::balance::settings::BalanceConfig;
 
 use super::worlds::Made;
 
@@ -14,8 +14,8 @@ const DAY_S: f64 = 86_400.0;
 /// A simulated world.
 pub struct Life {
     pub made: Made,
-    pub balance: Balance,
-    settings: Settings,
+    pub balance: LoadBalancer,
+    settings: BalanceConfig,
     /// The average time that clients take to follow a table.
     ttl_s: f64,
     /// The peak demand of each list, in units of capacity.
@@ -42,12 +42,12 @@ pub struct Life {
     /// Moves that were caused by load alone.
     pub by_choice: usize,
     /// The last step.
-    pub last: Summary,
+    pub last: BalanceSummary,
 }
 
 impl Life {
     /// At their peaks all lists together would need `used` of the total capacity, but their days begin at different times.
-    pub fn new(made: Made, settings: Settings, used: f64, night: f64, ttl_s: f64) -> Life {
+    pub fn new(made: Made, settings: BalanceConfig, used: f64, night: f64, ttl_s: f64) -> Life {
         let per_weight = used * made.capacity() / made.weight();
         let peaks = made.lists.iter().map(|list| list.weight * per_weight).collect();
         let (lists, clusters) = (made.lists.len(), made.clusters.len());
@@ -60,7 +60,7 @@ impl Life {
             there[usize::from(list.clusters[0].0)] = 1.0;
         }
         Life {
-            balance: Balance::new(settings),
+            balance: LoadBalancer::new(settings),
             settings,
             ttl_s,
             peaks,
@@ -75,7 +75,7 @@ impl Life {
             moved: vec![[None; 64]; lists],
             restless: 0,
             by_choice: 0,
-            last: Summary::default(),
+            last: BalanceSummary::default(),
             made,
         }
     }
@@ -110,17 +110,17 @@ impl Life {
         let before = self.balance.table().clone();
         self.last = self.made.step(&mut self.balance, Duration::from_secs(self.step_s));
         for list in 0..self.made.lists.len() {
-            if before.row(list) == self.balance.table().row(list) {
+            if before.start_ranks(list) == self.balance.table().start_ranks(list) {
                 continue;
             }
             for slot in 0..64u8 {
-                let (was, is) = (before.first(list, slot), self.balance.table().first(list, slot));
+                let (was, is) = (before.start_rank(list, slot), self.balance.table().start_rank(list, slot));
                 if was == is {
                     continue;
                 }
                 let last = self.moved[list][usize::from(slot)].replace(self.now_s);
                 let had_to = !self.made.is_open(list, usize::from(was), slot);
-                let rested = last.is_none_or(|last| self.now_s - last >= self.settings.hold.as_secs());
+                let rested = last.is_none_or(|last| self.now_s - last >= self.settings.hold_time.as_secs());
                 self.restless += usize::from(!had_to && !rested);
                 self.by_choice += usize::from(!had_to);
             }
@@ -155,8 +155,10 @@ impl Life {
                 let used = self.lies[number].unwrap_or(loads[number] / (cluster.capacity * cluster.share));
                 self.reports[number] = is_up.then_some((self.now_s, used));
             }
-            cluster.report = self.reports[number]
-                .map(|(at_s, used)| Report { used, age: Duration::from_secs(self.now_s - at_s + 2) });
+            cluster.report = self.reports[number].map(|(at_s, used)| UtilizationReport {
+                utilization: used,
+                age: Duration::from_secs(self.now_s - at_s + 2),
+            });
         }
     }
 }

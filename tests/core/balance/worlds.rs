@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use steerdns::places::cluster::ClusterId;
-use steerdns::steering::balance::steps::Balance;
-use steerdns::steering::balance::table::{Summary, Table};
-use steerdns::steering::balance::world::{Cluster, List, Report, World};
+use steerdns::steering::balance::balancer::LoadBalancer;
+use steerdns::steering::balance::input::{BalanceInput, ClusterCapacity, UtilizationReport, WeightedList};
+use steerdns::steering::balance::output::{BalanceSummary, BalanceTable};
 
 use crate::support::dice::Dice;
 
@@ -28,7 +28,7 @@ pub struct MadeCluster {
     /// The share of it that is up.
     pub share: f64,
     pub open: Vec<u64>,
-    pub report: Option<Report>,
+    pub report: Option<UtilizationReport>,
 }
 
 /// A world that a test may change from step to step.
@@ -81,25 +81,27 @@ impl Made {
     }
 
     /// One step of a balance in this world.
-    pub fn step(&self, balance: &mut Balance, elapsed: Duration) -> Summary {
+    pub fn step(&self, balance: &mut LoadBalancer, elapsed: Duration) -> BalanceSummary {
         self.told(|world| balance.step(world, elapsed))
     }
 
     /// Passes the world to a function in the form that the balance takes.
-    pub fn told<T>(&self, to: impl FnOnce(&World<'_>) -> T) -> T {
-        let lists: Vec<List<'_>> = self
+    pub fn told<T>(&self, to: impl FnOnce(&BalanceInput<'_>) -> T) -> T {
+        let lists: Vec<WeightedList<'_>> = self
             .lists
             .iter()
-            .map(|list| List::new(&list.clusters, &list.costs_ms, list.weight, list.kind).unwrap())
+            .map(|list| WeightedList::new(&list.clusters, &list.costs_ms, list.weight, list.kind).unwrap())
             .collect();
-        let clusters: Vec<Cluster<'_>> = self
+        let clusters: Vec<ClusterCapacity<'_>> = self
             .clusters
             .iter()
             .map(|cluster| {
-                Cluster::new(cluster.capacity, &cluster.open, cluster.report).unwrap().in_part(cluster.share)
+                ClusterCapacity::new(cluster.capacity, &cluster.open, cluster.report)
+                    .unwrap()
+                    .with_available_fraction(cluster.share)
             })
             .collect();
-        to(&World::new(&lists, &clusters).unwrap())
+        to(&BalanceInput::new(&lists, &clusters).unwrap())
     }
 
     /// Whether the cluster at a rank is open to a slot of a list.
@@ -110,18 +112,18 @@ impl Made {
     }
 
     /// The rank that answers a query: the first open one from the table's rank down, or else from the top.
-    pub fn chosen(&self, table: &Table, list: usize, slot: u8) -> Option<usize> {
+    pub fn chosen(&self, table: &BalanceTable, list: usize, slot: u8) -> Option<usize> {
         let ranks = self.lists[list].clusters.len();
-        let first = usize::from(table.first(list, slot));
+        let first = usize::from(table.start_rank(list, slot));
         (0..ranks).map(|step| (first + step) % ranks).find(|&rank| self.is_open(list, rank, slot))
     }
 
     /// How many of a list's slots each cluster answers, as [`Made::chosen`] says: with masks, since simulated days ask this millions of times.
-    pub fn slots(&self, table: &Table, list: usize) -> impl Iterator<Item = (usize, f64)> {
+    pub fn slots(&self, table: &BalanceTable, list: usize) -> impl Iterator<Item = (usize, f64)> {
         let of = &self.lists[list];
         let ranks = of.clusters.len();
         let mut begin = vec![0u64; ranks];
-        match table.row(list) {
+        match table.start_ranks(list) {
             None => begin[0] = ALL,
             Some(row) => (0..)
                 .zip(row.iter())
@@ -143,7 +145,7 @@ impl Made {
     }
 
     /// The load of clusters under a table if each slot of a list has the demand `per_slot`.
-    pub fn loads(&self, table: &Table, per_slot: impl Fn(usize) -> f64) -> Vec<f64> {
+    pub fn loads(&self, table: &BalanceTable, per_slot: impl Fn(usize) -> f64) -> Vec<f64> {
         let mut loads = vec![0.0; self.clusters.len()];
         for list in 0..self.lists.len() {
             let per_slot = per_slot(list);
@@ -172,7 +174,7 @@ impl Made {
         for (cluster, load) in self.clusters.iter_mut().zip(loads) {
             let used = load / cluster.capacity;
             let is_up = cluster.open.iter().any(|&open| open != 0);
-            cluster.report = is_up.then_some(Report { used, age: Duration::ZERO });
+            cluster.report = is_up.then_some(UtilizationReport { utilization: used, age: Duration::ZERO });
         }
     }
 }

@@ -292,7 +292,7 @@ fn written_addresses_take_no_viewers_of_services_from_a_cluster_that_mostly_fail
     failing.iter().for_each(|target| world.fail_partly(target, 3));
     let pools = &world.snapshot.pools[usize::from(failing[0].cluster.0)].pools;
     let failing: Vec<_> = pools.iter().filter(|live| live.is_mostly_failing).collect();
-    let is_open = |live: &&LivePool| live.pool.takes(0);
+    let is_open = |live: &&LivePool| live.pool.accepts_slot(0);
     assert!(failing.first().is_some_and(is_open), "the last IPv4 nodes of a service stay");
 }
 

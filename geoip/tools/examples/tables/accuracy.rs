@@ -12,7 +12,7 @@ use steerdns::places::geo::embedded::BuiltinTable;
 use steerdns::places::geo::location::{GeoLocation, GeoPoint};
 use steerdns::places::geo::location_table::LocationTable;
 use steerdns::places::geo::region_table;
-use steerdns::steering::ranker::estimate_ms;
+use steerdns::steering::ranker::estimate_rtt_ms;
 
 use crate::clustering::Position;
 use crate::source::{Range, Source};
@@ -121,7 +121,7 @@ impl ClusterSet {
         let selected: Vec<GeoPoint> = found.iter().map(select).collect();
         means(pairs, |pair| {
             let km = truths[pair.truth].point?.distance_km(selected[pair.found]);
-            Some(estimate_ms(km) - estimate_ms(self.nearest_km[pair.truth]))
+            Some(estimate_rtt_ms(km) - estimate_rtt_ms(self.nearest_km[pair.truth]))
         })
     }
 }

@@ -8,7 +8,7 @@ use crate::files::issue::Issue;
 use crate::files::text::words::shown;
 use crate::places::geo::countries;
 use crate::places::geo::location::{Continent, Country, GeoPoint, Prefix, Subdivision};
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// The word that stands in place of a list of datacentres: the nearest one answers.
 const AUTO: &str = "auto";
@@ -29,8 +29,8 @@ enum Here {
 impl Here {
     /// The clients of the level. gdnsd finds a country only below the continent that the database gives it. So where the map has a country
     /// below an unusual continent, the rule asks for both.
-    fn from(self) -> From {
-        let mut from = From::default();
+    fn from(self) -> ClientMatch {
+        let mut from = ClientMatch::default();
         let is_elsewhere = |country, continent| countries::continent(country) != Some(continent);
         match self {
             Here::World => {}
@@ -80,12 +80,12 @@ pub(super) fn rules(
         reader.level(places, Here::World);
     }
     // Other clients get the nearest datacentre, or without coordinates the first of `datacenters` that is up.
-    if reader.rules.last().is_none_or(|last| last.from != From::default()) {
+    if reader.rules.last().is_none_or(|last| last.from != ClientMatch::default()) {
         let rule = match map.get("auto_dc_coords") {
-            Some(_) => reader.nearest(From::default()),
+            Some(_) => reader.nearest(ClientMatch::default()),
             None => {
                 let all = map.get("datacenters").map(Value::texts).unwrap_or_default();
-                Rule::ordered(From::default(), reader.ordered(&all))
+                Rule::ordered(ClientMatch::default(), reader.ordered(&all))
             }
         };
         reader.rules.push(rule);
@@ -183,7 +183,7 @@ impl Reader<'_> {
     }
 
     /// The nearest datacentre of those that have coordinates; behind them their secondary addresses.
-    fn nearest(&self, from: From) -> Rule {
+    fn nearest(&self, from: ClientMatch) -> Rule {
         let located = self.map.get("auto_dc_coords").map(Value::entries).unwrap_or_default();
         let all: Vec<Vec<usize>> =
             located.iter().map(|datacentre| (self.datacentres.sites)(&datacentre.key)).collect();
@@ -207,7 +207,7 @@ impl Reader<'_> {
         }
         found.sort_by_key(|(prefix, _)| (std::cmp::Reverse(prefix.prefix_len()), *prefix));
         for (prefix, sites) in found {
-            let rule = Rule::ordered(From { prefixes: vec![prefix], ..From::default() }, sites);
+            let rule = Rule::ordered(ClientMatch { prefixes: vec![prefix], ..ClientMatch::default() }, sites);
             match self.rules.last_mut().filter(|last| last.sites == rule.sites) {
                 Some(last) => last.from.prefixes.push(prefix),
                 None => self.rules.push(rule),

@@ -12,7 +12,7 @@ use crate::files::text::words::shown;
 use crate::health::check::CheckKind;
 use crate::places::geo::countries;
 use crate::places::geo::location::{Continent, Country, Prefix, Subdivision};
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// How often and how long providers probe: the defaults of Route 53, whatever the provider.
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -66,18 +66,18 @@ fn pools(mut service: Service, record: &Value, dynamic: &Value, remarks: &mut Ve
         let prefixes = subnets.map(Value::texts).unwrap_or_default().into_iter().filter_map(Prefix::parse);
         let prefixes: Vec<Prefix> = prefixes.collect();
         if !prefixes.is_empty() {
-            by_subnet.push(Rule::ordered(From { prefixes, ..From::default() }, sites.clone()));
+            by_subnet.push(Rule::ordered(ClientMatch { prefixes, ..ClientMatch::default() }, sites.clone()));
         }
         for geo in geos.map(Value::elements).unwrap_or_default() {
             by_place.extend(from(geo, remarks).map(|from| Rule::ordered(from, sites.clone())));
         }
         if subnets.or(geos).is_none() {
-            by_place.push(Rule::ordered(From::default(), sites));
+            by_place.push(Rule::ordered(ClientMatch::default(), sites));
         }
     }
     // Rules by subnet come before those by place, whatever their order in the file.
     service.rules = by_subnet.into_iter().chain(by_place).collect();
-    if service.rules.iter().all(|rule| rule.from != From::default()) {
+    if service.rules.iter().all(|rule| rule.from != ClientMatch::default()) {
         values(&mut service, record, probe, remarks);
         let what = format!("no rule of `{}` is for everybody else", service.owner);
         let remedy =
@@ -94,14 +94,14 @@ fn values(service: &mut Service, record: &Value, probe: Option<Probe>, remarks: 
     for (at, value) in (1..).zip(values.map(Value::elements).unwrap_or_default()) {
         node(at, value, remarks).into_iter().for_each(|node| add(&mut site.nodes, node));
     }
-    service.rules.push(Rule::ordered(From::default(), [service.sites.len()]));
+    service.rules.push(Rule::ordered(ClientMatch::default(), [service.sites.len()]));
     service.sites.push(site);
 }
 
 /// `geo`: addresses by place; all others get `values`.
 fn places(mut service: Service, record: &Value, remarks: &mut Vec<Issue>) -> Service {
     let probe = probe(&service.owner, record, remarks);
-    let mut found: Vec<(From, &Value, &str)> = Vec::new();
+    let mut found: Vec<(ClientMatch, &Value, &str)> = Vec::new();
     for entry in record.get("geo").map(Value::entries).unwrap_or_default() {
         let key = Value { at: entry.key_at.clone(), form: Form::Text(entry.key.clone()) };
         found.extend(from(&key, remarks).map(|from| (from, &entry.value, entry.key.as_str())));
@@ -140,10 +140,10 @@ fn node(at: usize, value: &Value, remarks: &mut Vec<Issue>) -> Option<Node> {
 }
 
 /// `NA-US-CA`: a continent, a country, a subdivision.
-fn from(geo: &Value, remarks: &mut Vec<Issue>) -> Option<From> {
+fn from(geo: &Value, remarks: &mut Vec<Issue>) -> Option<ClientMatch> {
     let code = geo.text().unwrap_or_default();
     let mut parts = code.splitn(3, '-');
-    let mut from = From::default();
+    let mut from = ClientMatch::default();
     let country = |code: &str| Country::parse(code).filter(countries::is_known_country);
     let known = match (parts.next(), parts.next(), parts.next()) {
         (Some(continent), None, _) => {

@@ -5,10 +5,10 @@ use super::record::texts;
 use crate::files::import::choice::{RULES_MAX, common};
 use crate::places::geo::countries;
 use crate::places::geo::location::{Continent, Country, Prefix};
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// The clients that meet a condition: each matches one of these.
-pub(super) fn conditions(expr: &Expr) -> Result<Vec<From>, String> {
+pub(super) fn conditions(expr: &Expr) -> Result<Vec<ClientMatch>, String> {
     let (name, values) = match expr {
         Expr::Either(one, other) => return Ok([conditions(one)?, conditions(other)?].concat()),
         Expr::Both(one, other) => return Ok(both(&conditions(one)?, &conditions(other)?)),
@@ -21,7 +21,7 @@ pub(super) fn conditions(expr: &Expr) -> Result<Vec<From>, String> {
     };
     let texts = texts(values);
     let unknown = || format!("`{name}` of {}", texts.join(", "));
-    let mut from = From::default();
+    let mut from = ClientMatch::default();
     match name {
         "country" => {
             let country = |code: &&str| Country::parse(code).filter(countries::is_known_country);
@@ -48,15 +48,15 @@ fn numbers(expr: &Expr) -> Vec<u32> {
 }
 
 /// The clients that match one of `ones` and one of `others`.
-pub(super) fn both(ones: &[From], others: &[From]) -> Vec<From> {
+pub(super) fn both(ones: &[ClientMatch], others: &[ClientMatch]) -> Vec<ClientMatch> {
     let pairs = ones.iter().flat_map(|one| others.iter().map(move |other| (one, other))).take(RULES_MAX + 1);
     pairs.filter_map(|(one, other)| common(one, other)).collect()
 }
 
 /// The clients in these networks: everybody, if the prefix length of one is 0.
-pub(super) fn within(nets: &[&str]) -> Result<From, String> {
+pub(super) fn within(nets: &[&str]) -> Result<ClientMatch, String> {
     let prefix = |net: &&str| Prefix::parse(net).ok_or(format!("`{net}` is no network"));
     let prefixes: Vec<Prefix> = nets.iter().map(prefix).collect::<Result<_, _>>()?;
     let is_everybody = prefixes.iter().any(|prefix| prefix.prefix_len() == 0);
-    Ok(if is_everybody { From::default() } else { From { prefixes, ..From::default() } })
+    Ok(if is_everybody { ClientMatch::default() } else { ClientMatch { prefixes, ..ClientMatch::default() } })
 }

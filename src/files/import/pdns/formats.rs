@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::files::import::tree::Value;
 use crate::places::geo::countries;
 use crate::places::geo::location::{Continent, Country, Subdivision};
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// ISO 3166-1: each country's three letters, then its two.
 const COUNTRIES: &str = "\
@@ -83,7 +83,7 @@ impl<'v> Names<'v> {
 
     /// Which clients get the addresses of which name: the most specific rules first, and last the one for everybody. An empty name: they
     /// get none.
-    pub(super) fn rules(&self, formats: &[&str]) -> Vec<(From, &str)> {
+    pub(super) fn rules(&self, formats: &[&str]) -> Vec<(ClientMatch, &str)> {
         let uses = |placeholder: &str| self.uses(formats, placeholder);
         let tokens = || {
             let mapped = self.mapping.words.keys().copied();
@@ -127,13 +127,20 @@ impl<'v> Names<'v> {
                 for region in parts.filter(exists) {
                     let other = answer(Client { region: Some(region), ..client(*country) });
                     if other != own {
-                        narrow.push((From { subdivisions: vec![region], ..From::default() }, other));
+                        narrow.push((
+                            ClientMatch { subdivisions: vec![region], ..ClientMatch::default() },
+                            other,
+                        ));
                     }
                 }
                 for asn in &asns {
                     let other = answer(Client { asn: Some(*asn), ..client(*country) });
                     if other != own {
-                        let from = From { asns: vec![*asn], countries: vec![*country], ..From::default() };
+                        let from = ClientMatch {
+                            asns: vec![*asn],
+                            countries: vec![*country],
+                            ..ClientMatch::default()
+                        };
                         narrow.push((from, other));
                     }
                 }
@@ -142,17 +149,19 @@ impl<'v> Names<'v> {
             for country in within {
                 let own = answer(client(country));
                 if own != most {
-                    of_countries.push((From { countries: vec![country], ..From::default() }, own));
+                    of_countries
+                        .push((ClientMatch { countries: vec![country], ..ClientMatch::default() }, own));
                 }
             }
             if most != nowhere {
-                of_continents.push((From { continents: vec![continent], ..From::default() }, most));
+                of_continents
+                    .push((ClientMatch { continents: vec![continent], ..ClientMatch::default() }, most));
             }
         }
         let mut rules = merged(narrow, all.len());
         rules.extend(of_countries);
         rules.extend(of_continents);
-        rules.push((From::default(), nowhere));
+        rules.push((ClientMatch::default(), nowhere));
         rules
     }
 
@@ -260,8 +269,8 @@ fn long(code: &str) -> Option<String> {
 }
 
 /// Joins the rules of an autonomous system that lead to the same name. If they cover all countries, the joined rule names none.
-fn merged(rules: Vec<(From, &str)>, countries: usize) -> Vec<(From, &str)> {
-    let mut merged: Vec<(From, &str)> = Vec::new();
+fn merged(rules: Vec<(ClientMatch, &str)>, countries: usize) -> Vec<(ClientMatch, &str)> {
+    let mut merged: Vec<(ClientMatch, &str)> = Vec::new();
     for (from, name) in rules {
         let same = merged
             .iter_mut()

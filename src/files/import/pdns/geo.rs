@@ -14,7 +14,7 @@ use crate::files::import::{master, yaml};
 use crate::files::issue::{At, Issue, Severity, Source};
 use crate::files::text::words::shown;
 use crate::places::geo::location::{Continent, Prefix};
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// Reads the zones of a file, and those of its `zones_dir`.
 pub(super) fn read(source: &Arc<Source>, sources: &Sources<'_>, draft: &mut Draft, remarks: &mut Vec<Issue>) {
@@ -161,7 +161,7 @@ fn zone(domain: &Value, root: &Value, origin: Name, remarks: &mut Vec<Issue>) ->
             let outside =
                 formats.last().filter(|last| !last.contains('%') && !records.contains_key(&plain(last)));
             for (whom, name) in made.rules(&formats) {
-                let whom = From { prefixes: from.prefixes.clone(), ..whom };
+                let whom = ClientMatch { prefixes: from.prefixes.clone(), ..whom };
                 let site = match (records.get(name), outside) {
                     (Some(own), _) => Some(lead(&mut service, name, own)),
                     (None, Some(outside)) => {
@@ -227,12 +227,15 @@ fn plain(name: &str) -> String {
 }
 
 /// The formats of a service, for each network that has its own: the longest prefix first, everyone else last.
-fn ways(value: &Value) -> Vec<(From, &Value)> {
-    let Form::Table(ways) = &value.form else { return vec![(From::default(), value)] };
+fn ways(value: &Value) -> Vec<(ClientMatch, &Value)> {
+    let Form::Table(ways) = &value.form else { return vec![(ClientMatch::default(), value)] };
     let prefix = |key: &str| Prefix::parse(key).filter(|prefix| prefix.prefix_len() > 0);
     let mut ways: Vec<_> = ways.iter().map(|way| (prefix(&way.key), &way.value)).collect();
     ways.sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.map(|prefix| prefix.prefix_len())));
-    let from = |prefix: Option<Prefix>| From { prefixes: prefix.into_iter().collect(), ..From::default() };
+    let from = |prefix: Option<Prefix>| ClientMatch {
+        prefixes: prefix.into_iter().collect(),
+        ..ClientMatch::default()
+    };
     ways.into_iter().map(|(prefix, value)| (from(prefix), value)).collect()
 }
 

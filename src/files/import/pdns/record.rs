@@ -15,7 +15,7 @@ use crate::files::text::words::shown;
 use crate::files::zone::Foreign;
 use crate::files::zone::ttl::seconds;
 use crate::health::check::CheckKind;
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// The service for a LUA record or an ALIAS. `None`, with a remark: it cannot be carried over.
 pub(super) fn service(entry: &Foreign, remarks: &mut Vec<Issue>) -> Option<Service> {
@@ -51,7 +51,8 @@ pub(super) fn service(entry: &Foreign, remarks: &mut Vec<Issue>) -> Option<Servi
         return lost(what, "left out: write the record into the zone, the same for all");
     }
     let mut reader = Reader { entry, sites: Vec::new(), rules: Vec::new(), remarks: Vec::new(), looks: 0 };
-    let read = parse(&snippet.concat()).and_then(|steps| reader.steps(&steps, None, &[From::default()]));
+    let read =
+        parse(&snippet.concat()).and_then(|steps| reader.steps(&steps, None, &[ClientMatch::default()]));
     let Reader { sites, rules, remarks: found, .. } = reader;
     match read {
         Ok(_) if sites.iter().any(|site| !site.nodes.is_empty()) => {
@@ -87,7 +88,12 @@ impl Reader<'_> {
     /// Adds what statements return to the clients that match one of `froms`. Returns whether all of these clients get
     /// an answer. Clients whom an `if` matches without an answer skip its other branches, and go on with the statements
     /// that follow it, then with `after`.
-    fn steps(&mut self, steps: &[Step], after: Option<&After<'_>>, froms: &[From]) -> Result<bool, String> {
+    fn steps(
+        &mut self,
+        steps: &[Step],
+        after: Option<&After<'_>>,
+        froms: &[ClientMatch],
+    ) -> Result<bool, String> {
         self.looks += 1;
         if self.looks > RULES_MAX {
             return Err("too many conditions".into());
@@ -121,7 +127,7 @@ impl Reader<'_> {
     }
 
     /// Adds what the statements behind an `if` return to the clients whom it matched without an answer, until all of them have one.
-    fn go_on(&mut self, rest: &After<'_>, froms: &[From]) -> Result<(), String> {
+    fn go_on(&mut self, rest: &After<'_>, froms: &[ClientMatch]) -> Result<(), String> {
         let mut next = Some(rest);
         while let Some(After { steps, after }) = next {
             next = if self.steps(steps, *after, froms)? { None } else { *after };
@@ -130,7 +136,7 @@ impl Reader<'_> {
     }
 
     /// Adds what an expression returns to the clients that match one of `froms`.
-    fn answer(&mut self, expr: &Expr, froms: &[From]) -> Result<(), String> {
+    fn answer(&mut self, expr: &Expr, froms: &[ClientMatch]) -> Result<(), String> {
         if let Expr::Call(name, arguments) = expr
             && name == "view"
         {
@@ -146,7 +152,7 @@ impl Reader<'_> {
         if self.rules.len() + froms.len() > RULES_MAX {
             return Err("too many conditions".into());
         }
-        let rule = |from: &From| Rule { from: from.clone(), sites: sites.clone(), ..Rule::default() };
+        let rule = |from: &ClientMatch| Rule { from: from.clone(), sites: sites.clone(), ..Rule::default() };
         self.rules.extend(froms.iter().map(rule));
         Ok(())
     }

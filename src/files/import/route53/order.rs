@@ -8,12 +8,12 @@ use crate::files::text::words::shown;
 use crate::places::geo::cities;
 use crate::places::geo::countries;
 use crate::places::geo::location::{Continent, Country, GeoPoint, Subdivision};
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// Sorts rules as Route 53 looks for them: networks, then places from the narrowest to the widest. The rule of a place
 /// gets the sites of the wider ones as fallbacks.
 pub(super) fn fall_back(choice: &mut Choice) {
-    let rank = |from: &From| {
+    let rank = |from: &ClientMatch| {
         let is = [
             !from.prefixes.is_empty(),
             !from.subdivisions.is_empty(),
@@ -23,13 +23,13 @@ pub(super) fn fall_back(choice: &mut Choice) {
         is.iter().position(|is| *is).unwrap_or(is.len())
     };
     choice.rules.sort_by_key(|rule| rank(&rule.from));
-    let wider = |from: &From| -> Vec<usize> {
+    let wider = |from: &ClientMatch| -> Vec<usize> {
         let country = from.subdivisions.first().map(Subdivision::country).or(from.countries.first().copied());
         let continent = country.and_then(countries::continent);
-        let holds = |other: &From| {
+        let holds = |other: &ClientMatch| {
             let is_wider = rank(other) > rank(from) && from.prefixes.is_empty();
             is_wider
-                && (*other == From::default()
+                && (*other == ClientMatch::default()
                     || country.is_some_and(|country| other.countries.contains(&country))
                     || continent.is_some_and(|continent| other.continents.contains(&continent)))
         };
@@ -60,8 +60,8 @@ pub(super) fn proximity(place: &Value, remarks: &mut Vec<Issue>) -> Option<GeoPo
 }
 
 /// The clients of a location; `*` is everybody. `None`, with a remark: there is no such place.
-pub(super) fn location(place: &Value, remarks: &mut Vec<Issue>) -> Option<From> {
-    let mut from = From::default();
+pub(super) fn location(place: &Value, remarks: &mut Vec<Issue>) -> Option<ClientMatch> {
+    let mut from = ClientMatch::default();
     let code = place.text_of("CountryCode").unwrap_or("*");
     let continent = place.text_of("ContinentCode");
     if let Some(continent) = continent {
@@ -75,7 +75,7 @@ pub(super) fn location(place: &Value, remarks: &mut Vec<Issue>) -> Option<From> 
             None => from.countries.extend(country),
         }
     }
-    if from == From::default() && (continent.is_some() || code != "*") {
+    if from == ClientMatch::default() && (continent.is_some() || code != "*") {
         let what = format!("`{}` is no place", shown(continent.unwrap_or(code)));
         remarks.push(place.remark(what, "left out: no client is there"));
         return None;

@@ -12,7 +12,7 @@ use crate::files::issue::Issue;
 use crate::files::text::words::shown;
 use crate::places::geo::cities;
 use crate::places::geo::location::Prefix;
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// The most addresses in a multivalue answer.
 const VALUES_MAX: usize = 8;
@@ -240,7 +240,7 @@ impl Lists<'_> {
     }
 
     /// The networks of a location.
-    fn network(&self, config: &Value, remarks: &mut Vec<Issue>) -> Option<From> {
+    fn network(&self, config: &Value, remarks: &mut Vec<Issue>) -> Option<ClientMatch> {
         let location = config.text_of("LocationName").unwrap_or("*");
         let own = self.networks.iter().filter(|block| {
             let collection = block.text_of("CollectionId").zip(config.text_of("CollectionId"));
@@ -255,7 +255,7 @@ impl Lists<'_> {
                 .push(config.remark(what, "give the file that `aws route53 list-cidr-blocks` writes, too"));
             return None;
         }
-        Some(From { prefixes, ..From::default() })
+        Some(ClientMatch { prefixes, ..ClientMatch::default() })
     }
 
     /// The addresses that a record lists, or the name that it leads to.

@@ -9,7 +9,7 @@ use crate::files::import::tree::Value;
 use crate::files::import::web;
 use crate::files::issue::Issue;
 use crate::health::check::CheckKind;
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 pub(super) const RECORDS: [&str; 1] = ["google_dns_record_set"];
 
@@ -86,7 +86,7 @@ fn service(mut service: Service, policy: &Value, stack: &Stack, remarks: &mut Ve
         service.sites.push(pools::weighted(weighted, policy, remarks));
     }
     groups.extend((first < service.sites.len()).then(|| (first..service.sites.len()).collect()));
-    service.rules.push(Rule { from: From::default(), sites: groups, ..Rule::default() });
+    service.rules.push(Rule { from: ClientMatch::default(), sites: groups, ..Rule::default() });
     if policy.flag_of("enable_geo_fencing")
         || failover.is_some_and(|own| own.flag_of("enable_geo_fencing_for_backups"))
     {

@@ -2,7 +2,7 @@
 
 use crate::places::geo::cities;
 use crate::places::geo::location::{Continent, Country, GeoPoint, Subdivision};
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// Regions of Google Cloud and Azure, behind a word for a city of [`cities`] in or near them.
 const NEAR: &str = "iad:us-east4,eastus,eastus2 cmh:us-east5 atl:us-east1 dfw:us-south1,southcentralus pdx:us-west1 lax:us-west2 \
@@ -66,11 +66,15 @@ pub(super) fn place(region: &str) -> Option<GeoPoint> {
 }
 
 /// The clients in countries or in subdivisions, whose codes blanks separate.
-pub(super) fn within(codes: &str) -> From {
+pub(super) fn within(codes: &str) -> ClientMatch {
     let codes = || codes.split(' ');
     let (countries, subdivisions) =
         (codes().filter_map(Country::parse), codes().filter_map(Subdivision::parse));
-    From { countries: countries.collect(), subdivisions: subdivisions.collect(), ..From::default() }
+    ClientMatch {
+        countries: countries.collect(),
+        subdivisions: subdivisions.collect(),
+        ..ClientMatch::default()
+    }
 }
 
 #[cfg(test)]

@@ -13,18 +13,18 @@ use crate::serving::impact::result::{Part, Spread};
 use crate::serving::impact::seats::{Seat, chosen};
 use crate::serving::plan::ChoiceKey;
 use crate::serving::plan::{Map, Plan, Route};
-use crate::steering::census::{clients, last_of, placed};
-use crate::steering::compile::Mapped;
-use crate::steering::rules::{Policy, Rtt};
-use crate::steering::shares::share_of;
-use crate::steering::ways::Ways;
+use crate::steering::address_weights::{count_clients, last_key_in_prefix, located_ranges};
+use crate::steering::compile::PolicyMap;
+use crate::steering::path_cost::PathCosts;
+use crate::steering::rules::{Policy, RttRow};
+use crate::steering::shares::bucket_fraction;
 
 /// The most countries and autonomous systems to list for a move.
 const TOLD_MAX: usize = 5;
 
 /// The moves of the clients of all services that both Plans have; services with the same answers are grouped.
 pub(super) fn moves(before: &Side<'_>, after: &Side<'_>) -> Vec<Moves> {
-    let ranges = IpFamily::ALL.map(|family| placed(family, after.places));
+    let ranges = IpFamily::ALL.map(|family| located_ranges(family, after.places));
     let totals = IpFamily::ALL.map(|family| total(family, &ranges[family as usize]));
     let known = totals.map(|total| total > 0.0);
     let mut seating = Seating::new([before, after]);
@@ -40,7 +40,7 @@ pub(super) fn moves(before: &Side<'_>, after: &Side<'_>) -> Vec<Moves> {
     let moves = alike.into_iter().flat_map(|(Alike { maps, places: [was, is] }, (route, services))| {
         let [old, new] = [(before, maps[0]), (after, maps[1])]
             .map(|(side, map)| &side.snapshot.plan.maps[usize::from(map)]);
-        let is_divided_alike = old.mapped.divided == new.mapped.divided;
+        let is_divided_alike = old.mapped.split == new.mapped.split;
         if was == is && old.print.is_some() && old.print == new.print && is_divided_alike {
             return Vec::new(); // The maps are equal, and so are the choices.
         }
@@ -71,11 +71,13 @@ pub(super) fn moves(before: &Side<'_>, after: &Side<'_>) -> Vec<Moves> {
 fn measured_anew(sides: [(&Side<'_>, &Map); 2]) -> Option<String> {
     let [old, new] = sides.map(|(side, map)| (&side.snapshot.plan.inventory, side.policy(map)));
     let rows = |(inventory, policy): (&'_ Inventory, &'_ Policy)| {
-        let row = |row: &Rtt| (row.from, row.only_in, Arc::clone(&inventory.cluster(row.to).key), row.ms);
-        policy.rtt.iter().map(row).collect::<Vec<_>>()
+        let row = |row: &RttRow| {
+            (row.source, row.country_filter, Arc::clone(&inventory.cluster(row.cluster).key), row.ms)
+        };
+        policy.rtt_rows.iter().map(row).collect::<Vec<_>>()
     };
-    let count = new.1.rtt.len();
-    let file = new.1.measured.as_ref().map(|table| format!(" in {}", table.file));
+    let count = new.1.rtt_rows.len();
+    let file = new.1.rtt_date.as_ref().map(|table| format!(" in {}", table.file));
     (rows(old) != rows(new)).then(|| match count {
         0 => "round-trip times are measured no more".into(),
         _ => format!("round-trip times were measured anew: {count} rows{}", file.unwrap_or_default()),
@@ -90,9 +92,9 @@ impl Side<'_> {
     }
 
     /// The path costs to the clusters of a map.
-    fn ways<'m>(&'m self, map: &'m Map) -> Ways<'m> {
+    fn ways<'m>(&'m self, map: &'m Map) -> PathCosts<'m> {
         let plan = &*self.snapshot.plan;
-        Ways::new(self.policy(map), &map.candidates, &plan.inventory)
+        PathCosts::new(self.policy(map), &map.candidates, &plan.inventory)
     }
 }
 
@@ -116,7 +118,7 @@ pub(super) fn routes(plan: &Plan) -> BTreeMap<(Name, u8), &Route> {
 }
 
 fn total(family: IpFamily, ranges: &[(u64, u64)]) -> f64 {
-    ranges.iter().map(|(first, last)| clients(family, *first, *last)).sum()
+    ranges.iter().map(|(first, last)| count_clients(family, *first, *last)).sum()
 }
 
 /// Who answers the clients of a list. A cluster is given as an index into [`Seating::keys`].
@@ -188,7 +190,7 @@ impl<'s> Seating<'s> {
         let mut there = BTreeMap::new();
         for (list, place) in places.iter().enumerate() {
             if let (Seat::At(_), Some(key)) = (place, self.key(*place)) {
-                let [v4, v6] = &map.mapped.parts;
+                let [v4, v6] = &map.mapped.list_weights;
                 *there.entry(key).or_default() += Share { v4: v4[list], v6: v6[list] }.of_all([true, true]);
             }
         }
@@ -200,7 +202,8 @@ impl<'s> Seating<'s> {
 #[derive(Default)]
 struct Flow {
     share: Share,
-    /// Shares by place and by marks in both Plans ([`Ways::mark`]), which together determine path costs.
+    /// Shares by place and by marks in both Plans ([`PathCosts::prefix_match_id`]), which together determine
+    /// path costs.
     ways: HashMap<(u32, [u32; 2]), Share>,
     /// Shares by place, as an index into [`LocationTable::locations`].
     places: HashMap<u32, Share>,
@@ -209,21 +212,21 @@ struct Flow {
 struct Sweep<'s> {
     was: &'s [Place],
     is: &'s [Place],
-    ways: &'s [Ways<'s>; 2],
+    ways: &'s [PathCosts<'s>; 2],
     places: &'s LocationTable,
     flows: BTreeMap<(Place, Place), Flow>,
 }
 
 impl Sweep<'_> {
     /// Visits all clients of a family.
-    fn run(&mut self, family: IpFamily, mapped: [&Mapped; 2], ranges: &[(u64, u64)], total: f64) {
+    fn run(&mut self, family: IpFamily, mapped: [&PolicyMap; 2], ranges: &[(u64, u64)], total: f64) {
         let [old, new] = mapped.map(|mapped| if family == IpFamily::V4 { &mapped.v4 } else { &mapped.v6 });
-        let is_divided = mapped.iter().any(|mapped| mapped.divided.is_some());
+        let is_divided = mapped.iter().any(|mapped| mapped.split.is_some());
         for &(first, end) in ranges {
             let mut at = first;
             loop {
                 let ((from, from_bits), (to, to_bits)) = (old.get(at), new.get(at));
-                let last = last_of(at, from_bits.max(to_bits)).min(end);
+                let last = last_key_in_prefix(at, from_bits.max(to_bits)).min(end);
                 let (was, is) = (self.was[from as usize], self.is[to as usize]);
                 if is_divided {
                     self.divided(family, mapped, [from, to], (at, last), total);
@@ -242,18 +245,18 @@ impl Sweep<'_> {
     fn divided(
         &mut self,
         family: IpFamily,
-        [old, new]: [&Mapped; 2],
+        [old, new]: [&PolicyMap; 2],
         [from, to]: [u32; 2],
         range: (u64, u64),
         total: f64,
     ) {
-        for (old_parts, from) in old.lists_of(from) {
-            for (new_parts, to) in new.lists_of(to) {
+        for (old_parts, from) in old.bucket_lists(from) {
+            for (new_parts, to) in new.bucket_lists(to) {
                 let both = old_parts.start.max(new_parts.start)..old_parts.end.min(new_parts.end);
                 let (was, is) = (self.was[from as usize], self.is[to as usize]);
                 if was != is && !both.is_empty() {
                     // A total that is larger makes the share smaller.
-                    self.add(family, (was, is), range, total / share_of(&both));
+                    self.add(family, (was, is), range, total / bucket_fraction(&both));
                 }
             }
         }
@@ -263,14 +266,14 @@ impl Sweep<'_> {
         let flow = self.flows.entry(key).or_default();
         let part = |first, last| {
             let mut share = Share::default();
-            *share.of(family) = clients(family, first, last) / total;
+            *share.of(family) = count_clients(family, first, last) / total;
             share
         };
         let share = part(first, last);
         flow.share.add(share);
         let mut place = |place, first, last| {
             let (share, marks) =
-                (part(first, last), self.ways.each_ref().map(|ways| ways.mark(family, first)));
+                (part(first, last), self.ways.each_ref().map(|ways| ways.prefix_match_id(family, first)));
             flow.places.entry(place).or_default().add(share);
             flow.ways.entry((place, marks)).or_default().add(share);
         };
@@ -306,7 +309,7 @@ fn within<A: Copy>(
 /// Summarises the flows of a group of services; the caller fills in their names.
 fn summed(
     flows: BTreeMap<(Place, Place), Flow>,
-    ways: &mut [Ways<'_>; 2],
+    ways: &mut [PathCosts<'_>; 2],
     (after, route): (&Side<'_>, &Route),
     seating: &Seating<'_>,
     known: [bool; 2],
@@ -327,7 +330,7 @@ fn summed(
             let known_places = &after.places.locations;
             let stays = seating.stays(from);
             let mut ms = |of: usize, place, (known, marks): (&u32, &[u32; 2])| match seating.seat(of, place) {
-                Seat::At(id) => ways[of].ms(&known_places[*known as usize], marks[of], id),
+                Seat::At(id) => ways[of].rtt_ms(&known_places[*known as usize], marks[of], id),
                 _ => None,
             };
             let deltas = flow.ways.iter().filter_map(|((place, marks), share)| {

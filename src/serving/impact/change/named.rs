@@ -14,7 +14,7 @@ use crate::dns::zone::version::is_newer_serial;
 use crate::places::cluster::{Cluster, FailbackMode, Inventory, IpFamily, Node};
 use crate::serving::plan::Plan;
 use crate::serving::plan::served::ServedZone;
-use crate::steering::service::{AllDown, Ipv6};
+use crate::steering::service::{AllDownAction, Ipv6Mode};
 
 /// The octets of the five numbers at the end of a SOA: serial, refresh, retry, expire, minimum.
 const SOA_NUMBERS: usize = 20;
@@ -95,17 +95,17 @@ fn said_of_services(plan: &Plan) -> BTreeMap<String, Vec<String>> {
         let mut said = vec![
             format!("policy {}", policy.key),
             format!("check {}", check.unwrap_or("of each cluster")),
-            format!("ttl {} s", service.ttl_s),
-            format!("{} answers", service.answers),
+            format!("ttl {} s", service.ttl_secs),
+            format!("{} answers", service.max_addresses),
             match service.all_down {
-                AllDown::ServeAll => "all_down serve-all".into(),
-                AllDown::ServFail => "all_down servfail".into(),
-                AllDown::Fallback(cluster) => {
+                AllDownAction::ServeAll => "all_down serve-all".into(),
+                AllDownAction::ServFail => "all_down servfail".into(),
+                AllDownAction::Fallback(cluster) => {
                     format!("all_down fallback to {}", plan.inventory.cluster(cluster).key)
                 }
             },
         ];
-        said.extend((service.ipv6 == Ipv6::Off).then(|| "ipv6 off".into()));
+        said.extend((service.ipv6 == Ipv6Mode::Off).then(|| "ipv6 off".into()));
         said.extend(
             (service.spread_answers > 1).then(|| format!("spread_answers {}", service.spread_answers)),
         );

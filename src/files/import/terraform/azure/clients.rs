@@ -11,14 +11,14 @@ use crate::files::issue::Issue;
 use crate::files::text::words::shown;
 use crate::places::geo::countries;
 use crate::places::geo::location::{Continent, Country, Prefix, Subdivision};
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// Geographic routing: the narrowest place decides, and its clients get no other endpoint.
 pub(super) fn by_place(parts: Vec<(&Value, Choice)>, remarks: &mut Vec<Issue>) -> Choice {
     let mut ranked: Vec<(usize, Choice)> = Vec::new();
     for (endpoint, choice) in parts {
         // Subdivisions, countries, the Middle East, continents, everybody.
-        let mut ranks: [Option<From>; 5] = Default::default();
+        let mut ranks: [Option<ClientMatch>; 5] = Default::default();
         if texts(endpoint, "geo_mappings").is_empty() {
             remarks.push(
                 endpoint
@@ -34,7 +34,7 @@ pub(super) fn by_place(parts: Vec<(&Value, Choice)>, remarks: &mut Vec<Issue>) -
             } else if code == "GEO-ME" {
                 ranks[2] = Some(regions::within(regions::MIDDLE_EAST));
             } else if code == "WORLD" {
-                ranks[4] = Some(From::default());
+                ranks[4] = Some(ClientMatch::default());
             } else if let Some(country) = Country::parse(code).filter(countries::is_known_country) {
                 ranks[1].get_or_insert_default().countries.push(country);
             } else if let Some(subdivision) = Subdivision::parse(code) {
@@ -62,7 +62,8 @@ pub(super) fn by_network(parts: Vec<(&Value, Choice)>, remarks: &mut Vec<Issue>)
         let read: Option<Vec<Vec<Prefix>>> = networks.iter().map(prefixes).collect();
         match read {
             _ if networks.is_empty() => others.then(choice),
-            Some(read) => all.otherwise(choice.within(&From { prefixes: read.concat(), ..From::default() })),
+            Some(read) => all
+                .otherwise(choice.within(&ClientMatch { prefixes: read.concat(), ..ClientMatch::default() })),
             None => {
                 remarks.push(endpoint.remark(
                     "a `subnet` of this endpoint is no range of addresses",

@@ -11,7 +11,7 @@ use crate::files::issue::Issue;
 use crate::files::text::words::shown;
 use crate::places::geo::countries;
 use crate::places::geo::location::Country;
-use crate::steering::rules::From;
+use crate::steering::rules::ClientMatch;
 
 /// The attributes that are read, or change no answer. Those of sessions only matter beside `session_affinity`, which a remark names.
 const OF_BALANCER: &str = "zone_id zone_name ttl proxied enabled steering_policy default_pool_ids default_pools fallback_pool_id \
@@ -94,8 +94,8 @@ pub(super) fn service(
         usual = vec![pools.sites.len() - 1];
     }
     rules.push(match policy {
-        "proximity" | "dynamic_latency" => Rule::nearest(From::default(), usual),
-        _ => Rule::ordered(From::default(), usual),
+        "proximity" | "dynamic_latency" => Rule::nearest(ClientMatch::default(), usual),
+        _ => Rule::ordered(ClientMatch::default(), usual),
     });
     for fallback in pools.of(&Vec::from_iter(text(balancer, "fallback_pool_id fallback_pool")), remarks) {
         rules.iter_mut().for_each(|rule| rule.then(fallback));
@@ -132,7 +132,7 @@ fn by_place(pools: &mut Pools<'_>, usual: &[usize], remarks: &mut Vec<Issue>) ->
     for (code, ids) in lists(balancer, "country_pools", "country") {
         match Country::parse(code).filter(countries::is_known_country) {
             Some(country) => rules.push(Rule::ordered(
-                From { countries: vec![country], ..From::default() },
+                ClientMatch { countries: vec![country], ..ClientMatch::default() },
                 pools.of(&ids, remarks),
             )),
             None => remarks.push(no_place(code)),
@@ -144,7 +144,7 @@ fn by_place(pools: &mut Pools<'_>, usual: &[usize], remarks: &mut Vec<Issue>) ->
     let ids_of = |code: &str| written.iter().find(|(own, _)| *own == code).map(|(_, ids)| ids);
     for (code, continent, places) in regions::OF_CLOUDFLARE {
         let from = match places {
-            "" => From { continents: vec![continent], ..From::default() },
+            "" => ClientMatch { continents: vec![continent], ..ClientMatch::default() },
             _ => regions::within(places),
         };
         let rest =

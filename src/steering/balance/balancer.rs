@@ -1,0 +1,388 @@
+//! The load balancer: computes the balance table from the current input, one step at a time.
+
+use std::time::Duration;
+
+use super::auction;
+use super::demand::DemandEstimator;
+use super::fair_share::fair_utilization;
+use super::input::BalanceInput;
+use super::move_back;
+use super::output::{BalanceRole, BalanceSummary, BalanceTable, ClusterBalance};
+use super::settings::{BalanceConfig, MAX_SHED_FRACTION};
+use super::slot_state::{SlotPlacement, to_millis};
+use super::working_state::{MoveConstraint, SlotGroup, StepState};
+use crate::places::cluster::ClusterId;
+
+/// Distributes clients among clusters, one step at a time.
+///
+/// To keep changes small, it remembers where each slot is and since when, the load reports, and the prices of
+/// full clusters. Two balancers that get the same inputs from the start produce the same output.
+#[derive(Clone, Debug)]
+pub struct LoadBalancer {
+    config: BalanceConfig,
+    now_ms: u64,
+    demand: DemandEstimator,
+    placements: Vec<Option<Box<SlotPlacement>>>,
+    prices_ms: Vec<f64>,
+    /// For each cluster, the fraction of its load that it may still shed.
+    shed_fractions: Vec<f64>,
+    table: BalanceTable,
+    state: StepState,
+    /// The demand per cluster that an earlier run learned; applied by the first step.
+    restored_demand: Vec<Option<LearnedDemand>>,
+}
+
+/// A cluster's demand as learned from reports, persisted across restarts.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct LearnedDemand {
+    /// The demand of the cluster's home clients, wherever they are now, as a fraction of its full capacity.
+    pub demand: f64,
+    /// The age of this information.
+    pub age: Duration,
+}
+
+/// A list as it was before a reload.
+#[derive(Clone, Copy, Debug)]
+pub struct PreviousList<'a> {
+    /// The list's old index.
+    pub index: usize,
+    /// The list's clusters, by their old IDs.
+    pub clusters: &'a [ClusterId],
+    /// The factor by which the demand per unit of the list's weight changed. Weights are fractions of all
+    /// clients, so the same demand has a different weight once other lists are added or removed.
+    pub demand_scale: f64,
+}
+
+impl LoadBalancer {
+    /// Creates a balancer without history.
+    pub fn new(config: BalanceConfig) -> LoadBalancer {
+        LoadBalancer {
+            config,
+            now_ms: 0,
+            demand: DemandEstimator::default(),
+            placements: Vec::new(),
+            prices_ms: Vec::new(),
+            shed_fractions: Vec::new(),
+            table: BalanceTable::default(),
+            state: StepState::default(),
+            restored_demand: Vec::new(),
+        }
+    }
+
+    /// Restores the demand per cluster that an earlier run learned. The first step applies it immediately.
+    pub fn restore_demand(&mut self, saved: Vec<Option<LearnedDemand>>) {
+        self.restored_demand = saved;
+    }
+
+    /// Returns the current table.
+    pub fn table(&self) -> &BalanceTable {
+        &self.table
+    }
+
+    /// Advances time by `elapsed` and rebalances. Call about once a second.
+    ///
+    /// Lists and clusters must keep their indices from step to step. If their number changes, the balancer
+    /// starts over, unless it was [migrated](LoadBalancer::migrate) first.
+    pub fn step(&mut self, input: &BalanceInput<'_>, elapsed: Duration) -> BalanceSummary {
+        if self.placements.len() != input.lists().len() || self.prices_ms.len() != input.clusters().len() {
+            self.reset(input);
+        }
+        let restored = std::mem::take(&mut self.restored_demand);
+        if !restored.is_empty() {
+            self.demand.restore(input, &self.config, &restored);
+            // The earlier run had already shed these clients, so they may all move at once.
+            let is_known = |cluster: usize| self.demand.is_load_known(cluster);
+            self.shed_fractions = (0..self.shed_fractions.len())
+                .map(|cluster| if is_known(cluster) { 1.0 } else { MAX_SHED_FRACTION })
+                .collect();
+        }
+        self.now_ms = self.now_ms.saturating_add(to_millis(elapsed));
+        let (config, now_ms) = (&self.config, self.now_ms);
+        self.demand.update_from_reports(input, &self.placements, config, now_ms, elapsed);
+        self.state.rebuild(input, &self.placements, &self.demand, config, now_ms);
+        let max_fraction = if restored.is_empty() { MAX_SHED_FRACTION } else { 1.0 };
+        let refill = MAX_SHED_FRACTION * elapsed.as_secs_f64()
+            / config.follow_time.as_secs_f64().max(f64::MIN_POSITIVE);
+        for fraction in &mut self.shed_fractions {
+            *fraction = (*fraction + refill).min(max_fraction);
+        }
+        self.state.set_shed_budgets(&self.shed_fractions);
+        move_back::move_to_cheaper_clusters(input, config, &self.demand, &mut self.state);
+        auction::run_auction(input, config, &mut self.state, &mut self.prices_ms);
+        for (cluster, fraction) in self.shed_fractions.iter_mut().enumerate() {
+            *fraction = self.state.remaining_shed_fraction(cluster, *fraction);
+        }
+        let moved = self.commit_moves(input);
+        let summary = self.summarize(input, moved);
+        if !restored.is_empty() {
+            // Treat clients as already at their new clusters, not in transit.
+            self.now_ms = self.now_ms.saturating_add(to_millis(self.config.follow_time));
+        }
+        summary
+    }
+
+    /// Switches to a new input after a reload, keeping the learned state. `lists` and `clusters` give the old
+    /// counterpart of each new list and cluster, or `None` if it has none. Only clients whose cluster is gone
+    /// move, and they go home. Clients that were at home stay at home.
+    pub fn migrate(
+        &mut self,
+        config: BalanceConfig,
+        input: &BalanceInput<'_>,
+        lists: &[Option<PreviousList<'_>>],
+        clusters: &[Option<ClusterId>],
+    ) {
+        self.config = config;
+        let is_valid = |previous: &PreviousList<'_>| previous.index < self.placements.len();
+        let previous_list = |index: usize| lists.get(index)?.as_ref().filter(|previous| is_valid(previous));
+        let is_known = |id: &ClusterId| usize::from(id.0) < self.prices_ms.len();
+        let old_indices: Vec<Option<usize>> = (0..input.clusters().len())
+            .map(|index| clusters.get(index)?.filter(is_known).map(|id| usize::from(id.0)))
+            .collect();
+        let old_index_and_scale =
+            |index: usize| previous_list(index).map(|previous| (previous.index, previous.demand_scale));
+        let demand = self.demand.migrate(input, &self.config, old_index_and_scale, &old_indices, self.now_ms);
+        let mut new_indices = vec![None; self.prices_ms.len()];
+        for (index, previous) in old_indices.iter().enumerate() {
+            if let Some(previous) = previous {
+                new_indices[*previous] = Some(index);
+            }
+        }
+        let mut table = BalanceTable::new(input.lists().len());
+        let placements = input.lists().iter().enumerate().map(|(index, list)| {
+            let previous = previous_list(index)?;
+            let placement = self.placements[previous.index].as_ref()?;
+            let new_rank = |new_rank: u8| {
+                let old = usize::from(previous.clusters.get(usize::from(new_rank))?.0);
+                let new_index = (*new_indices.get(old)?)?;
+                let is_same_cluster = |id: &ClusterId| usize::from(id.0) == new_index;
+                if new_rank == 0 {
+                    Some(0)
+                } else {
+                    list.clusters().iter().position(is_same_cluster)?.try_into().ok()
+                }
+            };
+            let placement = placement.remap_ranks(new_rank);
+            table.set_start_ranks(index, &placement.ranks);
+            Some(Box::new(placement))
+        });
+        let placements: Vec<_> = placements.collect();
+        let remap = |values: &[f64], default: f64| -> Vec<f64> {
+            old_indices.iter().map(|previous| previous.map_or(default, |previous| values[previous])).collect()
+        };
+        let (prices_ms, leave) =
+            (remap(&self.prices_ms, 0.0), remap(&self.shed_fractions, MAX_SHED_FRACTION));
+        *self = LoadBalancer {
+            demand,
+            placements,
+            prices_ms,
+            shed_fractions: leave,
+            table,
+            ..std::mem::replace(self, LoadBalancer::new(config))
+        };
+    }
+
+    /// Resets the state, with all clients at home.
+    fn reset(&mut self, input: &BalanceInput<'_>) {
+        self.demand = DemandEstimator::new(input, &self.config, self.now_ms);
+        self.placements = input.lists().iter().map(|_| None).collect();
+        self.prices_ms = vec![0.0; input.clusters().len()];
+        self.shed_fractions = vec![MAX_SHED_FRACTION; input.clusters().len()];
+        self.table = BalanceTable::new(input.lists().len());
+    }
+
+    /// Applies the moves of this step to the placements and the table. Returns how many slots moved.
+    fn commit_moves(&mut self, input: &BalanceInput<'_>) -> usize {
+        let mut moved = 0;
+        let mut changed_lists = Vec::new();
+        for group in self.state.groups.iter().filter(|group| group.rank != group.initial_rank) {
+            let list = group.list as usize;
+            if group.constraint == MoveConstraint::CostOnly && failover_rank(input, group) == Some(group.rank)
+            {
+                continue; // Normal failover sends these slots there without a table entry, and brings them home again immediately.
+            }
+            let placement = self.placements[list].get_or_insert_with(|| Box::new(SlotPlacement::new()));
+            placement.move_slots(group.slots, group.rank, self.now_ms);
+            // A group that left home counts as shed, unless its home is closed or costs more than the new
+            // cluster.
+            let ranked = &input.lists()[list];
+            let left_home = group.first_open_rank == 0
+                && group.constraint != MoveConstraint::Forced
+                && ranked.cost_at(group.rank) >= ranked.cost_at(0);
+            let is_shed = group.rank != 0 && (group.is_shed || left_home);
+            placement.shed_slots = if is_shed {
+                placement.shed_slots | group.slots
+            } else {
+                placement.shed_slots & !group.slots
+            };
+            moved += group.slots.count_ones() as usize;
+            changed_lists.push(list);
+        }
+        changed_lists.sort_unstable();
+        changed_lists.dedup();
+        for list in changed_lists {
+            let placement = self.placements[list].as_ref().expect("made where a parcel moved");
+            self.table.set_start_ranks(list, &placement.ranks);
+        }
+        let quiet_time = self.config.hold_time.max(self.config.follow_time);
+        for placement in &mut self.placements {
+            if placement.as_ref().is_some_and(|placement| placement.is_expired(self.now_ms, quiet_time)) {
+                *placement = None;
+            }
+        }
+        moved
+    }
+
+    /// Summarizes the result of a step in which `moved` slots moved.
+    fn summarize(&self, input: &BalanceInput<'_>, moved: usize) -> BalanceSummary {
+        let state = &self.state;
+        let cluster_summary =
+            |(index, cluster): (usize, &super::input::ClusterCapacity<'_>)| ClusterBalance {
+                home_demand: state.home_demand[index],
+                assigned: state.load[index],
+                capacity: cluster.capacity(),
+                price_ms: self.prices_ms[index],
+                shed_slots: 0,
+                taken_slots: 0,
+                is_load_known: self.demand.is_load_known(index),
+                role: BalanceRole::HomeOnly,
+            };
+        let mut clusters: Vec<ClusterBalance> =
+            input.clusters().iter().enumerate().map(cluster_summary).collect();
+        let mut sheds = vec![false; clusters.len()];
+        for group in &state.groups {
+            let list = &input.lists()[group.list as usize];
+            let slots = group.slots.count_ones();
+            if group.first_open_rank == 0 && group.rank != 0 {
+                let is_shed = |placement: &SlotPlacement| placement.shed_slots & group.slots != 0;
+                sheds[list.cluster_at(0)] |=
+                    self.placements[group.list as usize].as_deref().is_some_and(is_shed);
+                clusters[list.cluster_at(0)].shed_slots += slots;
+            }
+            if group.rank != 0 {
+                clusters[list.cluster_at(group.rank)].taken_slots += slots;
+            }
+        }
+        let is_overloaded =
+            |cluster: &ClusterBalance| cluster.assigned > cluster.capacity && cluster.is_load_known;
+        // An overloaded cluster will shed clients while others have spare capacity. Only demand that no
+        // assignment can carry counts as a shortage.
+        let fair_levels = clusters.iter().any(is_overloaded).then(|| fair_utilization(input, state, |_| 1.0));
+        let fair_level = |index: usize| fair_levels.as_ref().map_or(0.0, |fair_levels| fair_levels[index]);
+        let mut shortage = 0.0;
+        for (index, (cluster, sheds)) in clusters.iter_mut().zip(sheds).enumerate() {
+            let excess = if is_overloaded(cluster) {
+                (fair_level(index) - 1.0).max(0.0) * cluster.capacity
+            } else {
+                0.0
+            };
+            shortage += excess;
+            cluster.role = match () {
+                () if !input.clusters()[index].is_up() => BalanceRole::Down,
+                () if excess > 0.0 => BalanceRole::Overloaded,
+                () if sheds => BalanceRole::Shedding,
+                () if cluster.taken_slots > 0 => BalanceRole::Receiving,
+                () => BalanceRole::HomeOnly,
+            };
+        }
+        BalanceSummary { clusters, moved_slots: moved, shortage }
+    }
+}
+
+/// Returns the rank that serves a group's slots without a table entry: the first open rank from home on, by
+/// current cost. Returns `None` if the group did not start at home.
+fn failover_rank(input: &BalanceInput<'_>, group: &SlotGroup) -> Option<u8> {
+    let list = &input.lists()[group.list as usize];
+    let is_open =
+        |rank: &u8| input.clusters()[list.cluster_at(*rank)].open_slots(list.pool_kind()) & group.slots != 0;
+    let mut ranks = list.ranks_by_cost().skip_while(|rank| *rank != 0);
+    (group.initial_rank == 0).then(|| ranks.find(is_open))?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::steering::balance::input::{ClusterCapacity, UtilizationReport, WeightedList};
+
+    #[test]
+    fn full_cluster_resumes_shedding_immediately_after_restart() {
+        let up = [u64::MAX];
+        let (ids, costs) = ([ClusterId(0), ClusterId(1)], [1.0, 2.0]);
+        let lists = [
+            WeightedList::new(&ids, &costs, 0.5, 0).unwrap(),
+            WeightedList::new(&[ClusterId(1), ClusterId(0)], &costs, 0.5, 0).unwrap(),
+        ];
+        let second = Duration::from_secs(1);
+        // The first cluster's clients demand 1.4 times its capacity, and the second's a fifth.
+        let step = |balancer: &mut LoadBalancer, home_fraction: f64| {
+            let used = [1.4 * home_fraction, 0.2 + 1.4 * (1.0 - home_fraction)];
+            let report = |used| Some(UtilizationReport { utilization: used, age: Duration::ZERO });
+            let clusters = used.map(|used| ClusterCapacity::new(100.0, &up, report(used)).unwrap());
+            balancer.step(&BalanceInput::new(&lists, &clusters).unwrap(), second)
+        };
+        let count_shed = |balancer: &LoadBalancer| {
+            (0..64).filter(|slot| balancer.table().start_rank(0, *slot) != 0).count()
+        };
+        let mut balancer = LoadBalancer::new(BalanceConfig::default());
+        let (mut home_fraction, mut summary) = (1.0, BalanceSummary::default());
+        for _ in 0..1800 {
+            summary = step(&mut balancer, home_fraction);
+            let target = 1.0 - count_shed(&balancer) as f64 / 64.0;
+            home_fraction += (target - home_fraction) / 30.0;
+        }
+        let before = count_shed(&balancer);
+        assert!((18..35).contains(&before), "{before}");
+        let saved = summary.clusters.iter().map(|cluster| {
+            Some(LearnedDemand {
+                demand: cluster.home_demand / cluster.capacity,
+                age: Duration::from_secs(20),
+            })
+        });
+        let mut without_history = LoadBalancer::new(BalanceConfig::default());
+        step(&mut without_history, home_fraction);
+        assert!(count_shed(&without_history) < before / 2, "an eighth at a time");
+        let mut restarted = LoadBalancer::new(BalanceConfig::default());
+        restarted.restore_demand(saved.collect());
+        for second in 0..120 {
+            step(&mut restarted, home_fraction);
+            let current = count_shed(&restarted);
+            assert!(current.abs_diff(before) <= 8, "{current} of 64 slots after {second} s, {before} before");
+        }
+    }
+
+    #[test]
+    fn slots_prices_and_learned_demand_survive_renumbering() {
+        let (up, down) = ([u64::MAX], [0]);
+        let costs = [1.0, 2.0, 3.0];
+        let ids = [ClusterId(0), ClusterId(1), ClusterId(2)];
+        let lists = [WeightedList::new(&ids, &costs, 1.0, 0).unwrap()];
+        let report = Some(UtilizationReport { utilization: 1.5, age: Duration::ZERO });
+        let clusters =
+            [&down, &up, &up].map(|open: &[u64; 1]| ClusterCapacity::new(100.0, open, report).unwrap());
+        let mut balancer =
+            LoadBalancer::new(BalanceConfig { assumed_utilization: 1.5, ..BalanceConfig::default() });
+        balancer.step(&BalanceInput::new(&lists, &clusters).unwrap(), Duration::from_secs(1));
+        let before: Vec<u16> =
+            (0..64).map(|slot| ids[usize::from(balancer.table().start_rank(0, slot))].0).collect();
+        assert!(before.contains(&1) && before.contains(&2));
+        // Insert a list in front, and reorder the clusters: 2, a new one, 0, 1.
+        let ids = [ClusterId(2), ClusterId(3), ClusterId(0)];
+        let lists = [
+            WeightedList::new(&[ClusterId(1)], &[1.0], 1.0, 0).unwrap(),
+            WeightedList::new(&ids, &costs, 0.5, 0).unwrap(),
+        ];
+        let clusters =
+            [&up, &up, &down, &up].map(|open: &[u64; 1]| ClusterCapacity::new(100.0, open, None).unwrap());
+        let input = BalanceInput::new(&lists, &clusters).unwrap();
+        let old = [ClusterId(0), ClusterId(1), ClusterId(2)];
+        let previous = PreviousList { index: 0, clusters: &old, demand_scale: 2.0 };
+        let old_ids = [Some(ClusterId(2)), None, Some(ClusterId(0)), Some(ClusterId(1))];
+        balancer.migrate(BalanceConfig::default(), &input, &[None, Some(previous)], &old_ids);
+        let assignment = |balancer: &LoadBalancer| -> Vec<u16> {
+            let old = |id: ClusterId| old_ids[usize::from(id.0)].unwrap().0;
+            (0..64).map(|slot| old(ids[usize::from(balancer.table().start_rank(1, slot))])).collect()
+        };
+        assert_eq!(assignment(&balancer), before);
+        let summary = balancer.step(&input, Duration::from_secs(1));
+        assert_eq!((assignment(&balancer), summary.moved_slots), (before, 0));
+    }
+}

@@ -1,0 +1,247 @@
+//! The input of a balancing step: ranked lists, clusters and load reports.
+
+use std::time::Duration;
+
+use crate::places::cluster::ClusterId;
+
+/// The maximum number of clusters considered per list, since the table stores a rank in one byte.
+pub const RANKS_MAX: usize = 256;
+/// The highest plausible utilization in a report. A higher value indicates a wrong unit.
+pub const UTILIZATION_MAX: f64 = 10.0;
+/// The lower bound on a cluster's available fraction. Avoids division by zero when the whole cluster is down.
+const MIN_AVAILABLE_FRACTION: f64 = 1.0 / 1024.0;
+
+/// The input of a balancing step, except for the time.
+#[derive(Clone, Copy, Debug)]
+pub struct BalanceInput<'a> {
+    lists: &'a [WeightedList<'a>],
+    clusters: &'a [ClusterCapacity<'a>],
+}
+
+/// A ranked list and the weight of its clients.
+#[derive(Clone, Copy, Debug)]
+pub struct WeightedList<'a> {
+    clusters: &'a [ClusterId],
+    costs_ms: &'a [f32],
+    /// The ranks sorted by cost, cheapest first; `None` if costs follow the list's order.
+    order: Option<&'a [u8]>,
+    weight: f64,
+    pool_kind: usize,
+}
+
+/// A cluster's capacity, open slots and latest load report.
+#[derive(Clone, Copy, Debug)]
+pub struct ClusterCapacity<'a> {
+    nominal_capacity: f64,
+    available_fraction: f64,
+    open_slots: &'a [u64],
+    report: Option<UtilizationReport>,
+}
+
+/// The load that a cluster reports.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct UtilizationReport {
+    /// The fraction of the cluster's capacity in use: 0.0 is idle, 1.0 is full. Values outside
+    /// 0..=[`UTILIZATION_MAX`] are ignored.
+    pub utilization: f64,
+    /// How long ago the load was measured.
+    pub age: Duration,
+}
+
+impl<'a> BalanceInput<'a> {
+    /// Returns `None` if a list refers to a cluster that is not in `clusters`. [`ClusterId`]s are indices
+    /// into `clusters`.
+    pub fn new(
+        lists: &'a [WeightedList<'a>],
+        clusters: &'a [ClusterCapacity<'a>],
+    ) -> Option<BalanceInput<'a>> {
+        let is_valid =
+            |list: &WeightedList<'_>| list.clusters.iter().all(|id| usize::from(id.0) < clusters.len());
+        lists.iter().all(is_valid).then_some(BalanceInput { lists, clusters })
+    }
+
+    /// Returns the lists. The balance table has one row for each.
+    pub fn lists(&self) -> &'a [WeightedList<'a>] {
+        self.lists
+    }
+
+    /// Returns the clusters.
+    pub fn clusters(&self) -> &'a [ClusterCapacity<'a>] {
+        self.clusters
+    }
+}
+
+impl<'a> WeightedList<'a> {
+    /// Creates a list from `clusters`, best first, and their ascending `costs_ms`. `weight` is the list's
+    /// part of all clients, at least 0, in any unit common to all lists. `pool_kind` selects the pools that
+    /// serve these clients.
+    ///
+    /// Returns `None` if the arguments are inconsistent.
+    pub fn new(
+        clusters: &'a [ClusterId],
+        costs_ms: &'a [f32],
+        weight: f64,
+        pool_kind: usize,
+    ) -> Option<WeightedList<'a>> {
+        let is_valid = clusters.len() == costs_ms.len()
+            && costs_ms.iter().all(|cost| cost.is_finite())
+            && costs_ms.is_sorted()
+            && weight.is_finite()
+            && weight >= 0.0;
+        let rank_count = clusters.len().min(RANKS_MAX);
+        let (clusters, costs_ms) = (&clusters[..is_valid.then_some(rank_count)?], &costs_ms[..rank_count]);
+        Some(WeightedList { clusters, costs_ms, order: None, weight, pool_kind })
+    }
+
+    /// Returns the list with current costs, indexed by rank. `order` holds the ranks sorted by these costs,
+    /// cheapest first. The clients' home cluster does not change.
+    ///
+    /// Returns `None` if the arguments are inconsistent.
+    pub fn with_current_costs(self, costs_ms: &'a [f32], order: &'a [u8]) -> Option<WeightedList<'a>> {
+        let costs_ms = costs_ms.get(..self.clusters.len())?;
+        let cost = |rank: &u8| costs_ms.get(usize::from(*rank));
+        let is_valid = order.len() == costs_ms.len()
+            && costs_ms.iter().all(|cost| cost.is_finite())
+            && order.iter().all(|rank| cost(rank).is_some())
+            && order.is_sorted_by(|a, b| cost(a) <= cost(b));
+        is_valid.then_some(WeightedList { costs_ms, order: Some(order), ..self })
+    }
+
+    /// Returns the clusters in their static order, best first.
+    pub fn clusters(&self) -> &'a [ClusterId] {
+        self.clusters
+    }
+
+    /// Returns the ranks sorted by current cost, cheapest first.
+    #[inline]
+    pub(super) fn ranks_by_cost(&self) -> impl Iterator<Item = u8> + use<'a> {
+        let order = self.order;
+        (0..self.clusters.len()).map(move |index| order.map_or(index as u8, |order| order[index]))
+    }
+
+    /// Returns whether the list has its static costs, without current adjustments.
+    pub(super) fn has_static_costs(&self) -> bool {
+        self.order.is_none()
+    }
+
+    /// Returns the weight of the list's clients.
+    pub fn weight(&self) -> f64 {
+        self.weight
+    }
+
+    /// Returns the kind of pool that serves the list's clients.
+    pub fn pool_kind(&self) -> usize {
+        self.pool_kind
+    }
+
+    /// Returns the index of the cluster at `rank`.
+    pub(super) fn cluster_at(&self, rank: u8) -> usize {
+        usize::from(self.clusters[usize::from(rank)].0)
+    }
+
+    /// Returns the cost of the cluster at `rank`, in ms.
+    pub(super) fn cost_at(&self, rank: u8) -> f64 {
+        f64::from(self.costs_ms[usize::from(rank)])
+    }
+}
+
+impl<'a> ClusterCapacity<'a> {
+    /// Creates a cluster with a `capacity` in any unit common to all clusters. `open_slots` has one mask per
+    /// pool kind (bit n is slot n), 0 if the cluster takes no clients. `report` is the latest load report.
+    ///
+    /// Returns `None` if the capacity is not a positive number.
+    pub fn new(
+        capacity: f64,
+        open_slots: &'a [u64],
+        report: Option<UtilizationReport>,
+    ) -> Option<ClusterCapacity<'a>> {
+        let is_valid = capacity.is_finite() && capacity > 0.0;
+        is_valid.then_some(ClusterCapacity {
+            nominal_capacity: capacity,
+            available_fraction: 1.0,
+            open_slots,
+            report,
+        })
+    }
+
+    /// Scales the capacity to the `fraction` of the cluster that is available, 0.0 to 1.0.
+    pub fn with_available_fraction(self, fraction: f64) -> ClusterCapacity<'a> {
+        ClusterCapacity { available_fraction: fraction.clamp(MIN_AVAILABLE_FRACTION, 1.0), ..self }
+    }
+
+    /// Returns the currently available capacity.
+    pub fn capacity(&self) -> f64 {
+        self.nominal_capacity * self.available_fraction
+    }
+
+    /// Returns the capacity when the whole cluster is up.
+    pub fn nominal_capacity(&self) -> f64 {
+        self.nominal_capacity
+    }
+
+    /// Returns the mask of open slots for a pool kind.
+    #[inline]
+    pub fn open_slots(&self, pool_kind: usize) -> u64 {
+        self.open_slots.get(pool_kind).copied().unwrap_or(0)
+    }
+
+    /// Returns the number of pool kinds that the cluster has.
+    pub(super) fn pool_kind_count(&self) -> usize {
+        self.open_slots.len()
+    }
+
+    /// Returns whether the cluster takes any clients.
+    pub fn is_up(&self) -> bool {
+        self.open_slots.iter().any(|&open| open != 0)
+    }
+
+    /// Returns the cluster's load report, if it is plausible and no older than `max_age`.
+    pub fn valid_report(&self, max_age: Duration) -> Option<UtilizationReport> {
+        let is_valid = |report: &UtilizationReport| {
+            (0.0..=UTILIZATION_MAX).contains(&report.utilization) && report.age <= max_age // NaN fails the range check.
+        };
+        self.report.filter(is_valid)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn implausible_or_stale_reports_are_ignored() {
+        let accepted = |accepted: f64, age_secs: u64| {
+            let report = UtilizationReport { utilization: accepted, age: Duration::from_secs(age_secs) };
+            ClusterCapacity::new(1.0, &[u64::MAX], Some(report))
+                .unwrap()
+                .valid_report(Duration::from_secs(30))
+                .map(|report| report.utilization)
+        };
+        assert_eq!(
+            [accepted(0.0, 0), accepted(1.2, 30), accepted(10.0, 5)],
+            [Some(0.0), Some(1.2), Some(10.0)]
+        );
+        for invalid in [f64::NAN, -0.1, 10.1, f64::INFINITY, f64::NEG_INFINITY] {
+            assert_eq!(accepted(invalid, 0), None, "{invalid}");
+        }
+        assert_eq!(accepted(0.5, 31), None, "too old");
+    }
+
+    #[test]
+    fn inconsistent_input_is_rejected() {
+        let (ids, costs) = ([ClusterId(0), ClusterId(1)], [1.0, 2.0]);
+        let list = WeightedList::new(&ids, &costs, 1.0, 0).unwrap();
+        let one = [ClusterCapacity::new(1.0, &[], None).unwrap()];
+        assert!(BalanceInput::new(&[list], &one).is_none(), "cluster 1 is not there");
+        assert!(BalanceInput::new(&[list], &[one[0], one[0]]).is_some());
+        assert!(WeightedList::new(&ids, &costs[..1], 1.0, 0).is_none());
+        assert!(WeightedList::new(&ids, &[2.0, 1.0], 1.0, 0).is_none(), "costs fall");
+        assert!(WeightedList::new(&ids, &[1.0, f32::NAN], 1.0, 0).is_none());
+        for weight in [-1.0, f64::NAN, f64::INFINITY] {
+            assert!(WeightedList::new(&ids, &costs, weight, 0).is_none());
+        }
+        for capacity in [0.0, -1.0, f64::NAN, f64::INFINITY] {
+            assert!(ClusterCapacity::new(capacity, &[], None).is_none());
+        }
+    }
+}

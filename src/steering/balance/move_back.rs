@@ -1,0 +1,156 @@
+//! Moves slots to cheaper clusters: back home, to another cheaper cluster, or away from home while its path
+//! is worse than another cluster's.
+
+use super::input::BalanceInput;
+use super::settings::{BalanceConfig, STICKINESS_MS};
+use super::working_state::{MoveConstraint, StepState, count_fitting_slots};
+
+use super::demand::DemandEstimator;
+
+/// A move that would lower a slot group's cost.
+struct CandidateMove {
+    gain_ms: f64,
+    group: u32,
+    to_rank: u8,
+}
+
+/// Moves slots to clusters with a lower current cost, as far as capacity allows, largest gain first.
+///
+/// A cluster accepts slots up to its low watermark. Slots that return home may fill it to the middle
+/// watermark if they were not shed. A cluster whose load is unknown accepts, without limit, the clients that
+/// the unbalanced order sends to it.
+pub(super) fn move_to_cheaper_clusters(
+    input: &BalanceInput<'_>,
+    config: &BalanceConfig,
+    demand: &DemandEstimator,
+    state: &mut StepState,
+) {
+    let mut candidates = Vec::new();
+    for (group_index, group) in (0..).zip(&state.groups) {
+        let list = &input.lists()[group.list as usize];
+        let is_nearest = list.has_static_costs() && group.rank <= group.first_open_rank;
+        if is_nearest || !matches!(group.constraint, MoveConstraint::Free | MoveConstraint::CostOnly) {
+            continue;
+        }
+        for to_rank in list.ranks_by_cost().filter(|to_rank| *to_rank != group.rank) {
+            let gain_ms = list.cost_at(group.rank) - list.cost_at(to_rank);
+            if gain_ms < 0.0 {
+                break;
+            }
+            let is_open =
+                input.clusters()[list.cluster_at(to_rank)].open_slots(list.pool_kind()) & group.slots != 0;
+            if is_open && (to_rank == group.first_open_rank || gain_ms > STICKINESS_MS) {
+                candidates.push(CandidateMove { gain_ms, group: group_index, to_rank });
+            }
+        }
+    }
+    candidates.sort_by(|a, b| {
+        b.gain_ms.total_cmp(&a.gain_ms).then((a.group, a.to_rank).cmp(&(b.group, b.to_rank)))
+    });
+    for CandidateMove { group: group_index, to_rank, .. } in candidates {
+        let group = state.groups[group_index as usize];
+        if group.rank != group.initial_rank {
+            continue; // The group has already moved to a better cluster.
+        }
+        let list = &input.lists()[group.list as usize];
+        let cluster = list.cluster_at(to_rank);
+        let is_open = |rank: &u8| {
+            input.clusters()[list.cluster_at(*rank)].open_slots(list.pool_kind()) & group.slots != 0
+        };
+        let is_default_target =
+            to_rank == 0 || !group.is_shed && list.ranks_by_cost().find(is_open) == Some(to_rank);
+        let (watermarks, is_cost_only) =
+            (&config.watermarks, is_default_target && !demand.is_load_known(cluster));
+        let watermark = match () {
+            () if is_cost_only => f64::INFINITY,
+            () if to_rank == 0 && !group.is_shed => watermarks.middle(),
+            () => watermarks.low(),
+        };
+        let spare_capacity = watermark * input.clusters()[cluster].capacity() - state.load[cluster];
+        let movable =
+            if group.is_shed { state.sheddable_slots_now(input, &group) } else { group.slots.count_ones() };
+        let count = count_fitting_slots(movable, spare_capacity, state.slot_demand_at(group.list, cluster));
+        if count > 0 {
+            let moved_index = state.move_slots(input, group_index, count, to_rank);
+            if is_cost_only {
+                state.groups[moved_index as usize].constraint = MoveConstraint::CostOnly;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::places::cluster::ClusterId;
+    use crate::steering::balance::input::{ClusterCapacity, UtilizationReport, WeightedList};
+    use crate::steering::balance::slot_state::SlotPlacement;
+
+    const IDS: [ClusterId; 2] = [ClusterId(0), ClusterId(1)];
+
+    /// Runs one step with `current_costs` and returns the load of both clusters. There is one list with a
+    /// demand of 60, whose home is the first of two clusters. Each has a capacity of 50 and reports its load.
+    fn loads_with_reports(
+        placement: Option<SlotPlacement>,
+        current_costs: [f32; 2],
+        now_ms: u64,
+    ) -> [f64; 2] {
+        loads_after_step(true, placement, current_costs, now_ms)
+    }
+
+    fn loads_after_step(
+        has_reports: bool,
+        placement: Option<SlotPlacement>,
+        current_costs: [f32; 2],
+        now_ms: u64,
+    ) -> [f64; 2] {
+        let order: [u8; 2] = if current_costs[0] <= current_costs[1] { [0, 1] } else { [1, 0] };
+        let lists = [WeightedList::new(&IDS, &[10.0, 30.0], 1.0, 0)
+            .unwrap()
+            .with_current_costs(&current_costs, &order)
+            .unwrap()];
+        let report = has_reports.then_some(UtilizationReport { utilization: 0.5, age: Duration::ZERO });
+        let clusters = [ClusterCapacity::new(50.0, &[u64::MAX], report).unwrap(); 2];
+        let input = BalanceInput::new(&lists, &clusters).unwrap();
+        let (config, mut state) =
+            (BalanceConfig { assumed_utilization: 1.2, ..BalanceConfig::default() }, StepState::default());
+        let (mut demand, placements) = (DemandEstimator::new(&input, &config, 0), [placement.map(Box::new)]);
+        demand.update_from_reports(&input, &placements, &config, 0, Duration::ZERO);
+        state.rebuild(&input, &placements, &demand, &config, now_ms);
+        state.set_shed_budgets(&[0.125; 2]);
+        move_to_cheaper_clusters(&input, &config, &demand, &mut state);
+        [state.load[0], state.load[1]]
+    }
+
+    #[test]
+    fn degraded_path_moves_as_many_slots_as_fit_elsewhere() {
+        let slot = 60.0 / 64.0;
+        let loads = loads_with_reports(None, [60.0, 30.0], 0);
+        assert!(loads[1] <= 0.8 * 50.0 && loads[1] > 0.8 * 50.0 - slot, "{loads:?}");
+        assert_eq!(loads_with_reports(None, [34.0, 30.0], 0), [60.0, 0.0], "for 4 ms nobody moves");
+    }
+
+    #[test]
+    fn assumed_load_does_not_keep_clients_on_a_degraded_path() {
+        assert_eq!(loads_after_step(false, None, [60.0, 30.0], 0), [0.0, 60.0]);
+    }
+
+    #[test]
+    fn slots_return_home_when_it_costs_no_more_and_hold_has_expired() {
+        let mut placement = SlotPlacement::new();
+        placement.move_slots(0xffff, 1, 10_000);
+        let away = 60.0 / 4.0;
+        assert_eq!(
+            loads_after_step(false, Some(placement.clone()), [31.0, 30.0], 90_000),
+            [60.0 - away, away]
+        );
+        assert_eq!(
+            loads_after_step(false, Some(placement.clone()), [10.0, 30.0], 60_000),
+            [60.0 - away, away],
+            "held"
+        );
+        assert_eq!(loads_after_step(false, Some(placement), [30.0, 30.0], 90_000), [60.0, 0.0]);
+    }
+}

@@ -1,0 +1,111 @@
+//! The output of the load balancer: the rank at which cluster selection starts for each slot, and a summary.
+
+use std::sync::Arc;
+
+use crate::steering::slots::SLOTS;
+
+/// For each slot of a list, the rank at which cluster selection starts. Selection continues down the list and
+/// wraps around to the top.
+pub type StartRanks = [u8; SLOTS as usize];
+
+/// The start ranks of all lists.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BalanceTable {
+    rows: Vec<Option<Arc<StartRanks>>>,
+}
+
+impl BalanceTable {
+    /// Creates a table in which all slots start at rank 0.
+    pub(super) fn new(list_count: usize) -> BalanceTable {
+        BalanceTable { rows: vec![None; list_count] }
+    }
+
+    /// Returns a list's start ranks, or `None` if all its slots start at rank 0.
+    pub fn start_ranks(&self, list: usize) -> Option<&Arc<StartRanks>> {
+        self.rows.get(list)?.as_ref()
+    }
+
+    /// Returns the rank at which cluster selection starts for a slot of a list.
+    #[inline]
+    pub fn start_rank(&self, list: usize, slot: u8) -> u8 {
+        self.start_ranks(list).map_or(0, |ranks| ranks[usize::from(slot % SLOTS)])
+    }
+
+    /// Returns the number of lists that have slots away from rank 0.
+    pub fn count_modified_lists(&self) -> usize {
+        self.rows.iter().flatten().count()
+    }
+
+    /// Sets a list's start ranks.
+    pub(super) fn set_start_ranks(&mut self, list: usize, ranks: &StartRanks) {
+        self.rows[list] = share_if_modified(ranks);
+    }
+}
+
+/// Copies start ranks into an `Arc`, or returns `None` if all slots start at rank 0.
+pub fn share_if_modified(ranks: &StartRanks) -> Option<Arc<StartRanks>> {
+    let is_default = ranks.iter().all(|&rank| rank == 0);
+    (!is_default).then(|| Arc::new(*ranks))
+}
+
+/// The result of one balancing step.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct BalanceSummary {
+    /// The state of each cluster.
+    pub clusters: Vec<ClusterBalance>,
+    /// The number of slots that moved in this step, across all lists.
+    pub moved_slots: usize,
+    /// The demand that no cluster can carry. This is 0.0 unless capacity is insufficient overall, or in a
+    /// region whose clients can go nowhere else.
+    pub shortage: f64,
+}
+
+/// A cluster's load balancing state. Demand is in capacity units.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct ClusterBalance {
+    /// The demand of the cluster's home clients, wherever they are now: clients that rank it first and for
+    /// which it is open.
+    pub home_demand: f64,
+    /// The demand that the table assigns to the cluster.
+    pub assigned: f64,
+    /// The demand that the cluster can carry.
+    pub capacity: f64,
+    /// The cost added to the cluster because it is full, in ms.
+    pub price_ms: f64,
+    /// The number of home slots that other clusters serve, across all lists.
+    pub shed_slots: u32,
+    /// The number of other clusters' slots that this cluster serves, across all lists.
+    pub taken_slots: u32,
+    /// Whether the cluster's load is known from reports.
+    pub is_load_known: bool,
+    /// The cluster's role.
+    pub role: BalanceRole,
+}
+
+/// The role of a cluster in load balancing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BalanceRole {
+    /// The cluster serves only its home clients.
+    HomeOnly,
+    /// The cluster also serves clients of other clusters.
+    Receiving,
+    /// The cluster sheds home clients, because it would otherwise be full.
+    Shedding,
+    /// The cluster is over capacity, because no other cluster can take these clients.
+    Overloaded,
+    /// The cluster takes no clients: it is down, or closed, for example while it waits for manual failback.
+    Down,
+}
+
+impl BalanceRole {
+    /// Returns the role's name in `/status`.
+    pub fn name(self) -> &'static str {
+        match self {
+            BalanceRole::HomeOnly => "own",
+            BalanceRole::Receiving => "takes",
+            BalanceRole::Shedding => "sheds",
+            BalanceRole::Overloaded => "short",
+            BalanceRole::Down => "down",
+        }
+    }
+}

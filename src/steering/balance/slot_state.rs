@@ -1,0 +1,198 @@
+//! Tracks each slot of a list: its current rank, when it moved there, and whether it was shed from its home
+//! cluster.
+
+use std::time::Duration;
+
+use crate::steering::slots::SLOTS;
+
+const SLOT_COUNT: usize = SLOTS as usize;
+
+/// Where the slots of one list currently are. A list without a `SlotPlacement` has all its clients at rank 0.
+#[derive(Clone, Debug)]
+pub(super) struct SlotPlacement {
+    /// The rank of each slot, as in the table.
+    pub ranks: [u8; SLOT_COUNT],
+    /// The previous rank of each slot, where its clients remain until they follow the move.
+    previous_ranks: [u8; SLOT_COUNT],
+    /// When each slot last moved, in ms since the balancer started.
+    moved_ms: [u64; SLOT_COUNT],
+    /// When any slot last moved.
+    last_move_ms: u64,
+    /// The slots that left home because of load rather than an outage. They return only below the low
+    /// watermark.
+    pub shed_slots: u64,
+}
+
+impl SlotPlacement {
+    /// Creates a placement with all slots at rank 0 and no past moves.
+    pub(super) fn new() -> SlotPlacement {
+        SlotPlacement {
+            ranks: [0; SLOT_COUNT],
+            previous_ranks: [0; SLOT_COUNT],
+            moved_ms: [0; SLOT_COUNT],
+            last_move_ms: 0,
+            shed_slots: 0,
+        }
+    }
+
+    /// Returns the placement for a changed list. `new_rank` maps each old rank, and returns `None` if the
+    /// cluster is gone; its slots then go home.
+    pub(super) fn remap_ranks(&self, new_rank: impl Fn(u8) -> Option<u8>) -> SlotPlacement {
+        let ranks = self.ranks.map(|ranks| new_rank(ranks).unwrap_or(0));
+        let mut previous = self.previous_ranks;
+        previous
+            .iter_mut()
+            .zip(ranks)
+            .for_each(|(previous, ranks)| *previous = new_rank(*previous).unwrap_or(ranks));
+        let home = (0..SLOT_COUNT).filter(|&slot| ranks[slot] == 0).fold(0, |slots, slot| slots | 1 << slot);
+        SlotPlacement { ranks, previous_ranks: previous, shed_slots: self.shed_slots & !home, ..self.clone() }
+    }
+
+    /// Moves the slots in the mask `slots` to `to_rank`.
+    pub(super) fn move_slots(&mut self, slots: u64, to_rank: u8, now_ms: u64) {
+        for slot in set_bit_positions(slots) {
+            self.previous_ranks[slot] = self.ranks[slot];
+            self.ranks[slot] = to_rank;
+            self.moved_ms[slot] = now_ms;
+        }
+        self.last_move_ms = now_ms;
+    }
+
+    /// Splits the slots in `mask` by rank, and returns each rank with its slots.
+    pub(super) fn group_by_rank(&self, mask: u64) -> impl Iterator<Item = (u8, u64)> + '_ {
+        let mut remaining = mask;
+        std::iter::from_fn(move || {
+            let rank = *self.ranks.get(remaining.trailing_zeros() as usize)?;
+            let slots = remaining & self.slots_at(rank);
+            remaining &= !slots;
+            Some((rank, slots))
+        })
+    }
+
+    /// Returns the mask of slots at `rank`.
+    fn slots_at(&self, rank: u8) -> u64 {
+        (0..SLOT_COUNT).filter(|&slot| self.ranks[slot] == rank).fold(0, |slots, slot| slots | 1 << slot)
+    }
+
+    /// Returns the mask of slots that moved less than `hold` ago and must therefore stay.
+    pub(super) fn held_slots(&self, now_ms: u64, hold: Duration) -> u64 {
+        let hold_ms = to_millis(hold);
+        if now_ms.saturating_sub(self.last_move_ms) >= hold_ms {
+            return 0;
+        }
+        // Slots that never moved are at rank 0 with time 0.
+        let is_held = |slot: usize| {
+            let moved_ms = self.moved_ms[slot];
+            (moved_ms > 0 || self.ranks[slot] != 0) && now_ms.saturating_sub(moved_ms) < hold_ms
+        };
+        (0..SLOT_COUNT).filter(|&slot| is_held(slot)).fold(0, |slots, slot| slots | 1 << slot)
+    }
+
+    /// Calls `visit(rank, slots)` with where the clients currently are, in fractional slots that add up
+    /// to 64. Clients follow a move at a constant rate over `follow_time`.
+    pub(super) fn for_each_occupied_rank(
+        &self,
+        now_ms: u64,
+        follow_time: Duration,
+        mut visit: impl FnMut(u8, f64),
+    ) {
+        let follow_ms = to_millis(follow_time).max(1);
+        if now_ms.saturating_sub(self.last_move_ms) >= follow_ms {
+            return self
+                .group_by_rank(u64::MAX)
+                .for_each(|(rank, slots)| visit(rank, f64::from(slots.count_ones())));
+        }
+        for slot in 0..SLOT_COUNT {
+            let elapsed_ms = now_ms.saturating_sub(self.moved_ms[slot]);
+            if self.previous_ranks[slot] == self.ranks[slot] || elapsed_ms >= follow_ms {
+                visit(self.ranks[slot], 1.0);
+            } else {
+                let followed = elapsed_ms as f64 / follow_ms as f64;
+                visit(self.ranks[slot], followed);
+                visit(self.previous_ranks[slot], 1.0 - followed);
+            }
+        }
+    }
+
+    /// Returns whether the placement can be dropped: all slots have been at rank 0 for at least `quiet_time`.
+    pub(super) fn is_expired(&self, now_ms: u64, quiet_time: Duration) -> bool {
+        self.ranks == [0; SLOT_COUNT] && now_ms.saturating_sub(self.last_move_ms) >= to_millis(quiet_time)
+    }
+}
+
+/// Returns the positions of the set bits in ascending order.
+pub(super) fn set_bit_positions(mut mask: u64) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        let position = mask.trailing_zeros();
+        mask &= mask.checked_sub(1)?;
+        Some(position as usize)
+    })
+}
+
+/// Returns the `count` highest set bits of a mask. Slots leave in this order.
+pub(super) fn highest_set_bits(mask: u64, count: u32) -> u64 {
+    let remaining = mask.count_ones().saturating_sub(count);
+    mask & !lowest_set_bits(mask, remaining)
+}
+
+/// Returns the `count` lowest set bits of a mask. Slots return in this order.
+pub(super) fn lowest_set_bits(mask: u64, count: u32) -> u64 {
+    let mut rest = mask;
+    for _ in 0..count.min(64) {
+        rest &= rest.saturating_sub(1);
+    }
+    mask & !rest
+}
+
+/// Converts a duration to whole milliseconds, saturating.
+pub(super) fn to_millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slots_leave_from_highest_bit_and_return_from_lowest() {
+        let mask = 0b1011_0110;
+        assert_eq!(
+            [highest_set_bits(mask, 0), highest_set_bits(mask, 2), highest_set_bits(mask, 9)],
+            [0, 0b1010_0000, mask]
+        );
+        assert_eq!(
+            [lowest_set_bits(mask, 0), lowest_set_bits(mask, 2), lowest_set_bits(mask, 9)],
+            [0, 0b110, mask]
+        );
+        assert_eq!(highest_set_bits(u64::MAX, 64), u64::MAX);
+        assert_eq!(set_bit_positions(mask).collect::<Vec<_>>(), [1, 2, 4, 5, 7]);
+    }
+
+    #[test]
+    fn clients_follow_a_move_at_a_constant_rate() {
+        let mut placement = SlotPlacement::new();
+        placement.move_slots(0b11, 3, 1_000);
+        let follow = Duration::from_secs(20);
+        let occupancy_at = |now_ms: u64| {
+            let mut shares = [0.0; 4];
+            placement
+                .for_each_occupied_rank(now_ms, follow, |rank, share| shares[usize::from(rank)] += share);
+            shares
+        };
+        assert_eq!(occupancy_at(1_000), [64.0, 0.0, 0.0, 0.0]);
+        assert_eq!(occupancy_at(6_000), [63.5, 0.0, 0.0, 0.5]);
+        assert_eq!(occupancy_at(21_000), [62.0, 0.0, 0.0, 2.0]);
+    }
+
+    #[test]
+    fn a_slot_that_moved_is_held() {
+        let mut placement = SlotPlacement::new();
+        let hold = Duration::from_secs(60);
+        assert_eq!(placement.held_slots(0, hold), 0);
+        placement.move_slots(0b101, 2, 5_000);
+        assert_eq!((placement.held_slots(64_999, hold), placement.held_slots(65_000, hold)), (0b101, 0));
+        assert_eq!((placement.slots_at(2), placement.slots_at(0)), (0b101, !0b101));
+        placement.move_slots(0b101, 0, 70_000);
+        assert!(!placement.is_expired(129_999, hold) && placement.is_expired(130_000, hold));
+    }
+}

@@ -1,0 +1,364 @@
+//! The working state of a balancing step: slot groups and the load that they put on clusters.
+
+use super::demand::DemandEstimator;
+use super::input::{BalanceInput, WeightedList};
+use super::settings::{BalanceConfig, MAX_SHED_FRACTION, MIN_RETAINED_FRACTION, STICKINESS_MS};
+use super::slot_classes::SlotClasses;
+use super::slot_state::{SlotPlacement, highest_set_bits, lowest_set_bits};
+
+/// Slots of one list that are at the same cluster and may move to the same clusters.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SlotGroup {
+    /// An index into the input's lists.
+    pub list: u32,
+    /// The slots, as a bit mask.
+    pub slots: u64,
+    /// The rank of the slots at the start of the step.
+    pub initial_rank: u8,
+    /// The current rank of the slots.
+    pub rank: u8,
+    /// The first rank that is open for the slots.
+    pub first_open_rank: u8,
+    /// Whether the slots may move.
+    pub constraint: MoveConstraint,
+    /// Whether the slots were shed from their home cluster because of load.
+    pub is_shed: bool,
+    /// How many times the slots have moved in this step.
+    pub moves: u32,
+    /// The demand of one slot, as counted at the current cluster.
+    pub slot_demand: f64,
+}
+
+/// Whether a slot group may move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MoveConstraint {
+    /// The group must move to the best other cluster, because its own is closed.
+    Forced,
+    /// The group may move.
+    Free,
+    /// The group may not move, because it moved recently.
+    Held,
+    /// The group may move to get a cheaper path, but not because of load: the unbalanced order sends it to
+    /// its current cluster, whose load is unknown.
+    CostOnly,
+}
+
+impl SlotGroup {
+    /// Returns the group's total demand, as counted at its current cluster.
+    pub(super) fn demand(&self) -> f64 {
+        self.slot_demand * f64::from(self.slots.count_ones())
+    }
+}
+
+/// All slot groups and cluster loads during one balancing step.
+#[derive(Clone, Debug, Default)]
+pub(super) struct StepState {
+    /// All slot groups.
+    pub groups: Vec<SlotGroup>,
+    /// For each cluster, the groups that arrived since the auction last collected them, including those that
+    /// have left again.
+    pub arrivals: Vec<Vec<u32>>,
+    /// The demand at each cluster.
+    pub load: Vec<f64>,
+    /// The demand of each cluster's home clients, wherever they are now. Home clients have the cluster first
+    /// in their list, and a slot for which it is open.
+    pub home_demand: Vec<f64>,
+    /// The weight of each cluster's home clients. The minimum that a cluster retains is measured by weight,
+    /// which reports cannot change.
+    home_weight: Vec<f64>,
+    /// The weight of each cluster's home clients that it currently serves.
+    retained_weight: Vec<f64>,
+    /// The demand that each cluster may still shed.
+    shed_budget: Vec<f64>,
+    /// `shed_budget` at the start of the step.
+    initial_shed_budget: Vec<f64>,
+    /// For each list, the demand of one slot: the estimate, and the part of it that reports have confirmed.
+    slot_demands: Vec<(f64, f64)>,
+    /// Whether the load of each cluster is known.
+    is_load_known: Vec<bool>,
+}
+
+impl StepState {
+    /// Rebuilds the slot groups and loads from the current `placements`. Slots that cannot stay start at the
+    /// first open rank; slots without any open rank are omitted.
+    pub(super) fn rebuild(
+        &mut self,
+        input: &BalanceInput<'_>,
+        placements: &[Option<Box<SlotPlacement>>],
+        demand: &DemandEstimator,
+        config: &BalanceConfig,
+        now_ms: u64,
+    ) {
+        let cluster_count = input.clusters().len();
+        self.groups.clear();
+        self.arrivals.iter_mut().for_each(Vec::clear);
+        self.arrivals.resize_with(cluster_count, Vec::new);
+        for sums in [&mut self.load, &mut self.home_demand, &mut self.home_weight, &mut self.retained_weight]
+        {
+            sums.clear();
+            sums.resize(cluster_count, 0.0);
+        }
+        let slot_demand = |(list_index, list): (usize, &WeightedList<'_>)| {
+            let estimate = demand.slot_demand(list_index, list.weight());
+            (estimate, estimate * demand.confirmed_fraction(list_index, list))
+        };
+        self.slot_demands.clear();
+        self.slot_demands.extend(input.lists().iter().enumerate().map(slot_demand));
+        self.is_load_known.clear();
+        self.is_load_known.extend((0..cluster_count).map(|cluster| demand.is_load_known(cluster)));
+        let classes = SlotClasses::new(input.clusters());
+        for (list_index, (list, placement)) in (0..).zip(input.lists().iter().zip(placements)) {
+            for &class in classes.masks_for_kind(list.pool_kind()) {
+                match placement {
+                    None => self.add_groups(input, list_index, list, (class, 0), [0, 0]),
+                    Some(placement) => {
+                        let held = placement.held_slots(now_ms, config.hold_time);
+                        for (rank, slots) in placement.group_by_rank(class) {
+                            self.add_groups(
+                                input,
+                                list_index,
+                                list,
+                                (slots, rank),
+                                [held, placement.shed_slots],
+                            );
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Adds the `slots` at `rank` of a list as groups, split by the `held` and `shed` masks.
+    fn add_groups(
+        &mut self,
+        input: &BalanceInput<'_>,
+        list_index: u32,
+        list: &WeightedList<'_>,
+        (slots, rank): (u64, u8),
+        [held, shed]: [u64; 2],
+    ) {
+        let is_open =
+            |rank: &u8| input.clusters()[list.cluster_at(*rank)].open_slots(list.pool_kind()) & slots != 0;
+        let rank_count = list.clusters().len();
+        let Some(first_open_rank) = (0..rank_count).map(|rank| rank as u8).find(is_open) else { return };
+        let nearest = list.ranks_by_cost().find(is_open).unwrap_or(first_open_rank);
+        let current_rank = if usize::from(rank) < rank_count && is_open(&rank) { rank } else { nearest };
+        let is_load_known = |rank| self.is_load_known[list.cluster_at(rank)];
+        let is_near =
+            !is_load_known(nearest) && list.cost_at(current_rank) <= list.cost_at(nearest) + STICKINESS_MS;
+        let is_cost_only = !is_load_known(current_rank) && (current_rank == 0 || is_near);
+        for (group_slots, is_held, is_shed) in [
+            (slots & !held & !shed, false, false),
+            (slots & held & !shed, true, false),
+            (slots & !held & shed, false, true),
+            (slots & held & shed, true, true),
+        ] {
+            if group_slots == 0 {
+                continue;
+            }
+            let constraint = match () {
+                () if current_rank == rank && is_held => MoveConstraint::Held,
+                () if is_cost_only => MoveConstraint::CostOnly,
+                () if current_rank != rank => MoveConstraint::Forced,
+                () => MoveConstraint::Free,
+            };
+            let cluster = list.cluster_at(current_rank);
+            let group = SlotGroup {
+                list: list_index,
+                slots: group_slots,
+                initial_rank: rank,
+                rank: current_rank,
+                first_open_rank,
+                constraint,
+                is_shed,
+                moves: 0,
+                slot_demand: self.slot_demand_at(list_index, cluster),
+            };
+            self.load[cluster] += group.demand();
+            let weight = list.weight() * f64::from(group_slots.count_ones());
+            if first_open_rank == 0 {
+                self.home_demand[list.cluster_at(0)] +=
+                    self.slot_demands[list_index as usize].0 * f64::from(group_slots.count_ones());
+                self.home_weight[list.cluster_at(0)] += weight;
+            }
+            if current_rank == 0 {
+                self.retained_weight[cluster] += weight;
+            }
+            self.arrivals[cluster].push(self.groups.len() as u32);
+            self.groups.push(group);
+        }
+    }
+
+    /// Sets how much each cluster may shed, given as `fractions` of its load.
+    pub(super) fn set_shed_budgets(&mut self, fractions: &[f64]) {
+        self.shed_budget.clear();
+        self.shed_budget.extend(self.load.iter().zip(fractions).map(|(load, fraction)| load * fraction));
+        self.initial_shed_budget.clone_from(&self.shed_budget);
+    }
+
+    /// Returns what is left of a cluster's shed budget, given the `fraction` of its load that it could shed
+    /// at the start of the step.
+    pub(super) fn remaining_shed_fraction(&self, cluster: usize, fraction: f64) -> f64 {
+        let initial = self.initial_shed_budget[cluster];
+        if initial > 0.0 {
+            fraction * (self.shed_budget[cluster] / initial).clamp(0.0, 1.0)
+        } else {
+            fraction
+        }
+    }
+
+    /// Returns the weight of home clients at a cluster beyond the minimum that it must retain.
+    fn sheddable_weight(&self, cluster: usize) -> f64 {
+        self.retained_weight[cluster] - MIN_RETAINED_FRACTION * self.home_weight[cluster]
+    }
+
+    /// Returns the demand of one slot of a list, as counted at `cluster`. A cluster that reports its load
+    /// counts only confirmed demand. Other clusters also count assumed demand, so they take fewer of the
+    /// clients that full clusters shed.
+    pub(super) fn slot_demand_at(&self, list: u32, cluster: usize) -> f64 {
+        let (estimate, confirmed) = self.slot_demands[list as usize];
+        if self.is_load_known[cluster] { confirmed } else { estimate }
+    }
+
+    /// Returns the demand of the largest slot.
+    pub(super) fn max_slot_demand(&self) -> f64 {
+        self.slot_demands.iter().map(|(estimate, _)| *estimate).fold(0.0, f64::max)
+    }
+
+    /// Returns how many slots of a group may be shed, in this step or later ones.
+    pub(super) fn sheddable_slots(&self, input: &BalanceInput<'_>, group: &SlotGroup) -> u32 {
+        let list = &input.lists()[group.list as usize];
+        let slot_count = group.slots.count_ones();
+        match group.constraint {
+            MoveConstraint::Held | MoveConstraint::CostOnly => 0,
+            MoveConstraint::Free if group.rank == 0 && group.initial_rank == 0 => {
+                count_fitting_slots(slot_count, self.sheddable_weight(list.cluster_at(0)), list.weight())
+            }
+            MoveConstraint::Forced | MoveConstraint::Free => slot_count,
+        }
+    }
+
+    /// Returns how many slots of a group may be shed in this step.
+    pub(super) fn sheddable_slots_now(&self, input: &BalanceInput<'_>, group: &SlotGroup) -> u32 {
+        let sheddable = self.sheddable_slots(input, group);
+        if group.constraint != MoveConstraint::Free || group.rank != group.initial_rank || sheddable == 0 {
+            return sheddable;
+        }
+        let cluster = input.lists()[group.list as usize].cluster_at(group.rank);
+        let budget = self.shed_budget[cluster];
+        // With a full budget, allow one slot even if it exceeds the budget. Otherwise such a slot could never
+        // leave.
+        let is_budget_full =
+            budget >= self.initial_shed_budget[cluster] && budget >= MAX_SHED_FRACTION * self.load[cluster];
+        count_fitting_slots(sheddable, budget, group.slot_demand).max(u32::from(is_budget_full))
+    }
+
+    /// Returns the fraction of a group that may eventually be shed, if all groups at its cluster are shed
+    /// evenly.
+    pub(super) fn sheddable_fraction(&self, input: &BalanceInput<'_>, group: &SlotGroup) -> f64 {
+        let cluster = input.lists()[group.list as usize].cluster_at(group.rank);
+        match group.constraint {
+            MoveConstraint::Held | MoveConstraint::CostOnly => 0.0,
+            MoveConstraint::Forced => 1.0,
+            MoveConstraint::Free if group.rank != group.initial_rank || group.rank != 0 => 1.0,
+            MoveConstraint::Free => {
+                let spare = self.sheddable_weight(cluster);
+                if spare > 0.0 { (spare / self.retained_weight[cluster]).min(1.0) } else { 0.0 }
+            }
+        }
+    }
+
+    /// Moves up to `count` slots of a group to `to_rank`, splitting the group if needed. Returns the index of
+    /// the group that holds the moved slots.
+    pub(super) fn move_slots(
+        &mut self,
+        input: &BalanceInput<'_>,
+        group_index: u32,
+        count: u32,
+        to_rank: u8,
+    ) -> u32 {
+        let mut group = self.groups[group_index as usize];
+        let list = &input.lists()[group.list as usize];
+        let moving = if to_rank < group.rank {
+            lowest_set_bits(group.slots, count)
+        } else {
+            highest_set_bits(group.slots, count)
+        };
+        let moved_index = if moving == group.slots {
+            group_index
+        } else {
+            self.groups[group_index as usize].slots &= !moving;
+            self.groups.push(group);
+            (self.groups.len() - 1) as u32
+        };
+        group.slots = moving;
+        let (source, target) = (list.cluster_at(group.rank), list.cluster_at(to_rank));
+        let old_demand = group.demand();
+        group.slot_demand = self.slot_demand_at(group.list, target);
+        self.load[source] -= old_demand;
+        self.load[target] += group.demand();
+        let weight = list.weight() * f64::from(moving.count_ones());
+        if group.rank == 0 {
+            self.retained_weight[source] -= weight;
+        }
+        if to_rank == 0 {
+            self.retained_weight[target] += weight;
+        }
+        if group.constraint == MoveConstraint::Free {
+            if group.rank == group.initial_rank {
+                self.shed_budget[source] -= old_demand;
+            } else if to_rank == group.initial_rank {
+                self.shed_budget[target] += group.demand();
+            }
+        }
+        group.rank = to_rank;
+        group.moves += 1;
+        self.groups[moved_index as usize] = group;
+        self.arrivals[target].push(moved_index);
+        moved_index
+    }
+
+    /// Returns the cost of `rank` for a group, without prices. Moving anywhere but to the first open rank
+    /// costs slightly more, unless the group's cluster is closed.
+    pub(super) fn cost_with_stickiness(&self, list: &WeightedList<'_>, group: &SlotGroup, rank: u8) -> f64 {
+        let stickiness =
+            if rank == group.initial_rank || rank == group.first_open_rank { 0.0 } else { STICKINESS_MS };
+        let stickiness = if group.constraint == MoveConstraint::Forced { 0.0 } else { stickiness };
+        list.cost_at(rank) + stickiness
+    }
+}
+
+/// Returns how many of `slot_count` slots, each with `slot_demand`, fit into `capacity`.
+pub(super) fn count_fitting_slots(slot_count: u32, capacity: f64, slot_demand: f64) -> u32 {
+    match capacity / slot_demand {
+        _ if slot_demand <= 0.0 => slot_count,
+        slots if slots >= f64::from(slot_count) => slot_count,
+        slots if slots >= 1.0 => slots as u32, // Rounded down; at most `slot_count`.
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_slots_fit() {
+        assert_eq!(
+            [
+                count_fitting_slots(64, 9.9, 1.0),
+                count_fitting_slots(4, 9.9, 1.0),
+                count_fitting_slots(64, 0.5, 1.0)
+            ],
+            [9, 4, 0]
+        );
+        assert_eq!(
+            [
+                count_fitting_slots(64, -1.0, 1.0),
+                count_fitting_slots(64, 0.0, 0.0),
+                count_fitting_slots(64, f64::INFINITY, 1.0)
+            ],
+            [0, 64, 64]
+        );
+    }
+}

@@ -1,0 +1,415 @@
+//! Groups clients into the profiles that a policy can distinguish, and builds the ranked lists that they
+//! share.
+
+use hashbrown::HashMap;
+
+use super::prefix_match::PrefixMatchTable;
+use super::ranker::{ClassGranularity, ClientClass, ClientCosts, ClusterRanker};
+use super::segments::{AddressSegment, for_each_segment};
+use crate::base::parallel::join;
+use crate::places::cluster::{ClusterId, IpFamily};
+use crate::places::geo::location::GeoLocation;
+use crate::places::geo::location_table::LocationTable;
+
+/// The maximum number of ranked lists per policy. If more are needed, clients are classified more coarsely.
+/// Only the coarsest granularity may exceed this, since its lists cannot be merged further.
+pub const LISTS_MAX: usize = 65_535;
+/// The maximum total number of entries in a policy's ranked lists (24 MiB); enforced like [`LISTS_MAX`].
+pub const LIST_ENTRIES_MAX: usize = 1 << 22;
+
+/// The clusters for a class of clients, best first.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RankedList {
+    /// The clusters.
+    pub clusters: Box<[ClusterId]>,
+    /// The clusters' costs in ms, averaged over the list's clients; ascending.
+    pub costs_ms: Box<[f32]>,
+    /// The clusters that the list's clients may use in any address family.
+    pub allowed: AllowedClusters,
+    /// Whether the order is only the default one, because no location, rule or measurement applies to the
+    /// list's clients. Never set in a map that gives all clients the same order.
+    pub is_unlocated: bool,
+}
+
+/// The clusters that a client may use. A ranked list contains only those with addresses in its own family.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum AllowedClusters {
+    /// All clusters of the policy.
+    #[default]
+    Policy,
+    /// The clusters of the list: an `only` rule applies, and all of its clusters have the list's family.
+    Listed,
+    /// The clusters of the `only` rule with this index, some of which lack the list's family.
+    Rule(u32),
+}
+
+/// The profile of a location that no address has.
+const NO_PROFILE: u32 = u32::MAX;
+
+/// The client profiles that a policy can distinguish: one per combination of location and prefix match.
+/// Locations that are equivalent under the policy stay separate, since finding them takes longer than ranking
+/// each one.
+pub(super) struct ClientProfiles<'a> {
+    locations: &'a [GeoLocation],
+    /// The location index, prefix match index and segment count of each profile.
+    profiles: Vec<(u32, u32, u32)>,
+    segment_profiles: SegmentMap,
+}
+
+/// Maps each address segment to a number: its profile or its list.
+pub(super) struct SegmentMap {
+    /// By location, for segments outside all policy prefixes.
+    by_location: Vec<u32>,
+    /// By location and prefix match.
+    by_location_and_match: HashMap<(u32, u32), u32>,
+}
+
+impl SegmentMap {
+    /// Returns the number stored for a segment.
+    #[inline]
+    pub(super) fn get(&self, segment: AddressSegment) -> u32 {
+        match segment.match_id {
+            0 => self.by_location[segment.location as usize],
+            match_id => self.by_location_and_match[&(segment.location, match_id)],
+        }
+    }
+
+    /// Counts the segments of a family by location and prefix match.
+    fn count_segments(
+        family: IpFamily,
+        locations: &LocationTable,
+        prefix_matches: &PrefixMatchTable,
+    ) -> SegmentMap {
+        let mut counts = SegmentMap {
+            by_location: vec![0; locations.locations.len()],
+            by_location_and_match: HashMap::default(),
+        };
+        for_each_segment(family, locations, prefix_matches, |segment| {
+            let count = match segment.match_id {
+                0 => &mut counts.by_location[segment.location as usize],
+                match_id => counts.by_location_and_match.entry((segment.location, match_id)).or_insert(0),
+            };
+            *count = count.saturating_add(1);
+        });
+        counts
+    }
+}
+
+impl<'a> ClientProfiles<'a> {
+    /// Collects the profiles of all address segments.
+    pub(super) fn new(locations: &'a LocationTable, prefix_matches: &PrefixMatchTable) -> ClientProfiles<'a> {
+        let count = |family| move || SegmentMap::count_segments(family, locations, prefix_matches);
+        let (v4, v6) = join(count(IpFamily::V4), count(IpFamily::V6));
+        let mut profiles: Vec<(u32, u32, u32)> = Vec::with_capacity(locations.locations.len());
+        let mut add_profile = |location: u32, match_id: u32, segment_count: u32| {
+            profiles.push((location, match_id, segment_count));
+            u32::try_from(profiles.len() - 1).expect("fewer kinds than pieces")
+        };
+        let mut by_location = v4.by_location;
+        for ((location, segment_count), v6_count) in (0..).zip(&mut by_location).zip(v6.by_location) {
+            let total = segment_count.saturating_add(v6_count);
+            *segment_count = if total > 0 { add_profile(location, 0, total) } else { NO_PROFILE };
+        }
+        let mut by_location_and_match = v4.by_location_and_match;
+        for (key, segment_count) in v6.by_location_and_match {
+            let total = by_location_and_match.entry(key).or_insert(0);
+            *total = total.saturating_add(segment_count);
+        }
+        let mut entries: Vec<_> = by_location_and_match.iter_mut().collect();
+        entries.sort_unstable_by_key(|(key, _)| **key);
+        for (&(location, match_id), segment_count) in entries {
+            *segment_count = add_profile(location, match_id, *segment_count);
+        }
+        ClientProfiles {
+            locations: &locations.locations,
+            profiles,
+            segment_profiles: SegmentMap { by_location, by_location_and_match },
+        }
+    }
+
+    /// Converts the profiles into a map from segment to list index. `profile_lists` gives each profile's
+    /// list.
+    pub(super) fn into_segment_lists(self, profile_lists: &[u32]) -> SegmentMap {
+        let replace_with_list = |profile: &mut u32| {
+            *profile = profile_lists.get(*profile as usize).copied().unwrap_or(NO_PROFILE)
+        };
+        let mut map = self.segment_profiles;
+        map.by_location.iter_mut().for_each(replace_with_list);
+        map.by_location_and_match.values_mut().for_each(replace_with_list);
+        map
+    }
+
+    /// Ranks all profiles at the finest granularity that stays within the limits. Returns the ranked lists
+    /// and each profile's list.
+    pub(super) fn rank_all(
+        &self,
+        ranker: &ClusterRanker<'_>,
+        prefix_matches: &PrefixMatchTable,
+        candidate_count: usize,
+    ) -> RankedProfiles {
+        let max_lists = LISTS_MAX.min(LIST_ENTRIES_MAX / candidate_count.max(1));
+        let [finer @ .., coarsest] = ClassGranularity::ALL;
+        let within_limit = finer
+            .into_iter()
+            .find_map(|granularity| self.rank_at_granularity(ranker, prefix_matches, granularity, max_lists));
+        within_limit.unwrap_or_else(|| {
+            self.rank_at_granularity(ranker, prefix_matches, coarsest, usize::MAX)
+                .expect("as many as there are kinds")
+        })
+    }
+
+    /// Ranks all profiles at one `granularity`. Returns `None` if that needs more than `max_lists` lists.
+    fn rank_at_granularity(
+        &self,
+        ranker: &ClusterRanker<'_>,
+        prefix_matches: &PrefixMatchTable,
+        granularity: ClassGranularity,
+        max_lists: usize,
+    ) -> Option<RankedProfiles> {
+        let classify = |profiles| {
+            move || {
+                RankedListsBuilder::new(
+                    ranker,
+                    prefix_matches,
+                    granularity,
+                    self.locations,
+                    profiles,
+                    max_lists,
+                )
+            }
+        };
+        let (first, second) = self.profiles.split_at(self.profiles.len() / 2);
+        let (first, second) = join(classify(first), classify(second));
+        let (mut first, second) = (first?, second?);
+        first.append(second);
+        if first.sums.len() > max_lists {
+            return None;
+        }
+        let vantages = first.sums.iter().map(|sum| sum.class.vantage).collect();
+        let shares: Vec<u8> = first.sums.iter().map(|sum| sum.class.share).collect();
+        let mut lists: Vec<RankedList> =
+            first.sums.into_iter().map(|sum| sum.into_ranked_list(ranker)).collect();
+        let has_one_order = lists.iter().all(|list| list.clusters == lists[0].clusters);
+        if has_one_order && shares.iter().all(|share| *share == shares[0]) {
+            lists.iter_mut().for_each(|list| list.is_unlocated = false);
+        }
+        Some(RankedProfiles {
+            lists,
+            vantages,
+            shares,
+            profile_lists: first.profile_lists,
+            granularity,
+            is_rule_used: first.is_rule_used,
+        })
+    }
+
+    /// Returns the location and prefix match index of each profile.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&'a GeoLocation, u32)> {
+        self.profiles.iter().map(|&(location, match_id, _)| (&self.locations[location as usize], match_id))
+    }
+}
+
+/// The ranked lists that client profiles share.
+pub(super) struct RankedProfiles {
+    pub(super) lists: Vec<RankedList>,
+    /// The vantage point of each list's clients.
+    pub(super) vantages: Vec<u8>,
+    /// The share that splits each list's clients, or [`NO_SHARE`](super::ranker::NO_SHARE).
+    pub(super) shares: Vec<u8>,
+    /// Each profile's list index.
+    pub(super) profile_lists: Vec<u32>,
+    /// How finely clients were classified.
+    pub(super) granularity: ClassGranularity,
+    /// Whether each rule applies to any client.
+    pub(super) is_rule_used: Vec<bool>,
+}
+
+/// Ranked lists under construction, and the list of each profile.
+struct RankedListsBuilder {
+    classes: HashMap<ClientClass, u32>,
+    sums: Vec<ListCostSum>,
+    profile_lists: Vec<u32>,
+    /// Whether each rule applies to any of these profiles.
+    is_rule_used: Vec<bool>,
+}
+
+impl RankedListsBuilder {
+    /// Classifies `profiles` and sums their costs per class. Returns `None` if there are more than
+    /// `max_lists` classes.
+    fn new(
+        ranker: &ClusterRanker<'_>,
+        prefix_matches: &PrefixMatchTable,
+        granularity: ClassGranularity,
+        locations: &[GeoLocation],
+        profiles: &[(u32, u32, u32)],
+        max_lists: usize,
+    ) -> Option<RankedListsBuilder> {
+        let profile_lists = Vec::with_capacity(profiles.len());
+        let is_rule_used = vec![false; ranker.rule_count()];
+        let mut builder =
+            RankedListsBuilder { classes: HashMap::default(), sums: Vec::new(), profile_lists, is_rule_used };
+        let (mut client_costs, mut class) = (ClientCosts::default(), ClientClass::default());
+        // Profiles with the same location are adjacent here. They share their costs unless the RTT table has
+        // rows for their prefixes.
+        let (mut costed_location, mut weights) = (None, HashMap::default());
+        for &(location_index, match_id, segment_count) in profiles {
+            let (location, prefix_match) =
+                (&locations[location_index as usize], &prefix_matches.matches[match_id as usize]);
+            if costed_location != Some(location_index) || !prefix_match.rtt_rows.is_empty() {
+                builder.flush_costs(ranker, &client_costs, &mut weights);
+                ranker.compute_costs(location, prefix_match, &mut client_costs);
+                costed_location = prefix_match.rtt_rows.is_empty().then_some(location_index);
+            } else {
+                ranker.sort_by_cost(&mut client_costs);
+            }
+            let rule = ranker.find_rule(location, prefix_match);
+            rule.into_iter().for_each(|rule| builder.is_rule_used[rule] = true);
+            ranker.classify(rule, &mut client_costs, granularity, &mut class);
+            let list = builder.get_or_create_list(&class, || ranker.candidate_order(&class));
+            if builder.sums.len() > max_lists {
+                return None;
+            }
+            *weights.entry(list).or_insert(0.0) += f64::from(segment_count);
+            builder.profile_lists.push(list);
+        }
+        builder.flush_costs(ranker, &client_costs, &mut weights);
+        Some(builder)
+    }
+
+    /// Adds one set of client costs to the sums of the lists in `weights`, and drains `weights`.
+    fn flush_costs(
+        &mut self,
+        ranker: &ClusterRanker<'_>,
+        client_costs: &ClientCosts,
+        weights: &mut HashMap<u32, f64>,
+    ) {
+        let mut costs = Vec::new();
+        for (list, weight) in weights.drain() {
+            let sum = &mut self.sums[list as usize];
+            ranker.fill_ordered_costs(&sum.class, &sum.order, client_costs, &mut costs);
+            sum.accumulate(weight, costs.iter().map(|cost| cost * weight));
+        }
+    }
+
+    /// Returns the index of a class's list, creating the list with `order` if the class is new.
+    fn get_or_create_list(&mut self, class: &ClientClass, order: impl FnOnce() -> Vec<usize>) -> u32 {
+        if let Some(&list) = self.classes.get(class) {
+            return list;
+        }
+        let list = u32::try_from(self.sums.len()).expect("fewer classes than kinds");
+        let order = order();
+        let costs_ms = vec![0.0; order.len()];
+        self.classes.insert(class.clone(), list);
+        self.sums.push(ListCostSum { class: class.clone(), order, costs_ms, segment_count: 0.0 });
+        list
+    }
+
+    /// Appends the results for the profiles that follow.
+    fn append(&mut self, other: RankedListsBuilder) {
+        let lists: Vec<u32> = other
+            .sums
+            .into_iter()
+            .map(|sum| {
+                let list = self.get_or_create_list(&sum.class, || sum.order);
+                self.sums[list as usize].accumulate(sum.segment_count, sum.costs_ms);
+                list
+            })
+            .collect();
+        self.profile_lists.extend(other.profile_lists.iter().map(|&list| lists[list as usize]));
+        self.is_rule_used.iter_mut().zip(other.is_rule_used).for_each(|(is_used, other)| *is_used |= other);
+    }
+}
+
+/// A ranked list under construction, with the weighted sums of its clients' costs.
+struct ListCostSum {
+    class: ClientClass,
+    order: Vec<usize>,
+    costs_ms: Vec<f64>,
+    segment_count: f64,
+}
+
+impl ListCostSum {
+    /// Adds the costs of `segment_count` segments. `costs_ms` must already be multiplied by that count.
+    fn accumulate(&mut self, segment_count: f64, costs_ms: impl IntoIterator<Item = f64>) {
+        self.segment_count += segment_count;
+        for (sum, cost) in self.costs_ms.iter_mut().zip(costs_ms) {
+            *sum += cost;
+        }
+    }
+
+    /// Finishes the list, with the mean cost of each cluster.
+    fn into_ranked_list(self, ranker: &ClusterRanker<'_>) -> RankedList {
+        RankedList {
+            clusters: self.order.into_iter().map(|position| ranker.cluster_at(position)).collect(),
+            costs_ms: self.costs_ms.into_iter().map(|sum| (sum / self.segment_count) as f32).collect(),
+            allowed: self.class.allowed,
+            is_unlocated: self.class.is_unlocated,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::places::geo::location::GeoPoint;
+    use crate::places::geo::location_table::LocationRange;
+    use crate::steering::prefix_match::tests::{prefix_rule, test_policy};
+    use crate::steering::rank::tests::{cluster_id, test_inventory};
+    use crate::steering::rules::RuleOrder;
+
+    /// Returns locations all over the globe, each with its own address range.
+    fn global_grid() -> LocationTable {
+        let grid = (-8..=8).flat_map(|lat| {
+            (-17..=17).map(move |lon| GeoPoint::new(f64::from(lat) * 10.0, f64::from(lon) * 10.0))
+        });
+        let on_grid = grid.map(|point| GeoLocation { point, ..GeoLocation::default() });
+        let distinct: Vec<GeoLocation> = [GeoLocation::default()].into_iter().chain(on_grid).collect();
+        let count = distinct.len() as u32;
+        let v4 = (0..count)
+            .map(|location| LocationRange { start: location << 12, location_id: location })
+            .collect();
+        LocationTable { locations: distinct, v4: Vec::into(v4), v6: Vec::new().into() }
+    }
+
+    #[test]
+    fn coarser_granularity_is_used_when_there_are_too_many_lists() {
+        let (policy, inventory, locations) = (test_policy(6), test_inventory(), global_grid());
+        let ranker = ClusterRanker::new(&policy, &policy.clusters, &inventory);
+        let prefix_matches = PrefixMatchTable::new(&policy);
+        let profiles = ClientProfiles::new(&locations, &prefix_matches);
+        let lists = |granularity, max_lists| {
+            profiles.rank_at_granularity(&ranker, &prefix_matches, granularity, max_lists)
+        };
+        let counts: Vec<usize> = ClassGranularity::ALL[..4]
+            .iter()
+            .map(|&granularity| lists(granularity, LISTS_MAX).unwrap().lists.len())
+            .collect();
+        assert!(counts.is_sorted_by(|a, b| a > b), "{counts:?}");
+        assert_eq!(counts[3], 7, "one for each cluster, and one for places without coordinates");
+        assert!(
+            lists(ClassGranularity::FINEST, counts[0]).is_some()
+                && lists(ClassGranularity::FINEST, counts[0] - 1).is_none()
+        );
+        // The first cluster is the nearest one at any granularity.
+        let firsts = ClassGranularity::ALL.map(|granularity| {
+            let RankedProfiles { lists, profile_lists, .. } = lists(granularity, LISTS_MAX).unwrap();
+            profile_lists.iter().map(|&list| lists[list as usize].clusters[0]).collect::<Vec<ClusterId>>()
+        });
+        assert!(firsts.iter().all(|clusters| *clusters == firsts[0]));
+    }
+
+    #[test]
+    fn rule_has_one_list_at_coarsest_granularity() {
+        let (mut policy, inventory, locations) = (test_policy(6), test_inventory(), global_grid());
+        policy.rules = vec![prefix_rule(vec![], RuleOrder::Prefer(vec![cluster_id("bkk")]))];
+        let ranker = ClusterRanker::new(&policy, &policy.clusters, &inventory);
+        let prefix_matches = PrefixMatchTable::new(&policy);
+        let profiles = ClientProfiles::new(&locations, &prefix_matches);
+        let RankedProfiles { lists, .. } = profiles
+            .rank_at_granularity(&ranker, &prefix_matches, ClassGranularity::ALL[4], LISTS_MAX)
+            .unwrap();
+        // Plus one list for locations without coordinates.
+        assert_eq!(lists.len(), 2);
+        assert!(lists.iter().all(|list| list.clusters[0] == cluster_id("bkk") && list.clusters.len() == 6));
+    }
+}

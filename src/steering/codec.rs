@@ -1,0 +1,142 @@
+//! Serializes a compiled policy map, so that the next start does not have to compile it again.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::client_classes::{AllowedClusters, RankedList};
+use super::compile::{LongPrefix, PolicyMap};
+use super::exact_prefixes::ExactLists;
+use super::ranker::{ClassGranularity, NO_VANTAGE};
+use super::rules::SpreadPrefixLen;
+use super::unused_rules::UnusedRules;
+use crate::places::cluster::ClusterId;
+use crate::places::geo::codec::{BinaryReader, BinaryWriter};
+use crate::places::geo::location::Prefix;
+use crate::places::geo::prefix_map::PrefixMap;
+
+impl PolicyMap {
+    /// Encodes the map for [`PolicyMap::decode`].
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = BinaryWriter::default();
+        out.0.reserve(self.memory_bytes() + self.memory_bytes() / 8);
+        out.write_u32(self.lists.len() as u32);
+        for RankedList { clusters, costs_ms, allowed, is_unlocated } in &self.lists {
+            out.write_u16(clusters.len() as u16);
+            clusters.iter().for_each(|id| out.write_u16(id.0));
+            costs_ms.iter().for_each(|ms| out.write_u32(ms.to_bits()));
+            out.write_u32(match allowed {
+                AllowedClusters::Policy => 0,
+                AllowedClusters::Listed => 1,
+                AllowedClusters::Rule(index) => index + 2,
+            });
+            out.write_u8((*is_unlocated).into());
+        }
+        self.v4.encode(&mut out);
+        self.v6.encode(&mut out);
+        self.exact.encode(&mut out);
+        self.list_weights
+            .iter()
+            .flat_map(|weights| weights.iter())
+            .for_each(|weight| out.write_u64(weight.to_bits()));
+        out.write_bytes(&[self.spread.ipv4, self.spread.ipv6]);
+        out.write_u32(self.long_prefixes.len() as u32);
+        for LongPrefix { prefix, subnet, applies_to_subnet } in &self.long_prefixes {
+            encode_prefix(*prefix, &mut out);
+            encode_prefix(*subnet, &mut out);
+            out.write_u8((*applies_to_subnet).into());
+        }
+        let ClassGranularity { head_len: head, min_unlisted: unnamed, compare_gaps: gaps } = self.granularity;
+        out.write_bytes(&[head as u8, unnamed as u8, gaps.into()]);
+        self.unused_rules.encode(&mut out);
+        // A map without vantage points and shares ends here, like maps from versions that had neither.
+        out.write_bytes(&self.vantages);
+        if !self.shares.is_empty() {
+            let padding_len = if self.vantages.is_empty() { self.lists.len() } else { 0 };
+            out.write_bytes(&vec![NO_VANTAGE; padding_len]);
+            out.write_bytes(&self.shares);
+        }
+        out.0
+    }
+
+    /// Decodes a map. Returns `None` if the input is truncated or has trailing bytes.
+    pub fn decode(bytes: &[u8]) -> Option<PolicyMap> {
+        let reader = &mut BinaryReader(bytes);
+        let count = reader.read_u32()?;
+        let lists: Vec<RankedList> = (0..count).map(|_| decode_list(reader)).collect::<Option<_>>()?;
+        let (v4, v6) = (PrefixMap::decode(reader)?, PrefixMap::decode(reader)?);
+        let exact = ExactLists::decode(reader)?;
+        let mut decode_weights =
+            || (0..count).map(|_| Some(f64::from_bits(reader.read_u64()?))).collect::<Option<_>>();
+        let decode_weights = [decode_weights()?, decode_weights()?];
+        let spread = SpreadPrefixLen { ipv4: reader.read_u8()?, ipv6: reader.read_u8()? };
+        let count = reader.read_u32()?;
+        let mut decode_long_prefix = || {
+            Some(LongPrefix {
+                prefix: decode_prefix(reader)?,
+                subnet: decode_prefix(reader)?,
+                applies_to_subnet: reader.read_u8()? != 0,
+            })
+        };
+        let decode_long_prefix = (0..count).map(|_| decode_long_prefix()).collect::<Option<_>>()?;
+        let granularity = ClassGranularity {
+            head_len: reader.read_u8()?.into(),
+            min_unlisted: reader.read_u8()?.into(),
+            compare_gaps: reader.read_u8()? != 0,
+        };
+        let unused_rules = UnusedRules::decode(reader)?;
+        let rest = std::mem::take(&mut reader.0);
+        let has_valid_len = [0, lists.len(), 2 * lists.len()].contains(&rest.len());
+        let (vantages, shares) = rest.split_at_checked(lists.len()).unwrap_or_default();
+        let (vantages, shares, split): (Arc<[u8]>, _, _) = (vantages.into(), shares.into(), None);
+        let map = PolicyMap {
+            lists,
+            vantages,
+            shares,
+            split,
+            v4,
+            v6,
+            exact,
+            list_weights: decode_weights,
+            spread,
+            long_prefixes: decode_long_prefix,
+            granularity,
+            unused_rules,
+        };
+        has_valid_len.then_some(map)
+    }
+}
+
+fn decode_list(reader: &mut BinaryReader<'_>) -> Option<RankedList> {
+    let len = reader.read_u16()?;
+    let clusters = (0..len).map(|_| reader.read_u16().map(ClusterId)).collect::<Option<_>>()?;
+    let costs_ms = (0..len).map(|_| reader.read_u32().map(f32::from_bits)).collect::<Option<_>>()?;
+    let allowed = match reader.read_u32()? {
+        0 => AllowedClusters::Policy,
+        1 => AllowedClusters::Listed,
+        code => AllowedClusters::Rule(code - 2),
+    };
+    Some(RankedList { clusters, costs_ms, allowed, is_unlocated: reader.read_u8()? != 0 })
+}
+
+fn encode_prefix(prefix: Prefix, out: &mut BinaryWriter) {
+    out.write_u8(prefix.prefix_len());
+    match prefix.address() {
+        IpAddr::V4(v4) => {
+            out.write_u8(4);
+            out.write_bytes(&v4.octets());
+        }
+        IpAddr::V6(v6) => {
+            out.write_u8(16);
+            out.write_bytes(&v6.octets());
+        }
+    }
+}
+
+fn decode_prefix(reader: &mut BinaryReader<'_>) -> Option<Prefix> {
+    let prefix_len = reader.read_u8()?;
+    let address: IpAddr = match reader.read_u8()? {
+        4 => reader.read_array::<4>()?.into(),
+        _ => reader.read_array::<16>()?.into(),
+    };
+    Some(Prefix::new_masked(address, prefix_len))
+}

@@ -1,0 +1,92 @@
+//! Computes baseline corrections to the distance estimate for countries, grid cells and carriers, from
+//! networks' minimum RTTs.
+
+use std::collections::BTreeSet;
+
+use super::medians::{carrier_weighted_median, median};
+use super::regions::{NetworkGroup, NetworkRegion, RttCorrection, RttCorrections};
+use super::residuals::{RttResidual, RttResiduals};
+use crate::places::geo::location::Country;
+
+/// A carrier gets its own row if its route to a cluster differs from its neighbors' by at least this much.
+/// Smaller differences rarely change a choice.
+const MIN_CARRIER_OFFSET_MS: f32 = 5.0;
+
+/// The baseline corrections derived from the residuals.
+#[derive(Debug)]
+pub(super) struct RttBaseline {
+    pub(super) corrections: RttCorrections,
+    /// The countries that have residuals.
+    pub(super) countries: BTreeSet<Country>,
+    /// The correction for a route that no network in the country has measured: the last-mile delay.
+    pub(super) default_correction: RttCorrection,
+}
+
+/// Computes the corrections for all countries, grid cells and carriers that have residuals.
+pub(super) fn compute_baseline(mut residuals: RttResiduals) -> RttBaseline {
+    let mut all = std::mem::take(&mut residuals.residuals);
+    let region = |residual: &RttResidual| residuals.region(residual.network);
+    let correction_for = |group: &[RttResidual], prior: f32| RttCorrection {
+        ms: carrier_weighted_median(
+            group.iter().map(|residual| (region(residual).carrier, residual.ms)),
+            prior,
+        ),
+        networks: group.len() as u32,
+    };
+    let mut corrections = RttCorrections::default();
+    all.sort_unstable_by_key(|residual| (residual.cluster, region(residual)));
+    for country_residuals in
+        all.chunk_by_mut(|a, b| a.cluster == b.cluster && region(a).country == region(b).country)
+    {
+        let (cluster, country_correction) =
+            (country_residuals[0].cluster, correction_for(country_residuals, residuals.last_mile_ms));
+        corrections.0.insert((region(&country_residuals[0]).country_group(), cluster), country_correction);
+        for cell_residuals in country_residuals.chunk_by_mut(|a, b| region(a).cell == region(b).cell) {
+            let cell_correction = correction_for(cell_residuals, country_correction.ms);
+            corrections.0.insert((region(&cell_residuals[0]).cell_group(), cluster), cell_correction);
+            cell_residuals.iter_mut().for_each(|residual| residual.ms -= cell_correction.ms);
+        }
+    }
+    all.retain(|residual| region(residual).carrier.is_some());
+    all.sort_unstable_by_key(|residual| {
+        (region(residual).country, region(residual).carrier, residual.cluster)
+    });
+    for carrier_residuals in all.chunk_by(|a, b| region(a).carrier_group() == region(b).carrier_group()) {
+        let carrier = region(&carrier_residuals[0]).carrier_group();
+        add_carrier_corrections(
+            carrier,
+            carrier_residuals,
+            residuals.min_networks(carrier),
+            &mut corrections,
+        );
+    }
+    let countries = residuals.regions.iter().map(|NetworkRegion { country, .. }| *country).collect();
+    RttBaseline {
+        corrections,
+        countries,
+        default_correction: RttCorrection { ms: residuals.last_mile_ms, networks: 0 },
+    }
+}
+
+/// Adds corrections for the routes where a carrier differs from its neighbors. `differences` are its
+/// residuals minus their cells' corrections, sorted by cluster. A route needs at least `quorum` networks.
+fn add_carrier_corrections(
+    carrier: NetworkGroup,
+    differences: &[RttResidual],
+    quorum: usize,
+    corrections: &mut RttCorrections,
+) {
+    let routes = || differences.chunk_by(|a, b| a.cluster == b.cluster).filter(|route| route.len() >= quorum);
+    // Delay common to the routes to all clusters is the carrier's last mile, which does not favor any
+    // cluster.
+    let last_mile = median(routes().map(|route| median(route.iter().map(|residual| residual.ms))));
+    for route in routes() {
+        // Add "no difference" as a prior, so that a single network counts half.
+        let ms = median(route.iter().map(|residual| residual.ms - last_mile).chain([0.0]));
+        if ms.abs() >= MIN_CARRIER_OFFSET_MS {
+            corrections
+                .0
+                .insert((carrier, route[0].cluster), RttCorrection { ms, networks: route.len() as u32 });
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Estimates how much slower than their baseline routes currently are.
+//!
+//! A sample's excess over its network's minimum RTT has three causes unrelated to the route, which are
+//! subtracted: the carrier's usual queuing delay, the cluster's load at that time, and anything that slows a
+//! group's routes to all clusters equally.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::medians::{WeightedMs, carrier_weighted_median, lower_quantile, weighted_quantile};
+use super::regions::{NetworkGroup, NetworkRegion, RttCorrection, RttCorrections};
+use super::residuals::{ExcessDelay, ExcessDelays, RttResiduals};
+use crate::places::cluster::ClusterId;
+
+/// The extra delay at which a route counts as changed. Queues in home networks add less.
+const ROUTE_CHANGE_MS: f32 = 20.0;
+/// The minimum number of samples for a route, since one in twenty hits a full buffer.
+const SAMPLES_MIN: usize = 5;
+/// The length of a time slice, in seconds, within which a cluster's load counts as constant.
+const TIME_SLICE_SECS: u32 = 300;
+/// A delay counts as cluster load if at most this fraction of the carriers is unaffected. It is above one
+/// half, because load varies within a time slice.
+const MAX_UNAFFECTED_FRACTION: f64 = 2.0 / 3.0;
+/// A prior for "no load", so that the only carrier at a cluster does not form a majority.
+const NO_LOAD_PRIOR: WeightedMs = (0.0, 2.0);
+
+/// Estimates the current extra delay of each country, grid cell and carrier route. A cell gets an explicit 0
+/// if its country's delay does not affect it.
+pub(super) fn estimate_recent_delays(excesses: ExcessDelays, residuals: &RttResiduals) -> RttCorrections {
+    let ExcessDelays { mut past, mut recent, window_start: recent_from } = excesses;
+    subtract_queuing_delay(&mut recent, &mut past, residuals);
+    subtract_cluster_load(&mut recent, residuals);
+    let estimator = DelayEstimator { residuals, recent_from };
+    let mut delays = RttCorrections::default();
+    for (route, delay) in estimator.route_delays(&mut recent, NetworkRegion::country_group) {
+        delays.0.extend((delay.ms >= ROUTE_CHANGE_MS).then_some((route, delay)));
+    }
+    for ((cell, cluster), delay) in estimator.route_delays(&mut recent, NetworkRegion::cell_group) {
+        if delay.ms >= ROUTE_CHANGE_MS {
+            delays.0.insert((cell, cluster), delay);
+        } else if delays.0.contains_key(&(NetworkGroup::Country(cell.country()), cluster)) {
+            delays.0.insert((cell, cluster), RttCorrection { ms: 0.0, ..delay });
+        }
+    }
+    recent.retain(|excess| residuals.region(excess.network).carrier.is_some());
+    for excess in &mut recent {
+        excess.ms -= delays
+            .regional_correction(residuals.region(excess.network), excess.cluster)
+            .unwrap_or_default()
+            .ms;
+    }
+    let carrier_delays = estimator.route_delays(&mut recent, NetworkRegion::carrier_group);
+    delays.0.extend(carrier_delays.into_iter().filter(|(_, delay)| delay.ms.abs() >= ROUTE_CHANGE_MS));
+    delays
+}
+
+/// Subtracts from each recent excess its carrier's usual queuing delay, as in a mobile network. Uses the
+/// lower quartile of past samples, since evenings with a detour may make up half of them.
+fn subtract_queuing_delay(recent: &mut [ExcessDelay], past: &mut [ExcessDelay], residuals: &RttResiduals) {
+    let carrier = |excess: &ExcessDelay| residuals.region(excess.network).carrier_group();
+    past.sort_unstable_by_key(carrier);
+    let queuing_ms: BTreeMap<NetworkGroup, f32> = past
+        .chunk_by(|a, b| carrier(a) == carrier(b))
+        .map(|chunk| (carrier(&chunk[0]), lower_quantile(chunk.iter().map(|excess| excess.ms), 0.25)))
+        .collect();
+    recent.iter_mut().for_each(|excess| excess.ms -= queuing_ms.get(&carrier(excess)).unwrap_or(&0.0));
+}
+
+/// Subtracts from each excess the delay that many carriers see at that cluster at the same time. Each carrier
+/// has equal weight; if the carrier is unknown, each grid cell does.
+fn subtract_cluster_load(recent: &mut [ExcessDelay], residuals: &RttResiduals) {
+    let slice = |excess: &ExcessDelay| (excess.cluster, excess.timestamp / TIME_SLICE_SECS);
+    let observer = |excess: &ExcessDelay| {
+        let region = residuals.region(excess.network);
+        if region.carrier.is_some() { region.carrier_group() } else { region.cell_group() }
+    };
+    recent.sort_unstable_by_key(|excess| (slice(excess), observer(excess)));
+    for slice_samples in recent.chunk_by_mut(|a, b| slice(a) == slice(b)) {
+        let observers = slice_samples.chunk_by(|a, b| observer(a) == observer(b));
+        let weighted =
+            observers.flat_map(|chunk| chunk.iter().map(|excess| (excess.ms, 1.0 / chunk.len() as f32)));
+        // Subtract an epsilon, so that exactly a third of the carriers is too few.
+        let load = weighted_quantile(
+            &mut weighted.chain([NO_LOAD_PRIOR]).collect::<Vec<_>>(),
+            MAX_UNAFFECTED_FRACTION - 1e-4,
+        );
+        slice_samples.iter_mut().for_each(|excess| excess.ms -= load);
+    }
+}
+
+/// Estimates the current extra delay of routes from recent samples.
+struct DelayEstimator<'v> {
+    residuals: &'v RttResiduals,
+    recent_from: u32,
+}
+
+impl DelayEstimator<'_> {
+    /// Returns the extra delay of each route that enough networks of a group have measured. `grouping` maps a
+    /// network to its group.
+    fn route_delays(
+        &self,
+        recent: &mut [ExcessDelay],
+        grouping: fn(NetworkRegion) -> NetworkGroup,
+    ) -> Vec<((NetworkGroup, ClusterId), RttCorrection)> {
+        let group_for = |excess: &ExcessDelay| grouping(self.residuals.region(excess.network));
+        recent.sort_unstable_by_key(|excess| {
+            (group_for(excess), excess.cluster, Reverse(excess.timestamp), excess.network)
+        });
+        let mut result = Vec::new();
+        for group_samples in recent.chunk_by(|a, b| group_for(a) == group_for(b)) {
+            let group_for = group_for(&group_samples[0]);
+            let routes = group_samples.chunk_by(|a, b| a.cluster == b.cluster);
+            let delays: Vec<_> = routes
+                .filter_map(|route| Some((route[0].cluster, self.route_delay(group_for, route)?)))
+                .collect();
+            // Delay common to the routes to most clusters comes from the last mile.
+            let common = if delays.len() > 1 {
+                lower_quantile(delays.iter().map(|entry| entry.1.ms), 0.5).max(0.0)
+            } else {
+                0.0
+            };
+            let without_common = |delay: RttCorrection| RttCorrection {
+                ms: delay.ms - common.min(delay.ms.max(0.0)),
+                ..delay
+            };
+            result.extend(
+                delays.into_iter().map(|(cluster, delay)| ((group_for, cluster), without_common(delay))),
+            );
+        }
+        result
+    }
+
+    /// Estimates the extra delay of one route from its samples. Returns `None` if there are too few.
+    ///
+    /// If the current window has too few samples, earlier ones also count. Clients that have left a cluster
+    /// rarely measure it, and would otherwise be sent back onto the detour.
+    fn route_delay(&self, group: NetworkGroup, newest_first: &[ExcessDelay]) -> Option<RttCorrection> {
+        let quorum = self.residuals.min_networks(group);
+        let mut networks: BTreeMap<u32, Vec<f32>> = BTreeMap::new();
+        let mut count = 0;
+        for excess in newest_first {
+            if excess.timestamp < self.recent_from && count >= SAMPLES_MIN && networks.len() >= quorum {
+                break;
+            }
+            networks.entry(excess.network).or_default().push(excess.ms);
+            count += 1;
+        }
+        if count < SAMPLES_MIN || networks.len() < quorum {
+            return None;
+        }
+        let per_network = networks.into_iter().map(|(network, ms)| {
+            (self.residuals.region(network).carrier, lower_quantile(ms.into_iter(), 0.5))
+        });
+        let per_network: Vec<_> = per_network.collect();
+        let ms = match group {
+            NetworkGroup::Carrier(..) => lower_quantile(per_network.iter().map(|entry| entry.1), 0.5),
+            NetworkGroup::Country(_) | NetworkGroup::Cell(..) => {
+                // A delay that only one carrier sees is attributed to that carrier, however large it is.
+                let slowed_carriers: BTreeSet<_> = per_network
+                    .iter()
+                    .filter(|entry| entry.1 >= ROUTE_CHANGE_MS)
+                    .map(|entry| entry.0)
+                    .collect();
+                let is_shared = slowed_carriers.len() > 1 || slowed_carriers.contains(&None);
+                if is_shared { carrier_weighted_median(per_network.iter().copied(), 0.0) } else { 0.0 }
+            }
+        };
+        Some(RttCorrection { ms, networks: per_network.len() as u32 })
+    }
+}

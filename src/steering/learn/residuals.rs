@@ -1,0 +1,194 @@
+//! Computes residuals: how much slower each network's routes to clusters are than distance suggests.
+
+use std::collections::BTreeMap;
+
+use super::LearnStats;
+use super::medians::median;
+use super::regions::{NetworkGroup, NetworkRegion};
+use super::samples::{CollectedSamples, MinRtt, SampleNetwork, TimedSample};
+use crate::places::cluster::{ClusterId, Inventory};
+use crate::places::geo::location_table::LocationTable;
+use crate::places::geo::vector::UnitVector;
+use crate::steering::ranker::{estimate_rtt_ms, speed_of_light_rtt_ms};
+
+/// The number of networks that must have measured a route, so that one false value cannot set the median. A
+/// carrier with fewer networks needs all of them.
+pub(super) const MIN_NETWORKS: usize = 3;
+
+/// A network's residual for one cluster. It has the same size as a [`MinRtt`], whose allocation it reuses.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RttResidual {
+    /// The network, as an index into [`RttResiduals::regions`].
+    pub(super) network: u32,
+    pub(super) cluster: ClusterId,
+    /// The network's minimum RTT minus the distance estimate.
+    pub(super) ms: f32,
+}
+
+/// The residuals of all usable networks.
+#[derive(Debug)]
+pub(super) struct RttResiduals {
+    pub(super) residuals: Vec<RttResidual>,
+    /// The region of each usable network.
+    pub(super) regions: Vec<NetworkRegion>,
+    /// The median residual for the nearest cluster, which estimates the last-mile delay.
+    pub(super) last_mile_ms: f32,
+    /// The number of usable networks of each carrier.
+    carrier_sizes: BTreeMap<NetworkGroup, usize>,
+}
+
+/// How much a sample exceeds its network's minimum RTT to that cluster.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ExcessDelay {
+    /// The network, as an index into [`RttResiduals::regions`].
+    pub(super) network: u32,
+    pub(super) cluster: ClusterId,
+    pub(super) ms: f32,
+    /// Unix time, in seconds.
+    pub(super) timestamp: u32,
+}
+
+/// The excess delays of those [`CollectedSamples`] samples whose networks are usable.
+#[derive(Debug)]
+pub(super) struct ExcessDelays {
+    pub(super) past: Vec<ExcessDelay>,
+    pub(super) recent: Vec<ExcessDelay>,
+    pub(super) window_start: u32,
+}
+
+/// The distances from networks to clusters.
+struct ClusterDistances<'p> {
+    locations: &'p LocationTable,
+    /// The location of each cluster.
+    sites: Vec<Option<UnitVector>>,
+}
+
+impl ClusterDistances<'_> {
+    /// Returns a network's region and position, or `None` if it lacks a country or coordinates.
+    fn locate(&self, network: SampleNetwork) -> Option<(NetworkRegion, UnitVector)> {
+        NetworkRegion::from_location(self.locations.lookup(network.first_address()))
+            .map(|(region, point)| (region, UnitVector::from_point(point)))
+    }
+
+    /// Returns the distance to a cluster, or `None` if the cluster has no location.
+    fn distance_km(&self, from: UnitVector, to: ClusterId) -> Option<f64> {
+        Some(from.distance_meters(self.sites[usize::from(to.0)]?) / 1000.0)
+    }
+
+    /// Returns whether an RTT is below the speed-of-light bound between `from` and its cluster.
+    fn is_faster_than_light(&self, from: UnitVector, min_rtt: &MinRtt) -> bool {
+        self.distance_km(from, min_rtt.route.cluster())
+            .is_some_and(|km| micros_to_ms(min_rtt.rtt_micros) < speed_of_light_rtt_ms(km))
+    }
+
+    /// Returns the clusters where most RTTs are below the speed-of-light bound, which means that they measure
+    /// a proxy.
+    fn find_proxied_clusters(&self, min_rtts: &[MinRtt]) -> Vec<ClusterId> {
+        let mut majorities = vec![0_i64; self.sites.len()];
+        for network_rtts in group_by_network(min_rtts) {
+            let Some((_, from)) = self.locate(network_rtts[0].route.network()) else { continue };
+            for min_rtt in network_rtts {
+                let vote = if self.is_faster_than_light(from, min_rtt) { 1 } else { -1 };
+                majorities[usize::from(min_rtt.route.cluster().0)] += vote;
+            }
+        }
+        (0..).map(ClusterId).zip(majorities).filter(|entry| entry.1 > 0).map(|entry| entry.0).collect()
+    }
+}
+
+impl RttResiduals {
+    /// Computes the residuals and excess delays of all usable networks, and counts the rejected networks and
+    /// clusters in `stats`.
+    pub(super) fn new(
+        samples: CollectedSamples,
+        locations: &LocationTable,
+        inventory: &Inventory,
+        stats: &mut LearnStats,
+    ) -> (RttResiduals, ExcessDelays) {
+        let CollectedSamples { mut min_rtts, past, recent, window_start, .. } = samples;
+        let sites =
+            inventory.clusters.iter().map(|cluster| cluster.location.map(UnitVector::from_point)).collect();
+        let mut distances = ClusterDistances { locations, sites };
+        stats.proxied = distances.find_proxied_clusters(&min_rtts);
+        stats.proxied.iter().for_each(|id| distances.sites[usize::from(id.0)] = None);
+        min_rtts.retain(|min_rtt| distances.sites[usize::from(min_rtt.route.cluster().0)].is_some());
+
+        let (mut networks, mut regions, mut nearest_residuals) = (Vec::new(), Vec::new(), Vec::new());
+        for network_rtts in group_by_network(&min_rtts) {
+            let network = network_rtts[0].route.network();
+            let Some((region, from)) = distances.locate(network) else {
+                stats.unlocated += 1;
+                continue;
+            };
+            // If one RTT is impossible, the samples or the location are wrong, and so are the network's other
+            // RTTs.
+            if network_rtts.iter().any(|min_rtt| distances.is_faster_than_light(from, min_rtt)) {
+                stats.implausible += 1;
+                continue;
+            }
+            networks.push(network);
+            regions.push(region);
+            let ids = (0..).map(ClusterId).take(distances.sites.len());
+            let nearest = ids
+                .filter_map(|id| Some((id, distances.distance_km(from, id)?)))
+                .min_by(|a, b| a.1.total_cmp(&b.1));
+            nearest_residuals.extend(nearest.and_then(|(id, km)| {
+                network_rtts
+                    .iter()
+                    .find(|min_rtt| min_rtt.route.cluster() == id)
+                    .map(|min_rtt| residual_ms(min_rtt, km))
+            }));
+        }
+        stats.networks = networks.len();
+        let last_mile_ms = median(nearest_residuals.into_iter());
+
+        let network_index = |network: SampleNetwork| {
+            networks.binary_search(&network).ok().map(|network_index| network_index as u32)
+        };
+        let excess = |TimedSample { route, rtt_micros, timestamp }| {
+            let min_micros =
+                min_rtts[min_rtts.binary_search_by_key(&route, |min_rtt| min_rtt.route).ok()?].rtt_micros;
+            Some(ExcessDelay {
+                network: network_index(route.network())?,
+                cluster: route.cluster(),
+                ms: micros_to_ms(rtt_micros - min_micros) as f32,
+                timestamp,
+            })
+        };
+        let [past, recent] = [past, recent].map(|samples| samples.into_iter().filter_map(excess).collect());
+        let residuals = min_rtts.into_iter().filter_map(|min_rtt| {
+            let (network, cluster) = (min_rtt.route.network(), min_rtt.route.cluster());
+            let km = distances.distance_km(distances.locate(network)?.1, cluster)?;
+            Some(RttResidual { network: network_index(network)?, cluster, ms: residual_ms(&min_rtt, km) })
+        });
+        let mut carrier_sizes = BTreeMap::new();
+        regions.iter().for_each(|region| *carrier_sizes.entry(region.carrier_group()).or_default() += 1);
+        (
+            RttResiduals { residuals: residuals.collect(), regions, last_mile_ms, carrier_sizes },
+            ExcessDelays { past, recent, window_start },
+        )
+    }
+
+    /// Returns the region of the network with this index.
+    pub(super) fn region(&self, network_index: u32) -> NetworkRegion {
+        self.regions[network_index as usize]
+    }
+
+    /// Returns how many networks of a group must have measured a route.
+    pub(super) fn min_networks(&self, group: NetworkGroup) -> usize {
+        self.carrier_sizes.get(&group).map_or(MIN_NETWORKS, |size| MIN_NETWORKS.min(*size))
+    }
+}
+
+fn group_by_network(min_rtts: &[MinRtt]) -> impl Iterator<Item = &[MinRtt]> {
+    min_rtts.chunk_by(|a, b| a.route.network() == b.route.network())
+}
+
+/// Returns a minimum RTT minus the estimate for a distance of `km`.
+fn residual_ms(min_rtt: &MinRtt, km: f64) -> f32 {
+    (micros_to_ms(min_rtt.rtt_micros) - estimate_rtt_ms(km)) as f32
+}
+
+fn micros_to_ms(micros: u32) -> f64 {
+    f64::from(micros) / 1000.0
+}

@@ -1,0 +1,71 @@
+//! A bounded set that downsamples by hash, so that its contents do not depend on insertion order.
+
+/// An item of a [`SampledSet`] set.
+pub(super) trait SampledItem: Copy + Ord {
+    /// Returns whether this item makes the item `greater`, which sorts after it, redundant.
+    fn supersedes(&self, greater: &Self) -> bool;
+
+    /// Returns the key whose hash decides whether the item is retained. Items with the same key are retained
+    /// or dropped together.
+    fn sampling_key(&self) -> u64;
+}
+
+/// A set of distinct items. Whenever it exceeds a limit, half of the sampling keys are dropped by hash.
+#[derive(Debug)]
+pub(super) struct SampledSet<T> {
+    items: Vec<T>,
+    /// The number of sorted items at the front.
+    sorted_len: usize,
+    halvings: u32,
+    max_items: usize,
+    max_keys: usize,
+}
+
+impl<T: SampledItem> SampledSet<T> {
+    /// Creates a set that retains at most `max_items` items with at most `max_keys` distinct sampling keys.
+    pub(super) fn new(max_items: usize, max_keys: usize) -> SampledSet<T> {
+        SampledSet { items: Vec::new(), sorted_len: 0, halvings: 0, max_items, max_keys }
+    }
+
+    /// Inserts an item, unless its key has been dropped by downsampling.
+    pub(super) fn insert(&mut self, item: T) {
+        if is_sampled(item.sampling_key(), self.halvings) {
+            self.items.push(item);
+            if self.items.len() - self.sorted_len > self.max_items / 4 {
+                self.compact();
+            }
+        }
+    }
+
+    /// Returns the items in ascending order, and the sampling interval: one in that many keys was retained.
+    pub(super) fn finish(mut self) -> (Vec<T>, u64) {
+        self.compact();
+        self.items.shrink_to_fit();
+        (self.items, 1 << self.halvings)
+    }
+
+    /// Sorts and deduplicates the items, then halves the sampling rate until the limits are met.
+    fn compact(&mut self) {
+        self.items.sort_unstable();
+        self.items.dedup_by(|greater, less| less.supersedes(greater));
+        let count_keys = |items: &[T]| items.chunk_by(|a, b| a.sampling_key() == b.sampling_key()).count();
+        while self.items.len() > self.max_items || count_keys(&self.items) > self.max_keys {
+            self.halvings += 1;
+            let halvings = self.halvings;
+            self.items.retain(|item| is_sampled(item.sampling_key(), halvings));
+        }
+        self.sorted_len = self.items.len();
+    }
+}
+
+/// Returns whether a key is still in the sample after the rate was halved `halvings` times.
+fn is_sampled(key: u64, halvings: u32) -> bool {
+    splitmix64(key).trailing_zeros() >= halvings
+}
+
+/// Hashes with the output function of SplitMix64. It is fixed, so that the same logs give the same table.
+pub(super) fn splitmix64(z: u64) -> u64 {
+    let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    z ^ (z >> 31)
+}

@@ -1,0 +1,73 @@
+//! Builds the rows of a learned RTT table from distance estimates and corrections.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::baseline::RttBaseline;
+use super::regions::{ClientGrid, NetworkRegion, RttCorrection, RttCorrections};
+use crate::places::cluster::{ClusterId, Inventory};
+use crate::places::geo::vector::UnitVector;
+use crate::steering::ranker::{estimate_rtt_ms, speed_of_light_rtt_ms};
+use crate::steering::rules::{RttRow, RttSource};
+
+/// Builds a row for each cluster and each grid cell of every country with usable samples. Carrier rows
+/// follow, those based on the most networks first.
+pub(super) fn build_rows(
+    baseline: &RttBaseline,
+    delays: &RttCorrections,
+    grid: &ClientGrid,
+    inventory: &Inventory,
+) -> Vec<RttRow> {
+    let (mut rows, mut carrier_rows) = (Vec::new(), Vec::new());
+    for &country in &baseline.countries {
+        for cell in grid.populated_cells(country) {
+            let (centroid, region) = (
+                UnitVector::from_point(cell.centroid),
+                NetworkRegion { country, cell: cell.cell, carrier: None },
+            );
+            // `carrier_terms` holds what a carrier adds to the baseline correction and to the recent delay.
+            let build_row = |source: RttSource, cluster: ClusterId, carrier_terms: [RttCorrection; 2]| {
+                let km = centroid
+                    .distance_meters(UnitVector::from_point(inventory.cluster(cluster).location?))
+                    / 1000.0;
+                let regional = baseline
+                    .corrections
+                    .regional_correction(region, cluster)
+                    .unwrap_or(baseline.default_correction);
+                let delay = (delays.regional_correction(region, cluster).unwrap_or_default().ms
+                    + carrier_terms[1].ms)
+                    .max(0.0);
+                let ms = (estimate_rtt_ms(km) + f64::from(regional.ms + carrier_terms[0].ms + delay))
+                    .max(speed_of_light_rtt_ms(km));
+                let networks = Some(carrier_terms[0].networks.max(carrier_terms[1].networks))
+                    .filter(|networks| *networks > 0);
+                let (ms, networks) = ((ms * 10.0).round() / 10.0, networks.unwrap_or(regional.networks));
+                Some(RttRow { source, cluster, ms, networks, country_filter: Some(country) })
+            };
+            let clusters = (0..).map(ClusterId).take(inventory.clusters.len());
+            rows.extend(clusters.filter_map(|cluster| {
+                build_row(RttSource::Point(cell.centroid), cluster, Default::default())
+            }));
+            for &asn in cell.carriers {
+                let carrier = NetworkRegion { carrier: Some(asn), ..region }.carrier_group();
+                let mut carrier_terms: BTreeMap<ClusterId, [RttCorrection; 2]> = BTreeMap::new();
+                baseline
+                    .corrections
+                    .iter_group(carrier)
+                    .for_each(|(cluster, offset)| carrier_terms.entry(cluster).or_default()[0] = offset);
+                delays
+                    .iter_group(carrier)
+                    .for_each(|(cluster, delay)| carrier_terms.entry(cluster).or_default()[1] = delay);
+                let source = RttSource::Carrier(asn.get(), cell.centroid);
+                carrier_rows.extend(
+                    carrier_terms
+                        .into_iter()
+                        .filter_map(|(cluster, carrier_terms)| build_row(source, cluster, carrier_terms)),
+                );
+            }
+        }
+    }
+    carrier_rows.sort_by_key(|build_row| Reverse(build_row.networks));
+    rows.append(&mut carrier_rows);
+    rows
+}

@@ -1,0 +1,255 @@
+//! Shares compiled maps between policies that have clusters at the same sites and otherwise differ only in
+//! cluster names. A reload also reuses the maps of the current plan.
+//!
+//! A platform typically has one policy per service, all with clusters at the same sites, and geographic
+//! ranking depends only on the sites.
+
+use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
+
+use siphasher::sip128::{Hasher128, SipHasher13};
+
+use super::client_classes::RankedList;
+use super::compile::{PolicyMap, compile_policy};
+use super::rules::{Policy, RttSource, RuleOrder};
+use crate::places::cluster::{ClusterId, Inventory};
+use crate::places::geo::location::GeoPoint;
+use crate::places::geo::location_table::LocationTable;
+
+/// The inputs from which a map is compiled: a policy and the clusters that it may choose.
+#[derive(Clone, Copy, Debug)]
+pub struct PolicyMapInput<'a> {
+    /// The policy.
+    pub policy: &'a Policy,
+    /// The policy's clusters that have addresses of the family, in the policy's order.
+    pub candidates: &'a [ClusterId],
+    /// The inventory, which has the clusters' locations.
+    pub inventory: &'a Inventory,
+}
+
+impl PolicyMapInput<'_> {
+    /// Returns whether all clients get the same answer: there is one candidate and ECS is off. True for a
+    /// cluster's own name.
+    pub fn is_single_cluster(&self) -> bool {
+        self.candidates.len() == 1 && !self.policy.ecs
+    }
+
+    /// Hashes everything that `compile_policy` reads except cluster names, so policies that can share a map
+    /// have equal fingerprints. `geo_fingerprint` identifies the location table.
+    pub fn fingerprint(&self, geo_fingerprint: u64) -> u128 {
+        let hasher = &mut SipHasher13::new();
+        let hash_point = |hash_point: &GeoPoint, hasher: &mut SipHasher13| {
+            (hash_point.lat().to_bits(), hash_point.lon().to_bits()).hash(hasher);
+        };
+        let Policy { rules, spread, rtt_rows: rtt, rtt_margin, vantages, .. } = self.policy;
+        (geo_fingerprint, spread, rtt_margin, self.candidates.len(), rules.len(), rtt.len()).hash(hasher);
+        for id in self.candidates {
+            match &self.inventory.cluster(*id).location {
+                Some(cluster_point) => hash_point(cluster_point, hasher),
+                None => hasher.write_u8(0),
+            }
+        }
+        let positions: HashMap<ClusterId, usize> =
+            self.candidates.iter().enumerate().map(|(position, id)| (*id, position)).collect();
+        for rule in rules {
+            let (is_only, order) = match &rule.order {
+                RuleOrder::Prefer(order) => (false, order),
+                RuleOrder::Only(order) => (true, order),
+            };
+            let order: Vec<_> = order.iter().map(|id| positions.get(id).copied()).collect();
+            (is_only, order, &rule.distance_groups, &rule.clients).hash(hasher);
+        }
+        vantages.iter().for_each(|vantage| hash_point(vantage, hasher));
+        // Hash only which share applies to which clients. The percentages are applied to the finished map.
+        if !self.policy.shares.is_empty() {
+            let rule_shares = rules.iter().map(|rule| rule.share);
+            (self.policy.default_share, rule_shares.collect::<Vec<_>>()).hash(hasher);
+        }
+        for row in rtt {
+            (positions.get(&row.cluster).copied(), row.ms.to_bits()).hash(hasher);
+            if let Some(country) = row.country_filter {
+                (6, country).hash(hasher);
+            }
+            match &row.source {
+                RttSource::Prefix(prefix) => (0, prefix).hash(hasher),
+                RttSource::Asn(asn) => (1, asn).hash(hasher),
+                RttSource::Subdivision(subdivision) => (2, subdivision).hash(hasher),
+                RttSource::Country(country) => (3, country).hash(hasher),
+                RttSource::Point(point) => {
+                    hasher.write_u8(4);
+                    hash_point(point, hasher);
+                }
+                RttSource::Carrier(asn, point) => {
+                    (5, asn).hash(hasher);
+                    hash_point(point, hasher);
+                }
+            }
+        }
+        hasher.finish128().as_u128()
+    }
+
+    /// Compiles the map in its shareable form: see [`to_shareable`].
+    pub fn compile_shareable(&self, locations: &LocationTable) -> PolicyMap {
+        to_shareable(
+            &compile_policy(self.policy, self.candidates, self.inventory, locations),
+            self.candidates,
+        )
+    }
+
+    /// Converts a shareable map (see [`to_shareable`]) into this policy's map: substitutes its cluster IDs
+    /// and applies its shares.
+    pub fn instantiate(&self, shareable: &PolicyMap) -> PolicyMap {
+        let cluster_id =
+            |position: ClusterId| self.candidates.get(usize::from(position.0)).copied().unwrap_or(position);
+        remap_clusters(shareable, cluster_id).split_by_shares(&self.policy.shares)
+    }
+}
+
+/// Replaces each cluster in a map with its index in `candidates`, so that other policies can use the map
+/// through [`PolicyMapInput::instantiate`]. Removes any split by shares. The lists are copied; the prefix
+/// maps are shared with the original.
+pub fn to_shareable(map: &PolicyMap, candidates: &[ClusterId]) -> PolicyMap {
+    let id_count = candidates.iter().map(|id| usize::from(id.0) + 1).max().unwrap_or(0);
+    let mut positions: Vec<Option<ClusterId>> = vec![None; id_count];
+    for (id, position) in candidates.iter().zip(0..) {
+        positions[usize::from(id.0)].get_or_insert(ClusterId(position));
+    }
+    remap_clusters(&map.without_share_split(), |id| {
+        positions.get(usize::from(id.0)).copied().flatten().unwrap_or(id)
+    })
+}
+
+/// Returns a copy of the map with every cluster ID replaced by `new_id(id)`.
+fn remap_clusters(map: &PolicyMap, new_id: impl Fn(ClusterId) -> ClusterId) -> PolicyMap {
+    let remap_list = |remap_list: &RankedList| RankedList {
+        clusters: remap_list.clusters.iter().map(|id| new_id(*id)).collect(),
+        costs_ms: remap_list.costs_ms.clone(),
+        ..*remap_list
+    };
+    PolicyMap { lists: map.lists.iter().map(remap_list).collect(), ..map.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::places::cluster::Cluster;
+    use crate::places::geo::location::{Continent, Country, Prefix};
+    use crate::places::geo::location_table::LocationRange;
+    use crate::steering::prefix_match::tests::{prefix_rule, test_policy};
+    use crate::steering::rank::tests::{location_at, test_inventory};
+    use crate::steering::rules::{ClientMatch, PolicyRule, RttRow, SpreadPrefixLen};
+
+    /// Returns the six test clusters, `sin jkt … gru`, plus six more at the same sites.
+    fn doubled_inventory() -> Inventory {
+        let mut clusters = test_inventory().clusters;
+        let copies: Vec<Cluster> = clusters
+            .iter()
+            .map(|cluster| Cluster { key: format!("{}-2", cluster.key).into(), ..cluster.clone() })
+            .collect();
+        clusters.extend(copies);
+        Inventory { clusters }
+    }
+
+    /// Builds a policy over six clusters starting at `first_id`, with rules and RTT rows that refer to some
+    /// of them.
+    fn policy_from_id(first_id: u16) -> Policy {
+        let id = |offset: u16| ClusterId(first_id + offset);
+        let malaysia = Country::parse("MY").unwrap();
+        let mut policy = test_policy(6);
+        policy.clusters = (0..6).map(id).collect();
+        policy.rules = vec![
+            prefix_rule(vec![Prefix::parse("10.1.0.0/16").unwrap()], RuleOrder::Only(vec![id(5), id(3)])),
+            prefix_rule(vec![Prefix::parse("2001:db8::53/128").unwrap()], RuleOrder::Only(vec![id(5)])),
+            PolicyRule {
+                clients: ClientMatch { countries: vec![malaysia], ..ClientMatch::default() },
+                order: RuleOrder::Prefer(vec![id(2), id(4)]),
+                distance_groups: vec![0..2],
+                share: None,
+            },
+        ];
+        policy.rtt_rows = vec![RttRow::new(RttSource::Country(malaysia), id(1), 12.0)];
+        policy
+    }
+
+    fn test_locations() -> LocationTable {
+        let distinct = vec![
+            crate::places::geo::location::GeoLocation::default(),
+            location_at("MY", Continent::Asia, 3.139, 101.687),
+            location_at("BR", Continent::SouthAmerica, -22.91, -43.17),
+        ];
+        let v4 = [(0, 0), (10 << 24, 1), (11 << 24, 2), (12 << 24, 0)];
+        let v4 = v4.map(|(start, location)| LocationRange { start, location_id: location }).to_vec();
+        LocationTable {
+            locations: distinct,
+            v4: Vec::into(v4),
+            v6: vec![LocationRange { start: 0, location_id: 2 }].into(),
+        }
+    }
+
+    #[test]
+    fn shared_map_equals_separately_compiled_map() {
+        let (inventory, locations, [ours, theirs]) =
+            (doubled_inventory(), test_locations(), [policy_from_id(6), policy_from_id(0)]);
+        let [ours, theirs] = [&ours, &theirs].map(|policy| PolicyMapInput {
+            policy,
+            candidates: &policy.clusters,
+            inventory: &inventory,
+        });
+        assert_eq!(ours.fingerprint(1), theirs.fingerprint(1));
+        assert_ne!(ours.fingerprint(1), ours.fingerprint(2));
+        let shared = ours.instantiate(&theirs.compile_shareable(&locations));
+        let separate = compile_policy(ours.policy, ours.candidates, &inventory, &locations);
+        let assert_same = |a: &PolicyMap, b: &PolicyMap| {
+            assert_eq!(a.lists, b.lists);
+            assert!(a.v4.prefixes().eq(b.v4.prefixes()) && a.v6.prefixes().eq(b.v6.prefixes()));
+            assert_eq!(
+                (&a.exact, &a.long_prefixes, a.spread, a.granularity),
+                (&b.exact, &b.long_prefixes, b.spread, b.granularity)
+            );
+            assert_eq!(a.list_weights, b.list_weights);
+        };
+        assert_same(&shared, &separate);
+        assert!(shared.lists.iter().all(|list| list.clusters.iter().all(|id| id.0 >= 6)));
+        assert!(!separate.long_prefixes.is_empty() && !separate.exact.is_empty());
+        assert_same(&ours.instantiate(&to_shareable(&separate, ours.candidates)), &separate);
+        // The map must also survive an encode/decode round trip.
+        let bytes = separate.encode();
+        assert_same(&PolicyMap::decode(&bytes).unwrap(), &separate);
+        let truncated_lens = (0..bytes.len()).step_by(997).chain([bytes.len() - 1]);
+        truncated_lens.for_each(|len| assert!(PolicyMap::decode(&bytes[..len]).is_none()));
+        assert!(PolicyMap::decode(&[&bytes[..], &[0]].concat()).is_none());
+    }
+
+    #[test]
+    fn fingerprint_changes_with_every_input_of_compilation() {
+        let inventory = doubled_inventory();
+        let fingerprint = |policy: &Policy| {
+            PolicyMapInput { policy, candidates: &policy.clusters, inventory: &inventory }.fingerprint(0)
+        };
+        let keeps_fingerprint = |change: &dyn Fn(&mut Policy)| {
+            let mut ours = policy_from_id(6);
+            change(&mut ours);
+            fingerprint(&ours) == fingerprint(&policy_from_id(0))
+        };
+        assert!(
+            keeps_fingerprint(&|policy| policy.quality = None)
+                && keeps_fingerprint(&|policy| policy.ecs = false)
+        );
+        let changes: [&dyn Fn(&mut Policy); 11] = [
+            &|policy| policy.clusters.swap(0, 1),
+            &|policy| policy.clusters.truncate(5),
+            &|policy| policy.spread = SpreadPrefixLen { ipv4: 20, ..SpreadPrefixLen::default() },
+            &|policy| policy.rtt_margin *= 2,
+            &|policy| policy.rules.swap(0, 1),
+            &|policy| policy.rules[0].order = RuleOrder::Prefer(vec![ClusterId(11), ClusterId(9)]),
+            &|policy| policy.rules[2].order = RuleOrder::Prefer(vec![ClusterId(7)]),
+            &|policy| policy.rules[0].clients.asns = vec![64500],
+            &|policy| policy.rtt_rows[0].ms = 13.0,
+            &|policy| policy.rtt_rows[0].country_filter = Country::parse("MY"),
+            &|policy| policy.rtt_rows[0].source = RttSource::Asn(64500),
+        ];
+        for (number, change) in changes.into_iter().enumerate() {
+            assert!(!keeps_fingerprint(change), "change {number}");
+        }
+    }
+}

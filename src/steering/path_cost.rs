@@ -1,0 +1,55 @@
+//! Computes the path cost from a client to each cluster, ignoring rule preferences. (In a ranked list, a
+//! cluster that a rule puts first costs no more than the best one.)
+
+use super::prefix_match::{PrefixMatch, PrefixMatchTable};
+use super::ranker::{ClientCosts, ClusterRanker, CostBasis};
+use super::rules::{Policy, RttSource};
+use crate::places::cluster::{ClusterId, Inventory, IpFamily};
+use crate::places::geo::location::GeoLocation;
+
+/// Computes path costs under a policy.
+#[derive(Debug)]
+pub struct PathCosts<'a> {
+    ranker: ClusterRanker<'a>,
+    candidates: &'a [ClusterId],
+    /// The prefix match of every address; `None` if the RTT table has no prefixes.
+    prefix_matches: Option<PrefixMatchTable>,
+    client_costs: ClientCosts,
+}
+
+impl<'a> PathCosts<'a> {
+    /// Prepares to compute the costs of paths to `candidates`.
+    pub fn new(policy: &'a Policy, candidates: &'a [ClusterId], inventory: &'a Inventory) -> PathCosts<'a> {
+        let has_prefix_rows = policy.rtt_rows.iter().any(|row| matches!(row.source, RttSource::Prefix(_)));
+        PathCosts {
+            ranker: ClusterRanker::new(policy, candidates, inventory),
+            candidates,
+            prefix_matches: has_prefix_rows.then(|| PrefixMatchTable::new(policy)),
+            client_costs: ClientCosts::default(),
+        }
+    }
+
+    /// Returns the prefix match index of an address, given as a key (see [`super::address_weights`]). Clients
+    /// with the same location and prefix match have the same path costs.
+    pub fn prefix_match_id(&self, family: IpFamily, key: u64) -> u32 {
+        let Some(table) = &self.prefix_matches else { return 0 };
+        let (runs, address) = match family {
+            IpFamily::V4 => (&table.v4, u128::from(key >> 32)),
+            IpFamily::V6 => (&table.v6, u128::from(key) << 64),
+        };
+        runs[runs.partition_point(|(start, _)| *start <= address) - 1].1
+    }
+
+    /// Returns the measured or estimated RTT in ms by which `cluster` is ranked for a client. Returns `None`
+    /// if file order applies instead, or if the cluster has no location.
+    pub fn rtt_ms(&mut self, location: &GeoLocation, match_id: u32, cluster: ClusterId) -> Option<f64> {
+        let position = self.candidates.iter().position(|id| *id == cluster)?;
+        let no_match = PrefixMatch::default();
+        let prefix_match =
+            self.prefix_matches.as_ref().map_or(&no_match, |table| &table.matches[match_id as usize]);
+        self.ranker.compute_costs(location, prefix_match, &mut self.client_costs);
+        let is_known = self.client_costs.basis != CostBasis::FileOrder
+            && self.ranker.has_known_cost(position, &self.client_costs);
+        is_known.then(|| self.client_costs.cost_ms(position))
+    }
+}
