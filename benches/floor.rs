@@ -38,10 +38,10 @@ mod linux {
     use steerdns::io::net::answering::{Answering, Respond};
     use steerdns::io::net::{errand, listen, udp};
     use steerdns::places::cluster::IpFamily;
+    use steerdns::serving::answer::counters::QueryCounters;
     use steerdns::serving::answer::respond;
-    use steerdns::serving::answer::tally::Tally;
-    use steerdns::serving::answer::worker::{Fact, Now, Reply, Transport, Worker};
-    use steerdns::serving::snapshot::{Live, Snapshot};
+    use steerdns::serving::answer::worker::{QueryTime, ReplyAction, ResponseInfo, Transport, Worker};
+    use steerdns::serving::snapshot::{Snapshot, SnapshotCell};
 
     use super::support::{self, Asker, KINDS, Kind, NETWORKS, World};
 
@@ -170,26 +170,26 @@ mod linux {
     fn respond(
         _: &Snapshot,
         _: &mut Worker,
-        _: Now,
+        _: QueryTime,
         buf: &mut [u8],
         len: usize,
         _: IpAddr,
         _: Transport,
-    ) -> Reply {
+    ) -> ReplyAction {
         buf[2] |= 0x80;
-        Reply::Done(len, Fact { qtype: 1, ..Fact::default() })
+        ReplyAction::Send(len, ResponseInfo { qtype: 1, ..ResponseInfo::default() })
     }
 
     /// Answers, and reads the clock where a batch begins.
     fn answer(
         snapshot: &Snapshot,
         worker: &mut Worker,
-        now: Now,
+        now: QueryTime,
         buf: &mut [u8],
         len: usize,
         peer: IpAddr,
         transport: Transport,
-    ) -> Reply {
+    ) -> ReplyAction {
         BATCHES.with_borrow_mut(|batches| {
             if batches.received != Some(now.instant) {
                 batches.received = Some(now.instant);
@@ -201,10 +201,10 @@ mod linux {
     }
 
     fn engine<R: Respond>(socket: UdpSocket, stop: &Arc<AtomicBool>, snapshot: Snapshot, respond: R) {
-        let live = Arc::new(Live::new(snapshot));
+        let live = Arc::new(SnapshotCell::new(snapshot));
         let (lane, _errands) = errand::lane(1);
         let answering = Answering { live, respond, lane, panics: Arc::default(), stop: Arc::clone(stop) };
-        let tally = Tally::new(Transport::Udp, IpFamily::V4);
+        let tally = QueryCounters::new(Transport::Udp, IpFamily::V4);
         udp::serve(&Arc::new(socket), &answering, Worker::default(), &tally, 1232)
             .expect("the socket is good");
     }

@@ -20,7 +20,7 @@ use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-use steerdns::serving::answer::worker::Reply;
+use steerdns::serving::answer::worker::ReplyAction;
 use support::{Asker, KINDS, Kind, World};
 
 /// The number of counted answers.
@@ -169,6 +169,6 @@ fn run(kind: Kind) {
 
 /// The function whose instructions are counted.
 #[inline(never)]
-fn answer(asker: &mut Asker<'_>) -> Reply {
+fn answer(asker: &mut Asker<'_>) -> ReplyAction {
     asker.answer()
 }

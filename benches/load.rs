@@ -132,7 +132,7 @@ fn run(kind: &str, directory: Option<&Path>) {
         .maps
         .iter()
         .map(|map| {
-            let (mapped, mb) = (&map.mapped, map.mapped.memory_bytes() as f64 / 1e6);
+            let (mapped, mb) = (&map.policy_map, map.policy_map.memory_bytes() as f64 / 1e6);
             let (v4, v6) = (mapped.v4.prefix_count(), mapped.v6.prefix_count());
             format!("{} lists, {v4} + {v6} tiles, {mb:.1} MB", mapped.lists.len())
         })

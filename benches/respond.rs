@@ -20,7 +20,7 @@ use rounds::row;
 use steerdns::dns::wire::name::Name;
 use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
 use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{Reply, Transport, Worker};
+use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
 use support::ask::{Question, at};
 use support::desk;
 use support::questions::{QUESTIONS, snapshot};
@@ -40,7 +40,7 @@ fn benches() {
             buf[..query.len()].copy_from_slice(black_box(&query));
             let len = query.len();
             let reply = respond(&snapshot, &mut worker, at(now), &mut buf, len, peer, Transport::Udp);
-            assert!(matches!(black_box(reply), Reply::Done(..)));
+            assert!(matches!(black_box(reply), ReplyAction::Send(..)));
         });
     }
     let query = Question::new("web.live.example.com.", "A").octets();

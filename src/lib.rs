@@ -25,9 +25,9 @@
 //! the sockets, and answers them by the same loop.
 //!
 //! TCP, TLS, HTTP and QUIC ([`io::net::stream`], [`io::net::http`], [`io::net::quic`]) call the same
-//! `respond`, message by message. Only the manifests for players come from [`serving::pathways`].
+//! `respond`, message by message. Only the manifests for players come from [`serving::content_steering`].
 //!
-//! Copies of queries and answers go to dnstap and the log: [`serving::answer::witness`] --bounded queue-->
+//! Copies of queries and answers go to dnstap and the log: [`serving::answer::query_tap`] --bounded queue-->
 //! `server::showing` --> [`io::dnstap`], the log.
 //!
 //! # How a probe's outcome flows
@@ -55,8 +55,8 @@
 //! but closed to all slots, until an operator clears it.
 //!
 //! Once a second, apart from that flow, `server::balancing` reads the latency and the load that probes
-//! measured ([`health::quality`]), [`serving::bending`] derives the current order of the ranked lists, and
-//! `Event::Bent` puts it in force.
+//! measured ([`health::quality`]), [`serving::rerank`] derives the current order of the ranked lists, and
+//! `PublisherEvent::Reranked` puts it in force.
 //!
 //! SIGHUP, a command, changed files (`server::watching`) and a new commit of the repository
 //! (`server::following`, [`io::git`]) all cause a reload in the same way (`server::reloading`): the files are
@@ -65,17 +65,17 @@
 //! operator's word.
 //!
 //! In a fleet, `server::fleet` writes this server's verdicts and operators' changes for the other nameservers
-//! ([`io::fleet`]), and hears theirs: `Event::Heard` has their votes, and [`health::quorum`] makes one
-//! verdict of all.
+//! ([`io::fleet`]), and hears theirs: `PublisherEvent::QuorumChanged` has their votes, and [`health::quorum`]
+//! makes one verdict of all.
 //!
 //! An UPDATE goes from the cold lane to [`server::writing`]: [`serving::update`] judges it, the journal in
-//! the state directory keeps its writes, `Event::Written` applies them, and `server::fleet` pushes them to
-//! the other nameservers before the client gets its answer.
+//! the state directory keeps its writes, `PublisherEvent::DynamicUpdate` applies them, and `server::fleet`
+//! pushes them to the other nameservers before the client gets its answer.
 //!
-//! Reloads, overrides by command (`Event::Override`), and what probes learn beside their outcome
-//! (`Event::Noted`) are events for the Publisher, too. So a server's life can be replayed as a list of events
-//! with times. A reload and an override also change the [`health::scheduler::ProbeList`] of targets for the
-//! state machines.
+//! Reloads, overrides by command (`PublisherEvent::Override`), and what probes learn beside their outcome
+//! (`PublisherEvent::ProbeDetail`) are events for the Publisher, too. So a server's life can be replayed as a
+//! list of events with times. A reload and an override also change the [`health::scheduler::ProbeList`] of
+//! targets for the state machines.
 //!
 //! # Rooms, bottom first
 //!
@@ -106,14 +106,14 @@
 //!     [`serving::snapshot::view`]: a service from the files or a dynamic name, for answers and for all that
 //!     evaluates them.
 //!   - [`serving::impact`]: the effect of a failure in numbers, from two Snapshots of one Plan; which cluster
-//!     serves which places of the world. [`serving::bending`]: the current order of ranked lists, after
+//!     serves which places of the world. [`serving::rerank`]: the current order of ranked lists, after
 //!     penalties for quality and the balance of load.
-//!   - [`serving::answer`]: packet -> Reply. [`serving::answer::tally`] declares the counters of a thread,
-//!     [`serving::answer::totals`] adds them up for Prometheus. Rare questions have modules of their own:
+//!   - [`serving::answer`]: packet -> Reply. [`serving::answer::counters`] declares the counters of a thread,
+//!     [`serving::answer::metrics`] adds them up for Prometheus. Rare questions have modules of their own:
 //!     options and signatures, bindings (HTTPS, SVCB, SRV), DNAME, other classes, transfers.
 //!   - [`serving::export`]: editions of zones for secondaries. [`serving::update`]: the effect of an UPDATE
-//!     (RFC 2136), which may change dynamic zones and ACME challenge records. [`serving::pathways`]: the
-//!     clusters of a service in a client's order, for players that change over while they play.
+//!     (RFC 2136), which may change dynamic zones and ACME challenge records. [`serving::content_steering`]:
+//!     the clusters of a service in a client's order, for players that change over while they play.
 //! - [`insight`]: what operators learn. [`insight::explain`]: the reasons for a choice. [`insight::why`]:
 //!   those reasons as TXT records, for dig. [`insight::alert`]: what is wrong with what viewers notice
 //!   ([`insight::alert::account`]), when an alert fires, and its text. [`insight::status`]: the types of
@@ -181,7 +181,7 @@
 //! - No name whose existence depends on the client (RFC 7871 §7.4), and no scope that depends on health. The
 //!   one answer that health can empty is that of an address family which is down while the other works.
 //! - No answer with addresses of others: a service that may lead to a CDN is a CNAME for every client and
-//!   type ([`serving::plan::steered`]).
+//!   type ([`serving::plan::services`]).
 
 pub mod base;
 pub mod cli;

@@ -37,11 +37,11 @@ use steerdns::io::load::geography::Sources;
 use steerdns::io::load::kept::KeptMaps;
 use steerdns::io::load::{Loaded, Loading, Took};
 use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{Now, Reply, Transport, Worker};
+use steerdns::serving::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
 use steerdns::serving::plan::Plan;
-use steerdns::serving::plan::parts::Rates;
-use steerdns::serving::publisher::{Event, Publisher};
-use steerdns::serving::snapshot::{Live, Snapshot};
+use steerdns::serving::plan::input::RrlConfig;
+use steerdns::serving::publisher::{Publisher, PublisherEvent};
+use steerdns::serving::snapshot::{Snapshot, SnapshotCell};
 
 use plot::{Line, Point};
 use worlds::{AXES, Axis, QUESTIONS, Sizes};
@@ -161,7 +161,7 @@ fn run(label: &str, size: &str, directory: &Path) {
     let explained = ms_of_an_explanation(&sources);
     let reload = s_with_one_zone_changed(directory, &life);
     // Counts towards rate limits like a real server, but never reaches them.
-    plan.settings.rates = Some(Rates::new(u32::MAX, 2, 24, 56, vec![]));
+    plan.settings.rrl = Some(RrlConfig::new(u32::MAX, 2, 24, 56, vec![]));
     let plan = Arc::new(plan);
     let questions = sizes.questions(axis);
     let ns = ns_per_answer(&Snapshot::all_up(Arc::clone(&plan)), &questions);
@@ -217,7 +217,7 @@ fn resident_mb() -> f64 {
 /// The time of an answer on an otherwise idle thread, without the time to write the query.
 fn ns_per_answer(snapshot: &Snapshot, questions: &[Vec<u8>]) -> f64 {
     let mut asker = Asker::new(questions);
-    let now = Now { instant: Instant::now(), unix_s: 1_800_000_000 };
+    let now = QueryTime { instant: Instant::now(), unix_secs: 1_800_000_000 };
     let mut median = |answers: bool| {
         let mut passes: Vec<f64> = (0..PASSES)
             .map(|_| {
@@ -262,7 +262,7 @@ struct Asker<'q> {
 
 impl<'q> Asker<'q> {
     fn new(questions: &'q [Vec<u8>]) -> Asker<'q> {
-        Asker { questions, worker: Worker::of(1, 7), next: 0, buf: Box::new([0; 1280]) }
+        Asker { questions, worker: Worker::new(1, 7), next: 0, buf: Box::new([0; 1280]) }
     }
 
     fn prepare(&mut self) -> usize {
@@ -272,10 +272,10 @@ impl<'q> Asker<'q> {
         question.len()
     }
 
-    fn answer(&mut self, snapshot: &Snapshot, now: Now, len: usize) {
+    fn answer(&mut self, snapshot: &Snapshot, now: QueryTime, len: usize) {
         let reply = respond(snapshot, &mut self.worker, now, &mut self.buf[..], len, PEER, Transport::Udp);
         assert!(
-            matches!(reply, Reply::Done(_, fact) if fact.rcode == 0),
+            matches!(reply, ReplyAction::Send(_, fact) if fact.rcode == 0),
             "every name that is asked for exists"
         );
     }
@@ -284,14 +284,17 @@ impl<'q> Asker<'q> {
 /// The time from the outcome that changes a verdict to the end of the last batch that used an older Snapshot: median and maximum.
 fn ms_to_the_last_old_answer(plan: Arc<Plan>, questions: Vec<Vec<u8>>) -> [f64; 2] {
     let now = Instant::now();
-    let mut publisher = Publisher::rehearsed(plan, |_| false, now);
-    let targets: Vec<_> = publisher.board().target_ids().collect();
+    let mut publisher = Publisher::new_simulated(plan, |_| false, now);
+    let targets: Vec<_> = publisher.health_table().target_ids().collect();
     let turn = |publisher: &mut Publisher, target, verdict| {
-        let (aim, at) = (Arc::clone(&publisher.board().target(target).spec), Instant::now());
+        let (aim, at) = (Arc::clone(&publisher.health_table().target(target).spec), Instant::now());
         let known = vec![(aim, TargetVerdict::from_tracker(VerdictTracker::from_verdict(verdict, at, None)))];
-        publisher.handle(Event::Reported(HealthReport { statuses: known, ..HealthReport::default() }), at);
+        publisher.handle_event(
+            PublisherEvent::HealthReport(HealthReport { statuses: known, ..HealthReport::default() }),
+            at,
+        );
     };
-    let live = Arc::new(Live::new(publisher.publish(now).0.expect("the first one is new")));
+    let live = Arc::new(SnapshotCell::new(publisher.publish(now).0.expect("the first one is new")));
     let reader = Reader::start(Arc::clone(&live), questions);
     // Keeps old Snapshots alive, since a new one could otherwise get the address of an old one.
     let mut graves = Vec::new();
@@ -323,7 +326,7 @@ struct Reader {
 }
 
 impl Reader {
-    fn start(live: Arc<Live>, questions: Vec<Vec<u8>>) -> Reader {
+    fn start(live: Arc<SnapshotCell>, questions: Vec<Vec<u8>>) -> Reader {
         let (turn, turned) = mpsc::channel();
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
@@ -331,8 +334,8 @@ impl Reader {
             let mut asker = Asker::new(&questions);
             let (mut last, mut ended) = (0, Instant::now());
             while !stopped.load(Ordering::Relaxed) {
-                let snapshot = live.now();
-                let now = Now { instant: Instant::now(), unix_s: 1_800_000_000 };
+                let snapshot = live.load();
+                let now = QueryTime { instant: Instant::now(), unix_secs: 1_800_000_000 };
                 let generation = Arc::as_ptr(&snapshot) as usize;
                 if std::mem::replace(&mut last, generation) != generation {
                     let _ = turn.send((generation, ended));

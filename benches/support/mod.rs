@@ -16,8 +16,8 @@ use steerdns::dns::wire::name;
 use steerdns::files::read::Disk;
 use steerdns::io::load::{Loaded, Loading};
 use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{Now, Reply, Transport, Worker};
-use steerdns::serving::plan::parts::Rates;
+use steerdns::serving::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
+use steerdns::serving::plan::input::RrlConfig;
 use steerdns::serving::publisher::Publisher;
 use steerdns::serving::snapshot::Snapshot;
 
@@ -134,7 +134,7 @@ impl World {
     pub fn new() -> World {
         let Loaded { mut plan, geography, .. } = loaded(0, city().as_deref());
         // Counts towards rate limits like a real server, but never reaches them.
-        plan.settings.rates = Some(Rates::new(u32::MAX, 2, 24, 56, vec![]));
+        plan.settings.rrl = Some(RrlConfig::new(u32::MAX, 2, 24, 56, vec![]));
         let places = geography.places();
         let mut networks = Vec::with_capacity(NETWORKS);
         let mut random = 1_u64;
@@ -147,10 +147,10 @@ impl World {
             }
         }
         let now = Instant::now();
-        let mut publisher = Publisher::rehearsed(Arc::new(plan), |_| false, now);
+        let mut publisher = Publisher::new_simulated(Arc::new(plan), |_| false, now);
         let snapshot = publisher.publish(now).0.expect("the first one is new");
         let mut apart = snapshot.clone();
-        apart.regional = vec![apart.pools.clone(); 2];
+        apart.regional_pools = vec![apart.pools.clone(); 2];
         let signed = Snapshot { signing: signing(&snapshot).into(), ..snapshot.clone() };
         World { snapshot, apart, signed, networks, now }
     }
@@ -158,7 +158,7 @@ impl World {
 
 /// What signs the example's zone.
 fn signing(snapshot: &Snapshot) -> SigningState {
-    let zone = &snapshot.plan.served[0];
+    let zone = &snapshot.plan.served_zones[0];
     let policy = zone.dnssec.clone().expect("it is to be signed");
     let key = Arc::new(DnssecKey::generate(policy.algorithm, KSK, &[]).expect("there are random numbers"));
     let signer =
@@ -197,7 +197,7 @@ impl<'w> Asker<'w> {
     /// For one kind of question.
     pub fn new(world: &'w World, kind: Kind) -> Asker<'w> {
         let (query, subnet_at) = query(kind);
-        let worker = Worker { may_sign: true, ..Worker::of(1, 7) };
+        let worker = Worker { may_sign: true, ..Worker::new(1, 7) };
         let snapshot = match kind {
             Kind { apart: true, .. } => &world.apart,
             Kind { signed: true, .. } => &world.signed,
@@ -230,9 +230,9 @@ impl<'w> Asker<'w> {
 
     /// Answers the query.
     #[inline]
-    pub fn answer(&mut self) -> Reply {
+    pub fn answer(&mut self) -> ReplyAction {
         let len = self.query.len();
-        let now = Now { instant: self.world.now, unix_s: UNIX_S };
+        let now = QueryTime { instant: self.world.now, unix_secs: UNIX_S };
         respond(self.snapshot, &mut self.worker, now, &mut self.buf[..], len, PEER, Transport::Udp)
     }
 }

@@ -16,7 +16,7 @@ use steerdns::health::verdict::Verdict;
 use steerdns::io::load::Loading;
 use steerdns::places::cluster::ClusterId;
 use steerdns::serving::plan::Plan;
-use steerdns::serving::publisher::{Event, Publisher};
+use steerdns::serving::publisher::{Publisher, PublisherEvent};
 use steerdns::serving::snapshot::Snapshot;
 use steerdns::steering::choose::PoolStatus;
 
@@ -115,8 +115,10 @@ impl Life {
             plan.targets.iter().find(|target| &*target.spec.key.cluster == "far").expect("it has a node");
         let up = TargetVerdict::from_tracker(VerdictTracker::from_verdict(Verdict::Up, world.now, None));
         let known = vec![(far.spec.clone(), up)];
-        publisher
-            .handle(Event::Reported(HealthReport { statuses: known, ..HealthReport::default() }), world.now);
+        publisher.handle_event(
+            PublisherEvent::HealthReport(HealthReport { statuses: known, ..HealthReport::default() }),
+            world.now,
+        );
         let mut life = Life {
             world,
             publisher,
@@ -144,7 +146,7 @@ impl Life {
             self.world.run(Duration::from_secs(1));
             self.second += Duration::from_secs(1);
             for report in std::mem::take(&mut self.world.reports) {
-                self.publisher.handle(Event::Reported(report), self.world.now);
+                self.publisher.handle_event(PublisherEvent::HealthReport(report), self.world.now);
             }
             if let (Some(snapshot), _) = self.publisher.publish(self.world.now) {
                 self.snapshot = snapshot;
@@ -156,7 +158,7 @@ impl Life {
             let is_near = self.snapshot.pools[0].pools[0].pool.status == PoolStatus::Up;
             let is_any_well = self.nodes.iter().any(is_well);
             self.far += usize::from(!is_near && is_any_well);
-            let board = self.publisher.board();
+            let board = self.publisher.health_table();
             let counts = |id: TargetId| {
                 board.target(id).cluster == ClusterId(0) && board.status(id).up_or_down() == Some(Verdict::Up)
             };

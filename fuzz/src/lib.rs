@@ -29,12 +29,12 @@ use steerdns::io::net::stream::{self, Counts, Limits, Protocol};
 use steerdns::io::net::{errand, listen};
 use steerdns::places::cluster::IpFamily;
 use steerdns::places::geo::database::GeoDatabase;
+use steerdns::serving::answer::counters::QueryCounters;
 use steerdns::serving::answer::respond::respond as answer;
-use steerdns::serving::answer::tally::Tally;
-use steerdns::serving::answer::worker::{Now, Reply, Transport, Worker};
-use steerdns::serving::export::editions;
+use steerdns::serving::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
+use steerdns::serving::export::attach_zone_versions;
 use steerdns::serving::publisher::Publisher;
-use steerdns::serving::snapshot::{Live, Snapshot};
+use steerdns::serving::snapshot::{Snapshot, SnapshotCell};
 
 pub use self::frames::frame;
 
@@ -158,9 +158,9 @@ fn load(texts: &[&[u8]; 4]) -> Option<Loaded> {
 
 fn snapshot(loaded: Loaded) -> Snapshot {
     let now = Instant::now();
-    let plan = editions(loaded.plan, &|_| None, &|_| None, now, 1_800_000_000);
+    let plan = attach_zone_versions(loaded.plan, &|_| None, &|_| None, now, 1_800_000_000);
     let snapshot = Publisher::new(Arc::new(plan), &[], now).publish(now).0.expect("the first one is new");
-    Snapshot { warming: false, ..snapshot }
+    Snapshot { is_warming_up: false, ..snapshot }
 }
 
 /// The world that answers queries.
@@ -174,9 +174,9 @@ fn ask(snapshot: &Snapshot, worker: &mut Worker, packet: &[u8], peer: IpAddr, tr
     let packet = &packet[..packet.len().min(MESSAGE)];
     let mut buf = vec![0xaa; MESSAGE + 2048];
     buf[..packet.len()].copy_from_slice(packet);
-    let now = Now { instant: Instant::now(), unix_s: 1_800_000_000 };
+    let now = QueryTime { instant: Instant::now(), unix_secs: 1_800_000_000 };
     match answer(snapshot, worker, now, &mut buf, packet.len(), peer, transport) {
-        Reply::Done(len, _) => {
+        ReplyAction::Send(len, _) => {
             let answer = &buf[..len];
             let most = if transport == Transport::Tcp {
                 MESSAGE
@@ -189,16 +189,16 @@ fn ask(snapshot: &Snapshot, worker: &mut Worker, packet: &[u8], peer: IpAddr, tr
             assert_eq!(answer[..2], packet[..2], "the ID");
             assert_eq!((answer[2] & 0x80, (answer[2] ^ packet[2]) & 0x79), (0x80, 0), "QR, opcode, RD");
         }
-        Reply::Stream(mut transfer) => {
+        ReplyAction::Stream(mut transfer) => {
             let mut message = vec![0; MESSAGE];
             let mut count = 0;
-            while let Some(len) = transfer.next(&mut message, 1_800_000_000) {
+            while let Some(len) = transfer.write_next_message(&mut message, 1_800_000_000) {
                 assert!(len > 12 && message[..2] == packet[..2]);
                 count += 1;
             }
             assert!(count > 0);
         }
-        Reply::Drop | Reply::Limited | Reply::Later(_) => {}
+        ReplyAction::Drop | ReplyAction::RateLimited | ReplyAction::Defer(_) => {}
     }
 }
 
@@ -243,13 +243,13 @@ static SERVED: LazyLock<SocketAddr> = LazyLock::new(|| {
     let listeners = listen::bind(([127, 0, 0, 1], 0).into(), 1, 1).expect("a port");
     let (lane, _errands) = errand::lane(1);
     let answering = Answering {
-        live: Arc::new(Live::new(WORLD.clone())),
+        live: Arc::new(SnapshotCell::new(WORLD.clone())),
         respond: answer,
         lane,
         panics: Arc::default(),
         stop: Arc::default(),
     };
-    let tally = Arc::new(Tally::new(Transport::Tcp, IpFamily::V4));
+    let tally = Arc::new(QueryCounters::new(Transport::Tcp, IpFamily::V4));
     let listeners_tcp =
         listeners.tcp.into_iter().map(|listener| (listener, Arc::clone(&tally), Protocol::Tcp)).collect();
     let counts = Arc::<Counts>::default();

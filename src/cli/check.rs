@@ -148,7 +148,7 @@ fn summary(loaded: &Loaded) -> String {
     let targets =
         plan.targets.iter().filter(|target| plan.inventory.cluster(target.cluster).writer.is_none());
     let counts = [
-        counted(plan.served.len(), "zone"),
+        counted(plan.served_zones.len(), "zone"),
         counted(plan.zones.name_count(), "name"),
         counted(plan.services.len(), "service"),
         counted(plan.inventory.clusters.len(), "cluster"),
@@ -191,7 +191,7 @@ fn summary(loaded: &Loaded) -> String {
         counted(plan.maps.len(), "map")
     ));
     for map in &plan.maps {
-        let mapped = &map.mapped;
+        let mapped = &map.policy_map;
         lines.push(format!(
             "`{}`: {} ranked lists, {} IPv4 tiles, {} IPv6 tiles, {:.1} MB",
             map.policy,

@@ -110,7 +110,7 @@ fn greet(server: &Server, home: &Home, is_first: bool, player: Option<&TcpListen
     let address = server.addresses().first().copied();
     let (host, port) = address.map_or(("127.0.0.1".into(), 5300), |at| (at.ip().to_string(), at.port()));
     let dig = format!("dig @{host} -p {port} +noall +answer");
-    let inventory = &server.live().now().plan.inventory;
+    let inventory = &server.live().load().plan.inventory;
     let nodes: usize = inventory.clusters.iter().map(|cluster| cluster.nodes.len()).sum();
     print(format_args!(
         "steerdns demo: {nodes} nodes in {} clusters, answering on {}\n\n\
@@ -258,7 +258,7 @@ async fn turn(server: &Server, nodes: &Nodes, target: &str, life: Life) {
 
 /// The nodes that match a target.
 fn matching(server: &Server, target: &str) -> Result<Vec<Key>, String> {
-    let snapshot = server.live().now();
+    let snapshot = server.live().load();
     let inventory = &snapshot.plan.inventory;
     let target = resolve(&NodeSelector::parse(target)?, inventory).map_err(|unclear| unclear.to_string())?;
     let of = |cluster: &Cluster| -> Vec<Key> {
@@ -270,7 +270,7 @@ fn matching(server: &Server, target: &str) -> Result<Vec<Key>, String> {
 
 /// Whether answers may hold an address of the node now.
 fn is_answered(server: &Server, (cluster, node): &Key) -> bool {
-    let snapshot = server.live().now();
+    let snapshot = server.live().load();
     let mut clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
     let Some((cluster, pools)) = clusters.find(|(own, _)| own.key == *cluster) else { return false };
     let addresses = cluster.nodes.iter().filter(|own| own.key == *node).flat_map(|node| &node.addresses);
@@ -279,18 +279,19 @@ fn is_answered(server: &Server, (cluster, node): &Key) -> bool {
 }
 
 fn list(server: &Server) {
-    let snapshot = server.live().now();
+    let snapshot = server.live().load();
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
         for held in &pools.targets {
             let key = &held.target.spec.key;
-            let cause = held.own.current_cause().map(|cause| format!("  {cause}")).unwrap_or_default();
+            let cause =
+                held.local_verdict.current_cause().map(|cause| format!("  {cause}")).unwrap_or_default();
             print(format_args!(
                 "{:<5} {:<7} {:<18} {:<7} {:<8}{cause}\n",
                 cluster.key,
                 key.node,
                 key.address.to_string(),
                 key.check,
-                held.own.verdict.as_str()
+                held.local_verdict.verdict.as_str()
             ));
         }
     }

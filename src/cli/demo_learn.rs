@@ -92,7 +92,7 @@ async fn run(words: &[&str]) -> Result<(), String> {
 fn cluster(server: &Server) -> Result<String, String> {
     let asked = Asked::parse("name=play.live.example.com&client=1.129.9.0/24")?;
     let unknown = |_| Err(String::new());
-    let explanation = asked.explain(&server.live().now(), unknown, &[], Instant::now())?;
+    let explanation = asked.explain(&server.live().load(), unknown, &[], Instant::now())?;
     explanation.cluster.ok_or_else(|| "no cluster is up".into())
 }
 

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::demo_node::{asked, reply};
-use crate::serving::snapshot::Live;
+use crate::serving::snapshot::SnapshotCell;
 
 const PAGE: &str = include_str!("demo_player.html");
 
 /// Serves the page to everybody on this machine. `steering` is the HTTPS listener, which speaks HTTP in the demo.
-pub(super) async fn serve(listener: std::net::TcpListener, live: Arc<Live>, steering: SocketAddr) {
+pub(super) async fn serve(listener: std::net::TcpListener, live: Arc<SnapshotCell>, steering: SocketAddr) {
     let listener = listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener));
     let Ok(listener) = listener else { return };
     while let Ok((stream, _)) = listener.accept().await {
@@ -26,8 +26,8 @@ async fn answer(mut stream: TcpStream, page: String) -> std::io::Result<()> {
 }
 
 /// The page, with the server on this machine that stands for each node's address.
-fn page(live: &Live, steering: SocketAddr) -> String {
-    let snapshot = live.now();
+fn page(live: &SnapshotCell, steering: SocketAddr) -> String {
+    let snapshot = live.load();
     let nodes = snapshot.plan.inventory.clusters.iter().flat_map(|cluster| &cluster.nodes);
     let addresses = nodes.flat_map(|node| &node.addresses);
     let stands = |address: &crate::places::cluster::NodeAddress| {

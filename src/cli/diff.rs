@@ -27,9 +27,9 @@ use crate::io::load::{Loaded, Loading};
 use crate::io::state;
 use crate::places::geo::location_table::LocationTable;
 use crate::serving::dynamic::DynamicZones;
-use crate::serving::impact::change::{Change, Side};
-use crate::serving::impact::result::Sums;
-use crate::serving::impact::stage::{Demand, Stage};
+use crate::serving::impact::baseline::{DemandModel, ImpactBaseline};
+use crate::serving::impact::change::{ChangeReport, DiffSide};
+use crate::serving::impact::report::ImpactScore;
 use crate::serving::plan::Plan;
 
 /// Shows what a change of the files does to viewers: how many move to another cluster, and from where; which records, services and nodes
@@ -92,19 +92,21 @@ impl Diff {
             None => World::of(&self.config.file(), self.tree(), disk())?,
         };
         let counts = if self.live { Some(answered(&Running::of(self.config.named.clone()))?) } else { None };
-        let mut change = Change::new(&old.side(), &new.side(), counts.as_ref());
-        if !change.is_none() {
+        let mut change = ChangeReport::new(&old.side(), &new.side(), counts.as_ref());
+        if !change.is_empty() {
             change.broken.extend(self.broken(&old, &new));
         }
         change.broken.extend(new.lost_expectations(&old));
-        if old.plan.takes_updates() {
+        if old.plan.accepts_updates() {
             // Only where the server's state directory is at hand, as on a nameserver.
             let journal = state::read_records(&new.state).journal;
-            change.broken.extend(DynamicZones::of(&journal, &old.plan).lost(&old.plan, &new.plan));
+            change.broken.extend(
+                DynamicZones::from_journal(&journal, &old.plan).describe_lost_records(&old.plan, &new.plan),
+            );
         }
         match self.format {
-            Format::Text => print(change.text()),
-            Format::Markdown => print(change.markdown()),
+            Format::Text => print(change.format_text()),
+            Format::Markdown => print(change.format_markdown()),
             Format::Json => {
                 let mut json = json!(change);
                 json["summary"] = change.summary().into();
@@ -155,15 +157,16 @@ impl Diff {
         );
         let is_new = |what: &&String| !old.unexpected.contains(what);
         broken.extend(new.unexpected.iter().filter(is_new).map(|what| format!("an expectation: {what}")));
-        let before = Stage::new(&old.paper.before, &old.places, &Demand::Space, self.peak);
+        let before =
+            ImpactBaseline::new(&old.paper.before, &old.places, &DemandModel::AddressSpace, self.peak);
         // The change does not alter how much clients ask for.
-        let after = before.beside(&new.paper.before, &new.places);
+        let after = before.build_comparable(&new.paper.before, &new.places);
         let [was, is] = [(old, &before), (new, &after)].map(|(world, stage)| world.paper.failing(stage));
         let [olds, mut news] = [(old, &was), (new, &is)].map(|(world, failing)| {
             let all = Kind::ALL.into_iter().flat_map(|kind| kind.all(&world.plan.inventory));
             failing.each(all.collect())
         });
-        let olds: HashMap<String, Sums> =
+        let olds: HashMap<String, ImpactScore> =
             olds.into_iter().map(|failure| (failure.target.to_string(), failure.sums)).collect();
         for Failure { target, sums } in &news {
             let unanswered = olds.get(&target.to_string()).map_or(0.0, |sums| sums.unanswered);
@@ -174,15 +177,15 @@ impl Diff {
                 ));
             }
         }
-        news.retain(|failure| failure.sums.over > 0.0);
+        news.retain(|failure| failure.sums.overload > 0.0);
         for killed in is.gravest(news) {
             let is_old = olds.contains_key(&killed.to_string());
             let kill = std::slice::from_ref(&killed);
             let (before, impact) = (is_old.then(|| was.impact(kill)), is.impact(kill));
             let before = before.as_ref();
-            for over in impact.over() {
+            for over in impact.overloaded_clusters() {
                 let was = before.and_then(|impact| {
-                    impact.clusters.iter().find(|of| of.cluster == over.cluster && !of.is_over())
+                    impact.clusters.iter().find(|of| of.cluster == over.cluster && !of.is_overloaded())
                 });
                 let is_new = before.is_none() || was.is_some();
                 if is_new {
@@ -201,14 +204,14 @@ impl Diff {
     }
 
     /// Why the --fail-if options reject a change.
-    fn wrong(&self, change: &Change) -> Vec<String> {
+    fn wrong(&self, change: &ChangeReport) -> Vec<String> {
         let mut wrong = Vec::new();
-        if let Some(of) = change.most_moved() {
+        if let Some(of) = change.most_moved_group() {
             let (moved, what) = match change.queries {
                 Some(queries) => (queries, "the queries for"),
                 None => (change.moved, "the clients of"),
             };
-            wrong.extend(too_many(self.fail_if_moved, moved, &format!("{what} {}", of.named())));
+            wrong.extend(too_many(self.fail_if_moved, moved, &format!("{what} {}", of.format_names())));
         }
         if self.fail_if_broken {
             wrong.extend(change.broken.iter().cloned());
@@ -231,9 +234,9 @@ impl World {
         gone.into_iter().map(sentence).collect()
     }
 
-    fn side(&self) -> Side<'_> {
+    fn side(&self) -> DiffSide<'_> {
         let World { places, zones, paper, .. } = self;
-        Side { snapshot: &paper.before, places, zones, write: &show::record }
+        DiffSide { snapshot: &paper.before, locations: places, zones, format_record: &show::record }
     }
 
     /// Reads the files that `config` names from `disk`, and those that come from a repository from `tree`.

@@ -20,8 +20,8 @@ use crate::insight::history::document::{ReportRow, ReportSection};
 use crate::io::load::Loading;
 use crate::places::cluster::Inventory;
 use crate::places::geo::location_table::LocationTable;
-use crate::serving::impact::result::Impact;
-use crate::serving::impact::stage::{Demand, Stage};
+use crate::serving::impact::baseline::{DemandModel, ImpactBaseline};
+use crate::serving::impact::report::ImpactReport;
 use crate::serving::plan::Plan;
 
 /// Shows what a failure would do, from the files alone: where clients would go, at which latency, and how full clusters would get; without
@@ -151,9 +151,9 @@ impl Drill {
         let loaded = Loading::of(config).run();
         let loaded = loaded.map_err(|issues| (1, show::issues(&issues, show::Format::Full)))?;
         let demand = if self.live {
-            Demand::Answered(answered(&self.server).map_err(|what| (1, what))?)
+            DemandModel::AnswerCounts(answered(&self.server).map_err(|what| (1, what))?)
         } else {
-            Demand::Space
+            DemandModel::AddressSpace
         };
         let plan = Arc::new(loaded.plan);
         let resolved = |targets: &[NodeSelector]| -> Result<Vec<NodeSelector>, (u8, String)> {
@@ -163,7 +163,7 @@ impl Drill {
         let (kill, down) = (resolved(&self.kill)?, resolved(&self.down)?);
         let places = loaded.places.unwrap_or_else(LocationTable::new_empty);
         let paper = Paper::new(&plan, &down);
-        let stage = Stage::new(&paper.before, &places, &demand, self.peak);
+        let stage = ImpactBaseline::new(&paper.before, &places, &demand, self.peak);
         let impacts = self.impacts(&kill, &paper.failing(&stage), &plan);
         if let Some(kind) = self.worst.filter(|_| impacts.is_empty()) {
             return Err((1, no_failure(kind, &plan.inventory)));
@@ -183,7 +183,7 @@ impl Drill {
         kill: &[NodeSelector],
         failing: &Failing<'_>,
         plan: &Plan,
-    ) -> Vec<(Option<Kind>, Impact)> {
+    ) -> Vec<(Option<Kind>, ImpactReport)> {
         if !kill.is_empty() {
             return vec![(None, failing.impact(kill))];
         }
@@ -192,13 +192,14 @@ impl Drill {
             let gravest = failing.gravest(failing.each(kind.all(&plan.inventory)));
             let impacts = gravest.into_iter().map(|target| failing.impact(&[target]));
             // Of equally grave failures, the first that `Kind::all` lists counts as the worst.
-            let worst = impacts.reduce(|worst, next| if next.gravity(&worst).is_gt() { next } else { worst });
+            let worst =
+                impacts.reduce(|worst, next| if next.cmp_severity(&worst).is_gt() { next } else { worst });
             Some((Some(kind), worst?))
         });
         worst.collect()
     }
 
-    fn show(&self, impacts: &[(Option<Kind>, Impact)]) {
+    fn show(&self, impacts: &[(Option<Kind>, ImpactReport)]) {
         if self.format == Format::Json {
             print(serde_json::to_string_pretty(&json(impacts)).unwrap_or_default() + "\n");
             return;
@@ -210,13 +211,17 @@ impl Drill {
                 let mark = if self.format == Format::Markdown { "##" } else { "==" };
                 text += &format!("{line}{mark} the worst single {}:\n", kind.word());
             }
-            text += &if self.format == Format::Markdown { impact.markdown() } else { impact.text() };
+            text += &if self.format == Format::Markdown {
+                impact.format_markdown()
+            } else {
+                impact.format_text()
+            };
         }
         print(text);
     }
 
     /// Why the --fail-if options reject an impact.
-    fn wrong(&self, impact: &Impact) -> Vec<String> {
+    fn wrong(&self, impact: &ImpactReport) -> Vec<String> {
         let killed = impact.killed.join(", ");
         let mut wrong = Vec::new();
         if self.fail_if_unanswered && impact.unanswered > 0.0 {
@@ -236,7 +241,7 @@ impl Drill {
             wrong.push(format!("{what}: --fail-if-over-capacity has nothing to judge"));
         }
         if self.fail_if_over_capacity {
-            wrong.extend(impact.over().map(|over| {
+            wrong.extend(impact.overloaded_clusters().map(|over| {
                 format!("{killed}: {} is at {:.0} %", over.cluster, over.full_after.unwrap_or(0.0) * 100.0)
             }));
         }
@@ -245,11 +250,11 @@ impl Drill {
 }
 
 /// The impacts as JSON: that of --kill, or the worst one of each kind.
-fn json(impacts: &[(Option<Kind>, Impact)]) -> serde_json::Value {
+fn json(impacts: &[(Option<Kind>, ImpactReport)]) -> serde_json::Value {
     match impacts {
         [(None, impact)] => json!(impact),
         worst => {
-            let of = |(kind, impact): &(Option<Kind>, Impact)| {
+            let of = |(kind, impact): &(Option<Kind>, ImpactReport)| {
                 (kind.map_or("", Kind::word).to_owned(), json!(impact))
             };
             json!({ "worst": worst.iter().map(of).collect::<serde_json::Map<_, _>>() })
@@ -258,14 +263,14 @@ fn json(impacts: &[(Option<Kind>, Impact)]) -> serde_json::Value {
 }
 
 /// The impacts for the file of --report.
-fn section(impacts: &[(Option<Kind>, Impact)]) -> ReportSection {
-    let row = |(kind, impact): &(Option<Kind>, Impact)| ReportRow {
+fn section(impacts: &[(Option<Kind>, ImpactReport)]) -> ReportSection {
+    let row = |(kind, impact): &(Option<Kind>, ImpactReport)| ReportRow {
         cells: vec![
             kind.map_or("--kill".into(), |kind| format!("the worst single {}", kind.word())),
             impact.summary(),
         ],
         span: None,
-        is_grave: impact.unanswered > 0.0 || impact.over().next().is_some(),
+        is_grave: impact.unanswered > 0.0 || impact.overloaded_clusters().next().is_some(),
     };
     let (title, columns) = ("The drill on paper".into(), vec!["failure", "what it would do"]);
     ReportSection { title, columns, rows: impacts.iter().map(row).collect(), remarks: Vec::new() }

@@ -24,7 +24,7 @@ use crate::io::admin::page::report_page;
 use crate::io::clock::{ms, since_1970};
 use crate::io::courier::Courier;
 use crate::io::load;
-use crate::serving::impact::away::PassedOver;
+use crate::serving::impact::displaced::DisplacementReason;
 
 /// The period that the report of a drill on paper looks back on: all of the history.
 const LOOKS_BACK: &str = "7d";
@@ -178,7 +178,7 @@ fn story(server: &Running, since_ms: u64, drilled: &Drilled) -> Result<Story, St
         histories.add_own(&server)?;
         let story = histories.story();
         let goes_on = story.failures.iter().any(|of| !of.ended && of.cause.starts_with(DRILL_LAYER))
-            || story.moves.iter().any(|of| !of.ended && of.key.why == PassedOver::Drill);
+            || story.moves.iter().any(|of| !of.ended && of.key.why == DisplacementReason::Drill);
         if !goes_on || drilled.is_called_off || begun.elapsed() > RECORDED_WITHIN {
             return histories.add_fleet(&server).map(|()| histories.story());
         }

@@ -22,7 +22,7 @@ use crate::io::state;
 use crate::places::geo::location_table::LocationTable;
 use crate::server::asked::Asked;
 use crate::serving::dynamic::DynamicZones;
-use crate::serving::publisher::rest::{foreseen, is_load_known};
+use crate::serving::publisher::simulate_balance::{is_load_known, predict_snapshot};
 use crate::serving::snapshot::Snapshot;
 
 /// Explains an answer: which address located the client, where that is, which rule applies, the ranked list with its costs, each node's
@@ -93,12 +93,12 @@ impl Explain {
         let mut plan = Arc::new(plan);
         // Without written records, a name of a dynamic zone is explained as if every cluster had written it.
         let journal = plan
-            .takes_updates()
+            .accepts_updates()
             .then(|| state::read_records(&server.state).journal)
             .filter(|journal| journal.entry_count() > 0);
-        let dynamic = journal.map(|journal| DynamicZones::of(&journal, &plan)).unwrap_or_default();
-        if dynamic.all().next().is_some() {
-            plan = dynamic.seated(&plan);
+        let dynamic = journal.map(|journal| DynamicZones::from_journal(&journal, &plan)).unwrap_or_default();
+        if dynamic.iter().next().is_some() {
+            plan = dynamic.plan_with_dynamic_nodes(&plan);
         }
         let resolved =
             |down: &NodeSelector| resolve(down, &plan.inventory).map_err(|unclear| unclear.to_string());
@@ -125,7 +125,8 @@ impl Explain {
             );
         }
         let places = places.unwrap_or_else(LocationTable::new_empty);
-        let snapshot = Snapshot { dynamic: Arc::new(dynamic), ..foreseen(&plan, dead, &places, PEAK, now) };
+        let snapshot =
+            Snapshot { dynamic: Arc::new(dynamic), ..predict_snapshot(&plan, dead, &places, PEAK, now) };
         let located = |address| Ok(geography.vicinity(address, &places));
         let explanation = asked.explain(&snapshot, located, &[], now)?;
         Ok(asked.shown(&explanation))

@@ -20,7 +20,7 @@ use crate::io::probe::parent::ds;
 use crate::io::state::{KEYS, read_keys, write_key};
 use crate::server::signing::make_keys;
 use crate::serving::plan::Plan;
-use crate::serving::plan::served::ServedZone;
+use crate::serving::plan::zones::ServedZone;
 
 /// Manages the keys that sign zones. They are in `keys/` in the state directory; a running server takes changes over within seconds.
 #[derive(Debug, clap::Args)]
@@ -123,12 +123,13 @@ impl Of {
         };
         let is_meant =
             |(_, zone): &(u32, &ServedZone)| named.as_ref().is_none_or(|name| *name == zone.origin);
-        let zones: Vec<Zone> = (0..).zip(&plan.served).filter(is_meant).filter_map(zone).collect();
+        let zones: Vec<Zone> = (0..).zip(&plan.served_zones).filter(is_meant).filter_map(zone).collect();
         match (zones.is_empty(), named) {
             (false, _) => Ok(zones),
             (true, Some(name)) if !plan.apexes.contains_key(&name) => {
-                let zones: Vec<_> = plan.served.iter().take(5).map(|zone| zone.origin.to_string()).collect();
-                let more = if plan.served.len() > zones.len() { " …" } else { "" };
+                let zones: Vec<_> =
+                    plan.served_zones.iter().take(5).map(|zone| zone.origin.to_string()).collect();
+                let more = if plan.served_zones.len() > zones.len() { " …" } else { "" };
                 Err(format!("there is no zone {name} here, but {}{more}", zones.join(", ")))
             }
             (true, None) => Err("no zone is signed: write `[dnssec] sign = true` into its TOML file".into()),
@@ -292,7 +293,7 @@ fn import(files: &[PathBuf], dnskey: Option<&Path>, config: &Config) -> Result<S
                 false => rollover::schedule_new_zsk(*times, now),
             };
         }
-        let policy = number.and_then(|zone| plan.served[zone as usize].dnssec.as_ref());
+        let policy = number.and_then(|zone| plan.served_zones[zone as usize].dnssec.as_ref());
         let at = policy.map_or(&[][..], |policy| &policy.parent_servers);
         let parent = wait(ds(&origin, at, &plan.settings.resolvers)).ok().and_then(Result::ok);
         let is_split = new.iter().any(|held| !held.key.public_key().is_ksk());

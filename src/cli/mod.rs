@@ -59,7 +59,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::files::server::ServerFile;
 use crate::places::geo::embedded::BuiltinTable;
-use crate::serving::plan::parts::VERSION;
+use crate::serving::plan::input::VERSION;
 
 /// The page of `steerdns --help`: a line for each command.
 const HELP: &str = "\

@@ -9,11 +9,11 @@ use crate::health::overrides::NodeSelector;
 use crate::health::state_table::HealthTable;
 use crate::health::target::ProbeTarget;
 use crate::places::cluster::{Cluster, ClusterId, Node};
-use crate::serving::impact::result::{Impact, Sums};
-use crate::serving::impact::stage::Stage;
+use crate::serving::impact::baseline::ImpactBaseline;
+use crate::serving::impact::report::{ImpactReport, ImpactScore};
 use crate::serving::plan::Plan;
 use crate::serving::publisher::Publisher;
-use crate::serving::publisher::rest::{Resting, known};
+use crate::serving::publisher::simulate_balance::{SimulatedBalancer, describe_load_reporting};
 use crate::serving::snapshot::Snapshot;
 
 /// The most failures for which a command balances load again, times the number of ranked lists: the time that it takes grows with both.
@@ -39,14 +39,14 @@ impl Paper {
         let dead = |target: &ProbeTarget| {
             down.iter().any(|selector| selector.matches_target(&plan.inventory, target))
         };
-        let mut publisher = Publisher::rehearsed(Arc::clone(plan), dead, now);
+        let mut publisher = Publisher::new_simulated(Arc::clone(plan), dead, now);
         let (before, _) = publisher.publish(now);
         Paper { publisher, before: before.unwrap_or_default(), down: down.to_vec(), now }
     }
 
     /// Prepares to compute failures, as the clients of `stage` notice them.
-    pub(super) fn failing<'p>(&'p self, stage: &'p Stage<'p>) -> Failing<'p> {
-        let board = RefCell::new(self.publisher.board().clone());
+    pub(super) fn failing<'p>(&'p self, stage: &'p ImpactBaseline<'p>) -> Failing<'p> {
+        let board = RefCell::new(self.publisher.health_table().clone());
         Failing { paper: self, stage, board, resting: OnceCell::new() }
     }
 }
@@ -54,16 +54,16 @@ impl Paper {
 /// Computes the effect of each failure on the same world.
 pub(super) struct Failing<'p> {
     paper: &'p Paper,
-    stage: &'p Stage<'p>,
+    stage: &'p ImpactBaseline<'p>,
     board: RefCell<HealthTable>,
     /// Balanced load before any failure; `None`: load is not balanced.
-    resting: OnceCell<Option<Resting>>,
+    resting: OnceCell<Option<SimulatedBalancer>>,
 }
 
 /// A failure, and its effect before load is balanced again.
 pub(super) struct Failure {
     pub(super) target: NodeSelector,
-    pub(super) sums: Sums,
+    pub(super) sums: ImpactScore,
 }
 
 impl Failing<'_> {
@@ -71,7 +71,7 @@ impl Failing<'_> {
     pub(super) fn each(&self, targets: Vec<NodeSelector>) -> Vec<Failure> {
         let fails = |target: NodeSelector| {
             let kill = std::slice::from_ref(&target);
-            let sums = (self.nodes(kill) > 0).then(|| self.stage.sums(&self.after(kill)))?;
+            let sums = (self.nodes(kill) > 0).then(|| self.stage.compute_score(&self.after(kill)))?;
             Some(Failure { target, sums })
         };
         targets.into_iter().filter_map(fails).collect()
@@ -79,26 +79,26 @@ impl Failing<'_> {
 
     /// The gravest failures, as many as load may be balanced for, in the order of `failures`.
     pub(super) fn gravest(&self, failures: Vec<Failure>) -> Vec<NodeSelector> {
-        let most = (RESTS_OF_LISTS / self.stage.lists().max(1)).clamp(1, RESTS_MAX);
+        let most = (RESTS_OF_LISTS / self.stage.list_count().max(1)).clamp(1, RESTS_MAX);
         let mut ranked: Vec<(usize, Failure)> = failures.into_iter().enumerate().collect();
-        ranked.sort_by(|(_, a), (_, b)| b.sums.gravity(&a.sums));
+        ranked.sort_by(|(_, a), (_, b)| b.sums.cmp_severity(&a.sums));
         ranked.truncate(most);
         ranked.sort_by_key(|(at, _)| *at);
         ranked.into_iter().map(|(_, failure)| failure.target).collect()
     }
 
     /// The effect of these targets failing together, after load is balanced again.
-    pub(super) fn impact(&self, kill: &[NodeSelector]) -> Impact {
+    pub(super) fn impact(&self, kill: &[NodeSelector]) -> ImpactReport {
         let Paper { before, down, now, .. } = self.paper;
         let after = self.after(kill);
-        let resting = self.resting.get_or_init(|| Resting::new(self.stage, before, *now));
-        let rest = resting.as_ref().map(|resting| resting.after(self.stage, &after));
-        let mut impact = self.stage.impact(&after, rest.as_ref());
-        if let Some(known) = known(&before.plan) {
+        let resting = self.resting.get_or_init(|| SimulatedBalancer::new(self.stage, before, *now));
+        let rest = resting.as_ref().map(|resting| resting.rebalance_snapshot(self.stage, &after));
+        let mut impact = self.stage.compute_impact(&after, rest.as_ref());
+        if let Some(known) = describe_load_reporting(&before.plan) {
             impact.demand = format!("{}; {known}", impact.demand);
         }
         let words = |selectors: &[NodeSelector]| selectors.iter().map(ToString::to_string).collect();
-        Impact { killed: words(kill), down: words(down), nodes: self.nodes(kill), ..impact }
+        ImpactReport { killed: words(kill), down: words(down), nodes: self.nodes(kill), ..impact }
     }
 
     /// The world with these targets down, too.
@@ -107,7 +107,7 @@ impl Failing<'_> {
         let dead =
             |target: &ProbeTarget| kill.iter().any(|selector| selector.matches_target(inventory, target));
         let (board, clusters) = (&mut *self.board.borrow_mut(), self.reached(kill));
-        self.paper.publisher.without_some(board, &clusters, dead, self.paper.now)
+        self.paper.publisher.simulate_failure_in_clusters(board, &clusters, dead, self.paper.now)
     }
 
     /// The clusters in which these targets match nodes.

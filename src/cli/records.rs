@@ -81,7 +81,11 @@ impl Records {
                     self.meant().into_iter().find(|(name, _)| *name == key).map(|(_, value)| value.into())
                 };
                 let writes: Vec<_> = kept.journal.rrsets().map(Arc::clone).collect();
-                Ok(RecordFilter::parse(value)?.list(&writes, &DynamicZones::of(&kept.journal, &plan), &plan))
+                Ok(RecordFilter::parse(value)?.list(
+                    &writes,
+                    &DynamicZones::from_journal(&kept.journal, &plan),
+                    &plan,
+                ))
             }
         }
     }

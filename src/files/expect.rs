@@ -14,7 +14,7 @@ use crate::files::text::values::within;
 use crate::health::overrides::NodeSelector;
 use crate::insight::expectation::spec::{Clients, Expectation, Gets};
 use crate::places::cluster::IpFamily;
-use crate::serving::impact::ground::KnownBy;
+use crate::serving::impact::client_weights::SlotSource;
 
 /// The most expectations of a zone: each is judged at every load.
 const EXPECTATIONS_MAX: usize = 10_000;
@@ -59,7 +59,7 @@ fn expectation(value: &Value<'_>, origin: &Name, issues: &mut Vec<Issue>) -> Opt
     let family = table.word("type", &TYPES, issues);
     let clients = one_of(&mut table, ["client", "resolver"], issues);
     let clients = clients.and_then(|(key, value)| {
-        let by = if key == "client" { KnownBy::Subnets } else { KnownBy::Resolvers };
+        let by = if key == "client" { SlotSource::ClientSubnet } else { SlotSource::ResolverAddress };
         Some((by, clients_of(&value, issues)?))
     });
     let down = table.take("down").map(|value| selectors(&value, issues)).unwrap_or_default();
@@ -199,11 +199,11 @@ mod tests {
         );
         assert!(matches!(&one.clients, Clients::From(from) if from.asns == [7713]) && one.is_of_places());
         assert!(matches!(&one.gets, Gets::Clusters(clusters) if clusters.len() == 2));
-        assert_eq!((one.known_by, one.down.len(), named), (KnownBy::Subnets, 2, [2, 2]));
+        assert_eq!((one.known_by, one.down.len(), named), (SlotSource::ClientSubnet, 2, [2, 2]));
         let other = &other.expectation;
         assert_eq!(
             (other.known_by, other.family, other.is_of_places()),
-            (KnownBy::Resolvers, IpFamily::V6, false)
+            (SlotSource::ResolverAddress, IpFamily::V6, false)
         );
         assert!(matches!(&other.gets, Gets::Addresses(addresses) if addresses.len() == 1));
     }

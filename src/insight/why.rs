@@ -8,9 +8,9 @@ use crate::dns::wire::query::{self, BUFFER_LEN_MIN};
 use crate::health::quality::PathQualityByFamily;
 use crate::insight::explain::{Beside, explain, explain_name};
 use crate::places::geo::subnet_locations::SubnetLocations;
-use crate::serving::answer::dynamic::why_written;
-use crate::serving::answer::respond::why_route;
-use crate::serving::answer::worker::Why;
+use crate::serving::answer::dynamic::find_why_service;
+use crate::serving::answer::respond::find_why_route;
+use crate::serving::answer::worker::WhyExplanation;
 use crate::serving::snapshot::Snapshot;
 
 /// The answer to a `_why` query; `None` where the Snapshot has no such service. `known` reads the sources of places for an
@@ -24,21 +24,21 @@ pub fn why(
     now: Instant,
     ways: &[PathQualityByFamily],
     known: impl Fn(IpAddr) -> Result<SubnetLocations, String>,
-) -> Option<Why> {
+) -> Option<WhyExplanation> {
     let mut message = query.to_vec();
     message.resize(query.len().max(BUFFER_LEN_MIN), 0);
     let mut name = QueryName::default();
     let asked = query::parse_query(&message, query.len(), &mut name).ok()?;
     let plan = &*snapshot.plan;
-    let route = plan.route(why_route(snapshot, &name)?);
+    let route = plan.route(find_why_route(snapshot, &name)?);
     let subnet = asked.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
     let told = known(plan.located_address(route, subnet, peer));
     let vicinity = told.as_ref().ok();
     let beside = Beside { vicinity, ways, unix: None };
-    let mut explanation = match why_written(snapshot, &name) {
+    let mut explanation = match find_why_service(snapshot, &name) {
         Some((name, service)) => explain_name(service, &name, subnet, peer, now, &beside),
         None => explain(snapshot, route, subnet, peer, now, &beside),
     };
     explanation.unknown = told.err().unwrap_or_default();
-    Some(Why { lines: explanation.short(), scope: explanation.scope })
+    Some(WhyExplanation { lines: explanation.short(), scope_len: explanation.scope })
 }

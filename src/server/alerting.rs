@@ -51,7 +51,7 @@ use crate::io::admin::events::Kind;
 use crate::io::load::Loaded;
 use crate::io::state::{self, ALERTS, KeptAlerts};
 use crate::server::stats::Stats;
-use crate::serving::snapshot::{Live, Snapshot};
+use crate::serving::snapshot::{Snapshot, SnapshotCell};
 
 /// How often alerting looks at the server. A problem that is over sooner needs no alert.
 const LOOK: Duration = Duration::from_millis(500);
@@ -175,7 +175,7 @@ async fn run(shared: Shared, fleet: Joined, mut latest: watch::Receiver<Arc<Fact
             let now = since_1970();
             desk.retime(facts.alerting.timing);
             post.follow(&facts);
-            let snapshot = arc_swap::Guard::into_inner(live.now());
+            let snapshot = arc_swap::Guard::into_inner(live.load());
             let mut others = others(&live, &stats, &facts, &mut lane, now);
             others.extend(unlocated.update(stats.answer_counts(), Instant::now(), now));
             others.extend(masked.update(&snapshot, Instant::now(), now));
@@ -212,7 +212,13 @@ async fn run(shared: Shared, fleet: Joined, mut latest: watch::Receiver<Arc<Fact
 }
 
 /// The conditions of this server, which do not follow from the health of nodes.
-fn others(live: &Live, stats: &Stats, facts: &Facts, lane: &mut Lane, now: Duration) -> Vec<Condition> {
+fn others(
+    live: &SnapshotCell,
+    stats: &Stats,
+    facts: &Facts,
+    lane: &mut Lane,
+    now: Duration,
+) -> Vec<Condition> {
     let mut standing = Vec::new();
     standing.extend(of_probes(stats.behind(Instant::now()), now));
     standing.extend(facts.refused.as_ref().map(of_reload));
@@ -220,7 +226,7 @@ fn others(live: &Live, stats: &Stats, facts: &Facts, lane: &mut Lane, now: Durat
     standing.extend(of_losses(facts.removed.as_ref(), facts.held.as_ref()));
     standing.extend(stats.followed().iter().flat_map(|followed| of_repository(followed)));
     standing.extend(of_databases(&facts.databases, facts.alerting.database_age, now));
-    standing.extend(of_measurements(&live.now().plan, facts.alerting.measurements_age, now));
+    standing.extend(of_measurements(&live.load().plan, facts.alerting.measurements_age, now));
     standing.extend(of_sources(&facts.unusable));
     standing.extend(of_state(&stats.unwritten().faults()));
     standing.extend(of_lost(&stats.lost()));
@@ -235,7 +241,7 @@ fn others(live: &Live, stats: &Stats, facts: &Facts, lane: &mut Lane, now: Durat
     });
     standing.extend(of_secondaries(&stats.behind_secondaries(), Instant::now(), now));
     standing.extend(stats.updates().conditions(Instant::now()));
-    standing.extend(of_old_tls(&live.now(), Instant::now(), now));
+    standing.extend(of_old_tls(&live.load(), Instant::now(), now));
     standing
 }
 

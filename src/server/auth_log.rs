@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::serving::answer::auth_failures::AuthFailures;
+use crate::serving::answer::auth_failures::AuthFailureTracker;
 
 /// How long a failure waits for its log line at most.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -11,7 +11,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const POLLS_PER_PERIOD: u32 = 120;
 
 /// Logs each new sample, and once a minute the number of failures that got no line. Ends with the runtime.
-pub(super) async fn log_auth_failures(failures: Arc<AuthFailures>) {
+pub(super) async fn log_auth_failures(failures: Arc<AuthFailureTracker>) {
     let mut reported = 0;
     loop {
         for _ in 0..POLLS_PER_PERIOD {

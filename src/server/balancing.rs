@@ -15,8 +15,8 @@ use crate::health::quality::{QualityMonitor, compute_path_quality};
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
 use crate::io::state::{load, ways};
-use crate::serving::bending::{Bending, Measured, learnt};
 use crate::serving::plan::Plan;
+use crate::serving::rerank::{RerankMeasurements, Reranker, collect_learned_demand};
 use crate::serving::snapshot::Snapshot;
 use crate::steering::balance::balancer::LearnedDemand;
 
@@ -54,7 +54,7 @@ pub(super) async fn run(shared: Shared, fleet: Joined) {
         tracing::warn!("{error}");
         Vec::new()
     });
-    let mut bending = Bending::recalling(recalled.into_iter().collect());
+    let mut bending = Reranker::from_learned_demand(recalled.into_iter().collect());
     let (mut kept, mut kept_load) = (Instant::now(), Instant::now());
     let mut known = Vec::new();
     loop {
@@ -70,7 +70,7 @@ pub(super) async fn run(shared: Shared, fleet: Joined) {
             kept_load = Instant::now();
             keep_load(&keeper, &state, known.clone());
         }
-        let snapshot = arc_swap::Guard::into_inner(live.now());
+        let snapshot = arc_swap::Guard::into_inner(live.load());
         let plan = Arc::clone(&snapshot.plan);
         let (shared, fleet) = (Arc::clone(&quality), fleet.get().cloned());
         // On a thread of its own, since a step takes a while with many ranked lists.
@@ -78,15 +78,15 @@ pub(super) async fn run(shared: Shared, fleet: Joined) {
             let now = Instant::now();
             let mut measured = measured(&snapshot, &shared, now);
             if let Some(fleet) = fleet {
-                measured.apart = fleet.ways(&snapshot, &measured.ways);
+                measured.regional_paths = fleet.ways(&snapshot, &measured.paths);
                 fleet.tell_read(&senses(&shared).probed_loads(now), now);
             }
-            let bends = bending.step(&snapshot, &measured, now);
+            let bends = bending.rerank_lists(&snapshot, &measured, now);
             (bending, snapshot, measured, bends)
         });
         let Ok((back, snapshot, measured, bends)) = stepped.await else {
             tracing::error!("balancing failed, and begins anew: this is a bug");
-            bending = Bending::default();
+            bending = Reranker::default();
             // The bends in force must go, since nothing else would undo them.
             if !requests.send(Request::Bend(plan, Arc::default())).await {
                 break;
@@ -94,14 +94,14 @@ pub(super) async fn run(shared: Shared, fleet: Joined) {
             continue;
         };
         bending = back;
-        let last = &snapshot.bends;
+        let last = &snapshot.rank_adjustments;
         let is_other = bends.groups != last.groups
             || bends.penalties != last.penalties
             || bends.vantage_penalties != last.vantage_penalties
             || is_other_shortage(bends.shortage, last.shortage);
-        known = learnt(&plan, &bends);
+        known = collect_learned_demand(&plan, &bends);
         let bends = Arc::new(bends);
-        stats.bent(&plan, &bends, measured.ways);
+        stats.bent(&plan, &bends, measured.paths);
         if is_other && !requests.send(Request::Bend(plan, bends)).await {
             break;
         }
@@ -120,17 +120,17 @@ fn keep_load(keeper: &Keeper, state: &Path, learnt: Vec<(Arc<str>, LearnedDemand
 
 /// The current measurements, without those that count no more. The lock is held briefly, since the publishing task waits
 /// for it.
-fn measured(snapshot: &Snapshot, quality: &Senses, now: Instant) -> Measured {
-    if snapshot.doubting.is_some() {
+fn measured(snapshot: &Snapshot, quality: &Senses, now: Instant) -> RerankMeasurements {
+    if snapshot.isolated_since.is_some() {
         let mut quality = senses(quality);
         quality.clear_recent();
-        return Measured { loads: quality.current_loads(now), ..Measured::default() };
+        return RerankMeasurements { loads: quality.current_loads(now), ..RerankMeasurements::default() };
     }
     let clusters: Vec<_> =
         snapshot.plan.inventory.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
     let held = snapshot.pools.iter().flat_map(|pools| &pools.targets);
     let ill: HashMap<&TargetKey, Verdict> = held
-        .map(|held| (&held.target.spec.key, held.own.verdict_for_path_stats()))
+        .map(|held| (&held.target.spec.key, held.local_verdict.verdict_for_path_stats()))
         .filter(|(_, verdict)| *verdict != Verdict::Up)
         .collect();
     let verdict = |key: &TargetKey| ill.get(key).copied().unwrap_or(Verdict::Up);
@@ -138,7 +138,7 @@ fn measured(snapshot: &Snapshot, quality: &Senses, now: Instant) -> Measured {
         let mut quality = senses(quality);
         (quality.collect_recent_stats(verdict, now), quality.current_loads(now))
     };
-    Measured { ways: compute_path_quality(&recent, &clusters), apart: Vec::new(), loads }
+    RerankMeasurements { paths: compute_path_quality(&recent, &clusters), regional_paths: Vec::new(), loads }
 }
 
 /// Has usual latencies written for the next start.
@@ -165,23 +165,23 @@ mod tests {
     use crate::server::stats::Stats;
     use crate::server::threads::named;
     use crate::server::writing::scribe::Scribe;
-    use crate::serving::plan::Group;
-    use crate::serving::snapshot::Live;
+    use crate::serving::plan::ServiceGroup;
+    use crate::serving::snapshot::SnapshotCell;
     use crate::steering::rerank::RankAdjustments;
 
     #[tokio::test]
     async fn a_step_that_fails_leaves_lists_as_they_always_stand() {
         // A group without services: no such Plan is ever made.
-        let group = Group {
+        let group = ServiceGroup {
             map: 0,
             kind: 0,
             candidates: Vec::new(),
             services: Vec::new(),
             demand: 1.0,
-            parts: Arc::default(),
+            list_shares: Arc::default(),
         };
         let plan = Arc::new(Plan { groups: vec![group], ..Plan::default() });
-        let live = Arc::new(Live::new(Snapshot { plan: Arc::clone(&plan), ..Snapshot::default() }));
+        let live = Arc::new(SnapshotCell::new(Snapshot { plan: Arc::clone(&plan), ..Snapshot::default() }));
         let now = Instant::now();
         let (senses, stats) = (Arc::new(Mutex::new(QualityMonitor::new(now))), Arc::new(Stats::new(now)));
         let (requests, mut received) = Requests::channel();

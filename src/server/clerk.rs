@@ -76,8 +76,8 @@ impl Clerk {
     pub(super) fn misused(self: &Arc<Clerk>, misuse: Misuse) {
         let Misuse { from, wanted, times, is_out } = misuse;
         let mut what = match times {
-            1 => format!("a wrong token for `{}`", wanted.word()),
-            _ => format!("{times} wrong tokens, the last for `{}`", wanted.word()),
+            1 => format!("a wrong token for `{}`", wanted.as_str()),
+            _ => format!("{times} wrong tokens, the last for `{}`", wanted.as_str()),
         };
         if is_out {
             what += "; further ones from this address are logged every 6 s at most";

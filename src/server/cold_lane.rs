@@ -20,12 +20,14 @@ use crate::io::net::answering::Clocks;
 use crate::io::net::errand::Errand;
 use crate::places::cluster::IpFamily;
 use crate::server::stats::Stats;
+use crate::serving::answer::counters::{QueryCounters, QueryEvent};
+use crate::serving::answer::query_tap::QueryOutcome;
 use crate::serving::answer::respond::respond;
-use crate::serving::answer::tally::{QueryCount, Tally};
-use crate::serving::answer::witness::Fate;
-use crate::serving::answer::worker::{Now, Reply, Transport, Updated, Why, Worker};
-use crate::serving::publisher::WARMING_MAX;
-use crate::serving::snapshot::{Live, Snapshot};
+use crate::serving::answer::worker::{
+    QueryTime, ReplyAction, Transport, UpdateResponse, WhyExplanation, Worker,
+};
+use crate::serving::publisher::WARMUP_MAX;
+use crate::serving::snapshot::{Snapshot, SnapshotCell};
 
 /// Questions that may wait. The answering threads count further ones, and drop them or, over TCP, answer SERVFAIL.
 pub(super) const ERRANDS: usize = 4096;
@@ -38,7 +40,7 @@ const WAITING_MAX: usize = 64;
 /// How many UPDATEs run at a time: each waits for the disk, and for the fleet's other servers.
 const UPDATING_MAX: usize = 512;
 /// The answer to an UPDATE beyond [`UPDATING_MAX`].
-const BUSY: Updated = Updated {
+const BUSY: UpdateResponse = UpdateResponse {
     rcode: rcode::SERVFAIL,
     error: Some(&ExtendedError { code: EDE_OTHER, text: "too many UPDATEs are under way: try again" }),
 };
@@ -48,7 +50,7 @@ const MESSAGE: usize = 65_535;
 /// Answers questions one after the other. Explanations and UPDATEs need the disk: they run beside that.
 pub(super) async fn serve(
     mut errands: mpsc::Receiver<Errand>,
-    live: Arc<Live>,
+    live: Arc<SnapshotCell>,
     stats: Arc<Stats>,
     writing: Writing,
     worker: Worker,
@@ -66,25 +68,25 @@ pub(super) async fn serve(
         tokio::select! {
             Some(Found { errand, snapshot, what }) = all_found.recv() => {
                 match what {
-                    What::Why(why) => desk.worker.why = Some(why.into()),
-                    What::Updated(updated) => desk.worker.updated = Some(updated),
+                    What::Why(why) => desk.worker.explanation = Some(why.into()),
+                    What::Updated(updated) => desk.worker.update_response = Some(updated),
                 }
                 desk.answer(&snapshot, errand, clocks.now());
-                (desk.worker.why, desk.worker.updated) = (None, None);
+                (desk.worker.explanation, desk.worker.update_response) = (None, None);
             }
             // The end of an explanation frees a place, even if it panicked and has no outcome.
             Ok(seat) = Arc::clone(&explaining).acquire_owned(), if !waiting.is_empty() => {
                 let Some(errand) = waiting.pop_front() else { continue };
-                let snapshot = arc_swap::Guard::into_inner(live.now());
+                let snapshot = arc_swap::Guard::into_inner(live.load());
                 beginning.begin(errand, snapshot, clocks.now(), seat);
             }
             errand = errands.recv() => {
                 let Some(errand) = errand else { return };
-                let until = Instant::now() + WARMING_MAX * 2;
-                while live.now().warming && Instant::now() < until {
+                let until = Instant::now() + WARMUP_MAX * 2;
+                while live.load().is_warming_up && Instant::now() < until {
                     tokio::time::sleep(LOOK).await;
                 }
-                let snapshot = arc_swap::Guard::into_inner(live.now());
+                let snapshot = arc_swap::Guard::into_inner(live.load());
                 match desk.answer(&snapshot, errand, clocks.now()) {
                     Some(errand) if errand.ask.key.is_some() => beginning.update(errand, snapshot),
                     Some(errand) if waiting.len() >= WAITING_MAX => desk.tallies.drop(errand),
@@ -121,7 +123,7 @@ impl Beginning {
     }
 
     /// Begins the explanation that a question asks for. `seat` is free again when that ends.
-    fn begin(&self, errand: Errand, snapshot: Arc<Snapshot>, now: Now, seat: OwnedSemaphorePermit) {
+    fn begin(&self, errand: Errand, snapshot: Arc<Snapshot>, now: QueryTime, seat: OwnedSemaphorePermit) {
         let found = self.found.clone();
         let (ways, sources) = (self.stats.ways(&snapshot.plan), self.stats.sources());
         tokio::task::spawn_blocking(move || {
@@ -143,8 +145,8 @@ struct Found {
 }
 
 enum What {
-    Why(Why),
-    Updated(Updated),
+    Why(WhyExplanation),
+    Updated(UpdateResponse),
 }
 
 /// The worker of this lane, and its buffer.
@@ -156,26 +158,32 @@ struct Desk {
 
 impl Desk {
     /// Answers and counts a question, or gives it back if its explanation or UPDATE must be made first. A panic loses only this answer.
-    fn answer(&mut self, snapshot: &Snapshot, errand: Errand, now: Now) -> Option<Errand> {
+    fn answer(&mut self, snapshot: &Snapshot, errand: Errand, now: QueryTime) -> Option<Errand> {
         let Desk { worker, buf, tallies } = self;
         let (query, ends) = (&errand.ask.query, errand.ends);
         buf[..query.len()].copy_from_slice(query);
         let (peer, transport) = (ends.peer.ip(), ends.transport);
         let tally = tallies.of(transport, peer);
-        let is_watched = worker.witness.as_mut().is_some_and(|witness| witness.look(query));
+        let is_watched = worker.tap.as_mut().is_some_and(|witness| witness.capture_query(query));
         let made = || respond(snapshot, worker, now, buf, query.len(), peer, transport);
         match catch_unwind(AssertUnwindSafe(made)) {
-            Ok(Reply::Done(len, fact)) => {
-                tally.answered(&fact);
-                if let Some(witness) = worker.witness.as_mut().filter(|_| is_watched) {
-                    witness.tell(ends, now.instant, Instant::now(), Fate::Answered(fact), &buf[..len]);
+            Ok(ReplyAction::Send(len, fact)) => {
+                tally.record_response(&fact);
+                if let Some(witness) = worker.tap.as_mut().filter(|_| is_watched) {
+                    witness.submit(
+                        ends,
+                        now.instant,
+                        Instant::now(),
+                        QueryOutcome::Answered(fact),
+                        &buf[..len],
+                    );
                 }
                 errand.answer(&buf[..len]);
             }
-            Ok(Reply::Later(_)) => return Some(errand),
-            Ok(Reply::Limited) => tally.counts[QueryCount::Limited].increment(),
-            Ok(Reply::Drop | Reply::Stream(_)) => {}
-            Err(_) => tally.panicked(),
+            Ok(ReplyAction::Defer(_)) => return Some(errand),
+            Ok(ReplyAction::RateLimited) => tally.counts[QueryEvent::RateLimited].increment(),
+            Ok(ReplyAction::Drop | ReplyAction::Stream(_)) => {}
+            Err(_) => tally.record_panic(),
         }
         None
     }
@@ -185,17 +193,17 @@ impl Desk {
 struct Tallies {
     stats: Arc<Stats>,
     /// Made with the first answer by a transport, since few servers have all.
-    of: HashMap<(Transport, IpFamily), Arc<Tally>>,
+    of: HashMap<(Transport, IpFamily), Arc<QueryCounters>>,
 }
 
 impl Tallies {
     /// Drops a question that needs an explanation, since too many wait. Questions that lack only a
     /// signature must not wait for them.
     fn drop(&mut self, errand: Errand) {
-        self.of(errand.ends.transport, errand.ends.peer.ip()).counts[QueryCount::LateDropped].increment();
+        self.of(errand.ends.transport, errand.ends.peer.ip()).counts[QueryEvent::DeferredDropped].increment();
     }
 
-    fn of(&mut self, transport: Transport, peer: IpAddr) -> &Tally {
+    fn of(&mut self, transport: Transport, peer: IpAddr) -> &QueryCounters {
         let key = (transport, IpFamily::from_address(peer));
         self.of.entry(key).or_insert_with(|| self.stats.tally(key.0, key.1))
     }

@@ -134,7 +134,7 @@ impl Behind {
         let own = Arc::new(self);
         let of = || Arc::clone(&own);
         let (access, clerk) = (Arc::clone(&own.shared.live), Arc::clone(&own.shared.clerk));
-        let access = move || Arc::clone(&access.now().plan.settings.access);
+        let access = move || Arc::clone(&access.load().plan.settings.access);
         let (metrics, ready, status, overrides, nodes, plan) = (of(), of(), of(), of(), of(), of());
         let (mapper, records) = (Arc::clone(&own.mapper), own.handle.writing.clone());
         let (explain, audit, history, drill, change, push) = (of(), of(), of(), of(), of(), of());
@@ -143,28 +143,28 @@ impl Behind {
             guard: Arc::new(Guard::new(access, move |misuse| clerk.misused(misuse))),
             events: Arc::clone(own.shared.stats.events()),
             metrics: Arc::new(move || {
-                let mut text = metrics.shared.stats.exposition(&metrics.shared.live.now(), Instant::now());
+                let mut text = metrics.shared.stats.exposition(&metrics.shared.live.load(), Instant::now());
                 if let Some(fleet) = metrics.handle.fleet.get() {
                     fleet.expose(&mut text);
                 }
                 process::write(&mut text);
                 text
             }),
-            ready: Arc::new(move || match ready.shared.live.now().warming {
+            ready: Arc::new(move || match ready.shared.live.load().is_warming_up {
                 true => Err("the first probes have not ended yet".into()),
                 false => Ok(()),
             }),
             status: Arc::new(move || {
                 let fleet = status.handle.fleet.status();
-                Status { fleet, ..status.shared.stats.status(&status.shared.live.now(), Instant::now()) }
+                Status { fleet, ..status.shared.stats.status(&status.shared.live.load(), Instant::now()) }
             }),
             overrides: Arc::new(move || {
-                overrides.shared.stats.overrides(&overrides.shared.live.now(), Instant::now())
+                overrides.shared.stats.overrides(&overrides.shared.live.load(), Instant::now())
             }),
             nodes: Arc::new(move |target| nodes.nodes(target.as_deref())),
             plan: Arc::new(move || {
-                let snapshot = plan.shared.live.now();
-                snapshot.plan.json(snapshot.commit.as_ref())
+                let snapshot = plan.shared.live.load();
+                snapshot.plan.to_json(snapshot.commit.as_ref())
             }),
             explain: Arc::new(move |asked| explain.explain(&asked)),
             map: Arc::new(move |of| mapper.territory(&of)),
@@ -187,7 +187,7 @@ impl Behind {
                 Box::pin(async move { doing.await.unwrap_or_else(|_| Err(ENDING.into())) })
             }),
             push: Arc::new(move |push_| {
-                let (cluster, node) = take_load(&push_, &push.shared.live.now().plan, &push.shared.senses)?;
+                let (cluster, node) = take_load(&push_, &push.shared.live.load().plan, &push.shared.senses)?;
                 if let Some(fleet) = push.handle.fleet.get() {
                     fleet.tell_load(&cluster, &node, push_.used);
                 }
@@ -197,7 +197,7 @@ impl Behind {
     }
 
     fn nodes(&self, target: Option<&str>) -> Result<Vec<Target>, String> {
-        let snapshot = arc_swap::Guard::into_inner(self.shared.live.now());
+        let snapshot = arc_swap::Guard::into_inner(self.shared.live.load());
         let meant = |target| {
             let target = NodeSelector::parse(target)?;
             resolve(&target, &snapshot.plan.inventory).map_err(|unclear| unclear.to_string())
@@ -209,7 +209,7 @@ impl Behind {
     fn explain(&self, asked: &str) -> Result<String, String> {
         let asked = Asked::parse(asked)?;
         let (snapshot, sources) =
-            (arc_swap::Guard::into_inner(self.shared.live.now()), self.shared.stats.sources());
+            (arc_swap::Guard::into_inner(self.shared.live.load()), self.shared.stats.sources());
         let ways = self.shared.stats.ways(&snapshot.plan);
         let explanation = asked.explain(&snapshot, |address| sources.of(address), &ways, Instant::now())?;
         Ok(asked.shown(&explanation))

@@ -14,8 +14,8 @@ use crate::health::overrides::NodeSelector;
 use crate::io::admin::desk::By;
 use crate::places::cluster::Inventory;
 use crate::places::cluster::IpFamily;
-use crate::serving::impact::clients::watched;
-use crate::serving::plan::{Plan, Route};
+use crate::serving::impact::clients::select_monitored_queries;
+use crate::serving::plan::{Plan, ServiceRoute};
 use crate::serving::snapshot::Snapshot;
 
 /// How often the command of a drill asks for a report: many times within each
@@ -82,7 +82,7 @@ pub(super) async fn begin(
 
 async fn started(asked: &Value, handle: &Handle, addresses: &[SocketAddr]) -> Result<Value, String> {
     let request = DrillRequest::deserialize(asked).map_err(|error| format!("not a drill: {error}"))?;
-    let before = Arc::clone(&handle.shared.live.now());
+    let before = Arc::clone(&handle.shared.live.load());
     let kill = selectors(&request.kill, &before.plan.inventory)?;
     let at = addresses.first().map(|at| asked_at(*at)).ok_or("this server answers nowhere")?;
     let questions = tokio::task::spawn_blocking(move || questions(&before, &kill, at.ip())).await;
@@ -134,20 +134,20 @@ pub(super) fn selectors(kill: &[String], inventory: &Inventory) -> Result<Vec<No
 fn questions(snapshot: &Snapshot, kill: &[NodeSelector], from: IpAddr) -> Vec<Value> {
     let felled: Vec<IpAddr> = addresses(&snapshot.plan, kill).into_keys().collect();
     // Of a dynamic zone, the name that most clusters wrote among those that lead to a failing node.
-    let asked = |route: &Route| {
+    let asked = |route: &ServiceRoute| {
         let fails = |ip: IpAddr| IpFamily::from_address(ip) == route.family && felled.contains(&ip);
-        let names = snapshot.written(route.zone).into_iter().flat_map(|zone| zone.names());
+        let names = snapshot.dynamic_zone(route.zone).into_iter().flat_map(|zone| zone.entries());
         let names =
             names.filter(|(_, holding)| holding.steered.iter().any(|write| write.addresses().any(fails)));
         let written = names.max_by_key(|(name, holding)| (holding.steered.len(), *name));
         written.map_or(&snapshot.plan.services[route.service.0 as usize].owner, |(name, _)| name)
     };
-    let watched = watched(snapshot, &felled, from);
+    let watched = select_monitored_queries(snapshot, &felled, from);
     let questions = watched.iter().map(|watched| {
         json!({
             "name": asked(watched.route).to_string(),
             "type": watched.route.family.rtype(),
-            "ttl_s": watched.route.ttl_s,
+            "ttl_s": watched.route.ttl_secs,
             "client": watched.client.map(|(address, bits)| format!("{address}/{bits}")),
         })
     });

@@ -21,11 +21,11 @@ use crate::io::admin::events::Kind;
 use crate::io::probe::schedule::Drill;
 use crate::places::cluster::{IpFamily, format_address};
 use crate::server::stats::Stats;
-use crate::serving::impact::clients::{left, names_left};
-use crate::serving::plan::Route;
+use crate::serving::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
+use crate::serving::plan::ServiceRoute;
 use crate::serving::publisher::Publisher;
-use crate::serving::publisher::news::News;
-use crate::serving::snapshot::{LivePool, Snapshot};
+use crate::serving::publisher::changes::StateChanges;
+use crate::serving::snapshot::{PoolSnapshot, Snapshot};
 use crate::steering::choose::PoolStatus;
 
 /// How many targets and addresses a report lists.
@@ -138,7 +138,7 @@ impl Drilling {
             let (kill, left) = (last.kill.join(", "), last.end.saturating_duration_since(now).as_secs());
             return Err(format!("a drill by {} is under way: {kill}, for {left} s more", last.who));
         }
-        if before.doubting.is_some() {
+        if before.isolated_since.is_some() {
             return Err("this server doubts its own network, so a drill would prove nothing".into());
         }
         let felled = addresses(plan, &kill);
@@ -149,13 +149,14 @@ impl Drilling {
             return Err("none of these nodes is in an answer now: there is nothing to rehearse".into());
         }
         let dead = |target: &_| kill.iter().any(|of| of.matches_target(&plan.inventory, target));
-        let after = publisher.without(dead, now);
-        let left = left(before, &after);
-        let name = |route: &&Route| {
+        let after = publisher.simulate_failure(dead, now);
+        let left = find_routes_losing_answers(before, &after);
+        let name = |route: &&ServiceRoute| {
             let owner = &plan.services[route.service.0 as usize].owner;
-            format!("{owner} {}", route.rtype())
+            format!("{owner} {}", route.rtype_name())
         };
-        let left: Vec<String> = left.iter().map(name).chain(names_left(before, &after)).collect();
+        let left: Vec<String> =
+            left.iter().map(name).chain(describe_names_losing_answers(before, &after)).collect();
         if !left.is_empty() && !request.force {
             return Err(format!(
                 "clients of {} would get no answer: choose fewer nodes, or use --force",
@@ -172,7 +173,7 @@ impl Drilling {
             })
         });
         let services: Vec<Value> =
-            hit.map(|route| json!({ "service": name(&route), "ttl_s": route.ttl_s })).collect();
+            hit.map(|route| json!({ "service": name(&route), "ttl_s": route.ttl_secs })).collect();
         let nodes: BTreeSet<_> = felled.values().cloned().collect();
         let named: Vec<String> = kill.iter().map(ToString::to_string).collect();
         let mut report = json!({
@@ -197,7 +198,9 @@ impl Drilling {
         let held = before.pools.iter().flat_map(|pools| &pools.targets);
         let falls = held.filter(|held| {
             let key = &held.target.spec.key;
-            dead(&held.target) && answered.contains(&key.address) && held.own.verdict != Verdict::Down
+            dead(&held.target)
+                && answered.contains(&key.address)
+                && held.local_verdict.verdict != Verdict::Down
         });
         let last = Rehearsal {
             // 53 bits: every JSON reader keeps such a number exact.
@@ -236,10 +239,10 @@ impl Drilling {
     }
 
     /// Notes when targets and addresses reacted to the drill, and ends it once that is due.
-    pub(super) fn watch(&mut self, snapshot: &Snapshot, news: &News, now: Instant) {
+    pub(super) fn watch(&mut self, snapshot: &Snapshot, news: &StateChanges, now: Instant) {
         let Some(last) = &mut self.last else { return };
         let is_over = last.ended.is_some();
-        for turned in &news.turned {
+        for turned in &news.verdicts {
             let Some(seen) = last.targets.get_mut(&turned.spec.key) else { continue };
             let of = match turned.to {
                 Verdict::Suspect { .. } => &mut seen.suspect,
@@ -261,7 +264,7 @@ impl Drilling {
             () if is_over => return,
             () if now >= last.end => "its time is up",
             () if now >= last.until() => "nobody watches it any more",
-            () if snapshot.doubting.is_some() => "this server doubts its own network",
+            () if snapshot.isolated_since.is_some() => "this server doubts its own network",
             () => return,
         };
         self.end(why, now);
@@ -306,10 +309,10 @@ fn is_answered(snapshot: &Snapshot, cluster: &Arc<str>, address: IpAddr) -> bool
     let pools = &snapshot.pools[usize::from(id.0)];
     // The only node of a cluster that is reached by name has a made-up address, which no answer holds.
     let is_named = snapshot.plan.inventory.cluster(id).target.is_some();
-    let holds = |pool: &LivePool| match is_named {
+    let holds = |pool: &PoolSnapshot| match is_named {
         true => pool.pool.status == PoolStatus::Up && pool.slots.iter().any(|slots| *slots > 0),
         false => pool.sets.contains(address),
     };
-    let kinds = snapshot.plan.kinds.iter().zip(&pools.pools);
+    let kinds = snapshot.plan.pool_kinds.iter().zip(&pools.pools);
     kinds.into_iter().any(|(kind, pool)| kind.family == IpFamily::from_address(address) && holds(pool))
 }

@@ -31,12 +31,12 @@ use crate::io::load::Loaded;
 use crate::io::notify;
 use crate::io::state::{self, SERIALS};
 use crate::server::stats::Stats;
-use crate::serving::export::dynamic::next_written;
-use crate::serving::export::notice::Notice;
-use crate::serving::export::{editions, first, first_serial, next};
+use crate::serving::export::dynamic::build_incremental_version;
+use crate::serving::export::notify::SecondaryRequest;
+use crate::serving::export::{attach_zone_versions, build_first_version, build_next_version, initial_serial};
 use crate::serving::plan::Plan;
-use crate::serving::plan::served::Notified;
-use crate::serving::snapshot::{Live, Snapshot};
+use crate::serving::plan::zones::NotifyTarget;
+use crate::serving::snapshot::{Snapshot, SnapshotCell};
 
 /// How often a zone with serials of its own may change for its secondaries, which may transfer all of it each time.
 const AT_MOST_EACH: Duration = Duration::from_secs(1);
@@ -106,19 +106,23 @@ impl Ledger {
 pub(super) fn edit(loaded: &mut Loaded, last: Option<&Snapshot>, ledger: &Ledger) -> Vec<String> {
     let of = |origin: &Name| {
         let last = last?;
-        last.edition(*last.plan.apexes.get(origin)?).cloned()
+        last.zone_version(*last.plan.apexes.get(origin)?).cloned()
     };
     let kept = |origin: &Name| ledger.mark(origin);
     let plan = std::mem::take(&mut loaded.plan);
-    loaded.plan = editions(plan, &of, &kept, Instant::now(), unix_s());
+    loaded.plan = attach_zone_versions(plan, &of, &kept, Instant::now(), unix_s());
     // A dynamic zone gets its first edition later, and its serial must not go backwards meanwhile.
-    for zone in loaded.plan.served.iter_mut().filter(|zone| zone.dynamic.is_some() && zone.has_own_serials())
+    for zone in loaded
+        .plan
+        .served_zones
+        .iter_mut()
+        .filter(|zone| zone.dynamic.is_some() && zone.has_generated_serials())
     {
-        zone.initial_serial = Some(first_serial(zone.serial, kept(&zone.origin), unix_s()));
+        zone.initial_serial = Some(initial_serial(zone.serial, kept(&zone.origin), unix_s()));
     }
     let mut words = Vec::new();
-    let made = loaded.plan.editions.iter().zip(&loaded.plan.served);
-    let made = made.filter_map(|(edition, zone)| Some((edition.as_ref()?, zone.has_own_serials())));
+    let made = loaded.plan.zone_versions.iter().zip(&loaded.plan.served_zones);
+    let made = made.filter_map(|(edition, zone)| Some((edition.as_ref()?, zone.has_generated_serials())));
     for (edition, _) in made.clone().filter(|(_, of_health)| !of_health) {
         let before = match of(edition.origin()) {
             Some(before) if Arc::ptr_eq(&before, edition) => continue,
@@ -143,7 +147,12 @@ pub(super) fn edit(loaded: &mut Loaded, last: Option<&Snapshot>, ledger: &Ledger
 }
 
 /// Makes editions of the zones with serials of their own, after each change.
-pub(super) async fn run(live: Arc<Live>, changed: Arc<Notify>, requests: Requests, ledger: Arc<Ledger>) {
+pub(super) async fn run(
+    live: Arc<SnapshotCell>,
+    changed: Arc<Notify>,
+    requests: Requests,
+    ledger: Arc<Ledger>,
+) {
     // Verdicts of the state directory may be in force already: then no change may follow for long.
     changed.notify_one();
     // After a start, the first edition is made even without a change, since secondaries get their first NOTIFY with it.
@@ -151,15 +160,17 @@ pub(super) async fn run(live: Arc<Live>, changed: Arc<Notify>, requests: Request
     loop {
         // Signatures are renewed without any change.
         let is_changed = tokio::time::timeout(LOOK, changed.notified()).await.is_ok();
-        let snapshot = arc_swap::Guard::into_inner(live.now());
-        if snapshot.warming || snapshot.plan.served.iter().all(|zone| !zone.has_own_serials()) {
+        let snapshot = arc_swap::Guard::into_inner(live.load());
+        if snapshot.is_warming_up
+            || snapshot.plan.served_zones.iter().all(|zone| !zone.has_generated_serials())
+        {
             continue;
         }
         let due = match &last {
             None => Due::Whatever,
             // Health changes nothing in a zone that is signed as it would be with all nodes up. A clock that was set makes signatures old or young.
             Some((plan, signing, at))
-                if plan.is_of_same_load(&snapshot.plan)
+                if plan.is_from_same_load(&snapshot.plan)
                     && Arc::ptr_eq(signing, &snapshot.signing)
                     && unix_s().abs_diff(*at) < RENEW.as_secs() =>
             {
@@ -205,20 +216,22 @@ enum Due {
 fn of_all(snapshot: &Snapshot, due: Due, ledger: &Ledger) -> Vec<Arc<ZoneVersion>> {
     let (signing, dynamic) = (Arc::clone(&snapshot.signing), Arc::clone(&snapshot.dynamic));
     let all_up = Snapshot { signing, dynamic, ..Snapshot::all_up(Arc::clone(&snapshot.plan)) };
-    let zones = (0..).zip(&snapshot.plan.served).filter(|(_, zone)| zone.has_own_serials());
+    let zones = (0..).zip(&snapshot.plan.served_zones).filter(|(_, zone)| zone.has_generated_serials());
     zones
-        .filter(|(_, zone)| zone.secondaries.of_health || zone.dynamic.is_some() || due != Due::OfHealth)
+        .filter(|(_, zone)| zone.secondaries.follows_health || zone.dynamic.is_some() || due != Due::OfHealth)
         .filter(|(_, zone)| zone.dynamic.is_none() || !snapshot.dynamic.is_catching_up)
         .filter_map(|(number, zone)| {
-            let from = if zone.secondaries.of_health { snapshot } else { &all_up };
+            let from = if zone.secondaries.follows_health { snapshot } else { &all_up };
             let (now, unix_s) = (Instant::now(), unix_s());
-            match snapshot.edition(number) {
-                Some(last) if due == Due::OfHealth && !zone.secondaries.of_health => {
-                    next_written(&all_up, number, last, now, unix_s)
+            match snapshot.zone_version(number) {
+                Some(last) if due == Due::OfHealth && !zone.secondaries.follows_health => {
+                    build_incremental_version(&all_up, number, last, now, unix_s)
                 }
-                Some(last) => next(from, &all_up, number, last, due == Due::Whatever, now, unix_s),
+                Some(last) => {
+                    build_next_version(from, &all_up, number, last, due == Due::Whatever, now, unix_s)
+                }
                 // The zone has no edition yet, since it is dynamic, or its keys could not be used.
-                None => first(from, &all_up, number, ledger.mark(&zone.origin), now, unix_s),
+                None => build_first_version(from, &all_up, number, ledger.mark(&zone.origin), now, unix_s),
             }
         })
         .map(Arc::new)
@@ -267,19 +280,19 @@ impl Noticing {
         self.under_way.retain(|_, task| !task.is_finished());
         for edition in editions {
             let Some(&zone) = snapshot.plan.apexes.get(edition.origin()) else { continue };
-            for notified in &snapshot.plan.served[zone as usize].secondaries.notify {
+            for notified in &snapshot.plan.served_zones[zone as usize].secondaries.notify {
                 self.begin(edition, notified);
             }
         }
     }
 
-    fn begin(&mut self, edition: &Arc<ZoneVersion>, notified: &Notified) {
+    fn begin(&mut self, edition: &Arc<ZoneVersion>, notified: &NotifyTarget) {
         let to = notified.address;
         let (edition, notified, stats) = (Arc::clone(edition), notified.clone(), Arc::clone(&self.stats));
         let (zone, sources) = (edition.origin().clone(), sources_to(to, &self.sources));
         let task = self.control.spawn(async move {
             let is_accepted = tell(&edition, &notified, sources).await;
-            stats.secondaries().noticed(edition.origin(), to, is_accepted, Instant::now());
+            stats.secondaries().record_notify_result(edition.origin(), to, is_accepted, Instant::now());
         });
         if let Some(last) = self.under_way.insert((zone, to), task) {
             last.abort();
@@ -287,12 +300,12 @@ impl Noticing {
     }
 
     /// Takes over the secondaries of a plan, and stops sending to those that are gone. Gives those that are new or have another key.
-    fn learn(&mut self, plan: &Plan) -> Vec<(Name, Notified)> {
-        let named = plan.served.iter().flat_map(|zone| {
+    fn learn(&mut self, plan: &Plan) -> Vec<(Name, NotifyTarget)> {
+        let named = plan.served_zones.iter().flat_map(|zone| {
             zone.secondaries.notify.iter().map(|notified| (zone.origin.clone(), notified.clone()))
         });
-        let named: Vec<(Name, Notified)> = named.collect();
-        let key = |notified: &Notified| notified.key.as_ref().map(|key| key.fingerprint());
+        let named: Vec<(Name, NotifyTarget)> = named.collect();
+        let key = |notified: &NotifyTarget| notified.key.as_ref().map(|key| key.fingerprint());
         let wanted: HashMap<_, _> =
             named.iter().map(|(zone, notified)| ((zone.clone(), notified.address), key(notified))).collect();
         let known = std::mem::replace(&mut self.known, wanted);
@@ -312,8 +325,8 @@ impl Noticing {
     /// makes causes it later.
     pub(super) fn start(&mut self, snapshot: &Snapshot) {
         self.learn(&snapshot.plan);
-        let zones = snapshot.editions.iter().zip(&snapshot.plan.served);
-        let of_files = zones.filter(|(_, zone)| !zone.has_own_serials());
+        let zones = snapshot.zone_versions.iter().zip(&snapshot.plan.served_zones);
+        let of_files = zones.filter(|(_, zone)| !zone.has_generated_serials());
         let editions: Vec<_> = of_files.filter_map(|(edition, _)| edition.clone()).collect();
         self.tell(&editions, snapshot);
     }
@@ -322,7 +335,7 @@ impl Noticing {
     pub(super) fn follow(&mut self, snapshot: &Snapshot) {
         for (zone, notified) in self.learn(&snapshot.plan) {
             let number = snapshot.plan.apexes.get(&zone);
-            if let Some(edition) = number.and_then(|&number| snapshot.edition(number)) {
+            if let Some(edition) = number.and_then(|&number| snapshot.zone_version(number)) {
                 self.begin(edition, &notified);
             }
         }
@@ -331,7 +344,11 @@ impl Noticing {
 
 /// Sends NOTIFY from the first source address; if the secondary does not take it, from the next one, since secondaries
 /// know their primary by an address of their own files. Returns whether the secondary took it.
-pub(super) async fn tell(edition: &ZoneVersion, notified: &Notified, sources: Vec<Option<IpAddr>>) -> bool {
+pub(super) async fn tell(
+    edition: &ZoneVersion,
+    notified: &NotifyTarget,
+    sources: Vec<Option<IpAddr>>,
+) -> bool {
     let (zone, serial, to) = (edition.origin(), edition.serial(), notified.address);
     for source in sources {
         let mut id = [0; 2];
@@ -339,9 +356,10 @@ pub(super) async fn tell(edition: &ZoneVersion, notified: &Notified, sources: Ve
             tracing::error!("no random numbers, so {to} gets no NOTIFY for {zone} {serial}");
             return false;
         }
-        let notice = Notice::new(edition, u16::from_be_bytes(id), notified.key.clone(), unix_s());
-        let heard = notify::send_until_answered(to, source, notice.octets(), notify::NOTIFY, |message| {
-            notice.answered(message, unix_s())
+        let notice =
+            SecondaryRequest::notify(edition, u16::from_be_bytes(id), notified.key.clone(), unix_s());
+        let heard = notify::send_until_answered(to, source, notice.as_bytes(), notify::NOTIFY, |message| {
+            notice.match_response(message, unix_s())
         });
         let from = source.map(|source| format!(" from {source}")).unwrap_or_default();
         match heard.await {

@@ -14,12 +14,12 @@ use crate::io::admin::events::Kind;
 use crate::io::state::{self, FAILBACKS};
 use crate::server::stats::Stats;
 use crate::serving::publisher::Publisher;
-use crate::serving::publisher::news::FailbackNews;
+use crate::serving::publisher::changes::FailbackEvent;
 
 /// The clusters whose clients a `clear` lets back, a line each; empty: there are none.
 pub(super) fn returning(publisher: &Publisher, target: &NodeSelector, reach: ClearScope) -> Vec<String> {
     let inventory = &publisher.plan().inventory;
-    let of_all = if reach == ClearScope::All { publisher.lets_back(target) } else { Vec::new() };
+    let of_all = if reach == ClearScope::All { publisher.releasable_clusters(target) } else { Vec::new() };
     let line = |id| {
         let cluster = inventory.cluster(id);
         match publisher.is_held_back(id) {
@@ -48,8 +48,8 @@ pub(super) fn keep(keeper: &Keeper, state: &Path, publisher: &Publisher) {
 }
 
 /// Logs that a cluster is up again without its clients, or that these return, and adds that to the events.
-pub(super) fn report(news: &FailbackNews, stats: &Stats) {
-    let FailbackNews { cluster, is_held_back } = news;
+pub(super) fn report(news: &FailbackEvent, stats: &Stats) {
+    let FailbackEvent { cluster, is_held_back } = news;
     let what = match is_held_back {
         true => format!(
             "{cluster} is up again, but its clients stay elsewhere until an operator runs `steerdns clear {cluster}`"

@@ -113,7 +113,7 @@ fn waiting(loaded: &Loaded) -> Option<(Vec<Issue>, Loss)> {
 
 /// Requires that the stored dynamic records need no more probes than a cluster can have.
 fn has_room(loaded: Loaded) -> Result<Loaded, Vec<Issue>> {
-    let mut zones = loaded.plan.served.iter().filter_map(|zone| zone.dynamic.as_ref());
+    let mut zones = loaded.plan.served_zones.iter().filter_map(|zone| zone.dynamic.as_ref());
     if !zones.any(|dynamic| dynamic.may_multiply_nodes()) {
         return Ok(loaded);
     }

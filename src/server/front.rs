@@ -33,7 +33,7 @@ use crate::server::stats::Stats;
 use crate::serving::answer::respond::respond;
 use crate::serving::answer::worker::Worker;
 use crate::serving::plan::Plan;
-use crate::serving::snapshot::{Live, Snapshot};
+use crate::serving::snapshot::{Snapshot, SnapshotCell};
 
 /// A load that takes longer than this has a [`Front`]: most files load in less, and need not be read twice.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ impl Answerers {
     pub(super) fn start(
         listening: Listening,
         server: &ServerFile,
-        live: &Arc<Live>,
+        live: &Arc<SnapshotCell>,
         stats: &Stats,
     ) -> Result<Answerers, NotStarted> {
         let (stop, mut showing) = (Arc::new(AtomicBool::new(false)), Showing::new(stats.auth_failures()));
@@ -66,7 +66,7 @@ impl Answerers {
         let answering = Answering { live, respond, lane, panics, stop: Arc::clone(&stop) };
         let addresses = listening.addresses.clone();
         let threads = listening.serve(server, &answering, stats, &mut showing)?;
-        let late = showing.watched(Worker::of(1, chance()?))?;
+        let late = showing.watched(Worker::new(1, chance()?))?;
         Ok(Answerers { addresses, threads, stop, errands, showing, late })
     }
 }
@@ -90,7 +90,7 @@ impl Door {
     pub(super) fn open(
         self,
         server: &ServerFile,
-        live: &Arc<Live>,
+        live: &Arc<SnapshotCell>,
         stats: &Stats,
     ) -> Result<Answerers, NotStarted> {
         match self {
@@ -104,7 +104,7 @@ impl Door {
 #[derive(Debug)]
 pub struct Front {
     server: ServerFile,
-    pub(super) live: Arc<Live>,
+    pub(super) live: Arc<SnapshotCell>,
     pub(super) stats: Arc<Stats>,
     pub(super) answerers: Answerers,
 }
@@ -118,16 +118,16 @@ impl Front {
     /// - A socket cannot be bound.
     fn open(server: ServerFile, mut plan: Plan) -> Option<Front> {
         let rests_on_state =
-            plan.served.iter().any(|zone| zone.secondaries.of_health || zone.dnssec.is_some())
-                || plan.takes_updates();
+            plan.served_zones.iter().any(|zone| zone.secondaries.follows_health || zone.dnssec.is_some())
+                || plan.accepts_updates();
         if rests_on_state || server.user.is_some() || control::is_served(&server.state) {
             return None;
         }
         panics::hook();
         let stats = Arc::new(Stats::new(Instant::now()).dated(since_1970()));
         stats.count(&mut plan);
-        let snapshot = Snapshot { warming: true, ..Snapshot::all_up(Arc::new(plan)) };
-        let live = Arc::new(Live::new(snapshot));
+        let snapshot = Snapshot { is_warming_up: true, ..Snapshot::all_up(Arc::new(plan)) };
+        let live = Arc::new(SnapshotCell::new(snapshot));
         // The server will try to bind the same sockets, and report the error.
         let listening = Listening::bind(&server).ok()?;
         let answerers = Answerers::start(listening, &server, &live, &stats).ok()?;

@@ -12,8 +12,8 @@ use crate::serving::snapshot::Snapshot;
 pub(super) fn in_short(snapshot: &Snapshot, stats: &Stats) -> String {
     let held = || snapshot.pools.iter().flat_map(|pools| &pools.targets);
     let is_up = |verdict: Verdict| matches!(verdict, Verdict::Up | Verdict::Suspect { .. });
-    let up = held().filter(|held| is_up(held.standing)).count();
-    let (zones, targets) = (counted(snapshot.plan.served.len(), "zone"), held().count());
+    let up = held().filter(|held| is_up(held.effective_verdict)).count();
+    let (zones, targets) = (counted(snapshot.plan.served_zones.len(), "zone"), held().count());
     let mut words = format!("answers for {zones}");
     if targets > 0 {
         words += &format!("; {up} of {} up", counted(targets, "target"));

@@ -60,7 +60,7 @@ impl Listening {
         let mut threads = Vec::new();
         // The threads of an address share the rate limit of a client subnet.
         let share = udp_threads(server);
-        let mut worker = || showing.watched(Worker::of(share, chance()?));
+        let mut worker = || showing.watched(Worker::new(share, chance()?));
         let (mut streams, mut one_of_each) = (Vec::new(), Vec::new());
         let octets = usize::from(server.edns_size);
         stats.udp().sockets_answer(server.udp.engine.word());

@@ -12,10 +12,10 @@ use crate::dns::wire::name::Name;
 use crate::io::admin::desk::MapOf;
 use crate::places::cluster::IpFamily;
 use crate::server::stats::Stats;
-use crate::serving::impact::territory::Territory;
-use crate::serving::impact::whereabouts::{Residents, Whereabouts};
-use crate::serving::plan::{Plan, Role, Route};
-use crate::serving::snapshot::{Live, Snapshot};
+use crate::serving::impact::client_locations::{AreaPopulation, ClientLocations};
+use crate::serving::impact::coverage_map::CoverageMap;
+use crate::serving::plan::{Plan, RouteRole, ServiceRoute};
+use crate::serving::snapshot::{Snapshot, SnapshotCell};
 
 /// How long the places stay in memory after the last map: with a City database they take some ten MB.
 const KEPT: Duration = Duration::from_secs(600);
@@ -24,7 +24,7 @@ const MINUTES: u16 = 15;
 
 /// Computes the map.
 pub(super) struct Mapper {
-    live: Arc<Live>,
+    live: Arc<SnapshotCell>,
     stats: Arc<Stats>,
     known: Mutex<Option<Known>>,
 }
@@ -33,24 +33,24 @@ pub(super) struct Mapper {
 struct Known {
     plan: Arc<Plan>,
     /// The places, or why they cannot be read. An error is kept, too, since each try may read whole databases.
-    whereabouts: Result<Arc<Whereabouts>, String>,
+    whereabouts: Result<Arc<ClientLocations>, String>,
     /// Whether only the embedded country table locates clients.
     is_by_country: bool,
     /// The places of clients in each map of the Plan, by the map's number.
-    residents: HashMap<u16, Arc<[Residents]>>,
+    residents: HashMap<u16, Arc<[AreaPopulation]>>,
     looked: Instant,
 }
 
 /// The places of a route's clients.
 struct Clients {
-    whereabouts: Arc<Whereabouts>,
-    residents: Arc<[Residents]>,
+    whereabouts: Arc<ClientLocations>,
+    residents: Arc<[AreaPopulation]>,
     /// Whether only the embedded country table locates clients.
     is_by_country: bool,
 }
 
 impl Mapper {
-    pub(super) fn new(live: &Arc<Live>, stats: &Arc<Stats>) -> Mapper {
+    pub(super) fn new(live: &Arc<SnapshotCell>, stats: &Arc<Stats>) -> Mapper {
         Mapper { live: Arc::clone(live), stats: Arc::clone(stats), known: Mutex::default() }
     }
 
@@ -58,29 +58,29 @@ impl Mapper {
     ///
     /// # Errors
     /// A sentence: there is no such service, or the GeoIP files are not those in force.
-    pub(super) fn territory(&self, of: &MapOf) -> Result<Territory, String> {
+    pub(super) fn territory(&self, of: &MapOf) -> Result<CoverageMap, String> {
         let family = match of.rtype.as_deref() {
             None | Some("A") => IpFamily::V4,
             Some("AAAA") => IpFamily::V6,
             Some(other) => return Err(format!("`{other}` is not steered: A and AAAA are")),
         };
-        let snapshot = arc_swap::Guard::into_inner(self.live.now());
+        let snapshot = arc_swap::Guard::into_inner(self.live.load());
         let route = route(&snapshot, of.service.as_deref(), family)?;
         let Clients { whereabouts, residents, is_by_country } = self.known(&snapshot, route)?;
         let asked = self.stats.asked_of_late(MINUTES, since_1970().as_secs());
-        let territory = Territory::new(&snapshot, route, &whereabouts, &residents, asked.into_iter());
-        Ok(if is_by_country { territory.by_country() } else { territory })
+        let territory = CoverageMap::new(&snapshot, route, &whereabouts, &residents, asked.into_iter());
+        Ok(if is_by_country { territory.with_country_only_hint() } else { territory })
     }
 
     /// The places of a route's clients. Concurrent calls wait for the one that reads them.
-    fn known(&self, snapshot: &Snapshot, route: &Route) -> Result<Clients, String> {
+    fn known(&self, snapshot: &Snapshot, route: &ServiceRoute) -> Result<Clients, String> {
         let mut known = lock_ignore_poison(&self.known);
         let plan = &snapshot.plan;
-        if known.as_ref().is_none_or(|known| !known.plan.is_of_same_load(plan)) {
+        if known.as_ref().is_none_or(|known| !known.plan.is_from_same_load(plan)) {
             *known = None;
             let sources = self.stats.sources();
             let is_by_country = sources.is_by_country();
-            let whereabouts = sources.places().map(|places| Arc::new(Whereabouts::new(&places)));
+            let whereabouts = sources.places().map(|places| Arc::new(ClientLocations::new(&places)));
             let (plan, residents) = (Arc::clone(plan), HashMap::new());
             *known = Some(Known { plan, whereabouts, is_by_country, residents, looked: Instant::now() });
         }
@@ -88,7 +88,7 @@ impl Mapper {
         // An error does not renew the time, so that it expires, and reading is tried again, even if maps are asked for all the time.
         let whereabouts = known.whereabouts.clone()?;
         known.looked = Instant::now();
-        let find = || whereabouts.residents(&plan.maps[usize::from(route.map)].mapped).into();
+        let find = || whereabouts.compute_populations(&plan.maps[usize::from(route.map)].policy_map).into();
         let residents = Arc::clone(known.residents.entry(route.map).or_insert_with(find));
         Ok(Clients { whereabouts, residents, is_by_country: known.is_by_country })
     }
@@ -110,20 +110,25 @@ impl Mapper {
 }
 
 /// The route of a service in a family. Without a name: that of the service with the greatest demand, except names of single clusters.
-fn route<'s>(snapshot: &'s Snapshot, service: Option<&str>, family: IpFamily) -> Result<&'s Route, String> {
+fn route<'s>(
+    snapshot: &'s Snapshot,
+    service: Option<&str>,
+    family: IpFamily,
+) -> Result<&'s ServiceRoute, String> {
     let plan = &*snapshot.plan;
     let named = service
         .map(|name| Name::parse(name, Some(&Name::root())).map_err(|error| format!("`{name}`: {error}")));
     let named = named.transpose()?;
-    let of = |route: &Route| &plan.services[route.service.0 as usize];
-    let is_it = |route: &&Route| {
-        let is_named = named.as_ref().map_or(route.steers(), |name| *name == of(route).owner);
-        (route.family == family || route.role == Role::Alias) && is_named
+    let of = |route: &ServiceRoute| &plan.services[route.service.0 as usize];
+    let is_it = |route: &&ServiceRoute| {
+        let is_named = named.as_ref().map_or(route.is_steering(), |name| *name == of(route).owner);
+        (route.family == family || route.role == RouteRole::Alias) && is_named
     };
     let routes = plan.routes.iter().filter(is_it);
     // Of a service that answers CNAME, the route that chooses its target.
-    let order =
-        |a: &&Route, b: &&Route| a.steers().cmp(&b.steers()).then(of(a).demand.total_cmp(&of(b).demand));
+    let order = |a: &&ServiceRoute, b: &&ServiceRoute| {
+        a.is_steering().cmp(&b.is_steering()).then(of(a).demand.total_cmp(&of(b).demand))
+    };
     routes.max_by(order).ok_or_else(|| match service {
         Some(name) => format!("no service is called `{name}` in this family"),
         None => "nothing is steered in this family".into(),

@@ -19,14 +19,14 @@ use crate::insight::alert::losses::{ACCEPT, Loss};
 use crate::io::load::Loaded;
 use crate::io::state::{self, KeptOffer, OFFER};
 use crate::serving::dynamic::DynamicZones;
-use crate::serving::impact::losses::{Losses, Offer};
+use crate::serving::impact::removals::{RemovalBaseline, RemovalReport};
 use crate::serving::plan::Plan;
 
 /// What new files offer, and what they take away.
 #[derive(Debug, Default)]
 pub(super) struct Weighed {
-    pub(super) losses: Losses,
-    offer: Arc<Offer>,
+    pub(super) losses: RemovalReport,
+    offer: Arc<RemovalBaseline>,
     /// The loss that the new files would cause, if they wait for an operator's word.
     pub(super) held: Option<Loss>,
 }
@@ -39,10 +39,10 @@ impl Weighed {
 
     /// Compares the offer of new files with `kept`. Calls `records` only if the files serve dynamic records differently.
     pub(super) fn of(kept: &KeptOffer, plan: &Plan, records: impl FnOnce() -> Arc<DynamicZones>) -> Weighed {
-        let offer = Offer::of(plan);
-        let mut losses = kept.offer.losses(&offer, plan);
-        if kept.offer.filters_differently(&offer) {
-            kept.offer.record_losses(&offer, plan, &records(), &mut losses);
+        let offer = RemovalBaseline::from_plan(plan);
+        let mut losses = kept.offer.find_removals(&offer, plan);
+        if kept.offer.has_changed_dynamic_filters(&offer) {
+            kept.offer.add_dynamic_removals(&offer, plan, &records(), &mut losses);
         }
         // An equal offer shares the `Arc`: the publishing task, which has
         // no time to compare offers, sees that nothing changed.
@@ -62,7 +62,7 @@ impl Weighed {
         now: Duration,
     ) -> Result<(), Vec<Issue>> {
         let is_to_wait = kept.is_held || server.reload.losses == Losing::Hold;
-        let Some(what) = self.losses.much().filter(|_| is_to_wait) else { return Ok(()) };
+        let Some(what) = self.losses.destructive_summary().filter(|_| is_to_wait) else { return Ok(()) };
         self.held = Some(Loss { since: now, what: (&*what).into(), is_of_repository: server.git.is_some() });
         Err(vec![
             Issue::of_all(format!("with these files {what}")).remedy(format!("`{ACCEPT}` lets it pass")),
@@ -94,7 +94,7 @@ impl Offering {
     ) -> Option<Loss> {
         let Weighed { losses, offer, .. } = weighed;
         let is_held = server.reload.losses == Losing::Hold || word == Word::LastGood;
-        let lost = losses.much().filter(|_| word == Word::Unsaid);
+        let lost = losses.destructive_summary().filter(|_| word == Word::Unsaid);
         let since = lost.as_ref().map(|_| self.kept.since.unwrap_or(now));
         let offer = if lost.is_some() { Arc::clone(&self.kept.offer) } else { offer };
         let KeptOffer { offer: earlier, since: begun, is_held: was_held } = &*self.kept;
@@ -115,13 +115,13 @@ impl Offering {
 pub(super) fn require_room(loaded: Loaded, records: &DynamicZones) -> Result<Loaded, Vec<Issue>> {
     let remedy = "split the names among several `[dynamic.name]` patterns, each with a `check`";
     let issue = |what| Issue::of_all(what).remedy(remedy);
-    let issues: Vec<Issue> = records.overflows(&loaded.plan).into_iter().map(issue).collect();
+    let issues: Vec<Issue> = records.describe_pool_overflows(&loaded.plan).into_iter().map(issue).collect();
     if issues.is_empty() { Ok(loaded) } else { Err(issues) }
 }
 
 /// The dynamic records of the state directory, before any files serve them.
 pub(super) fn stored_records(directory: &Path) -> DynamicZones {
-    DynamicZones::of(&state::read_records(directory).journal, &Plan::default())
+    DynamicZones::from_journal(&state::read_records(directory).journal, &Plan::default())
 }
 
 /// The offer that an earlier life of the server kept to compare files with; an empty one if there is none.

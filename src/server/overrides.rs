@@ -27,9 +27,9 @@ use crate::io::admin::events::Kind;
 use crate::io::state::{self, OVERRIDES};
 use crate::places::cluster::OverrideKind;
 use crate::server::stats::Stats;
-use crate::serving::impact::clients::names_left;
-use crate::serving::impact::next::{Gets, Next, next};
-use crate::serving::plan::Group;
+use crate::serving::impact::clients::describe_names_losing_answers;
+use crate::serving::impact::estimate::{ClusterEstimate, FailoverEstimate, estimate_failover};
+use crate::serving::plan::ServiceGroup;
 use crate::serving::publisher::Publisher;
 use crate::serving::snapshot::Snapshot;
 
@@ -225,8 +225,10 @@ pub(super) fn prepare(
             });
             let what = format!("{} ({count}): {} {begins}{end}", given.target, given.kind.keyword());
             let takes_out = |is_out: bool| {
-                publisher
-                    .without(|target| is_out && given.target.matches_target(inventory, target), given.since)
+                publisher.simulate_failure(
+                    |target| is_out && given.target.matches_target(inventory, target),
+                    given.since,
+                )
             };
             let worlds = (given.kind != OverrideKind::Up).then(|| Box::new([false, true].map(takes_out)));
             let (missed, is_last) =
@@ -298,15 +300,15 @@ const CLUSTERS_NAMED: usize = 3;
 /// The clusters to which clients move between two Snapshots, and how full these get, as a line; empty: no client moves.
 fn moves(before: &Snapshot, after: &Snapshot) -> String {
     let inventory = &before.plan.inventory;
-    let Next { elsewhere, here } = next(before, after);
-    let cluster = |gets: &Gets, share: Option<String>| {
-        let full = gets.full.map(|full| format!("{:.0} % full then", full * 100.0));
+    let FailoverEstimate { takeovers: elsewhere, degraded: here } = estimate_failover(before, after);
+    let cluster = |gets: &ClusterEstimate, share: Option<String>| {
+        let full = gets.utilization.map(|full| format!("{:.0} % full then", full * 100.0));
         let words: Vec<String> = share.into_iter().chain(full).collect();
         let words = if words.is_empty() { String::new() } else { format!(" ({})", words.join(", ")) };
         format!("{}{words}", inventory.cluster(gets.cluster).key)
     };
-    let named = |all: &[Gets], has_share: bool| {
-        let share = |gets: &Gets| has_share.then(|| format!("{:.0} %", gets.share * 100.0));
+    let named = |all: &[ClusterEstimate], has_share: bool| {
+        let share = |gets: &ClusterEstimate| has_share.then(|| format!("{:.0} %", gets.share * 100.0));
         let mut named: Vec<String> =
             all.iter().take(CLUSTERS_NAMED).map(|gets| cluster(gets, share(gets))).collect();
         if all.len() > CLUSTERS_NAMED {
@@ -325,7 +327,7 @@ fn moves(before: &Snapshot, after: &Snapshot) -> String {
 /// there is such a service.
 fn missed(publisher: &Publisher, given: &RuntimeOverride, [before, after]: &[Snapshot; 2]) -> (String, bool) {
     let plan = publisher.plan();
-    let (groups, short) = publisher.missed(after);
+    let (groups, short) = publisher.find_new_outages(after);
     let mut words = String::new();
     for id in short {
         let cluster = plan.inventory.cluster(id);
@@ -335,8 +337,8 @@ fn missed(publisher: &Publisher, given: &RuntimeOverride, [before, after]: &[Sna
             "\n{key} then has fewer than {least} nodes (`min_nodes`): its viewers go to other clusters"
         );
     }
-    let name = |group: &Group| {
-        let (family, services) = (plan.kinds[usize::from(group.kind)].family, &group.services);
+    let name = |group: &ServiceGroup| {
+        let (family, services) = (plan.pool_kinds[usize::from(group.kind)].family, &group.services);
         let first = &plan.services[services[0].0 as usize].owner;
         let others = match services.len() {
             1 => String::new(),
@@ -344,7 +346,8 @@ fn missed(publisher: &Publisher, given: &RuntimeOverride, [before, after]: &[Sna
         };
         format!("{first} {}{others}", family.rtype())
     };
-    let left: Vec<String> = groups.into_iter().map(name).chain(names_left(before, after)).collect();
+    let left: Vec<String> =
+        groups.into_iter().map(name).chain(describe_names_losing_answers(before, after)).collect();
     let then = match given.kind {
         OverrideKind::Drain => "these stay in the answers",
         _ => {

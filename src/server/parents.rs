@@ -23,7 +23,7 @@ use crate::insight::alert::signing::ZoneFault;
 use crate::io::probe::parent::{DS_TTL_S, ds};
 use crate::io::state::{Trusted, read_trusted, write_trusted};
 use crate::serving::plan::Plan;
-use crate::serving::plan::served::ServedZone;
+use crate::serving::plan::zones::ServedZone;
 use crate::serving::snapshot::Snapshot;
 
 /// How often a parent is asked while a rollover waits for it, or while it does not answer.
@@ -115,7 +115,8 @@ impl Parents {
 
     /// Asks the parents of zones that a Plan would serve unsigned and that are signed in `last`. A sentence for each that must stay signed.
     pub(super) fn must_stay_signed(self: &Arc<Parents>, plan: &Plan, last: &Snapshot) -> Vec<String> {
-        let signed = last.plan.served.iter().zip(&last.signing.zones).filter(|(_, signer)| signer.is_some());
+        let signed =
+            last.plan.served_zones.iter().zip(&last.signing.zones).filter(|(_, signer)| signer.is_some());
         let ending = signed.map(|(zone, _)| zone).filter(|zone| is_unsigned(plan, &zone.origin));
         let ending: Vec<&ServedZone> = ending.collect();
         self.ask_at_once(&ending, &plan.settings.resolvers);
@@ -205,7 +206,7 @@ impl Parents {
     /// Asks the parents of signed zones for their DS records, those often that a rollover waits for.
     pub(super) fn ask_due(self: &Arc<Parents>, snapshot: &Snapshot, asked: &mut HashMap<Name, Duration>) {
         let now = since_1970();
-        for (number, zone) in (0..).zip(&snapshot.plan.served) {
+        for (number, zone) in (0..).zip(&snapshot.plan.served_zones) {
             let Some(policy) = &zone.dnssec else { continue };
             // A rollover waits, or a withdrawal.
             let waits = snapshot.signing.signer(number).is_some_and(|signer| {
@@ -231,7 +232,7 @@ impl Parents {
     /// The zones whose parents have DS records that lead to none of their keys.
     pub(super) fn untrusted(&self, signing: &SigningState, plan: &Plan) -> Vec<ZoneFault> {
         let said = lock_ignore_poison(&self.said);
-        let zones = plan.served.iter().zip(&signing.zones).filter(|(zone, _)| zone.dnssec.is_some());
+        let zones = plan.served_zones.iter().zip(&signing.zones).filter(|(zone, _)| zone.dnssec.is_some());
         let is_broken = |origin: &Name, signer: &Option<Arc<ZoneSigner>>| {
             let ds = said.get(origin).map(|(_, ds)| ds).filter(|ds| !ds.on_any_server.is_empty());
             ds.is_some_and(|ds| {
@@ -257,7 +258,7 @@ impl Parents {
 
 /// Whether a Plan serves a zone without signatures.
 fn is_unsigned(plan: &Plan, origin: &Name) -> bool {
-    plan.apexes.get(origin).is_some_and(|zone| plan.served[*zone as usize].dnssec.is_none())
+    plan.apexes.get(origin).is_some_and(|zone| plan.served_zones[*zone as usize].dnssec.is_none())
 }
 
 /// Whether validators may have DS records of a zone, by its entry in [`Trusted`].

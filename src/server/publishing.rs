@@ -10,7 +10,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use super::alerting::since_1970;
 use super::balancing::senses;
 use crate::io::clock::ms;
-use crate::serving::update::proofs;
+use crate::serving::update::acme_journal;
 
 use super::drilling::Drilling;
 use super::exporting::Noticing;
@@ -30,8 +30,8 @@ use crate::health::probe_details::ProbeDetail;
 use crate::health::scheduler::TargetResult;
 use crate::io::probe::schedule::ProberMessage;
 use crate::io::state;
-use crate::serving::publisher::news::News;
-use crate::serving::publisher::{Event, Publisher};
+use crate::serving::publisher::changes::StateChanges;
+use crate::serving::publisher::{Publisher, PublisherEvent};
 use crate::serving::snapshot::Snapshot;
 
 /// The time between ticks, by which the publisher learns that time has passed.
@@ -80,13 +80,13 @@ struct Afterwards {
 impl Publishing {
     /// Runs until the server ends. `news` came with the first Snapshot,
     /// e.g. of overrides that ended while the server was stopped.
-    pub(super) async fn run(mut self, news: News) {
+    pub(super) async fn run(mut self, news: StateChanges) {
         let graveyard = graveyard();
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut saved, mut is_unsaved) = (Instant::now(), false);
         let (mut local, mut reports) = (LocalFailures::default(), Vec::new());
-        self.noticing.start(&self.shared.live.now());
+        self.noticing.start(&self.shared.live.load());
         tell(&news, &self.shared.stats, Instant::now());
         if !news.overrides.is_empty() {
             overrides::keep(&self.shared.keeper, &self.shared.state, &self.publisher, None);
@@ -97,7 +97,7 @@ impl Publishing {
                 is_alive = self.probing.reports(&mut reports) => {
                     if !is_alive {
                         tracing::error!("probing ended, and begins anew: this is a bug");
-                        self.probing.restart(self.publisher.list());
+                        self.probing.restart(self.publisher.build_probe_list());
                         tick.tick().await;
                     }
                     self.hear(&mut reports, &mut after);
@@ -107,15 +107,15 @@ impl Publishing {
                 () = is_over(&mut self.shared.ended) => break,
             }
             let (snapshot, news) = self.publisher.publish(Instant::now());
-            let is_news = snapshot.is_some() || !news.turned.is_empty();
+            let is_news = snapshot.is_some() || !news.verdicts.is_empty();
             if let Some(snapshot) = snapshot {
                 let snapshot = Arc::new(snapshot);
                 let _ = graveyard.send(self.shared.live.replace(Arc::clone(&snapshot)));
                 // NOTIFY follows the Snapshot: a secondary asks for the SOA at once, and must not get the old one.
-                if news.loaded {
+                if news.plan_activated {
                     self.noticing.follow(&snapshot);
                 }
-                self.noticing.tell(&news.edited, &snapshot);
+                self.noticing.tell(&news.zone_versions, &snapshot);
                 self.changed.notify_one();
                 // A full channel does no harm: the thread that signs ahead has
                 // yet to wake up, and then reads the newest Snapshot.
@@ -123,14 +123,14 @@ impl Publishing {
             }
             // Verdicts are in the answers: now there is time to count.
             if is_news {
-                self.recording.published(Arc::clone(&self.shared.live.now()), &news);
+                self.recording.published(Arc::clone(&self.shared.live.load()), &news);
             }
             for observation in after.observations.drain(..) {
                 self.shared.stats.observed(&observation);
                 senses(&self.shared.senses).record_result(&observation);
                 local.tell(&observation, observation.timed.timestamp);
             }
-            is_unsaved |= !news.turned.is_empty();
+            is_unsaved |= !news.verdicts.is_empty();
             self.follow_up(&news, after);
             if saved.elapsed() >= if is_unsaved { SAVE_CHANGED } else { SAVE_ALL } {
                 self.save_verdicts();
@@ -145,13 +145,15 @@ impl Publishing {
         let now = Instant::now();
         for report in reports.drain(..) {
             match report {
-                ProberMessage::Reported(report) => self.publisher.handle(Event::Reported(report), now),
+                ProberMessage::Reported(report) => {
+                    self.publisher.handle_event(PublisherEvent::HealthReport(report), now)
+                }
                 ProberMessage::Noted(aim, ProbeDetail::Clock { ahead_secs: ahead_s }) => {
                     self.shared.stats.clocks().record_node_offset(&aim.key, ahead_s, now);
                 }
                 ProberMessage::Noted(aim, note) => {
                     senses(&self.shared.senses).record_detail(&aim, &note, now);
-                    self.publisher.handle(Event::Noted(aim, note), now);
+                    self.publisher.handle_event(PublisherEvent::ProbeDetail(aim, note), now);
                 }
                 ProberMessage::Pulse { at, behind } => self.shared.stats.pulse(at, behind, now),
                 ProberMessage::Seen(observation) => after.observations.push(observation),
@@ -162,7 +164,7 @@ impl Publishing {
     /// Tells the publisher that time has passed.
     fn tick(&mut self, after: &mut Afterwards) {
         self.living.send_replace(());
-        self.publisher.handle(Event::Tick, Instant::now());
+        self.publisher.handle_event(PublisherEvent::Tick, Instant::now());
         self.look_at_clock(after);
     }
 
@@ -171,7 +173,7 @@ impl Publishing {
         if let Some(step) = self.wall_clock.detect_step(Instant::now(), since_1970()) {
             tracing::warn!("this machine's clock was set: {step:?}");
             self.shared.stats.clocks().mark_clock_set();
-            self.publisher.handle(Event::Reclocked(step), Instant::now());
+            self.publisher.handle_event(PublisherEvent::ClockStepped(step), Instant::now());
             after.is_reclocked = true;
         }
     }
@@ -193,57 +195,71 @@ impl Publishing {
                 match overrides::prepare(&self.publisher, change) {
                     Ok((_, effect)) if is_to_ask && effect.is_last => _ = reply.send(Err(effect.unsure())),
                     Ok((change, effect)) => {
-                        self.publisher.handle(Event::Override(change), now);
+                        self.publisher.handle_event(PublisherEvent::Override(change), now);
                         after.overridden = Some((reply, effect));
                     }
                     Err(why) => _ = reply.send(Err(why)),
                 }
             }
             Request::FleetOverride(change, reply) => {
-                self.publisher.handle(Event::Override(change.clone()), now);
+                self.publisher.handle_event(PublisherEvent::Override(change.clone()), now);
                 after.overridden = Some((reply, Effect::elsewhere(change)));
             }
-            Request::Council(council) => self.publisher.handle(Event::Heard(council), now),
+            Request::Council(council) => {
+                self.publisher.handle_event(PublisherEvent::QuorumChanged(council), now)
+            }
             Request::Write(writes, head, reply) => {
-                let steps =
-                    writes.iter().filter_map(|write| proofs::step(write, now, ms(since_1970()))).collect();
-                self.publisher.handle(Event::Proven(steps), now);
-                self.publisher.handle(Event::Written(writes, head), now);
+                let steps = writes
+                    .iter()
+                    .filter_map(|write| acme_journal::write_to_change(write, now, ms(since_1970())))
+                    .collect();
+                self.publisher.handle_event(PublisherEvent::AcmeChanged(steps), now);
+                self.publisher.handle_event(PublisherEvent::DynamicUpdate(writes, head), now);
                 after.written = Some(reply);
             }
-            Request::CatchingUp(is_waiting) => self.publisher.handle(Event::CatchingUp(is_waiting), now),
+            Request::CatchingUp(is_waiting) => {
+                self.publisher.handle_event(PublisherEvent::CatchingUp(is_waiting), now)
+            }
             Request::Drill(command, reply) => {
                 let _ =
-                    reply.send(self.drilling.serve(&command, &self.publisher, &self.shared.live.now(), now));
+                    reply.send(self.drilling.serve(&command, &self.publisher, &self.shared.live.load(), now));
             }
-            Request::Keyed(plan, signing) => self.publisher.handle(Event::Keyed(plan, signing), now),
-            Request::Edition(edition) => self.publisher.handle(Event::Edited(edition), now),
-            Request::Bend(plan, bends) => self.publisher.handle(Event::Bent(plan, bends), now),
+            Request::Keyed(plan, signing) => {
+                self.publisher.handle_event(PublisherEvent::KeysChanged(plan, signing), now)
+            }
+            Request::Edition(edition) => {
+                self.publisher.handle_event(PublisherEvent::ZoneUpdated(edition), now)
+            }
+            Request::Bend(plan, bends) => {
+                self.publisher.handle_event(PublisherEvent::Reranked(plan, bends), now)
+            }
             // Other files may have come into force since their commit was looked up.
             Request::Commit(of, _) if !Arc::ptr_eq(&of, &self.reloading.in_force) => {}
-            Request::Commit(_, commit) => self.publisher.handle(Event::Committed(commit), now),
+            Request::Commit(_, commit) => {
+                self.publisher.handle_event(PublisherEvent::CommitChanged(commit), now)
+            }
         }
     }
 
     /// Reports the News of a Snapshot in force, and replies to requests that waited for it.
-    fn follow_up(&mut self, news: &News, after: Afterwards) {
-        self.drilling.watch(&self.shared.live.now(), news, Instant::now());
+    fn follow_up(&mut self, news: &StateChanges, after: Afterwards) {
+        self.drilling.watch(&self.shared.live.load(), news, Instant::now());
         tell(news, &self.shared.stats, Instant::now());
-        if news.loaded || news.shared {
+        if news.plan_activated || news.probe_list_changed {
             senses(&self.shared.senses)
                 .retain_targets(self.publisher.plan().targets.iter().map(|target| &target.spec));
         }
-        if news.loaded {
+        if news.plan_activated {
             self.reloading.finish();
         }
         // The prober must know the overrides: a node that goes down
         // while one keeps it out of the answers has not relapsed.
-        if after.is_relisted || news.loaded || news.shared || !news.overrides.is_empty() {
-            self.probing.relist(self.publisher.list());
+        if after.is_relisted || news.plan_activated || news.probe_list_changed || !news.overrides.is_empty() {
+            self.probing.relist(self.publisher.build_probe_list());
         }
         // The failbacks are written before the overrides, since the operator of
         // a `clear` gets the reply once the latter are on the disk.
-        if news.remembers {
+        if news.failbacks_changed {
             failback::keep(&self.shared.keeper, &self.shared.state, &self.publisher);
         }
         if after.overridden.is_some() || after.is_reclocked || !news.overrides.is_empty() {
@@ -255,7 +271,7 @@ impl Publishing {
     /// Has the verdicts written to the state file.
     fn save_verdicts(&self) {
         let (state, now) = (self.shared.state.clone(), SystemTime::now());
-        let verdicts = self.publisher.board().to_stored(Instant::now());
+        let verdicts = self.publisher.health_table().to_stored(Instant::now());
         self.shared.keeper.keep(state::FILE, move || {
             state::write_verdicts(&state, &verdicts, now).map_err(|error| error.to_string())
         });

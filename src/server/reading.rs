@@ -18,7 +18,7 @@ use crate::io::load::kept::KeptMaps;
 use crate::io::load::seen::Seen;
 use crate::io::load::{Loading, Reading};
 use crate::server::backup::last_good;
-use crate::serving::plan::parts::Commit;
+use crate::serving::plan::input::GitCommit;
 
 /// How long git may take to find the commit, since a load waits for it.
 const GIT_WITHIN: Duration = Duration::from_secs(5);
@@ -61,10 +61,10 @@ fn read(config: &Path, tree: Option<&Path>, kept: &Arc<KeptMaps>) -> Reading {
 }
 
 /// The commit of the followed repository, else of the working tree around the zones, else of the one around steerdns.toml.
-pub(super) fn commit(server: &ServerFile, seen: &Seen) -> Result<Option<Commit>, String> {
+pub(super) fn commit(server: &ServerFile, seen: &Seen) -> Result<Option<GitCommit>, String> {
     if let Some(tree) = &server.tree {
         let id = tree.file_name().map(|id| id.to_string_lossy());
-        return Ok(id.map(|id| Commit { id: id.into(), is_modified: false }));
+        return Ok(id.map(|id| GitCommit { id: id.into(), is_modified: false }));
     }
     let user = match &server.user {
         // A repository's settings may name commands, which must not run as root before the program has changed its user.
@@ -86,5 +86,5 @@ pub(super) fn commit(server: &ServerFile, seen: &Seen) -> Result<Option<Commit>,
     }
     // Files that changed since they were read may belong to another commit.
     let is_other = found.is_some() && seen.again().other_than(seen).is_some();
-    Ok(found.map(|commit| Commit { is_modified: commit.is_modified || is_other, ..commit }))
+    Ok(found.map(|commit| GitCommit { is_modified: commit.is_modified || is_other, ..commit }))
 }

@@ -45,9 +45,9 @@ use crate::io::load::seen::Seen;
 use crate::io::load::{Loaded, Reading};
 use crate::server::backup::last_good;
 use crate::server::stats::Stats;
-use crate::serving::impact::losses::named;
+use crate::serving::impact::removals::format_names_with_verb;
 use crate::serving::plan::Plan;
-use crate::serving::publisher::{Event, Publisher};
+use crate::serving::publisher::{Publisher, PublisherEvent};
 
 /// The reply to a reload names at most this many new zones and this many removed ones, and counts the others.
 const ZONES_NAMED: usize = 10;
@@ -124,7 +124,7 @@ impl Reloading {
     fn body(&self, reload: &Reload, handed: std_mpsc::Receiver<Reload>) -> impl FnOnce() + Send + use<> {
         let (loader, requests) = (Arc::clone(&self.loader), self.shared.requests.clone());
         let (cookie_secret, keys, ledger) = (self.cookie_secret, self.keys.clone(), Arc::clone(&self.ledger));
-        let last = arc_swap::Guard::into_inner(self.shared.live.now());
+        let last = arc_swap::Guard::into_inner(self.shared.live.load());
         let tree: Option<PathBuf> = reload.tree.clone().or_else(|| self.in_force.tree.clone());
         let (contents, offered) = (Arc::clone(&self.contents), Arc::clone(&self.offering.kept));
         let server = Arc::clone(&self.in_force);
@@ -255,7 +255,7 @@ impl Reloading {
             })
             .map(|target| target.to_string().into())
             .collect();
-        let records = publisher.dynamic().lost(publisher.plan(), &loaded.plan);
+        let records = publisher.dynamic_zones().describe_lost_records(publisher.plan(), &loaded.plan);
         let lost = Lost { services: &gone, records: &records, overrides: &overrides, much: removed.as_ref() };
         let words = report(&loaded, publisher.plan(), &lost, &self.started, &self.shared.stats);
         self.stage = Stage::Coming(reply, words);
@@ -267,7 +267,7 @@ impl Reloading {
         self.shared.stats.located_by(Sources::new(geography), databases);
         self.shared.stats.count(&mut plan);
         self.shared.stats.reloaded(true, now);
-        publisher.handle(Event::Loaded(Arc::new(plan)), now);
+        publisher.handle_event(PublisherEvent::PlanLoaded(Arc::new(plan)), now);
         keep(upkeep, served, &self.last_good, self.shared.requests.clone(), Arc::clone(&self.shared.clerk));
     }
 
@@ -323,7 +323,7 @@ fn report(loaded: &Loaded, last: &Plan, lost: &Lost<'_>, started: &ServerFile, s
         }
     }
     if !lost.services.is_empty() {
-        words += &format!("; {} answered no more", named(lost.services));
+        words += &format!("; {} answered no more", format_names_with_verb(lost.services));
     }
     lost.records.iter().for_each(|what| words += &format!("; {what}"));
     let is_known =
@@ -333,7 +333,10 @@ fn report(loaded: &Loaded, last: &Plan, lost: &Lost<'_>, started: &ServerFile, s
         words += &format!("; {zone} is signed: `steerdns key ds {zone}` prints what its parent zone needs");
     }
     if !lost.overrides.is_empty() {
-        words += &format!("; {} overridden no more, since no node matches", named(lost.overrides));
+        words += &format!(
+            "; {} overridden no more, since no node matches",
+            format_names_with_verb(lost.overrides)
+        );
     }
     let changed = started.changed_for_restart(&loaded.server);
     if !changed.is_empty() {
@@ -363,7 +366,7 @@ fn report(loaded: &Loaded, last: &Plan, lost: &Lost<'_>, started: &ServerFile, s
 
 /// The zones of one Plan that another lacks, in the order of the files.
 fn only(plan: &Plan, other: &Plan) -> Vec<String> {
-    let zones = plan.served.iter().filter(|zone| !other.apexes.contains_key(&zone.origin));
+    let zones = plan.served_zones.iter().filter(|zone| !other.apexes.contains_key(&zone.origin));
     zones.map(|zone| zone.origin.to_string()).collect()
 }
 

@@ -17,7 +17,7 @@ use crate::health::overrides::OverrideChange;
 use crate::health::quorum::Quorum;
 use crate::io::load::Reading;
 use crate::serving::plan::Plan;
-use crate::serving::plan::parts::Commit;
+use crate::serving::plan::input::GitCommit;
 
 use crate::steering::rerank::RankAdjustments;
 
@@ -56,7 +56,7 @@ pub(super) enum Request {
     /// Bend the ranked lists of this Plan.
     Bend(Arc<Plan>, Arc<RankAdjustments>),
     /// The files in force, which this steerdns.toml names, now belong to this commit.
-    Commit(Arc<ServerFile>, Option<Commit>),
+    Commit(Arc<ServerFile>, Option<GitCommit>),
 }
 
 /// A reload, and who waits for it.

@@ -17,7 +17,7 @@ use super::in_short::in_short;
 use super::keeping::Keeper;
 use super::showing::Shower;
 use crate::files::server::ServerFile;
-use crate::serving::snapshot::Live;
+use crate::serving::snapshot::SnapshotCell;
 
 /// A server that answers.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ impl Server {
     }
 
     /// The Snapshot in force.
-    pub fn live(&self) -> &Arc<Live> {
+    pub fn live(&self) -> &Arc<SnapshotCell> {
         &self.handle.shared.live
     }
 
@@ -100,7 +100,7 @@ impl Server {
 
     /// The server's state in a line.
     pub fn in_short(&self) -> String {
-        in_short(&self.live().now(), &self.handle.shared.stats)
+        in_short(&self.live().load(), &self.handle.shared.stats)
     }
 
     /// Stops the server: no new connections, answers under way go out, verdicts are written.

@@ -12,9 +12,9 @@ use super::exporting::{sources_to, tell, unix_s};
 use crate::dns::wire::name::Name;
 use crate::io::notify::{QUESTION, send_until_answered};
 use crate::server::stats::Stats;
-use crate::serving::export::notice::{Notice, Told};
-use crate::serving::plan::served::Notified;
-use crate::serving::snapshot::{Live, Snapshot};
+use crate::serving::export::notify::{SecondaryRequest, SoaQueryResult};
+use crate::serving::plan::zones::NotifyTarget;
+use crate::serving::snapshot::{Snapshot, SnapshotCell};
 
 /// How often [`run`] checks which serials are in force, and which secondaries are behind.
 const LOOK: Duration = Duration::from_secs(1);
@@ -24,17 +24,17 @@ const ASK: Duration = Duration::from_secs(30);
 const AT_ONCE: usize = 64;
 
 /// Watches the secondaries until the server ends. `sources`: the addresses by which secondaries may know this server.
-pub(super) async fn run(live: Arc<Live>, stats: Arc<Stats>, sources: Vec<IpAddr>, is_in_fleet: bool) {
+pub(super) async fn run(live: Arc<SnapshotCell>, stats: Arc<Stats>, sources: Vec<IpAddr>, is_in_fleet: bool) {
     let mut tick = tokio::time::interval(LOOK);
     let (mut asked, mut asking) = (Instant::now(), None::<JoinHandle<()>>);
     let sources: Arc<[IpAddr]> = sources.into();
     loop {
         tick.tick().await;
-        let (snapshot, now) = (arc_swap::Guard::into_inner(live.now()), Instant::now());
+        let (snapshot, now) = (arc_swap::Guard::into_inner(live.load()), Instant::now());
         let behind = {
             let mut secondaries = stats.secondaries();
-            secondaries.follow(&snapshot, now);
-            secondaries.behind(is_in_fleet, now)
+            secondaries.sync_with_snapshot(&snapshot, now);
+            secondaries.collect_lagging(is_in_fleet, now)
         };
         stats.find_behind(behind);
         // A round takes longer than `ASK` if many secondaries do not answer.
@@ -49,8 +49,8 @@ pub(super) async fn run(live: Arc<Live>, stats: Arc<Stats>, sources: Vec<IpAddr>
 /// Asks each secondary of each zone once.
 async fn ask_all(snapshot: Arc<Snapshot>, stats: Arc<Stats>, sources: Arc<[IpAddr]>, is_in_fleet: bool) {
     let (seats, mut asked) = (Arc::new(Semaphore::new(AT_ONCE)), JoinSet::new());
-    for (number, zone) in (0..).zip(&snapshot.plan.served) {
-        let Some(edition) = snapshot.edition(number) else { continue };
+    for (number, zone) in (0..).zip(&snapshot.plan.served_zones) {
+        let Some(edition) = snapshot.zone_version(number) else { continue };
         for notified in &zone.secondaries.notify {
             let Ok(seat) = Arc::clone(&seats).acquire_owned().await else { return };
             let (edition, notified) = (Arc::clone(edition), notified.clone());
@@ -60,12 +60,12 @@ async fn ask_all(snapshot: Arc<Snapshot>, stats: Arc<Stats>, sources: Arc<[IpAdd
                 let told = ask(origin, &notified, &sources).await;
                 let needs_notify = {
                     let (mut secondaries, now) = (stats.secondaries(), Instant::now());
-                    secondaries.tell(origin, address, told, now);
+                    secondaries.record_soa_result(origin, address, told, now);
                     secondaries.needs_notify(origin, address, is_in_fleet, now)
                 };
                 if needs_notify {
                     let is_accepted = tell(&edition, &notified, sources).await;
-                    stats.secondaries().noticed(origin, address, is_accepted, Instant::now());
+                    stats.secondaries().record_notify_result(origin, address, is_accepted, Instant::now());
                 }
                 drop(seat);
             });
@@ -75,18 +75,21 @@ async fn ask_all(snapshot: Arc<Snapshot>, stats: Arc<Stats>, sources: Arc<[IpAdd
 }
 
 /// Asks a secondary for the SOA record of a zone, from one source address after the other until it tells what it has.
-async fn ask(zone: &Name, notified: &Notified, sources: &[Option<IpAddr>]) -> Told {
+async fn ask(zone: &Name, notified: &NotifyTarget, sources: &[Option<IpAddr>]) -> SoaQueryResult {
     let to: SocketAddr = notified.address;
-    let mut last = Told::Nothing;
+    let mut last = SoaQueryResult::NoResponse;
     for source in sources.iter().copied() {
         let mut id = [0; 2];
         if getrandom::fill(&mut id).is_err() {
-            return Told::Refusal; // Nothing is known of it.
+            return SoaQueryResult::Undisclosed; // Nothing is known of it.
         }
-        let question = Notice::question(zone, u16::from_be_bytes(id), notified.key.clone(), unix_s());
-        let read = |message: &[u8]| Some(Told::read(message, question.answered(message, unix_s())?));
-        match send_until_answered(to, source, question.octets(), QUESTION, read).await {
-            Ok(Some(Told::Refusal)) => last = Told::Refusal,
+        let question =
+            SecondaryRequest::soa_query(zone, u16::from_be_bytes(id), notified.key.clone(), unix_s());
+        let read = |message: &[u8]| {
+            Some(SoaQueryResult::from_response(message, question.match_response(message, unix_s())?))
+        };
+        match send_until_answered(to, source, question.as_bytes(), QUESTION, read).await {
+            Ok(Some(SoaQueryResult::Undisclosed)) => last = SoaQueryResult::Undisclosed,
             Ok(Some(told)) => return told,
             Ok(None) | Err(_) => {}
         }

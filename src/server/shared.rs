@@ -13,14 +13,14 @@ use super::keeping::Keeper;
 use super::requests::Requests;
 use super::writing::scribe::Scribe;
 use crate::server::stats::Stats;
-use crate::serving::snapshot::Live;
+use crate::serving::snapshot::SnapshotCell;
 
 /// Handles that most tasks of a server need: each is cheap to clone, and none owns a task. A task that needs only one
 /// or two of them gets just these.
 #[derive(Clone, Debug)]
 pub(super) struct Shared {
     /// The Snapshot in force.
-    pub(super) live: Arc<Live>,
+    pub(super) live: Arc<SnapshotCell>,
     pub(super) stats: Arc<Stats>,
     /// The latency and the load that probes measured or nodes reported.
     pub(super) senses: Senses,

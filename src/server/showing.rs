@@ -19,11 +19,11 @@ use crate::files::server::logs::{Dnstap, Queries};
 use crate::io::dnstap::{self, Outbox, Sender};
 use crate::io::logs::QUERIES;
 use crate::server::stats::Stats;
-use crate::serving::answer::auth_failures::AuthFailures;
-use crate::serving::answer::line::Line;
-use crate::serving::answer::witness::{Exchange, Queue, Wanted, Watcher, Witness};
+use crate::serving::answer::auth_failures::AuthFailureTracker;
+use crate::serving::answer::log_line::QueryLogEntry;
+use crate::serving::answer::query_tap::{QueryTap, TapObserver, TapReceiver, TapSampling, TappedExchange};
 use crate::serving::answer::worker::Worker;
-use crate::serving::plan::parts::VERSION;
+use crate::serving::plan::input::VERSION;
 
 /// How often the thread looks at the queues.
 const LOOK: Duration = Duration::from_millis(10);
@@ -35,9 +35,9 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 /// The queues from the answering threads, and which queries these put into them.
 #[derive(Debug, Default)]
 pub(super) struct Showing {
-    wanted: Arc<Wanted>,
-    queues: Vec<Queue>,
-    auth_failures: Arc<AuthFailures>,
+    wanted: Arc<TapSampling>,
+    queues: Vec<TapReceiver>,
+    auth_failures: Arc<AuthFailureTracker>,
 }
 
 /// The thread that empties the queues.
@@ -57,16 +57,16 @@ impl Shower {
 
 impl Showing {
     /// No queues yet. Workers report failed authentication to `auth_failures`.
-    pub(super) fn new(auth_failures: &Arc<AuthFailures>) -> Showing {
+    pub(super) fn new(auth_failures: &Arc<AuthFailureTracker>) -> Showing {
         Showing { auth_failures: Arc::clone(auth_failures), ..Showing::default() }
     }
 
     /// Adds a queue to a worker.
     pub(super) fn watched(&mut self, worker: Worker) -> Result<Worker, NotStarted> {
-        let (witness, queue) = Witness::new(Arc::clone(&self.wanted), chance()?);
+        let (witness, queue) = QueryTap::new(Arc::clone(&self.wanted), chance()?);
         self.queues.push(queue);
         Ok(Worker {
-            witness: Some(witness.into()),
+            tap: Some(witness.into()),
             auth_failures: Some(Arc::clone(&self.auth_failures)),
             ..worker
         })
@@ -152,7 +152,7 @@ impl Desk {
         }
         let dnstap = server.dnstap.as_ref().map_or(0.0, |dnstap| dnstap.sample);
         let log = server.log.queries.map_or(0.0, |queries| queries.sample);
-        self.showing.wanted.want([dnstap, log]);
+        self.showing.wanted.set_rates([dnstap, log]);
     }
 
     /// Empties the queues.
@@ -162,15 +162,15 @@ impl Desk {
         let at_wall = |at: Instant| wall.saturating_sub(now.saturating_duration_since(at));
         for queue in &mut showing.queues {
             for _ in 0..AT_ONCE {
-                let Some(exchange) = queue.next(octets) else { break };
-                if let Some(tap) = tap.as_ref().filter(|_| exchange.is_for(Watcher::Dnstap)) {
+                let Some(exchange) = queue.pop_exchange(octets) else { break };
+                if let Some(tap) = tap.as_ref().filter(|_| exchange.is_sampled_by(TapObserver::Dnstap)) {
                     tap.sender.send(&exchange, at_wall);
                 }
-                if let Some(lines) = lines.as_ref().filter(|_| exchange.is_for(Watcher::Log)) {
+                if let Some(lines) = lines.as_ref().filter(|_| exchange.is_sampled_by(TapObserver::Log)) {
                     log(&exchange, lines.settings, stats);
                 }
             }
-            stats.unseen(queue.missed());
+            stats.unseen(queue.take_dropped_counts());
         }
         if let Some(tap) = tap {
             tap.sender.outbox().flush();
@@ -181,15 +181,15 @@ impl Desk {
             let due = 1 + (lines.since.elapsed().as_secs_f64() * f64::from(most)) as u64;
             let more = due.saturating_sub(lines.allowed).try_into().unwrap_or(most);
             lines.allowed = due;
-            showing.wanted.allow(more, most);
+            showing.wanted.refill_log_budget(more, most);
         }
     }
 }
 
 /// Logs a query.
-fn log(exchange: &Exchange<'_>, settings: Queries, stats: &Stats) {
-    let Line { client, resolver, transport, name, qtype, rcode, cluster, reason } =
-        Line::of(exchange, !settings.is_whole);
+fn log(exchange: &TappedExchange<'_>, settings: Queries, stats: &Stats) {
+    let QueryLogEntry { client, resolver, transport, name, qtype, rcode, cluster, reason } =
+        QueryLogEntry::from_exchange(exchange, !settings.is_whole);
     let words = if rcode.is_some() { "answered" } else { "not answered" };
     tracing::info!(
         target: QUERIES,

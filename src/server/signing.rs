@@ -25,7 +25,7 @@ use crate::insight::alert::signing::ZoneFault;
 use crate::io::state::{KEYS, KeyFile, list_keys, read_listed, remove_key, write_key};
 use crate::server::stats::Stats;
 use crate::serving::plan::Plan;
-use crate::serving::plan::served::ServedZone;
+use crate::serving::plan::zones::ServedZone;
 use crate::serving::snapshot::Snapshot;
 
 /// How often the state directory is checked for changed keys, and rollovers go on.
@@ -80,7 +80,7 @@ impl KeyHolder {
         let is_old = |zone: &Name| {
             last.is_some_and(|last| {
                 let number = last.plan.apexes.get(zone);
-                let had_keys = |number: &u32| last.plan.served[*number as usize].dnssec.is_some();
+                let had_keys = |number: &u32| last.plan.served_zones[*number as usize].dnssec.is_some();
                 *zone == Name::root() || number.is_some_and(had_keys)
             })
         };
@@ -129,7 +129,7 @@ impl KeyHolder {
         }
         let known = |zone: &ServedZone| last?.signing.signer(*last?.plan.apexes.get(&zone.origin)?);
         if may_make {
-            let signed = plan.served.iter().filter(|zone| zone.dnssec.is_some());
+            let signed = plan.served_zones.iter().filter(|zone| zone.dnssec.is_some());
             let lacks_keys = |origin| self.keys(origin).is_ok_and(|held| held.is_empty());
             // The parent may have a DS record for a key that was lost, or is elsewhere.
             let new = signed.filter(|zone| {
@@ -137,7 +137,7 @@ impl KeyHolder {
             });
             self.parents.ask_at_once(&new.collect::<Vec<_>>(), &plan.settings.resolvers);
         }
-        let zones = plan.served.iter().map(|zone| {
+        let zones = plan.served_zones.iter().map(|zone| {
             let known = known(zone);
             let what = match self.signer(&zone.origin, zone.dnssec.as_ref()?, may_make && known.is_none()) {
                 Ok(None) if known.is_some() => {
@@ -150,7 +150,7 @@ impl KeyHolder {
             known.cloned()
         });
         let mut zones: Vec<_> = zones.collect();
-        if plan.served.iter().all(|zone| zone.dnssec.is_none()) {
+        if plan.served_zones.iter().all(|zone| zone.dnssec.is_none()) {
             zones.clear();
         }
         (SigningState { zones, cache: Arc::clone(&self.signatures) }, wrong)
@@ -280,8 +280,8 @@ pub(super) async fn run(holder: KeyHolder, shared: Shared, fleet: Joined) {
     loop {
         tick.tick().await;
         holder.look_at_clock(&stats);
-        let snapshot = arc_swap::Guard::into_inner(live.now());
-        if snapshot.plan.served.iter().all(|zone| zone.dnssec.is_none()) {
+        let snapshot = arc_swap::Guard::into_inner(live.load());
+        if snapshot.plan.served_zones.iter().all(|zone| zone.dnssec.is_none()) {
             stats.find_zone_faults(Vec::new());
             continue;
         }
@@ -291,7 +291,8 @@ pub(super) async fn run(holder: KeyHolder, shared: Shared, fleet: Joined) {
         let look = move || {
             holding.parents.keep();
             let plan = &last.plan;
-            let signed = || plan.served.iter().filter(|zone| zone.dnssec.is_some()).map(|zone| &zone.origin);
+            let signed =
+                || plan.served_zones.iter().filter(|zone| zone.dnssec.is_some()).map(|zone| &zone.origin);
             let roll = |origin: &Name| Some((origin.clone(), holding.roll(origin).err()?));
             let rolled = signed().filter_map(roll).collect::<Vec<_>>();
             let (signing, wrong) = holding.signing(plan, may_make, Some(&last));

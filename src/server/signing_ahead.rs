@@ -13,8 +13,8 @@ use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 use crate::places::cluster::{AnswerCounterId, IpFamily};
 use crate::server::stats::Stats;
-use crate::serving::plan::Role;
-use crate::serving::snapshot::{Live, Snapshot};
+use crate::serving::plan::RouteRole;
+use crate::serving::snapshot::{Snapshot, SnapshotCell};
 
 /// The most signatures of addresses that are made ahead of questions for one Snapshot, and the most of proofs for each
 /// zone: some seconds of work. With thousands of services there may be more sets of addresses than that, of which few
@@ -28,7 +28,7 @@ pub(super) type Changed = SyncSender<()>;
 ///
 /// # Errors
 /// The system gives no thread.
-pub(super) fn start(live: &Arc<Live>, stats: &Arc<Stats>) -> Result<Changed, NotStarted> {
+pub(super) fn start(live: &Arc<SnapshotCell>, stats: &Arc<Stats>) -> Result<Changed, NotStarted> {
     let (changed, changes) = sync_channel(1);
     let (live, stats) = (Arc::clone(live), Arc::clone(stats));
     background("signing", move || run(&live, &stats, &changes))
@@ -37,12 +37,12 @@ pub(super) fn start(live: &Arc<Live>, stats: &Arc<Stats>) -> Result<Changed, Not
     Ok(changed)
 }
 
-fn run(live: &Live, stats: &Stats, changes: &Receiver<()>) {
+fn run(live: &SnapshotCell, stats: &Stats, changes: &Receiver<()>) {
     let mut asked = HashMap::new();
     while changes.recv().is_ok() {
-        let snapshot = arc_swap::Guard::into_inner(live.now());
-        if snapshot.signing.is_enabled() && !snapshot.warming {
-            let is_outdated = || !Arc::ptr_eq(&snapshot, &live.now());
+        let snapshot = arc_swap::Guard::into_inner(live.load());
+        if snapshot.signing.is_enabled() && !snapshot.is_warming_up {
+            let is_outdated = || !Arc::ptr_eq(&snapshot, &live.load());
             sign(&snapshot, &by_demand(&snapshot, stats, &mut asked), &is_outdated);
         }
     }
@@ -61,7 +61,8 @@ fn by_demand(snapshot: &Snapshot, stats: &Stats, last: &mut HashMap<AnswerCounte
     let mut routes: Vec<(u64, usize)> = signed
         .map(|(at, route)| {
             // The first row counts all services that have none of their own.
-            let row = plan.counted.get(route.counted_at as usize..).filter(|_| route.counted_at > 0);
+            let row =
+                plan.counter_ids.get(route.counter_offset as usize..).filter(|_| route.counter_offset > 0);
             (row.unwrap_or_default().iter().take(clusters).map(since).sum(), at)
         })
         .collect();
@@ -77,7 +78,7 @@ fn sign(snapshot: &Snapshot, routes: &[usize], is_outdated: &dyn Fn() -> bool) {
     for route in routes
         .iter()
         .map(|at| &plan.routes[*at])
-        .filter(|route| route.role == Role::Addresses && plan.dynamic(route.zone).is_none())
+        .filter(|route| route.role == RouteRole::Addresses && plan.dynamic_config(route.zone).is_none())
     {
         let Some(signer) = snapshot.signing.signer(route.zone) else { continue };
         let service = &plan.services[route.service.0 as usize];
@@ -86,7 +87,7 @@ fn sign(snapshot: &Snapshot, routes: &[usize], is_outdated: &dyn Fn() -> bool) {
         for cluster in group.into_iter().flat_map(|group| &group.candidates) {
             for set in snapshot.pool(*cluster, route).sets.iter_sets().filter(|set| !set.is_empty()) {
                 let rdatas: Vec<&[u8]> = set.chunks_exact(width).collect();
-                make(snapshot, signer, &service.owner, rtype, route.ttl_s, &rdatas);
+                make(snapshot, signer, &service.owner, rtype, route.ttl_secs, &rdatas);
             }
             if is_outdated() {
                 return;
@@ -97,7 +98,8 @@ fn sign(snapshot: &Snapshot, routes: &[usize], is_outdated: &dyn Fn() -> bool) {
         }
     }
     // The names of a dynamic zone are signed when they are asked for.
-    for (zone, signer) in (0..).zip(&snapshot.signing.zones).filter(|(zone, _)| plan.dynamic(*zone).is_none())
+    for (zone, signer) in
+        (0..).zip(&snapshot.signing.zones).filter(|(zone, _)| plan.dynamic_config(*zone).is_none())
     {
         let (Some(signer), Some(denial)) = (signer, plan.zones.denial_chain(zone)) else { continue };
         for link in denial.ids().take(AHEAD_MAX) {

@@ -70,9 +70,9 @@ use crate::io::net::panics;
 use crate::io::state::{self, Damaged, OVERRIDES};
 use crate::server::stats::Stats;
 use crate::serving::plan::Plan;
-use crate::serving::publisher::{Event, Publisher};
-use crate::serving::snapshot::Live;
-use crate::serving::update::proofs;
+use crate::serving::publisher::{Publisher, PublisherEvent};
+use crate::serving::snapshot::SnapshotCell;
+use crate::serving::update::acme_journal;
 
 /// Reads all files; those of a repository from the given working copy,
 /// else from the one in force. `demo` has a loader of its own.
@@ -164,7 +164,7 @@ pub fn start_behind(front: Option<Front>, first: First, loader: &Loader) -> Resu
     let served = (is_taken && is_as_expected && is_whole).then(|| Served {
         server: Arc::clone(&server),
         seen: seen.clone(),
-        commit: live.now().plan.settings.commit.clone(),
+        commit: live.load().plan.settings.commit.clone(),
         unusable,
     });
     let watched = watching::start(Watched { seen, is_taken, server: Arc::clone(&server) }, requests, clerk)?;
@@ -193,7 +193,7 @@ pub fn start_behind(front: Option<Front>, first: First, loader: &Loader) -> Resu
     let (living, alive) = watch::channel(());
     let publishing = Publishing {
         living,
-        probing: Probing::start(probes.handle().clone(), publisher.list(), drill),
+        probing: Probing::start(probes.handle().clone(), publisher.build_probe_list(), drill),
         publisher,
         requests: received,
         reloading,
@@ -344,9 +344,9 @@ fn restored(
         Vec::new()
     });
     let now = Instant::now();
-    let mut publisher = Publisher::with_records(&Arc::new(plan), journal, &kept, now);
+    let mut publisher = Publisher::with_journal(&Arc::new(plan), journal, &kept, now);
     if server.fleet.is_some() && publisher.plan().has_dynamic_zone() {
-        publisher.handle(Event::CatchingUp(true), now);
+        publisher.handle_event(PublisherEvent::CatchingUp(true), now);
     }
     let wall_clock = WallClock::new(Instant::now(), since_1970());
     let (overrides, lost) = state::read_overrides(&server.state, SystemTime::now(), now);
@@ -360,14 +360,15 @@ fn restored(
         Ok(kept) => publisher.restore_failbacks(kept, now),
         Err(error) => tracing::error!("{error}"),
     }
-    let steps = journal.rrsets().filter_map(|write| proofs::step(write, now, ms(since_1970())));
-    publisher.handle(Event::Proven(steps.collect()), now);
+    let steps =
+        journal.rrsets().filter_map(|write| acme_journal::write_to_change(write, now, ms(since_1970())));
+    publisher.handle_event(PublisherEvent::AcmeChanged(steps.collect()), now);
     (publisher, wall_clock)
 }
 
 /// Adds the start to the events; and the rejection of the files, if the last good ones serve in their place.
-fn announce(live: &Live, stats: &Stats, is_taken: bool) {
-    let version = &live.now().plan.settings.version;
+fn announce(live: &SnapshotCell, stats: &Stats, is_taken: bool) {
+    let version = &live.load().plan.settings.version;
     stats.events().tell(since_1970(), Kind::Start, &format!("{version} answers"), json!({}));
     if !is_taken {
         stats.reloaded(false, Instant::now());

@@ -14,18 +14,18 @@ use crate::health::target::ProbeSpec;
 use crate::health::verdict::ProbeResult;
 use crate::io::admin::events::Kind;
 use crate::server::stats::Stats;
-use crate::serving::publisher::news::News;
+use crate::serving::publisher::changes::StateChanges;
 
 /// How often probes that cannot run on this machine are logged for each check.
 const LOG_LOCAL: Duration = Duration::from_secs(60);
 
 /// Logs and records News, and adds them to the events.
-pub(super) fn tell(news: &News, stats: &Stats, now: Instant) {
+pub(super) fn tell(news: &StateChanges, stats: &Stats, now: Instant) {
     let event = |kind, what: &str, details| stats.events().tell(since_1970(), kind, what, details);
     for certificate in &news.certificates {
-        let (key, days) = (&certificate.aim.key, certificate.left.as_secs() / 86_400);
-        let address = certificate.aim.format_address();
-        let Some(within) = certificate.aim.check.kind.tls().map(|tls| duration::shown(tls.expires_within))
+        let (key, days) = (&certificate.spec.key, certificate.remaining.as_secs() / 86_400);
+        let address = certificate.spec.format_address();
+        let Some(within) = certificate.spec.check.kind.tls().map(|tls| duration::shown(tls.expires_within))
         else {
             continue;
         };
@@ -42,30 +42,29 @@ pub(super) fn tell(news: &News, stats: &Stats, now: Instant) {
                 cluster = %key.cluster, node = %key.node, address = %address, check = %key.check, days, "{what}"
             );
         }
-        let mut details = of(&certificate.aim);
+        let mut details = of(&certificate.spec);
         details["days_left"] = days.into();
         event(Kind::Certificate, &format!("{}/{}: {what}", key.cluster, key.node), details);
     }
     for all in &news.all_down {
         let family = all.family.rtype();
-        let (service, others) = (&all.service, all.others);
+        let (service, others) = (&all.service, all.other_count);
         let more = |word| if others == 0 { String::new() } else { format!(" ({word} {others} more)") };
-        let what = match all.down {
+        let what = match all.is_down {
             true => format!("all nodes of {service} {family} are down{}", more("and of")),
             false => format!("{service} {family} has a node again{}", more("as")),
         };
-        if all.down {
+        if all.is_down {
             tracing::error!(%service, family, others, "{what}");
         } else {
             tracing::info!(%service, family, others, "{what}");
         }
-        let details =
-            json!({ "service": service.to_string(), "family": family, "others": others, "down": all.down });
+        let details = json!({ "service": service.to_string(), "family": family, "others": others, "down": all.is_down });
         event(Kind::Service, &what, details);
     }
     news.overrides.iter().for_each(|event| overrides::report(event, stats));
     news.failbacks.iter().for_each(|news| failback::report(news, stats));
-    for doubt in &news.doubts {
+    for doubt in &news.isolation {
         let IsolationEvent {
             family,
             began,
@@ -92,10 +91,10 @@ pub(super) fn tell(news: &News, stats: &Stats, now: Instant) {
         }
         event(Kind::Vantage, &what, json!({ "doubts": began, "family": family }));
     }
-    for (aim, death) in &news.buried {
+    for (aim, death) in &news.deferred_failures {
         stats.buried(aim, death, now);
     }
-    for turned in &news.turned {
+    for turned in &news.verdicts {
         let (key, address) = (&turned.spec.key, turned.spec.format_address());
         let cause = turned.cause.as_ref().map(ToString::to_string).unwrap_or_default();
         let (from, to) = (turned.from.as_str(), turned.to.as_str());

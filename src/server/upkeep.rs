@@ -12,7 +12,7 @@ use crate::insight::alert::file_faults::FileFault;
 use crate::io::load::kept::{Undone, Upkeep};
 use crate::io::load::seen::Seen;
 use crate::server::backup::last_good;
-use crate::serving::plan::parts::Commit;
+use crate::serving::plan::input::GitCommit;
 
 /// From this size in octets on, an allocation is a mapping of its own.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -26,7 +26,7 @@ pub(super) struct Served {
     /// The files, as the load saw them.
     pub(super) seen: Seen,
     /// The commit of the files.
-    pub(super) commit: Option<Commit>,
+    pub(super) commit: Option<GitCommit>,
     /// GeoIP files whose last good versions serve.
     pub(super) unusable: Vec<FileFault>,
 }

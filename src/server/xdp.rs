@@ -57,7 +57,7 @@ impl Xdp {
         for queue in queues {
             let mut listeners = Vec::new();
             for (address, socket) in sockets.iter().filter(|(address, _)| is_for_xdp(address.ip())) {
-                let worker = showing.watched(Worker::of(share, chance()?))?;
+                let worker = showing.watched(Worker::new(share, chance()?))?;
                 let tally = stats.tally(Transport::Udp, IpFamily::from_address(address.ip()));
                 listeners.push(XdpListener { address: *address, socket: Arc::clone(socket), worker, tally });
             }

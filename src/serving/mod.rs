@@ -1,12 +1,12 @@
-//! From compiled files and verdicts to answers.
+//! The authoritative core: turns the compiled configuration and health status into DNS responses.
 
 pub mod answer;
-pub mod bending;
+pub mod content_steering;
 pub mod dynamic;
 pub mod export;
 pub mod impact;
-pub mod pathways;
 pub mod plan;
 pub mod publisher;
+pub mod rerank;
 pub mod snapshot;
 pub mod update;

@@ -13,7 +13,7 @@ use steerdns::insight::why::why;
 use steerdns::server::asked::Asked;
 use steerdns::server::stats::Stats;
 use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{Reply, Transport, Worker};
+use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
 
 const SERVICE: &str = "play.live.example.com.";
 /// A viewer in Germany.
@@ -90,16 +90,16 @@ fn story(world: &mut World) -> Story {
         let (now, len) = (at(world.now), query.len());
         (respond(&world.snapshot, worker, now, &mut buf, len, peer, Transport::Udp), buf.clone())
     };
-    let (Reply::Later(later), _) = ask(&mut worker) else { panic!("it waits") };
-    worker.why =
+    let (ReplyAction::Defer(later), _) = ask(&mut worker) else { panic!("it waits") };
+    worker.explanation =
         why(&world.snapshot, &later.query, peer, world.now, &[], |_| Err(String::new())).map(Box::new);
-    let (Reply::Done(len, _), told) = ask(&mut worker) else { panic!("it is answered") };
+    let (ReplyAction::Send(len, _), told) = ask(&mut worker) else { panic!("it is answered") };
     let why = Answer::read(&told[..len], None);
     assert_eq!(why.scope, dig.scope, "the reason is told with the scope of what it explains");
     let why = why.message.answers.iter().map(|record| record.data.to_string()).collect();
 
     let record = Stats::new(world.now);
-    let news = std::mem::take(&mut world.news).into_iter().flat_map(|news| news.turned).collect();
+    let news = std::mem::take(&mut world.news).into_iter().flat_map(|news| news.verdicts).collect();
     let shown = asked.shown(&explained);
     Story {
         dig,
@@ -120,7 +120,7 @@ impl Story {
         };
         assert_eq!(given(self.dig.addresses()), addresses, "dig");
         assert!(self.dig.message.answers.iter().all(|record| record.ttl == ttl_s), "dig: TTL {ttl_s}");
-        let steered = self.dig.fact.unwrap().steered.unwrap();
+        let steered = self.dig.fact.unwrap().decision.unwrap();
         assert_eq!(steered.reason.name(), reason, "what is counted");
 
         let explained = &self.explained;

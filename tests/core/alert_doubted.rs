@@ -17,7 +17,7 @@ fn doubts(conditions: &[Condition]) -> Vec<&str> {
 
 fn counts(world: &World) -> Vec<&'static str> {
     let held = world.snapshot.pools.iter().flat_map(|pools| &pools.targets);
-    held.map(|held| held.standing.as_str()).collect()
+    held.map(|held| held.effective_verdict.as_str()).collect()
 }
 
 /// No probe of these families leaves the server.
@@ -62,7 +62,7 @@ fn a_server_whose_interface_is_down_says_that_it_reaches_nothing_and_not_that_al
     world.down(&dead);
     let held = world.snapshot.pools.iter().flat_map(|pools| &pools.targets);
     let mut dead = held.filter(|held| held.target.spec.key.address == dead.spec.key.address);
-    assert_eq!(dead.next().unwrap().standing, Verdict::Down);
+    assert_eq!(dead.next().unwrap().effective_verdict, Verdict::Down);
 }
 
 #[test]

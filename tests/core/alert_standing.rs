@@ -8,7 +8,7 @@ use steerdns::health::probe_details::ProbeDetail;
 use steerdns::insight::alert::condition::{Condition, Kind, Label};
 use steerdns::insight::alert::standing::{Dated, of_databases, of_snapshot};
 use steerdns::insight::alert::term::of_terms;
-use steerdns::serving::publisher::Event;
+use steerdns::serving::publisher::PublisherEvent;
 use steerdns::steering::balance::output::{BalanceRole, ClusterBalance};
 use steerdns::steering::rerank::RankAdjustments;
 
@@ -298,9 +298,9 @@ fn more_than_all_clusters_can_carry_is_told_until_it_fits_again() {
             ..RankAdjustments::default()
         })
     };
-    world.handle(Event::Bent(Arc::clone(&plan), short(false)));
+    world.handle(PublisherEvent::Reranked(Arc::clone(&plan), short(false)));
     assert_eq!(told(&standing(&world)), [], "what is only assumed wakes nobody");
-    world.handle(Event::Bent(Arc::clone(&plan), short(true)));
+    world.handle(PublisherEvent::Reranked(Arc::clone(&plan), short(true)));
     let conditions = standing(&world);
     assert_eq!(told(&conditions), [(Kind::CapacityShort, "", false)]);
     assert!(
@@ -308,7 +308,7 @@ fn more_than_all_clusters_can_carry_is_told_until_it_fits_again() {
         "{}",
         conditions[0].summary
     );
-    world.handle(Event::Bent(plan, Arc::default()));
+    world.handle(PublisherEvent::Reranked(plan, Arc::default()));
     assert_eq!(told(&standing(&world)), []);
 }
 
@@ -331,7 +331,7 @@ fn a_cluster_far_over_its_capacity_is_told_if_its_nodes_report_that() {
         };
         let idle = ClusterBalance { assigned: 10.0, ..share };
         let plan = Arc::clone(&world.snapshot.plan);
-        world.handle(Event::Bent(
+        world.handle(PublisherEvent::Reranked(
             plan,
             Arc::new(RankAdjustments { cluster_balances: vec![share, idle], ..RankAdjustments::default() }),
         ));

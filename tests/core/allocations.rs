@@ -12,7 +12,7 @@ use std::time::Instant;
 use crate::support::ask::{Question, at};
 use crate::support::questions::{QUESTIONS, snapshot};
 use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{Reply, Transport, Worker};
+use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
 use world::{Asker, KINDS, World};
 
 thread_local! {
@@ -58,7 +58,7 @@ fn allocations(queries: &[Vec<u8>]) -> Vec<u64> {
         let before = ALLOCATIONS.get();
         let reply = respond(&snapshot, &mut worker, at(now), &mut buf, query.len(), peer, Transport::Udp);
         let after = ALLOCATIONS.get();
-        assert!(matches!(reply, Reply::Done(..) | Reply::Drop));
+        assert!(matches!(reply, ReplyAction::Send(..) | ReplyAction::Drop));
         after - before
     };
     queries.iter().map(count).collect()
@@ -86,7 +86,7 @@ fn answers_of_a_world_steered_ones_among_them_allocate_nothing() {
         let mut answers = 0;
         for _ in 0..1000 {
             asker.prepare();
-            answers += u32::from(matches!(asker.answer(), Reply::Done(..)));
+            answers += u32::from(matches!(asker.answer(), ReplyAction::Send(..)));
         }
         assert_eq!((ALLOCATIONS.get() - before, answers), (0, 1000), "{}", kind.label);
     }
@@ -114,7 +114,7 @@ fn answers_to_rare_questions_allocate_nothing() {
         desk::edns("example.org.", "A", &desk::opt(1232, 0, 0, &all)),
         desk::edns("live.example.com.", "TYPE250", &desk::opt(1232, 0, 0, &[])),
     ];
-    let mut worker = Worker::of(1, 7);
+    let mut worker = Worker::new(1, 7);
     let mut buf = vec![0; 4096];
     let peer = Question::new(".", "A").peer;
     for (packet, number) in packets.iter().zip(0..) {
@@ -131,7 +131,7 @@ fn answers_to_rare_questions_allocate_nothing() {
                 peer,
                 Transport::Udp,
             );
-            assert!(matches!(reply, Reply::Done(..) | Reply::Limited), "{number}: {reply:?}");
+            assert!(matches!(reply, ReplyAction::Send(..) | ReplyAction::RateLimited), "{number}: {reply:?}");
         }
         assert_eq!(ALLOCATIONS.get() - before, 0, "{number}");
     }

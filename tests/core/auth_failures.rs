@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use steerdns::dns::wire::name::Name;
 use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
-use steerdns::serving::answer::auth_failures::AuthFailures;
-use steerdns::serving::answer::worker::Reply;
+use steerdns::serving::answer::auth_failures::AuthFailureTracker;
+use steerdns::serving::answer::worker::ReplyAction;
 
 use crate::support::desk::{self, Desk, NOW_S, SECRET, query};
 use crate::support::updates::{K8S, K8S_ZONE, keys, signed, update};
 
-fn server() -> (Desk, Arc<AuthFailures>) {
+fn server() -> (Desk, Arc<AuthFailureTracker>) {
     let mut files = desk::files();
     files.append("steerdns.toml", &keys(&["ci"]));
     files.put("zones/k8s.example.com.zone", K8S_ZONE);
     files.put("zones/k8s.example.com.toml", "[dynamic]\nkeys = [\"ci\"]\n");
-    let (mut desk, failures) = (Desk::of(&files).tcp(), Arc::<AuthFailures>::default());
+    let (mut desk, failures) = (Desk::of(&files).tcp(), Arc::<AuthFailureTracker>::default());
     desk.worker().auth_failures = Some(Arc::clone(&failures));
     (desk, failures)
 }
@@ -40,7 +40,7 @@ fn with_short_mac(message: &[u8], len: u8) -> Vec<u8> {
     short
 }
 
-fn lines(failures: &AuthFailures) -> Vec<String> {
+fn lines(failures: &AuthFailureTracker) -> Vec<String> {
     failures.take_samples().iter().map(ToString::to_string).collect()
 }
 
@@ -64,7 +64,7 @@ fn each_cause_is_reported_with_client_and_key() {
         (signed_by_ci(TsigAlgorithm::Sha256, b"old", &query(K8S, "AXFR")), "transfer", "`ci` (BADSIG)"),
         (signed("ci", &query(K8S, "SOA"), NOW_S + 900), "query", "900 s ahead of"),
     ] {
-        assert!(matches!(desk.reply(&packet).0, Reply::Done(..)), "{cause}: it needs no slow path");
+        assert!(matches!(desk.reply(&packet).0, ReplyAction::Send(..)), "{cause}: it needs no slow path");
         let (lines, start) = (lines(&failures), format!("{request} from {} rejected", desk.peer));
         assert!(
             lines.len() == 1 && lines[0].starts_with(&start) && lines[0].contains(cause),

@@ -10,8 +10,8 @@ use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::health::probe_details::ProbeDetail;
 use steerdns::health::quality::{PathQuality, PathQualityByFamily, ReportedLoad};
 use steerdns::insight::explain::{Beside, explain};
-use steerdns::serving::bending::{Bending, Measured};
-use steerdns::serving::publisher::Event;
+use steerdns::serving::publisher::PublisherEvent;
+use steerdns::serving::rerank::{RerankMeasurements, Reranker};
 use steerdns::steering::balance::output::ClusterBalance;
 
 const CLUSTERS: &str = r#"
@@ -79,14 +79,14 @@ fn files_of(clusters: &str, policy: &str, more: &str) -> Files {
 }
 
 /// One step of penalties and balance, a second later.
-fn step(world: &mut World, bending: &mut Bending, measured: &Measured) {
+fn step(world: &mut World, bending: &mut Reranker, measured: &RerankMeasurements) {
     world.after(Duration::from_secs(1));
-    let bends = bending.step(&world.snapshot, measured, world.now);
+    let bends = bending.rerank_lists(&world.snapshot, measured, world.now);
     let plan = Arc::clone(&world.snapshot.plan);
-    world.handle(Event::Bent(plan, Arc::new(bends)));
+    world.handle(PublisherEvent::Reranked(plan, Arc::new(bends)));
 }
 
-fn steps(world: &mut World, bending: &mut Bending, measured: &Measured, seconds: u32) {
+fn steps(world: &mut World, bending: &mut Reranker, measured: &RerankMeasurements, seconds: u32) {
     for _ in 0..seconds {
         step(world, bending, measured);
     }
@@ -99,10 +99,10 @@ fn counts(world: &World, first: u8) -> BTreeMap<String, u32> {
     for network in 0..4096u32 {
         let address = IpAddr::V4(Ipv4Addr::from(u32::from(first) << 24 | network << 16));
         let subnet = ClientSubnet::new(address, 24).unwrap();
-        let client = world.snapshot.plan.client(&route, Some(&subnet), address);
-        let placed = world.snapshot.plan.place(&route, &client);
-        assert_eq!(placed.scope, 16, "scopes never move");
-        let choice = world.snapshot.choose(&route, &placed).unwrap();
+        let client = world.snapshot.plan.identify_client(&route, Some(&subnet), address);
+        let placed = world.snapshot.plan.map_client(&route, &client);
+        assert_eq!(placed.scope_len, 16, "scopes never move");
+        let choice = world.snapshot.choose_cluster(&route, &placed).unwrap();
         let key = world.snapshot.plan.inventory.cluster(choice.cluster).key.to_string();
         *counts.entry(key).or_default() += 1;
     }
@@ -126,10 +126,10 @@ fn way(rise_ms: f32) -> PathQuality {
 }
 
 /// The IPv4 paths to sin, jkt, bkk and fra, this much worse than usual, in ms.
-fn ways(rises: [f32; 4]) -> Measured {
-    Measured {
-        apart: Vec::new(),
-        ways: rises.map(|rise_ms| [Some(way(rise_ms)), None]).into(),
+fn ways(rises: [f32; 4]) -> RerankMeasurements {
+    RerankMeasurements {
+        regional_paths: Vec::new(),
+        paths: rises.map(|rise_ms| [Some(way(rise_ms)), None]).into(),
         loads: Vec::new(),
     }
 }
@@ -145,14 +145,16 @@ fn load(world: &World, cluster: &str, used: f64) -> ReportedLoad {
 
 /// The balance's result for a cluster.
 fn share(world: &World, key: &str) -> ClusterBalance {
-    world.snapshot.bends.cluster_balances[usize::from(world.snapshot.plan.inventory.find_id(key).unwrap().0)]
+    world.snapshot.rank_adjustments.cluster_balances
+        [usize::from(world.snapshot.plan.inventory.find_id(key).unwrap().0)]
 }
 
 /// All clusters report this load once a second.
-fn told_steps(world: &mut World, bending: &mut Bending, used: [f64; 4], seconds: u32) {
+fn told_steps(world: &mut World, bending: &mut Reranker, used: [f64; 4], seconds: u32) {
     for _ in 0..seconds {
         let loads = ["sin", "jkt", "bkk", "fra"].iter().zip(used).map(|(key, used)| load(world, key, used));
-        let measured = Measured { apart: Vec::new(), ways: Vec::new(), loads: loads.collect() };
+        let measured =
+            RerankMeasurements { regional_paths: Vec::new(), paths: Vec::new(), loads: loads.collect() };
         step(world, bending, &measured);
     }
 }
@@ -160,7 +162,7 @@ fn told_steps(world: &mut World, bending: &mut Bending, used: [f64; 4], seconds:
 #[test]
 fn a_cluster_whose_way_is_worse_than_usual_falls_behind_a_slightly_farther_one_and_comes_back() {
     let mut world = world("quality = { tolerate_ms = 10 }\n", "[balance]\nenabled = false\n");
-    let mut bending = Bending::default();
+    let mut bending = Reranker::default();
     let calm = ways([0.0; 4]);
     steps(&mut world, &mut bending, &calm, 2);
     assert_eq!(counts(&world, 64), all("jkt"));
@@ -180,20 +182,20 @@ fn a_cluster_whose_way_is_worse_than_usual_falls_behind_a_slightly_farther_one_a
 #[test]
 fn without_quality_in_the_policy_no_way_is_held_against_anybody() {
     let mut world = world("", "[balance]\nenabled = false\n");
-    steps(&mut world, &mut Bending::default(), &ways([0.0, 500.0, 0.0, 0.0]), 60);
+    steps(&mut world, &mut Reranker::default(), &ways([0.0, 500.0, 0.0, 0.0]), 60);
     assert_eq!(counts(&world, 64), all("jkt"));
-    assert_eq!(*world.snapshot.bends, Default::default());
+    assert_eq!(*world.snapshot.rank_adjustments, Default::default());
 }
 
 #[test]
 fn explain_tells_what_is_held_against_a_cluster() {
     let mut world = world("quality = {}\n", "[balance]\nenabled = false\n");
-    steps(&mut world, &mut Bending::default(), &ways([0.0, 60.0, 0.0, 0.0]), 31);
+    steps(&mut world, &mut Reranker::default(), &ways([0.0, 60.0, 0.0, 0.0]), 31);
     let route = world.snapshot.plan.routes[0];
     let subnet = ClientSubnet::new("65.1.0.0".parse().unwrap(), 16).unwrap();
     let peer = "192.0.2.53".parse().unwrap();
     let measured = ways([-0.08, 60.0, -0.08, -0.08]);
-    let beside = Beside { ways: &measured.ways, ..Beside::default() };
+    let beside = Beside { ways: &measured.paths, ..Beside::default() };
     let told = explain(&world.snapshot, &route, Some(&subnet), peer, world.now, &beside);
     assert_eq!(told.list[0].cluster, "sin");
     let jkt = told.list.iter().find(|listed| listed.cluster == "jkt").unwrap();
@@ -216,12 +218,12 @@ fn explain_tells_what_is_held_against_a_cluster() {
 fn a_way_of_one_family_moves_clients_of_that_family_alone() {
     let mut world = world("quality = {}\n", "[balance]\nenabled = false\n");
     let none: PathQualityByFamily = [None, None];
-    let v6_alone = Measured {
-        apart: Vec::new(),
-        ways: vec![none, [None, Some(way(60.0))], none, none],
+    let v6_alone = RerankMeasurements {
+        regional_paths: Vec::new(),
+        paths: vec![none, [None, Some(way(60.0))], none, none],
         loads: Vec::new(),
     };
-    steps(&mut world, &mut Bending::default(), &v6_alone, 60);
+    steps(&mut world, &mut Reranker::default(), &v6_alone, 60);
     assert_eq!(counts(&world, 64), all("jkt"));
 }
 
@@ -230,28 +232,28 @@ fn while_the_server_doubts_its_own_network_what_is_held_against_ways_stays() {
     let mut files = files("quality = {}\n", "[balance]\nenabled = false\n");
     files.append("steerdns.toml", "[health]\ncanaries = [\"203.0.113.1:53\", \"203.0.113.2:53\"]\n");
     let mut world = start(&files);
-    let mut bending = Bending::default();
+    let mut bending = Reranker::default();
     world.canaries(true);
     steps(&mut world, &mut bending, &ways([0.0, 60.0, 0.0, 0.0]), 31);
     for target in world.targets("all", None) {
         world.down(&target);
     }
     world.canaries(false);
-    assert!(world.snapshot.doubting.is_some());
+    assert!(world.snapshot.isolated_since.is_some());
     // An hour of self-doubt without any measure, and then measures that would penalize Singapore.
     for _ in 0..60 {
         world.canaries(false);
-        steps(&mut world, &mut bending, &Measured::default(), 60);
+        steps(&mut world, &mut bending, &RerankMeasurements::default(), 60);
     }
     steps(&mut world, &mut bending, &ways([500.0, 0.0, 0.0, 0.0]), 60);
-    assert_eq!(world.snapshot.bends.penalties, [[0.0, 50.0, 0.0, 0.0]]);
+    assert_eq!(world.snapshot.rank_adjustments.penalties, [[0.0, 50.0, 0.0, 0.0]]);
 }
 
 #[test]
 fn a_dead_regions_clients_are_divided_so_that_no_neighbour_is_overrun() {
     // Each cluster is at 60 of 100: neither Singapore nor Bangkok alone can take Jakarta's clients.
     let mut world = world("", "");
-    let mut bending = Bending::default();
+    let mut bending = Reranker::default();
     told_steps(&mut world, &mut bending, [0.6; 4], 90);
     for target in world.targets("jkt", None) {
         world.down(&target);
@@ -261,7 +263,7 @@ fn a_dead_regions_clients_are_divided_so_that_no_neighbour_is_overrun() {
     told_steps(&mut world, &mut bending, [0.6; 4], 2);
     let divided = counts(&world, 64);
     assert!(divided.len() > 1 && !divided.contains_key("jkt"), "{divided:?}");
-    let shares = &world.snapshot.bends.cluster_balances;
+    let shares = &world.snapshot.rank_adjustments.cluster_balances;
     let fullest = |key: &str| {
         let at = usize::from(world.snapshot.plan.inventory.find_id(key).unwrap().0);
         shares[at].assigned / shares[at].capacity
@@ -274,10 +276,10 @@ fn a_dead_regions_clients_are_divided_so_that_no_neighbour_is_overrun() {
 #[test]
 fn a_cluster_that_says_it_is_full_sheds_some_of_its_clients_and_takes_them_back() {
     let mut world = world("", "");
-    let mut bending = Bending::default();
-    let told = |world: &World, used: f64| Measured {
-        apart: Vec::new(),
-        ways: Vec::new(),
+    let mut bending = Reranker::default();
+    let told = |world: &World, used: f64| RerankMeasurements {
+        regional_paths: Vec::new(),
+        paths: Vec::new(),
         loads: ["sin", "jkt", "bkk", "fra"]
             .map(|key| load(world, key, if key == "sin" { used } else { 0.3 }))
             .into(),
@@ -306,8 +308,8 @@ fn a_cluster_that_says_it_is_full_sheds_some_of_its_clients_and_takes_them_back(
 #[test]
 fn nobody_moves_because_a_file_was_read() {
     let mut world = world("", "");
-    let mut bending = Bending::default();
-    let none = Measured { apart: Vec::new(), ways: Vec::new(), loads: Vec::new() };
+    let mut bending = Reranker::default();
+    let none = RerankMeasurements { regional_paths: Vec::new(), paths: Vec::new(), loads: Vec::new() };
     steps(&mut world, &mut bending, &none, 3);
     for target in world.targets("jkt", None) {
         world.down(&target);
@@ -315,7 +317,7 @@ fn nobody_moves_because_a_file_was_read() {
     steps(&mut world, &mut bending, &none, 120);
     let before = counts(&world, 64);
     let again = self::world("", "");
-    world.handle(Event::Loaded(Arc::clone(&again.snapshot.plan)));
+    world.handle(PublisherEvent::PlanLoaded(Arc::clone(&again.snapshot.plan)));
     assert_eq!(counts(&world, 64), before, "with the reload itself");
     steps(&mut world, &mut bending, &none, 3);
     assert_eq!(counts(&world, 64), before, "and behind it");
@@ -331,11 +333,11 @@ fn five_continents() -> World {
 #[test]
 fn ipv6_that_nobody_uses_is_nobodys_load() {
     let mut world = five_continents();
-    let mut bending = Bending::default();
+    let mut bending = Reranker::default();
     let plan = Arc::clone(&world.snapshot.plan);
-    let none = Measured { apart: Vec::new(), ways: Vec::new(), loads: Vec::new() };
+    let none = RerankMeasurements { regional_paths: Vec::new(), paths: Vec::new(), loads: Vec::new() };
     steps(&mut world, &mut bending, &none, 2);
-    let shares = &world.snapshot.bends.cluster_balances;
+    let shares = &world.snapshot.rank_adjustments.cluster_balances;
     let capacity: f64 = shares.iter().map(|share| share.capacity).sum();
     let demand: f64 = shares.iter().map(|share| share.home_demand).sum();
     assert!((demand - 0.6 * capacity).abs() < 0.001 * capacity, "{demand} of {capacity}");
@@ -348,9 +350,9 @@ fn ipv6_that_nobody_uses_is_nobodys_load() {
     steps(&mut world, &mut bending, &none, 2);
     let sin = usize::from(plan.inventory.find_id("sin").unwrap().0);
     assert!(
-        world.snapshot.bends.cluster_balances[sin].taken_slots > 0,
+        world.snapshot.rank_adjustments.cluster_balances[sin].taken_slots > 0,
         "{:?}",
-        world.snapshot.bends.cluster_balances[sin]
+        world.snapshot.rank_adjustments.cluster_balances[sin]
     );
 }
 
@@ -360,7 +362,7 @@ fn what_the_dead_last_said_of_their_load_is_not_held_against_them_nor_blinds_to_
     let clusters =
         CLUSTERS.replace("node.jkt-1 = [\"192.0.2.21\"]\n", &format!("node.jkt-1 = [\"192.0.2.21\"]\n{two}"));
     let mut world = world_of(&clusters, "", "");
-    let mut bending = Bending::default();
+    let mut bending = Reranker::default();
     let said = |world: &World, second: f64| {
         let mut loads: Vec<ReportedLoad> =
             ["sin", "jkt", "bkk", "fra"].map(|key| load(world, key, 0.5)).into();
@@ -368,7 +370,8 @@ fn what_the_dead_last_said_of_their_load_is_not_held_against_them_nor_blinds_to_
         loads
     };
     for _ in 0..90 {
-        let measured = Measured { apart: Vec::new(), ways: Vec::new(), loads: said(&world, 0.5) };
+        let measured =
+            RerankMeasurements { regional_paths: Vec::new(), paths: Vec::new(), loads: said(&world, 0.5) };
         step(&mut world, &mut bending, &measured);
     }
     let before = share(&world, "jkt");
@@ -385,7 +388,11 @@ fn what_the_dead_last_said_of_their_load_is_not_held_against_them_nor_blinds_to_
             reported_at: if second < 20 { world.now } else { last.reported_at },
             ..last.clone()
         });
-        step(&mut world, &mut bending, &Measured { apart: Vec::new(), ways: Vec::new(), loads });
+        step(
+            &mut world,
+            &mut bending,
+            &RerankMeasurements { regional_paths: Vec::new(), paths: Vec::new(), loads },
+        );
     }
     let after = share(&world, "jkt");
     assert_eq!(after.capacity, 50.0);
@@ -395,7 +402,8 @@ fn what_the_dead_last_said_of_their_load_is_not_held_against_them_nor_blinds_to_
         world.up(&target);
     }
     for _ in 0..90 {
-        let measured = Measured { apart: Vec::new(), ways: Vec::new(), loads: said(&world, 1e9) };
+        let measured =
+            RerankMeasurements { regional_paths: Vec::new(), paths: Vec::new(), loads: said(&world, 1e9) };
         step(&mut world, &mut bending, &measured);
     }
     let nonsense = share(&world, "jkt");
@@ -407,7 +415,7 @@ fn a_dead_cluster_is_no_evidence_that_nobody_asks_in_whatever_unit_capacities_ar
     for unit in ["100", "1"] {
         let clusters = CLUSTERS.replace("capacity = 100", &format!("capacity = {unit}"));
         let mut world = world_of(&clusters, "", "");
-        let mut bending = Bending::default();
+        let mut bending = Reranker::default();
         told_steps(&mut world, &mut bending, [0.6; 4], 90);
         let before = share(&world, "jkt");
         for target in world.targets("jkt", None) {
@@ -415,7 +423,8 @@ fn a_dead_cluster_is_no_evidence_that_nobody_asks_in_whatever_unit_capacities_ar
         }
         // Its last report counts as fresh for a while.
         told_steps(&mut world, &mut bending, [0.6, 0.0, 0.6, 0.6], 25);
-        let lists: f64 = world.snapshot.bends.cluster_balances.iter().map(|share| share.assigned).sum();
+        let lists: f64 =
+            world.snapshot.rank_adjustments.cluster_balances.iter().map(|share| share.assigned).sum();
         let all = before.capacity * 4.0 * 0.6;
         assert!(lists > 0.93 * all, "capacity {unit}: {lists} of {all}");
         assert!(share(&world, "jkt").capacity < before.capacity / 100.0, "capacity {unit}");
@@ -429,8 +438,8 @@ fn a_half_dead_node_and_one_that_drains_count_for_what_is_left() {
     files.append("zones/x.test.toml", "ipv6 = \"far\"\n");
     let mut world = World::start(&files).unwrap();
     world.all_up();
-    let mut bending = Bending::default();
-    let none = Measured { apart: Vec::new(), ways: Vec::new(), loads: Vec::new() };
+    let mut bending = Reranker::default();
+    let none = RerankMeasurements { regional_paths: Vec::new(), paths: Vec::new(), loads: Vec::new() };
     steps(&mut world, &mut bending, &none, 1);
     assert_eq!(share(&world, "jkt").capacity, 100.0);
     for target in world.targets("jkt/jkt-1/192.0.2.21", None) {
@@ -448,8 +457,8 @@ fn a_half_dead_node_and_one_that_drains_count_for_what_is_left() {
 fn what_starts_slowly_carries_no_more_than_it_has_slots() {
     let clusters = CLUSTERS.replace("node.jkt-1 =", "ramp = \"640s\"\nnode.jkt-1 =");
     let mut world = world_of(&clusters, "", "");
-    let mut bending = Bending::default();
-    let none = Measured { apart: Vec::new(), ways: Vec::new(), loads: Vec::new() };
+    let mut bending = Reranker::default();
+    let none = RerankMeasurements { regional_paths: Vec::new(), paths: Vec::new(), loads: Vec::new() };
     for target in world.targets("jkt", None) {
         world.down(&target);
         world.after(Duration::from_secs(1));
@@ -462,36 +471,37 @@ fn what_starts_slowly_carries_no_more_than_it_has_slots() {
 
 #[test]
 fn two_that_began_at_different_times_assume_the_same() {
-    let none = Measured { apart: Vec::new(), ways: Vec::new(), loads: Vec::new() };
-    let (mut world, mut late) = (world("", ""), Bending::default());
+    let none = RerankMeasurements { regional_paths: Vec::new(), paths: Vec::new(), loads: Vec::new() };
+    let (mut world, mut late) = (world("", ""), Reranker::default());
     for target in world.targets("jkt", None) {
         world.down(&target);
     }
-    let mut early = Bending::default();
+    let mut early = Reranker::default();
     steps(&mut world, &mut early, &none, 2);
     for target in world.targets("jkt", None) {
         world.up(&target);
     }
     steps(&mut world, &mut early, &none, 300);
-    let by_early = world.snapshot.bends.cluster_balances.clone();
+    let by_early = world.snapshot.rank_adjustments.cluster_balances.clone();
     steps(&mut world, &mut late, &none, 2);
     let demands =
         |shares: &[ClusterBalance]| shares.iter().map(|share| share.home_demand).collect::<Vec<_>>();
-    assert_eq!(demands(&by_early), demands(&world.snapshot.bends.cluster_balances));
+    assert_eq!(demands(&by_early), demands(&world.snapshot.rank_adjustments.cluster_balances));
 }
 
 #[test]
 fn clusters_that_no_service_uses_carry_nobody() {
     let more = "[cluster.lab]\nplace = [48.0, 11.0]\ncheck = \"edge\"\ncapacity = 1000\nnode.lab-1 = [\"192.0.2.91\"]\n";
     let mut world = world("clusters = [\"sin\", \"jkt\", \"bkk\", \"fra\"]\n", more);
-    let none = Measured { apart: Vec::new(), ways: Vec::new(), loads: Vec::new() };
-    steps(&mut world, &mut Bending::default(), &none, 2);
-    let demand: f64 = world.snapshot.bends.cluster_balances.iter().map(|share| share.home_demand).sum();
+    let none = RerankMeasurements { regional_paths: Vec::new(), paths: Vec::new(), loads: Vec::new() };
+    steps(&mut world, &mut Reranker::default(), &none, 2);
+    let demand: f64 =
+        world.snapshot.rank_adjustments.cluster_balances.iter().map(|share| share.home_demand).sum();
     assert!((demand - 240.0).abs() < 0.1, "{demand}");
 }
 
 /// The paths to all clusters, with Jakarta's `rise_ms` worse than usual.
-fn bad_way(rise_ms: f32) -> Measured {
+fn bad_way(rise_ms: f32) -> RerankMeasurements {
     ways([0.0, rise_ms, 0.0, 0.0])
 }
 
@@ -499,9 +509,9 @@ fn bad_way(rise_ms: f32) -> Measured {
 fn whoever_leaves_for_a_better_way_fills_nobody() {
     // Jakarta's 60 would all go to Singapore, which is at 60 of 100: 20 find room there, and 20 in Bangkok.
     let mut world = world("quality = {}\n", "");
-    let mut bending = Bending::default();
+    let mut bending = Reranker::default();
     told_steps(&mut world, &mut bending, [0.6; 4], 3);
-    let before = world.snapshot.bends.cluster_balances.clone();
+    let before = world.snapshot.rank_adjustments.cluster_balances.clone();
     steps(&mut world, &mut bending, &bad_way(90.0), 120);
     let by_cluster = counts(&world, 64);
     assert!(by_cluster["sin"] > 500 && by_cluster["bkk"] > 500 && by_cluster["jkt"] > 500, "{by_cluster:?}");
@@ -513,7 +523,7 @@ fn whoever_leaves_for_a_better_way_fills_nobody() {
             "strangers are nobody's own: {key} {share:?}"
         );
     }
-    assert_eq!(world.snapshot.bends.shortage, 0.0);
+    assert_eq!(world.snapshot.rank_adjustments.shortage, 0.0);
     assert_eq!(
         (counts(&world, 16), counts(&world, 128)),
         (all("sin"), all("bkk")),
@@ -528,7 +538,7 @@ fn whoever_leaves_for_a_better_way_fills_nobody() {
 fn while_no_cluster_says_how_full_it_is_everybody_gets_the_nearest_that_is_up() {
     // With and without the balance, through the same worse path and the same death.
     let mut lives = ["", "[balance]\nenabled = false\n"].map(|balance| {
-        let (mut world, mut bending) = (world("quality = {}\n", balance), Bending::default());
+        let (mut world, mut bending) = (world("quality = {}\n", balance), Reranker::default());
         let mut seen = Vec::new();
         for (rise_ms, sin_is_up) in [(0.0, true), (90.0, true), (90.0, false), (90.0, true)] {
             for target in world.targets("sin", None) {
@@ -536,7 +546,7 @@ fn while_no_cluster_says_how_full_it_is_everybody_gets_the_nearest_that_is_up() 
             }
             steps(&mut world, &mut bending, &bad_way(rise_ms), 120);
             seen.push([16, 64, 128, 192].map(|first| counts(&world, first)));
-            assert_eq!(world.snapshot.bends.shortage, 0.0, "a shortage that nobody reported");
+            assert_eq!(world.snapshot.rank_adjustments.shortage, 0.0, "a shortage that nobody reported");
         }
         seen
     });
@@ -548,9 +558,9 @@ fn while_no_cluster_says_how_full_it_is_everybody_gets_the_nearest_that_is_up() 
 #[test]
 fn a_penalty_sends_nobody_home_to_a_full_cluster() {
     let mut world = world("quality = {}\n", "");
-    let mut bending = Bending::default();
-    let told = |world: &World, rises: [f32; 4], used: f64| Measured {
-        apart: Vec::new(),
+    let mut bending = Reranker::default();
+    let told = |world: &World, rises: [f32; 4], used: f64| RerankMeasurements {
+        regional_paths: Vec::new(),
         loads: ["sin", "jkt", "bkk", "fra"]
             .map(|key| load(world, key, if key == "sin" { used } else { 0.3 }))
             .into(),
@@ -567,7 +577,7 @@ fn a_penalty_sends_nobody_home_to_a_full_cluster() {
         let measured = told(&world, [0.0, 40.0, 0.0, 0.0], 1.1);
         step(&mut world, &mut bending, &measured);
     }
-    assert!(world.snapshot.bends.penalties.iter().flatten().any(|ms| *ms > 0.0));
+    assert!(world.snapshot.rank_adjustments.penalties.iter().flatten().any(|ms| *ms > 0.0));
     let after = counts(&world, 16);
     assert!(after["sin"] <= before["sin"], "{before:?} {after:?}");
 }
@@ -575,9 +585,9 @@ fn a_penalty_sends_nobody_home_to_a_full_cluster() {
 #[test]
 fn an_edited_file_moves_nobody_and_forgets_nothing() {
     let mut world = world("quality = {}\n", "");
-    let mut bending = Bending::default();
-    let told = |world: &World, key: &str| Measured {
-        apart: Vec::new(),
+    let mut bending = Reranker::default();
+    let told = |world: &World, key: &str| RerankMeasurements {
+        regional_paths: Vec::new(),
         loads: world
             .snapshot
             .plan
@@ -586,7 +596,7 @@ fn an_edited_file_moves_nobody_and_forgets_nothing() {
             .iter()
             .map(|cluster| load(world, &cluster.key, if *cluster.key == *key { 1.1 } else { 0.3 }))
             .collect(),
-        ways: Vec::new(),
+        paths: Vec::new(),
     };
     for _ in 0..240 {
         let measured = told(&world, "sin");
@@ -625,13 +635,13 @@ fn an_edited_file_moves_nobody_and_forgets_nothing() {
 #[test]
 fn what_is_held_against_a_cluster_outlives_a_reload() {
     let mut world = world("quality = {}\n", "[balance]\nenabled = false\n");
-    let mut bending = Bending::default();
+    let mut bending = Reranker::default();
     steps(&mut world, &mut bending, &bad_way(60.0), 31);
     assert_eq!(counts(&world, 64), all("sin"));
     let mut files = files_of(CLUSTERS, "quality = {}\n", "[balance]\nenabled = false\n");
     files.append("zones/x.test.toml", "[service.a]\npolicy = \"near\"\nanswers = 1\n");
     world.reload(&files).unwrap();
-    let penalty = |world: &World| world.snapshot.bends.penalties[0][1];
+    let penalty = |world: &World| world.snapshot.rank_adjustments.penalties[0][1];
     assert_eq!((counts(&world, 64), penalty(&world)), (all("sin"), 50.0));
     steps(&mut world, &mut bending, &bad_way(0.0), 1);
     assert_eq!(penalty(&world), 50.0, "it is held as long as it would have been");

@@ -7,8 +7,8 @@ use crate::support::world::{Files, World};
 use serde_json::{Value, json};
 use steerdns::health::probe_details::ProbeDetail;
 use steerdns::server::stats::Stats;
-use steerdns::serving::publisher::Event;
-use steerdns::serving::publisher::news::CertificateNews;
+use steerdns::serving::publisher::PublisherEvent;
+use steerdns::serving::publisher::changes::CertificateExpiryEvent;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -40,10 +40,10 @@ fn world() -> World {
 }
 
 /// Supplies a certificate that is valid for `left`, and returns the resulting events.
-fn shown(world: &mut World, left: Duration) -> Vec<CertificateNews> {
+fn shown(world: &mut World, left: Duration) -> Vec<CertificateExpiryEvent> {
     world.news.clear();
     let aim = world.targets("fra", None)[0].spec.clone();
-    world.handle(Event::Noted(aim, ProbeDetail::Certificate { remaining: left }));
+    world.handle(PublisherEvent::ProbeDetail(aim, ProbeDetail::Certificate { remaining: left }));
     world.news.iter().flat_map(|news| news.certificates.clone()).collect()
 }
 
@@ -75,7 +75,8 @@ fn its_end_is_told_when_it_comes_near_and_its_renewal_when_it_is_there() {
 
     world.after(DAY + DAY / 2);
     let aim = world.targets("fra", None)[0].spec.clone();
-    let near = CertificateNews { aim: Arc::clone(&aim), left: DAY * 9 + DAY / 2, renewed: false };
+    let near =
+        CertificateExpiryEvent { spec: Arc::clone(&aim), remaining: DAY * 9 + DAY / 2, renewed: false };
     assert_eq!(shown(&mut world, DAY * 9 + DAY / 2), [near]);
     assert_eq!(seen(&world), (json!(9), json!(true), metric(9 * 86_400 + 43_200)));
     assert_eq!(shown(&mut world, DAY * 9 + DAY / 2), [], "once");
@@ -84,7 +85,7 @@ fn its_end_is_told_when_it_comes_near_and_its_renewal_when_it_is_there() {
     assert_eq!(shown(&mut world, DAY * 8 + DAY / 2), [], "once");
     assert_eq!(seen(&world).0, json!(8), "what is left goes on shrinking");
 
-    let renewed = CertificateNews { aim, left: DAY * 90, renewed: true };
+    let renewed = CertificateExpiryEvent { spec: aim, remaining: DAY * 90, renewed: true };
     assert_eq!(shown(&mut world, DAY * 90), [renewed]);
     assert_eq!(seen(&world), (json!(90), json!(false), metric(90 * 86_400)));
 }
@@ -106,6 +107,6 @@ fn a_verdict_is_none_of_its_business() {
     world.up(&target);
     world.news.clear();
     shown(&mut world, Duration::ZERO);
-    assert!(world.news.iter().all(|news| news.turned.is_empty()));
+    assert!(world.news.iter().all(|news| news.verdicts.is_empty()));
     assert_eq!(seen(&world).1, json!(true));
 }

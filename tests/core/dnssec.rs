@@ -14,8 +14,8 @@ use steerdns::dns::wire::name::{Name, decompress_name};
 use steerdns::dns::zone::denial::DenialMethod;
 use steerdns::dns::zone::record::{Record, rtype};
 use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{Now, Reply, Transport, Worker};
-use steerdns::serving::export::first;
+use steerdns::serving::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
+use steerdns::serving::export::build_first_version;
 use steerdns::serving::plan::Plan;
 use steerdns::serving::snapshot::Snapshot;
 
@@ -33,14 +33,14 @@ fn signed(dnssec: &str) -> (Snapshot, Vec<PublicKey>) {
 }
 
 fn signed_of(plan: Plan) -> (Snapshot, Vec<PublicKey>) {
-    let policy = plan.served[0].dnssec.clone().unwrap();
+    let policy = plan.served_zones[0].dnssec.clone().unwrap();
     let roles = if policy.has_separate_zsk { &[KSK, ZSK][..] } else { &[KSK] };
     let held = roles.iter().map(|flags| ZoneKey {
         key: Arc::new(DnssecKey::generate(policy.algorithm, *flags, &[]).unwrap()),
         times: KeyTiming::default(),
     });
     let held: Vec<ZoneKey> = held.collect();
-    let signer = ZoneSigner::new(&plan.served[0].origin, &held, &policy, BEGUN).unwrap();
+    let signer = ZoneSigner::new(&plan.served_zones[0].origin, &held, &policy, BEGUN).unwrap();
     let signing = SigningState { zones: vec![Some(Arc::new(signer))], ..SigningState::default() };
     let keys = held.iter().map(|held| held.key.public_key().clone()).collect();
     (Snapshot { signing: Arc::new(signing), ..Snapshot::all_up(Arc::new(plan)) }, keys)
@@ -59,10 +59,11 @@ fn ask(
 ) -> Result<Vec<u8>, Vec<u8>> {
     let (query, mut buf) = (question.octets(), vec![0; 65_535]);
     buf[..query.len()].copy_from_slice(&query);
-    let (now, peer) = (Now { instant: Instant::now(), unix_s }, IpAddr::from([192, 0, 2, 53]));
+    let (now, peer) =
+        (QueryTime { instant: Instant::now(), unix_secs: unix_s }, IpAddr::from([192, 0, 2, 53]));
     match respond(snapshot, worker, now, &mut buf, query.len(), peer, question.transport) {
-        Reply::Done(len, _) => Ok(buf[..len].to_vec()),
-        Reply::Later(ask) => Err(ask.query.into()),
+        ReplyAction::Send(len, _) => Ok(buf[..len].to_vec()),
+        ReplyAction::Defer(ask) => Err(ask.query.into()),
         reply => panic!("{reply:?}"),
     }
 }
@@ -347,21 +348,22 @@ fn a_secondary_that_is_up_to_date_gets_the_soa_record_alone() {
     let mut files = files("sign = true");
     files.append("steerdns.toml", "[transfer]\nallow = [\"192.0.2.0/24\"]\n");
     let (snapshot, _) = signed_of(files.load().unwrap().plan);
-    let edition = first(&snapshot, &snapshot, 0, None, Instant::now(), BEGUN).unwrap();
+    let edition = build_first_version(&snapshot, &snapshot, 0, None, Instant::now(), BEGUN).unwrap();
     // SOA records have their serials 20 octets before their end; IXFR has the secondary's in the authority section.
     let soa =
         [&[0xc0, 12, 0, 6, 0, 1, 0, 0, 0, 0, 0, 22, 0, 0][..], &edition.serial().to_be_bytes(), &[0; 16]]
             .concat();
-    let snapshot = Snapshot { editions: vec![Some(Arc::new(edition))], ..snapshot };
+    let snapshot = Snapshot { zone_versions: vec![Some(Arc::new(edition))], ..snapshot };
     let mut query = question("", "IXFR").octets();
     query[9] = 1;
     let opt = query.len() - 11;
     query.splice(opt..opt, soa);
     let mut buf = vec![0; 65_535];
     buf[..query.len()].copy_from_slice(&query);
-    let (now, peer) = (Now { instant: Instant::now(), unix_s: BEGUN }, IpAddr::from([192, 0, 2, 53]));
+    let (now, peer) =
+        (QueryTime { instant: Instant::now(), unix_secs: BEGUN }, IpAddr::from([192, 0, 2, 53]));
     let reply = respond(&snapshot, &mut lane(), now, &mut buf, query.len(), peer, Transport::Udp);
-    let Reply::Done(len, _) = reply else { panic!("{reply:?}") };
+    let ReplyAction::Send(len, _) = reply else { panic!("{reply:?}") };
     let types: Vec<u16> = records(&buf[..len]).iter().map(|record| record.rtype).collect();
     assert_eq!((buf[3] & 15, types), (0, vec![rtype::SOA]));
 }

@@ -14,13 +14,13 @@ use steerdns::health::target::ProbeTarget;
 use steerdns::places::cluster::Node;
 use steerdns::places::geo::location_table::{LocationRange, LocationTable};
 use steerdns::serving::answer::worker::{Transport, Worker};
-use steerdns::serving::bending::{Bending, Measured};
-use steerdns::serving::impact::clients::{left, watched};
-use steerdns::serving::impact::result::{Affected, Impact};
-use steerdns::serving::impact::stage::{Demand, Stage};
+use steerdns::serving::impact::baseline::{DemandModel, ImpactBaseline};
+use steerdns::serving::impact::clients::{find_routes_losing_answers, select_monitored_queries};
+use steerdns::serving::impact::report::{ImpactReport, ServiceImpact};
 use steerdns::serving::plan::Plan;
 use steerdns::serving::publisher::Publisher;
-use steerdns::serving::publisher::rest::{at_rest, known};
+use steerdns::serving::publisher::simulate_balance::{describe_load_reporting, simulate_rebalance};
+use steerdns::serving::rerank::{RerankMeasurements, Reranker};
 use steerdns::serving::snapshot::Snapshot;
 
 /// A geofeed with a quarter of the addresses in Singapore and the rest in Germany, for both families.
@@ -67,24 +67,24 @@ fn selectors(words: &[&str]) -> Vec<NodeSelector> {
 }
 
 /// The impact if `kill` fails while `down` is already down.
-fn impact(plan: &Arc<Plan>, kill: &[&str], down: &[&str]) -> Impact {
+fn impact(plan: &Arc<Plan>, kill: &[&str], down: &[&str]) -> ImpactReport {
     let (now, kill, down) = (Instant::now(), selectors(kill), selectors(down));
     let means = |of: &[NodeSelector], target: &ProbeTarget| {
         of.iter().any(|of| of.matches_target(&plan.inventory, target))
     };
-    let mut publisher = Publisher::rehearsed(Arc::clone(plan), |target| means(&down, target), now);
+    let mut publisher = Publisher::new_simulated(Arc::clone(plan), |target| means(&down, target), now);
     let before = publisher.publish(now).0.unwrap();
-    let after = publisher.without(|target| means(&kill, target), now);
-    Stage::new(&before, &places(), &Demand::Space, 0.6).impact(&after, None)
+    let after = publisher.simulate_failure(|target| means(&kill, target), now);
+    ImpactBaseline::new(&before, &places(), &DemandModel::AddressSpace, 0.6).compute_impact(&after, None)
 }
 
 /// The world with all nodes up, and the same without the failed ones.
 fn worlds(plan: &Arc<Plan>, kill: &[&str]) -> (Snapshot, Snapshot) {
     let (now, kill) = (Instant::now(), selectors(kill));
-    let mut publisher = Publisher::rehearsed(Arc::clone(plan), |_| false, now);
+    let mut publisher = Publisher::new_simulated(Arc::clone(plan), |_| false, now);
     let before = publisher.publish(now).0.unwrap();
     let dead = |target: &ProbeTarget| kill.iter().any(|of| of.matches_target(&plan.inventory, target));
-    let after = publisher.without(dead, now);
+    let after = publisher.simulate_failure(dead, now);
     (before, after)
 }
 
@@ -92,11 +92,11 @@ fn near(a: f64, b: f64) {
     assert!((a - b).abs() < 1e-6, "{a} is not {b}");
 }
 
-fn full_after(impact: &Impact, cluster: &str) -> f64 {
+fn full_after(impact: &ImpactReport, cluster: &str) -> f64 {
     impact.clusters.iter().find(|of| of.cluster == cluster).unwrap().full_after.unwrap()
 }
 
-fn only(impact: &Impact) -> &Affected {
+fn only(impact: &ImpactReport) -> &ServiceImpact {
     assert_eq!(impact.services.len(), 1, "{impact:#?}");
     &impact.services[0]
 }
@@ -106,7 +106,7 @@ fn a_dead_cluster_s_quarter_of_the_world_goes_to_the_next_one() {
     let impact = impact(&small(CLUSTERS, SERVICES), &["sin"], &[]);
     let play = only(&impact);
     let [of] = &play.moves[..] else { panic!("{play:#?}") };
-    assert_eq!((of.from.as_deref(), of.to.as_deref(), of.gets), (Some("sin"), Some("fra"), "answered"));
+    assert_eq!((of.from.as_deref(), of.to.as_deref(), of.outcome), (Some("sin"), Some("fra"), "answered"));
     for share in [of.part.share, of.part.ipv4, of.part.ipv6, play.moved.share, impact.moved] {
         near(share, 0.25);
     }
@@ -114,7 +114,7 @@ fn a_dead_cluster_s_quarter_of_the_world_goes_to_the_next_one() {
     // Frankfurt had three quarters of the demand and was assumed to be 60 % full: with all of it, it is 80 % full.
     near(full_after(&impact, "fra"), 0.8);
     near(full_after(&impact, "sin"), 0.0);
-    assert_eq!(impact.over().count(), 0);
+    assert_eq!(impact.overloaded_clusters().count(), 0);
     // Singapore's clients are up to 10,000 km farther from Frankfurt (costs are averages over all clients of a list): 21 ms for each 1000
     // km.
     let (ms, km) = (of.added_ms.unwrap(), of.added_km.unwrap());
@@ -131,7 +131,7 @@ fn who_takes_over_with_half_the_capacity_is_twice_as_full() {
     assert_eq!(only(&impact).moves[0].to.as_deref(), Some("ams"));
     near(impact.moved, 0.75);
     near(full_after(&impact, "ams"), 1.2);
-    assert_eq!(impact.over().map(|of| of.cluster.as_str()).collect::<Vec<_>>(), ["ams"]);
+    assert_eq!(impact.overloaded_clusters().map(|of| of.cluster.as_str()).collect::<Vec<_>>(), ["ams"]);
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn a_node_less_moves_nobody_unless_its_cluster_needs_it() {
     near(nodes[1].1, 0.125);
     near(nodes[0].2, 0.0);
     near(nodes[1].2, 0.25);
-    near(thinned.busiest().unwrap().1, 2.0);
+    near(thinned.largest_node_increase().unwrap().1, 2.0);
 
     let needy = small(&CLUSTERS.replace("[cluster.sin.node]", "min_nodes = 2\n[cluster.sin.node]"), SERVICES);
     let short = impact(&needy, &["sin/sin-1"], &[]);
@@ -161,7 +161,7 @@ fn when_all_is_down_it_is_told_what_is_said_then() {
     {
         let impact = impact(&small(CLUSTERS, &(SERVICES.to_owned() + line)), &all, &[]);
         let play = only(&impact);
-        assert!(play.moves.iter().all(|of| of.gets == gets), "{play:#?}");
+        assert!(play.moves.iter().all(|of| of.outcome == gets), "{play:#?}");
         assert_eq!(play.all_down, said);
         near(play.unanswered.share, 1.0);
         near(impact.unanswered, 1.0);
@@ -177,7 +177,7 @@ fn on_top_of_what_is_down_only_what_is_new_counts() {
     let on_top = impact(&plan, &["fra"], &["ams"]);
     near(on_top.moved, 0.75);
     assert_eq!(only(&on_top).moves[0].to.as_deref(), Some("sin"));
-    assert!(impact(&plan, &["ams"], &["ams"]).is_none(), "it was down already");
+    assert!(impact(&plan, &["ams"], &["ams"]).is_empty(), "it was down already");
     let nothing = impact(&plan, &["ams"], &[]);
     assert!(nothing.services.iter().all(|of| of.moves.is_empty()), "nobody was there");
 }
@@ -213,19 +213,23 @@ fn with_the_counts_of_a_server_queries_are_weighed_beside_addresses() {
     let plan = small(CLUSTERS, SERVICES);
     let (before, after) = worlds(&plan, &["sin"]);
     let counts = BTreeMap::from([("sin".into(), 300), ("fra".into(), 100)]);
-    let impact = Stage::new(&before, &places(), &Demand::Answered(counts), 0.6).impact(&after, None);
+    let impact = ImpactBaseline::new(&before, &places(), &DemandModel::AnswerCounts(counts), 0.6)
+        .compute_impact(&after, None);
     let (play, queries) = (only(&impact), impact.queries.unwrap());
     near(impact.moved, 0.25);
     for share in [queries.moved, play.moved.queries.unwrap(), play.moves[0].part.queries.unwrap()] {
         near(share, 0.75);
     }
     near(queries.added_ms, 3.0 * impact.added_ms);
-    assert!(impact.text().contains("25.0 % of all clients (75.0 % of the queries) change the cluster"));
-    assert!(impact.text().contains("25.0 % (IPv4 25.0 %, IPv6 25.0 %; of the queries 75.0 %)"));
-    assert!(impact.markdown().contains("| 25.0 % | 75.0 % |"), "{}", impact.markdown());
+    assert!(
+        impact.format_text().contains("25.0 % of all clients (75.0 % of the queries) change the cluster")
+    );
+    assert!(impact.format_text().contains("25.0 % (IPv4 25.0 %, IPv6 25.0 %; of the queries 75.0 %)"));
+    assert!(impact.format_markdown().contains("| 25.0 % | 75.0 % |"), "{}", impact.format_markdown());
     let (_, after) = worlds(&plan, &["region:*"]);
-    let impact = Stage::new(&before, &places(), &Demand::Answered([("sin".into(), 1)].into()), 0.6);
-    let queries = impact.impact(&after, None).queries.unwrap();
+    let impact =
+        ImpactBaseline::new(&before, &places(), &DemandModel::AnswerCounts([("sin".into(), 1)].into()), 0.6);
+    let queries = impact.compute_impact(&after, None).queries.unwrap();
     assert_eq!((queries.moved, queries.unanswered), (0.0, 1.0));
 }
 
@@ -237,27 +241,27 @@ fn capacity_after_is_what_the_balance_comes_to() {
         let plan = small(clusters, SERVICES);
         let (before, after) = worlds(&plan, &["fra"]);
         let places = places();
-        let stage = Stage::new(&before, &places, &Demand::Space, 0.6);
+        let stage = ImpactBaseline::new(&before, &places, &DemandModel::AddressSpace, 0.6);
         let mut now = Instant::now();
-        let rest = at_rest(&stage, &before, &after, now).unwrap();
-        let impact = stage.impact(&after, Some(&rest));
+        let rest = simulate_rebalance(&stage, &before, &after, now).unwrap();
+        let impact = stage.compute_impact(&after, Some(&rest));
         let ams = impact.clusters.iter().find(|of| of.cluster == "ams").unwrap();
         near(ams.full_at_once.unwrap(), 1.2);
         // Without reports, nobody knows that Amsterdam is too full.
         assert_eq!(ams.full_after.unwrap() < 0.97, tells, "{ams:?}");
-        assert_eq!(impact.over().count(), usize::from(!tells));
-        assert!(known(&plan).unwrap().ends_with(if tells {
+        assert_eq!(impact.overloaded_clusters().count(), usize::from(!tells));
+        assert!(describe_load_reporting(&plan).unwrap().ends_with(if tells {
             "3 of 3 clusters tell theirs"
         } else {
             "nobody moves because of it"
         }));
 
-        let mut bending = Bending::default();
+        let mut bending = Reranker::default();
         let mut carried = Vec::new();
         for world in [&before, &after] {
             let mut snapshot = world.clone();
             for _ in 0..1200 {
-                carried = stage.carried(&snapshot);
+                carried = stage.cluster_loads(&snapshot);
                 let nodes = plan.inventory.clusters.iter().zip(&carried).filter(|_| tells);
                 let loads = nodes.flat_map(|(cluster, carried)| {
                     let used = carried / cluster.capacity.unwrap() as f64;
@@ -269,9 +273,12 @@ fn capacity_after_is_what_the_balance_comes_to() {
                     };
                     cluster.nodes.iter().map(load).collect::<Vec<_>>()
                 });
-                let measured =
-                    Measured { apart: Vec::new(), ways: vec![[None; 2]; 3], loads: loads.collect() };
-                snapshot.bends = Arc::new(bending.step(&snapshot, &measured, now));
+                let measured = RerankMeasurements {
+                    regional_paths: Vec::new(),
+                    paths: vec![[None; 2]; 3],
+                    loads: loads.collect(),
+                };
+                snapshot.rank_adjustments = Arc::new(bending.rerank_lists(&snapshot, &measured, now));
                 now += Duration::from_secs(1);
             }
         }
@@ -291,8 +298,9 @@ fn capacity_after_is_what_the_balance_comes_to() {
 fn all_services_are_named_of_which_clients_would_be_left() {
     let services = SERVICES.to_owned() + &SERVICES.replace("play", "ingest");
     let (before, after) = worlds(&small(CLUSTERS, &services), &["region:*"]);
-    let owners =
-        left(&before, &after).into_iter().map(|route| &before.plan.services[route.service.0 as usize].owner);
+    let owners = find_routes_losing_answers(&before, &after)
+        .into_iter()
+        .map(|route| &before.plan.services[route.service.0 as usize].owner);
     let owners: Vec<String> = owners.map(ToString::to_string).collect();
     assert_eq!(owners, ["play.live.example.com.", "ingest.live.example.com."]);
 }
@@ -300,7 +308,8 @@ fn all_services_are_named_of_which_clients_would_be_left() {
 #[test]
 fn clients_of_both_families_are_watched() {
     let (before, _) = worlds(&small(CLUSTERS, SERVICES), &[]);
-    let watched = watched(&before, &["192.0.2.11".parse().unwrap()], Ipv4Addr::LOCALHOST.into());
+    let watched =
+        select_monitored_queries(&before, &["192.0.2.11".parse().unwrap()], Ipv4Addr::LOCALHOST.into());
     let clients: Vec<(IpAddr, u8)> = watched.iter().filter_map(|watched| watched.client).collect();
     assert!(clients.iter().any(|(address, bits)| address.is_ipv4() && *bits == 24), "{clients:?}");
     assert!(clients.iter().any(|(address, bits)| address.is_ipv6() && *bits == 56), "{clients:?}");
@@ -310,9 +319,11 @@ fn clients_of_both_families_are_watched() {
 fn a_real_drill_does_not_fail_for_the_own_name_of_the_cluster_that_it_kills() {
     let services = format!("expose = {{ names = \"clusters\", check = \"edge\" }}\n{SERVICES}");
     let (before, _) = worlds(&small(CLUSTERS, &services), &[]);
-    let watched = watched(&before, &["192.0.2.11".parse().unwrap()], Ipv4Addr::LOCALHOST.into());
-    let is_exposed =
-        |route: &steerdns::serving::plan::Route| before.plan.services[route.service.0 as usize].is_exposed;
+    let watched =
+        select_monitored_queries(&before, &["192.0.2.11".parse().unwrap()], Ipv4Addr::LOCALHOST.into());
+    let is_exposed = |route: &steerdns::serving::plan::ServiceRoute| {
+        before.plan.services[route.service.0 as usize].is_exposed
+    };
     assert!(before.plan.routes.iter().any(is_exposed));
     assert!(!watched.is_empty() && !watched.iter().any(|watched| is_exposed(watched.route)));
 }
@@ -338,9 +349,9 @@ fn what_a_drill_says_is_what_clients_then_get() {
     let places = loaded.geography.places();
     let plan = Arc::new(loaded.plan);
     let now = Instant::now();
-    let mut publisher = Publisher::rehearsed(Arc::clone(&plan), |_| false, now);
+    let mut publisher = Publisher::new_simulated(Arc::clone(&plan), |_| false, now);
     let before = publisher.publish(now).0.unwrap();
-    let stage = Stage::new(&before, &places, &Demand::Space, 0.7);
+    let stage = ImpactBaseline::new(&before, &places, &DemandModel::AddressSpace, 0.7);
     let mut dice = Dice::new(7);
     let clusters: Vec<&str> = plan.inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
     for round in 0..5 {
@@ -351,7 +362,7 @@ fn what_a_drill_says_is_what_clients_then_get() {
         }
         let kill: Vec<NodeSelector> = kill.iter().map(|key| NodeSelector::parse(key).unwrap()).collect();
         let dead = |target: &ProbeTarget| kill.iter().any(|of| of.matches_target(&plan.inventory, target));
-        let impact = stage.impact(&publisher.without(dead, now), None);
+        let impact = stage.compute_impact(&publisher.simulate_failure(dead, now), None);
         sums(&impact);
 
         let mut world = World::of(Arc::clone(&plan));
@@ -409,10 +420,10 @@ fn what_a_drill_says_is_what_clients_then_get() {
 }
 
 /// Checks the sums: single moves add up to all moves, and clusters to all answered clients.
-fn sums(impact: &Impact) {
+fn sums(impact: &ImpactReport) {
     for of in &impact.services {
-        let sum = |answered: bool, part: fn(&steerdns::serving::impact::result::Part) -> f64| {
-            let moves = of.moves.iter().filter(|of| (of.gets == "answered") == answered);
+        let sum = |answered: bool, part: fn(&steerdns::serving::impact::report::ShareBreakdown) -> f64| {
+            let moves = of.moves.iter().filter(|of| (of.outcome == "answered") == answered);
             moves.map(|of| part(&of.part)).sum::<f64>()
         };
         near(sum(true, |part| part.share), of.moved.share);

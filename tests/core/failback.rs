@@ -8,9 +8,9 @@ use steerdns::health::quorum::{Quorum, QuorumPeer};
 use steerdns::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult};
 use steerdns::insight::alert::condition::{Condition, Kind, Severity};
 use steerdns::insight::alert::standing::of_snapshot;
-use steerdns::serving::plan::{Placed, Plan, Route};
-use steerdns::serving::publisher::Event;
-use steerdns::serving::publisher::news::FailbackNews;
+use steerdns::serving::plan::{ClientMapping, Plan, ServiceRoute};
+use steerdns::serving::publisher::PublisherEvent;
+use steerdns::serving::publisher::changes::FailbackEvent;
 use steerdns::steering::choose::PoolStatus;
 
 use crate::support::world::{Files, World};
@@ -72,11 +72,11 @@ fn up(world: &mut World, whose: &str) {
 }
 
 /// The cluster that clients of a service get.
-fn answers(world: &World, route: &Route) -> String {
+fn answers(world: &World, route: &ServiceRoute) -> String {
     let plan = &world.snapshot.plan;
-    let list = &plan.maps[usize::from(route.map)].mapped.lists[0];
-    let placed = Placed { list, number: 0, slot: 5, scope: 0, tile_bits: 0 };
-    let choice = world.snapshot.choose(route, &placed).unwrap();
+    let list = &plan.maps[usize::from(route.map)].policy_map.lists[0];
+    let placed = ClientMapping { list, list_index: 0, slot: 5, scope_len: 0, prefix_len: 0 };
+    let choice = world.snapshot.choose_cluster(route, &placed).unwrap();
     plan.inventory.cluster(choice.cluster).key.to_string()
 }
 
@@ -84,7 +84,7 @@ fn answers(world: &World, route: &Route) -> String {
 fn answering(world: &World) -> [String; 2] {
     ["play.live.example.com.", "careful.live.example.com."].map(|name| {
         let plan = &world.snapshot.plan;
-        let is_it = |route: &&Route| plan.services[route.service.0 as usize].owner.to_string() == name;
+        let is_it = |route: &&ServiceRoute| plan.services[route.service.0 as usize].owner.to_string() == name;
         answers(world, plan.routes.iter().find(is_it).unwrap())
     })
 }
@@ -111,8 +111,8 @@ fn an_alert_names_the_command_until_the_cluster_is_cleared() {
     assert_eq!(alerts[0].since, Duration::from_secs(1_800_000_000 - 60));
     world.order("clear", "sin", None).unwrap();
     assert_eq!((answering(&world), held_back(&world)), (["sin"; 2].map(String::from), Vec::new()));
-    let news: Vec<FailbackNews> = world.news.iter().flat_map(|news| news.failbacks.clone()).collect();
-    let of = |is_held_back| FailbackNews { cluster: "sin".into(), is_held_back };
+    let news: Vec<FailbackEvent> = world.news.iter().flat_map(|news| news.failbacks.clone()).collect();
+    let of = |is_held_back| FailbackEvent { cluster: "sin".into(), is_held_back };
     assert_eq!(news, [of(true), of(false)]);
 }
 
@@ -198,7 +198,7 @@ fn confer(fleet: &mut [World], seconds: u64) {
             });
             let council =
                 Quorum { name: format!("ns{at}").into(), peers: voices.collect(), ..Quorum::default() };
-            world.handle(Event::Heard(Arc::new(council)));
+            world.handle(PublisherEvent::QuorumChanged(Arc::new(council)));
             world.after(Duration::from_secs(1));
         }
     }
@@ -253,18 +253,18 @@ proptest! {
                 Happens::Down(whose) => down(&mut world, whose),
                 Happens::Up(whose) => up(&mut world, whose),
                 Happens::Clear(whose) => world.order("clear", whose, None).unwrap(),
-                Happens::Reload => world.handle(Event::Loaded(Arc::clone(&PLAN))),
+                Happens::Reload => world.handle(PublisherEvent::PlanLoaded(Arc::clone(&PLAN))),
                 Happens::After(seconds) => world.after(Duration::from_secs(seconds)),
             }
             let snapshot = &world.snapshot;
-            if snapshot.returning.iter().any(|is| *is) {
+            if snapshot.recovering.iter().any(|is| *is) {
                 continue;
             }
             for route in &snapshot.plan.routes {
                 let pools = snapshot.pools.iter().map(|pools| &pools.pools[usize::from(route.kind)]);
                 let clusters = snapshot.plan.inventory.clusters.iter().zip(pools);
                 let up: Vec<_> = clusters.filter(|(_, pool)| pool.pool.status == PoolStatus::Up).collect();
-                let open = up.iter().find(|(_, pool)| pool.held_back.is_none());
+                let open = up.iter().find(|(_, pool)| pool.failback_pending.is_none());
                 if let Some((cluster, _)) = open.or(up.first()) {
                     prop_assert_eq!(answers(&world, route), cluster.key.to_string());
                 }

@@ -47,7 +47,7 @@ fn nodes(world: &World, family: IpFamily) -> Vec<ProbeTarget> {
 }
 
 fn nodes_and_canaries(world: &World, family: IpFamily) -> Vec<ProbeTarget> {
-    let canaries = world.snapshot.plan.distrust.canary_targets().into_iter();
+    let canaries = world.snapshot.plan.isolation.canary_targets().into_iter();
     canaries.filter(|canary| canary.family() == family).chain(nodes(world, family)).collect()
 }
 
@@ -134,7 +134,7 @@ fn status_and_explain_say_that_only_one_family_works() {
         let first = &account.wrong[0];
         assert_eq!((&*first.alert, first.viewers, account.are_served()), ("AllDown", viewers, false));
         let name = Name::parse(PLAY, None).unwrap();
-        let route = world.snapshot.plan.steered(&name, family).unwrap();
+        let route = world.snapshot.plan.find_route(&name, family).unwrap();
         let explained =
             explain(&world.snapshot, route, None, [192, 0, 2, 1].into(), world.now, &Beside::default());
         assert_eq!((explained.cluster, explained.reason, explained.ttl_s), (None, "nodata", 5));

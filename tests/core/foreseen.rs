@@ -9,22 +9,22 @@ use crate::support::dice::Dice;
 use crate::support::world::{Files, World};
 use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::places::geo::location_table::LocationTable;
-use steerdns::serving::bending::{Bending, Measured};
-use steerdns::serving::plan::Route;
-use steerdns::serving::publisher::Event;
-use steerdns::serving::publisher::rest::foreseen;
+use steerdns::serving::plan::ServiceRoute;
+use steerdns::serving::publisher::PublisherEvent;
+use steerdns::serving::publisher::simulate_balance::predict_snapshot;
+use steerdns::serving::rerank::{RerankMeasurements, Reranker};
 use steerdns::serving::snapshot::Snapshot;
 
 /// How full the fullest cluster is before the failure.
 const PEAK: f64 = 0.7;
 
 /// Lets a server's balance run without any report of load.
-fn live(world: &mut World, bending: &mut Bending, seconds: u32) {
+fn live(world: &mut World, bending: &mut Reranker, seconds: u32) {
     for _ in 0..seconds {
         world.after(Duration::from_secs(1));
-        let bends = bending.step(&world.snapshot, &Measured::default(), world.now);
+        let bends = bending.rerank_lists(&world.snapshot, &RerankMeasurements::default(), world.now);
         let plan = Arc::clone(&world.snapshot.plan);
-        world.handle(Event::Bent(plan, Arc::new(bends)));
+        world.handle(PublisherEvent::Reranked(plan, Arc::new(bends)));
     }
 }
 
@@ -41,12 +41,12 @@ fn clients(dice: &mut Dice) -> Vec<IpAddr> {
 }
 
 /// The cluster that a client gets, and the addresses.
-fn answer(snapshot: &Snapshot, route: &Route, client: IpAddr) -> (String, Vec<u8>) {
+fn answer(snapshot: &Snapshot, route: &ServiceRoute, client: IpAddr) -> (String, Vec<u8>) {
     let subnet = ClientSubnet::new(client, if client.is_ipv4() { 24 } else { 56 }).unwrap();
-    let of = snapshot.plan.client(route, Some(&subnet), client);
-    let placed = snapshot.plan.place(route, &of);
-    let choice = snapshot.choose(route, &placed).unwrap();
-    let octets = snapshot.addresses(route, &choice, placed.slot, of.source, 0).as_bytes().to_vec();
+    let of = snapshot.plan.identify_client(route, Some(&subnet), client);
+    let placed = snapshot.plan.map_client(route, &of);
+    let choice = snapshot.choose_cluster(route, &placed).unwrap();
+    let octets = snapshot.addresses_for_slot(route, &choice, placed.slot, of.source, 0).as_bytes().to_vec();
     (snapshot.plan.inventory.cluster(choice.cluster).key.to_string(), octets)
 }
 
@@ -58,10 +58,15 @@ fn explain_says_before_a_cluster_dies_what_its_clients_get_after_it() {
     for dead in plan.inventory.ids() {
         let key = plan.inventory.cluster(dead).key.to_string();
         let mut world = World::of(Arc::clone(&plan));
-        let said =
-            foreseen(&plan, |target| target.cluster == dead, &LocationTable::new_empty(), PEAK, world.now);
+        let said = predict_snapshot(
+            &plan,
+            |target| target.cluster == dead,
+            &LocationTable::new_empty(),
+            PEAK,
+            world.now,
+        );
         world.all_up();
-        let mut bending = Bending::default();
+        let mut bending = Reranker::default();
         live(&mut world, &mut bending, 5);
         let before = world.snapshot.clone();
         world.targets(&key, None).iter().for_each(|target| world.down(target));
@@ -71,7 +76,7 @@ fn explain_says_before_a_cluster_dies_what_its_clients_get_after_it() {
             for (route, client) in plan
                 .routes
                 .iter()
-                .filter(|route| route.steers())
+                .filter(|route| route.is_steering())
                 .flat_map(|route| clients.iter().map(move |client| (route, *client)))
             {
                 let is = answer(&world.snapshot, route, client);

@@ -17,7 +17,7 @@ use steerdns::insight::history::tables::document;
 use steerdns::insight::history::testimony::ServerLog;
 use steerdns::io::admin::page::report_page;
 use steerdns::io::state::{HISTORY_MAX, add_history, read_history};
-use steerdns::serving::impact::away::PassedOver;
+use steerdns::serving::impact::displaced::DisplacementReason;
 
 use crate::support::world::{Files, World};
 
@@ -78,7 +78,7 @@ impl Recorded {
 
     fn record(&mut self) {
         let at = BothClocks { instant: self.world.now, ms: BEGUN + self.world.age().as_millis() as u64 };
-        let turned = self.world.news.drain(..).flat_map(|news| news.turned);
+        let turned = self.world.news.drain(..).flat_map(|news| news.verdicts);
         self.outages
             .hear(turned.filter_map(|turned| Some((turned.spec, turned.failure?))).collect(), at.instant);
         let snapshot = Arc::new(self.world.snapshot.clone());
@@ -177,7 +177,10 @@ fn viewers_are_far_away_without_need_while_a_working_cluster_waits_or_is_drained
     // A later period knows nothing of the shares before it.
     let log = ServerLog { name: "ns1".into(), entries: own.entries.clone() };
     let late = Story::of(&[log], &[], period(37, 50)).moves;
-    assert!(late.len() == 1 && late[0].share < 0.35 && late[0].key.why == PassedOver::SlowStart, "{late:#?}");
+    assert!(
+        late.len() == 1 && late[0].share < 0.35 && late[0].key.why == DisplacementReason::SlowStart,
+        "{late:#?}"
+    );
     let markdown = document(&own.story(), 0).markdown();
     assert!(
         markdown.contains("were far away although a nearer cluster worked, for 25.0 s in all"),

@@ -14,11 +14,11 @@ use proptest::prelude::*;
 use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::health::verdict::{FailureCause, ProbeResult, Verdict};
 use steerdns::places::geo::location::Prefix;
-use steerdns::serving::answer::ahead::Ahead;
+use steerdns::serving::answer::prefetch::BatchPrefetcher;
 use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{Reply, Transport, Worker};
+use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
 use steerdns::serving::plan::Plan;
-use steerdns::serving::publisher::{Event, Publisher};
+use steerdns::serving::publisher::{Publisher, PublisherEvent};
 use steerdns::serving::snapshot::Snapshot;
 use steerdns::steering::choose::ChoiceReason;
 use steerdns::steering::client::{AddressSource, LocatedNetworks, SteeringClient as By};
@@ -262,7 +262,7 @@ fn happen(world: &mut World, happens: &Happens) {
         What::Fails => ProbeResult::Failed(FailureCause { layer: "connect", message: "refused".into() }),
         What::IsLate => ProbeResult::Late,
         What::CannotBeProbed => ProbeResult::LocalError("no descriptor".into()),
-        What::Reloaded => return world.handle(Event::Loaded(Arc::clone(&plan))),
+        What::Reloaded => return world.handle(PublisherEvent::PlanLoaded(Arc::clone(&plan))),
     };
     world.observe(target, outcome, world.now + Duration::from_millis(u64::from(happens.after_ms) * 3));
 }
@@ -549,17 +549,17 @@ proptest! {
         let answered = |worker: &mut Worker, packet: &[u8]| {
             let mut buf = buf_of(packet);
             match respond(&world.snapshot, worker, at(world.now), &mut buf, packet.len(), peer, Transport::Udp) {
-                Reply::Done(len, fact) => Some((buf[..len].to_vec(), fact)),
+                ReplyAction::Send(len, fact) => Some((buf[..len].to_vec(), fact)),
                 _ => None,
             }
         };
-        let (mut alone, mut together, mut ahead) = (Worker::default(), Worker::default(), Ahead::of(12));
+        let (mut alone, mut together, mut ahead) = (Worker::default(), Worker::default(), BatchPrefetcher::new(12));
         for (at, packet) in packets.iter().enumerate() {
-            ahead.read(at, &buf_of(packet), packet.len());
+            ahead.parse_query(at, &buf_of(packet), packet.len());
         }
-        ahead.look(&world.snapshot.plan, packets.len());
+        ahead.prefetch(&world.snapshot.plan, packets.len());
         for (at, packet) in packets.iter().enumerate() {
-            ahead.turn(at, &mut together);
+            ahead.hand_to_worker(at, &mut together);
             prop_assert_eq!(answered(&mut together, packet), answered(&mut alone, packet));
         }
     }
@@ -574,15 +574,15 @@ proptest! {
         let mut snapshot: Option<Snapshot> = None;
         let replay = |world: &mut World, publisher: &mut Publisher| {
             for report in std::mem::take(&mut world.told) {
-                publisher.handle(Event::Reported(report), world.now);
+                publisher.handle_event(PublisherEvent::HealthReport(report), world.now);
             }
-            publisher.handle(Event::Tick, world.now);
+            publisher.handle_event(PublisherEvent::Tick, world.now);
         };
         for (nth, happens) in life.iter().enumerate() {
             world.after(Duration::from_millis(happens.after_ms.into()));
             replay(&mut world, &mut publisher);
             if let What::Reloaded = happens.what {
-                publisher.handle(Event::Loaded(Arc::clone(&world.snapshot.plan)), world.now);
+                publisher.handle_event(PublisherEvent::PlanLoaded(Arc::clone(&world.snapshot.plan)), world.now);
             }
             happen(&mut world, happens);
             replay(&mut world, &mut publisher);
@@ -620,7 +620,7 @@ proptest! {
                     buf[..query.len()].copy_from_slice(&query);
                     let worker = &mut Worker::default();
                     match respond(&world.snapshot, worker, at(world.now), &mut buf, query.len(), asked.peer, transport) {
-                        Reply::Done(len, _) => buf[..len].to_vec(),
+                        ReplyAction::Send(len, _) => buf[..len].to_vec(),
                         reply => panic!("{reply:?}"),
                     }
                 });
@@ -639,12 +639,12 @@ proptest! {
         for client in clients {
             for qtype in QTYPES {
                 let answer = ask(&world, &question("s.x.test.", qtype, client));
-                let served = answer.fact.unwrap().steered;
+                let served = answer.fact.unwrap().decision;
                 let is_by_verdicts = served.is_some_and(|served| served.reason != ChoiceReason::ServeAll);
                 let held = world.snapshot.pools.iter().flat_map(|pools| &pools.targets);
                 let given = set(&answer);
                 // `standing` is in doubt for nodes in hold-down too, which answer where their cluster needs them.
-                let dates = held.filter(|held| is_by_verdicts && given.contains(&held.target.spec.key.address)).filter_map(|held| match held.standing {
+                let dates = held.filter(|held| is_by_verdicts && given.contains(&held.target.spec.key.address)).filter_map(|held| match held.effective_verdict {
                     Verdict::Suspect { until } => Some(until),
                     _ => None,
                 });

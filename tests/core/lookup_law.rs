@@ -16,10 +16,10 @@ use steerdns::dns::zone::record::{Record, rtype};
 use steerdns::dns::zone::tree::{RouteId, SteeredKind, SteeredName, ZoneRecords};
 use steerdns::places::geo::location_table::LocationTable;
 use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{Reply, Transport, Worker};
+use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
 use steerdns::serving::plan::Plan;
-use steerdns::serving::plan::parts::{Parts, ZonePart};
-use steerdns::serving::plan::served::Secondaries;
+use steerdns::serving::plan::input::{PlanInput, ZoneInput};
+use steerdns::serving::plan::zones::SecondariesConfig;
 use steerdns::serving::snapshot::Snapshot;
 
 const APEXES: [&str; 4] = ["z.", "a.z.", "b.a.z.", "a.b.z."];
@@ -469,16 +469,16 @@ proptest! {
     ) {
         let mut naive = Naive(zones(&[&[true], &nested[..]].concat(), &written));
         naive.0.iter_mut().for_each(|zone| zone.steered.clear());
-        let parts = naive.0.iter().map(|zone| ZonePart {
+        let parts = naive.0.iter().map(|zone| ZoneInput {
             origin: zone.origin.clone(),
             records: zone.records.clone(),
             services: Vec::new(),
             challenges: Vec::new(),
-            secondaries: Secondaries::default(),
+            secondaries: SecondariesConfig::default(),
             dnssec: None,
             dynamic: None,
         });
-        let parts = Parts { zones: parts.collect(), ..Parts::default() };
+        let parts = PlanInput { zones: parts.collect(), ..PlanInput::default() };
         let snapshot = Snapshot::all_up(Arc::new(Plan::new(parts, &LocationTable::new_empty()).unwrap()));
         for name in universe() {
             let qtype = TYPES[wanted];
@@ -497,7 +497,7 @@ fn answered(snapshot: &Snapshot, name: &Name, qtype: u16) -> Told {
     let (worker, peer) = (&mut Worker::default(), "192.0.2.53".parse().unwrap());
     let now = at(std::time::Instant::now());
     let reply = respond(snapshot, worker, now, &mut buf, query.len(), peer, Transport::Tcp);
-    let Reply::Done(len, _) = reply else { panic!("{reply:?}") };
+    let ReplyAction::Send(len, _) = reply else { panic!("{reply:?}") };
     let said = Said::read(&buf[..len]).unwrap();
     assert!(said.twice.is_empty(), "{said}");
     if said.rcode == 5 {

@@ -13,7 +13,7 @@ use crate::support::dice::Dice;
 use crate::support::peers::dnspython;
 use hickory_proto::op::Message;
 use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
-use steerdns::serving::answer::worker::{Reply, Transport};
+use steerdns::serving::answer::worker::{ReplyAction, Transport};
 
 const COUNT: usize = 100_000;
 const COUNT_LONG: usize = 50_000_000;
@@ -281,20 +281,20 @@ fn run(seed: u64, count: usize, read_back: usize) -> Counted {
         desk.transport = if dice.chance(50) { Transport::Udp } else { Transport::Tcp };
         let transport = desk.transport;
         let answer = match desk.reply(&packet) {
-            (Reply::Done(len, _), buf) => buf[..len].to_vec(),
-            (Reply::Stream(mut transfer), _) => {
+            (ReplyAction::Send(len, _), buf) => buf[..len].to_vec(),
+            (ReplyAction::Stream(mut transfer), _) => {
                 counted.streams += 1;
                 let mut last = None;
-                while let Some(len) = transfer.next(&mut message, NOW_S) {
+                while let Some(len) = transfer.write_next_message(&mut message, NOW_S) {
                     last = Some(message[..len].to_vec());
                 }
                 last.unwrap_or_else(|| panic!("an empty transfer: {packet:02x?}"))
             }
-            (Reply::Drop | Reply::Limited, _) => {
+            (ReplyAction::Drop | ReplyAction::RateLimited, _) => {
                 counted.dropped += 1;
                 continue;
             }
-            (Reply::Later(_), _) => continue,
+            (ReplyAction::Defer(_), _) => continue,
         };
         counted.answered += 1;
         judge(&packet, &answer, transport)
@@ -378,7 +378,7 @@ fn what_was_found_is_answered() {
         let mut desk = world(limited);
         for _ in 0..3 {
             let (reply, buf) = desk.reply(packet);
-            let Reply::Done(len, _) = reply else { panic!("{reply:?}") };
+            let ReplyAction::Send(len, _) = reply else { panic!("{reply:?}") };
             judge(packet, &buf[..len], Transport::Udp).unwrap();
         }
     }

@@ -86,7 +86,7 @@ fn a_cluster_whose_nodes_all_fail_most_requests_leaves_its_viewers_to_another_on
 fn a_prediction_counts_on_nodes_that_fail_partly_as_the_server_does() {
     let world = world(&[("sin/sin-2", 3)]);
     let is_first = |target: &ProbeTarget| &*target.spec.key.node == "sin-1";
-    let after = world.publisher().without(is_first, world.now);
+    let after = world.publisher().simulate_failure(is_first, world.now);
     let mut real = self::world(&[("sin/sin-2", 3)]);
     let first = real.targets("sin/sin-1", None).remove(0);
     real.down(&first);

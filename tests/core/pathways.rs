@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use steerdns::dns::wire::name::Name;
 use steerdns::places::cluster::ClusterId;
-use steerdns::serving::answer::worker::Now;
-use steerdns::serving::pathways::{Pathways, Player, pathways};
+use steerdns::serving::answer::worker::QueryTime;
+use steerdns::serving::content_steering::{PathwayRanking, SteeredPlayer, rank_pathways};
 
 use crate::support::signed::files;
 use crate::support::world::World;
@@ -16,12 +16,12 @@ const TTL_S: u64 = 20;
 const PLAYERS: usize = 2000;
 
 /// What a player gets that uses `at`, and asked a TTL ago.
-fn told(world: &World, player: usize, at: Option<ClusterId>, unix_s: u64) -> Pathways {
+fn told(world: &World, player: usize, at: Option<ClusterId>, unix_s: u64) -> PathwayRanking {
     let service = Name::parse("play.live.example.com.", None).unwrap();
     let address = IpAddr::from([11, (player / 250) as u8, (player % 250) as u8, 9]);
-    let player = Player { address, network: None, at: at.map(|at| (at, unix_s - TTL_S)) };
-    let now = Now { instant: world.now, unix_s };
-    pathways(&world.snapshot, &service, player, DRAIN, now).unwrap()
+    let player = SteeredPlayer { address, network: None, current_cluster: at.map(|at| (at, unix_s - TTL_S)) };
+    let now = QueryTime { instant: world.now, unix_secs: unix_s };
+    rank_pathways(&world.snapshot, &service, player, DRAIN, now).unwrap()
 }
 
 /// The first of its clusters.
@@ -73,10 +73,10 @@ fn while_the_cluster_of_a_player_is_in_doubt_it_asks_again_sooner() {
     let (begun, player) = (1_800_000_007, 0);
     let begun =
         (begun..begun + DRAIN.as_secs()).find(|at| sent(&world, player, Some(fra), *at) == fra).unwrap();
-    let ttl_s = told(&world, player, Some(fra), begun).ttl_s;
+    let ttl_s = told(&world, player, Some(fra), begun).ttl_secs;
     for target in world.targets("fra", None) {
         world.suspect(&target, Duration::from_secs(3));
     }
-    assert!(told(&world, player, Some(fra), begun).ttl_s < ttl_s);
-    assert_eq!(told(&world, player, None, begun).ttl_s, ttl_s, "its own is well");
+    assert!(told(&world, player, Some(fra), begun).ttl_secs < ttl_s);
+    assert_eq!(told(&world, player, None, begun).ttl_secs, ttl_s, "its own is well");
 }

@@ -9,10 +9,10 @@ use steerdns::insight::alert::condition::Condition;
 use steerdns::insight::alert::desk::Kept;
 use steerdns::insight::alert::notification::Group;
 use steerdns::insight::alert::secondaries::{Earlier, of_old_tls};
-use steerdns::serving::export::next;
-use steerdns::serving::export::notice::Told;
-use steerdns::serving::export::secondaries::Secondaries;
-use steerdns::serving::publisher::Event;
+use steerdns::serving::export::build_next_version;
+use steerdns::serving::export::notify::SoaQueryResult;
+use steerdns::serving::export::secondaries::SecondaryMonitor;
+use steerdns::serving::publisher::PublisherEvent;
 use steerdns::serving::snapshot::Snapshot;
 
 use crate::support::world::{Files, World};
@@ -36,14 +36,14 @@ fn files(serial: u32, text: &str, export: &str) -> Files {
 /// A server and its secondary.
 struct Site {
     world: World,
-    secondaries: Secondaries,
+    secondaries: SecondaryMonitor,
     has_others: bool,
 }
 
 impl Site {
     fn new(export: &str) -> Site {
         let world = World::start(&files(7, "a", export)).unwrap();
-        Site { world, secondaries: Secondaries::default(), has_others: false }
+        Site { world, secondaries: SecondaryMonitor::default(), has_others: false }
     }
 
     fn secondary() -> SocketAddr {
@@ -56,31 +56,32 @@ impl Site {
 
     /// The secondary fetches the current edition.
     fn fetch(&self) {
-        let edition = self.world.snapshot.edition(0).unwrap();
+        let edition = self.world.snapshot.zone_version(0).unwrap();
         edition.transfers().record_transfer(Site::secondary().ip(), edition.serial(), self.world.now, false);
     }
 
     /// Lets time pass, while the secondary says this each time that it is asked. Returns what is wrong with it at any time.
-    fn pass(&mut self, seconds: u32, mut says: impl FnMut(&mut World) -> Told) -> Option<String> {
+    fn pass(&mut self, seconds: u32, mut says: impl FnMut(&mut World) -> SoaQueryResult) -> Option<String> {
         let (origin, mut found) = (Name::parse(ZONE, None).unwrap(), None);
         for second in 0..seconds {
             self.world.now += SECOND;
             let now = self.world.now;
-            self.secondaries.follow(&self.world.snapshot, now);
+            self.secondaries.sync_with_snapshot(&self.world.snapshot, now);
             if second % 30 == 0 {
                 let told = says(&mut self.world);
-                self.secondaries.follow(&self.world.snapshot, now);
-                self.secondaries.tell(&origin, Site::secondary(), told, now);
+                self.secondaries.sync_with_snapshot(&self.world.snapshot, now);
+                self.secondaries.record_soa_result(&origin, Site::secondary(), told, now);
             }
-            let behind = self.secondaries.behind(self.has_others, now);
-            found = found.or(behind.first().map(|behind| format!("{} {}", behind.address, behind.what)));
+            let behind = self.secondaries.collect_lagging(self.has_others, now);
+            found =
+                found.or(behind.first().map(|behind| format!("{} {}", behind.address, behind.description)));
         }
         found
     }
 }
 
-fn has(serial: u32) -> impl Fn(&mut World) -> Told {
-    move |_| Told::Serial(serial)
+fn has(serial: u32) -> impl Fn(&mut World) -> SoaQueryResult {
+    move |_| SoaQueryResult::Serial(serial)
 }
 
 #[test]
@@ -99,7 +100,7 @@ fn one_that_was_down_during_a_change_gets_a_notify_when_it_is_back() {
     let origin = Name::parse(ZONE, None).unwrap();
     site.pass(300, has(7));
     site.load(8, "b");
-    site.pass(300, |_| Told::Nothing);
+    site.pass(300, |_| SoaQueryResult::NoResponse);
     let needs = |site: &mut Site| {
         let now = site.world.now;
         site.secondaries.needs_notify(&origin, Site::secondary(), false, now)
@@ -138,17 +139,26 @@ fn one_that_has_earlier_records_under_the_same_serial_is_named_unless_it_fetched
 fn one_that_is_gone_is_named_once_it_lacks_something() {
     let mut site = Site::new("");
     site.pass(300, has(7));
-    assert_eq!(site.pass(3600, |_| Told::Nothing), None, "it has everything");
+    assert_eq!(site.pass(3600, |_| SoaQueryResult::NoResponse), None, "it has everything");
     site.load(8, "b");
-    assert!(site.pass(300, |_| Told::Nothing).unwrap().contains("7, and not 8"));
+    assert!(site.pass(300, |_| SoaQueryResult::NoResponse).unwrap().contains("7, and not 8"));
     let mut site = Site::new("");
-    assert!(site.pass(300, |_| Told::Nothing).unwrap().contains("does not answer, and has not fetched"));
-    assert!(Site::new("").pass(300, |_| Told::NoZone).unwrap().contains("does not serve live.example.com."));
+    assert!(
+        site.pass(300, |_| SoaQueryResult::NoResponse)
+            .unwrap()
+            .contains("does not answer, and has not fetched")
+    );
+    assert!(
+        Site::new("")
+            .pass(300, |_| SoaQueryResult::NoZone)
+            .unwrap()
+            .contains("does not serve live.example.com.")
+    );
 }
 
 #[test]
 fn one_that_refuses_to_tell_is_judged_by_what_it_fetched_here() {
-    let refuses = |_: &mut World| Told::Refusal;
+    let refuses = |_: &mut World| SoaQueryResult::Undisclosed;
     let mut site = Site::new("");
     assert_eq!(site.pass(3600, refuses), None, "it may have another primary");
     site.fetch();
@@ -161,7 +171,7 @@ fn one_that_refuses_to_tell_is_judged_by_what_it_fetched_here() {
 
     let mut site = Site::new("");
     let now = site.world.now;
-    site.secondaries.noticed(&Name::parse(ZONE, None).unwrap(), Site::secondary(), false, now);
+    site.secondaries.record_notify_result(&Name::parse(ZONE, None).unwrap(), Site::secondary(), false, now);
     assert!(site.pass(300, refuses).unwrap().contains("rejects NOTIFY"));
 }
 
@@ -175,13 +185,14 @@ fn serials_that_change_all_the_time_are_no_reason() {
         for _ in 0..5 {
             unix_s += 6;
             let all_up = Snapshot::all_up(world.snapshot.plan.clone());
-            let last = world.snapshot.edition(0).unwrap();
+            let last = world.snapshot.zone_version(0).unwrap();
             held.push(last.serial());
-            let edition = next(&world.snapshot, &all_up, 0, last, true, world.now, unix_s).unwrap();
-            world.handle(Event::Edited(edition.into()));
+            let edition =
+                build_next_version(&world.snapshot, &all_up, 0, last, true, world.now, unix_s).unwrap();
+            world.handle(PublisherEvent::ZoneUpdated(edition.into()));
         }
         // It is a minute behind.
-        Told::Serial(held[held.len().saturating_sub(10)])
+        SoaQueryResult::Serial(held[held.len().saturating_sub(10)])
     };
     assert_eq!(site.pass(450, late), None);
     assert!(site.pass(300, has(1_800_000_001)).is_some(), "now it has stopped");
@@ -215,7 +226,7 @@ fn one_with_old_tls_is_named_until_it_transfers_by_another_or_not_for_days_also_
     let mut site = Site::new("");
     let (begun, unix) = (site.world.now, 100 * DAY);
     let fetch = |site: &Site, is_old_tls| {
-        let edition = site.world.snapshot.edition(0).unwrap();
+        let edition = site.world.snapshot.zone_version(0).unwrap();
         edition.transfers().record_transfer(
             Site::secondary().ip(),
             edition.serial(),

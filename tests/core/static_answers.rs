@@ -8,7 +8,7 @@ use crate::support::ask::{Answer, Question};
 use steerdns::places::geo::location_table::LocationTable;
 use steerdns::serving::answer::worker::Worker;
 use steerdns::serving::plan::Plan;
-use steerdns::serving::plan::parts::{Parts, Settings};
+use steerdns::serving::plan::input::{AuthoritySettings, PlanInput};
 use steerdns::serving::publisher::Publisher;
 use steerdns::serving::snapshot::Snapshot;
 
@@ -43,7 +43,7 @@ srv     SRV 1 2 80 web
 ";
 
 fn world() -> Snapshot {
-    let parts = Parts {
+    let parts = PlanInput {
         zones: vec![
             support::zone("example.com.", ZONE),
             support::zone(
@@ -51,13 +51,13 @@ fn world() -> Snapshot {
                 "@ 60 SOA @ @ 1 2 3 4 5\n@ 60 NS ns1.example.com.\nx 60 A 192.0.2.99\n",
             ),
         ],
-        settings: Settings {
+        settings: AuthoritySettings {
             nsid: b"sin-ns1"[..].into(),
             version: "steerdns".into(),
             payload_max: 1232,
-            ..Settings::default()
+            ..AuthoritySettings::default()
         },
-        ..Parts::default()
+        ..PlanInput::default()
     };
     let plan = Plan::new(parts, &LocationTable::new_empty()).unwrap();
     let now = Instant::now();
@@ -152,8 +152,9 @@ fn the_closest_of_nested_zones_answers_but_for_ds() {
 /// The answer of a server with several zones.
 fn among(zones: &[(&str, &str)], name: &str, qtype: &str) -> Answer {
     let zones = zones.iter().map(|(origin, text)| support::zone(origin, text)).collect();
-    let settings = Settings { payload_max: 1232, ..Settings::default() };
-    let plan = Plan::new(Parts { zones, settings, ..Parts::default() }, &LocationTable::new_empty()).unwrap();
+    let settings = AuthoritySettings { payload_max: 1232, ..AuthoritySettings::default() };
+    let plan = Plan::new(PlanInput { zones, settings, ..PlanInput::default() }, &LocationTable::new_empty())
+        .unwrap();
     let now = Instant::now();
     let snapshot = Publisher::new(Arc::new(plan), &[], now).publish(now).0.unwrap();
     Question::new(name, qtype).ask(&snapshot, &mut Worker::default(), now)
@@ -335,7 +336,7 @@ mod laws {
     use super::*;
     use proptest::prelude::*;
     use steerdns::serving::answer::respond::respond;
-    use steerdns::serving::answer::worker::{Reply, Transport};
+    use steerdns::serving::answer::worker::{ReplyAction, Transport};
 
     const NAMES: [&str; 16] = [
         "example.com.",
@@ -383,7 +384,7 @@ mod laws {
                 let mut buf = query.clone();
                 buf.resize(4096, 0x55);
                 let peer = "192.0.2.1".parse().unwrap();
-                if let Reply::Done(len, _) = respond(&snapshot, &mut worker, support::ask::at(Instant::now()), &mut buf, query.len(), peer, Transport::Udp) {
+                if let ReplyAction::Send(len, _) = respond(&snapshot, &mut worker, support::ask::at(Instant::now()), &mut buf, query.len(), peer, Transport::Udp) {
                     prop_assert!(len <= 1232);
                     prop_assert!(buf[2] & 0x80 != 0);
                     prop_assert_eq!(&buf[..2], &query[..2]);

@@ -78,7 +78,7 @@ fn zones_in_a_directory_below_are_named_and_never_read() {
         Note,
         "`zones/customers` holds `a/example.org.zone` (and 2 more), but directories below are not read",
     );
-    assert_eq!(saved.load().unwrap().plan.served.len(), 1);
+    assert_eq!(saved.load().unwrap().plan.served_zones.len(), 1);
     symlink("..", saved.path("zones/customers/again")).unwrap();
     saved.says(Note, "`zones/customers` holds");
 }

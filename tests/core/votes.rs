@@ -9,7 +9,7 @@ use steerdns::health::quorum::{
 use steerdns::insight::alert::condition::Kind;
 use steerdns::insight::alert::standing::of_snapshot;
 use steerdns::serving::answer::worker::Worker;
-use steerdns::serving::publisher::Event;
+use steerdns::serving::publisher::PublisherEvent;
 
 use crate::support::ask::Question;
 use crate::support::world::{Files, World};
@@ -82,7 +82,7 @@ fn hear(world: &mut World, others: &[(&str, Arc<VotesByCluster>)]) {
         others.iter().map(|(name, _)| (*name).into()).chain(["ns1".into()]).collect();
     sharers.sort();
     let voices = others.iter().map(voice).collect();
-    world.handle(Event::Heard(Arc::new(Quorum {
+    world.handle(PublisherEvent::QuorumChanged(Arc::new(Quorum {
         name: "ns1".into(),
         region: "".into(),
         peers: voices,
@@ -97,7 +97,7 @@ fn what_a_server_remembers_has_a_short_ttl_until_a_probe_confirms_it() {
     before.after(Duration::from_secs(10));
     assert_eq!(answer(&before), (vec!["192.0.2.11".into(), "192.0.2.12".into()], 20));
     let mut world = before.restarted(Duration::from_secs(30));
-    assert!(!world.snapshot.warming, "it answers at once");
+    assert!(!world.snapshot.is_warming_up, "it answers at once");
     assert_eq!(answer(&world), (vec!["192.0.2.11".into(), "192.0.2.12".into()], 1));
     // One node died meanwhile: its first probe is late, and the other one answers.
     let [dead, alive] = [0, 1].map(|at| world.targets("sin", None)[at].clone());
@@ -164,7 +164,7 @@ fn is_blind(world: &World) -> bool {
 fn live(world: &mut World, seconds: u64) {
     for _ in 0..seconds / 10 {
         world.after(Duration::from_secs(10));
-        let left = |held: &&steerdns::serving::snapshot::TargetState| !held.is_left;
+        let left = |held: &&steerdns::serving::snapshot::TargetState| !held.is_probed_by_peers;
         let held = world.snapshot.pools.iter().flat_map(|pools| &pools.targets).filter(left);
         let own: Vec<_> = held.map(|held| held.target.clone()).collect();
         own.iter().for_each(|target| world.succeed(target));
@@ -177,8 +177,13 @@ fn a_target_that_others_probe_is_not_one_that_cannot_be_probed() {
     world.all_up();
     let seen = ballots(&world, |_| VoteStatus::Up);
     hear(&mut world, &[("ns2", Arc::clone(&seen)), ("ns3", Arc::clone(&seen))]);
-    let left =
-        world.snapshot.pools.iter().flat_map(|pools| &pools.targets).filter(|held| held.is_left).count();
+    let left = world
+        .snapshot
+        .pools
+        .iter()
+        .flat_map(|pools| &pools.targets)
+        .filter(|held| held.is_probed_by_peers)
+        .count();
     assert!(left > 0, "two of three probe each target");
     live(&mut world, 100);
     assert!(!is_blind(&world));
@@ -200,7 +205,7 @@ fn servers_without_a_cluster_leave_no_gap_in_its_probes() {
     hear(&mut world, &[("ns2", Arc::new(others.clone())), ("ns3", Arc::new(others)), ("ns4", seen)]);
     let is_left = |cluster: &str| {
         let held = world.snapshot.pools.iter().flat_map(|pools| &pools.targets);
-        held.filter(|held| *held.target.spec.key.cluster == *cluster).any(|held| held.is_left)
+        held.filter(|held| *held.target.spec.key.cluster == *cluster).any(|held| held.is_probed_by_peers)
     };
     assert!(!is_left("fra"));
 }

@@ -14,8 +14,8 @@ use steerdns::health::quality::{PathQuality, QualityMonitor, compute_path_qualit
 use steerdns::health::scheduler::TargetResult;
 use steerdns::health::target::{ProbeTarget, TargetKey};
 use steerdns::health::verdict::{FailureCause, ProbeResult, TimedProbeResult, Verdict};
-use steerdns::serving::bending::{Bending, Measured};
-use steerdns::serving::publisher::Event;
+use steerdns::serving::publisher::PublisherEvent;
+use steerdns::serving::rerank::{RerankMeasurements, Reranker};
 use steerdns::steering::rerank::{PENALTY_HOLD, PENALTY_RELEASE};
 
 fn path(loss: f64, rtt_ms: u64, answers: &'static [u32]) -> Path {
@@ -158,7 +158,7 @@ struct Change {
 struct Life {
     world: World,
     quality: QualityMonitor,
-    bending: Bending,
+    bending: Reranker,
     dice: Dice,
     second: u64,
     changes: Vec<Change>,
@@ -181,7 +181,14 @@ impl Life {
         let mut world = World::start(&files).unwrap();
         world.all_up();
         let quality = QualityMonitor::new(world.now);
-        Life { world, quality, bending: Bending::default(), dice: Dice(seed), second: 0, changes: Vec::new() }
+        Life {
+            world,
+            quality,
+            bending: Reranker::default(),
+            dice: Dice(seed),
+            second: 0,
+            changes: Vec::new(),
+        }
     }
 
     /// Runs for so many seconds; `meets` gives the result of each probe.
@@ -232,13 +239,17 @@ impl Life {
             snapshot.plan.inventory.clusters.iter().map(|cluster| cluster.key.clone()).collect();
         let held = snapshot.pools.iter().flat_map(|pools| &pools.targets);
         let held: HashMap<&TargetKey, Verdict> =
-            held.map(|held| (&held.target.spec.key, held.own.verdict_for_path_stats())).collect();
+            held.map(|held| (&held.target.spec.key, held.local_verdict.verdict_for_path_stats())).collect();
         let ways = compute_path_quality(&self.quality.collect_recent_stats(|key| held[key], now), &clusters);
-        let bends =
-            self.bending.step(snapshot, &Measured { apart: Vec::new(), ways, loads: Vec::new() }, now);
+        let bends = self.bending.rerank_lists(
+            snapshot,
+            &RerankMeasurements { regional_paths: Vec::new(), paths: ways, loads: Vec::new() },
+            now,
+        );
         let before = self.penalties();
-        if bends != *snapshot.bends {
-            self.world.handle(Event::Bent(Arc::clone(&self.world.snapshot.plan), Arc::new(bends)));
+        if bends != *snapshot.rank_adjustments {
+            self.world
+                .handle(PublisherEvent::Reranked(Arc::clone(&self.world.snapshot.plan), Arc::new(bends)));
         }
         for ((cluster, _, _), (from, to)) in CLUSTERS.iter().zip(before.into_iter().zip(self.penalties())) {
             if from != to {
@@ -261,7 +272,7 @@ impl Life {
         let snapshot = &self.world.snapshot;
         let group = snapshot.plan.routes[0].group;
         CLUSTERS.map(|(key, _, _)| {
-            snapshot.bends.penalty_for(None, group, snapshot.plan.inventory.find_id(key).unwrap())
+            snapshot.rank_adjustments.penalty_for(None, group, snapshot.plan.inventory.find_id(key).unwrap())
         })
     }
 
@@ -271,8 +282,10 @@ impl Life {
         let route = snapshot.plan.routes[0];
         let of = |address| {
             let subnet = ClientSubnet::new(address, 24).unwrap();
-            let placed = snapshot.plan.place(&route, &snapshot.plan.client(&route, Some(&subnet), address));
-            let choice = snapshot.choose(&route, &placed).expect("everybody is answered");
+            let placed = snapshot
+                .plan
+                .map_client(&route, &snapshot.plan.identify_client(&route, Some(&subnet), address));
+            let choice = snapshot.choose_cluster(&route, &placed).expect("everybody is answered");
             snapshot.plan.inventory.cluster(choice.cluster).key.to_string()
         };
         Answers([16u8, 80, 144, 208].map(|first| of(IpAddr::V4(Ipv4Addr::new(first, 1, 2, 0)))))

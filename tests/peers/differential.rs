@@ -32,9 +32,9 @@ use sabotage::SABOTAGES;
 use steerdns::dns::wire::name::Name;
 use steerdns::places::geo::location_table::LocationTable;
 use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{Reply, Transport, Worker};
+use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
 use steerdns::serving::plan::Plan;
-use steerdns::serving::plan::parts::{Parts, Settings, ZonePart};
+use steerdns::serving::plan::input::{AuthoritySettings, PlanInput, ZoneInput};
 use steerdns::serving::publisher::Publisher;
 use steerdns::serving::snapshot::Snapshot;
 use worlds::World;
@@ -225,9 +225,10 @@ impl Tally {
     }
 }
 
-fn snapshot(zones: Vec<ZonePart>) -> Snapshot {
-    let settings = Settings { payload_max: 1232, ..Settings::default() };
-    let plan = Plan::new(Parts { zones, settings, ..Parts::default() }, &LocationTable::new_empty()).unwrap();
+fn snapshot(zones: Vec<ZoneInput>) -> Snapshot {
+    let settings = AuthoritySettings { payload_max: 1232, ..AuthoritySettings::default() };
+    let plan = Plan::new(PlanInput { zones, settings, ..PlanInput::default() }, &LocationTable::new_empty())
+        .unwrap();
     let now = Instant::now();
     Publisher::new(Arc::new(plan), &[], now).publish(now).0.unwrap()
 }
@@ -239,7 +240,7 @@ fn ask(snapshot: &Snapshot, question: &Question) -> Said {
     let worker = &mut Worker::default();
     let now = Instant::now();
     match respond(snapshot, worker, at(now), &mut buf, query.len(), question.peer, question.transport) {
-        Reply::Done(len, _) => {
+        ReplyAction::Send(len, _) => {
             Said::read(&buf[..len]).unwrap_or_else(|error| panic!("{question:?}: {error}"))
         }
         reply => panic!("no answer but {reply:?}"),

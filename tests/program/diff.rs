@@ -16,7 +16,7 @@ use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::files::issue::show;
 use steerdns::io::load::Loading;
 use steerdns::places::geo::location_table::LocationTable;
-use steerdns::serving::impact::change::{Change, Side};
+use steerdns::serving::impact::change::{ChangeReport, DiffSide};
 use steerdns::serving::plan::Plan;
 use steerdns::serving::snapshot::Snapshot;
 use tempfile::TempDir;
@@ -479,13 +479,13 @@ fn shares_are_those_of_the_answers() {
         (Arc::new(loaded.plan), loaded.geography.places())
     });
     let snapshots = [0, 1].map(|at| Snapshot::all_up(Arc::clone(&worlds[at].0)));
-    let side = |at: usize| Side {
+    let side = |at: usize| DiffSide {
         snapshot: &snapshots[at],
-        places: &worlds[at].1,
+        locations: &worlds[at].1,
         zones: &[],
-        write: &show::record,
+        format_record: &show::record,
     };
-    let change = Change::new(&side(0), &side(1), None);
+    let change = ChangeReport::new(&side(0), &side(1), None);
     let of = change.moves.iter().find(|of| of.types.contains(&"A")).unwrap();
     let (mut asked, mut moved) = (0.0, 0.0);
     let mut dice = Dice::new(17);
@@ -525,8 +525,8 @@ fn answers(snapshot: &Snapshot, address: Ipv4Addr) -> Arc<str> {
     let route =
         plan.routes.iter().find(|route| route.family == steerdns::places::cluster::IpFamily::V4).unwrap();
     let subnet = ClientSubnet::new(IpAddr::V4(address), 24).unwrap();
-    let client = plan.client(route, Some(&subnet), IpAddr::V4(address));
-    let choice = snapshot.choose(route, &plan.place(route, &client)).unwrap();
+    let client = plan.identify_client(route, Some(&subnet), IpAddr::V4(address));
+    let choice = snapshot.choose_cluster(route, &plan.map_client(route, &client)).unwrap();
     Arc::clone(&plan.inventory.cluster(choice.cluster).key)
 }
 

@@ -11,7 +11,7 @@ use crate::support::site::{Backend, GERMANY, SERVER, SERVICES, SINGAPORE, World,
 use serde_json::{Value, json};
 use steerdns::insight::status::Status;
 use steerdns::io::admin::page::{Asked, POLICY, View, page};
-use steerdns::serving::impact::territory::{Served as ServedBy, Territory};
+use steerdns::serving::impact::coverage_map::{ClusterCoverage as ServedBy, CoverageMap};
 
 /// The largest size of the page with everything that it loads, in octets.
 const SIZE_MAX: usize = 150_000;
@@ -154,7 +154,7 @@ fn status(json: Value) -> Status {
 }
 
 /// The page for this `/status` and `/map`.
-fn page_of(json: Value, map: Result<Territory, String>) -> String {
+fn page_of(json: Value, map: Result<CoverageMap, String>) -> String {
     page(&View { status: status(json), map, ..view() }).into_string()
 }
 
@@ -173,8 +173,8 @@ fn view() -> View {
 }
 
 /// An empty map.
-fn territory() -> Territory {
-    Territory {
+fn territory() -> CoverageMap {
+    CoverageMap {
         service: "play.live.example.com.".into(),
         family: "A",
         queries: 0,
@@ -231,7 +231,7 @@ fn the_headline_says_what_is_down_and_what_that_means_for_viewers() {
     // Ended alerts are listed separately, and are not critical.
     let (standing, over) = wrong.split_once("Over</h3>").unwrap();
     assert!(standing.contains("critical") && !over.contains("critical"), "{wrong}");
-    let partly = page_of(status, Ok(Territory { unanswered: 0.12, ..map }));
+    let partly = page_of(status, Ok(CoverageMap { unanswered: 0.12, ..map }));
     assert!(partly.contains("12 % of the clients of play.live.example.com A get no answer."));
 }
 
@@ -295,7 +295,8 @@ fn a_cluster_that_is_up_and_gets_nobody_says_why() {
         unused,
     };
     let why = Some("other clusters are better for nearly all clients");
-    let map = Territory { clusters: vec![served("sin", 1.0, None), served("pdx", 0.0, why)], ..territory() };
+    let map =
+        CoverageMap { clusters: vec![served("sin", 1.0, None), served("pdx", 0.0, why)], ..territory() };
     let cluster = |key: &str| {
         let load = json!({ "assigned": 0.5, "capacity": 1.0, "known": true });
         json!({ "cluster": key, "load": load, "targets": [target("a", "up")] })

@@ -18,10 +18,12 @@ use steerdns::io::net::errand::{self, Errand};
 use steerdns::io::net::stream::{self, Counts, Limits, Protocol};
 use steerdns::io::net::{hickory, listen, portable};
 use steerdns::places::cluster::IpFamily;
-use steerdns::serving::answer::tally::Tally;
-use steerdns::serving::answer::totals::Totals;
-use steerdns::serving::answer::worker::{Ask, Fact, Now, Reply, Transport, Worker};
-use steerdns::serving::snapshot::{Live, Snapshot};
+use steerdns::serving::answer::counters::QueryCounters;
+use steerdns::serving::answer::metrics::QueryTotals;
+use steerdns::serving::answer::worker::{
+    DeferredQuery, QueryTime, ReplyAction, ResponseInfo, Transport, Worker,
+};
+use steerdns::serving::snapshot::{Snapshot, SnapshotCell};
 
 /// The patience of these tests, for busy machines.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -103,28 +105,28 @@ fn query(id: u16, what: &str) -> Vec<u8> {
     query
 }
 
-fn fact() -> Fact {
-    Fact { qtype: 1, ..Fact::default() }
+fn fact() -> ResponseInfo {
+    ResponseInfo { qtype: 1, ..ResponseInfo::default() }
 }
 
 /// Answers according to the first label of the question.
 fn respond(
     _: &Snapshot,
     worker: &mut Worker,
-    _: Now,
+    _: QueryTime,
     buf: &mut [u8],
     len: usize,
     _: IpAddr,
     transport: Transport,
-) -> Reply {
+) -> ReplyAction {
     let what = buf.get(13..13 + usize::from(buf[12])).unwrap_or_default();
     let octets = match what {
-        b"nothing" => return Reply::Drop,
-        b"later" => return Reply::Later(Ask { query: buf[..len].into(), key: None }),
+        b"nothing" => return ReplyAction::Drop,
+        b"later" => return ReplyAction::Defer(DeferredQuery { query: buf[..len].into(), key: None }),
         b"held" => {
             let most = MOST_HELD.get().to_be_bytes();
             buf[len..len + most.len()].copy_from_slice(&most);
-            return Reply::Done(len + most.len(), fact());
+            return ReplyAction::Send(len + most.len(), fact());
         }
         b"panic" => {
             buf[..12].fill(0xFF);
@@ -137,12 +139,12 @@ fn respond(
     buf[2] |= 0x84; // QR, AA
     buf[7] = 1;
     // The last octet is the number of earlier answers in this thread.
-    worker.turns[0] = worker.turns[0].wrapping_add(1);
+    worker.rotations[0] = worker.rotations[0].wrapping_add(1);
     buf[len..len + 16].copy_from_slice(b"\xC0\x0C\0\x01\0\x01\0\0\0\x14\0\x04\xC0\0\x02\0");
-    buf[len + 15] = worker.turns[0] as u8;
+    buf[len + 15] = worker.rotations[0] as u8;
     let end = (len + 16).max(octets);
     buf[len + 16..end].fill(0);
-    Reply::Done(end, fact())
+    ReplyAction::Send(end, fact())
 }
 
 /// A server in this process; it ends when dropped.
@@ -150,7 +152,7 @@ struct Server {
     address: SocketAddr,
     stop: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
-    tallies: Vec<Arc<Tally>>,
+    tallies: Vec<Arc<QueryCounters>>,
     connections: Arc<Counts>,
     errands: tokio::sync::mpsc::Receiver<Errand>,
 }
@@ -162,10 +164,10 @@ impl Server {
         let address = listeners.address;
         let (lane, errands) = errand::lane(LANE);
         let stop = Arc::new(AtomicBool::new(false));
-        let live = Arc::new(Live::new(Snapshot::default()));
+        let live = Arc::new(SnapshotCell::new(Snapshot::default()));
         let answering = Answering { live, respond, lane, panics: Arc::default(), stop: Arc::clone(&stop) };
         let family = IpFamily::from_address(address.ip());
-        let tally = |transport| Arc::new(Tally::new(transport, family));
+        let tally = |transport| Arc::new(QueryCounters::new(transport, family));
         let (udp, tcp) = (tally(Transport::Udp), tally(Transport::Tcp));
         let tallies = vec![Arc::clone(&udp), Arc::clone(&tcp)];
         let connections = Arc::<Counts>::default();
@@ -200,8 +202,8 @@ impl Server {
         Server::on(Engine::Portable, "127.0.0.1:0", limits)
     }
 
-    fn totals(&self) -> Totals {
-        Totals::of(&self.tallies)
+    fn totals(&self) -> QueryTotals {
+        QueryTotals::new(&self.tallies)
     }
 
     /// The metrics of connections, as `/metrics` shows them.

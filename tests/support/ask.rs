@@ -9,7 +9,7 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::BinDecodable;
 use steerdns::dns::wire::name;
 use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{Fact, Now, Reply, Transport, Worker};
+use steerdns::serving::answer::worker::{QueryTime, ReplyAction, ResponseInfo, Transport, Worker};
 use steerdns::serving::snapshot::Snapshot;
 
 /// A question with flags, EDNS and client.
@@ -109,15 +109,15 @@ impl Question {
         let mut buf = vec![0xaa; 70_000];
         buf[..query.len()].copy_from_slice(&query);
         match respond(snapshot, worker, at(now), &mut buf, query.len(), self.peer, self.transport) {
-            Reply::Done(len, fact) => Answer::read(&buf[..len], Some(fact)),
+            ReplyAction::Send(len, fact) => Answer::read(&buf[..len], Some(fact)),
             reply => panic!("no answer but {reply:?}"),
         }
     }
 }
 
 /// An instant together with a wall-clock time.
-pub fn at(instant: Instant) -> Now {
-    Now { instant, unix_s: 1_800_000_000 }
+pub fn at(instant: Instant) -> QueryTime {
+    QueryTime { instant, unix_secs: 1_800_000_000 }
 }
 
 /// An answer as hickory-proto reads it.
@@ -128,14 +128,14 @@ pub struct Answer {
     /// The parsed message.
     pub message: Message,
     /// What the server counted for it.
-    pub fact: Option<Fact>,
+    pub fact: Option<ResponseInfo>,
     /// The scope of its client subnet.
     pub scope: Option<u8>,
 }
 
 impl Answer {
     /// Parses an answer; panics if hickory-proto cannot.
-    pub fn read(octets: &[u8], fact: Option<Fact>) -> Answer {
+    pub fn read(octets: &[u8], fact: Option<ResponseInfo>) -> Answer {
         // hickory-proto does not know client subnets of family 0 (`dig +subnet=0`): it gets family 1.
         let mut known = octets.to_vec();
         if let Some(Range { start, .. }) = subnet_at(octets)

@@ -5,8 +5,8 @@ use std::sync::{Arc, LazyLock};
 
 use steerdns::dns::wire::name;
 use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::transfer::Transfer;
-use steerdns::serving::answer::worker::{Now, Reply, Transport, Worker};
+use steerdns::serving::answer::transfer::ZoneTransfer;
+use steerdns::serving::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
 use steerdns::serving::plan::Plan;
 
 use super::ask::type_number;
@@ -187,10 +187,10 @@ impl Desk {
     }
 
     /// The server's reply to a packet.
-    pub(crate) fn reply(&mut self, packet: &[u8]) -> (Reply, Vec<u8>) {
+    pub(crate) fn reply(&mut self, packet: &[u8]) -> (ReplyAction, Vec<u8>) {
         let mut buf = vec![0xaa; 70_000];
         buf[..packet.len()].copy_from_slice(packet);
-        let now = Now { instant: self.world.now, unix_s: self.unix_s };
+        let now = QueryTime { instant: self.world.now, unix_secs: self.unix_s };
         let Desk { world, worker, peer, transport, .. } = self;
         let reply = respond(&world.snapshot, worker, now, &mut buf, packet.len(), *peer, *transport);
         (reply, buf)
@@ -199,8 +199,8 @@ impl Desk {
     /// The answer to a packet; `None`: nothing is sent.
     pub(crate) fn tell(&mut self, packet: &[u8]) -> Option<Told> {
         match self.reply(packet) {
-            (Reply::Drop | Reply::Limited, _) => None,
-            (Reply::Done(len, _), buf) => Some(Told::read(&buf[..len])),
+            (ReplyAction::Drop | ReplyAction::RateLimited, _) => None,
+            (ReplyAction::Send(len, _), buf) => Some(Told::read(&buf[..len])),
             (reply, _) => panic!("{reply:?}"),
         }
     }
@@ -211,10 +211,10 @@ impl Desk {
     }
 
     /// The transfer that a packet requests.
-    pub(crate) fn transfer(&mut self, packet: &[u8]) -> Box<Transfer> {
+    pub(crate) fn transfer(&mut self, packet: &[u8]) -> Box<ZoneTransfer> {
         match self.reply(packet) {
-            (Reply::Stream(transfer), _) => transfer,
-            (Reply::Done(len, _), buf) => panic!("{}", Told::read(&buf[..len]).said),
+            (ReplyAction::Stream(transfer), _) => transfer,
+            (ReplyAction::Send(len, _), buf) => panic!("{}", Told::read(&buf[..len]).said),
             (reply, _) => panic!("{reply:?}"),
         }
     }

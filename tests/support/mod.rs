@@ -41,11 +41,11 @@ use proptest::prelude::ProptestConfig;
 use steerdns::dns::wire::name::Name;
 use steerdns::files::issue::{Issue, Severity, Source};
 use steerdns::files::zone;
-use steerdns::serving::plan::parts::ZonePart;
-use steerdns::serving::plan::served::Secondaries;
+use steerdns::serving::plan::input::ZoneInput;
+use steerdns::serving::plan::zones::SecondariesConfig;
 
 /// A zone without services, from the text of its zone file; panics on errors.
-pub fn zone(origin: &str, text: &str) -> ZonePart {
+pub fn zone(origin: &str, text: &str) -> ZoneInput {
     let source = Arc::new(Source { path: format!("{origin}zone").into(), text: text.into() });
     let origin = Name::parse(origin, None).unwrap();
     let mut issues: Vec<Issue> = Vec::new();
@@ -53,12 +53,12 @@ pub fn zone(origin: &str, text: &str) -> ZonePart {
     let errors: Vec<_> = issues.iter().filter(|issue| issue.severity == Severity::Error).collect();
     assert!(errors.is_empty(), "{errors:#?}");
     let (services, challenges) = (Vec::new(), Vec::new());
-    ZonePart {
+    ZoneInput {
         origin,
         records: file.records,
         services,
         challenges,
-        secondaries: Secondaries::default(),
+        secondaries: SecondariesConfig::default(),
         dnssec: None,
         dynamic: None,
     }

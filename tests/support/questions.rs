@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use steerdns::places::geo::location_table::LocationTable;
 use steerdns::serving::plan::Plan;
-use steerdns::serving::plan::parts::{Parts, Settings};
+use steerdns::serving::plan::input::{AuthoritySettings, PlanInput};
 use steerdns::serving::publisher::Publisher;
 use steerdns::serving::snapshot::Snapshot;
 
@@ -40,9 +40,10 @@ pub fn snapshot() -> Snapshot {
     for host in 0..2000 {
         writeln!(text, "host-{host} A 10.0.{}.{}", host / 250, host % 250).unwrap();
     }
-    let settings = Settings { payload_max: 1232, ..Settings::default() };
+    let settings = AuthoritySettings { payload_max: 1232, ..AuthoritySettings::default() };
     let zones = vec![zone("live.example.com.", &text)];
-    let plan = Plan::new(Parts { zones, settings, ..Parts::default() }, &LocationTable::new_empty()).unwrap();
+    let plan = Plan::new(PlanInput { zones, settings, ..PlanInput::default() }, &LocationTable::new_empty())
+        .unwrap();
     let now = std::time::Instant::now();
     Publisher::new(Arc::new(plan), &[], now).publish(now).0.unwrap()
 }

@@ -32,7 +32,7 @@ use std::time::Duration;
 use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
 use steerdns::insight::why::why;
 use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{Reply, Transport, Worker};
+use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
 
 use super::ask::{Answer, Question, at};
 use super::world::{Files, World};
@@ -262,7 +262,7 @@ pub fn answer(world: &World, question: &Question, turn: u32) -> Vec<String> {
     let query = question.octets();
     let mut buf = vec![0xaa; 70_000];
     buf[..query.len()].copy_from_slice(&query);
-    let mut worker = Worker { turns: [turn; 3], ..Worker::default() };
+    let mut worker = Worker { rotations: [turn; 3], ..Worker::default() };
     let transport = question.transport;
     match respond(
         &world.snapshot,
@@ -273,12 +273,12 @@ pub fn answer(world: &World, question: &Question, turn: u32) -> Vec<String> {
         question.peer,
         transport,
     ) {
-        Reply::Drop | Reply::Limited | Reply::Stream(_) => vec!["nothing".into()],
-        Reply::Done(len, fact) => shown(question, &Answer::read(&buf[..len], Some(fact))),
-        Reply::Later(_) if world.snapshot.warming => vec!["later".into()],
-        Reply::Later(ask) => {
+        ReplyAction::Drop | ReplyAction::RateLimited | ReplyAction::Stream(_) => vec!["nothing".into()],
+        ReplyAction::Send(len, fact) => shown(question, &Answer::read(&buf[..len], Some(fact))),
+        ReplyAction::Defer(_) if world.snapshot.is_warming_up => vec!["later".into()],
+        ReplyAction::Defer(ask) => {
             let why = why(&world.snapshot, &ask.query, question.peer, world.now, &[], |_| Err(String::new()));
-            worker.why = why.map(Box::new);
+            worker.explanation = why.map(Box::new);
             buf[..query.len()].copy_from_slice(&query);
             let reply = respond(
                 &world.snapshot,
@@ -290,7 +290,7 @@ pub fn answer(world: &World, question: &Question, turn: u32) -> Vec<String> {
                 transport,
             );
             let mut lines = vec!["later".to_owned()];
-            if let Reply::Done(len, _) = reply {
+            if let ReplyAction::Send(len, _) = reply {
                 lines.extend(shown(question, &Answer::read(&buf[..len], None)));
             }
             lines

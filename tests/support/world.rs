@@ -23,10 +23,10 @@ use steerdns::health::verdict::{FailureCause, ProbeResult, TimedProbeResult};
 use steerdns::io::load::geography::Geography;
 use steerdns::io::load::{Loaded, Loading};
 use steerdns::places::cluster::OverrideKind;
-use steerdns::serving::export::editions;
+use steerdns::serving::export::attach_zone_versions;
 use steerdns::serving::plan::Plan;
-use steerdns::serving::publisher::news::News;
-use steerdns::serving::publisher::{Event, Publisher};
+use steerdns::serving::publisher::changes::StateChanges;
+use steerdns::serving::publisher::{Publisher, PublisherEvent};
 use steerdns::serving::snapshot::Snapshot;
 
 /// The wall clock for serials of secondaries, in seconds since 1970.
@@ -100,7 +100,7 @@ pub struct World {
     /// The current time.
     pub now: Instant,
     /// Events since the test last took them.
-    pub news: Vec<News>,
+    pub news: Vec<StateChanges>,
     /// The geography of the last load.
     pub geography: Geography,
     /// Reports to the publisher since the test last took them.
@@ -117,7 +117,7 @@ impl World {
     /// Starts with these files; all targets are unknown.
     pub fn start(files: &Files) -> Result<World, String> {
         let Loaded { plan, geography, .. } = files.load()?;
-        let plan = editions(plan, &|_| None, &|_| None, Instant::now(), UNIX_S);
+        let plan = attach_zone_versions(plan, &|_| None, &|_| None, Instant::now(), UNIX_S);
         Ok(World { geography, ..World::of(Arc::new(plan)) })
     }
 
@@ -128,7 +128,7 @@ impl World {
 
     /// The next life of this server, which was away for so long.
     pub fn restarted(&self, away: Duration) -> World {
-        World::remembering(Arc::clone(&self.read), &self.publisher.board().to_stored(self.now + away))
+        World::remembering(Arc::clone(&self.read), &self.publisher.health_table().to_stored(self.now + away))
     }
 
     /// Starts with a Plan and the verdicts of an earlier life.
@@ -149,13 +149,13 @@ impl World {
         let Loaded { plan, geography, .. } = files.load()?;
         let last = |origin: &Name| {
             let zone = *self.snapshot.plan.apexes.get(origin)?;
-            self.snapshot.edition(zone).cloned()
+            self.snapshot.zone_version(zone).cloned()
         };
-        let plan = editions(plan, &last, &|_| None, self.now, UNIX_S);
+        let plan = attach_zone_versions(plan, &last, &|_| None, self.now, UNIX_S);
         self.geography = geography;
-        self.handle(Event::Loaded(Arc::new(plan)));
+        self.handle(PublisherEvent::PlanLoaded(Arc::new(plan)));
         // Targets of a Plan that is not in force yet are probed, too.
-        self.rounds.set_targets(&self.publisher.list(), self.now, &mut Vec::new());
+        self.rounds.set_targets(&self.publisher.build_probe_list(), self.now, &mut Vec::new());
         Ok(())
     }
 
@@ -173,7 +173,7 @@ impl World {
     pub fn after(&mut self, time: Duration) {
         self.now += time;
         self.report();
-        self.handle(Event::Tick);
+        self.handle(PublisherEvent::Tick);
     }
 
     /// Gives or clears an override.
@@ -195,7 +195,7 @@ impl World {
             "hold-down" => OverrideKind::Down,
             "hold-up" => OverrideKind::Up,
             "clear" => {
-                self.handle(Event::Override(OverrideChange::Clear(target, ClearScope::All)));
+                self.handle(PublisherEvent::Override(OverrideChange::Clear(target, ClearScope::All)));
                 return Ok(());
             }
             other => return Err(format!("`{other}` is no override")),
@@ -206,7 +206,7 @@ impl World {
             ScheduledStart::new((shown + wait).as_millis().try_into().unwrap(), shown, since)
         });
         let until = length.map(|length| since + wait.unwrap_or_default() + length);
-        self.handle(Event::Override(OverrideChange::Set(RuntimeOverride {
+        self.handle(PublisherEvent::Override(OverrideChange::Set(RuntimeOverride {
             target,
             kind: word,
             reason: why,
@@ -221,7 +221,7 @@ impl World {
 
     /// Lets all canaries answer or fail.
     pub fn canaries(&mut self, answer: bool) {
-        for target in self.snapshot.plan.distrust.canary_targets() {
+        for target in self.snapshot.plan.isolation.canary_targets() {
             for _ in 0..target.spec.check.fall {
                 if answer { self.succeed(&target) } else { self.fail(&target) }
             }
@@ -230,19 +230,19 @@ impl World {
     }
 
     /// Passes an event to the publisher, and publishes.
-    pub fn handle(&mut self, event: Event) {
-        if let Event::Loaded(plan) = &event {
+    pub fn handle(&mut self, event: PublisherEvent) {
+        if let PublisherEvent::PlanLoaded(plan) = &event {
             self.read = Arc::clone(plan);
         }
-        self.publisher.handle(event, self.now);
+        self.publisher.handle_event(event, self.now);
         self.publish();
     }
 
     fn publish(&mut self) {
         let (snapshot, news) = self.publisher.publish(self.now);
         self.snapshot = snapshot.unwrap_or_else(|| self.snapshot.clone());
-        if news.loaded || news.shared || !news.overrides.is_empty() {
-            self.rounds.set_targets(&self.publisher.list(), self.now, &mut Vec::new());
+        if news.plan_activated || news.probe_list_changed || !news.overrides.is_empty() {
+            self.rounds.set_targets(&self.publisher.build_probe_list(), self.now, &mut Vec::new());
         }
         self.news.push(news);
     }
@@ -251,7 +251,7 @@ impl World {
     fn report(&mut self) {
         if let Some(report) = self.rounds.take_report(self.now) {
             self.told.push(report.clone());
-            self.handle(Event::Reported(report));
+            self.handle(PublisherEvent::HealthReport(report));
         }
     }
 
@@ -301,7 +301,7 @@ impl World {
 
     /// Supplies a detail that a probe of `target` learned.
     pub fn noted(&mut self, target: &ProbeTarget, note: ProbeDetail) {
-        self.handle(Event::Noted(target.spec.clone(), note));
+        self.handle(PublisherEvent::ProbeDetail(target.spec.clone(), note));
     }
 
     /// Brings a target up by successes.
@@ -365,7 +365,10 @@ impl World {
         }
         self.now += Duration::from_secs(60);
         let known = vec![(aim, TargetVerdict::from_tracker(tracker))];
-        self.handle(Event::Reported(HealthReport { statuses: known, ..HealthReport::default() }));
+        self.handle(PublisherEvent::HealthReport(HealthReport {
+            statuses: known,
+            ..HealthReport::default()
+        }));
     }
 
     /// Brings all targets up.

@@ -6,12 +6,12 @@ use crate::files::issue::Issue;
 use crate::files::read::secrets;
 use crate::files::server::access::WrittenToken;
 use crate::files::text::words::shown;
-use crate::serving::plan::access::{Access, Granted, Role};
+use crate::serving::plan::access::{AdminAccess, AdminRole, AdminToken};
 
 /// Reads the tokens from the contents of their files. Leaves out those that are missing or invalid, which are reported.
-pub(super) fn access(world: &World, issues: &mut Vec<Issue>) -> Access {
+pub(super) fn access(world: &World, issues: &mut Vec<Issue>) -> AdminAccess {
     let written = &world.server.access;
-    let mut tokens: Vec<(Granted, &WrittenToken)> = Vec::new();
+    let mut tokens: Vec<(AdminToken, &WrittenToken)> = Vec::new();
     for one in &written.tokens {
         let Some(octets) = world.includes.secrets.get(&one.file.value) else { continue };
         let file = shown(&one.file.value.to_string_lossy());
@@ -26,10 +26,10 @@ pub(super) fn access(world: &World, issues: &mut Vec<Issue>) -> Access {
             let what = format!("`{file}` holds the token of `{}`, too: tokens must differ", other.name);
             issues.push(Issue::error(one.file.at.clone(), what).also(other.file.at.clone(), "the other one"));
         }
-        tokens.push((Granted { name: one.name.clone(), role: one.role, token }, one));
+        tokens.push((AdminToken { name: one.name.clone(), role: one.role, token }, one));
     }
     if let Some(at) = &written.closed
-        && !written.tokens.iter().any(|token| token.role.holds(Role::Read))
+        && !written.tokens.iter().any(|token| token.role.permits(AdminRole::Read))
     {
         let issue = Issue::error(at.clone(), "reading takes a token, and no token has a role that may read");
         issues.push(
@@ -39,5 +39,5 @@ pub(super) fn access(world: &World, issues: &mut Vec<Issue>) -> Access {
         );
     }
     let tokens = tokens.into_iter().map(|(granted, _)| granted).collect();
-    Access { tokens, is_closed: written.closed.is_some() }
+    AdminAccess { tokens, requires_read_token: written.closed.is_some() }
 }

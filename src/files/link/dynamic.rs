@@ -24,9 +24,9 @@ use crate::health::check::{HealthCheck, leaf_checks};
 use crate::places::cluster::{
     CLUSTERS_MAX, Cluster, ClusterId, Inventory, IpFamily, Node, NodeAddress, placeholder_address,
 };
-use crate::serving::plan::dynamic::{Dynamic, DynamicService, WritingCluster};
-use crate::serving::plan::parts::Parts;
-use crate::serving::plan::served::Secondaries;
+use crate::serving::plan::dynamic::{DynamicService, DynamicZoneConfig, WritingCluster};
+use crate::serving::plan::input::PlanInput;
+use crate::serving::plan::zones::SecondariesConfig;
 use crate::steering::rules::{Policy, PolicyId, RuleOrder};
 use crate::steering::service::Service;
 
@@ -64,11 +64,11 @@ pub(super) fn resolve(
     world: &World,
     inventory: &Inventory,
     keys: &[Arc<TsigKey>],
-    secondaries: &[Secondaries],
+    secondaries: &[SecondariesConfig],
     issues: &mut Vec<Issue>,
-) -> Vec<Option<Dynamic>> {
+) -> Vec<Option<DynamicZoneConfig>> {
     zones_below(world, issues);
-    let of = |(zone, secondaries): (&WrittenZone, &Secondaries)| {
+    let of = |(zone, secondaries): (&WrittenZone, &SecondariesConfig)| {
         let written = zone.steering.dynamic.as_ref()?;
         only_soa_and_ns(zone, written, issues);
         distinct(written, secondaries, issues);
@@ -103,12 +103,12 @@ pub(super) fn resolve(
             clusters: Vec::new(),
             routes: [None; 2],
         };
-        Some(Dynamic {
+        Some(DynamicZoneConfig {
             keys,
             clusters,
             networks,
             records_max,
-            of_file: zone.records.clone(),
+            apex_records: zone.records.clone(),
             load_balancers,
             services: zone.steering.services.iter().map(service).collect(),
         })
@@ -132,7 +132,7 @@ fn only_soa_and_ns(zone: &WrittenZone, written: &WrittenDynamic, issues: &mut Ve
 }
 
 /// Reports a key that has two roles: each sees other records.
-fn distinct(written: &WrittenDynamic, secondaries: &Secondaries, issues: &mut Vec<Issue>) {
+fn distinct(written: &WrittenDynamic, secondaries: &SecondariesConfig, issues: &mut Vec<Issue>) {
     let mut first: HashMap<&Name, &At> = HashMap::new();
     for key in written.keys.iter().chain(written.from.iter().flat_map(|(_, keys)| keys)) {
         if let Some(other) = first.insert(&key.value, &key.at) {
@@ -173,8 +173,8 @@ fn zones_below(world: &World, issues: &mut Vec<Issue>) {
 }
 
 /// Gives each writing cluster its places in the inventory with a stand-in node, and each service of a dynamic zone a policy over these.
-pub(super) fn seat(parts: &mut Parts, issues: &mut Vec<Issue>) -> Option<()> {
-    let Parts { zones, inventory, policies, checks, .. } = parts;
+pub(super) fn seat(parts: &mut PlanInput, issues: &mut Vec<Issue>) -> Option<()> {
+    let PlanInput { zones, inventory, policies, checks, .. } = parts;
     // As large as all others together, like a CDN: the load of dynamic names is not known.
     let capacity =
         inventory.clusters.iter().filter_map(|cluster| cluster.capacity).reduce(u64::saturating_add);
@@ -211,7 +211,7 @@ pub(super) fn seat(parts: &mut Parts, issues: &mut Vec<Issue>) -> Option<()> {
 }
 
 /// The node that a writing cluster has in the files, with an address of each family that the zone can serve.
-fn stand_in(dynamic: &Dynamic) -> Node {
+fn stand_in(dynamic: &DynamicZoneConfig) -> Node {
     let networks = dynamic.networks.iter().map(|network| network.address());
     let all: Vec<IpAddr> = networks.chain(dynamic.load_balancers.iter().map(placeholder_address)).collect();
     let of = |family| all.iter().copied().find(|ip| IpFamily::from_address(*ip) == family);

@@ -41,9 +41,9 @@ use crate::files::text::words::listed;
 use crate::health::check::CheckKind;
 use crate::insight::alert::receiver::Alerting;
 use crate::places::cluster::{Cluster, Inventory};
-use crate::serving::plan::access::Access;
-use crate::serving::plan::parts::{self, Parts, Rates, Steered, VERSION, ZonePart};
-use crate::serving::plan::served::Secondaries;
+use crate::serving::plan::access::AdminAccess;
+use crate::serving::plan::input::{self, PlanInput, RrlConfig, ServiceInput, VERSION, ZoneInput};
+use crate::serving::plan::zones::SecondariesConfig;
 use crate::steering::balance::settings::BalanceConfig;
 use crate::steering::node_assignment::AssignmentCache;
 
@@ -82,7 +82,7 @@ pub struct Linked {
     pub server: ServerFile,
     /// The input of the Plan; the loader adds the networks of geofeeds, and the orders of nodes that an earlier load
     /// made.
-    pub parts: Parts,
+    pub parts: PlanInput,
     /// Names of clusters and nodes that are among the zones' records.
     pub exposed: HashSet<Name>,
     /// The operators' expectations.
@@ -130,7 +130,7 @@ pub fn link(mut world: World, issues: &mut Vec<Issue>) -> Option<Linked> {
     let cookies = secondaries::cookies(&world, issues);
     let access = access::access(&world, issues);
     secondaries::of_server(&world, &keys, issues);
-    let secondaries: Vec<Secondaries> =
+    let secondaries: Vec<SecondariesConfig> =
         world.zones.iter().map(|zone| secondaries::of(&world, zone, &keys, issues)).collect();
     let challenges = challenges::resolve(&world, &keys, issues);
     let dynamic = dynamic::resolve(&world, &inventory, &keys, &secondaries, issues);
@@ -154,14 +154,14 @@ pub fn link(mut world: World, issues: &mut Vec<Issue>) -> Option<Linked> {
     let mut steered = vec![Vec::new(); world.zones.len()];
     for service in services {
         let (zone, bindings) = (service.zone, service.bindings(&world));
-        steered[zone].push(Steered { service: service.linked(&ids)?, bindings });
+        steered[zone].push(ServiceInput { service: service.linked(&ids)?, bindings });
     }
     let written = world.zones.iter_mut().flat_map(|zone| std::mem::take(&mut zone.expectations));
     let expectations = written.map(|written| expectations::settled(written, &inventory)).collect();
     let exposed = world.zones.iter_mut().flat_map(|zone| std::mem::take(&mut zone.exposed)).collect();
     let zones =
         world.zones.into_iter().zip(steered).zip(secondaries).zip(challenges.into_iter().zip(dynamic));
-    let zones = zones.map(|(((zone, services), secondaries), (challenges, dynamic))| ZonePart {
+    let zones = zones.map(|(((zone, services), secondaries), (challenges, dynamic))| ZoneInput {
         origin: zone.origin,
         records: zone.records,
         services,
@@ -172,18 +172,18 @@ pub fn link(mut world: World, issues: &mut Vec<Issue>) -> Option<Linked> {
     });
     let (zones, server) = (zones.collect(), world.server);
     let vantages = world.clusters.vantages.iter().map(|vantage| Arc::clone(&vantage.key.value)).collect();
-    let settings = parts::Settings { vantages, ..settings(&server, keys, cookies, access) };
+    let settings = input::AuthoritySettings { vantages, ..settings(&server, keys, cookies, access) };
     let distrust = server.distrust.clone();
-    let mut parts = Parts {
+    let mut parts = PlanInput {
         zones,
         inventory,
         checks,
         policies,
         settings,
-        distrust,
+        isolation: distrust,
         balance,
-        fed: Vec::new(),
-        orders: AssignmentCache::new(),
+        geofeed_prefixes: Vec::new(),
+        previous_orders: AssignmentCache::new(),
     };
     dynamic::seat(&mut parts, issues)?;
     Some(Linked { server, parts, exposed, expectations, alerts: world.includes.alerts, written_at })
@@ -217,18 +217,19 @@ fn settings(
     server: &ServerFile,
     keys: Vec<Arc<TsigKey>>,
     cookies: Vec<[u8; COOKIE_SECRET_LEN]>,
-    access: Access,
-) -> parts::Settings {
+    access: AdminAccess,
+) -> input::AuthoritySettings {
     let rrl = &server.rrl;
-    parts::Settings {
+    input::AuthoritySettings {
         nsid: server.nsid.as_deref().unwrap_or_default().as_bytes().into(),
         version: VERSION.into(),
         commit: None,
         payload_max: server.edns_size,
         ecs_distrust: server.ecs_distrust.clone(),
-        why: server.explain_allow.clone(),
+        why_networks: server.explain_allow.clone(),
         cookies: CookieSecrets::new(cookies),
-        rates: (rrl.rate > 0).then(|| Rates::new(rrl.rate, rrl.slip, rrl.ipv4, rrl.ipv6, rrl.allow.clone())),
+        rrl: (rrl.rate > 0)
+            .then(|| RrlConfig::new(rrl.rate, rrl.slip, rrl.ipv4, rrl.ipv6, rrl.allow.clone())),
         keepalive_100ms: u16::try_from(server.tcp.idle.as_millis() / 100).unwrap_or(u16::MAX),
         keys,
         access: Arc::new(access),

@@ -4,11 +4,11 @@ use super::world::World;
 use crate::dns::zone::record::rtype;
 use crate::files::document::Wholeness;
 use crate::files::issue::Issue;
-use crate::serving::plan::served::Secondaries;
+use crate::serving::plan::zones::SecondariesConfig;
 
 /// Adds a note for each dynamic zone that has several NS records, but neither a fleet nor secondaries. `secondaries` has an entry for each
 /// zone.
-pub(super) fn check(world: &World, secondaries: &[Secondaries], issues: &mut Vec<Issue>) {
+pub(super) fn check(world: &World, secondaries: &[SecondariesConfig], issues: &mut Vec<Issue>) {
     if world.server.fleet.is_some() {
         return;
     }

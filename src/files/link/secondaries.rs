@@ -15,7 +15,7 @@ use crate::files::read::secrets;
 use crate::files::server::transfers::{WrittenKey, WrittenSecret, WrittenTransfer};
 use crate::files::steering::Export;
 use crate::files::text::words::{listed, nearest, shown};
-use crate::serving::plan::served::{Grant, Notified, Secondaries};
+use crate::serving::plan::zones::{NotifyTarget, SecondariesConfig, TransferGrant};
 
 /// The TSIG keys, in the order of the file. One whose secret could not be read is reported, and gets an empty secret.
 pub(super) fn keys(world: &World, issues: &mut Vec<Issue>) -> Vec<Arc<TsigKey>> {
@@ -108,7 +108,7 @@ pub(super) fn of(
     zone: &WrittenZone,
     keys: &[Arc<TsigKey>],
     issues: &mut Vec<Issue>,
-) -> Secondaries {
+) -> SecondariesConfig {
     let mut secondaries = match &zone.steering.transfer {
         Some(own) => resolve(own, keys, issues),
         None => resolve(&world.server.transfer, keys, &mut Vec::new()), // `of_server` reports
@@ -122,7 +122,7 @@ pub(super) fn of(
         issues.push(issue.remedy("name its secondaries in `[transfer] allow`, here or in steerdns.toml"));
         return secondaries;
     }
-    secondaries.of_health = true;
+    secondaries.follows_health = true;
     let soa = zone.records.iter().position(|record| record.rtype == rtype::SOA);
     if let Some(at) = soa.and_then(|soa| zone.records_at.get(soa)) {
         let what = "the serial of this SOA is not used: with `export = \"health\"` it is the time of the last change";
@@ -136,13 +136,14 @@ pub(super) fn of_server(world: &World, keys: &[Arc<TsigKey>], issues: &mut Vec<I
     resolve(&world.server.transfer, keys, issues);
 }
 
-fn resolve(written: &WrittenTransfer, keys: &[Arc<TsigKey>], issues: &mut Vec<Issue>) -> Secondaries {
-    let mut secondaries = Secondaries { strict_tls: written.strict_tls, ..Secondaries::default() };
+fn resolve(written: &WrittenTransfer, keys: &[Arc<TsigKey>], issues: &mut Vec<Issue>) -> SecondariesConfig {
+    let mut secondaries =
+        SecondariesConfig { strict_tls: written.strict_tls, ..SecondariesConfig::default() };
     for grant in &written.allow {
         let key = grant.key.as_ref().map(|key| known(key, keys, issues).map(|key| key.name.clone()));
         // Drops a grant whose key is unknown: without a key it would admit unsigned requests.
         if key != Some(None) {
-            secondaries.grants.push(Grant { from: grant.from, key: key.flatten() });
+            secondaries.grants.push(TransferGrant { from: grant.from, key: key.flatten() });
         }
     }
     if let Some(at) =
@@ -153,7 +154,7 @@ fn resolve(written: &WrittenTransfer, keys: &[Arc<TsigKey>], issues: &mut Vec<Is
     }
     for notified in &written.notify {
         let key = notified.key.as_ref().and_then(|key| known(key, keys, issues));
-        secondaries.notify.push(Notified { address: notified.address, key });
+        secondaries.notify.push(NotifyTarget { address: notified.address, key });
     }
     secondaries
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::files::document::{Table, Value, Written};
 use crate::files::issue::{At, Issue};
-use crate::serving::plan::access::Role;
+use crate::serving::plan::access::AdminRole;
 
 /// The tokens of the admin listener, as they are written.
 #[derive(Clone, Debug, Default)]
@@ -22,7 +22,7 @@ pub struct WrittenToken {
     /// The name of the token's owner in the audit log.
     pub name: Arc<str>,
     /// What the token permits.
-    pub role: Role,
+    pub role: AdminRole,
     /// The file that holds the token.
     pub file: Written<PathBuf>,
 }
@@ -31,7 +31,7 @@ pub(super) fn access(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> WrittenA
     let read = table.peek("read");
     let is_closed = table.word("read", &[("anyone", false), ("token", true)], issues);
     let push = table.take("push_token_file").and_then(|value| value.path(issues));
-    let push = push.map(|file| WrittenToken { name: "push_token_file".into(), role: Role::Push, file });
+    let push = push.map(|file| WrittenToken { name: "push_token_file".into(), role: AdminRole::Push, file });
     let tokens = push.into_iter().chain(table.named("token", issues, token)).collect();
     WrittenAccess { tokens, closed: read.filter(|_| is_closed).map(|value| value.at) }
 }
@@ -40,7 +40,7 @@ fn token(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenToken> {
     let name = value.label("token", issues).value;
     let mut table = value.named("token", issues)?;
     let file = table.need("file", issues).and_then(|value| value.path(issues));
-    let role = table.need("role", issues).and_then(|value| value.word(&Role::WORDS, issues));
+    let role = table.need("role", issues).and_then(|value| value.word(&AdminRole::NAMES, issues));
     table.finish(issues);
     Some(WrittenToken { name, role: role?, file: file? })
 }

@@ -175,7 +175,7 @@ struct Scene<'s> {
 impl Scene<'_> {
     /// Whether viewers are served, else which of them are not.
     fn viewers(&self) -> String {
-        if self.snapshot.warming {
+        if self.snapshot.is_warming_up {
             return WARMING.into();
         }
         let unserved = || self.wrong.iter().filter(|one| !one.viewers.are_served());
@@ -186,7 +186,7 @@ impl Scene<'_> {
                 names.extend(self.dead(|group| self.served.group(group) == worst));
             } else if one.alert == Kind::NamesDown.name() {
                 let down = self.served.names_down().filter(|(group, viewers)| {
-                    let origin = &self.snapshot.plan.served[group.route.zone as usize].origin;
+                    let origin = &self.snapshot.plan.served_zones[group.route.zone as usize].origin;
                     *viewers == worst && origin.to_string() == one.label(Label::Zone)
                 });
                 let groups: Vec<_> = down.map(|(group, _)| group).collect();
@@ -222,7 +222,7 @@ impl Scene<'_> {
         let plan = &self.snapshot.plan;
         let mut families: BTreeMap<u32, [Option<bool>; 2]> = BTreeMap::new();
         for (number, group) in plan.groups.iter().enumerate() {
-            let family = plan.kinds[usize::from(group.kind)].family;
+            let family = plan.pool_kinds[usize::from(group.kind)].family;
             let is_down = self.snapshot.all_down[number] && is_meant(number);
             for id in &group.services {
                 families.entry(id.0).or_default()[family as usize] = Some(is_down);
@@ -245,7 +245,7 @@ impl Scene<'_> {
     fn headline(&self) -> String {
         let Some(first) = grave(self.wrong).next() else {
             return match self.wrong {
-                [] if self.snapshot.warming => String::new(),
+                [] if self.snapshot.is_warming_up => String::new(),
                 [] => self.well(),
                 [note, ..] => format!("Nothing is wrong, but note: {}", note.summary),
             };
@@ -316,7 +316,7 @@ impl Scene<'_> {
         }
         let held = at.into_iter().flat_map(|at| &self.snapshot.pools[at].targets);
         let causes: BTreeSet<String> =
-            held.filter_map(|held| Some(held.own.current_cause()?.to_string())).collect();
+            held.filter_map(|held| Some(held.local_verdict.current_cause()?.to_string())).collect();
         let others = if causes.len() > 1 { " and others" } else { "" };
         let cause = causes.first().map_or_else(String::new, |first| format!(", {first}{others}"));
         let noun = if nodes.len() == 1 { "node" } else { "nodes" };
@@ -329,9 +329,9 @@ impl Scene<'_> {
         let held = self.snapshot.pools.iter().flat_map(|pools| &pools.targets);
         let mut down = held.filter(|held| {
             let key = &held.target.spec.key;
-            (&*key.cluster, &*key.node) == (cluster, node) && held.standing == Verdict::Down
+            (&*key.cluster, &*key.node) == (cluster, node) && held.effective_verdict == Verdict::Down
         });
-        if down.clone().next().is_some() && down.all(|held| held.own.is_partially_failing()) {
+        if down.clone().next().is_some() && down.all(|held| held.local_verdict.is_partially_failing()) {
             return format!("{cluster}/{node} fails partly, and is out of the answers");
         }
         let mut clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.states);

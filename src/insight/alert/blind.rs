@@ -20,10 +20,10 @@ pub(super) fn blind(snapshot: &Snapshot, now: Instant, unix: Duration) -> Vec<Co
         let blind =
             checks.entry(&key.check).or_insert(Blind { unknown: 0, all: 0, since: unix, first: None });
         blind.all += 1;
-        let stood = now.saturating_duration_since(held.own.since);
-        let is_unknown = match held.is_left {
-            true => held.standing == Verdict::Unknown,
-            false => held.own.verdict == Verdict::Unknown,
+        let stood = now.saturating_duration_since(held.local_verdict.since);
+        let is_unknown = match held.is_probed_by_peers {
+            true => held.effective_verdict == Verdict::Unknown,
+            false => held.local_verdict.verdict == Verdict::Unknown,
         };
         if is_unknown && stood >= held.target.spec.check.interval + UNKNOWN_MAX {
             blind.unknown += 1;
@@ -40,7 +40,11 @@ pub(super) fn blind(snapshot: &Snapshot, now: Instant, unix: Duration) -> Vec<Co
             key.cluster,
             key.node,
             first.target.spec.format_address(),
-            first.own.current_cause().map(|cause| format!(": {}", cause.message)).unwrap_or_default()
+            first
+                .local_verdict
+                .current_cause()
+                .map(|cause| format!(": {}", cause.message))
+                .unwrap_or_default()
         );
         Some(Condition {
             identity: Identity { kind: Kind::CheckBlind, labels: vec![(Label::Check, Arc::clone(check))] },

@@ -92,7 +92,8 @@ impl Flapping {
         self.pools.retain(|labels, pool| {
             let Some(pools) = of_labels(labels) else { return false };
             // Viewers do not return to a cluster that waits for an operator, so its next fall moves nobody.
-            pool.is_down = lost.contains_key(labels) || pool.is_down && pools.held_back().is_some();
+            pool.is_down =
+                lost.contains_key(labels) || pool.is_down && pools.failback_pending_since().is_some();
             pool.falls.retain(|fall| is_recent(*fall));
             (pool.is_down || !pool.falls.is_empty()) && !is_taken_out(pools)
         });
@@ -125,7 +126,10 @@ fn pools_of<'s>(snapshot: &'s Snapshot, cluster: &str) -> Option<&'s ClusterPool
 }
 
 fn is_drilled(pools: &ClusterPools) -> bool {
-    pools.targets.iter().any(|held| held.own.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER))
+    pools
+        .targets
+        .iter()
+        .any(|held| held.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER))
 }
 
 /// Whether overrides keep all nodes of a cluster out of the answers.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::condition::{Condition, Identity, Kind, Label, Place, one_line};
-use crate::serving::snapshot::{ClusterPools, LivePool, Snapshot};
+use crate::serving::snapshot::{ClusterPools, PoolSnapshot, Snapshot};
 use crate::steering::choose::PoolStatus;
 
 /// A condition for each cluster whose clients wait. `ago` converts times to those since 1970.
@@ -15,9 +15,10 @@ pub(super) fn held_back(
 ) -> Vec<Condition> {
     let clusters = snapshot.pools.iter().zip(places);
     let condition = |(pools, place): (&Arc<ClusterPools>, &Place)| {
-        let since = pools.held_back()?;
+        let since = pools.failback_pending_since()?;
         // Another check may have held, and some services may let their clients return by themselves.
-        let is_open = |pool: &LivePool| pool.held_back.is_none() && pool.pool.status == PoolStatus::Up;
+        let is_open =
+            |pool: &PoolSnapshot| pool.failback_pending.is_none() && pool.pool.status == PoolStatus::Up;
         let whose = if pools.pools.iter().any(is_open) { "some of its" } else { "its" };
         let key = &place.cluster;
         Some(Condition {

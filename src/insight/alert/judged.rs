@@ -73,11 +73,11 @@ pub(super) type Key = (ClusterId, CheckId, IpFamily);
 /// clusters (`expose`) choose nothing.
 fn used(plan: &Plan) -> BTreeSet<Key> {
     let groups = plan.groups.iter().flat_map(|group| group.candidates.iter().map(|id| (*id, group.kind)));
-    let steering = plan.routes.iter().filter(|route| route.steers());
+    let steering = plan.routes.iter().filter(|route| route.is_steering());
     let fallbacks = steering.filter_map(|route| Some((route.all_down.fallback_cluster()?, route.kind)));
     let keys = groups.chain(fallbacks).filter_map(|(id, kind)| {
-        let kind = &plan.kinds[usize::from(kind)];
-        Some((id, kind.check_in(plan.inventory.cluster(id))?, kind.family))
+        let kind = &plan.pool_kinds[usize::from(kind)];
+        Some((id, kind.effective_check(plan.inventory.cluster(id))?, kind.family))
     });
     keys.collect()
 }
@@ -90,8 +90,8 @@ impl<'s> Judged<'s> {
         for (id, pools) in plan.inventory.ids().zip(&snapshot.pools) {
             let cluster = plan.inventory.cluster(id);
             let mut seen = BTreeSet::new();
-            for (kind, live) in plan.kinds.iter().zip(&pools.pools) {
-                let Some(check) = kind.check_in(cluster) else { continue };
+            for (kind, live) in plan.pool_kinds.iter().zip(&pools.pools) {
+                let Some(check) = kind.effective_check(cluster) else { continue };
                 // Kinds that differ only in the number of answers have the same members.
                 if !seen.insert((check, kind.family)) {
                     continue;
@@ -133,7 +133,7 @@ impl<'s> Judged<'s> {
 
     /// When a member went down, regardless of overrides; `None` if it is not down.
     pub(super) fn down(&self, member: &Member<'_>) -> Option<Instant> {
-        self.since(self.check, member.number, &|held| held.standing == Verdict::Down)
+        self.since(self.check, member.number, &|held| held.effective_verdict == Verdict::Down)
     }
 
     /// Since when a member has been down, or has failed partly but stayed in the answers; `None`: neither.
@@ -155,7 +155,7 @@ impl<'s> Judged<'s> {
 
     fn combined(&self, check: CheckId, member: u8) -> Option<Verdict> {
         let CheckKind::Composite(several) = &self.plan.checks[usize::from(check.0)].kind else {
-            return Some(self.held.get(&(check, member))?.standing);
+            return Some(self.held.get(&(check, member))?.effective_verdict);
         };
         let layers: Option<Vec<_>> =
             several.components.iter().map(|layer| self.combined(*layer, member)).collect();
@@ -200,7 +200,8 @@ impl<'s> Judged<'s> {
         if first.is_forced() {
             return None;
         }
-        let is_absent = |held: &TargetState| matches!(held.standing, Verdict::Down | Verdict::Unknown);
+        let is_absent =
+            |held: &TargetState| matches!(held.effective_verdict, Verdict::Down | Verdict::Unknown);
         let since = members.iter().map(|member| self.since(self.check, member.number, &is_absent));
         let since: Vec<Instant> = since.collect::<Option<_>>()?;
         Some((since.into_iter().max(), first.node))
@@ -210,7 +211,7 @@ impl<'s> Judged<'s> {
     fn since(&self, check: CheckId, member: u8, is: &impl Fn(&TargetState) -> bool) -> Option<Instant> {
         let CheckKind::Composite(several) = &self.plan.checks[usize::from(check.0)].kind else {
             let held = self.held.get(&(check, member))?;
-            return is(held).then_some(held.own.since);
+            return is(held).then_some(held.local_verdict.since);
         };
         let layers = several.components.iter().filter_map(|layer| self.since(*layer, member, is));
         let mut layers: Vec<_> = layers.collect();
@@ -222,5 +223,5 @@ impl<'s> Judged<'s> {
 
 /// Whether a target is down, or fails partly but stays in the answers.
 fn is_failing(held: &TargetState) -> bool {
-    held.standing == Verdict::Down || held.is_needed && held.own.is_partially_failing()
+    held.effective_verdict == Verdict::Down || held.is_needed && held.local_verdict.is_partially_failing()
 }

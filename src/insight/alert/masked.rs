@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::condition::{Condition, Identity, Kind, Label, one_line};
 use crate::dns::wire::name::Name;
-use crate::serving::dynamic::masked::masked_names;
+use crate::serving::dynamic::masked::find_masked_names;
 use crate::serving::dynamic::zone::DynamicZone;
 use crate::serving::snapshot::Snapshot;
 
@@ -30,7 +30,7 @@ struct Scan {
 impl MaskedNameMonitor {
     /// Scans the zones that changed, and returns a condition for each masked name. `now` and `unix` are the same moment.
     pub fn update(&mut self, snapshot: &Snapshot, now: Instant, unix: Duration) -> Vec<Condition> {
-        for zone in snapshot.dynamic.all() {
+        for zone in snapshot.dynamic.iter() {
             let last = self.0.get(zone.origin());
             let pause = PAUSE_PER_NAME * u32::try_from(zone.name_count()).unwrap_or(u32::MAX);
             let is_due = |last: &Scan| last.version != zone.version() && now >= last.at + pause;
@@ -45,7 +45,7 @@ impl MaskedNameMonitor {
 
 fn scan(zone: &DynamicZone, last: Option<&Scan>, unix: Duration) -> BTreeMap<Name, Condition> {
     let earlier = |name: &Name| last.and_then(|last| last.conditions.get(name));
-    let mut masked: Vec<(&Name, Name)> = masked_names(zone).into_iter().collect();
+    let mut masked: Vec<(&Name, Name)> = find_masked_names(zone).into_iter().collect();
     // Reported names stay reported, so that no alert resolves while its name is masked.
     masked.sort_by_key(|(name, _)| earlier(name).is_none());
     let more = match masked.len() {

@@ -7,7 +7,7 @@ use super::condition::{Condition, Identity, Kind, Label, one_line};
 use super::viewers::{Served, Viewers};
 use crate::places::cluster::IpFamily;
 use crate::serving::snapshot::Snapshot;
-use crate::serving::snapshot::names::{NameGroup, first_and_others};
+use crate::serving::snapshot::name_groups::{NameGroup, first_name_and_remainder};
 
 /// A condition for each zone and family with names that leave some viewers without a healthy address.
 pub(super) fn names_down(snapshot: &Snapshot, served: &Served<'_>, unix: Duration) -> Vec<Condition> {
@@ -16,7 +16,7 @@ pub(super) fn names_down(snapshot: &Snapshot, served: &Served<'_>, unix: Duratio
         by_zone.entry((down.0.route.zone, down.0.route.family)).or_default().push(down);
     }
     let condition = |((zone, family), down): ((u32, IpFamily), Vec<&(NameGroup, Viewers)>)| {
-        let origin = snapshot.plan.served[zone as usize].origin.to_string();
+        let origin = snapshot.plan.served_zones[zone as usize].origin.to_string();
         let labels = vec![(Label::Zone, origin.into()), (Label::Family, family.label().into())];
         let (names, have) = subject(down.iter().map(|(group, _)| group));
         let is_by_rule = down.iter().any(|(_, viewers)| viewers.is_by_rule());
@@ -41,17 +41,18 @@ pub(super) fn names_down(snapshot: &Snapshot, served: &Served<'_>, unix: Duratio
 pub(super) fn ipv6_incomplete(snapshot: &Snapshot, served: &Served<'_>, unix: Duration) -> Vec<Condition> {
     let mut by_zone: BTreeMap<u32, Vec<&NameGroup>> = BTreeMap::new();
     for group in served.names().iter().filter(|group| group.route.family == IpFamily::V6) {
-        let Some(dynamic) = snapshot.plan.dynamic(group.route.zone) else { continue };
+        let Some(dynamic) = snapshot.plan.dynamic_config(group.route.zone) else { continue };
         let service = &dynamic.services[group.nodes.service];
-        let has =
-            |id, family| group.nodes.in_pool(snapshot.plan.inventory.cluster(id), family).next().is_some();
+        let has = |id, family| {
+            group.nodes.pool_endpoints(snapshot.plan.inventory.cluster(id), family).next().is_some()
+        };
         let mut ids = service.clusters.iter().map(|(_, id)| *id);
         if service.ipv6.is_none() && ids.any(|id| has(id, IpFamily::V4) && !has(id, IpFamily::V6)) {
             by_zone.entry(group.route.zone).or_default().push(group);
         }
     }
     let condition = |(zone, groups): (u32, Vec<&NameGroup>)| {
-        let origin = snapshot.plan.served[zone as usize].origin.to_string();
+        let origin = snapshot.plan.served_zones[zone as usize].origin.to_string();
         let (names, have) = subject(groups);
         Condition {
             identity: Identity { kind: Kind::Ipv6Incomplete, labels: vec![(Label::Zone, origin.into())] },
@@ -69,7 +70,7 @@ pub(super) fn ipv6_incomplete(snapshot: &Snapshot, served: &Served<'_>, unix: Du
 
 /// The names of some groups as the subject of a sentence, and the matching form of `to have`.
 pub(super) fn subject<'g>(groups: impl IntoIterator<Item = &'g NameGroup>) -> (String, &'static str) {
-    let Some((first, others)) = first_and_others(groups) else { return ("no name".into(), "has") };
+    let Some((first, others)) = first_name_and_remainder(groups) else { return ("no name".into(), "has") };
     let first = first.to_string();
     let first = first.trim_end_matches('.');
     match others {

@@ -14,7 +14,7 @@ const FAR_OVER: f64 = 1.2;
 pub(super) fn overloaded(snapshot: &Snapshot, places: &[Place], unix: Duration) -> Vec<Condition> {
     let clusters = snapshot.pools.iter().zip(places).enumerate();
     let condition = |(at, (pools, place)): (usize, (&Arc<ClusterPools>, &Place))| {
-        let used = match snapshot.bends.cluster_balances.get(at) {
+        let used = match snapshot.rank_adjustments.cluster_balances.get(at) {
             // `CapacityShort` tells that no other cluster has room.
             Some(share)
                 if !share.is_load_known || share.role == BalanceRole::Overloaded || share.capacity <= 0.0 =>
@@ -48,6 +48,6 @@ pub(super) fn overloaded(snapshot: &Snapshot, places: &[Place], unix: Duration) 
 
 /// The mean load of the nodes that report one.
 fn mean(pools: &ClusterPools) -> Option<f64> {
-    let loads: Vec<f64> = pools.targets.iter().filter_map(|held| held.says.load).collect();
+    let loads: Vec<f64> = pools.targets.iter().filter_map(|held| held.self_report.load).collect();
     (!loads.is_empty()).then(|| loads.iter().sum::<f64>() / loads.len() as f64)
 }

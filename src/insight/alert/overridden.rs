@@ -7,12 +7,12 @@ use super::condition::{Condition, Identity, Kind, Label, one_line};
 use super::viewers::{Served, Viewers};
 use crate::health::overrides::EffectiveOverride;
 use crate::places::cluster::OverrideKind;
-use crate::serving::plan::Group;
+use crate::serving::plan::ServiceGroup;
 use crate::serving::snapshot::Snapshot;
 use crate::steering::service::ServiceId;
 
 /// The overrides of all nodes of a group's clusters; `None`: checks decide about one of them.
-fn overrides<'s>(snapshot: &'s Snapshot, group: &Group) -> Option<Vec<&'s EffectiveOverride>> {
+fn overrides<'s>(snapshot: &'s Snapshot, group: &ServiceGroup) -> Option<Vec<&'s EffectiveOverride>> {
     let pools = group.candidates.iter().map(|id| &snapshot.pools[usize::from(id.0)]);
     pools.flat_map(|pools| pools.overrides.iter().map(Option::as_ref)).collect()
 }
@@ -20,7 +20,7 @@ fn overrides<'s>(snapshot: &'s Snapshot, group: &Group) -> Option<Vec<&'s Effect
 /// What viewers get of the services whose nodes all have an override, at least one of them with this verdict.
 pub(super) fn viewers(served: &Served<'_>, snapshot: &Snapshot, verdict: &str) -> Viewers {
     let groups = snapshot.plan.groups.iter().enumerate();
-    let of = |(number, group): (usize, &Group)| {
+    let of = |(number, group): (usize, &ServiceGroup)| {
         let is_meant = overrides(snapshot, group)?.iter().any(|own| own.kind.keyword() == verdict);
         is_meant.then(|| served.group(number))
     };

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::condition::{Condition, Identity, Kind, Label, one_line};
 use super::desk::Kept;
 use crate::dns::wire::name::Name;
-use crate::serving::export::secondaries::{Behind, KNOWN_WITHIN};
+use crate::serving::export::secondaries::{LAG_DETECTION_TIME, LaggingSecondary};
 use crate::serving::snapshot::Snapshot;
 
 /// How long a secondary is reported after its last transfer over old TLS: zones may change once a week, and secondaries
@@ -15,18 +15,24 @@ use crate::serving::snapshot::Snapshot;
 const OLD_TLS_STANDS: Duration = Duration::from_secs(8 * 86_400);
 
 /// The conditions of secondaries that are behind: one each, however many zones are concerned. `now` and `unix` are the same moment.
-pub fn of_secondaries(behind: &[Behind], now: Instant, unix: Duration) -> impl Iterator<Item = Condition> {
-    behind.iter().map(move |Behind { address, what, others, since }| {
-        let since = unix.saturating_sub(now.saturating_duration_since(*since));
-        condition(Kind::SecondaryBehind, address, what, *others, since)
-    })
+pub fn of_secondaries(
+    behind: &[LaggingSecondary],
+    now: Instant,
+    unix: Duration,
+) -> impl Iterator<Item = Condition> {
+    behind.iter().map(
+        move |LaggingSecondary { address, description: what, other_zone_count: others, since }| {
+            let since = unix.saturating_sub(now.saturating_duration_since(*since));
+            condition(Kind::SecondaryBehind, address, what, *others, since)
+        },
+    )
 }
 
 /// The conditions of secondaries that transfer zones over TLS, but not as RFC 9103 demands it: one each. `now` and `unix` are the same moment.
 pub fn of_old_tls(snapshot: &Snapshot, now: Instant, unix: Duration) -> impl Iterator<Item = Condition> {
     let mut found: BTreeMap<IpAddr, Vec<(&Name, Instant)>> = BTreeMap::new();
-    for (number, zone) in (0..).zip(&snapshot.plan.served) {
-        let fetched = snapshot.edition(number).map(|edition| edition.transfers());
+    for (number, zone) in (0..).zip(&snapshot.plan.served_zones) {
+        let fetched = snapshot.zone_version(number).map(|edition| edition.transfers());
         for (address, since) in fetched
             .into_iter()
             .flat_map(|fetched| fetched.noncompliant_tls_peers(now.checked_sub(OLD_TLS_STANDS)))
@@ -84,7 +90,7 @@ impl Earlier {
             let Some(address) = condition.identity.label(Label::Secondary) else { return false };
             match condition.identity.kind {
                 Kind::SecondaryOldTls => age < OLD_TLS_STANDS && !has_fetched(snapshot, address),
-                _ => age < KNOWN_WITHIN && is_notified(snapshot, address),
+                _ => age < LAG_DETECTION_TIME && is_notified(snapshot, address),
             }
         };
         self.conditions.retain(is_open);
@@ -95,13 +101,14 @@ impl Earlier {
 
 /// Whether a secondary still gets NOTIFY.
 fn is_notified(snapshot: &Snapshot, address: &str) -> bool {
-    let mut notified = snapshot.plan.served.iter().flat_map(|zone| &zone.secondaries.notify);
+    let mut notified = snapshot.plan.served_zones.iter().flat_map(|zone| &zone.secondaries.notify);
     notified.any(|notified| address == notified.address.to_string())
 }
 
 /// Whether a secondary has transferred a zone since the server started.
 fn has_fetched(snapshot: &Snapshot, address: &str) -> bool {
     let Ok(address) = address.parse::<IpAddr>() else { return false };
-    let mut editions = (0..).zip(&snapshot.plan.served).filter_map(|(number, _)| snapshot.edition(number));
+    let mut editions =
+        (0..).zip(&snapshot.plan.served_zones).filter_map(|(number, _)| snapshot.zone_version(number));
     editions.any(|edition| edition.transfers().last_transfer(address).is_some())
 }

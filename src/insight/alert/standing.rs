@@ -18,7 +18,7 @@ use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
 use crate::health::target::ProbeSpec;
 use crate::health::verdict::DRILL_LAYER;
 use crate::places::cluster::{CheckId, Cluster, ClusterId, Inventory, IpFamily};
-use crate::serving::plan::{Group, Plan};
+use crate::serving::plan::{Plan, ServiceGroup};
 use crate::serving::snapshot::{Snapshot, TargetState};
 use crate::steering::balance::output::BalanceRole;
 use crate::steering::choose::PoolStatus;
@@ -46,7 +46,7 @@ pub struct Refused {
 
 /// The conditions in the health of a Snapshot; `None` while the server is still warming up. `now` and `unix` are the same moment.
 pub fn of_snapshot(snapshot: &Snapshot, now: Instant, unix: Duration) -> Option<Vec<Condition>> {
-    if snapshot.warming {
+    if snapshot.is_warming_up {
         return None;
     }
     let ago = |since: Instant| unix.saturating_sub(now.saturating_duration_since(since));
@@ -169,7 +169,7 @@ const NAMED_MAX: usize = 5;
 
 /// Demand that exceeds the capacity.
 fn capacity_short(snapshot: &Snapshot, now: Duration) -> Option<Condition> {
-    let bends = &snapshot.bends;
+    let bends = &snapshot.rank_adjustments;
     // Without any reported load, demand is only an assumption and no reason for an alert.
     if bends.shortage <= 0.0 || !bends.cluster_balances.iter().any(|share| share.is_load_known) {
         return None;
@@ -236,11 +236,14 @@ fn lost(judged: &Judged<'_>) -> Option<Lost> {
 /// The clusters that can answer for a group, with the check that judges them.
 fn candidates<'s>(
     snapshot: &'s Snapshot,
-    group: &'s Group,
+    group: &'s ServiceGroup,
 ) -> impl Iterator<Item = (ClusterId, CheckId, IpFamily)> + 's {
-    let kind = &snapshot.plan.kinds[usize::from(group.kind)];
+    let kind = &snapshot.plan.pool_kinds[usize::from(group.kind)];
     let inventory = &snapshot.plan.inventory;
-    group.candidates.iter().filter_map(|id| Some((*id, kind.check_in(inventory.cluster(*id))?, kind.family)))
+    group
+        .candidates
+        .iter()
+        .filter_map(|id| Some((*id, kind.effective_check(inventory.cluster(*id))?, kind.family)))
 }
 
 /// Whether `AllDown` covers this cluster, since all services of a group are down.
@@ -249,8 +252,8 @@ fn is_inhibited(snapshot: &Snapshot, judged: &Judged<'_>) -> bool {
     down.any(|(group, _)| candidates(snapshot, group).any(|key| key == judged.key()))
 }
 
-fn all_down(snapshot: &Snapshot, group: &Group, since: Duration) -> Condition {
-    let family = snapshot.plan.kinds[usize::from(group.kind)].family;
+fn all_down(snapshot: &Snapshot, group: &ServiceGroup, since: Duration) -> Condition {
+    let family = snapshot.plan.pool_kinds[usize::from(group.kind)].family;
     let service = snapshot.plan.services[group.services[0].0 as usize].owner.to_string();
     let others = match group.services.len() - 1 {
         0 => String::new(),
@@ -282,10 +285,11 @@ fn all_down(snapshot: &Snapshot, group: &Group, since: Duration) -> Condition {
 fn of_node(kind: Kind, judged: &Judged<'_>, member: &Member<'_>, served: &Served<'_>) -> Condition {
     let (cluster, check) = (&judged.cluster.key, judged.check_key());
     let layer = |held: &TargetState| {
-        let cause = held.own.current_cause().map(|cause| match held.own.is_partially_failing() {
-            true => format!(": {}", cause.message),
-            false => format!(": {cause}"),
-        });
+        let cause =
+            held.local_verdict.current_cause().map(|cause| match held.local_verdict.is_partially_failing() {
+                true => format!(": {}", cause.message),
+                false => format!(": {cause}"),
+            });
         let cause = cause.unwrap_or_default();
         match judged.is_layered() {
             true => format!("; {} ({}){cause}", held.target.spec.check.key, tried(&held.target.spec)),
@@ -297,7 +301,7 @@ fn of_node(kind: Kind, judged: &Judged<'_>, member: &Member<'_>, served: &Served
     let how = how.map(|held| format!(", {}", tried(&held.target.spec))).unwrap_or_default();
     let state = match kind {
         Kind::NodePartlyFailing => "fails partly",
-        _ if judged.failing(member).all(|held| held.own.is_partially_failing()) => {
+        _ if judged.failing(member).all(|held| held.local_verdict.is_partially_failing()) => {
             "fails partly, and is out of the answers"
         }
         _ => "is down",
@@ -373,7 +377,7 @@ pub(super) fn places(inventory: &Inventory) -> Vec<Place> {
 fn drilled(held: &[TargetState], family: IpFamily) -> &'static str {
     let in_drill = |held: &TargetState| {
         held.target.family() == family
-            && held.own.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER)
+            && held.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER)
     };
     if held.iter().any(in_drill) { ": this is a drill" } else { "" }
 }

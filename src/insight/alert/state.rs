@@ -130,7 +130,7 @@ pub fn states(snapshot: &Snapshot) -> Vec<Nodes> {
         }
     }
     let of_cluster = |(id, (cluster, pools)): (usize, (&Cluster, &Arc<ClusterPools>))| {
-        let draining = pools.targets.iter().filter(|held| held.says.drain);
+        let draining = pools.targets.iter().filter(|held| held.self_report.drain);
         let draining: HashSet<usize> = draining.map(|held| usize::from(held.target.node)).collect();
         let state = |at: usize| {
             let pinned = pools.overrides.get(at).and_then(Option::as_ref).map(|own| own.kind);

@@ -9,10 +9,10 @@ use super::condition::{Identity, Kind, Label};
 use super::overridden;
 use crate::health::verdict::Verdict;
 use crate::places::cluster::{ClusterId, IpFamily, Node, OverrideKind};
-use crate::serving::dynamic::nodes::Endpoint;
-use crate::serving::plan::{ChoiceKey, Group, Placed, Route};
+use crate::serving::dynamic::nodes::NodeEndpoint;
+use crate::serving::plan::{ChoiceKey, ClientMapping, ServiceGroup, ServiceRoute};
 use crate::serving::snapshot::Snapshot;
-use crate::serving::snapshot::names::{NameGroup, name_groups, name_groups_at};
+use crate::serving::snapshot::name_groups::{NameGroup, collect_name_groups, name_groups_using_node};
 use crate::serving::snapshot::view::ServiceView;
 use crate::steering::choose::{ChoiceReason, NoClusterReason, PoolStatus, choose_cluster};
 use crate::steering::client_classes::RankedList;
@@ -146,7 +146,7 @@ impl<'s> Served<'s> {
                 nodes.filter(|(_, own)| own.as_ref().is_some_and(|own| own.kind == OverrideKind::Up));
             forced.map(|(node, _)| (&*cluster.key, &*node.key))
         });
-        let (held_up, names) = (nodes.collect(), name_groups(&[snapshot]));
+        let (held_up, names) = (nodes.collect(), collect_name_groups(&[snapshot]));
         let down = |group: &NameGroup| of_names(snapshot, group).map(|viewers| (group.clone(), viewers));
         let names_down = names.iter().filter_map(down).collect();
         Served { snapshot, groups: OnceCell::new(), held_up, names, names_down }
@@ -176,10 +176,11 @@ impl<'s> Served<'s> {
     pub(super) fn names_without_cluster(&self, id: ClusterId, node: &Node) -> Vec<NameGroup> {
         let snapshot = self.snapshot;
         let endpoint =
-            snapshot.plan.inventory.cluster(id).writer.as_ref().and_then(|_| Endpoint::of_node(node));
-        let mut groups = endpoint.map(|endpoint| name_groups_at(snapshot, id, &endpoint)).unwrap_or_default();
+            snapshot.plan.inventory.cluster(id).writer.as_ref().and_then(|_| NodeEndpoint::from_node(node));
+        let mut groups =
+            endpoint.map(|endpoint| name_groups_using_node(snapshot, id, &endpoint)).unwrap_or_default();
         groups.retain(|group| {
-            let state = group.view(snapshot).state(&snapshot.pools, id);
+            let state = group.service_view(snapshot).cluster_state(&snapshot.pools, id);
             state.pool.status != PoolStatus::Up || state.is_mostly_failing
         });
         groups
@@ -211,7 +212,7 @@ impl<'s> Served<'s> {
     /// Whether dynamic names have nodes in a cluster.
     fn is_at(&self, group: &NameGroup, id: ClusterId) -> bool {
         self.snapshot.plan.maps[usize::from(group.route.map)].candidates.contains(&id)
-            && group.view(self.snapshot).has_nodes(id)
+            && group.service_view(self.snapshot).has_nodes(id)
     }
 
     /// What the viewers of dynamic names notice if a node is down; nothing, if the names have other nodes in its cluster.
@@ -243,7 +244,7 @@ impl<'s> Served<'s> {
             Kind::NamesDown => {
                 let down = self.names_down().filter(|(NameGroup { route, .. }, _)| {
                     route.family.label() == label(Label::Family)
-                        && self.snapshot.plan.served[route.zone as usize].origin.to_string()
+                        && self.snapshot.plan.served_zones[route.zone as usize].origin.to_string()
                             == label(Label::Zone)
                 });
                 down.map(|(_, viewers)| *viewers).max().unwrap_or(Viewers::Dead)
@@ -301,7 +302,7 @@ impl<'s> Served<'s> {
     fn service(&self, service: &str, family: &str) -> Viewers {
         let plan = &self.snapshot.plan;
         let groups = plan.groups.iter().zip(self.groups()).filter(|(group, _)| {
-            plan.kinds[usize::from(group.kind)].family.label() == family
+            plan.pool_kinds[usize::from(group.kind)].family.label() == family
                 && plan.services[group.services[0].0 as usize].owner.to_string() == service
         });
         groups.map(|(_, viewers)| *viewers).max().unwrap_or(Viewers::Dead)
@@ -317,14 +318,15 @@ fn of_group(snapshot: &Snapshot, number: usize) -> Viewers {
         return of_held_up(snapshot, group);
     }
     let routes = plan.routes.iter().filter(|route| usize::from(route.group) == number);
-    let routes: HashMap<ChoiceKey, &Route> = routes.map(|route| (plan.choice_key(route), route)).collect();
-    let services: Vec<_> = routes.values().map(|route| snapshot.service(route)).collect();
+    let routes: HashMap<ChoiceKey, &ServiceRoute> =
+        routes.map(|route| (plan.choice_key(route), route)).collect();
+    let services: Vec<_> = routes.values().map(|route| snapshot.service_view(route)).collect();
     of_outage(&services).unwrap_or_else(|| of_held_up(snapshot, group))
 }
 
 /// [`of_outage`] for dynamic names.
 fn of_names(snapshot: &Snapshot, group: &NameGroup) -> Option<Viewers> {
-    let (plan, service) = (&snapshot.plan, group.view(snapshot));
+    let (plan, service) = (&snapshot.plan, group.service_view(snapshot));
     let policy = &plan.policies[usize::from(plan.services[group.route.service.0 as usize].policy.0)];
     // Healthy names leave viewers without an address only if the policy excludes their clusters.
     let is_served = !group.is_impaired
@@ -337,12 +339,12 @@ fn of_names(snapshot: &Snapshot, group: &NameGroup) -> Option<Viewers> {
 fn of_outage(services: &[ServiceView<'_>]) -> Option<Viewers> {
     let first = services.first()?;
     let snapshot = first.snapshot;
-    let pool = |id: ClusterId| first.state(&snapshot.pools, id).pool;
-    let lists = &snapshot.plan.maps[usize::from(first.route.map)].mapped.lists;
+    let pool = |id: ClusterId| first.cluster_state(&snapshot.pools, id).pool;
+    let lists = &snapshot.plan.maps[usize::from(first.route.map)].policy_map.lists;
     let of_list = |(list, number): (&RankedList, u32)| {
-        let placed = Placed { list, number, slot: 0, scope: 0, tile_bits: 0 };
+        let placed = ClientMapping { list, list_index: number, slot: 0, scope_len: 0, prefix_len: 0 };
         let each = services.iter().filter_map(|service| {
-            Some(match service.choose_among(&snapshot.pools, &placed) {
+            Some(match service.choose_cluster_in_pools(&snapshot.pools, &placed) {
                 // These viewers never had this family.
                 Err(NoClusterReason::FamilyDown)
                     if !list.clusters.iter().any(|id| service.has_nodes(*id)) =>
@@ -369,13 +371,13 @@ fn of_outage(services: &[ServiceView<'_>]) -> Option<Viewers> {
 }
 
 /// What viewers get of nodes that overrides hold up.
-fn of_held_up(snapshot: &Snapshot, group: &Group) -> Viewers {
-    let family = snapshot.plan.kinds[usize::from(group.kind)].family;
+fn of_held_up(snapshot: &Snapshot, group: &ServiceGroup) -> Viewers {
+    let family = snapshot.plan.pool_kinds[usize::from(group.kind)].family;
     let (mut dead, mut others) = (false, false);
     for pools in group.candidates.iter().map(|id| &snapshot.pools[usize::from(id.0)]) {
         for held in pools.targets.iter().filter(|held| held.target.family() == family) {
             let own = pools.overrides.get(usize::from(held.target.node)).and_then(Option::as_ref);
-            match (held.standing, own.map(|own| own.kind)) {
+            match (held.effective_verdict, own.map(|own| own.kind)) {
                 (Verdict::Down, Some(OverrideKind::Up)) => dead = true,
                 (Verdict::Down, _) | (_, Some(OverrideKind::Drain | OverrideKind::Down)) => {}
                 _ => others = true,

@@ -15,8 +15,8 @@ use crate::places::cluster::IpFamily;
 use crate::places::geo::location::Prefix;
 use crate::places::geo::location_table::LocationTable;
 use crate::places::geo::subnet_locations::SubnetLocations;
-use crate::serving::impact::ground::KnownBy;
-use crate::serving::plan::{Placed, Plan, Route};
+use crate::serving::impact::client_weights::SlotSource;
+use crate::serving::plan::{ClientMapping, Plan, ServiceRoute};
 use crate::serving::publisher::Publisher;
 use crate::serving::snapshot::Snapshot;
 use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason};
@@ -50,7 +50,7 @@ pub fn judge(
     places: Option<&LocationTable>,
     now: Instant,
 ) -> Vec<Verdict> {
-    let mut publisher = Publisher::rehearsed(Arc::clone(plan), |_| false, now);
+    let mut publisher = Publisher::new_simulated(Arc::clone(plan), |_| false, now);
     publisher.publish(now);
     let nothing = LocationTable::new_empty();
     let judge = Judge { plan, publisher, places, now };
@@ -95,11 +95,12 @@ impl Judge<'_> {
     /// The Snapshot with these nodes down.
     fn world(&self, down: &[NodeSelector]) -> Snapshot {
         let inventory = &self.plan.inventory;
-        self.publisher.without(|target| down.iter().any(|of| of.matches_target(inventory, target)), self.now)
+        self.publisher
+            .simulate_failure(|target| down.iter().any(|of| of.matches_target(inventory, target)), self.now)
     }
 
     fn verdict(&self, expectation: &Expectation, crowd: &Crowd, world: &Snapshot) -> Verdict {
-        let route = match self.plan.steered(&expectation.name, expectation.family) {
+        let route = match self.plan.find_route(&expectation.name, expectation.family) {
             Ok(route) => route,
             Err(what) => return Verdict::Broken { what, because: Vec::new() },
         };
@@ -127,22 +128,22 @@ impl Judge<'_> {
     }
 
     /// The answer for one client.
-    fn one(&self, of: &Expectation, route: &Route, world: &Snapshot, client: Prefix) -> Given {
+    fn one(&self, of: &Expectation, route: &ServiceRoute, world: &Snapshot, client: Prefix) -> Given {
         let (subnet, resolver) = asking(of.known_by, client.address());
-        let client = self.plan.client(route, subnet.as_ref(), resolver);
-        let placed = self.plan.place(route, &client);
+        let client = self.plan.identify_client(route, subnet.as_ref(), resolver);
+        let placed = self.plan.map_client(route, &client);
         let stays = route.sticky || matches!(client.source, AddressSource::Subnet { .. });
         let slots = if stays { placed.slot..placed.slot + 1 } else { 0..SLOTS };
-        Given { share: 1.0, example: resolver, choice: world.choose(route, &placed), slots }
+        Given { share: 1.0, example: resolver, choice: world.choose_cluster(route, &placed), slots }
     }
 
     /// The answers for a crowd. Ignores load, so all slots of a list have the same choice.
-    fn many(&self, route: &Route, world: &Snapshot, crowd: &Crowd) -> Vec<Given> {
-        let mapped = &self.plan.maps[usize::from(route.map)].mapped;
+    fn many(&self, route: &ServiceRoute, world: &Snapshot, crowd: &Crowd) -> Vec<Given> {
+        let mapped = &self.plan.maps[usize::from(route.map)].policy_map;
         let given = |Party { list: number, share, example }| {
             let list = &mapped.lists[number as usize];
-            let placed = Placed { list, number, slot: 0, scope: 0, tile_bits: 0 };
-            Given { share, example, choice: world.choose(route, &placed), slots: 0..SLOTS }
+            let placed = ClientMapping { list, list_index: number, slot: 0, scope_len: 0, prefix_len: 0 };
+            Given { share, example, choice: world.choose_cluster(route, &placed), slots: 0..SLOTS }
         };
         crowd.parties(mapped).into_iter().map(given).collect()
     }
@@ -189,7 +190,13 @@ impl Judge<'_> {
     }
 
     /// Explains why one client gets its answer.
-    fn explained(&self, of: &Expectation, route: &Route, world: &Snapshot, client: IpAddr) -> Explanation {
+    fn explained(
+        &self,
+        of: &Expectation,
+        route: &ServiceRoute,
+        world: &Snapshot,
+        client: IpAddr,
+    ) -> Explanation {
         let (subnet, resolver) = asking(of.known_by, client);
         let address = self.plan.located_address(route, subnet.as_ref(), resolver);
         let vicinity = self.places.map(|places| SubnetLocations::new(address, places, |_| Vec::new()));
@@ -207,7 +214,7 @@ impl Judge<'_> {
 /// If clients get other addresses than the `wanted` ones, or none: a sentence that names the difference, and the
 /// address of an affected client.
 fn other_addresses(
-    route: &Route,
+    route: &ServiceRoute,
     world: &Snapshot,
     wanted: &BTreeSet<IpAddr>,
     given: &[Given],
@@ -217,7 +224,8 @@ fn other_addresses(
         let Ok(choice) = of.choice else { continue };
         for slot in of.slots.clone() {
             let whose = AddressSource::Subnet { scope_offset: 0, min_scope_len: 0 };
-            let set = addresses(world.addresses(route, &choice, slot, whose, 0).as_bytes(), route.family);
+            let set =
+                addresses(world.addresses_for_slot(route, &choice, slot, whose, 0).as_bytes(), route.family);
             if set.iter().any(|address| !wanted.contains(address)) {
                 other.get_or_insert(of.example);
             }
@@ -257,10 +265,10 @@ fn subnet_of(client: IpAddr) -> Prefix {
 
 /// The client subnet and the resolver of a simulated query. The resolver has the client's address, for policies that ignore
 /// client subnets.
-fn asking(by: KnownBy, client: IpAddr) -> (Option<ClientSubnet>, IpAddr) {
+fn asking(by: SlotSource, client: IpAddr) -> (Option<ClientSubnet>, IpAddr) {
     match by {
-        KnownBy::Subnets => (ClientSubnet::new(client, subnet_of(client).prefix_len()), client),
-        KnownBy::Resolvers => (None, client),
+        SlotSource::ClientSubnet => (ClientSubnet::new(client, subnet_of(client).prefix_len()), client),
+        SlotSource::ResolverAddress => (None, client),
     }
 }
 

@@ -7,7 +7,7 @@ use crate::dns::wire::name::Name;
 use crate::health::overrides::NodeSelector;
 use crate::places::cluster::IpFamily;
 use crate::places::geo::location::Prefix;
-use crate::serving::impact::ground::KnownBy;
+use crate::serving::impact::client_weights::SlotSource;
 use crate::steering::rules::ClientMatch;
 
 /// Which clients must get what of a service, while some nodes are down.
@@ -18,7 +18,7 @@ pub struct Expectation {
     /// Whether A or AAAA is queried.
     pub family: IpFamily,
     /// Whether queries have a client subnet, or the clients' own addresses as resolvers.
-    pub known_by: KnownBy,
+    pub known_by: SlotSource,
     /// The clients.
     pub clients: Clients,
     /// The nodes that are down. All others are up, except where the files exclude them.

@@ -11,7 +11,7 @@ use crate::health::check::leaf_checks;
 use crate::health::overrides::EffectiveOverride;
 use crate::health::quality::PathQuality;
 use crate::places::cluster::ClusterId;
-use crate::serving::plan::Placed;
+use crate::serving::plan::ClientMapping;
 use crate::serving::snapshot::TargetState;
 use crate::serving::snapshot::view::ServiceView;
 use crate::steering::choose::PoolStatus;
@@ -129,15 +129,15 @@ impl ListedNode {
 
 pub(super) fn listed(
     service: ServiceView<'_>,
-    placed: &Placed<'_>,
+    placed: &ClientMapping<'_>,
     ranking: Option<&ClientRanking>,
     way: impl Fn(ClusterId) -> Option<ListedWay>,
     now: Instant,
 ) -> Vec<Listed> {
     let ServiceView { snapshot, route, .. } = service;
-    let (clusters, _) = snapshot.list(route, placed);
-    let vantage = snapshot.plan.maps[usize::from(route.map)].mapped.vantage_for_list(placed.number);
-    let pools = snapshot.pools_for(route, placed);
+    let (clusters, _) = snapshot.current_ranking(route, placed);
+    let vantage = snapshot.plan.maps[usize::from(route.map)].policy_map.vantage_for_list(placed.list_index);
+    let pools = snapshot.pools_for_client(route, placed);
     let cost = |id: &ClusterId| {
         let rank = placed.list.clusters.iter().position(|listed| listed == id);
         rank.map_or(0.0, |rank| placed.list.costs_ms[rank])
@@ -157,15 +157,15 @@ pub(super) fn listed(
                 None => basis.into(),
             }
         });
-        let pool = service.state(pools, *id);
+        let pool = service.cluster_state(pools, *id);
         Listed {
             cluster: cluster.key.to_string(),
             cost_ms: cost(id),
             client_ms: ranked.map(|ranked| ranked.cost_ms as f32),
-            penalty_ms: snapshot.bends.penalty_for(vantage, route.group, *id),
+            penalty_ms: snapshot.rank_adjustments.penalty_for(vantage, route.group, *id),
             way: way(*id),
             why: why.unwrap_or_default(),
-            held_back_s: pool.held_back.map(|since| now.saturating_duration_since(since).as_secs()),
+            held_back_s: pool.failback_pending.map(|since| now.saturating_duration_since(since).as_secs()),
             standing: match pool.pool.status {
                 _ if service.nodes.is_some() && !service.has_nodes(*id) => "absent",
                 PoolStatus::Up => "up",
@@ -182,10 +182,10 @@ pub(super) fn listed(
 }
 
 fn nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<ListedNode> {
-    let (ServiceView { snapshot, route, .. }, members) = (service, service.members(id));
+    let (ServiceView { snapshot, route, .. }, members) = (service, service.member_mask(id));
     let plan = &*snapshot.plan;
     let cluster = plan.inventory.cluster(id);
-    let check = plan.kind(route).check_in(cluster);
+    let check = plan.pool_kind(route).effective_check(cluster);
     let checks = check.map(|check| leaf_checks(&plan.checks, check)).unwrap_or_default();
     let pools = &snapshot.pools[usize::from(id.0)];
     let asked = |held: &&TargetState| {
@@ -200,12 +200,12 @@ fn nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<ListedNod
     let of = of.into_iter();
     let nodes = of.map(|(nth, of)| {
         let node = &cluster.nodes[usize::from(of.target.node)];
-        let cause = of.own.current_cause();
+        let cause = of.local_verdict.current_cause();
         ListedNode {
             node: node.key.to_string(),
             address: of.target.spec.format_address(),
-            verdict: of.standing.as_str(),
-            age_s: now.saturating_duration_since(of.own.since).as_secs(),
+            verdict: of.effective_verdict.as_str(),
+            age_s: now.saturating_duration_since(of.local_verdict.since).as_secs(),
             cause: cause.map(|cause| cause.to_string()).unwrap_or_default(),
             check: if is_layered { of.target.spec.check.key.to_string() } else { String::new() },
             pinned: pools
@@ -213,9 +213,9 @@ fn nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<ListedNod
                 .get(usize::from(of.target.node))
                 .and_then(Option::as_ref)
                 .map_or_else(String::new, override_text),
-            drains: of.says.drain,
-            votes: snapshot.council.votes_by_nameserver(&cluster.key, nth, pools.targets.len(), of.vote),
-            held_down_s: of.held_until.map(|until| until.saturating_duration_since(now).as_secs()),
+            drains: of.self_report.drain,
+            votes: snapshot.quorum.votes_by_nameserver(&cluster.key, nth, pools.targets.len(), of.vote),
+            held_down_s: of.hold_down_until.map(|until| until.saturating_duration_since(now).as_secs()),
         }
     });
     nodes.collect()

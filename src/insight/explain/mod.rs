@@ -18,7 +18,7 @@ use crate::places::cluster::{ClusterId, IpFamily};
 use crate::places::geo::location::{GeoLocation, GeoPoint};
 use crate::places::geo::sources::SourceLookup;
 use crate::places::geo::subnet_locations::{SubnetLocations, SubnetSegment};
-use crate::serving::plan::{Placed, Plan, Route};
+use crate::serving::plan::{ClientMapping, Plan, ServiceRoute};
 use crate::serving::snapshot::Snapshot;
 use crate::serving::snapshot::view::ServiceView;
 use crate::steering::choose::{ClusterChoice, NoClusterReason};
@@ -93,14 +93,14 @@ pub struct Beside<'b> {
 /// Explains a client's answer on a route.
 pub fn explain(
     snapshot: &Snapshot,
-    route: &Route,
+    route: &ServiceRoute,
     subnet: Option<&ClientSubnet>,
     peer: IpAddr,
     now: Instant,
     beside: &Beside<'_>,
 ) -> Explanation {
     let owner = &snapshot.plan.services[route.service.0 as usize].owner;
-    explain_name(snapshot.service(route), owner, subnet, peer, now, beside)
+    explain_name(snapshot.service_view(route), owner, subnet, peer, now, beside)
 }
 
 /// Explains a client's answer for a name of a service.
@@ -116,13 +116,14 @@ pub fn explain_name(
     let plan = &*snapshot.plan;
     let service = &plan.services[route.service.0 as usize];
     let policy = &plan.policies[usize::from(service.policy.0)];
-    let client = plan.client(route, subnet, peer);
-    let placed = plan.place(route, &client);
-    let locating_resolver = plan.locating_resolver(route, &client);
-    let outcome = view.choose(&placed);
+    let client = plan.identify_client(route, subnet, peer);
+    let placed = plan.map_client(route, &client);
+    let locating_resolver = plan.resolver_fallback_client(route, &client);
+    let outcome = view.choose_cluster(&placed);
     let choice = outcome.ok();
-    let (pools, buffer) = (snapshot.pools_for(route, &placed), &mut None);
-    let set = choice.map(|choice| view.addresses(pools, &choice, (placed.slot, client.source, 0), buffer));
+    let (pools, buffer) = (snapshot.pools_for_client(route, &placed), &mut None);
+    let set =
+        choice.map(|choice| view.select_addresses(pools, &choice, (placed.slot, client.source, 0), buffer));
     let followed = beside.vicinity.map(|vicinity| {
         let having = |id: &ClusterId| plan.inventory.cluster(*id).has_family(route.family);
         let candidates: Vec<_> = policy.clusters.iter().copied().filter(having).collect();
@@ -133,7 +134,7 @@ pub fn explain_name(
             vicinity,
             &locating_resolver.unwrap_or(client),
             policy,
-            &plan.maps[usize::from(route.map)].mapped,
+            &plan.maps[usize::from(route.map)].policy_map,
             rank,
         )
     });
@@ -143,17 +144,17 @@ pub fn explain_name(
         policy.quality.zip(way).map(|(quality, measure)| ListedWay { quality, measure })
     };
     let ttl_s = match outcome {
-        Err(NoClusterReason::FamilyDown) => plan.family_down_ttl_s(route),
-        _ => set.map_or(0, |set| set.effective_ttl_secs(route.ttl_s, now)),
+        Err(NoClusterReason::FamilyDown) => plan.family_down_ttl_secs(route),
+        _ => set.map_or(0, |set| set.effective_ttl_secs(route.ttl_secs, now)),
     };
-    let target = choice.and_then(|choice| view.target(pools, &choice, placed.slot));
-    let share = plan.share_of(route, &client).map(|(part, group)| {
+    let target = choice.and_then(|choice| view.cname_target(pools, &choice, placed.slot));
+    let share = plan.find_share_group(route, &client).map(|(part, group)| {
         let (first, last) = (group.buckets.start, group.buckets.end - 1);
         format!("part {part} of 1000: {first} to {last} get `{}` first", group.name)
     });
     Explanation {
         service: if nodes.is_some() { name } else { &service.owner }.to_string(),
-        family: view.rtype(),
+        family: view.rtype_name(),
         share: share.unwrap_or_default(),
         target: target.map(ToString::to_string),
         policy: policy.key.to_string(),
@@ -161,7 +162,7 @@ pub fn explain_name(
             Some(resolver) => {
                 format!("{}, the resolver's: the client subnet has no known location", resolver.address)
             }
-            None => whose(&client, subnet, policy, plan.distrusts_subnets_of(peer)),
+            None => whose(&client, subnet, policy, plan.is_ecs_ignored_from(peer)),
         },
         follows: followed.as_ref().map(|followed| followed.why.clone()).unwrap_or_default(),
         known: patch.map(|patch| patch.sources.iter().map(source_text).collect()).unwrap_or_default(),
@@ -171,8 +172,8 @@ pub fn explain_name(
         unknown: String::new(),
         list: listed(view, &placed, ranking, way, now),
         slot: placed.slot,
-        begins: snapshot.list(route, &placed).1,
-        scope: if subnet.is_some() { placed.scope } else { 0 },
+        begins: snapshot.current_ranking(route, &placed).1,
+        scope: if subnet.is_some() { placed.scope_len } else { 0 },
         scope_why: scope_why(&client, subnet, &placed),
         cluster: choice.map(|choice| plan.inventory.cluster(choice.cluster).key.to_string()),
         reason: outcome.map_or_else(NoClusterReason::name, |choice| choice.reason.name()),
@@ -272,29 +273,29 @@ fn rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking) -> String {
     format!("rule {} of `{}`: {word} {}", at + 1, policy.key, keys.join(", "))
 }
 
-fn scope_why(client: &SteeringClient, subnet: Option<&ClientSubnet>, placed: &Placed<'_>) -> String {
-    let scope = placed.scope;
+fn scope_why(client: &SteeringClient, subnet: Option<&ClientSubnet>, placed: &ClientMapping<'_>) -> String {
+    let scope = placed.scope_len;
     match (client.source, subnet) {
         (_, None) => "no client subnet in the query".into(),
         (AddressSource::Resolver, Some(_)) => "the client subnet was not used".into(),
         (AddressSource::Unroutable(_), _) => {
             format!("the special-purpose block, clear of operators' prefixes, is a /{scope}")
         }
-        (AddressSource::Subnet { scope_offset: before, .. }, _) if placed.tile_bits + before == scope => {
+        (AddressSource::Subnet { scope_offset: before, .. }, _) if placed.prefix_len + before == scope => {
             format!("all clients of this /{scope} share the ranked list")
         }
         (AddressSource::Subnet { .. }, _) => {
-            format!("the tile is a /{}, spread over slots by /{scope}", placed.tile_bits)
+            format!("the tile is a /{}, spread over slots by /{scope}", placed.prefix_len)
         }
     }
 }
 
-fn ttl_why(route: &Route, ttl_s: u32, outcome: Result<ClusterChoice, NoClusterReason>) -> String {
+fn ttl_why(route: &ServiceRoute, ttl_s: u32, outcome: Result<ClusterChoice, NoClusterReason>) -> String {
     match outcome {
         Err(NoClusterReason::AllDown) => "nothing to keep".into(),
         Err(NoClusterReason::FamilyDown) => "short, so that clients notice a recovery soon".into(),
-        Ok(_) if ttl_s < route.ttl_s => {
-            format!("in doubt: decided within {ttl_s} s (else {} s)", route.ttl_s)
+        Ok(_) if ttl_s < route.ttl_secs => {
+            format!("in doubt: decided within {ttl_s} s (else {} s)", route.ttl_secs)
         }
         Ok(_) => "the service's".into(),
     }

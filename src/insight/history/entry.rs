@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::insight::alert::condition::one_line;
 use crate::insight::alert::notification::Event;
-use crate::serving::impact::away::PassedOver;
+use crate::serving::impact::displaced::DisplacementReason;
 
 /// How often a running server writes [`Happening::Alive`]: the log tells that closely when a server was killed.
 pub const ALIVE_EVERY: Duration = Duration::from_secs(10);
@@ -116,7 +116,8 @@ pub struct Outage {
     /// When the target was up again, or gone from the files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub up_ms: Option<u64>,
-    /// How soon after its death the address must have left the answers: see [`Plan::promises`](crate::serving::plan::Plan::promises).
+    /// How soon after its death the address must have left the answers: see
+    /// [`Plan::detection_deadlines`](crate::serving::plan::Plan::detection_deadlines).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub promise_ms: Option<u64>,
     /// Whether the address was in no answer before: drained, never up, or down since before the server's start.
@@ -140,7 +141,7 @@ pub struct MoveKey {
     /// The cluster that the clients prefer.
     pub from: String,
     /// Why `from` does not get the clients.
-    pub why: PassedOver,
+    pub why: DisplacementReason,
     /// The cluster that the clients get; `None`: they get no address.
     pub to: Option<String>,
     /// What the clients get: `answered`, `dead nodes`, `nodata` (only the other address family works) or `servfail`.
@@ -155,7 +156,7 @@ pub struct IdleCluster {
     /// The cluster's key.
     pub cluster: String,
     /// Why the cluster does not get the clients.
-    pub why: PassedOver,
+    pub why: DisplacementReason,
 }
 
 /// A move of clients at one instant.

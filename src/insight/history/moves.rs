@@ -8,8 +8,10 @@ use super::entry::{IdleCluster, MoveKey, MoveState};
 use super::outages::AnsweredDead;
 use super::period::BothClocks;
 use crate::places::cluster::ClusterId;
-use crate::serving::impact::away::{Audience, Away, PassedOver, away};
-use crate::serving::plan::{Map, Plan};
+use crate::serving::impact::displaced::{
+    ClientGroup, DisplacedClients, DisplacementReason, find_displacements,
+};
+use crate::serving::plan::{Plan, RoutingMap};
 use crate::serving::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::steering::choose::{PoolAvailability, PoolStatus};
 use crate::steering::pool::PoolHealth;
@@ -32,7 +34,7 @@ pub struct OpenMoves {
     /// The last Snapshot, and when it came in force.
     last: Option<(Arc<Snapshot>, BothClocks)>,
     /// The audiences of services from the files, followed by those of dynamic names.
-    audiences: Vec<Audience>,
+    audiences: Vec<ClientGroup>,
     /// How many audiences are from the files.
     file_audiences: usize,
     /// The pools of the last Snapshot.
@@ -63,12 +65,12 @@ struct PoolSummary {
 impl PoolSummary {
     fn all<'p>(plan: &'p Plan, cluster: &'p ClusterPools) -> impl Iterator<Item = PoolSummary> {
         let is_overridden = cluster.overrides.iter().any(Option::is_some);
-        plan.kinds.iter().zip(&cluster.pools).map(move |(kind, live)| PoolSummary {
+        plan.pool_kinds.iter().zip(&cluster.pools).map(move |(kind, live)| PoolSummary {
             pool: live.pool,
-            is_held_back: live.held_back.is_some(),
+            is_held_back: live.failback_pending.is_some(),
             is_idle: is_overridden
                 && matches!(live.pool.status, PoolStatus::Drained | PoolStatus::Withdrawn)
-                && cluster.members_where(kind.family, TargetState::is_up) != 0,
+                && cluster.member_mask_where(kind.family, TargetState::is_up) != 0,
             health: live.health.clone(),
         })
     }
@@ -87,8 +89,8 @@ pub struct MoveChange {
 #[derive(Debug)]
 pub struct MovedLists {
     /// The map of their services.
-    pub map: Arc<Map>,
-    /// The clients' ranked lists: see [`Away::lists`].
+    pub map: Arc<RoutingMap>,
+    /// The clients' ranked lists: see [`DisplacedClients::lists`].
     pub lists: Vec<(u32, f64)>,
 }
 
@@ -98,16 +100,19 @@ impl OpenMoves {
         let last = self.last.replace((Arc::clone(snapshot), at)).map(|(last, _)| last);
         let last = last.filter(|last| Arc::ptr_eq(&last.plan, &snapshot.plan));
         if last.is_none() {
-            self.audiences = Audience::all(&snapshot.plan);
+            self.audiences = ClientGroup::collect_static(&snapshot.plan);
             self.file_audiences = self.audiences.len();
         }
-        let clusters = snapshot.pools.iter().chain(snapshot.regional.iter().flatten());
+        let clusters = snapshot.pools.iter().chain(snapshot.regional_pools.iter().flatten());
         let pools: Vec<_> = clusters.flat_map(|pools| PoolSummary::all(&snapshot.plan, pools)).collect();
-        self.is_bent |= last.as_ref().is_some_and(|last| !Arc::ptr_eq(&last.bends, &snapshot.bends));
+        self.is_bent |= last
+            .as_ref()
+            .is_some_and(|last| !Arc::ptr_eq(&last.rank_adjustments, &snapshot.rank_adjustments));
         self.are_names_stale |=
             last.as_ref().is_some_and(|last| !Arc::ptr_eq(&last.dynamic, &snapshot.dynamic));
-        let is_alike =
-            |last: Arc<Snapshot>| last.returning == snapshot.returning && last.warming == snapshot.warming;
+        let is_alike = |last: Arc<Snapshot>| {
+            last.recovering == snapshot.recovering && last.is_warming_up == snapshot.is_warming_up
+        };
         if last.is_some_and(is_alike) && pools == self.pools {
             return;
         }
@@ -118,10 +123,10 @@ impl OpenMoves {
     /// Groups the dynamic names again, and finds the pools whose dead nodes are answered.
     fn regroup(&mut self, snapshot: &Snapshot) {
         self.audiences.truncate(self.file_audiences);
-        self.audiences.extend(Audience::of_names(&[snapshot]));
+        self.audiences.extend(ClientGroup::collect_dynamic(&[snapshot]));
         self.are_names_stale = false;
         let dead = self.audiences.iter().flat_map(|audience| {
-            audience.answered_dead(snapshot).into_iter().map(|cluster| (cluster, audience.route.kind))
+            audience.fail_open_clusters(snapshot).into_iter().map(|cluster| (cluster, audience.route.kind))
         });
         self.answered_dead = dead.collect();
     }
@@ -134,7 +139,7 @@ impl OpenMoves {
     /// When [`OpenMoves::changes`] has something to look at; `None`: not before the next Snapshot.
     pub fn due(&self) -> Option<Instant> {
         // Steered questions wait for the first probes, so nobody is moved before.
-        let (_, at) = self.last.as_ref().filter(|(snapshot, _)| !snapshot.warming)?;
+        let (_, at) = self.last.as_ref().filter(|(snapshot, _)| !snapshot.is_warming_up)?;
         match (self.looked, self.changed_ms) {
             (None, _) => Some(at.instant),
             (Some((looked, pause)), Some(_)) => Some(looked + pause),
@@ -152,11 +157,13 @@ impl OpenMoves {
         }
         let at_ms = self.changed_ms.take().unwrap_or(now.ms);
         let (mut ended, mut changes) = (std::mem::take(&mut self.open), Vec::new());
-        for away in away(&snapshot, &self.audiences) {
-            if matches!(away.why, PassedOver::Load | PassedOver::Quality) && away.share < BENT_LEAST {
+        for away in find_displacements(&snapshot, &self.audiences) {
+            if matches!(away.reason, DisplacementReason::Load | DisplacementReason::Quality)
+                && away.share < BENT_LEAST
+            {
                 continue;
             }
-            let audience = &self.audiences[away.audience];
+            let audience = &self.audiences[away.client_group];
             let (key, share) = (key(&snapshot, audience, &away), away.share);
             let known = ended.remove(&key);
             if let Some(known) = known.as_ref().filter(|known| (share / known.share - 1.0).abs() < STEP) {
@@ -183,16 +190,16 @@ impl OpenMoves {
     }
 }
 
-fn key(snapshot: &Snapshot, audience: &Audience, away: &Away) -> MoveKey {
+fn key(snapshot: &Snapshot, audience: &ClientGroup, away: &DisplacedClients) -> MoveKey {
     let name = |id: ClusterId| snapshot.plan.inventory.cluster(id).key.to_string();
     MoveKey {
         services: audience.services.clone(),
-        other_services: audience.others,
-        rtype: audience.view(snapshot).rtype().into(),
+        other_services: audience.unlisted_count,
+        rtype: audience.view(snapshot).rtype_name().into(),
         from: name(away.from),
-        why: away.why,
+        why: away.reason,
         to: away.to.map(name),
-        gets: away.gets.into(),
-        idle: away.idle.map(|(id, why)| IdleCluster { cluster: name(id), why }),
+        gets: away.outcome.into(),
+        idle: away.idle_cluster.map(|(id, why)| IdleCluster { cluster: name(id), why }),
     }
 }

@@ -92,7 +92,7 @@ impl Outages {
             let watches = heirs.map(|heir| heir.map(|at| std::mem::take(&mut old[at])).unwrap_or_default());
             self.clusters.push(watches.collect());
         }
-        self.promises = snapshot.plan.promises();
+        self.promises = snapshot.plan.detection_deadlines();
         let gone = old.into_iter().filter_map(|watch| watch.outage).map(|mut outage| {
             outage.notes.push("ended by a reload that removed the node or changed its check".into());
             Outage { up_ms: Some(at.ms), ..outage }
@@ -110,11 +110,14 @@ impl Watch {
         promises: &HashMap<Arc<str>, Duration>,
     ) -> Option<Outage> {
         let Sighting { state, at, .. } = *sight;
-        let is_same_verdict = self.own_since.replace(state.own.since) == Some(state.own.since);
-        if state.standing != Verdict::Down && (state.own.verdict != Verdict::Down || state.is_needed) {
-            self.was_in = state.standing != Verdict::Unknown && !sight.is_taken_out();
-            self.doubted_ms = match (state.own.verdict, state.standing) {
-                (Verdict::Suspect { .. }, _) => Some(at.of(state.own.since)),
+        let is_same_verdict =
+            self.own_since.replace(state.local_verdict.since) == Some(state.local_verdict.since);
+        if state.effective_verdict != Verdict::Down
+            && (state.local_verdict.verdict != Verdict::Down || state.is_needed)
+        {
+            self.was_in = state.effective_verdict != Verdict::Unknown && !sight.is_taken_out();
+            self.doubted_ms = match (state.local_verdict.verdict, state.effective_verdict) {
+                (Verdict::Suspect { .. }, _) => Some(at.of(state.local_verdict.since)),
                 (_, Verdict::Suspect { .. }) => self.doubted_ms.or(Some(at.ms)),
                 _ => None,
             };
@@ -132,7 +135,7 @@ impl Watch {
         let note = match sight.why_answered() {
             Some(why) if !has_left => Some(format!("stayed in the answers{why}")),
             // Otherwise the fleet has found the target up a moment before this server.
-            Some(why) if state.standing == Verdict::Down => Some(format!("was answered again{why}")),
+            Some(why) if state.effective_verdict == Verdict::Down => Some(format!("was answered again{why}")),
             Some(_) => None,
             None => {
                 outage.out_ms = outage.out_ms.or((!has_left).then_some(at.ms));
@@ -147,12 +150,12 @@ impl Watch {
     /// The outage of a target that is down now. `is_same_verdict`: this server's own verdict is that of the last Snapshot.
     fn begin(&mut self, sight: &Sighting<'_>, is_same_verdict: bool) -> Outage {
         let Sighting { state, at, .. } = *sight;
-        let (aim, own) = (&state.target.spec, &state.own);
+        let (aim, own) = (&state.target.spec, &state.local_verdict);
         let cause = own.current_cause().map(|cause| one_line(&cause.to_string()));
         let is_own = own.verdict == Verdict::Down;
         // The target answered in spite of its hold-down, and other nodes of its cluster are back now.
         let is_released = is_own && is_same_verdict;
-        let note = match (is_released, state.held_until) {
+        let note = match (is_released, state.hold_down_until) {
             (true, _) => Some("left the answers again once its cluster no longer needed it"),
             (false, Some(_)) => Some("held down after a relapse"),
             (false, None) => None,
@@ -196,9 +199,9 @@ impl Sighting<'_> {
     fn why_answered(&self) -> Option<&'static str> {
         let (plan, target) = (&self.snapshot.plan, &self.state.target);
         let cluster = plan.inventory.cluster(target.cluster);
-        let kinds = plan.kinds.iter().zip(&self.pools.pools).zip(0..).filter(|((kind, _), _)| {
+        let kinds = plan.pool_kinds.iter().zip(&self.pools.pools).zip(0..).filter(|((kind, _), _)| {
             let rests_on = |check| leaf_checks(&plan.checks, check).contains(&target.check);
-            kind.family == target.family() && kind.check_in(cluster).is_some_and(rests_on)
+            kind.family == target.family() && kind.effective_check(cluster).is_some_and(rests_on)
         });
         let (mut is_chosen, mut is_last_resort) = (false, false);
         for ((_, live), kind) in kinds {
@@ -220,8 +223,8 @@ impl Sighting<'_> {
             (false, false) => return None,
             (false, true) => ", since its clients had no other cluster",
             _ if self.overridden() == Some(OverrideKind::Up) => ", since an override held it up",
-            _ if self.state.standing == Verdict::Down => ", since other checks decided",
-            _ if self.snapshot.doubting.is_some() => " while the server doubted its own network",
+            _ if self.state.effective_verdict == Verdict::Down => ", since other checks decided",
+            _ if self.snapshot.isolated_since.is_some() => " while the server doubted its own network",
             _ => " while the fleet did not agree",
         })
     }

@@ -9,8 +9,8 @@ use super::period::WallTime;
 use super::story::{ClientMove, NodeFailure, Story};
 use crate::insight::alert::message::moment;
 use crate::insight::alert::notification::Event;
-use crate::serving::impact::away::PassedOver;
-use crate::serving::impact::text::percent;
+use crate::serving::impact::displaced::DisplacementReason;
+use crate::serving::impact::text::format_percent;
 
 /// The most rows of a table: nobody reads more in a meeting, and JSON has all.
 const ROWS_MAX: usize = 200;
@@ -247,7 +247,7 @@ impl Teller<'_> {
             lasting(first.since, until, all().all(|of| of.ended)),
             first.key.from.clone(),
             to,
-            percent(largest.share),
+            format_percent(largest.share),
             countries.join(", "),
             largest.added_ms.map_or("-".into(), |ms| format!("{ms:+.0} ms")),
             why,
@@ -389,19 +389,19 @@ impl Teller<'_> {
 const MOVES: [&str; 8] = ["for", "from", "to", "viewers", "most of them in", "added", "why", "services"];
 
 /// Why a cluster did not get its clients, in words that follow its name.
-fn why(why: PassedOver) -> &'static str {
+fn why(why: DisplacementReason) -> &'static str {
     match why {
-        PassedOver::Down => "was down",
-        PassedOver::Drill => "was down in a drill",
-        PassedOver::Short => "had fewer nodes than it needs",
-        PassedOver::Unprobed => "was not probed yet",
-        PassedOver::Failing => "failed most probes",
-        PassedOver::Override => "was drained or held down",
-        PassedOver::HeldBack => "waited for an operator (manual failback)",
-        PassedOver::SlowStart => "was in its slow start",
-        PassedOver::Waiting => "waited for other clusters to return",
-        PassedOver::Load => "shed load",
-        PassedOver::Quality => "had a slow or lossy path",
+        DisplacementReason::Down => "was down",
+        DisplacementReason::Drill => "was down in a drill",
+        DisplacementReason::Short => "had fewer nodes than it needs",
+        DisplacementReason::Unprobed => "was not probed yet",
+        DisplacementReason::Failing => "failed most probes",
+        DisplacementReason::Override => "was drained or held down",
+        DisplacementReason::HeldBack => "waited for an operator (manual failback)",
+        DisplacementReason::SlowStart => "was in its slow start",
+        DisplacementReason::Waiting => "waited for other clusters to return",
+        DisplacementReason::Load => "shed load",
+        DisplacementReason::Quality => "had a slow or lossy path",
     }
 }
 

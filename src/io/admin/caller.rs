@@ -12,7 +12,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 
 use super::desk::{By, Desk};
 use super::problem::Problem;
-use crate::serving::plan::access::Role;
+use crate::serving::plan::access::AdminRole;
 
 /// The other end of a connection.
 #[derive(Clone, Debug)]
@@ -73,7 +73,7 @@ impl FromRequestParts<Desk> for Reader {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, desk: &Desk) -> Result<Reader, Problem> {
-        admit(parts, desk, Role::Read).await.map(|(peer, _)| Reader(peer))
+        admit(parts, desk, AdminRole::Read).await.map(|(peer, _)| Reader(peer))
     }
 }
 
@@ -89,7 +89,7 @@ impl FromRequestParts<Desk> for Operator {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, desk: &Desk) -> Result<Operator, Problem> {
-        admit(parts, desk, Role::Operate).await.map(|(peer, token)| Operator { peer, token })
+        admit(parts, desk, AdminRole::Operate).await.map(|(peer, token)| Operator { peer, token })
     }
 }
 
@@ -113,13 +113,13 @@ impl Operator {
     }
 }
 
-async fn admit(parts: &mut Parts, desk: &Desk, role: Role) -> Result<(Peer, Option<Arc<str>>), Problem> {
+async fn admit(parts: &mut Parts, desk: &Desk, role: AdminRole) -> Result<(Peer, Option<Arc<str>>), Problem> {
     let peer = Peer::from_request_parts(parts, desk).await?;
     let Peer::Client(address, _) = &peer else { return Ok((peer, None)) };
     by_our_name(parts, &desk.names)?;
     of_no_strangers_page(&parts.headers, named(parts), &desk.names)?;
     // A browser sends the password with every request, so it is enough for reading only.
-    let typed = (role == Role::Read).then(|| password(&parts.headers)).flatten();
+    let typed = (role == AdminRole::Read).then(|| password(&parts.headers)).flatten();
     let token = desk.guard.admit(role, bearer(&parts.headers).or(typed.as_deref()), address.ip())?;
     Ok((peer, token))
 }

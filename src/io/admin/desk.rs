@@ -12,7 +12,7 @@ use crate::base::metrics::Exposition;
 use crate::insight::alert::message::moment;
 use crate::insight::history::period::Period;
 use crate::insight::status::{Override, Status, Target};
-use crate::serving::impact::territory::Territory;
+use crate::serving::impact::coverage_map::CoverageMap;
 
 /// The future result of a request, or its error as a sentence.
 pub type Awaited = Pin<Box<dyn Future<Output = Result<Value, String>> + Send>>;
@@ -45,7 +45,7 @@ pub struct Desk {
     /// Explains an answer. The question is a query string, which also names the format. It may take long, and reads the disk.
     pub explain: Arc<dyn Fn(String) -> Result<String, String> + Send + Sync>,
     /// Computes the world map: which cluster serves which places. It may take long, and reads the disk.
-    pub map: Arc<dyn Fn(MapOf) -> Result<Territory, String> + Send + Sync>,
+    pub map: Arc<dyn Fn(MapOf) -> Result<CoverageMap, String> + Send + Sync>,
     /// The written records that a query string means, as JSON. There may be hundreds of thousands.
     pub records: Arc<dyn Fn(String) -> Result<Vec<u8>, String> + Send + Sync>,
     /// The newest entries of the audit log, as many as asked for, the oldest first. It reads the disk.

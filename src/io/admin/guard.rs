@@ -13,7 +13,7 @@ use axum::http::{StatusCode, header};
 
 use super::problem::Problem;
 use crate::base::lock::lock_ignore_poison;
-use crate::serving::plan::access::{Access, Role};
+use crate::serving::plan::access::{AdminAccess, AdminRole};
 
 /// How many wrong tokens a client may send at once. Further ones get status 429, and are neither counted nor logged.
 const WRONG_MAX: u32 = 20;
@@ -30,7 +30,7 @@ pub struct Misuse {
     /// The client that sent the last wrong token.
     pub from: IpAddr,
     /// The role that the request needed.
-    pub wanted: Role,
+    pub wanted: AdminRole,
     /// The number of wrong tokens since the last report, the last one included.
     pub times: u64,
     /// Whether this client has no try left, so that its next wrong tokens are neither counted nor logged for a while.
@@ -39,7 +39,7 @@ pub struct Misuse {
 
 /// Checks the tokens of requests.
 pub struct Guard {
-    access: Box<dyn Fn() -> Arc<Access> + Send + Sync>,
+    access: Box<dyn Fn() -> Arc<AdminAccess> + Send + Sync>,
     misused: Box<dyn Fn(Misuse) + Send + Sync>,
     wrong: Mutex<Wrong>,
 }
@@ -58,7 +58,7 @@ impl Guard {
     /// `access` gives the tokens of the files in force; `misused` gets reports of wrong ones. Both run on the task that answers, and must
     /// not block.
     pub fn new(
-        access: impl Fn() -> Arc<Access> + Send + Sync + 'static,
+        access: impl Fn() -> Arc<AdminAccess> + Send + Sync + 'static,
         misused: impl Fn(Misuse) + Send + Sync + 'static,
     ) -> Guard {
         Guard { access: Box::new(access), misused: Box::new(misused), wrong: Mutex::default() }
@@ -67,20 +67,20 @@ impl Guard {
     /// Checks that a token has a role. Gives the token's name; `None`: the role takes no token.
     pub fn admit(
         &self,
-        wanted: Role,
+        wanted: AdminRole,
         token: Option<&str>,
         from: IpAddr,
     ) -> Result<Option<Arc<str>>, Problem> {
         let access = (self.access)();
-        if wanted == Role::Read && !access.is_closed {
+        if wanted == AdminRole::Read && !access.requires_read_token {
             return Ok(None);
         }
         let unknown = |what: String| {
             Problem::new(StatusCode::UNAUTHORIZED, what).with(header::WWW_AUTHENTICATE, "Bearer")
         };
-        let word = wanted.word();
+        let word = wanted.as_str();
         let Some(token) = token else {
-            return Err(unknown(match access.has(wanted) {
+            return Err(unknown(match access.has_token_for(wanted) {
                 true => format!("this takes a token of role `{word}`: `Authorization: Bearer …`"),
                 false => {
                     format!("this takes a token of role `{word}`, and none is set up: see `[admin.token]`")
@@ -88,10 +88,10 @@ impl Guard {
             }));
         };
         let now = Instant::now();
-        match access.holder(token) {
-            Some(granted) if granted.role.holds(wanted) => Ok(Some(Arc::clone(&granted.name))),
+        match access.authenticate(token) {
+            Some(granted) if granted.role.permits(wanted) => Ok(Some(Arc::clone(&granted.name))),
             Some(granted) => {
-                let (name, role) = (&granted.name, granted.role.word());
+                let (name, role) = (&granted.name, granted.role.as_str());
                 Err(Problem::new(
                     StatusCode::FORBIDDEN,
                     format!("token `{name}` has role `{role}`, this takes `{word}`"),
@@ -155,40 +155,45 @@ impl Wrong {
 mod tests {
     use super::*;
     use crate::dns::wire::digest::HashedToken;
-    use crate::serving::plan::access::Granted;
+    use crate::serving::plan::access::AdminToken;
 
     fn guard(is_closed: bool, told: &Arc<Mutex<Vec<Misuse>>>) -> Guard {
-        let granted = |name: &str, role| Granted { name: name.into(), role, token: HashedToken::new(name) };
-        let tokens =
-            vec![granted("ana", Role::Operate), granted("eye", Role::Read), granted("srs", Role::Push)];
-        let (access, told) = (Arc::new(Access { tokens, is_closed }), Arc::clone(told));
+        let granted =
+            |name: &str, role| AdminToken { name: name.into(), role, token: HashedToken::new(name) };
+        let tokens = vec![
+            granted("ana", AdminRole::Operate),
+            granted("eye", AdminRole::Read),
+            granted("srs", AdminRole::Push),
+        ];
+        let (access, told) =
+            (Arc::new(AdminAccess { tokens, requires_read_token: is_closed }), Arc::clone(told));
         Guard::new(move || Arc::clone(&access), move |misuse| told.lock().unwrap().push(misuse))
     }
 
     #[test]
     fn a_role_is_shown_by_its_token_and_looking_takes_none_unless_the_files_say_so() {
         let from: IpAddr = [192, 0, 2, 1].into();
-        let outcome = |is_closed: bool, role: Role, token: Option<&str>| {
+        let outcome = |is_closed: bool, role: AdminRole, token: Option<&str>| {
             let admitted = guard(is_closed, &Arc::default()).admit(role, token, from);
             admitted
                 .map(|name| name.as_deref().unwrap_or("anyone").to_owned())
                 .map_err(|problem| problem.status.as_u16())
         };
         for (is_closed, role, token, expected) in [
-            (false, Role::Read, None, Ok("anyone")),
-            (false, Role::Read, Some("wrong"), Ok("anyone")),
-            (true, Role::Read, None, Err(401)),
-            (true, Role::Read, Some("wrong"), Err(401)),
-            (true, Role::Read, Some("eye"), Ok("eye")),
-            (true, Role::Read, Some("ana"), Ok("ana")),
-            (true, Role::Read, Some("srs"), Err(403)),
-            (false, Role::Operate, None, Err(401)),
-            (false, Role::Operate, Some("eye"), Err(403)),
-            (false, Role::Operate, Some("srs"), Err(403)),
-            (false, Role::Operate, Some("ana"), Ok("ana")),
-            (false, Role::Push, Some("srs"), Ok("srs")),
-            (false, Role::Push, Some("ana"), Ok("ana")),
-            (false, Role::Push, Some("eye"), Err(403)),
+            (false, AdminRole::Read, None, Ok("anyone")),
+            (false, AdminRole::Read, Some("wrong"), Ok("anyone")),
+            (true, AdminRole::Read, None, Err(401)),
+            (true, AdminRole::Read, Some("wrong"), Err(401)),
+            (true, AdminRole::Read, Some("eye"), Ok("eye")),
+            (true, AdminRole::Read, Some("ana"), Ok("ana")),
+            (true, AdminRole::Read, Some("srs"), Err(403)),
+            (false, AdminRole::Operate, None, Err(401)),
+            (false, AdminRole::Operate, Some("eye"), Err(403)),
+            (false, AdminRole::Operate, Some("srs"), Err(403)),
+            (false, AdminRole::Operate, Some("ana"), Ok("ana")),
+            (false, AdminRole::Push, Some("srs"), Ok("srs")),
+            (false, AdminRole::Push, Some("ana"), Ok("ana")),
+            (false, AdminRole::Push, Some("eye"), Err(403)),
         ] {
             assert_eq!(
                 outcome(is_closed, role, token),
@@ -203,7 +208,7 @@ mod tests {
         let told = Arc::default();
         let guard = guard(false, &told);
         let status = |from: [u8; 4], token: &str| {
-            let admitted = guard.admit(Role::Operate, Some(token), from.into());
+            let admitted = guard.admit(AdminRole::Operate, Some(token), from.into());
             admitted.map_err(|problem| problem.status.as_u16()).err()
         };
         for _ in 0..WRONG_MAX {

@@ -73,7 +73,7 @@ mod tests {
     use crate::io::admin::events;
     use crate::io::admin::guard::Guard;
     use crate::io::admin::routes::BODY_MAX;
-    use crate::serving::plan::access::{Access, Granted, Role};
+    use crate::serving::plan::access::{AdminAccess, AdminRole, AdminToken};
 
     /// An admin listener in this task's runtime.
     struct Admin {
@@ -83,9 +83,10 @@ mod tests {
     }
 
     fn desk() -> Desk {
-        let granted = |name: &str, role| Granted { name: name.into(), role, token: HashedToken::new(name) };
-        let tokens = vec![granted("secret", Role::Push), granted("ana", Role::Operate)];
-        let access = Arc::new(Access { tokens, is_closed: false });
+        let granted =
+            |name: &str, role| AdminToken { name: name.into(), role, token: HashedToken::new(name) };
+        let tokens = vec![granted("secret", AdminRole::Push), granted("ana", AdminRole::Operate)];
+        let access = Arc::new(AdminAccess { tokens, requires_read_token: false });
         Desk {
             names: Arc::new(["admin".to_owned()]),
             guard: Arc::new(Guard::new(move || Arc::clone(&access), drop)),

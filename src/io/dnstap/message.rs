@@ -9,7 +9,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::outbox::{Counts, Outbox};
-use crate::serving::answer::witness::Exchange;
+use crate::serving::answer::query_tap::TappedExchange;
 use crate::serving::answer::worker::Transport;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -84,16 +84,16 @@ impl Sender {
     }
 
     /// Sends a query, and its answer if there was one. `since_1970` converts instants to wall-clock times.
-    pub fn send(&self, exchange: &Exchange<'_>, since_1970: impl Fn(Instant) -> Duration) {
-        let ends = &exchange.ends;
-        let (came, done) = (since_1970(exchange.came), since_1970(exchange.done));
+    pub fn send(&self, exchange: &TappedExchange<'_>, since_1970: impl Fn(Instant) -> Duration) {
+        let ends = &exchange.endpoints;
+        let (came, done) = (since_1970(exchange.received_at), since_1970(exchange.answered_at));
         let both = Message {
             kind: AUTH_QUERY,
             socket_family: Some(if ends.peer.is_ipv4() { 1 } else { 2 }),
             socket_protocol: Some(match ends.transport {
                 Transport::Udp => 1,
                 Transport::Tcp => 2,
-                Transport::Tls | Transport::OldTls => 3,
+                Transport::Tls | Transport::LegacyTls => 3,
                 Transport::Https => 4,
                 Transport::Quic => 7,
             }),
@@ -106,12 +106,12 @@ impl Sender {
             ..Message::default()
         };
         self.put(Message { query_message: Some(exchange.query.to_vec()), ..both.clone() });
-        if !exchange.answer.is_empty() {
+        if !exchange.response.is_empty() {
             self.put(Message {
                 kind: AUTH_RESPONSE,
                 response_time_sec: Some(done.as_secs()),
                 response_time_nsec: Some(done.subsec_nanos()),
-                response_message: Some(exchange.answer.to_vec()),
+                response_message: Some(exchange.response.to_vec()),
                 ..both
             });
         }

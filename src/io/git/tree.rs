@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use super::run::{Failed, Git, Limit, User};
-use crate::serving::plan::parts::Commit;
+use crate::serving::plan::input::GitCommit;
 
 /// The commit of the working tree around a directory, if there is one; git runs as `user`. The commit counts as modified if one of its
 /// files differs, or if a file that was `read` does not belong to it.
@@ -19,7 +19,7 @@ pub fn commit<'r>(
     read: impl Iterator<Item = &'r Path>,
     user: Option<&User>,
     limit: Limit<'_>,
-) -> Result<Option<Commit>, String> {
+) -> Result<Option<GitCommit>, String> {
     let Some(top) = top(directory) else { return Ok(None) };
     let of_top = |failed: Failed| format!("the commit of `{}` is not known: {failed}", top.display());
     let git = || Git::within(&top, &top).by(user);
@@ -39,7 +39,7 @@ pub fn commit<'r>(
             let read: HashSet<PathBuf> = read.filter_map(|path| fs::canonicalize(path).ok()).collect();
             strange.iter().any(|entry| read.contains(&top.join(OsStr::from_bytes(&entry[3..]))))
         };
-    Ok(Some(Commit { id: id.into(), is_modified }))
+    Ok(Some(GitCommit { id: id.into(), is_modified }))
 }
 
 /// The top of the working tree around a directory.

@@ -30,8 +30,8 @@ use crate::files::document::Written;
 use crate::insight::alert::standing::Dated;
 use crate::places::geo::embedded::BuiltinTable;
 use crate::places::geo::location_table::LocationTable;
-use crate::serving::plan::parts::VERSION;
-use crate::serving::plan::{Map, Plan};
+use crate::serving::plan::input::VERSION;
+use crate::serving::plan::{Plan, RoutingMap};
 use crate::steering::compile::PolicyMap;
 use crate::steering::map_sharing::to_shareable;
 use crate::steering::node_assignment::AssignmentCache;
@@ -87,7 +87,7 @@ struct Known {
     /// `None`: not read from the disk yet.
     databases: Option<Vec<KnownDatabase>>,
     geofeeds: Vec<Arc<ReadGeofeed>>,
-    in_force: Vec<Arc<Map>>,
+    in_force: Vec<Arc<RoutingMap>>,
     orders: AssignmentCache,
 }
 
@@ -112,10 +112,13 @@ impl KeptMaps {
 
     /// The map with this fingerprint. Its clusters are indices among the candidates: see [`to_shareable`].
     pub(super) fn find(&self, state: &Path, print: u128) -> Option<PolicyMap> {
-        let in_force =
-            lock_ignore_poison(&self.known).in_force.iter().find(|map| map.print == Some(print)).cloned();
+        let in_force = lock_ignore_poison(&self.known)
+            .in_force
+            .iter()
+            .find(|map| map.fingerprint == Some(print))
+            .cloned();
         match in_force {
-            Some(map) => Some(to_shareable(&map.mapped, &map.candidates)),
+            Some(map) => Some(to_shareable(&map.policy_map, &map.candidates)),
             None => sealed(&file_of(state, print, MAP), MAGIC, PolicyMap::decode),
         }
     }
@@ -135,8 +138,11 @@ impl KeptMaps {
         let mut known = lock_ignore_poison(&self.known);
         known.geofeeds = geofeeds.to_vec();
         known.in_force.clone_from(&plan.maps);
-        let orders =
-            plan.deals.iter().flatten().map(|deal| (deal.dealt.fingerprint(), Arc::clone(&deal.dealt)));
+        let orders = plan
+            .assignments
+            .iter()
+            .flatten()
+            .map(|deal| (deal.node_assignment.fingerprint(), Arc::clone(&deal.node_assignment)));
         known.orders = orders.collect();
         known.databases = Some(databases.to_vec());
     }
@@ -225,7 +231,7 @@ pub(super) fn places(state: &Path, geography: u64) -> Option<LocationTable> {
 pub struct Upkeep {
     pub(super) kept: Arc<KeptMaps>,
     pub(super) state: PathBuf,
-    pub(super) maps: Vec<Arc<Map>>,
+    pub(super) maps: Vec<Arc<RoutingMap>>,
     pub(super) databases: Vec<KnownDatabase>,
     /// The hash of all sources of places.
     pub(super) geography: u64,
@@ -270,15 +276,15 @@ impl Upkeep {
         private_dir::create_private_dir(&directory)?;
         let (mut octets, mut wanted) = (0, HashSet::new());
         for map in &self.maps {
-            let Some(print) = map.print.filter(|print| !wanted.contains(print)) else { continue };
-            octets += map.mapped.memory_bytes() as u64;
+            let Some(print) = map.fingerprint.filter(|print| !wanted.contains(print)) else { continue };
+            octets += map.policy_map.memory_bytes() as u64;
             if octets > OCTETS_MAX {
                 break;
             }
             wanted.insert(print);
             let path = file_of(&self.state, print, MAP);
             if !path.exists() {
-                seal(&path, MAGIC, &to_shareable(&map.mapped, &map.candidates).encode())?;
+                seal(&path, MAGIC, &to_shareable(&map.policy_map, &map.candidates).encode())?;
             }
         }
         if self.keeps_places(octets)? {

@@ -52,7 +52,7 @@ use crate::places::geo::embedded::BuiltinTable;
 use crate::places::geo::location_table::LocationTable;
 use crate::places::geo::prefix_map::PrefixMap;
 use crate::serving::plan::Plan;
-use crate::serving::plan::router::{maps, wanted};
+use crate::serving::plan::router::{build_maps, collect_map_specs};
 use crate::steering::compile::PolicyMap;
 use crate::steering::map_sharing::PolicyMapInput;
 use crate::steering::rules::Policy;
@@ -186,9 +186,9 @@ impl<'a> Loading<'a> {
         let mut geography = Geography::new(&server.geoip);
         let known = kept.map_or(vec![], |kept| kept.geofeeds());
         geography.read_geofeeds(&server.geoip, disk, &known, &mut issues);
-        parts.fed = geography.geofeeds.iter().flat_map(|feed| &feed.special).copied().collect();
-        parts.orders = kept.map(|kept| kept.orders()).unwrap_or_default();
-        let wanted = wanted(&parts);
+        parts.geofeed_prefixes = geography.geofeeds.iter().flat_map(|feed| &feed.special).copied().collect();
+        parts.previous_orders = kept.map(|kept| kept.orders()).unwrap_or_default();
+        let wanted = collect_map_specs(&parts);
         let find = |print| kept.and_then(|kept| kept.find(&server.state, print));
         let unread = kept.and_then(|kept| {
             let databases = kept.databases(&server.state, &server.geoip.databases, self.trusts_databases)?;
@@ -200,7 +200,7 @@ impl<'a> Loading<'a> {
             let compiled = |print, of: PolicyMapInput<'_>| {
                 find(print).or_else(|| Some(of.compile_shareable(places.get_or_init(read).0.as_ref()?)))
             };
-            let maps = maps(&wanted, &parts, print, compiled)?;
+            let maps = build_maps(&wanted, &parts, print, compiled)?;
             if by_place {
                 places.get_or_init(read).0.as_ref()?;
             }
@@ -224,9 +224,9 @@ impl<'a> Loading<'a> {
             let compiled = |print, of: PolicyMapInput<'_>| {
                 Some(find(print).unwrap_or_else(|| of.compile_shareable(&places)))
             };
-            (maps(&wanted, &parts, print, compiled).unwrap_or_default(), Some(places), located)
+            (build_maps(&wanted, &parts, print, compiled).unwrap_or_default(), Some(places), located)
         });
-        let plan = Plan::over(maps, wanted, parts).map(Arc::new).map_err(|large| {
+        let plan = Plan::with_maps(maps, wanted, parts).map(Arc::new).map_err(|large| {
             issues.push(Issue::of_all(large.to_string()));
             std::mem::take(&mut issues)
         })?;
@@ -452,10 +452,10 @@ pub fn without_geography(config: &Path) -> Option<(ServerFile, Plan)> {
     let (linked, issues) = Loading::of(config).linked();
     let linked = linked.filter(|_| !is_grave(&issues))?;
     let (Linked { server, parts, .. }, everywhere) = (linked, PrefixMap::new_zeroed());
-    let wanted = wanted(&parts);
+    let wanted = collect_map_specs(&parts);
     let one_list = |_, of: PolicyMapInput<'_>| {
         Some(PolicyMap::single_cluster(ClusterId(0), of.policy.spread, &everywhere))
     };
-    let maps = maps(&wanted, &parts, 0, one_list)?;
-    Some((server, Plan::over(maps, wanted, parts).ok()?))
+    let maps = build_maps(&wanted, &parts, 0, one_list)?;
+    Some((server, Plan::with_maps(maps, wanted, parts).ok()?))
 }

@@ -8,7 +8,7 @@ use crate::files::link::WrittenAt;
 use crate::files::text::words::counted;
 use crate::places::cluster::{Cluster, ClusterId, IpFamily, Node, OverrideKind, WEIGHT_MAX};
 use crate::places::geo::countries::subdivision_point;
-use crate::serving::plan::{Placed, Plan, PoolKind};
+use crate::serving::plan::{ClientMapping, Plan, PoolKind};
 use crate::serving::snapshot::Snapshot;
 use crate::steering::client_classes::RankedList;
 use crate::steering::node_assignment::NodeAssignment;
@@ -32,7 +32,7 @@ fn idle_rules(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
     for route in &plan.routes {
         let policy = usize::from(plan.services[route.service.0 as usize].policy.0);
         let (Some(rules_at), true) = (at.rules.get(policy), reported.insert(policy)) else { continue };
-        let idle = &plan.maps[usize::from(route.map)].mapped.unused_rules;
+        let idle = &plan.maps[usize::from(route.map)].policy_map.unused_rules;
         let policy = &plan.policies[policy];
         let written = |rule: u32| rules_at.get(rule as usize).cloned();
         for &(rule, because) in &idle.explained {
@@ -103,7 +103,7 @@ fn idle_nodes(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
         }
         let idle = |kind: &u16| {
             let sets = &plan.serve_all[usize::from(id.0)][usize::from(*kind)];
-            let kind = &plan.kinds[usize::from(*kind)];
+            let kind = &plan.pool_kinds[usize::from(*kind)];
             let is_idle = |node: &Node| {
                 let is_out = node.static_override.as_ref().or(cluster.static_override.as_ref());
                 let mut own = node
@@ -178,15 +178,15 @@ fn unanswered(plan: &Arc<Plan>, at: &WrittenAt, issues: &mut Vec<Issue>) {
     let (mut reported, mut known) = (HashSet::new(), HashMap::new());
     for route in &plan.routes {
         let service = &plan.services[route.service.0 as usize];
-        let lists = &plan.maps[usize::from(route.map)].mapped.lists;
+        let lists = &plan.maps[usize::from(route.map)].policy_map.lists;
         let is_lost = |(list, number): &(&RankedList, u32)| {
-            let placed = Placed { list, number: *number, slot: 0, scope: 0, tile_bits: 0 };
-            snapshot.choose(route, &placed).is_err()
+            let placed = ClientMapping { list, list_index: *number, slot: 0, scope_len: 0, prefix_len: 0 };
+            snapshot.choose_cluster(route, &placed).is_err()
         };
         let lost = || lists.iter().zip(0..).filter(is_lost).count();
         let lost = *known.entry(plan.choice_key(route)).or_insert_with(lost);
         let Some(service_at) = at.services.get(route.service.0 as usize) else { continue };
-        if lost == 0 || !route.steers() || !reported.insert(route.service) {
+        if lost == 0 || !route.is_steering() || !reported.insert(route.service) {
             continue;
         }
         let whose = if lost == lists.len() { "the" } else { "some" };

@@ -10,11 +10,11 @@ use tokio::time::interval;
 
 use super::errand::Lane;
 use super::panics::{MakesAnswers, Panics, Saved};
-use crate::serving::answer::tally::{QueryCount, Tally};
-use crate::serving::answer::transfer::Transfer;
-use crate::serving::answer::witness::{Ends, Fate};
-use crate::serving::answer::worker::{Ask, Now, Reply, Transport, Worker};
-use crate::serving::snapshot::{Live, Snapshot};
+use crate::serving::answer::counters::{QueryCounters, QueryEvent};
+use crate::serving::answer::query_tap::{ExchangeEndpoints, QueryOutcome};
+use crate::serving::answer::transfer::ZoneTransfer;
+use crate::serving::answer::worker::{DeferredQuery, QueryTime, ReplyAction, Transport, Worker};
+use crate::serving::snapshot::{Snapshot, SnapshotCell};
 
 /// The longest time until a transport notices that it must stop.
 pub const STOP_SEEN: Duration = Duration::from_millis(250);
@@ -25,12 +25,16 @@ pub(super) const HEADER: usize = 12;
 /// A function with the signature of `answer::respond::respond`. Transports are generic over it, so that tests can pass another
 /// one, and the call still costs nothing.
 pub trait Respond:
-    Fn(&Snapshot, &mut Worker, Now, &mut [u8], usize, IpAddr, Transport) -> Reply + Copy + Send + Sync + 'static
+    Fn(&Snapshot, &mut Worker, QueryTime, &mut [u8], usize, IpAddr, Transport) -> ReplyAction
+    + Copy
+    + Send
+    + Sync
+    + 'static
 {
 }
 
 impl<F> Respond for F where
-    F: Fn(&Snapshot, &mut Worker, Now, &mut [u8], usize, IpAddr, Transport) -> Reply
+    F: Fn(&Snapshot, &mut Worker, QueryTime, &mut [u8], usize, IpAddr, Transport) -> ReplyAction
         + Copy
         + Send
         + Sync
@@ -42,7 +46,7 @@ impl<F> Respond for F where
 #[derive(Clone, Debug)]
 pub struct Answering<R> {
     /// The Snapshot in force.
-    pub live: Arc<Live>,
+    pub live: Arc<SnapshotCell>,
     /// The function that answers a packet: see [`Respond`].
     pub respond: R,
     /// The cold lane, for questions that the transport's threads do not answer themselves.
@@ -73,12 +77,12 @@ impl Clocks {
 
     /// The current time.
     #[inline]
-    pub fn now(&mut self) -> Now {
+    pub fn now(&mut self) -> QueryTime {
         let instant = Instant::now();
         if instant.saturating_duration_since(self.looked) >= LOOK_AGAIN {
             *self = Clocks { looked: instant, unix_s: unix_s() };
         }
-        Now { instant, unix_s: self.unix_s }
+        QueryTime { instant, unix_secs: self.unix_s }
     }
 }
 
@@ -97,9 +101,9 @@ pub(super) enum Action {
     /// The buffer's first octets are the answer.
     Answer(usize),
     /// The question goes to the cold lane.
-    Later(Ask),
+    Later(DeferredQuery),
     /// The answer is a zone transfer: many messages, one after the other.
-    Transfer(Box<Transfer>),
+    Transfer(Box<ZoneTransfer>),
 }
 
 impl<R: Respond> Answering<R> {
@@ -125,54 +129,54 @@ impl<R: Respond> Answering<R> {
         &self,
         snapshot: &Snapshot,
         worker: &mut Worker,
-        tally: &Tally,
-        now: Now,
+        tally: &QueryCounters,
+        now: QueryTime,
         buf: &mut [u8],
         len: usize,
-        ends: Ends,
+        ends: ExchangeEndpoints,
     ) -> Action {
         let Some(saved) = Saved::of(buf, len) else {
-            tally.counts[QueryCount::Dropped].increment();
+            tally.counts[QueryEvent::Dropped].increment();
             return Action::Nothing;
         };
-        let is_watched = worker.witness.as_mut().is_some_and(|witness| witness.look(&buf[..len]));
+        let is_watched = worker.tap.as_mut().is_some_and(|witness| witness.capture_query(&buf[..len]));
         let _makes = MakesAnswers::begin();
         // A Worker holds only counters and scratch space, so it is valid even after a panic.
         let respond = AssertUnwindSafe(|| {
             (self.respond)(snapshot, worker, now, buf, len, ends.peer.ip(), ends.transport)
         });
         let (said, fate) = match catch_unwind(respond) {
-            Ok(Reply::Done(len, fact)) => {
-                tally.answered(&fact);
-                if fact.steered.is_some() {
-                    tally.recent.asked(&snapshot.plan, worker, ends.peer.ip(), now.unix_s);
+            Ok(ReplyAction::Send(len, fact)) => {
+                tally.record_response(&fact);
+                if fact.decision.is_some() {
+                    tally.recent_clients.record_query(&snapshot.plan, worker, ends.peer.ip(), now.unix_secs);
                 }
-                (Action::Answer(len), Fate::Answered(fact))
+                (Action::Answer(len), QueryOutcome::Answered(fact))
             }
-            Ok(Reply::Later(ask)) => return Action::Later(ask), // the cold lane reports its answer
-            Ok(Reply::Stream(transfer)) => {
-                tally.transferred(transfer.qtype());
-                (Action::Transfer(transfer), Fate::Transferred)
+            Ok(ReplyAction::Defer(ask)) => return Action::Later(ask), // the cold lane reports its answer
+            Ok(ReplyAction::Stream(transfer)) => {
+                tally.record_transfer(transfer.qtype());
+                (Action::Transfer(transfer), QueryOutcome::Transferred)
             }
-            Ok(Reply::Limited) => {
-                tally.counts[QueryCount::Limited].increment();
-                (Action::Nothing, Fate::Limited)
+            Ok(ReplyAction::RateLimited) => {
+                tally.counts[QueryEvent::RateLimited].increment();
+                (Action::Nothing, QueryOutcome::RateLimited)
             }
-            Ok(Reply::Drop) => {
-                tally.counts[QueryCount::Dropped].increment();
-                (Action::Nothing, Fate::Dropped)
+            Ok(ReplyAction::Drop) => {
+                tally.counts[QueryEvent::Dropped].increment();
+                (Action::Nothing, QueryOutcome::Dropped)
             }
             Err(_) => {
-                tally.panicked();
+                tally.record_panic();
                 self.panics.tell(&saved, buf);
                 buf[..HEADER].copy_from_slice(&servfail(saved.header));
-                (Action::Answer(HEADER), Fate::Panicked)
+                (Action::Answer(HEADER), QueryOutcome::Panicked)
             }
         };
-        if let Some(witness) = worker.witness.as_mut().filter(|_| is_watched) {
+        if let Some(witness) = worker.tap.as_mut().filter(|_| is_watched) {
             let answer = if let Action::Answer(len) = said { &buf[..len] } else { &[] };
             #[expect(clippy::disallowed_methods, reason = "a transport is where time comes from")]
-            witness.tell(ends, now.instant, Instant::now(), fate, answer);
+            witness.submit(ends, now.instant, Instant::now(), fate, answer);
         }
         said
     }

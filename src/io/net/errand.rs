@@ -5,8 +5,8 @@ use std::fmt;
 
 use tokio::sync::mpsc;
 
-use crate::serving::answer::witness::Ends;
-use crate::serving::answer::worker::Ask;
+use crate::serving::answer::query_tap::ExchangeEndpoints;
+use crate::serving::answer::worker::DeferredQuery;
 
 /// The sending end of the cold lane. The queue is bounded, and a full one refuses questions.
 #[derive(Clone, Debug)]
@@ -15,9 +15,9 @@ pub struct Lane(mpsc::Sender<Errand>);
 /// A question with its way back to the client.
 pub struct Errand {
     /// The question.
-    pub ask: Ask,
+    pub ask: DeferredQuery,
     /// Client, server and transport.
-    pub ends: Ends,
+    pub ends: ExchangeEndpoints,
     way: Way,
 }
 
@@ -38,7 +38,11 @@ impl Lane {
 }
 
 impl Errand {
-    pub(super) fn new(ask: Ask, ends: Ends, way: impl FnOnce(&[u8]) + Send + 'static) -> Errand {
+    pub(super) fn new(
+        ask: DeferredQuery,
+        ends: ExchangeEndpoints,
+        way: impl FnOnce(&[u8]) + Send + 'static,
+    ) -> Errand {
         Errand { ask, ends, way: Box::new(way) }
     }
 

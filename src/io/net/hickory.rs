@@ -22,8 +22,8 @@ use super::answering::{Action, Answering, Clocks, Respond};
 use super::errand::Errand;
 use super::portable::BUFFER;
 use crate::base::lock::lock_ignore_poison;
-use crate::serving::answer::tally::{QueryCount, Tally};
-use crate::serving::answer::witness::Ends;
+use crate::serving::answer::counters::{QueryCounters, QueryEvent};
+use crate::serving::answer::query_tap::ExchangeEndpoints;
 use crate::serving::answer::worker::{Transport, Worker};
 
 /// How long a query waits for an answer of the cold lane.
@@ -36,7 +36,7 @@ pub fn serve<R: Respond>(
     socket: &UdpSocket,
     answering: &Answering<R>,
     worker: Worker,
-    tally: &Arc<Tally>,
+    tally: &Arc<QueryCounters>,
 ) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let desk = Mutex::new((worker, Clocks::looked_at(), [0; BUFFER]));
@@ -63,7 +63,7 @@ struct Bridge<R> {
     desk: Mutex<(Worker, Clocks, [u8; BUFFER])>,
     /// The server's address.
     local: SocketAddr,
-    tally: Arc<Tally>,
+    tally: Arc<QueryCounters>,
 }
 
 // RequestHandler requires Unpin; nothing here is ever pinned.
@@ -72,13 +72,13 @@ impl<R> Unpin for Bridge<R> {}
 impl<R: Respond> Bridge<R> {
     /// The answer in wire format; `None`: none is sent.
     async fn answer(&self, query: &[u8], peer: SocketAddr) -> Option<Vec<u8>> {
-        let ends = Ends { peer, local: self.local, transport: Transport::Udp };
+        let ends = ExchangeEndpoints { peer, local: self.local, transport: Transport::Udp };
         let ask = {
             let mut desk = lock_ignore_poison(&self.desk);
             let (worker, clocks, buf) = &mut *desk;
             buf.get_mut(..query.len())?.copy_from_slice(query);
             let now = clocks.now();
-            let snapshot = self.answering.live.now();
+            let snapshot = self.answering.live.load();
             match self.answering.answer(&snapshot, worker, &self.tally, now, buf, query.len(), ends) {
                 Action::Nothing | Action::Transfer(_) => return None, // there is no transfer over UDP
                 Action::Answer(len) => return Some(buf[..len].to_vec()),
@@ -91,10 +91,10 @@ impl<R: Respond> Bridge<R> {
             let _ = sender.send(message.to_vec());
         };
         if self.answering.lane.put(Errand::new(ask, ends, way)) {
-            self.tally.counts[QueryCount::Late].increment();
+            self.tally.counts[QueryEvent::Deferred].increment();
             timeout(LATE, answer).await.ok()?.ok()
         } else {
-            self.tally.lane_full();
+            self.tally.record_slow_path_full();
             None
         }
     }

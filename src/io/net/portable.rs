@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use super::answering::{Action, Answering, Clocks, Respond};
 use super::errand::Errand;
-use crate::serving::answer::tally::{QueryCount, Tally};
-use crate::serving::answer::witness::Ends;
+use crate::serving::answer::counters::{QueryCounters, QueryEvent};
+use crate::serving::answer::query_tap::ExchangeEndpoints;
 use crate::serving::answer::worker::{Transport, Worker};
 
 /// The length of the buffer, as in `net::udp` for the longest answers that an operator may configure.
@@ -27,7 +27,7 @@ pub fn serve<R: Respond>(
     socket: &Arc<UdpSocket>,
     answering: &Answering<R>,
     mut worker: Worker,
-    tally: &Tally,
+    tally: &QueryCounters,
 ) -> io::Result<()> {
     // One octet longer than the longest query, so that a query that fills it was truncated, and is ignored.
     let mut buffer = [0; BUFFER + 1];
@@ -39,25 +39,25 @@ pub fn serve<R: Respond>(
             Err(error) => {
                 use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
                 if !matches!(error.kind(), WouldBlock | TimedOut | Interrupted) {
-                    tally.counts[QueryCount::ReceiveFailed].increment();
+                    tally.counts[QueryEvent::ReceiveFailed].increment();
                     thread::park_timeout(PAUSE);
                 }
                 continue;
             }
         };
         if len > BUFFER || peer.port() == 0 || peer.port() == local.port() {
-            tally.counts[QueryCount::Dropped].increment();
+            tally.counts[QueryEvent::Dropped].increment();
             continue;
         }
         let now = clocks.now();
-        let snapshot = answering.live.now();
+        let snapshot = answering.live.load();
         let buf = &mut buffer[..BUFFER];
-        let ends = Ends { peer, local, transport: Transport::Udp };
+        let ends = ExchangeEndpoints { peer, local, transport: Transport::Udp };
         match answering.answer(&snapshot, &mut worker, tally, now, buf, len, ends) {
             Action::Nothing | Action::Transfer(_) => {} // there is no transfer over UDP
             Action::Answer(len) => {
                 if socket.send_to(&buf[..len], peer).is_err() {
-                    tally.counts[QueryCount::SendFailed].increment();
+                    tally.counts[QueryEvent::SendFailed].increment();
                 }
             }
             Action::Later(ask) => {
@@ -67,9 +67,9 @@ pub fn serve<R: Respond>(
                     let _ = socket.send_to(message, peer);
                 };
                 if answering.lane.put(Errand::new(ask, ends, way)) {
-                    tally.counts[QueryCount::Late].increment();
+                    tally.counts[QueryEvent::Deferred].increment();
                 } else {
-                    tally.lane_full();
+                    tally.record_slow_path_full();
                 }
             }
         }

@@ -22,8 +22,8 @@ use super::stream::{Desk, HANDSHAKE, Limits, answer, client};
 use crate::base::metrics::{Counter, Exposition, MetricKind};
 use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::{BUFFER_LEN_MIN, Query, parse_query_into};
-use crate::serving::answer::tally::Tally;
-use crate::serving::answer::witness::Ends;
+use crate::serving::answer::counters::QueryCounters;
+use crate::serving::answer::query_tap::ExchangeEndpoints;
 use crate::serving::answer::worker::{Transport, Worker};
 
 /// The protocol's name in the TLS handshake.
@@ -69,7 +69,7 @@ impl Counts {
 /// What the connections of one socket share.
 struct House<R> {
     desk: Rc<RefCell<Desk<R>>>,
-    tally: Arc<Tally>,
+    tally: Arc<QueryCounters>,
     local: SocketAddr,
     counts: Arc<Counts>,
     limits: Limits,
@@ -83,7 +83,7 @@ struct House<R> {
 
 /// Answers on these sockets, each with the counters of its family, until it must stop. Blocks, so give it a thread.
 pub fn serve<R: Respond>(
-    sockets: Vec<(UdpSocket, Arc<Tally>)>,
+    sockets: Vec<(UdpSocket, Arc<QueryCounters>)>,
     config: ServerConfig,
     answering: &Answering<R>,
     worker: Worker,
@@ -229,7 +229,11 @@ async fn exchange<R: Respond>(
         return Ok(());
     };
     let query = whole(&octets).ok_or(PROTOCOL_ERROR)?;
-    let ends = Ends { peer: connection.remote_address(), local: house.local, transport: Transport::Quic };
+    let ends = ExchangeEndpoints {
+        peer: connection.remote_address(),
+        local: house.local,
+        transport: Transport::Quic,
+    };
     match answer(&house.desk, &house.tally, query, ends).await {
         Some(answer) => {
             let len =

@@ -8,10 +8,10 @@ use std::net::Ipv4Addr;
 
 use crate::dns::wire::query::HEADER_LEN;
 use crate::dns::zone::record::rtype;
-use crate::serving::answer::witness::Ends;
+use crate::serving::answer::query_tap::ExchangeEndpoints;
 
 /// The ends of a query, with 0.0.0.0 as the client's address if the query takes rights.
-pub(super) fn withheld(query: &[u8], ends: Ends) -> Ends {
+pub(super) fn withheld(query: &[u8], ends: ExchangeEndpoints) -> ExchangeEndpoints {
     let mut ends = ends;
     if takes_rights(query).unwrap_or(true) {
         ends.peer.set_ip(Ipv4Addr::UNSPECIFIED.into());
@@ -48,7 +48,7 @@ mod tests {
         };
         let play = b"\x04play\x07example\x00";
         let loopback = ([127, 0, 0, 1], 53).into();
-        let ends = Ends { peer: loopback, local: loopback, transport: Transport::Tls };
+        let ends = ExchangeEndpoints { peer: loopback, local: loopback, transport: Transport::Tls };
         let is_nobody = |query: &[u8]| withheld(query, ends).peer.ip().is_unspecified();
         for qtype in [1, 16, 28, 255] {
             assert!(!is_nobody(&query(1, play, qtype)), "{qtype}");

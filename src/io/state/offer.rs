@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{VERSION, check_version, read_json, replace};
 use crate::io::clock::ms;
-use crate::serving::impact::losses::Offer;
+use crate::serving::impact::removals::RemovalBaseline;
 
 /// The file of the offer.
 pub const OFFER: &str = "offer.json";
@@ -19,7 +19,7 @@ pub const OFFER: &str = "offer.json";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeptOffer {
     /// The offer.
-    pub offer: Arc<Offer>,
+    pub offer: Arc<RemovalBaseline>,
     /// When the files in force began to offer much less, as the time since 1970; `None`: they do not.
     pub since: Option<Duration>,
     /// Whether new files that take much away must wait for an operator's word.
@@ -30,7 +30,7 @@ pub struct KeptOffer {
 struct Written {
     steerdns_offer: u32,
     #[serde(flatten)]
-    offer: Arc<Offer>,
+    offer: Arc<RemovalBaseline>,
     less_since_unix_ms: Option<u64>,
     hold: bool,
 }
@@ -68,7 +68,7 @@ mod tests {
     fn an_offer_is_kept_and_a_broken_file_is_an_error() {
         let directory = tempfile::tempdir().unwrap();
         assert_eq!(read_offer(directory.path()).unwrap(), None);
-        let mut offer = Offer::default();
+        let mut offer = RemovalBaseline::default();
         offer.services.entry("x.test.".into()).or_default().insert("a.x.test.".into());
         offer.clusters.insert("fra".into(), [2, 1]);
         let offer = Arc::new(offer);

@@ -13,7 +13,7 @@ use tar::{Builder, EntryType, Header};
 
 use super::owner::Owner;
 use super::place::Place;
-use crate::serving::plan::parts::Commit;
+use crate::serving::plan::input::GitCommit;
 
 /// The version of the archive's format that is written, and the only one that is read.
 const VERSION: u32 = 1;
@@ -52,15 +52,15 @@ pub(super) struct OfCommit {
     modified: bool,
 }
 
-impl From<&Commit> for OfCommit {
-    fn from(commit: &Commit) -> OfCommit {
+impl From<&GitCommit> for OfCommit {
+    fn from(commit: &GitCommit) -> OfCommit {
         OfCommit { id: commit.id.to_string(), modified: commit.is_modified }
     }
 }
 
-impl From<OfCommit> for Commit {
-    fn from(OfCommit { id, modified }: OfCommit) -> Commit {
-        Commit { id: id.into(), is_modified: modified }
+impl From<OfCommit> for GitCommit {
+    fn from(OfCommit { id, modified }: OfCommit) -> GitCommit {
+        GitCommit { id: id.into(), is_modified: modified }
     }
 }
 

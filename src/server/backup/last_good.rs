@@ -28,7 +28,7 @@ use crate::insight::alert::file_faults::FileFault;
 use crate::io::load::disk::{names, whole};
 use crate::io::load::seen::Seen;
 use crate::io::load::{Loaded, Loading};
-use crate::serving::plan::parts::Commit;
+use crate::serving::plan::input::GitCommit;
 
 /// The name of the archive with the last good files, in the state directory.
 pub const FILE: &str = "last-good.tar";
@@ -40,7 +40,7 @@ pub const FILE: &str = "last-good.tar";
 pub fn keep(
     server: &ServerFile,
     seen: &Seen,
-    commit: Option<&Commit>,
+    commit: Option<&GitCommit>,
     unusable: &[FileFault],
 ) -> Result<(), String> {
     let config = config_of(server);
@@ -242,7 +242,7 @@ impl LastGood {
         let mut loaded = load.run().or_else(trusting)?;
         // With a repository, its commit in force now, even if it was another one when the archive was written.
         let of_tree = loaded.server.tree.as_ref().and_then(|tree| tree.file_name());
-        let of_tree = of_tree.map(|id| Commit { id: id.to_string_lossy().into(), is_modified: false });
+        let of_tree = of_tree.map(|id| GitCommit { id: id.to_string_lossy().into(), is_modified: false });
         let kept = || self.archive.manifest.commit.clone().map(Into::into);
         loaded.plan.settings.commit = of_tree.or_else(kept);
         Ok(loaded)

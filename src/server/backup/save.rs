@@ -15,7 +15,7 @@ use crate::files::issue::show;
 use crate::io::clock::{ms, since_1970};
 use crate::io::load::Loading;
 use crate::io::state;
-use crate::serving::plan::parts::{Commit, VERSION};
+use crate::serving::plan::input::{GitCommit, VERSION};
 
 /// Counts of a finished backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -153,7 +153,7 @@ fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Writes the archive to a file that only its owner can read, complete or not at all; or to standard output. `commit`: that of the files.
-pub(super) fn write(all: Collected, commit: Option<&Commit>, to: Option<&Path>) -> io::Result<()> {
+pub(super) fn write(all: Collected, commit: Option<&GitCommit>, to: Option<&Path>) -> io::Result<()> {
     let now_ms = ms(since_1970());
     let mut manifest = Manifest::new(VERSION, all.roots.config.to_string_lossy().into(), now_ms);
     manifest.commit = commit.map(Into::into);

@@ -35,7 +35,7 @@ const RENEWAL_LATE: Duration = Duration::from_secs(60 * 86_400);
 
 /// A digest of what the files say.
 fn digest_of(plan: &Plan) -> u64 {
-    let mut json = plan.json(None);
+    let mut json = plan.to_json(None);
     // The maps depend on the databases, too.
     json["maps"] = Value::Null;
     let clusters = json["clusters"].as_array_mut().into_iter().flatten().zip(&plan.inventory.clusters);
@@ -43,8 +43,8 @@ fn digest_of(plan: &Plan) -> u64 {
         .filter(|(_, cluster)| cluster.writer.is_some())
         .for_each(|(written, _)| written["nodes"] = Value::Null);
     if let Some(zones) = json["zones"].as_array_mut() {
-        for (zone, served) in zones.iter_mut().zip(&plan.served) {
-            if served.has_own_serials() {
+        for (zone, served) in zones.iter_mut().zip(&plan.served_zones) {
+            if served.has_generated_serials() {
                 zone["serial"] = Value::Null;
             }
         }
@@ -55,7 +55,7 @@ fn digest_of(plan: &Plan) -> u64 {
 
 /// A digest of the verdicts that answers use. Suspect counts as up.
 fn verdicts(snapshot: &Snapshot) -> u64 {
-    let letter = |held: &TargetState| match held.standing {
+    let letter = |held: &TargetState| match held.effective_verdict {
         Verdict::Up | Verdict::Suspect { .. } => b'u',
         Verdict::Down => b'd',
         Verdict::Unknown => b'n',
@@ -67,10 +67,10 @@ fn verdicts(snapshot: &Snapshot) -> u64 {
 impl Fleet {
     /// Writes what this server serves, if that has changed.
     pub(super) async fn tell_facts(&self, own: &mut views::Own) {
-        let snapshot = arc_swap::Guard::into_inner(self.shared.live.now());
+        let snapshot = arc_swap::Guard::into_inner(self.shared.live.load());
         let plan = &snapshot.plan;
         let known =
-            own.files.as_ref().filter(|(known, _)| known.is_of_same_load(plan)).map(|(_, files)| *files);
+            own.files.as_ref().filter(|(known, _)| known.is_from_same_load(plan)).map(|(_, files)| *files);
         let files = match known {
             Some(files) => files,
             None => {
@@ -88,7 +88,7 @@ impl Fleet {
             let name = database.name.rsplit('/').next().unwrap_or_default();
             format!("{name} {}", date(database.built))
         });
-        let serials = plan.served.iter().filter(|zone| !zone.has_own_serials()).take(SERIALS_MAX);
+        let serials = plan.served_zones.iter().filter(|zone| !zone.has_generated_serials()).take(SERIALS_MAX);
         let facts = Facts {
             version: plan.settings.version.clone(),
             commit: snapshot.commit.as_ref().map(ToString::to_string),

@@ -50,7 +50,7 @@ impl Fleet {
     /// Whether the change of a word is in force already, since the start read it from another file of the state
     /// directory.
     fn is_in_force(&self, spoken: &Spoken) -> bool {
-        let snapshot = self.shared.live.now();
+        let snapshot = self.shared.live.load();
         match &spoken.said {
             Said::Override { target, verdict, until_ms }
             | Said::Scheduled { target, verdict, until_ms, .. } => {

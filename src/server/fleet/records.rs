@@ -30,7 +30,7 @@ use crate::io::clock::{ms, since_1970};
 use crate::io::fleet::members::Member;
 use crate::server::writing::scribe::Made;
 use crate::server::writing::store::ReplicationPolicy;
-use crate::serving::update::proofs::is_proof;
+use crate::serving::update::acme_journal::is_acme_challenge;
 
 /// The first bytes of a request.
 pub(super) const REQUEST: &str = "sync";
@@ -206,8 +206,12 @@ impl Fleet {
             (Arc::clone(&peer.name), is_kept)
         };
         let awaited: Vec<_> = peers.iter().map(send).collect();
-        let proven: BTreeSet<&Name> =
-            made.writes.iter().filter(|write| is_proof(write)).map(|write| &write.key.owner).collect();
+        let proven: BTreeSet<&Name> = made
+            .writes
+            .iter()
+            .filter(|write| is_acme_challenge(write))
+            .map(|write| &write.key.owner)
+            .collect();
         let mut lacking = Vec::new();
         if !proven.is_empty() && self.needs_words(&peers) {
             lacking = self.turn().await.proven(&proven, who).await;
@@ -333,7 +337,7 @@ impl Fleet {
             TransferProgress::Complete(received) => received,
         };
         let has_changes = !received.is_empty() && !self.apply_transfer(received).await?.writes.is_empty();
-        let is_idle = !self.shared.live.now().plan.has_dynamic_zone()
+        let is_idle = !self.shared.live.load().plan.has_dynamic_zone()
             && lock_ignore_poison(&self.shared.scribe.journal).entry_count() == 0;
         let mut state = lock_ignore_poison(&peer.state);
         state.session.finish_pull();

@@ -212,7 +212,7 @@ impl Turn<'_> {
         let mut subjects = Vec::new();
         for owner in owners {
             let (name, now, unix) = (owner.to_string(), Instant::now(), since_1970());
-            let standing = self.fleet.shared.live.now().proofs.tokens_for(owner).to_vec();
+            let standing = self.fleet.shared.live.load().acme_challenges.tokens_for(owner).to_vec();
             let proof = |rdata, until_ms, unless_removed_ms, client| {
                 let name = name.clone();
                 Said::Proof { name, rdata, until_ms, unless_removed_ms, client }

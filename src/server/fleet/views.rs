@@ -55,12 +55,12 @@ impl Fleet {
 
     /// Writes the votes that changed.
     pub(super) fn vote(&self, own: &mut Own) {
-        let snapshot = arc_swap::Guard::into_inner(self.shared.live.now());
+        let snapshot = arc_swap::Guard::into_inner(self.shared.live.load());
         let last = own.snapshot.replace(Arc::clone(&snapshot));
         if last.as_ref().is_some_and(|last| Arc::ptr_eq(last, &snapshot)) {
             return;
         }
-        let doubting = if snapshot.doubting.is_some() { "yes" } else { "" };
+        let doubting = if snapshot.isolated_since.is_some() { "yes" } else { "" };
         self.update(DOUBTING, doubting, Haste::First);
         if last.as_ref().is_none_or(|last| !Arc::ptr_eq(&last.failbacks, &snapshot.failbacks)) {
             self.tell_failbacks(&snapshot.failbacks);

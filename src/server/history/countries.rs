@@ -11,8 +11,8 @@ use crate::insight::history::moves::MovedLists;
 use crate::places::geo::location::Country;
 use crate::server::stats::Stats;
 use crate::server::threads::background;
-use crate::serving::impact::whereabouts::Whereabouts;
-use crate::serving::plan::Map;
+use crate::serving::impact::client_locations::ClientLocations;
+use crate::serving::plan::RoutingMap;
 
 /// The most moves that wait; further ones stay without countries.
 const WAITING_MAX: usize = 1024;
@@ -34,16 +34,17 @@ impl Locator {
         let (historian, stats) = (Arc::clone(historian), Arc::clone(stats));
         // Without the thread, moves have no countries.
         let _ = background("countries", move || {
-            let mut known: Vec<(Weak<Map>, Origins)> = Vec::new();
+            let mut known: Vec<(Weak<RoutingMap>, Origins)> = Vec::new();
             while let Ok(first) = moves.recv() {
                 // The places are read at most once for all moves that wait, and dropped after them.
                 let mut whereabouts = None;
                 known.retain(|(map, _)| map.strong_count() > 0);
                 for (moved, MovedLists { map, lists }) in [first].into_iter().chain(moves.try_iter()) {
-                    let is_its = |(own, _): &(Weak<Map>, Origins)| own.as_ptr() == Arc::as_ptr(&map);
+                    let is_its = |(own, _): &(Weak<RoutingMap>, Origins)| own.as_ptr() == Arc::as_ptr(&map);
                     if !known.iter().any(is_its) {
-                        let read =
-                            || stats.sources().cheap_places(&state).map(|places| Whereabouts::new(&places));
+                        let read = || {
+                            stats.sources().cheap_places(&state).map(|places| ClientLocations::new(&places))
+                        };
                         let Some(whereabouts) = whereabouts.get_or_insert_with(read) else { continue };
                         known.push((Arc::downgrade(&map), origins(whereabouts, &map)));
                     }
@@ -63,10 +64,10 @@ impl Locator {
     }
 }
 
-fn origins(whereabouts: &Whereabouts, map: &Map) -> Origins {
-    let mut origins = vec![BTreeMap::new(); map.mapped.lists.len()];
-    for residents in whereabouts.residents(&map.mapped) {
-        let country = whereabouts.spots()[residents.spot as usize].country;
+fn origins(whereabouts: &ClientLocations, map: &RoutingMap) -> Origins {
+    let mut origins = vec![BTreeMap::new(); map.policy_map.lists.len()];
+    for residents in whereabouts.compute_populations(&map.policy_map) {
+        let country = whereabouts.areas()[residents.area as usize].country;
         *origins[residents.list as usize].entry(country).or_default() += residents.share;
     }
     origins

@@ -20,7 +20,7 @@ use crate::io::clock::{ms, since_1970};
 use crate::io::state::HISTORY_MAX;
 use crate::server::shared::Shared;
 use crate::server::threads::{courteous, named};
-use crate::serving::publisher::news::News;
+use crate::serving::publisher::changes::StateChanges;
 use crate::serving::snapshot::Snapshot;
 
 /// The most Snapshots that wait; each keeps the pools that changed with it in memory. Beyond that the newest replaces the one before.
@@ -83,14 +83,14 @@ impl Recording {
         let own = Arc::clone(&inbox);
         let thread = Mutex::new(Some(named("recording", move || recorder.run(&own))));
         let recording = Recording { inbox, historian: Arc::clone(historian), thread };
-        recording.published(Arc::clone(&live.now()), &News::default());
+        recording.published(Arc::clone(&live.load()), &StateChanges::default());
         recording
     }
 
     /// Takes the Snapshot in force, and the News that came with it. Never waits for the thread's work.
-    pub(in crate::server) fn published(&self, snapshot: Arc<Snapshot>, news: &News) {
+    pub(in crate::server) fn published(&self, snapshot: Arc<Snapshot>, news: &StateChanges) {
         let deaths =
-            news.turned.iter().filter_map(|turned| Some((Arc::clone(&turned.spec), turned.failure?)));
+            news.verdicts.iter().filter_map(|turned| Some((Arc::clone(&turned.spec), turned.failure?)));
         let mut turn = Turn { snapshot, at: now(), deaths: deaths.collect(), skipped_ms: None };
         let mut waiting = lock_ignore_poison(&self.inbox.waiting);
         let is_full = waiting.turns.len() >= SNAPSHOTS_MAX;

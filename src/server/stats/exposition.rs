@@ -12,8 +12,8 @@ use crate::insight::alert::standing::Dated;
 use crate::io::net::stream::Counts;
 use crate::places::cluster::IpFamily;
 use crate::places::geo::embedded::BuiltinTable;
-use crate::serving::answer::totals::Totals;
-use crate::serving::plan::served::ZoneCount;
+use crate::serving::answer::metrics::QueryTotals;
+use crate::serving::plan::zones::ZoneCounterId;
 use crate::serving::snapshot::Snapshot;
 
 impl Stats {
@@ -32,9 +32,9 @@ impl Stats {
         let help = "When the process started, in seconds since 1970.";
         text.family("process_start_time_seconds", MetricKind::Gauge, help)
             .add_sample(&[], self.unix(self.started).as_secs_f64());
-        let totals = Totals::of(&lock_ignore_poison(&self.tallies));
+        let totals = QueryTotals::new(&lock_ignore_poison(&self.tallies));
         let accounts = lock_ignore_poison(&self.accounts).clone();
-        totals.write(&mut text, &accounts);
+        totals.write_metrics(&mut text, &accounts);
         Counts::write(&lock_ignore_poison(&self.streams), "steerdns_tcp_", &mut text);
         if let Some(encrypted) = self.encrypted.get() {
             encrypted.write(&mut text);
@@ -49,7 +49,7 @@ impl Stats {
         self.write_followed(&mut text);
         self.write_shown(&mut text);
         self.updates.write(&mut text);
-        self.auth_failures.write(&mut text);
+        self.auth_failures.write_metrics(&mut text);
         write_verdicts(&mut text, snapshot);
         write_overrides(&mut text, snapshot);
         write_records(&mut text, snapshot);
@@ -63,7 +63,7 @@ impl Stats {
         text.family("steerdns_probes_behind_seconds", MetricKind::Gauge, help)
             .add_sample(&[], self.behind(now).as_secs_f64());
         let help = "Whether the server doubts its own network and has frozen the verdicts.";
-        let doubting = u64::from(snapshot.doubting.is_some());
+        let doubting = u64::from(snapshot.isolated_since.is_some());
         text.family("steerdns_vantage_in_doubt", MetricKind::Gauge, help).add_sample(&[], doubting);
         let help = "Services without a node up in one of their address families.";
         text.family("steerdns_services_all_down", MetricKind::Gauge, help)
@@ -74,9 +74,11 @@ impl Stats {
         let mut serials =
             text.family("steerdns_zone_serial", MetricKind::Gauge, "The SOA serial of a zone in force.");
         // Only zones that are counted by name: there may be thousands.
-        let counted =
-            |number: &u32| snapshot.plan.counted_zones.get(*number as usize) != Some(&ZoneCount::OTHER);
-        for (zone, number) in snapshot.plan.served.iter().zip(0..).filter(|(_, number)| counted(number)) {
+        let counted = |number: &u32| {
+            snapshot.plan.zone_counter_ids.get(*number as usize) != Some(&ZoneCounterId::OTHER)
+        };
+        for (zone, number) in snapshot.plan.served_zones.iter().zip(0..).filter(|(_, number)| counted(number))
+        {
             serials.add_sample(&[("zone", &zone.origin.to_string())], u64::from(snapshot.serial(number)));
         }
         text
@@ -196,7 +198,7 @@ fn write_verdicts(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "1: up or suspect; 0: down; not a number: unknown.";
     let mut states = text.family("steerdns_health_up", MetricKind::Gauge, help);
     for held in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
-        let up = match held.own.verdict {
+        let up = match held.local_verdict.verdict {
             Verdict::Up | Verdict::Suspect { .. } => 1.0,
             Verdict::Down => 0.0,
             Verdict::Unknown => f64::NAN,
@@ -221,8 +223,8 @@ fn write_overrides(text: &mut Exposition, snapshot: &Snapshot) {
 fn write_records(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "The records that a cluster, or the `keys`, wrote into a dynamic zone.";
     let mut records = text.family("steerdns_dynamic_records", MetricKind::Gauge, help);
-    for zone in snapshot.dynamic.all() {
-        for (writer, used) in zone.used() {
+    for zone in snapshot.dynamic.iter() {
+        for (writer, used) in zone.usage() {
             let by = writer.cluster().map_or("keys", |key| key);
             records.add_sample(&[("zone", &zone.origin().to_string()), ("by", by)], used.records);
         }
@@ -233,7 +235,8 @@ fn write_failbacks(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "1: a cluster is up again, but its clients wait for an operator (`failback`).";
     let mut held_back = text.family("steerdns_cluster_held_back", MetricKind::Gauge, help);
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
-        held_back.add_sample(&[("cluster", &cluster.key)], u64::from(pools.held_back().is_some()));
+        held_back
+            .add_sample(&[("cluster", &cluster.key)], u64::from(pools.failback_pending_since().is_some()));
     }
 }
 

@@ -38,12 +38,12 @@ use crate::io::load::geography::Sources;
 use crate::io::net::identity::Identity;
 use crate::io::net::stream::Counts;
 use crate::places::cluster::{AnswerCounterId, IpFamily};
-use crate::serving::answer::accounts::Accounts;
-use crate::serving::answer::auth_failures::AuthFailures;
-use crate::serving::answer::tally::Tally;
-use crate::serving::answer::totals::Totals;
+use crate::serving::answer::auth_failures::AuthFailureTracker;
+use crate::serving::answer::counter_ids::CounterRegistry;
+use crate::serving::answer::counters::QueryCounters;
+use crate::serving::answer::metrics::QueryTotals;
 use crate::serving::answer::worker::Transport;
-use crate::serving::export::secondaries::{Behind, Secondaries};
+use crate::serving::export::secondaries::{LaggingSecondary, SecondaryMonitor};
 use crate::serving::plan::Plan;
 use crate::serving::snapshot::Snapshot;
 use crate::steering::rerank::RankAdjustments;
@@ -56,7 +56,7 @@ pub struct Stats {
     /// The wall clock at `started`, since 1970. It is read only once, so that reported times do not waver.
     started_at: Duration,
     /// The tallies of answering threads, which count without this lock.
-    tallies: Mutex<Vec<Arc<Tally>>>,
+    tallies: Mutex<Vec<Arc<QueryCounters>>>,
     /// The UDP sockets whose kernel drops are reported.
     sockets: Mutex<Vec<Arc<UdpSocket>>>,
     /// The engine that answers UDP.
@@ -66,7 +66,7 @@ pub struct Stats {
     /// The encrypted listeners, where there are any.
     encrypted: OnceLock<Encrypted>,
     /// The names under which answers are counted.
-    accounts: Mutex<Accounts>,
+    accounts: Mutex<CounterRegistry>,
     /// The databases and geofeeds in force.
     located_by: Mutex<Arc<Sources>>,
     /// The age of the databases.
@@ -80,9 +80,9 @@ pub struct Stats {
     /// What is wrong with signed zones.
     zone_faults: Mutex<Vec<ZoneFault>>,
     /// What secondaries have of each zone.
-    secondaries: Mutex<Secondaries>,
+    secondaries: Mutex<SecondaryMonitor>,
     /// The secondaries that are behind.
-    behind: Mutex<Vec<Behind>>,
+    behind: Mutex<Vec<LaggingSecondary>>,
     /// State files that cannot be written.
     unwritten: Unwritten,
     /// The current balance of load, and the paths to clusters.
@@ -105,7 +105,7 @@ pub struct Stats {
     /// Queries for the log: logged, dropped.
     logged: [Counter; 2],
     updates: UpdateStats,
-    auth_failures: Arc<AuthFailures>,
+    auth_failures: Arc<AuthFailureTracker>,
 }
 /// The balance of load and the paths to clusters, under one Plan.
 #[derive(Debug)]
@@ -181,24 +181,24 @@ impl Stats {
     }
 
     /// What secondaries have of each zone.
-    pub fn secondaries(&self) -> MutexGuard<'_, Secondaries> {
+    pub fn secondaries(&self) -> MutexGuard<'_, SecondaryMonitor> {
         lock_ignore_poison(&self.secondaries)
     }
 
     /// The secondaries that are behind.
-    pub fn behind_secondaries(&self) -> Vec<Behind> {
+    pub fn behind_secondaries(&self) -> Vec<LaggingSecondary> {
         lock_ignore_poison(&self.behind).clone()
     }
 
     /// Sets the secondaries that are behind.
-    pub fn find_behind(&self, behind: Vec<Behind>) {
+    pub fn find_behind(&self, behind: Vec<LaggingSecondary>) {
         *lock_ignore_poison(&self.behind) = behind;
     }
 
     /// How many steered answers each counter has.
     pub fn steered(&self) -> HashMap<AnswerCounterId, u64> {
         let mut counts = HashMap::new();
-        for (id, _, count) in Totals::of(&lock_ignore_poison(&self.tallies)).steered() {
+        for (id, _, count) in QueryTotals::new(&lock_ignore_poison(&self.tallies)).steered_counts() {
             *counts.entry(id).or_default() += count;
         }
         counts
@@ -235,7 +235,7 @@ impl Stats {
     }
 
     /// The requests that failed authentication.
-    pub fn auth_failures(&self) -> &Arc<AuthFailures> {
+    pub fn auth_failures(&self) -> &Arc<AuthFailureTracker> {
         &self.auth_failures
     }
 
@@ -252,13 +252,13 @@ impl Stats {
 
     /// The cluster whose answers are counted under this id.
     pub fn key(&self, id: AnswerCounterId) -> Option<Arc<str>> {
-        lock_ignore_poison(&self.accounts).account(id).map(|account| account.cluster.into())
+        lock_ignore_poison(&self.accounts).labels(id).map(|account| account.cluster.into())
     }
 
     /// Prepares a Plan: its answers are counted by zone, service and cluster, and deaths are compared with its promises.
     pub fn count(&self, plan: &mut Plan) {
-        lock_ignore_poison(&self.accounts).open(plan);
-        self.health.set_detection_deadlines(plan.promises());
+        lock_ignore_poison(&self.accounts).assign_counters(plan);
+        self.health.set_detection_deadlines(plan.detection_deadlines());
     }
 
     /// Stores the databases and geofeeds in force, and the age of the databases.
@@ -317,8 +317,8 @@ impl Stats {
     }
 
     /// A tally for another answering thread.
-    pub fn tally(&self, transport: Transport, family: IpFamily) -> Arc<Tally> {
-        let tally = Arc::new(Tally::new(transport, family));
+    pub fn tally(&self, transport: Transport, family: IpFamily) -> Arc<QueryCounters> {
+        let tally = Arc::new(QueryCounters::new(transport, family));
         lock_ignore_poison(&self.tallies).push(Arc::clone(&tally));
         tally
     }
@@ -328,7 +328,7 @@ impl Stats {
         let tallies = lock_ignore_poison(&self.tallies).clone();
         tallies
             .iter()
-            .flat_map(|tally| tally.recent.of_last(minutes, unix_s).map(|seen| seen.network))
+            .flat_map(|tally| tally.recent_clients.networks_within(minutes, unix_s).map(|seen| seen.network))
             .collect()
     }
 
@@ -357,7 +357,7 @@ impl Stats {
 
     /// How many questions the cold lane refused.
     pub fn refused_by_lane(&self) -> u64 {
-        lock_ignore_poison(&self.tallies).iter().map(|tally| tally.refused_by_lane()).sum()
+        lock_ignore_poison(&self.tallies).iter().map(|tally| tally.slow_path_rejections()).sum()
     }
 
     /// Adds the encrypted listeners.

@@ -20,9 +20,9 @@ use crate::insight::alert::viewers::Served;
 use crate::insight::status::{self, Status};
 use crate::io::state::OVERRIDES;
 use crate::places::cluster::{Cluster, IpFamily, Node};
-use crate::serving::answer::totals::Totals;
+use crate::serving::answer::metrics::QueryTotals;
 use crate::serving::plan::Plan;
-use crate::serving::plan::parts::Commit;
+use crate::serving::plan::input::GitCommit;
 use crate::serving::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::steering::service::ServiceId;
 
@@ -30,14 +30,14 @@ impl Stats {
     /// `/status`, but for the fleet.
     pub fn status(&self, snapshot: &Snapshot, now: Instant) -> Status {
         let plan = &snapshot.plan;
-        let totals = Totals::of(&lock_ignore_poison(&self.tallies));
+        let totals = QueryTotals::new(&lock_ignore_poison(&self.tallies));
         let accounts = lock_ignore_poison(&self.accounts).clone();
         let behind = self.behind(now);
         let served = Served::new(snapshot);
         let alert = |(alert, stage): (Alert, Stage)| Wrong::of(&alert, stage, served.notice(&alert.identity));
-        let by_cluster = totals.by_cluster(&accounts).into_iter();
+        let by_cluster = totals.steered_counts_by_cluster(&accounts).into_iter();
         let commit =
-            |commit: &Commit| status::Commit { id: Arc::clone(&commit.id), modified: commit.is_modified };
+            |commit: &GitCommit| status::Commit { id: Arc::clone(&commit.id), modified: commit.is_modified };
         let account = self.alerts.account(snapshot, now, self.unix(now));
         Status {
             summary: account.in_short(),
@@ -50,13 +50,13 @@ impl Stats {
             loaded_s_ago: now.saturating_duration_since(*lock_ignore_poison(&self.reloads.loaded)).as_secs(),
             commit: snapshot.commit.as_ref().map(commit),
             repository: self.followed().map(|followed| repository(&followed)),
-            warming: snapshot.warming,
-            doubting_s: snapshot.doubting.map(|since| now.saturating_duration_since(since).as_secs()),
+            warming: snapshot.is_warming_up,
+            doubting_s: snapshot.isolated_since.map(|since| now.saturating_duration_since(since).as_secs()),
             probes_behind_s: (behind >= LAG_ALERT_THRESHOLD).then_some(behind.as_secs_f64()),
             udp: self.udp.engine(),
             account,
             alerts: self.alerts.stages().into_iter().map(alert).collect(),
-            answered: totals.answered(),
+            answered: totals.answered_count(),
             answers_by_cluster: by_cluster
                 .map(|((cluster, reason), answers)| status::Answers {
                     cluster: cluster.into(),
@@ -68,7 +68,7 @@ impl Stats {
             zones: zones(snapshot),
             services: services(snapshot),
             clusters: self.clusters(snapshot, now),
-            capacity_short: snapshot.bends.shortage,
+            capacity_short: snapshot.rank_adjustments.shortage,
             overrides: self.overrides(snapshot, now),
             unwritten: files(&self.unwritten().faults()),
             unusable: files(&lock_ignore_poison(&self.sources)),
@@ -88,7 +88,9 @@ impl Stats {
                 place: cluster.location.map(|place| [place.lat(), place.lon()]),
                 target: cluster.target.as_ref().map(ToString::to_string),
                 capacity: cluster.capacity,
-                held_back_s: pools.held_back().map(|since| now.saturating_duration_since(since).as_secs()),
+                held_back_s: pools
+                    .failback_pending_since()
+                    .map(|since| now.saturating_duration_since(since).as_secs()),
                 ways: today
                     .and_then(|today| today.ways.get(at))
                     .map(|ways| IpFamily::ALL.into_iter().zip(*ways).map(way).collect()),
@@ -149,12 +151,12 @@ pub fn nodes(snapshot: &Snapshot, selector: Option<&NodeSelector>, now: Instant)
 }
 
 fn zones(snapshot: &Snapshot) -> Vec<status::Zone> {
-    let zones = snapshot.plan.served.iter().zip(0..).map(|(zone, number)| {
-        let export = if zone.secondaries.of_health { "health" } else { "plan" };
+    let zones = snapshot.plan.served_zones.iter().zip(0..).map(|(zone, number)| {
+        let export = if zone.secondaries.follows_health { "health" } else { "plan" };
         status::Zone {
             zone: zone.origin.to_string(),
             serial: snapshot.serial(number),
-            export: snapshot.edition(number).map(|_| export.into()),
+            export: snapshot.zone_version(number).map(|_| export.into()),
             signed: snapshot.signing.signer(number).is_some(),
         }
     });
@@ -184,25 +186,25 @@ fn target(held: &TargetState, snapshot: &Snapshot, now: Instant) -> status::Targ
         address: held.target.spec.format_address(),
         check: Arc::clone(&held.target.spec.key.check),
         probe: held.target.spec.format_probe_endpoint(),
-        verdict: held.own.verdict.into(),
-        counts_as: held.standing.into(),
-        age_s: now.saturating_duration_since(held.own.since).as_secs(),
-        decided_within_s: match held.own.verdict {
+        verdict: held.local_verdict.verdict.into(),
+        counts_as: held.effective_verdict.into(),
+        age_s: now.saturating_duration_since(held.local_verdict.since).as_secs(),
+        decided_within_s: match held.local_verdict.verdict {
             Verdict::Suspect { until } => Some(until.saturating_duration_since(now).as_secs_f64()),
             _ => None,
         },
-        cause: held.own.current_cause().map(ToString::to_string),
-        relapses: held.relapses,
-        held_down_for_s: held.held_until.map(|until| left_s(until, now)),
+        cause: held.local_verdict.current_cause().map(ToString::to_string),
+        relapses: held.flap_count,
+        held_down_for_s: held.hold_down_until.map(|until| left_s(until, now)),
         pinned: effective.and_then(Option::as_ref).map(|own| status::PinnedNode {
             verdict: own.kind.keyword().into(),
             why: Arc::clone(&own.reason),
         }),
         certificate_days_left: held.certificate.map(|certificate| days_left(&certificate, now)),
         certificate_ends_soon: held.certificate.map(|certificate| certificate.is_expiring_soon()),
-        load: held.says.load,
-        drain: held.says.drain,
-        warning: held.says.warning.as_deref().map(Into::into),
+        load: held.self_report.load,
+        drain: held.self_report.drain,
+        warning: held.self_report.warning.as_deref().map(Into::into),
     }
 }
 

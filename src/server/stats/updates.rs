@@ -39,13 +39,14 @@ pub struct UpdateAttempt {
 impl UpdateAttempt {
     /// Describes an UPDATE that `key` signed; `update` is `None` if it is malformed.
     pub fn new(plan: &Plan, update: Option<&UpdateMessage>, key: &Name) -> UpdateAttempt {
-        let served = update.and_then(|update| plan.served.get(*plan.apexes.get(&update.zone)? as usize));
+        let served =
+            update.and_then(|update| plan.served_zones.get(*plan.apexes.get(&update.zone)? as usize));
         let challenges = || {
             plan.challenges()
                 .filter(|challenge| served.is_some_and(|zone| challenge.owner.is_within(&zone.origin)))
         };
         let served = served.filter(|zone| zone.dynamic.is_some() || challenges().next().is_some());
-        let writer = served.and_then(|zone| zone.dynamic.as_ref()?.writer(key));
+        let writer = served.and_then(|zone| zone.dynamic.as_ref()?.writer_for_key(key));
         let source = UpdateSource {
             zone: served.map_or("none".into(), |zone| zone.origin.to_string().into()),
             key: key.clone(),

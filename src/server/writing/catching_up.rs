@@ -20,11 +20,11 @@ const HELD_MAX: Duration = Duration::from_secs(8);
 /// Starts and ends the wait, until the server shuts down. `peer_count` is the number of addresses in `peers`.
 pub(in crate::server) async fn run(shared: Shared, fleet: Joined, peer_count: usize) {
     let mut catch_up = CatchUpState::new(if peer_count == 0 { ACCEPT_TIMEOUT } else { DIAL_TIMEOUT });
-    let (began, mut was_waiting) = (Instant::now(), shared.live.now().dynamic.is_catching_up);
+    let (began, mut was_waiting) = (Instant::now(), shared.live.load().dynamic.is_catching_up);
     loop {
         let peers = fleet.get().map(|fleet| fleet.progress()).unwrap_or_default();
         let is_waiting =
-            catch_up.is_waiting(&peers, began.elapsed()) && shared.live.now().plan.has_dynamic_zone();
+            catch_up.is_waiting(&peers, began.elapsed()) && shared.live.load().plan.has_dynamic_zone();
         if is_waiting != was_waiting {
             was_waiting = is_waiting;
             if !is_waiting && (peers.is_empty() || peers.iter().any(|peer| !peer.is_synced)) {
@@ -43,7 +43,7 @@ pub(in crate::server) async fn run(shared: Shared, fleet: Joined, peer_count: us
 /// Holds a change for a moment while the server catches up.
 pub(super) async fn hold(shared: &Shared) {
     let began = Instant::now();
-    while shared.live.now().dynamic.is_catching_up && began.elapsed() < HELD_MAX {
+    while shared.live.load().dynamic.is_catching_up && began.elapsed() < HELD_MAX {
         tokio::time::sleep(POLL_EVERY).await;
     }
 }

@@ -15,7 +15,7 @@ use crate::dns::zone::acme_challenge::{TokenChange, encode_txt_rdata};
 use crate::files::text::duration;
 use crate::io::admin::desk::By;
 use crate::serving::snapshot::Snapshot;
-use crate::serving::update::{possible, proofs};
+use crate::serving::update::{acme_journal, validate_challenge_changes};
 
 /// The request of `steerdns challenge` and of the API.
 #[derive(Debug, Deserialize)]
@@ -46,7 +46,7 @@ impl Writing {
     pub(in crate::server) async fn prove(&self, asked: Value, by: By) -> Result<String, String> {
         let request = serde_json::from_value::<Request>(asked.clone());
         let request = request.map_err(|error| format!("not a change of a challenge: {error}"))?;
-        let found = find(&self.shared.live.now(), &request.name);
+        let found = find(&self.shared.live.load(), &request.name);
         let (name, lasts) = found.ok_or("no `[challenge]` of a zone's file names this")?;
         let rdata = encode_txt_rdata(&request.text).filter(|_| !request.text.is_empty());
         let step = match (request.stands, rdata) {
@@ -58,8 +58,8 @@ impl Writing {
         let steps = [(name.clone(), step)];
         let judge = move |snapshot: &Snapshot, by: &Arc<ChangeAuthor>| {
             let now = Instant::now();
-            possible(snapshot, &steps, now)?;
-            Ok(proofs::writes(snapshot, &steps, by, now)
+            validate_challenge_changes(snapshot, &steps, now)?;
+            Ok(acme_journal::changes_to_writes(snapshot, &steps, by, now)
                 .into_iter()
                 .map(RrSetEdit::from_replacement)
                 .collect())

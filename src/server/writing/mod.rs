@@ -41,14 +41,14 @@ use crate::files::zone::rdata::is_sound;
 use crate::io::admin::desk::By;
 use crate::io::clock::{ms, since_1970};
 use crate::server::stats::updates::UpdateAttempt;
-use crate::serving::answer::worker::Updated;
+use crate::serving::answer::worker::UpdateResponse;
 use crate::serving::snapshot::Snapshot;
 use crate::serving::update::dynamic::{self, SignedUpdate};
-use crate::serving::update::limits::Rejection;
-use crate::serving::update::{self, proofs};
+use crate::serving::update::limits::UpdateRejection;
+use crate::serving::update::{self, acme_journal};
 
 /// The reply if another nameserver of the fleet does not take the change in time: a resolver might ask that one.
-const UNSPREAD: Updated = Updated {
+const UNSPREAD: UpdateResponse = UpdateResponse {
     rcode: rcode::SERVFAIL,
     error: Some(&ExtendedError {
         code: EDE_OTHER,
@@ -69,15 +69,20 @@ impl Writing {
     }
 
     /// Processes an UPDATE that `key` has signed, and returns the answer.
-    pub(super) async fn update(&self, message: Box<[u8]>, key: Name, from: IpAddr) -> Updated {
+    pub(super) async fn update(&self, message: Box<[u8]>, key: Name, from: IpAddr) -> UpdateResponse {
         let by = By { who: format!("key {key}"), from: from.to_string(), token: None };
         let read = UpdateMessage::parse(&message);
-        let attempt = UpdateAttempt::new(&self.shared.live.now().plan, read.as_ref(), &key);
+        let attempt = UpdateAttempt::new(&self.shared.live.load().plan, read.as_ref(), &key);
         let zone_of = |snapshot: &Snapshot, update: &UpdateMessage| {
-            snapshot.plan.apexes.get(&update.zone).copied().filter(|zone| snapshot.written(*zone).is_some())
+            snapshot
+                .plan
+                .apexes
+                .get(&update.zone)
+                .copied()
+                .filter(|zone| snapshot.dynamic_zone(*zone).is_some())
         };
         let is_dynamic =
-            read.as_ref().is_some_and(|update| zone_of(&self.shared.live.now(), update).is_some());
+            read.as_ref().is_some_and(|update| zone_of(&self.shared.live.load(), update).is_some());
         if is_dynamic {
             catching_up::hold(&self.shared).await;
         }
@@ -85,13 +90,16 @@ impl Writing {
             if let Some((update, zone)) =
                 read.as_ref().and_then(|update| Some((update, zone_of(snapshot, update)?)))
             {
-                let writes =
-                    dynamic::judge(snapshot, zone, SignedUpdate { update, key: &key, by, is_sound })?;
-                return Ok(dynamic::edits(update, writes));
+                let writes = dynamic::evaluate_update(
+                    snapshot,
+                    zone,
+                    SignedUpdate { update, key: &key, author: by, is_valid_rdata: is_sound },
+                )?;
+                return Ok(dynamic::build_rrset_edits(update, writes));
             }
             let now = Instant::now();
-            let steps = update::judge(snapshot, &message, &key, from, now)?;
-            Ok(proofs::writes(snapshot, &steps, by, now)
+            let steps = update::evaluate_challenge_update(snapshot, &message, &key, from, now)?;
+            Ok(acme_journal::changes_to_writes(snapshot, &steps, by, now)
                 .into_iter()
                 .map(RrSetEdit::from_replacement)
                 .collect())
@@ -100,8 +108,8 @@ impl Writing {
             self.change(if is_dynamic { "update" } else { "challenge" }, by, Value::Null, judge).await;
         telling::count_update(&self.shared.stats, attempt, result.as_ref().err());
         match result {
-            Ok(_) => Updated { rcode: rcode::NOERROR, error: None },
-            Err(rejection) => rejection.updated,
+            Ok(_) => UpdateResponse { rcode: rcode::NOERROR, error: None },
+            Err(rejection) => rejection.response,
         }
     }
 
@@ -112,8 +120,10 @@ impl Writing {
         what: &'static str,
         by: By,
         asked: Value,
-        judge: impl FnOnce(&Snapshot, &Arc<ChangeAuthor>) -> Result<Vec<RrSetEdit>, Rejection> + Send + 'static,
-    ) -> Result<Made, Rejection> {
+        judge: impl FnOnce(&Snapshot, &Arc<ChangeAuthor>) -> Result<Vec<RrSetEdit>, UpdateRejection>
+        + Send
+        + 'static,
+    ) -> Result<Made, UpdateRejection> {
         let (Shared { scribe, .. }, fleet, now) = (&self.shared, self.fleet.get(), since_1970());
         let author = Arc::new(ChangeAuthor {
             clock: fleet

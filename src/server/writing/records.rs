@@ -99,9 +99,9 @@ impl RecordFilter {
         let mut records: Vec<ListedRecord> = Vec::new();
         for write in writes.iter().filter(|write| self.has(write)) {
             let (RrsetKey { zone, owner, rtype, writer }, by) = (&write.key, &write.author);
-            let dynamic = plan.apexes.get(zone).and_then(|number| plan.dynamic(*number));
-            let holding = zones.zone(zone).and_then(|zone| zone.holding(owner.as_wire()));
-            let unserved = holding.and_then(|holding| holding.unserved(write, dynamic));
+            let dynamic = plan.apexes.get(zone).and_then(|number| plan.dynamic_config(*number));
+            let holding = zones.zone(zone).and_then(|zone| zone.entry(owner.as_wire()));
+            let unserved = holding.and_then(|holding| holding.unserved_reason(write, dynamic));
             records.extend(write.rdatas.iter().filter(|rdata| self.has_data(*rtype, rdata)).map(|rdata| {
                 ListedRecord {
                     name: owner.to_string(),
@@ -110,7 +110,7 @@ impl RecordFilter {
                     data: written(*rtype, rdata),
                     by: called(writer).into(),
                     steered: write.is_steered() || dynamic.is_some_and(|zone| zone.is_load_balancer(write)),
-                    unserved: unserved.map(|why| why.words().into()),
+                    unserved: unserved.map(|why| why.description().into()),
                     who: by.who.to_string(),
                     from: by.from.to_string(),
                     server: by.server.to_string(),
@@ -142,7 +142,7 @@ impl Writing {
                 .find(|(name, _)| name == key)
                 .map(|(_, value)| value.into())
         };
-        let (filter, snapshot) = (RecordFilter::parse(value)?, self.shared.live.now());
+        let (filter, snapshot) = (RecordFilter::parse(value)?, self.shared.live.load());
         let writes: Vec<Arc<RrsetWrite>> =
             lock_ignore_poison(&self.shared.scribe.journal).rrsets().cloned().collect();
         Ok(filter.list(&writes, &snapshot.dynamic, &snapshot.plan))
@@ -178,9 +178,9 @@ impl Writing {
                 let holding = snapshot
                     .dynamic
                     .zone(&write.key.zone)
-                    .and_then(|zone| zone.holding(write.key.owner.as_wire()));
+                    .and_then(|zone| zone.entry(write.key.owner.as_wire()));
                 let current =
-                    holding.and_then(|holding| holding.written.iter().find(|of| of.key == write.key));
+                    holding.and_then(|holding| holding.writes.iter().find(|of| of.key == write.key));
                 let mut rdatas = current.map(|current| current.rdatas.clone()).unwrap_or_default();
                 rdatas.retain(|rdata| !filter.has_data(write.key.rtype, rdata));
                 let result =

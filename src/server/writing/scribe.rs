@@ -20,10 +20,10 @@ use crate::io::admin::desk::By;
 use crate::io::clock::{ms, since_1970};
 use crate::server::clerk::Clerk;
 use crate::server::requests::{self, Request, Requests};
-use crate::serving::answer::worker::Updated;
-use crate::serving::snapshot::{Live, Snapshot};
-use crate::serving::update::limits::Rejection;
-use crate::serving::update::proofs;
+use crate::serving::answer::worker::UpdateResponse;
+use crate::serving::snapshot::{Snapshot, SnapshotCell};
+use crate::serving::update::acme_journal;
+use crate::serving::update::limits::UpdateRejection;
 
 /// The most changes that wait, and that share a write to the disk.
 const WAITING_MAX: usize = 256;
@@ -31,12 +31,12 @@ const WAITING_MAX: usize = 256;
 const UPKEEP: Duration = Duration::from_secs(5);
 
 /// The reply while the server ends.
-const ENDING: Updated = Updated {
+const ENDING: UpdateResponse = UpdateResponse {
     rcode: rcode::SERVFAIL,
     error: Some(&ExtendedError { code: EDE_OTHER, text: requests::ENDING }),
 };
 /// The reply if the disk fails; then nothing changes (RFC 2136 §3.5).
-const UNKEPT: Updated = Updated {
+const UNKEPT: UpdateResponse = UpdateResponse {
     rcode: rcode::SERVFAIL,
     error: Some(&ExtendedError {
         code: EDE_OTHER,
@@ -45,8 +45,8 @@ const UNKEPT: Updated = Updated {
 };
 
 /// Derives the edits of a change from the records before it.
-type Judge = Box<dyn FnOnce(&Snapshot) -> Result<Vec<RrSetEdit>, Rejection> + Send>;
-type Reply = oneshot::Sender<Result<Made, Rejection>>;
+type Judge = Box<dyn FnOnce(&Snapshot) -> Result<Vec<RrSetEdit>, UpdateRejection> + Send>;
+type Reply = oneshot::Sender<Result<Made, UpdateRejection>>;
 
 /// Where writes come from.
 enum Source {
@@ -96,7 +96,7 @@ impl Scribe {
     pub(in crate::server) fn start(
         control: &Runtime,
         store: Store,
-        live: &Arc<Live>,
+        live: &Arc<SnapshotCell>,
         requests: &Requests,
         clerk: &Arc<Clerk>,
     ) -> Scribe {
@@ -120,8 +120,8 @@ impl Scribe {
     /// Makes a change that is asked of this server.
     pub(super) async fn make(
         &self,
-        judge: impl FnOnce(&Snapshot) -> Result<Vec<RrSetEdit>, Rejection> + Send + 'static,
-    ) -> Result<Made, Rejection> {
+        judge: impl FnOnce(&Snapshot) -> Result<Vec<RrSetEdit>, UpdateRejection> + Send + 'static,
+    ) -> Result<Made, UpdateRejection> {
         self.ask(Source::Own(Box::new(judge))).await
     }
 
@@ -140,12 +140,12 @@ impl Scribe {
         for change in changed.chunk_by(|one, other| one.author == other.author) {
             let ChangeAuthor { who, server, .. } = &*change[0].author;
             let by = By { who: who.to_string(), from: format!("server {server}"), token: None };
-            let what = if proofs::is_proof(&change[0]) { "challenge" } else { "update" };
+            let what = if acme_journal::is_acme_challenge(&change[0]) { "challenge" } else { "update" };
             self.telling.changed(what, &by, &serde_json::Value::Null, change).await;
         }
     }
 
-    async fn ask(&self, source: Source) -> Result<Made, Rejection> {
+    async fn ask(&self, source: Source) -> Result<Made, UpdateRejection> {
         let (reply, outcome) = oneshot::channel();
         let _ = self.jobs.send((source, reply)).await;
         outcome.await.unwrap_or(Err(ENDING.into()))
@@ -155,7 +155,7 @@ impl Scribe {
 async fn run(
     mut waiting: mpsc::Receiver<(Source, Reply)>,
     store: Store,
-    live: Arc<Live>,
+    live: Arc<SnapshotCell>,
     requests: Requests,
 ) {
     let store = Arc::new(Mutex::new(store));
@@ -167,7 +167,7 @@ async fn run(
         // `settle` needs the changes of other servers first.
         jobs.sort_by_key(|(source, _)| matches!(source, Source::Own(_)));
         let (sources, replies): (Vec<Source>, Vec<Reply>) = jobs.into_iter().unzip();
-        let (snapshot, storing) = (Snapshot::clone(&live.now()), Arc::clone(&store));
+        let (snapshot, storing) = (Snapshot::clone(&live.load()), Arc::clone(&store));
         // After a panic, the clients of these changes get SERVFAIL, and the next ones their turn.
         let Ok((outcomes, head)) =
             tokio::task::spawn_blocking(move || settle(sources, snapshot, &mut lock_ignore_poison(&storing)))
@@ -192,7 +192,7 @@ fn settle(
     sources: Vec<Source>,
     mut snapshot: Snapshot,
     store: &mut Store,
-) -> (Vec<Result<Made, Rejection>>, u64) {
+) -> (Vec<Result<Made, UpdateRejection>>, u64) {
     let (journal, rules) = (Arc::clone(&store.journal), lock_ignore_poison(&store.policy).rules);
     let has_local = sources.iter().any(|source| matches!(source, Source::Own(_)));
     let (mut draft, mut remote, mut outcomes) = (JournalDraft::default(), Vec::new(), Vec::new());
@@ -251,9 +251,11 @@ fn settle(
 fn preview(snapshot: &mut Snapshot, writes: impl Iterator<Item = Arc<RrsetWrite>>, head: u64) {
     let (now, now_ms) = (Instant::now(), ms(since_1970()));
     for write in writes {
-        match proofs::step(&write, now, now_ms) {
-            Some((owner, step)) => _ = Arc::make_mut(&mut snapshot.proofs).apply_change(&owner, &step, now),
-            None => _ = Arc::make_mut(&mut snapshot.dynamic).take(&write, head),
+        match acme_journal::write_to_change(&write, now, now_ms) {
+            Some((owner, step)) => {
+                _ = Arc::make_mut(&mut snapshot.acme_challenges).apply_change(&owner, &step, now)
+            }
+            None => _ = Arc::make_mut(&mut snapshot.dynamic).apply_write(&write, head),
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::io::clock::since_1970;
 use crate::server::clerk::Clerk;
 use crate::server::stats::Stats;
 use crate::server::stats::updates::UpdateAttempt;
-use crate::serving::update::limits::Rejection;
+use crate::serving::update::limits::UpdateRejection;
 
 /// How often refusals of one client for one cause are logged, and the time for which a key has [`ENTRIES_MAX`].
 const LOG_EVERY: Duration = Duration::from_secs(600);
@@ -111,8 +111,14 @@ impl Telling {
     }
 
     /// Tells of a change that was refused, unless the same client was lately refused for the same cause.
-    pub(super) async fn refused(&self, what: &'static str, by: By, asked: Value, rejection: &Rejection) {
-        let cause = format!("{} {:?}", whose(&by, &asked), rejection.updated);
+    pub(super) async fn refused(
+        &self,
+        what: &'static str,
+        by: By,
+        asked: Value,
+        rejection: &UpdateRejection,
+    ) {
+        let cause = format!("{} {:?}", whose(&by, &asked), rejection.response);
         let times = lock_ignore_poison(&self.refusals).count(&cause, Instant::now());
         let words = match times {
             0 => return,
@@ -125,11 +131,11 @@ impl Telling {
 }
 
 /// Records the result of an UPDATE for metrics and alerts; `rejection` is `None` if it was applied.
-pub(super) fn count_update(stats: &Stats, attempt: UpdateAttempt, rejection: Option<&Rejection>) {
+pub(super) fn count_update(stats: &Stats, attempt: UpdateAttempt, rejection: Option<&UpdateRejection>) {
     let Some(rejection) = rejection else { return stats.updates().record_success(&attempt) };
     stats.updates().record_error(
         attempt,
-        rejection.updated.rcode,
+        rejection.response.rcode,
         in_words(rejection),
         Instant::now(),
         since_1970(),
@@ -147,7 +153,7 @@ fn whose<'b>(by: &'b By, asked: &Value) -> &'b str {
 }
 
 /// The reason of a refusal as a sentence.
-pub(super) fn in_words(Rejection { updated, record }: &Rejection) -> String {
+pub(super) fn in_words(UpdateRejection { response: updated, record }: &UpdateRejection) -> String {
     let cause = match (updated.error, updated.rcode) {
         (Some(error), _) => error.text.to_owned(),
         (None, rcode::NXDOMAIN) => "a prerequisite fails: the name is not in use".into(),

@@ -1,95 +1,103 @@
-//! The CNAME of a service that may lead outside, such as to a CDN. Every type has it, so that what exists never depends on the client.
+//! Answers with the CNAME of a service that may have external targets, such as a CDN. Every query type gets
+//! the CNAME, so that what exists never depends on the client.
 
-use super::asking::Asking;
-use super::body::{Body, FIXED, Fixed, Head};
-use super::gathered;
-use super::outage::all_down;
-use super::respond::has_subnet;
-use super::steered::trouble_of;
-use super::worker::Steered;
+use super::body::{AnswerCursor, RECORD_HEADER_LEN, RecordHeader, ResponseBody};
+use super::context::QueryContext;
+use super::multi_cluster;
+use super::outage::all_down_response;
+use super::respond::has_trusted_subnet;
+use super::steered::extended_error_for;
+use super::worker::SteeringDecision;
 use crate::dns::wire::compression::POINTER_OFFSET_MAX;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
-use crate::serving::plan::steered::{Gathered, ServiceAlias};
+use crate::serving::plan::services::{MultiClusterAnswer, ServiceAlias};
 use crate::serving::snapshot::view::ServiceView;
 
-/// Writes the CNAME of a service from the files, and behind it the addresses of a cluster with nodes. With a client subnet the addresses are left to the next query,
-/// because they have a scope of their own (RFC 7871 §7.2.1).
+/// Writes the CNAME of a configured service, followed by the addresses if the chosen cluster has its own
+/// nodes. With a client subnet, the addresses are left to the next query because they have their own scope
+/// (RFC 7871 §7.2.1).
 #[cold]
-pub(super) fn answer(
-    asking: &Asking<'_>,
+pub(super) fn answer_alias(
+    ctx: &QueryContext<'_>,
     buf: &mut [u8],
     alias: &ServiceAlias,
-    head: Head,
-    turns: &mut [u32; 3],
-) -> Body {
-    let service = asking.snapshot.service(asking.snapshot.plan.route(alias.route));
-    answer_service(asking, buf, service, Some(alias), head, turns)
+    cursor: AnswerCursor,
+    rotations: &mut [u32; 3],
+) -> ResponseBody {
+    let service = ctx.snapshot.service_view(ctx.snapshot.plan.route(alias.route));
+    answer_service_cname(ctx, buf, service, Some(alias), cursor, rotations)
 }
 
-/// Writes the CNAME of any service. `alias` has the targets of a service from the files; those of a dynamic name are its nodes.
+/// Writes the CNAME of any service. `alias` holds the targets of a configured service; for a dynamic name it
+/// is `None`, and the targets are the name's nodes.
 #[inline]
-pub(super) fn answer_service(
-    asking: &Asking<'_>,
+pub(super) fn answer_service_cname(
+    ctx: &QueryContext<'_>,
     buf: &mut [u8],
     service: ServiceView<'_>,
     alias: Option<&ServiceAlias>,
-    head: Head,
-    turns: &mut [u32; 3],
-) -> Body {
-    let Asking { snapshot, query, peer, now, room, .. } = *asking;
+    cursor: AnswerCursor,
+    rotations: &mut [u32; 3],
+) -> ResponseBody {
+    let QueryContext { snapshot, query, peer, now, size_limit, .. } = *ctx;
     let (plan, route) = (&*snapshot.plan, service.route);
-    let (client, placed) = asking.place(route);
-    let pools = snapshot.pools_for(route, &placed);
-    let choice = service.choose_among(pools, &placed).ok();
+    let (client, mapping) = ctx.map_client(route);
+    let pools = snapshot.pools_for_client(route, &mapping);
+    let choice = service.choose_cluster_in_pools(pools, &mapping).ok();
     let target = choice.and_then(|choice| match alias {
-        Some(alias) => alias.target(choice.cluster),
-        None => service.target(pools, &choice, placed.slot),
+        Some(alias) => alias.cname_target(choice.cluster),
+        None => service.cname_target(pools, &choice, mapping.slot),
     });
     let Some((choice, target)) = choice.zip(target) else {
-        return Body { scope: placed.scope, zone: route.zone, ..all_down(query) };
+        return ResponseBody { scope_len: mapping.scope_len, zone: route.zone, ..all_down_response(query) };
     };
     let mut buffer = None;
-    let set = service.addresses(pools, &choice, (placed.slot, client.source, 0), &mut buffer);
-    let (ttl_s, rdata) = (set.effective_ttl_secs(route.ttl_s, now.instant), target.as_wire());
-    let fixed = Fixed { owner: head.owner, rtype: rtype::CNAME, ttl_s, rdata_len: rdata.len() as u16 };
-    let (at, end) = (head.at + FIXED, head.at + FIXED + rdata.len());
-    let steered = Steered::of(plan, route, &placed, choice);
+    let address_set = service.select_addresses(pools, &choice, (mapping.slot, client.source, 0), &mut buffer);
+    let (ttl_secs, rdata) = (address_set.effective_ttl_secs(route.ttl_secs, now.instant), target.as_wire());
+    let rr_header =
+        RecordHeader { owner: cursor.owner, rtype: rtype::CNAME, ttl_secs, rdata_len: rdata.len() as u16 };
+    let (rdata_start, end) =
+        (cursor.offset + RECORD_HEADER_LEN, cursor.offset + RECORD_HEADER_LEN + rdata.len());
+    let decision = SteeringDecision::new(plan, route, &mapping, choice);
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
-    let error = trouble_of(choice.reason);
-    let body = |end, header| Body {
+    let error = extended_error_for(choice.reason);
+    let make_body = |end, header| ResponseBody {
         end,
         header,
-        extended: 0,
-        scope: placed.scope,
-        steered: Some(steered),
+        extended_rcode: 0,
+        scope_len: mapping.scope_len,
+        decision: Some(decision),
         zone: route.zone,
         error,
     };
-    if end > room.records {
-        return body(query.question_end, header.with_truncated());
+    if end > size_limit.records_end {
+        return make_body(query.question_end, header.with_truncated());
     }
-    buf[head.at..at].copy_from_slice(&fixed.octets());
-    buf[at..end].copy_from_slice(rdata);
-    let alone = body(end, header.with_counts(head.answers + 1, 0, 0));
-    let addresses = match query.qtype {
+    buf[cursor.offset..rdata_start].copy_from_slice(&rr_header.to_bytes());
+    buf[rdata_start..end].copy_from_slice(rdata);
+    let cname_only = make_body(end, header.with_counts(cursor.answer_count + 1, 0, 0));
+    let address_route = match query.qtype {
         rtype::A => alias.map(|alias| alias.route),
         rtype::AAAA => alias.and_then(|alias| alias.aaaa),
         _ => None,
     };
-    let is_own = plan.inventory.cluster(choice.cluster).target.is_none();
-    match addresses.filter(|_| is_own && !has_subnet(plan, query, peer) && at <= POINTER_OFFSET_MAX) {
-        None => alone,
+    let has_own_nodes = plan.inventory.cluster(choice.cluster).target.is_none();
+    match address_route.filter(|_| {
+        has_own_nodes && !has_trusted_subnet(plan, query, peer) && rdata_start <= POINTER_OFFSET_MAX
+    }) {
+        None => cname_only,
         Some(route) => {
-            let owner = (0xc000 | at as u16).to_be_bytes();
-            let head = Head { at: end, answers: head.answers + 1, owner };
-            let gathered = Gathered { route, home: Some(choice.cluster) };
-            let all = gathered::answer(asking, buf, gathered, head, turns);
-            Body {
-                steered: Some(steered),
-                error: if all.is_family_down() { all.error } else { error },
-                ..all
+            let owner = (0xc000 | rdata_start as u16).to_be_bytes();
+            let cursor = AnswerCursor { offset: end, answer_count: cursor.answer_count + 1, owner };
+            let multi_cluster = MultiClusterAnswer { route, home_cluster: Some(choice.cluster) };
+            let with_addresses =
+                multi_cluster::answer_multi_cluster(ctx, buf, multi_cluster, cursor, rotations);
+            ResponseBody {
+                decision: Some(decision),
+                error: if with_addresses.is_family_down() { with_addresses.error } else { error },
+                ..with_addresses
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Requests that fail TSIG authentication, and unsigned UPDATEs. Anybody can send these, so answering threads only count them and keep a
-//! few samples, which another task logs. Other queries never get here.
+//! Tracks requests that fail TSIG authentication, and unsigned UPDATEs. Anyone can send these, so worker
+//! threads only count them and keep a few samples, which another task logs. Other queries never get here.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -12,15 +12,15 @@ use crate::dns::wire::query::{Query, QueryRejection};
 use crate::dns::wire::tsig::{self, TsigClaim, TsigError, TsigKey, error};
 use crate::dns::zone::record::rtype;
 
-/// The most samples in one period.
+/// Maximum number of samples per period.
 const SAMPLES_MAX: usize = 32;
-/// The most samples with the same cause and configured key. All unknown keys count as one, so a flood from somebody who knows no key name
-/// cannot hide the failures of real clients.
+/// Maximum number of samples with the same cause and configured key. All unknown keys count as one, so a
+/// flood from a client that knows no key name cannot hide the failures of real clients.
 const SIMILAR_SAMPLES_MAX: usize = 4;
 
-/// Why a request is not authenticated.
+/// Why a request failed authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Cause {
+enum AuthFailureCause {
     Unsigned,
     Malformed,
     UnknownKey,
@@ -30,7 +30,7 @@ enum Cause {
     TruncatedMac,
 }
 
-/// The values of the metric's label, in the order of [`Cause`].
+/// The values of the metric's `cause` label, in the order of [`AuthFailureCause`].
 const CAUSE_LABELS: [&str; 7] = [
     "unsigned",
     "malformed",
@@ -41,69 +41,80 @@ const CAUSE_LABELS: [&str; 7] = [
     "truncated_mac",
 ];
 
-/// A request that was not authenticated. It displays as a log message.
+/// A request that failed authentication. Its `Display` output is a log message.
 #[derive(Clone, Debug)]
 pub struct AuthFailure {
     /// The source address, which may be spoofed over UDP.
     pub client: IpAddr,
     /// `UPDATE`, `transfer` or `query`.
     request: &'static str,
-    cause: Cause,
-    /// What the TSIG record says; `None` if it is missing or unreadable.
+    cause: AuthFailureCause,
+    /// The contents of the TSIG record; `None` if it is missing or malformed.
     claim: Option<TsigClaim>,
-    /// The configured key of the claimed name.
+    /// The configured key with the claimed name.
     key: Option<Arc<TsigKey>>,
-    /// This server's clock, in seconds since 1970.
-    unix_s: u64,
+    /// This server's clock, as Unix time in seconds.
+    unix_secs: u64,
 }
 
 impl AuthFailure {
-    /// An UPDATE without a TSIG record.
+    /// Creates the failure for an UPDATE without a TSIG record.
     pub(super) fn unsigned_update(client: IpAddr) -> AuthFailure {
         let client = client.to_canonical();
-        AuthFailure { client, request: "UPDATE", cause: Cause::Unsigned, claim: None, key: None, unix_s: 0 }
+        AuthFailure {
+            client,
+            request: "UPDATE",
+            cause: AuthFailureCause::Unsigned,
+            claim: None,
+            key: None,
+            unix_secs: 0,
+        }
     }
 
-    /// An UPDATE that cannot be read as far as its TSIG record.
+    /// Creates the failure for an UPDATE that cannot be parsed as far as its TSIG record.
     pub(super) fn malformed_update(client: IpAddr) -> AuthFailure {
-        AuthFailure { cause: Cause::Malformed, ..AuthFailure::unsigned_update(client) }
+        AuthFailure { cause: AuthFailureCause::Malformed, ..AuthFailure::unsigned_update(client) }
     }
 
-    /// A request whose TSIG record was refused. `query` and `read` are the results of parsing `message`.
-    pub(super) fn from_refusal(
-        refusal: &TsigError,
+    /// Creates the failure for a request whose TSIG record was rejected. `query` and `parse_result` are the
+    /// results of parsing `message`.
+    pub(super) fn from_tsig_error(
+        tsig_error: &TsigError,
         keys: &[Arc<TsigKey>],
         message: &[u8],
-        (query, read): (&Query, &Result<(), QueryRejection>),
+        (query, parse_result): (&Query, &Result<(), QueryRejection>),
         client: IpAddr,
-        unix_s: u64,
+        unix_secs: u64,
     ) -> AuthFailure {
         let claim = tsig::parse_claim(message, usize::from(query.tsig_offset));
         let key = claim.as_ref().and_then(|claim| keys.iter().find(|key| key.name == claim.key)).cloned();
-        let cause = match refusal {
-            TsigError::Malformed => Cause::Malformed,
-            TsigError::NotAuth(refused) => match refused.error {
-                error::BADKEY if key.is_some() => Cause::WrongAlgorithm,
-                error::BADKEY => Cause::UnknownKey,
-                error::BADSIG => Cause::WrongSecret,
-                error::BADTIME => Cause::ClockSkew,
-                _ => Cause::TruncatedMac,
+        let cause = match tsig_error {
+            TsigError::Malformed => AuthFailureCause::Malformed,
+            TsigError::NotAuth(rejected) => match rejected.error {
+                error::BADKEY if key.is_some() => AuthFailureCause::WrongAlgorithm,
+                error::BADKEY => AuthFailureCause::UnknownKey,
+                error::BADSIG => AuthFailureCause::WrongSecret,
+                error::BADTIME => AuthFailureCause::ClockSkew,
+                _ => AuthFailureCause::TruncatedMac,
             },
         };
-        let request = match (read, query.qtype) {
+        let request = match (parse_result, query.qtype) {
             (Err(QueryRejection::Update { .. }), _) => "UPDATE",
             (Ok(()), rtype::AXFR | rtype::IXFR) => "transfer",
             _ => "query",
         };
-        AuthFailure { client: client.to_canonical(), request, cause, claim, key, unix_s }
+        AuthFailure { client: client.to_canonical(), request, cause, claim, key, unix_secs }
     }
 
+    /// Returns whether both failures have the same cause and configured key.
     fn is_similar(&self, other: &AuthFailure) -> bool {
         self.cause == other.cause
             && self.key.as_ref().map(|key| &key.name) == other.key.as_ref().map(|key| &key.name)
     }
 
-    fn is_repetition(&self, other: &AuthFailure) -> bool {
+    /// Returns whether both failures have the same cause, client, request kind, and claimed key and
+    /// algorithm.
+    fn is_duplicate(&self, other: &AuthFailure) -> bool {
         (self.cause, self.client, self.request) == (other.cause, other.client, other.request)
             && self.claim.as_ref().map(|claim| (&claim.key, &claim.algorithm))
                 == other.claim.as_ref().map(|claim| (&claim.key, &claim.algorithm))
@@ -115,35 +126,35 @@ impl fmt::Display for AuthFailure {
         write!(f, "{} from {} rejected: ", self.request, self.client)?;
         let Some(claim) = &self.claim else {
             return f.write_str(match self.cause {
-                Cause::Unsigned => "the request is unsigned; give the client a TSIG key",
+                AuthFailureCause::Unsigned => "the request is unsigned; give the client a TSIG key",
                 _ => "the request or its TSIG record is malformed",
             });
         };
-        let bare = |name: &Name| name.to_string().trim_end_matches('.').to_owned();
-        let key = bare(&claim.key);
+        let format_name = |name: &Name| name.to_string().trim_end_matches('.').to_owned();
+        let key = format_name(&claim.key);
         match (self.cause, &self.key) {
-            (Cause::WrongAlgorithm, Some(configured)) => write!(
+            (AuthFailureCause::WrongAlgorithm, Some(configured)) => write!(
                 f,
                 "TSIG key `{key}` uses {}, but the client used {} (BADKEY); set the client's algorithm",
                 configured.algorithm_name(),
-                bare(&claim.algorithm)
+                format_name(&claim.algorithm)
             ),
-            (Cause::UnknownKey, _) => {
+            (AuthFailureCause::UnknownKey, _) => {
                 write!(f, "unknown TSIG key `{key}` (BADKEY); the name must match a `[key]` in steerdns.toml")
             }
-            (Cause::WrongSecret, _) => {
+            (AuthFailureCause::WrongSecret, _) => {
                 write!(
                     f,
                     "wrong signature for TSIG key `{key}` (BADSIG); check that both sides have the same secret"
                 )
             }
-            (Cause::ClockSkew, _) => write!(
+            (AuthFailureCause::ClockSkew, _) => write!(
                 f,
                 "the time signed with TSIG key `{key}` is {} s {} this server's clock (BADTIME); synchronize the clocks",
-                claim.time_secs.abs_diff(self.unix_s),
-                if claim.time_secs > self.unix_s { "ahead of" } else { "behind" }
+                claim.time_secs.abs_diff(self.unix_secs),
+                if claim.time_secs > self.unix_secs { "ahead of" } else { "behind" }
             ),
-            (Cause::TruncatedMac, _) => {
+            (AuthFailureCause::TruncatedMac, _) => {
                 write!(
                     f,
                     "truncated MAC for TSIG key `{key}` (BADTRUNC); configure the client to send the full MAC"
@@ -154,23 +165,24 @@ impl fmt::Display for AuthFailure {
     }
 }
 
-/// The failures of all answering threads.
+/// Counts and samples the authentication failures of all worker threads.
 #[derive(Debug, Default)]
-pub struct AuthFailures {
+pub struct AuthFailureTracker {
     counts: [Counter; CAUSE_LABELS.len()],
-    samples: Mutex<Samples>,
+    samples: Mutex<FailureSamples>,
 }
 
 /// The samples of the current period.
 #[derive(Debug, Default)]
-struct Samples {
+struct FailureSamples {
     failures: Vec<AuthFailure>,
-    /// How many of them were taken for the log.
-    taken: usize,
+    /// How many of them have been handed to the logger.
+    logged_count: usize,
 }
 
-impl AuthFailures {
-    /// Counts a failure, and keeps it if it adds something to the samples of this period. Never waits for another thread.
+impl AuthFailureTracker {
+    /// Counts a failure, and keeps it as a sample if it differs enough from those of this period. Never
+    /// blocks.
     #[cold]
     pub(super) fn record(&self, failure: AuthFailure) {
         self.counts[failure.cause as usize].increment_shared();
@@ -178,36 +190,36 @@ impl AuthFailures {
         let similar = || samples.failures.iter().filter(|sample| sample.is_similar(&failure));
         if samples.failures.len() < SAMPLES_MAX
             && similar().count() < SIMILAR_SAMPLES_MAX
-            && !similar().any(|sample| sample.is_repetition(&failure))
+            && !similar().any(|sample| sample.is_duplicate(&failure))
         {
             samples.failures.push(failure);
         }
     }
 
-    /// The samples that no earlier call returned.
+    /// Returns the samples that no earlier call returned.
     pub fn take_samples(&self) -> Vec<AuthFailure> {
         let mut samples = lock_ignore_poison(&self.samples);
-        let new = samples.failures[samples.taken..].to_vec();
-        samples.taken = samples.failures.len();
-        new
+        let new_samples = samples.failures[samples.logged_count..].to_vec();
+        samples.logged_count = samples.failures.len();
+        new_samples
     }
 
-    /// Starts a new period, in which the failures that were taken can be sampled again.
+    /// Starts a new period, in which failures that were already logged can be sampled again.
     pub fn start_period(&self) {
         let mut samples = lock_ignore_poison(&self.samples);
-        let taken = std::mem::take(&mut samples.taken);
-        samples.failures.drain(..taken);
+        let logged_count = std::mem::take(&mut samples.logged_count);
+        samples.failures.drain(..logged_count);
     }
 
-    /// The number of failures since the start.
+    /// Returns the number of failures since startup.
     pub fn total(&self) -> u64 {
         self.counts.iter().map(Counter::count).sum()
     }
 
-    /// Writes the metric.
-    pub fn write(&self, text: &mut Exposition) {
+    /// Writes the `steerdns_tsig_failures_total` metric.
+    pub fn write_metrics(&self, exposition: &mut Exposition) {
         let help = "Requests that failed TSIG authentication, and unsigned UPDATEs.";
-        let mut family = text.family("steerdns_tsig_failures_total", MetricKind::Counter, help);
+        let mut family = exposition.family("steerdns_tsig_failures_total", MetricKind::Counter, help);
         for (cause, count) in CAUSE_LABELS.into_iter().zip(&self.counts) {
             family.add_sample(&[("cause", cause)], count.count());
         }

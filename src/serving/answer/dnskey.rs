@@ -1,32 +1,45 @@
 //! Answers queries for the keys of a signed zone (DNSKEY, CDS, CDNSKEY), and for its NSEC3PARAM.
 
-use super::asking::Asking;
-use super::body::{Body, FIXED, Fixed, Head};
-use super::trouble;
+use super::body::{AnswerCursor, RECORD_HEADER_LEN, RecordHeader, ResponseBody};
+use super::context::QueryContext;
+use super::ede;
 use crate::dns::dnssec::signer::DNSKEY_TTL_SECS;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
 
-/// Writes the records behind the head of the answer: all, or none and TC.
+/// Writes the zone's DNSKEY, CDS, CDNSKEY or NSEC3PARAM RRset at `cursor`. If it does not fit, returns no
+/// records and sets TC.
 #[cold]
-pub(super) fn dnskey(asking: &Asking<'_>, buf: &mut [u8], zone: u32, head: Head) -> Body {
-    let Asking { snapshot, query, room, .. } = *asking;
+pub(super) fn answer_dnskey(
+    ctx: &QueryContext<'_>,
+    buf: &mut [u8],
+    zone: u32,
+    cursor: AnswerCursor,
+) -> ResponseBody {
+    let QueryContext { snapshot, query, size_limit, .. } = *ctx;
     let Some(signer) = snapshot.signing.signer(zone) else {
-        return Body { zone, ..Body::bare(query, rcode::SERVFAIL).because(&trouble::NO_KEYS) };
+        return ResponseBody {
+            zone,
+            ..ResponseBody::from_rcode(query, rcode::SERVFAIL).with_error(&ede::NO_KEYS)
+        };
     };
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
-    let (mut at, mut answers) = (head.at, head.answers);
+    let (mut offset, mut answers) = (cursor.offset, cursor.answer_count);
     for rdata in signer.apex_rdatas(query.qtype) {
-        let end = at + FIXED + rdata.len();
-        if end > room.records {
-            return Body { zone, ..Body::unsteered(query.question_end, header.with_truncated()) };
+        let end = offset + RECORD_HEADER_LEN + rdata.len();
+        if end > size_limit.records_end {
+            return ResponseBody {
+                zone,
+                ..ResponseBody::new_unsteered(query.question_end, header.with_truncated())
+            };
         }
         let rdata_len = rdata.len() as u16;
-        let fixed =
-            Fixed { owner: head.owner, rtype: query.qtype, ttl_s: DNSKEY_TTL_SECS, rdata_len }.octets();
-        buf[at..at + FIXED].copy_from_slice(&fixed);
-        buf[at + FIXED..end].copy_from_slice(&rdata);
-        (at, answers) = (end, answers + 1);
+        let rr_header =
+            RecordHeader { owner: cursor.owner, rtype: query.qtype, ttl_secs: DNSKEY_TTL_SECS, rdata_len }
+                .to_bytes();
+        buf[offset..offset + RECORD_HEADER_LEN].copy_from_slice(&rr_header);
+        buf[offset + RECORD_HEADER_LEN..end].copy_from_slice(&rdata);
+        (offset, answers) = (end, answers + 1);
     }
-    Body { zone, ..Body::unsteered(at, header.with_counts(answers, 0, 0)) }
+    ResponseBody { zone, ..ResponseBody::new_unsteered(offset, header.with_counts(answers, 0, 0)) }
 }

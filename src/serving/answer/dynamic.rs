@@ -1,13 +1,14 @@
-//! Answers names of a dynamic zone: a writer's key gets its own records, everybody else the nearest cluster that wrote the name and is up.
+//! Answers names in a dynamic zone. A writer's key gets its own records; all other clients get the nearest
+//! cluster that wrote the name and is up.
 
 use std::sync::Arc;
 
 use super::alias;
-use super::asking::Asking;
-use super::body::{Body, Fixed, Head, Page};
-use super::respond::templated;
-use super::steered::steer_service;
-use super::trouble;
+use super::body::{AnswerCursor, RecordHeader, RecordWriter, ResponseBody};
+use super::context::QueryContext;
+use super::ede;
+use super::respond::copy_precompiled;
+use super::steered::answer_service_addresses;
 use crate::dns::dynamic::rrset_write::{RrsetWrite, RrsetWriter};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::{NameBuffer, QueryName};
@@ -24,15 +25,21 @@ use crate::serving::plan::Plan;
 use crate::serving::snapshot::Snapshot;
 use crate::serving::snapshot::view::ServiceView;
 
-/// Whose records a query's TSIG key sees in a zone; `None`: the key does not write there, or the query has none.
-pub(super) fn writer(plan: &Plan, zone: u32, signer: Option<&TsigSigner>) -> Option<RrsetWriter> {
-    plan.dynamic(zone)?.writer(signer?.key_name())
+/// Returns the writer whose records the query's TSIG key sees in a zone, or `None` if the query has no key or
+/// the key cannot write there.
+pub(super) fn writer_for_key(plan: &Plan, zone: u32, signer: Option<&TsigSigner>) -> Option<RrsetWriter> {
+    plan.dynamic_config(zone)?.writer_for_key(signer?.key_name())
 }
 
-/// The SOA and NS records of a zone, with which a writer's transfer begins.
-pub(super) fn apex_edition(snapshot: &Snapshot, zone: u32) -> Option<ZoneVersion> {
-    let (soa, others): (Vec<Record>, Vec<Record>) =
-        snapshot.plan.dynamic(zone)?.of_file.iter().cloned().partition(|record| record.rtype == rtype::SOA);
+/// Returns a zone version with only the SOA and NS records, which start a writer's transfer.
+pub(super) fn apex_only_version(snapshot: &Snapshot, zone: u32) -> Option<ZoneVersion> {
+    let (soa, others): (Vec<Record>, Vec<Record>) = snapshot
+        .plan
+        .dynamic_config(zone)?
+        .apex_records
+        .iter()
+        .cloned()
+        .partition(|record| record.rtype == rtype::SOA);
     Some(ZoneVersion::new(
         soa.into_iter().next()?,
         snapshot.serial(zone),
@@ -40,113 +47,128 @@ pub(super) fn apex_edition(snapshot: &Snapshot, zone: u32) -> Option<ZoneVersion
     ))
 }
 
-/// The RRsets that a writer has in a zone.
-pub(super) fn own_writes(snapshot: &Snapshot, zone: u32, writer: &RrsetWriter) -> Vec<Arc<RrsetWrite>> {
-    let names = snapshot.written(zone).into_iter().flat_map(DynamicZone::names);
-    names.flat_map(|(_, holding)| holding.of_writer(writer)).cloned().collect()
+/// Returns all RRsets that a writer has in a zone.
+pub(super) fn collect_writer_rrsets(
+    snapshot: &Snapshot,
+    zone: u32,
+    writer: &RrsetWriter,
+) -> Vec<Arc<RrsetWrite>> {
+    let names = snapshot.dynamic_zone(zone).into_iter().flat_map(DynamicZone::entries);
+    names.flat_map(|(_, entry)| entry.writes_by(writer)).cloned().collect()
 }
 
-/// The records of RRsets, as they were written.
-pub(super) fn content(writes: &[Arc<RrsetWrite>]) -> WireRecordList {
+/// Converts RRsets to zone content, with the records as they were written.
+pub(super) fn rrsets_to_content(writes: &[Arc<RrsetWrite>]) -> WireRecordList {
     WireRecordList::from_unsorted(writes.iter().flat_map(|write| {
-        let RrsetWrite { key: subject, ttl_secs: ttl_s, rdatas, .. } = &**write;
+        let RrsetWrite { key: subject, ttl_secs, rdatas, .. } = &**write;
         rdatas.iter().map(|rdata| Record {
             owner: subject.owner.clone(),
             rtype: subject.rtype,
-            ttl_secs: *ttl_s,
+            ttl_secs: *ttl_secs,
             rdata: rdata.clone(),
         })
     }))
 }
 
-/// Answers a name of the zone with this number. A CNAME stands alone: the resolver asks for its target, whose answer has a scope of
-/// its own (RFC 7871 §7.2.1).
-pub(super) fn answer(
-    asking: &Asking<'_>,
+/// Answers a name in the dynamic zone with index `zone`. A CNAME is not followed: the resolver queries its
+/// target, whose answer has its own scope (RFC 7871 §7.2.1).
+pub(super) fn answer_dynamic(
+    ctx: &QueryContext<'_>,
     buf: &mut [u8],
     zone: u32,
-    head: Head,
-    turns: &mut [u32; 3],
-) -> Body {
-    let Asking { snapshot, query, name, room, beside, peer, now, .. } = *asking;
+    cursor: AnswerCursor,
+    rotations: &mut [u32; 3],
+) -> ResponseBody {
+    let QueryContext { snapshot, query, name, size_limit, options, peer, now, .. } = *ctx;
     let (plan, qtype) = (&*snapshot.plan, query.qtype);
-    let mut octets: NameBuffer = [0; _];
-    let holding = snapshot.written(zone).and_then(|written| written.find(name.write_to(&mut octets)).holding);
-    let denied = |buf: &mut [u8], exists| {
+    let mut name_bytes: NameBuffer = [0; _];
+    let entry = snapshot
+        .dynamic_zone(zone)
+        .and_then(|dynamic_zone| dynamic_zone.lookup(name.write_to(&mut name_bytes)).entry);
+    let negative_response = |buf: &mut [u8], exists| {
         if snapshot.dynamic.is_catching_up {
-            return Body::bare(query, rcode::SERVFAIL).because(&trouble::CATCHING_UP);
+            return ResponseBody::from_rcode(query, rcode::SERVFAIL).with_error(&ede::CATCHING_UP);
         }
-        templated(snapshot, name, query, buf, room.records, plan.zones.negative_template(zone, exists))
+        copy_precompiled(
+            snapshot,
+            name,
+            query,
+            buf,
+            size_limit.records_end,
+            plan.zones.negative_template(zone, exists),
+        )
     };
-    let Some(holding) = holding else { return denied(buf, plan.zones.has_exact_name(name)) };
-    let writer = writer(plan, zone, beside.tsig);
-    let set = |rtype: u16| match &writer {
-        Some(writer) => holding.of_writer(writer).find(|own| own.key.rtype == rtype).map(|own| &**own),
-        None => holding.plain(rtype),
+    let Some(entry) = entry else { return negative_response(buf, plan.zones.has_exact_name(name)) };
+    let writer = writer_for_key(plan, zone, options.tsig);
+    let find_rrset = |rtype: u16| match &writer {
+        Some(writer) => entry.writes_by(writer).find(|write| write.key.rtype == rtype).map(|write| &**write),
+        None => entry.unsteered_rrset(rtype),
     };
-    // RFC 4035 §2.5: RRSIG and NSEC stand beside a CNAME.
-    let alias = || set(rtype::CNAME).filter(|_| !matches!(qtype, rtype::RRSIG | rtype::NSEC));
+    // RFC 4035 §2.5: RRSIG and NSEC coexist with a CNAME.
+    let find_cname = || find_rrset(rtype::CNAME).filter(|_| !matches!(qtype, rtype::RRSIG | rtype::NSEC));
     let has_records =
-        || writer.as_ref().map_or(holding.has_records(), |own| holding.of_writer(own).next().is_some());
-    let service = snapshot.dynamic_service(zone, holding, qtype).filter(|_| writer.is_none());
-    let body = match (service, set(qtype).or_else(alias)) {
-        (Some(service), _) if holding.is_steered(rtype::CNAME) => {
-            alias::answer_service(asking, buf, service, None, head, turns)
+        || writer.as_ref().map_or(entry.has_records(), |writer| entry.writes_by(writer).next().is_some());
+    let service = snapshot.dynamic_service_view(zone, entry, qtype).filter(|_| writer.is_none());
+    let body = match (service, find_rrset(qtype).or_else(find_cname)) {
+        (Some(service), _) if entry.is_steered(rtype::CNAME) => {
+            alias::answer_service_cname(ctx, buf, service, None, cursor, rotations)
         }
-        (Some(service), _) => steer_service(
+        (Some(service), _) => answer_service_addresses(
             service,
             query,
-            Page { buf, at: head.at, limit: room.records },
+            RecordWriter { buf, offset: cursor.offset, limit: size_limit.records_end },
             peer,
-            turns,
+            rotations,
             now,
-            head,
+            cursor,
         ),
-        (None, Some(RrsetWrite { key: subject, ttl_secs: ttl_s, rdatas, .. })) => {
-            put(asking, buf, head, (subject.rtype, *ttl_s), rdatas.iter().map(|rdata| &**rdata))
+        (None, Some(RrsetWrite { key: subject, ttl_secs, rdatas, .. })) => {
+            write_rrset(ctx, buf, cursor, (subject.rtype, *ttl_secs), rdatas.iter().map(|rdata| &**rdata))
         }
         // RFC 8482 §4.2.
         (None, None) if qtype == rtype::ANY && has_records() => {
-            put(asking, buf, head, (rtype::HINFO, ANY_TTL_SECS), [ANY_RDATA].into_iter())
+            write_rrset(ctx, buf, cursor, (rtype::HINFO, ANY_TTL_SECS), [ANY_RDATA].into_iter())
         }
-        (None, None) => denied(buf, true),
+        (None, None) => negative_response(buf, true),
     };
-    Body { zone, ..body }
+    ResponseBody { zone, ..body }
 }
 
-/// The name and the service that a `_why` query in a dynamic zone is about: its A, or its AAAA where it has no A. `None`: no cluster wrote
-/// the name, or somebody wrote the query's own name.
-pub fn why_written<'s>(snapshot: &'s Snapshot, name: &QueryName) -> Option<(Name, ServiceView<'s>)> {
-    let zone = snapshot.plan.zone_of(name, rtype::TXT)?;
-    let (written, name) = (snapshot.written(zone)?, Name::from_wire(&name.to_vec())?);
-    let meant = name.parent().filter(|_| written.find(name.as_wire()).encloser > 0)?;
-    let holding = written.find(meant.as_wire()).holding?;
-    let of = |qtype| snapshot.dynamic_service(zone, holding, qtype);
-    Some((meant, of(rtype::A).or_else(|| of(rtype::AAAA))?))
+/// Returns the name and service that a `_why` query in a dynamic zone refers to: its A service, or AAAA if it
+/// has no A. Returns `None` if no cluster wrote that name, or if the `_why` name itself exists.
+pub fn find_why_service<'s>(snapshot: &'s Snapshot, name: &QueryName) -> Option<(Name, ServiceView<'s>)> {
+    let zone = snapshot.plan.find_enclosing_zone(name, rtype::TXT)?;
+    let (dynamic_zone, name) = (snapshot.dynamic_zone(zone)?, Name::from_wire(&name.to_vec())?);
+    let service_name = name.parent().filter(|_| dynamic_zone.lookup(name.as_wire()).encloser_offset > 0)?;
+    let entry = dynamic_zone.lookup(service_name.as_wire()).entry?;
+    let service_for = |qtype| snapshot.dynamic_service_view(zone, entry, qtype);
+    Some((service_name, service_for(rtype::A).or_else(|| service_for(rtype::AAAA))?))
 }
 
-/// The route of [`why_written`].
-pub(super) fn why_route(snapshot: &Snapshot, name: &QueryName) -> Option<RouteId> {
-    let ServiceView { route, nodes, .. } = why_written(snapshot, name)?.1;
-    snapshot.plan.dynamic(route.zone)?.services[nodes?.service].routes[route.family as usize]
+/// Returns the route of the service that [`find_why_service`] finds.
+pub(super) fn find_why_route(snapshot: &Snapshot, name: &QueryName) -> Option<RouteId> {
+    let ServiceView { route, nodes, .. } = find_why_service(snapshot, name)?.1;
+    snapshot.plan.dynamic_config(route.zone)?.services[nodes?.service].routes[route.family as usize]
 }
 
-/// Writes an RRset behind the head of the answer: all of it, or nothing and TC.
-fn put<'r>(
-    asking: &Asking<'_>,
+/// Writes an RRset at `cursor`. If it does not fit, returns no records and sets TC.
+fn write_rrset<'r>(
+    ctx: &QueryContext<'_>,
     buf: &mut [u8],
-    head: Head,
-    (rtype, ttl_s): (u16, u32),
+    cursor: AnswerCursor,
+    (rtype, ttl_secs): (u16, u32),
     mut rdatas: impl Iterator<Item = &'r [u8]>,
-) -> Body {
-    let mut page = Page { buf, at: head.at, limit: asking.room.records };
-    let answers = rdatas.try_fold(head.answers, |answers, rdata| {
-        page.put(&Fixed { owner: head.owner, rtype, ttl_s, rdata_len: rdata.len() as u16 }.octets())?;
-        page.put(rdata).map(|()| answers + 1)
+) -> ResponseBody {
+    let mut out = RecordWriter { buf, offset: cursor.offset, limit: ctx.size_limit.records_end };
+    let answers = rdatas.try_fold(cursor.answer_count, |answers, rdata| {
+        out.write_bytes(
+            &RecordHeader { owner: cursor.owner, rtype, ttl_secs, rdata_len: rdata.len() as u16 }.to_bytes(),
+        )?;
+        out.write_bytes(rdata).map(|()| answers + 1)
     });
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
     match answers {
-        Some(answers) => Body::unsteered(page.at, header.with_counts(answers, 0, 0)),
-        None => Body::unsteered(asking.query.question_end, header.with_truncated()),
+        Some(answers) => ResponseBody::new_unsteered(out.offset, header.with_counts(answers, 0, 0)),
+        None => ResponseBody::new_unsteered(ctx.query.question_end, header.with_truncated()),
     }
 }

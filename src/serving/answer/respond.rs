@@ -1,34 +1,34 @@
-//! The entry point for all transports: packet -> [`Reply`].
+//! The entry point for all transports: turns a query packet into a [`ReplyAction`].
 //!
 //! ```text
-//! respond   query::read -> zones.find -> Body, by what the name has:
-//!             templated  records of the zone: a copied template
-//!             steered    the addresses of a service; gathered: those of several clusters
-//!             bound      HTTPS, SVCB, SRV; challenge records; keys of signed zones; alias: a service's CNAME
-//!             dynamic    records that machines wrote
-//!             renamed    a DNAME above the name
-//!             odd        a class other than IN, or a meta-type; transfer: AXFR, IXFR
-//!             explained  `_why` below a service
-//!   limit   the rate limit of the client's network
-//!   dnssec  signatures and proofs, where the zone is signed
-//!   ending  OPT, header
-//! tsig      for a query with TSIG: verifies it first, and adds a TSIG to the answer
+//! respond   parses the query, looks up the name, and builds the body from what it finds:
+//!             (here)      static records: copies a precompiled template
+//!             steered     a service's addresses; multi_cluster: those of several clusters
+//!             svcb_srv    HTTPS, SVCB, SRV; ACME challenges; DNSSEC keys; alias: a service's CNAME
+//!             dynamic     records written by UPDATE
+//!             dname       a DNAME above the name
+//!             meta_query  a class other than IN, or a meta-type; transfer: AXFR, IXFR
+//!             why_txt     `_why` below a service
+//!   rrl     applies the rate limit of the client's network
+//!   dnssec  adds signatures and proofs, if the zone is signed
+//!   finish  writes the OPT record and the header
+//! tsig      for a query with TSIG: verifies it first, and signs the response
 //! ```
 
 use std::net::IpAddr;
 
-use super::asking::{Asking, Beside, Room};
 use super::auth_failures::AuthFailure;
-use super::body::{Body, Head};
-use super::dnssec::Dnssec;
-use super::ending::{self, finish};
-use super::explained::explained;
-use super::limit::{Kind, Verdict};
-use super::odd::{is_odd, odd};
-use super::renamed::renamed;
-use super::steered::steer;
-use super::worker::{Ask, Now, Question, Reply, Transport, Updated, Worker};
-use super::{bound, dynamic, trouble, tsig};
+use super::body::{AnswerCursor, ResponseBody};
+use super::context::{QueryContext, QueryOptions, SizeLimit};
+use super::dname::substitute_dname;
+use super::dnssec::SigningParams;
+use super::finish::{self, finish_response};
+use super::meta_query::{answer_meta, is_meta_query};
+use super::rrl::{RrlAction, RrlCategory};
+use super::steered::answer_steered;
+use super::why_txt::answer_why;
+use super::worker::{DeferredQuery, ParsedQuery, QueryTime, ReplyAction, Transport, UpdateResponse, Worker};
+use super::{dynamic, ede, svcb_srv, tsig};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::{Query, QueryRejection, UNSUPPORTED_OPCODE_ERROR, rcode};
@@ -41,312 +41,343 @@ use crate::dns::zone::tree::{RouteId, SteeredKind};
 use crate::serving::plan::Plan;
 use crate::serving::snapshot::Snapshot;
 
-/// Answers the query in the first `len` octets of `buf`, in place: the question stays, and the answer's
+/// Answers the query in the first `len` bytes of `buf`, in place: the question stays, and the response
 /// records follow it.
 ///
-/// `buf` holds at least [`BUFFER_LEN_MIN`](crate::dns::wire::query::BUFFER_LEN_MIN) octets, and as many as
-/// the longest answer of the transport.
+/// `buf` must hold at least [`BUFFER_LEN_MIN`](crate::dns::wire::query::BUFFER_LEN_MIN) bytes, and the
+/// longest response that the transport allows.
 #[inline(always)]
 pub fn respond(
     snapshot: &Snapshot,
     worker: &mut Worker,
-    now: Now,
+    now: QueryTime,
     buf: &mut [u8],
     len: usize,
     peer: IpAddr,
     transport: Transport,
-) -> Reply {
+) -> ReplyAction {
     match snapshot.signing.is_enabled() {
-        true => respond_signed(snapshot, worker, now, buf, len, peer, transport),
-        false => respond_as::<false>(snapshot, worker, now, buf, len, peer, transport),
+        true => respond_with_dnssec(snapshot, worker, now, buf, len, peer, transport),
+        false => parse_and_respond::<false>(snapshot, worker, now, buf, len, peer, transport),
     }
 }
 
-/// [`respond`] where zones are signed.
+/// Implements [`respond`] for a server with signed zones.
 #[inline(never)]
-fn respond_signed(
+fn respond_with_dnssec(
     snapshot: &Snapshot,
     worker: &mut Worker,
-    now: Now,
+    now: QueryTime,
     buf: &mut [u8],
     len: usize,
     peer: IpAddr,
     transport: Transport,
-) -> Reply {
-    // The answer overwrites the query, which the cold lane needs if a signature is missing.
-    worker.question.asked.clear();
-    worker.question.asked.extend_from_slice(buf.get(..len).unwrap_or_default());
-    let mut reply = respond_as::<true>(snapshot, worker, now, buf, len, peer, transport);
-    if let Reply::Later(ask) = &mut reply
-        && ask.query.is_empty()
+) -> ReplyAction {
+    // The response overwrites the query, which the slow path needs if a signature is missing.
+    worker.current.raw_query.clear();
+    worker.current.raw_query.extend_from_slice(buf.get(..len).unwrap_or_default());
+    let mut reply = parse_and_respond::<true>(snapshot, worker, now, buf, len, peer, transport);
+    if let ReplyAction::Defer(deferred) = &mut reply
+        && deferred.query.is_empty()
     {
-        ask.query = worker.question.asked.as_slice().into();
+        deferred.query = worker.current.raw_query.as_slice().into();
     }
     reply
 }
 
-/// `DNSSEC`: whether any zone is signed. Without one, answers must not pay for it.
+/// Parses and answers a query. `DNSSEC` says whether any zone is signed, so that servers without signed zones
+/// pay nothing for it.
 #[inline(always)]
-fn respond_as<const DNSSEC: bool>(
+fn parse_and_respond<const DNSSEC: bool>(
     snapshot: &Snapshot,
     worker: &mut Worker,
-    now: Now,
+    now: QueryTime,
     buf: &mut [u8],
     len: usize,
     peer: IpAddr,
     transport: Transport,
-) -> Reply {
-    let read = worker.question.read(buf, len);
-    let query = &worker.question.query;
-    // Fast path for plain queries; the rest take `unusual`.
-    if read.is_ok() && query.is_plain() && !is_odd(query) {
+) -> ReplyAction {
+    let parse_result = worker.current.parse(buf, len);
+    let query = &worker.current.query;
+    // Fast path for plain queries; the rest go to `respond_uncommon`.
+    if parse_result.is_ok() && query.is_plain() && !is_meta_query(query) {
         if DNSSEC {
-            let dnssec = Dnssec::of(query, now, worker.may_sign);
-            let beside = Beside { dnssec, ..Beside::default() };
-            return answer::<DNSSEC>(snapshot, worker, now, buf, len, peer, transport, &beside);
+            let dnssec = SigningParams::for_query(query, now, worker.may_sign);
+            let options = QueryOptions { dnssec, ..QueryOptions::default() };
+            return answer_data_query::<DNSSEC>(snapshot, worker, now, buf, len, peer, transport, &options);
         }
-        return answer::<DNSSEC>(snapshot, worker, now, buf, len, peer, transport, &Beside::default());
+        return answer_data_query::<DNSSEC>(
+            snapshot,
+            worker,
+            now,
+            buf,
+            len,
+            peer,
+            transport,
+            &QueryOptions::default(),
+        );
     }
     if query.tsig_offset != 0 {
-        return tsig::respond(snapshot, worker, now, buf, len, peer, transport, read);
+        return tsig::respond_with_tsig(snapshot, worker, now, buf, len, peer, transport, parse_result);
     }
-    unusual(snapshot, worker, now, buf, len, peer, transport, read, None)
+    respond_uncommon(snapshot, worker, now, buf, len, peer, transport, parse_result, None)
 }
 
-/// Slow path of `respond`: unusual queries, and packets that are not queries. `signer` is set if the query's TSIG was
+/// Answers uncommon queries, and packets that are not valid queries. `signer` is set if the query's TSIG was
 /// verified.
 #[cold]
 #[inline(never)]
 #[expect(clippy::too_many_arguments, reason = "one query's whole world, taken apart once")]
-pub(super) fn unusual(
+pub(super) fn respond_uncommon(
     snapshot: &Snapshot,
     worker: &mut Worker,
-    now: Now,
+    now: QueryTime,
     buf: &mut [u8],
     len: usize,
     peer: IpAddr,
     transport: Transport,
-    read: Result<(), QueryRejection>,
+    parse_result: Result<(), QueryRejection>,
     signer: Option<&TsigSigner>,
-) -> Reply {
+) -> ReplyAction {
     let plan = &*snapshot.plan;
-    let read = match read {
-        Err(QueryRejection::Update { question_end, is_well_formed: is_whole }) => {
-            match updated(plan, worker, peer, signer, is_whole) {
-                Ok(Updated { rcode, error }) => Err(QueryRejection::Respond { rcode, question_end, error }),
-                Err(key) => return Reply::Later(Ask { query: buf[..len].into(), key: Some(key) }),
+    let parse_result = match parse_result {
+        Err(QueryRejection::Update { question_end, is_well_formed }) => {
+            match triage_update(plan, worker, peer, signer, is_well_formed) {
+                Ok(UpdateResponse { rcode, error }) => {
+                    Err(QueryRejection::Respond { rcode, question_end, error })
+                }
+                Err(key) => {
+                    return ReplyAction::Defer(DeferredQuery { query: buf[..len].into(), key: Some(key) });
+                }
             }
         }
-        read => read,
+        parse_result => parse_result,
     };
-    let dnssec = Dnssec::of(&worker.question.query, now, worker.may_sign);
+    let dnssec = SigningParams::for_query(&worker.current.query, now, worker.may_sign);
     // Transfers are not signed here: their records include the RRSIGs.
-    let dnssec = dnssec.filter(|_| snapshot.signing.is_enabled() && !is_odd(&worker.question.query));
-    // Nor are a writer's own records: a signature would let anybody pass them off as the zone's.
+    let dnssec = dnssec.filter(|_| snapshot.signing.is_enabled() && !is_meta_query(&worker.current.query));
+    // Neither are a writer's own records: a signature would let anyone pass them off as the zone's.
     let is_writer = || {
-        plan.zone_of(&worker.question.name, 0)
-            .is_some_and(|zone| dynamic::writer(plan, zone, signer).is_some())
+        plan.find_enclosing_zone(&worker.current.name, 0)
+            .is_some_and(|zone| dynamic::writer_for_key(plan, zone, signer).is_some())
     };
-    let dnssec = dnssec.filter(|_| signer.is_none() || read.is_err() || !is_writer());
-    let beside = Beside::of(plan, &worker.question.query, now, peer, signer, dnssec);
-    let rejected = read.err().map(|reject| rejected(&mut worker.question.query, reject));
-    if rejected.is_none() && !is_odd(&worker.question.query) {
-        return answer::<true>(snapshot, worker, now, buf, len, peer, transport, &beside);
+    let dnssec = dnssec.filter(|_| signer.is_none() || parse_result.is_err() || !is_writer());
+    let options = QueryOptions::from_query(plan, &worker.current.query, now, peer, signer, dnssec);
+    let rejection = parse_result.err().map(|reject| rejection_response(&mut worker.current.query, reject));
+    if rejection.is_none() && !is_meta_query(&worker.current.query) {
+        return answer_data_query::<true>(snapshot, worker, now, buf, len, peer, transport, &options);
     }
-    let Worker { question, limiter, .. } = worker;
-    let Question { query, name, .. } = &**question;
-    let room = Room::of(plan, query, buf.len(), transport, &beside);
-    let asking = Asking { snapshot, query, name, now, peer, transport, room, beside };
-    let body = match rejected {
+    let Worker { current, limiter, .. } = worker;
+    let ParsedQuery { query, name, .. } = &**current;
+    let size_limit = SizeLimit::for_query(plan, query, buf.len(), transport, &options);
+    let ctx = QueryContext { snapshot, query, name, now, peer, transport, size_limit, options };
+    let body = match rejection {
         Some(Some(body)) => Ok(body),
-        Some(None) => Err(Reply::Drop),
-        None => odd(&asking, buf, len),
+        Some(None) => Err(ReplyAction::Drop),
+        None => answer_meta(&ctx, buf, len),
     };
-    body.map_or_else(|reply| reply, |body| ending::end(&asking, limiter, buf, body))
+    body.map_or_else(|reply| reply, |body| finish::rate_limit_and_finish(&ctx, limiter, buf, body))
 }
 
-/// Answers a query of class IN for a data type, whatever options it has.
+/// Answers a class IN query for a data type, with any options.
 #[inline(always)]
 #[expect(clippy::too_many_arguments, reason = "one query's whole world, taken apart once")]
-fn answer<const DNSSEC: bool>(
+fn answer_data_query<const DNSSEC: bool>(
     snapshot: &Snapshot,
     worker: &mut Worker,
-    now: Now,
+    now: QueryTime,
     buf: &mut [u8],
     len: usize,
     peer: IpAddr,
     transport: Transport,
-    beside: &Beside<'_>,
-) -> Reply {
+    options: &QueryOptions<'_>,
+) -> ReplyAction {
     let plan = &*snapshot.plan;
-    let Worker { question, scratch, turns, limiter, why, .. } = worker;
-    let Question { query, name, .. } = &**question;
-    let room = Room::of(plan, query, buf.len(), transport, beside);
-    macro_rules! asking {
+    let Worker { current, scratch, rotations, limiter, explanation, .. } = worker;
+    let ParsedQuery { query, name, .. } = &**current;
+    let size_limit = SizeLimit::for_query(plan, query, buf.len(), transport, options);
+    macro_rules! context {
         () => {
-            &Asking { snapshot, query, name, now, peer, transport, room, beside: *beside }
+            &QueryContext { snapshot, query, name, now, peer, transport, size_limit, options: *options }
         };
     }
     let found = plan.zones.lookup(name, scratch, query.qtype);
-    if query.qtype == rtype::TXT && name.has_why_label() && asks_why(snapshot, name, found, peer) {
-        let Some(why) = why.take() else { return later(buf, len) };
-        let zone = why_route(snapshot, name).map_or(NO_ZONE, |route| plan.route(route).zone);
-        let body = Body { zone, ..explained(asking!(), buf, &why) };
-        // Each explanation is another text: signing it would serve nobody.
-        let beside = Beside { dnssec: None, ..*beside };
-        return ending::end(&Asking { beside, ..*asking!() }, limiter, buf, body);
+    if query.qtype == rtype::TXT && name.has_why_label() && is_allowed_why_query(snapshot, name, found, peer)
+    {
+        let Some(explanation) = explanation.take() else { return defer_query(buf, len) };
+        let zone = find_why_route(snapshot, name).map_or(NO_ZONE, |route| plan.route(route).zone);
+        let body = ResponseBody { zone, ..answer_why(context!(), buf, &explanation) };
+        // Every explanation is different, so signing it would serve no purpose.
+        let options = QueryOptions { dnssec: None, ..*options };
+        return finish::rate_limit_and_finish(&QueryContext { options, ..*context!() }, limiter, buf, body);
     }
-    let limit = room.records;
-    let steered = match found {
+    let limit = size_limit.records_end;
+    let route_or_template = match found {
         LookupResult::Template(template) => Err(template),
-        // RFC 7871 §7.2.1: the records behind the first CNAME have a scope of their own.
-        LookupResult::Alias(alias) if ends_steered(plan, alias) && has_subnet(plan, query, peer) => {
+        // RFC 7871 §7.2.1: the records after the first CNAME have their own scope.
+        LookupResult::Alias(alias)
+            if is_alias_steered(plan, alias) && has_trusted_subnet(plan, query, peer) =>
+        {
             Err(plan.zones.alias(alias).first)
         }
         LookupResult::Steered(_)
         | LookupResult::Binding(_)
         | LookupResult::Alias(_)
         | LookupResult::Dname(_)
-            if snapshot.warming =>
+            if snapshot.is_warming_up =>
         {
-            return later(buf, len);
+            return defer_query(buf, len);
         }
-        LookupResult::Steered(route) => {
-            Ok((route, Head { at: query.question_end, answers: 0, owner: OwnerPointer::QUESTION.bytes }))
-        }
-        LookupResult::Alias(alias) => match before_addresses(plan, name, query, buf, limit, alias) {
-            Ok((AliasEnd::Steered(SteeredKind::Addresses(route)), head)) => Ok((route, head)),
-            Ok((end, head)) => {
-                let body = behind(asking!(), scratch, turns, buf, head, end);
-                return ending::end(asking!(), limiter, buf, body);
+        LookupResult::Steered(route) => Ok((
+            route,
+            AnswerCursor { offset: query.question_end, answer_count: 0, owner: OwnerPointer::QUESTION.bytes },
+        )),
+        LookupResult::Alias(alias) => match write_cname_chain(plan, name, query, buf, limit, alias) {
+            Ok((AliasEnd::Steered(SteeredKind::Addresses(route)), cursor)) => Ok((route, cursor)),
+            Ok((end, cursor)) => {
+                let body = answer_cname_target(context!(), scratch, rotations, buf, cursor, end);
+                return finish::rate_limit_and_finish(context!(), limiter, buf, body);
             }
             Err(template) => Err(template),
         },
         LookupResult::Binding(_) | LookupResult::Dname(_) | LookupResult::OutOfZone => {
-            let body = elsewhere(asking!(), scratch, turns, buf, found);
-            return ending::end(asking!(), limiter, buf, body);
+            let body = answer_special(context!(), scratch, rotations, buf, found);
+            return finish::rate_limit_and_finish(context!(), limiter, buf, body);
         }
     };
-    let body = match steered {
-        Ok((route, head)) => steer(snapshot, query, buf, limit, plan.route(route), peer, turns, now, head),
-        Err(template) => templated(snapshot, name, query, buf, limit, template),
+    let body = match route_or_template {
+        Ok((route, cursor)) => {
+            answer_steered(snapshot, query, buf, limit, plan.route(route), peer, rotations, now, cursor)
+        }
+        Err(template) => copy_precompiled(snapshot, name, query, buf, limit, template),
     };
-    if beside.is_counted(transport) {
-        match limiter.count(&plan.settings.rates, peer, Kind::of(&body.header), now.unix_s) {
-            Verdict::Send => {}
-            Verdict::Slip => return ending::slip(asking!(), buf, body.zone),
-            Verdict::Drop => return Reply::Limited,
+    if options.is_rate_limited(transport) {
+        match limiter.check_response(
+            &plan.settings.rrl,
+            peer,
+            RrlCategory::from_header(&body.header),
+            now.unix_secs,
+        ) {
+            RrlAction::Send => {}
+            RrlAction::Slip => return finish::slip_response(context!(), buf, body.zone),
+            RrlAction::Drop => return ReplyAction::RateLimited,
         }
     }
-    finish::<DNSSEC>(snapshot, query, name, buf, body, transport, beside)
+    finish_response::<DNSSEC>(snapshot, query, name, buf, body, transport, options)
 }
 
-/// Answers names behind aliases whose end is not a service's addresses.
+/// Answers the end of a CNAME chain that does not lead to a service's plain addresses.
 #[cold]
-fn behind(
-    asking: &Asking<'_>,
+fn answer_cname_target(
+    ctx: &QueryContext<'_>,
     scratch: &mut QueryName,
-    turns: &mut [u32; 3],
+    rotations: &mut [u32; 3],
     buf: &mut [u8],
-    head: Head,
+    cursor: AnswerCursor,
     end: AliasEnd,
-) -> Body {
+) -> ResponseBody {
     match end {
-        AliasEnd::Steered(SteeredKind::Binding(binding)) => bound::answer(asking, buf, binding, head, turns),
-        AliasEnd::Steered(SteeredKind::Addresses(route)) => {
-            let Asking { snapshot, query, peer, now, room, .. } = *asking;
-            let route = snapshot.plan.route(route);
-            steer(snapshot, query, buf, room.records, route, peer, turns, now, head)
+        AliasEnd::Steered(SteeredKind::Binding(binding)) => {
+            svcb_srv::answer_computed(ctx, buf, binding, cursor, rotations)
         }
-        AliasEnd::Dname(dname) => below(asking, scratch, turns, buf, head, dname),
+        AliasEnd::Steered(SteeredKind::Addresses(route)) => {
+            let QueryContext { snapshot, query, peer, now, size_limit, .. } = *ctx;
+            let route = snapshot.plan.route(route);
+            answer_steered(snapshot, query, buf, size_limit.records_end, route, peer, rotations, now, cursor)
+        }
+        AliasEnd::Dname(dname) => answer_below_dname(ctx, scratch, rotations, buf, cursor, dname),
     }
 }
 
-/// Answers what is made at query time other than one cluster's addresses ([`Bound`](crate::serving::plan::Bound)),
-/// names below a DNAME, and names outside our zones.
+/// Answers lookups off the fast path: query-time answers other than one cluster's addresses
+/// ([`ComputedAnswer`](crate::serving::plan::ComputedAnswer)), names below a DNAME, and names outside our
+/// zones.
 #[cold]
-fn elsewhere(
-    asking: &Asking<'_>,
+fn answer_special(
+    ctx: &QueryContext<'_>,
     scratch: &mut QueryName,
-    turns: &mut [u32; 3],
+    rotations: &mut [u32; 3],
     buf: &mut [u8],
     found: LookupResult,
-) -> Body {
-    let head = Head { at: asking.query.question_end, answers: 0, owner: OwnerPointer::QUESTION.bytes };
+) -> ResponseBody {
+    let cursor =
+        AnswerCursor { offset: ctx.query.question_end, answer_count: 0, owner: OwnerPointer::QUESTION.bytes };
     match found {
-        LookupResult::Binding(binding) => bound::answer(asking, buf, binding, head, turns),
-        LookupResult::Dname(dname) => below(asking, scratch, turns, buf, head, dname),
-        _ => Body::bare(asking.query, rcode::REFUSED).because(&trouble::NOT_SERVED),
+        LookupResult::Binding(binding) => svcb_srv::answer_computed(ctx, buf, binding, cursor, rotations),
+        LookupResult::Dname(dname) => answer_below_dname(ctx, scratch, rotations, buf, cursor, dname),
+        _ => ResponseBody::from_rcode(ctx.query, rcode::REFUSED).with_error(&ede::NOT_SERVED),
     }
 }
 
-/// Answers names below a DNAME.
-fn below(
-    asking: &Asking<'_>,
+/// Answers a name below a DNAME, and attributes the response to the DNAME's zone.
+fn answer_below_dname(
+    ctx: &QueryContext<'_>,
     scratch: &mut QueryName,
-    turns: &mut [u32; 3],
+    rotations: &mut [u32; 3],
     buf: &mut [u8],
-    head: Head,
+    cursor: AnswerCursor,
     dname: DnameId,
-) -> Body {
-    let zone = asking.snapshot.plan.zones.dname(dname).zone;
-    Body { zone, ..renamed(asking, scratch, turns, buf, head, dname) }
+) -> ResponseBody {
+    let zone = ctx.snapshot.plan.zones.dname(dname).zone;
+    ResponseBody { zone, ..substitute_dname(ctx, scratch, rotations, buf, cursor, dname) }
 }
 
-/// Whether an alias leads to a service.
+/// Returns whether a CNAME chain ends at a service.
 #[inline]
-fn ends_steered(plan: &Plan, alias: AliasId) -> bool {
+fn is_alias_steered(plan: &Plan, alias: AliasId) -> bool {
     matches!(plan.zones.alias(alias).end, AliasEnd::Steered(_))
 }
 
-/// Whether the query has a client subnet, from a resolver whose client subnets count.
+/// Returns whether the query has a client subnet and its resolver is trusted to send one.
 #[inline]
-pub(super) fn has_subnet(plan: &Plan, query: &Query, peer: IpAddr) -> bool {
-    query.edns.as_ref().is_some_and(|edns| edns.subnet.is_some()) && !plan.distrusts_subnets_of(peer)
+pub(super) fn has_trusted_subnet(plan: &Plan, query: &Query, peer: IpAddr) -> bool {
+    query.edns.as_ref().is_some_and(|edns| edns.subnet.is_some()) && !plan.is_ecs_ignored_from(peer)
 }
 
-/// Copies a template behind the question.
+/// Copies a precompiled response after the question, and truncates it if it would end beyond offset `limit`.
 #[inline]
-pub(super) fn templated(
+pub(super) fn copy_precompiled(
     snapshot: &Snapshot,
     name: &QueryName,
     query: &Query,
     buf: &mut [u8],
     limit: usize,
     id: TemplateId,
-) -> Body {
+) -> ResponseBody {
     let plan = &*snapshot.plan;
     let template = plan.zones.template(id);
     let (mut len, mut header) = (usize::from(template.body_len), template.header());
-    let at = query.question_end;
-    if at + len > limit {
-        (len, header) = cut(template, limit.saturating_sub(at));
+    let offset = query.question_end;
+    if offset + len > limit {
+        (len, header) = truncate_template(template, limit.saturating_sub(offset));
     }
     let delta = (name.wire_len() as u16).wrapping_sub(u16::from(template.name_len));
-    let end = copy(plan, buf, at, template, len, delta);
+    let end = copy_template(plan, buf, offset, template, len, delta);
     if template.serial_offset != 0 {
-        put_serial(snapshot, &mut buf[at..end], template);
+        patch_serial(snapshot, &mut buf[offset..end], template);
     }
-    Body { zone: template.zone, ..Body::unsteered(end, header) }
+    ResponseBody { zone: template.zone, ..ResponseBody::new_unsteered(end, header) }
 }
 
-/// Replaces the file's serial with that of the zone's edition.
+/// Overwrites the SOA serial in a copied template with the zone's current serial.
 #[cold]
-pub(super) fn put_serial(snapshot: &Snapshot, body: &mut [u8], template: &ResponseTemplate) {
+pub(super) fn patch_serial(snapshot: &Snapshot, body: &mut [u8], template: &ResponseTemplate) {
     // The SOA may be missing because it did not fit.
-    if let Some(octets) =
+    if let Some(serial_bytes) =
         body.get_mut(usize::from(template.serial_offset)..).and_then(<[u8]>::first_chunk_mut)
     {
-        *octets = snapshot.serial(template.zone).to_be_bytes();
+        *serial_bytes = snapshot.serial(template.zone).to_be_bytes();
     }
 }
 
-/// How many octets of a template fit into `room`, which is too small for all of it, and the header for those.
+/// Truncates a template that exceeds `available` bytes. Returns how many of its bytes to keep, and the
+/// matching header.
 #[cold]
-pub(super) fn cut(template: &ResponseTemplate, room: usize) -> (usize, ResponseHeader) {
+pub(super) fn truncate_template(template: &ResponseTemplate, available: usize) -> (usize, ResponseHeader) {
     let (header, authority_end) = (template.header(), usize::from(template.authority_end));
-    if authority_end <= room {
-        // RFC 9471 §3: only glue that a referral requires must not be missing; other additional records may.
+    if authority_end <= available {
+        // RFC 9471 §3: only missing glue that a referral requires sets TC; other additional records are
+        // optional.
         let header = header.with_counts(header.answer_count(), header.authority_count(), 0);
         (authority_end, if template.has_required_glue { header.with_truncated() } else { header })
     } else {
@@ -354,18 +385,19 @@ pub(super) fn cut(template: &ResponseTemplate, room: usize) -> (usize, ResponseH
     }
 }
 
-/// Copies the first `len` octets of a template to `at`; returns where they end.
+/// Copies the first `len` bytes of a template to `offset`, and shifts its compression pointers by `delta`.
+/// Returns the end offset.
 #[inline(always)]
-fn copy(
+fn copy_template(
     plan: &Plan,
     buf: &mut [u8],
-    at: usize,
+    offset: usize,
     template: &ResponseTemplate,
     len: usize,
     delta: u16,
 ) -> usize {
     let templates = plan.zones.templates();
-    let body = &mut buf[at..at + len];
+    let body = &mut buf[offset..offset + len];
     body.copy_from_slice(&templates.body(template)[..len]);
     if delta != 0 {
         for &fixup in templates.fixups(template) {
@@ -373,92 +405,96 @@ fn copy(
             *pointer = u16::from_be_bytes(*pointer).wrapping_add(delta).to_be_bytes();
         }
     }
-    at + len
+    offset + len
 }
 
-/// Writes the CNAMEs of a chain whose end is resolved at query time; `Err` where they exceed `limit`, with their
-/// template, which [`templated`] truncates.
+/// Writes the CNAMEs of a chain whose end is resolved at query time. Returns that end and where its records
+/// go. If the CNAMEs exceed `limit`, returns their template as `Err`, for [`copy_precompiled`] to truncate.
 #[inline]
-fn before_addresses(
+fn write_cname_chain(
     plan: &Plan,
     name: &QueryName,
     query: &Query,
     buf: &mut [u8],
     limit: usize,
     alias: AliasId,
-) -> Result<(AliasEnd, Head), TemplateId> {
+) -> Result<(AliasEnd, AnswerCursor), TemplateId> {
     let &PartialChain { chain: id, target_pointer: owner, end, .. } = plan.zones.alias(alias);
     let chain = plan.zones.template(id);
     let delta = (name.wire_len() - usize::from(chain.name_len)) as u16;
-    let at = query.question_end;
-    if at + usize::from(chain.body_len) > limit {
+    let offset = query.question_end;
+    if offset + usize::from(chain.body_len) > limit {
         return Err(id);
     }
-    let at = copy(plan, buf, at, chain, usize::from(chain.body_len), delta);
-    Ok((end, Head { at, answers: chain.header().answer_count(), owner: owner.shift_by(delta) }))
+    let offset = copy_template(plan, buf, offset, chain, usize::from(chain.body_len), delta);
+    Ok((
+        end,
+        AnswerCursor { offset, answer_count: chain.header().answer_count(), owner: owner.shift_by(delta) },
+    ))
 }
 
-/// The result of an UPDATE that the cold lane has processed, or that is refused at once; `Err` hands the UPDATE to the
-/// cold lane, with the name of its TSIG key.
+/// Returns the response to an UPDATE that the slow path has processed, or that is rejected immediately. `Err`
+/// holds the TSIG key name of an UPDATE that must go to the slow path.
 #[cold]
-fn updated(
+fn triage_update(
     plan: &Plan,
     worker: &mut Worker,
     peer: IpAddr,
     signer: Option<&TsigSigner>,
-    is_whole: bool,
-) -> Result<Updated, Name> {
-    if let Some(failures) = worker.auth_failures.as_ref().filter(|_| signer.is_none() && plan.takes_updates())
+    is_well_formed: bool,
+) -> Result<UpdateResponse, Name> {
+    if let Some(failures) =
+        worker.auth_failures.as_ref().filter(|_| signer.is_none() && plan.accepts_updates())
     {
-        failures.record(match is_whole {
+        failures.record(match is_well_formed {
             true => AuthFailure::unsigned_update(peer),
             false => AuthFailure::malformed_update(peer),
         });
     }
-    match (worker.updated.take(), signer) {
-        (Some(updated), _) => Ok(updated),
-        _ if !plan.takes_updates() => {
-            Ok(Updated { rcode: rcode::NOTIMP, error: Some(&UNSUPPORTED_OPCODE_ERROR) })
+    match (worker.update_response.take(), signer) {
+        (Some(response), _) => Ok(response),
+        _ if !plan.accepts_updates() => {
+            Ok(UpdateResponse { rcode: rcode::NOTIMP, error: Some(&UNSUPPORTED_OPCODE_ERROR) })
         }
-        _ if !is_whole => Ok(Updated { rcode: rcode::FORMERR, error: None }),
-        (None, None) => Ok(Updated { rcode: rcode::REFUSED, error: Some(&trouble::UNSIGNED) }),
+        _ if !is_well_formed => Ok(UpdateResponse { rcode: rcode::FORMERR, error: None }),
+        (None, None) => Ok(UpdateResponse { rcode: rcode::REFUSED, error: Some(&ede::UNSIGNED_UPDATE) }),
         (None, Some(signer)) => Err(signer.key_name().clone()),
     }
 }
 
-/// Answers a packet that was rejected; `None`: nothing is sent.
+/// Builds the error response for a rejected packet. Returns `None` if the packet is to be dropped.
 #[cold]
-fn rejected(query: &mut Query, reject: QueryRejection) -> Option<Body> {
+fn rejection_response(query: &mut Query, reject: QueryRejection) -> Option<ResponseBody> {
     let QueryRejection::Respond { rcode, question_end, error } = reject else { return None };
     (query.qtype, query.question_end) = (0, question_end);
     if let Some(edns) = &mut query.edns {
         edns.subnet = None; // RFC 7871 §7.2.2: a malformed subnet is not echoed
     }
-    Some(Body { error, ..Body::bare(query, rcode) })
+    Some(ResponseBody { error, ..ResponseBody::from_rcode(query, rcode) })
 }
 
-/// Whether the query is a `_why.<service>` TXT query: no record of the zone has that name, and the client is permitted
-/// to ask.
+/// Returns whether to answer a `_why.<service>` TXT query with an explanation: the service exists, the zone
+/// has no record with that name, and the client is allowed to ask.
 #[cold]
-fn asks_why(snapshot: &Snapshot, name: &QueryName, found: LookupResult, peer: IpAddr) -> bool {
+fn is_allowed_why_query(snapshot: &Snapshot, name: &QueryName, found: LookupResult, peer: IpAddr) -> bool {
     let plan = &*snapshot.plan;
-    let free =
+    let is_unused_name =
         matches!(found, LookupResult::Template(_) | LookupResult::Steered(_) | LookupResult::Binding(_))
             && !plan.zones.has_exact_name(name);
-    let allowed = plan.settings.why.iter().any(|network| network.contains(peer.to_canonical()));
-    free && allowed && why_route(snapshot, name).is_some()
+    let is_allowed = plan.settings.why_networks.iter().any(|network| network.contains(peer.to_canonical()));
+    is_unused_name && is_allowed && find_why_route(snapshot, name).is_some()
 }
 
-/// The route that a `_why` query is about: the service's A, or AAAA where it has no A; that of its CNAME where it may
-/// lead outside.
-pub fn why_route(snapshot: &Snapshot, name: &QueryName) -> Option<RouteId> {
+/// Returns the route that a `_why` query refers to: the service's A route, or AAAA if it has no A. For a
+/// service with external targets, this is the route of its CNAME.
+pub fn find_why_route(snapshot: &Snapshot, name: &QueryName) -> Option<RouteId> {
     let plan = &*snapshot.plan;
-    let of = |qtype| plan.route_of(plan.zones.lookup_without_first_label(name, qtype));
-    of(rtype::A).or_else(|| of(rtype::AAAA)).or_else(|| dynamic::why_route(snapshot, name))
+    let route_for = |qtype| plan.route_for_lookup(plan.zones.lookup_without_first_label(name, qtype));
+    route_for(rtype::A).or_else(|| route_for(rtype::AAAA)).or_else(|| dynamic::find_why_route(snapshot, name))
 }
 
-/// Hands a query to the cold lane.
+/// Defers the query in the first `len` bytes of `buf` to the slow path.
 #[cold]
-pub(super) fn later(buf: &[u8], len: usize) -> Reply {
-    Reply::Later(Ask { query: buf[..len].into(), key: None })
+pub(super) fn defer_query(buf: &[u8], len: usize) -> ReplyAction {
+    ReplyAction::Defer(DeferredQuery { query: buf[..len].into(), key: None })
 }

@@ -2,96 +2,129 @@
 
 use std::net::IpAddr;
 
-use super::body::{Body, FIXED, Fixed, Head, Page};
-use super::outage::without_addresses;
-use super::trouble;
-use super::worker::{Now, Steered};
+use super::body::{AnswerCursor, RECORD_HEADER_LEN, RecordHeader, RecordWriter, ResponseBody};
+use super::ede;
+use super::outage::answer_outage;
+use super::worker::{QueryTime, SteeringDecision};
 use crate::dns::wire::edns::ExtendedError;
 use crate::dns::wire::query::{Query, rcode};
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
 use crate::places::cluster::IpFamily;
-use crate::serving::plan::Route;
+use crate::serving::plan::ServiceRoute;
 use crate::serving::snapshot::Snapshot;
 use crate::serving::snapshot::view::ServiceView;
 use crate::steering::choose::ChoiceReason;
 use crate::steering::slots::SLOTS;
 
-/// Answers with a service's addresses for this client.
+/// Writes the addresses of a configured service for this client at `cursor`. The records must end by offset
+/// `limit`.
 #[inline(always)]
 #[expect(clippy::too_many_arguments, reason = "one query's whole world, taken apart once")]
-pub(super) fn steer(
+pub(super) fn answer_steered(
     snapshot: &Snapshot,
     query: &Query,
     buf: &mut [u8],
     limit: usize,
-    route: &Route,
+    route: &ServiceRoute,
     peer: IpAddr,
-    turns: &mut [u32; 3],
-    now: Now,
-    head: Head,
-) -> Body {
-    steer_service(snapshot.service(route), query, Page { buf, at: head.at, limit }, peer, turns, now, head)
+    rotations: &mut [u32; 3],
+    now: QueryTime,
+    cursor: AnswerCursor,
+) -> ResponseBody {
+    answer_service_addresses(
+        snapshot.service_view(route),
+        query,
+        RecordWriter { buf, offset: cursor.offset, limit },
+        peer,
+        rotations,
+        now,
+        cursor,
+    )
 }
 
-/// [`steer`] for any service. It is inlined, so that services from the files pay nothing for dynamic names.
+/// Like [`answer_steered`], but for any service. It is inlined so that configured services pay nothing for
+/// the support of dynamic names.
 #[inline(always)]
-pub(super) fn steer_service(
+pub(super) fn answer_service_addresses(
     service: ServiceView<'_>,
     query: &Query,
-    Page { buf, limit, .. }: Page<'_>,
+    RecordWriter { buf, limit, .. }: RecordWriter<'_>,
     peer: IpAddr,
-    turns: &mut [u32; 3],
-    now: Now,
-    head: Head,
-) -> Body {
+    rotations: &mut [u32; 3],
+    now: QueryTime,
+    cursor: AnswerCursor,
+) -> ResponseBody {
     let ServiceView { snapshot, route, .. } = service;
     let plan = &*snapshot.plan;
     let subnet = query.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
-    let client = plan.client(route, subnet, peer);
-    let placed = plan.place_with_peer(route, &client, &peer);
-    let next = &mut turns[route.family as usize];
-    let turn = *next;
-    *next = turn.wrapping_add(1);
-    let pools = snapshot.pools_for(route, &placed);
-    let choice = match service.choose_among(pools, &placed) {
+    let client = plan.identify_client(route, subnet, peer);
+    let mapping = plan.map_client_with_peer(route, &client, &peer);
+    let counter = &mut rotations[route.family as usize];
+    let rotation = *counter;
+    *counter = rotation.wrapping_add(1);
+    let pools = snapshot.pools_for_client(route, &mapping);
+    let choice = match service.choose_cluster_in_pools(pools, &mapping) {
         Ok(choice) => choice,
         Err(cause) => {
-            let page = Page { buf, at: head.at, limit };
-            return Body {
-                scope: placed.scope,
-                ..without_addresses(snapshot, query, page, head, route, cause)
+            let out = RecordWriter { buf, offset: cursor.offset, limit };
+            return ResponseBody {
+                scope_len: mapping.scope_len,
+                ..answer_outage(snapshot, query, out, cursor, route, cause)
             };
         }
     };
     let mut buffer = None;
-    let set = service.addresses(pools, &choice, (placed.slot, client.source, turn), &mut buffer);
+    let address_set =
+        service.select_addresses(pools, &choice, (mapping.slot, client.source, rotation), &mut buffer);
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
-    let mut fixed = Fixed {
-        owner: head.owner,
+    let mut rr_header = RecordHeader {
+        owner: cursor.owner,
         rtype: rtype::A,
-        ttl_s: set.effective_ttl_secs(route.ttl_s, now.instant),
+        ttl_secs: address_set.effective_ttl_secs(route.ttl_secs, now.instant),
         rdata_len: 4,
     };
-    let laid = match route.family {
-        IpFamily::V4 => put_addresses::<4>(buf, head.at, limit, fixed.octets(), set.as_bytes(), turn),
+    let result = match route.family {
+        IpFamily::V4 => write_address_records::<4>(
+            buf,
+            cursor.offset,
+            limit,
+            rr_header.to_bytes(),
+            address_set.as_bytes(),
+            rotation,
+        ),
         IpFamily::V6 => {
-            (fixed.rtype, fixed.rdata_len) = (rtype::AAAA, 16);
-            put_addresses::<16>(buf, head.at, limit, fixed.octets(), set.as_bytes(), turn)
+            (rr_header.rtype, rr_header.rdata_len) = (rtype::AAAA, 16);
+            write_address_records::<16>(
+                buf,
+                cursor.offset,
+                limit,
+                rr_header.to_bytes(),
+                address_set.as_bytes(),
+                rotation,
+            )
         }
     };
-    let (end, header) = match laid {
-        Some((end, addresses)) => (end, header.with_counts(head.answers + addresses, 0, 0)),
+    let (end, header) = match result {
+        Some((end, address_count)) => (end, header.with_counts(cursor.answer_count + address_count, 0, 0)),
         None => (query.question_end, header.with_truncated()),
     };
-    let steered = Steered::of(plan, route, &placed, choice);
-    let error = trouble_of(choice.reason);
-    Body { end, header, extended: 0, scope: placed.scope, steered: Some(steered), zone: route.zone, error }
+    let decision = SteeringDecision::new(plan, route, &mapping, choice);
+    let error = extended_error_for(choice.reason);
+    ResponseBody {
+        end,
+        header,
+        extended_rcode: 0,
+        scope_len: mapping.scope_len,
+        decision: Some(decision),
+        zone: route.zone,
+        error,
+    }
 }
 
-/// The extended error that belongs to a reason for choosing a cluster.
+/// Returns the extended DNS error that explains why a cluster was chosen, if the reason calls for one.
 #[inline]
-pub(super) fn trouble_of(reason: ChoiceReason) -> Option<&'static ExtendedError> {
+pub(super) fn extended_error_for(reason: ChoiceReason) -> Option<&'static ExtendedError> {
     match reason {
         ChoiceReason::First
         | ChoiceReason::Load
@@ -99,50 +132,57 @@ pub(super) fn trouble_of(reason: ChoiceReason) -> Option<&'static ExtendedError>
         | ChoiceReason::Closed
         | ChoiceReason::Short
         | ChoiceReason::Unknown => None,
-        ChoiceReason::ServeAll => Some(&trouble::SERVED_ALL),
-        ChoiceReason::Fallback => Some(&trouble::FALLBACK),
+        ChoiceReason::ServeAll => Some(&ede::FAILED_OPEN),
+        ChoiceReason::Fallback => Some(&ede::FALLBACK),
     }
 }
 
-/// Writes address records, with addresses of `WIDTH` octets, beginning with another address at each turn. Returns where they
-/// end and how many there are; `None` where they would exceed `limit`.
+/// Writes one record per `WIDTH`-byte address, starting with a different address for each `rotation`. Returns
+/// the end offset and the record count, or `None` if the records would exceed `limit`.
 #[inline]
-pub(super) fn put_addresses<const WIDTH: usize>(
+pub(super) fn write_address_records<const WIDTH: usize>(
     buf: &mut [u8],
-    at: usize,
+    offset: usize,
     limit: usize,
-    fixed: [u8; FIXED],
+    rr_header: [u8; RECORD_HEADER_LEN],
     addresses: &[u8],
-    turn: u32,
+    rotation: u32,
 ) -> Option<(usize, u16)> {
     let (addresses, _) = addresses.as_chunks::<WIDTH>();
-    let end = at + addresses.len() * (FIXED + WIDTH);
+    let end = offset + addresses.len() * (RECORD_HEADER_LEN + WIDTH);
     if end > limit {
         return None;
     }
-    // Shifts by one more after each round over all slots. Otherwise a slot would always begin with the same address.
-    let turn = turn.wrapping_add(turn / u32::from(SLOTS)) as usize;
+    // Shift by one more after each pass over all slots. Otherwise a slot would always start with the same
+    // address.
+    let rotation = rotation.wrapping_add(rotation / u32::from(SLOTS)) as usize;
     // With a constant length, the loop is unrolled and needs no division.
     if let Ok(four) = <&[[u8; WIDTH]; 4]>::try_from(addresses) {
-        put_rotated(&mut buf[at..][..4 * (FIXED + WIDTH)], fixed, four, turn);
+        write_rotated_records(
+            &mut buf[offset..][..4 * (RECORD_HEADER_LEN + WIDTH)],
+            rr_header,
+            four,
+            rotation,
+        );
     } else {
-        put_rotated(&mut buf[at..end], fixed, addresses, turn);
+        write_rotated_records(&mut buf[offset..end], rr_header, addresses, rotation);
     }
     Some((end, addresses.len() as u16))
 }
 
-/// Fills `records` with one record for each address, beginning with the address at `turn`.
+/// Fills `records` with one record per address, starting with the address at index `rotation` and wrapping
+/// around.
 #[inline(always)]
-fn put_rotated<const WIDTH: usize>(
+fn write_rotated_records<const WIDTH: usize>(
     records: &mut [u8],
-    fixed: [u8; FIXED],
+    rr_header: [u8; RECORD_HEADER_LEN],
     addresses: &[[u8; WIDTH]],
-    turn: usize,
+    rotation: usize,
 ) {
-    let mut next = turn.checked_rem(addresses.len()).unwrap_or(0);
-    for record in records.chunks_exact_mut(FIXED + WIDTH) {
-        let (front, rdata) = record.split_at_mut(FIXED);
-        front.copy_from_slice(&fixed);
+    let mut next = rotation.checked_rem(addresses.len()).unwrap_or(0);
+    for record in records.chunks_exact_mut(RECORD_HEADER_LEN + WIDTH) {
+        let (header_buf, rdata) = record.split_at_mut(RECORD_HEADER_LEN);
+        header_buf.copy_from_slice(&rr_header);
         rdata.copy_from_slice(&addresses[next]);
         next = if next + 1 == addresses.len() { 0 } else { next + 1 };
     }

@@ -1,14 +1,14 @@
-//! Zone transfers: the whole zone (AXFR, RFC 5936), or its changes (IXFR, RFC 1995).
+//! Serves zone transfers: the whole zone (AXFR, RFC 5936) or its changes (IXFR, RFC 1995).
 //!
-//! The transport pulls a [`Transfer`] message by message, as fast as the client reads. It holds the edition that was in force
-//! when it began, so that a reload does not affect it.
+//! The transport pulls a [`ZoneTransfer`] message by message, as fast as the client reads. A transfer holds
+//! the zone version that was current when it started, so a reload does not affect it.
 
 use std::sync::Arc;
 
-use super::asking::{Asking, Beside};
-use super::body::Body;
-use super::worker::{Reply, Transport};
-use super::{dynamic, trouble};
+use super::body::ResponseBody;
+use super::context::{QueryContext, QueryOptions};
+use super::worker::{ReplyAction, Transport};
+use super::{dynamic, ede};
 use crate::dns::dynamic::rrset_write::RrsetWrite;
 use crate::dns::wire::compression::{NameCompressor, POINTER_OFFSET_MAX, compressible_name_layout};
 use crate::dns::wire::edns;
@@ -20,310 +20,362 @@ use crate::dns::zone::record::rtype;
 use crate::dns::zone::transfer_data::{self, WireRecord, WireRecordList};
 use crate::dns::zone::version::{ZoneDiff, ZoneVersion, is_newer_serial, read_soa_serial};
 
-/// A message is sent once its records have this many octets. Pointers reach no farther (RFC 5936 §3.4), and other connections
-/// of the thread wait no longer than for one message.
-const ENOUGH: usize = POINTER_OFFSET_MAX;
-/// The longest message.
+/// A message is sent once its records reach this many bytes. Compression pointers reach no farther
+/// (RFC 5936 §3.4), and the thread's other connections wait for at most one message.
+const TARGET_MESSAGE_LEN: usize = POINTER_OFFSET_MAX;
+/// Maximum message size in bytes.
 const MESSAGE_MAX: usize = 65_535;
 
-/// Answers AXFR and IXFR; `Err` is the transfer.
-pub(super) fn answer(asking: &Asking<'_>, buf: &mut [u8], len: usize) -> Result<Body, Reply> {
-    let Asking { snapshot, query, name, peer, transport, room, beside: Beside { tsig, .. }, .. } = *asking;
+/// Answers an AXFR or IXFR query of `len` bytes. `Ok` is a single response; `Err` holds the reply that
+/// streams the transfer.
+pub(super) fn answer_transfer(
+    ctx: &QueryContext<'_>,
+    buf: &mut [u8],
+    len: usize,
+) -> Result<ResponseBody, ReplyAction> {
+    let QueryContext {
+        snapshot,
+        query,
+        name,
+        peer,
+        transport,
+        size_limit,
+        options: QueryOptions { tsig, .. },
+        ..
+    } = *ctx;
     let plan = &*snapshot.plan;
-    let Some(zone) = plan.apex(name) else {
-        return Ok(Body::bare(query, rcode::NOTAUTH).because(&trouble::NOT_A_ZONE));
+    let Some(zone) = plan.find_zone_by_apex(name) else {
+        return Ok(ResponseBody::from_rcode(query, rcode::NOTAUTH).with_error(&ede::NOT_A_ZONE));
     };
-    let writer = dynamic::writer(plan, zone, tsig);
-    let granted = writer.is_some()
-        || plan.served[zone as usize].secondaries.grants.iter().any(|grant| grant.fits(peer, tsig));
-    if !granted {
-        return Ok(Body::bare(query, rcode::REFUSED).because(&trouble::TRANSFER_DENIED));
+    let writer = dynamic::writer_for_key(plan, zone, tsig);
+    let is_allowed = writer.is_some()
+        || plan.served_zones[zone as usize]
+            .secondaries
+            .grants
+            .iter()
+            .any(|grant| grant.allows_client(peer, tsig));
+    if !is_allowed {
+        return Ok(ResponseBody::from_rcode(query, rcode::REFUSED).with_error(&ede::TRANSFER_DENIED));
     }
-    if transport == Transport::OldTls && plan.served[zone as usize].secondaries.strict_tls {
-        return Ok(Body::bare(query, rcode::REFUSED).because(&trouble::OLD_TLS));
+    if transport == Transport::LegacyTls && plan.served_zones[zone as usize].secondaries.strict_tls {
+        return Ok(ResponseBody::from_rcode(query, rcode::REFUSED).with_error(&ede::STRICT_TLS_REQUIRED));
     }
-    if snapshot.dynamic.is_catching_up && plan.dynamic(zone).is_some() {
-        return Ok(Body::bare(query, rcode::SERVFAIL).because(&trouble::CATCHING_UP));
+    if snapshot.dynamic.is_catching_up && plan.dynamic_config(zone).is_some() {
+        return Ok(ResponseBody::from_rcode(query, rcode::SERVFAIL).with_error(&ede::CATCHING_UP));
     }
-    if writer.is_none() && snapshot.edition(zone).is_none() {
-        let is_due = plan.dynamic(zone).is_some() && plan.served[zone as usize].dnssec.is_none();
-        return Ok(Body::bare(query, rcode::SERVFAIL).because(if is_due {
-            &trouble::NO_EDITION
+    if writer.is_none() && snapshot.zone_version(zone).is_none() {
+        let is_pending =
+            plan.dynamic_config(zone).is_some() && plan.served_zones[zone as usize].dnssec.is_none();
+        return Ok(ResponseBody::from_rcode(query, rcode::SERVFAIL).with_error(if is_pending {
+            &ede::ZONE_NOT_READY
         } else {
-            &trouble::NO_KEYS
+            &ede::NO_KEYS
         }));
     }
-    if writer.is_none() && snapshot.warming && plan.served[zone as usize].secondaries.of_health {
-        return Ok(Body::bare(query, rcode::SERVFAIL).because(&trouble::NOT_YET));
+    if writer.is_none()
+        && snapshot.is_warming_up
+        && plan.served_zones[zone as usize].secondaries.follows_health
+    {
+        return Ok(ResponseBody::from_rcode(query, rcode::SERVFAIL).with_error(&ede::HEALTH_UNKNOWN));
     }
-    // Of all transports without transfers, UDP alone has a form of IXFR (RFC 1995 §2).
-    let has_form = transport.carries_transfers() || query.qtype == rtype::IXFR && transport == Transport::Udp;
-    if !has_form {
-        return Ok(Body::bare(query, rcode::REFUSED).because(&trouble::NEEDS_STREAM));
+    // UDP is the only transport without transfers that has a form of IXFR (RFC 1995 §2).
+    let is_transport_supported =
+        transport.supports_transfers() || query.qtype == rtype::IXFR && transport == Transport::Udp;
+    if !is_transport_supported {
+        return Ok(ResponseBody::from_rcode(query, rcode::REFUSED).with_error(&ede::NEEDS_STREAM));
     }
-    let own = writer.as_ref().and_then(|_| dynamic::apex_edition(snapshot, zone)).map(Arc::new);
-    let Some(edition) = own.as_ref().or(snapshot.edition(zone)) else {
-        return Ok(Body::bare(query, rcode::SERVFAIL));
+    let apex_version = writer.as_ref().and_then(|_| dynamic::apex_only_version(snapshot, zone)).map(Arc::new);
+    let Some(version) = apex_version.as_ref().or(snapshot.zone_version(zone)) else {
+        return Ok(ResponseBody::from_rcode(query, rcode::SERVFAIL));
     };
-    let parts = if writer.is_some() && !transport.carries_transfers() {
-        vec![soa_of(edition)]
+    let parts = if writer.is_some() && !transport.supports_transfers() {
+        vec![soa_part(version)]
     } else if let Some(writer) = &writer {
-        // A writer gets all of its records for IXFR, too: no steps are kept of them.
-        let (mut parts, writes) = (whole(edition), dynamic::own_writes(snapshot, zone, writer));
-        parts.splice(2..2, writes.chunks(WRITES_A_PART).map(|writes| Part::Written(writes.to_vec())));
+        // A writer gets all its records for IXFR too, because no diffs are stored for them.
+        let (mut parts, writes) =
+            (axfr_parts(version), dynamic::collect_writer_rrsets(snapshot, zone, writer));
+        parts.splice(
+            2..2,
+            writes.chunks(RRSETS_PER_PART).map(|writes| TransferPart::Dynamic(writes.to_vec())),
+        );
         parts
     } else if query.qtype == rtype::AXFR {
-        whole(edition)
+        axfr_parts(version)
     } else {
-        let Some(theirs) = their_serial(&buf[..len], query) else {
-            return Ok(Body::bare(query, rcode::FORMERR));
+        let Some(client_serial) = parse_client_serial(&buf[..len], query) else {
+            return Ok(ResponseBody::from_rcode(query, rcode::FORMERR));
         };
-        since(edition, theirs)
+        ixfr_parts(version, client_serial)
     };
-    let mut rows = Rows::new(parts);
-    // RFC 1995 §2, §4: over UDP, the whole transfer if it fits into one message, else only the SOA, which tells the client to
-    // use TCP. A client with the newest serial gets only the SOA over either transport.
-    if !transport.carries_transfers() || rows.parts.len() == 1 {
-        let whole = query.question_end..room.records;
-        let count = rows.put_all(buf, whole.clone());
-        let alone = || Rows::new(vec![soa_of(edition)]).put_all(buf, whole);
-        let Some((end, count)) = count.or_else(alone) else {
+    let mut records = TransferCursor::new(parts);
+    // RFC 1995 §2, §4: over UDP, send the whole transfer if it fits in one message; otherwise send only the
+    // SOA, which makes the client use TCP. A client with the latest serial gets only the SOA over either
+    // transport.
+    if !transport.supports_transfers() || records.parts.len() == 1 {
+        let space = query.question_end..size_limit.records_end;
+        let full_result = records.write_single_message(buf, space.clone());
+        let soa_only = || TransferCursor::new(vec![soa_part(version)]).write_single_message(buf, space);
+        let Some((end, record_count)) = full_result.or_else(soa_only) else {
             let header = ResponseHeader::new(rcode::NOERROR).with_authoritative().with_truncated();
-            return Ok(Body::unsteered(query.question_end, header));
+            return Ok(ResponseBody::new_unsteered(query.question_end, header));
         };
-        let header = ResponseHeader::new(rcode::NOERROR).with_authoritative().with_counts(count, 0, 0);
-        return Ok(Body::unsteered(end, header));
+        let header = ResponseHeader::new(rcode::NOERROR).with_authoritative().with_counts(record_count, 0, 0);
+        return Ok(ResponseBody::new_unsteered(end, header));
     }
     let mut header = [0; HEADER_LEN];
     header.copy_from_slice(&buf[..HEADER_LEN]);
-    Err(Reply::Stream(Box::new(Transfer {
-        rows,
+    Err(ReplyAction::Stream(Box::new(ZoneTransfer {
+        records,
         qtype: query.qtype,
-        edition: Arc::clone(edition),
+        version: Arc::clone(version),
         header,
         question: buf[HEADER_LEN..query.question_end].into(),
         opt: query.edns.as_ref().map(|edns| (plan.settings.payload_max, edns.dnssec_ok)),
         signer: None,
-        begun: false,
+        has_started: false,
     })))
 }
 
-/// The serial that the client has: that of the SOA in the authority section (RFC 1995 §3).
-fn their_serial(message: &[u8], query: &Query) -> Option<u32> {
+/// Returns the client's serial from the SOA in the authority section of an IXFR query (RFC 1995 §3).
+fn parse_client_serial(message: &[u8], query: &Query) -> Option<u32> {
     if message[6..8] != [0, 0] || message[8..10] == [0, 0] {
         return None;
     }
-    let mut at = query.question_end;
-    let owner = Name::from_message(message, &mut at)?;
-    let mut of_question = HEADER_LEN;
-    let fixed = message.get(at..at + 10)?;
-    let rdata_len = usize::from(u16::from_be_bytes([fixed[8], fixed[9]]));
-    let is_soa =
-        fixed[..2] == rtype::SOA.to_be_bytes() && Name::from_message(message, &mut of_question)? == owner;
-    read_soa_serial(message.get(at + 10..at + 10 + rdata_len)?).filter(|_| is_soa)
+    let mut offset = query.question_end;
+    let owner = Name::from_message(message, &mut offset)?;
+    let mut qname_offset = HEADER_LEN;
+    let rr_header = message.get(offset..offset + 10)?;
+    let rdata_len = usize::from(u16::from_be_bytes([rr_header[8], rr_header[9]]));
+    let is_soa = rr_header[..2] == rtype::SOA.to_be_bytes()
+        && Name::from_message(message, &mut qname_offset)? == owner;
+    read_soa_serial(message.get(offset + 10..offset + 10 + rdata_len)?).filter(|_| is_soa)
 }
 
-fn soa_of(edition: &ZoneVersion) -> Part {
-    Part::Soa(transfer_data::encode_record(edition.soa()).into())
+fn soa_part(version: &ZoneVersion) -> TransferPart {
+    TransferPart::Soa(transfer_data::encode_record(version.soa()).into())
 }
 
-/// The whole zone, between two copies of its SOA (RFC 5936 §2.2).
-fn whole(edition: &Arc<ZoneVersion>) -> Vec<Part> {
-    vec![soa_of(edition), Part::Content(Arc::clone(edition.records())), soa_of(edition)]
+/// Returns the parts of a full transfer: the whole zone between two copies of its SOA (RFC 5936 §2.2).
+fn axfr_parts(version: &Arc<ZoneVersion>) -> Vec<TransferPart> {
+    vec![soa_part(version), TransferPart::Content(Arc::clone(version.records())), soa_part(version)]
 }
 
-/// The changes since a serial, step by step (RFC 1995 §4); the whole zone where they are not kept; the SOA alone where
-/// the serial is the newest.
-fn since(edition: &Arc<ZoneVersion>, theirs: u32) -> Vec<Part> {
-    if !is_newer_serial(edition.serial(), theirs) {
-        return vec![soa_of(edition)];
+/// Returns the parts of an incremental transfer: the diffs since `client_serial` (RFC 1995 §4). Returns the
+/// whole zone if those are no longer stored, and only the SOA if the client is up to date.
+fn ixfr_parts(version: &Arc<ZoneVersion>, client_serial: u32) -> Vec<TransferPart> {
+    if !is_newer_serial(version.serial(), client_serial) {
+        return vec![soa_part(version)];
     }
-    let Some(steps) = edition.diffs_since(theirs) else { return whole(edition) };
-    let steps = steps.iter().map(|step| Part::Step(Arc::clone(step)));
-    [soa_of(edition)].into_iter().chain(steps).chain([soa_of(edition)]).collect()
+    let Some(diffs) = version.diffs_since(client_serial) else { return axfr_parts(version) };
+    let diffs = diffs.iter().map(|diff| TransferPart::Diff(Arc::clone(diff)));
+    [soa_part(version)].into_iter().chain(diffs).chain([soa_part(version)]).collect()
 }
 
-/// How many written RRsets are made into records at a time.
-const WRITES_A_PART: usize = 256;
+/// Number of dynamic RRsets that are converted to records at a time.
+const RRSETS_PER_PART: usize = 256;
 
-/// Some records of a transfer.
+/// A run of records within a transfer.
 #[derive(Debug)]
-enum Part {
+enum TransferPart {
     Soa(Box<[u8]>),
     Content(Arc<WireRecordList>),
-    Step(Arc<ZoneDiff>),
-    /// Becomes content when the transfer gets there, so that a large zone holds up no other connection of the thread.
-    Written(Vec<Arc<RrsetWrite>>),
+    Diff(Arc<ZoneDiff>),
+    /// Converted to `WireRecordList` only when the transfer reaches it, so that a large zone does not stall
+    /// the thread's other connections.
+    Dynamic(Vec<Arc<RrsetWrite>>),
 }
 
-impl Part {
-    fn row(&self, at: usize) -> Option<WireRecord<'_>> {
+impl TransferPart {
+    /// Returns the record at `index`, or `None` past the end or for a part that is not yet converted.
+    fn record_at(&self, index: usize) -> Option<WireRecord<'_>> {
         match self {
-            Part::Soa(octets) => (at == 0).then(|| WireRecord::from_wire(octets)),
-            Part::Content(content) => (at < content.len()).then(|| content.record_at(at)),
-            Part::Step(step) => step.record_at(at),
-            Part::Written(_) => None,
+            TransferPart::Soa(bytes) => (index == 0).then(|| WireRecord::from_wire(bytes)),
+            TransferPart::Content(content) => (index < content.len()).then(|| content.record_at(index)),
+            TransferPart::Diff(diff) => diff.record_at(index),
+            TransferPart::Dynamic(_) => None,
         }
     }
 }
 
-/// The records of a transfer, and how far it has got.
+/// The records of a transfer, and the position reached so far.
 #[derive(Debug)]
-struct Rows {
-    parts: Vec<Part>,
-    /// The next record: its part, and its row there.
-    next: (usize, usize),
+struct TransferCursor {
+    parts: Vec<TransferPart>,
+    /// The position of the next record: the index of its part, and its index within that part.
+    position: (usize, usize),
     body: Vec<u8>,
     suffixes: NameCompressor,
 }
 
-impl Rows {
-    /// `parts` begins with a SOA.
-    fn new(parts: Vec<Part>) -> Rows {
-        Rows { parts, next: (0, 0), body: Vec::new(), suffixes: NameCompressor::new_case_sensitive() }
+impl TransferCursor {
+    /// Starts at the first record of `parts`, which must be a SOA.
+    fn new(parts: Vec<TransferPart>) -> TransferCursor {
+        TransferCursor {
+            parts,
+            position: (0, 0),
+            body: Vec::new(),
+            suffixes: NameCompressor::new_case_sensitive(),
+        }
     }
 
-    fn row(&self) -> Option<WireRecord<'_>> {
-        self.parts.get(self.next.0)?.row(self.next.1)
+    fn current_record(&self) -> Option<WireRecord<'_>> {
+        self.parts.get(self.position.0)?.record_at(self.position.1)
     }
 
-    fn is_over(&self) -> bool {
-        self.next.0 >= self.parts.len()
+    fn is_finished(&self) -> bool {
+        self.position.0 >= self.parts.len()
     }
 
-    /// Writes the next records to `body`, which begins at offset `before` and may take `room` octets, until it has `enough`.
-    /// Returns how many there are.
-    fn fill(&mut self, before: usize, room: usize, enough: usize) -> u16 {
+    /// Writes the next records to `body` until it reaches `target_len` bytes, without exceeding `capacity`.
+    /// `base_offset` is the offset of `body` in the message. Returns the record count.
+    fn fill_body(&mut self, base_offset: usize, capacity: usize, target_len: usize) -> u16 {
         let mut count = 0;
         self.body.clear();
-        while self.body.len() < enough && count < u16::MAX {
-            let Some(row) = self.parts.get(self.next.0).and_then(|part| part.row(self.next.1)) else { break };
-            // Checks the uncompressed length; the record may get shorter.
-            if self.body.len() + row.bytes.len() > room {
+        while self.body.len() < target_len && count < u16::MAX {
+            let Some(row) = self.parts.get(self.position.0).and_then(|part| part.record_at(self.position.1))
+            else {
+                break;
+            };
+            // Check the uncompressed length; compression can only shorten the record.
+            if self.body.len() + row.bytes.len() > capacity {
                 break;
             }
-            write(row, &mut self.body, &mut self.suffixes, before);
+            write_compressed_record(row, &mut self.body, &mut self.suffixes, base_offset);
             self.advance();
             count += 1;
         }
         count
     }
 
-    /// Moves on to the next record, over empty parts, so that `is_over` holds right after the last one.
+    /// Moves to the next record, skipping empty parts, so that `is_finished` is true right after the last
+    /// record.
     fn advance(&mut self) {
-        self.next.1 += 1;
-        while !self.is_over() && self.row().is_none() {
-            self.next = (self.next.0 + 1, 0);
-            if let Some(Part::Written(writes)) = self.parts.get(self.next.0) {
-                self.parts[self.next.0] = Part::Content(Arc::new(dynamic::content(writes)));
+        self.position.1 += 1;
+        while !self.is_finished() && self.current_record().is_none() {
+            self.position = (self.position.0 + 1, 0);
+            if let Some(TransferPart::Dynamic(writes)) = self.parts.get(self.position.0) {
+                self.parts[self.position.0] =
+                    TransferPart::Content(Arc::new(dynamic::rrsets_to_content(writes)));
             }
         }
     }
 
-    /// Writes all records behind the question in `buf` if they fit; returns where they end and how many there are.
-    fn put_all(&mut self, buf: &mut [u8], room: std::ops::Range<usize>) -> Option<(usize, u16)> {
+    /// Writes all records into the `space` range of `buf`, after the question. Returns the end offset and the
+    /// record count, or `None` if they do not fit.
+    fn write_single_message(
+        &mut self,
+        buf: &mut [u8],
+        space: std::ops::Range<usize>,
+    ) -> Option<(usize, u16)> {
         self.suffixes.clear();
-        let (name, _) = buf.get(HEADER_LEN..room.start)?.split_at_checked(room.start - HEADER_LEN - 4)?;
+        let (name, _) = buf.get(HEADER_LEN..space.start)?.split_at_checked(space.start - HEADER_LEN - 4)?;
         self.suffixes.register_name(name, HEADER_LEN);
-        let count = self.fill(room.start, room.len(), usize::MAX);
-        let end = room.start + self.body.len();
-        if !self.is_over() {
+        let count = self.fill_body(space.start, space.len(), usize::MAX);
+        let end = space.start + self.body.len();
+        if !self.is_finished() {
             return None;
         }
-        buf[room.start..end].copy_from_slice(&self.body);
+        buf[space.start..end].copy_from_slice(&self.body);
         Some((end, count))
     }
 }
 
-/// Writes a record with compressed names.
-pub(super) fn write(row: WireRecord<'_>, body: &mut Vec<u8>, suffixes: &mut NameCompressor, before: usize) {
-    let mut name = |octets: &[u8], body: &mut Vec<u8>| {
-        suffixes.write_name(octets, body, before, POINTER_OFFSET_MAX);
+/// Appends a record to `body` with name compression. `base_offset` is the offset of `body` in the message.
+pub(super) fn write_compressed_record(
+    row: WireRecord<'_>,
+    body: &mut Vec<u8>,
+    suffixes: &mut NameCompressor,
+    base_offset: usize,
+) {
+    let mut write_name = |bytes: &[u8], body: &mut Vec<u8>| {
+        suffixes.write_name(bytes, body, base_offset, POINTER_OFFSET_MAX);
     };
-    name(row.owner(), body);
+    write_name(row.owner(), body);
     body.extend(row.type_class_ttl());
-    let len_at = body.len();
+    let len_offset = body.len();
     body.extend([0, 0]);
-    let (fixed, names) = compressible_name_layout(row.rtype(), row.rdata());
-    let (front, mut rest) = row.rdata().split_at(fixed);
+    let (fixed_len, name_count) = compressible_name_layout(row.rtype(), row.rdata());
+    let (front, mut rest) = row.rdata().split_at(fixed_len);
     body.extend(front);
-    for _ in 0..names {
+    for _ in 0..name_count {
         let Some(len) = crate::dns::wire::name::wire_len(rest) else { break };
-        let (octets, behind) = rest.split_at(len);
-        name(octets, body);
-        rest = behind;
+        let (bytes, tail) = rest.split_at(len);
+        write_name(bytes, body);
+        rest = tail;
     }
     body.extend(rest);
-    let len = (body.len() - len_at - 2) as u16;
-    body[len_at..len_at + 2].copy_from_slice(&len.to_be_bytes());
+    let len = (body.len() - len_offset - 2) as u16;
+    body[len_offset..len_offset + 2].copy_from_slice(&len.to_be_bytes());
 }
 
-/// A transfer under way.
+/// An outgoing zone transfer in progress.
 #[derive(Debug)]
-pub struct Transfer {
-    rows: Rows,
-    edition: Arc<ZoneVersion>,
+pub struct ZoneTransfer {
+    records: TransferCursor,
+    version: Arc<ZoneVersion>,
     qtype: u16,
     /// The header of the query.
     header: [u8; HEADER_LEN],
     question: Box<[u8]>,
-    /// Payload size and DO for the OPT record of the first message.
+    /// The payload size and DO bit for the OPT record of the first message.
     opt: Option<(u16, bool)>,
     signer: Option<TsigSigner>,
-    begun: bool,
+    has_started: bool,
 }
 
-impl Transfer {
-    /// Adds a TSIG to each message.
-    pub(super) fn sign_with(&mut self, signer: TsigSigner) {
+impl ZoneTransfer {
+    /// Signs each message with TSIG.
+    pub(super) fn set_signer(&mut self, signer: TsigSigner) {
         self.signer = Some(signer);
     }
 
-    /// The edition that the client gets.
-    pub fn edition(&self) -> &ZoneVersion {
-        &self.edition
+    /// Returns the zone version that is being transferred.
+    pub fn zone_version(&self) -> &ZoneVersion {
+        &self.version
     }
 
-    /// AXFR or IXFR.
+    /// Returns the query type: AXFR or IXFR.
     pub fn qtype(&self) -> u16 {
         self.qtype
     }
 
-    /// Whether [`Transfer::next`] has written the last message.
-    pub fn is_over(&self) -> bool {
-        self.rows.is_over()
+    /// Returns whether [`ZoneTransfer::write_next_message`] has written the last message.
+    pub fn is_finished(&self) -> bool {
+        self.records.is_finished()
     }
 
-    /// Writes the next message to `buf`, which must have room for the longest one; returns its length. `None` at the end.
-    pub fn next(&mut self, buf: &mut [u8], unix_s: u64) -> Option<usize> {
-        if self.rows.is_over() {
+    /// Writes the next message to `buf`, which must fit a maximum-size message. Returns its length, or `None`
+    /// at the end of the transfer.
+    pub fn write_next_message(&mut self, buf: &mut [u8], unix_secs: u64) -> Option<usize> {
+        if self.records.is_finished() {
             return None;
         }
         buf[..HEADER_LEN].copy_from_slice(&self.header);
-        self.rows.suffixes.clear();
-        let mut at = HEADER_LEN;
+        self.records.suffixes.clear();
+        let mut offset = HEADER_LEN;
         let mut header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
         // RFC 5936 §2.2.1, §2.2.5: only the first message has the question and an OPT.
-        let opt = if self.begun { None } else { self.opt };
-        if self.begun {
+        let opt = if self.has_started { None } else { self.opt };
+        if self.has_started {
             header = header.without_question();
         } else {
-            at += self.question.len();
-            buf[HEADER_LEN..at].copy_from_slice(&self.question);
-            self.rows.suffixes.register_name(&self.question[..self.question.len() - 4], HEADER_LEN);
+            offset += self.question.len();
+            buf[HEADER_LEN..offset].copy_from_slice(&self.question);
+            self.records.suffixes.register_name(&self.question[..self.question.len() - 4], HEADER_LEN);
         }
-        self.begun = true;
-        let kept = opt.map_or(0, |_| edns::EMPTY_OPT_LEN)
+        self.has_started = true;
+        let reserved_len = opt.map_or(0, |_| edns::EMPTY_OPT_LEN)
             + self.signer.as_ref().map_or(0, TsigSigner::max_record_len);
-        let room = buf.len().min(MESSAGE_MAX).saturating_sub(at + kept);
-        let count = self.rows.fill(at, room, ENOUGH);
+        let capacity = buf.len().min(MESSAGE_MAX).saturating_sub(offset + reserved_len);
+        let count = self.records.fill_body(offset, capacity, TARGET_MESSAGE_LEN);
         if count == 0 {
-            // Ends the transfer at a record that fits no message. Loading refuses such records, so that this should not happen.
-            self.rows.next = (self.rows.parts.len(), 0);
+            // End the transfer at a record that fits in no message. The loader rejects such records, so this
+            // should not happen.
+            self.records.position = (self.records.parts.len(), 0);
             return None;
         }
-        let mut end = at + self.rows.body.len();
-        buf[at..end].copy_from_slice(&self.rows.body);
+        let mut end = offset + self.records.body.len();
+        buf[offset..end].copy_from_slice(&self.records.body);
         header = header.with_counts(count, 0, 0);
         if let Some((payload, dnssec_ok)) = opt {
             end += edns::write_opt(&mut buf[end..], payload, rcode::NOERROR, dnssec_ok, None);
@@ -331,7 +383,7 @@ impl Transfer {
         }
         header.write_to(buf);
         if let Some(signer) = &mut self.signer {
-            end = signer.sign(buf, end, unix_s);
+            end = signer.sign(buf, end, unix_secs);
         }
         Some(end)
     }

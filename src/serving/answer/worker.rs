@@ -1,238 +1,246 @@
-//! The state of an answering thread, and the facts that it reports about each answer.
+//! The state of a worker thread, and the information that it reports about each response.
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::auth_failures::AuthFailures;
-use super::limit::Limiter;
-use super::transfer::Transfer;
-use super::witness::Witness;
+use super::auth_failures::AuthFailureTracker;
+use super::query_tap::QueryTap;
+use super::rrl::ResponseRateLimiter;
+use super::transfer::ZoneTransfer;
 use crate::dns::wire::cookie::CookieStatus;
 use crate::dns::wire::edns::ExtendedError;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::{self, Query, QueryRejection};
 use crate::places::cluster::{AnswerCounterId, ClusterId};
-use crate::serving::plan::served::ZoneCount;
-use crate::serving::plan::{Placed, Plan, Route};
+use crate::serving::plan::zones::ZoneCounterId;
+use crate::serving::plan::{ClientMapping, Plan, ServiceRoute};
 use crate::steering::choose::{ChoiceReason, ClusterChoice};
 use crate::steering::service::ServiceId;
 
 /// The transport of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Transport {
-    /// A datagram, whose answer is limited by what the client accepts.
+    /// UDP; the response size is limited by what the client accepts.
     Udp,
-    /// A stream, with answers of up to 65,535 octets.
+    /// TCP, with responses of up to 65,535 bytes.
     Tcp,
     /// DNS over TLS (RFC 7858).
     Tls,
-    /// DNS over TLS, from a client whose handshake RFC 9103 §7 allows for no transfer: before TLS 1.3, or without the
-    /// ALPN `dot`.
-    OldTls,
-    /// DNS over HTTPS (RFC 8484), and questions in the other forms that the HTTPS listener takes.
+    /// DNS over TLS with a handshake that RFC 9103 §7 does not allow for zone transfers: older than TLS 1.3,
+    /// or without the ALPN `dot`.
+    LegacyTls,
+    /// DNS over HTTPS (RFC 8484), and the other query formats that the HTTPS listener accepts.
     Https,
     /// DNS over QUIC (RFC 9250).
     Quic,
 }
 
 impl Transport {
-    /// The transport's name in metrics and the log.
-    pub fn word(self) -> &'static str {
+    /// Returns the transport's name in metrics and logs.
+    pub fn as_str(self) -> &'static str {
         match self {
             Transport::Udp => "udp",
             Transport::Tcp => "tcp",
-            Transport::Tls | Transport::OldTls => "tls",
+            Transport::Tls | Transport::LegacyTls => "tls",
             Transport::Https => "https",
             Transport::Quic => "quic",
         }
     }
 
-    /// Whether one question may have an answer of many messages: a transfer.
-    pub fn carries_transfers(self) -> bool {
-        matches!(self, Transport::Tcp | Transport::Tls | Transport::OldTls)
+    /// Returns whether the transport can carry a multi-message response, as zone transfers need.
+    pub fn supports_transfers(self) -> bool {
+        matches!(self, Transport::Tcp | Transport::Tls | Transport::LegacyTls)
     }
 
-    /// Whether answers are encrypted, so that padding hides their length.
+    /// Returns whether responses are encrypted, in which case padding hides their length.
     #[inline]
     pub(super) fn is_encrypted(self) -> bool {
-        matches!(self, Transport::Tls | Transport::OldTls | Transport::Https | Transport::Quic)
+        matches!(self, Transport::Tls | Transport::LegacyTls | Transport::Https | Transport::Quic)
     }
 }
 
-/// The current time, read once for a batch.
+/// The current time, read once per batch.
 #[derive(Clone, Copy, Debug)]
-pub struct Now {
+pub struct QueryTime {
     /// Monotonic time, for verdicts and rates.
     pub instant: Instant,
-    /// Wall-clock time, for cookies and signatures, in whole seconds since 1970-01-01 UTC.
-    pub unix_s: u64,
+    /// Unix time in seconds, for cookies and signatures.
+    pub unix_secs: u64,
 }
 
-/// The state of an answering thread.
+/// The state of a thread that answers queries.
 #[derive(Debug, Default)]
 pub struct Worker {
-    /// The current question.
-    pub question: Box<Question>,
-    /// Scratch space for suffixes of the question's name.
+    /// The query being answered.
+    pub current: Box<ParsedQuery>,
+    /// Scratch space for suffixes of the query name.
     pub scratch: QueryName,
-    /// Counters of steered answers with A, with AAAA, and with HTTPS, SVCB or SRV. They rotate records, and the address sets of clients
-    /// without ECS. With a common counter, a client that alternates between A and AAAA would see only every second rotation.
-    pub turns: [u32; 3],
-    /// The rate limits' counts.
-    pub limiter: Limiter,
-    /// The explanation for the current `_why` query, once the cold lane has made it.
-    pub why: Option<Box<Why>>,
-    /// Copies messages to observers; `None` where there can never be any.
-    pub witness: Option<Box<Witness>>,
+    /// Counters of steered answers for A, for AAAA, and for HTTPS, SVCB or SRV. They rotate the records, and
+    /// the address sets of clients without ECS. With one shared counter, a client that alternates between A
+    /// and AAAA would see only every other rotation.
+    pub rotations: [u32; 3],
+    /// The response rate limiter.
+    pub limiter: ResponseRateLimiter,
+    /// The explanation for the current `_why` query, once the slow path has produced it.
+    pub explanation: Option<Box<WhyExplanation>>,
+    /// Copies messages to observers; `None` if there can never be any.
+    pub tap: Option<Box<QueryTap>>,
     /// Collects requests that fail authentication; `None` outside a server.
-    pub auth_failures: Option<Arc<AuthFailures>>,
-    /// The result of the current UPDATE, once the cold lane has processed it.
-    pub updated: Option<Updated>,
-    /// Whether the thread makes the signatures that an answer lacks. Other threads hand such a query to the cold lane.
+    pub auth_failures: Option<Arc<AuthFailureTracker>>,
+    /// The response to the current UPDATE, once the slow path has processed it.
+    pub update_response: Option<UpdateResponse>,
+    /// Whether this thread computes missing signatures. Other threads defer such queries to the slow path.
     pub may_sign: bool,
 }
 
-/// The result of an UPDATE.
+/// The RCODE and extended error with which an UPDATE is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Updated {
-    /// The RCODE; NOERROR: all changes were applied.
+pub struct UpdateResponse {
+    /// The RCODE; NOERROR means that all changes were applied.
     pub rcode: u16,
-    /// The extended error that explains the RCODE; `None` where the RCODE is enough.
+    /// The extended error that explains the RCODE; `None` if the RCODE is enough.
     pub error: Option<&'static ExtendedError>,
 }
 
-/// A question that is read in place.
+/// Reusable storage for a parsed query.
 #[derive(Debug, Default)]
-pub struct Question {
-    /// The query, but for its name.
+pub struct ParsedQuery {
+    /// The parsed query, without its name.
     pub query: Query,
-    /// The queried name.
+    /// The query name.
     pub name: QueryName,
-    /// The result of reading the question ahead of time; `None` if it is yet to be read.
-    read: Option<Result<(), QueryRejection>>,
-    /// The whole query, where zones are signed.
-    pub(super) asked: Vec<u8>,
+    /// The result of parsing the query ahead of time; `None` if it has not been parsed yet.
+    preparsed: Option<Result<(), QueryRejection>>,
+    /// A copy of the raw query, kept only if any zone is signed.
+    pub(super) raw_query: Vec<u8>,
 }
 
-impl Question {
-    /// Reads the question from the first `len` octets of `buf`, unless it was read ahead of time.
+impl ParsedQuery {
+    /// Parses the query in the first `len` bytes of `buf`, unless it was parsed ahead of time.
     #[inline]
-    pub(super) fn read(&mut self, buf: &[u8], len: usize) -> Result<(), QueryRejection> {
-        match self.read.take() {
-            Some(read) => read,
+    pub(super) fn parse(&mut self, buf: &[u8], len: usize) -> Result<(), QueryRejection> {
+        match self.preparsed.take() {
+            Some(result) => result,
             None => query::parse_query_into(buf, len, &mut self.name, &mut self.query),
         }
     }
 
-    /// Reads the question ahead of time.
+    /// Parses the query ahead of time, and stores the result for the next call to `parse`.
     #[inline]
-    pub(super) fn read_ahead(&mut self, buf: &[u8], len: usize) {
-        self.read = None;
-        self.read = Some(query::parse_query_into(buf, len, &mut self.name, &mut self.query));
+    pub(super) fn preparse(&mut self, buf: &[u8], len: usize) {
+        self.preparsed = None;
+        self.preparsed = Some(query::parse_query_into(buf, len, &mut self.name, &mut self.query));
     }
 
-    /// Discards what was read ahead of time.
-    pub(super) fn forget(&mut self) {
-        self.read = None;
+    /// Discards the result of parsing ahead of time.
+    pub(super) fn discard_preparsed(&mut self) {
+        self.preparsed = None;
     }
 }
 
-/// An explanation for a `_why.<service>` TXT answer.
+/// The explanation that answers a `_why.<service>` TXT query.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Why {
+pub struct WhyExplanation {
     /// The lines of the explanation.
     pub lines: Vec<String>,
-    /// SCOPE PREFIX-LENGTH of the explained answer.
-    pub scope: u8,
+    /// The ECS SCOPE PREFIX-LENGTH of the response being explained.
+    pub scope_len: u8,
 }
 
 impl Worker {
-    /// The state of one of `threads` answering threads that share the rate limits; `chance` is a random number.
-    pub fn of(threads: usize, chance: u64) -> Worker {
-        Worker { limiter: Limiter::new(threads, chance), ..Worker::default() }
+    /// Creates the state for one of `threads` worker threads that share the rate limit. `seed` must be
+    /// random.
+    pub fn new(threads: usize, seed: u64) -> Worker {
+        Worker { limiter: ResponseRateLimiter::new(threads, seed), ..Worker::default() }
     }
 }
 
-/// What to do with a packet.
+/// What the transport must do with a packet after `respond` has handled it.
 #[derive(Debug)]
-pub enum Reply {
+pub enum ReplyAction {
     /// Send nothing.
     Drop,
     /// Send nothing, because of the rate limit.
-    Limited,
-    /// Send the first octets of the buffer.
-    Done(usize, Fact),
-    /// Hand the query to the cold lane, which may wait for the disk.
-    Later(Ask),
-    /// Send many messages, one after the other: a transfer.
-    Stream(Box<Transfer>),
+    RateLimited,
+    /// Send this many bytes from the start of the buffer.
+    Send(usize, ResponseInfo),
+    /// Hand the query to the slow path, which may wait for the disk.
+    Defer(DeferredQuery),
+    /// Send the messages of a zone transfer, one after another.
+    Stream(Box<ZoneTransfer>),
 }
 
-/// A query for the cold lane.
+/// A query that is deferred to the slow path.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Ask {
-    /// The whole query, as it came.
+pub struct DeferredQuery {
+    /// The raw query as received.
     pub query: Box<[u8]>,
     /// The name of the TSIG key that signed an UPDATE; `None` for all other queries.
     pub key: Option<Name>,
 }
 
-/// The countable facts of an answer.
+/// What metrics and logs record about a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Fact {
-    /// The RCODE, extended bits included.
+pub struct ResponseInfo {
+    /// The RCODE, including the extended bits.
     pub rcode: u16,
-    /// The queried type; 0 where the question could not be read.
+    /// The query type; 0 if the question could not be parsed.
     pub qtype: u16,
-    /// The counter of the zone's answers.
-    pub zone: ZoneCount,
+    /// The counter of the zone that answered.
+    pub zone: ZoneCounterId,
     /// Whether TC was set.
     pub truncated: bool,
-    /// Whether the answer has no records because of the rate limit.
+    /// Whether the rate limit replaced the response with an empty one.
     pub slipped: bool,
-    /// The answer's scope; `None` where the query had no valid ECS option.
-    pub ecs: Option<Scope>,
-    /// What the query's cookie proved about the client; `None` without one.
-    pub sender: Option<CookieStatus>,
-    /// The steering decision; `None` where the answer was not steered.
-    pub steered: Option<Steered>,
+    /// The scope of the response; `None` if the query had no valid ECS option.
+    pub ecs: Option<EcsScope>,
+    /// What the query's cookie proved about the client; `None` if it had no cookie.
+    pub cookie_status: Option<CookieStatus>,
+    /// The steering decision; `None` if the response was not steered.
+    pub decision: Option<SteeringDecision>,
 }
 
-/// The scope of an answer to a query with a client subnet.
+/// The scope of a response to a query with a client subnet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Scope {
-    /// Whether the subnet is of IPv6.
+pub struct EcsScope {
+    /// Whether the subnet is IPv6.
     pub ipv6: bool,
     /// SCOPE PREFIX-LENGTH.
     pub prefix_length: u8,
 }
 
-/// A steering decision.
+/// The cluster chosen for a steered response, and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Steered {
+pub struct SteeringDecision {
     /// The service.
     pub service: ServiceId,
-    /// The cluster that was answered.
+    /// The cluster whose records were returned.
     pub cluster: ClusterId,
-    /// The counter of the service's answers with that cluster.
-    pub counted: AnswerCounterId,
+    /// The counter for this service and cluster.
+    pub counter_id: AnswerCounterId,
     /// Why that cluster was chosen.
     pub reason: ChoiceReason,
-    /// Whether the client got the default order of clusters, because neither it nor its resolver has a known location.
+    /// Whether the client got the default cluster order because neither it nor its resolver has a known
+    /// location.
     pub is_unlocated: bool,
 }
 
-impl Steered {
-    /// The choice of a cluster on a route.
+impl SteeringDecision {
+    /// Records the choice of a cluster on a route.
     #[inline(always)]
-    pub(super) fn of(plan: &Plan, route: &Route, placed: &Placed<'_>, choice: ClusterChoice) -> Steered {
-        Steered {
+    pub(super) fn new(
+        plan: &Plan,
+        route: &ServiceRoute,
+        mapping: &ClientMapping<'_>,
+        choice: ClusterChoice,
+    ) -> SteeringDecision {
+        SteeringDecision {
             service: route.service,
             cluster: choice.cluster,
-            counted: plan.counted[route.counted_at as usize + usize::from(choice.cluster.0)],
+            counter_id: plan.counter_ids[route.counter_offset as usize + usize::from(choice.cluster.0)],
             reason: choice.reason,
-            is_unlocated: placed.list.is_unlocated,
+            is_unlocated: mapping.list.is_unlocated,
         }
     }
 }

@@ -1,7 +1,8 @@
-//! The steered names of a zone, indexed by their nodes.
+//! Indexes the steered names of a zone by their nodes.
 //!
-//! Thousands of names share an ingress, so health is evaluated for each distinct [`NodeSet`]. A zone may have tens of thousands of those,
-//! so the index also finds the sets that contain a given node, and summarizes all sets by [`Footprint`].
+//! Thousands of names can share an ingress, so health is evaluated per distinct [`NodeSet`]. A zone may have
+//! tens of thousands of those, so the index also finds the sets that contain a given node, and summarizes all
+//! sets by [`ClusterFootprint`].
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -9,69 +10,78 @@ use std::sync::Arc;
 
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
-use super::nodes::{Endpoint, Footprint, NodeSet};
+use super::nodes::{ClusterFootprint, NodeEndpoint, NodeSet};
 use crate::dns::wire::name::Name;
 use crate::places::cluster::{ClusterId, IpFamily};
-use crate::serving::plan::dynamic::Dynamic;
+use crate::serving::plan::dynamic::DynamicZoneConfig;
 
 type NodeSets = RedBlackTreeSetSync<Arc<NodeSet>>;
 
-/// The steered names of a zone by their nodes.
+/// The steered names of a zone, indexed by their nodes.
 #[derive(Clone, Debug, Default)]
 pub struct NameIndex {
     names: RedBlackTreeMapSync<Arc<NodeSet>, RedBlackTreeSetSync<Name>>,
     /// The sets that contain an endpoint, by service and cluster.
-    by_endpoint: RedBlackTreeMapSync<(usize, Arc<str>, Endpoint), NodeSets>,
-    /// The sets with a footprint, and the number of their names.
-    by_footprint: RedBlackTreeMapSync<Footprint, (NodeSets, usize)>,
+    by_endpoint: RedBlackTreeMapSync<(usize, Arc<str>, NodeEndpoint), NodeSets>,
+    /// For each footprint, its sets and their total number of names.
+    by_footprint: RedBlackTreeMapSync<ClusterFootprint, (NodeSets, usize)>,
 }
 
 impl NameIndex {
-    /// The first names with these nodes in ascending order, and the number of all.
-    pub fn names(&self, nodes: &NodeSet) -> (impl Iterator<Item = &Name> + use<'_>, usize) {
+    /// Returns the names with these nodes in ascending order, and their count.
+    pub fn names_with_nodes(&self, nodes: &NodeSet) -> (impl Iterator<Item = &Name> + use<'_>, usize) {
         let names = self.names.get(nodes);
         (names.into_iter().flat_map(|names| names.iter()), names.map_or(0, |names| names.size()))
     }
 
-    /// Each footprint with its sets, and the number of their names.
+    /// Returns each footprint with its sets and their total number of names.
     pub fn footprints(
         &self,
-    ) -> impl Iterator<Item = (&Footprint, impl Iterator<Item = &Arc<NodeSet>>, usize)> {
+    ) -> impl Iterator<Item = (&ClusterFootprint, impl Iterator<Item = &Arc<NodeSet>>, usize)> {
         self.by_footprint.iter().map(|(footprint, (sets, count))| (footprint, sets.iter(), *count))
     }
 
-    /// The endpoints that a cluster wrote for the names of a service, each with the sets that contain it.
-    pub fn endpoints<'i>(
+    /// Returns the endpoints that a cluster wrote for the names of a service, each with the sets that contain
+    /// it.
+    pub fn service_endpoints<'i>(
         &'i self,
         service: usize,
         cluster: &'i Arc<str>,
-    ) -> impl Iterator<Item = (&'i Endpoint, impl Iterator<Item = &'i Arc<NodeSet>>)> {
-        let least = Endpoint { ip: Ipv4Addr::UNSPECIFIED.into(), target: None, host: None };
-        let all = self.by_endpoint.range((service, Arc::clone(cluster), least)..);
-        let own = all.take_while(move |((of, key, _), _)| *of == service && key == cluster);
-        own.map(|((_, _, endpoint), sets)| (endpoint, sets.iter()))
+    ) -> impl Iterator<Item = (&'i NodeEndpoint, impl Iterator<Item = &'i Arc<NodeSet>>)> {
+        let lowest = NodeEndpoint { ip: Ipv4Addr::UNSPECIFIED.into(), target: None, host: None };
+        let range = self.by_endpoint.range((service, Arc::clone(cluster), lowest)..);
+        let matching =
+            range.take_while(move |((entry_service, key, _), _)| *entry_service == service && key == cluster);
+        matching.map(|((_, _, endpoint), sets)| (endpoint, sets.iter()))
     }
 
-    /// The endpoints that are the nodes of a cluster of the inventory.
-    pub fn endpoints_in<'i>(&'i self, dynamic: &'i Dynamic, id: ClusterId) -> BTreeSet<&'i Endpoint> {
-        let mut all = BTreeSet::new();
-        for (number, service) in dynamic.services.iter().enumerate() {
-            for (key, _) in service.clusters.iter().filter(|(_, own)| *own == id) {
-                all.extend(self.endpoints(number, key).map(|(endpoint, _)| endpoint));
+    /// Returns the endpoints that are the nodes of the inventory cluster `id`.
+    pub fn cluster_endpoints<'i>(
+        &'i self,
+        config: &'i DynamicZoneConfig,
+        id: ClusterId,
+    ) -> BTreeSet<&'i NodeEndpoint> {
+        let mut endpoints = BTreeSet::new();
+        for (index, service) in config.services.iter().enumerate() {
+            for (key, _) in service.clusters.iter().filter(|(_, cluster_id)| *cluster_id == id) {
+                endpoints.extend(self.service_endpoints(index, key).map(|(endpoint, _)| endpoint));
             }
         }
-        all
+        endpoints
     }
 
-    /// The number of members in the largest pool of a family that a cluster has written.
-    pub fn largest_pool(&self, dynamic: &Dynamic, cluster: &str, family: IpFamily) -> usize {
-        let ids = dynamic.inventory_clusters().into_iter().filter(|(_, key)| ***key == *cluster);
-        let size = |id| self.endpoints_in(dynamic, id).iter().filter(|own| own.family() == family).count();
+    /// Returns the size of the largest pool in `family` that a cluster has written.
+    pub fn largest_pool_size(&self, config: &DynamicZoneConfig, cluster: &str, family: IpFamily) -> usize {
+        let ids = config.inventory_clusters().into_iter().filter(|(_, key)| ***key == *cluster);
+        let size = |id| {
+            self.cluster_endpoints(config, id).iter().filter(|endpoint| endpoint.family() == family).count()
+        };
         ids.map(|(id, _)| size(id)).max().unwrap_or(0)
     }
 
-    /// Moves a name from one set of nodes to another. Returns the shared copy of the new set, and whether an endpoint came or went.
-    pub(super) fn replace(
+    /// Moves a name from one node set to another. Returns the shared copy of the new set, and whether any
+    /// endpoint was added or removed.
+    pub(super) fn replace_nodes(
         &mut self,
         name: &Name,
         before: Option<&Arc<NodeSet>>,
@@ -80,24 +90,26 @@ impl NameIndex {
         if before.map(|nodes| &**nodes) == after.as_ref() {
             return (before.cloned(), false);
         }
-        // Adding comes first, so that an endpoint that stays is never without a name.
-        let count = self.by_endpoint.size();
-        let after = after.map(|nodes| self.add(name, nodes));
-        let most = self.by_endpoint.size();
+        // Add first, so that an endpoint in both sets is never left without a name.
+        let initial_count = self.by_endpoint.size();
+        let after = after.map(|nodes| self.add_name(name, nodes));
+        let peak_count = self.by_endpoint.size();
         if let Some(nodes) = before {
-            self.remove(name, nodes);
+            self.remove_name(name, nodes);
         }
-        (after, most != count || most != self.by_endpoint.size())
+        (after, peak_count != initial_count || peak_count != self.by_endpoint.size())
     }
 
-    fn add(&mut self, name: &Name, nodes: NodeSet) -> Arc<NodeSet> {
-        let known = self.names.get_key_value(&nodes).map(|(nodes, names)| (Arc::clone(nodes), names.clone()));
-        let (nodes, names) = known.unwrap_or_else(|| (Arc::new(nodes), RedBlackTreeSetSync::new_sync()));
+    /// Indexes `name` under `nodes`, and returns the shared copy of that set.
+    fn add_name(&mut self, name: &Name, nodes: NodeSet) -> Arc<NodeSet> {
+        let existing =
+            self.names.get_key_value(&nodes).map(|(nodes, names)| (Arc::clone(nodes), names.clone()));
+        let (nodes, names) = existing.unwrap_or_else(|| (Arc::new(nodes), RedBlackTreeSetSync::new_sync()));
         let footprint = nodes.footprint();
         let (mut sets, count) = self.by_footprint.get(&footprint).cloned().unwrap_or_default();
         if names.is_empty() {
             sets.insert_mut(Arc::clone(&nodes));
-            for key in keys(&nodes) {
+            for key in endpoint_keys(&nodes) {
                 let sets = self.by_endpoint.get(&key).cloned().unwrap_or_default();
                 self.by_endpoint.insert_mut(key, sets.insert(Arc::clone(&nodes)));
             }
@@ -107,7 +119,8 @@ impl NameIndex {
         nodes
     }
 
-    fn remove(&mut self, name: &Name, nodes: &Arc<NodeSet>) {
+    /// Removes `name` from `nodes`, and drops the set from the index if no name is left.
+    fn remove_name(&mut self, name: &Name, nodes: &Arc<NodeSet>) {
         let footprint = nodes.footprint();
         let (Some(names), Some((sets, count))) =
             (self.names.get_mut(nodes), self.by_footprint.get_mut(&footprint))
@@ -124,7 +137,7 @@ impl NameIndex {
             self.by_footprint.remove_mut(&footprint);
         }
         self.names.remove_mut(nodes);
-        for key in keys(nodes) {
+        for key in endpoint_keys(nodes) {
             match self.by_endpoint.get(&key).map(|sets| sets.remove(nodes)).filter(|sets| !sets.is_empty()) {
                 Some(sets) => self.by_endpoint.insert_mut(key, sets),
                 None => _ = self.by_endpoint.remove_mut(&key),
@@ -133,6 +146,7 @@ impl NameIndex {
     }
 }
 
-fn keys(nodes: &NodeSet) -> impl Iterator<Item = (usize, Arc<str>, Endpoint)> {
+/// Returns the `by_endpoint` key of each endpoint in a set.
+fn endpoint_keys(nodes: &NodeSet) -> impl Iterator<Item = (usize, Arc<str>, NodeEndpoint)> {
     nodes.endpoints.iter().map(|(cluster, endpoint)| (nodes.service, Arc::clone(cluster), endpoint.clone()))
 }

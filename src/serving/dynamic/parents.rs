@@ -1,4 +1,5 @@
-//! The names between the apex and the records of each writer. Each costs memory even if it has no records, so writers are charged for them.
+//! Tracks the names between the apex and each writer's records. Each uses memory even if it has no records,
+//! so it counts against the writer's quota.
 
 use std::collections::BTreeMap;
 
@@ -7,21 +8,21 @@ use rpds::HashTrieMapSync;
 use crate::dns::dynamic::rrset_write::{RrsetKey, RrsetWriter};
 use crate::dns::wire::name::Name;
 
-/// For each writer, the names below the apex that have RRsets of that writer somewhere below them. The value counts the RRsets and the
-/// parent names directly below.
+/// For each writer, the names below the apex that have RRsets of that writer somewhere below them. The value
+/// counts the RRsets and the parent names directly below.
 #[derive(Clone, Debug, Default)]
 pub struct ParentNames(BTreeMap<RrsetWriter, HashTrieMapSync<Name, u32>>);
 
 impl ParentNames {
-    /// The number of a writer's parent names.
+    /// Returns the number of a writer's parent names.
     pub fn count(&self, writer: &RrsetWriter) -> usize {
         self.0.get(writer).map_or(0, HashTrieMapSync::size)
     }
 
     /// Accounts for a new RRset.
-    pub(super) fn add(&mut self, subject: &RrsetKey) {
+    pub(super) fn add_rrset(&mut self, subject: &RrsetKey) {
         let names = self.0.entry(subject.writer.clone()).or_insert_with(HashTrieMapSync::new_sync);
-        for name in ancestors(subject) {
+        for name in ancestors_below_apex(subject) {
             if let Some(children) = names.get_mut(&name) {
                 *children += 1;
                 return;
@@ -31,9 +32,9 @@ impl ParentNames {
     }
 
     /// Accounts for a deleted RRset.
-    pub(super) fn remove(&mut self, subject: &RrsetKey) {
+    pub(super) fn remove_rrset(&mut self, subject: &RrsetKey) {
         let Some(names) = self.0.get_mut(&subject.writer) else { return };
-        for name in ancestors(subject) {
+        for name in ancestors_below_apex(subject) {
             if let Some(children) = names.get_mut(&name).filter(|children| **children > 1) {
                 *children -= 1;
                 return;
@@ -42,14 +43,14 @@ impl ParentNames {
         }
     }
 
-    /// The parent names of all writers. A name that several writers have is repeated.
-    pub(super) fn all(&self) -> impl Iterator<Item = &Name> {
+    /// Iterates over the parent names of all writers. A name that several writers have is repeated.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Name> {
         self.0.values().flat_map(|names| names.keys())
     }
 }
 
-/// The names between an RRset's owner and the apex, the longest first.
-fn ancestors(subject: &RrsetKey) -> impl Iterator<Item = Name> {
+/// Returns the names between an RRset's owner and the apex, longest first.
+fn ancestors_below_apex(subject: &RrsetKey) -> impl Iterator<Item = Name> {
     let apex_len = subject.zone.as_wire().len();
     std::iter::successors(subject.owner.parent(), Name::parent)
         .take_while(move |name| name.as_wire().len() > apex_len)

@@ -1,283 +1,343 @@
-//! Which secondaries are behind: those that have another serial minutes after a zone has changed.
+//! Detects lagging secondaries: those that still have a different serial minutes after a zone changed.
 //!
-//! | a secondary | has |
+//! | secondary | assumed serial |
 //! | --- | --- |
-//! | tells its serial | that one |
-//! | does not answer, or refuses to tell | the last one that it told, or fetched here |
-//! | has told and fetched nothing | nothing, if it does not answer, or rejects NOTIFY; else it may have everything from another primary |
+//! | reports its serial | that serial |
+//! | does not respond, or refuses the query | the last one that it reported or transferred from here |
+//! | has never reported or transferred one | none if it does not respond or rejects NOTIFY; otherwise it may be up to date from another primary |
 //!
-//! A serial is good if it was in force within the last minutes: zones that follow health may have another one each second.
+//! A serial is acceptable if it was current within the last few minutes, because zones that follow health may
+//! change every second.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::notice::Told;
+use super::notify::SoaQueryResult;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::version::{ZoneVersion, is_newer_serial};
-use crate::serving::plan::served::Notified;
+use crate::serving::plan::zones::NotifyTarget;
 use crate::serving::snapshot::Snapshot;
 
-/// How long a secondary may take to fetch a serial. The second address from which NOTIFY goes out follows after a minute and a half.
-const LATE: Duration = Duration::from_secs(120);
-/// For how long something must be wrong before it is told: a secondary that starts again may have no zone for a moment.
-const STANDS: Duration = Duration::from_secs(45);
-/// For how long a secondary may have a newer serial than ours: another primary may have new files first.
-const AHEAD_STANDS: Duration = Duration::from_secs(180);
-/// How often the pause between NOTIFYs for a secondary that stays behind doubles: to an hour.
-const REMINDED_MAX: u32 = 5;
-/// After a start, secondaries that are behind are found within this time.
-pub const KNOWN_WITHIN: Duration = Duration::from_secs(240);
+/// How long a secondary may take to transfer a serial. NOTIFY is retried from the second source address after
+/// 90 seconds.
+const TRANSFER_DEADLINE: Duration = Duration::from_secs(120);
+/// How long a problem must persist before it is reported: a restarting secondary may briefly have no zone.
+const PROBLEM_GRACE_PERIOD: Duration = Duration::from_secs(45);
+/// How long a secondary may have a newer serial than ours: another primary may load a new configuration
+/// first.
+const AHEAD_GRACE_PERIOD: Duration = Duration::from_secs(180);
+/// How many times the interval between NOTIFYs to a lagging secondary doubles, which caps it at about an
+/// hour.
+const NOTIFY_BACKOFF_MAX: u32 = 5;
+/// Lagging secondaries are detected within this time after startup.
+pub const LAG_DETECTION_TIME: Duration = Duration::from_secs(240);
 
-/// What secondaries have of each zone.
+/// Tracks which serial each secondary has for each zone.
 #[derive(Debug, Default)]
-pub struct Secondaries {
-    zones: HashMap<Name, Zone>,
-    known: HashMap<(Name, SocketAddr), Known>,
+pub struct SecondaryMonitor {
+    zones: HashMap<Name, SerialHistory>,
+    secondaries: HashMap<(Name, SocketAddr), SecondaryState>,
 }
 
-/// The serials of a zone that were in force within the last minutes.
+/// The serials of a zone that were current within the last few minutes.
 #[derive(Debug)]
-struct Zone {
-    edition: Arc<ZoneVersion>,
-    /// The oldest first.
-    given: Vec<Given>,
-    /// Whether each primary of the zone has serials of its own.
-    has_own_serials: bool,
+struct SerialHistory {
+    current_version: Arc<ZoneVersion>,
+    /// Oldest first.
+    published: Vec<PublishedSerial>,
+    /// Whether each primary of the zone generates its own serials.
+    has_generated_serials: bool,
 }
 
+/// A serial, and when it became current.
 #[derive(Debug)]
-struct Given {
+struct PublishedSerial {
     serial: u32,
     since: Instant,
-    /// Whether the serial stood for other records before: whoever has it must have fetched it since.
+    /// Whether the serial was previously used for different records. If so, a secondary must have transferred
+    /// the zone since.
     is_repeated: bool,
 }
 
-/// What is known of a secondary.
+/// What is known about one secondary for one zone.
 #[derive(Debug)]
-struct Known {
-    since: Instant,
-    told: Option<Told>,
-    /// The last serial that the secondary told, and when.
-    has: Option<(u32, Instant)>,
+struct SecondaryState {
+    tracked_since: Instant,
+    last_result: Option<SoaQueryResult>,
+    /// The last serial that the secondary reported, and when.
+    reported_serial: Option<(u32, Instant)>,
     rejects_notify: bool,
-    /// When the secondary last got a NOTIFY because it was behind, and how often that had no effect.
-    reminded: Option<(Instant, u32)>,
-    /// What is wrong, and since when.
-    wrong: Option<(Wrong, Instant)>,
+    /// When the secondary was last notified because it lagged, and how many such NOTIFYs had no effect.
+    last_renotify: Option<(Instant, u32)>,
+    /// The current problem, and when it started.
+    problem: Option<(SecondaryProblem, Instant)>,
 }
 
 /// What is wrong with a secondary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wrong {
+enum SecondaryProblem {
     Behind(u32),
     Ahead(u32),
-    /// The secondary has other records under the current serial.
-    Changed,
+    /// The secondary has different records under the current serial.
+    StaleContent,
     NoZone,
-    Silent,
+    Unresponsive,
     RejectsNotify,
 }
 
-/// A secondary that does not have what it should.
+/// A secondary that is out of sync with at least one zone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Behind {
+pub struct LaggingSecondary {
     /// The secondary's address in `notify`.
     pub address: SocketAddr,
-    /// What is wrong with the first of the secondary's zones: the rest of a sentence that begins with the secondary.
-    pub what: String,
-    /// The number of further zones with which something is wrong.
-    pub others: usize,
-    /// Since when something is wrong.
+    /// The problem with the first affected zone, phrased to follow the secondary's name in a sentence.
+    pub description: String,
+    /// The number of other affected zones.
+    pub other_zone_count: usize,
+    /// When the earliest problem started.
     pub since: Instant,
 }
 
-impl Secondaries {
-    /// Looks at the zones in force. Forgets secondaries that are no longer notified.
-    pub fn follow(&mut self, snapshot: &Snapshot, now: Instant) {
+impl SecondaryMonitor {
+    /// Records the current zone versions, and stops tracking secondaries that are no longer notified.
+    pub fn sync_with_snapshot(&mut self, snapshot: &Snapshot, now: Instant) {
         let plan = &snapshot.plan;
-        let zones = (0..).zip(&plan.served).filter(|(_, zone)| !zone.secondaries.notify.is_empty());
-        let (mut last, mut known) = (std::mem::take(&mut self.zones), std::mem::take(&mut self.known));
-        for (number, served) in zones {
-            // Without an edition, transfers fail, and secondaries keep what they have.
-            let Some(edition) = snapshot.edition(number) else { continue };
-            let mut zone = last.remove(&served.origin).unwrap_or_else(|| Zone {
-                edition: Arc::clone(edition),
-                given: Vec::new(),
-                has_own_serials: false,
+        let zones = (0..).zip(&plan.served_zones).filter(|(_, zone)| !zone.secondaries.notify.is_empty());
+        let (mut old_zones, mut old_states) =
+            (std::mem::take(&mut self.zones), std::mem::take(&mut self.secondaries));
+        for (zone_index, served) in zones {
+            // Without a version, transfers fail and secondaries keep what they have.
+            let Some(version) = snapshot.zone_version(zone_index) else { continue };
+            let mut zone = old_zones.remove(&served.origin).unwrap_or_else(|| SerialHistory {
+                current_version: Arc::clone(version),
+                published: Vec::new(),
+                has_generated_serials: false,
             });
-            zone.has_own_serials = served.has_own_serials();
-            zone.give(edition, now);
+            zone.has_generated_serials = served.has_generated_serials();
+            zone.record_version(version, now);
             self.zones.insert(served.origin.clone(), zone);
-            for Notified { address, .. } in &served.secondaries.notify {
-                let whose = (served.origin.clone(), *address);
-                let one = known.remove(&whose).unwrap_or_else(|| Known::new(now));
-                self.known.insert(whose, one);
+            for NotifyTarget { address, .. } in &served.secondaries.notify {
+                let key = (served.origin.clone(), *address);
+                let secondary_state = old_states.remove(&key).unwrap_or_else(|| SecondaryState::new(now));
+                self.secondaries.insert(key, secondary_state);
             }
         }
     }
 
-    /// Takes the answer of a secondary to the question for a zone's SOA record.
-    pub fn tell(&mut self, zone: &Name, secondary: SocketAddr, told: Told, now: Instant) {
-        if let Some(known) = self.known.get_mut(&(zone.clone(), secondary)) {
-            known.told = Some(told);
-            match told {
-                Told::Serial(serial) => known.has = Some((serial, now)),
-                Told::NoZone => known.has = None,
-                Told::Refusal => {}
-                // Once the secondary is back, it gets a NOTIFY at once.
-                Told::Nothing => known.reminded = None,
+    /// Records a secondary's response to a query for a zone's SOA record.
+    pub fn record_soa_result(
+        &mut self,
+        zone: &Name,
+        secondary: SocketAddr,
+        result: SoaQueryResult,
+        now: Instant,
+    ) {
+        if let Some(state) = self.secondaries.get_mut(&(zone.clone(), secondary)) {
+            state.last_result = Some(result);
+            match result {
+                SoaQueryResult::Serial(serial) => state.reported_serial = Some((serial, now)),
+                SoaQueryResult::NoZone => state.reported_serial = None,
+                SoaQueryResult::Undisclosed => {}
+                // Once the secondary is back, it gets a NOTIFY immediately.
+                SoaQueryResult::NoResponse => state.last_renotify = None,
             }
         }
     }
 
-    /// Whether a secondary should get another NOTIFY, after it was asked: it answers, but is behind. One that was down when its zone changed may else
-    /// not ask for as long as `retry` or `refresh` say.
+    /// Returns whether to send another NOTIFY to a secondary that responds to SOA queries but lags, and if so
+    /// records the attempt. Otherwise, one that was down when the zone changed might not check again until
+    /// the SOA's `retry` or `refresh` interval expires.
     pub fn needs_notify(
         &mut self,
         zone: &Name,
         secondary: SocketAddr,
-        has_others: bool,
+        has_other_primaries: bool,
         now: Instant,
     ) -> bool {
-        let known = self.known.get_mut(&(zone.clone(), secondary));
-        let Some((known, zone)) = known.zip(self.zones.get(zone)) else { return false };
-        let wrong = known.judge(zone, secondary, has_others, now);
-        if !matches!(wrong, Some(Wrong::Behind(_) | Wrong::NoZone)) || known.told == Some(Told::Nothing) {
+        let state = self.secondaries.get_mut(&(zone.clone(), secondary));
+        let Some((state, zone)) = state.zip(self.zones.get(zone)) else { return false };
+        let problem = state.diagnose(zone, secondary, has_other_primaries, now);
+        if !matches!(problem, Some(SecondaryProblem::Behind(_) | SecondaryProblem::NoZone))
+            || state.last_result == Some(SoaQueryResult::NoResponse)
+        {
             return false;
         }
-        let times = match known.reminded {
-            Some((at, times)) if now.saturating_duration_since(at) < LATE * (1 << times) => return false,
-            Some((_, times)) => times + 1,
+        let attempts = match state.last_renotify {
+            Some((time, attempts))
+                if now.saturating_duration_since(time) < TRANSFER_DEADLINE * (1 << attempts) =>
+            {
+                return false;
+            }
+            Some((_, attempts)) => attempts + 1,
             None => 0,
         };
-        known.reminded = Some((now, times.min(REMINDED_MAX)));
+        state.last_renotify = Some((now, attempts.min(NOTIFY_BACKOFF_MAX)));
         true
     }
 
-    /// Takes whether a secondary has accepted a NOTIFY.
-    pub fn noticed(&mut self, zone: &Name, secondary: SocketAddr, is_accepted: bool, now: Instant) {
-        // The first NOTIFY may come before the first look at the zones.
-        let known = self.known.entry((zone.clone(), secondary)).or_insert_with(|| Known::new(now));
-        known.rejects_notify = !is_accepted;
+    /// Records whether a secondary accepted a NOTIFY.
+    pub fn record_notify_result(
+        &mut self,
+        zone: &Name,
+        secondary: SocketAddr,
+        is_accepted: bool,
+        now: Instant,
+    ) {
+        // The first NOTIFY may precede the first call to `sync_with_snapshot`.
+        let state =
+            self.secondaries.entry((zone.clone(), secondary)).or_insert_with(|| SecondaryState::new(now));
+        state.rejects_notify = !is_accepted;
     }
 
-    /// The secondaries that are behind. `has_others`: other primaries may serve the same zones, with serials of their own.
-    pub fn behind(&mut self, has_others: bool, now: Instant) -> Vec<Behind> {
-        let mut found: BTreeMap<SocketAddr, Vec<(&Name, Wrong, Instant)>> = BTreeMap::new();
-        for ((name, address), known) in &mut self.known {
+    /// Reevaluates all secondaries and returns those that lag. `has_other_primaries` means that other
+    /// primaries may serve the same zones with their own serials.
+    pub fn collect_lagging(&mut self, has_other_primaries: bool, now: Instant) -> Vec<LaggingSecondary> {
+        let mut problems: BTreeMap<SocketAddr, Vec<(&Name, SecondaryProblem, Instant)>> = BTreeMap::new();
+        for ((name, address), state) in &mut self.secondaries {
             let Some(zone) = self.zones.get(name) else { continue };
-            let wrong = known.judge(zone, *address, has_others, now);
-            if wrong.is_none() {
-                known.reminded = None;
+            let problem = state.diagnose(zone, *address, has_other_primaries, now);
+            if problem.is_none() {
+                state.last_renotify = None;
             }
-            known.wrong = match (wrong, known.wrong) {
-                // What exactly is wrong may change.
-                (Some(wrong), Some((_, since))) => Some((wrong, since)),
-                (wrong, _) => wrong.map(|wrong| (wrong, now)),
+            state.problem = match (problem, state.problem) {
+                // The kind of problem may change without restarting the timer.
+                (Some(problem), Some((_, since))) => Some((problem, since)),
+                (problem, _) => problem.map(|problem| (problem, now)),
             };
-            if let Some((wrong, since)) = known.wrong {
-                let stands = if matches!(wrong, Wrong::Ahead(_)) { AHEAD_STANDS } else { STANDS };
-                if now.saturating_duration_since(since) >= stands {
-                    found.entry(*address).or_default().push((name, wrong, since));
+            if let Some((problem, since)) = state.problem {
+                let grace_period = if matches!(problem, SecondaryProblem::Ahead(_)) {
+                    AHEAD_GRACE_PERIOD
+                } else {
+                    PROBLEM_GRACE_PERIOD
+                };
+                if now.saturating_duration_since(since) >= grace_period {
+                    problems.entry(*address).or_default().push((name, problem, since));
                 }
             }
         }
-        let behind = |(address, mut zones): (SocketAddr, Vec<(&Name, Wrong, Instant)>)| {
+        let summarize = |(address, mut zones): (SocketAddr, Vec<(&Name, SecondaryProblem, Instant)>)| {
             zones.sort_by_key(|&(name, ..)| name);
-            let (name, wrong, _) = zones[0];
-            let serial = self.zones[name].edition.serial();
+            let (name, problem, _) = zones[0];
+            let serial = self.zones[name].current_version.serial();
             let since = zones.iter().map(|(.., since)| *since).min().unwrap_or(now);
-            Behind { address, what: wrong.words(name, serial), others: zones.len() - 1, since }
+            LaggingSecondary {
+                address,
+                description: problem.describe(name, serial),
+                other_zone_count: zones.len() - 1,
+                since,
+            }
         };
-        found.into_iter().map(behind).collect()
+        problems.into_iter().map(summarize).collect()
     }
 }
 
-impl Zone {
-    /// Takes the edition in force, and forgets those that were replaced long ago.
-    fn give(&mut self, edition: &Arc<ZoneVersion>, now: Instant) {
-        if self.given.is_empty() || !Arc::ptr_eq(&self.edition, edition) {
-            let serial = edition.serial();
-            let is_repeated = self.given.last().is_some_and(|last| last.serial == serial);
-            self.given.push(Given { serial, since: now, is_repeated });
-            self.edition = Arc::clone(edition);
+impl SerialHistory {
+    /// Records the current version, and discards serials that were replaced long ago.
+    fn record_version(&mut self, version: &Arc<ZoneVersion>, now: Instant) {
+        if self.published.is_empty() || !Arc::ptr_eq(&self.current_version, version) {
+            let serial = version.serial();
+            let is_repeated = self.published.last().is_some_and(|last| last.serial == serial);
+            self.published.push(PublishedSerial { serial, since: now, is_repeated });
+            self.current_version = Arc::clone(version);
         }
-        let replaced = |next: &Given| now.saturating_duration_since(next.since) >= LATE;
-        let old = self.given.iter().skip(1).take_while(|next| replaced(next)).count();
-        self.given.drain(..old);
+        let is_expired =
+            |next: &PublishedSerial| now.saturating_duration_since(next.since) >= TRANSFER_DEADLINE;
+        let old = self.published.iter().skip(1).take_while(|next| is_expired(next)).count();
+        self.published.drain(..old);
     }
 
-    /// Whether a secondary may have this serial. `fetched`: the last one that it fetched here, and when.
-    fn is_good(&self, serial: u32, fetched: Option<(u32, Instant)>) -> bool {
-        let is_current = |given: &Given| {
-            let has_it = || fetched.is_some_and(|(of, at)| of == serial && at >= given.since);
-            given.serial == serial && (!given.is_repeated || has_it())
+    /// Returns whether a secondary with this serial counts as up to date. `fetched` is the last serial that
+    /// it transferred from here, and when.
+    fn is_acceptable_serial(&self, serial: u32, fetched: Option<(u32, Instant)>) -> bool {
+        let is_current = |published: &PublishedSerial| {
+            let has_fetched = || {
+                fetched
+                    .is_some_and(|(fetched_serial, time)| fetched_serial == serial && time >= published.since)
+            };
+            published.serial == serial && (!published.is_repeated || has_fetched())
         };
-        // `follow` does not see each serial.
+        // `sync_with_snapshot` does not see every serial.
         let is_between = || {
-            let (first, last) = (self.given.first(), self.given.last());
+            let (first, last) = (self.published.first(), self.published.last());
             first.zip(last).is_some_and(|(first, last)| {
                 is_newer_serial(serial, first.serial) && is_newer_serial(last.serial, serial)
             })
         };
-        self.given.iter().any(is_current) || is_between()
+        self.published.iter().any(is_current) || is_between()
     }
 }
 
-impl Known {
-    fn new(now: Instant) -> Known {
-        Known { since: now, told: None, has: None, rejects_notify: false, reminded: None, wrong: None }
+impl SecondaryState {
+    fn new(now: Instant) -> SecondaryState {
+        SecondaryState {
+            tracked_since: now,
+            last_result: None,
+            reported_serial: None,
+            rejects_notify: false,
+            last_renotify: None,
+            problem: None,
+        }
     }
 
-    /// What is wrong with a secondary now.
-    fn judge(&self, zone: &Zone, address: SocketAddr, has_others: bool, now: Instant) -> Option<Wrong> {
-        let is_old = |since: Instant| now.saturating_duration_since(since) >= LATE;
-        if !is_old(self.since) || !is_old(zone.given.first()?.since) {
+    /// Returns the secondary's current problem with a zone, if any.
+    fn diagnose(
+        &self,
+        zone: &SerialHistory,
+        address: SocketAddr,
+        has_other_primaries: bool,
+        now: Instant,
+    ) -> Option<SecondaryProblem> {
+        let is_old = |since: Instant| now.saturating_duration_since(since) >= TRANSFER_DEADLINE;
+        if !is_old(self.tracked_since) || !is_old(zone.published.first()?.since) {
             return None;
         }
-        let told = self.told?;
-        let fetched = zone.edition.transfers().last_transfer(address.ip());
-        let last = [self.has, fetched].into_iter().flatten().max_by_key(|(_, at)| *at);
-        let Some((serial, _)) = last.filter(|_| told != Told::NoZone) else {
-            return match told {
-                Told::NoZone => Some(Wrong::NoZone),
-                Told::Nothing => Some(Wrong::Silent),
-                _ => self.rejects_notify.then_some(Wrong::RejectsNotify),
+        let result = self.last_result?;
+        let fetched = zone.current_version.transfers().last_transfer(address.ip());
+        let last = [self.reported_serial, fetched].into_iter().flatten().max_by_key(|(_, time)| *time);
+        let Some((serial, _)) = last.filter(|_| result != SoaQueryResult::NoZone) else {
+            return match result {
+                SoaQueryResult::NoZone => Some(SecondaryProblem::NoZone),
+                SoaQueryResult::NoResponse => Some(SecondaryProblem::Unresponsive),
+                _ => self.rejects_notify.then_some(SecondaryProblem::RejectsNotify),
             };
         };
-        // A secondary of another primary has serials that this server never gives.
-        let follows_another = zone.has_own_serials && has_others && fetched.is_none();
-        if follows_another || zone.is_good(serial, fetched) {
+        // A secondary of another primary has serials that this server never issues.
+        let follows_another = zone.has_generated_serials && has_other_primaries && fetched.is_none();
+        if follows_another || zone.is_acceptable_serial(serial, fetched) {
             return None;
         }
-        let current = zone.edition.serial();
+        let current = zone.current_version.serial();
         Some(match serial {
-            _ if serial == current => Wrong::Changed,
-            _ if is_newer_serial(serial, current) => Wrong::Ahead(serial),
-            _ => Wrong::Behind(serial),
+            _ if serial == current => SecondaryProblem::StaleContent,
+            _ if is_newer_serial(serial, current) => SecondaryProblem::Ahead(serial),
+            _ => SecondaryProblem::Behind(serial),
         })
     }
 }
 
-impl Wrong {
-    /// The rest of a sentence about a secondary, for a zone with this serial.
-    fn words(self, zone: &Name, serial: u32) -> String {
+impl SecondaryProblem {
+    /// Describes the problem for a zone whose current serial is `serial`, phrased to follow the secondary's
+    /// name in a sentence.
+    fn describe(self, zone: &Name, serial: u32) -> String {
         match self {
-            Wrong::Behind(has) => format!("has {zone} {has}, and not {serial}"),
-            Wrong::Ahead(has) => {
-                format!("has {zone} {has}, and takes no change until the serial, now {serial}, is higher")
+            SecondaryProblem::Behind(secondary_serial) => {
+                format!("has {zone} {secondary_serial}, and not {serial}")
             }
-            Wrong::Changed => {
+            SecondaryProblem::Ahead(secondary_serial) => {
+                format!(
+                    "has {zone} {secondary_serial}, and takes no change until the serial, now {serial}, is higher"
+                )
+            }
+            SecondaryProblem::StaleContent => {
                 format!(
                     "has earlier records of {zone} {serial}, and takes no change until the serial is higher"
                 )
             }
-            Wrong::NoZone => format!("does not serve {zone}"),
-            Wrong::Silent => format!("does not answer, and has not fetched {zone} {serial}"),
-            Wrong::RejectsNotify => format!("rejects NOTIFY, and has not fetched {zone} {serial}"),
+            SecondaryProblem::NoZone => format!("does not serve {zone}"),
+            SecondaryProblem::Unresponsive => format!("does not answer, and has not fetched {zone} {serial}"),
+            SecondaryProblem::RejectsNotify => format!("rejects NOTIFY, and has not fetched {zone} {serial}"),
         }
     }
 }

@@ -1,145 +1,155 @@
-//! Finds clients to watch during a failure: those who get the failing addresses now, and those who would be left without an answer.
+//! Finds clients to monitor during a failure: those that currently get the failing addresses, and those that
+//! would lose their answer.
 
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::seats::{Seat, chosen};
+use super::assignment::{ClientAssignment, assign_slot};
 use crate::dns::wire::edns::{ClientSubnet, ECS_PREFIX_LEN_MAX};
 use crate::places::cluster::IpFamily;
-use crate::serving::plan::Route;
+use crate::serving::plan::ServiceRoute;
 use crate::serving::snapshot::Snapshot;
-use crate::serving::snapshot::names::{NameGroup, first_and_others, name_groups};
+use crate::serving::snapshot::name_groups::{NameGroup, collect_name_groups, first_name_and_remainder};
 use crate::serving::snapshot::view::ServiceView;
 use crate::steering::client::AddressSource;
 use crate::steering::compile::PolicyMap;
 use crate::steering::slots::SLOTS;
 
-/// The most services to watch.
+/// Maximum number of services to monitor.
 pub const SERVICES_MAX: usize = 8;
-/// The most clients of each service and family to watch.
+/// Maximum number of clients to monitor per service and family.
 const CLIENTS_MAX: usize = 3;
-/// The most tiles to search for clients.
-const TILES_MAX: usize = 100_000;
-/// The most networks to try in each tile.
+/// Maximum number of map prefixes to search for clients.
+const PREFIXES_MAX: usize = 100_000;
+/// Maximum number of networks to try in each prefix.
 const NETWORKS_MAX: u64 = 64;
 
-/// A query whose answer is watched.
+/// A query whose answer is monitored.
 #[derive(Clone, Debug)]
-pub struct Watched<'s> {
+pub struct MonitoredQuery<'s> {
     /// The query's route.
-    pub route: &'s Route,
-    /// The client subnet: address and length; `None`: the resolver queries without one.
+    pub route: &'s ServiceRoute,
+    /// The client subnet as address and prefix length, or `None` for a query without ECS.
     pub client: Option<(IpAddr, u8)>,
 }
 
-/// Queries of several services whose answers now contain one of the `felled` addresses. `resolver` sends them. The own
-/// names of clusters and nodes (`expose`) are watched only where no service has the addresses: such a name has no other cluster, so it
-/// keeps the addresses of a dead one.
-pub fn watched<'s>(snapshot: &'s Snapshot, felled: &[IpAddr], resolver: IpAddr) -> Vec<Watched<'s>> {
-    let is_exposed = |route: &&Route| snapshot.plan.services[route.service.0 as usize].is_exposed;
+/// Selects queries, across several services, whose answers currently contain one of the `failed` addresses
+/// when `resolver` sends them.
+///
+/// The exposed names of clusters and nodes (`expose`) are used only if no service has the addresses. Such a
+/// name has no other cluster, so it keeps returning the addresses of a failed one.
+pub fn select_monitored_queries<'s>(
+    snapshot: &'s Snapshot,
+    failed: &[IpAddr],
+    resolver: IpAddr,
+) -> Vec<MonitoredQuery<'s>> {
+    let is_exposed = |route: &&ServiceRoute| snapshot.plan.services[route.service.0 as usize].is_exposed;
     let (exposed, services) = snapshot.plan.routes.iter().partition(is_exposed);
-    let all = watched_of(snapshot, services, felled, resolver);
-    if all.is_empty() { watched_of(snapshot, exposed, felled, resolver) } else { all }
+    let queries = select_queries_for_routes(snapshot, services, failed, resolver);
+    if queries.is_empty() { select_queries_for_routes(snapshot, exposed, failed, resolver) } else { queries }
 }
 
-/// [`watched`] among these routes.
-fn watched_of<'s>(
+/// Like [`select_monitored_queries`], but only considers `routes`.
+fn select_queries_for_routes<'s>(
     snapshot: &Snapshot,
-    routes: Vec<&'s Route>,
-    felled: &[IpAddr],
+    routes: Vec<&'s ServiceRoute>,
+    failed: &[IpAddr],
     resolver: IpAddr,
-) -> Vec<Watched<'s>> {
-    let (mut all, mut services, mut known) = (Vec::new(), 0, HashSet::new());
+) -> Vec<MonitoredQuery<'s>> {
+    let (mut queries, mut service_count, mut seen) = (Vec::new(), 0, HashSet::new());
     for route in routes {
-        let is_wild = snapshot.plan.services[route.service.0 as usize].owner.is_wildcard();
-        if services == SERVICES_MAX || is_wild || !known.insert((route.map, route.kind)) {
+        let is_wildcard = snapshot.plan.services[route.service.0 as usize].owner.is_wildcard();
+        if service_count == SERVICES_MAX || is_wildcard || !seen.insert((route.map, route.kind)) {
             continue;
         }
-        let of = clients(snapshot, route, felled, resolver);
-        services += usize::from(!of.is_empty());
-        all.extend(of.into_iter().map(|client| Watched { route, client }));
+        let found = find_affected_clients(snapshot, route, failed, resolver);
+        service_count += usize::from(!found.is_empty());
+        queries.extend(found.into_iter().map(|client| MonitoredQuery { route, client }));
     }
-    all
+    queries
 }
 
-/// Clients of a service whose answer now contains one of these addresses, each with another ranked list.
-fn clients(
+/// Finds clients of a route whose answer currently contains one of the `failed` addresses, each from a
+/// different ranked list. `None` is a query without ECS.
+fn find_affected_clients(
     snapshot: &Snapshot,
-    route: &Route,
-    felled: &[IpAddr],
+    route: &ServiceRoute,
+    failed: &[IpAddr],
     resolver: IpAddr,
 ) -> Vec<Option<(IpAddr, u8)>> {
-    let felled: Vec<IpAddr> =
-        felled.iter().copied().filter(|ip| IpFamily::from_address(*ip) == route.family).collect();
-    if felled.is_empty() {
+    let failed: Vec<IpAddr> =
+        failed.iter().copied().filter(|ip| IpFamily::from_address(*ip) == route.family).collect();
+    if failed.is_empty() {
         return Vec::new();
     }
     let plan = &*snapshot.plan;
-    let gets = |subnet: Option<&ClientSubnet>| {
-        let client = plan.client(route, subnet, resolver);
-        let placed = plan.place(route, &client);
-        let choice = snapshot.choose(route, &placed).ok()?;
-        let turns = if matches!(client.source, AddressSource::Subnet { .. }) || route.sticky {
+    let check_client = |subnet: Option<&ClientSubnet>| {
+        let client = plan.identify_client(route, subnet, resolver);
+        let placement = plan.map_client(route, &client);
+        let choice = snapshot.choose_cluster(route, &placement).ok()?;
+        let rotations = if matches!(client.source, AddressSource::Subnet { .. }) || route.sticky {
             1
         } else {
             u32::from(SLOTS)
         };
-        let holds = |turn| {
-            let set = snapshot.addresses_for(route, &choice, &placed, client.source, turn);
-            felled.iter().any(|ip| set.contains(*ip))
+        let contains_failed = |rotation| {
+            let set = snapshot.addresses_for_client(route, &choice, &placement, client.source, rotation);
+            failed.iter().any(|ip| set.contains(*ip))
         };
-        (0..turns).any(holds).then_some(client.source)
+        (0..rotations).any(contains_failed).then_some(client.source)
     };
     if !route.ecs {
-        return gets(None).map(|_| None).into_iter().collect();
+        return check_client(None).map(|_| None).into_iter().collect();
     }
-    let mapped = &plan.maps[usize::from(route.map)].mapped;
-    let of = |family| {
-        of_family(mapped, family, |subnet| matches!(gets(Some(subnet)), Some(AddressSource::Subnet { .. })))
+    let policy_map = &plan.maps[usize::from(route.map)].policy_map;
+    let find_subnets = |family| {
+        find_client_subnets(policy_map, family, |subnet| {
+            matches!(check_client(Some(subnet)), Some(AddressSource::Subnet { .. }))
+        })
     };
-    IpFamily::ALL.into_iter().flat_map(of).map(Some).collect()
+    IpFamily::ALL.into_iter().flat_map(find_subnets).map(Some).collect()
 }
 
-/// Client subnets of a family for which `gets` holds, each with another ranked list.
-fn of_family(
-    mapped: &PolicyMap,
+/// Finds client subnets of one family that satisfy `is_affected`, each from a different ranked list.
+fn find_client_subnets(
+    policy_map: &PolicyMap,
     family: IpFamily,
-    gets: impl Fn(&ClientSubnet) -> bool,
+    is_affected: impl Fn(&ClientSubnet) -> bool,
 ) -> Vec<(IpAddr, u8)> {
-    let subnet_bits = ECS_PREFIX_LEN_MAX[family as usize];
+    let subnet_len = ECS_PREFIX_LEN_MAX[family as usize];
     let map = match family {
-        IpFamily::V4 => &mapped.v4,
-        IpFamily::V6 => &mapped.v6,
+        IpFamily::V4 => &policy_map.v4,
+        IpFamily::V6 => &policy_map.v6,
     };
     let (mut found, mut lists) = (Vec::new(), HashSet::new());
-    for tile in map.prefixes().take(TILES_MAX) {
-        if lists.contains(&tile.value) {
+    for prefix in map.prefixes().take(PREFIXES_MAX) {
+        if lists.contains(&prefix.value) {
             continue;
         }
-        let scope = match family {
-            IpFamily::V4 => mapped.lookup_v4((tile.key >> 32) as u32).scope_len,
-            IpFamily::V6 => mapped.lookup_v6(tile.key).scope_len,
+        let scope_len = match family {
+            IpFamily::V4 => policy_map.lookup_v4((prefix.key >> 32) as u32).scope_len,
+            IpFamily::V6 => policy_map.lookup_v6(prefix.key).scope_len,
         };
-        let bits = u32::from(scope.min(subnet_bits));
+        let prefix_len = u32::from(scope_len.min(subnet_len));
         // Keys are the leading 64 bits of an address.
-        let step = 1u128 << (64 - bits);
-        let networks = 1u64 << bits.saturating_sub(tile.prefix_len.into());
-        // Tries networks evenly over the tile, since the first one may lie in a special-purpose block.
+        let step = 1u128 << (64 - prefix_len);
+        let networks = 1u64 << prefix_len.saturating_sub(prefix.prefix_len.into());
+        // Sample networks evenly across the prefix, because the first one may be in a special-purpose block.
         let stride = (networks / NETWORKS_MAX).max(1);
         let keys = (0..NETWORKS_MAX).map(|nth| nth * stride).take_while(|nth| *nth < networks);
         let addresses = keys.map(|nth| {
-            let key = tile.key.wrapping_add((u128::from(nth) * step) as u64);
+            let key = prefix.key.wrapping_add((u128::from(nth) * step) as u64);
             match family {
                 IpFamily::V4 => IpAddr::V4(Ipv4Addr::from((key >> 32) as u32)),
                 IpFamily::V6 => IpAddr::V6(Ipv6Addr::from(u128::from(key) << 64)),
             }
         });
-        let client = addresses
-            .into_iter()
-            .find(|address| ClientSubnet::new(*address, subnet_bits).is_some_and(|of| gets(&of)));
+        let client = addresses.into_iter().find(|address| {
+            ClientSubnet::new(*address, subnet_len).is_some_and(|subnet| is_affected(&subnet))
+        });
         if let Some(client) = client {
-            lists.insert(tile.value);
-            found.push((client, subnet_bits));
+            lists.insert(prefix.value);
+            found.push((client, subnet_len));
             if found.len() == CLIENTS_MAX {
                 break;
             }
@@ -148,31 +158,37 @@ fn of_family(
     found
 }
 
-/// Routes on which some clients get an answer in `before`, but none in `after`.
-pub fn left<'s>(before: &'s Snapshot, after: &Snapshot) -> Vec<&'s Route> {
-    let mut judged: HashMap<_, bool> = HashMap::new();
-    let mut left = Vec::new();
+/// Returns the routes on which some clients get an answer in `before` but not in `after`.
+pub fn find_routes_losing_answers<'s>(before: &'s Snapshot, after: &Snapshot) -> Vec<&'s ServiceRoute> {
+    let mut cache: HashMap<_, bool> = HashMap::new();
+    let mut routes = Vec::new();
     for route in &before.plan.routes {
-        // Skips routes that choose no cluster: the name of a cluster fixes it, or a CNAME has chosen it already.
-        if !route.steers() {
+        // Skip routes that do not choose a cluster: the name identifies one, or a CNAME has already chosen
+        // it.
+        if !route.is_steering() {
             continue;
         }
-        let alike = before.plan.choice_key(route);
-        if *judged.entry(alike).or_insert_with(|| loses_answer(before.service(route), after.service(route))) {
-            left.push(route);
+        let key = before.plan.choice_key(route);
+        if *cache
+            .entry(key)
+            .or_insert_with(|| loses_answer(before.service_view(route), after.service_view(route)))
+        {
+            routes.push(route);
         }
     }
-    left
+    routes
 }
 
-/// The dynamic names for which some clients get an answer in `before`, but none in `after`: for each type, the first name and the number of
-/// the others.
-pub fn names_left(before: &Snapshot, after: &Snapshot) -> Vec<String> {
-    let mut groups = name_groups(&[before, after]);
-    groups.retain(|group| group.is_impaired && loses_answer(group.view(before), group.view(after)));
+/// Describes the dynamic names for which some clients get an answer in `before` but not in `after`. Returns
+/// one string per record type, with the first name and the number of others.
+pub fn describe_names_losing_answers(before: &Snapshot, after: &Snapshot) -> Vec<String> {
+    let mut groups = collect_name_groups(&[before, after]);
+    groups.retain(|group| {
+        group.is_impaired && loses_answer(group.service_view(before), group.service_view(after))
+    });
     let describe = |rtype: &str| {
-        let is_of_type = |group: &&NameGroup| group.view(before).rtype() == rtype;
-        Some(match first_and_others(groups.iter().filter(is_of_type))? {
+        let is_of_type = |group: &&NameGroup| group.service_view(before).rtype_name() == rtype;
+        Some(match first_name_and_remainder(groups.iter().filter(is_of_type))? {
             (name, 0) => format!("{name} {rtype}"),
             (name, others) => format!("{name} {rtype} and {others} others"),
         })
@@ -180,12 +196,13 @@ pub fn names_left(before: &Snapshot, after: &Snapshot) -> Vec<String> {
     ["A", "AAAA", "CNAME"].into_iter().filter_map(describe).collect()
 }
 
-/// Whether some clients of a service get an answer `before`, but none `after`.
+/// Returns whether some clients of a service get an answer `before` but not `after`.
 fn loses_answer(before: ServiceView<'_>, after: ServiceView<'_>) -> bool {
-    let lists = &before.snapshot.plan.maps[usize::from(before.route.map)].mapped.lists;
+    let lists = &before.snapshot.plan.maps[usize::from(before.route.map)].policy_map.lists;
     // All slots of a list agree on whether any cluster answers.
     lists.iter().zip(0..).any(|list| {
-        let [was, is] = [before, after].map(|service| matches!(chosen(service, list, 0).0, Seat::At(_)));
-        was && !is
+        let [had_answer, has_answer] = [before, after]
+            .map(|service| matches!(assign_slot(service, list, 0).0, ClientAssignment::Healthy(_)));
+        had_answer && !has_answer
     })
 }

@@ -1,35 +1,38 @@
-//! Measures what a failure or a change of the files would do: compares two Snapshots, before and after.
+//! Impact analysis: predicts the effect of a failure or a configuration change by comparing the snapshots
+//! before and after.
 //!
 //! ```text
-//! ground   the share of a map's clients in each ranked list and slot (address space that GeoIP sources place)
-//! clients  who gets an address now, and who would be left without an answer
-//! stage    a Snapshot and which cluster its clients are at    + the Snapshot after a failure -> Impact
-//! seats    which cluster answers each list and slot, and the share of clients that each node gets
-//! flow     clients who move from one cluster to another
-//! spread   median, 95th percentile and maximum of the latency that a move adds
-//! result   the Impact, in the words of the files; which of two is worse
-//! next     a fast estimate for a running server: which clusters take over clients
-//! away     which clients of a running server are not at the cluster that they prefer, and why
-//! text     an Impact as text and Markdown
-//! change   the effect of a change of the files: compares two Plans
-//! losses   what a change of the files takes away, fast enough for each reload
+//! client_weights    the share of a map's clients in each ranked list and slot (by geolocated address space)
+//! clients           which clients get an address now, and which would lose their answer
+//! baseline          a snapshot with its clients assigned to clusters; compares it with the snapshot after a failure
+//! assignment        which cluster serves each list and slot, and each node's share of clients
+//! flow              clients that move from one cluster to another
+//! percentiles       median, 95th percentile and maximum of the latency that a move adds
+//! result            the impact report, with configured names; ordering by severity
+//! estimate          a fast estimate for a running server: which clusters take over clients
+//! displaced         which clients of a running server are not at their preferred cluster, and why
+//! text              formats an impact report as text and Markdown
+//! change            the effect of a configuration change: compares two plans
+//! removals          what a configuration change removes; fast enough for every reload
 //!
-//! whereabouts   the country and grid cell of each address    + a Snapshot -> territory: which cluster serves which part of the world
+//! client_locations  the country and grid cell of each address
+//! coverage_map      which cluster serves which part of the world, from client locations and a snapshot
 //! ```
 //!
-//! Both Snapshots choose clusters by the same code as for queries, so this module cannot disagree with real answers.
+//! Both snapshots choose clusters with the same code as the query path, so the analysis cannot disagree with
+//! real answers.
 
-pub mod away;
+mod assignment;
+pub mod baseline;
 pub mod change;
+pub mod client_locations;
+pub mod client_weights;
 pub mod clients;
+pub mod coverage_map;
+pub mod displaced;
+pub mod estimate;
 mod flow;
-pub mod ground;
-pub mod losses;
-pub mod next;
-pub mod result;
-mod seats;
-mod spread;
-pub mod stage;
-pub mod territory;
+mod percentiles;
+pub mod removals;
+pub mod report;
 pub mod text;
-pub mod whereabouts;

@@ -1,79 +1,88 @@
-//! Formats an Impact as text, and as Markdown for a ticket.
+//! Formats an impact report as text, or as Markdown for a ticket.
 
 use std::fmt::Write as _;
 
-use super::result::{Affected, Carried, Impact, Move, Part, Queries, Spread, Thinned};
+use super::report::{
+    ClusterLoadImpact, DegradedCluster, FailoverMove, ImpactReport, QueryImpact, ServiceImpact,
+    ShareBreakdown, WeightedPercentiles,
+};
 use crate::base::markdown::escape_sentence;
 use crate::steering::choose::NoClusterReason;
 
-/// The most names of services to list; the rest is only counted.
-const NAMES: usize = 4;
-/// Smaller shares are not shown, since they would read as 0.0 %.
-pub(super) const NOTHING: f64 = 0.0005;
+/// Maximum number of service names to list. The rest are only counted.
+const LISTED_SERVICES_MAX: usize = 4;
+/// Smaller shares are omitted because they would display as 0.0%.
+pub(super) const VISIBLE_SHARE_MIN: f64 = 0.0005;
 
-impl Impact {
-    /// One line: what fails, and the effect.
+impl ImpactReport {
+    /// Returns a one-line summary of what fails and its effect.
     pub fn summary(&self) -> String {
         let nodes = if self.nodes == 1 { "node" } else { "nodes" };
-        let mut words = format!("{} down ({} {nodes})", self.killed.join(", "), self.nodes);
+        let mut text = format!("{} down ({} {nodes})", self.killed.join(", "), self.nodes);
         if !self.down.is_empty() {
-            let _ = write!(words, ", on top of {}", self.down.join(", "));
+            let _ = write!(text, ", on top of {}", self.down.join(", "));
         }
-        let queries = |of: fn(&Queries) -> f64| match &self.queries {
-            Some(queries) => format!(" ({} of the queries)", percent(of(queries))),
+        let queries = |field: fn(&QueryImpact) -> f64| match &self.queries {
+            Some(queries) => format!(" ({} of the queries)", format_percent(field(queries))),
             None => String::new(),
         };
         let moved = match self.moved {
             0.0 => "nobody changes the cluster".into(),
             moved => {
-                let of_queries = queries(|queries| queries.moved);
-                format!("{} of all clients{of_queries} change the cluster", percent(moved))
+                let query_share = queries(|queries| queries.moved);
+                format!("{} of all clients{query_share} change the cluster", format_percent(moved))
             }
         };
-        let _ = write!(words, ": {moved}");
+        let _ = write!(text, ": {moved}");
         if self.unanswered > 0.0 {
-            let of_queries = queries(|queries| queries.unanswered);
+            let query_share = queries(|queries| queries.unanswered);
             let _ = write!(
-                words,
-                "; {} of a service's clients{of_queries} are NOT ANSWERED",
-                percent(self.unanswered)
+                text,
+                "; {} of a service's clients{query_share} are NOT ANSWERED",
+                format_percent(self.unanswered)
             );
         }
-        if let Some(over) =
-            self.over().max_by(|a, b| a.full_after.unwrap_or(0.0).total_cmp(&b.full_after.unwrap_or(0.0)))
+        if let Some(overloaded) = self
+            .overloaded_clusters()
+            .max_by(|a, b| a.full_after.unwrap_or(0.0).total_cmp(&b.full_after.unwrap_or(0.0)))
         {
-            let _ = write!(words, "; {} is at {}", over.cluster, percent(over.full_after.unwrap_or(0.0)));
+            let _ = write!(
+                text,
+                "; {} is at {}",
+                overloaded.cluster,
+                format_percent(overloaded.full_after.unwrap_or(0.0))
+            );
         }
-        words
+        text
     }
 
-    /// The report for a terminal.
-    pub fn text(&self) -> String {
+    /// Formats the report for a terminal.
+    pub fn format_text(&self) -> String {
         let mut out = format!("{}\n", self.summary());
-        for alike in alike(&self.services) {
+        for group in group_by_effects(&self.services) {
             out.push('\n');
-            for affected in &alike {
-                let _ = writeln!(out, "{}", heading_of(affected));
+            for affected in &group {
+                let _ = writeln!(out, "{}", format_impact_heading(affected));
             }
-            changes(&mut out, alike[0]);
+            write_service_effects(&mut out, group[0]);
         }
-        if self.is_none() {
+        if self.is_empty() {
             out.push_str("\nno answer changes\n");
         }
-        let once = if self.balanced { " at once" } else { "" };
+        let immediate = if self.balanced { " at once" } else { "" };
         out.push('\n');
-        if self.shown().next().is_some() {
-            let _ = writeln!(out, "cluster       demand before   after   full before{once}   after");
+        if self.clusters_with_load_change().next().is_some() {
+            let _ = writeln!(out, "cluster       demand before   after   full before{immediate}   after");
         }
-        for cluster in self.shown() {
-            let [before, after] = [cluster.share_before, cluster.share_after].map(percent);
-            let [full, once, fuller] =
-                [cluster.full_before, cluster.full_at_once, cluster.full_after].map(full);
-            let once = if self.balanced { format!(" {once:>7}") } else { String::new() };
-            let over = if cluster.is_over() { "  OVER CAPACITY" } else { "" };
+        for cluster in self.clusters_with_load_change() {
+            let [before, after] = [cluster.share_before, cluster.share_after].map(format_percent);
+            let [full, immediate, full_after] =
+                [cluster.full_before, cluster.full_at_once, cluster.full_after].map(format_utilization);
+            let immediate = if self.balanced { format!(" {immediate:>7}") } else { String::new() };
+            let over = if cluster.is_overloaded() { "  OVER CAPACITY" } else { "" };
             let _ = writeln!(
                 out,
-                "{:<13} {before:>13} {after:>7} {full:>13}{once} {fuller:>7}{over}",
+                "{:<13} {before:>13} {after:>7} {full:>13}{immediate} {full_after:>7}{over}",
                 cluster.cluster
             );
         }
@@ -81,8 +90,8 @@ impl Impact {
         out
     }
 
-    /// The report for a ticket.
-    pub fn markdown(&self) -> String {
+    /// Formats the report as Markdown for a ticket.
+    pub fn format_markdown(&self) -> String {
         let mut out = format!("### {}\n", escape_sentence(&self.summary()));
         if !self.services.is_empty() {
             let (title, line) =
@@ -92,22 +101,34 @@ impl Impact {
                 "\n| services | from | to | share |{title} added ms: median, p95, most |\n| --- | --- | --- | ---: |{line} --- |"
             );
         }
-        for alike in alike(&self.services) {
-            let affected = alike[0];
-            let headings: Vec<String> = alike.iter().map(|affected| heading_of(affected)).collect();
+        for group in group_by_effects(&self.services) {
+            let affected = group[0];
+            let headings: Vec<String> =
+                group.iter().map(|affected| format_impact_heading(affected)).collect();
             let heading = escape_sentence(&headings.join("; "));
-            for of in &affected.moves {
-                let [from, to] = [&of.from, &of.to].map(|key| key.as_deref().unwrap_or("nobody"));
-                let (share, added) =
-                    (percent(of.part.share), of.added_ms.map_or("-".into(), |ms| three(ms, "")));
-                let gets = if of.gets == "answered" { String::new() } else { format!(" (**{}**)", of.gets) };
-                let queries = of.part.queries.map(|queries| format!(" {} |", percent(queries)));
+            for movement in &affected.moves {
+                let [from, to] = [&movement.from, &movement.to].map(|key| key.as_deref().unwrap_or("nobody"));
+                let (share, added) = (
+                    format_percent(movement.part.share),
+                    movement.added_ms.map_or("-".into(), |ms| format_percentiles(ms, "")),
+                );
+                let outcome = if movement.outcome == "answered" {
+                    String::new()
+                } else {
+                    format!(" (**{}**)", movement.outcome)
+                };
+                let queries = movement.part.queries.map(|queries| format!(" {} |", format_percent(queries)));
                 let queries = queries.unwrap_or_default();
-                let _ = writeln!(out, "| {heading} | {from} | {to}{gets} | {share} |{queries} {added} |");
+                let _ = writeln!(out, "| {heading} | {from} | {to}{outcome} | {share} |{queries} {added} |");
             }
-            for of in &affected.thinned {
+            for degraded in &affected.thinned {
                 let none = if self.queries.is_some() { " |" } else { "" };
-                let _ = writeln!(out, "| {heading} | {} | | |{none} {} |", of.cluster, thinned(of));
+                let _ = writeln!(
+                    out,
+                    "| {heading} | {} | | |{none} {} |",
+                    degraded.cluster,
+                    format_degraded_cluster(degraded)
+                );
             }
             for cluster in &affected.short {
                 let none = if self.queries.is_some() { " |" } else { "" };
@@ -118,14 +139,14 @@ impl Impact {
             "\n| cluster | demand before | after | full before | at once | after |\n\
              | --- | ---: | ---: | ---: | ---: | ---: |\n",
         );
-        for cluster in self.shown() {
-            let [before, after] = [cluster.share_before, cluster.share_after].map(percent);
-            let [full, once, fuller] =
-                [cluster.full_before, cluster.full_at_once, cluster.full_after].map(full);
-            let over = if cluster.is_over() { " **over capacity**" } else { "" };
+        for cluster in self.clusters_with_load_change() {
+            let [before, after] = [cluster.share_before, cluster.share_after].map(format_percent);
+            let [full, immediate, full_after] =
+                [cluster.full_before, cluster.full_at_once, cluster.full_after].map(format_utilization);
+            let over = if cluster.is_overloaded() { " **over capacity**" } else { "" };
             let _ = writeln!(
                 out,
-                "| {} | {before} | {after} | {full} | {once} | {fuller}{over} |",
+                "| {} | {before} | {after} | {full} | {immediate} | {full_after}{over} |",
                 cluster.cluster
             );
         }
@@ -133,121 +154,137 @@ impl Impact {
         out
     }
 
-    /// The clusters whose load changes.
-    fn shown(&self) -> impl Iterator<Item = &Carried> {
-        let is_other = |of: &&Carried| {
-            let once = (of.full_before.unwrap_or(0.0) - of.full_at_once.unwrap_or(0.0)).abs();
-            (of.share_before - of.share_after).abs().max(once) >= NOTHING || of.is_over()
+    /// Iterates over the clusters whose load changes.
+    fn clusters_with_load_change(&self) -> impl Iterator<Item = &ClusterLoadImpact> {
+        let has_changed = |cluster: &&ClusterLoadImpact| {
+            let immediate = (cluster.full_before.unwrap_or(0.0) - cluster.full_at_once.unwrap_or(0.0)).abs();
+            (cluster.share_before - cluster.share_after).abs().max(immediate) >= VISIBLE_SHARE_MIN
+                || cluster.is_overloaded()
         };
-        self.clusters.iter().filter(is_other)
+        self.clusters.iter().filter(has_changed)
     }
 }
 
-/// Groups services with the same changes.
-fn alike(services: &[Affected]) -> Vec<Vec<&Affected>> {
-    let mut all: Vec<Vec<&Affected>> = Vec::new();
+/// Groups services that have the same effects.
+fn group_by_effects(services: &[ServiceImpact]) -> Vec<Vec<&ServiceImpact>> {
+    let mut groups: Vec<Vec<&ServiceImpact>> = Vec::new();
     for affected in services {
-        match all.iter_mut().find(|known| known[0].changes_as(affected)) {
-            Some(known) => known.push(affected),
-            None => all.push(vec![affected]),
+        match groups.iter_mut().find(|group| group[0].has_same_effects(affected)) {
+            Some(group) => group.push(affected),
+            None => groups.push(vec![affected]),
         }
     }
-    all
+    groups
 }
 
-/// Appends the changes of a group of services, line by line.
-fn changes(out: &mut String, affected: &Affected) {
-    let (moves, others): (Vec<&Move>, Vec<&Move>) =
-        affected.moves.iter().partition(|of| of.gets == "answered");
+/// Appends the effects on a service group to `out`, one per line.
+fn write_service_effects(out: &mut String, affected: &ServiceImpact) {
+    let (moves, others): (Vec<&FailoverMove>, Vec<&FailoverMove>) =
+        affected.moves.iter().partition(|movement| movement.outcome == "answered");
     if !moves.is_empty() {
-        let _ = writeln!(out, "  moves       {}", share(&affected.moved));
+        let _ = writeln!(out, "  moves       {}", format_share(&affected.moved));
     }
-    for of in moves {
-        let _ = writeln!(out, "              {}", moving(of));
+    for movement in moves {
+        let _ = writeln!(out, "              {}", format_failover_move(movement));
     }
     if affected.unanswered.share > 0.0 {
-        let (share, said) = (share(&affected.unanswered), &affected.all_down);
-        let _ = match others.iter().all(|of| of.gets == NoClusterReason::FamilyDown.name()) {
+        let (share, all_down) = (format_share(&affected.unanswered), &affected.all_down);
+        let _ = match others.iter().all(|movement| movement.outcome == NoClusterReason::FamilyDown.name()) {
             true => {
                 writeln!(out, "  UNANSWERED  {share} (empty answer: clients use the other address family)")
             }
-            false => writeln!(out, "  UNANSWERED  {share} (all_down: {said})"),
+            false => writeln!(out, "  UNANSWERED  {share} (all_down: {all_down})"),
         };
     }
-    for of in others {
-        let _ = writeln!(out, "              {}", moving(of));
+    for movement in others {
+        let _ = writeln!(out, "              {}", format_failover_move(movement));
     }
     for cluster in &affected.short {
         let _ = writeln!(out, "  short       {cluster} has fewer nodes than its min_nodes");
     }
-    for of in &affected.thinned {
-        let _ = writeln!(out, "  nodes       {}", thinned(of));
+    for degraded in &affected.thinned {
+        let _ = writeln!(out, "  nodes       {}", format_degraded_cluster(degraded));
     }
 }
 
-fn heading_of(of: &Affected) -> String {
-    heading(&of.services, of.family, &of.policy)
+fn format_impact_heading(affected: &ServiceImpact) -> String {
+    format_heading(&affected.services, affected.family, &affected.policy)
 }
 
-pub(super) fn heading(services: &[String], family: &str, policy: &str) -> String {
-    let names: Vec<&str> = services.iter().take(NAMES).map(String::as_str).collect();
+/// Formats the heading of a service group: its first few names, record type and policy.
+pub(super) fn format_heading(services: &[String], family: &str, policy: &str) -> String {
+    let names: Vec<&str> = services.iter().take(LISTED_SERVICES_MAX).map(String::as_str).collect();
     let more = services.len() - names.len();
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     format!("{}{more} {family} (policy `{policy}`)", names.join(" "))
 }
 
-fn moving(of: &Move) -> String {
-    let mut words = way([&of.from, &of.to], of.gets, &of.part, of.added_ms);
-    if let Some(km) = of.added_km {
-        let _ = write!(words, " (estimates: {} km)", three(km, "+"));
+/// Formats a move as one line, with the added distance if it is known.
+fn format_failover_move(movement: &FailoverMove) -> String {
+    let mut text =
+        format_move([&movement.from, &movement.to], movement.outcome, &movement.part, movement.added_ms);
+    if let Some(km) = movement.added_km {
+        let _ = write!(text, " (estimates: {} km)", format_percentiles(km, "+"));
     }
-    words
+    text
 }
 
-/// A move between two clusters: `sin -> jkt  2.1 % (IPv4 2.0 %, IPv6 2.2 %), +12 median …`.
-pub(super) fn way(keys: [&Option<String>; 2], gets: &str, part: &Part, added_ms: Option<Spread>) -> String {
+/// Formats a move between two clusters: `sin -> jkt  2.1 % (IPv4 2.0 %, IPv6 2.2 %), +12 median …`.
+pub(super) fn format_move(
+    keys: [&Option<String>; 2],
+    outcome: &str,
+    share: &ShareBreakdown,
+    added_ms: Option<WeightedPercentiles>,
+) -> String {
     let [from, to] = keys.map(|key| key.as_deref().unwrap_or("nobody"));
-    let mut words = format!("{from} -> {to}  {}", share(part));
-    let _ = match (gets, added_ms) {
-        ("answered", Some(ms)) => write!(words, ", {} ms", three(ms, "+")),
+    let mut text = format!("{from} -> {to}  {}", format_share(share));
+    let _ = match (outcome, added_ms) {
+        ("answered", Some(ms)) => write!(text, ", {} ms", format_percentiles(ms, "+")),
         ("answered", None) => Ok(()),
-        (gets, _) => write!(words, ", {gets}"),
+        (outcome, _) => write!(text, ", {outcome}"),
     };
-    words
+    text
 }
 
-/// The three numbers of a distribution, with `sign` in front of positive ones.
-pub(super) fn three(of: Spread, sign: &str) -> String {
-    let shown = |number: f64| match number.round() {
-        less if less < 0.0 => format!("{less}"),
-        // Avoids `-0`.
-        more => format!("{sign}{}", more.abs()),
+/// Formats the median, 95th percentile and maximum, with `sign` in front of values that are not negative.
+pub(super) fn format_percentiles(percentiles: WeightedPercentiles, sign: &str) -> String {
+    let format_value = |number: f64| match number.round() {
+        negative if negative < 0.0 => format!("{negative}"),
+        // Avoid `-0`.
+        value => format!("{sign}{}", value.abs()),
     };
-    format!("{} median, {} p95, {} most", shown(of.median), shown(of.p95), shown(of.max))
+    format!(
+        "{} median, {} p95, {} most",
+        format_value(percentiles.median),
+        format_value(percentiles.p95),
+        format_value(percentiles.max)
+    )
 }
 
-fn thinned(of: &Thinned) -> String {
-    let busiest = match of.busiest() {
-        Some((node, times)) => format!("; {} then gets {times:.2} times what it had", node.node),
+/// Formats the share of a cluster's answers that lose a node, and the largest load increase of a remaining
+/// node.
+fn format_degraded_cluster(degraded: &DegradedCluster) -> String {
+    let busiest = match degraded.largest_node_increase() {
+        Some((node, factor)) => format!("; {} then gets {factor:.2} times what it had", node.node),
         None => String::new(),
     };
-    format!("{}: {} of its answers lose a node{busiest}", of.cluster, percent(of.lost))
+    format!("{}: {} of its answers lose a node{busiest}", degraded.cluster, format_percent(degraded.lost))
 }
 
-pub(super) fn share(part: &Part) -> String {
-    let queries = part.queries.map(|queries| format!("; of the queries {}", percent(queries)));
-    let (ipv4, ipv6) = (percent(part.ipv4), percent(part.ipv6));
-    format!("{} (IPv4 {ipv4}, IPv6 {ipv6}{})", percent(part.share), queries.unwrap_or_default())
+pub(super) fn format_share(share: &ShareBreakdown) -> String {
+    let queries = share.queries.map(|queries| format!("; of the queries {}", format_percent(queries)));
+    let (ipv4, ipv6) = (format_percent(share.ipv4), format_percent(share.ipv6));
+    format!("{} (IPv4 {ipv4}, IPv6 {ipv6}{})", format_percent(share.share), queries.unwrap_or_default())
 }
 
-/// A share, 0..=1, in percent for people.
-pub fn percent(share: f64) -> String {
+/// Formats a share in 0..=1 as a percentage.
+pub fn format_percent(share: f64) -> String {
     match share {
-        some if some > 0.0 && some < NOTHING => "<0.1 %".into(),
+        small if small > 0.0 && small < VISIBLE_SHARE_MIN => "<0.1 %".into(),
         share => format!("{:.1} %", share * 100.0),
     }
 }
 
-fn full(of: Option<f64>) -> String {
-    of.map_or("-".into(), percent)
+fn format_utilization(utilization: Option<f64>) -> String {
+    utilization.map_or("-".into(), format_percent)
 }

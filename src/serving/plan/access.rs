@@ -1,4 +1,4 @@
-//! Access to the admin listener: roles, and the tokens that grant them.
+//! Access control for the admin listener: roles, and the tokens that grant them.
 
 use std::sync::Arc;
 
@@ -6,71 +6,75 @@ use crate::dns::wire::digest::HashedToken;
 
 /// What the holder of a token may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum AdminRole {
     /// Read everything.
     Read,
-    /// Everything: read, change, and push the load of nodes.
+    /// Everything: read, make changes, and push node load reports.
     Operate,
-    /// Push the load of nodes.
+    /// Push node load reports.
     Push,
 }
 
-impl Role {
-    /// All roles, with their names in files.
-    pub const WORDS: [(&str, Role); 3] =
-        [("read", Role::Read), ("operate", Role::Operate), ("push", Role::Push)];
+impl AdminRole {
+    /// All roles, with their names in the configuration.
+    pub const NAMES: [(&str, AdminRole); 3] =
+        [("read", AdminRole::Read), ("operate", AdminRole::Operate), ("push", AdminRole::Push)];
 
-    /// The role's name in files.
-    pub fn word(self) -> &'static str {
-        Role::WORDS.into_iter().find(|(_, role)| *role == self).map_or("", |(word, _)| word)
+    /// Returns the role's name in the configuration.
+    pub fn as_str(self) -> &'static str {
+        AdminRole::NAMES.into_iter().find(|(_, role)| *role == self).map_or("", |(name, _)| name)
     }
 
-    /// Whether the role permits what requires the `other` role.
-    pub fn holds(self, other: Role) -> bool {
-        self == other || self == Role::Operate
+    /// Returns whether this role has the permissions of `required`.
+    pub fn permits(self, required: AdminRole) -> bool {
+        self == required || self == AdminRole::Operate
     }
 }
 
-/// Access to the admin listener.
+/// The access control settings of the admin listener.
 #[derive(Clone, Debug, Default)]
-pub struct Access {
+pub struct AdminAccess {
     /// The tokens and their roles.
-    pub tokens: Vec<Granted>,
-    /// Whether reading requires a token too; default false.
-    pub is_closed: bool,
+    pub tokens: Vec<AdminToken>,
+    /// Whether reading also requires a token; default false.
+    pub requires_read_token: bool,
 }
 
-/// A token and its role.
+/// An admin token with its holder and role.
 #[derive(Clone, Debug)]
-pub struct Granted {
+pub struct AdminToken {
     /// The holder's name, for the audit log.
     pub name: Arc<str>,
     /// What the token's holder may do.
-    pub role: Role,
+    pub role: AdminRole,
     /// The token.
     pub token: HashedToken,
 }
 
-impl Access {
-    /// The holder of the presented token. Compares all tokens, so that timing does not reveal which one matches.
-    pub fn holder(&self, said: &str) -> Option<&Granted> {
-        let fits = |found: Option<_>, granted| if Granted::is(granted, said) { Some(granted) } else { found };
-        self.tokens.iter().fold(None, fits)
+impl AdminAccess {
+    /// Returns the configured token that matches `presented`. Compares all tokens, so that timing does not
+    /// reveal which one matches.
+    pub fn authenticate(&self, presented: &str) -> Option<&AdminToken> {
+        let keep_match = |found: Option<_>, admin_token| {
+            if AdminToken::matches(admin_token, presented) { Some(admin_token) } else { found }
+        };
+        self.tokens.iter().fold(None, keep_match)
     }
 
-    /// Whether a token for pushing exists, which suggests that nodes push their load. Tokens that permit everything do not count.
-    pub fn tells_load(&self) -> bool {
-        self.tokens.iter().any(|granted| granted.role == Role::Push)
+    /// Returns whether a `push` token exists, which suggests that nodes push load reports. `operate` tokens
+    /// do not count.
+    pub fn has_push_token(&self) -> bool {
+        self.tokens.iter().any(|admin_token| admin_token.role == AdminRole::Push)
     }
 
-    /// Whether any token permits what requires `role`.
-    pub fn has(&self, role: Role) -> bool {
-        self.tokens.iter().any(|granted| granted.role.holds(role))
+    /// Returns whether any token has the permissions of `role`.
+    pub fn has_token_for(&self, role: AdminRole) -> bool {
+        self.tokens.iter().any(|admin_token| admin_token.role.permits(role))
     }
 }
 
-impl Granted {
-    fn is(&self, said: &str) -> bool {
-        self.token.matches(said)
+impl AdminToken {
+    fn matches(&self, presented: &str) -> bool {
+        self.token.matches(presented)
     }
 }

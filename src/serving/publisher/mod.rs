@@ -1,30 +1,31 @@
-//! The publisher, the only writer of Snapshots: takes events, and makes the next Snapshot and its News.
+//! The publisher, the only writer of snapshots. It applies events, then produces the next snapshot and a list
+//! of state changes.
 
-mod coming;
-mod down;
+mod acme_challenges;
+mod all_down;
+pub mod changes;
+mod dynamic;
 mod failback;
 mod fleet;
-pub mod news;
-mod outcomes;
+mod pending_reload;
 mod pools;
-mod proofs;
-mod rehearsal;
-mod relief;
+mod probe_results;
 mod reloads;
-pub mod rest;
-mod written;
+mod simulate;
+pub mod simulate_balance;
+mod spare_capacity;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use self::coming::Coming;
-use self::fleet::Fleet;
-use self::news::News;
-use self::pools::{Made, World, pools_of};
-use self::relief::{Relief, needing};
-use self::written::Replacements;
+use self::changes::StateChanges;
+use self::dynamic::PendingReplacements;
+use self::fleet::PublisherFleet;
+use self::pending_reload::PendingReload;
+use self::pools::{BuiltPools, PoolInputs, build_cluster_pools};
+use self::spare_capacity::{SpareCapacity, mostly_failing_clusters};
 use crate::dns::dnssec::signer::SigningState;
 use crate::dns::dynamic::journal::RecordJournal;
 use crate::dns::dynamic::rrset_write::RrsetWrite;
@@ -44,374 +45,401 @@ use crate::health::target_status::StoredVerdict;
 use crate::places::cluster::{ClusterId, OverrideKind};
 use crate::serving::dynamic::DynamicZones;
 use crate::serving::plan::Plan;
-use crate::serving::plan::parts::Commit;
+use crate::serving::plan::input::GitCommit;
 use crate::serving::snapshot::{ClusterPools, Snapshot};
 use crate::steering::rerank::RankAdjustments;
 
-/// How long steered answers wait for the first outcomes after a start.
-pub const WARMING_MAX: Duration = Duration::from_secs(1);
+/// Maximum time that steered answers wait for the first probe results after startup.
+pub const WARMUP_MAX: Duration = Duration::from_secs(1);
 
-/// How often details that do not affect answers are published.
-const LOOK: Duration = Duration::from_secs(1);
+/// Interval at which status details that do not affect answers are published.
+const STATUS_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// An event that may change the next Snapshot.
+/// An event that may change the next snapshot.
 #[derive(Debug)]
-pub enum Event {
-    /// The files were reloaded.
-    Loaded(Arc<Plan>),
-    /// The files are unchanged, but their commit is now this one.
-    Committed(Option<Commit>),
-    /// The state of targets changed.
-    Reported(HealthReport),
-    /// A probe learnt something beside its outcome.
-    Noted(Arc<ProbeSpec>, ProbeDetail),
-    /// A zone's secondaries get new content.
-    Edited(Arc<ZoneVersion>),
+pub enum PublisherEvent {
+    /// The configuration was reloaded.
+    PlanLoaded(Arc<Plan>),
+    /// The configuration is unchanged, but its Git commit is now this one.
+    CommitChanged(Option<GitCommit>),
+    /// The health of probe targets changed.
+    HealthReport(HealthReport),
+    /// A probe returned a detail in addition to its result.
+    ProbeDetail(Arc<ProbeSpec>, ProbeDetail),
+    /// A new zone version is ready for secondaries.
+    ZoneUpdated(Arc<ZoneVersion>),
     /// An operator set or cleared an override.
     Override(OverrideChange),
-    /// The system clock was set.
-    Reclocked(ClockStep),
-    /// The TXT records at ACME challenge names changed, by these steps.
-    Proven(Vec<(Name, acme_challenge::TokenChange)>),
-    /// RRsets of dynamic zones were written; the journal's head with them.
-    Written(Vec<Arc<RrsetWrite>>, u64),
-    /// Whether the server may lack records that others of its fleet have.
+    /// The system clock was stepped.
+    ClockStepped(ClockStep),
+    /// These changes were made to ACME challenge TXT records.
+    AcmeChanged(Vec<(Name, acme_challenge::TokenChange)>),
+    /// RRsets of dynamic zones were updated. Carries the journal head that includes these writes.
+    DynamicUpdate(Vec<Arc<RrsetWrite>>, u64),
+    /// Whether the server may be missing records that other fleet members have.
     CatchingUp(bool),
-    /// Other nameservers of the fleet voted, came or went.
-    Heard(Arc<Quorum>),
-    /// The ranked lists of this Plan have a new current order, by path quality and load.
-    Bent(Arc<Plan>, Arc<RankAdjustments>),
-    /// The keys that sign the zones of this Plan are now these.
-    Keyed(Arc<Plan>, Arc<SigningState>),
+    /// Other fleet members voted, joined or left.
+    QuorumChanged(Arc<Quorum>),
+    /// The ranked lists of this plan were reranked by path quality and load.
+    Reranked(Arc<Plan>, Arc<RankAdjustments>),
+    /// The DNSSEC keys for the zones of this plan changed.
+    KeysChanged(Arc<Plan>, Arc<SigningState>),
     /// Time passed.
     Tick,
 }
 
-/// Owns all changing state, and makes Snapshots of it.
+/// Owns all mutable serving state and builds snapshots from it.
 #[derive(Debug)]
 pub struct Publisher {
     plan: Arc<Plan>,
-    board: HealthTable,
-    /// A reload that waits for first outcomes of its clusters.
-    coming: Option<Coming>,
-    /// Since when the server distrusts its own network; `None` while it does not.
-    doubting: Option<Instant>,
-    /// Why probes cannot leave this server, if it distrusts its network for that.
-    no_way: Option<Arc<ConnectivityLoss>>,
+    health: HealthTable,
+    /// A reload that is waiting for the first probe results of its clusters.
+    pending_reload: Option<PendingReload>,
+    /// Since when the server has suspected its own network, or `None` if it does not.
+    isolated_since: Option<Instant>,
+    /// Why probes cannot leave this server, if that is the reason for the isolation.
+    connectivity_loss: Option<Arc<ConnectivityLoss>>,
     /// For each address family, whether this server may have lost its own connectivity.
     isolation: [IsolationLevel; 2],
     pools: Vec<Arc<ClusterPools>>,
-    /// The targets of each cluster, which are consecutive.
-    targets: Vec<Range<u32>>,
-    /// For each group of the Plan, whether all of its clusters are down.
+    /// Each cluster's range of target IDs.
+    target_ranges: Vec<Range<u32>>,
+    /// For each group of the plan, whether all of its clusters are down.
     all_down: Vec<bool>,
-    /// The other nameservers of a fleet, with their votes.
-    fleet: Fleet,
-    /// Overrides that operators set at run time.
+    /// The other fleet members and their votes.
+    fleet: PublisherFleet,
+    /// Overrides that operators set at runtime.
     overrides: OverrideStore,
-    /// The clusters with manual failback that have failed, until an operator lets their clients back.
+    /// Failed clusters with manual failback, until an operator releases them.
     failbacks: FailbackTracker,
-    /// The keys of clusters that were reported as up again while their clients wait for an operator.
+    /// The keys of clusters that were reported as recovered while their clients wait for an operator.
     held_back: BTreeSet<Arc<str>>,
-    /// The current order of ranked lists, where path quality or load changes it.
-    bends: Arc<RankAdjustments>,
-    /// The TXT records at ACME challenge names.
-    proofs: Arc<ChallengeStore>,
+    /// The current order of the ranked lists that path quality or load has changed.
+    reranking: Arc<RankAdjustments>,
+    /// The ACME challenge TXT records.
+    acme_challenges: Arc<ChallengeStore>,
     /// The records of dynamic zones.
     dynamic: Arc<DynamicZones>,
     /// Dynamic names that keep replaced addresses until the new ones have been probed.
-    replacements: Replacements,
+    replacements: PendingReplacements,
     /// Clusters whose pools are out of date.
     dirty: BTreeSet<ClusterId>,
-    /// Clusters whose displayed details changed but whose answers did not.
-    noted: BTreeSet<ClusterId>,
-    /// When displayed details that do not affect answers are published next.
-    look: Instant,
-    /// Clusters with a slow start under way, and when its next step is due.
-    steps: BTreeMap<ClusterId, Instant>,
-    /// The groups of services whose clusters were all down, by index, and until when the first clusters to recover wait
-    /// for the others, since they would get all clients.
-    returning: BTreeMap<usize, Instant>,
-    /// When steered answers stop waiting for first outcomes; `None` where they do not wait.
-    warming: Option<Instant>,
-    changed: bool,
-    /// The commit of the files.
-    commit: Option<Commit>,
-    /// The content that each zone's secondaries get.
-    editions: Vec<Option<Arc<ZoneVersion>>>,
-    /// The DNSSEC keys, and the signatures that they have made.
+    /// Clusters whose status details changed but whose answers did not.
+    status_dirty: BTreeSet<ClusterId>,
+    /// When status details that do not affect answers are next published.
+    next_status_refresh: Instant,
+    /// Clusters with a slow start in progress, and when the next step is due.
+    next_steps: BTreeMap<ClusterId, Instant>,
+    /// Groups that are recovering from an outage of all their clusters, by index. Until the given time, the
+    /// first clusters to recover wait for the others, because they would otherwise get all clients.
+    recovery_deadlines: BTreeMap<usize, Instant>,
+    /// When steered answers stop waiting for the first probe results, or `None` if they are not waiting.
+    warmup_deadline: Option<Instant>,
+    needs_publish: bool,
+    /// The Git commit of the configuration.
+    commit: Option<GitCommit>,
+    /// The version of each zone that its secondaries get.
+    zone_versions: Vec<Option<Arc<ZoneVersion>>>,
+    /// The DNSSEC keys and the signatures made with them.
     signing: Arc<SigningState>,
-    news: News,
+    changes: StateChanges,
 }
 
 impl Publisher {
-    /// Begins with a first Plan, and the verdicts that an earlier run kept.
-    pub fn new(plan: Arc<Plan>, kept: &[StoredVerdict], now: Instant) -> Publisher {
-        Publisher::with_records(&plan, &RecordJournal::default(), kept, now)
+    /// Creates a publisher from the initial plan and the verdicts that a previous run saved.
+    pub fn new(plan: Arc<Plan>, saved: &[StoredVerdict], now: Instant) -> Publisher {
+        Publisher::with_journal(&plan, &RecordJournal::default(), saved, now)
     }
 
-    /// Begins like [`Publisher::new`], and with the records of dynamic zones that an earlier run kept.
-    pub fn with_records(
+    /// Like [`Publisher::new`], but also restores the dynamic zone records from `journal`.
+    pub fn with_journal(
         plan: &Arc<Plan>,
         journal: &RecordJournal,
-        kept: &[StoredVerdict],
+        saved: &[StoredVerdict],
         now: Instant,
     ) -> Publisher {
-        let dynamic = DynamicZones::of(journal, plan);
-        Publisher::begin(dynamic.seated(plan), Arc::new(dynamic), kept, now)
+        let dynamic = DynamicZones::from_journal(journal, plan);
+        Publisher::with_dynamic_zones(dynamic.plan_with_dynamic_nodes(plan), Arc::new(dynamic), saved, now)
     }
 
-    fn begin(plan: Arc<Plan>, dynamic: Arc<DynamicZones>, kept: &[StoredVerdict], now: Instant) -> Publisher {
+    /// Creates a publisher in the warm-up phase. `plan` must already contain the nodes of `dynamic`.
+    fn with_dynamic_zones(
+        plan: Arc<Plan>,
+        dynamic: Arc<DynamicZones>,
+        saved: &[StoredVerdict],
+        now: Instant,
+    ) -> Publisher {
         let mut publisher = Publisher {
             plan: plan.clone(),
-            board: HealthTable::default(),
-            coming: None,
-            doubting: None,
-            no_way: None,
+            health: HealthTable::default(),
+            pending_reload: None,
+            isolated_since: None,
+            connectivity_loss: None,
             isolation: Default::default(),
             pools: Vec::new(),
-            targets: Vec::new(),
+            target_ranges: Vec::new(),
             all_down: Vec::new(),
-            fleet: Fleet::default(),
+            fleet: PublisherFleet::default(),
             overrides: OverrideStore::default(),
             failbacks: FailbackTracker::default(),
             held_back: BTreeSet::new(),
-            bends: Arc::default(),
-            proofs: Arc::default(),
+            reranking: Arc::default(),
+            acme_challenges: Arc::default(),
             dynamic,
-            replacements: Replacements::new(),
+            replacements: PendingReplacements::new(),
             dirty: BTreeSet::new(),
-            noted: BTreeSet::new(),
-            look: now + LOOK,
-            steps: BTreeMap::new(),
-            returning: BTreeMap::new(),
-            warming: Some(now + WARMING_MAX),
-            changed: true,
+            status_dirty: BTreeSet::new(),
+            next_status_refresh: now + STATUS_REFRESH_INTERVAL,
+            next_steps: BTreeMap::new(),
+            recovery_deadlines: BTreeMap::new(),
+            warmup_deadline: Some(now + WARMUP_MAX),
+            needs_publish: true,
             commit: None,
-            editions: Vec::new(),
+            zone_versions: Vec::new(),
             signing: Arc::default(),
-            news: News::default(),
+            changes: StateChanges::default(),
         };
-        let board = publisher.board.rebuild_for_targets(plan.targets.clone(), now);
-        publisher.take(plan, board, now);
-        publisher.board.restore_verdicts(kept, now);
+        let health = publisher.health.rebuild_for_targets(plan.targets.clone(), now);
+        publisher.activate_plan(plan, health, now);
+        publisher.health.restore_verdicts(saved, now);
         publisher
     }
 
-    /// Restores the overrides that an earlier run kept.
-    pub fn restore_overrides(&mut self, kept: Vec<OverrideEntry>, now: Instant) {
-        self.overrides.restore(kept, now);
+    /// Restores the overrides that a previous run saved.
+    pub fn restore_overrides(&mut self, saved: Vec<OverrideEntry>, now: Instant) {
+        self.overrides.restore(saved, now);
         self.dirty = self.plan.inventory.ids().collect();
     }
 
     /// Applies an event. It takes effect with the next [`Publisher::publish`].
-    pub fn handle(&mut self, event: Event, now: Instant) {
+    pub fn handle_event(&mut self, event: PublisherEvent, now: Instant) {
         match event {
-            Event::Loaded(plan) => self.load(plan, now),
-            Event::Committed(commit) => {
-                self.changed |= commit != self.commit;
+            PublisherEvent::PlanLoaded(plan) => self.load_plan(plan, now),
+            PublisherEvent::CommitChanged(commit) => {
+                self.needs_publish |= commit != self.commit;
                 self.commit = commit;
             }
-            Event::Reported(report) => self.hear(report),
-            Event::Noted(aim, note) => self.note(&aim, &note, now),
-            Event::Edited(edition) => self.edit(edition),
-            Event::Override(change) => self.override_nodes(change, now),
-            Event::Reclocked(set) => {
-                self.overrides.apply_clock_step(set, now, &mut self.news.overrides);
+            PublisherEvent::HealthReport(report) => self.apply_health_report(report),
+            PublisherEvent::ProbeDetail(spec, detail) => self.apply_probe_detail(&spec, &detail, now),
+            PublisherEvent::ZoneUpdated(version) => self.apply_zone_version(version),
+            PublisherEvent::Override(change) => self.apply_override_change(change, now),
+            PublisherEvent::ClockStepped(step) => {
+                self.overrides.apply_clock_step(step, now, &mut self.changes.overrides);
                 self.dirty = self.plan.inventory.ids().collect();
-                self.changed = true;
+                self.needs_publish = true;
             }
-            Event::Proven(steps) => self.prove(&steps, now),
-            Event::Written(writes, head) => self.write(&writes, head, now),
-            Event::CatchingUp(is_so) => self.catch_up(is_so),
-            Event::Heard(council) => self.convene(council, now),
-            Event::Bent(plan, bends) => self.bend(&plan, bends),
-            Event::Keyed(plan, signing) => {
+            PublisherEvent::AcmeChanged(steps) => self.apply_acme_changes(&steps, now),
+            PublisherEvent::DynamicUpdate(writes, head) => self.apply_dynamic_writes(&writes, head, now),
+            PublisherEvent::CatchingUp(is_catching_up) => self.set_catching_up(is_catching_up),
+            PublisherEvent::QuorumChanged(quorum) => self.apply_quorum(quorum, now),
+            PublisherEvent::Reranked(plan, reranking) => self.apply_reranking(&plan, reranking),
+            PublisherEvent::KeysChanged(plan, signing) => {
                 if Arc::ptr_eq(&plan, &self.plan) {
-                    (self.signing, self.changed) = (signing, true);
+                    (self.signing, self.needs_publish) = (signing, true);
                 }
             }
-            Event::Tick => self.look(now),
+            PublisherEvent::Tick => self.refresh_status(now),
         }
     }
 
-    /// Makes the next Snapshot, if anything changed, and returns it with the News since the last call.
-    pub fn publish(&mut self, now: Instant) -> (Option<Snapshot>, News) {
-        if let Some(Coming { plan, dynamic, board, .. }) = self.coming.take_if(|coming| coming.is_due(now)) {
+    /// Builds the next snapshot if anything changed, and returns it with the state changes since the last
+    /// call.
+    pub fn publish(&mut self, now: Instant) -> (Option<Snapshot>, StateChanges) {
+        if let Some(PendingReload { plan, dynamic, health, .. }) =
+            self.pending_reload.take_if(|pending| pending.is_ready(now))
+        {
             self.dynamic = dynamic;
-            self.take(plan, board, now);
+            self.activate_plan(plan, health, now);
         }
-        self.warm(now);
-        self.pass(now);
-        if !self.changed {
-            return (None, std::mem::take(&mut self.news));
+        self.check_warmup(now);
+        self.run_timers(now);
+        if !self.needs_publish {
+            return (None, std::mem::take(&mut self.changes));
         }
-        std::mem::take(&mut self.dirty).into_iter().for_each(|cluster| self.remake(cluster, now));
+        std::mem::take(&mut self.dirty).into_iter().for_each(|cluster| self.rebuild_pools(cluster, now));
         self.finish_replacements(now);
-        std::mem::take(&mut self.dirty).into_iter().for_each(|cluster| self.remake(cluster, now));
-        self.changed = false;
-        // Clusters whose nodes fail most probes come last, since they answer only if the others lack room.
-        needing(&self.pools).into_iter().for_each(|cluster| self.remake(cluster, now));
-        self.count_down(now);
-        let (warming, all_down) = (self.warming.is_some(), self.all_down.clone());
-        let news = std::mem::take(&mut self.news);
-        let (plan, pools, editions) = (self.plan.clone(), self.pools.clone(), self.editions.clone());
+        std::mem::take(&mut self.dirty).into_iter().for_each(|cluster| self.rebuild_pools(cluster, now));
+        self.needs_publish = false;
+        // Rebuild clusters whose nodes fail most probes last, because they stay in rotation only if the
+        // others lack capacity.
+        mostly_failing_clusters(&self.pools).into_iter().for_each(|cluster| self.rebuild_pools(cluster, now));
+        self.update_all_down(now);
+        let (warming, all_down) = (self.warmup_deadline.is_some(), self.all_down.clone());
+        let changes = std::mem::take(&mut self.changes);
+        let (plan, pools, zone_versions) =
+            (self.plan.clone(), self.pools.clone(), self.zone_versions.clone());
         let (overrides, expired) = (&self.overrides, self.overrides.recently_expired().cloned().collect());
         let scheduled = overrides.scheduled_overrides().cloned().collect();
-        let (overrides, doubting) = (overrides.active_overrides().cloned().collect(), self.doubting);
-        let (bends, proofs) = (Arc::clone(&self.bends), Arc::clone(&self.proofs));
+        let (overrides, isolated_since) =
+            (overrides.active_overrides().cloned().collect(), self.isolated_since);
+        let (reranking, acme_challenges) = (Arc::clone(&self.reranking), Arc::clone(&self.acme_challenges));
         let commit = self.commit.clone();
         let snapshot = Snapshot {
             plan,
             commit,
             pools,
-            regional: self.regional(),
-            council: Arc::clone(&self.fleet.council),
+            regional_pools: self.collect_regional_pools(),
+            quorum: Arc::clone(&self.fleet.quorum),
             failbacks: self.failbacks.records(),
-            warming,
+            is_warming_up: warming,
             all_down,
-            returning: self.returning(),
-            editions,
-            bends,
-            proofs,
+            recovering: self.recovering_groups(),
+            zone_versions,
+            rank_adjustments: reranking,
+            acme_challenges,
             dynamic: Arc::clone(&self.dynamic),
-            doubting,
-            no_way: self.no_way.clone(),
-            isolated: self.isolated(),
+            isolated_since,
+            connectivity_loss: self.connectivity_loss.clone(),
+            isolated: self.isolated_families(),
             overrides,
             scheduled,
             expired,
             signing: Arc::clone(&self.signing),
         };
-        (Some(snapshot), news)
+        (Some(snapshot), changes)
     }
 
-    /// Makes the pools of a cluster.
-    fn remake(&mut self, cluster: ClusterId, now: Instant) {
-        let settled = self.agree(cluster, now);
-        let (plan, board, overrides) = (&self.plan, &self.board, &self.overrides);
-        let (failbacks, shares) = (&self.failbacks, &self.fleet.shares);
-        let relief = Relief { inventory: &self.plan.inventory, pools: &self.pools, bends: &self.bends };
-        let world = World { plan, board, overrides, failbacks, shares, relief, region: None, now };
-        let targets = self.targets[usize::from(cluster.0)].clone().map(TargetId);
-        let Made { pools, step, strengths } = pools_of(&world, cluster, targets);
+    /// Recounts the fleet's votes on a cluster, rebuilds its pools, and schedules its next update.
+    fn rebuild_pools(&mut self, cluster: ClusterId, now: Instant) {
+        let next_recount = self.count_votes(cluster, now);
+        let (plan, health, overrides) = (&self.plan, &self.health, &self.overrides);
+        let (failbacks, shares) = (&self.failbacks, &self.fleet.probe_shares);
+        let spare_capacity =
+            SpareCapacity { inventory: &self.plan.inventory, pools: &self.pools, reranking: &self.reranking };
+        let input = PoolInputs {
+            plan,
+            health_table: health,
+            overrides,
+            failbacks,
+            probe_shares: shares,
+            spare_capacity,
+            region: None,
+            now,
+        };
+        let targets = self.target_ranges[usize::from(cluster.0)].clone().map(TargetId);
+        let BuiltPools { pools, next_step: step, strengths } = build_cluster_pools(&input, cluster, targets);
         self.pools[usize::from(cluster.0)] = Arc::new(pools);
-        self.remember(cluster, &strengths, now);
-        self.set_apart(cluster, now);
-        match [settled, step].into_iter().flatten().min() {
-            Some(step) => self.steps.insert(cluster, step),
-            None => self.steps.remove(&cluster),
+        self.update_failback_state(cluster, &strengths, now);
+        self.rebuild_regional_pools(cluster, now);
+        match [next_recount, step].into_iter().flatten().min() {
+            Some(step) => self.next_steps.insert(cluster, step),
+            None => self.next_steps.remove(&cluster),
         };
     }
 
-    /// The Plan in force.
+    /// Returns the active plan.
     pub fn plan(&self) -> &Plan {
         &self.plan
     }
 
-    /// Overrides that operators set at run time.
+    /// Returns the overrides that operators set at runtime.
     pub fn overrides(&self) -> &OverrideStore {
         &self.overrides
     }
 
-    /// The records of dynamic zones.
-    pub fn dynamic(&self) -> &DynamicZones {
+    /// Returns the records of dynamic zones.
+    pub fn dynamic_zones(&self) -> &DynamicZones {
         &self.dynamic
     }
 
-    /// All targets to probe: those of the files in force, and those of a reload that waits.
-    pub fn list(&self) -> ProbeList {
-        let (mut targets, mut distrust) = (Vec::new(), &self.plan.distrust);
-        if let Some(Coming { plan, board, shares, .. }) = &self.coming {
-            let coming = board.probe_list_entries(|target| self.is_withdrawn(plan, target));
-            targets.extend(coming.filter(|listed| shares.should_probe(&listed.spec.key)));
-            distrust = &plan.distrust;
+    /// Returns all targets to probe: those of the active configuration and those of a pending reload.
+    pub fn build_probe_list(&self) -> ProbeList {
+        let (mut targets, mut distrust) = (Vec::new(), &self.plan.isolation);
+        if let Some(PendingReload { plan, health, probe_shares: shares, .. }) = &self.pending_reload {
+            let pending = health.probe_list_entries(|target| self.is_withdrawn(plan, target));
+            targets.extend(pending.filter(|entry| shares.should_probe(&entry.spec.key)));
+            distrust = &plan.isolation;
         }
-        let is_there = |aim: &ProbeSpec| {
-            self.coming.as_ref().is_some_and(|coming| coming.board.matching_targets(aim).next().is_some())
+        let is_in_pending = |spec: &ProbeSpec| {
+            self.pending_reload
+                .as_ref()
+                .is_some_and(|pending| pending.health.matching_targets(spec).next().is_some())
         };
-        let own = self.board.probe_list_entries(|target| self.is_withdrawn(&self.plan, target));
-        let own = own.filter(|listed| self.fleet.shares.should_probe(&listed.spec.key));
-        targets.extend(own.filter(|listed| !is_there(&listed.spec)));
+        let active = self.health.probe_list_entries(|target| self.is_withdrawn(&self.plan, target));
+        let active = active.filter(|entry| self.fleet.probe_shares.should_probe(&entry.spec.key));
+        targets.extend(active.filter(|entry| !is_in_pending(&entry.spec)));
         ProbeList { targets, isolation_config: distrust.clone() }
     }
 
-    /// Whether an override excludes a target's node from answers, be it from the files or set at run time.
+    /// Returns whether a static or runtime override takes the target's node out of rotation.
     fn is_withdrawn(&self, plan: &Plan, target: &ProbeTarget) -> bool {
         let cluster = plan.inventory.cluster(target.cluster);
-        let said = self.overrides.effective_override(cluster, &cluster.nodes[usize::from(target.node)]);
-        said.is_some_and(|said| matches!(said.kind, OverrideKind::Drain | OverrideKind::Down))
+        let effective = self.overrides.effective_override(cluster, &cluster.nodes[usize::from(target.node)]);
+        effective.is_some_and(|effective| matches!(effective.kind, OverrideKind::Drain | OverrideKind::Down))
     }
 
-    /// The state of all targets.
-    pub fn board(&self) -> &HealthTable {
-        &self.board
+    /// Returns the health of all targets.
+    pub fn health_table(&self) -> &HealthTable {
+        &self.health
     }
 
-    /// Publishes, once a second, details that do not affect answers.
-    fn look(&mut self, now: Instant) {
-        if now < self.look {
+    /// Once a second, reconciles failback state with the fleet and marks status details that do not affect
+    /// answers for publication.
+    fn refresh_status(&mut self, now: Instant) {
+        if now < self.next_status_refresh {
             return;
         }
-        self.look = now + LOOK;
-        self.confer(now);
-        self.dirty.append(&mut self.noted);
-        self.changed |= !self.dirty.is_empty();
+        self.next_status_refresh = now + STATUS_REFRESH_INTERVAL;
+        self.reconcile_failbacks(now);
+        self.dirty.append(&mut self.status_dirty);
+        self.needs_publish |= !self.dirty.is_empty();
     }
 
-    fn override_nodes(&mut self, change: OverrideChange, now: Instant) {
-        // Lets clients return to the cleared clusters. Other nameservers of a fleet follow: see
+    /// Sets or clears a runtime override, and marks the affected clusters dirty.
+    fn apply_override_change(&mut self, change: OverrideChange, now: Instant) {
+        // Let clients return to the cleared clusters. Other fleet members follow: see
         // `FailbackTracker::sync_with_peers`.
         if let OverrideChange::Clear(target, ClearScope::All) = &change {
-            self.let_back(target, now);
+            self.release_failback(target, now);
         }
-        let before = self.news.overrides.len();
-        self.overrides.apply_change(change, &mut self.news.overrides);
-        self.outdate_overridden(before);
+        let before = self.changes.overrides.len();
+        self.overrides.apply_change(change, &mut self.changes.overrides);
+        self.invalidate_overridden_clusters(before);
     }
 
-    /// Applies a new order of ranked lists, unless a reload has replaced their Plan.
-    fn bend(&mut self, plan: &Arc<Plan>, bends: Arc<RankAdjustments>) {
+    /// Applies a reranking, unless a reload has replaced the plan it was computed for.
+    fn apply_reranking(&mut self, plan: &Arc<Plan>, reranking: Arc<RankAdjustments>) {
         if Arc::ptr_eq(plan, &self.plan) {
-            self.bends = bends;
-            self.changed = true;
+            self.reranking = reranking;
+            self.needs_publish = true;
         }
     }
 
-    /// Does everything that is due: removes expired challenge records, begins and ends overrides, advances slow starts,
-    /// and ends the wait of recovered clusters for the others.
-    fn pass(&mut self, now: Instant) {
-        if self.proofs.has_expired_tokens(now) {
-            self.expire_proofs(now);
+    /// Runs everything that is due: expires ACME challenge records, starts and ends overrides, advances slow
+    /// starts, and ends the wait of recovered clusters for the others.
+    fn run_timers(&mut self, now: Instant) {
+        if self.acme_challenges.has_expired_tokens(now) {
+            self.expire_acme_challenges(now);
         }
-        let before = self.news.overrides.len();
-        self.overrides.advance_time(now, &mut self.news.overrides);
-        self.outdate_overridden(before);
-        let due: Vec<_> = self.steps.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id).collect();
-        self.changed |= !due.is_empty() || self.returning.values().any(|until| *until <= now);
-        self.changed |= self.replacements.values().any(|replacement| replacement.until <= now);
-        self.returning.retain(|_, until| *until > now);
+        let before = self.changes.overrides.len();
+        self.overrides.advance_time(now, &mut self.changes.overrides);
+        self.invalidate_overridden_clusters(before);
+        let due: Vec<_> =
+            self.next_steps.iter().filter(|(_, due_time)| **due_time <= now).map(|(id, _)| *id).collect();
+        self.needs_publish |= !due.is_empty() || self.recovery_deadlines.values().any(|until| *until <= now);
+        self.needs_publish |= self.replacements.values().any(|replacement| replacement.deadline <= now);
+        self.recovery_deadlines.retain(|_, until| *until > now);
         self.dirty.extend(due);
     }
 
-    /// Marks the clusters as out of date that are affected by override news from index `from` on.
-    fn outdate_overridden(&mut self, from: usize) {
-        for news in &self.news.overrides[from..] {
-            let reached =
-                |id: &ClusterId| news.runtime.target.matches_cluster(self.plan.inventory.cluster(*id));
-            self.dirty.extend(self.plan.inventory.ids().filter(reached));
-            self.changed = true;
+    /// Marks as dirty the clusters affected by the override events from index `first_index` on.
+    fn invalidate_overridden_clusters(&mut self, first_index: usize) {
+        for event in &self.changes.overrides[first_index..] {
+            let is_affected =
+                |id: &ClusterId| event.runtime.target.matches_cluster(self.plan.inventory.cluster(*id));
+            self.dirty.extend(self.plan.inventory.ids().filter(is_affected));
+            self.needs_publish = true;
         }
     }
 
-    /// Ends the wait for first outcomes, once all are there or the time is over.
-    fn warm(&mut self, now: Instant) {
-        let Some(until) = self.warming else { return };
-        // Targets that cannot be probed here never get an outcome, and are not awaited.
-        let awaited = self.board.target_ids().any(|id| self.board.status(id).is_awaiting_first_result());
-        if !awaited || now >= until {
-            self.warming = None;
-            self.changed = true;
+    /// Ends the warm-up once all first probe results have arrived or the deadline has passed.
+    fn check_warmup(&mut self, now: Instant) {
+        let Some(deadline) = self.warmup_deadline else { return };
+        // Targets that cannot be probed from here never get a result, so they are not awaited.
+        let is_waiting = self.health.target_ids().any(|id| self.health.status(id).is_awaiting_first_result());
+        if !is_waiting || now >= deadline {
+            self.warmup_deadline = None;
+            self.needs_publish = true;
         }
     }
 }

@@ -1,109 +1,115 @@
-//! Puts new Plans and editions in force, and carries over what the publisher knows.
+//! Activates new plans and zone versions, preserving the publisher's state.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
 use super::Publisher;
-use super::coming::Coming;
+use super::pending_reload::PendingReload;
 use crate::dns::zone::version::{ZoneVersion, is_newer_serial};
 use crate::health::state_table::HealthTable;
-use crate::serving::bending::{carried, same_lists};
 use crate::serving::dynamic::DynamicZones;
 use crate::serving::plan::Plan;
-use crate::serving::plan::served::ServedZone;
+use crate::serving::plan::zones::ServedZone;
+use crate::serving::rerank::{has_same_lists, remap_reranking};
 use crate::serving::snapshot::ClusterPools;
 
 impl Publisher {
-    /// Puts a Plan in force with the next Snapshot. If it replaces a cluster that is up by one that was never probed,
-    /// the Plan waits for the first outcomes.
-    pub(super) fn load(&mut self, plan: Arc<Plan>, now: Instant) {
+    /// Activates a plan with the next snapshot. If it replaces a cluster that is up with one that has never
+    /// been probed, activation waits for the first probe results.
+    pub(super) fn load_plan(&mut self, plan: Arc<Plan>, now: Instant) {
         let mut dynamic = DynamicZones::clone(&self.dynamic);
-        dynamic.follow(&plan);
-        let plan = dynamic.seated(&plan);
-        let board = self.board.rebuild_for_targets(plan.targets.clone(), now);
-        let shares = self.fleet.shares_of(&plan);
-        let coming = Coming::new(plan, Arc::new(dynamic), board, shares, now);
-        match self.warming.is_none() && coming.would_lose_a_cluster(&self.plan, &self.board) {
-            true => self.coming = Some(coming),
+        dynamic.apply_plan(&plan);
+        let plan = dynamic.plan_with_dynamic_nodes(&plan);
+        let health = self.health.rebuild_for_targets(plan.targets.clone(), now);
+        let probe_shares = self.fleet.preview_probe_shares(&plan);
+        let pending = PendingReload::new(plan, Arc::new(dynamic), health, probe_shares, now);
+        match self.warmup_deadline.is_none()
+            && pending.would_replace_healthy_cluster(&self.plan, &self.health)
+        {
+            true => self.pending_reload = Some(pending),
             false => {
-                (self.coming, self.dynamic) = (None, coming.dynamic);
-                self.take(coming.plan, coming.board, now);
+                (self.pending_reload, self.dynamic) = (None, pending.dynamic);
+                self.activate_plan(pending.plan, pending.health, now);
             }
         }
     }
 
-    /// Puts the Plan of a load in force.
-    pub(super) fn take(&mut self, plan: Arc<Plan>, board: HealthTable, now: Instant) {
-        let editions = self.following(&plan);
-        let known = |edition: &Arc<ZoneVersion>| {
-            self.editions.iter().flatten().any(|last| Arc::ptr_eq(last, edition))
+    /// Activates a newly loaded plan, including its zone versions, commit and DNSSEC keys.
+    pub(super) fn activate_plan(&mut self, plan: Arc<Plan>, health: HealthTable, now: Instant) {
+        let versions = self.select_zone_versions(&plan);
+        let is_published = |version: &Arc<ZoneVersion>| {
+            self.zone_versions.iter().flatten().any(|current| Arc::ptr_eq(current, version))
         };
-        self.news.edited.extend(editions.iter().flatten().filter(|edition| !known(edition)).cloned());
-        self.editions = editions;
+        self.changes
+            .zone_versions
+            .extend(versions.iter().flatten().filter(|version| !is_published(version)).cloned());
+        self.zone_versions = versions;
         self.commit.clone_from(&plan.settings.commit);
         self.signing = Arc::clone(&plan.signing);
-        self.seat(plan, board, now);
-        self.news.loaded = true;
-        self.expire_proofs(now);
+        self.install_topology(plan, health, now);
+        self.changes.plan_activated = true;
+        self.expire_acme_challenges(now);
     }
 
-    /// Puts the clusters, nodes and services of a Plan in force.
-    pub(super) fn seat(&mut self, plan: Arc<Plan>, board: HealthTable, now: Instant) {
-        self.board = board;
+    /// Activates the clusters, nodes and services of a plan, and marks all pools dirty.
+    pub(super) fn install_topology(&mut self, plan: Arc<Plan>, health: HealthTable, now: Instant) {
+        self.health = health;
         self.pools = plan.inventory.ids().map(|_| Arc::new(ClusterPools::default())).collect();
         self.dirty = plan.inventory.ids().collect();
-        self.noted.clear();
-        self.steps.clear();
-        self.targets = spans(&plan);
-        self.fleet.reload(&plan);
-        self.resign(now);
-        self.carry_outages(&plan);
-        // The current order of ranked lists stays in force, so that a reload moves no clients.
-        if !same_lists(&self.plan, &plan) {
-            self.bends = Arc::new(carried(&self.bends, &self.plan, &plan));
+        self.status_dirty.clear();
+        self.next_steps.clear();
+        self.target_ranges = target_ranges(&plan);
+        self.fleet.apply_plan(&plan);
+        self.clear_delegated_verdicts(now);
+        self.transfer_outages(&plan);
+        // Preserve the current order of the ranked lists, so that a reload does not move clients.
+        if !has_same_lists(&self.plan, &plan) {
+            self.reranking = Arc::new(remap_reranking(&self.reranking, &self.plan, &plan));
         }
         self.plan = plan;
-        self.retain_failbacks();
-        self.changed = true;
+        self.prune_failbacks();
+        self.needs_publish = true;
     }
 
-    /// The editions of a new Plan. Where steerdns assigns a zone's serials, a newer edition may have come into force
-    /// while the Plan was compiled. That one stays, since serials must not go back.
-    fn following(&self, plan: &Plan) -> Vec<Option<Arc<ZoneVersion>>> {
-        let newest = |(edition, served): (&Option<Arc<ZoneVersion>>, &ServedZone)| {
-            let edition = edition.as_ref()?;
-            let last = self.plan.apexes.get(&served.origin);
-            let last = last.and_then(|&zone| self.editions.get(zone as usize)?.as_ref());
-            let last = last.filter(|last| is_newer_serial(last.serial(), edition.serial()));
-            Some(Arc::clone(last.filter(|_| served.has_own_serials()).unwrap_or(edition)))
+    /// Returns the zone versions to serve with a new plan. If steerdns assigns a zone's serials, a newer
+    /// version may have become active while the plan was compiled. That version stays, because serials must
+    /// not decrease.
+    fn select_zone_versions(&self, plan: &Plan) -> Vec<Option<Arc<ZoneVersion>>> {
+        let newest = |(version, served): (&Option<Arc<ZoneVersion>>, &ServedZone)| {
+            let version = version.as_ref()?;
+            let current = self.plan.apexes.get(&served.origin);
+            let current = current.and_then(|&zone| self.zone_versions.get(zone as usize)?.as_ref());
+            let current = current.filter(|current| is_newer_serial(current.serial(), version.serial()));
+            Some(Arc::clone(current.filter(|_| served.has_generated_serials()).unwrap_or(version)))
         };
-        plan.editions.iter().zip(&plan.served).map(newest).collect()
+        plan.zone_versions.iter().zip(&plan.served_zones).map(newest).collect()
     }
 
-    /// Puts an edition in force, unless its zone is gone or has a newer one.
-    pub(super) fn edit(&mut self, edition: Arc<ZoneVersion>) {
-        let Some(&zone) = self.plan.apexes.get(edition.origin()) else { return };
-        // A reload has given the zone the serial of its file, which replaces the ones that steerdns assigned.
-        if !self.plan.served[zone as usize].has_own_serials() {
+    /// Activates a zone version, unless the zone was removed or already has a newer one.
+    pub(super) fn apply_zone_version(&mut self, version: Arc<ZoneVersion>) {
+        let Some(&zone) = self.plan.apexes.get(version.origin()) else { return };
+        // A reload has switched the zone to the serial in its file, which replaces the ones that steerdns
+        // assigned.
+        if !self.plan.served_zones[zone as usize].has_generated_serials() {
             return;
         }
-        let last = &mut self.editions[zone as usize];
-        if last.as_ref().is_none_or(|last| is_newer_serial(edition.serial(), last.serial())) {
-            *last = Some(Arc::clone(&edition));
-            self.news.edited.push(edition);
-            self.changed = true;
+        let current = &mut self.zone_versions[zone as usize];
+        if current.as_ref().is_none_or(|current| is_newer_serial(version.serial(), current.serial())) {
+            *current = Some(Arc::clone(&version));
+            self.changes.zone_versions.push(version);
+            self.needs_publish = true;
         }
     }
 }
 
-/// The range of each cluster's targets. `targets` is sorted by cluster.
-pub(super) fn spans(plan: &Plan) -> Vec<Range<u32>> {
-    let mut spans = vec![0..0; plan.inventory.clusters.len()];
-    for (target, at) in plan.targets.iter().zip(0u32..) {
-        let span = &mut spans[usize::from(target.cluster.0)];
-        span.start = if span.end == 0 { at } else { span.start };
-        span.end = at + 1;
+/// Returns each cluster's index range in `plan.targets`, which is sorted by cluster.
+pub(super) fn target_ranges(plan: &Plan) -> Vec<Range<u32>> {
+    let mut ranges = vec![0..0; plan.inventory.clusters.len()];
+    for (target, index) in plan.targets.iter().zip(0u32..) {
+        let range = &mut ranges[usize::from(target.cluster.0)];
+        range.start = if range.end == 0 { index } else { range.start };
+        range.end = index + 1;
     }
-    spans
+    ranges
 }

@@ -1,9 +1,9 @@
-//! Processes UPDATEs (RFC 2136 §3): here those of zones whose files are the law, which can only change the texts of challenge names; in
-//! [`dynamic`] those of dynamic zones.
+//! Processes UPDATEs (RFC 2136 §3). This file handles static zones, where an UPDATE can only change the TXT
+//! records of ACME challenge names; [`dynamic`] handles dynamic zones.
 
+pub mod acme_journal;
 pub mod dynamic;
 pub mod limits;
-pub mod proofs;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,8 +17,8 @@ use crate::dns::wire::query::rcode;
 use crate::dns::wire::update::{UpdateMessage, UpdateRecord, class};
 use crate::dns::zone::acme_challenge::{AcmeClientId, AddTokenError, TokenChange};
 use crate::dns::zone::record::rtype;
-use crate::serving::answer::worker::Updated;
-use crate::serving::export::given;
+use crate::serving::answer::worker::UpdateResponse;
+use crate::serving::export::resolve_rdatas;
 use crate::serving::snapshot::Snapshot;
 
 static NOT_A_ZONE: ExtendedError =
@@ -27,89 +27,96 @@ static KEY_DENIED: ExtendedError = ExtendedError {
     code: EDE_PROHIBITED,
     text: "this key may not change this name: see `[challenge]` of the zone",
 };
-static NOT_CHANGED: ExtendedError = ExtendedError {
+static NOT_A_CHALLENGE: ExtendedError = ExtendedError {
     code: EDE_PROHIBITED,
     text: "UPDATE can only change the TXT of challenge names: see `[challenge]` of the zone",
 };
-static NOT_COMPARED: ExtendedError =
+static UNSUPPORTED_PREREQUISITE: ExtendedError =
     ExtendedError { code: EDE_NOT_SUPPORTED, text: "records that hold names are not compared here" };
-static FULL: ExtendedError =
+static TOO_MANY_TEXTS: ExtendedError =
     ExtendedError { code: EDE_PROHIBITED, text: "the name has as many texts as it may have" };
-static TOO_LONG: ExtendedError =
+static TEXT_TOO_LONG: ExtendedError =
     ExtendedError { code: EDE_PROHIBITED, text: "this is no text of at most 255 octets" };
 
-/// Changes to challenge names.
-pub type Steps = Vec<(Name, TokenChange)>;
+/// Changes to ACME challenge names.
+pub type ChallengeChanges = Vec<(Name, TokenChange)>;
 
-/// An UPDATE that is rejected with an RCODE only.
-const fn bare(rcode: u16) -> Updated {
-    Updated { rcode, error: None }
+/// Returns an UPDATE response with only an RCODE.
+const fn rcode_response(rcode: u16) -> UpdateResponse {
+    UpdateResponse { rcode, error: None }
 }
 
-/// REFUSED, with an extended error.
-const fn refused(error: &'static ExtendedError) -> Updated {
-    Updated { rcode: rcode::REFUSED, error: Some(error) }
+/// Returns a REFUSED response with an extended error.
+const fn refused_response(error: &'static ExtendedError) -> UpdateResponse {
+    UpdateResponse { rcode: rcode::REFUSED, error: Some(error) }
 }
 
-/// The changes that an UPDATE makes, which `key` has signed and which came `from` this address. Either all of them apply, or none.
+/// Validates an UPDATE that `key` signed, and returns its changes to ACME challenge names. Either all of them
+/// apply, or none.
 ///
 /// # Errors
-/// The answer to an UPDATE that changes nothing, with the reason.
-pub fn judge(
+/// The response to a rejected UPDATE, with the reason.
+pub fn evaluate_challenge_update(
     snapshot: &Snapshot,
     message: &[u8],
     key: &Name,
-    from: IpAddr,
+    client_address: IpAddr,
     now: Instant,
-) -> Result<Steps, Updated> {
-    let update = UpdateMessage::parse(message).ok_or(bare(rcode::FORMERR))?;
+) -> Result<ChallengeChanges, UpdateResponse> {
+    let update = UpdateMessage::parse(message).ok_or(rcode_response(rcode::FORMERR))?;
     let plan = &*snapshot.plan;
-    let not_auth = Updated { rcode: rcode::NOTAUTH, error: Some(&NOT_A_ZONE) };
+    let not_auth = UpdateResponse { rcode: rcode::NOTAUTH, error: Some(&NOT_A_ZONE) };
     let zone = *plan.apexes.get(&update.zone).ok_or(not_auth)?;
-    // A key without any challenge name in the zone gets the same answer for every name, so that it learns nothing.
-    let mut own = plan.challenges().filter(|challenge| challenge.owner.is_within(&update.zone));
-    if !own.any(|challenge| challenge.keys.contains(key)) {
-        return Err(refused(&KEY_DENIED));
+    // A key with no challenge name in the zone gets the same response for every name, so that it learns
+    // nothing.
+    let mut zone_challenges = plan.challenges().filter(|challenge| challenge.owner.is_within(&update.zone));
+    if !zone_challenges.any(|challenge| challenge.keys.contains(key)) {
+        return Err(refused_response(&KEY_DENIED));
     }
-    let is_here =
-        |entry: &UpdateRecord| plan.zone_of(&QueryName::from_wire(entry.owner.as_wire()), 0) == Some(zone);
-    if !update.prerequisites.iter().chain(&update.changes).all(is_here) {
-        return Err(bare(rcode::NOTZONE));
+    let is_in_zone = |entry: &UpdateRecord| {
+        plan.find_enclosing_zone(&QueryName::from_wire(entry.owner.as_wire()), 0) == Some(zone)
+    };
+    if !update.prerequisites.iter().chain(&update.changes).all(is_in_zone) {
+        return Err(rcode_response(rcode::NOTZONE));
     }
-    hold(snapshot, &update.prerequisites, now)?;
+    check_prerequisites(snapshot, &update.prerequisites, now)?;
     if !update.changes.iter().all(is_well_formed) {
-        return Err(bare(rcode::FORMERR));
+        return Err(rcode_response(rcode::FORMERR));
     }
-    let client: AcmeClientId = format!("{key} {from}").into();
-    let mut steps = Steps::new();
+    let client: AcmeClientId = format!("{key} {client_address}").into();
+    let mut changes = ChallengeChanges::new();
     for UpdateRecord { owner, rtype, class, rdata, .. } in update.changes {
-        let challenge = plan.challenge(&owner).ok_or(refused(&NOT_CHANGED))?;
+        let challenge = plan.find_challenge(&owner).ok_or(refused_response(&NOT_A_CHALLENGE))?;
         if !challenge.keys.contains(key) {
-            return Err(refused(&KEY_DENIED));
+            return Err(refused_response(&KEY_DENIED));
         }
-        let step = match (class, rtype) {
+        let change = match (class, rtype) {
             (class::IN, rtype::TXT) => TokenChange::Add(rdata, Some(client.clone())),
             (class::NONE, rtype::TXT) => TokenChange::Remove(rdata),
             (class::ANY, rtype::TXT | rtype::ANY) => TokenChange::ClearByClient(client.clone()),
-            _ => return Err(refused(&NOT_CHANGED)),
+            _ => return Err(refused_response(&NOT_A_CHALLENGE)),
         };
-        steps.push((owner, step));
+        changes.push((owner, change));
     }
-    possible(snapshot, &steps, now)?;
-    Ok(steps)
+    validate_challenge_changes(snapshot, &changes, now)?;
+    Ok(changes)
 }
 
-/// Checks that all steps can be applied.
+/// Checks that all changes can be applied.
 ///
 /// # Errors
-/// The answer that explains why a step cannot be applied.
-pub fn possible(snapshot: &Snapshot, steps: &[(Name, TokenChange)], now: Instant) -> Result<(), Updated> {
-    let mut proofs = (*snapshot.proofs).clone();
-    for (owner, step) in steps {
-        proofs.apply_change(owner, step, now).map_err(|full| {
-            refused(match full {
-                AddTokenError::TooManyTokens => &FULL,
-                AddTokenError::InvalidRdata => &TOO_LONG,
+/// The response that explains why a change cannot be applied.
+pub fn validate_challenge_changes(
+    snapshot: &Snapshot,
+    changes: &[(Name, TokenChange)],
+    now: Instant,
+) -> Result<(), UpdateResponse> {
+    let mut challenges = (*snapshot.acme_challenges).clone();
+    for (owner, change) in changes {
+        challenges.apply_change(owner, change, now).map_err(|limit| {
+            refused_response(match limit {
+                AddTokenError::TooManyTokens => &TOO_MANY_TEXTS,
+                AddTokenError::InvalidRdata => &TEXT_TOO_LONG,
             })
         })?;
     }
@@ -117,52 +124,59 @@ pub fn possible(snapshot: &Snapshot, steps: &[(Name, TokenChange)], now: Instant
 }
 
 /// Checks the prerequisites (RFC 2136 §3.2.5).
-fn hold(snapshot: &Snapshot, prerequisites: &[UpdateRecord], now: Instant) -> Result<(), Updated> {
-    let deny = |rcode| Err(bare(rcode));
-    // The records that all clients get; `None` while all is down, which does not affect whether the name exists.
-    let held = |owner: &Name, rtype| match snapshot
+fn check_prerequisites(
+    snapshot: &Snapshot,
+    prerequisites: &[UpdateRecord],
+    now: Instant,
+) -> Result<(), UpdateResponse> {
+    let reject = |rcode| Err(rcode_response(rcode));
+    // The records that all clients get; `None` while all nodes are down, which does not affect whether the
+    // name exists.
+    let lookup_rdatas = |owner: &Name, rtype| match snapshot
         .plan
         .zones
         .has_exact_name(&QueryName::from_wire(owner.as_wire()))
     {
-        true => given(snapshot, owner, rtype, now),
+        true => resolve_rdatas(snapshot, owner, rtype, now),
         false => Some(Vec::new()),
     };
-    let is_there = |entry: &UpdateRecord| held(&entry.owner, entry.rtype).is_none_or(|held| !held.is_empty());
-    let mut wanted: BTreeMap<(&Name, u16), Vec<&[u8]>> = BTreeMap::new();
+    let exists = |entry: &UpdateRecord| {
+        lookup_rdatas(&entry.owner, entry.rtype).is_none_or(|rdatas| !rdatas.is_empty())
+    };
+    let mut expected: BTreeMap<(&Name, u16), Vec<&[u8]>> = BTreeMap::new();
     for entry in prerequisites {
-        let of_name = entry.rtype == rtype::ANY;
+        let is_name_check = entry.rtype == rtype::ANY;
         if entry.ttl_secs != 0 || entry.class != class::IN && !entry.rdata.is_empty() {
-            return deny(rcode::FORMERR);
+            return reject(rcode::FORMERR);
         }
         match entry.class {
-            class::ANY if is_there(entry) => {}
-            class::ANY => return deny(if of_name { rcode::NXDOMAIN } else { rcode::NXRRSET }),
-            class::NONE if !is_there(entry) => {}
-            class::NONE => return deny(if of_name { rcode::YXDOMAIN } else { rcode::YXRRSET }),
-            class::IN if entry.is_meta() => return deny(rcode::FORMERR),
-            // Names in RDATA may be written in more than one way.
+            class::ANY if exists(entry) => {}
+            class::ANY => return reject(if is_name_check { rcode::NXDOMAIN } else { rcode::NXRRSET }),
+            class::NONE if !exists(entry) => {}
+            class::NONE => return reject(if is_name_check { rcode::YXDOMAIN } else { rcode::YXRRSET }),
+            class::IN if entry.is_meta() => return reject(rcode::FORMERR),
+            // Names in RDATA can be encoded in more than one way.
             class::IN if compressible_name_layout(entry.rtype, &entry.rdata).1 > 0 => {
-                return Err(refused(&NOT_COMPARED));
+                return Err(refused_response(&UNSUPPORTED_PREREQUISITE));
             }
-            class::IN => wanted.entry((&entry.owner, entry.rtype)).or_default().push(&entry.rdata),
-            _ => return deny(rcode::FORMERR),
+            class::IN => expected.entry((&entry.owner, entry.rtype)).or_default().push(&entry.rdata),
+            _ => return reject(rcode::FORMERR),
         }
     }
-    for ((owner, rtype), mut wanted) in wanted {
-        let held = held(owner, rtype).unwrap_or_default();
-        let mut held: Vec<&[u8]> = held.iter().map(|rdata| &**rdata).collect();
-        held.sort_unstable();
-        wanted.sort_unstable();
-        wanted.dedup();
-        if held != wanted {
-            return deny(rcode::NXRRSET);
+    for ((owner, rtype), mut expected) in expected {
+        let actual = lookup_rdatas(owner, rtype).unwrap_or_default();
+        let mut actual: Vec<&[u8]> = actual.iter().map(|rdata| &**rdata).collect();
+        actual.sort_unstable();
+        expected.sort_unstable();
+        expected.dedup();
+        if actual != expected {
+            return reject(rcode::NXRRSET);
         }
     }
     Ok(())
 }
 
-/// Whether a record of the update section is well-formed (RFC 2136 §3.4.1).
+/// Returns whether a record of the update section is well-formed (RFC 2136 §3.4.1).
 fn is_well_formed(entry: &UpdateRecord) -> bool {
     match entry.class {
         class::IN => !entry.is_meta(),

@@ -7,9 +7,9 @@ use std::time::Duration;
 use steerdns::dns::wire::name::Name;
 use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
 use steerdns::dns::zone::acme_challenge::TOKENS_PER_NAME_MAX;
-use steerdns::serving::answer::worker::{Reply, Updated};
-use steerdns::serving::publisher::Event;
-use steerdns::serving::update::judge;
+use steerdns::serving::answer::worker::{ReplyAction, UpdateResponse};
+use steerdns::serving::publisher::PublisherEvent;
+use steerdns::serving::update::evaluate_challenge_update;
 
 use crate::support::desk::{Desk, NOW_S, SECRET, Told, files, header, name, plain_opt, question};
 
@@ -80,19 +80,25 @@ fn signed_by(key: &str, packet: &[u8]) -> Vec<u8> {
 /// The answer after the update was applied.
 fn tell(desk: &mut Desk, packet: &[u8]) -> Told {
     let ask = match desk.reply(packet) {
-        (Reply::Later(ask), _) => ask,
-        (Reply::Done(len, _), buf) => return Told::read(&buf[..len]),
+        (ReplyAction::Defer(ask), _) => ask,
+        (ReplyAction::Send(len, _), buf) => return Told::read(&buf[..len]),
         (reply, _) => panic!("{reply:?}"),
     };
     let from = Ipv4Addr::new(192, 0, 2, 7).into();
-    let updated = match judge(&desk.world.snapshot, &ask.query, &ask.key.unwrap(), from, desk.world.now) {
+    let updated = match evaluate_challenge_update(
+        &desk.world.snapshot,
+        &ask.query,
+        &ask.key.unwrap(),
+        from,
+        desk.world.now,
+    ) {
         Ok(steps) => {
-            desk.world.handle(Event::Proven(steps));
-            Updated { rcode: NOERROR, error: None }
+            desk.world.handle(PublisherEvent::AcmeChanged(steps));
+            UpdateResponse { rcode: NOERROR, error: None }
         }
         Err(updated) => updated,
     };
-    desk.worker().updated = Some(updated);
+    desk.worker().update_response = Some(updated);
     desk.tell(packet).unwrap()
 }
 

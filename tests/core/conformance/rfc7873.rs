@@ -114,7 +114,7 @@ fn s5_2_3_badcookie_under_pressure() {
     let mut files = files();
     files.append("steerdns.toml", "[rrl]\nrate = 5\nslip = 1\nallow = []\n");
     let mut desk = Desk::of(&files);
-    let mut worker = Worker::of(1, 7);
+    let mut worker = Worker::new(1, 7);
     std::mem::swap(&mut worker, desk.worker());
     for _ in 0..5 {
         assert_eq!(cookie(&mut desk, CLIENT).types(), [6]);

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::support::desk::{Desk, Told, edns, files, header, opt, plain_opt, query, question};
-use steerdns::serving::answer::worker::Reply;
+use steerdns::serving::answer::worker::ReplyAction;
 
 /// INFO-CODE and EXTRA-TEXT.
 fn error(told: &Told) -> Option<(u16, String)> {
@@ -125,6 +125,6 @@ fn why_is_told_to_loopback_alone() {
     ] {
         desk.peer = peer.parse().unwrap();
         let (reply, _) = desk.reply(&packet);
-        assert_eq!(matches!(reply, Reply::Later(_)), told, "{peer}");
+        assert_eq!(matches!(reply, ReplyAction::Defer(_)), told, "{peer}");
     }
 }

@@ -329,7 +329,7 @@ fn s5_3_1_every_message_of_a_transfer_is_signed() {
     let mut transfer = desk.transfer(&packet);
     let mut buf = vec![0; 65_535];
     let mut count = 0;
-    while let Some(len) = transfer.next(&mut buf, NOW_S) {
+    while let Some(len) = transfer.write_next_message(&mut buf, NOW_S) {
         let read = tsig(&Told::read(&buf[..len])).unwrap();
         assert_eq!(read.mac, Tsig::good().mac(Some(&last), &read.message, count > 0), "message {count}");
         last = read.mac;

@@ -1,13 +1,13 @@
 //! Response rate limiting, exact to the query. No RFC defines it, so these tests are its specification.
 
 use crate::support::desk::{Desk, edns, files, opt, query};
-use steerdns::serving::answer::worker::{Reply, Worker};
+use steerdns::serving::answer::worker::{ReplyAction, Worker};
 
 fn desk(rrl: &str) -> Desk {
     let mut files = files();
     files.append("steerdns.toml", &format!("[rrl]\n{rrl}"));
     let mut desk = Desk::of(&files);
-    *desk.worker() = Worker::of(1, 7);
+    *desk.worker() = Worker::new(1, 7);
     desk.peer = "198.51.100.7".parse().unwrap();
     desk
 }
@@ -15,8 +15,8 @@ fn desk(rrl: &str) -> Desk {
 /// The octets sent for so many queries within a second, and the octets received.
 fn octets(desk: &mut Desk, packet: &[u8], count: usize) -> (usize, usize) {
     let out = (0..count).map(|_| match desk.reply(packet) {
-        (Reply::Done(len, _), _) => len,
-        (Reply::Limited, _) => 0,
+        (ReplyAction::Send(len, _), _) => len,
+        (ReplyAction::RateLimited, _) => 0,
         (reply, _) => panic!("{reply:?}"),
     });
     (out.sum(), count * packet.len())

@@ -2,10 +2,10 @@
 
 use crate::support::desk::{Desk, NOW_S, Told, edns, files, header, name, plain_opt, query, question};
 use crate::support::message::Rr;
-use steerdns::serving::answer::transfer::Transfer;
-use steerdns::serving::answer::worker::Reply;
-use steerdns::serving::export::{editions, next};
-use steerdns::serving::publisher::Event;
+use steerdns::serving::answer::transfer::ZoneTransfer;
+use steerdns::serving::answer::worker::ReplyAction;
+use steerdns::serving::export::{attach_zone_versions, build_next_version};
+use steerdns::serving::publisher::PublisherEvent;
 use steerdns::serving::snapshot::Snapshot;
 
 const ZONE: &str = "live.example.com.";
@@ -27,9 +27,10 @@ fn files_at(serial: u32, more: &str) -> crate::support::world::Files {
 }
 
 /// The messages of a transfer.
-fn messages(mut transfer: Box<Transfer>) -> Vec<Told> {
+fn messages(mut transfer: Box<ZoneTransfer>) -> Vec<Told> {
     let mut buf = vec![0; 65_535];
-    std::iter::from_fn(|| transfer.next(&mut buf, NOW_S).map(|len| Told::read(&buf[..len]))).collect()
+    std::iter::from_fn(|| transfer.write_next_message(&mut buf, NOW_S).map(|len| Told::read(&buf[..len])))
+        .collect()
 }
 
 /// All records of some messages in their order.
@@ -128,7 +129,7 @@ fn rfc5936_s3_1_one_version_though_the_zone_is_reloaded() {
     let mut desk = granted(Desk::of(&files_at(1, &many("before"))));
     let mut transfer = desk.transfer(&query(ZONE, "AXFR"));
     let mut buf = vec![0; 65_535];
-    let len = transfer.next(&mut buf, NOW_S).unwrap();
+    let len = transfer.write_next_message(&mut buf, NOW_S).unwrap();
     let first = Told::read(&buf[..len]);
     desk.world.reload(&files_at(2, &many("behind"))).unwrap();
     let rest = messages(transfer);
@@ -193,7 +194,7 @@ fn rfc1995_s3_without_a_serial() {
     short.truncate(short.len() - 4);
     for packet in [without, other, short] {
         match desk.reply(&packet) {
-            (Reply::Done(len, _), buf) => assert_eq!(Told::read(&buf[..len]).said.rcode, 1),
+            (ReplyAction::Send(len, _), buf) => assert_eq!(Told::read(&buf[..len]).said.rcode, 1),
             (reply, _) => panic!("{reply:?}"),
         }
     }
@@ -217,7 +218,7 @@ fn rfc5936_s3_4_case_is_kept() {
     let packet = query("LIVE.EXAMPLE.COM.", "AXFR");
     let mut transfer = desk.transfer(&packet);
     let mut buf = vec![0; 65_535];
-    let len = transfer.next(&mut buf, NOW_S).unwrap();
+    let len = transfer.write_next_message(&mut buf, NOW_S).unwrap();
     let holds = |word: &[u8]| buf[packet.len()..len].windows(word.len()).any(|octets| octets == word);
     assert!(holds(b"\x04live\x07example\x03com\0") && holds(b"\x05mixed") && holds(b"\x05MiXed"));
 }
@@ -258,15 +259,21 @@ fn a_reload_puts_no_older_edition_of_health_back() {
     files.put(path, &format!("export = \"health\"\n{}", files.0[std::path::Path::new(path)]));
     let mut desk = granted(Desk::of(&files));
     let world = &mut desk.world;
-    let before = world.snapshot.edition(0).unwrap().clone();
-    let plan = editions(files.load().unwrap().plan, &|_| Some(before.clone()), &|_| None, world.now, NOW_S);
+    let before = world.snapshot.zone_version(0).unwrap().clone();
+    let plan = attach_zone_versions(
+        files.load().unwrap().plan,
+        &|_| Some(before.clone()),
+        &|_| None,
+        world.now,
+        NOW_S,
+    );
     let all_up = Snapshot::all_up(world.snapshot.plan.clone());
-    let last = world.snapshot.edition(0).unwrap();
-    let next = next(&world.snapshot, &all_up, 0, last, true, world.now, NOW_S).unwrap();
+    let last = world.snapshot.zone_version(0).unwrap();
+    let next = build_next_version(&world.snapshot, &all_up, 0, last, true, world.now, NOW_S).unwrap();
     let serial = next.serial();
     assert!(serial > before.serial());
-    world.handle(Event::Edited(next.into()));
-    world.handle(Event::Loaded(plan.into()));
-    assert_eq!(world.snapshot.edition(0).unwrap().serial(), serial);
-    assert!(world.news.last().unwrap().edited.is_empty(), "{:?}", world.news.last());
+    world.handle(PublisherEvent::ZoneUpdated(next.into()));
+    world.handle(PublisherEvent::PlanLoaded(plan.into()));
+    assert_eq!(world.snapshot.zone_version(0).unwrap().serial(), serial);
+    assert!(world.news.last().unwrap().zone_versions.is_empty(), "{:?}", world.news.last());
 }

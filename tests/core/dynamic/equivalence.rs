@@ -9,7 +9,7 @@ use steerdns::insight::alert::account::Account;
 use steerdns::insight::alert::standing::of_snapshot;
 use steerdns::insight::history::moves::OpenMoves;
 use steerdns::insight::history::period::BothClocks;
-use steerdns::serving::impact::next::next;
+use steerdns::serving::impact::estimate::estimate_failover;
 
 use super::{NEAR_AMS, NEAR_SIN, TOML, Zone};
 use crate::support::updates::{K8S_ZONE, keys};
@@ -167,10 +167,11 @@ fn moves(zone: &Zone, moves: &mut OpenMoves) -> Vec<String> {
 /// Where `drain sgp` says that clients go.
 fn prediction(zone: &Zone) -> Vec<String> {
     let world = &zone.desk.world;
-    let [before, after] = [false, true]
-        .map(|is_out| world.publisher().without(|of| is_out && &*of.spec.key.cluster == "sgp", world.now));
+    let [before, after] = [false, true].map(|is_out| {
+        world.publisher().simulate_failure(|of| is_out && &*of.spec.key.cluster == "sgp", world.now)
+    });
     let key = |id| &before.plan.inventory.cluster(id).key;
-    let elsewhere = next(&before, &after).elsewhere;
+    let elsewhere = estimate_failover(&before, &after).takeovers;
     let mut lines: Vec<_> =
         elsewhere.iter().map(|gets| format!("{} {:.3}", key(gets.cluster), gets.share)).collect();
     lines.sort();

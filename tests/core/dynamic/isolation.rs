@@ -122,7 +122,7 @@ fn parent_names_are_counted_once_and_released_with_the_last_record() {
     let mut zone = Zone::new();
     let mut parents = |lines: &[&str]| {
         zone.write("ci", lines);
-        zone.desk.world.snapshot.written(zone.number()).unwrap().parents().count(&RrsetWriter::ZoneKeys)
+        zone.desk.world.snapshot.dynamic_zone(zone.number()).unwrap().parents().count(&RrsetWriter::ZoneKeys)
     };
     assert_eq!(
         parents(&["add @ 60 TXT x", "add a.b.c 60 TXT x", "add a.b.c 60 MX 1 .", "add d.c 60 TXT x"]),

@@ -12,7 +12,7 @@ use steerdns::dns::dynamic::journal::RecordJournal;
 use steerdns::dns::dynamic::replica::DotIssuer;
 use steerdns::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
 use steerdns::serving::answer::worker::Worker;
-use steerdns::serving::export::{self, dynamic::next_written};
+use steerdns::serving::export::{self, dynamic::build_incremental_version};
 use steerdns::serving::plan::Plan;
 use steerdns::serving::snapshot::Snapshot;
 
@@ -112,7 +112,7 @@ fn zone(proof: usize) -> Zone {
 
 /// What signs a zone. Snapshots that share it have the same signatures for the same records.
 fn signing(zone: &Zone) -> Arc<SigningState> {
-    let served = &zone.desk.world.snapshot.plan.served;
+    let served = &zone.desk.world.snapshot.plan.served_zones;
     let zones = served.iter().map(|served| {
         let policy = served.dnssec.as_ref()?;
         let key = Arc::new(DnssecKey::generate(policy.algorithm, KSK, &[]).unwrap());
@@ -183,12 +183,12 @@ proptest! {
             let Snapshot { plan, dynamic, .. } = zone.desk.world.snapshot.clone();
             Snapshot { signing: Arc::clone(&signing), dynamic, ..Snapshot::all_up(plan) }
         };
-        let mut edition = export::first(&all_up(&zone), &all_up(&zone), number, None, now, NOW_S).unwrap();
+        let mut edition = export::build_first_version(&all_up(&zone), &all_up(&zone), number, None, now, NOW_S).unwrap();
         for (lines, key) in updates.iter().zip(["ci", "sin", "ams"].into_iter().cycle()) {
             zone.update(key, &lines.iter().map(text).collect::<Vec<_>>());
             let snapshot = all_up(&zone);
-            edition = next_written(&snapshot, number, &edition, now, NOW_S).unwrap_or(edition);
-            prop_assert!(export::next(&snapshot, &snapshot, number, &edition, false, now, NOW_S).is_none(), "{lines:?}");
+            edition = build_incremental_version(&snapshot, number, &edition, now, NOW_S).unwrap_or(edition);
+            prop_assert!(export::build_next_version(&snapshot, &snapshot, number, &edition, false, now, NOW_S).is_none(), "{lines:?}");
         }
     }
 

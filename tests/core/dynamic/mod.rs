@@ -12,9 +12,9 @@ use std::sync::Arc;
 use steerdns::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
 use steerdns::dns::wire::update::UpdateMessage;
 use steerdns::files::zone::rdata::{is_sound, mnemonic, written};
-use steerdns::serving::answer::worker::{Reply, Updated};
-use steerdns::serving::publisher::Event;
-use steerdns::serving::update::dynamic::{SignedUpdate, judge};
+use steerdns::serving::answer::worker::{ReplyAction, UpdateResponse};
+use steerdns::serving::publisher::PublisherEvent;
+use steerdns::serving::update::dynamic::{SignedUpdate, evaluate_update};
 
 use crate::support::ask::{Answer, Question, rcode_word};
 use crate::support::desk::{self, Desk, NOW_S, Told, query};
@@ -57,26 +57,29 @@ impl Zone {
 
     /// The number of the dynamic zone.
     fn number(&self) -> u32 {
-        let served = &self.desk.world.snapshot.plan.served;
+        let served = &self.desk.world.snapshot.plan.served_zones;
         served.iter().position(|zone| zone.origin.to_string() == K8S).unwrap() as u32
     }
 
     /// Sends an UPDATE. Returns its RCODE, and the text of its extended error.
     fn update(&mut self, key: &str, lines: &[impl AsRef<str>]) -> String {
         let packet = signed(key, &update(lines), NOW_S);
-        let (Reply::Later(ask), _) = self.desk.reply(&packet) else { panic!("not for the cold lane") };
+        let (ReplyAction::Defer(ask), _) = self.desk.reply(&packet) else { panic!("not for the cold lane") };
         let by = Arc::new(ChangeAuthor { clock: self.writes.len() as u64 + 1, ..ChangeAuthor::default() });
         let (update, key) = (&UpdateMessage::parse(&ask.query).unwrap(), &ask.key.unwrap());
-        let judged =
-            judge(&self.desk.world.snapshot, self.number(), SignedUpdate { update, key, by: &by, is_sound });
+        let judged = evaluate_update(
+            &self.desk.world.snapshot,
+            self.number(),
+            SignedUpdate { update, key, author: &by, is_valid_rdata: is_sound },
+        );
         let updated = judged.map_or_else(
-            |rejection| rejection.updated,
+            |rejection| rejection.response,
             |writes| {
                 self.take(writes.into_iter().map(Arc::new).collect());
-                Updated { rcode: 0, error: None }
+                UpdateResponse { rcode: 0, error: None }
             },
         );
-        self.desk.worker().updated = Some(updated);
+        self.desk.worker().update_response = Some(updated);
         let told = self.desk.tell(&packet).unwrap();
         let text = told.option(15).map(|error| format!(": {}", String::from_utf8_lossy(&error[2..])));
         let word =
@@ -93,7 +96,7 @@ impl Zone {
     /// Takes writes, as from another nameserver.
     fn take(&mut self, writes: Vec<Arc<RrsetWrite>>) {
         self.writes.extend(writes.iter().cloned());
-        self.desk.world.handle(Event::Written(writes, self.writes.len() as u64));
+        self.desk.world.handle(PublisherEvent::DynamicUpdate(writes, self.writes.len() as u64));
     }
 
     /// Brings an address up or down, or `all`.
@@ -136,7 +139,7 @@ impl Zone {
     fn transfer(&mut self, key: &str) -> Vec<String> {
         let mut transfer = self.desk.transfer(&signed(key, &query(K8S, "AXFR"), NOW_S));
         let (mut buf, mut records) = (vec![0; 65_535], Vec::new());
-        while let Some(len) = transfer.next(&mut buf, NOW_S) {
+        while let Some(len) = transfer.write_next_message(&mut buf, NOW_S) {
             records.extend(Told::read(&buf[..len]).said.answer);
         }
         let (of_file, written): (Vec<Rr>, Vec<Rr>) =

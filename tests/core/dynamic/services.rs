@@ -12,10 +12,10 @@ use steerdns::insight::history::moves::OpenMoves;
 use steerdns::insight::history::period::BothClocks;
 use steerdns::server::asked::Asked;
 use steerdns::serving::export;
-use steerdns::serving::impact::away::PassedOver;
-use steerdns::serving::impact::losses::Offer;
-use steerdns::serving::impact::next::next;
-use steerdns::serving::snapshot::names::name_groups;
+use steerdns::serving::impact::displaced::DisplacementReason;
+use steerdns::serving::impact::estimate::estimate_failover;
+use steerdns::serving::impact::removals::RemovalBaseline;
+use steerdns::serving::snapshot::name_groups::collect_name_groups;
 
 use super::{DYNAMIC, NEAR_AMS, NEAR_SIN, TOML, Zone, files};
 use crate::support::desk::NOW_S;
@@ -118,7 +118,7 @@ fn the_history_records_the_failover_of_a_single_name_until_the_name_is_deleted()
     assert_eq!(moved.key.services, ["ingest.k8s.example.com."]);
     assert_eq!(
         (&*moved.key.from, moved.key.to.as_deref(), moved.key.why),
-        ("sin-k8s", Some("ams"), PassedOver::Down)
+        ("sin-k8s", Some("ams"), DisplacementReason::Down)
     );
     assert!(moved.added_ms.unwrap() > 0.0);
     assert_eq!(zone.update("sin", &["delete ingest"]), "NOERROR");
@@ -129,8 +129,9 @@ fn the_history_records_the_failover_of_a_single_name_until_the_name_is_deleted()
 fn a_drain_of_one_address_predicts_the_failover_of_its_name() {
     let zone = two_names("");
     let world = &zone.desk.world;
-    let after = world.publisher().without(|target| target.spec.format_address() == "203.0.113.2", world.now);
-    let elsewhere = next(&world.snapshot, &after).elsewhere;
+    let after =
+        world.publisher().simulate_failure(|target| target.spec.format_address() == "203.0.113.2", world.now);
+    let elsewhere = estimate_failover(&world.snapshot, &after).takeovers;
     let keys: Vec<&str> =
         elsewhere.iter().map(|gets| &*after.plan.inventory.cluster(gets.cluster).key).collect();
     assert_eq!(keys, ["ams"]);
@@ -145,7 +146,7 @@ fn names_are_evaluated_in_a_few_groups_however_many_address_sets_they_have() {
     assert_eq!(zone.update("sin", &lines.collect::<Vec<_>>()), "NOERROR");
     zone.probe("all", true);
     let groups = |zone: &Zone| -> Vec<(usize, bool)> {
-        name_groups(&[&zone.desk.world.snapshot])
+        collect_name_groups(&[&zone.desk.world.snapshot])
             .iter()
             .map(|group| (group.count, group.is_impaired))
             .collect()
@@ -210,10 +211,10 @@ fn a_setting_that_stops_serving_many_records_is_a_destructive_change() {
             files.put(TOML, text);
             files.load().unwrap().plan
         });
-        let (was, is) = (Offer::of(&old), Offer::of(&new));
-        let mut losses = was.losses(&is, &new);
-        was.record_losses(&is, &new, &zone.desk.world.snapshot.dynamic, &mut losses);
-        losses.much().unwrap_or_default()
+        let (was, is) = (RemovalBaseline::from_plan(&old), RemovalBaseline::from_plan(&new));
+        let mut losses = was.find_removals(&is, &new);
+        was.add_dynamic_removals(&is, &new, &zone.desk.world.snapshot.dynamic, &mut losses);
+        losses.destructive_summary().unwrap_or_default()
     };
     let networks = |list: &str| DYNAMIC.replace("\"203.0.113.0/24\"", list);
     assert!(
@@ -292,8 +293,9 @@ fn probes_per_name_are_limited_for_updates_and_for_reloads() {
 
     let mut zone = Zone::of(&files_with(""));
     assert_eq!(zone.update("sin", &lines), "NOERROR");
-    let overflows =
-        |files: &Files| zone.desk.world.snapshot.dynamic.overflows(&files.load().unwrap().plan).len();
+    let overflows = |files: &Files| {
+        zone.desk.world.snapshot.dynamic.describe_pool_overflows(&files.load().unwrap().plan).len()
+    };
     let by_tcp = files_with("[dynamic.name.\"*\"]\ncheck = \"edge\"\n");
     assert_eq!([overflows(&per_name), overflows(&by_tcp)], [1, 0]);
 }
@@ -355,7 +357,7 @@ fn cnames_to_load_balancers_are_probed_and_steered() {
     let explained = asked.explain(snapshot, |_| Err(String::new()), &[], now).unwrap();
     assert_eq!((explained.family, explained.target.as_deref()), ("CNAME", Some("west.elb.example.net.")));
     assert!(explained.answer.is_empty());
-    let edition = export::first(snapshot, snapshot, zone.number(), None, now, NOW_S);
+    let edition = export::build_first_version(snapshot, snapshot, zone.number(), None, now, NOW_S);
     assert!(edition.is_some(), "secondaries get the zone");
 }
 

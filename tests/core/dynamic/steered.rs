@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use steerdns::health::target::ProbeTarget;
 use steerdns::server::asked::Asked;
-use steerdns::serving::impact::away::{Audience, away};
-use steerdns::serving::impact::clients::names_left;
-use steerdns::serving::snapshot::LivePool;
+use steerdns::serving::impact::clients::describe_names_losing_answers;
+use steerdns::serving::impact::displaced::{ClientGroup, find_displacements};
+use steerdns::serving::snapshot::PoolSnapshot;
 
 use super::{DYNAMIC, NEAR_AMS, NEAR_SIN, TOML, Zone, files};
 use crate::support::ask::Question;
@@ -94,7 +94,7 @@ fn an_address_is_probed_once_and_further_names_for_it_make_no_plan() {
     assert_eq!(zone.update("sin", &lines), "NOERROR");
     assert!(Arc::ptr_eq(&plan, &zone.desk.world.snapshot.plan));
     let probed = |zone: &Zone| {
-        let list = zone.desk.world.publisher().list().targets;
+        let list = zone.desk.world.publisher().build_probe_list().targets;
         let written = list.iter().filter(|listed| listed.spec.format_address().starts_with("203."));
         written
             .map(|listed| format!("{}/{}", listed.spec.key.cluster, listed.spec.key.node))
@@ -182,7 +182,7 @@ fn records_that_a_reload_stops_serving_come_back_with_a_revert() {
         "no probe leaves `networks`"
     );
     assert_eq!(
-        snapshot.dynamic.lost(&before, &snapshot.plan),
+        snapshot.dynamic.describe_lost_records(&before, &snapshot.plan),
         ["2 RRsets that `sin` wrote into k8s.example.com. are answered no more: `networks` lacks an address"]
     );
     zone.desk.world.reload(&files()).unwrap();
@@ -217,8 +217,9 @@ fn guards_count_the_names_that_only_the_clusters_taken_out_wrote() {
     let zone = written();
     let world = &zone.desk.world;
     let left = |cluster: &str| {
-        let after = world.publisher().without(|target| &*target.spec.key.cluster == cluster, world.now);
-        names_left(&world.snapshot, &after)
+        let after =
+            world.publisher().simulate_failure(|target| &*target.spec.key.cluster == cluster, world.now);
+        describe_names_losing_answers(&world.snapshot, &after)
     };
     assert_eq!(left("sin-k8s"), ["solo.k8s.example.com. A"]);
     assert_eq!(left("ams"), [""; 0]);
@@ -276,7 +277,7 @@ fn a_cluster_that_has_written_nothing_can_be_drained_and_expected_and_is_no_outa
     let mut zone = Zone::of(&files);
     zone.write("sin", &["add app 60 A 203.0.113.1"]);
     let snapshot = &zone.desk.world.snapshot;
-    assert_eq!(away(snapshot, &Audience::of_names(&[snapshot])).len(), 0);
+    assert_eq!(find_displacements(snapshot, &ClientGroup::collect_dynamic(&[snapshot])).len(), 0);
     zone.desk.world.order("drain", "ams", None).unwrap();
     zone.write("ams", &["add app 60 A 203.0.113.101"]);
     assert_eq!(zone.viewers("app"), ["203.0.113.1"; 2]);
@@ -292,7 +293,7 @@ fn written_addresses_take_no_viewers_of_services_from_a_cluster_that_mostly_fail
     failing.iter().for_each(|target| world.fail_partly(target, 3));
     let pools = &world.snapshot.pools[usize::from(failing[0].cluster.0)].pools;
     let failing: Vec<_> = pools.iter().filter(|live| live.is_mostly_failing).collect();
-    let is_open = |live: &&LivePool| live.pool.accepts_slot(0);
+    let is_open = |live: &&PoolSnapshot| live.pool.accepts_slot(0);
     assert!(failing.first().is_some_and(is_open), "the last IPv4 nodes of a service stay");
 }
 

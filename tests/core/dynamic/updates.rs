@@ -1,6 +1,6 @@
 //! What writers may change, and what they see.
 
-use steerdns::serving::publisher::Event;
+use steerdns::serving::publisher::PublisherEvent;
 
 use super::{DYNAMIC, TOML, Zone, files};
 
@@ -140,7 +140,7 @@ fn deleting_all_at_the_apex_leaves_soa_and_ns() {
 fn a_server_that_catches_up_denies_nothing_and_takes_no_update() {
     let mut zone = Zone::new();
     zone.write("ci", &["add db 60 A 192.0.2.1"]);
-    zone.desk.world.handle(Event::CatchingUp(true));
+    zone.desk.world.handle(PublisherEvent::CatchingUp(true));
     assert_eq!(zone.ask(None, "db", "A"), (0, vec!["db 60 A 192.0.2.1".into()]));
     assert_eq!(zone.ask(None, "@", "SOA").0, 0);
     for (key, owner, rtype) in [(None, "new", "A"), (None, "db", "AAAA"), (Some("ci"), "@", "AXFR")] {
@@ -149,7 +149,7 @@ fn a_server_that_catches_up_denies_nothing_and_takes_no_update() {
     assert!(
         zone.update("ci", &["add db 60 A 192.0.2.2"]).starts_with("SERVFAIL: the server has just started")
     );
-    zone.desk.world.handle(Event::CatchingUp(false));
+    zone.desk.world.handle(PublisherEvent::CatchingUp(false));
     assert_eq!(zone.ask(None, "new", "A").0, 3);
 }
 

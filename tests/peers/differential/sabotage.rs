@@ -2,7 +2,7 @@
 
 use steerdns::dns::wire::name::Name;
 use steerdns::dns::zone::record::{Record, rtype};
-use steerdns::serving::plan::parts::ZonePart;
+use steerdns::serving::plan::input::ZoneInput;
 
 use super::facts::{Facts, above};
 use crate::support::ask::Question;
@@ -13,16 +13,16 @@ pub struct Sabotage {
     /// What our server does wrong.
     pub name: &'static str,
     /// Changes the records of our server; the peers have all of them.
-    pub records: fn(&Facts, &mut Vec<ZonePart>),
+    pub records: fn(&Facts, &mut Vec<ZoneInput>),
     /// Changes our answers.
     pub view: fn(&Facts, &Question, &mut Said),
 }
 
-fn as_they_are(_: &Facts, _: &mut Vec<ZonePart>) {}
+fn as_they_are(_: &Facts, _: &mut Vec<ZoneInput>) {}
 
 fn as_it_is(_: &Facts, _: &Question, _: &mut Said) {}
 
-const fn records(name: &'static str, records: fn(&Facts, &mut Vec<ZonePart>)) -> Sabotage {
+const fn records(name: &'static str, records: fn(&Facts, &mut Vec<ZoneInput>)) -> Sabotage {
     Sabotage { name, records, view: as_it_is }
 }
 
@@ -206,7 +206,7 @@ fn is_address(record: &Record) -> bool {
     matches!(record.rtype, rtype::A | rtype::AAAA)
 }
 
-fn drop_records(parts: &mut [ZonePart], is: impl Fn(&ZonePart, &Record) -> bool) {
+fn drop_records(parts: &mut [ZoneInput], is: impl Fn(&ZoneInput, &Record) -> bool) {
     for part in parts {
         let keep: Vec<bool> = part.records.iter().map(|record| !is(part, record)).collect();
         let mut keep = keep.into_iter();
@@ -217,7 +217,7 @@ fn drop_records(parts: &mut [ZonePart], is: impl Fn(&ZonePart, &Record) -> bool)
 /// Copies the data of wildcards to wrong names: to `place` of the names next to them for which `which` holds.
 fn spread_wildcards(
     facts: &Facts,
-    parts: &mut [ZonePart],
+    parts: &mut [ZoneInput],
     which: impl Fn(&Facts, &Name) -> bool,
     place: impl Fn(&Name) -> Option<Name>,
 ) {

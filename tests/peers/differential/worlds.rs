@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use steerdns::dns::wire::name::Name;
 use steerdns::dns::zone::record::rtype;
 use steerdns::serving::answer::worker::Transport;
-use steerdns::serving::plan::parts::ZonePart;
+use steerdns::serving::plan::input::ZoneInput;
 
 use super::plot::{Plot, near, odd_case};
 use crate::support::ask::{Question, type_number};
@@ -18,7 +18,7 @@ pub struct World {
     /// The zone files.
     pub zones: Vec<ZoneText>,
     /// The zones as our server parses them.
-    pub parts: Vec<ZonePart>,
+    pub parts: Vec<ZoneInput>,
     /// Owners, empty non-terminals and targets, absolute and as written.
     pub names: Vec<String>,
     /// Owners and types of RRsets whose records have different TTLs in the file.

@@ -7,20 +7,20 @@ use std::time::{Duration, Instant};
 
 use steerdns::places::cluster::AnswerCounterId;
 use steerdns::server::stats::Stats;
-use steerdns::serving::answer::accounts::Accounts;
+use steerdns::serving::answer::counter_ids::CounterRegistry;
 use steerdns::serving::plan::Plan;
-use steerdns::serving::plan::served::ZoneCount;
+use steerdns::serving::plan::zones::ZoneCounterId;
 
 use crate::support::world::{Files, World};
 
 /// The counts of each service and cluster, by their names in metrics.
-fn counts(accounts: &Accounts, plan: &Plan) -> BTreeMap<(String, String, String), AnswerCounterId> {
+fn counts(accounts: &CounterRegistry, plan: &Plan) -> BTreeMap<(String, String, String), AnswerCounterId> {
     let mut counts = BTreeMap::new();
     for route in &plan.routes {
         let service = &plan.services[route.service.0 as usize];
         for id in &plan.maps[usize::from(route.map)].candidates {
-            let count = plan.counted[route.counted_at as usize + usize::from(id.0)];
-            let account = accounts.account(count).unwrap();
+            let count = plan.counter_ids[route.counter_offset as usize + usize::from(id.0)];
+            let account = accounts.labels(count).unwrap();
             assert_eq!(account.cluster, &*plan.inventory.cluster(*id).key);
             let (asked, told) = (service.owner.to_string(), account.service.to_owned());
             assert!(told == "other" || told == asked, "{asked} is counted as {told}");
@@ -40,12 +40,12 @@ fn whoever_has_a_count_keeps_it_when_others_come_before_it() {
     for file in ["clusters.toml", "live.example.com.zone", "live.example.com.toml"] {
         files.put(&format!("zones/{file}"), &text(&format!("zones/{file}")));
     }
-    let mut accounts = Accounts::default();
+    let mut accounts = CounterRegistry::default();
     let mut plan = files.load().unwrap().plan;
-    accounts.open(&mut plan);
+    accounts.assign_counters(&mut plan);
     let before = counts(&accounts, &plan);
     assert!(before.keys().all(|(asked, told, _)| asked == told), "{before:?}");
-    let zone = plan.counted_zones[0];
+    let zone = plan.zone_counter_ids[0];
 
     let first = "[cluster.first]\nplace = [0, 0]\n[cluster.first.node]\nfirst-1 = [\"192.0.2.250\", \"2001:db8::250\"]\n";
     let clusters = text("zones/clusters.toml").replacen("\n[cluster.", &format!("\n{first}\n[cluster."), 1);
@@ -56,7 +56,7 @@ fn whoever_has_a_count_keeps_it_when_others_come_before_it() {
     files
         .put("zones/a.example.com.zone", "$TTL 1h\n@ SOA ns1 h 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n");
     let mut plan = files.load().unwrap().plan;
-    accounts.open(&mut plan);
+    accounts.assign_counters(&mut plan);
     let after = counts(&accounts, &plan);
     assert!(after.len() > before.len());
     for (names, count) in &before {
@@ -64,10 +64,10 @@ fn whoever_has_a_count_keeps_it_when_others_come_before_it() {
     }
     let distinct: BTreeSet<_> = after.values().collect();
     assert_eq!(distinct.len(), after.len(), "no two share a count");
-    let zones: Vec<_> = plan.served.iter().map(|zone| zone.origin.to_string()).collect();
+    let zones: Vec<_> = plan.served_zones.iter().map(|zone| zone.origin.to_string()).collect();
     assert_eq!(zones, ["a.example.com.", "live.example.com."]);
-    assert_eq!(plan.counted_zones[1], zone);
-    assert_ne!(plan.counted_zones[0], zone);
+    assert_eq!(plan.zone_counter_ids[1], zone);
+    assert_ne!(plan.zone_counter_ids[0], zone);
 }
 
 #[test]
@@ -92,15 +92,15 @@ fn where_names_are_too_many_the_last_are_counted_together_and_none_is_lost() {
         files.put(&format!("zones/steered{at}.test.zone"), ZONE);
         files.put(&format!("zones/steered{at}.test.toml"), &["a", "b", "c"].map(service).concat());
     }
-    let mut accounts = Accounts::default();
+    let mut accounts = CounterRegistry::default();
     let mut plan = files.load().unwrap().plan;
-    accounts.open(&mut plan);
+    accounts.assign_counters(&mut plan);
     let counts = counts(&accounts, &plan);
     assert_eq!(counts.len(), 30 * 3 * 12);
     let own = counts.keys().filter(|(_, told, _)| told != "other").count();
     assert_eq!(own, 1024 / 12 * 12, "a service is counted by name with all of its clusters, or with none");
-    let zones = plan.served.iter().zip(&plan.counted_zones);
-    let (named, others): (Vec<_>, Vec<_>) = zones.partition(|(_, count)| **count != ZoneCount::OTHER);
+    let zones = plan.served_zones.iter().zip(&plan.zone_counter_ids);
+    let (named, others): (Vec<_>, Vec<_>) = zones.partition(|(_, count)| **count != ZoneCounterId::OTHER);
     assert_eq!((named.len(), others.len()), (126, 34));
     assert!(others.iter().all(|(zone, _)| zone.steered.is_empty()), "those that steer come first");
 }
@@ -118,7 +118,7 @@ fn a_death_that_is_seen_within_the_ttl_keeps_the_promise_and_a_later_one_breaks_
         world.news.clear();
         world.after(Duration::from_secs(silence));
         world.down(&target);
-        let turned = world.news.iter().flat_map(|news| &news.turned);
+        let turned = world.news.iter().flat_map(|news| &news.verdicts);
         turned.for_each(|turned| record.turned(turned, world.now));
         let text = record.exposition(&world.snapshot, world.now).into_text();
         let line = text.lines().find_map(|line| line.strip_prefix("steerdns_promises_broken_total "));

@@ -10,7 +10,7 @@ use hickory_proto::op::{Message, ResponseCode};
 
 use super::{LANE, PATIENCE, Server, query, until};
 use steerdns::io::net::stream::Limits;
-use steerdns::serving::answer::tally::QueryCount;
+use steerdns::serving::answer::counters::QueryEvent;
 
 fn connected(server: SocketAddr) -> TcpStream {
     let client = TcpStream::connect(server).unwrap();
@@ -99,7 +99,7 @@ fn the_largest_message_is_read_whole() {
     largest.resize(65_535, 0);
     client.write_all(&framed(&largest)).unwrap();
     assert_eq!(asked(&mut client, 6).unwrap(), 6);
-    assert_eq!(server.totals().paths[1].counts()[QueryCount::Dropped], 1);
+    assert_eq!(server.totals().by_transport[1].event_counts()[QueryEvent::Dropped], 1);
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn a_panic_is_answered_servfail_and_the_connection_goes_on() {
     let told = Message::from_vec(&answer(&mut client).unwrap()).unwrap();
     assert_eq!((told.metadata.id, told.metadata.response_code), (0xABCD, ResponseCode::ServFail));
     assert_eq!(asked(&mut client, 2).unwrap(), 2);
-    until("counted", || server.totals().paths[1].counts()[QueryCount::Panicked] == 1);
+    until("counted", || server.totals().by_transport[1].event_counts()[QueryEvent::Panicked] == 1);
 }
 
 #[test]
@@ -246,7 +246,10 @@ fn a_client_that_does_not_read_is_not_read_from_and_then_closed() {
     let _ = (&deaf).write_all(&all);
     assert_eq!(asked(&mut connected(server.address), 1).unwrap(), 1, "others are served meanwhile");
     until("closed", || server.connection_metrics().contains("closed_total{cause=\"stalled\"} 1\n"));
-    assert!(server.totals().paths[1].answered() < 2000, "it was not read from while it did not read");
+    assert!(
+        server.totals().by_transport[1].answered_count() < 2000,
+        "it was not read from while it did not read"
+    );
 }
 
 #[test]

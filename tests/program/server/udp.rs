@@ -9,7 +9,7 @@ use hickory_proto::op::{Message, ResponseCode};
 use super::{Engine, LANE, PATIENCE, Server, query, until};
 use crate::support::lacks_ipv6;
 use steerdns::io::net::stream::Limits;
-use steerdns::serving::answer::tally::QueryCount;
+use steerdns::serving::answer::counters::QueryEvent;
 
 /// A client that accepts answers only from the server.
 fn client(server: SocketAddr) -> UdpSocket {
@@ -69,7 +69,7 @@ fn more_than_a_batch_is_answered_whole() {
         }
         let answered: BTreeSet<u16> = ids.iter().map(|_| id(&received(&client))).collect();
         assert_eq!(answered, ids, "{engine:?}");
-        until("all counted", || server.totals().answered() == 200);
+        until("all counted", || server.totals().answered_count() == 200);
     }
 }
 
@@ -99,8 +99,10 @@ fn what_gets_no_answer_disturbs_no_neighbour() {
                 assert_eq!(got, [(1, 0, plain), (2, 2, 12), (3, 0, 1232), (4, 0, plain)], "{engine:?}");
             }
         }
-        until("all counted", || server.totals().paths[0].counts()[QueryCount::Dropped] == 20 * 2 * 3);
-        assert_eq!(server.totals().paths[0].counts()[QueryCount::Panicked], 40);
+        until("all counted", || {
+            server.totals().by_transport[0].event_counts()[QueryEvent::Dropped] == 20 * 2 * 3
+        });
+        assert_eq!(server.totals().by_transport[0].event_counts()[QueryEvent::Panicked], 40);
     }
 }
 
@@ -114,7 +116,7 @@ fn a_panic_is_answered_servfail_and_the_engine_goes_on() {
             assert_eq!((answer.metadata.id, answer.metadata.response_code), (0xABCD, ResponseCode::ServFail));
             assert_eq!(id(&asked(&client, &query(9, "a"))), 9, "{engine:?}");
         }
-        until("all counted", || server.totals().paths[0].counts()[QueryCount::Panicked] == 3);
+        until("all counted", || server.totals().by_transport[0].event_counts()[QueryEvent::Panicked] == 3);
     }
 }
 
@@ -146,9 +148,9 @@ fn a_full_lane_drops_and_counts() {
             client.send(&query(id, "later")).unwrap();
         }
         until("all counted", || {
-            server.totals().paths[0].counts()[QueryCount::LateDropped] == 5 - LANE as u64
+            server.totals().by_transport[0].event_counts()[QueryEvent::DeferredDropped] == 5 - LANE as u64
         });
-        assert_eq!(server.totals().paths[0].counts()[QueryCount::Late], LANE as u64);
+        assert_eq!(server.totals().by_transport[0].event_counts()[QueryEvent::Deferred], LANE as u64);
         assert_eq!(
             id(&server.errands.blocking_recv().unwrap().ask.query),
             0,

@@ -7,7 +7,7 @@ use super::{heading, state};
 use crate::health::verdict::PARTIAL_LAYER;
 use crate::insight::alert::state::State;
 use crate::insight::status::{Cluster, Node, Status, Target};
-use crate::serving::impact::territory::Territory;
+use crate::serving::impact::coverage_map::CoverageMap;
 
 /// The load from which on a cluster is highlighted.
 const OVER: f64 = 0.95;
@@ -57,7 +57,7 @@ impl Full {
 }
 
 /// All clusters, each with a table of its nodes, which is open if something is wrong.
-pub(super) fn markup(status: &Status, map: Option<&Territory>) -> Markup {
+pub(super) fn markup(status: &Status, map: Option<&CoverageMap>) -> Markup {
     let hues = map.map(super::map::hues).unwrap_or_default();
     let served = |key: &str| {
         let mut served = map?.clusters.iter().zip(&hues);

@@ -8,7 +8,7 @@ use super::{View, heading};
 use crate::insight::status::{Cluster, Status};
 use crate::places::geo::grid::grid_position;
 use crate::places::geo::location::GeoPoint;
-use crate::serving::impact::territory::{Holder, Part, Served, Territory};
+use crate::serving::impact::coverage_map::{AreaCoverage, CellOwner, ClusterCoverage, CoverageMap};
 
 /// The width of a grid cell in the drawing.
 const CELL: f64 = 10.0;
@@ -77,8 +77,8 @@ fn form(services: &[&str], chosen: &str) -> Markup {
 }
 
 /// The map as text: the countries of each cluster, and where queries come from.
-fn words(map: &Territory) -> Markup {
-    let mostly = |part: &Part, cluster: &str| {
+fn words(map: &CoverageMap) -> Markup {
+    let mostly = |part: &AreaCoverage, cluster: &str| {
         part.by.first().is_some_and(|(by, _)| by.as_deref() == Some(cluster)) && part.country.is_some()
     };
     let served = |cluster: &str| {
@@ -86,7 +86,7 @@ fn words(map: &Territory) -> Markup {
         countries.filter_map(|part| part.country.as_deref()).collect::<Vec<_>>().join(" ")
     };
     let asking = map.countries.iter().filter(|part| part.queries > 0).take(COUNTRIES);
-    let share = |part: &Part| percent(part.queries as f64 / map.queries.max(1) as f64);
+    let share = |part: &AreaCoverage| percent(part.queries as f64 / map.queries.max(1) as f64);
     html! {
         @if map.queries > 0 {
             p { "Queries come from " @for (at, part) in asking.enumerate() {
@@ -122,19 +122,19 @@ struct Label {
     anchor: &'static str,
 }
 
-fn drawing(map: &Territory, status: &Status) -> Markup {
+fn drawing(map: &CoverageMap, status: &Status) -> Markup {
     let marks = marks(map, status);
     let labels = labels(&marks);
     let (width, height) = (180.0 * CELL, ROWS * CELL);
     let served = |at: usize| map.clusters.get(at).map_or(0.0, |served| served.clients);
     html! {
         svg.world viewBox={ "0 " (FIRST_ROW * CELL) " " (width) " " (height) } role="group" aria-label="Map of the world: clusters and whom they serve" {
-            path.land.unknown d=(dots(map, Holder::Unknown)) {}
-            path.land.nobody d=(dots(map, Holder::Nobody)) {}
+            path.land.unknown d=(dots(map, CellOwner::Unknown)) {}
+            path.land.nobody d=(dots(map, CellOwner::Unserved)) {}
             @for (at, mark) in marks.iter().enumerate() {
                 a.territory href={ "#cluster-" (mark.key) } {
                     title { (mark.key) ": " (mark.word) ", serves " (percent(served(at))) " of clients" @if let Some(full @ (Full::Known(_) | Full::Assumed(_))) = mark.full { ", " (full.words()) } }
-                    path class={ "land hue" (mark.hue) } d=(dots(map, Holder::Cluster(at))) {}
+                    path class={ "land hue" (mark.hue) } d=(dots(map, CellOwner::Cluster(at))) {}
                     circle.reach cx=(mark.at.0) cy=(mark.at.1) r=(2.0 * MARK) {}
                 }
             }
@@ -181,8 +181,8 @@ fn drawn(point: GeoPoint) -> (f64, f64) {
     ((x * CELL).round(), (y * CELL).round())
 }
 
-fn marks<'m>(map: &'m Territory, status: &Status) -> Vec<Mark<'m>> {
-    let mark = |(served, hue): (&'m Served, usize)| {
+fn marks<'m>(map: &'m CoverageMap, status: &Status) -> Vec<Mark<'m>> {
+    let mark = |(served, hue): (&'m ClusterCoverage, usize)| {
         let cluster = status.clusters.iter().find(|cluster| *cluster.cluster == *served.cluster);
         let state = cluster.map(Cluster::state).unwrap_or_default();
         let (shape, word, full) = (shape(state), state.word(), cluster.and_then(Full::of));
@@ -197,13 +197,13 @@ fn marks<'m>(map: &'m Territory, status: &Status) -> Vec<Mark<'m>> {
 const ELSEWHERE: [f64; 2] = [-50.0, -130.0];
 
 /// The position of a cluster, before [`spread`].
-fn place(served: &Served) -> (f64, f64) {
+fn place(served: &ClusterCoverage) -> (f64, f64) {
     let [lat, lon] = served.place.unwrap_or(ELSEWHERE);
     GeoPoint::new(lat, lon).map_or((0.0, 0.0), drawn)
 }
 
 /// The hue of each cluster. In turn, each gets the hue whose nearest cluster so far is the farthest away, so that neighbours differ.
-pub(super) fn hues(map: &Territory) -> Vec<usize> {
+pub(super) fn hues(map: &CoverageMap) -> Vec<usize> {
     let mut given: Vec<((f64, f64), usize)> = Vec::new();
     for at in map.clusters.iter().map(place) {
         let apart = |hue: usize| {
@@ -276,7 +276,7 @@ fn labels(marks: &[Mark]) -> Vec<Label> {
 }
 
 /// The cells of a holder as a path: each run of neighbours is one line, which is drawn as dots.
-fn dots(map: &Territory, holder: Holder) -> String {
+fn dots(map: &CoverageMap, holder: CellOwner) -> String {
     use std::fmt::Write;
     let mut cells = map.land.iter().filter(|(_, own)| *own == holder).map(|(cell, _)| *cell).peekable();
     let mut path = String::new();

@@ -36,7 +36,7 @@ use crate::insight::alert::followed::short;
 use crate::insight::status::Status;
 use crate::io::admin::desk::MapOf;
 use crate::places::geo::embedded::BuiltinTable;
-use crate::serving::impact::territory::Territory;
+use crate::serving::impact::coverage_map::CoverageMap;
 
 /// The style sheet.
 pub const STYLE: &str = include_str!("page.css");
@@ -54,7 +54,7 @@ pub struct View {
     /// `/status`
     pub status: Status,
     /// `/map`
-    pub map: Result<Territory, String>,
+    pub map: Result<CoverageMap, String>,
     /// `/explain`; `None`: no name was typed.
     pub explained: Option<Result<Value, String>>,
     /// `/events`, the oldest first.

@@ -8,7 +8,7 @@ use crate::insight::alert::account::{Account, Wrong};
 use crate::insight::alert::condition::{Label, Severity};
 use crate::insight::alert::desk::Stage;
 use crate::insight::status::Status;
-use crate::serving::impact::territory::Territory;
+use crate::serving::impact::coverage_map::CoverageMap;
 
 /// The title of the browser's tab, with the server's name, since several may be open.
 pub(super) fn title(status: &Status) -> String {
@@ -32,7 +32,7 @@ pub(super) fn icon(account: &Account) -> &'static str {
 }
 
 /// The headline, all that is wrong, and the alerts whose end is not reported yet.
-pub(super) fn markup(status: &Status, map: Option<&Territory>) -> Markup {
+pub(super) fn markup(status: &Status, map: Option<&CoverageMap>) -> Markup {
     let account = &status.account;
     let is_ill = account.count() > 0;
     let (title, viewers) = match &*account.headline {
@@ -52,7 +52,7 @@ pub(super) fn markup(status: &Status, map: Option<&Territory>) -> Markup {
 }
 
 /// How many clients of the service that the map shows get no answer, or nodes that are down.
-fn of_map(map: &Territory, is_asked: bool) -> Markup {
+fn of_map(map: &CoverageMap, is_asked: bool) -> Markup {
     let whose = format!("{} {}", super::shown::name(&map.service), map.family);
     html! {
         @if map.unanswered > 0.0 { p.refused { (percent(map.unanswered)) " of the clients of " (whose) " get no answer." } }

@@ -12,7 +12,7 @@ use super::{Body, asked};
 use crate::io::admin::caller::{Peer, bearer};
 use crate::io::admin::desk::{Desk, Push, Refused, Whose};
 use crate::io::admin::problem::Problem;
-use crate::serving::plan::access::Role;
+use crate::serving::plan::access::AdminRole;
 
 pub(super) fn routes() -> Router<Desk> {
     Router::new().route("/load/{cluster}/{node}", put(push)).route("/load/srs", post(heartbeat))
@@ -53,7 +53,7 @@ async fn heartbeat(
 fn admit(desk: &Desk, peer: &Peer, token: Option<&str>) -> Result<(), Problem> {
     match peer {
         Peer::Process(_) => Ok(()),
-        Peer::Client(address, _) => desk.guard.admit(Role::Push, token, address.ip()).map(drop),
+        Peer::Client(address, _) => desk.guard.admit(AdminRole::Push, token, address.ip()).map(drop),
     }
 }
 

@@ -17,7 +17,7 @@ use crate::io::admin::desk::{Desk, MapOf};
 use crate::io::admin::page::{Asked, EVENTS, POLICY, SCRIPT, STYLE, View, page};
 use crate::io::admin::problem::Problem;
 use crate::io::clock::since_1970;
-use crate::serving::impact::territory::Territory;
+use crate::serving::impact::coverage_map::CoverageMap;
 
 /// `disk` limits how many requests read the disk at a time.
 pub(super) fn routes(disk: &Arc<Semaphore>) -> Router<Desk> {
@@ -36,7 +36,7 @@ async fn map(
     State(desk): State<Desk>,
     RawQuery(query): RawQuery,
     disk: Arc<Semaphore>,
-) -> Result<Json<Territory>, Problem> {
+) -> Result<Json<CoverageMap>, Problem> {
     let value = |key: &str| asked(query.as_deref(), key).filter(|value| !value.is_empty());
     let of = MapOf { service: value("name"), rtype: value("type") };
     beside(&disk, move || (desk.map)(of)).await.map(Json)

@@ -8,7 +8,7 @@ use hyper::header::{self, HeaderMap, HeaderName};
 use super::{Context, Site};
 use crate::files::server::https::ClientHeader;
 use crate::io::net::proxied::{forwarded, forwarded_for, is_among};
-use crate::serving::answer::witness::Ends;
+use crate::serving::answer::query_tap::ExchangeEndpoints;
 
 /// The header in which many proxies name their clients instead of `Forwarded`.
 pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -17,7 +17,7 @@ pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarde
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Client {
     /// The client's address, as far as a proxy names it, and this server's.
-    pub(super) ends: Ends,
+    pub(super) ends: ExchangeEndpoints,
     /// Whether the client may have rights by that address, such as to `_why`.
     pub(super) has_rights: bool,
     /// Whether the proxy names the client, if it comes through one.

@@ -49,8 +49,8 @@ use super::rights::withheld;
 use super::stream::{Desk, End, Limits, answer, now};
 use crate::files::server::https::ClientHeader;
 use crate::places::geo::location::Prefix;
-use crate::serving::answer::tally::Tally;
-use crate::serving::answer::witness::Ends;
+use crate::serving::answer::counters::QueryCounters;
+use crate::serving::answer::query_tap::ExchangeEndpoints;
 
 type Response = hyper::Response<Full<Bytes>>;
 
@@ -84,8 +84,8 @@ pub struct Site {
 /// A connection, as its requests see it.
 pub(super) struct Context<R> {
     pub(super) desk: Rc<RefCell<Desk<R>>>,
-    pub(super) tally: Arc<Tally>,
-    pub(super) ends: Ends,
+    pub(super) tally: Arc<QueryCounters>,
+    pub(super) ends: ExchangeEndpoints,
     /// Whether TLS ends here, and no PROXY protocol names another client.
     pub(super) is_direct: bool,
     pub(super) site: Arc<Site>,

@@ -29,7 +29,7 @@ use super::{Asked, Context, Response, kept, said};
 use crate::dns::wire::edns::ClientSubnet;
 use crate::io::net::answering::{Clocks, Respond};
 use crate::places::cluster::{ClusterId, Inventory};
-use crate::serving::pathways::{Pathways, Player, Unsteered, pathways};
+use crate::serving::content_steering::{PathwayError, PathwayRanking, SteeredPlayer, rank_pathways};
 
 /// The media type of the manifest.
 const MANIFEST: &str = "application/vnd.apple.steering-list";
@@ -51,45 +51,47 @@ const TTL_S_MAX: u32 = 300;
 pub(super) async fn get<R: Respond>(context: &Context<R>, asked: &Asked, service: &str) -> Response {
     let live = Arc::clone(&context.desk.borrow().answering().live);
     for _ in 0..LOOKS {
-        if !live.now().warming {
+        if !live.load().is_warming_up {
             break;
         }
         sleep(LOOK).await;
     }
-    let (now, snapshot) = (Clocks::looked_at().now(), live.now());
+    let (now, snapshot) = (Clocks::looked_at().now(), live.load());
     let inventory = &snapshot.plan.inventory;
     let given = asked.given("base");
-    let lately = now.unix_s.saturating_sub(2 * u64::from(context.site.ttl_s));
+    let lately = now.unix_secs.saturating_sub(2 * u64::from(context.site.ttl_s));
     let Told { base, used, at } = told(asked, inventory, lately);
     let named = client(asked.given("edns_client_subnet"), asked.client.ends.peer.ip());
     if named.is_none() && given.is_none() {
         return said(StatusCode::BAD_REQUEST, "`edns_client_subnet` is no network");
     }
     let network = named.and_then(|network| ClientSubnet::new(network.address(), network.prefix_len()));
-    let player = Player { address: asked.client.ends.peer.ip(), network, at };
-    let found = name(service).map_err(|_| Unsteered::Unknown);
-    let found = found.and_then(|name| pathways(&snapshot, &name, player, context.site.drain, now));
+    let player = SteeredPlayer { address: asked.client.ends.peer.ip(), network, current_cluster: at };
+    let found = name(service).map_err(|_| PathwayError::UnknownService);
+    let found = found.and_then(|name| rank_pathways(&snapshot, &name, player, context.site.drain, now));
     let (found, ttl_s) = match (found, given) {
         (Ok(found), _) => {
-            let ttl_s = found.ttl_s.min(context.site.ttl_s);
-            (found, if snapshot.warming { ttl_s.min(WARMING_TTL_S) } else { ttl_s })
+            let ttl_s = found.ttl_secs.min(context.site.ttl_s);
+            (found, if snapshot.is_warming_up { ttl_s.min(WARMING_TTL_S) } else { ttl_s })
         }
-        (Err(_), Some(_)) => (Pathways::default(), TTL_S_MAX),
-        (Err(Unsteered::Unknown), None) => return said(StatusCode::NOT_FOUND, "no service has this name"),
-        (Err(Unsteered::Unnamed), None) => {
+        (Err(_), Some(_)) => (PathwayRanking::default(), TTL_S_MAX),
+        (Err(PathwayError::UnknownService), None) => {
+            return said(StatusCode::NOT_FOUND, "no service has this name");
+        }
+        (Err(PathwayError::NotExposed), None) => {
             let what = "the clusters have no names that players could use: write `expose = \"clusters\"` into the file of the zone";
             return said(StatusCode::NOT_FOUND, what);
         }
     };
     let whose = network.and_then(|network| network.address()).unwrap_or(player.address);
     for (id, speed) in used {
-        context.site.players.report(&inventory.cluster(id).key, whose, speed, now.unix_s);
+        context.site.players.report(&inventory.cluster(id).key, whose, speed, now.unix_secs);
     }
-    let ttl_s = paced(ttl_s, time(asked, "due"), now.unix_s);
+    let ttl_s = paced(ttl_s, time(asked, "due"), now.unix_secs);
     let (priority, clones) = laid(inventory, &found, base);
     let mut manifest = json!({ "VERSION": 1, "TTL": ttl_s, "PATHWAY-PRIORITY": priority });
     if let Some(url) = &asked.url {
-        manifest["RELOAD-URI"] = (url.clone() + &again(&asked.query, base, now.unix_s, ttl_s)).into();
+        manifest["RELOAD-URI"] = (url.clone() + &again(&asked.query, base, now.unix_secs, ttl_s)).into();
     }
     // An empty list is an error for media3.
     if !clones.is_empty() {
@@ -165,10 +167,10 @@ fn reported<'a>(value: impl Fn(&str) -> Option<&'a str>) -> Vec<(&'a str, Option
 }
 
 /// The order of the pathways, and the clones of `base`: also for clusters that are out now, since video.js learns of no others later.
-fn laid<'p>(inventory: &'p Inventory, found: &Pathways, base: &'p str) -> (Vec<&'p str>, Vec<Value>) {
+fn laid<'p>(inventory: &'p Inventory, found: &PathwayRanking, base: &'p str) -> (Vec<&'p str>, Vec<Value>) {
     let mut clones = Vec::new();
     let mut priority: Vec<&str> = found.clusters.iter().map(|(id, _)| &*inventory.cluster(*id).key).collect();
-    for (id, host) in found.clusters.iter().chain(&found.out) {
+    for (id, host) in found.clusters.iter().chain(&found.unavailable) {
         let key = &*inventory.cluster(*id).key;
         if key != base {
             let host = host.to_string();

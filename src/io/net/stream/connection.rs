@@ -22,10 +22,10 @@ use crate::io::net::answering::{Action, Answering, HEADER, Respond, header, serv
 use crate::io::net::errand::Errand;
 use crate::io::net::panics::{MakesAnswers, Saved};
 use crate::io::net::rights::withheld;
-use crate::serving::answer::tally::{QueryCount, Tally};
-use crate::serving::answer::transfer::Transfer;
-use crate::serving::answer::witness::Ends;
-use crate::serving::answer::worker::{Ask, Transport};
+use crate::serving::answer::counters::{QueryCounters, QueryEvent};
+use crate::serving::answer::query_tap::ExchangeEndpoints;
+use crate::serving::answer::transfer::ZoneTransfer;
+use crate::serving::answer::worker::{DeferredQuery, Transport};
 
 /// Length of the prefix of each message (RFC 1035 §4.2.2).
 pub(super) const PREFIX: usize = 2;
@@ -47,10 +47,10 @@ const TRANSFERS_IN_ALL: usize = 64;
 /// A connection.
 pub(super) struct Connection<R, S> {
     stream: S,
-    ends: Ends,
+    ends: ExchangeEndpoints,
     /// Whether `ends` has the client's own address; else it is that of a proxy.
     is_known: bool,
-    tally: Arc<Tally>,
+    tally: Arc<QueryCounters>,
     desk: Rc<RefCell<Desk<R>>>,
     /// Received messages that are not answered yet; the last one may be incomplete.
     unread: Vec<u8>,
@@ -98,7 +98,7 @@ impl Unsent {
 
 /// A transfer that counts towards the thread's limit.
 struct Running {
-    transfer: Box<Transfer>,
+    transfer: Box<ZoneTransfer>,
     /// How many messages and octets were sent.
     messages: u64,
     octets: u64,
@@ -108,11 +108,11 @@ struct Running {
 impl Running {
     /// Logs and remembers a transfer that was sent completely.
     #[cold]
-    fn tell(&self, Ends { peer, transport, .. }: Ends) {
+    fn tell(&self, ExchangeEndpoints { peer, transport, .. }: ExchangeEndpoints) {
         let (peer, Running { transfer, messages, octets, .. }) = (peer.ip(), self);
-        let (zone, serial) = (transfer.edition().origin(), transfer.edition().serial());
-        let is_old_tls = transport == Transport::OldTls;
-        transfer.edition().transfers().record_transfer(peer, serial, now().into_std(), is_old_tls);
+        let (zone, serial) = (transfer.zone_version().origin(), transfer.zone_version().serial());
+        let is_old_tls = transport == Transport::LegacyTls;
+        transfer.zone_version().transfers().record_transfer(peer, serial, now().into_std(), is_old_tls);
         let kind = if transfer.qtype() == rtype::AXFR { "AXFR" } else { "IXFR" };
         tracing::info!(
             target: "steerdns::net::stream::connection",
@@ -177,9 +177,9 @@ enum Step {
 impl<R: Respond, S: AsyncRead + AsyncWrite + Unpin> Connection<R, S> {
     pub(super) fn new(
         stream: S,
-        ends: Ends,
+        ends: ExchangeEndpoints,
         is_known: bool,
-        tally: Arc<Tally>,
+        tally: Arc<QueryCounters>,
         desk: Rc<RefCell<Desk<R>>>,
     ) -> Connection<R, S> {
         let (unread, unsent, transfers) = (Vec::new(), Unsent::default(), VecDeque::new());
@@ -216,7 +216,7 @@ impl<R: Respond, S: AsyncRead + AsyncWrite + Unpin> Connection<R, S> {
                 }
             }
             // Before the next read, which fails if the client has reset the connection at the last message.
-            if let Some(running) = self.transfers.front().filter(|running| running.transfer.is_over()) {
+            if let Some(running) = self.transfers.front().filter(|running| running.transfer.is_finished()) {
                 running.tell(self.ends);
                 self.transfers.pop_front();
             }
@@ -308,7 +308,7 @@ impl<R: Respond, S: AsyncRead + AsyncWrite + Unpin> Connection<R, S> {
     fn answer(&mut self, desk: &mut Desk<R>, have: usize) -> io::Result<(usize, usize)> {
         let Desk { answering, worker, clocks, input, output, places } = desk;
         let now = clocks.now();
-        let snapshot = answering.live.now();
+        let snapshot = answering.live.load();
         let (mut taken, mut written) = (0, 0);
         while let Some(query) = frame(&input[taken..have])
             && written < FLUSH
@@ -342,7 +342,7 @@ impl<R: Respond, S: AsyncRead + AsyncWrite + Unpin> Connection<R, S> {
     #[cold]
     fn transfer(
         &mut self,
-        transfer: Box<Transfer>,
+        transfer: Box<ZoneTransfer>,
         places: &Rc<()>,
         query: &[u8],
         buf: &mut [u8],
@@ -363,9 +363,9 @@ impl<R: Respond, S: AsyncRead + AsyncWrite + Unpin> Connection<R, S> {
         let desk = &mut *self.desk.borrow_mut();
         let (prefix, message) = desk.output.split_at_mut(PREFIX);
         let _makes = MakesAnswers::begin();
-        let next = || transfer.next(&mut message[..MESSAGE], desk.clocks.now().unix_s);
+        let next = || transfer.write_next_message(&mut message[..MESSAGE], desk.clocks.now().unix_secs);
         let Ok(next) = catch_unwind(AssertUnwindSafe(next)) else {
-            self.tally.panicked();
+            self.tally.record_panic();
             desk.answering.panics.tell(&Saved::NONE, &[]);
             return Err(io::ErrorKind::Other.into());
         };
@@ -380,10 +380,16 @@ impl<R: Respond, S: AsyncRead + AsyncWrite + Unpin> Connection<R, S> {
 
     /// Hands a question to the cold lane. If that is full, answers SERVFAIL at once, since a TCP client would wait.
     #[cold]
-    fn later(&mut self, answering: &Answering<R>, ask: Ask, ends: Ends, buf: &mut [u8]) -> Option<usize> {
+    fn later(
+        &mut self,
+        answering: &Answering<R>,
+        ask: DeferredQuery,
+        ends: ExchangeEndpoints,
+        buf: &mut [u8],
+    ) -> Option<usize> {
         let query = header(&ask.query, ask.query.len())?;
         if self.late >= LATE {
-            self.tally.counts[QueryCount::LateDropped].increment();
+            self.tally.counts[QueryEvent::DeferredDropped].increment();
         } else {
             let errands = self.errands.get_or_insert_with(|| {
                 let (put, take) = mpsc::channel(LATE);
@@ -393,10 +399,10 @@ impl<R: Respond, S: AsyncRead + AsyncWrite + Unpin> Connection<R, S> {
             self.late += 1; // until `back` reports the outcome, also of a question that the lane refuses
             let way = |message: &[u8]| back.tell(message);
             if answering.lane.put(Errand::new(ask, ends, way)) {
-                self.tally.counts[QueryCount::Late].increment();
+                self.tally.counts[QueryEvent::Deferred].increment();
                 return None;
             }
-            self.tally.lane_full();
+            self.tally.record_slow_path_full();
         }
         buf[..HEADER].copy_from_slice(&servfail(query));
         Some(HEADER)

@@ -8,8 +8,8 @@ use tokio::sync::oneshot;
 use super::connection::{FLUSH, MESSAGE, PREFIX, READ};
 use crate::io::net::answering::{Action, Answering, Clocks, HEADER, Respond, servfail};
 use crate::io::net::errand::Errand;
-use crate::serving::answer::tally::{QueryCount, Tally};
-use crate::serving::answer::witness::Ends;
+use crate::serving::answer::counters::{QueryCounters, QueryEvent};
+use crate::serving::answer::query_tap::ExchangeEndpoints;
 use crate::serving::answer::worker::Worker;
 
 /// The answering state that the connections of a thread share, in turns.
@@ -45,22 +45,22 @@ impl<R> Desk<R> {
 }
 
 impl<R: Respond> Desk<R> {
-    fn answer(&mut self, tally: &Tally, query: &[u8], ends: Ends) -> Answered {
+    fn answer(&mut self, tally: &QueryCounters, query: &[u8], ends: ExchangeEndpoints) -> Answered {
         let Desk { answering, worker, clocks, output, .. } = self;
         let buf = &mut output[..MESSAGE];
         let Some(begin) = buf.get_mut(..query.len()) else { return Answered::Now(None) };
         begin.copy_from_slice(query);
-        let snapshot = answering.live.now();
+        let snapshot = answering.live.load();
         match answering.answer(&snapshot, worker, tally, clocks.now(), buf, query.len(), ends) {
             Action::Answer(len) => Answered::Now(Some(buf[..len].to_vec())),
             Action::Later(ask) => {
                 let (put, take) = oneshot::channel();
                 let way = |message: &[u8]| _ = put.send(message.to_vec());
                 if answering.lane.put(Errand::new(ask, ends, way)) {
-                    tally.counts[QueryCount::Late].increment();
+                    tally.counts[QueryEvent::Deferred].increment();
                     return Answered::Later(take);
                 }
-                tally.lane_full();
+                tally.record_slow_path_full();
                 Answered::Now(query.first_chunk::<HEADER>().map(|header| servfail(*header).to_vec()))
             }
             // Transports that end here carry no transfers.
@@ -72,9 +72,9 @@ impl<R: Respond> Desk<R> {
 /// Answers one query, for transports with messages of their own; `None`: it gets no answer. Waits where the cold lane has to answer.
 pub(in crate::io::net) async fn answer<R: Respond>(
     desk: &RefCell<Desk<R>>,
-    tally: &Tally,
+    tally: &QueryCounters,
     query: &[u8],
-    ends: Ends,
+    ends: ExchangeEndpoints,
 ) -> Option<Vec<u8>> {
     let answered = desk.borrow_mut().answer(tally, query, ends);
     match answered {

@@ -18,8 +18,8 @@ use crate::io::net::answering::Respond;
 use crate::io::net::http::{self, Context, Site};
 use crate::io::net::proxied;
 use crate::places::geo::location::Prefix;
-use crate::serving::answer::tally::Tally;
-use crate::serving::answer::witness::Ends;
+use crate::serving::answer::counters::QueryCounters;
+use crate::serving::answer::query_tap::ExchangeEndpoints;
 use crate::serving::answer::worker::Transport;
 
 /// How long a connection may take until its first question can come.
@@ -53,9 +53,9 @@ impl Protocol {
 /// Serves a connection until it ends.
 pub(super) async fn run<R: Respond>(
     mut socket: TcpStream,
-    mut ends: Ends,
+    mut ends: ExchangeEndpoints,
     protocol: Protocol,
-    tally: Arc<Tally>,
+    tally: Arc<QueryCounters>,
     house: &House<R>,
     seat: &Seat,
 ) -> End {
@@ -84,7 +84,7 @@ pub(super) async fn run<R: Respond>(
         Protocol::Tls(config, _) => match handshake(config, socket).await {
             Ok(stream) => {
                 if !is_for_transfers(stream.get_ref().1) {
-                    ends.transport = Transport::OldTls;
+                    ends.transport = Transport::LegacyTls;
                 }
                 Connection::new(stream, ends, is_known, tally, desk).run(seat, limits, draining).await
             }

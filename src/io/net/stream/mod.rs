@@ -30,8 +30,8 @@ pub(super) use self::seats::client;
 use super::answering::{Answering, Respond};
 use super::proxied::is_among;
 use crate::base::metrics::{Counter, Exposition, MetricKind, counters, sum_counters};
-use crate::serving::answer::tally::Tally;
-use crate::serving::answer::witness::Ends;
+use crate::serving::answer::counters::QueryCounters;
+use crate::serving::answer::query_tap::ExchangeEndpoints;
 use crate::serving::answer::worker::{Transport, Worker};
 
 /// How long to pause accepting after the system refused a connection (no file descriptors, no memory), and one was closed to
@@ -115,7 +115,7 @@ struct House<R> {
 }
 
 /// A listener, the counters of its family, and what its connections speak.
-pub type Listener = (TcpListener, Arc<Tally>, Protocol);
+pub type Listener = (TcpListener, Arc<QueryCounters>, Protocol);
 
 /// Answers on `listeners` until it must stop, then until all connections have their answers or [`Limits::drain`] is over.
 /// Blocks, so give it a thread.
@@ -162,7 +162,7 @@ pub fn serve<R: Respond>(
 /// Accepts connections and seats them.
 async fn accept<R: Respond>(
     listener: tokio::net::TcpListener,
-    tally: Arc<Tally>,
+    tally: Arc<QueryCounters>,
     protocol: Protocol,
     house: Rc<House<R>>,
 ) {
@@ -194,7 +194,7 @@ async fn accept<R: Respond>(
         let in_the_way = seats.borrow_mut().in_the_way(peer.ip(), &limits);
         evict(in_the_way, counts).await;
         // Read once for each connection. It fails only where the connection is gone already.
-        let ends = Ends { peer, local: socket.local_addr().unwrap_or(peer), transport };
+        let ends = ExchangeEndpoints { peer, local: socket.local_addr().unwrap_or(peer), transport };
         let (tally, protocol, own) = (Arc::clone(&tally), protocol.clone(), Rc::clone(&house));
         seats::seat(seats, peer.ip(), now(), counts, |seat| async move {
             match encrypted::run(socket, ends, protocol, tally, &own, &seat).await {

@@ -10,8 +10,8 @@ use std::ptr;
 use libc::{c_int, c_uint, mmsghdr, sockaddr_in, sockaddr_in6, socklen_t};
 
 use super::Datagrams;
-use crate::serving::answer::tally::{QueryCount, Tally};
-use crate::serving::answer::witness::Ends;
+use crate::serving::answer::counters::{QueryCounters, QueryEvent};
+use crate::serving::answer::query_tap::ExchangeEndpoints;
 use crate::serving::answer::worker::Transport;
 
 /// Datagrams taken at once: enough that a system call's fixed cost is small beside the work, few enough that
@@ -129,7 +129,7 @@ impl<const BUFFER: usize> Batch<BUFFER> {
     }
 
     /// Sends all answers, and skips those that the kernel refuses.
-    pub(super) fn send(&mut self, socket: &UdpSocket, tally: &Tally) {
+    pub(super) fn send(&mut self, socket: &UdpSocket, tally: &QueryCounters) {
         if self.control_len > 0 {
             self.any_interface();
         }
@@ -146,12 +146,12 @@ impl<const BUFFER: usize> Batch<BUFFER> {
                     io::ErrorKind::Interrupted => {}
                     io::ErrorKind::WouldBlock => {
                         // The queue is full, so the others would fail too.
-                        tally.counts[QueryCount::SendFailed].add((self.kept - sent) as u64);
+                        tally.counts[QueryEvent::SendFailed].add((self.kept - sent) as u64);
                         return;
                     }
                     _ => {
                         // No route, no memory, a firewall: only this one fails.
-                        tally.counts[QueryCount::SendFailed].increment();
+                        tally.counts[QueryEvent::SendFailed].increment();
                         sent += 1;
                     }
                 },
@@ -247,12 +247,12 @@ impl<const BUFFER: usize> Datagrams for Batch<BUFFER> {
         buffer.0[..octets.len()].copy_from_slice(octets);
     }
 
-    fn ends(&self, at: usize) -> Option<Ends> {
+    fn ends(&self, at: usize) -> Option<ExchangeEndpoints> {
         let peer = self.peer(at)?;
         // SAFETY: the header is one that the kernel filled; it wrote `msg_controllen` octets, none where none were asked for.
         let asked = if self.control_len == 0 { None } else { unsafe { asked(self.header(at)) } };
         let local = asked.map_or(self.local, |ip| SocketAddr::new(ip, self.local.port()));
-        Some(Ends { peer, local, transport: Transport::Udp })
+        Some(ExchangeEndpoints { peer, local, transport: Transport::Udp })
     }
 
     fn control(&self, at: usize) -> Box<[u8]> {
@@ -339,7 +339,7 @@ mod tests {
     use super::*;
     use crate::io::net::listen;
     use crate::places::cluster::IpFamily;
-    use crate::serving::answer::totals::Totals;
+    use crate::serving::answer::metrics::QueryTotals;
     use crate::serving::answer::worker::Transport;
 
     const PATIENCE: Duration = Duration::from_secs(20);
@@ -375,7 +375,7 @@ mod tests {
     fn what_is_kept_is_sent_and_the_rest_is_not() {
         let server = socket();
         let (mut batch, client) = filled(5, &server);
-        let tally = Tally::new(Transport::Udp, IpFamily::V4);
+        let tally = QueryCounters::new(Transport::Udp, IpFamily::V4);
         for at in [1, 3, 4] {
             let (peer, len, buf) = batch.query(at).unwrap();
             assert_eq!((peer, len), (client.local_addr().unwrap().ip(), at + 1));
@@ -416,10 +416,10 @@ mod tests {
         unsafe { (*(*batch.header(1)).msg_hdr.msg_name.cast::<sockaddr_in>()).sin_port = 0 };
         assert!(batch.query(1).is_none(), "port 0 is never answered");
         (0..3).for_each(|at| batch.keep(at, at + 1)); // but if it were
-        let tally = Arc::new(Tally::new(Transport::Udp, IpFamily::V4));
+        let tally = Arc::new(QueryCounters::new(Transport::Udp, IpFamily::V4));
         batch.send(&server, &tally);
         assert_eq!([received(&client), received(&client)], [vec![1], vec![3, 3, 3]]);
-        assert_eq!(Totals::of(&[tally]).paths[0].counts()[QueryCount::SendFailed], 1);
+        assert_eq!(QueryTotals::new(&[tally]).by_transport[0].event_counts()[QueryEvent::SendFailed], 1);
     }
 
     #[test]
@@ -433,7 +433,10 @@ mod tests {
             let mut batch = Batch::<USUAL>::new(server.local_addr().unwrap());
             assert_eq!(batch.receive(&server).unwrap(), 1);
             let peer = client.local_addr().unwrap();
-            assert_eq!(batch.ends(0), Some(Ends { peer, local: asked, transport: Transport::Udp }));
+            assert_eq!(
+                batch.ends(0),
+                Some(ExchangeEndpoints { peer, local: asked, transport: Transport::Udp })
+            );
         }
     }
 

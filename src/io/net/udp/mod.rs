@@ -26,10 +26,10 @@ use self::batch::{BATCH, Batch, LARGE, USUAL};
 use super::answering::{Action, Answering, Clocks, Respond, servfail};
 use super::errand::Errand;
 use super::panics::{MakesAnswers, Saved};
-use crate::serving::answer::ahead::Ahead;
-use crate::serving::answer::tally::{QueryCount, Tally};
-use crate::serving::answer::witness::Ends;
-use crate::serving::answer::worker::{Ask, Now, Reply, Transport, Worker};
+use crate::serving::answer::counters::{QueryCounters, QueryEvent};
+use crate::serving::answer::prefetch::BatchPrefetcher;
+use crate::serving::answer::query_tap::ExchangeEndpoints;
+use crate::serving::answer::worker::{DeferredQuery, QueryTime, ReplyAction, Transport, Worker};
 
 /// The pause after a failure to receive, to avoid a busy loop.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -42,7 +42,7 @@ pub fn serve<R: Respond>(
     socket: &Arc<UdpSocket>,
     answering: &Answering<R>,
     worker: Worker,
-    tally: &Tally,
+    tally: &QueryCounters,
     octets: usize,
 ) -> io::Result<()> {
     let (local, usual) = (socket.local_addr()?, octets <= USUAL);
@@ -58,16 +58,16 @@ fn run<R: Respond, const BUFFER: usize>(
     socket: &Arc<UdpSocket>,
     answering: &Answering<R>,
     mut worker: Worker,
-    tally: &Tally,
+    tally: &QueryCounters,
 ) -> io::Result<()> {
     let mut clocks = Clocks::looked_at();
-    let mut ahead = Ahead::of(BATCH);
+    let mut ahead = BatchPrefetcher::new(BATCH);
     while !answering.stopped() {
         let received = match batch.receive(socket) {
             Ok(received) => received,
             Err(error) => {
                 if !matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) {
-                    tally.counts[QueryCount::ReceiveFailed].increment();
+                    tally.counts[QueryEvent::ReceiveFailed].increment();
                     thread::park_timeout(PAUSE);
                 }
                 continue;
@@ -92,7 +92,7 @@ pub(super) trait Datagrams {
     fn write(&mut self, at: usize, octets: &[u8]);
 
     /// Client and server of the datagram at `at`.
-    fn ends(&self, at: usize) -> Option<Ends>;
+    fn ends(&self, at: usize) -> Option<ExchangeEndpoints>;
 
     /// The control message that makes an answer leave the socket from the address that was queried; may be empty where the socket
     /// has only one address.
@@ -108,11 +108,11 @@ pub(super) fn answer_all<R: Respond>(
     socket: &Arc<UdpSocket>,
     answering: &Answering<R>,
     worker: &mut Worker,
-    ahead: &mut Ahead,
-    tally: &Tally,
-    now: Now,
+    ahead: &mut BatchPrefetcher,
+    tally: &QueryCounters,
+    now: QueryTime,
 ) {
-    if worker.witness.as_mut().is_some_and(|witness| witness.wants(received)) {
+    if worker.tap.as_mut().is_some_and(|witness| witness.may_sample_batch(received)) {
         answer_watched(batch, received, socket, answering, worker, tally, now);
     } else {
         answer(batch, received, socket, answering, worker, ahead, tally, now);
@@ -127,22 +127,22 @@ fn answer<R: Respond>(
     socket: &Arc<UdpSocket>,
     answering: &Answering<R>,
     worker: &mut Worker,
-    ahead: &mut Ahead,
-    tally: &Tally,
-    now: Now,
+    ahead: &mut BatchPrefetcher,
+    tally: &QueryCounters,
+    now: QueryTime,
 ) {
-    let snapshot = answering.live.now();
+    let snapshot = answering.live.load();
     let _makes = MakesAnswers::begin();
     let reading = AssertUnwindSafe(|| {
         for at in 0..received {
             if let Some((_, len, buf)) = batch.query(at) {
-                ahead.read(at, buf, len);
+                ahead.parse_query(at, buf, len);
             }
         }
-        ahead.look(&snapshot.plan, received);
+        ahead.prefetch(&snapshot.plan, received);
     });
     if catch_unwind(reading).is_err() {
-        ahead.forget(); // it panics again when it is answered, and is handled there
+        ahead.discard_parsed(); // it panics again when it is answered, and is handled there
     }
     let (mut at, mut saved) = (0, Saved::NONE);
     while at < received {
@@ -151,36 +151,36 @@ fn answer<R: Respond>(
         let rest = AssertUnwindSafe(|| {
             while at < received {
                 let Some((peer, len, buf)) = batch.query(at) else {
-                    tally.counts[QueryCount::Dropped].increment();
+                    tally.counts[QueryEvent::Dropped].increment();
                     at += 1;
                     continue;
                 };
                 let Some(packet) = Saved::of(buf, len) else {
-                    tally.counts[QueryCount::Dropped].increment();
+                    tally.counts[QueryEvent::Dropped].increment();
                     at += 1;
                     continue;
                 };
                 saved = packet;
-                ahead.turn(at, worker);
+                ahead.hand_to_worker(at, worker);
                 match (answering.respond)(&snapshot, worker, now, buf, len, peer, Transport::Udp) {
-                    Reply::Done(len, fact) => {
-                        tally.answered(&fact);
+                    ReplyAction::Send(len, fact) => {
+                        tally.record_response(&fact);
                         // Samples one query of each batch, which is enough to see where queries come from.
-                        if at + 1 == received && fact.steered.is_some() {
-                            tally.recent.asked(&snapshot.plan, worker, peer, now.unix_s);
+                        if at + 1 == received && fact.decision.is_some() {
+                            tally.recent_clients.record_query(&snapshot.plan, worker, peer, now.unix_secs);
                         }
                         batch.keep(at, len);
                     }
-                    Reply::Drop => tally.counts[QueryCount::Dropped].increment(),
-                    Reply::Limited => tally.counts[QueryCount::Limited].increment(),
-                    Reply::Later(ask) => later(batch, at, ask, socket, answering, tally),
-                    Reply::Stream(_) => tally.counts[QueryCount::Dropped].increment(), // there is none over UDP
+                    ReplyAction::Drop => tally.counts[QueryEvent::Dropped].increment(),
+                    ReplyAction::RateLimited => tally.counts[QueryEvent::RateLimited].increment(),
+                    ReplyAction::Defer(ask) => later(batch, at, ask, socket, answering, tally),
+                    ReplyAction::Stream(_) => tally.counts[QueryEvent::Dropped].increment(), // there is none over UDP
                 }
                 at += 1;
             }
         });
         if catch_unwind(rest).is_err() {
-            tally.panicked();
+            tally.record_panic();
             if let Some((_, _, buf)) = batch.query(at) {
                 answering.panics.tell(&saved, buf);
             }
@@ -199,14 +199,14 @@ fn answer_watched<R: Respond>(
     socket: &Arc<UdpSocket>,
     answering: &Answering<R>,
     worker: &mut Worker,
-    tally: &Tally,
-    now: Now,
+    tally: &QueryCounters,
+    now: QueryTime,
 ) {
-    let snapshot = answering.live.now();
+    let snapshot = answering.live.load();
     for at in 0..received {
         let ends = batch.ends(at);
         let (Some(ends), Some((_, len, buf))) = (ends, batch.query(at)) else {
-            tally.counts[QueryCount::Dropped].increment();
+            tally.counts[QueryEvent::Dropped].increment();
             continue;
         };
         match answering.answer(&snapshot, worker, tally, now, buf, len, ends) {
@@ -221,19 +221,19 @@ fn answer_watched<R: Respond>(
 fn later<R: Respond>(
     batch: &impl Datagrams,
     at: usize,
-    ask: Ask,
+    ask: DeferredQuery,
     socket: &Arc<UdpSocket>,
     answering: &Answering<R>,
-    tally: &Tally,
+    tally: &QueryCounters,
 ) {
     let (Some(ends), control) = (batch.ends(at), batch.control(at)) else { return };
     let socket = Arc::clone(socket);
     // An answer that cannot be sent is lost like any datagram: the client retries.
     let way = move |message: &[u8]| drop(send_one(&socket, ends.peer, &control, message));
     if answering.lane.put(Errand::new(ask, ends, way)) {
-        tally.counts[QueryCount::Late].increment();
+        tally.counts[QueryEvent::Deferred].increment();
     } else {
-        tally.lane_full();
+        tally.record_slow_path_full();
     }
 }
 

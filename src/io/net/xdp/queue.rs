@@ -14,9 +14,9 @@ use super::kernel::socket::{FRAME_ROOM, Frame, XdpSocket};
 use crate::io::net::answering::{Answering, Clocks, Respond, STOP_SEEN};
 use crate::io::net::udp::batch::{BATCH, LARGE, USUAL};
 use crate::io::net::udp::{Datagrams, answer_all, send_one};
-use crate::serving::answer::ahead::Ahead;
-use crate::serving::answer::tally::{QueryCount, Tally};
-use crate::serving::answer::witness::Ends;
+use crate::serving::answer::counters::{QueryCounters, QueryEvent};
+use crate::serving::answer::prefetch::BatchPrefetcher;
+use crate::serving::answer::query_tap::ExchangeEndpoints;
 use crate::serving::answer::worker::{Transport, Worker};
 
 /// How long a thread under load lets queries gather once its ring is empty. A wake-up costs more than an answer, and without the pause
@@ -46,7 +46,7 @@ pub struct XdpListener {
     /// The state of answering.
     pub worker: Worker,
     /// The counters.
-    pub tally: Arc<Tally>,
+    pub tally: Arc<QueryCounters>,
 }
 
 impl XdpListener {
@@ -104,7 +104,7 @@ impl XdpQueue {
         self.chance = chance;
         self.spare = vec![[0; LARGE]; if octets > USUAL { BATCH } else { 0 }];
         let (mut clocks, mut ahead, mut frames) =
-            (Clocks::looked_at(), Ahead::of(BATCH), Vec::with_capacity(BATCH));
+            (Clocks::looked_at(), BatchPrefetcher::new(BATCH), Vec::with_capacity(BATCH));
         let (mut checked, mut since_wait) = (clocks.now().instant, 0);
         while !answering.stopped() {
             let (is_last, now) = (self.link.is_detached.load(Ordering::Acquire), clocks.now());
@@ -137,7 +137,7 @@ impl XdpQueue {
                 }
             }
             // The kernel does not tell whose answers the interface dropped.
-            listeners[0].tally.counts[QueryCount::SendFailed].add(self.socket.flush());
+            listeners[0].tally.counts[QueryEvent::SendFailed].add(self.socket.flush());
         }
         Ok(())
     }
@@ -158,7 +158,7 @@ impl XdpQueue {
                 self.queries.push(Query { frame, datagram, listener, answer: None });
             }
             _ => {
-                listeners[listener.unwrap_or(0)].tally.counts[QueryCount::Dropped].increment();
+                listeners[listener.unwrap_or(0)].tally.counts[QueryEvent::Dropped].increment();
                 self.socket.discard(frame);
             }
         }
@@ -166,7 +166,7 @@ impl XdpQueue {
 
     /// Queues the answers of the queries from `first` on, and removes these from the batch.
     #[inline]
-    fn send(&mut self, first: usize, socket: &UdpSocket, tally: &Tally) {
+    fn send(&mut self, first: usize, socket: &UdpSocket, tally: &QueryCounters) {
         let mtu = self.link.mtu.load(Ordering::Relaxed);
         for (at, Query { frame, datagram, answer, .. }) in self.queries.drain(first..).enumerate() {
             let Some(len) = answer else {
@@ -186,7 +186,7 @@ impl XdpQueue {
                 )
                 .is_err()
                 {
-                    tally.counts[QueryCount::SendFailed].increment();
+                    tally.counts[QueryEvent::SendFailed].increment();
                 }
                 self.socket.discard(frame);
                 continue;
@@ -247,9 +247,13 @@ impl Datagrams for Run<'_> {
         }
     }
 
-    fn ends(&self, at: usize) -> Option<Ends> {
+    fn ends(&self, at: usize) -> Option<ExchangeEndpoints> {
         let datagram = &self.queries[at].datagram;
-        Some(Ends { peer: peer(datagram, self.link), local: datagram.local, transport: Transport::Udp })
+        Some(ExchangeEndpoints {
+            peer: peer(datagram, self.link),
+            local: datagram.local,
+            transport: Transport::Udp,
+        })
     }
 
     fn control(&self, at: usize) -> Box<[u8]> {

@@ -1,14 +1,14 @@
-//! Measures what a change of the files does to clients: compares two Plans, both with all nodes up except those that overrides
-//! exclude.
+//! Measures how a configuration change affects clients. Compares two plans, each with all nodes up except
+//! those that overrides exclude.
 //!
 //! ```text
-//! moves     which clients go from which cluster to which, from which countries and autonomous systems
-//! named     which records, services, clusters and signatures of zones are added, removed or changed
-//! text      a Change as text and Markdown
+//! moves     which clients move between which clusters, by country and autonomous system
+//! objects   which records, services, clusters and DNSSEC settings are added, removed or changed
+//! text      formats the report as text and Markdown
 //! ```
 
 mod moves;
-mod named;
+mod objects;
 mod text;
 
 use std::collections::BTreeMap;
@@ -16,177 +16,194 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use super::result::{Part, Spread};
+use super::report::{ShareBreakdown, WeightedPercentiles};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::Record;
 use crate::places::geo::location_table::LocationTable as AllPlaces;
 use crate::serving::snapshot::Snapshot;
 
-/// One side of the comparison.
+/// The old or the new configuration in a comparison.
 #[derive(Clone, Copy)]
-pub struct Side<'s> {
-    /// The side's Plan, as a Snapshot with all nodes up.
+pub struct DiffSide<'s> {
+    /// The plan, as a snapshot with all nodes up.
     pub snapshot: &'s Snapshot,
-    /// The places of the side's clients.
-    pub places: &'s AllPlaces,
-    /// The side's zones with all of their records.
+    /// The client locations.
+    pub locations: &'s AllPlaces,
+    /// The zones with all of their records.
     pub zones: &'s [(Name, Vec<Record>)],
     /// Formats a record's type and RDATA.
-    pub write: &'s dyn Fn(&Record) -> (String, String),
+    pub format_record: &'s dyn Fn(&Record) -> (String, String),
 }
 
-/// What a change does. All shares are 0..=1.
+/// The effect of a configuration change. All shares are 0..=1.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Change {
-    /// The share of clients whom another cluster answers, in the services of [`Change::most_moved`], so that unaffected
-    /// services do not hide it.
+pub struct ChangeReport {
+    /// The share of clients that move to another cluster. Measured only over the services of
+    /// [`ChangeReport::most_moved_group`], so that unaffected services do not dilute it.
     pub moved: f64,
-    /// The share of clients who lose their answer, in the service with the most of them.
+    /// The share of clients that lose their answer, in the worst affected service.
     pub unanswered: f64,
-    /// The share of queries for the services of [`Change::most_moved`] that another cluster answers, by a running
-    /// server's counts; `null` without them.
+    /// The share of queries for the services of [`ChangeReport::most_moved_group`] that move to another
+    /// cluster, based on a running server's counters. `null` without counters.
     pub queries: Option<f64>,
-    /// What no longer has an answer: zones; services, or one of their types.
+    /// The zones, services and service record types that are no longer answered.
     pub gone: Vec<String>,
-    /// The moves of clients.
-    pub moves: Vec<Moves>,
+    /// Client moves, by group of services.
+    pub moves: Vec<ServiceMoves>,
     /// Changed records, grouped by name and type.
-    pub records: Vec<Changed>,
-    /// Services.
-    pub services: Vec<Changed>,
-    /// Clusters and their nodes.
-    pub clusters: Vec<Changed>,
-    /// Zones that are signed (DNSSEC) from now on, no longer, or in another way.
-    pub signing: Vec<Changed>,
-    /// Guarantees that the change breaks: names that had answers, serials that must rise, N-1, the one-TTL promise, expectations.
+    pub records: Vec<ObjectChange>,
+    /// Changed services.
+    pub services: Vec<ObjectChange>,
+    /// Changed clusters and nodes.
+    pub clusters: Vec<ObjectChange>,
+    /// Zones whose DNSSEC signing is enabled, disabled or changed.
+    pub signing: Vec<ObjectChange>,
+    /// Guarantees that the change violates: names that had answers, serials that must increase, N-1, the
+    /// one-TTL detection bound, and expectations.
     pub broken: Vec<String>,
 }
 
-/// Services with the same answers, and the moves of their clients.
+/// The client moves of a group of services that have the same answers.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Moves {
+pub struct ServiceMoves {
     /// The services' names.
     pub services: Vec<String>,
     /// `A`, `AAAA` or both.
     pub types: Vec<&'static str>,
     /// The services' policy after the change.
     pub policy: String,
-    /// What moves the clients, if it is the table of round-trip times.
+    /// The cause of the moves, if it is a change of the RTT table.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub because: Option<String>,
-    /// Clients whom another cluster answers.
-    pub moved: Part,
-    /// Clients who lose their answer.
-    pub unanswered: Part,
-    /// The moves between clusters, the largest first.
-    pub moves: Vec<Moved>,
-    /// The share of clients who were at each cluster before.
+    /// Clients that move to another cluster.
+    pub moved: ShareBreakdown,
+    /// Clients that lose their answer.
+    pub unanswered: ShareBreakdown,
+    /// The moves between clusters, largest first.
+    pub moves: Vec<ConfigMove>,
+    /// The share of clients at each cluster before the change.
     #[serde(skip)]
-    there: BTreeMap<String, f64>,
+    shares_before: BTreeMap<String, f64>,
 }
 
-/// Clients who move from one cluster to another.
+/// Clients that a configuration change moves from one cluster to another.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Moved {
-    /// The old cluster; `null`: the clients had no answer.
+pub struct ConfigMove {
+    /// The old cluster, or `null` if the clients had no answer.
     pub from: Option<String>,
-    /// The new cluster; `null`: the clients get no answer.
+    /// The new cluster, or `null` if the clients get no answer.
     pub to: Option<String>,
-    /// What the clients get: `answered`, `dead nodes`, `nodata` (only the other address family works) or `servfail`.
+    /// What the clients get: `answered`, `dead nodes`, `nodata` (only the other address family works) or
+    /// `servfail`.
     pub gets: &'static str,
-    /// The share of clients who make this move.
+    /// The share of clients that make this move.
     #[serde(flatten)]
-    pub part: Part,
-    /// The increase of the clients' costs by the policy, in ms; `null` where no list has both clusters, or no costs are
-    /// known.
-    pub added_ms: Option<Spread>,
-    /// The countries of most of the clients.
-    pub countries: Vec<Places>,
-    /// The autonomous systems of most of the clients, where a database has AS numbers.
-    pub asns: Vec<Places>,
+    pub part: ShareBreakdown,
+    /// The added cost under the policy, in ms. `null` if no list has both clusters or no costs are known.
+    pub added_ms: Option<WeightedPercentiles>,
+    /// The top countries of these clients.
+    pub countries: Vec<OriginShare>,
+    /// The top autonomous systems of these clients, if a database has AS numbers.
+    pub asns: Vec<OriginShare>,
 }
 
-/// A country or an autonomous system.
+/// A country or autonomous system, with its share of a move.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Places {
-    /// `ID`, `AS7713`.
+pub struct OriginShare {
+    /// The country code or AS number, such as `ID` or `AS7713`.
     pub name: String,
-    /// The place's share of the clients who make this move.
+    /// The share of the moving clients that come from there.
     pub part: f64,
 }
 
-/// Something that was added, removed or changed.
+/// A configuration object that was added, removed or changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Changed {
-    /// The item: a name and its type, a service's name, or a cluster's key.
-    pub what: String,
-    /// How the item changed.
-    pub how: How,
+pub struct ObjectChange {
+    /// The object: a name and record type, a service name, or a cluster key.
+    #[serde(rename = "what")]
+    pub object: String,
+    /// The kind of change.
+    #[serde(rename = "how")]
+    pub kind: ObjectChangeKind,
     /// Details that were removed.
-    pub was: Vec<String>,
+    #[serde(rename = "was")]
+    pub removed: Vec<String>,
     /// Details that were added.
-    pub is: Vec<String>,
+    #[serde(rename = "is")]
+    pub added: Vec<String>,
 }
 
-/// How something changed.
+/// How a configuration object changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum How {
-    /// The item was added.
-    New,
-    /// The item was removed.
-    Gone,
-    /// The item's details changed.
-    Other,
+pub enum ObjectChangeKind {
+    /// The object was added.
+    #[serde(rename = "new")]
+    Added,
+    /// The object was removed.
+    #[serde(rename = "gone")]
+    Removed,
+    /// The object's details changed.
+    #[serde(rename = "other")]
+    Modified,
 }
 
-impl Moves {
-    /// The names in short: `play.live.example.com. and 2 more`.
-    pub fn named(&self) -> String {
-        text::named(&self.services)
+impl ServiceMoves {
+    /// Formats the service names briefly: `play.live.example.com. and 2 more`.
+    pub fn format_names(&self) -> String {
+        text::abbreviate_names(&self.services)
     }
 }
 
-impl Change {
-    /// Compares two sides. `answered` has the number of answers that a running server gave with each cluster.
-    pub fn new(before: &Side<'_>, after: &Side<'_>, answered: Option<&BTreeMap<Arc<str>, u64>>) -> Change {
-        let mut moves = moves::moves(before, after);
-        if let Some(answered) = answered {
-            weigh(&mut moves, before, answered);
+impl ChangeReport {
+    /// Compares two configurations. `answer_counts` is the number of answers per cluster from a running
+    /// server.
+    pub fn new(
+        before: &DiffSide<'_>,
+        after: &DiffSide<'_>,
+        answer_counts: Option<&BTreeMap<Arc<str>, u64>>,
+    ) -> ChangeReport {
+        let mut moves = moves::compute_moves(before, after);
+        if let Some(answer_counts) = answer_counts {
+            add_query_shares(&mut moves, before, answer_counts);
         }
-        let gone = named::gone(before, after);
-        let (records, unraised) = named::records(before, after);
-        let mut broken: Vec<String> = gone.iter().map(|what| format!("{what} is answered no more")).collect();
-        broken.extend(moves.iter().filter(|of| of.unanswered.share > 0.0).map(text::unanswered));
-        broken.extend(unraised);
-        let mut change = Change {
+        let gone = objects::find_unanswered(before, after);
+        let (records, stale_serials) = objects::diff_records(before, after);
+        let mut broken: Vec<String> = gone.iter().map(|name| format!("{name} is answered no more")).collect();
+        broken.extend(moves.iter().filter(|group| group.unanswered.share > 0.0).map(text::format_unanswered));
+        broken.extend(stale_serials);
+        let mut change = ChangeReport {
             moved: 0.0,
-            unanswered: moves.iter().map(|of| of.unanswered.share).fold(0.0, f64::max),
+            unanswered: moves.iter().map(|group| group.unanswered.share).fold(0.0, f64::max),
             queries: None,
             gone,
             moves,
             records,
-            services: [named::services(before, after), named::dynamic(before, after)].concat(),
-            clusters: named::clusters(before, after),
-            signing: named::signing(before, after),
+            services: [objects::diff_services(before, after), objects::diff_dynamic_settings(before, after)]
+                .concat(),
+            clusters: objects::diff_clusters(before, after),
+            signing: objects::diff_dnssec_settings(before, after),
             broken,
         };
-        if let Some(Part { share, queries, .. }) = change.most_moved().map(|of| of.moved) {
+        if let Some(ShareBreakdown { share, queries, .. }) =
+            change.most_moved_group().map(|group| group.moved)
+        {
             (change.moved, change.queries) = (share, queries);
         }
         change
     }
 
-    /// The services of which most clients move; weighted by queries where those are known.
-    pub fn most_moved(&self) -> Option<&Moves> {
-        let weight = |of: &Moves| of.moved.queries.unwrap_or(of.moved.share);
-        let moved = self.moves.iter().filter(|of| of.moved.share > 0.0);
+    /// Returns the service group with the largest share of moved clients, weighted by queries if those are
+    /// known.
+    pub fn most_moved_group(&self) -> Option<&ServiceMoves> {
+        let weight = |group: &ServiceMoves| group.moved.queries.unwrap_or(group.moved.share);
+        let moved = self.moves.iter().filter(|group| group.moved.share > 0.0);
         moved.max_by(|a, b| weight(a).total_cmp(&weight(b)))
     }
 
-    /// Whether the change has no visible effect.
-    pub fn is_none(&self) -> bool {
-        let Change { moves, records, services, clusters, signing, broken, .. } = self;
+    /// Returns whether the change has no visible effect.
+    pub fn is_empty(&self) -> bool {
+        let ChangeReport { moves, records, services, clusters, signing, broken, .. } = self;
         moves.is_empty()
             && records.is_empty()
             && services.is_empty()
@@ -196,22 +213,29 @@ impl Change {
     }
 }
 
-/// Adds query-based shares: the queries that a cluster answered are divided evenly among its clients.
-fn weigh(moves: &mut [Moves], before: &Side<'_>, answered: &BTreeMap<Arc<str>, u64>) {
-    let there = moves::there(before);
-    let asked = |cluster: &str, share: f64| match there.get(cluster) {
-        Some(all) if *all > 0.0 => answered.get(cluster).copied().unwrap_or(0) as f64 * share / all,
+/// Fills in the query-weighted shares. Assumes that a cluster's queries are spread evenly over its clients.
+fn add_query_shares(
+    moves: &mut [ServiceMoves],
+    before: &DiffSide<'_>,
+    answer_counts: &BTreeMap<Arc<str>, u64>,
+) {
+    let cluster_shares = moves::total_cluster_shares(before);
+    let query_count = |cluster: &str, share: f64| match cluster_shares.get(cluster) {
+        Some(total) if *total > 0.0 => {
+            answer_counts.get(cluster).copied().unwrap_or(0) as f64 * share / total
+        }
         _ => 0.0,
     };
-    for of in moves {
-        let all: f64 = of.there.iter().map(|(cluster, share)| asked(cluster, *share)).sum();
+    for group in moves {
+        let total: f64 =
+            group.shares_before.iter().map(|(cluster, share)| query_count(cluster, *share)).sum();
         let [mut moved, mut lost] = [0.0; 2];
-        for of in &mut of.moves {
-            let queries = asked(of.from.as_deref().unwrap_or_default(), of.part.share);
-            let queries = if all > 0.0 { (queries / all).min(1.0) } else { 0.0 };
-            of.part.queries = Some(queries);
-            *(if of.gets == "answered" { &mut moved } else { &mut lost }) += queries;
+        for movement in &mut group.moves {
+            let queries = query_count(movement.from.as_deref().unwrap_or_default(), movement.part.share);
+            let queries = if total > 0.0 { (queries / total).min(1.0) } else { 0.0 };
+            movement.part.queries = Some(queries);
+            *(if movement.gets == "answered" { &mut moved } else { &mut lost }) += queries;
         }
-        (of.moved.queries, of.unanswered.queries) = (Some(moved), Some(lost));
+        (group.moved.queries, group.unanswered.queries) = (Some(moved), Some(lost));
     }
 }

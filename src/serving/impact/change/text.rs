@@ -1,38 +1,45 @@
-//! Formats a change as text, and as Markdown for a pull request.
+//! Formats a change report as text, or as Markdown for a pull request.
 
 use std::fmt::Write as _;
 
-use super::{Change, Changed, How, Moved, Moves, Places};
+use super::{ChangeReport, ConfigMove, ObjectChange, ObjectChangeKind, OriginShare, ServiceMoves};
 use crate::base::markdown::escape_sentence;
-use crate::serving::impact::text::{NOTHING as NO_SHARE, heading, percent, share, three, way};
+use crate::serving::impact::text::{
+    VISIBLE_SHARE_MIN as NO_SHARE, format_heading, format_move, format_percent, format_percentiles,
+    format_share,
+};
 
-/// The most records, services, clusters and zones to list; the rest is only counted. JSON has all of them.
+/// Maximum number of records, services, clusters and zones to list. The rest are only counted. The JSON
+/// output has all of them.
 const LISTED_MAX: usize = 40;
-/// Smaller shares are not shown, since they would read as 0 %.
-const NOTHING: f64 = 0.005;
+/// Smaller shares are omitted because they would display as 0%.
+const ORIGIN_SHARE_MIN: f64 = 0.005;
 
-impl Change {
-    /// One line: the effect on clients.
+impl ChangeReport {
+    /// Returns a one-line summary of the effect on clients.
     pub fn summary(&self) -> String {
         let mut parts = Vec::new();
         if !self.gone.is_empty() {
             let are = if self.gone.len() == 1 { "is" } else { "are" };
-            parts.push(format!("{} {are} ANSWERED NO MORE", named(&self.gone)));
+            parts.push(format!("{} {are} ANSWERED NO MORE", abbreviate_names(&self.gone)));
         }
-        let lost = self.moves.iter().filter(|of| of.unanswered.share > 0.0);
-        if let Some(of) = lost.max_by(|a, b| a.unanswered.share.total_cmp(&b.unanswered.share)) {
-            let share = percent(of.unanswered.share);
-            parts.push(format!("{share} of the clients of {} are NOT ANSWERED", of.named()));
+        let lost = self.moves.iter().filter(|group| group.unanswered.share > 0.0);
+        if let Some(group) = lost.max_by(|a, b| a.unanswered.share.total_cmp(&b.unanswered.share)) {
+            let share = format_percent(group.unanswered.share);
+            parts.push(format!("{share} of the clients of {} are NOT ANSWERED", group.format_names()));
         }
-        if let Some(of) = self.most_moved() {
-            let queries = self.queries.map(|share| format!(" ({} of the queries)", percent(share)));
-            let (share, queries) = (percent(self.moved), queries.unwrap_or_default());
-            parts.push(format!("{share} of the clients of {}{queries} change the cluster", of.named()));
+        if let Some(group) = self.most_moved_group() {
+            let queries = self.queries.map(|share| format!(" ({} of the queries)", format_percent(share)));
+            let (share, queries) = (format_percent(self.moved), queries.unwrap_or_default());
+            parts.push(format!(
+                "{share} of the clients of {}{queries} change the cluster",
+                group.format_names()
+            ));
         }
         if parts.is_empty() {
             parts.push("nobody changes the cluster".into());
         }
-        let mut words = parts.join("; ");
+        let mut text = parts.join("; ");
         let counts = [
             (self.records.len(), "record set changes", "record sets change"),
             (self.services.len(), "service changes", "services change"),
@@ -41,48 +48,57 @@ impl Change {
             (self.broken.len(), "promise BROKEN", "promises BROKEN"),
         ];
         for (count, one, many) in counts.into_iter().filter(|(count, ..)| *count > 0) {
-            let _ = write!(words, "; {count} {}", if count == 1 { one } else { many });
+            let _ = write!(text, "; {count} {}", if count == 1 { one } else { many });
         }
-        words
+        text
     }
 
-    /// The report for a terminal.
-    pub fn text(&self) -> String {
+    /// Formats the report for a terminal.
+    pub fn format_text(&self) -> String {
         let mut out = format!("{}\n", self.summary());
-        for of in &self.moves {
-            let _ = writeln!(out, "\n{}", heading(&of.services, &of.types.join(" and "), &of.policy));
-            if of.moved.share > 0.0 {
-                let _ = writeln!(out, "  moves       {}", share(&of.moved));
+        for group in &self.moves {
+            let _ = writeln!(
+                out,
+                "\n{}",
+                format_heading(&group.services, &group.types.join(" and "), &group.policy)
+            );
+            if group.moved.share > 0.0 {
+                let _ = writeln!(out, "  moves       {}", format_share(&group.moved));
             }
-            if of.unanswered.share > 0.0 {
-                let _ = writeln!(out, "  UNANSWERED  {}", share(&of.unanswered));
+            if group.unanswered.share > 0.0 {
+                let _ = writeln!(out, "  UNANSWERED  {}", format_share(&group.unanswered));
             }
-            if let Some(because) = &of.because {
+            if let Some(because) = &group.because {
                 let _ = writeln!(out, "  because     {because}");
             }
-            let (listed, others) = listed(&of.moves);
-            for of in listed {
+            let (listed, others) = select_listed_moves(&group.moves);
+            for movement in listed {
                 let _ = writeln!(
                     out,
                     "              {}",
-                    way([&of.from, &of.to], of.gets, &of.part, of.added_ms)
+                    format_move(
+                        [&movement.from, &movement.to],
+                        movement.gets,
+                        &movement.part,
+                        movement.added_ms
+                    )
                 );
-                let places = places(of);
-                if !places.is_empty() {
-                    let _ = writeln!(out, "                {places}");
+                let origins = format_origins(movement);
+                if !origins.is_empty() {
+                    let _ = writeln!(out, "                {origins}");
                 }
             }
             if others > 0 {
                 let _ = writeln!(out, "              and {others} more, each less than 0.1 %");
             }
         }
-        for (title, changed) in self.lists() {
+        for (title, changes) in self.change_sections() {
             let _ = writeln!(out, "\n{title}");
-            for of in changed.iter().take(LISTED_MAX) {
-                let _ = writeln!(out, "  {}", line(of));
+            for change in changes.iter().take(LISTED_MAX) {
+                let _ = writeln!(out, "  {}", format_change_line(change));
             }
-            if changed.len() > LISTED_MAX {
-                let _ = writeln!(out, "  and {} more", changed.len() - LISTED_MAX);
+            if changes.len() > LISTED_MAX {
+                let _ = writeln!(out, "  and {} more", changes.len() - LISTED_MAX);
             }
         }
         if !self.broken.is_empty() {
@@ -92,8 +108,9 @@ impl Change {
         out
     }
 
-    /// The report for a pull request. Text of the files is escaped, or follows a `+` or `-` in a block of code, which it thus cannot close.
-    pub fn markdown(&self) -> String {
+    /// Formats the report for a pull request. Text from the configuration is either escaped or follows a `+`
+    /// or `-` in a code block, so it cannot close the block.
+    pub fn format_markdown(&self) -> String {
         let mut out = format!("### {}\n", escape_sentence(&self.summary()));
         if !self.broken.is_empty() {
             out.push_str("\n**Broken promises**\n\n");
@@ -108,75 +125,92 @@ impl Change {
                  | --- | --- | --- | ---: |{rule} --- | --- |"
             );
         }
-        for of in &self.moves {
-            let heading = escape_sentence(&heading(&of.services, &of.types.join(" and "), &of.policy));
-            let (listed, others) = listed(&of.moves);
-            for of in listed {
-                let [from, to] = [&of.from, &of.to].map(|key| key.as_deref().unwrap_or("nobody"));
-                let gets = if of.gets == "answered" { String::new() } else { format!(" (**{}**)", of.gets) };
-                let queries = of.part.queries.map(|queries| format!(" {} |", percent(queries)));
-                let (queries, added) =
-                    (queries.unwrap_or_default(), of.added_ms.map_or("-".into(), |ms| three(ms, "")));
-                let (share, who) = (percent(of.part.share), escape_sentence(&places(of)));
-                let _ =
-                    writeln!(out, "| {heading} | {from} | {to}{gets} | {share} |{queries} {added} | {who} |");
+        for group in &self.moves {
+            let heading =
+                escape_sentence(&format_heading(&group.services, &group.types.join(" and "), &group.policy));
+            let (listed, others) = select_listed_moves(&group.moves);
+            for movement in listed {
+                let [from, to] = [&movement.from, &movement.to].map(|key| key.as_deref().unwrap_or("nobody"));
+                let outcome = if movement.gets == "answered" {
+                    String::new()
+                } else {
+                    format!(" (**{}**)", movement.gets)
+                };
+                let queries = movement.part.queries.map(|queries| format!(" {} |", format_percent(queries)));
+                let (queries, added) = (
+                    queries.unwrap_or_default(),
+                    movement.added_ms.map_or("-".into(), |ms| format_percentiles(ms, "")),
+                );
+                let (share, origins) =
+                    (format_percent(movement.part.share), escape_sentence(&format_origins(movement)));
+                let _ = writeln!(
+                    out,
+                    "| {heading} | {from} | {to}{outcome} | {share} |{queries} {added} | {origins} |"
+                );
             }
             if others > 0 {
                 let none = if self.queries.is_some() { " |" } else { "" };
                 let _ = writeln!(out, "| {heading} | and {others} more | | each <0.1 % |{none} | |");
             }
         }
-        for (of, because) in self.moves.iter().filter_map(|of| Some((of, of.because.as_ref()?))) {
-            let _ = writeln!(out, "\n{}", escape_sentence(&format!("{}: {because}", named(&of.services))));
+        for (group, because) in self.moves.iter().filter_map(|group| Some((group, group.because.as_ref()?))) {
+            let _ = writeln!(
+                out,
+                "\n{}",
+                escape_sentence(&format!("{}: {because}", abbreviate_names(&group.services)))
+            );
         }
-        for (title, changed) in self.lists() {
-            let _ = writeln!(out, "\n<details><summary>{title}: {}</summary>\n\n```diff", changed.len());
-            for of in changed.iter().take(LISTED_MAX) {
-                of.was.iter().for_each(|was| _ = writeln!(out, "- {} {was}", of.what));
-                of.is.iter().for_each(|is| _ = writeln!(out, "+ {} {is}", of.what));
+        for (title, changes) in self.change_sections() {
+            let _ = writeln!(out, "\n<details><summary>{title}: {}</summary>\n\n```diff", changes.len());
+            for change in changes.iter().take(LISTED_MAX) {
+                change.removed.iter().for_each(|removed| _ = writeln!(out, "- {} {removed}", change.object));
+                change.added.iter().for_each(|added| _ = writeln!(out, "+ {} {added}", change.object));
             }
-            if changed.len() > LISTED_MAX {
-                let _ = writeln!(out, "  and {} more", changed.len() - LISTED_MAX);
+            if changes.len() > LISTED_MAX {
+                let _ = writeln!(out, "  and {} more", changes.len() - LISTED_MAX);
             }
             out.push_str("```\n</details>\n");
         }
         out
     }
 
-    fn lists(&self) -> impl Iterator<Item = (&'static str, &[Changed])> {
+    /// Returns the nonempty lists of changed objects, each with its title.
+    fn change_sections(&self) -> impl Iterator<Item = (&'static str, &[ObjectChange])> {
         let all = [
             ("records", &self.records),
             ("services", &self.services),
             ("clusters and nodes", &self.clusters),
             ("signing", &self.signing),
         ];
-        all.into_iter().map(|(title, changed)| (title, &**changed)).filter(|(_, changed)| !changed.is_empty())
+        all.into_iter().map(|(title, changes)| (title, &**changes)).filter(|(_, changes)| !changes.is_empty())
     }
 }
 
-/// Names in short: `play.live.example.com. and 2 more`.
-pub(super) fn named(all: &[String]) -> String {
-    match all {
+/// Formats names briefly: `play.live.example.com. and 2 more`.
+pub(super) fn abbreviate_names(names: &[String]) -> String {
+    match names {
         [] => String::new(),
         [only] => only.clone(),
         [first, others @ ..] => format!("{first} and {} more", others.len()),
     }
 }
 
-/// A sentence on clients who lose their answer.
-pub(super) fn unanswered(of: &Moves) -> String {
-    let (share, types) = (percent(of.unanswered.share), of.types.join(" and "));
-    format!("{share} of the clients of {} {types} are not answered any more", of.named())
+/// Formats a message about the clients of a service group that lose their answer.
+pub(super) fn format_unanswered(group: &ServiceMoves) -> String {
+    let (share, types) = (format_percent(group.unanswered.share), group.types.join(" and "));
+    format!("{share} of the clients of {} {types} are not answered any more", group.format_names())
 }
 
-/// How many moves get a line where all are small.
+/// Number of moves to list if all of them are small.
 const SMALL_LISTED: usize = 5;
 
-/// The moves that get a line each, and the number of others: small moves (below 0.1 %) between working clusters. Where all
-/// are that small, as when one carrier changes over, the largest get their lines.
-fn listed(moves: &[Moved]) -> (Vec<&Moved>, usize) {
-    let mut listed: Vec<&Moved> =
-        moves.iter().filter(|of| of.gets != "answered" || of.part.share >= NO_SHARE).collect();
+/// Selects the moves that get their own line, and counts the rest. Moves between working clusters below 0.1%
+/// are omitted. If all moves are that small, as when a single carrier moves, the largest few are listed.
+fn select_listed_moves(moves: &[ConfigMove]) -> (Vec<&ConfigMove>, usize) {
+    let mut listed: Vec<&ConfigMove> = moves
+        .iter()
+        .filter(|movement| movement.gets != "answered" || movement.part.share >= NO_SHARE)
+        .collect();
     if listed.is_empty() {
         listed.extend(moves.iter().take(SMALL_LISTED));
     }
@@ -184,27 +218,27 @@ fn listed(moves: &[Moved]) -> (Vec<&Moved>, usize) {
     (listed, others)
 }
 
-/// The places of a move: `ID 62 %, MY 20 %; AS7713 58 %`.
-fn places(of: &Moved) -> String {
-    let list = |places: &[Places]| {
-        let shown = places.iter().filter(|place| place.part >= NOTHING);
-        shown
-            .map(|place| format!("{} {:.0} %", place.name, place.part * 100.0))
+/// Formats the origins of a move: `ID 62 %, MY 20 %; AS7713 58 %`.
+fn format_origins(movement: &ConfigMove) -> String {
+    let list = |origins: &[OriginShare]| {
+        let visible = origins.iter().filter(|origin| origin.part >= ORIGIN_SHARE_MIN);
+        visible
+            .map(|origin| format!("{} {:.0} %", origin.name, origin.part * 100.0))
             .collect::<Vec<_>>()
             .join(", ")
     };
-    let lists = [list(&of.countries), list(&of.asns)];
+    let lists = [list(&movement.countries), list(&movement.asns)];
     lists.into_iter().filter(|list| !list.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
-/// A change in one line: `~ www.live.example.com. CNAME: 3600 play -> 3600 watch`.
-fn line(of: &Changed) -> String {
-    let [was, is] = [&of.was, &of.is].map(|said| said.join(", "));
-    match (of.how, was.is_empty(), is.is_empty()) {
-        (How::New, ..) => format!("+ {}: {is}", of.what),
-        (How::Gone, ..) => format!("- {}: {was}", of.what),
-        (How::Other, true, _) => format!("~ {}: {is}", of.what),
-        (How::Other, _, true) => format!("~ {}: no more {was}", of.what),
-        (How::Other, ..) => format!("~ {}: {was} -> {is}", of.what),
+/// Formats a change as one line: `~ www.live.example.com. CNAME: 3600 play -> 3600 watch`.
+fn format_change_line(change: &ObjectChange) -> String {
+    let [removed, added] = [&change.removed, &change.added].map(|details| details.join(", "));
+    match (change.kind, removed.is_empty(), added.is_empty()) {
+        (ObjectChangeKind::Added, ..) => format!("+ {}: {added}", change.object),
+        (ObjectChangeKind::Removed, ..) => format!("- {}: {removed}", change.object),
+        (ObjectChangeKind::Modified, true, _) => format!("~ {}: {added}", change.object),
+        (ObjectChangeKind::Modified, _, true) => format!("~ {}: no more {removed}", change.object),
+        (ObjectChangeKind::Modified, ..) => format!("~ {}: {removed} -> {added}", change.object),
     }
 }

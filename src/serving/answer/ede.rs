@@ -1,0 +1,60 @@
+//! Extended DNS errors (RFC 8914) that explain responses to people who debug with `dig`.
+
+use crate::dns::wire::edns::{
+    EDE_NOT_AUTHORITATIVE, EDE_NOT_SUPPORTED, EDE_OTHER, EDE_PROHIBITED, ExtendedError,
+};
+
+/// No served zone contains the name.
+pub(super) static NOT_SERVED: ExtendedError =
+    ExtendedError { code: EDE_NOT_AUTHORITATIVE, text: "no zone that is served here holds this name" };
+/// The class is not IN.
+pub(super) static UNSUPPORTED_CLASS: ExtendedError =
+    ExtendedError { code: EDE_NOT_SUPPORTED, text: "class IN is served here, and a few names of class CH" };
+/// The type is a meta-type that is not served.
+pub(super) static UNSUPPORTED_META_TYPE: ExtendedError =
+    ExtendedError { code: EDE_NOT_SUPPORTED, text: "this type asks for what is not served here" };
+/// All nodes are down, and the response fails open.
+pub(super) static FAILED_OPEN: ExtendedError =
+    ExtendedError { code: EDE_OTHER, text: "all nodes are down: answered as if they were up" };
+/// All nodes are down except those of the fallback.
+pub(super) static FALLBACK: ExtendedError =
+    ExtendedError { code: EDE_OTHER, text: "all nodes of the policy are down: the fallback is answered" };
+/// All nodes are down, and the service is set to SERVFAIL.
+pub(super) static ALL_DOWN: ExtendedError = ExtendedError { code: EDE_OTHER, text: "all nodes are down" };
+/// All addresses of the queried family are down, and the other family works.
+pub(super) static FAMILY_DOWN: ExtendedError =
+    ExtendedError { code: EDE_OTHER, text: "all nodes are down in this address family; use the other one" };
+/// The zone should be signed, but its keys cannot be read.
+pub(super) static NO_KEYS: ExtendedError =
+    ExtendedError { code: EDE_OTHER, text: "the keys of this zone cannot be read" };
+/// The client may not transfer the zone.
+pub(super) static TRANSFER_DENIED: ExtendedError =
+    ExtendedError { code: EDE_PROHIBITED, text: "this client may not transfer this zone" };
+/// The zone requires TLS 1.3 and the ALPN `dot` for transfers over TLS (RFC 9103), and the client lacks one
+/// of them.
+pub(super) static STRICT_TLS_REQUIRED: ExtendedError = ExtendedError {
+    code: EDE_PROHIBITED,
+    text: "a transfer over TLS takes TLS 1.3 and the ALPN \"dot\" (RFC 9103)",
+};
+/// The zone's transfers depend on health status, which is not known yet.
+pub(super) static HEALTH_UNKNOWN: ExtendedError =
+    ExtendedError { code: EDE_OTHER, text: "health is not known yet: the server has just started" };
+/// The first version of a dynamic zone has not been built yet.
+pub(super) static ZONE_NOT_READY: ExtendedError = ExtendedError {
+    code: EDE_OTHER,
+    text: "the zone is not ready for transfers yet: it has just been loaded",
+};
+/// A dynamic zone may still be missing records after startup.
+pub(super) static CATCHING_UP: ExtendedError = ExtendedError {
+    code: EDE_OTHER,
+    text: "the server has just started, and still gets the records of its fleet",
+};
+/// The name is not the apex of a zone.
+pub(super) static NOT_A_ZONE: ExtendedError =
+    ExtendedError { code: EDE_NOT_AUTHORITATIVE, text: "no zone here has this name" };
+/// The UPDATE has no TSIG.
+pub(super) static UNSIGNED_UPDATE: ExtendedError =
+    ExtendedError { code: EDE_PROHIBITED, text: "an UPDATE must be signed (TSIG)" };
+/// A transfer needs TCP or TLS; IXFR may also start over UDP.
+pub(super) static NEEDS_STREAM: ExtendedError =
+    ExtendedError { code: EDE_NOT_SUPPORTED, text: "a zone is transferred over TCP alone" };

@@ -1,0 +1,82 @@
+//! Applies the prober's reports and probe details to the health table, and marks the affected clusters dirty.
+
+use std::time::Instant;
+
+use super::Publisher;
+use super::changes::CertificateExpiryEvent;
+use super::pending_reload::PendingReload;
+use crate::health::certificate::CertificateChange;
+use crate::health::probe_details::ProbeDetail;
+use crate::health::scheduler::HealthReport;
+use crate::health::state_table::ChangeEffect;
+use crate::health::target::ProbeSpec;
+
+impl Publisher {
+    /// Applies the target states in a prober report. Skips targets that were removed or are now probed
+    /// differently.
+    pub(super) fn apply_health_report(&mut self, report: HealthReport) {
+        for (spec, state) in &report.statuses {
+            for id in self.health.matching_targets(spec) {
+                let target = self.health.target(id);
+                // Another fleet member may have taken over this probe. No later result would correct this
+                // one, so it must not become a vote.
+                if !self.fleet.probe_shares.should_probe(&target.spec.key) {
+                    continue;
+                }
+                let cluster = target.cluster;
+                match self.health.update_status(id, state) {
+                    Some(ChangeEffect::Answers) => {
+                        self.dirty.insert(cluster);
+                        self.needs_publish = true;
+                    }
+                    Some(ChangeEffect::Display) => _ = self.status_dirty.insert(cluster),
+                    None => {}
+                }
+            }
+            if let Some(PendingReload { health, probe_shares, .. }) = &mut self.pending_reload {
+                for id in health.matching_targets(spec) {
+                    if probe_shares.should_probe(&health.target(id).spec.key) {
+                        health.update_status(id, state);
+                    }
+                }
+            }
+        }
+        if self.isolated_since.is_some() != report.isolated_since.is_some() {
+            self.dirty.extend(self.plan.inventory.ids());
+            self.needs_publish = true;
+        }
+        self.needs_publish |= self.isolation != report.isolation;
+        (self.isolated_since, self.connectivity_loss, self.isolation) =
+            (report.isolated_since, report.connectivity_loss, report.isolation);
+        self.changes.verdicts.extend(report.verdict_changes);
+        self.changes.isolation.extend(report.isolation_events);
+        self.changes.deferred_failures.extend(report.deferred_failures);
+    }
+
+    /// Applies a probe detail: a load report, a warning, a drain request or a certificate.
+    pub(super) fn apply_probe_detail(&mut self, spec: &ProbeSpec, detail: &ProbeDetail, now: Instant) {
+        if let Some(PendingReload { health, .. }) = &mut self.pending_reload {
+            // A node that requests a drain while a reload is pending must stay drained once the reload is
+            // active.
+            let _ = health.record_detail(spec, detail, now);
+        }
+        let Some((id, certificate_change)) = self.health.record_detail(spec, detail, now) else { return };
+        let cluster = self.health.target(id).cluster;
+        if let ProbeDetail::Load { .. } | ProbeDetail::Warning(_) = detail {
+            // Load reports and warnings do not change any pool, and thousands of nodes may send them every
+            // second.
+            self.status_dirty.insert(cluster);
+            return;
+        }
+        self.dirty.insert(cluster);
+        self.needs_publish = true;
+        let renewed = match certificate_change {
+            CertificateChange::Other => return,
+            CertificateChange::ExpiringSoon => false,
+            CertificateChange::Renewed => true,
+        };
+        let expiry = self.health.certificate(id).map_or(now, |certificate| certificate.expires_at());
+        let (spec, remaining) = (self.health.target(id).spec.clone(), expiry.saturating_duration_since(now));
+        self.changes.certificates.push(CertificateExpiryEvent { spec, remaining, renewed });
+    }
+}
