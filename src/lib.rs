@@ -40,16 +40,16 @@
 //! ```
 //!
 //! Alerts follow from the current state, not from events: `server::alerting` reads the Snapshot in force,
-//! [`insight::alert::desk`] decides when an alert fires, and [`io::courier`] sends it.
+//! [`insight::alert::manager`] decides when an alert fires, and [`io::courier`] sends it.
 //!
 //! Operators and their tools send requests to [`io::admin::routes`]: commands through a Unix socket, browsers
 //! and programs through the admin listener. [`server::stats`] keeps the latest events for clients that follow
 //! them, and `server::clerk` writes each change to the audit log.
 //!
 //! `server::history` compares each Snapshot with the one before on a thread of its own
-//! ([`insight::history::outages`], [`insight::history::moves`]), and appends what changed to the history in
-//! the state directory, with changes, alerts and notifications. `steerdns report` makes one
-//! [`insight::history::story`] of the histories of a fleet.
+//! ([`insight::history::outages`], [`insight::history::traffic_shifts`]), and appends what changed to the
+//! history in the state directory, with changes, alerts and notifications. `steerdns report` makes one
+//! [`insight::history::report`] of the histories of a fleet.
 //!
 //! With `failback = "manual"`, [`health::failback`] remembers that a cluster has failed: its pools are up,
 //! but closed to all slots, until an operator clears it.
@@ -114,9 +114,9 @@
 //!   - [`serving::export`]: editions of zones for secondaries. [`serving::update`]: the effect of an UPDATE
 //!     (RFC 2136), which may change dynamic zones and ACME challenge records. [`serving::content_steering`]:
 //!     the clusters of a service in a client's order, for players that change over while they play.
-//! - [`insight`]: what operators learn. [`insight::explain`]: the reasons for a choice. [`insight::why`]:
+//! - [`insight`]: what operators learn. [`insight::explain`]: the reasons for a choice. [`insight::why_txt`]:
 //!   those reasons as TXT records, for dig. [`insight::alert`]: what is wrong with what viewers notice
-//!   ([`insight::alert::account`]), when an alert fires, and its text. [`insight::status`]: the types of
+//!   ([`insight::alert::summary`]), when an alert fires, and its text. [`insight::status`]: the types of
 //!   `/status`. [`insight::expectation`]: what operators expect of their files, tested in worlds with nodes
 //!   down. [`insight::history`]: what happened, as entries of a log and as a report.
 //! - [`files`]: what operators write: text in, types or Issues out. The only room that knows TOML.

@@ -10,7 +10,7 @@ use super::{Config, failed, print};
 use crate::files::issue::show;
 use crate::files::text::words::{listed, nearest};
 use crate::insight::alert::message;
-use crate::insight::alert::receiver::Receiver;
+use crate::insight::alert::receiver::AlertReceiver;
 use crate::io::clock::since_1970;
 use crate::io::courier::{Courier, deliver};
 use crate::io::load;
@@ -58,7 +58,7 @@ impl Test {
         let config = &self.config.file();
         let read = load::alerts(config).map_err(|issues| show::issues(&issues, show::Format::Full));
         let (alerting, server) = read?;
-        let all: Vec<Arc<Receiver>> = alerting.receivers.into_values().collect();
+        let all: Vec<Arc<AlertReceiver>> = alerting.receivers.into_values().collect();
         let names: Vec<&str> = all.iter().map(|receiver| &*receiver.name).collect();
         if all.is_empty() {
             return Err(format!("`{}` names no receiver: there is no `[alert.to.…]`", config.display()));
@@ -86,9 +86,9 @@ impl Test {
 
 /// Sends a test alert, and its resolution if the receiver gets such. `None`: it accepted them; else which one it rejected, and why.
 pub(super) async fn try_out(courier: &Courier) -> Option<(&'static str, String)> {
-    let count = if courier.receiver.gets_ends { 2 } else { 1 };
+    let count = if courier.receiver.send_resolved { 2 } else { 1 };
     for (notification, what) in
-        message::test(since_1970()).iter().zip(["the test alert", "its resolution"]).take(count)
+        message::test_notifications(since_1970()).iter().zip(["the test alert", "its resolution"]).take(count)
     {
         if let Err(failure) = deliver(courier, notification).await {
             return Some((what, failure.to_string()));
@@ -105,7 +105,7 @@ fn outcome(courier: &Courier, failed: Option<(&str, String)>, format: Form) -> S
             let why = failed.as_ref().map(|(_, why)| why);
             format!("{}\n", json!({ "receiver": receiver, "taken": why.is_none(), "why": why }))
         }
-        (Form::Text, None) if !courier.receiver.gets_ends => format!("{receiver}: took the test alert\n"),
+        (Form::Text, None) if !courier.receiver.send_resolved => format!("{receiver}: took the test alert\n"),
         (Form::Text, None) => format!("{receiver}: took the test alert and its resolution\n"),
         (Form::Text, Some((what, why))) => format!("{receiver}: {what} was not taken: {why}\n"),
     }

@@ -10,7 +10,7 @@ use super::summary::text;
 use super::table::{is_coloured, lines};
 use super::{failed, print};
 use crate::files::issue::show;
-use crate::insight::history::entry::parameters;
+use crate::insight::history::entry::format_request_parameters;
 use crate::io::load;
 use crate::io::state;
 
@@ -63,5 +63,5 @@ fn row(change: &Value) -> Vec<String> {
     let outcome = text("outcome");
     let first = outcome.lines().next().unwrap_or_default();
     let came = if change["done"] == true { first.to_owned() } else { format!("refused: {first}") };
-    vec![text("at"), by, text("what"), parameters(change), came]
+    vec![text("at"), by, text("what"), format_request_parameters(change), came]
 }

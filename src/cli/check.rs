@@ -10,8 +10,8 @@ use crate::files::issue::show;
 use crate::files::issue::{Issue, Severity};
 use crate::files::server::ServerFile;
 use crate::files::text::words::counted;
-use crate::insight::alert::message::moment;
-use crate::insight::alert::standing::of_measurements;
+use crate::insight::alert::evaluate::stale_measurement_conditions;
+use crate::insight::alert::message::format_rfc3339;
 use crate::io::clock::since_1970;
 use crate::io::load::builtin_notes::builtin_notes;
 use crate::io::load::open_secrets::open_secrets;
@@ -133,7 +133,7 @@ fn without_xdp(server: &ServerFile) -> Option<Issue> {
 
 /// Warnings of learnt tables that are older than `measurements_age`.
 fn outdated(loaded: &Loaded) -> Vec<Issue> {
-    let old = of_measurements(&loaded.plan, loaded.alerts.measurements_age, since_1970());
+    let old = stale_measurement_conditions(&loaded.plan, loaded.alerts.max_measurement_age, since_1970());
     let warning = |what: String| Issue { severity: Severity::Warning, ..Issue::of_all(what) };
     let remedy = "run `steerdns learn` with newer logs, or raise `[alert] measurements_age`";
     old.into_iter().map(|old| warning(old.summary.to_string()).remedy(remedy)).collect()
@@ -158,7 +158,7 @@ fn summary(loaded: &Loaded) -> String {
     let mut lines = vec![counts.join(", ")];
     for database in &loaded.geography.databases {
         let about = database.info();
-        let built = moment(Duration::from_secs(about.build_epoch));
+        let built = format_rfc3339(Duration::from_secs(about.build_epoch));
         let date = built.split('T').next().unwrap_or_default();
         lines.push(format!(
             "{}: {} of {date}, {} networks",

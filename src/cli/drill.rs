@@ -270,7 +270,7 @@ fn section(impacts: &[(Option<Kind>, ImpactReport)]) -> ReportSection {
             impact.summary(),
         ],
         span: None,
-        is_grave: impact.unanswered > 0.0 || impact.overloaded_clusters().next().is_some(),
+        is_severe: impact.unanswered > 0.0 || impact.overloaded_clusters().next().is_some(),
     };
     let (title, columns) = ("The drill on paper".into(), vec!["failure", "what it would do"]);
     ReportSection { title, columns, rows: impacts.iter().map(row).collect(), remarks: Vec::new() }

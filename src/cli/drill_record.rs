@@ -15,11 +15,11 @@ use super::report_period::{Written, period};
 use super::running::Running;
 use crate::files::issue::show;
 use crate::health::verdict::DRILL_LAYER;
-use crate::insight::alert::message::moment;
+use crate::insight::alert::message::format_rfc3339;
 use crate::insight::history::document::{ReportDocument, ReportRow, ReportSection};
-use crate::insight::history::period::Period;
-use crate::insight::history::story::Story;
-use crate::insight::history::tables::document;
+use crate::insight::history::period::ReportPeriod;
+use crate::insight::history::report::IncidentReport;
+use crate::insight::history::report_text::build_report_document;
 use crate::io::admin::page::report_page;
 use crate::io::clock::{ms, since_1970};
 use crate::io::courier::Courier;
@@ -138,10 +138,10 @@ fn write(
     tested: &[Tested],
 ) -> Result<(), String> {
     let story = story(server, begun.period.since_ms, drilled)?;
-    let document = with_drill(document(&story, begun.offset_s), drilled, tested);
+    let document = with_drill(build_report_document(&story, begun.offset_s), drilled, tested);
     let paths = match path.is_dir() {
         true => {
-            let at = moment(Duration::from_millis(story.until.0)).replace(':', "");
+            let at = format_rfc3339(Duration::from_millis(story.until.0)).replace(':', "");
             let name = format!("drill-{}Z", at.split('.').next().unwrap_or_default());
             ["md", "html"].map(|ending| path.join(format!("{name}.{ending}"))).into()
         }
@@ -161,7 +161,7 @@ fn write(
                 (all["drill"], all["alert_tests"]) = (drilled.json.clone(), json!(tested));
                 format!("{all:#}\n")
             }
-            _ => document.markdown(),
+            _ => document.to_markdown(),
         };
         std::fs::write(&path, text)
             .map_err(|error| format!("`{}` cannot be written: {error}", path.display()))?;
@@ -171,10 +171,11 @@ fn write(
 }
 
 /// The story up to now, once this server's history has the end of the drill.
-fn story(server: &Running, since_ms: u64, drilled: &Drilled) -> Result<Story, String> {
+fn story(server: &Running, since_ms: u64, drilled: &Drilled) -> Result<IncidentReport, String> {
     let (server, begun) = (server_file(server)?, Instant::now());
     loop {
-        let mut histories = Histories::new(Period { since_ms, until_ms: ms(since_1970()).max(since_ms) });
+        let mut histories =
+            Histories::new(ReportPeriod { since_ms, until_ms: ms(since_1970()).max(since_ms) });
         histories.add_own(&server)?;
         let story = histories.story();
         let goes_on = story.failures.iter().any(|of| !of.ended && of.cause.starts_with(DRILL_LAYER))
@@ -192,7 +193,7 @@ fn with_drill(report: ReportDocument, drilled: &Drilled, tested: &[Tested]) -> R
     let passed = drilled.faults.is_empty().then(|| "The drill passed.".to_owned());
     let rows = tested.iter().map(|Tested { receiver, taken, why }| {
         let cells = vec![receiver.clone(), why.clone().unwrap_or_else(|| "took the test alert".into())];
-        ReportRow { cells, span: None, is_grave: !taken }
+        ReportRow { cells, span: None, is_severe: !taken }
     });
     let (title, columns) = ("Test alerts".into(), vec!["receiver", "outcome"]);
     let tests = ReportSection { title, columns, rows: rows.collect(), remarks: Vec::new() };

@@ -10,7 +10,7 @@ use super::table::{age, lines};
 use super::{Config, failed, keeper, print};
 use crate::files::server::ServerFile;
 use crate::files::text::words::key_fault;
-use crate::insight::alert::followed::short;
+use crate::insight::alert::git_sync::short_commit_id;
 use crate::io::fleet::credentials::Credentials;
 use crate::io::load;
 use crate::io::state;
@@ -228,7 +228,7 @@ pub(super) fn shown(status: &Value, is_coloured: bool) -> String {
             text(server, "region").into(),
             heard,
             changes,
-            short(text(server, "commit")).into(),
+            short_commit_id(text(server, "commit")).into(),
             same("files"),
             same("geoip"),
             format!("{ahead:+.1} s"),

@@ -11,7 +11,7 @@ use super::summary::{is_trouble, row, rows_by_node};
 use super::table::{is_coloured, lines};
 use super::{failed, print, query};
 use crate::files::text::words::counted;
-use crate::insight::status::Target;
+use crate::insight::status::TargetStatus;
 
 const HEAD: [&str; 6] = ["node", "address", "check", "verdict", "for", "why"];
 
@@ -42,7 +42,7 @@ impl Nodes {
                 Err(what) => failed(what),
             };
         }
-        let targets: Vec<Target> = match self.server.read(&path) {
+        let targets: Vec<TargetStatus> = match self.server.read(&path) {
             Ok(targets) => targets,
             Err(what) => return failed(what),
         };
@@ -63,8 +63,8 @@ fn table(rows: Vec<Vec<String>>) -> String {
 }
 
 /// The nodes that are not well, and how many others there are.
-fn not_well(targets: &[Target]) -> String {
-    let key = |target: &'_ Target| (Arc::clone(&target.cluster), Arc::clone(&target.node));
+fn not_well(targets: &[TargetStatus]) -> String {
+    let key = |target: &'_ TargetStatus| (Arc::clone(&target.cluster), Arc::clone(&target.node));
     let all: BTreeSet<_> = targets.iter().map(key).collect();
     let troubles = || targets.iter().filter(|target| is_trouble(target));
     let troubled: BTreeSet<_> = troubles().map(key).collect();

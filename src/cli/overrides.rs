@@ -12,7 +12,7 @@ use super::running::Running;
 use super::table::age;
 use super::{failed, print, query};
 use crate::files::text::duration;
-use crate::insight::alert::message::in_utc;
+use crate::insight::alert::message::humanize_rfc3339;
 use crate::server::overrides::{OverrideRequest, UNSURE, wait};
 
 /// Sets an override.
@@ -163,7 +163,7 @@ pub(super) fn line(standing: &Value) -> String {
 
 /// For an override that begins later: in how many seconds, and when.
 fn scheduled(standing: &Value) -> Option<(u64, String)> {
-    Some((standing["begins_in_s"].as_u64()?, in_utc(standing["begins"].as_str()?)))
+    Some((standing["begins_in_s"].as_u64()?, humanize_rfc3339(standing["begins"].as_str()?)))
 }
 
 /// Writes overrides as keys of clusters.toml, the newest first: for a whole cluster, or node by node. In that file the override of a node

@@ -15,13 +15,13 @@ use super::{failed, print, query};
 use crate::files::issue::show;
 use crate::files::server::ServerFile;
 use crate::files::tables::csv;
-use crate::insight::alert::message::{moment, since_1970_at};
-use crate::insight::history::entry::{Audited, Happening, HistoryEntry};
-use crate::insight::history::period::Period;
-use crate::insight::history::story::Story;
-use crate::insight::history::tables::document;
-use crate::insight::history::testimony::ServerLog;
-use crate::insight::status::Status;
+use crate::insight::alert::message::{format_rfc3339, parse_rfc3339};
+use crate::insight::history::entry::{AuditSummary, HistoryEntry, HistoryEvent};
+use crate::insight::history::period::ReportPeriod;
+use crate::insight::history::report::IncidentReport;
+use crate::insight::history::report_text::build_report_document;
+use crate::insight::history::server_log::ServerLog;
+use crate::insight::status::ServerStatus;
 use crate::io::admin::control;
 use crate::io::admin::page::report_page;
 use crate::io::clock::{ms, since_1970};
@@ -88,16 +88,18 @@ impl Report {
             eprintln!("steerdns: {server}: {why}");
         }
         print(match self.format {
-            Format::Markdown => document(&histories.story(), offset_s).markdown(),
-            Format::Html => report_page(&document(&histories.story(), offset_s)),
+            Format::Markdown => build_report_document(&histories.story(), offset_s).to_markdown(),
+            Format::Html => report_page(&build_report_document(&histories.story(), offset_s)),
             Format::Json => serde_json::to_string_pretty(&histories.story()).unwrap_or_default() + "\n",
-            Format::Log => {
-                histories.logs.iter().map(|log| String::from_utf8_lossy(&log.lines()).into_owned()).collect()
-            }
+            Format::Log => histories
+                .logs
+                .iter()
+                .map(|log| String::from_utf8_lossy(&log.to_json_lines()).into_owned())
+                .collect(),
         })
     }
 
-    fn histories(&self, period: Period) -> Result<Histories, String> {
+    fn histories(&self, period: ReportPeriod) -> Result<Histories, String> {
         let mut histories = Histories::new(period);
         if self.only {
             return self.with.iter().try_for_each(|path| histories.add_path(path)).map(|()| histories);
@@ -120,39 +122,43 @@ pub(super) fn server_file(server: &Running) -> Result<ServerFile, String> {
 
 /// The histories that a report of a period is made of.
 pub(super) struct Histories {
-    period: Period,
+    period: ReportPeriod,
     logs: Vec<ServerLog>,
     /// The servers of the fleet whose histories could not be had, each with why.
     missing: Vec<(String, String)>,
 }
 
 impl Histories {
-    pub(super) fn new(period: Period) -> Histories {
+    pub(super) fn new(period: ReportPeriod) -> Histories {
         Histories { period, logs: Vec::new(), missing: Vec::new() }
     }
 
-    pub(super) fn story(&self) -> Story {
-        Story::of(&self.logs, &self.missing, self.period)
+    pub(super) fn story(&self) -> IncidentReport {
+        IncidentReport::from_logs(&self.logs, &self.missing, self.period)
     }
 
     /// Adds the history in the state directory of this server.
     pub(super) fn add_own(&mut self, server: &ServerFile) -> Result<(), String> {
         let page = state::read_history(&server.state.join(HISTORY), self.period, 0, usize::MAX)?;
-        let mut log = ServerLog::of(&name_in_history(server), page.lines.as_bytes());
+        let mut log = ServerLog::parse(&name_in_history(server), page.lines.as_bytes());
         if control::is_served(&server.state) {
             runs(&mut log);
         }
         // The audit log is on the disk before a command returns, so it may have changes that the history has lost.
         let audit = state::read_audit(&server.state, usize::MAX);
         let audit = audit.map_err(|error| format!("the audit log cannot be read: {error}"))?;
-        let known = log.entries.iter().filter(|entry| matches!(entry.what, Happening::Change(_)));
-        let known: HashSet<Vec<u8>> = known.map(HistoryEntry::line).collect();
+        let known = log.entries.iter().filter(|entry| matches!(entry.what, HistoryEvent::Change(_)));
+        let known: HashSet<Vec<u8>> = known.map(HistoryEntry::to_json_line).collect();
         let changes = audit.iter().filter_map(|change| {
-            let at = ms(since_1970_at(change["at"].as_str()?)?);
-            Some(HistoryEntry { ms: at, what: Happening::Change(Audited::of(change)?.into()) })
+            let at = ms(parse_rfc3339(change["at"].as_str()?)?);
+            Some(HistoryEntry {
+                ms: at,
+                what: HistoryEvent::Change(AuditSummary::from_audit_entry(change)?.into()),
+            })
         });
-        log.entries
-            .extend(changes.filter(|entry| self.period.holds(entry.ms) && !known.contains(&entry.line())));
+        log.entries.extend(
+            changes.filter(|entry| self.period.contains(entry.ms) && !known.contains(&entry.to_json_line())),
+        );
         self.logs.push(log);
         Ok(())
     }
@@ -169,7 +175,7 @@ impl Histories {
             }
             false => file(path).map_err(|error| format!("`{shown}` cannot be read: {error}"))?,
         };
-        let logs = ServerLog::all(&lines);
+        let logs = ServerLog::parse_all(&lines);
         if logs.is_empty() {
             return Err(format!("`{shown}` has no history: write one with `steerdns report --format log`"));
         }
@@ -187,8 +193,8 @@ impl Histories {
             return Ok(());
         }
         let (socket, period) = (control::socket(&server.state), self.period);
-        let status = super::wait(json_from::<Status>(&socket, "GET", "/status", String::new()))?;
-        let names: Vec<String> = match status.as_ref().ok().and_then(Status::fleet) {
+        let status = super::wait(json_from::<ServerStatus>(&socket, "GET", "/status", String::new()))?;
+        let names: Vec<String> = match status.as_ref().ok().and_then(ServerStatus::parse_fleet) {
             Some(fleet) if fleet.outside.is_none() => {
                 fleet.servers.into_iter().map(|other| other.server).collect()
             }
@@ -232,12 +238,13 @@ impl Histories {
 /// Notes in the log of a server that it runs now, so that the seconds since its last entry are no gap.
 fn runs(log: &mut ServerLog) {
     let last = log.entries.last().map_or(0, |last| last.ms);
-    log.entries.push(HistoryEntry { ms: ms(since_1970()).max(last), what: Happening::Alive });
+    log.entries.push(HistoryEntry { ms: ms(since_1970()).max(last), what: HistoryEvent::Alive });
 }
 
 /// The history of another server of the fleet, by way of the server behind this socket.
-async fn fetched(socket: &Path, server: &str, period: Period) -> Result<ServerLog, String> {
-    let [since, until] = [period.since_ms, period.until_ms].map(|ms| moment(Duration::from_millis(ms)));
+async fn fetched(socket: &Path, server: &str, period: ReportPeriod) -> Result<ServerLog, String> {
+    let [since, until] =
+        [period.since_ms, period.until_ms].map(|ms| format_rfc3339(Duration::from_millis(ms)));
     let (mut lines, mut next) = (String::new(), Some(0));
     while let Some(from) = next.filter(|_| lines.len() as u64 <= 2 * HISTORY_MAX) {
         let asked =
@@ -246,7 +253,7 @@ async fn fetched(socket: &Path, server: &str, period: Period) -> Result<ServerLo
         lines += &page.lines;
         next = page.next;
     }
-    let mut log = ServerLog::of(server, lines.as_bytes());
+    let mut log = ServerLog::parse(server, lines.as_bytes());
     runs(&mut log);
     Ok(log)
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::files::text::duration;
-use crate::insight::alert::message::{date, in_utc, moment, since_1970_at};
-use crate::insight::history::period::Period;
+use crate::insight::alert::message::{format_date, format_rfc3339, humanize_rfc3339, parse_rfc3339};
+use crate::insight::history::period::ReportPeriod;
 use crate::io::clock::ms;
 
 const DAY_MS: u64 = 86_400_000;
@@ -12,7 +12,7 @@ const DAY_MS: u64 = 86_400_000;
 /// A period, and the offset from UTC in which it was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Written {
-    pub(super) period: Period,
+    pub(super) period: ReportPeriod,
     pub(super) offset_s: i64,
 }
 
@@ -41,7 +41,7 @@ pub(super) fn period(since: &str, until: Option<&str>, now: Duration) -> Result<
         Some((Time::At(at), _)) => at,
         Some((Time::OfDay(of_day), _)) => since_ms + (of_day + DAY_MS - since_ms % DAY_MS) % DAY_MS,
     };
-    let shown = |ms: u64| in_utc(&moment(Duration::from_secs(ms / 1000)));
+    let shown = |ms: u64| humanize_rfc3339(&format_rfc3339(Duration::from_secs(ms / 1000)));
     if since_ms >= now_ms {
         return Err(format!("--since is {}, which is yet to come: it is {}", shown(since_ms), shown(now_ms)));
     }
@@ -52,7 +52,7 @@ pub(super) fn period(since: &str, until: Option<&str>, now: Duration) -> Result<
             shown(since_ms)
         ));
     }
-    Ok(Written { period: Period { since_ms, until_ms: until_ms.min(now_ms) }, offset_s })
+    Ok(Written { period: ReportPeriod { since_ms, until_ms: until_ms.min(now_ms) }, offset_s })
 }
 
 /// Reads a time, and gives its offset from UTC: `usual_s`, unless it names one.
@@ -72,12 +72,12 @@ fn time(text: &str, usual_s: i64, now: Duration) -> Result<(Time, i64), String> 
         };
         let zero = if clock.find(':')? == 1 { "0" } else { "" };
         // The second day of 1970 stands in for a day that is not named, so that no offset leads before the first.
-        let at = since_1970_at(&format!("{}T{zero}{clock}Z", day.unwrap_or("1970-01-02")))?;
+        let at = parse_rfc3339(&format!("{}T{zero}{clock}Z", day.unwrap_or("1970-01-02")))?;
         let at = ms(at).checked_add_signed(-offset_s * 1000)?;
         Some((if day.is_some() { Time::At(at) } else { Time::OfDay(at % DAY_MS) }, offset_s))
     };
     read().ok_or_else(|| {
-        format!("`{text}` is no time: write e.g. `03:00`, which is UTC, `03:00+07:00`, `{} 03:00`, or `2h` for two hours ago", date(now))
+        format!("`{text}` is no time: write e.g. `03:00`, which is UTC, `03:00+07:00`, `{} 03:00`, or `2h` for two hours ago", format_date(now))
     })
 }
 

@@ -9,7 +9,7 @@ use super::change::logged_in;
 use super::status::Form;
 use super::{Config, failed, print};
 use crate::files::text::words::{counted, shown};
-use crate::insight::alert::message::moment;
+use crate::insight::alert::message::format_rfc3339;
 use crate::io::admin::desk::By;
 use crate::io::clock::since_1970;
 use crate::server::backup;
@@ -62,7 +62,8 @@ impl Restore {
                 from: format!("uid {}", rustix::process::getuid().as_raw()),
                 token: None,
             };
-            let done = format!("{} are restored, saved at {}", counted(files, "file"), moment(plan.made()));
+            let done =
+                format!("{} are restored, saved at {}", counted(files, "file"), format_rfc3339(plan.made()));
             let asked = json!({ "backup": self.from, "why": self.why, "replace": self.replace });
             plan.carry_out(self.replace, &by.entry(since_1970(), "restore", &asked, &Ok(done)))?;
         }
@@ -71,12 +72,12 @@ impl Restore {
                 "{}\n",
                 json!({
                     "restored": !self.check, "files": files, "made_by": plan.made_by(),
-                    "made": moment(plan.made()), "missing": plan.missing(), "stranger": plan.unknown_user(),
+                    "made": format_rfc3339(plan.made()), "missing": plan.missing(), "stranger": plan.unknown_user(),
                     "left": left,
                 })
             ));
         }
-        let (files, by, made) = (counted(files, "file"), shown(plan.made_by()), moment(plan.made()));
+        let (files, by, made) = (counted(files, "file"), shown(plan.made_by()), format_rfc3339(plan.made()));
         let mut words = match self.check {
             true => format!("{} is sound: {files}, saved by {by} at {made}\n", self.from.display()),
             false => {

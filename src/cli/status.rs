@@ -8,7 +8,7 @@ use serde_json::json;
 use super::running::{Running, Unreached};
 use super::table::{is_coloured, lines};
 use super::{failed, fleet, overrides, print, summary};
-use crate::insight::status::{self, Count};
+use crate::insight::status::{self, NodeStateCounts};
 
 /// Shows whether the running server serves viewers, what is wrong and why, and the state of each cluster. On a terminal a summary, else
 /// all of it as JSON.
@@ -51,8 +51,8 @@ impl Status {
     }
 }
 
-fn shown(status: &status::Status, is_coloured: bool) -> String {
-    let mut out = format!("{}\n{}\n", status.in_short(), summary::serving(status));
+fn shown(status: &status::ServerStatus, is_coloured: bool) -> String {
+    let mut out = format!("{}\n{}\n", status.one_line_summary(), summary::serving(status));
     if let Some(how) = &status.udp.xdp {
         out += &format!("XDP answers UDP {how}\n");
     }
@@ -60,7 +60,7 @@ fn shown(status: &status::Status, is_coloured: bool) -> String {
         out += &format!("sockets answer UDP, not XDP: {why}\n");
     }
     let clusters = status.clusters.iter().map(|cluster| {
-        let Count { up, all, rest } = cluster.count();
+        let NodeStateCounts { up, total: all, other_states: rest } = cluster.count_nodes();
         let region = cluster.region.as_deref().unwrap_or_default().to_owned();
         vec![cluster.cluster.to_string(), region, format!("{up}/{all} up"), rest]
     });

@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use super::table::age;
 use crate::files::text::words::counted;
-use crate::insight::alert::account::Wrong;
-use crate::insight::alert::followed::short;
-use crate::insight::alert::state::State;
-use crate::insight::status::{Players, Status, Target};
+use crate::insight::alert::display_state::DisplayState;
+use crate::insight::alert::git_sync::short_commit_id;
+use crate::insight::alert::summary::ActiveProblem;
+use crate::insight::status::{PlayerReportStatus, ServerStatus, TargetStatus};
 use crate::io::admin::page::{throughput, without_figures};
 
 /// The most rows of a list. Where [`shortened`] cuts one, a last row counts the others.
@@ -28,7 +28,7 @@ pub(super) fn list<'v>(of: &'v Value, key: &str) -> &'v [Value] {
 }
 
 /// How often the server answered with each cluster, for whatever reason.
-pub(super) fn answers(status: &Status) -> BTreeMap<&str, u64> {
+pub(super) fn answers(status: &ServerStatus) -> BTreeMap<&str, u64> {
     let mut counts = BTreeMap::new();
     for row in &status.answers_by_cluster {
         *counts.entry(&*row.cluster).or_default() += row.answers;
@@ -37,10 +37,10 @@ pub(super) fn answers(status: &Status) -> BTreeMap<&str, u64> {
 }
 
 /// What players reported lately, the most reports first: cluster, country, reports, throughput.
-pub(super) fn players(status: &Status) -> Vec<Vec<String>> {
-    let mut players: Vec<&Players> = status.players.iter().flatten().collect();
+pub(super) fn players(status: &ServerStatus) -> Vec<Vec<String>> {
+    let mut players: Vec<&PlayerReportStatus> = status.players.iter().flatten().collect();
     players.sort_by_key(|row| Reverse(row.reports));
-    let row = |row: &&Players| {
+    let row = |row: &&PlayerReportStatus| {
         let country = row.country.as_deref().unwrap_or("unknown").to_owned();
         let reports = counted(row.reports as usize, "report");
         vec![row.cluster.to_string(), country, reports, throughput(row.bits_per_s)]
@@ -49,25 +49,25 @@ pub(super) fn players(status: &Status) -> Vec<Vec<String>> {
 }
 
 /// The server's version, uptime, and the age of its files.
-pub(super) fn serving(status: &Status) -> String {
-    let Status { version, uptime_s, loaded_s_ago, .. } = status;
+pub(super) fn serving(status: &ServerStatus) -> String {
+    let ServerStatus { version, uptime_s, loaded_s_ago, .. } = status;
     let mut line = format!("{version}, up {}, files loaded {} ago", age(*uptime_s), age(*loaded_s_ago));
     if let Some(commit) = &status.commit {
         let modified = if commit.modified { ", modified" } else { "" };
-        line += &format!(" (commit {}{modified})", short(&commit.id));
+        line += &format!(" (commit {}{modified})", short_commit_id(&commit.id));
     }
     line
 }
 
 /// The problems of a node's address; empty: none.
-fn why(target: &Target) -> String {
+fn why(target: &TargetStatus) -> String {
     let held = |left: u64| format!("held down for {} more, since it keeps failing", age(left));
     let expires = |days: u64| format!("its certificate expires in {days} days");
     let ends = target.certificate_days_left.filter(|_| target.certificate_ends_soon == Some(true));
     let parts = [
         target.cause.clone(),
         target.held_down_for_s.map(held),
-        target.pinned.as_ref().map(|pinned| format!("override {}: {}", pinned.verdict, pinned.why)),
+        target.active_override.as_ref().map(|pinned| format!("override {}: {}", pinned.verdict, pinned.why)),
         target.drain.then(|| "reports that it is draining".into()),
         target.warning.clone(),
         ends.map(expires),
@@ -77,12 +77,12 @@ fn why(target: &Target) -> String {
 }
 
 /// Whether a node's address has a problem.
-pub(super) fn is_trouble(target: &Target) -> bool {
-    target.verdict != State::Up || !why(target).is_empty()
+pub(super) fn is_trouble(target: &TargetStatus) -> bool {
+    target.verdict != DisplayState::Up || !why(target).is_empty()
 }
 
 /// Rows for the nodes with a problem.
-pub(super) fn troubles(status: &Status) -> Vec<Vec<String>> {
+pub(super) fn troubles(status: &ServerStatus) -> Vec<Vec<String>> {
     let clusters = status.clusters.iter();
     let targets =
         clusters.flat_map(|cluster| cluster.targets.iter().map(|target| (&cluster.cluster, target)));
@@ -91,7 +91,7 @@ pub(super) fn troubles(status: &Status) -> Vec<Vec<String>> {
 
 /// Rows for addresses of nodes, each with the key of its cluster. Addresses of one node with the same problem share a row.
 pub(super) fn rows_by_node<'v>(
-    targets: impl Iterator<Item = (&'v Arc<str>, &'v Target)>,
+    targets: impl Iterator<Item = (&'v Arc<str>, &'v TargetStatus)>,
 ) -> Vec<Vec<String>> {
     let mut rows: Vec<Vec<String>> = Vec::new();
     let mut known = HashMap::new();
@@ -99,7 +99,8 @@ pub(super) fn rows_by_node<'v>(
         let row = row(cluster, target);
         // Durations differ from address to address.
         let cause = without_figures(target.cause.as_deref().unwrap_or_default());
-        let problem = (target.verdict.word(), cause, &target.warning, target.held_down_for_s.is_some());
+        let problem =
+            (target.verdict.display_name(), cause, &target.warning, target.held_down_for_s.is_some());
         let at = *known.entry((cluster, &target.node, problem)).or_insert(rows.len());
         match rows.get_mut(at) {
             None => rows.push(row),
@@ -116,23 +117,23 @@ pub(super) fn rows_by_node<'v>(
 }
 
 /// The row of a node's address: node, address, check, verdict, its age, problems.
-pub(super) fn row(cluster: &str, target: &Target) -> Vec<String> {
-    let Target { node, address, check, verdict, age_s, .. } = target;
+pub(super) fn row(cluster: &str, target: &TargetStatus) -> Vec<String> {
+    let TargetStatus { node, address, check, verdict, age_s, .. } = target;
     let node = format!("{cluster}/{node}");
-    vec![node, address.clone(), check.to_string(), verdict.word().into(), age(*age_s), why(target)]
+    vec![node, address.clone(), check.to_string(), verdict.display_name().into(), age(*age_s), why(target)]
 }
 
 /// A row for each thing that is wrong: how urgent it is, the sentence, and what viewers notice.
-pub(super) fn wrong(status: &Status) -> Vec<Vec<String>> {
-    let row = |wrong: &Wrong| {
+pub(super) fn wrong(status: &ServerStatus) -> Vec<Vec<String>> {
+    let row = |wrong: &ActiveProblem| {
         let more = match wrong.more.len() {
             0 => String::new(),
             more => format!("; and {more} more of the same"),
         };
-        let sentence = format!("{}{more}; viewers {}", wrong.summary, wrong.viewers.words());
-        vec![wrong.severity.word().to_owned(), sentence]
+        let sentence = format!("{}{more}; viewers {}", wrong.summary, wrong.viewers.description());
+        vec![wrong.severity.name().to_owned(), sentence]
     };
-    shortened(status.wrong().iter().map(row).collect(), "steerdns status --format json")
+    shortened(status.problems().iter().map(row).collect(), "steerdns status --format json")
 }
 
 fn shortened(mut rows: Vec<Vec<String>>, where_all_are: &str) -> Vec<Vec<String>> {

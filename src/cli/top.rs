@@ -15,8 +15,8 @@ use super::running::{Running, json_from};
 use super::screen::Screen;
 use super::summary::{self, answers, text};
 use super::table::{is_coloured, lines};
-use crate::insight::alert::state::State;
-use crate::insight::status::{Count, Load, Status};
+use crate::insight::alert::display_state::DisplayState;
+use crate::insight::status::{ClusterLoadStatus, NodeStateCounts, ServerStatus};
 
 /// How often `top` asks the server.
 const LOOK: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ pub(super) struct Top {
 /// The server's replies at a moment.
 struct Look {
     at: Instant,
-    status: Status,
+    status: ServerStatus,
     events: Value,
 }
 
@@ -129,7 +129,8 @@ fn frame(first: &Look, last: &Look, is_coloured: bool) -> Vec<String> {
     let seconds = last.at.saturating_duration_since(first.at).as_secs_f64().max(LOOK.as_secs_f64());
     let status = &last.status;
     let queries = status.answered.saturating_sub(first.status.answered) as f64 / seconds;
-    let mut out = vec![format!("{queries:.0} queries/s   {}", summary::serving(status)), status.in_short()];
+    let mut out =
+        vec![format!("{queries:.0} queries/s   {}", summary::serving(status)), status.one_line_summary()];
     let (then, now) = (answers(&first.status), answers(status));
     let steered = |key: &str| {
         let [now, then] = [&now, &then].map(|counts| counts.get(key).copied().unwrap_or(0));
@@ -138,7 +139,8 @@ fn frame(first: &Look, last: &Look, is_coloured: bool) -> Vec<String> {
     let all: f64 = now.keys().map(|key| steered(key)).sum();
     let head = ["cluster", "region", "answers/s", "share", "nodes", "load", ""].map(str::to_owned).to_vec();
     let clusters = status.clusters.iter().map(|cluster| {
-        let (key, Count { up, all: nodes, rest }) = (&*cluster.cluster, cluster.count());
+        let (key, NodeStateCounts { up, total: nodes, other_states: rest }) =
+            (&*cluster.cluster, cluster.count_nodes());
         let share = if all > 0.0 { 100.0 * steered(key) / all } else { 0.0 };
         vec![
             key.to_owned(),
@@ -146,7 +148,11 @@ fn frame(first: &Look, last: &Look, is_coloured: bool) -> Vec<String> {
             format!("{:9.0}", steered(key) / seconds),
             format!("{share:4.0} %"),
             format!("{up}/{nodes} up"),
-            if cluster.state() == State::Down { "   –".into() } else { full(cluster.load.as_ref()) },
+            if cluster.effective_state() == DisplayState::Down {
+                "   –".into()
+            } else {
+                full(cluster.load.as_ref())
+            },
             rest,
         ]
     });
@@ -167,7 +173,7 @@ fn frame(first: &Look, last: &Look, is_coloured: bool) -> Vec<String> {
 }
 
 /// A cluster's load in percent of its capacity; with `~` it is assumed, since no node reports its load.
-fn full(load: Option<&Load>) -> String {
+fn full(load: Option<&ClusterLoadStatus>) -> String {
     match load {
         None => String::new(),
         Some(load) if load.capacity <= 0.0 => "   –".into(),

@@ -12,7 +12,7 @@ use crate::files::keys;
 use crate::files::text::networks;
 use crate::files::text::values::within;
 use crate::health::overrides::NodeSelector;
-use crate::insight::expectation::spec::{Clients, Expectation, Gets};
+use crate::insight::expectation::spec::{Expectation, ExpectationClients, ExpectedAnswer};
 use crate::places::cluster::IpFamily;
 use crate::serving::impact::client_weights::SlotSource;
 
@@ -74,9 +74,9 @@ fn expectation(value: &Value<'_>, origin: &Name, issues: &mut Vec<Issue>) -> Opt
         "gets" => {
             clusters = selectors(&value, issues);
             whole_clusters(&clusters, issues);
-            Gets::Clusters(clusters.iter().map(|cluster| cluster.value.clone()).collect())
+            ExpectedAnswer::Clusters(clusters.iter().map(|cluster| cluster.value.clone()).collect())
         }
-        _ => Gets::Addresses(addresses(&value, family, issues)),
+        _ => ExpectedAnswer::Addresses(addresses(&value, family, issues)),
     });
     table.finish(issues);
     let (known_by, clients) = clients?;
@@ -86,8 +86,8 @@ fn expectation(value: &Value<'_>, origin: &Name, issues: &mut Vec<Issue>) -> Opt
         known_by,
         clients,
         down: down.iter().map(|down| down.value.clone()).collect(),
-        gets: gets?,
-        share,
+        expected: gets?,
+        min_share: share,
     };
     Some(WrittenExpectation { expectation, at: at?, down, gets: clusters })
 }
@@ -114,9 +114,9 @@ fn one_of<'d>(
 }
 
 /// An address, a network, or a table with the keys of a rule's `from` except `prefix_file`.
-fn clients_of(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Clients> {
+fn clients_of(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<ExpectationClients> {
     if !value.is_table() {
-        return networks::prefix(value, issues).map(Clients::Network);
+        return networks::prefix(value, issues).map(ExpectationClients::Network);
     }
     let mut table = value.table(format!("`{}`", value.key), issues)?;
     let (from, _) = whom(&mut table, issues);
@@ -124,7 +124,7 @@ fn clients_of(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Clients> {
         table.missing("country", issues);
     }
     table.finish(issues);
-    Some(Clients::From(from))
+    Some(ExpectationClients::Matching(from))
 }
 
 /// Clusters, nodes and regions, as commands name them.
@@ -194,17 +194,20 @@ mod tests {
         let [one, other] = &read[..] else { panic!("two") };
         let (one, named) = (&one.expectation, [one.down.len(), one.gets.len()]);
         assert_eq!(
-            (one.name.to_string(), one.family, one.share),
+            (one.name.to_string(), one.family, one.min_share),
             ("play.live.example.com.".into(), IpFamily::V4, 0.95)
         );
-        assert!(matches!(&one.clients, Clients::From(from) if from.asns == [7713]) && one.is_of_places());
-        assert!(matches!(&one.gets, Gets::Clusters(clusters) if clusters.len() == 2));
+        assert!(
+            matches!(&one.clients, ExpectationClients::Matching(from) if from.asns == [7713])
+                && one.needs_geolocation()
+        );
+        assert!(matches!(&one.expected, ExpectedAnswer::Clusters(clusters) if clusters.len() == 2));
         assert_eq!((one.known_by, one.down.len(), named), (SlotSource::ClientSubnet, 2, [2, 2]));
         let other = &other.expectation;
         assert_eq!(
-            (other.known_by, other.family, other.is_of_places()),
+            (other.known_by, other.family, other.needs_geolocation()),
             (SlotSource::ResolverAddress, IpFamily::V6, false)
         );
-        assert!(matches!(&other.gets, Gets::Addresses(addresses) if addresses.len() == 1));
+        assert!(matches!(&other.expected, ExpectedAnswer::Addresses(addresses) if addresses.len() == 1));
     }
 }

@@ -1,8 +1,9 @@
-//! What operators learn: why an answer is as it is, what is wrong, what happened, whether their expectations hold.
+//! Observability: answer explanations, alerts, status, incident history, and checks of operators'
+//! expectations.
 
 pub mod alert;
 pub mod expectation;
 pub mod explain;
 pub mod history;
 pub mod status;
-pub mod why;
+pub mod why_txt;

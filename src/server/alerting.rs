@@ -1,4 +1,5 @@
-//! Alerting: looks at the state of the server twice a second, and sends the notifications that the [`Desk`] finds due.
+//! Alerting: looks at the state of the server twice a second, and sends the notifications that the
+//! [`AlertManager`] finds due.
 //!
 //! ```text
 //! Live (the Snapshot in force) \
@@ -6,8 +7,8 @@
 //!                                    \----> firing alerts --> couriers (Alertmanager), /status, /metrics, state file
 //! ```
 //!
-//! Alerting reads the Snapshot in force instead of the publisher's News, so the publishing task never waits for it, and
-//! no change can get lost on the way.
+//! Alerting reads the Snapshot in force instead of the publisher's News, so the publishing task never waits
+//! for it, and no change can get lost on the way.
 #![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
 
 use std::path::{Path, PathBuf};
@@ -26,26 +27,30 @@ use super::post::Post;
 use super::shared::Shared;
 use crate::files::issue::show;
 use crate::files::issue::{Issue, Severity};
-use crate::insight::alert::clock::of_clock;
-use crate::insight::alert::condition::Condition;
-use crate::insight::alert::desk::Desk;
+use crate::insight::alert::clock::clock_skew_condition;
+use crate::insight::alert::condition::AlertCondition;
+use crate::insight::alert::evaluate::{
+    ConfigErrorSummary, DatabaseBuildDate, failed_expectation_condition, health_conditions,
+    probe_lag_condition, rejected_reload_condition, stale_database_conditions, stale_measurement_conditions,
+};
+use crate::insight::alert::expiry::expiry_conditions;
 use crate::insight::alert::file_faults::{
-    FileFault, of_certificate, of_closed, of_lost, of_sources, of_state,
+    FileFault, closed_listener_condition, listener_certificate_condition, lost_state_conditions,
+    unusable_source_conditions, unwritable_state_condition,
 };
-use crate::insight::alert::flapping::Flapping;
-use crate::insight::alert::followed::of_repository;
-use crate::insight::alert::lane::Lane;
-use crate::insight::alert::losses::{Loss, of_losses};
+use crate::insight::alert::flapping::FlapMonitor;
+use crate::insight::alert::git_sync::repository_conditions;
+use crate::insight::alert::large_removal::{LargeRemoval, removal_conditions};
+use crate::insight::alert::manager::AlertManager;
 use crate::insight::alert::masked::MaskedNameMonitor;
-use crate::insight::alert::notification::{Alert, Event, Notification};
-use crate::insight::alert::receiver::Alerting;
-use crate::insight::alert::secondaries::{Earlier, of_old_tls, of_secondaries};
-use crate::insight::alert::signing::of_signing;
-use crate::insight::alert::standing::{
-    Dated, Refused, of_databases, of_expectations, of_measurements, of_probes, of_reload, of_snapshot,
+use crate::insight::alert::notification::{Alert, AlertEvent, Notification};
+use crate::insight::alert::receiver::AlertingConfig;
+use crate::insight::alert::secondaries::{
+    RestoredSecondaryAlerts, lagging_secondary_conditions, old_tls_conditions,
 };
-use crate::insight::alert::term::of_terms;
-use crate::insight::alert::timing::Timing;
+use crate::insight::alert::signing::signing_conditions;
+use crate::insight::alert::slow_path::SlowPathMonitor;
+use crate::insight::alert::timing::AlertTiming;
 use crate::insight::alert::unlocated::UnlocatedMonitor;
 use crate::io::admin::events::Kind;
 use crate::io::load::Loaded;
@@ -62,21 +67,21 @@ const BEGIN_AGAIN: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
     /// Receivers and timing.
-    pub(super) alerting: Alerting,
+    pub(super) alerting: AlertingConfig,
     /// The GeoIP databases that the files name, with their build dates.
-    pub(super) databases: Vec<Dated>,
+    pub(super) databases: Vec<DatabaseBuildDate>,
     /// The name of this server.
     pub(super) server: Arc<str>,
     /// The last rejected reload, if no good one followed.
-    pub(super) refused: Option<Refused>,
+    pub(super) refused: Option<ConfigErrorSummary>,
     /// GeoIP databases, geofeeds and RTT tables that cannot be used, so that their last good versions serve.
     pub(super) unusable: Vec<FileFault>,
     /// Expectations that the files in force break.
-    pub(super) broken: Option<Refused>,
+    pub(super) broken: Option<ConfigErrorSummary>,
     /// The services and addresses that the files in force took away, if they are many.
-    pub(super) removed: Option<Loss>,
+    pub(super) removed: Option<LargeRemoval>,
     /// The services and addresses that would be gone with the files that wait for an operator.
-    pub(super) held: Option<Loss>,
+    pub(super) held: Option<LargeRemoval>,
 }
 
 impl Facts {
@@ -95,9 +100,9 @@ impl Facts {
     }
 
     /// Adds files that wait for an operator, since much would be gone with them.
-    pub(super) fn waiting(self, loss: Loss) -> Facts {
+    pub(super) fn waiting(self, loss: LargeRemoval) -> Facts {
         let since = self.held.as_ref().map_or(loss.since, |earlier| earlier.since);
-        Facts { held: Some(Loss { since, ..loss }), refused: None, ..self }
+        Facts { held: Some(LargeRemoval { since, ..loss }), refused: None, ..self }
     }
 
     /// Adds a rejected reload.
@@ -108,19 +113,23 @@ impl Facts {
 }
 
 /// The first error, and how many more there are; `None`: there is none.
-fn first_error(issues: &[Issue], since: Duration) -> Option<Refused> {
+fn first_error(issues: &[Issue], since: Duration) -> Option<ConfigErrorSummary> {
     let errors = || issues.iter().filter(|issue| issue.severity == Severity::Error);
     let first = show::issues(std::slice::from_ref(errors().next()?), show::Format::Short);
-    Some(Refused { since, what: first.trim_end().to_owned(), others: errors().count() - 1 })
+    Some(ConfigErrorSummary {
+        since,
+        first_error: first.trim_end().to_owned(),
+        other_error_count: errors().count() - 1,
+    })
 }
 
 /// Restores the alerts that were reported before a restart for the first answer of `/status`. [`watch_over`] restores
 /// them for itself.
 pub(super) fn show_told(state: &Path, stats: &Stats) {
     let kept = state::read_alerts(state).unwrap_or_default();
-    let mut desk = Desk::new(Timing::default());
+    let mut desk = AlertManager::new(AlertTiming::default());
     desk.restore(kept.reported, since_1970());
-    stats.alerts().stand(desk.stages());
+    stats.alerts().set_stages(desk.stages());
 }
 
 /// Runs alerting until the server ends.
@@ -151,16 +160,17 @@ async fn run(shared: Shared, fleet: Joined, mut latest: watch::Receiver<Arc<Fact
         KeptAlerts::default()
     });
     let mut keeping = Keeping { state, keeper, last: Arc::new(kept.clone()) };
-    let mut desk = Desk::new(facts.alerting.timing);
-    let mut flapping = Flapping::restored(&kept.reported, Instant::now());
-    let mut earlier = Earlier::restored(&kept.reported, Instant::now());
+    let mut desk = AlertManager::new(facts.alerting.timing);
+    let mut flapping = FlapMonitor::from_stored(&kept.reported, Instant::now());
+    let mut earlier = RestoredSecondaryAlerts::from_stored(&kept.reported, Instant::now());
     desk.restore(kept.reported, since_1970());
     let current = Arc::clone(stats.alerts());
     let mut post = Post::new(Arc::clone(&current), historian);
     post.follow(&facts);
     post.resume(kept.waiting);
     let mut tick = tokio::time::interval(LOOK);
-    let (mut health, mut once, mut lane) = (Health::default(), Once::new(kept.incidents), Lane::default());
+    let (mut health, mut once, mut lane) =
+        (Health::default(), Once::new(kept.incidents), SlowPathMonitor::default());
     let mut unlocated = UnlocatedMonitor::default();
     let mut masked = MaskedNameMonitor::default();
     loop {
@@ -173,42 +183,47 @@ async fn run(shared: Shared, fleet: Joined, mut latest: watch::Receiver<Arc<Fact
         tokio::task::block_in_place(|| {
             let facts = Arc::clone(&latest.borrow_and_update());
             let now = since_1970();
-            desk.retime(facts.alerting.timing);
+            desk.set_timing(facts.alerting.timing);
             post.follow(&facts);
             let snapshot = arc_swap::Guard::into_inner(live.load());
             let mut others = others(&live, &stats, &facts, &mut lane, now);
             others.extend(unlocated.update(stats.answer_counts(), Instant::now(), now));
             others.extend(masked.update(&snapshot, Instant::now(), now));
             others.extend(fleet.conditions(now));
-            others.extend(earlier.still(&snapshot, &others, Instant::now()));
+            others.extend(earlier.active_conditions(&snapshot, &others, Instant::now()));
             let conditions = health.of(&snapshot, now);
-            others
-                .extend(conditions.iter().flat_map(|own| flapping.see(&snapshot, own, Instant::now(), now)));
+            others.extend(
+                conditions.iter().flat_map(|own| flapping.update(&snapshot, own, Instant::now(), now)),
+            );
             // `/status` lists these conditions from the start, though alerts wait for the first probes.
-            current.know(others.clone());
+            current.set_external_conditions(others.clone());
             if let Some(conditions) = conditions {
-                let terms = of_terms(&snapshot, Instant::now(), now);
-                desk.see([conditions, &terms, &others].concat(), now);
+                let terms = expiry_conditions(&snapshot, Instant::now(), now);
+                desk.update_conditions([conditions, &terms, &others].concat(), now);
             }
             let due = desk.tick(now);
             due.iter().for_each(|notification| report(notification, &stats));
             once.pass(due, fleet.get(), &post, Instant::now());
             let is_in_fleet = fleet.get().is_some();
             let shared = |alert: Alert| Alert {
-                is_shared: is_in_fleet && !alert.identity.kind.is_of_one_server(),
+                is_shared: is_in_fleet && !alert.identity.kind.is_server_local(),
                 ..alert
             };
-            post.fire(desk.firing().into_iter().map(shared).collect());
-            current.stand(desk.stages());
+            post.fire(desk.firing_alerts().into_iter().map(shared).collect());
+            current.set_stages(desk.stages());
             keeping.keep(KeptAlerts {
-                reported: desk.kept(),
+                reported: desk.alerts_to_store(),
                 waiting: post.waiting(),
                 incidents: once.incidents(),
             });
         });
         tick.reset();
     }
-    keeping.keep(KeptAlerts { reported: desk.kept(), waiting: post.waiting(), incidents: once.incidents() });
+    keeping.keep(KeptAlerts {
+        reported: desk.alerts_to_store(),
+        waiting: post.waiting(),
+        incidents: once.incidents(),
+    });
 }
 
 /// The conditions of this server, which do not follow from the health of nodes.
@@ -216,32 +231,32 @@ fn others(
     live: &SnapshotCell,
     stats: &Stats,
     facts: &Facts,
-    lane: &mut Lane,
+    lane: &mut SlowPathMonitor,
     now: Duration,
-) -> Vec<Condition> {
+) -> Vec<AlertCondition> {
     let mut standing = Vec::new();
-    standing.extend(of_probes(stats.behind(Instant::now()), now));
-    standing.extend(facts.refused.as_ref().map(of_reload));
-    standing.extend(facts.broken.as_ref().map(of_expectations));
-    standing.extend(of_losses(facts.removed.as_ref(), facts.held.as_ref()));
-    standing.extend(stats.followed().iter().flat_map(|followed| of_repository(followed)));
-    standing.extend(of_databases(&facts.databases, facts.alerting.database_age, now));
-    standing.extend(of_measurements(&live.load().plan, facts.alerting.measurements_age, now));
-    standing.extend(of_sources(&facts.unusable));
-    standing.extend(of_state(&stats.unwritten().faults()));
-    standing.extend(of_lost(&stats.lost()));
-    standing.extend(of_signing(&stats.zone_faults()));
+    standing.extend(probe_lag_condition(stats.behind(Instant::now()), now));
+    standing.extend(facts.refused.as_ref().map(rejected_reload_condition));
+    standing.extend(facts.broken.as_ref().map(failed_expectation_condition));
+    standing.extend(removal_conditions(facts.removed.as_ref(), facts.held.as_ref()));
+    standing.extend(stats.followed().iter().flat_map(|followed| repository_conditions(followed)));
+    standing.extend(stale_database_conditions(&facts.databases, facts.alerting.max_database_age, now));
+    standing.extend(stale_measurement_conditions(&live.load().plan, facts.alerting.max_measurement_age, now));
+    standing.extend(unusable_source_conditions(&facts.unusable));
+    standing.extend(unwritable_state_condition(&stats.unwritten().faults()));
+    standing.extend(lost_state_conditions(&stats.lost()));
+    standing.extend(signing_conditions(&stats.zone_faults()));
     let certificate = stats.certificate();
-    standing.extend(certificate.and_then(|own| of_certificate(own.left(), own.lasts(), now)));
-    standing.extend(stats.closed().and_then(|(closed, since)| of_closed(closed, *since)));
-    standing.extend(lane.see(stats.refused_by_lane(), Instant::now(), now));
+    standing.extend(certificate.and_then(|own| listener_certificate_condition(own.left(), own.lasts(), now)));
+    standing.extend(stats.closed().and_then(|(closed, since)| closed_listener_condition(closed, *since)));
+    standing.extend(lane.update(stats.refused_by_lane(), Instant::now(), now));
     standing.extend({
         let (mut clocks, instant) = (stats.clocks(), Instant::now());
-        of_clock(clocks.skew_secs(instant), clocks.lag_behind_files(instant, now), now)
+        clock_skew_condition(clocks.skew_secs(instant), clocks.lag_behind_files(instant, now), now)
     });
-    standing.extend(of_secondaries(&stats.behind_secondaries(), Instant::now(), now));
+    standing.extend(lagging_secondary_conditions(&stats.behind_secondaries(), Instant::now(), now));
     standing.extend(stats.updates().conditions(Instant::now()));
-    standing.extend(of_old_tls(&live.load(), Instant::now(), now));
+    standing.extend(old_tls_conditions(&live.load(), Instant::now(), now));
     standing
 }
 
@@ -249,14 +264,14 @@ fn others(
 fn report(notification: &Notification, stats: &Stats) {
     let (summary, group, kind) = (&notification.summary, &notification.group.name, notification.kind.name());
     let details = json!({
-        "alert": kind, "event": notification.event, "severity": notification.kind.severity().word(), "group": &**group,
+        "alert": kind, "event": notification.event, "severity": notification.kind.severity().name(), "group": &**group,
         "count": notification.count,
     });
     stats.events().tell(since_1970(), Kind::Alert, summary, details);
     match notification.event {
-        Event::Fired => tracing::warn!(alert = kind, %group, "alert: {summary}"),
-        Event::Repeated => tracing::warn!(alert = kind, %group, "alert, still: {summary}"),
-        Event::Resolved => tracing::info!(alert = kind, %group, "alert {summary}"),
+        AlertEvent::Fired => tracing::warn!(alert = kind, %group, "alert: {summary}"),
+        AlertEvent::Repeated => tracing::warn!(alert = kind, %group, "alert, still: {summary}"),
+        AlertEvent::Resolved => tracing::info!(alert = kind, %group, "alert {summary}"),
     }
 }
 
@@ -268,17 +283,17 @@ const REVIEW: Duration = Duration::from_secs(5);
 struct Health {
     /// The Snapshot, and when its conditions were computed, since 1970.
     of: Option<(Arc<Snapshot>, Duration)>,
-    conditions: Vec<Condition>,
+    conditions: Vec<AlertCondition>,
 }
 
 impl Health {
     /// The conditions of a Snapshot; `None` while the first probes after a start are under way.
-    fn of(&mut self, snapshot: &Arc<Snapshot>, now: Duration) -> Option<&[Condition]> {
+    fn of(&mut self, snapshot: &Arc<Snapshot>, now: Duration) -> Option<&[AlertCondition]> {
         let is_known = |(last, then): &(Arc<Snapshot>, Duration)| {
             Arc::ptr_eq(last, snapshot) && now.checked_sub(*then).is_some_and(|age| age < REVIEW)
         };
         if !self.of.as_ref().is_some_and(is_known) {
-            self.conditions = of_snapshot(snapshot, Instant::now(), now)?;
+            self.conditions = health_conditions(snapshot, Instant::now(), now)?;
             self.of = Some((Arc::clone(snapshot), now));
         }
         Some(&self.conditions)

@@ -6,7 +6,7 @@ use std::time::Instant;
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::PathQualityByFamily;
-use crate::insight::explain::{Beside, Explanation, explain_name};
+use crate::insight::explain::{AnswerExplanation, ExplainContext, explain_name};
 use crate::io::clock::since_1970;
 use crate::places::cluster::IpFamily;
 use crate::places::geo::subnet_locations::SubnetLocations;
@@ -74,18 +74,19 @@ impl Asked {
         located: impl FnOnce(IpAddr) -> Result<SubnetLocations, String>,
         ways: &[PathQualityByFamily],
         now: Instant,
-    ) -> Result<Explanation, String> {
+    ) -> Result<AnswerExplanation, String> {
         let plan = &*snapshot.plan;
         let service = snapshot.find_service(&self.name, self.family)?;
         let subnet = self.client.and_then(|(address, bits)| ClientSubnet::new(address, bits));
         let located = located(plan.located_address(service.route, subnet.as_ref(), self.resolver));
-        let beside = Beside { vicinity: located.as_ref().ok(), ways, unix: Some(since_1970()) };
+        let beside =
+            ExplainContext { vicinity: located.as_ref().ok(), paths: ways, unix_time: Some(since_1970()) };
         let explanation = explain_name(service, &self.name, subnet.as_ref(), self.resolver, now, &beside);
-        Ok(Explanation { unknown: located.err().unwrap_or_default(), ..explanation })
+        Ok(AnswerExplanation { location_error: located.err().unwrap_or_default(), ..explanation })
     }
 
     /// Formats an explanation as requested.
-    pub fn shown(&self, explanation: &Explanation) -> String {
+    pub fn shown(&self, explanation: &AnswerExplanation) -> String {
         if self.json {
             serde_json::to_string_pretty(explanation).unwrap_or_default() + "\n"
         } else {

@@ -14,7 +14,7 @@ use super::writing::Writing;
 use crate::dns::wire::edns::{EDE_OTHER, ExtendedError};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
-use crate::insight::why::why;
+use crate::insight::why_txt::answer_why_query;
 
 use crate::io::net::answering::Clocks;
 use crate::io::net::errand::Errand;
@@ -128,7 +128,8 @@ impl Beginning {
         let (ways, sources) = (self.stats.ways(&snapshot.plan), self.stats.sources());
         tokio::task::spawn_blocking(move || {
             let (query, peer) = (&errand.ask.query, errand.ends.peer.ip());
-            if let Some(why) = why(&snapshot, query, peer, now.instant, &ways, |address| sources.of(address))
+            if let Some(why) =
+                answer_why_query(&snapshot, query, peer, now.instant, &ways, |address| sources.of(address))
             {
                 let _ = found.blocking_send(Found { errand, snapshot, what: What::Why(why) });
             }

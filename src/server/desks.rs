@@ -24,7 +24,7 @@ use super::start::NotStarted;
 use crate::files::clusters::targets::resolve;
 use crate::files::server::ServerFile;
 use crate::health::overrides::NodeSelector;
-use crate::insight::status::{Status, Target};
+use crate::insight::status::{ServerStatus, TargetStatus};
 use crate::io::admin::control::{self, SOCKET, Unbound};
 use crate::io::admin::desk::{By, Change, Deed, Desk, HistoryOf, Push, Refused, Whose};
 use crate::io::admin::guard::Guard;
@@ -156,7 +156,10 @@ impl Behind {
             }),
             status: Arc::new(move || {
                 let fleet = status.handle.fleet.status();
-                Status { fleet, ..status.shared.stats.status(&status.shared.live.load(), Instant::now()) }
+                ServerStatus {
+                    fleet,
+                    ..status.shared.stats.status(&status.shared.live.load(), Instant::now())
+                }
             }),
             overrides: Arc::new(move || {
                 overrides.shared.stats.overrides(&overrides.shared.live.load(), Instant::now())
@@ -196,7 +199,7 @@ impl Behind {
         }
     }
 
-    fn nodes(&self, target: Option<&str>) -> Result<Vec<Target>, String> {
+    fn nodes(&self, target: Option<&str>) -> Result<Vec<TargetStatus>, String> {
         let snapshot = arc_swap::Guard::into_inner(self.shared.live.load());
         let meant = |target| {
             let target = NodeSelector::parse(target)?;

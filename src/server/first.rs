@@ -21,9 +21,9 @@ use super::upkeep::thrift;
 use super::user;
 use crate::files::issue::Issue;
 use crate::files::issue::show;
-use crate::insight::alert::followed::{Pin, short};
-use crate::insight::alert::losses::Loss;
-use crate::insight::alert::message::moment;
+use crate::insight::alert::git_sync::{CommitPin, short_commit_id};
+use crate::insight::alert::large_removal::LargeRemoval;
+use crate::insight::alert::message::format_rfc3339;
 use crate::io::git::mirror::Mirror;
 use crate::io::git::run::Limit;
 use crate::io::load::seen::Seen;
@@ -40,7 +40,7 @@ pub struct First {
     /// The errors of the files on the disk, if the last good ones serve in their place.
     pub(super) refused: Vec<Issue>,
     /// What the files on the disk would take away, if they wait for an operator's word.
-    pub(super) held: Option<Loss>,
+    pub(super) held: Option<LargeRemoval>,
 }
 
 impl First {
@@ -104,7 +104,7 @@ pub fn first(config: &Path, loader: &Loader) -> Result<First, NotStarted> {
 }
 
 /// What the files would take away, if they must wait for an operator's word: as issues, and for the alert.
-fn waiting(loaded: &Loaded) -> Option<(Vec<Issue>, Loss)> {
+fn waiting(loaded: &Loaded) -> Option<(Vec<Issue>, LargeRemoval)> {
     let kept = earlier(&loaded.server.state);
     let mut weighed = Weighed::at_start(&kept, loaded);
     let losses = weighed.allowed(&kept, &loaded.server, since_1970()).err()?;
@@ -135,7 +135,7 @@ fn last_good(config: &Path, why: &str) -> Option<Loaded> {
         tracing::error!("{what}");
         None
     })?;
-    let at = moment(found.made());
+    let at = format_rfc3339(found.made());
     match found.load() {
         Ok(loaded) => {
             tracing::error!("{why}; those that served at {at} serve in their place");
@@ -192,7 +192,9 @@ fn mend(config: &Path, loader: &Loader) -> bool {
     earlier.any(|id| {
         let taken = take(&mirror, id, loader, limit);
         match &taken {
-            Ok(()) => tracing::error!(commit = %id, "commit {} serves: it was good before", short(id)),
+            Ok(()) => {
+                tracing::error!(commit = %id, "commit {} serves: it was good before", short_commit_id(id))
+            }
             Err(what) => tracing::error!(commit = %id, "{what}"),
         }
         taken.is_ok()
@@ -206,7 +208,7 @@ fn mend(config: &Path, loader: &Loader) -> bool {
 /// A sentence, or all that is wrong with the files.
 fn take_first(
     mirror: &Mirror,
-    pin: Option<&Pin>,
+    pin: Option<&CommitPin>,
     in_force: Option<&str>,
     loader: &Loader,
     limit: Limit<'_>,
@@ -215,7 +217,7 @@ fn take_first(
     let id = pin.and_then(|pin| mirror.find(&pin.id, limit).ok()).unwrap_or(newest);
     in_force
         .map_or(Ok(()), |in_force| follows(mirror, &id, in_force, limit))
-        .map_err(|why| format!("commit {} cannot be taken: {}", short(&id), why.what))?;
+        .map_err(|why| format!("commit {} cannot be taken: {}", short_commit_id(&id), why.what))?;
     take(mirror, &id, loader, limit)
 }
 
@@ -224,7 +226,7 @@ fn take_first(
 /// # Errors
 /// A sentence, or all that is wrong with the files.
 fn take(mirror: &Mirror, id: &str, loader: &Loader, limit: Limit<'_>) -> Result<(), String> {
-    let not = |what: &dyn Display| format!("commit {} cannot be taken: {what}", short(id));
+    let not = |what: &dyn Display| format!("commit {} cannot be taken: {what}", short_commit_id(id));
     mirror.verify(id, limit).map_err(|failed| not(&failed))?;
     let tree = mirror.tree(id, limit).map_err(|failed| not(&failed))?;
     let loaded = loader(Some(&tree)).loaded;

@@ -26,8 +26,8 @@ use super::requests::{Broken, Reload, Reply, Request, Requests, Word};
 use super::rollback::RollbackRequest;
 use super::user;
 use crate::files::server::ServerFile;
-use crate::insight::alert::followed::{Followed, RefusedCommit, Unreached, short};
-use crate::insight::alert::losses::BRINGS_BACK;
+use crate::insight::alert::git_sync::{FetchFailure, GitSyncState, RejectedCommit, short_commit_id};
+use crate::insight::alert::large_removal::ROLLBACK_HINT;
 use crate::io::admin::desk::By;
 use crate::io::admin::events::Kind;
 use crate::io::git::mirror::Mirror;
@@ -74,7 +74,7 @@ pub(super) struct Follower {
     /// What the commit in force took away, a line of its own; empty: nothing much.
     lost: String,
     state: PathBuf,
-    pub(super) followed: Followed,
+    pub(super) followed: GitSyncState,
     requests: Requests,
     stats: Arc<Stats>,
     keeper: Arc<Keeper>,
@@ -133,12 +133,12 @@ impl Follower {
     ) -> Option<Follower> {
         let mirror = mirror(server)?;
         let kept = kept_commits(&server.state, &mirror);
-        let followed = Followed {
+        let followed = GitSyncState {
             branch: mirror.settings().branch.clone(),
-            in_force: mirror.in_force().unwrap_or_default().into(),
-            good: kept.good,
+            active_commit: mirror.in_force().unwrap_or_default().into(),
+            good_commits: kept.good,
             pin: kept.pin,
-            ..Followed::default()
+            ..GitSyncState::default()
         };
         let (state, hurry, is_to_look) = (server.state.clone(), Arc::default(), Arc::default());
         let (stats, keeper, clerk) = (Arc::clone(stats), Arc::clone(keeper), Arc::clone(clerk));
@@ -168,7 +168,7 @@ impl Follower {
 
     /// Follows the repository until the server ends.
     pub(super) fn run(mut self, errands: &std_mpsc::Receiver<Errand>) {
-        let Followed { good, in_force, pin, .. } = &self.followed;
+        let GitSyncState { good_commits: good, active_commit: in_force, pin, .. } = &self.followed;
         if pin.is_none() && !good.contains(in_force) {
             // The first commit, or the program ended before it was remembered.
             self.remember();
@@ -216,24 +216,25 @@ impl Follower {
     /// Fetches, and applies the newest commit unless one is pinned. A commit whose files were rejected is tried again only if `asked`:
     /// after a reload, the files of this machine may have what it lacked.
     fn look(&mut self, asked: bool) {
-        if let Some(pin) = self.followed.pin.clone().filter(|pin| pin.id != self.followed.in_force) {
+        if let Some(pin) = self.followed.pin.clone().filter(|pin| pin.id != self.followed.active_commit) {
             // After a restart another commit may serve than the pinned one, e.g. since the disk failed when that was put in force.
             if let Err(not) = self.apply(&pin.id, Broken::Reported) {
                 tracing::error!("commit {} is pinned, and not taken: {}", pin.id, not.what);
             }
         }
-        let failures = self.followed.unreached.as_ref().map_or(0, |unreached| unreached.times);
+        let failures = self.followed.fetch_failure.as_ref().map_or(0, |unreached| unreached.count);
         let within = FETCH_WITHIN.saturating_mul(failures.saturating_add(1)).min(GIT_WITHIN);
         let Some(newest) = self.fetch(within) else { return };
-        let Followed { in_force, refused, pin, .. } = &self.followed;
+        let GitSyncState { active_commit: in_force, rejected: refused, pin, .. } = &self.followed;
         if pin.is_some() {
             return;
         }
         if newest == *in_force {
-            self.followed.refused = None;
+            self.followed.rejected = None;
             return;
         }
-        if !asked && refused.as_ref().is_some_and(|refused| refused.id == newest && refused.is_of_files) {
+        if !asked && refused.as_ref().is_some_and(|refused| refused.id == newest && refused.has_config_errors)
+        {
             return;
         }
         let _ = self.follow(&newest);
@@ -241,15 +242,19 @@ impl Follower {
 
     /// The outcome of a fetch for an operator.
     fn outcome(&self) -> Result<String, String> {
-        let Followed { in_force, unreached, refused, pin, .. } = &self.followed;
-        let serves = short(in_force);
+        let GitSyncState {
+            active_commit: in_force, fetch_failure: unreached, rejected: refused, pin, ..
+        } = &self.followed;
+        let serves = short_commit_id(in_force);
         match (unreached, refused, pin) {
             (_, _, Some(_)) => Ok(format!("commit {serves} is pinned")),
             // The reload of this machine's files succeeded all the same.
-            (Some(unreached), ..) => Ok(format!("the repository cannot be fetched: {}", unreached.what)),
-            (_, Some(refused), _) => {
-                Err(format!("commit {} is refused: {}; {serves} serves on", short(&refused.id), refused.what))
-            }
+            (Some(unreached), ..) => Ok(format!("the repository cannot be fetched: {}", unreached.message)),
+            (_, Some(refused), _) => Err(format!(
+                "commit {} is refused: {}; {serves} serves on",
+                short_commit_id(&refused.id),
+                refused.first_error
+            )),
             _ => Ok(format!("commit {serves} is in force{}", self.lost)),
         }
     }
@@ -262,24 +267,25 @@ impl Follower {
         }
         match fetched {
             Ok(newest) => {
-                if self.followed.unreached.take().is_some() {
+                if self.followed.fetch_failure.take().is_some() {
                     tracing::info!("the repository is fetched again");
                 }
                 let newest: Arc<str> = newest.into();
-                (self.followed.newest, self.followed.fetched) = (Some(newest.clone()), Some(since_1970()));
+                (self.followed.newest_commit, self.followed.fetched_at) =
+                    (Some(newest.clone()), Some(since_1970()));
                 Some(newest)
             }
             Err(Failed::Stopped) => None,
             Err(failed) => {
                 let what: Arc<str> = failed.to_string().into();
-                let earlier = self.followed.unreached.take();
-                if earlier.as_ref().is_none_or(|earlier| earlier.what != what) {
+                let earlier = self.followed.fetch_failure.take();
+                if earlier.as_ref().is_none_or(|earlier| earlier.message != what) {
                     tracing::warn!("the repository cannot be fetched: {what}");
                 }
-                self.followed.unreached = Some(Unreached {
+                self.followed.fetch_failure = Some(FetchFailure {
                     since: earlier.as_ref().map_or_else(since_1970, |earlier| earlier.since),
-                    times: earlier.map_or(0, |earlier| earlier.times).saturating_add(1),
-                    what,
+                    count: earlier.map_or(0, |earlier| earlier.count).saturating_add(1),
+                    message: what,
                 });
                 None
             }
@@ -288,7 +294,7 @@ impl Follower {
 
     /// Applies the newest commit of the branch, or reports why it is rejected.
     pub(super) fn follow(&mut self, newest: &Arc<str>) -> Result<(), String> {
-        let next = follows(&self.mirror, newest, &self.followed.in_force, self.limit());
+        let next = follows(&self.mirror, newest, &self.followed.active_commit, self.limit());
         match next.and_then(|()| self.apply(newest, Broken::Rejected)) {
             Ok(_) => {
                 self.remember();
@@ -297,21 +303,25 @@ impl Follower {
             }
             Err(NotTaken { what, .. }) if self.hurry.load(Ordering::Relaxed) => Err(what),
             Err(NotTaken { what, others, is_of_files }) => {
-                let earlier = self.followed.refused.take();
-                if earlier.as_ref().is_none_or(|earlier| earlier.id != *newest || *earlier.what != *what) {
-                    let (refused, serves) = (short(newest), short(&self.followed.in_force));
+                let earlier = self.followed.rejected.take();
+                if earlier
+                    .as_ref()
+                    .is_none_or(|earlier| earlier.id != *newest || *earlier.first_error != *what)
+                {
+                    let (refused, serves) =
+                        (short_commit_id(newest), short_commit_id(&self.followed.active_commit));
                     let told = format!("commit {refused} is refused, {serves} serves: {what}");
                     tracing::error!(commit = %newest, "{told}");
                     self.happened(Kind::Refused, newest, &told);
                     self.write(newest, Err(what.clone()));
                 }
-                let words = format!("commit {} is refused: {what}", short(newest));
-                self.followed.refused = Some(RefusedCommit {
+                let words = format!("commit {} is refused: {what}", short_commit_id(newest));
+                self.followed.rejected = Some(RejectedCommit {
                     id: newest.clone(),
                     since: earlier.map_or_else(since_1970, |earlier| earlier.since),
-                    what: what.into(),
-                    others,
-                    is_of_files,
+                    first_error: what.into(),
+                    other_error_count: others,
+                    has_config_errors: is_of_files,
                 });
                 Err(words)
             }
@@ -327,24 +337,24 @@ impl Follower {
         let reload = |reply| Request::Reload(Reload { tree: Some(tree.clone()), broken, word, reply });
         let outcome = self.requests.reply_blocking(reload).ok_or_else(ending)?;
         let words = outcome.map_err(|issues| not_taken(&issues, &tree))?;
-        self.followed.in_force = id.clone();
-        self.followed.refused = None;
+        self.followed.active_commit = id.clone();
+        self.followed.rejected = None;
         if let Err(error) = self.mirror.put_in_force(id) {
             tracing::error!("a restart will serve the commit of before: {error}");
         }
-        let told = format!("commit {} is in force", short(id));
+        let told = format!("commit {} is in force", short_commit_id(id));
         tracing::info!(commit = %id, "{told}");
         self.happened(Kind::Commit, id, &told);
         let lines = |with: &str| -> String {
             words.lines().filter(|line| line.contains(with)).map(|line| format!("\n{line}")).collect()
         };
-        self.lost = lines(BRINGS_BACK);
+        self.lost = lines(ROLLBACK_HINT);
         Ok(lines(UNSEEN) + &self.lost)
     }
 
     /// Remembers the commit in force as a good one, and deletes working copies that no rollback needs.
     pub(super) fn remember(&mut self) {
-        let Followed { good, in_force, .. } = &mut self.followed;
+        let GitSyncState { good_commits: good, active_commit: in_force, .. } = &mut self.followed;
         if in_force.is_empty() || good.first() == Some(in_force) {
             return;
         }
@@ -353,13 +363,13 @@ impl Follower {
         good.truncate(GOOD_MAX);
         // If the disk fails, the keeper repeats the write, and reports it.
         let _ = self.keep();
-        let kept = self.followed.good.iter().take(TREES_MAX).map(ToString::to_string);
+        let kept = self.followed.good_commits.iter().take(TREES_MAX).map(ToString::to_string);
         self.mirror.tidy(&kept.collect::<BTreeSet<_>>(), self.limit());
     }
 
     /// Writes the good commits and the pin.
     pub(super) fn keep(&self) -> Result<(), String> {
-        let Followed { good, pin, .. } = &self.followed;
+        let GitSyncState { good_commits: good, pin, .. } = &self.followed;
         let (state, kept) = (self.state.clone(), KeptCommits { good: good.clone(), pin: pin.clone() });
         self.keeper
             .wait(COMMITS, move || state::write_commits(&state, &kept).map_err(|error| error.to_string()))
@@ -394,7 +404,7 @@ pub(super) fn follows(
     if !mirror.settings().signed || mirror.is_after(newest, in_force, limit)? {
         return Ok(());
     }
-    let (old, new) = (short(in_force), short(newest));
+    let (old, new) = (short_commit_id(in_force), short_commit_id(newest));
     let what = format!(
         "it does not come after {old}, the one in force: if you want it, use `steerdns rollback {new}`"
     );

@@ -19,9 +19,9 @@ pub(super) fn in_short(snapshot: &Snapshot, stats: &Stats) -> String {
         words += &format!("; {up} of {} up", counted(targets, "target"));
     }
     let now = Instant::now();
-    let account = stats.alerts().account(snapshot, now, stats.unix(now));
-    if account.count() > 0 {
-        words += &format!("; {}", account.in_short());
+    let account = stats.alerts().summarize_problems(snapshot, now, stats.unix(now));
+    if account.problem_count() > 0 {
+        words += &format!("; {}", account.one_line_summary());
     }
     words
 }

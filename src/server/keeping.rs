@@ -232,7 +232,7 @@ mod tests {
         };
         assert_eq!(keeper.wait("a.json", write), Err("no space left".into()));
         let faults = stats.unwritten().faults();
-        assert_eq!((&*faults[0].file, &*faults[0].what), ("a.json", "no space left"));
+        assert_eq!((&*faults[0].file, &*faults[0].reason), ("a.json", "no space left"));
         assert!(stats.unwritten().lacks("a.json", begun));
         (0..2).for_each(|_| tries.recv().unwrap());
         keeper.end();

@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn the_audit_log_tells_which_overrides_stood_and_how_to_give_them_again() {
         let entry = |at: u64, target: &str, verdict: &str, length: &str, outcome: &str| {
-            let at = crate::insight::alert::message::moment(Duration::from_secs(at));
+            let at = crate::insight::alert::message::format_rfc3339(Duration::from_secs(at));
             let asked = json!({ "target": target, "verdict": verdict, "why": "ana's disk", "who": "ana", "for": length });
             json!({ "at": at, "what": "override", "asked": asked, "done": true, "outcome": outcome })
         };

@@ -15,7 +15,7 @@ use super::keeping::Keeper;
 use super::requests::Word;
 use crate::files::issue::Issue;
 use crate::files::server::{Losing, ServerFile};
-use crate::insight::alert::losses::{ACCEPT, Loss};
+use crate::insight::alert::large_removal::{CONFIRM_COMMAND, LargeRemoval};
 use crate::io::load::Loaded;
 use crate::io::state::{self, KeptOffer, OFFER};
 use crate::serving::dynamic::DynamicZones;
@@ -28,7 +28,7 @@ pub(super) struct Weighed {
     pub(super) losses: RemovalReport,
     offer: Arc<RemovalBaseline>,
     /// The loss that the new files would cause, if they wait for an operator's word.
-    pub(super) held: Option<Loss>,
+    pub(super) held: Option<LargeRemoval>,
 }
 
 impl Weighed {
@@ -63,9 +63,14 @@ impl Weighed {
     ) -> Result<(), Vec<Issue>> {
         let is_to_wait = kept.is_held || server.reload.losses == Losing::Hold;
         let Some(what) = self.losses.destructive_summary().filter(|_| is_to_wait) else { return Ok(()) };
-        self.held = Some(Loss { since: now, what: (&*what).into(), is_of_repository: server.git.is_some() });
+        self.held = Some(LargeRemoval {
+            since: now,
+            description: (&*what).into(),
+            is_from_repository: server.git.is_some(),
+        });
         Err(vec![
-            Issue::of_all(format!("with these files {what}")).remedy(format!("`{ACCEPT}` lets it pass")),
+            Issue::of_all(format!("with these files {what}"))
+                .remedy(format!("`{CONFIRM_COMMAND}` lets it pass")),
         ])
     }
 }
@@ -91,7 +96,7 @@ impl Offering {
         word: Word,
         server: &ServerFile,
         now: Duration,
-    ) -> Option<Loss> {
+    ) -> Option<LargeRemoval> {
         let Weighed { losses, offer, .. } = weighed;
         let is_held = server.reload.losses == Losing::Hold || word == Word::LastGood;
         let lost = losses.destructive_summary().filter(|_| word == Word::Unsaid);
@@ -104,7 +109,11 @@ impl Offering {
             let write = move || state::write_offer(&directory, &kept).map_err(|error| error.to_string());
             self.keeper.keep(OFFER, write);
         }
-        Some(Loss { since: since?, what: lost?.into(), is_of_repository: server.git.is_some() })
+        Some(LargeRemoval {
+            since: since?,
+            description: lost?.into(),
+            is_from_repository: server.git.is_some(),
+        })
     }
 }
 

@@ -17,9 +17,9 @@ use crate::base::lock::lock_ignore_poison;
 use crate::dns::dnssec::rollover::ParentDs;
 use crate::dns::dnssec::signer::{SigningPolicy, SigningState, ZoneSigner};
 use crate::dns::wire::name::Name;
-use crate::insight::alert::condition::Kind;
-use crate::insight::alert::message::moment;
-use crate::insight::alert::signing::ZoneFault;
+use crate::insight::alert::condition::AlertKind;
+use crate::insight::alert::message::format_rfc3339;
+use crate::insight::alert::signing::SigningFault;
 use crate::io::probe::parent::{DS_TTL_S, ds};
 use crate::io::state::{Trusted, read_trusted, write_trusted};
 use crate::serving::plan::Plan;
@@ -230,7 +230,7 @@ impl Parents {
     }
 
     /// The zones whose parents have DS records that lead to none of their keys.
-    pub(super) fn untrusted(&self, signing: &SigningState, plan: &Plan) -> Vec<ZoneFault> {
+    pub(super) fn untrusted(&self, signing: &SigningState, plan: &Plan) -> Vec<SigningFault> {
         let said = lock_ignore_poison(&self.said);
         let zones = plan.served_zones.iter().zip(&signing.zones).filter(|(zone, _)| zone.dnssec.is_some());
         let is_broken = |origin: &Name, signer: &Option<Arc<ZoneSigner>>| {
@@ -241,11 +241,11 @@ impl Parents {
         };
         let broken = zones.filter(|(zone, signer)| is_broken(&zone.origin, signer));
         let fault = |zone: &ServedZone| {
-            ZoneFault {
+            SigningFault {
             zone: zone.origin.to_string().into(),
-            kind: Kind::ZoneUntrusted,
+            kind: AlertKind::ZoneUntrusted,
             since: since_1970(),
-            what: format!(
+            description: format!(
                 "validators refuse every answer of {}: its parent zone has DS records, but none for a key that signs here",
                 zone.origin
             )
@@ -277,7 +277,7 @@ pub(super) fn unsigned_too_early(plan: &Plan, trusted: &Trusted, now: u64) -> Ve
         ),
         Some(until) => format!(
             "{origin} cannot go unsigned before {}: until then caches may have its DS record, and validators would refuse every answer",
-            moment(Duration::from_secs(*until))
+            format_rfc3339(Duration::from_secs(*until))
         ),
     };
     early.map(sentence).collect()

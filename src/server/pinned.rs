@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 use super::alerting::since_1970;
 use super::fleet::read_credentials;
 use super::following::ASKED_WITHIN;
-use crate::insight::alert::followed::{Pin, short};
+use crate::insight::alert::git_sync::{CommitPin, short_commit_id};
 use crate::io::fleet::words::{Said, Word};
 use crate::io::git::mirror::Mirror;
 use crate::io::git::run::Limit;
@@ -29,21 +29,21 @@ pub(super) fn kept_commits(state: &Path, mirror: &Mirror) -> KeptCommits {
         .or_else(|| pin_by_word(state))
         .unwrap_or_else(|| in_force.filter(|_| is_damaged).and_then(|id| pin_by_force(id, mirror)));
     if let Some(pin) = &pin {
-        tracing::error!(commit = %pin.id, "{COMMITS} is lost, but commit {} was pinned, and stays so", short(&pin.id));
+        tracing::error!(commit = %pin.id, "{COMMITS} is lost, but commit {} was pinned, and stays so", short_commit_id(&pin.id));
     }
     KeptCommits { good: state::good_by_audit(&changes), pin }
 }
 
 /// What operators last said of the pin to any server of the fleet; `None`: nothing.
-fn pin_by_word(state: &Path) -> Option<Option<Pin>> {
+fn pin_by_word(state: &Path) -> Option<Option<CommitPin>> {
     let (credentials, now) = (read_credentials(state).ok()?, since_1970());
     let words = state::read_words(state).ok()?;
     let words = words.iter().filter_map(|word| Word::parse(word, &credentials, now)).map(|word| word.spoken);
     words.into_iter().find_map(|spoken| match spoken.said {
-        Said::Commit { pin } => Some(pin.map(|id| Pin {
+        Said::Commit { pin } => Some(pin.map(|id| CommitPin {
             id: id.into(),
-            who: spoken.who.into(),
-            why: spoken.why.into(),
+            operator: spoken.who.into(),
+            reason: spoken.why.into(),
             since: std::time::Duration::from_millis(spoken.at_ms),
         })),
         _ => None,
@@ -52,14 +52,14 @@ fn pin_by_word(state: &Path) -> Option<Option<Pin>> {
 
 /// A commit that served although the branch had a newer one: most likely it was pinned. If not, the alert
 /// `CommitPinned` tells operators, who can end the pin.
-fn pin_by_force(in_force: String, mirror: &Mirror) -> Option<Pin> {
+fn pin_by_force(in_force: String, mirror: &Mirror) -> Option<CommitPin> {
     let limit = Limit { within: ASKED_WITHIN, stop: &AtomicBool::new(false) };
     let newest = mirror.newest(limit).ok()?;
     let why: Arc<str> = format!("{COMMITS} was damaged, and may have had a pin").into();
-    (newest != in_force).then(|| Pin {
+    (newest != in_force).then(|| CommitPin {
         id: in_force.into(),
-        who: "steerdns".into(),
-        why,
+        operator: "steerdns".into(),
+        reason: why,
         since: since_1970(),
     })
 }

@@ -8,14 +8,14 @@ use tokio::task::JoinHandle;
 
 use super::alerting::Facts;
 use super::history::{Historian, receipts};
-use crate::insight::alert::current::{CurrentAlerts, NotificationCount};
+use crate::insight::alert::active::{ActiveAlerts, NotificationCount};
 use crate::insight::alert::notification::{Alert, Notification};
-use crate::insight::alert::receiver::Way;
+use crate::insight::alert::receiver::DeliveryMethod;
 use crate::io::courier::{self, Courier, Mailbox};
 
 /// The couriers of all receivers.
 pub(super) struct Post {
-    current: Arc<CurrentAlerts>,
+    current: Arc<ActiveAlerts>,
     historian: Arc<Historian>,
     couriers: BTreeMap<Arc<str>, Carried>,
     firing: watch::Sender<Arc<Vec<Alert>>>,
@@ -28,7 +28,7 @@ struct Carried {
 }
 
 impl Post {
-    pub(super) fn new(current: Arc<CurrentAlerts>, historian: Arc<Historian>) -> Post {
+    pub(super) fn new(current: Arc<ActiveAlerts>, historian: Arc<Historian>) -> Post {
         Post { current, historian, couriers: BTreeMap::new(), firing: watch::channel(Arc::default()).0 }
     }
 
@@ -53,14 +53,17 @@ impl Post {
                 }
                 None => Arc::default(),
             };
-            let sent = self.current.receiver(&courier.receiver.name);
+            let sent = self.current.receiver_counters(&courier.receiver.name);
             let receipts = receipts::receipts(&self.historian, &courier);
-            let task = match &courier.receiver.way {
-                Way::Alertmanager(hook) => {
+            let task = match &courier.receiver.delivery {
+                DeliveryMethod::Alertmanager(hook) => {
                     let firing = self.firing.subscribe();
                     tokio::spawn(courier::follow(courier.clone(), hook.clone(), firing, sent, receipts))
                 }
-                Way::Webhook(..) | Way::Robot(..) | Way::Exec(_) | Way::Email(_) => {
+                DeliveryMethod::Webhook(..)
+                | DeliveryMethod::ChatBot(..)
+                | DeliveryMethod::Exec(_)
+                | DeliveryMethod::Email(_) => {
                     tokio::spawn(courier::carry(courier.clone(), Arc::clone(&mailbox), sent, receipts))
                 }
             };
@@ -74,7 +77,7 @@ impl Post {
             if let Some(carried) = self.couriers.get(&name) {
                 let wanted = notifications
                     .into_iter()
-                    .filter(|notification| carried.courier.receiver.wants(notification));
+                    .filter(|notification| carried.courier.receiver.accepts_notification(notification));
                 wanted.for_each(|notification| self.push(carried, notification));
             }
         }
@@ -83,7 +86,7 @@ impl Post {
     /// Sends a notification to all receivers that want it.
     pub(super) fn send(&self, notification: Arc<Notification>) {
         for carried in self.couriers.values() {
-            if carried.courier.receiver.wants(&notification) {
+            if carried.courier.receiver.accepts_notification(&notification) {
                 self.push(carried, Arc::clone(&notification));
             }
         }
@@ -91,8 +94,10 @@ impl Post {
 
     /// The couriers of all receivers that want a notification.
     pub(super) fn wanting(&self, notification: &Notification) -> Vec<Arc<str>> {
-        let wanting =
-            self.couriers.iter().filter(|(_, carried)| carried.courier.receiver.wants(notification));
+        let wanting = self
+            .couriers
+            .iter()
+            .filter(|(_, carried)| carried.courier.receiver.accepts_notification(notification));
         wanting.map(|(name, _)| Arc::clone(name)).collect()
     }
 
@@ -114,7 +119,8 @@ impl Post {
         let courier = &carried.courier;
         for gone in carried.mailbox.push(notification) {
             let name = courier.name();
-            self.current.receiver(&courier.receiver.name)[NotificationCount::Dropped].increment_shared();
+            self.current.receiver_counters(&courier.receiver.name)[NotificationCount::Dropped]
+                .increment_shared();
             receipts::dropped(&self.historian, &name, &gone);
             tracing::error!(receiver = %name, summary = %gone.summary, "the mailbox of {name} is full: a notification is lost");
         }

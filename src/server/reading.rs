@@ -55,7 +55,7 @@ fn read(config: &Path, tree: Option<&Path>, kept: &Arc<KeptMaps>) -> Reading {
         let what = format!("{}; its last good version still serves", issue.what);
         loaded.issues.push(Issue { severity: Severity::Warning, what, ..issue.clone() });
         let file = issue.of_others.clone().unwrap_or_default();
-        loaded.unusable.push(FileFault { file, since: since_1970(), what: issue.what.as_str().into() });
+        loaded.unusable.push(FileFault { file, since: since_1970(), reason: issue.what.as_str().into() });
     }
     again
 }

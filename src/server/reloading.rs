@@ -37,7 +37,7 @@ use crate::files::issue::show;
 use crate::files::issue::{Issue, Severity};
 use crate::files::server::ServerFile;
 use crate::health::overrides::NodeSelector;
-use crate::insight::alert::losses::Loss;
+use crate::insight::alert::large_removal::LargeRemoval;
 use crate::io::admin::events::Kind;
 use crate::io::load::contents::Contents;
 use crate::io::load::geography::Sources;
@@ -291,10 +291,14 @@ fn last_good(server: &ServerFile) -> Reading {
 
 /// What the alert `ReloadHeld` says of the files on the disk after `steerdns reload --last-good`: the loss that they
 /// caused, if one is known.
-fn brought_back(facts: &Facts) -> Loss {
+fn brought_back(facts: &Facts) -> LargeRemoval {
     let earlier = facts.removed.as_ref().or(facts.held.as_ref()).cloned();
     let what = "an operator brought back the last good files".into();
-    earlier.unwrap_or_else(|| Loss { since: since_1970(), what, is_of_repository: false })
+    earlier.unwrap_or_else(|| LargeRemoval {
+        since: since_1970(),
+        description: what,
+        is_from_repository: false,
+    })
 }
 
 /// What new files take away.
@@ -304,7 +308,7 @@ struct Lost<'l> {
     records: &'l [String],
     /// The targets of overrides that match no node any more: a drained node that has a new name is back in the answers.
     overrides: &'l [Arc<str>],
-    much: Option<&'l Loss>,
+    much: Option<&'l LargeRemoval>,
 }
 
 /// Logs good files and what they change. Gives the reply to the operator.
@@ -343,7 +347,7 @@ fn report(loaded: &Loaded, last: &Plan, lost: &Lost<'_>, started: &ServerFile, s
         words += &format!("; what changed of {} takes a restart", changed.join(", "));
     }
     if let Some(much) = lost.much {
-        words += &format!("\n{}", much.line());
+        words += &format!("\n{}", much.format_warning());
     }
     let issues = [&loaded.issues[..], &loaded.expected.broken].concat();
     if !issues.is_empty() {

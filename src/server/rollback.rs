@@ -8,7 +8,7 @@ use super::alerting::since_1970;
 use super::following::{ASKED_WITHIN, Follower, NotTaken};
 use super::overrides::one_line;
 use super::requests::Broken;
-use crate::insight::alert::followed::{Followed, Pin, short};
+use crate::insight::alert::git_sync::{CommitPin, GitSyncState, short_commit_id};
 use crate::io::admin::events::Kind;
 
 /// The request of `steerdns rollback` and of the API.
@@ -49,18 +49,18 @@ impl Follower {
         };
         let unseen = self.apply(&id, Broken::Reported).map_err(|NotTaken { what, others, .. }| {
             let more = if others > 0 { format!(" (and {others} more)") } else { String::new() };
-            let (refused, serves) = (short(&id), short(&self.followed.in_force));
+            let (refused, serves) = (short_commit_id(&id), short_commit_id(&self.followed.active_commit));
             format!("commit {refused} is refused: {what}{more}; {serves} serves on")
         })?;
-        let told = format!("commit {} is pinned", short(&id));
+        let told = format!("commit {} is pinned", short_commit_id(&id));
         tracing::warn!(commit = %id, %who, %why, "{told}");
         self.happened(Kind::Commit, &id, &format!("{told} by {who}: {why}"));
         self.followed.pin =
-            Some(Pin { id: id.clone(), who: who.into(), why: why.into(), since: since_1970() });
+            Some(CommitPin { id: id.clone(), operator: who.into(), reason: why.into(), since: since_1970() });
         let branch = &self.followed.branch;
         let words = format!(
             "commit {} is in force and pinned; `steerdns rollback --resume` follows branch {branch} again{unseen}",
-            short(&id)
+            short_commit_id(&id)
         );
         self.keep().map(|()| words.clone()).map_err(|what| {
             format!("{words}; but a restart will forget the pin until the disk takes it: {what}")
@@ -69,11 +69,12 @@ impl Follower {
 
     /// The good commit before the one in force.
     fn previous(&self) -> Result<Arc<str>, String> {
-        let Followed { good, in_force, .. } = &self.followed;
+        let GitSyncState { good_commits: good, active_commit: in_force, .. } = &self.followed;
         let place = good.iter().position(|id| id == in_force);
         let previous = place.and_then(|place| good.get(place + 1));
         previous.cloned().ok_or_else(|| {
-            let known: Vec<&str> = good.iter().filter(|id| *id != in_force).map(|id| short(id)).collect();
+            let known: Vec<&str> =
+                good.iter().filter(|id| *id != in_force).map(|id| short_commit_id(id)).collect();
             match known.is_empty() {
                 true => "no commit was in force before this one: say which".into(),
                 false => format!(
@@ -103,14 +104,14 @@ impl Follower {
         };
         let unkept = self.keep().err();
         let who = one_line(&request.who);
-        let told = format!("commit {} is pinned no more", short(&pin.id));
+        let told = format!("commit {} is pinned no more", short_commit_id(&pin.id));
         tracing::warn!(commit = %pin.id, %who, "{told}");
         self.happened(Kind::Commit, &pin.id, &told);
         let mut words = format!("branch {} is followed again", self.followed.branch);
         let newest = match self.fetch(ASKED_WITHIN) {
             Some(newest) => newest,
             None => {
-                let why = self.followed.unreached.as_ref().map(|unreached| unreached.what.to_string());
+                let why = self.followed.fetch_failure.as_ref().map(|unreached| unreached.message.to_string());
                 words += &format!(
                     ", as it was fetched last: it cannot be fetched now: {}",
                     why.unwrap_or_default()
@@ -121,11 +122,11 @@ impl Follower {
                 }
             }
         };
-        if newest != self.followed.in_force {
+        if newest != self.followed.active_commit {
             self.follow(&newest).map_err(|what| format!("{words}; {what}"))?;
         }
         self.remember();
-        words += &format!(": commit {} is in force", short(&newest));
+        words += &format!(": commit {} is in force", short_commit_id(&newest));
         match unkept {
             None => Ok(words),
             Some(what) => {

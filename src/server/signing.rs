@@ -20,8 +20,8 @@ use crate::dns::dnssec::signature_cache::SignatureCache;
 use crate::dns::dnssec::signer::{SigningPolicy, SigningState, ZoneKey, ZoneSigner};
 use crate::dns::wire::name::Name;
 use crate::files::server::ServerFile;
-use crate::insight::alert::condition::Kind;
-use crate::insight::alert::signing::ZoneFault;
+use crate::insight::alert::condition::AlertKind;
+use crate::insight::alert::signing::SigningFault;
 use crate::io::state::{KEYS, KeyFile, list_keys, read_listed, remove_key, write_key};
 use crate::server::stats::Stats;
 use crate::serving::plan::Plan;
@@ -302,10 +302,10 @@ pub(super) async fn run(holder: KeyHolder, shared: Shared, fleet: Joined) {
             (signing, wrong)
         };
         let Ok((signing, wrong)) = tokio::task::spawn_blocking(look).await else { continue };
-        let unusable = wrong.into_iter().map(|(zone, what)| ZoneFault {
-            kind: Kind::KeysUnusable,
+        let unusable = wrong.into_iter().map(|(zone, what)| SigningFault {
+            kind: AlertKind::KeysUnusable,
             since: since_1970(),
-            what: format!("the keys of {zone} cannot be used: {what}").into(),
+            description: format!("the keys of {zone} cannot be used: {what}").into(),
             zone: zone.to_string().into(),
         });
         stats.find_zone_faults(unusable.chain(holder.parents.untrusted(&signing, &snapshot.plan)).collect());

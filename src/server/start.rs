@@ -61,7 +61,7 @@ use crate::files::issue::show;
 use crate::files::issue::{Issue, Severity};
 use crate::files::server::ServerFile;
 use crate::health::clock_step::WallClock;
-use crate::insight::alert::losses::Loss;
+use crate::insight::alert::large_removal::LargeRemoval;
 use crate::io::admin::events::Kind;
 use crate::io::clock::ms;
 use crate::io::load::geography::Sources;
@@ -293,7 +293,7 @@ fn spawn(
 /// errors.
 fn offered(
     loaded: &Loaded,
-    held: Option<Loss>,
+    held: Option<LargeRemoval>,
     refused: &[Issue],
     keeper: &Arc<Keeper>,
 ) -> (Offering, Facts) {
@@ -302,7 +302,7 @@ fn offered(
     let word = if held.is_some() { Word::LastGood } else { Word::Unsaid };
     let removed = offering.settle(weighed, word, &loaded.server, since_1970());
     if let Some(loss) = &removed {
-        tracing::warn!("{}", loss.line());
+        tracing::warn!("{}", loss.format_warning());
     }
     let facts = Facts { removed, ..Facts::of(loaded) };
     let facts = match held {

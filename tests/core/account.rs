@@ -6,9 +6,9 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use crate::support::world::{Files, World};
-use steerdns::insight::alert::account::Account;
-use steerdns::insight::alert::standing::of_snapshot;
-use steerdns::insight::alert::state::{State, states};
+use steerdns::insight::alert::display_state::{DisplayState, collect_node_states};
+use steerdns::insight::alert::evaluate::health_conditions;
+use steerdns::insight::alert::summary::ProblemSummary;
 use steerdns::steering::choose::choose_cluster;
 
 const NOW: Duration = Duration::from_secs(1_800_000_000);
@@ -72,16 +72,16 @@ fn down(world: &mut World, whose: &[&str]) {
     }
 }
 
-fn account(world: &World) -> Account {
-    let conditions = of_snapshot(&world.snapshot, world.now, NOW).unwrap_or_default();
-    Account::new(&world.snapshot, &conditions, &BTreeMap::new())
+fn account(world: &World) -> ProblemSummary {
+    let conditions = health_conditions(&world.snapshot, world.now, NOW).unwrap_or_default();
+    ProblemSummary::new(&world.snapshot, &conditions, &BTreeMap::new())
 }
 
 /// The first line after these addresses went down.
 fn line(whose: &[&str]) -> String {
     let mut world = world("");
     down(&mut world, whose);
-    account(&world).in_short()
+    account(&world).one_line_summary()
 }
 
 /// The first line after an override.
@@ -89,7 +89,7 @@ fn ordered(verdict: &str, target: &str, dead: &[&str]) -> String {
     let mut world = world("");
     down(&mut world, dead);
     world.order(verdict, target, None).unwrap();
-    account(&world).in_short()
+    account(&world).one_line_summary()
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn the_first_line_says_what_viewers_get_and_what_is_down() {
 fn a_server_without_steered_names_says_that_no_service_uses_a_node() {
     let mut files = files(CLUSTERS, "");
     files.put("zones/live.example.com.toml", "# Nothing is steered.\n");
-    let said = account(&World::start(&files).unwrap()).in_short();
+    let said = account(&World::start(&files).unwrap()).one_line_summary();
     assert!(said.contains("All is well, but no service uses a node"), "{said}");
 }
 
@@ -123,26 +123,28 @@ fn a_server_without_steered_names_says_that_no_service_uses_a_node() {
 fn a_service_that_refuses_when_all_is_down_leaves_its_viewers_without_an_answer() {
     let mut world = world("all_down = \"servfail\"\n");
     down(&mut world, &["sin", "fra"]);
-    assert!(account(&world).in_short().starts_with("Viewers of play.live.example.com get no answer. "));
+    assert!(
+        account(&world).one_line_summary().starts_with("Viewers of play.live.example.com get no answer. ")
+    );
 }
 
 #[test]
 fn viewers_whom_a_rule_keeps_at_a_dead_cluster_are_not_served() {
     let rule = "[[policy.everywhere.rule]]\nfrom = { country = [\"SG\"] }\nonly = [\"sin\"]\n[cluster.sin]";
     let mut world = world_of(&CLUSTERS.replacen("[cluster.sin]", rule, 1), "");
-    assert!(account(&world).in_short().starts_with("Viewers are served. "));
+    assert!(account(&world).one_line_summary().starts_with("Viewers are served. "));
     down(&mut world, &["sin"]);
-    let said = account(&world).in_short();
+    let said = account(&world).one_line_summary();
     assert!(said.starts_with("Viewers of some networks get dead addresses. sin is down"), "{said}");
 }
 
 #[test]
 fn a_cluster_that_no_service_uses_is_not_wrong_and_its_state_is_known_all_the_same() {
     let world = world("");
-    assert_eq!(account(&world).wrong, []);
-    let states = states(&world.snapshot);
+    assert_eq!(account(&world).problems, []);
+    let states = collect_node_states(&world.snapshot);
     assert_eq!([0, 1, 2].map(|at| states[at].is_used), [true, true, false]);
-    assert_eq!(State::of_cluster(&states[2].states), State::Unused);
+    assert_eq!(DisplayState::from_node_states(&states[2].states), DisplayState::Unused);
 }
 
 #[test]
@@ -182,12 +184,12 @@ proptest! {
             world.order(["drain", "hold-down", "hold-up"][verdict], target, None).unwrap();
         }
         let account = account(&world);
-        let said = account.in_short();
+        let said = account.one_line_summary();
         prop_assert!(!said.contains(" 0 thing") || said.contains(". 0 "), "{}", said);
-        prop_assert_eq!(said.contains("All is well"), account.wrong.is_empty(), "{}", said);
-        let is_ill = |state: &State| matches!(state, State::Down | State::PartlyDown | State::HeldUp);
-        let ill = states(&world.snapshot).iter().filter(|nodes| nodes.is_used).flat_map(|nodes| nodes.states.clone()).any(|state| is_ill(&state));
-        prop_assert!(!ill || !account.wrong.is_empty(), "{}", said);
+        prop_assert_eq!(said.contains("All is well"), account.problems.is_empty(), "{}", said);
+        let is_ill = |state: &DisplayState| matches!(state, DisplayState::Down | DisplayState::PartlyDown | DisplayState::HeldUp);
+        let ill = collect_node_states(&world.snapshot).iter().filter(|nodes| nodes.is_used).flat_map(|nodes| nodes.states.clone()).any(|state| is_ill(&state));
+        prop_assert!(!ill || !account.problems.is_empty(), "{}", said);
         let snapshot = &world.snapshot;
         let unanswered = snapshot.plan.groups.iter().any(|group| {
             let pool = |id: steerdns::places::cluster::ClusterId| snapshot.pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;

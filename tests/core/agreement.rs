@@ -8,8 +8,8 @@ use crate::support::world::{Files, World};
 use serde_json::Value;
 use steerdns::health::probe_details::ProbeDetail;
 use steerdns::health::scheduler::VerdictChange;
-use steerdns::insight::explain::Explanation;
-use steerdns::insight::why::why;
+use steerdns::insight::explain::AnswerExplanation;
+use steerdns::insight::why_txt::answer_why_query;
 use steerdns::server::asked::Asked;
 use steerdns::server::stats::Stats;
 use steerdns::serving::answer::respond::respond;
@@ -63,7 +63,7 @@ fn files() -> Files {
 /// What all of them report at one instant.
 struct Story {
     dig: Answer,
-    explained: Explanation,
+    explained: AnswerExplanation,
     /// The explanation with GeoIP data, as `steerdns explain` shows it.
     shown: String,
     why: Vec<String>,
@@ -92,7 +92,8 @@ fn story(world: &mut World) -> Story {
     };
     let (ReplyAction::Defer(later), _) = ask(&mut worker) else { panic!("it waits") };
     worker.explanation =
-        why(&world.snapshot, &later.query, peer, world.now, &[], |_| Err(String::new())).map(Box::new);
+        answer_why_query(&world.snapshot, &later.query, peer, world.now, &[], |_| Err(String::new()))
+            .map(Box::new);
     let (ReplyAction::Send(len, _), told) = ask(&mut worker) else { panic!("it is answered") };
     let why = Answer::read(&told[..len], None);
     assert_eq!(why.scope, dig.scope, "the reason is told with the scope of what it explains");
@@ -269,7 +270,7 @@ fn a_resort_is_told_alike_everywhere() {
     }
     let all_down = story(&mut world);
     all_down.tells("fra", "serve-all", &["198.51.100.21", "198.51.100.22"], 20);
-    assert!(all_down.explained.list.iter().all(|listed| listed.standing == "dead"));
+    assert!(all_down.explained.list.iter().all(|listed| listed.pool_status == "dead"));
     assert!(all_down.why.iter().any(|line| line.contains("fra") && line.contains("dead 0/2")));
 }
 

@@ -5,13 +5,13 @@ use std::time::Duration;
 use crate::alert_standing::{CLUSTERS, files, standing};
 use crate::support::world::World;
 use steerdns::health::verdict::{ProbeResult, Verdict};
-use steerdns::insight::alert::condition::{Condition, Kind};
+use steerdns::insight::alert::condition::{AlertCondition, AlertKind};
 
 const NO_ROUTE: &str = "192.0.2.11:80: Network is unreachable (os error 101)";
 
 /// What is said about the server's own network.
-fn doubts(conditions: &[Condition]) -> Vec<&str> {
-    let own = conditions.iter().filter(|condition| condition.identity.kind == Kind::VantageInDoubt);
+fn doubts(conditions: &[AlertCondition]) -> Vec<&str> {
+    let own = conditions.iter().filter(|condition| condition.identity.kind == AlertKind::VantageInDoubt);
     own.map(|condition| &*condition.summary).collect()
 }
 
@@ -108,7 +108,7 @@ fn where_all_clusters_fail_at_once_and_no_canary_sings_both_explanations_are_nam
           within 3 s, and there are no canaries to tell which"
         ]
     );
-    let down = conditions.iter().filter(|condition| condition.identity.kind == Kind::AllDown);
+    let down = conditions.iter().filter(|condition| condition.identity.kind == AlertKind::AllDown);
     assert_eq!(down.count(), 2, "the verdicts count, and it is said as before");
     let first = world.targets("sin/sin-1/192.0.2.11", None).remove(0);
     world.up(&first);

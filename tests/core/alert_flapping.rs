@@ -4,29 +4,29 @@ use std::time::Duration;
 
 use crate::alert_standing::{CLUSTERS, NOW, files, standing};
 use crate::support::world::World;
-use steerdns::insight::alert::condition::{Condition, Kind};
-use steerdns::insight::alert::flapping::Flapping;
+use steerdns::insight::alert::condition::{AlertCondition, AlertKind};
+use steerdns::insight::alert::flapping::FlapMonitor;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A world whose conditions are looked at every second.
 struct Watch {
     world: World,
-    flapping: Flapping,
+    flapping: FlapMonitor,
 }
 
 impl Watch {
     fn new() -> Watch {
         let mut world = World::start(&files(CLUSTERS)).unwrap();
         world.all_up();
-        let mut watch = Watch { world, flapping: Flapping::default() };
+        let mut watch = Watch { world, flapping: FlapMonitor::default() };
         watch.look();
         watch
     }
 
-    fn look(&mut self) -> Vec<Condition> {
+    fn look(&mut self) -> Vec<AlertCondition> {
         let unix = NOW + self.world.age();
-        self.flapping.see(&self.world.snapshot, &standing(&self.world), self.world.now, unix)
+        self.flapping.update(&self.world.snapshot, &standing(&self.world), self.world.now, unix)
     }
 
     /// Lets seconds pass; returns in how many of them a cluster was said to keep failing.
@@ -56,7 +56,7 @@ fn a_cluster_that_dies_for_5_s_in_every_14_is_told_from_its_third_fall_on_withou
     let mut watch = Watch::new();
     assert_eq!([(); 4].map(|()| watch.fall()), [0, 0, 14, 14]);
     let told = watch.look().remove(0);
-    assert_eq!(told.identity.kind, Kind::ClusterFlapping);
+    assert_eq!(told.identity.kind, AlertKind::ClusterFlapping);
     assert_eq!(
         told.summary,
         "sin keeps failing: it went down 4 times within half an hour, and its viewers change over each time"

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use steerdns::insight::alert::condition::{Condition, Identity, Kind, Label, Place, Region};
-use steerdns::insight::alert::desk::{Desk, Stage};
-use steerdns::insight::alert::notification::{Event, Notification};
-use steerdns::insight::alert::timing::Timing;
+use steerdns::insight::alert::condition::{
+    AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel,
+};
+use steerdns::insight::alert::manager::{AlertManager, AlertStage};
+use steerdns::insight::alert::notification::{AlertEvent, Notification};
+use steerdns::insight::alert::timing::AlertTiming;
 
 /// The start of all tests.
 const START: Duration = Duration::from_secs(1_800_000_000);
 
-const TIMING: Timing = Timing {
+const TIMING: AlertTiming = AlertTiming {
     hold: Duration::from_secs(30),
     resolve_after: Duration::from_secs(60),
     group_wait: Duration::from_secs(10),
@@ -25,16 +27,16 @@ fn at(seconds: u64) -> Duration {
 }
 
 /// The place of a cluster with four nodes, in a region with three clusters.
-fn place(cluster: &str) -> Place {
-    let region = Region { key: "north".into(), clusters: 3, nodes: 12 };
-    Place { cluster: cluster.into(), nodes: 4, region: Some(region) }
+fn place(cluster: &str) -> AffectedCluster {
+    let region = AffectedRegion { key: "north".into(), clusters: 3, nodes: 12 };
+    AffectedCluster { cluster: cluster.into(), nodes: 4, region: Some(region) }
 }
 
-fn node(cluster: &str, number: usize) -> Condition {
+fn node(cluster: &str, number: usize) -> AlertCondition {
     let name = format!("{cluster}-{number}");
-    let labels = vec![(Label::Cluster, Arc::from(cluster)), (Label::Node, Arc::from(&*name))];
-    Condition {
-        identity: Identity { kind: Kind::NodeDown, labels },
+    let labels = vec![(AlertLabel::Cluster, Arc::from(cluster)), (AlertLabel::Node, Arc::from(&*name))];
+    AlertCondition {
+        identity: AlertKey { kind: AlertKind::NodeDown, labels },
         summary: format!("{name} is down"),
         since: START,
         place: Some(place(cluster)),
@@ -42,15 +44,15 @@ fn node(cluster: &str, number: usize) -> Condition {
     }
 }
 
-fn cluster(key: &str) -> Condition {
-    let identity = Identity { kind: Kind::ClusterDown, labels: vec![(Label::Cluster, key.into())] };
+fn cluster(key: &str) -> AlertCondition {
+    let identity = AlertKey { kind: AlertKind::ClusterDown, labels: vec![(AlertLabel::Cluster, key.into())] };
     let summary = format!("{key} has no IPv4 address up");
-    Condition { identity, summary, since: START, place: Some(place(key)), is_inhibited: false }
+    AlertCondition { identity, summary, since: START, place: Some(place(key)), is_inhibited: false }
 }
 
-fn all_down(service: &str) -> Condition {
-    let identity = Identity { kind: Kind::AllDown, labels: vec![(Label::Service, service.into())] };
-    Condition {
+fn all_down(service: &str) -> AlertCondition {
+    let identity = AlertKey { kind: AlertKind::AllDown, labels: vec![(AlertLabel::Service, service.into())] };
+    AlertCondition {
         identity,
         summary: format!("{service} is down"),
         since: START,
@@ -60,28 +62,34 @@ fn all_down(service: &str) -> Condition {
 }
 
 /// An override that expires.
-fn of_override(kind: Kind) -> Condition {
-    let labels = vec![(Label::Target, Arc::from("sin")), (Label::Verdict, Arc::from("drain"))];
-    let identity = Identity { kind, labels };
-    Condition { identity, summary: "the override".into(), since: START, place: None, is_inhibited: false }
+fn of_override(kind: AlertKind) -> AlertCondition {
+    let labels = vec![(AlertLabel::Target, Arc::from("sin")), (AlertLabel::Verdict, Arc::from("drain"))];
+    let identity = AlertKey { kind, labels };
+    AlertCondition {
+        identity,
+        summary: "the override".into(),
+        since: START,
+        place: None,
+        is_inhibited: false,
+    }
 }
 
 /// A desk in virtual time, second by second.
 struct Life {
-    desk: Desk,
+    desk: AlertManager,
     now: u64,
     told: Vec<(u64, Notification)>,
 }
 
 impl Life {
     fn new() -> Life {
-        Life { desk: Desk::new(TIMING), now: 0, told: Vec::new() }
+        Life { desk: AlertManager::new(TIMING), now: 0, told: Vec::new() }
     }
 
     /// Lets these conditions stand for so many seconds.
-    fn stand(&mut self, seconds: u64, conditions: &[Condition]) {
+    fn stand(&mut self, seconds: u64, conditions: &[AlertCondition]) {
         for _ in 0..seconds {
-            self.desk.see(conditions.to_vec(), at(self.now));
+            self.desk.update_conditions(conditions.to_vec(), at(self.now));
             let told = self.desk.tick(at(self.now));
             self.told.extend(told.into_iter().map(|told| (self.now, told)));
             self.now += 1;
@@ -90,9 +98,9 @@ impl Life {
 
     /// Restarts the program after so many seconds.
     fn restart(&mut self, seconds: u64) {
-        let kept = self.desk.kept();
+        let kept = self.desk.alerts_to_store();
         self.now += seconds;
-        self.desk = Desk::new(TIMING);
+        self.desk = AlertManager::new(TIMING);
         self.desk.restore(kept, at(self.now));
     }
 
@@ -111,10 +119,10 @@ fn a_node_that_is_down_is_told_once_and_its_end_once() {
     let [fired, resolved] = [&life.told[0].1, &life.told[1].1];
     assert_eq!(
         (fired.event, fired.firing, resolved.event, resolved.firing),
-        (Event::Fired, 1, Event::Resolved, 0)
+        (AlertEvent::Fired, 1, AlertEvent::Resolved, 0)
     );
     assert_eq!(fired.group, resolved.group);
-    assert!(life.desk.kept().is_empty());
+    assert!(life.desk.alerts_to_store().is_empty());
 }
 
 #[test]
@@ -183,13 +191,13 @@ fn a_region_most_of_which_is_down_is_one_notification() {
 
 #[test]
 fn what_a_graver_one_says_is_not_told_and_its_hold_begins_when_that_ends() {
-    let said = Condition { is_inhibited: true, ..node("a", 1) };
+    let said = AlertCondition { is_inhibited: true, ..node("a", 1) };
     let mut life = Life::new();
     life.stand(100, &[cluster("a"), said.clone()]);
     assert_eq!(life.summaries(), [(40, "a has no IPv4 address up")]);
     assert_eq!(
         life.desk.stages().iter().map(|(_, stage)| *stage).collect::<Vec<_>>(),
-        [Stage::Firing, Stage::Inhibited]
+        [AlertStage::Firing, AlertStage::Inhibited]
     );
     life.stand(100, &[node("a", 1)]);
     let expected = [
@@ -204,7 +212,7 @@ fn what_a_graver_one_says_is_not_told_and_its_hold_begins_when_that_ends() {
 fn what_was_told_before_a_graver_one_came_is_resolved_and_not_repeated_meanwhile() {
     let mut life = Life::new();
     life.stand(100, &[node("a", 1)]);
-    let said = Condition { is_inhibited: true, ..node("a", 1) };
+    let said = AlertCondition { is_inhibited: true, ..node("a", 1) };
     life.stand(2 * 3600, &[said]);
     life.stand(100, &[]);
     assert_eq!(life.summaries(), [(40, "a-1 is down"), (7300 + 60, "resolved: a-1 is down")]);
@@ -219,7 +227,7 @@ fn all_down_is_told_at_once() {
 
 #[test]
 fn an_override_that_has_ended_is_told_at_once_and_once() {
-    for kind in [Kind::OverrideExpiring, Kind::OverrideExpired] {
+    for kind in [AlertKind::OverrideExpiring, AlertKind::OverrideExpired] {
         let mut life = Life::new();
         life.stand(300, &[of_override(kind)]);
         life.restart(20);
@@ -236,7 +244,7 @@ fn an_override_that_has_ended_is_told_at_once_and_once() {
 
 #[test]
 fn an_override_that_is_given_again_and_ends_again_is_told_again() {
-    for kind in [Kind::OverrideExpiring, Kind::OverrideExpired] {
+    for kind in [AlertKind::OverrideExpiring, AlertKind::OverrideExpired] {
         let mut life = Life::new();
         life.stand(30, &[of_override(kind)]);
         life.stand(10, &[]);
@@ -251,9 +259,9 @@ fn an_override_that_is_given_again_and_ends_again_is_told_again() {
 #[test]
 fn what_is_wrong_with_many_is_counted_in_its_own_words() {
     let certificate = |number| {
-        let Condition { identity: Identity { labels, .. }, .. } = node("a", number);
-        let identity = Identity { kind: Kind::CertificateExpiring, labels };
-        Condition { identity, ..node("a", number) }
+        let AlertCondition { identity: AlertKey { labels, .. }, .. } = node("a", number);
+        let identity = AlertKey { kind: AlertKind::CertificateExpiring, labels };
+        AlertCondition { identity, ..node("a", number) }
     };
     let mut life = Life::new();
     life.stand(100, &[1, 2].map(certificate));
@@ -264,8 +272,8 @@ fn what_is_wrong_with_many_is_counted_in_its_own_words() {
     ];
     assert_eq!(life.summaries(), expected);
     let short = |key| {
-        let Condition { identity: Identity { labels, .. }, .. } = cluster(key);
-        Condition { identity: Identity { kind: Kind::ClusterShort, labels }, ..cluster(key) }
+        let AlertCondition { identity: AlertKey { labels, .. }, .. } = cluster(key);
+        AlertCondition { identity: AlertKey { kind: AlertKind::ClusterShort, labels }, ..cluster(key) }
     };
     let mut life = Life::new();
     life.stand(100, &[short("a"), short("b")]);
@@ -283,7 +291,7 @@ fn what_fires_for_long_is_repeated() {
     life.stand(8000, &[node("a", 1)]);
     assert_eq!(
         life.told.iter().map(|(at, told)| (*at, told.event)).collect::<Vec<_>>(),
-        [(40, Event::Fired), (3640, Event::Repeated), (7240, Event::Repeated)]
+        [(40, AlertEvent::Fired), (3640, AlertEvent::Repeated), (7240, AlertEvent::Repeated)]
     );
 }
 
@@ -303,27 +311,27 @@ fn a_clock_that_is_set_neither_fires_nor_resolves() {
     for set in [-100_000_000_i64, 100_000_000] {
         let moved =
             |seconds: u64| at(seconds).as_secs().checked_add_signed(set).map(Duration::from_secs).unwrap();
-        let mut desk = Desk::new(TIMING);
+        let mut desk = AlertManager::new(TIMING);
         for second in 0..100 {
-            desk.see(vec![node("a", 1)], at(second));
+            desk.update_conditions(vec![node("a", 1)], at(second));
             let told = desk.tick(at(second));
             assert_eq!(told.len(), usize::from(second == 40));
         }
         // Another condition has just begun, and the first has just gone.
         for second in 100..105 {
-            desk.see(vec![node("b", 1)], at(second));
+            desk.update_conditions(vec![node("b", 1)], at(second));
             assert!(desk.tick(at(second)).is_empty());
         }
         for second in 105..128 {
-            desk.see(vec![node("b", 1)], moved(second));
+            desk.update_conditions(vec![node("b", 1)], moved(second));
             assert!(desk.tick(moved(second)).is_empty(), "{set}: {second}");
         }
         let mut told = Vec::new();
         for second in 128..250 {
-            desk.see(vec![node("b", 1)], moved(second));
+            desk.update_conditions(vec![node("b", 1)], moved(second));
             told.extend(desk.tick(moved(second)).into_iter().map(|told| told.event));
         }
-        assert_eq!(told, [Event::Fired, Event::Resolved]);
+        assert_eq!(told, [AlertEvent::Fired, AlertEvent::Resolved]);
     }
 }
 
@@ -349,7 +357,7 @@ fn stretches() -> impl Strategy<Value = Vec<Stretch>> {
     prop::collection::vec(stretch, 1..25)
 }
 
-fn eight() -> [Condition; 8] {
+fn eight() -> [AlertCondition; 8] {
     let of = |cluster| [1, 2].map(|number| node(cluster, number));
     let ([a1, a2], [b1, b2]) = (of("a"), of("b"));
     [a1, a2, b1, b2, cluster("a"), cluster("b"), cluster("c"), all_down("play")]
@@ -368,8 +376,8 @@ proptest! {
         let mut seen: Vec<Option<(u8, u8)>> = Vec::new();
         for stretch in &stretches {
             let standing = (0..8).filter(|bit| stretch.stands >> bit & 1 == 1);
-            let conditions: Vec<Condition> = standing
-                .map(|bit| Condition { is_inhibited: stretch.said >> bit & 1 == 1, ..all[bit].clone() })
+            let conditions: Vec<AlertCondition> = standing
+                .map(|bit| AlertCondition { is_inhibited: stretch.said >> bit & 1 == 1, ..all[bit].clone() })
                 .collect();
             life.stand(stretch.seconds, &conditions);
             seen.extend((0..stretch.seconds).map(|_| Some((stretch.stands, stretch.said))));
@@ -383,38 +391,38 @@ proptest! {
         prop_assert!(life.desk.stages().is_empty(), "all ends");
         for (bit, condition) in all.iter().enumerate() {
             let is_in = |told: &Notification| told.alerts.iter().any(|alert| alert.identity == condition.identity);
-            let told: Vec<(u64, Event)> =
+            let told: Vec<(u64, AlertEvent)> =
                 life.told.iter().filter(|(_, told)| is_in(told)).map(|(at, told)| (*at, told.event)).collect();
             let stands = |second: u64| seen[second as usize].is_some_and(|(stands, _)| stands >> bit & 1 == 1);
             let tellable = |second: u64| {
                 seen[second as usize].is_some_and(|(stands, said)| (stands & !said) >> bit & 1 == 1)
             };
-            let hold = if condition.identity.kind == Kind::AllDown { 0 } else { 30 };
-            let mut last: Option<(u64, Event)> = None;
+            let hold = if condition.identity.kind == AlertKind::AllDown { 0 } else { 30 };
+            let mut last: Option<(u64, AlertEvent)> = None;
             for &(at, event) in &told {
                 match (event, last) {
-                    (Event::Fired, None | Some((_, Event::Resolved))) => {
+                    (AlertEvent::Fired, None | Some((_, AlertEvent::Resolved))) => {
                         // Exact to the second, since the desk ticks once a second.
                         prop_assert!((at + 1 - hold.max(1)..=at).all(tellable), "{bit} fired at {at} too early");
                     }
-                    (Event::Repeated, Some((last, Event::Fired | Event::Repeated))) => {
+                    (AlertEvent::Repeated, Some((last, AlertEvent::Fired | AlertEvent::Repeated))) => {
                         prop_assert!(at - last >= 3600 && tellable(at));
                     }
-                    (Event::Resolved, Some((_, Event::Fired | Event::Repeated))) => {
+                    (AlertEvent::Resolved, Some((_, AlertEvent::Fired | AlertEvent::Repeated))) => {
                         prop_assert!((at - 60..=at).all(|second| !stands(second)), "{bit} ended at {at} too early");
                     }
                     _ => prop_assert!(false, "{bit}: {event:?} follows {last:?}"),
                 }
                 last = Some((at, event));
             }
-            prop_assert!(matches!(last, None | Some((_, Event::Resolved))), "{bit} ends: {told:?}");
+            prop_assert!(matches!(last, None | Some((_, AlertEvent::Resolved))), "{bit} ends: {told:?}");
             // Long enough is the hold plus the wait for the group.
             let mut run = 0;
             for second in 0..seen.len() as u64 {
                 run = if tellable(second) { run + 1 } else { 0 };
                 if run > hold + 11 {
                     let fires = told.iter().rfind(|(at, _)| *at <= second);
-                    prop_assert!(matches!(fires, Some((_, Event::Fired | Event::Repeated))), "{bit} at {second}: {told:?}");
+                    prop_assert!(matches!(fires, Some((_, AlertEvent::Fired | AlertEvent::Repeated))), "{bit} at {second}: {told:?}");
                 }
             }
         }
@@ -427,11 +435,11 @@ proptest! {
         let mut life = Life::new();
         for stretch in &stretches {
             let standing = all.iter().enumerate().filter(|(bit, _)| stretch.stands >> bit & 1 == 1);
-            let conditions: Vec<Condition> = standing.map(|(_, condition)| condition.clone()).collect();
+            let conditions: Vec<AlertCondition> = standing.map(|(_, condition)| condition.clone()).collect();
             life.stand(stretch.seconds, &conditions);
         }
-        let mut fired: BTreeMap<(u64, Kind, Option<_>), usize> = BTreeMap::new();
-        for (at, told) in life.told.iter().filter(|(_, told)| told.event == Event::Fired) {
+        let mut fired: BTreeMap<(u64, AlertKind, Option<_>), usize> = BTreeMap::new();
+        for (at, told) in life.told.iter().filter(|(_, told)| told.event == AlertEvent::Fired) {
             *fired.entry((*at, told.kind, told.group.scope.clone())).or_default() += 1;
         }
         prop_assert!(fired.values().all(|count| *count == 1));

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use crate::support::world::{Files, World};
 use steerdns::health::probe_details::ProbeDetail;
-use steerdns::insight::alert::condition::{Condition, Kind, Label};
-use steerdns::insight::alert::standing::{Dated, of_databases, of_snapshot};
-use steerdns::insight::alert::term::of_terms;
+use steerdns::insight::alert::condition::{AlertCondition, AlertKind, AlertLabel};
+use steerdns::insight::alert::evaluate::{DatabaseBuildDate, health_conditions, stale_database_conditions};
+use steerdns::insight::alert::expiry::expiry_conditions;
 use steerdns::serving::publisher::PublisherEvent;
 use steerdns::steering::balance::output::{BalanceRole, ClusterBalance};
 use steerdns::steering::rerank::RankAdjustments;
@@ -60,15 +60,16 @@ fn world(clusters: &str, down: &[&str]) -> World {
     world
 }
 
-pub(crate) fn standing(world: &World) -> Vec<Condition> {
-    of_snapshot(&world.snapshot, world.now, NOW).expect("all was observed")
+pub(crate) fn standing(world: &World) -> Vec<AlertCondition> {
+    health_conditions(&world.snapshot, world.now, NOW).expect("all was observed")
 }
 
 /// The kind, the most specific label, and whether a graver condition covers it.
-fn told(conditions: &[Condition]) -> Vec<(Kind, &str, bool)> {
-    let label = |condition: &Condition, label| condition.identity.label(label).map(|value| value.to_string());
-    let telling = |condition: &Condition| {
-        let found = [Label::Address, Label::Family].into_iter().find_map(|of| label(condition, of));
+fn told(conditions: &[AlertCondition]) -> Vec<(AlertKind, &str, bool)> {
+    let label =
+        |condition: &AlertCondition, label| condition.identity.label(label).map(|value| value.to_string());
+    let telling = |condition: &AlertCondition| {
+        let found = [AlertLabel::Address, AlertLabel::Family].into_iter().find_map(|of| label(condition, of));
         found.unwrap_or_default()
     };
     let all =
@@ -79,14 +80,14 @@ fn told(conditions: &[Condition]) -> Vec<(Kind, &str, bool)> {
 #[test]
 fn nothing_stands_while_nothing_is_known_or_all_is_up() {
     let fresh = World::start(&files(CLUSTERS)).unwrap();
-    assert_eq!(of_snapshot(&fresh.snapshot, fresh.now, NOW), None);
+    assert_eq!(health_conditions(&fresh.snapshot, fresh.now, NOW), None);
     assert_eq!(standing(&world(CLUSTERS, &[])), []);
 }
 
 #[test]
 fn an_address_that_is_down_stands_since_its_verdict() {
     let conditions = standing(&world(CLUSTERS, &["sin/sin-1/192.0.2.11"]));
-    assert_eq!(told(&conditions), [(Kind::NodeDown, "192.0.2.11", false)]);
+    assert_eq!(told(&conditions), [(AlertKind::NodeDown, "192.0.2.11", false)]);
     assert_eq!(conditions[0].since, NOW - Duration::from_secs(100));
     assert_eq!(
         conditions[0].summary,
@@ -102,10 +103,10 @@ fn an_address_that_is_down_stands_since_its_verdict() {
 fn a_family_without_an_address_says_what_its_addresses_say() {
     let conditions = standing(&world(CLUSTERS, &["sin/sin-1/192.0.2.11", "sin/sin-2"]));
     let expected = [
-        (Kind::ClusterDown, "ipv4", false),
-        (Kind::NodeDown, "192.0.2.11", true),
-        (Kind::NodeDown, "192.0.2.12", true),
-        (Kind::NodeDown, "2001:db8:1::12", false),
+        (AlertKind::ClusterDown, "ipv4", false),
+        (AlertKind::NodeDown, "192.0.2.11", true),
+        (AlertKind::NodeDown, "192.0.2.12", true),
+        (AlertKind::NodeDown, "2001:db8:1::12", false),
     ];
     assert_eq!(told(&conditions), expected);
 }
@@ -115,10 +116,10 @@ fn where_all_is_down_the_clusters_of_that_family_are_said() {
     let conditions = standing(&world(CLUSTERS, &["fra", "sin/sin-1/192.0.2.11", "sin/sin-2/192.0.2.12"]));
     let graver = &told(&conditions)[..4];
     let expected = [
-        (Kind::AllDown, "ipv4", false),
-        (Kind::ClusterDown, "ipv4", true),
-        (Kind::ClusterDown, "ipv4", true),
-        (Kind::ClusterDown, "ipv6", false),
+        (AlertKind::AllDown, "ipv4", false),
+        (AlertKind::ClusterDown, "ipv4", true),
+        (AlertKind::ClusterDown, "ipv4", true),
+        (AlertKind::ClusterDown, "ipv6", false),
     ];
     assert_eq!(graver, expected);
     assert_eq!(conditions[0].since, NOW - Duration::from_secs(100));
@@ -136,7 +137,7 @@ fn who_is_taken_out_is_expected_to_be_down_and_who_is_held_up_is_not() {
         let conditions = standing(&world(&with(out), &["sin/sin-1/192.0.2.11"]));
         assert_eq!(
             told(&conditions),
-            [(Kind::ClusterDown, "ipv4", false), (Kind::NodeDown, "192.0.2.11", true)]
+            [(AlertKind::ClusterDown, "ipv4", false), (AlertKind::NodeDown, "192.0.2.11", true)]
         );
     }
     let conditions = standing(&world(&with("up"), &["sin/sin-2/192.0.2.12"]));
@@ -156,15 +157,15 @@ fn a_reload_leaves_what_stands() {
 #[test]
 fn a_database_is_too_old_from_the_day_on_that_it_is() {
     let day = Duration::from_secs(86_400);
-    let databases =
-        [100, 181].map(|days| Dated { name: format!("{days}.mmdb").into(), built: NOW - day * days });
-    let old = of_databases(&databases, day * 180, NOW);
+    let databases = [100, 181]
+        .map(|days| DatabaseBuildDate { name: format!("{days}.mmdb").into(), built_at: NOW - day * days });
+    let old = stale_database_conditions(&databases, day * 180, NOW);
     assert_eq!(old.len(), 1);
     assert_eq!(
         (&*old[0].summary, old[0].since),
         ("181.mmdb was built on 2026-07-18, more than 180 days ago", NOW - day)
     );
-    assert_eq!(of_databases(&databases, day * 181, NOW), []);
+    assert_eq!(stale_database_conditions(&databases, day * 181, NOW), []);
 }
 
 /// The usual world under a check that combines others.
@@ -176,7 +177,7 @@ fn layered(kind: &str) -> String {
 }
 
 /// The conditions after these layers of sin-1's first address went down, ten seconds apart.
-fn without(kind: &str, layers: &[&str]) -> Vec<Condition> {
+fn without(kind: &str, layers: &[&str]) -> Vec<AlertCondition> {
     let mut world = world(&layered(kind), &[]);
     for layer in layers {
         for target in world.targets("sin/sin-1/192.0.2.11", Some(layer)) {
@@ -190,8 +191,8 @@ fn without(kind: &str, layers: &[&str]) -> Vec<Condition> {
 #[test]
 fn a_node_is_judged_by_all_layers_of_its_check_together_and_is_one_alert() {
     let one = without("kind = \"all\"", &["media"]);
-    assert_eq!(told(&one), [(Kind::NodeDown, "192.0.2.11", false)]);
-    assert_eq!(&**one[0].identity.label(Label::Check).unwrap(), "works");
+    assert_eq!(told(&one), [(AlertKind::NodeDown, "192.0.2.11", false)]);
+    assert_eq!(&**one[0].identity.label(AlertLabel::Check).unwrap(), "works");
     assert_eq!(
         one[0].summary,
         "sin-1 (192.0.2.11) in sin is down (check works); media (rtmp port 1935): connect: refused"
@@ -217,13 +218,13 @@ fn a_cluster_with_fewer_nodes_than_it_needs_says_so_and_how_many() {
     let conditions = standing(&world(&needs_two, &["sin/sin-1/192.0.2.11"]));
     assert_eq!(
         told(&conditions),
-        [(Kind::ClusterShort, "ipv4", false), (Kind::NodeDown, "192.0.2.11", true)]
+        [(AlertKind::ClusterShort, "ipv4", false), (AlertKind::NodeDown, "192.0.2.11", true)]
     );
     let summary = "sin is short of nodes: 1 of 2 needed have an IPv4 address up (check edge); missing: sin-1";
     assert_eq!((&*conditions[0].summary, conditions[0].since), (summary, NOW - Duration::from_secs(100)));
     // The last node falls: the cluster is down, and no longer short.
     let conditions = standing(&world(&needs_two, &["sin/sin-1/192.0.2.11", "sin/sin-2/192.0.2.12"]));
-    assert_eq!(told(&conditions)[0], (Kind::ClusterDown, "ipv4", false));
+    assert_eq!(told(&conditions)[0], (AlertKind::ClusterDown, "ipv4", false));
 }
 
 #[test]
@@ -241,7 +242,7 @@ fn a_check_that_can_probe_no_more_says_of_how_many_it_knows_nothing() {
     let told: Vec<_> =
         conditions.iter().map(|told| (told.identity.kind, &*told.summary, told.since)).collect();
     let summary = "check edge: this server cannot probe 2 of 6 targets; the first is fra/fra-1 at 192.0.2.21";
-    assert_eq!(told, [(Kind::CheckBlind, summary, NOW - Duration::from_secs(61))]);
+    assert_eq!(told, [(AlertKind::CheckBlind, summary, NOW - Duration::from_secs(61))]);
     world.succeed(&fra);
     assert!(standing(&world)[0].summary.starts_with("check edge: this server cannot probe 1 of 6"));
 }
@@ -253,7 +254,7 @@ fn a_cluster_that_is_short_because_of_an_operator_is_so_since_he_said_it() {
     world.order("drain", "sin/sin-2", None).unwrap();
     world.after(Duration::from_secs(7));
     let conditions = standing(&world);
-    let short = |condition: &&Condition| condition.identity.kind == Kind::ClusterShort;
+    let short = |condition: &&AlertCondition| condition.identity.kind == AlertKind::ClusterShort;
     assert_eq!(conditions.iter().filter(short).count(), conditions.len());
     assert_eq!((conditions.len(), conditions[0].since), (2, NOW - Duration::from_secs(7)));
 }
@@ -302,7 +303,7 @@ fn more_than_all_clusters_can_carry_is_told_until_it_fits_again() {
     assert_eq!(told(&standing(&world)), [], "what is only assumed wakes nobody");
     world.handle(PublisherEvent::Reranked(Arc::clone(&plan), short(true)));
     let conditions = standing(&world);
-    assert_eq!(told(&conditions), [(Kind::CapacityShort, "", false)]);
+    assert_eq!(told(&conditions), [(AlertKind::CapacityShort, "", false)]);
     assert!(
         conditions[0].summary.starts_with("demand exceeds the capacity of "),
         "{}",
@@ -359,7 +360,7 @@ fn a_server_that_doubts_itself_tells_that_and_not_what_it_sees_fail() {
     world.canaries(false);
     world.after(Duration::from_secs(3));
     let conditions = standing(&world);
-    assert_eq!(told(&conditions), [(Kind::VantageInDoubt, "", false)]);
+    assert_eq!(told(&conditions), [(AlertKind::VantageInDoubt, "", false)]);
     assert_eq!(
         conditions[0].summary,
         "this server doubts its own network: 6 of 6 targets fail from here, and so do most canaries; answers keep \
@@ -374,8 +375,8 @@ fn a_server_that_doubts_itself_tells_that_and_not_what_it_sees_fail() {
     assert_eq!(standing(&world), []);
 }
 
-fn terms(world: &World) -> Vec<Condition> {
-    of_terms(&world.snapshot, world.now, NOW)
+fn terms(world: &World) -> Vec<AlertCondition> {
+    expiry_conditions(&world.snapshot, world.now, NOW)
 }
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -394,7 +395,7 @@ fn a_certificate_that_ends_soon_is_a_warning_and_in_its_last_days_a_graver_one()
     assert_eq!(terms(&certified(DAY * 14)), [], "14 days are enough by default");
     let mut world = certified(DAY * 3);
     let conditions = terms(&world);
-    assert_eq!(told(&conditions), [(Kind::CertificateExpiring, "192.0.2.11", false)]);
+    assert_eq!(told(&conditions), [(AlertKind::CertificateExpiring, "192.0.2.11", false)]);
     assert_eq!(
         conditions[0].summary,
         "the certificate of sin-1 (192.0.2.11) in sin expires in 3 days (check edge)"
@@ -404,8 +405,10 @@ fn a_certificate_that_ends_soon_is_a_warning_and_in_its_last_days_a_graver_one()
     // Time alone changes the condition, without a probe.
     world.after(DAY + Duration::from_secs(60));
     let conditions = terms(&world);
-    let expected =
-        [(Kind::CertificateLastDays, "192.0.2.11", false), (Kind::CertificateExpiring, "192.0.2.11", true)];
+    let expected = [
+        (AlertKind::CertificateLastDays, "192.0.2.11", false),
+        (AlertKind::CertificateExpiring, "192.0.2.11", true),
+    ];
     assert_eq!(told(&conditions), expected);
     assert!(conditions[0].summary.contains(" expires in 47 hours "), "{}", conditions[0].summary);
     assert_eq!(conditions[0].since, NOW - Duration::from_secs(60));
@@ -425,14 +428,14 @@ fn an_override_is_told_ten_minutes_before_its_end_and_for_ten_minutes_after_it()
     assert_eq!(terms(&world), []);
     world.after(Duration::from_secs(61));
     let conditions = terms(&world);
-    assert_eq!(told(&conditions), [(Kind::OverrideExpiring, "", false)]);
+    assert_eq!(told(&conditions), [(AlertKind::OverrideExpiring, "", false)]);
     let summary = "the override `drain` of sin ends in 9 min (given by nobody: a scenario)";
     assert_eq!((&*conditions[0].summary, conditions[0].since), (summary, NOW - minute));
-    let labels = conditions[0].identity.labels.iter().map(|(label, value)| (label.word(), &**value));
+    let labels = conditions[0].identity.labels.iter().map(|(label, value)| (label.name(), &**value));
     assert_eq!(labels.collect::<Vec<_>>(), [("target", "sin"), ("verdict", "drain")]);
     world.after(minute * 10);
     let conditions = terms(&world);
-    assert_eq!(told(&conditions), [(Kind::OverrideExpired, "", false)]);
+    assert_eq!(told(&conditions), [(AlertKind::OverrideExpired, "", false)]);
     let summary = "the override `drain` of sin has ended (given by nobody: a scenario)";
     assert_eq!((&*conditions[0].summary, conditions[0].since), (summary, NOW - minute));
     world.after(minute * 9);
@@ -447,13 +450,13 @@ fn the_end_of_a_short_override_is_not_announced_and_one_that_is_given_again_has_
     world.after(minute * 19);
     assert_eq!(terms(&world), []);
     world.after(minute);
-    assert_eq!(told(&terms(&world)), [(Kind::OverrideExpired, "", false)]);
+    assert_eq!(told(&terms(&world)), [(AlertKind::OverrideExpired, "", false)]);
     world.order("drain", "sin", None).unwrap();
     assert_eq!(terms(&world), []);
     // Nor does the end of a scheduled one matter once there is a newer one.
     world.order_in("drain", "sin", Some(minute), Some(minute * 30)).unwrap();
     world.after(minute * 22);
-    assert_eq!(told(&terms(&world)), [(Kind::OverrideExpiring, "", false)]);
+    assert_eq!(told(&terms(&world)), [(AlertKind::OverrideExpiring, "", false)]);
     world.order("drain", "sin", None).unwrap();
     assert_eq!(terms(&world), []);
     world.after(minute * 10);

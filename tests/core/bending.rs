@@ -9,7 +9,7 @@ use crate::support::world::{Files, World};
 use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::health::probe_details::ProbeDetail;
 use steerdns::health::quality::{PathQuality, PathQualityByFamily, ReportedLoad};
-use steerdns::insight::explain::{Beside, explain};
+use steerdns::insight::explain::{ExplainContext, explain_route};
 use steerdns::serving::publisher::PublisherEvent;
 use steerdns::serving::rerank::{RerankMeasurements, Reranker};
 use steerdns::steering::balance::output::ClusterBalance;
@@ -195,8 +195,8 @@ fn explain_tells_what_is_held_against_a_cluster() {
     let subnet = ClientSubnet::new("65.1.0.0".parse().unwrap(), 16).unwrap();
     let peer = "192.0.2.53".parse().unwrap();
     let measured = ways([-0.08, 60.0, -0.08, -0.08]);
-    let beside = Beside { ways: &measured.paths, ..Beside::default() };
-    let told = explain(&world.snapshot, &route, Some(&subnet), peer, world.now, &beside);
+    let beside = ExplainContext { paths: &measured.paths, ..ExplainContext::default() };
+    let told = explain_route(&world.snapshot, &route, Some(&subnet), peer, world.now, &beside);
     assert_eq!(told.list[0].cluster, "sin");
     let jkt = told.list.iter().find(|listed| listed.cluster == "jkt").unwrap();
     assert_eq!(jkt.penalty_ms, 50.0);
@@ -204,13 +204,13 @@ fn explain_tells_what_is_held_against_a_cluster() {
     assert!(text.contains("50 ms penalty: its path is worse than usual"), "{text}");
     let terms = "way 80 ms - usual 15 + loss 0 (0.0 %, usual 0.0, common 0.0) - common 5 = rise 60; 1 * (rise - 10) = 50 ms";
     assert!(text.contains(terms), "{text}");
-    assert!(told.short().contains(&format!("jkt {terms}")), "{:?}", told.short());
+    assert!(told.to_short_lines().contains(&format!("jkt {terms}")), "{:?}", told.to_short_lines());
     // A cluster without a penalty shows the terms, too.
     assert!(text.contains("common 5 = rise 0; 1 * (rise - 10) = 0 ms"), "{text}");
     // Good again, but not for long enough.
     let well = [0.0; 4].map(|rise_ms| [Some(way(rise_ms)), None]);
-    let beside = Beside { ways: &well, ..Beside::default() };
-    let text = explain(&world.snapshot, &route, Some(&subnet), peer, world.now, &beside).to_string();
+    let beside = ExplainContext { paths: &well, ..ExplainContext::default() };
+    let text = explain_route(&world.snapshot, &route, Some(&subnet), peer, world.now, &beside).to_string();
     assert!(text.contains("50 ms penalty: its path was recently worse than usual"), "{text}");
 }
 

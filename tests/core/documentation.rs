@@ -17,7 +17,7 @@ use steerdns::files::issue::{Severity, Source};
 use steerdns::files::keys::{self, FILES, File};
 use steerdns::files::server;
 use steerdns::files::steering;
-use steerdns::insight::alert::condition::{Kind, Severity as Severe};
+use steerdns::insight::alert::condition::{AlertKind, AlertSeverity as Severe};
 
 fn read(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
@@ -390,9 +390,9 @@ fn every_alert_has_its_page_in_the_chinese_runbook() {
 fn has_every_alert(directory: &str, cell: fn(&str) -> String, parts: [&str; 4], others: &str) {
     let runbook = read(&format!("{directory}/runbook.md"));
     let alerts = read(&format!("{directory}/alerts.md"));
-    for kind in Kind::ALL {
+    for kind in AlertKind::ALL {
         let name = kind.name();
-        let row = format!("| {} | {} |", cell(name), kind.severity().word());
+        let row = format!("| {} | {} |", cell(name), kind.severity().name());
         assert!(alerts.contains(&row), "{directory}/alerts.md: {name}");
         let told = runbook.split("\n### ").find_map(|part| part.strip_prefix(&format!("{name}\n")));
         let told =
@@ -409,5 +409,5 @@ fn has_every_alert(directory: &str, cell: fn(&str) -> String, parts: [&str; 4], 
         );
     }
     let sections = runbook.lines().filter(|line| line.starts_with("### ")).count();
-    assert_eq!(sections, Kind::ALL.len(), "{directory}/runbook.md has an alert that does not exist");
+    assert_eq!(sections, AlertKind::ALL.len(), "{directory}/runbook.md has an alert that does not exist");
 }

@@ -9,7 +9,7 @@ use flate2::read::GzEncoder;
 use maxminddb_writer::paths::IpAddrWithMask;
 use serde_json::json;
 use steerdns::files::issue::Severity::{Error, Note, Warning};
-use steerdns::insight::explain::Explanation;
+use steerdns::insight::explain::AnswerExplanation;
 use steerdns::io::load::Loaded;
 use steerdns::io::load::geography::Sources;
 use steerdns::server::asked::Asked;
@@ -46,7 +46,7 @@ fn world(geoip: &str, policy: &str) -> Saved {
 }
 
 /// The explanation of a running server, which must equal that of `steerdns explain --offline`.
-fn explained(saved: &Saved, whom: &str) -> Explanation {
+fn explained(saved: &Saved, whom: &str) -> AnswerExplanation {
     let Loaded { plan, geography, places, .. } = saved.load().unwrap();
     let (world, asked) =
         (World::of(Arc::new(plan)), Asked::parse(&format!("name=play.example.com&{whom}")).unwrap());
@@ -58,7 +58,7 @@ fn explained(saved: &Saved, whom: &str) -> Explanation {
     );
     let sources = Sources::new(geography);
     let running = asked.explain(&world.snapshot, |address| sources.of(address), &[], world.now).unwrap();
-    assert_eq!(running.short(), offline.unwrap().short());
+    assert_eq!(running.to_short_lines(), offline.unwrap().to_short_lines());
     running
 }
 
@@ -150,7 +150,7 @@ fn a_line_with_an_invisible_character_shows_it() {
 
 /// Asserts the country, the number of the rule and the cluster of an explanation.
 #[track_caller]
-fn assert_follows(explained: &Explanation, country: &str, rule: u8, cluster: &str) {
+fn assert_follows(explained: &AnswerExplanation, country: &str, rule: u8, cluster: &str) {
     let agrees = explained.place.contains(&format!("country {country}"))
         && explained.rule.starts_with(&format!("rule {rule} "));
     assert!(agrees && explained.cluster.as_deref() == Some(cluster), "{explained}");
@@ -171,7 +171,7 @@ fn an_explanation_names_the_place_of_most_of_a_network_and_not_of_its_first_addr
         let explained = explained(&saved, whom);
         assert_follows(&explained, "US", 2, "sin");
         assert!(
-            explained.short()[1].starts_with("follows 99 % of 2.17.0.0/24, from 2.17.0.1 on"),
+            explained.to_short_lines()[1].starts_with("follows 99 % of 2.17.0.0/24, from 2.17.0.1 on"),
             "{explained}"
         );
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use proptest::prelude::*;
 use steerdns::health::quorum::{Quorum, QuorumPeer};
 use steerdns::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult};
-use steerdns::insight::alert::condition::{Condition, Kind, Severity};
-use steerdns::insight::alert::standing::of_snapshot;
+use steerdns::insight::alert::condition::{AlertCondition, AlertKind, AlertSeverity};
+use steerdns::insight::alert::evaluate::health_conditions;
 use steerdns::serving::plan::{ClientMapping, Plan, ServiceRoute};
 use steerdns::serving::publisher::PublisherEvent;
 use steerdns::serving::publisher::changes::FailbackEvent;
@@ -89,10 +89,10 @@ fn answering(world: &World) -> [String; 2] {
     })
 }
 
-fn held_back(world: &World) -> Vec<Condition> {
+fn held_back(world: &World) -> Vec<AlertCondition> {
     let unix = Duration::from_secs(1_800_000_000);
-    let all = of_snapshot(&world.snapshot, world.now, unix).unwrap();
-    all.into_iter().filter(|condition| condition.identity.kind == Kind::ClusterHeldBack).collect()
+    let all = health_conditions(&world.snapshot, world.now, unix).unwrap();
+    all.into_iter().filter(|condition| condition.identity.kind == AlertKind::ClusterHeldBack).collect()
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn an_alert_names_the_command_until_the_cluster_is_cleared() {
     let summary =
         "sin is up again, but its clients stay elsewhere until an operator runs `steerdns clear sin`";
     assert_eq!((alerts.len(), &*alerts[0].summary), (1, summary));
-    assert_eq!(alerts[0].identity.kind.severity(), Severity::Warning);
+    assert_eq!(alerts[0].identity.kind.severity(), AlertSeverity::Warning);
     assert_eq!(alerts[0].since, Duration::from_secs(1_800_000_000 - 60));
     world.order("clear", "sin", None).unwrap();
     assert_eq!((answering(&world), held_back(&world)), (["sin"; 2].map(String::from), Vec::new()));

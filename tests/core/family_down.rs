@@ -6,11 +6,11 @@ use std::time::Duration;
 use steerdns::dns::wire::name::Name;
 use steerdns::health::target::ProbeTarget;
 use steerdns::health::verdict::{FailureCause, ProbeResult};
-use steerdns::insight::alert::account::Account;
-use steerdns::insight::alert::condition::Kind;
-use steerdns::insight::alert::standing::of_snapshot;
-use steerdns::insight::alert::viewers::Viewers;
-use steerdns::insight::explain::{Beside, explain};
+use steerdns::insight::alert::condition::AlertKind;
+use steerdns::insight::alert::evaluate::health_conditions;
+use steerdns::insight::alert::summary::ProblemSummary;
+use steerdns::insight::alert::viewer_impact::ViewerImpact;
+use steerdns::insight::explain::{ExplainContext, explain_route};
 use steerdns::places::cluster::IpFamily;
 
 use crate::support::ask::Question;
@@ -69,8 +69,8 @@ fn time_out(world: &mut World, targets: &[ProbeTarget]) {
 fn aaaa_and_alert(world: &World) -> (bool, bool) {
     let lines = answer(world, &Question::new(PLAY, "AAAA"), 0);
     assert_eq!(lines[0], "NOERROR aa");
-    let conditions = of_snapshot(&world.snapshot, world.now, Duration::ZERO).unwrap();
-    let has_alert = conditions.iter().any(|condition| condition.identity.kind == Kind::VantageInDoubt);
+    let conditions = health_conditions(&world.snapshot, world.now, Duration::ZERO).unwrap();
+    let has_alert = conditions.iter().any(|condition| condition.identity.kind == AlertKind::VantageInDoubt);
     (lines.iter().any(|line| line.contains(" AAAA ")), has_alert)
 }
 
@@ -125,18 +125,25 @@ fn ipv4_fails_open_while_the_health_of_ipv6_is_only_assumed() {
 
 #[test]
 fn status_and_explain_say_that_only_one_family_works() {
-    for (family, viewers) in [(IpFamily::V6, Viewers::Ipv4Only), (IpFamily::V4, Viewers::Ipv6Only)] {
+    for (family, viewers) in [(IpFamily::V6, ViewerImpact::Ipv4Only), (IpFamily::V4, ViewerImpact::Ipv6Only)]
+    {
         let mut world = healthy_world("");
         let all = nodes(&world, family);
         fail_with(&mut world, &all, "refused");
-        let conditions = of_snapshot(&world.snapshot, world.now, Duration::ZERO).unwrap();
-        let account = Account::new(&world.snapshot, &conditions, &Default::default());
-        let first = &account.wrong[0];
-        assert_eq!((&*first.alert, first.viewers, account.are_served()), ("AllDown", viewers, false));
+        let conditions = health_conditions(&world.snapshot, world.now, Duration::ZERO).unwrap();
+        let account = ProblemSummary::new(&world.snapshot, &conditions, &Default::default());
+        let first = &account.problems[0];
+        assert_eq!((&*first.alert, first.viewers, account.are_viewers_served()), ("AllDown", viewers, false));
         let name = Name::parse(PLAY, None).unwrap();
         let route = world.snapshot.plan.find_route(&name, family).unwrap();
-        let explained =
-            explain(&world.snapshot, route, None, [192, 0, 2, 1].into(), world.now, &Beside::default());
+        let explained = explain_route(
+            &world.snapshot,
+            route,
+            None,
+            [192, 0, 2, 1].into(),
+            world.now,
+            &ExplainContext::default(),
+        );
         assert_eq!((explained.cluster, explained.reason, explained.ttl_s), (None, "nodata", 5));
     }
 }

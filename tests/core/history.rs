@@ -8,13 +8,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use steerdns::health::verdict::{FailureCause, ProbeResult};
-use steerdns::insight::history::entry::{Happening, HistoryEntry, Outage};
-use steerdns::insight::history::moves::OpenMoves;
-use steerdns::insight::history::outages::Outages;
-use steerdns::insight::history::period::{BothClocks, Period};
-use steerdns::insight::history::story::Story;
-use steerdns::insight::history::tables::document;
-use steerdns::insight::history::testimony::ServerLog;
+use steerdns::insight::history::entry::{HistoryEntry, HistoryEvent, TargetOutage};
+use steerdns::insight::history::outages::OutageTracker;
+use steerdns::insight::history::period::{ClockReading, ReportPeriod};
+use steerdns::insight::history::report::IncidentReport;
+use steerdns::insight::history::report_text::build_report_document;
+use steerdns::insight::history::server_log::ServerLog;
+use steerdns::insight::history::traffic_shifts::TrafficShiftTracker;
 use steerdns::io::admin::page::report_page;
 use steerdns::io::state::{HISTORY_MAX, add_history, read_history};
 use steerdns::serving::impact::displaced::DisplacementReason;
@@ -23,15 +23,15 @@ use crate::support::world::{Files, World};
 
 /// 2027-01-15 08:00 UTC, in ms since 1970.
 const BEGUN: u64 = 1_800_000_000_000;
-const ALWAYS: Period = Period { since_ms: 0, until_ms: u64::MAX };
+const ALWAYS: ReportPeriod = ReportPeriod { since_ms: 0, until_ms: u64::MAX };
 
 fn s(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
 /// The period between so many seconds after [`BEGUN`].
-fn period(since_s: u64, until_s: u64) -> Period {
-    Period { since_ms: BEGUN + since_s * 1000, until_ms: BEGUN + until_s * 1000 }
+fn period(since_s: u64, until_s: u64) -> ReportPeriod {
+    ReportPeriod { since_ms: BEGUN + since_s * 1000, until_ms: BEGUN + until_s * 1000 }
 }
 
 /// The files of a world in which all clients prefer `sin`, then `fra`, then `gru`; `sin` has these further keys.
@@ -61,8 +61,8 @@ fn files(sin: &str) -> Files {
 /// A world whose Snapshots are recorded.
 struct Recorded {
     world: World,
-    outages: Outages,
-    moves: OpenMoves,
+    outages: OutageTracker,
+    moves: TrafficShiftTracker,
     entries: Vec<HistoryEntry>,
 }
 
@@ -77,17 +77,23 @@ impl Recorded {
     }
 
     fn record(&mut self) {
-        let at = BothClocks { instant: self.world.now, ms: BEGUN + self.world.age().as_millis() as u64 };
+        let at =
+            ClockReading { instant: self.world.now, unix_ms: BEGUN + self.world.age().as_millis() as u64 };
         let turned = self.world.news.drain(..).flat_map(|news| news.verdicts);
-        self.outages
-            .hear(turned.filter_map(|turned| Some((turned.spec, turned.failure?))).collect(), at.instant);
+        self.outages.record_failures(
+            turned.filter_map(|turned| Some((turned.spec, turned.failure?))).collect(),
+            at.instant,
+        );
         let snapshot = Arc::new(self.world.snapshot.clone());
-        self.moves.see(&snapshot, at);
-        let outages = self.outages.see(&snapshot, self.moves.answered_dead(), at).into_iter();
-        let moves = self.moves.changes(at).into_iter().map(|change| Happening::Move(change.state.into()));
-        let all =
-            outages.map(|outage| Happening::Outage(outage.into())).chain(moves).chain([Happening::Alive]);
-        self.entries.extend(all.map(|what| HistoryEntry { ms: at.ms, what }));
+        self.moves.observe_snapshot(&snapshot, at);
+        let outages = self.outages.observe_snapshot(&snapshot, self.moves.fail_open_pools(), at).into_iter();
+        let moves =
+            self.moves.poll_changes(at).into_iter().map(|change| HistoryEvent::Move(change.state.into()));
+        let all = outages
+            .map(|outage| HistoryEvent::Outage(outage.into()))
+            .chain(moves)
+            .chain([HistoryEvent::Alive]);
+        self.entries.extend(all.map(|what| HistoryEntry { ms: at.unix_ms, what }));
     }
 
     /// Lets so many seconds pass, one by one.
@@ -105,9 +111,9 @@ impl Recorded {
     }
 
     /// The story so far, by way of the lines of the log.
-    fn story(&self) -> Story {
-        let lines = ServerLog { name: "ns1".into(), entries: self.entries.clone() }.lines();
-        Story::of(&ServerLog::all(&lines), &[], period(0, self.world.age().as_secs()))
+    fn story(&self) -> IncidentReport {
+        let lines = ServerLog { name: "ns1".into(), entries: self.entries.clone() }.to_json_lines();
+        IncidentReport::from_logs(&ServerLog::parse_all(&lines), &[], period(0, self.world.age().as_secs()))
     }
 
     /// Each move: from, to, why, the idle cluster, and its seconds.
@@ -147,7 +153,7 @@ fn a_death_is_timed_from_the_last_good_probe_and_the_first_failed_one() {
     assert_eq!((first.late, first.ended, first.until.0 - BEGUN), (false, true, 10_000));
     assert_eq!((second.unseen_s, second.late, second.ended), (Some(25.0), true, false));
     assert!(story.moves.is_empty() && story.gaps.is_empty(), "{story:#?}");
-    assert!(document(&story, 0).markdown().contains("| 20 s: BROKEN |"));
+    assert!(build_report_document(&story, 0).to_markdown().contains("| 20 s: BROKEN |"));
 }
 
 #[test]
@@ -176,12 +182,12 @@ fn viewers_are_far_away_without_need_while_a_working_cluster_waits_or_is_drained
     assert_eq!(shares, [64.0, 64.0, 64.0, 64.0, 57.0], "a slow start begins with 7 of 64 slots");
     // A later period knows nothing of the shares before it.
     let log = ServerLog { name: "ns1".into(), entries: own.entries.clone() };
-    let late = Story::of(&[log], &[], period(37, 50)).moves;
+    let late = IncidentReport::from_logs(&[log], &[], period(37, 50)).moves;
     assert!(
         late.len() == 1 && late[0].share < 0.35 && late[0].key.why == DisplacementReason::SlowStart,
         "{late:#?}"
     );
-    let markdown = document(&own.story(), 0).markdown();
+    let markdown = build_report_document(&own.story(), 0).to_markdown();
     assert!(
         markdown.contains("were far away although a nearer cluster worked, for 25.0 s in all"),
         "{markdown}"
@@ -268,11 +274,11 @@ fn ten_thousand_dead_nodes_take_a_tenth_of_the_history_and_a_page_of_the_report(
     own.wait(20);
     all(&mut own.world, ProbeResult::Succeeded(s(0)));
     own.wait(1);
-    let octets: usize = own.entries.iter().map(|entry| entry.line().len()).sum();
+    let octets: usize = own.entries.iter().map(|entry| entry.to_json_line().len()).sum();
     assert!((octets as u64) < HISTORY_MAX / 10, "{octets}");
     let story = own.story();
     assert_eq!(story.failures.iter().filter(|of| of.ended).count(), 10_004);
-    let markdown = document(&story, 0).markdown();
+    let markdown = build_report_document(&story, 0).to_markdown();
     assert!(markdown.len() < 40_000 && markdown.contains("Down: 10004 nodes in 103 clusters."), "{markdown}");
 }
 
@@ -294,16 +300,16 @@ fn outage(failed_s: u64, took_s: u64, up_s: Option<u64>) -> Value {
     let at = |seconds: u64| BEGUN + seconds * 1000;
     let (failed_ms, down_ms) = (Some(at(failed_s)), at(failed_s + took_s));
     let (cluster, node) = ("sin".into(), "sin-1".into());
-    let outage = Outage {
+    let outage = TargetOutage {
         cluster,
         node,
         failed_ms,
         down_ms,
         out_ms: Some(down_ms),
         up_ms: up_s.map(at),
-        ..Outage::default()
+        ..TargetOutage::default()
     };
-    json!(Happening::Outage(outage.into()))
+    json!(HistoryEvent::Outage(outage.into()))
 }
 
 #[test]
@@ -325,7 +331,7 @@ fn each_time_of_which_the_log_tells_nothing_is_a_gap_with_its_cause() {
             (290, kind("alive")),
         ],
     );
-    let story = Story::of(&[log], &[("ns2".into(), "away".into())], period(0, 400));
+    let story = IncidentReport::from_logs(&[log], &[("ns2".into(), "away".into())], period(0, 400));
     let gaps = story.gaps.iter().map(|gap| {
         let [since, until] = [gap.since, gap.until].map(|at| (at.0 - BEGUN) / 1000);
         format!("{} {since}-{until} {}", gap.server, gap.why.split([':', ',']).next().unwrap())
@@ -363,7 +369,7 @@ fn servers_whose_clocks_differ_tell_one_outage_and_one_change() {
             (35, outage(15, 3, Some(35))),
         ],
     );
-    let story = Story::of(&[ns1, ns2.clone()], &[], period(0, 35));
+    let story = IncidentReport::from_logs(&[ns1, ns2.clone()], &[], period(0, 35));
     let [failure] = &story.failures[..] else { panic!("{story:#?}") };
     assert_eq!(
         (failure.removal_s, failure.servers.len()),
@@ -371,16 +377,16 @@ fn servers_whose_clocks_differ_tell_one_outage_and_one_change() {
         "not 8 s, from the first clock to the last"
     );
     assert_eq!((story.alerts.len(), story.alerts[0].servers.len(), story.changes.len()), (1, 2, 1));
-    assert_eq!(story.changes[0].told.from, "uid 0");
-    assert_eq!(Story::of(&[ns2], &[], period(0, 35)).changes[0].told.from, "server ns1");
+    assert_eq!(story.changes[0].content.from, "uid 0");
+    assert_eq!(IncidentReport::from_logs(&[ns2], &[], period(0, 35)).changes[0].content.from, "server ns1");
 }
 
 #[test]
 fn what_nodes_and_operators_wrote_stays_text() {
     let evil = "<script>x</script> | [a](b) \u{1b}[2J\n# c";
     let log = log("ns1", &[(1, json!({ "kind": "event", "of": "drill", "what": evil }))]);
-    let document = document(&Story::of(&[log], &[], period(0, 1)), 7 * 3600);
-    let markdown = document.markdown();
+    let document = build_report_document(&IncidentReport::from_logs(&[log], &[], period(0, 1)), 7 * 3600);
+    let markdown = document.to_markdown();
     assert!(markdown.starts_with("# Report of 2027-01-15 15:00:00 to 15:00:01 UTC+07:00\n"), "{markdown}");
     assert!(
         markdown.contains(r"| 15:00:01 | drill | \<script>x\</script> \| \[a\](b)  \[2J # c |"),
@@ -391,12 +397,13 @@ fn what_nodes_and_operators_wrote_stays_text() {
 }
 
 fn entry(ms: u64, what: &str) -> Vec<u8> {
-    HistoryEntry { ms, what: Happening::Event { of: "drill".into(), what: what.into() } }.line()
+    HistoryEntry { ms, what: HistoryEvent::Event { event_kind: "drill".into(), what: what.into() } }
+        .to_json_line()
 }
 
 /// Appends lines to a history, so many days from now.
 fn add(directory: &Path, mut lines: Vec<u8>, days: u64) {
-    let header = HistoryEntry { ms: 0, what: Happening::Server { name: "ns1".into() } }.line();
+    let header = HistoryEntry { ms: 0, what: HistoryEvent::Server { name: "ns1".into() } }.to_json_line();
     let now = UNIX_EPOCH.elapsed().unwrap() + s(days * 86_400);
     add_history(directory, &header, &mut lines, now).unwrap();
     assert!(lines.is_empty());
@@ -405,7 +412,7 @@ fn add(directory: &Path, mut lines: Vec<u8>, days: u64) {
 }
 
 fn times(lines: &str) -> Vec<u64> {
-    ServerLog::of("ns1", lines.as_bytes()).entries.iter().map(|entry| entry.ms).collect()
+    ServerLog::parse("ns1", lines.as_bytes()).entries.iter().map(|entry| entry.ms).collect()
 }
 
 #[test]
@@ -439,11 +446,11 @@ fn a_line_that_was_torn_at_any_octet_costs_no_other() {
         let read = || read_history(directory.path(), ALWAYS, 0, usize::MAX).unwrap().lines;
         assert_eq!(times(&read()), [BEGUN]);
         add(directory.path(), entry(BEGUN + 2, "c"), 0);
-        let log = ServerLog::of("ns1", read().as_bytes());
+        let log = ServerLog::parse("ns1", read().as_bytes());
         let kept: Vec<_> = log
             .entries
             .iter()
-            .filter(|entry| entry.what != Happening::Damaged)
+            .filter(|entry| entry.what != HistoryEvent::Damaged)
             .map(|entry| entry.ms)
             .collect();
         assert_eq!(kept, [BEGUN, BEGUN + 2], "{cut}");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use steerdns::health::quorum::ClusterVotes;
 use steerdns::health::target::ProbeTarget;
-use steerdns::insight::alert::condition::{Condition, Kind};
+use steerdns::insight::alert::condition::{AlertCondition, AlertKind};
 
 use crate::alert_standing::{files, standing};
 use crate::support::world::World;
@@ -44,7 +44,7 @@ fn answering(world: &World) -> Vec<(Vec<u8>, bool)> {
     pools.map(|pool| (pool.slots.to_vec(), pool.pool.accepts_slot(0))).collect()
 }
 
-fn said(conditions: &[Condition]) -> Vec<(Kind, &str)> {
+fn said(conditions: &[AlertCondition]) -> Vec<(AlertKind, &str)> {
     conditions.iter().map(|own| (own.identity.kind, &*own.summary)).collect()
 }
 
@@ -55,7 +55,7 @@ fn a_node_that_fails_partly_leaves_its_viewers_to_the_others_of_its_cluster() {
     let conditions = standing(&world);
     let summary = "sin-2 (192.0.2.12) in sin fails partly, and is out of the answers (check edge, http port 80): \
                    5 of the last 20 regular probes failed, and others succeeded; last status: 503";
-    assert_eq!(said(&conditions), [(Kind::NodeDown, summary)]);
+    assert_eq!(said(&conditions), [(AlertKind::NodeDown, summary)]);
 }
 
 #[test]
@@ -63,8 +63,8 @@ fn where_too_few_would_be_left_all_answer_and_are_reported() {
     let world = world(&[("sin/sin-1", 1), ("sin/sin-2", 1)]);
     assert_eq!(answering(&world)[0], (vec![64, 64], true));
     let conditions = standing(&world);
-    let kinds: Vec<Kind> = conditions.iter().map(|own| own.identity.kind).collect();
-    assert_eq!(kinds, [Kind::NodePartlyFailing; 2]);
+    let kinds: Vec<AlertKind> = conditions.iter().map(|own| own.identity.kind).collect();
+    assert_eq!(kinds, [AlertKind::NodePartlyFailing; 2]);
     assert!(
         conditions[0].summary.contains("is still answered, since too few others are up"),
         "{conditions:?}"

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use steerdns::dns::wire::name::Name;
-use steerdns::insight::alert::condition::Condition;
-use steerdns::insight::alert::desk::Kept;
-use steerdns::insight::alert::notification::Group;
-use steerdns::insight::alert::secondaries::{Earlier, of_old_tls};
+use steerdns::insight::alert::condition::AlertCondition;
+use steerdns::insight::alert::manager::StoredAlert;
+use steerdns::insight::alert::notification::AlertGroup;
+use steerdns::insight::alert::secondaries::{RestoredSecondaryAlerts, old_tls_conditions};
 use steerdns::serving::export::build_next_version;
 use steerdns::serving::export::notify::SoaQueryResult;
 use steerdns::serving::export::secondaries::SecondaryMonitor;
@@ -234,9 +234,9 @@ fn one_with_old_tls_is_named_until_it_transfers_by_another_or_not_for_days_also_
             is_old_tls,
         );
     };
-    let named = |site: &Site| -> Vec<Condition> {
+    let named = |site: &Site| -> Vec<AlertCondition> {
         let passed = site.world.now.duration_since(begun);
-        of_old_tls(&site.world.snapshot, site.world.now, unix + passed).collect()
+        old_tls_conditions(&site.world.snapshot, site.world.now, unix + passed).collect()
     };
     assert_eq!(named(&site), []);
     fetch(&site, true);
@@ -250,11 +250,11 @@ fn one_with_old_tls_is_named_until_it_transfers_by_another_or_not_for_days_also_
 
     // The next life has the alert alone.
     let next = Site::new("");
-    let group = Group { name: "SecondaryOldTls/1".into(), scope: None };
-    let kept = [Kept { condition: told[0].clone(), group: Arc::new(group), at: unix }];
-    let mut earlier = Earlier::restored(&kept, next.world.now);
+    let group = AlertGroup { name: "SecondaryOldTls/1".into(), scope: None };
+    let kept = [StoredAlert { condition: told[0].clone(), group: Arc::new(group), at: unix }];
+    let mut earlier = RestoredSecondaryAlerts::from_stored(&kept, next.world.now);
     let mut still = |site: &Site, after: Duration| {
-        earlier.still(&site.world.snapshot, &named(site), site.world.now + after).len()
+        earlier.active_conditions(&site.world.snapshot, &named(site), site.world.now + after).len()
     };
     assert_eq!((still(&next, DAY), still(&next, 7 * DAY)), (1, 1));
     fetch(&next, false);

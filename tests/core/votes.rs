@@ -6,8 +6,8 @@ use std::time::Duration;
 use steerdns::health::quorum::{
     ClusterVotes, Quorum, QuorumPeer, TargetVote, VoteStatus, VotesByCluster, fingerprint_targets,
 };
-use steerdns::insight::alert::condition::Kind;
-use steerdns::insight::alert::standing::of_snapshot;
+use steerdns::insight::alert::condition::AlertKind;
+use steerdns::insight::alert::evaluate::health_conditions;
 use steerdns::serving::answer::worker::Worker;
 use steerdns::serving::publisher::PublisherEvent;
 
@@ -156,8 +156,9 @@ fn until_it_has_probed_a_node_the_verdict_of_the_others_counts() {
 
 /// Whether an alert says that the server cannot probe.
 fn is_blind(world: &World) -> bool {
-    let conditions = of_snapshot(&world.snapshot, world.now, Duration::from_secs(1_800_000_000)).unwrap();
-    conditions.iter().any(|condition| condition.identity.kind == Kind::CheckBlind)
+    let conditions =
+        health_conditions(&world.snapshot, world.now, Duration::from_secs(1_800_000_000)).unwrap();
+    conditions.iter().any(|condition| condition.identity.kind == AlertKind::CheckBlind)
 }
 
 /// Lets the server probe for a while what is its part.

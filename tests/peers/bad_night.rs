@@ -28,7 +28,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use steerdns::insight::alert::message::moment;
+use steerdns::insight::alert::message::format_rfc3339;
 use steerdns::io::clock::since_1970;
 
 use self::ears::Ears;
@@ -159,8 +159,9 @@ fn no_viewer_is_sent_far_while_a_node_near_him_works() {
     }
     assert!(judgement.findings.is_empty(), "see above");
 
-    let report =
-        |format: &str| steerdns(&["report", "--since", &moment(began), "--format", format], &config).stdout;
+    let report = |format: &str| {
+        steerdns(&["report", "--since", &format_rfc3339(began), "--format", format], &config).stdout
+    };
     let markdown = String::from_utf8(report("markdown")).unwrap();
     println!("{}", markdown.split("\n## ").next().unwrap());
     let heard =

@@ -9,7 +9,7 @@ use crate::support::ask::Question;
 use crate::support::served::{Served, until};
 use crate::support::site::{Backend, GERMANY, SERVER, SERVICES, SINGAPORE, World, play, played};
 use serde_json::{Value, json};
-use steerdns::insight::status::Status;
+use steerdns::insight::status::ServerStatus;
 use steerdns::io::admin::page::{Asked, POLICY, View, page};
 use steerdns::serving::impact::coverage_map::{ClusterCoverage as ServedBy, CoverageMap};
 
@@ -149,7 +149,7 @@ fn what_a_node_says_is_text_and_never_markup() {
     }
 }
 
-fn status(json: Value) -> Status {
+fn status(json: Value) -> ServerStatus {
     serde_json::from_value(json).unwrap()
 }
 
@@ -163,7 +163,7 @@ fn view() -> View {
     let (asked, at) = (Asked::default(), "2026-12-17T03:12:10.000Z".into());
     View {
         asked,
-        status: Status::default(),
+        status: ServerStatus::default(),
         map: Err("no map".into()),
         explained: None,
         events: Vec::new(),

@@ -30,7 +30,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
-use steerdns::insight::why::why;
+use steerdns::insight::why_txt::answer_why_query;
 use steerdns::serving::answer::respond::respond;
 use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
 
@@ -277,7 +277,9 @@ pub fn answer(world: &World, question: &Question, turn: u32) -> Vec<String> {
         ReplyAction::Send(len, fact) => shown(question, &Answer::read(&buf[..len], Some(fact))),
         ReplyAction::Defer(_) if world.snapshot.is_warming_up => vec!["later".into()],
         ReplyAction::Defer(ask) => {
-            let why = why(&world.snapshot, &ask.query, question.peer, world.now, &[], |_| Err(String::new()));
+            let why = answer_why_query(&world.snapshot, &ask.query, question.peer, world.now, &[], |_| {
+                Err(String::new())
+            });
             worker.explanation = why.map(Box::new);
             buf[..query.len()].copy_from_slice(&query);
             let reply = respond(

@@ -3,9 +3,9 @@
 use super::checks::{JSON_VALUES, STATUS_CODES};
 use super::key::Form::{Duration, Filled, Flag, List, Named, Secret, Text, Word};
 use super::key::{Form, Table, key, need, words};
-use crate::insight::alert::condition::Severity;
+use crate::insight::alert::condition::AlertSeverity;
 use crate::insight::alert::receiver::MailTls;
-use crate::insight::alert::runbook::SHIPPED;
+use crate::insight::alert::runbook::DEFAULT_RUNBOOK_PATH;
 
 pub(super) static ALERT: Table = Table::of(&[
     key(
@@ -37,7 +37,7 @@ pub(super) static ALERT: Table = Table::of(&[
     key(
         "runbook",
         Text("URL", "https://wiki.example.com/steerdns/runbook.html"),
-        SHIPPED,
+        DEFAULT_RUNBOOK_PATH,
         "Where your people read the runbook. Alerts link it with `#` and their name in lower case, or with their name in place of `{{alert}}`.",
     ),
     key(
@@ -60,7 +60,7 @@ static RECEIVER: Table = Table::of(&[
         Word(&["alertmanager", "webhook", "slack", "pagerduty", "dingtalk", "feishu", "wecom", "exec", "email"]),
         "The kind of the receiver: [receivers](receivers.md).",
     ),
-    key("severity", Word(&words(&Severity::ALL)), "info", "The least severe alerts that it gets."),
+    key("severity", Word(&words(&AlertSeverity::ALL)), "info", "The least severe alerts that it gets."),
     key("alerts", Filled(&Text("name of an alert", "ClusterDown")), "", "The only [alerts](alerts.md#all-alerts) that it gets."),
     key(
         "regions",

@@ -39,7 +39,7 @@ use crate::files::issue::{At, Issue, is_grave};
 use crate::files::server::ServerFile;
 use crate::files::text::words::listed;
 use crate::health::check::CheckKind;
-use crate::insight::alert::receiver::Alerting;
+use crate::insight::alert::receiver::AlertingConfig;
 use crate::places::cluster::{Cluster, Inventory};
 use crate::serving::plan::access::AdminAccess;
 use crate::serving::plan::input::{self, PlanInput, RrlConfig, ServiceInput, VERSION, ZoneInput};
@@ -88,7 +88,7 @@ pub struct Linked {
     /// The operators' expectations.
     pub expectations: Vec<WrittenExpectation>,
     /// Who gets alerts, and when.
-    pub alerts: Alerting,
+    pub alerts: AlertingConfig,
     /// Where services, rules and nodes are written, for warnings about those that have no effect in the compiled Plan.
     pub written_at: WrittenAt,
 }

@@ -13,7 +13,7 @@ use crate::files::issue::At;
 use crate::files::server::ServerFile;
 use crate::files::steering::SteeringFile;
 use crate::files::tables::rtt::Table;
-use crate::insight::alert::receiver::Alerting;
+use crate::insight::alert::receiver::AlertingConfig;
 use crate::places::geo::location::Prefix;
 
 /// All files, each checked by itself.
@@ -65,5 +65,5 @@ pub struct Includes {
     /// Secrets of TSIG keys, cookies and checks, and tokens of the admin listener.
     pub secrets: HashMap<PathBuf, Vec<u8>>,
     /// The receivers of alerts, with their secrets.
-    pub alerts: Alerting,
+    pub alerts: AlertingConfig,
 }

@@ -1,33 +1,41 @@
-//! The alert for a clock that is off.
+//! The alert for clock skew on this machine.
 
 use std::time::Duration;
 
-use super::condition::{Condition, Kind};
-use super::term::shown;
+use super::condition::{AlertCondition, AlertKind};
+use super::expiry::format_coarse_duration;
 
-/// A clock may be ahead by this much: signatures begin a day before they are made.
-const AHEAD_MAX_S: i64 = 86_400;
-/// A clock may be behind by this much: signatures are made anew five days before they end.
-const BEHIND_MAX_S: i64 = 5 * 86_400;
+/// How far the clock may safely run ahead: signature inception is backdated by one day.
+const MAX_AHEAD_SECS: i64 = 86_400;
+/// How far the clock may safely run behind: signatures are renewed five days before they expire.
+const MAX_BEHIND_SECS: i64 = 5 * 86_400;
 
-/// The condition of a machine whose clock is off; `None`: it is right.
+/// Returns a condition if this machine's clock is wrong.
 ///
-/// `ahead_s`: by how many seconds the clocks of most nodes are ahead of this machine's (negative: behind), if that is
-/// much. `behind`: by how much this machine's clock is behind the newest file in the state directory; signatures take
-/// that into account.
-pub fn of_clock(ahead_s: Option<i64>, behind: Duration, now: Duration) -> Option<Condition> {
-    let Some(ahead_s) = ahead_s else {
+/// `nodes_ahead_secs` is how far the clocks of most nodes are ahead of this machine's (negative if behind),
+/// or `None` if the difference is small. `behind_state_dir` is how far this machine's clock is behind the
+/// newest file in the state directory; signing compensates for that.
+pub fn clock_skew_condition(
+    nodes_ahead_secs: Option<i64>,
+    behind_state_dir: Duration,
+    now: Duration,
+) -> Option<AlertCondition> {
+    let Some(nodes_ahead_secs) = nodes_ahead_secs else {
         // The server may have run for minutes after it wrote the newest file.
-        let by = shown(behind + Duration::from_secs(1800));
-        let summary = format!("this machine's clock is {by} behind the newest file in the state directory");
-        return (!behind.is_zero()).then(|| Condition::of_server(Kind::ClockOff, summary, now));
+        let skew = format_coarse_duration(behind_state_dir + Duration::from_secs(1800));
+        let summary = format!("this machine's clock is {skew} behind the newest file in the state directory");
+        return (!behind_state_dir.is_zero())
+            .then(|| AlertCondition::server_wide(AlertKind::ClockOff, summary, now));
     };
-    let (by, way) =
-        (shown(Duration::from_secs(ahead_s.unsigned_abs())), if ahead_s > 0 { "behind" } else { "ahead of" });
-    let is_harmless = (-AHEAD_MAX_S..BEHIND_MAX_S).contains(&ahead_s) || !behind.is_zero();
-    let what = if is_harmless { "" } else { ", and validators may refuse its signatures" };
-    let summary = format!("this machine's clock is {by} {way} those of most nodes{what}");
-    Some(Condition::of_server(Kind::ClockOff, summary, now))
+    let (skew, direction) = (
+        format_coarse_duration(Duration::from_secs(nodes_ahead_secs.unsigned_abs())),
+        if nodes_ahead_secs > 0 { "behind" } else { "ahead of" },
+    );
+    let is_harmless =
+        (-MAX_AHEAD_SECS..MAX_BEHIND_SECS).contains(&nodes_ahead_secs) || !behind_state_dir.is_zero();
+    let warning = if is_harmless { "" } else { ", and validators may refuse its signatures" };
+    let summary = format!("this machine's clock is {skew} {direction} those of most nodes{warning}");
+    Some(AlertCondition::server_wide(AlertKind::ClockOff, summary, now))
 }
 
 #[cfg(test)]
@@ -35,18 +43,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_summary_says_by_how_much_and_what_follows() {
-        let summary = |ahead_s| of_clock(Some(ahead_s), Duration::ZERO, Duration::ZERO).unwrap().summary;
+    fn summary_states_skew_and_its_consequence() {
+        let summary = |ahead_secs| {
+            clock_skew_condition(Some(ahead_secs), Duration::ZERO, Duration::ZERO).unwrap().summary
+        };
         assert_eq!(summary(3600), "this machine's clock is 60 min behind those of most nodes");
         assert_eq!(summary(2 * 86_400), "this machine's clock is 2 days behind those of most nodes");
-        let said = "this machine's clock is 3 days ahead of those of most nodes, and validators may refuse its signatures";
-        assert_eq!(summary(-3 * 86_400 - 5), said);
+        let expected = "this machine's clock is 3 days ahead of those of most nodes, and validators may refuse its signatures";
+        assert_eq!(summary(-3 * 86_400 - 5), expected);
     }
     #[test]
     fn a_clock_behind_the_state_directory_is_reported_without_any_node() {
-        let summary = |behind| Some(of_clock(None, behind, Duration::ZERO)?.summary);
+        let summary = |behind| Some(clock_skew_condition(None, behind, Duration::ZERO)?.summary);
         assert_eq!(summary(Duration::ZERO), None);
-        let said = "this machine's clock is 15 days behind the newest file in the state directory";
-        assert_eq!(summary(Duration::from_secs(15 * 86_400 + 7)).as_deref(), Some(said));
+        let expected = "this machine's clock is 15 days behind the newest file in the state directory";
+        assert_eq!(summary(Duration::from_secs(15 * 86_400 + 7)).as_deref(), Some(expected));
     }
 }

@@ -1,4 +1,4 @@
-//! Conditions: each is one thing that is wrong now.
+//! Alert conditions and their kinds, severities and labels. A condition is one current problem.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,51 +8,55 @@ use serde::{Deserialize, Serialize};
 /// How urgent a condition is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Severity {
-    /// For information.
+pub enum AlertSeverity {
+    /// Informational only.
     #[default]
     Info,
-    /// To be looked at by day: viewers are served, but with less redundancy.
+    /// Needs attention during working hours: viewers are served, but with less redundancy.
     Warning,
-    /// Worth waking somebody: viewers are sent far away, or nowhere.
+    /// Worth paging someone: viewers are routed far away, or are not served.
     Critical,
 }
 
-impl Severity {
-    /// All severities, with their names in files.
-    pub const ALL: [(&str, Severity); 3] =
-        [("info", Severity::Info), ("warning", Severity::Warning), ("critical", Severity::Critical)];
+impl AlertSeverity {
+    /// All severities, with their names in the configuration.
+    pub const ALL: [(&str, AlertSeverity); 3] = [
+        ("info", AlertSeverity::Info),
+        ("warning", AlertSeverity::Warning),
+        ("critical", AlertSeverity::Critical),
+    ];
 
-    /// The name of the severity in files, messages and metrics.
-    pub fn word(self) -> &'static str {
-        Severity::ALL[self as usize].0
+    /// Returns the name used in the configuration, messages and metrics.
+    pub fn name(self) -> &'static str {
+        AlertSeverity::ALL[self as usize].0
     }
 }
 
-/// The kinds of conditions, in the order in which they are reported. A new kind needs a place in [`Kind::ALL`] and in
-/// the functions below, code that finds it, a row in docs/alerts.md, and a section in docs/runbook.md; the same in docs/zh.
+/// The kinds of alert conditions, in reporting order. A new kind needs an entry in [`AlertKind::ALL`] and in
+/// the methods below, code that detects it, a row in docs/alerts.md, and a section in docs/runbook.md (both
+/// also in docs/zh).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Kind {
-    /// No cluster of a service has a node up, in one address family.
+pub enum AlertKind {
+    /// A service has no healthy node in any cluster, in one address family.
     AllDown,
-    /// Dynamic names have no address of a family up in any cluster that some of their viewers may use.
+    /// Dynamic names have no healthy address of a family in any cluster that some of their viewers may use.
     NamesDown,
-    /// This server's own network seems to have failed, and verdicts are frozen; or nothing can tell whether its network
-    /// or all nodes failed.
+    /// This server appears to be isolated by a local network failure, so verdicts are frozen; or it cannot
+    /// determine whether its own network or all nodes failed.
     VantageInDoubt,
-    /// A cluster has no address of a family up under one check.
+    /// A cluster has no healthy address of a family under one check.
     ClusterDown,
-    /// A cluster has nodes up, but fewer than `min_nodes`.
+    /// A cluster has healthy nodes, but fewer than `min_nodes`.
     ClusterShort,
-    /// Demand exceeds the capacity of the clusters that are up and may serve it.
+    /// Demand exceeds the capacity of the healthy clusters that may serve it.
     CapacityShort,
-    /// A cluster is up again, but its clients wait for an operator.
+    /// A cluster has recovered, but is waiting for a manual failback.
     ClusterHeldBack,
     /// An address of a node is down under the check that services use.
     NodeDown,
-    /// An address of a node fails too many of its probes, but stays in the answers, since too few other nodes are up.
+    /// An address of a node fails too many probes, but stays in rotation because too few other nodes are up.
     NodePartlyFailing,
-    /// Probes or verdicts are late: deaths may be detected too late.
+    /// Probes or verdicts are delayed, so failures may be detected too late.
     ProbesBehind,
     /// This server cannot probe some targets of a check.
     CheckBlind,
@@ -66,11 +70,11 @@ pub enum Kind {
     OverrideExpiring,
     /// An override has expired.
     OverrideExpired,
-    /// A reload was refused, since its files have errors; the last good ones stay in force.
+    /// A reload was rejected because of configuration errors. The last good configuration stays active.
     ReloadRefused,
-    /// The newest commit of the repository was refused; the last good one stays in force.
+    /// The newest commit of the repository was rejected. The last good commit stays active.
     CommitRefused,
-    /// The configuration in force breaks an expectation.
+    /// The active configuration violates an expectation.
     ExpectationBroken,
     /// The repository cannot be fetched.
     RepositoryUnreached,
@@ -78,47 +82,51 @@ pub enum Kind {
     DatabaseTooOld,
     /// The newest measurement of an RTT table is older than `measurements_age`.
     MeasurementsTooOld,
-    /// A GeoIP database, geofeed or RTT table has become unusable; its last good contents stay in force.
+    /// A GeoIP database, geofeed or RTT table has become unusable. Its last good contents stay in use.
     SourceUnusable,
     /// The state directory cannot be written: a restart would lose changes.
     StateUnwritten,
-    /// A parent zone has DS records for a signed zone, but none for its keys: validators refuse every answer.
+    /// A parent zone has DS records for a signed zone, but none matches its keys, so validators reject every
+    /// answer.
     ZoneUntrusted,
     /// The keys of a signed zone cannot be used.
     KeysUnusable,
-    /// An operator has pinned a commit; the branch is not followed.
+    /// An operator has pinned a commit, so the branch is not tracked.
     CommitPinned,
-    /// This nameserver hears no other of its fleet, cannot join it, or cannot be reached by the others.
+    /// This nameserver receives nothing from the rest of its fleet, cannot join it, or cannot be reached by
+    /// the other members.
     NameserverAlone,
-    /// The others of a fleet do not hear one of its nameservers.
+    /// The other fleet members receive nothing from one nameserver.
     NameserverSilent,
-    /// The nameservers of a fleet serve different files, databases or verdicts.
+    /// The nameservers of a fleet have different configurations, databases or verdicts.
     FleetDiffers,
-    /// The certificate of this nameserver in its fleet is not renewed in time.
+    /// This nameserver's fleet certificate was not renewed in time.
     FleetCertificate,
     /// The certificate of the encrypted listeners expires within days, or cannot be used.
     ListenerCertificate,
     /// An address of the encrypted listeners could not be opened.
     ListenerClosed,
-    /// The cold lane is full: some questions that need a new signature or an explanation get no answer.
+    /// The slow path is overloaded: some queries that need a new signature or an explanation get no answer.
     QuestionsRefused,
-    /// This machine's clock is far from those of most nodes, or behind the newest file in the state directory.
+    /// This machine's clock differs greatly from those of most nodes, or is behind the newest file in the
+    /// state directory.
     ClockOff,
-    /// A cluster goes down again and again: its viewers are sent to and fro.
+    /// A cluster fails repeatedly, so its traffic flaps between clusters.
     ClusterFlapping,
-    /// A cluster carries far more than its capacity.
+    /// A cluster's load is far above its capacity.
     ClusterOverloaded,
-    /// Overrides, at least one of them by command, select every node of a service.
+    /// Overrides cover every node of a service, and at least one of them was set by command.
     AllOverridden,
-    /// New files took much away: a quarter of a zone's services, half of the clusters, or most addresses of a cluster.
+    /// A new configuration made a destructive change: it removed a quarter of a zone's services, half of the
+    /// clusters, or most addresses of a cluster.
     AnswersRemoved,
-    /// A reload that takes much away waits for an operator's word.
+    /// A destructive reload is waiting for an operator's confirmation.
     ReloadHeld,
-    /// A state file was damaged at the start: what it held is lost.
+    /// A state file was found corrupt at startup, and its contents are lost.
     StateLost,
     /// A secondary has not fetched the newest serial of a zone.
     SecondaryBehind,
-    /// A secondary transfers zones over TLS, but not as RFC 9103 demands it.
+    /// A secondary transfers zones over TLS, but does not meet the requirements of RFC 9103.
     SecondaryOldTls,
     /// Most steered queries have no known location, so they all get the same cluster.
     ClientsUnlocated,
@@ -126,210 +134,212 @@ pub enum Kind {
     UpdatesRejected,
     /// A wildcard of a dynamic zone does not cover a name, because there are records below that name.
     WildcardMasked,
-    /// Nothing is wrong: an operator tests a receiver.
+    /// Not a real problem: an operator is testing a receiver.
     Test,
 }
 
-impl Kind {
-    /// All kinds but [`Kind::Test`].
-    pub const ALL: [Kind; 46] = [
-        Kind::AllDown,
-        Kind::NamesDown,
-        Kind::VantageInDoubt,
-        Kind::ClusterDown,
-        Kind::ClusterShort,
-        Kind::CapacityShort,
-        Kind::ClusterHeldBack,
-        Kind::NodeDown,
-        Kind::NodePartlyFailing,
-        Kind::ProbesBehind,
-        Kind::CheckBlind,
-        Kind::Ipv6Incomplete,
-        Kind::CertificateLastDays,
-        Kind::CertificateExpiring,
-        Kind::OverrideExpiring,
-        Kind::OverrideExpired,
-        Kind::ReloadRefused,
-        Kind::CommitRefused,
-        Kind::ExpectationBroken,
-        Kind::RepositoryUnreached,
-        Kind::DatabaseTooOld,
-        Kind::MeasurementsTooOld,
-        Kind::SourceUnusable,
-        Kind::StateUnwritten,
-        Kind::ZoneUntrusted,
-        Kind::KeysUnusable,
-        Kind::CommitPinned,
-        Kind::NameserverAlone,
-        Kind::NameserverSilent,
-        Kind::FleetDiffers,
-        Kind::FleetCertificate,
-        Kind::ListenerCertificate,
-        Kind::ListenerClosed,
-        Kind::QuestionsRefused,
-        Kind::ClockOff,
-        Kind::ClusterFlapping,
-        Kind::ClusterOverloaded,
-        Kind::AllOverridden,
-        Kind::AnswersRemoved,
-        Kind::ReloadHeld,
-        Kind::StateLost,
-        Kind::SecondaryBehind,
-        Kind::SecondaryOldTls,
-        Kind::ClientsUnlocated,
-        Kind::UpdatesRejected,
-        Kind::WildcardMasked,
+impl AlertKind {
+    /// All kinds except [`AlertKind::Test`].
+    pub const ALL: [AlertKind; 46] = [
+        AlertKind::AllDown,
+        AlertKind::NamesDown,
+        AlertKind::VantageInDoubt,
+        AlertKind::ClusterDown,
+        AlertKind::ClusterShort,
+        AlertKind::CapacityShort,
+        AlertKind::ClusterHeldBack,
+        AlertKind::NodeDown,
+        AlertKind::NodePartlyFailing,
+        AlertKind::ProbesBehind,
+        AlertKind::CheckBlind,
+        AlertKind::Ipv6Incomplete,
+        AlertKind::CertificateLastDays,
+        AlertKind::CertificateExpiring,
+        AlertKind::OverrideExpiring,
+        AlertKind::OverrideExpired,
+        AlertKind::ReloadRefused,
+        AlertKind::CommitRefused,
+        AlertKind::ExpectationBroken,
+        AlertKind::RepositoryUnreached,
+        AlertKind::DatabaseTooOld,
+        AlertKind::MeasurementsTooOld,
+        AlertKind::SourceUnusable,
+        AlertKind::StateUnwritten,
+        AlertKind::ZoneUntrusted,
+        AlertKind::KeysUnusable,
+        AlertKind::CommitPinned,
+        AlertKind::NameserverAlone,
+        AlertKind::NameserverSilent,
+        AlertKind::FleetDiffers,
+        AlertKind::FleetCertificate,
+        AlertKind::ListenerCertificate,
+        AlertKind::ListenerClosed,
+        AlertKind::QuestionsRefused,
+        AlertKind::ClockOff,
+        AlertKind::ClusterFlapping,
+        AlertKind::ClusterOverloaded,
+        AlertKind::AllOverridden,
+        AlertKind::AnswersRemoved,
+        AlertKind::ReloadHeld,
+        AlertKind::StateLost,
+        AlertKind::SecondaryBehind,
+        AlertKind::SecondaryOldTls,
+        AlertKind::ClientsUnlocated,
+        AlertKind::UpdatesRejected,
+        AlertKind::WildcardMasked,
     ];
 
-    /// The name of the kind in messages, metrics and Alertmanager's `alertname`. It never changes.
+    /// Returns the stable name used in messages, metrics and Alertmanager's `alertname`.
     pub fn name(self) -> &'static str {
         match self {
-            Kind::AllDown => "AllDown",
-            Kind::NamesDown => "NamesDown",
-            Kind::VantageInDoubt => "VantageInDoubt",
-            Kind::ClusterDown => "ClusterDown",
-            Kind::ClusterShort => "ClusterShort",
-            Kind::CapacityShort => "CapacityShort",
-            Kind::ClusterHeldBack => "ClusterHeldBack",
-            Kind::NodeDown => "NodeDown",
-            Kind::NodePartlyFailing => "NodePartlyFailing",
-            Kind::ProbesBehind => "ProbesBehind",
-            Kind::CheckBlind => "CheckBlind",
-            Kind::Ipv6Incomplete => "Ipv6Incomplete",
-            Kind::CertificateLastDays => "CertificateLastDays",
-            Kind::CertificateExpiring => "CertificateExpiring",
-            Kind::OverrideExpiring => "OverrideExpiring",
-            Kind::OverrideExpired => "OverrideExpired",
-            Kind::ReloadRefused => "ReloadRefused",
-            Kind::CommitRefused => "CommitRefused",
-            Kind::ExpectationBroken => "ExpectationBroken",
-            Kind::RepositoryUnreached => "RepositoryUnreached",
-            Kind::DatabaseTooOld => "DatabaseTooOld",
-            Kind::MeasurementsTooOld => "MeasurementsTooOld",
-            Kind::SourceUnusable => "SourceUnusable",
-            Kind::StateUnwritten => "StateUnwritten",
-            Kind::ZoneUntrusted => "ZoneUntrusted",
-            Kind::KeysUnusable => "KeysUnusable",
-            Kind::CommitPinned => "CommitPinned",
-            Kind::NameserverAlone => "NameserverAlone",
-            Kind::NameserverSilent => "NameserverSilent",
-            Kind::FleetDiffers => "FleetDiffers",
-            Kind::FleetCertificate => "FleetCertificate",
-            Kind::ListenerCertificate => "ListenerCertificate",
-            Kind::ListenerClosed => "ListenerClosed",
-            Kind::QuestionsRefused => "QuestionsRefused",
-            Kind::ClockOff => "ClockOff",
-            Kind::ClusterFlapping => "ClusterFlapping",
-            Kind::ClusterOverloaded => "ClusterOverloaded",
-            Kind::AllOverridden => "AllOverridden",
-            Kind::AnswersRemoved => "AnswersRemoved",
-            Kind::ReloadHeld => "ReloadHeld",
-            Kind::StateLost => "StateLost",
-            Kind::SecondaryBehind => "SecondaryBehind",
-            Kind::SecondaryOldTls => "SecondaryOldTls",
-            Kind::ClientsUnlocated => "ClientsUnlocated",
-            Kind::UpdatesRejected => "UpdatesRejected",
-            Kind::WildcardMasked => "WildcardMasked",
-            Kind::Test => "Test",
+            AlertKind::AllDown => "AllDown",
+            AlertKind::NamesDown => "NamesDown",
+            AlertKind::VantageInDoubt => "VantageInDoubt",
+            AlertKind::ClusterDown => "ClusterDown",
+            AlertKind::ClusterShort => "ClusterShort",
+            AlertKind::CapacityShort => "CapacityShort",
+            AlertKind::ClusterHeldBack => "ClusterHeldBack",
+            AlertKind::NodeDown => "NodeDown",
+            AlertKind::NodePartlyFailing => "NodePartlyFailing",
+            AlertKind::ProbesBehind => "ProbesBehind",
+            AlertKind::CheckBlind => "CheckBlind",
+            AlertKind::Ipv6Incomplete => "Ipv6Incomplete",
+            AlertKind::CertificateLastDays => "CertificateLastDays",
+            AlertKind::CertificateExpiring => "CertificateExpiring",
+            AlertKind::OverrideExpiring => "OverrideExpiring",
+            AlertKind::OverrideExpired => "OverrideExpired",
+            AlertKind::ReloadRefused => "ReloadRefused",
+            AlertKind::CommitRefused => "CommitRefused",
+            AlertKind::ExpectationBroken => "ExpectationBroken",
+            AlertKind::RepositoryUnreached => "RepositoryUnreached",
+            AlertKind::DatabaseTooOld => "DatabaseTooOld",
+            AlertKind::MeasurementsTooOld => "MeasurementsTooOld",
+            AlertKind::SourceUnusable => "SourceUnusable",
+            AlertKind::StateUnwritten => "StateUnwritten",
+            AlertKind::ZoneUntrusted => "ZoneUntrusted",
+            AlertKind::KeysUnusable => "KeysUnusable",
+            AlertKind::CommitPinned => "CommitPinned",
+            AlertKind::NameserverAlone => "NameserverAlone",
+            AlertKind::NameserverSilent => "NameserverSilent",
+            AlertKind::FleetDiffers => "FleetDiffers",
+            AlertKind::FleetCertificate => "FleetCertificate",
+            AlertKind::ListenerCertificate => "ListenerCertificate",
+            AlertKind::ListenerClosed => "ListenerClosed",
+            AlertKind::QuestionsRefused => "QuestionsRefused",
+            AlertKind::ClockOff => "ClockOff",
+            AlertKind::ClusterFlapping => "ClusterFlapping",
+            AlertKind::ClusterOverloaded => "ClusterOverloaded",
+            AlertKind::AllOverridden => "AllOverridden",
+            AlertKind::AnswersRemoved => "AnswersRemoved",
+            AlertKind::ReloadHeld => "ReloadHeld",
+            AlertKind::StateLost => "StateLost",
+            AlertKind::SecondaryBehind => "SecondaryBehind",
+            AlertKind::SecondaryOldTls => "SecondaryOldTls",
+            AlertKind::ClientsUnlocated => "ClientsUnlocated",
+            AlertKind::UpdatesRejected => "UpdatesRejected",
+            AlertKind::WildcardMasked => "WildcardMasked",
+            AlertKind::Test => "Test",
         }
     }
 
-    /// The severity.
-    pub fn severity(self) -> Severity {
+    /// Returns the severity of this kind.
+    pub fn severity(self) -> AlertSeverity {
         match self {
-            Kind::AllDown
-            | Kind::NamesDown
-            | Kind::VantageInDoubt
-            | Kind::ClusterDown
-            | Kind::ClusterShort
-            | Kind::CapacityShort
-            | Kind::CertificateLastDays
-            | Kind::ZoneUntrusted
-            | Kind::AnswersRemoved => Severity::Critical,
-            Kind::ClusterHeldBack
-            | Kind::NodeDown
-            | Kind::NodePartlyFailing
-            | Kind::ProbesBehind
-            | Kind::CheckBlind
-            | Kind::CertificateExpiring
-            | Kind::ReloadRefused
-            | Kind::CommitRefused
-            | Kind::ExpectationBroken
-            | Kind::RepositoryUnreached
-            | Kind::DatabaseTooOld
-            | Kind::MeasurementsTooOld
-            | Kind::SourceUnusable
-            | Kind::StateUnwritten
-            | Kind::KeysUnusable
-            | Kind::NameserverAlone
-            | Kind::NameserverSilent
-            | Kind::FleetDiffers
-            | Kind::FleetCertificate
-            | Kind::ListenerCertificate
-            | Kind::ListenerClosed
-            | Kind::QuestionsRefused
-            | Kind::ClockOff
-            | Kind::ClusterFlapping
-            | Kind::ClusterOverloaded
-            | Kind::AllOverridden
-            | Kind::ReloadHeld
-            | Kind::StateLost
-            | Kind::ClientsUnlocated
-            | Kind::UpdatesRejected
-            | Kind::WildcardMasked
-            | Kind::SecondaryBehind => Severity::Warning,
-            Kind::OverrideExpiring
-            | Kind::OverrideExpired
-            | Kind::Ipv6Incomplete
-            | Kind::CommitPinned
-            | Kind::SecondaryOldTls
-            | Kind::Test => Severity::Info,
+            AlertKind::AllDown
+            | AlertKind::NamesDown
+            | AlertKind::VantageInDoubt
+            | AlertKind::ClusterDown
+            | AlertKind::ClusterShort
+            | AlertKind::CapacityShort
+            | AlertKind::CertificateLastDays
+            | AlertKind::ZoneUntrusted
+            | AlertKind::AnswersRemoved => AlertSeverity::Critical,
+            AlertKind::ClusterHeldBack
+            | AlertKind::NodeDown
+            | AlertKind::NodePartlyFailing
+            | AlertKind::ProbesBehind
+            | AlertKind::CheckBlind
+            | AlertKind::CertificateExpiring
+            | AlertKind::ReloadRefused
+            | AlertKind::CommitRefused
+            | AlertKind::ExpectationBroken
+            | AlertKind::RepositoryUnreached
+            | AlertKind::DatabaseTooOld
+            | AlertKind::MeasurementsTooOld
+            | AlertKind::SourceUnusable
+            | AlertKind::StateUnwritten
+            | AlertKind::KeysUnusable
+            | AlertKind::NameserverAlone
+            | AlertKind::NameserverSilent
+            | AlertKind::FleetDiffers
+            | AlertKind::FleetCertificate
+            | AlertKind::ListenerCertificate
+            | AlertKind::ListenerClosed
+            | AlertKind::QuestionsRefused
+            | AlertKind::ClockOff
+            | AlertKind::ClusterFlapping
+            | AlertKind::ClusterOverloaded
+            | AlertKind::AllOverridden
+            | AlertKind::ReloadHeld
+            | AlertKind::StateLost
+            | AlertKind::ClientsUnlocated
+            | AlertKind::UpdatesRejected
+            | AlertKind::WildcardMasked
+            | AlertKind::SecondaryBehind => AlertSeverity::Warning,
+            AlertKind::OverrideExpiring
+            | AlertKind::OverrideExpired
+            | AlertKind::Ipv6Incomplete
+            | AlertKind::CommitPinned
+            | AlertKind::SecondaryOldTls
+            | AlertKind::Test => AlertSeverity::Info,
         }
     }
 
-    /// Whether alerts of this kind skip `hold`. With all clusters of a service down, or its name gone, viewers get dead
-    /// addresses or none; and the end of an override cannot be a blip.
+    /// Returns whether alerts of this kind skip the `hold` delay. If all clusters of a service are down or
+    /// its name was removed, viewers get unreachable addresses or none at all. The expiry of an override
+    /// cannot be transient.
     pub fn is_urgent(self) -> bool {
-        matches!(self, Kind::AllDown | Kind::AnswersRemoved) || self.is_moment()
+        matches!(self, AlertKind::AllDown | AlertKind::AnswersRemoved) || self.is_scheduled()
     }
 
-    /// Whether conditions of this kind are about one nameserver, so that no other of its fleet can report them.
-    pub fn is_of_one_server(self) -> bool {
+    /// Returns whether conditions of this kind concern a single nameserver, so that no other fleet member can
+    /// report them.
+    pub fn is_server_local(self) -> bool {
         matches!(
             self,
-            Kind::VantageInDoubt
-                | Kind::ProbesBehind
-                | Kind::CheckBlind
-                | Kind::ReloadRefused
-                | Kind::RepositoryUnreached
-                | Kind::SourceUnusable
-                | Kind::StateUnwritten
-                | Kind::KeysUnusable
-                | Kind::NameserverAlone
-                | Kind::FleetCertificate
-                | Kind::ListenerCertificate
-                | Kind::ListenerClosed
-                | Kind::QuestionsRefused
-                | Kind::ClockOff
-                | Kind::ReloadHeld
-                | Kind::StateLost
-                | Kind::ClientsUnlocated
-                | Kind::UpdatesRejected
-                | Kind::Test
+            AlertKind::VantageInDoubt
+                | AlertKind::ProbesBehind
+                | AlertKind::CheckBlind
+                | AlertKind::ReloadRefused
+                | AlertKind::RepositoryUnreached
+                | AlertKind::SourceUnusable
+                | AlertKind::StateUnwritten
+                | AlertKind::KeysUnusable
+                | AlertKind::NameserverAlone
+                | AlertKind::FleetCertificate
+                | AlertKind::ListenerCertificate
+                | AlertKind::ListenerClosed
+                | AlertKind::QuestionsRefused
+                | AlertKind::ClockOff
+                | AlertKind::ReloadHeld
+                | AlertKind::StateLost
+                | AlertKind::ClientsUnlocated
+                | AlertKind::UpdatesRejected
+                | AlertKind::Test
         )
     }
 
-    /// Whether conditions of this kind follow from the end of an override, which is set beforehand: then they do not
-    /// flap, and a new occurrence is a new alert.
-    pub fn is_moment(self) -> bool {
-        matches!(self, Kind::OverrideExpiring | Kind::OverrideExpired)
+    /// Returns whether conditions of this kind result from the scheduled expiry of an override. Such
+    /// conditions do not flap, and each occurrence is a new alert.
+    pub fn is_scheduled(self) -> bool {
+        matches!(self, AlertKind::OverrideExpiring | AlertKind::OverrideExpired)
     }
 }
 
-/// The labels that distinguish conditions of a kind.
+/// The labels that distinguish conditions of the same kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Label {
+pub enum AlertLabel {
     /// The owner name of a service.
     Service,
     /// `ipv4` or `ipv6`.
@@ -338,13 +348,13 @@ pub enum Label {
     Cluster,
     /// A node's key.
     Node,
-    /// An address in the answers.
+    /// An address that is returned in DNS responses.
     Address,
     /// A check's key.
     Check,
-    /// A GeoIP database, by its name in the files.
+    /// A GeoIP database, by its configured name.
     Database,
-    /// A third party's file, by its name in the files, or a file of the state directory.
+    /// A third-party file, by its configured name, or a file in the state directory.
     File,
     /// A zone.
     Zone,
@@ -354,7 +364,7 @@ pub enum Label {
     Verdict,
     /// A nameserver of the fleet.
     Nameserver,
-    /// In what nameservers differ: `files`, `databases` or `verdicts`.
+    /// What differs between nameservers: `files`, `databases` or `verdicts`.
     Difference,
     /// The address of a secondary.
     Secondary,
@@ -364,90 +374,96 @@ pub enum Label {
     Name,
 }
 
-impl Label {
-    /// The name of the label in messages and Alertmanager.
-    pub fn word(self) -> &'static str {
+impl AlertLabel {
+    /// Returns the label name used in messages and Alertmanager.
+    pub fn name(self) -> &'static str {
         match self {
-            Label::Service => "service",
-            Label::Family => "family",
-            Label::Cluster => "cluster",
-            Label::Node => "node",
-            Label::Address => "address",
-            Label::Check => "check",
-            Label::Database => "database",
-            Label::File => "file",
-            Label::Zone => "zone",
-            Label::Target => "target",
-            Label::Verdict => "verdict",
-            Label::Nameserver => "nameserver",
-            Label::Difference => "difference",
-            Label::Secondary => "secondary",
-            Label::Key => "key",
-            Label::Name => "name",
+            AlertLabel::Service => "service",
+            AlertLabel::Family => "family",
+            AlertLabel::Cluster => "cluster",
+            AlertLabel::Node => "node",
+            AlertLabel::Address => "address",
+            AlertLabel::Check => "check",
+            AlertLabel::Database => "database",
+            AlertLabel::File => "file",
+            AlertLabel::Zone => "zone",
+            AlertLabel::Target => "target",
+            AlertLabel::Verdict => "verdict",
+            AlertLabel::Nameserver => "nameserver",
+            AlertLabel::Difference => "difference",
+            AlertLabel::Secondary => "secondary",
+            AlertLabel::Key => "key",
+            AlertLabel::Name => "name",
         }
     }
 }
 
-/// The identity of a condition, stable over reloads and restarts.
+/// Identifies an alert condition. It is stable across reloads and restarts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Identity {
-    /// What is wrong.
-    pub kind: Kind,
-    /// What is affected: each label at most once, the most general first.
-    pub labels: Vec<(Label, Arc<str>)>,
+pub struct AlertKey {
+    /// The kind of problem.
+    pub kind: AlertKind,
+    /// What is affected. Each label occurs at most once, the most general first.
+    pub labels: Vec<(AlertLabel, Arc<str>)>,
 }
 
-impl Identity {
-    /// The value of a label.
-    pub fn label(&self, label: Label) -> Option<&Arc<str>> {
+impl AlertKey {
+    /// Returns the text that fleet members hash to identify this alert. It is part of the fleet protocol,
+    /// and so are the variant names of the kind and the labels.
+    pub fn digest_text(&self) -> String {
+        format!("Identity {{ kind: {:?}, labels: {:?} }}", self.kind, self.labels)
+    }
+
+    /// Returns the value of a label, if present.
+    pub fn label(&self, label: AlertLabel) -> Option<&Arc<str>> {
         self.labels.iter().find(|(other, _)| *other == label).map(|(_, value)| value)
     }
 }
 
-/// The cluster of a condition, with the sizes by which alerts are grouped and counted.
+/// The cluster that a condition affects, with the sizes used to group and count alerts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
-    /// The cluster.
+pub struct AffectedCluster {
+    /// The cluster's key.
     pub cluster: Arc<str>,
-    /// The cluster's number of nodes.
+    /// The number of nodes in the cluster.
     pub nodes: usize,
     /// The cluster's region, if any.
-    pub region: Option<Region>,
+    pub region: Option<AffectedRegion>,
 }
 
-/// A region and its size.
+/// The region of an affected cluster, and its size.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Region {
+pub struct AffectedRegion {
     /// The region's key.
     pub key: Arc<str>,
-    /// The region's number of clusters.
+    /// The number of clusters in the region.
     pub clusters: usize,
     /// The number of nodes in these clusters.
     pub nodes: usize,
 }
 
-/// One thing that is wrong now.
+/// A problem that exists right now.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Condition {
-    /// What is wrong, and what is affected.
-    pub identity: Identity,
-    /// One line for operators.
+pub struct AlertCondition {
+    /// The kind of problem, and what it affects.
+    pub identity: AlertKey,
+    /// A one-line description for operators.
     pub summary: String,
-    /// When the condition began, since 1970.
+    /// When the condition started, as Unix time.
     pub since: Duration,
-    /// The affected cluster, if it is only one.
-    pub place: Option<Place>,
-    /// Whether a graver condition covers this one, which is then not reported by itself. The state file calls this
-    /// `is_said`, its older name.
+    /// The affected cluster, if there is exactly one.
+    pub place: Option<AffectedCluster>,
+    /// Whether a more severe condition covers this one, which is then not reported separately. The state file
+    /// uses the older name `is_said`.
     #[serde(rename = "is_said")]
     pub is_inhibited: bool,
 }
 
-impl Condition {
-    /// A condition without labels, since it is about this server as a whole.
-    pub(super) fn of_server(kind: Kind, summary: String, since: Duration) -> Condition {
-        Condition {
-            identity: Identity { kind, labels: Vec::new() },
+impl AlertCondition {
+    /// Creates a condition that applies to this server as a whole, and so has no labels.
+    pub(super) fn server_wide(kind: AlertKind, summary: String, since: Duration) -> AlertCondition {
+        AlertCondition {
+            identity: AlertKey { kind, labels: Vec::new() },
             summary,
             since,
             place: None,
@@ -455,18 +471,19 @@ impl Condition {
         }
     }
 
-    /// The region, if any.
-    pub fn region(&self) -> Option<&Region> {
+    /// Returns the region of the affected cluster, if any.
+    pub fn region(&self) -> Option<&AffectedRegion> {
         self.place.as_ref()?.region.as_ref()
     }
 }
 
-/// The longest summary, in characters.
-const SUMMARY_CHARS_MAX: usize = 300;
+/// The maximum length of a summary, in characters.
+const MAX_SUMMARY_CHARS: usize = 300;
 
-/// Makes a text one line of limited length without control characters: it may come from the network.
-pub fn one_line(text: &str) -> String {
-    let mut line: String = text.chars().take(SUMMARY_CHARS_MAX).collect();
+/// Truncates `text` and replaces its control characters with spaces, which yields one short line. The text
+/// may come from the network.
+pub fn sanitize_line(text: &str) -> String {
+    let mut line: String = text.chars().take(MAX_SUMMARY_CHARS).collect();
     if line.len() < text.len() {
         line.push('…');
     }
@@ -478,16 +495,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn graver_is_more() {
-        assert!(Severity::Critical > Severity::Warning && Severity::Warning > Severity::Info);
-        for (word, severity) in Severity::ALL {
-            assert_eq!(severity.word(), word);
+    fn severities_are_ordered_and_named() {
+        assert!(
+            AlertSeverity::Critical > AlertSeverity::Warning && AlertSeverity::Warning > AlertSeverity::Info
+        );
+        for (name, severity) in AlertSeverity::ALL {
+            assert_eq!(severity.name(), name);
         }
     }
 
     #[test]
     fn text_from_the_network_becomes_one_short_line() {
-        assert_eq!(one_line("a\r\nBcc: b"), "a  Bcc: b");
-        assert_eq!(one_line(&"é".repeat(1000)).chars().count(), 301);
+        assert_eq!(sanitize_line("a\r\nBcc: b"), "a  Bcc: b");
+        assert_eq!(sanitize_line(&"é".repeat(1000)).chars().count(), 301);
     }
 }

@@ -1,83 +1,97 @@
-//! Alerts about files and ports: state files that cannot be written, third parties' files that have become unusable, and what the encrypted
-//! listeners lack.
+//! Alerts about files and ports: unwritable or lost state files, unusable third-party files, and problems
+//! with the encrypted listeners.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::condition::{Condition, Identity, Kind, Label, one_line};
+use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 
 /// A file that cannot be written or used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileFault {
     /// The name of the file, as operators know it.
     pub file: Arc<str>,
-    /// When the fault began, since 1970.
+    /// When the fault started, as Unix time.
     pub since: Duration,
-    /// The reason, in a sentence.
-    pub what: Arc<str>,
+    /// A sentence that describes the cause.
+    pub reason: Arc<str>,
 }
 
-/// State files that cannot be written: one alert, since they share a cause.
-pub fn of_state(faults: &[FileFault]) -> Option<Condition> {
+/// Returns one condition for all state files that cannot be written, because they share a cause.
+pub fn unwritable_state_condition(faults: &[FileFault]) -> Option<AlertCondition> {
     let first = faults.iter().min_by_key(|fault| fault.since)?;
     let names: Vec<&str> = faults.iter().map(|fault| &*fault.file).collect();
-    let summary = one_line(&format!(
+    let summary = sanitize_line(&format!(
         "a restart would lose recent changes: {} cannot be written to the state directory: {}",
         names.join(", "),
-        first.what
+        first.reason
     ));
-    Some(Condition::of_server(Kind::StateUnwritten, summary, first.since))
+    Some(AlertCondition::server_wide(AlertKind::StateUnwritten, summary, first.since))
 }
 
-/// State files that were damaged at the start, with what was lost.
-pub fn of_lost(faults: &[FileFault]) -> impl Iterator<Item = Condition> {
-    faults.iter().map(|fault| Condition {
-        identity: Identity { kind: Kind::StateLost, labels: vec![(Label::File, Arc::clone(&fault.file))] },
-        summary: one_line(&fault.what),
+/// Returns a condition for each state file that was found corrupt at startup, describing what was lost.
+pub fn lost_state_conditions(faults: &[FileFault]) -> impl Iterator<Item = AlertCondition> {
+    faults.iter().map(|fault| AlertCondition {
+        identity: AlertKey {
+            kind: AlertKind::StateLost,
+            labels: vec![(AlertLabel::File, Arc::clone(&fault.file))],
+        },
+        summary: sanitize_line(&fault.reason),
         since: fault.since,
         place: None,
         is_inhibited: false,
     })
 }
 
-/// A certificate of the encrypted listeners with less time left than this is reported: ACME clients renew weeks earlier.
-const CERTIFICATE_LEFT: Duration = Duration::from_secs(7 * 86_400);
-/// A certificate that is valid for less than four weeks in all is reported in its last quarter: some live for six days,
-/// and are renewed halfway.
-const CERTIFICATE_PART: u32 = 4;
+/// A listener certificate is reported when it has less time left than this. ACME clients renew weeks earlier.
+const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_secs(7 * 86_400);
+/// A certificate with a lifetime under four weeks is reported in its last quarter. Some are valid for six
+/// days and are renewed halfway through.
+const CERTIFICATE_LIFETIME_DIVISOR: u32 = 4;
 
-/// The condition of an `[https]` certificate that expires soon. It is valid for `left` more, and for `lasts` in all.
-pub fn of_certificate(left: Duration, lasts: Duration, now: Duration) -> Option<Condition> {
-    let least =
-        if lasts.is_zero() { CERTIFICATE_LEFT } else { CERTIFICATE_LEFT.min(lasts / CERTIFICATE_PART) };
-    let late = least.checked_sub(left).filter(|late| !late.is_zero())?;
-    let summary = match left.as_secs() / 86_400 {
-        _ if left.is_zero() => {
+/// Returns a condition if the `[https]` certificate expires soon. `remaining` is the time until it expires,
+/// and `lifetime` is its total validity period.
+pub fn listener_certificate_condition(
+    remaining: Duration,
+    lifetime: Duration,
+    now: Duration,
+) -> Option<AlertCondition> {
+    let threshold = if lifetime.is_zero() {
+        CERTIFICATE_WARNING_PERIOD
+    } else {
+        CERTIFICATE_WARNING_PERIOD.min(lifetime / CERTIFICATE_LIFETIME_DIVISOR)
+    };
+    let overdue = threshold.checked_sub(remaining).filter(|overdue| !overdue.is_zero())?;
+    let summary = match remaining.as_secs() / 86_400 {
+        _ if remaining.is_zero() => {
             "the certificate of `[https]` has expired or cannot be used: apps and players cannot connect"
                 .into()
         }
         0 => "the certificate of `[https]` expires today".into(),
         days => format!("the certificate of `[https]` expires in {days} days"),
     };
-    Some(Condition::of_server(Kind::ListenerCertificate, summary, now.saturating_sub(late)))
+    Some(AlertCondition::server_wide(AlertKind::ListenerCertificate, summary, now.saturating_sub(overdue)))
 }
 
-/// Addresses of the encrypted listeners that could not be opened at the start: why, a sentence each.
-pub fn of_closed(closed: &[Arc<str>], since: Duration) -> Option<Condition> {
-    let summary = || one_line(&format!("`[https]` does not answer at every address: {}", closed.join("; ")));
-    (!closed.is_empty()).then(|| Condition::of_server(Kind::ListenerClosed, summary(), since))
+/// Returns a condition if any encrypted listener could not be opened at startup. `errors` has one sentence
+/// per failed address.
+pub fn closed_listener_condition(errors: &[Arc<str>], since: Duration) -> Option<AlertCondition> {
+    let summary =
+        || sanitize_line(&format!("`[https]` does not answer at every address: {}", errors.join("; ")));
+    (!errors.is_empty()).then(|| AlertCondition::server_wide(AlertKind::ListenerClosed, summary(), since))
 }
 
-/// GeoIP databases, geofeeds and RTT tables that are unusable, while their last good contents stay in force.
-pub fn of_sources(faults: &[FileFault]) -> impl Iterator<Item = Condition> {
-    faults.iter().map(|fault| Condition {
-        identity: Identity {
-            kind: Kind::SourceUnusable,
-            labels: vec![(Label::File, Arc::clone(&fault.file))],
+/// Returns a condition for each unusable GeoIP database, geofeed or RTT table. Its last good contents stay in
+/// use.
+pub fn unusable_source_conditions(faults: &[FileFault]) -> impl Iterator<Item = AlertCondition> {
+    faults.iter().map(|fault| AlertCondition {
+        identity: AlertKey {
+            kind: AlertKind::SourceUnusable,
+            labels: vec![(AlertLabel::File, Arc::clone(&fault.file))],
         },
-        summary: one_line(&format!(
+        summary: sanitize_line(&format!(
             "{} is unusable, its last good contents stay in force: {}",
-            fault.file, fault.what
+            fault.file, fault.reason
         )),
         since: fault.since,
         place: None,
@@ -90,15 +104,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_reported_a_week_before_its_end_and_a_short_one_in_its_last_quarter() {
+    fn certificate_alerts_a_week_before_expiry_or_in_last_quarter_if_short_lived() {
         let day = Duration::from_secs(86_400);
-        let told = |left: Duration| {
-            of_certificate(left, day * 90, day * 100).map(|condition| (condition.summary, condition.since))
+        let evaluate = |remaining: Duration| {
+            listener_certificate_condition(remaining, day * 90, day * 100)
+                .map(|condition| (condition.summary, condition.since))
         };
-        let of_short_life = |left| of_certificate(left, day * 6, day * 100).is_some();
-        assert_eq!([day * 6, day * 2, day].map(of_short_life), [false, false, true]);
-        assert_eq!(told(day * 7), None);
-        assert_eq!(told(day * 5), Some(("the certificate of `[https]` expires in 5 days".into(), day * 98)));
-        assert!(told(Duration::ZERO).unwrap().0.contains("has expired"));
+        let short_lived_alerts =
+            |remaining| listener_certificate_condition(remaining, day * 6, day * 100).is_some();
+        assert_eq!([day * 6, day * 2, day].map(short_lived_alerts), [false, false, true]);
+        assert_eq!(evaluate(day * 7), None);
+        assert_eq!(
+            evaluate(day * 5),
+            Some(("the certificate of `[https]` expires in 5 days".into(), day * 98))
+        );
+        assert!(evaluate(Duration::ZERO).unwrap().0.contains("has expired"));
     }
 }

@@ -1,140 +1,158 @@
-//! Clusters that fail again and again. Each fall may be too short for an alert of its own. A single node that does so
-//! needs no such alert: it is held down ([`HoldDown`](crate::health::check::HoldDown)), so that its `NodeDown` stands.
+//! Detects clusters that fail repeatedly, even if each failure is too short for an alert of its own. A single
+//! flapping node needs no such alert: it is held down ([`HoldDown`](crate::health::check::HoldDown)), so its
+//! `NodeDown` alert stays active.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::condition::{Condition, Identity, Kind, Label};
-use super::desk::Kept;
+use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel};
+use super::manager::StoredAlert;
 use crate::health::verdict::DRILL_LAYER;
 use crate::places::cluster::OverrideKind;
 use crate::serving::snapshot::{ClusterPools, Snapshot};
 
-/// A cluster keeps failing if it went down [`FALLS`] times within this time, and until it has stayed up for as long.
-const WITHIN: Duration = Duration::from_secs(1800);
-const FALLS: usize = 3;
+/// A cluster is flapping once it has gone down [`FLAP_THRESHOLD`] times within this window, and until it has
+/// stayed up for as long.
+const FLAP_WINDOW: Duration = Duration::from_secs(1800);
+const FLAP_THRESHOLD: usize = 3;
 
-/// Counts how often clusters go down, over many calls of [`Flapping::see`]. A reload keeps the counts.
+/// Counts how often clusters go down, across calls to [`FlapMonitor::update`]. The counts survive a reload.
 #[derive(Debug, Default)]
-pub struct Flapping {
-    /// Pools that fell lately or are down, by the labels of [`Kind::ClusterDown`]: cluster, family and check.
-    pools: BTreeMap<Vec<(Label, Arc<str>)>, Pool>,
-    /// Clusters that keep failing, by key.
-    clusters: BTreeMap<Arc<str>, Flapper>,
-    /// Whether [`Flapping::see`] was called before: pools that are down at the first call fell earlier.
-    has_looked: bool,
+pub struct FlapMonitor {
+    /// Pools that are down or failed recently, keyed by the labels of [`AlertKind::ClusterDown`]: cluster,
+    /// family and check.
+    pools: BTreeMap<Vec<(AlertLabel, Arc<str>)>, PoolFailureHistory>,
+    /// The flapping clusters, by key.
+    clusters: BTreeMap<Arc<str>, FlappingCluster>,
+    /// Whether [`FlapMonitor::update`] has been called. Pools that are down at the first call failed earlier,
+    /// and are not counted.
+    is_initialized: bool,
 }
 
 #[derive(Debug, Default)]
-struct Pool {
+struct PoolFailureHistory {
     is_down: bool,
-    /// When the pool fell, within the last half hour.
-    falls: VecDeque<Instant>,
+    /// When the pool went down during the last half hour.
+    failures: VecDeque<Instant>,
 }
 
 #[derive(Debug)]
-struct Flapper {
-    condition: Condition,
+struct FlappingCluster {
+    condition: AlertCondition,
     /// When the cluster was last seen down.
-    down: Instant,
+    last_down: Instant,
 }
 
-impl Flapping {
-    /// Goes on with the alerts that were reported before a restart: their clusters may have fallen a moment ago.
-    pub fn restored(reported: &[Kept], now: Instant) -> Flapping {
-        let flapper = |kept: &Kept| {
-            let condition = kept.condition.clone();
-            let cluster = condition.identity.label(Label::Cluster).cloned()?;
-            let is_flapping = condition.identity.kind == Kind::ClusterFlapping;
-            is_flapping.then_some((cluster, Flapper { condition, down: now }))
+impl FlapMonitor {
+    /// Resumes the flapping alerts that were reported before a restart. Their clusters may have failed a
+    /// moment ago.
+    pub fn from_stored(reported: &[StoredAlert], now: Instant) -> FlapMonitor {
+        let restore = |stored: &StoredAlert| {
+            let condition = stored.condition.clone();
+            let cluster = condition.identity.label(AlertLabel::Cluster).cloned()?;
+            let is_flapping = condition.identity.kind == AlertKind::ClusterFlapping;
+            is_flapping.then_some((cluster, FlappingCluster { condition, last_down: now }))
         };
-        Flapping { clusters: reported.iter().filter_map(flapper).collect(), ..Flapping::default() }
+        FlapMonitor { clusters: reported.iter().filter_map(restore).collect(), ..FlapMonitor::default() }
     }
 
-    /// Takes the conditions of a Snapshot; returns those of clusters that keep failing. `now` and `unix` are the same moment.
-    pub fn see(
+    /// Records the `conditions` derived from `snapshot`, and returns a condition for each flapping cluster.
+    /// `now` and `unix_time` must be the same moment.
+    pub fn update(
         &mut self,
         snapshot: &Snapshot,
-        conditions: &[Condition],
+        conditions: &[AlertCondition],
         now: Instant,
-        unix: Duration,
-    ) -> Vec<Condition> {
-        let of_labels = |labels: &[(Label, Arc<str>)]| {
-            let cluster = labels.iter().find(|(label, _)| *label == Label::Cluster)?;
-            pools_of(snapshot, &cluster.1)
+        unix_time: Duration,
+    ) -> Vec<AlertCondition> {
+        let pools_for_labels = |labels: &[(AlertLabel, Arc<str>)]| {
+            let cluster = labels.iter().find(|(label, _)| *label == AlertLabel::Cluster)?;
+            find_cluster_pools(snapshot, &cluster.1)
         };
-        let is_lost = |condition: &&Condition| {
-            matches!(condition.identity.kind, Kind::ClusterDown | Kind::ClusterShort)
+        let is_outage = |condition: &&AlertCondition| {
+            matches!(condition.identity.kind, AlertKind::ClusterDown | AlertKind::ClusterShort)
         };
-        let lost: BTreeMap<_, _> = conditions
+        let outages: BTreeMap<_, _> = conditions
             .iter()
-            .filter(is_lost)
+            .filter(is_outage)
             .map(|condition| (&condition.identity.labels, condition))
             .collect();
-        for (labels, condition) in &lost {
-            let Some(cluster) = condition.identity.label(Label::Cluster) else { continue };
+        for (labels, condition) in &outages {
+            let Some(cluster) = condition.identity.label(AlertLabel::Cluster) else { continue };
             let pool = self.pools.entry((*labels).clone()).or_default();
-            let fell = !std::mem::replace(&mut pool.is_down, true) && self.has_looked;
-            if fell && !of_labels(labels).is_some_and(is_drilled) {
-                pool.falls.push_back(now);
-                if pool.falls.len() >= FALLS {
-                    let condition = keeps_failing(cluster, pool.falls.len(), condition, unix);
-                    self.clusters.insert(Arc::clone(cluster), Flapper { condition, down: now });
+            let just_failed = !std::mem::replace(&mut pool.is_down, true) && self.is_initialized;
+            if just_failed && !pools_for_labels(labels).is_some_and(is_in_drill) {
+                pool.failures.push_back(now);
+                if pool.failures.len() >= FLAP_THRESHOLD {
+                    let condition = flapping_condition(cluster, pool.failures.len(), condition, unix_time);
+                    self.clusters.insert(Arc::clone(cluster), FlappingCluster { condition, last_down: now });
                 }
             }
-            if let Some(flapper) = self.clusters.get_mut(cluster) {
-                flapper.down = now;
+            if let Some(flapping) = self.clusters.get_mut(cluster) {
+                flapping.last_down = now;
             }
         }
-        self.has_looked = true;
-        let is_recent = |then: Instant| now.saturating_duration_since(then) < WITHIN;
+        self.is_initialized = true;
+        let is_recent = |time: Instant| now.saturating_duration_since(time) < FLAP_WINDOW;
         self.pools.retain(|labels, pool| {
-            let Some(pools) = of_labels(labels) else { return false };
-            // Viewers do not return to a cluster that waits for an operator, so its next fall moves nobody.
+            let Some(pools) = pools_for_labels(labels) else { return false };
+            // Viewers do not return to a cluster that is waiting for a manual failback, so its next failure
+            // moves no traffic.
             pool.is_down =
-                lost.contains_key(labels) || pool.is_down && pools.failback_pending_since().is_some();
-            pool.falls.retain(|fall| is_recent(*fall));
-            (pool.is_down || !pool.falls.is_empty()) && !is_taken_out(pools)
+                outages.contains_key(labels) || pool.is_down && pools.failback_pending_since().is_some();
+            pool.failures.retain(|failure| is_recent(*failure));
+            (pool.is_down || !pool.failures.is_empty()) && !is_withdrawn_by_override(pools)
         });
-        self.clusters.retain(|cluster, flapper| {
-            is_recent(flapper.down) && pools_of(snapshot, cluster).is_some_and(|pools| !is_taken_out(pools))
+        self.clusters.retain(|cluster, flapping| {
+            is_recent(flapping.last_down)
+                && find_cluster_pools(snapshot, cluster).is_some_and(|pools| !is_withdrawn_by_override(pools))
         });
-        self.clusters.values().map(|flapper| flapper.condition.clone()).collect()
+        self.clusters.values().map(|flapping| flapping.condition.clone()).collect()
     }
 }
 
-fn keeps_failing(cluster: &Arc<str>, falls: usize, last: &Condition, unix: Duration) -> Condition {
-    Condition {
-        identity: Identity {
-            kind: Kind::ClusterFlapping,
-            labels: vec![(Label::Cluster, Arc::clone(cluster))],
+/// Builds the condition for a cluster that went down `failure_count` times within the flap window.
+fn flapping_condition(
+    cluster: &Arc<str>,
+    failure_count: usize,
+    last_outage: &AlertCondition,
+    unix_time: Duration,
+) -> AlertCondition {
+    AlertCondition {
+        identity: AlertKey {
+            kind: AlertKind::ClusterFlapping,
+            labels: vec![(AlertLabel::Cluster, Arc::clone(cluster))],
         },
         summary: format!(
-            "{cluster} keeps failing: it went down {falls} times within half an hour, and its viewers change over each time"
+            "{cluster} keeps failing: it went down {failure_count} times within half an hour, and its viewers change over each time"
         ),
-        since: unix,
-        place: last.place.clone(),
+        since: unix_time,
+        place: last_outage.place.clone(),
         is_inhibited: false,
     }
 }
 
-/// The pools of a cluster; `None` if the files no longer have it.
-fn pools_of<'s>(snapshot: &'s Snapshot, cluster: &str) -> Option<&'s ClusterPools> {
-    let at = snapshot.plan.inventory.clusters.iter().position(|other| *other.key == *cluster)?;
-    snapshot.pools.get(at).map(|pools| &**pools)
+/// Returns the pools of the cluster with this key, or `None` if it is no longer configured.
+fn find_cluster_pools<'s>(snapshot: &'s Snapshot, cluster: &str) -> Option<&'s ClusterPools> {
+    let index = snapshot.plan.inventory.clusters.iter().position(|other| *other.key == *cluster)?;
+    snapshot.pools.get(index).map(|pools| &**pools)
 }
 
-fn is_drilled(pools: &ClusterPools) -> bool {
+/// Returns whether any target of the cluster is failing because of a drill.
+fn is_in_drill(pools: &ClusterPools) -> bool {
     pools
         .targets
         .iter()
-        .any(|held| held.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER))
+        .any(|state| state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER))
 }
 
-/// Whether overrides keep all nodes of a cluster out of the answers.
-fn is_taken_out(pools: &ClusterPools) -> bool {
+/// Returns whether overrides keep all nodes of a cluster out of rotation.
+fn is_withdrawn_by_override(pools: &ClusterPools) -> bool {
     let is_out = |kind| matches!(kind, OverrideKind::Drain | OverrideKind::Down);
     !pools.overrides.is_empty()
-        && pools.overrides.iter().all(|own| own.as_ref().is_some_and(|own| is_out(own.kind)))
+        && pools
+            .overrides
+            .iter()
+            .all(|effective| effective.as_ref().is_some_and(|effective| is_out(effective.kind)))
 }

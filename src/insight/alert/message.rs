@@ -1,4 +1,4 @@
-//! The contents of messages: values for templates, texts for robots, alerts for Alertmanager, and mails.
+//! Formats notifications: template values, chat bot messages, Alertmanager alerts, and email.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -6,118 +6,142 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::notification::{Alert, Event, Notification};
-use super::receiver::Secret;
-use super::runbook::Runbook;
+use super::notification::{Alert, AlertEvent, Notification};
+use super::receiver::SecretString;
+use super::runbook::RunbookLink;
 
 /// The placeholders of a webhook body.
-pub const NAMES: [&str; 18] = [
-    "summary", "status", "event", "action", "severity", "alert", "key", "scope", "server", "since",
-    "details", "chat", "speech", "runbook", TOKEN, "count", "firing", "alerts",
+pub const PLACEHOLDERS: [&str; 18] = [
+    "summary",
+    "status",
+    "event",
+    "action",
+    "severity",
+    "alert",
+    "key",
+    "scope",
+    "server",
+    "since",
+    "details",
+    "chat",
+    "speech",
+    "runbook",
+    TOKEN_PLACEHOLDER,
+    "count",
+    "firing",
+    "alerts",
 ];
-/// The placeholder of the secret in `token_file`.
-pub const TOKEN: &str = "token";
-/// Placeholders whose value is JSON itself, each with an example.
-pub const RAW: [(&str, &str); 3] = [("alerts", "[\"\"]"), ("count", "1"), ("firing", "1")];
+/// The placeholder for the secret in `token_file`.
+pub const TOKEN_PLACEHOLDER: &str = "token";
+/// The placeholders whose value is itself JSON, each with an example.
+pub const RAW_JSON_PLACEHOLDERS: [(&str, &str); 3] = [("alerts", "[\"\"]"), ("count", "1"), ("firing", "1")];
 
 /// The default body for webhooks.
-pub const WEBHOOK: &str = r#"{"version": 1, "status": "{{status}}", "event": "{{event}}", "key": "{{key}}", "alert": "{{alert}}", "severity": "{{severity}}", "summary": "{{summary}}", "scope": "{{scope}}", "server": "{{server}}", "since": "{{since}}", "runbook": "{{runbook}}", "count": {{count}}, "firing": {{firing}}, "alerts": {{alerts}}}"#;
-/// The body for Slack, and for Mattermost, which shows `text` and ignores blocks. Text from a dead node cannot notify a whole channel.
-pub const SLACK: &str = r#"{"text": "steerdns {{server}}: {{severity}}: {{chat}}", "blocks": [{"type": "section", "text": {"type": "plain_text", "text": "{{severity}}: {{summary}}"}}, {"type": "context", "elements": [{"type": "plain_text", "text": "{{details}}"}, {"type": "mrkdwn", "text": "what to do: {{runbook}}"}]}]}"#;
-/// The body for PagerDuty (Events API v2): one incident for each group, which ends with its last alert.
-pub const PAGERDUTY: &str = r#"{"routing_key": "{{token}}", "event_action": "{{action}}", "dedup_key": "{{key}}", "client": "steerdns", "payload": {"summary": "{{summary}}", "source": "{{server}}", "severity": "{{severity}}", "timestamp": "{{since}}", "class": "{{alert}}", "group": "{{scope}}", "custom_details": {"details": "{{details}}", "runbook": "{{runbook}}"}}}"#;
+pub const WEBHOOK_BODY: &str = r#"{"version": 1, "status": "{{status}}", "event": "{{event}}", "key": "{{key}}", "alert": "{{alert}}", "severity": "{{severity}}", "summary": "{{summary}}", "scope": "{{scope}}", "server": "{{server}}", "since": "{{since}}", "runbook": "{{runbook}}", "count": {{count}}, "firing": {{firing}}, "alerts": {{alerts}}}"#;
+/// The body for Slack, and for Mattermost, which shows `text` and ignores blocks. Text from a failed node
+/// cannot mention a whole channel.
+pub const SLACK_BODY: &str = r#"{"text": "steerdns {{server}}: {{severity}}: {{chat}}", "blocks": [{"type": "section", "text": {"type": "plain_text", "text": "{{severity}}: {{summary}}"}}, {"type": "context", "elements": [{"type": "plain_text", "text": "{{details}}"}, {"type": "mrkdwn", "text": "what to do: {{runbook}}"}]}]}"#;
+/// The body for PagerDuty (Events API v2). Each group is one incident, which resolves with its last alert.
+pub const PAGERDUTY_BODY: &str = r#"{"routing_key": "{{token}}", "event_action": "{{action}}", "dedup_key": "{{key}}", "client": "steerdns", "payload": {"summary": "{{summary}}", "source": "{{server}}", "severity": "{{severity}}", "timestamp": "{{since}}", "class": "{{alert}}", "group": "{{scope}}", "custom_details": {"details": "{{details}}", "runbook": "{{runbook}}"}}}"#;
 
-/// The longest list of details, in characters: Slack accepts 3000.
-const DETAILS_CHARS_MAX: usize = 2000;
-/// The length of a summary that was refused whole, in characters: with some words around it, it fits Opsgenie's 130 and an SMS.
-const SHORT_CHARS: usize = 100;
-/// The label `server` of alerts that all nameservers of a fleet report.
-const FLEET: &str = "fleet";
-/// Alertmanager considers an alert ended this long after its last report: four times the interval of reports.
-const ENDS_AFTER: Duration = Duration::from_secs(240);
+/// The maximum length of the details, in characters. Slack accepts 3000.
+const MAX_DETAILS_CHARS: usize = 2000;
+/// The length, in characters, to which a summary is truncated after a receiver rejected it. With a few
+/// surrounding words, it fits Opsgenie's limit of 130 and an SMS.
+const SHORT_SUMMARY_CHARS: usize = 100;
+/// The value of the `server` label for alerts that all nameservers of a fleet report.
+const FLEET_SERVER_LABEL: &str = "fleet";
+/// Alertmanager considers an alert resolved this long after its last report. This is four times the reporting
+/// interval.
+const ALERTMANAGER_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// What messages say beside their alerts.
+/// What every message includes in addition to its alerts.
 #[derive(Clone, Copy, Debug)]
-pub struct Letterhead<'a> {
+pub struct MessageContext<'a> {
     /// The name of this nameserver.
     pub server: &'a str,
-    /// The runbook that messages link.
-    pub runbook: &'a Runbook,
+    /// The runbook that messages link to.
+    pub runbook: &'a RunbookLink,
 }
 
-/// The value of a placeholder.
-pub fn value(
+/// Returns the value of the placeholder `name` for a notification, or `None` if the name is unknown or refers
+/// to a missing token.
+pub fn placeholder_value(
     name: &str,
     notification: &Notification,
-    Letterhead { server, runbook }: Letterhead<'_>,
-    token: Option<&Secret>,
+    MessageContext { server, runbook }: MessageContext<'_>,
+    token: Option<&SecretString>,
 ) -> Option<String> {
     let text = |text: &str| Some(text.to_owned());
     match name {
         "summary" => text(&notification.summary),
-        "status" => text(status(notification)),
-        "event" => text(event(notification)),
-        // An incident ends with the last of its alerts.
+        "status" => text(status_name(notification)),
+        "event" => text(event_name(notification)),
+        // An incident resolves with the last of its alerts.
         "action" => text(if notification.firing == 0 { "resolve" } else { "trigger" }),
-        "severity" => text(notification.kind.severity().word()),
+        "severity" => text(notification.kind.severity().name()),
         "alert" => text(notification.kind.name()),
         "key" => {
-            let own = || format!("{server}/{}", notification.group.name);
-            Some(notification.incident.as_ref().map_or_else(own, ToString::to_string))
+            let local_key = || format!("{server}/{}", notification.group.name);
+            Some(notification.incident.as_ref().map_or_else(local_key, ToString::to_string))
         }
         "scope" => {
             Some(notification.group.scope.as_ref().map(|scope| scope.key().to_string()).unwrap_or_default())
         }
         "server" => text(server),
-        "since" => Some(moment(notification.since)),
-        "details" => Some(details(notification)),
-        "chat" => Some(chat(notification)),
-        "speech" => Some(speech(notification)),
-        "runbook" => Some(runbook.page(notification.kind)),
-        TOKEN => token.map(|token| token.0.clone()),
+        "since" => Some(format_rfc3339(notification.since)),
+        "details" => Some(format_details(notification)),
+        "chat" => Some(format_chat_text(notification)),
+        "speech" => Some(format_speech_text(notification)),
+        "runbook" => Some(runbook.link_for(notification.kind)),
+        TOKEN_PLACEHOLDER => token.map(|token| token.0.clone()),
         "count" => Some(notification.count.to_string()),
         "firing" => Some(notification.firing.to_string()),
-        "alerts" => Some(Value::from(notification.alerts.iter().map(plain).collect::<Vec<_>>()).to_string()),
+        "alerts" => {
+            Some(Value::from(notification.alerts.iter().map(alert_to_json).collect::<Vec<_>>()).to_string())
+        }
         _ => None,
     }
 }
 
-fn status(notification: &Notification) -> &'static str {
-    if notification.event == Event::Resolved { "resolved" } else { "firing" }
+/// Returns the value of the `status` placeholder: `firing` or `resolved`.
+fn status_name(notification: &Notification) -> &'static str {
+    if notification.event == AlertEvent::Resolved { "resolved" } else { "firing" }
 }
 
-fn event(notification: &Notification) -> &'static str {
+/// Returns the value of the `event` placeholder: `fired`, `repeated` or `resolved`.
+fn event_name(notification: &Notification) -> &'static str {
     match notification.event {
-        Event::Fired => "fired",
-        Event::Repeated => "repeated",
-        Event::Resolved => "resolved",
+        AlertEvent::Fired => "fired",
+        AlertEvent::Repeated => "repeated",
+        AlertEvent::Resolved => "resolved",
     }
 }
 
-/// An alert as `/status` and webhooks show it.
-pub fn plain(alert: &Alert) -> Value {
+/// Converts an alert to the JSON that `/status` and webhooks use.
+pub fn alert_to_json(alert: &Alert) -> Value {
     let labels =
-        alert.identity.labels.iter().map(|(label, value)| (label.word().to_owned(), json!(&**value)));
+        alert.identity.labels.iter().map(|(label, value)| (label.name().to_owned(), json!(&**value)));
     json!({
         "alert": alert.identity.kind.name(),
-        "severity": alert.identity.kind.severity().word(),
+        "severity": alert.identity.kind.severity().name(),
         "labels": labels.collect::<serde_json::Map<_, _>>(),
         "region": alert.region.as_deref(),
         "summary": alert.summary,
-        "since": moment(alert.since),
+        "since": format_rfc3339(alert.since),
     })
 }
 
-/// One line for each listed alert.
-fn details(notification: &Notification) -> String {
+/// Formats one line per listed alert, up to the length limit, and counts the omitted alerts.
+fn format_details(notification: &Notification) -> String {
     if notification.alerts.is_empty() {
         return "the details are too long for this receiver: see steerdns status".into();
     }
     let mut text = String::new();
-    for (alert, at) in notification.alerts.iter().zip(0..) {
-        let line = format!("{}, since {}\n", alert.summary, moment(alert.since));
-        if text.chars().count() + line.chars().count() > DETAILS_CHARS_MAX {
-            write!(text, "and {} more", notification.count - at).expect("a String takes all");
+    for (alert, index) in notification.alerts.iter().zip(0..) {
+        let line = format!("{}, since {}\n", alert.summary, format_rfc3339(alert.since));
+        if text.chars().count() + line.chars().count() > MAX_DETAILS_CHARS {
+            write!(text, "and {} more", notification.count - index).expect("a String takes all");
             return text;
         }
         text += &line;
@@ -129,109 +153,125 @@ fn details(notification: &Notification) -> String {
     text.trim_end().to_owned()
 }
 
-/// The summary, with a line for each alert if there are several, and without anything that chats treat as a mention, a link or code.
-fn chat(notification: &Notification) -> String {
+/// Formats the summary, followed by one line per alert if there are several. Neutralizes anything that chat
+/// services treat as a mention, a link or code.
+fn format_chat_text(notification: &Notification) -> String {
     let text = match notification.alerts.len() {
         0 | 1 => notification.summary.clone(),
-        _ => format!("{}\n{}", notification.summary, details(notification)),
+        _ => format!("{}\n{}", notification.summary, format_details(notification)),
     };
     // A zero-width space separates `@` from the name.
     text.replace('@', "@\u{200b}").replace('<', "‹").replace('>', "›").replace('`', "'")
 }
 
-/// The summary for a voice, without the characters that are markup in XML, such as TwiML and SSML.
-fn speech(notification: &Notification) -> String {
+/// Formats the summary for text-to-speech, without the characters that are markup in XML formats such as
+/// TwiML and SSML.
+fn format_speech_text(notification: &Notification) -> String {
     notification.summary.replace(['<', '>', '&', '"', '\'', '`'], " ")
 }
 
-/// The text for a group robot, of at most `octets_max` octets: it lists as many alerts as fit. It begins with `steerdns`, which can be
-/// the keyword that a robot demands.
-pub fn text(notification: &Notification, letterhead: Letterhead<'_>, octets_max: usize) -> String {
-    let Letterhead { server, runbook } = letterhead;
-    let (severity, page) = (notification.kind.severity().word(), runbook.page(notification.kind));
+/// Formats a chat bot message of at most `max_bytes` bytes that lists as many alerts as fit. It starts with
+/// `steerdns`, which can serve as the keyword that a bot requires.
+pub fn format_bot_message(
+    notification: &Notification,
+    context: MessageContext<'_>,
+    max_bytes: usize,
+) -> String {
+    let MessageContext { server, runbook } = context;
+    let (severity, page) = (notification.kind.severity().name(), runbook.link_for(notification.kind));
     let mut listed = notification.clone();
     loop {
-        let mut text = format!("steerdns {server}: {severity}: {}\nwhat to do: {page}", chat(&listed));
-        if text.len() <= octets_max || listed.alerts.pop().is_none() {
-            let end = (0..=octets_max.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
+        let mut text =
+            format!("steerdns {server}: {severity}: {}\nwhat to do: {page}", format_chat_text(&listed));
+        if text.len() <= max_bytes || listed.alerts.pop().is_none() {
+            let end = (0..=max_bytes.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
             text.truncate(end.unwrap_or_default());
             return text;
         }
     }
 }
 
-/// The next shorter form of a notification that a receiver refused: the summary alone, then its beginning. `None`: it is short already.
-pub fn shorter(notification: &Notification) -> Option<Notification> {
+/// Returns the next shorter form of a notification that a receiver rejected: first only the summary, then a
+/// truncated summary. Returns `None` if it is already short.
+pub fn shorten_notification(notification: &Notification) -> Option<Notification> {
     let mut summary = notification.summary.clone();
     if notification.alerts.len() < 2 {
-        summary.chars().nth(SHORT_CHARS)?;
-        summary = summary.chars().take(SHORT_CHARS - 3).chain("...".chars()).collect();
+        summary.chars().nth(SHORT_SUMMARY_CHARS)?;
+        summary = summary.chars().take(SHORT_SUMMARY_CHARS - 3).chain("...".chars()).collect();
     }
     Some(Notification { summary, alerts: Vec::new(), ..notification.clone() })
 }
 
-/// The subject and the text of a mail.
-pub fn mail(notification: &Notification, Letterhead { server, runbook }: Letterhead<'_>) -> (String, String) {
+/// Returns the subject and the body of the email for a notification.
+pub fn format_email(
+    notification: &Notification,
+    MessageContext { server, runbook }: MessageContext<'_>,
+) -> (String, String) {
     let severity = notification.kind.severity();
-    let subject = format!("[steerdns {server}] {}: {}", severity.word(), notification.summary);
-    let again = if notification.event == Event::Repeated { "It has been firing for long.\n\n" } else { "" };
+    let subject = format!("[steerdns {server}] {}: {}", severity.name(), notification.summary);
+    let reminder =
+        if notification.event == AlertEvent::Repeated { "It has been firing for long.\n\n" } else { "" };
     let name = notification.kind.name();
     let text = format!(
-        "{}\n\n{again}{}\n\nalert {name}, {} of this group still firing, reported by {server}\nwhat to do: {}\n",
+        "{}\n\n{reminder}{}\n\nalert {name}, {} of this group still firing, reported by {server}\nwhat to do: {}\n",
         notification.summary,
-        details(notification),
+        format_details(notification),
         notification.firing,
-        runbook.page(notification.kind)
+        runbook.link_for(notification.kind)
     );
     (subject, text)
 }
 
-/// An alert for Alertmanager (`POST /api/v2/alerts`). `ended` is when it ended; `None`: it fires.
-pub fn for_alertmanager(
+/// Converts an alert for Alertmanager (`POST /api/v2/alerts`). `resolved_at` is `None` while the alert is
+/// firing.
+pub fn to_alertmanager_json(
     alert: &Alert,
-    letterhead: Letterhead<'_>,
-    ended: Option<Duration>,
+    context: MessageContext<'_>,
+    resolved_at: Option<Duration>,
     now: Duration,
 ) -> Value {
-    let Letterhead { server, runbook } = letterhead;
+    let MessageContext { server, runbook } = context;
     let kind = alert.identity.kind;
     let mut labels = serde_json::Map::new();
     let mut label = |name: &str, value: &str| labels.insert(name.to_owned(), value.into());
     label("alertname", kind.name());
     label("job", "steerdns");
-    label("server", if alert.is_shared { FLEET } else { server });
-    label("severity", kind.severity().word());
+    label("server", if alert.is_shared { FLEET_SERVER_LABEL } else { server });
+    label("severity", kind.severity().name());
     if let Some(region) = &alert.region {
         label("region", region);
     }
     for (name, value) in &alert.identity.labels {
-        label(name.word(), value);
+        label(name.name(), value);
     }
-    let ends = ended.unwrap_or(now.saturating_add(ENDS_AFTER));
+    let ends_at = resolved_at.unwrap_or(now.saturating_add(ALERTMANAGER_TIMEOUT));
     let mut annotations = json!({ "summary": alert.summary });
-    if let Some(url) = runbook.url(kind) {
+    if let Some(url) = runbook.http_url_for(kind) {
         annotations["runbook_url"] = url.into();
     }
     json!({
         "labels": labels,
         "annotations": annotations,
         // Alertmanager rejects an end before the start, which clock steps could cause.
-        "startsAt": moment(alert.since.min(ends)),
-        "endsAt": moment(ends),
+        "startsAt": format_rfc3339(alert.since.min(ends_at)),
+        "endsAt": format_rfc3339(ends_at),
     })
 }
 
-/// The two notifications that test a receiver: one fires, one resolves.
-pub fn test(now: Duration) -> [Notification; 2] {
-    use super::condition::{Identity, Kind};
-    use super::notification::Group;
+/// Returns the two notifications used to test a receiver: one firing and one resolved.
+pub fn test_notifications(now: Duration) -> [Notification; 2] {
+    use super::condition::{AlertKey, AlertKind};
+    use super::notification::AlertGroup;
     let summary = "a test by `steerdns alert test`: nothing is wrong";
-    let identity = Identity { kind: Kind::Test, labels: Vec::new() };
+    let identity = AlertKey { kind: AlertKind::Test, labels: Vec::new() };
     let alert = Alert { identity, summary: summary.into(), since: now, region: None, is_shared: false };
     let fired = Notification {
-        event: Event::Fired,
-        kind: Kind::Test,
-        group: Group { name: format!("{}/{}", Kind::Test.name(), now.as_millis()).into(), scope: None },
+        event: AlertEvent::Fired,
+        kind: AlertKind::Test,
+        group: AlertGroup {
+            name: format!("{}/{}", AlertKind::Test.name(), now.as_millis()).into(),
+            scope: None,
+        },
         summary: summary.into(),
         alerts: vec![alert],
         count: 1,
@@ -240,36 +280,39 @@ pub fn test(now: Duration) -> [Notification; 2] {
         incident: None,
     };
     let summary = format!("resolved: {summary}");
-    let resolved = Notification { event: Event::Resolved, summary, firing: 0, ..fired.clone() };
+    let resolved = Notification { event: AlertEvent::Resolved, summary, firing: 0, ..fired.clone() };
     [fired, resolved]
 }
 
-/// A time in RFC 3339, in UTC with milliseconds: all have the same length, so they also sort as text.
-pub fn moment(since_1970: Duration) -> String {
-    format!("{:.3}", timestamp(since_1970))
+/// Formats a Unix time as RFC 3339, in UTC with milliseconds. All results have the same length, so they sort
+/// correctly as text.
+pub fn format_rfc3339(unix_time: Duration) -> String {
+    format!("{:.3}", to_timestamp(unix_time))
 }
 
-/// The time since 1970 of a [`moment`]; `None`: the text is none.
-pub fn since_1970_at(moment: &str) -> Option<Duration> {
-    let at: Timestamp = moment.parse().ok()?;
-    u64::try_from(at.as_millisecond()).ok().map(Duration::from_millis)
+/// Parses the output of [`format_rfc3339`] into a Unix time. Returns `None` if the text is invalid.
+pub fn parse_rfc3339(text: &str) -> Option<Duration> {
+    let time: Timestamp = text.parse().ok()?;
+    u64::try_from(time.as_millisecond()).ok().map(Duration::from_millis)
 }
 
-/// A [`moment`] for people: `2027-01-10 02:00 UTC`, with seconds only where there are any.
-pub fn in_utc(moment: &str) -> String {
-    let time = moment.trim_end_matches('Z');
+/// Reformats the output of [`format_rfc3339`] for display: `2027-01-10 02:00 UTC`. Seconds are omitted if
+/// they are zero.
+pub fn humanize_rfc3339(rfc3339: &str) -> String {
+    let time = rfc3339.trim_end_matches('Z');
     let time = time.strip_suffix(".000").unwrap_or(time);
     format!("{} UTC", time.strip_suffix(":00").unwrap_or(time).replacen('T', " ", 1))
 }
 
-/// The date of a time.
-pub fn date(since_1970: Duration) -> String {
-    let whole = timestamp(since_1970).to_string();
-    whole.split('T').next().unwrap_or_default().to_owned()
+/// Formats the UTC date of a Unix time, such as `2027-01-10`.
+pub fn format_date(unix_time: Duration) -> String {
+    let rfc3339 = to_timestamp(unix_time).to_string();
+    rfc3339.split('T').next().unwrap_or_default().to_owned()
 }
 
-fn timestamp(since_1970: Duration) -> Timestamp {
-    let ms = i64::try_from(since_1970.as_millis()).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+/// Converts a Unix time to a timestamp with millisecond precision, saturating at the maximum.
+fn to_timestamp(unix_time: Duration) -> Timestamp {
+    let ms = i64::try_from(unix_time.as_millis()).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     ms.unwrap_or(Timestamp::MAX)
 }
 
@@ -278,27 +321,30 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::insight::alert::condition::{Identity, Kind, Label};
-    use crate::insight::alert::notification::{Group, Scope};
-    use crate::insight::alert::template::Template;
+    use crate::insight::alert::condition::{AlertKey, AlertKind, AlertLabel};
+    use crate::insight::alert::notification::{AlertGroup, AlertScope};
+    use crate::insight::alert::template::MessageTemplate;
 
     const NOW: Duration = Duration::from_secs(1_795_000_000);
 
     #[test]
-    fn moments_sort_as_text() {
-        let moments = [0, 7, 120, 1000].map(|ms| moment(NOW + Duration::from_millis(ms)));
-        let expected = ["40.000", "40.007", "40.120", "41.000"].map(|of| format!("2026-11-18T11:06:{of}Z"));
-        assert_eq!(moments, expected);
-        let read = [0, 20_000, 20_007].map(|ms| in_utc(&moment(NOW - Duration::from_millis(ms))));
+    fn timestamps_sort_as_text() {
+        let timestamps = [0, 7, 120, 1000].map(|ms| format_rfc3339(NOW + Duration::from_millis(ms)));
+        let expected =
+            ["40.000", "40.007", "40.120", "41.000"].map(|seconds| format!("2026-11-18T11:06:{seconds}Z"));
+        assert_eq!(timestamps, expected);
+        let readable =
+            [0, 20_000, 20_007].map(|ms| humanize_rfc3339(&format_rfc3339(NOW - Duration::from_millis(ms))));
         assert_eq!(
-            read,
+            readable,
             ["2026-11-18 11:06:40 UTC", "2026-11-18 11:06:20 UTC", "2026-11-18 11:06:19.993 UTC"]
         );
-        assert_eq!(in_utc("2026-11-18T11:00:00.000Z"), "2026-11-18 11:00 UTC");
+        assert_eq!(humanize_rfc3339("2026-11-18T11:00:00.000Z"), "2026-11-18 11:00 UTC");
     }
 
-    fn notification(summary: &str, count: usize, firing: usize) -> Notification {
-        let identity = Identity { kind: Kind::NodeDown, labels: vec![(Label::Cluster, "sin".into())] };
+    fn sample_notification(summary: &str, count: usize, firing: usize) -> Notification {
+        let identity =
+            AlertKey { kind: AlertKind::NodeDown, labels: vec![(AlertLabel::Cluster, "sin".into())] };
         let alert = Alert {
             identity,
             summary: summary.into(),
@@ -307,9 +353,12 @@ mod tests {
             is_shared: false,
         };
         Notification {
-            event: if firing == 0 { Event::Resolved } else { Event::Fired },
-            kind: Kind::NodeDown,
-            group: Group { name: "NodeDown/sin/1".into(), scope: Some(Scope::Cluster("sin".into())) },
+            event: if firing == 0 { AlertEvent::Resolved } else { AlertEvent::Fired },
+            kind: AlertKind::NodeDown,
+            group: AlertGroup {
+                name: "NodeDown/sin/1".into(),
+                scope: Some(AlertScope::Cluster("sin".into())),
+            },
             summary: summary.into(),
             alerts: vec![alert; count.min(50)],
             count,
@@ -319,21 +368,24 @@ mod tests {
         }
     }
 
-    fn ns1() -> Letterhead<'static> {
-        Letterhead { server: "ns1", runbook: Box::leak(Box::default()) }
+    fn ns1_context() -> MessageContext<'static> {
+        MessageContext { server: "ns1", runbook: Box::leak(Box::default()) }
     }
 
-    fn filled(body: &str, notification: &Notification) -> Value {
-        let template = Template::parse(body, &NAMES).unwrap();
-        let token = Secret("s3cret".into());
-        let text = template.filled_json(&|name| value(name, notification, ns1(), Some(&token)), &RAW);
+    fn render_body(body: &str, notification: &Notification) -> Value {
+        let template = MessageTemplate::parse(body, &PLACEHOLDERS).unwrap();
+        let token = SecretString("s3cret".into());
+        let text = template.render_json(
+            &|name| placeholder_value(name, notification, ns1_context(), Some(&token)),
+            &RAW_JSON_PLACEHOLDERS,
+        );
         serde_json::from_str(&text).unwrap()
     }
 
     #[test]
-    fn pagerduty_has_an_incident_for_each_group_that_ends_with_its_last_alert() {
-        let [fired, ended] =
-            [1, 0].map(|firing| filled(PAGERDUTY, &notification("sin-1 is down", 1, firing)));
+    fn pagerduty_incident_per_group_resolves_with_last_alert() {
+        let [fired, ended] = [1, 0]
+            .map(|firing| render_body(PAGERDUTY_BODY, &sample_notification("sin-1 is down", 1, firing)));
         assert_eq!((&fired["event_action"], &ended["event_action"]), (&json!("trigger"), &json!("resolve")));
         assert_eq!(
             (&fired["dedup_key"], &fired["routing_key"]),
@@ -344,35 +396,41 @@ mod tests {
     }
 
     #[test]
-    fn mattermost_shows_what_is_wrong_and_nobody_is_called() {
-        let sent = notification("sin-1 is down: @channel <!here> `x`", 1, 1);
+    fn mattermost_text_shows_problem_without_mentions() {
+        let input = sample_notification("sin-1 is down: @channel <!here> `x`", 1, 1);
         let text = "steerdns ns1: warning: sin-1 is down: @\u{200b}channel ‹!here› 'x'";
-        assert_eq!(filled(SLACK, &sent)["text"], text);
-        let several = filled(SLACK, &notification("sin: 2 of 8 nodes are down", 2, 2));
+        assert_eq!(render_body(SLACK_BODY, &input)["text"], text);
+        let several = render_body(SLACK_BODY, &sample_notification("sin: 2 of 8 nodes are down", 2, 2));
         assert_eq!(several["text"].as_str().unwrap().lines().count(), 3);
     }
 
     #[test]
-    fn what_is_long_is_cut_and_says_how_much_more_there_is() {
-        let sent = notification(&"x".repeat(250), 120, 120);
-        let details = details(&sent);
-        assert!(details.chars().count() < DETAILS_CHARS_MAX + 50, "{details}");
+    fn long_details_are_truncated_and_count_omitted_alerts() {
+        let input = sample_notification(&"x".repeat(250), 120, 120);
+        let details = format_details(&input);
+        assert!(details.chars().count() < MAX_DETAILS_CHARS + 50, "{details}");
         assert!(details.ends_with("and 113 more"), "{details}");
-        assert!(super::details(&notification("short", 60, 60)).ends_with("and 10 more"));
+        assert!(super::format_details(&sample_notification("short", 60, 60)).ends_with("and 10 more"));
     }
 
     #[test]
-    fn a_refused_notification_shrinks_to_its_summary_and_then_to_the_beginning_of_that() {
-        let alone = shorter(&notification(&"节".repeat(200), 9, 9)).unwrap();
-        assert_eq!((chat(&alone), alone.count), ("节".repeat(200), 9));
-        let cut = shorter(&alone).unwrap();
-        assert_eq!(cut.summary, "节".repeat(97) + "...");
-        assert_eq!((shorter(&cut), shorter(&notification("sin-1 is down", 1, 1))), (None, None));
+    fn rejected_notification_shrinks_to_summary_then_truncated_summary() {
+        let summary_only = shorten_notification(&sample_notification(&"节".repeat(200), 9, 9)).unwrap();
+        assert_eq!((format_chat_text(&summary_only), summary_only.count), ("节".repeat(200), 9));
+        let truncated = shorten_notification(&summary_only).unwrap();
+        assert_eq!(truncated.summary, "节".repeat(97) + "...");
+        assert_eq!(
+            (
+                shorten_notification(&truncated),
+                shorten_notification(&sample_notification("sin-1 is down", 1, 1))
+            ),
+            (None, None)
+        );
     }
 
     #[test]
-    fn a_text_loses_whole_alerts_before_its_link() {
-        let text = text(&notification(&"节".repeat(100), 40, 40), ns1(), 2048);
+    fn bot_message_drops_whole_alerts_to_keep_runbook_link() {
+        let text = format_bot_message(&sample_notification(&"节".repeat(100), 40, 40), ns1_context(), 2048);
         assert!(
             text.len() <= 2048 && text.ends_with("and 35 more\nwhat to do: docs/runbook.md#nodedown"),
             "{text}"
@@ -380,9 +438,9 @@ mod tests {
     }
 
     #[test]
-    fn an_alertmanager_gets_every_label_and_an_end_behind_the_start() {
-        let sent = notification("sin-1 is down", 1, 1);
-        let alert = for_alertmanager(&sent.alerts[0], ns1(), None, NOW);
+    fn alertmanager_gets_all_labels_and_never_an_end_before_the_start() {
+        let input = sample_notification("sin-1 is down", 1, 1);
+        let alert = to_alertmanager_json(&input.alerts[0], ns1_context(), None, NOW);
         let labels = json!({
             "alertname": "NodeDown", "job": "steerdns", "server": "ns1", "severity": "warning", "region": "asia", "cluster": "sin",
         });
@@ -391,27 +449,28 @@ mod tests {
             (&alert["startsAt"], &alert["endsAt"]),
             (&json!("2026-11-18T11:06:40.000Z"), &json!("2026-11-18T11:10:40.000Z"))
         );
-        // A clock that was set back.
+        // The clock was set back.
         let early = NOW - Duration::from_secs(1000);
-        let early = for_alertmanager(&sent.alerts[0], ns1(), Some(early), early);
+        let early = to_alertmanager_json(&input.alerts[0], ns1_context(), Some(early), early);
         assert_eq!(early["startsAt"], early["endsAt"]);
     }
 
     proptest! {
-        // A robot's text keeps its limit in octets, and is cut between characters.
+        // A bot message stays within its byte limit, and is truncated at a character boundary.
         #[test]
-        fn no_text_is_too_long(summary in any::<String>(), octets_max in 0..600_usize) {
-            prop_assert!(text(&notification(&summary, 3, 3), ns1(), octets_max).len() <= octets_max);
+        fn bot_message_never_exceeds_limit(summary in any::<String>(), max_bytes in 0..600_usize) {
+            prop_assert!(format_bot_message(&sample_notification(&summary, 3, 3), ns1_context(), max_bytes).len() <= max_bytes);
         }
 
-        // The built-in bodies are valid JSON, whatever text a dead node sent, and times of any age are formatted.
+        // The built-in bodies are valid JSON for any text that a failed node sent, and any time can be
+        // formatted.
         #[test]
-        fn no_text_breaks_a_body(summary in any::<String>(), since in any::<u64>()) {
-            let sent = Notification { since: Duration::from_millis(since), ..notification(&summary, 3, 3) };
-            for body in [WEBHOOK, SLACK, PAGERDUTY] {
-                filled(body, &sent);
+        fn built_in_bodies_are_always_valid_json(summary in any::<String>(), since in any::<u64>()) {
+            let input = Notification { since: Duration::from_millis(since), ..sample_notification(&summary, 3, 3) };
+            for body in [WEBHOOK_BODY, SLACK_BODY, PAGERDUTY_BODY] {
+                render_body(body, &input);
             }
-            prop_assert_eq!(&filled(WEBHOOK, &sent)["summary"], &json!(summary));
+            prop_assert_eq!(&render_body(WEBHOOK_BODY, &input)["summary"], &json!(summary));
         }
     }
 }

@@ -1,28 +1,31 @@
-//! Alerts: what is wrong now, and when to notify receivers. Pure: times are arguments, most
-//! of them as durations since 1970 (UTC).
+//! Alerting: detects current problems and decides when to notify receivers. This module does no I/O. Times
+//! are passed as arguments, mostly as Unix time.
+//!
+//! Alerts are derived from state, not from events, so a reload or restart neither loses nor repeats one.
 //!
 //! ```text
-//! Snapshot, refused reload, databases --standing, term--> Conditions --Desk::see-->  Desk  --Desk::tick--> Notifications
-//!    (state, not events: a reload or restart neither loses nor repeats an alert)  \--firing--> Alertmanager, /status, /metrics
+//! Snapshot, failed reload, databases --evaluate, expiry--> conditions --> AlertManager --tick--> notifications
+//!                                                                                      \--firing--> Alertmanager, /status, /metrics
 //! ```
 
-pub mod account;
-mod blind;
+pub mod active;
 pub mod clock;
 pub mod condition;
-pub mod current;
-pub mod desk;
-mod doubted;
+pub mod display_state;
+mod dynamic_names;
+pub mod evaluate;
+pub mod expiry;
+mod failback;
 pub mod file_faults;
+pub mod filter;
 pub mod flapping;
-pub mod followed;
-mod held_back;
-mod judged;
-pub mod lane;
-pub mod losses;
+pub mod git_sync;
+mod isolation;
+pub mod large_removal;
+pub mod manager;
 pub mod masked;
 pub mod message;
-mod names;
+mod node_health;
 pub mod notification;
 mod overloaded;
 mod overridden;
@@ -31,12 +34,11 @@ pub mod receiver;
 pub mod rejected;
 pub mod runbook;
 pub mod secondaries;
-pub mod selection;
 pub mod signing;
-pub mod standing;
-pub mod state;
+pub mod slow_path;
+pub mod summary;
 pub mod template;
-pub mod term;
 pub mod timing;
 pub mod unlocated;
-pub mod viewers;
+mod unprobeable;
+pub mod viewer_impact;

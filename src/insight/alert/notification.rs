@@ -1,4 +1,4 @@
-//! A notification: one message about alerts that belong together.
+//! Notifications, each of which is one message about a group of related alerts, and their summary lines.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,95 +6,98 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::condition::{Condition, Identity, Kind, Label, Place, one_line};
+use super::condition::{AffectedCluster, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 
-/// The most alerts that a notification lists: nobody reads more, and some receivers accept no more.
-pub const LISTED_MAX: usize = 50;
+/// The maximum number of alerts that a notification lists. Nobody reads more, and some receivers accept no
+/// more.
+pub const MAX_LISTED_ALERTS: usize = 50;
 
 /// What happened to the alerts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Event {
-    /// The alerts began to fire.
+pub enum AlertEvent {
+    /// The alerts started firing.
     Fired,
-    /// The alerts still fire after a long time.
+    /// A reminder that the alerts are still firing.
     Repeated,
-    /// The alerts ended.
+    /// The alerts resolved.
     Resolved,
 }
 
-/// One message about alerts that belong together.
+/// One message about a group of related alerts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notification {
     /// What happened to the alerts.
-    pub event: Event,
+    pub event: AlertEvent,
     /// The kind of the alerts.
-    pub kind: Kind,
+    pub kind: AlertKind,
     /// The group in which the alerts were first reported.
-    pub group: Group,
-    /// One line for operators.
+    pub group: AlertGroup,
+    /// A one-line description for operators.
     pub summary: String,
-    /// The first [`LISTED_MAX`] alerts.
+    /// The first [`MAX_LISTED_ALERTS`] alerts.
     pub alerts: Vec<Alert>,
-    /// The number of alerts.
+    /// The total number of alerts, including unlisted ones.
     pub count: usize,
-    /// How many alerts of the group still fire.
+    /// How many alerts of the group are still firing.
     pub firing: usize,
-    /// When the first of the alerts began, since 1970.
+    /// When the earliest alert started, as Unix time.
     pub since: Duration,
-    /// The key of the incident in all notifications about it, whichever nameserver of a fleet sends them; `None`: this
-    /// server's name and the group.
+    /// The incident key shared by all notifications about the incident, whichever fleet member sends them. If
+    /// `None`, the key is built from this server's name and the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incident: Option<Arc<str>>,
 }
 
-/// Alerts that were first reported together: to receivers they are one incident, until the last of them has ended.
+/// Alerts that were first reported together. Receivers treat them as one incident until the last of them
+/// resolves.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Group {
-    /// The unique name of the group: kind, place and time.
+pub struct AlertGroup {
+    /// The unique name of the group, built from kind, scope and time.
     pub name: Arc<str>,
-    /// The cluster or region that they share, if any.
-    pub scope: Option<Scope>,
+    /// The cluster or region that the alerts share, if any.
+    pub scope: Option<AlertScope>,
 }
 
 /// The cluster or region that the alerts of a group share.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Scope {
+pub enum AlertScope {
     /// A cluster.
     Cluster(Arc<str>),
     /// A region in which most clusters are affected.
     Region(Arc<str>),
 }
 
-impl Scope {
-    /// The key of the cluster or region.
+impl AlertScope {
+    /// Returns the key of the cluster or region.
     pub fn key(&self) -> &Arc<str> {
         match self {
-            Scope::Cluster(key) | Scope::Region(key) => key,
+            AlertScope::Cluster(key) | AlertScope::Region(key) => key,
         }
     }
 }
 
-/// An alert, in notifications and in the list of firing ones.
+/// An alert, as it appears in notifications and in the list of firing alerts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
-    /// What is wrong, and what is affected.
-    pub identity: Identity,
-    /// One line for operators.
+    /// The kind of problem, and what it affects.
+    pub identity: AlertKey,
+    /// A one-line description for operators.
     pub summary: String,
-    /// When the condition began, since 1970.
+    /// When the condition started, as Unix time.
     pub since: Duration,
     /// The region of the affected cluster, if any.
     pub region: Option<Arc<str>>,
-    /// Whether all nameservers of a fleet report it, so that an Alertmanager must take their reports for one.
+    /// Whether all nameservers of a fleet report this alert, in which case Alertmanager must deduplicate
+    /// their reports.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_shared: bool,
 }
 
 impl Alert {
-    /// The alert for a condition.
-    pub fn of(condition: &Condition) -> Alert {
+    /// Creates the alert for a condition.
+    pub fn from_condition(condition: &AlertCondition) -> Alert {
         Alert {
             identity: condition.identity.clone(),
             summary: condition.summary.clone(),
@@ -105,85 +108,100 @@ impl Alert {
     }
 }
 
-/// The numbers in a summary.
+/// The "N of M" figures in a summary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Down {
-    /// How many nodes or clusters are down now, whenever they were reported.
-    pub(super) now: usize,
-    /// How many nodes or clusters there are in all.
-    pub(super) of: usize,
+pub(super) struct AffectedCount {
+    /// How many nodes or clusters are down now, regardless of when they were reported.
+    pub(super) affected: usize,
+    /// The total number of nodes or clusters.
+    pub(super) total: usize,
 }
 
-/// The summary of alerts of one kind.
-pub(super) fn summary(
-    event: Event,
-    kind: Kind,
+/// Formats the summary line for `conditions`, which all have the given kind. `scope` is the key of their
+/// cluster or region, and `counts` says how much of it is affected.
+pub(super) fn format_summary(
+    event: AlertEvent,
+    kind: AlertKind,
     scope: Option<&str>,
-    conditions: &[&Condition],
-    down: Option<Down>,
+    conditions: &[&AlertCondition],
+    counts: Option<AffectedCount>,
 ) -> String {
-    let sentence = match (conditions, scope, down) {
+    let sentence = match (conditions, scope, counts) {
         ([only], _, None) => only.summary.clone(),
-        ([only], _, Some(Down { now: 0 | 1, .. })) if event != Event::Resolved => only.summary.clone(),
-        ([only], _, Some(Down { now: 0, .. })) => only.summary.clone(),
-        ([only], Some(scope), Some(Down { now, of })) if event != Event::Resolved => {
-            let Counted { nouns, are, .. } = Counted::of(kind);
-            format!("{}; {scope}: {now} of {of} {nouns} {are}", only.summary)
+        ([only], _, Some(AffectedCount { affected: 0 | 1, .. })) if event != AlertEvent::Resolved => {
+            only.summary.clone()
         }
-        (_, Some(scope), Some(down)) => counted(event, kind, scope, conditions, down),
+        ([only], _, Some(AffectedCount { affected: 0, .. })) => only.summary.clone(),
+        ([only], Some(scope), Some(AffectedCount { affected, total })) if event != AlertEvent::Resolved => {
+            let CountPhrases { plural_noun, firing_state, .. } = CountPhrases::for_kind(kind);
+            format!("{}; {scope}: {affected} of {total} {plural_noun} {firing_state}", only.summary)
+        }
+        (_, Some(scope), Some(counts)) => format_count_summary(event, kind, scope, conditions, counts),
         ([first, others @ ..], _, _) => format!("{} (and {} more)", first.summary, others.len()),
         ([], _, _) => kind.name().to_owned(),
     };
-    let lead = if event == Event::Resolved { "resolved: " } else { "" };
-    one_line(&format!("{lead}{sentence}"))
+    let prefix = if event == AlertEvent::Resolved { "resolved: " } else { "" };
+    sanitize_line(&format!("{prefix}{sentence}"))
 }
 
-fn counted(event: Event, kind: Kind, scope: &str, conditions: &[&Condition], down: Down) -> String {
-    let things: BTreeSet<_> = conditions.iter().filter_map(|condition| thing(condition)).collect();
-    let Counted { nouns, are, ended } = Counted::of(kind);
-    let Down { now, of } = down;
-    if event == Event::Resolved {
-        let (count, noun) = (things.len(), if things.len() == 1 { &nouns[..nouns.len() - 1] } else { nouns });
-        return format!("{scope}: {count} {noun} {ended}, {now} of {of} still {are}");
+/// Formats a summary that counts the affected nodes or clusters in `scope`, such as "sin: 2 of 8 nodes down".
+fn format_count_summary(
+    event: AlertEvent,
+    kind: AlertKind,
+    scope: &str,
+    conditions: &[&AlertCondition],
+    counts: AffectedCount,
+) -> String {
+    let subjects: BTreeSet<_> =
+        conditions.iter().filter_map(|condition| cluster_and_node(condition)).collect();
+    let CountPhrases { plural_noun, firing_state, resolved_state } = CountPhrases::for_kind(kind);
+    let AffectedCount { affected, total } = counts;
+    if event == AlertEvent::Resolved {
+        let (count, noun) = (
+            subjects.len(),
+            if subjects.len() == 1 { &plural_noun[..plural_noun.len() - 1] } else { plural_noun },
+        );
+        return format!(
+            "{scope}: {count} {noun} {resolved_state}, {affected} of {total} still {firing_state}"
+        );
     }
     // A node may be down at several addresses and under several checks.
-    let several = if conditions.len() > things.len() {
+    let alert_count = if conditions.len() > subjects.len() {
         format!(" ({} alerts)", conditions.len())
     } else {
         String::new()
     };
-    format!("{scope}: {now} of {of} {nouns} {are}{several}")
+    format!("{scope}: {affected} of {total} {plural_noun} {firing_state}{alert_count}")
 }
 
-/// The words with which a summary counts nodes or clusters.
-struct Counted {
-    /// The plural noun.
-    nouns: &'static str,
-    /// The state of the nodes or clusters while the alert fires.
-    are: &'static str,
-    /// The state of the nodes or clusters after the alert.
-    ended: &'static str,
+/// The phrases that a summary uses to count nodes or clusters.
+struct CountPhrases {
+    plural_noun: &'static str,
+    /// The state of the nodes or clusters while the alert is firing.
+    firing_state: &'static str,
+    /// The state of the nodes or clusters after the alert has resolved.
+    resolved_state: &'static str,
 }
 
-impl Counted {
-    fn of(kind: Kind) -> Counted {
-        let [nouns, are, ended] = match kind {
-            Kind::CertificateLastDays => {
+impl CountPhrases {
+    fn for_kind(kind: AlertKind) -> CountPhrases {
+        let [plural_noun, firing_state, resolved_state] = match kind {
+            AlertKind::CertificateLastDays => {
                 ["nodes", "with a certificate that expires within 2 days", "renewed"]
             }
-            Kind::CertificateExpiring => ["nodes", "with a certificate that expires soon", "renewed"],
-            Kind::ClusterShort => ["clusters", "short of nodes", "whole again"],
-            Kind::NodeDown => ["nodes", "down", "back"],
-            Kind::NodePartlyFailing => ["nodes", "failing partly", "well again"],
-            Kind::ClusterHeldBack => ["clusters", "up but without their clients", "let back"],
+            AlertKind::CertificateExpiring => ["nodes", "with a certificate that expires soon", "renewed"],
+            AlertKind::ClusterShort => ["clusters", "short of nodes", "whole again"],
+            AlertKind::NodeDown => ["nodes", "down", "back"],
+            AlertKind::NodePartlyFailing => ["nodes", "failing partly", "well again"],
+            AlertKind::ClusterHeldBack => ["clusters", "up but without their clients", "let back"],
             _ => ["clusters", "down", "back"],
         };
-        Counted { nouns, are, ended }
+        CountPhrases { plural_noun, firing_state, resolved_state }
     }
 }
 
-/// What a summary counts: a node of a cluster, or a cluster.
-pub(super) fn thing(condition: &Condition) -> Option<(&Arc<str>, Option<&Arc<str>>)> {
-    let Place { cluster, .. } = condition.place.as_ref()?;
-    Some((cluster, condition.identity.label(Label::Node)))
+/// Returns the unit that a summary counts: the condition's cluster key, and its node key if it has one.
+pub(super) fn cluster_and_node(condition: &AlertCondition) -> Option<(&Arc<str>, Option<&Arc<str>>)> {
+    let AffectedCluster { cluster, .. } = condition.place.as_ref()?;
+    Some((cluster, condition.identity.label(AlertLabel::Node)))
 }

@@ -1,63 +1,70 @@
-//! The queue of notifications for one receiver: bounded, so that a dead receiver costs little.
+//! The notification queue of one receiver. It is bounded, so an unreachable receiver costs little.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::notification::{Event, Notification};
+use super::notification::{AlertEvent, Notification};
 use crate::places::cluster::CLUSTERS_MAX;
 
-/// The most notifications that wait for one receiver: an outage of all clusters may begin with one for each.
-pub const WAITING_MAX: usize = CLUSTERS_MAX;
+/// The maximum number of notifications queued for one receiver. An outage of all clusters may start with one
+/// per cluster.
+pub const MAX_PENDING_NOTIFICATIONS: usize = CLUSTERS_MAX;
 
-/// The notifications that wait for one receiver, oldest first.
+/// The notifications queued for one receiver, oldest first.
 #[derive(Clone, Debug, Default)]
-pub struct Queue {
-    waiting: VecDeque<Arc<Notification>>,
+pub struct NotificationQueue {
+    pending: VecDeque<Arc<Notification>>,
 }
 
-impl Queue {
-    /// Adds a notification. If there are too many, some are dropped and returned: first the whole of a group that has begun and ended
-    /// unreported; else the oldest repetition, which has no news; else the oldest end; else the oldest of all.
+impl NotificationQueue {
+    /// Adds a notification, and returns the notifications that were dropped if the queue is full.
+    ///
+    /// The first of these that exists is dropped: a whole group that fired and resolved without being
+    /// delivered, the oldest reminder (which has no new information), the oldest resolution, or the oldest
+    /// notification.
     pub fn push(&mut self, notification: Arc<Notification>) -> Vec<Arc<Notification>> {
-        self.waiting.push_back(notification);
-        if self.waiting.len() <= WAITING_MAX {
+        self.pending.push_back(notification);
+        if self.pending.len() <= MAX_PENDING_NOTIFICATIONS {
             return Vec::new();
         }
-        if let Some(group) = self.over() {
-            let (gone, stays) = self.waiting.drain(..).partition(|waiting| waiting.group.name == group);
-            self.waiting = stays;
-            return Vec::from(gone);
+        if let Some(group) = self.find_obsolete_group() {
+            let (dropped, remaining) = self.pending.drain(..).partition(|queued| queued.group.name == group);
+            self.pending = remaining;
+            return Vec::from(dropped);
         }
-        let oldest = |event| self.waiting.iter().position(|waiting| waiting.event == event);
-        let gone = oldest(Event::Repeated).or_else(|| oldest(Event::Resolved)).unwrap_or(0);
-        self.waiting.remove(gone).into_iter().collect()
+        let oldest = |event| self.pending.iter().position(|queued| queued.event == event);
+        let index = oldest(AlertEvent::Repeated).or_else(|| oldest(AlertEvent::Resolved)).unwrap_or(0);
+        self.pending.remove(index).into_iter().collect()
     }
 
-    /// The oldest group that waits from its beginning to its end. A beginning at the head of the queue does not count: it may be on its
-    /// way.
-    fn over(&self) -> Option<Arc<str>> {
-        let ends =
-            self.waiting.iter().filter(|waiting| waiting.event == Event::Resolved && waiting.firing == 0);
-        let ended: BTreeSet<&Arc<str>> = ends.map(|end| &end.group.name).collect();
-        let mut begun = self.waiting.iter().skip(1).filter(|waiting| waiting.event == Event::Fired);
-        begun.find(|begun| ended.contains(&begun.group.name)).map(|begun| Arc::clone(&begun.group.name))
+    /// Returns the name of the oldest group whose firing and final resolved notifications are both still
+    /// queued. A firing notification at the head of the queue does not count, because it may be in flight.
+    fn find_obsolete_group(&self) -> Option<Arc<str>> {
+        let resolutions =
+            self.pending.iter().filter(|queued| queued.event == AlertEvent::Resolved && queued.firing == 0);
+        let resolved_groups: BTreeSet<&Arc<str>> =
+            resolutions.map(|resolution| &resolution.group.name).collect();
+        let mut fired = self.pending.iter().skip(1).filter(|queued| queued.event == AlertEvent::Fired);
+        fired
+            .find(|fired| resolved_groups.contains(&fired.group.name))
+            .map(|fired| Arc::clone(&fired.group.name))
     }
 
-    /// The next notification to deliver.
-    pub fn first(&self) -> Option<&Arc<Notification>> {
-        self.waiting.front()
+    /// Returns the next notification to deliver.
+    pub fn peek(&self) -> Option<&Arc<Notification>> {
+        self.pending.front()
     }
 
-    /// Removes a notification that was delivered or rejected. It may have been dropped meanwhile.
+    /// Removes a notification that was delivered or rejected. Does nothing if it was already dropped.
     pub fn remove(&mut self, done: &Arc<Notification>) {
-        if let Some(at) = self.waiting.iter().position(|waiting| Arc::ptr_eq(waiting, done)) {
-            self.waiting.remove(at);
+        if let Some(index) = self.pending.iter().position(|queued| Arc::ptr_eq(queued, done)) {
+            self.pending.remove(index);
         }
     }
 
-    /// All waiting notifications.
-    pub fn waiting(&self) -> impl Iterator<Item = &Arc<Notification>> {
-        self.waiting.iter()
+    /// Returns all queued notifications.
+    pub fn pending(&self) -> impl Iterator<Item = &Arc<Notification>> {
+        self.pending.iter()
     }
 }
 
@@ -68,96 +75,102 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::insight::alert::condition::Kind;
-    use crate::insight::alert::notification::Group;
+    use crate::insight::alert::condition::AlertKind;
+    use crate::insight::alert::notification::AlertGroup;
 
-    fn notification(event: Event, group: impl ToString) -> Arc<Notification> {
+    fn sample_notification(event: AlertEvent, group: impl ToString) -> Arc<Notification> {
         Arc::new(Notification {
             event,
-            kind: Kind::Test,
-            group: Group { name: group.to_string().into(), scope: None },
+            kind: AlertKind::Test,
+            group: AlertGroup { name: group.to_string().into(), scope: None },
             summary: String::new(),
             alerts: Vec::new(),
             count: 1,
-            firing: usize::from(event != Event::Resolved),
+            firing: usize::from(event != AlertEvent::Resolved),
             since: Duration::ZERO,
             incident: None,
         })
     }
 
-    /// A full queue: each entry begins a group, except the given ones.
-    fn full(others: &[(usize, Event, &str)]) -> Queue {
-        let mut queue = Queue::default();
-        for number in 0..WAITING_MAX {
-            let other = others.iter().find(|(at, ..)| *at == number);
-            let waiting = match other {
-                Some((_, event, group)) => notification(*event, group),
-                None => notification(Event::Fired, number),
+    /// Builds a full queue. Each entry fires a new group, except at the positions given in `others`.
+    fn full_queue(others: &[(usize, AlertEvent, &str)]) -> NotificationQueue {
+        let mut queue = NotificationQueue::default();
+        for position in 0..MAX_PENDING_NOTIFICATIONS {
+            let other = others.iter().find(|(index, ..)| *index == position);
+            let queued = match other {
+                Some((_, event, group)) => sample_notification(*event, group),
+                None => sample_notification(AlertEvent::Fired, position),
             };
-            assert_eq!(queue.push(waiting), []);
+            assert_eq!(queue.push(queued), []);
         }
         queue
     }
 
-    /// The notifications that a full queue drops for a new one.
-    fn gone(queue: &mut Queue) -> Vec<(Event, String)> {
-        let gone = queue.push(notification(Event::Fired, "new"));
-        gone.iter().map(|gone| (gone.event, gone.group.name.to_string())).collect()
+    /// Pushes a new notification to a full queue, and returns what was dropped.
+    fn push_and_collect_dropped(queue: &mut NotificationQueue) -> Vec<(AlertEvent, String)> {
+        let dropped = queue.push(sample_notification(AlertEvent::Fired, "new"));
+        dropped.iter().map(|dropped| (dropped.event, dropped.group.name.to_string())).collect()
     }
 
     #[test]
-    fn a_repetition_goes_before_an_end_and_an_end_before_what_fires() {
-        let mut queue = full(&[(9, Event::Resolved, "a"), (20, Event::Repeated, "b")]);
-        assert_eq!(gone(&mut queue), [(Event::Repeated, "b".into())]);
-        assert_eq!(gone(&mut queue), [(Event::Resolved, "a".into())]);
-        assert_eq!(gone(&mut queue), [(Event::Fired, "0".into())]);
-        assert_eq!(queue.waiting().count(), WAITING_MAX);
-        assert_eq!(&*queue.waiting().last().unwrap().group.name, "new");
-        let first = Arc::clone(queue.first().unwrap());
+    fn drops_reminders_then_resolutions_then_firing_notifications() {
+        let mut queue = full_queue(&[(9, AlertEvent::Resolved, "a"), (20, AlertEvent::Repeated, "b")]);
+        assert_eq!(push_and_collect_dropped(&mut queue), [(AlertEvent::Repeated, "b".into())]);
+        assert_eq!(push_and_collect_dropped(&mut queue), [(AlertEvent::Resolved, "a".into())]);
+        assert_eq!(push_and_collect_dropped(&mut queue), [(AlertEvent::Fired, "0".into())]);
+        assert_eq!(queue.pending().count(), MAX_PENDING_NOTIFICATIONS);
+        assert_eq!(&*queue.pending().last().unwrap().group.name, "new");
+        let first = Arc::clone(queue.peek().unwrap());
         queue.remove(&first);
         queue.remove(&first);
-        assert_eq!(queue.waiting().count(), WAITING_MAX - 1);
+        assert_eq!(queue.pending().count(), MAX_PENDING_NOTIFICATIONS - 1);
     }
 
     #[test]
-    fn a_group_that_ended_unreported_is_dropped_first_and_as_a_whole() {
-        let others = [(3, Event::Repeated, "b"), (9, Event::Repeated, "5"), (30, Event::Resolved, "5")];
-        let mut queue = full(&others);
-        let of_5 = [Event::Fired, Event::Repeated, Event::Resolved].map(|event| (event, "5".to_owned()));
-        assert_eq!(gone(&mut queue), of_5);
-        assert_eq!(queue.waiting().count(), WAITING_MAX - 2);
+    fn undelivered_resolved_group_is_dropped_first_and_entirely() {
+        let others =
+            [(3, AlertEvent::Repeated, "b"), (9, AlertEvent::Repeated, "5"), (30, AlertEvent::Resolved, "5")];
+        let mut queue = full_queue(&others);
+        let group_5 = [AlertEvent::Fired, AlertEvent::Repeated, AlertEvent::Resolved]
+            .map(|event| (event, "5".to_owned()));
+        assert_eq!(push_and_collect_dropped(&mut queue), group_5);
+        assert_eq!(queue.pending().count(), MAX_PENDING_NOTIFICATIONS - 2);
     }
 
     #[test]
-    fn an_end_stays_whose_beginning_may_have_been_heard() {
-        // The beginning of group 0 may be on its way; that of `c` was delivered before.
-        let mut queue =
-            full(&[(3, Event::Repeated, "b"), (9, Event::Resolved, "0"), (10, Event::Resolved, "c")]);
-        assert_eq!(gone(&mut queue), [(Event::Repeated, "b".into())]);
-        assert_eq!(gone(&mut queue), [(Event::Resolved, "0".into())]);
+    fn resolution_is_kept_if_firing_may_have_been_delivered() {
+        // The firing notification of group 0 may be in flight; that of `c` was delivered earlier.
+        let mut queue = full_queue(&[
+            (3, AlertEvent::Repeated, "b"),
+            (9, AlertEvent::Resolved, "0"),
+            (10, AlertEvent::Resolved, "c"),
+        ]);
+        assert_eq!(push_and_collect_dropped(&mut queue), [(AlertEvent::Repeated, "b".into())]);
+        assert_eq!(push_and_collect_dropped(&mut queue), [(AlertEvent::Resolved, "0".into())]);
     }
 
     #[test]
-    fn a_group_of_which_some_still_fire_is_not_over() {
-        let mut queue = full(&[(3, Event::Repeated, "b")]);
-        let some = Notification { firing: 1, ..(*notification(Event::Resolved, "5")).clone() };
-        let gone = queue.push(Arc::new(some));
-        assert_eq!(gone.iter().map(|gone| gone.event).collect::<Vec<_>>(), [Event::Repeated]);
+    fn partially_resolved_group_is_not_obsolete() {
+        let mut queue = full_queue(&[(3, AlertEvent::Repeated, "b")]);
+        let partial = Notification { firing: 1, ..(*sample_notification(AlertEvent::Resolved, "5")).clone() };
+        let dropped = queue.push(Arc::new(partial));
+        assert_eq!(dropped.iter().map(|dropped| dropped.event).collect::<Vec<_>>(), [AlertEvent::Repeated]);
     }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(16))]
 
-        // The queue never exceeds its limit, and each pushed notification either waits or is returned as dropped.
+        // The queue never exceeds its limit, and each pushed notification is either queued or returned as
+        // dropped.
         #[test]
-        fn it_never_holds_more_than_it_may(events in prop::collection::vec((0..3, 0..900), 0..WAITING_MAX + 300)) {
-            let mut queue = Queue::default();
-            let mut gone = 0;
+        fn queue_never_exceeds_limit(events in prop::collection::vec((0..3, 0..900), 0..MAX_PENDING_NOTIFICATIONS + 300)) {
+            let mut queue = NotificationQueue::default();
+            let mut dropped = 0;
             for (number, (event, group)) in events.iter().enumerate() {
-                let event = [Event::Fired, Event::Repeated, Event::Resolved][*event as usize];
-                gone += queue.push(notification(event, group)).len();
-                prop_assert!(queue.waiting().count() <= WAITING_MAX);
-                prop_assert_eq!(queue.waiting().count() + gone, number + 1);
+                let event = [AlertEvent::Fired, AlertEvent::Repeated, AlertEvent::Resolved][*event as usize];
+                dropped += queue.push(sample_notification(event, group)).len();
+                prop_assert!(queue.pending().count() <= MAX_PENDING_NOTIFICATIONS);
+                prop_assert_eq!(queue.pending().count() + dropped, number + 1);
             }
         }
     }

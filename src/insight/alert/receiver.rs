@@ -1,85 +1,87 @@
-//! Receivers of alerts and their settings, validated.
+//! Validated configuration of alerting and its receivers.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::notification::{Event, Notification};
-use super::runbook::Runbook;
-use super::selection::Selection;
-use super::template::{Escaping, Template};
-use super::timing::Timing;
+use super::filter::AlertFilter;
+use super::notification::{AlertEvent, Notification};
+use super::runbook::RunbookLink;
+use super::template::{BodyEscaping, MessageTemplate};
+use super::timing::AlertTiming;
 use crate::health::check::ExpectedJsonValue;
 
-/// The settings of alerts.
+/// The alerting configuration.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Alerting {
+pub struct AlertingConfig {
     /// The timing of notifications.
-    pub timing: Timing,
-    /// The greatest accepted age of a GeoIP database; default 180 days.
-    pub database_age: Duration,
-    /// The greatest accepted age of the newest measurement of an RTT table; default 3 days.
-    pub measurements_age: Duration,
+    pub timing: AlertTiming,
+    /// The maximum age of a GeoIP database; default 180 days.
+    pub max_database_age: Duration,
+    /// The maximum age of the newest measurement in an RTT table; default 3 days.
+    pub max_measurement_age: Duration,
     /// All receivers, by name.
-    pub receivers: BTreeMap<Arc<str>, Arc<Receiver>>,
+    pub receivers: BTreeMap<Arc<str>, Arc<AlertReceiver>>,
 }
 
 /// A receiver of notifications.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Receiver {
-    /// The receiver's name in the files.
+pub struct AlertReceiver {
+    /// The receiver's configured name.
     pub name: Arc<str>,
-    /// The alerts that the receiver gets.
-    pub selection: Selection,
-    /// Whether the receiver gets the ends of alerts, too. A phone need not ring for those.
-    pub gets_ends: bool,
-    /// The runbook that its notifications link.
-    pub runbook: Runbook,
+    /// Selects the alerts that the receiver gets.
+    pub filter: AlertFilter,
+    /// Whether the receiver is also notified when alerts resolve. A phone need not ring for that.
+    pub send_resolved: bool,
+    /// The runbook that its notifications link to.
+    pub runbook: RunbookLink,
     /// How the receiver is notified.
-    pub way: Way,
+    pub delivery: DeliveryMethod,
 }
 
-impl Receiver {
-    /// Whether the receiver gets a notification. An Alertmanager gets none: it is sent the list of firing alerts
-    /// instead.
+impl AlertReceiver {
+    /// Returns whether a notification should be sent to this receiver. Alertmanager gets none; it is sent the
+    /// list of firing alerts instead.
     ///
-    /// A template with `{{action}}` opens and closes incidents. Its receiver is not sent partial ends of a group, which
-    /// would reopen an incident that somebody has closed.
-    pub fn wants(&self, notification: &Notification) -> bool {
-        let is_end = notification.event == Event::Resolved;
-        let is_in_part = is_end && notification.firing > 0;
-        // The alerts of a notification have one kind and one region.
-        notification.alerts.iter().any(|alert| self.selection.has(alert))
-            && (self.gets_ends || !is_end)
-            && match &self.way {
-                Way::Alertmanager(_) => false,
-                Way::Webhook(_, body, _) | Way::Exec(Notifier { body, .. }) => {
-                    !(is_in_part && body.has("action"))
+    /// A template with `{{action}}` opens and closes incidents. Its receiver is not notified when a group
+    /// resolves partially, because that would reopen an incident that someone has closed.
+    pub fn accepts_notification(&self, notification: &Notification) -> bool {
+        let is_resolved = notification.event == AlertEvent::Resolved;
+        let is_partial = is_resolved && notification.firing > 0;
+        // All alerts of a notification have the same kind and region.
+        notification.alerts.iter().any(|alert| self.filter.matches(alert))
+            && (self.send_resolved || !is_resolved)
+            && match &self.delivery {
+                DeliveryMethod::Alertmanager(_) => false,
+                DeliveryMethod::Webhook(_, body, _)
+                | DeliveryMethod::Exec(ExecReceiverConfig { body, .. }) => {
+                    !(is_partial && body.has_placeholder("action"))
                 }
-                Way::Robot(..) | Way::Email(_) => true,
+                DeliveryMethod::ChatBot(..) | DeliveryMethod::Email(_) => true,
             }
     }
 }
 
 /// How a receiver is notified.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Way {
-    /// Alertmanager: all firing alerts, every minute and at each change. It groups, repeats and silences by itself.
-    Alertmanager(Hook),
-    /// Webhook: each notification, as JSON or a form from a template.
-    Webhook(Hook, Template, Escaping),
-    /// A group robot of a messenger: each notification, as a text.
-    Robot(Hook, Robot),
-    /// A program: each notification, as JSON on its standard input.
-    Exec(Notifier),
-    /// Email: each notification.
-    Email(Mail),
+pub enum DeliveryMethod {
+    /// Sends all firing alerts to Alertmanager, every minute and on each change. Alertmanager does its own
+    /// grouping, repeating and silencing.
+    Alertmanager(WebhookEndpoint),
+    /// Posts each notification as JSON or a form, rendered from a template.
+    Webhook(WebhookEndpoint, MessageTemplate, BodyEscaping),
+    /// Posts each notification as text to a group chat bot.
+    ChatBot(WebhookEndpoint, ChatBotConfig),
+    /// Runs a program for each notification, with JSON on its standard input.
+    Exec(ExecReceiverConfig),
+    /// Sends each notification by email.
+    Email(EmailConfig),
 }
 
-/// The target of HTTP POSTs.
+/// An endpoint that receives HTTP POST requests.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Hook {
+pub struct WebhookEndpoint {
     /// Whether to use TLS.
     pub is_tls: bool,
     /// The host's name or address, without brackets.
@@ -87,42 +89,44 @@ pub struct Hook {
     /// The port.
     pub port: u16,
     /// Path and query. Some services put a secret there.
-    pub path: Secret,
-    /// Additional headers, names in lower case.
-    pub headers: Vec<(String, Secret)>,
+    pub path: SecretString,
+    /// Additional headers, with lowercase names.
+    pub headers: Vec<(String, SecretString)>,
     /// The value of `{{token}}` in the body.
-    pub token: Option<Secret>,
-    /// Trusted root certificates, in PEM; `None`: the built-in ones.
-    pub roots: Option<Arc<[u8]>>,
-    /// The response that means "delivered"; `None`: a 2xx status with a body that is no plain refusal.
-    pub expect: Option<Acceptance>,
+    pub token: Option<SecretString>,
+    /// Trusted root certificates in PEM, or `None` for the built-in ones.
+    pub root_certs: Option<Arc<[u8]>>,
+    /// The response that counts as delivered. If `None`, any 2xx response counts unless its body is an
+    /// obvious rejection.
+    pub expect: Option<DeliveryCriteria>,
 }
 
-/// What a receiver answers when it has accepted a notification.
+/// The response by which a receiver confirms that it accepted a notification.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Acceptance {
-    /// Ranges of HTTP statuses, ends included; empty for a program.
+pub struct DeliveryCriteria {
+    /// Inclusive ranges of HTTP status codes; empty for a program.
     pub status: Vec<(u16, u16)>,
-    /// A text that the body, or the output of a program, contains.
+    /// A string that the response body or program output must contain.
     pub body: Option<String>,
-    /// JSON pointers into it, and the value of each.
+    /// JSON pointers into the body or output, each with its expected value.
     pub json: Vec<(String, ExpectedJsonValue)>,
 }
 
-/// A robot that posts to a group chat.
+/// The settings of a bot that posts to a group chat.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Robot {
-    /// The service that has the group.
-    pub messenger: Messenger,
-    /// The key with which requests are signed, if the robot demands that.
-    pub secret: Option<Secret>,
-    /// Whom each message mentions, so that their phones sound: phone numbers or `@all`; for Feishu, IDs of users or `all`.
+pub struct ChatBotConfig {
+    /// The chat service that hosts the group.
+    pub platform: ChatPlatform,
+    /// The key for signing requests, if the bot requires it.
+    pub secret: Option<SecretString>,
+    /// Who is mentioned in each message, so that their phones ring: phone numbers or `@all`; for Feishu, user
+    /// IDs or `all`.
     pub mentions: Vec<String>,
 }
 
-/// The services that have group robots.
+/// The chat services with supported group bots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Messenger {
+pub enum ChatPlatform {
     /// DingTalk (钉钉).
     DingTalk,
     /// Feishu (飞书), and Lark.
@@ -133,32 +137,32 @@ pub enum Messenger {
 
 /// A program that delivers notifications.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Notifier {
-    /// The program by its absolute path, and its arguments.
-    pub command: Vec<Secret>,
+pub struct ExecReceiverConfig {
+    /// The program's absolute path, followed by its arguments.
+    pub command: Vec<SecretString>,
     /// The variables from `env_file`.
-    pub environment: Vec<(String, Secret)>,
+    pub environment: Vec<(String, SecretString)>,
     /// The JSON for its standard input.
-    pub body: Template,
+    pub body: MessageTemplate,
     /// How long the program may run.
     pub timeout: Duration,
-    /// The output that means "delivered", beside exit status 0.
-    pub expect: Option<Acceptance>,
+    /// The output that counts as delivered, in addition to exit status 0.
+    pub expect: Option<DeliveryCriteria>,
 }
 
-/// A mail server and the mailboxes to write to.
+/// A mail server and the recipients to send to.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Mail {
+pub struct EmailConfig {
     /// The server's name or address, without brackets.
     pub host: String,
     /// The server's port.
     pub port: u16,
     /// How TLS is used.
     pub tls: MailTls,
-    /// Trusted root certificates, in PEM; `None`: the built-in ones.
-    pub roots: Option<Arc<[u8]>>,
+    /// Trusted root certificates in PEM, or `None` for the built-in ones.
+    pub root_certs: Option<Arc<[u8]>>,
     /// User and password, if the server requires them.
-    pub login: Option<(String, Secret)>,
+    pub login: Option<(String, SecretString)>,
     /// The sender's address.
     pub from: String,
     /// The recipients' mailboxes; at least one.
@@ -168,21 +172,21 @@ pub struct Mail {
 /// How TLS is used with a mail server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MailTls {
-    /// STARTTLS, which is required (RFC 3207).
+    /// Mandatory STARTTLS (RFC 3207).
     StartTls,
-    /// From the first octet (RFC 8314).
+    /// Implicit TLS, from the first byte (RFC 8314).
     Tls,
     /// No TLS.
     None,
 }
 
 impl MailTls {
-    /// All variants, with their names in files.
+    /// All variants, with their names in the configuration.
     pub const ALL: [(&str, MailTls); 3] =
         [("starttls", MailTls::StartTls), ("tls", MailTls::Tls), ("none", MailTls::None)];
 
-    /// The default port.
-    pub fn port(self) -> u16 {
+    /// Returns the standard port for this mode.
+    pub fn default_port(self) -> u16 {
         match self {
             MailTls::StartTls => 587,
             MailTls::Tls => 465,
@@ -191,57 +195,61 @@ impl MailTls {
     }
 }
 
-/// A secret text, which logs do not show.
+/// A secret string that is redacted in logs.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(pub String);
+pub struct SecretString(pub String);
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for SecretString {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a secret")
     }
 }
 
 #[cfg(test)]
-impl Hook {
-    /// A hook on this machine, without secrets.
-    pub(crate) fn here() -> Hook {
-        let (host, path) = ("127.0.0.1".into(), Secret("/".into()));
-        Hook {
+impl WebhookEndpoint {
+    /// Returns an endpoint on this machine, without secrets.
+    pub(crate) fn localhost() -> WebhookEndpoint {
+        let (host, path) = ("127.0.0.1".into(), SecretString("/".into()));
+        WebhookEndpoint {
             is_tls: false,
             host,
             port: 80,
             path,
             headers: Vec::new(),
             token: None,
-            roots: None,
+            root_certs: None,
             expect: None,
         }
     }
 }
 
 #[cfg(test)]
-impl Receiver {
-    /// A receiver of all alerts.
-    pub(crate) fn of_all(way: Way) -> Receiver {
-        let (selection, runbook) = Default::default();
-        Receiver { name: "oncall".into(), selection, gets_ends: true, runbook, way }
+impl AlertReceiver {
+    /// Returns a receiver that gets all alerts.
+    pub(crate) fn unfiltered(delivery: DeliveryMethod) -> AlertReceiver {
+        let (filter, runbook) = Default::default();
+        AlertReceiver { name: "oncall".into(), filter, send_resolved: true, runbook, delivery }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::insight::alert::message::{NAMES, PAGERDUTY, WEBHOOK, test};
+    use crate::insight::alert::message::{PAGERDUTY_BODY, PLACEHOLDERS, WEBHOOK_BODY, test_notifications};
 
     #[test]
     fn a_partial_recovery_opens_no_incident() {
-        let [fired, ended] = test(Duration::ZERO);
-        let in_part = Notification { firing: 1, ..ended.clone() };
-        let wants = |body: &str| {
-            let way = Way::Webhook(Hook::here(), Template::parse(body, &NAMES).unwrap(), Escaping::Json);
-            let receiver = Receiver::of_all(way);
-            [&fired, &in_part, &ended].map(|notification| receiver.wants(notification))
+        let [fired, resolved] = test_notifications(Duration::ZERO);
+        let partial = Notification { firing: 1, ..resolved.clone() };
+        let accepts = |body: &str| {
+            let delivery = DeliveryMethod::Webhook(
+                WebhookEndpoint::localhost(),
+                MessageTemplate::parse(body, &PLACEHOLDERS).unwrap(),
+                BodyEscaping::Json,
+            );
+            let receiver = AlertReceiver::unfiltered(delivery);
+            [&fired, &partial, &resolved].map(|notification| receiver.accepts_notification(notification))
         };
-        assert_eq!((wants(PAGERDUTY), wants(WEBHOOK)), ([true, false, true], [true; 3]));
+        assert_eq!((accepts(PAGERDUTY_BODY), accepts(WEBHOOK_BODY)), ([true, false, true], [true; 3]));
     }
 }

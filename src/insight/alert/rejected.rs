@@ -1,20 +1,20 @@
-//! The alert for keys whose UPDATEs are rejected repeatedly. Clients such as external-dns retry a rejected batch forever, so one bad record
-//! blocks all other changes in it.
+//! The alert for keys whose UPDATEs are rejected repeatedly. Clients such as external-dns retry a rejected
+//! batch forever, so one bad record blocks all other changes in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::condition::{Condition, Identity, Kind, Label, one_line};
+use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 use crate::dns::wire::name::Name;
 
 /// The number of rejections that raises the alert.
-const REJECTIONS_MIN: u64 = 3;
-/// A client has stopped trying after three times its longest pause between rejections, but no sooner than this. external-dns retries every
-/// minute by default.
-const QUIET_MIN: Duration = Duration::from_secs(180);
+const REJECTION_THRESHOLD: u64 = 3;
+/// A client is considered to have stopped retrying after three times its longest pause between rejections,
+/// but no sooner than this. external-dns retries every minute by default.
+const MIN_QUIET_PERIOD: Duration = Duration::from_secs(180);
 /// Rejections that are further apart than this are unrelated.
-const QUIET_MAX: Duration = Duration::from_secs(1800);
+const MAX_QUIET_PERIOD: Duration = Duration::from_secs(1800);
 
 /// The sender of an UPDATE. All values come from the configuration, which bounds their number.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,14 +29,14 @@ pub struct UpdateSource {
 
 /// Tracks the rejections of each key in each zone.
 #[derive(Debug, Default)]
-pub struct RejectionMonitor(BTreeMap<UpdateSource, Streak>);
+pub struct RejectionMonitor(BTreeMap<UpdateSource, RejectionStreak>);
 
 #[derive(Debug)]
-struct Streak {
+struct RejectionStreak {
     count: u64,
-    /// The time of the first rejection, since 1970.
+    /// The Unix time of the first rejection.
     since: Duration,
-    last: Instant,
+    last_rejected: Instant,
     longest_pause: Duration,
     /// The record and the cause of the last rejection.
     reason: String,
@@ -49,24 +49,26 @@ struct Streak {
 }
 
 impl RejectionMonitor {
-    /// Records a rejected UPDATE that would have changed `names`. `now` and `unix` are the same moment.
+    /// Records a rejected UPDATE that would have changed `names`. `now` and `unix_time` must be the same
+    /// moment.
     pub fn record_rejected(
         &mut self,
         source: UpdateSource,
         names: BTreeSet<Name>,
         reason: String,
         now: Instant,
-        unix: Duration,
+        unix_time: Duration,
     ) {
-        let pause = |streak: &Streak| now.saturating_duration_since(streak.last);
-        let continues =
-            |streak: &Streak| pause(streak) < QUIET_MAX && (!streak.is_resolved || streak.reason == reason);
+        let pause = |streak: &RejectionStreak| now.saturating_duration_since(streak.last_rejected);
+        let continues = |streak: &RejectionStreak| {
+            pause(streak) < MAX_QUIET_PERIOD && (!streak.is_resolved || streak.reason == reason)
+        };
         let earlier = self.0.remove(&source).filter(continues);
         let earlier = earlier.as_ref();
-        let streak = Streak {
+        let streak = RejectionStreak {
             count: earlier.map_or(0, |earlier| earlier.count) + 1,
-            since: earlier.map_or(unix, |earlier| earlier.since),
-            last: now,
+            since: earlier.map_or(unix_time, |earlier| earlier.since),
+            last_rejected: now,
             longest_pause: earlier
                 .map_or(Duration::ZERO, |earlier| earlier.longest_pause.max(pause(earlier))),
             reason,
@@ -77,35 +79,43 @@ impl RejectionMonitor {
         self.0.insert(source, streak);
     }
 
-    /// Records an accepted UPDATE of `names`. It ends the key's streak, unless it is just another batch of a client that keeps retrying.
+    /// Records an accepted UPDATE of `names`. It ends the key's streak, unless it is just another batch of a
+    /// client that keeps retrying.
     pub fn record_accepted(&mut self, source: &UpdateSource, names: &BTreeSet<Name>) {
         if let Some(streak) = self.0.get_mut(source) {
             streak.is_resolved |= !streak.is_interleaved || !streak.names.is_disjoint(names);
         }
     }
 
-    /// A condition for each key that is still being rejected.
-    pub fn conditions(&mut self, now: Instant) -> Vec<Condition> {
-        let quiet = |streak: &Streak| now.saturating_duration_since(streak.last);
-        self.0.retain(|_, streak| quiet(streak) < QUIET_MAX);
+    /// Returns a condition for each key that is still being rejected, and discards expired streaks.
+    pub fn conditions(&mut self, now: Instant) -> Vec<AlertCondition> {
+        let quiet = |streak: &RejectionStreak| now.saturating_duration_since(streak.last_rejected);
+        self.0.retain(|_, streak| quiet(streak) < MAX_QUIET_PERIOD);
         let active = self.0.iter().filter(|(_, streak)| {
-            streak.count >= REJECTIONS_MIN
+            streak.count >= REJECTION_THRESHOLD
                 && !streak.is_resolved
-                && quiet(streak) < QUIET_MIN.max(streak.longest_pause * 3)
+                && quiet(streak) < MIN_QUIET_PERIOD.max(streak.longest_pause * 3)
         });
-        active.map(|(source, streak)| condition(source, streak)).collect()
+        active.map(|(source, streak)| rejection_condition(source, streak)).collect()
     }
 }
 
-fn condition(UpdateSource { zone, key, cluster }: &UpdateSource, streak: &Streak) -> Condition {
-    let labels = vec![(Label::Zone, Arc::clone(zone)), (Label::Key, key.to_string().into())];
+/// Builds the condition for a sender's streak of rejected UPDATEs.
+fn rejection_condition(
+    UpdateSource { zone, key, cluster }: &UpdateSource,
+    streak: &RejectionStreak,
+) -> AlertCondition {
+    let labels = vec![(AlertLabel::Zone, Arc::clone(zone)), (AlertLabel::Key, key.to_string().into())];
     let sender = match cluster {
         Some(cluster) => format!("cluster {cluster} (key {key})"),
         None => format!("key {key}"),
     };
-    Condition {
-        identity: Identity { kind: Kind::UpdatesRejected, labels },
-        summary: one_line(&format!("UPDATEs from {sender} are rejected in zone {zone}: {}", streak.reason)),
+    AlertCondition {
+        identity: AlertKey { kind: AlertKind::UpdatesRejected, labels },
+        summary: sanitize_line(&format!(
+            "UPDATEs from {sender} are rejected in zone {zone}: {}",
+            streak.reason
+        )),
         since: streak.since,
         place: None,
         is_inhibited: false,

@@ -1,39 +1,42 @@
-//! Links from an alert to the page that says what to do about it.
+//! Links each alert to its runbook page.
 
 use std::sync::Arc;
 
-use super::condition::Kind;
-use super::template::Template;
+use super::condition::AlertKind;
+use super::template::MessageTemplate;
 
-/// The runbook that ships with steerdns, by its path among the sources.
-pub const SHIPPED: &str = "docs/runbook.md";
-/// The only placeholder of a runbook's address: the name of the alert.
-pub const ALERT: &str = "alert";
+/// The path of the bundled runbook in the source tree.
+pub const DEFAULT_RUNBOOK_PATH: &str = "docs/runbook.md";
+/// The only placeholder allowed in a runbook URL: the alert name.
+pub const ALERT_PLACEHOLDER: &str = "alert";
 
-/// The address of the runbook: of one page with a section for each alert, or with `{{alert}}`, of a page for each.
+/// The location of the runbook: either one page with a section per alert or, with `{{alert}}`, one page per
+/// alert.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Runbook(pub Arc<Template>);
+pub struct RunbookLink(pub Arc<MessageTemplate>);
 
-impl Default for Runbook {
-    fn default() -> Runbook {
-        Runbook(Arc::new(Template::parse(SHIPPED, &[]).expect("it has no placeholder")))
+impl Default for RunbookLink {
+    fn default() -> RunbookLink {
+        RunbookLink(Arc::new(
+            MessageTemplate::parse(DEFAULT_RUNBOOK_PATH, &[]).expect("it has no placeholder"),
+        ))
     }
 }
 
-impl Runbook {
-    /// The address of the page for a kind of alert. The fragment is the alert's name in lower case, as GitHub and mdBook make it of a
-    /// heading.
-    pub fn page(&self, kind: Kind) -> String {
-        let page = self.0.filled(&|_| Some(kind.name().to_owned()));
-        match self.0.has(ALERT) || page.contains('#') || kind == Kind::Test {
+impl RunbookLink {
+    /// Returns the URL or path of the runbook entry for an alert kind. The fragment is the lowercase alert
+    /// name, which is the anchor that GitHub and mdBook generate for a heading.
+    pub fn link_for(&self, kind: AlertKind) -> String {
+        let page = self.0.render(&|_| Some(kind.name().to_owned()));
+        match self.0.has_placeholder(ALERT_PLACEHOLDER) || page.contains('#') || kind == AlertKind::Test {
             true => page,
             false => format!("{page}#{}", kind.name().to_ascii_lowercase()),
         }
     }
 
-    /// The address of the runbook's page for a kind of alert, if it is a URL that a browser opens.
-    pub fn url(&self, kind: Kind) -> Option<String> {
-        Some(self.page(kind)).filter(|page| page.starts_with("https://") || page.starts_with("http://"))
+    /// Returns the link for an alert kind if it is an HTTP or HTTPS URL.
+    pub fn http_url_for(&self, kind: AlertKind) -> Option<String> {
+        Some(self.link_for(kind)).filter(|page| page.starts_with("https://") || page.starts_with("http://"))
     }
 }
 
@@ -42,12 +45,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_alert_has_a_section_or_a_page_of_its_own() {
-        let url = |text: &str| Runbook(Template::parse(text, &[ALERT]).unwrap().into()).url(Kind::NodeDown);
+    fn alert_links_to_its_own_section_or_page() {
+        let url = |text: &str| {
+            RunbookLink(MessageTemplate::parse(text, &[ALERT_PLACEHOLDER]).unwrap().into())
+                .http_url_for(AlertKind::NodeDown)
+        };
         assert_eq!(url("https://wiki/runbook.html").unwrap(), "https://wiki/runbook.html#nodedown");
         assert_eq!(url("https://wiki/dns/{{alert}}").unwrap(), "https://wiki/dns/NodeDown");
         assert_eq!(url("https://wiki/#/dns").unwrap(), "https://wiki/#/dns");
-        assert_eq!(url(SHIPPED), None);
-        assert_eq!(Runbook::default().page(Kind::AllDown), "docs/runbook.md#alldown");
+        assert_eq!(url(DEFAULT_RUNBOOK_PATH), None);
+        assert_eq!(RunbookLink::default().link_for(AlertKind::AllDown), "docs/runbook.md#alldown");
     }
 }

@@ -3,26 +3,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::condition::{Condition, Identity, Kind, Label, one_line};
+use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 
-/// What is wrong with a signed zone.
+/// A problem with a signed zone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ZoneFault {
+pub struct SigningFault {
     /// The zone.
     pub zone: Arc<str>,
-    /// [`Kind::ZoneUntrusted`] or [`Kind::KeysUnusable`].
-    pub kind: Kind,
-    /// When the fault began, since 1970.
+    /// [`AlertKind::ZoneUntrusted`] or [`AlertKind::KeysUnusable`].
+    pub kind: AlertKind,
+    /// When the fault started, as Unix time.
     pub since: Duration,
-    /// The fault, in a sentence.
-    pub what: Arc<str>,
+    /// A sentence that describes the fault.
+    pub description: Arc<str>,
 }
 
-/// A condition for each fault.
-pub fn of_signing(faults: &[ZoneFault]) -> impl Iterator<Item = Condition> {
-    faults.iter().map(|fault| Condition {
-        identity: Identity { kind: fault.kind, labels: vec![(Label::Zone, Arc::clone(&fault.zone))] },
-        summary: one_line(&fault.what),
+/// Returns a condition for each fault.
+pub fn signing_conditions(faults: &[SigningFault]) -> impl Iterator<Item = AlertCondition> {
+    faults.iter().map(|fault| AlertCondition {
+        identity: AlertKey { kind: fault.kind, labels: vec![(AlertLabel::Zone, Arc::clone(&fault.zone))] },
+        summary: sanitize_line(&fault.description),
         since: fault.since,
         place: None,
         is_inhibited: false,

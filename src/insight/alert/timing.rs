@@ -1,46 +1,47 @@
-//! The timing of notifications.
+//! Delays and intervals of alert notifications.
 
 use std::time::Duration;
 
-use super::condition::Kind;
+use super::condition::AlertKind;
 
-/// The timing of notifications.
+/// The delays and intervals that control when notifications are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timing {
-    /// A condition is reported once it has stood for so long without a gap; default 30 s. Increase it if blips are reported.
+pub struct AlertTiming {
+    /// How long a condition must be continuously active before it is reported; default 30 s. Increase this if
+    /// transient problems are reported.
     pub hold: Duration,
-    /// The end of an alert is reported once its condition has been gone for so long; default 60 s. Increase it if a flapping condition is
-    /// reported again and again.
+    /// How long a condition must be clear before its alert is reported as resolved; default 60 s. Increase
+    /// this if a flapping condition is reported repeatedly.
     pub resolve_after: Duration,
-    /// How long a notification waits for further alerts of its group; default 10 s.
+    /// How long a notification waits for more alerts of its group; default 10 s.
     pub group_wait: Duration,
-    /// A firing alert is reported again after so long; default 4 h.
+    /// The interval at which a firing alert is reported again; default 4 h.
     pub repeat: Duration,
 }
 
-impl Default for Timing {
-    fn default() -> Timing {
+impl Default for AlertTiming {
+    fn default() -> AlertTiming {
         let [hold, resolve_after, group_wait, repeat] = [30, 60, 10, 4 * 3600].map(Duration::from_secs);
-        Timing { hold, resolve_after, group_wait, repeat }
+        AlertTiming { hold, resolve_after, group_wait, repeat }
     }
 }
 
-/// The greatest `group_wait` of urgent conditions: an outage takes down several services in the same second.
-const URGENT_WAIT: Duration = Duration::from_secs(1);
+/// The maximum `group_wait` for urgent conditions. An outage takes down several services in the same second.
+const MAX_URGENT_GROUP_WAIT: Duration = Duration::from_secs(1);
 
-impl Timing {
-    /// The hold of a kind of condition: none if it is urgent.
-    pub(super) fn hold(&self, kind: Kind) -> Duration {
+impl AlertTiming {
+    /// Returns how long a condition of this kind must be active before it is reported; zero if it is urgent.
+    pub(super) fn hold_for(&self, kind: AlertKind) -> Duration {
         if kind.is_urgent() { Duration::ZERO } else { self.hold }
     }
 
-    /// The wait for further alerts of a kind.
-    pub(super) fn group_wait(&self, kind: Kind) -> Duration {
-        if kind.is_urgent() { self.group_wait.min(URGENT_WAIT) } else { self.group_wait }
+    /// Returns how long a notification of this kind waits for more alerts of its group.
+    pub(super) fn group_wait_for(&self, kind: AlertKind) -> Duration {
+        if kind.is_urgent() { self.group_wait.min(MAX_URGENT_GROUP_WAIT) } else { self.group_wait }
     }
 
-    /// How long conditions of a kind must be gone before their end is reported.
-    pub(super) fn resolve_after(&self, kind: Kind) -> Duration {
-        if kind.is_moment() { Duration::ZERO } else { self.resolve_after }
+    /// Returns how long a condition of this kind must be clear before it is reported as resolved.
+    pub(super) fn resolve_delay_for(&self, kind: AlertKind) -> Duration {
+        if kind.is_scheduled() { Duration::ZERO } else { self.resolve_after }
     }
 }

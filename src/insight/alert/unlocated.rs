@@ -1,20 +1,22 @@
-//! The alert for a server that cannot locate most of its clients, typically because NAT or a proxy hides their addresses.
+//! The alert for a server that cannot locate most of its clients, typically because NAT or a proxy hides
+//! their addresses.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use super::condition::{Condition, Kind};
+use super::condition::{AlertCondition, AlertKind};
 
 /// The period over which answers are counted.
 const WINDOW: Duration = Duration::from_secs(300);
-/// The fewest steered answers in [`WINDOW`] that allow a conclusion. An operator's own queries from localhost stay below it.
-const ANSWERS_MIN: u64 = 50;
+/// The minimum number of steered answers in [`WINDOW`] needed to draw a conclusion. An operator's own queries
+/// from localhost stay below it.
+const MIN_SAMPLE_SIZE: u64 = 50;
 /// The share of answers without a location above which the alert starts.
 const START_SHARE: f64 = 0.5;
 /// The share at which the alert ends. It is lower, so that the alert does not flap.
 const END_SHARE: f64 = 0.4;
 
-/// Numbers of steered answers since the server started.
+/// Counts of steered answers since the server started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AnswerCounts {
     /// All steered answers.
@@ -30,16 +32,21 @@ pub struct UnlocatedMonitor {
     samples: VecDeque<(Instant, AnswerCounts)>,
     /// The counts at the start of the window.
     baseline: AnswerCounts,
-    /// When the condition started, since 1970.
+    /// When the condition started, as Unix time.
     since: Option<Duration>,
 }
 
 impl UnlocatedMonitor {
     /// Records the current counts. Returns the condition while most recent answers had no location.
-    pub fn update(&mut self, counts: AnswerCounts, now: Instant, unix: Duration) -> Option<Condition> {
+    pub fn update(
+        &mut self,
+        counts: AnswerCounts,
+        now: Instant,
+        unix_time: Duration,
+    ) -> Option<AlertCondition> {
         self.samples.push_back((now, counts));
         while let Some((_, old)) =
-            self.samples.front().filter(|(at, _)| now.saturating_duration_since(*at) >= WINDOW)
+            self.samples.front().filter(|(time, _)| now.saturating_duration_since(*time) >= WINDOW)
         {
             self.baseline = *old;
             self.samples.pop_front();
@@ -47,13 +54,13 @@ impl UnlocatedMonitor {
         let steered = counts.steered.saturating_sub(self.baseline.steered);
         let share = counts.unlocated.saturating_sub(self.baseline.unlocated) as f64 / steered.max(1) as f64;
         let limit = if self.since.is_some() { END_SHARE } else { START_SHARE };
-        self.since = (steered >= ANSWERS_MIN && share > limit).then(|| self.since.unwrap_or(unix));
+        self.since = (steered >= MIN_SAMPLE_SIZE && share > limit).then(|| self.since.unwrap_or(unix_time));
         let summary = format!(
             "{:.0}% of recent queries have no known location and get the default cluster instead of the nearest; check whether NAT or a proxy hides \
              their source addresses",
             share.min(1.0) * 100.0
         );
-        self.since.map(|since| Condition::of_server(Kind::ClientsUnlocated, summary, since))
+        self.since.map(|since| AlertCondition::server_wide(AlertKind::ClientsUnlocated, summary, since))
     }
 }
 
@@ -62,12 +69,13 @@ impl UnlocatedMonitor {
 mod tests {
     use super::*;
 
-    /// For each sample of seconds, steered and unlocated answers: since which second the condition is active.
+    /// Feeds samples of (seconds, steered, unlocated) to a monitor. Returns, for each sample, the second
+    /// since which the condition is active.
     fn active_since<const N: usize>(samples: [(u64, u64, u64); N]) -> [Option<u64>; N] {
         let (mut monitor, start) = (UnlocatedMonitor::default(), Instant::now());
-        samples.map(|(at_s, steered, unlocated)| {
-            let at = Duration::from_secs(at_s);
-            let condition = monitor.update(AnswerCounts { steered, unlocated }, start + at, at);
+        samples.map(|(elapsed_secs, steered, unlocated)| {
+            let elapsed = Duration::from_secs(elapsed_secs);
+            let condition = monitor.update(AnswerCounts { steered, unlocated }, start + elapsed, elapsed);
             condition.map(|condition| condition.since.as_secs())
         })
     }

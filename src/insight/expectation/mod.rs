@@ -1,11 +1,12 @@
-//! Expectations: operators state which clients must get what while some nodes are down, and steerdns checks it.
+//! Expectations: operators declare which answers clients must get while certain nodes are down, and steerdns
+//! verifies them.
 //!
 //! ```text
-//! spec     an Expectation: a name, who asks, what is down, what they must get
-//! crowd    all clients of a country, an autonomous system, a network: which ranked lists they have, and how many have each
-//! judge    the answers while those nodes are down, chosen as for a query -> the expectation is met, or what clients get instead, and why
+//! spec        an Expectation: the name, the clients, the failed nodes, and the required answer
+//! client_set  all clients of a country, autonomous system or network: their ranked lists, and the share of clients on each
+//! evaluate    computes the answers with those nodes down, as for a real query -> passed, or what clients get instead and why
 //! ```
 
-mod crowd;
-pub mod judge;
+mod client_set;
+pub mod evaluate;
 pub mod spec;

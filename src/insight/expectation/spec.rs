@@ -1,4 +1,4 @@
-//! An expectation, as an operator writes it.
+//! The definition of an expectation, as an operator configures it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,52 +10,52 @@ use crate::places::geo::location::Prefix;
 use crate::serving::impact::client_weights::SlotSource;
 use crate::steering::rules::ClientMatch;
 
-/// Which clients must get what of a service, while some nodes are down.
+/// Declares which answer certain clients must get for a service while certain nodes are down.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Expectation {
     /// The queried name: a service, or an alias of one.
     pub name: Name,
     /// Whether A or AAAA is queried.
     pub family: IpFamily,
-    /// Whether queries have a client subnet, or the clients' own addresses as resolvers.
+    /// Whether queries carry a client subnet, or come from resolvers at the clients' own addresses.
     pub known_by: SlotSource,
     /// The clients.
-    pub clients: Clients,
-    /// The nodes that are down. All others are up, except where the files exclude them.
+    pub clients: ExpectationClients,
+    /// The nodes that are down. All others are up, unless the configuration excludes them.
     pub down: Vec<NodeSelector>,
-    /// What the clients must get.
-    pub gets: Gets,
-    /// The least share of the clients that must get it: above 0, at most 1.
-    pub share: f64,
+    /// The answer that the clients must get.
+    pub expected: ExpectedAnswer,
+    /// The minimum share of the clients that must get that answer: above 0, at most 1.
+    pub min_share: f64,
 }
 
 /// The clients of an expectation.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Clients {
+pub enum ExpectationClients {
     /// A single network.
     Network(Prefix),
     /// All clients that a rule's `from` would match.
-    From(ClientMatch),
+    Matching(ClientMatch),
 }
 
-/// What clients must get.
+/// The answer that clients must get.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Gets {
-    /// Living nodes of these clusters.
+pub enum ExpectedAnswer {
+    /// Healthy nodes of these clusters.
     Clusters(Vec<NodeSelector>),
-    /// Exactly these addresses: each of them goes to some clients, and no other to any.
+    /// Exactly these addresses: each is returned to some clients, and no other address to any.
     Addresses(BTreeSet<IpAddr>),
 }
 
 impl Expectation {
-    /// Whether judging it requires the places of addresses.
-    pub fn is_of_places(&self) -> bool {
-        matches!(&self.clients, Clients::From(from) if is_of_places(from))
+    /// Returns whether evaluating the expectation requires the locations of addresses.
+    pub fn needs_geolocation(&self) -> bool {
+        matches!(&self.clients, ExpectationClients::Matching(matcher) if has_geo_criteria(matcher))
     }
 }
 
-/// Whether a `from` has keys other than prefixes.
-pub(super) fn is_of_places(from: &ClientMatch) -> bool {
-    let ClientMatch { continents, countries, subdivisions, asns, prefixes: _ } = from;
+/// Returns whether a `from` clause has any criteria other than prefixes.
+pub(super) fn has_geo_criteria(matcher: &ClientMatch) -> bool {
+    let ClientMatch { continents, countries, subdivisions, asns, prefixes: _ } = matcher;
     !(continents.is_empty() && countries.is_empty() && subdivisions.is_empty() && asns.is_empty())
 }

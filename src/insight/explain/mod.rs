@@ -1,7 +1,8 @@
-//! Explains a [`ClusterChoice`]: uses the code that answers queries, and gives every reason.
+//! Explains a [`ClusterChoice`] by running the code that answers queries and reporting the reason for each
+//! step.
 
-mod followed;
-mod listed;
+mod dominant_prefix;
+mod ranking;
 
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
@@ -9,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use self::followed::followed;
-use self::listed::{Listed, ListedWay, listed};
+use self::dominant_prefix::find_dominant_part;
+use self::ranking::{ExplainedCluster, ExplainedPath, explain_ranked_list};
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::PathQualityByFamily;
@@ -29,49 +30,53 @@ use crate::steering::rules::{Policy, RttSource, RuleOrder};
 
 /// Everything that led to an answer.
 #[derive(Clone, Debug, Serialize)]
-pub struct Explanation {
+pub struct AnswerExplanation {
     /// The service.
     pub service: String,
-    /// `A` or `AAAA`; `CNAME` for a service that may lead outside.
+    /// `A` or `AAAA`; `CNAME` for a service that may point to an external target.
     pub family: &'static str,
     /// The policy.
     pub policy: String,
-    /// The address for which the answer was chosen, and whose it is.
+    /// The address for which the answer was chosen, and whether it is the client's or the resolver's.
     pub client: String,
-    /// The addresses that `known`, `place` and `rule` are about, where those of the client's /24 or /56 differ; else empty.
+    /// The addresses that the source data, location and rule refer to, if the addresses in the client's /24
+    /// or /56 differ; otherwise empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub follows: String,
-    /// What each source has for the address that the answer follows.
-    pub known: Vec<String>,
-    /// The merged place; empty where the sources were not read.
+    /// What each geolocation source has for the address that determines the answer.
+    #[serde(rename = "known")]
+    pub source_data: Vec<String>,
+    /// The merged location; empty if the geolocation sources were not read.
     pub place: String,
-    /// Why the sources of places were not read; empty where they were.
-    pub unknown: String,
+    /// Why the geolocation sources were not read; empty if they were.
+    #[serde(rename = "unknown")]
+    pub location_error: String,
     /// The rule that applies.
     pub rule: String,
-    /// What the costs are based on; empty where the sources of places were not read.
+    /// What the costs are based on; empty if the geolocation sources were not read.
     pub basis: String,
     /// The ranked list, best first.
-    pub list: Vec<Listed>,
+    pub list: Vec<ExplainedCluster>,
     /// The client's slot, 0..64.
     pub slot: u8,
-    /// The rank, from 0, at which load balancing lets the slot begin.
-    pub begins: u8,
-    /// SCOPE PREFIX-LENGTH.
+    /// The zero-based rank at which load balancing starts this slot.
+    #[serde(rename = "begins")]
+    pub start_rank: u8,
+    /// The ECS SCOPE PREFIX-LENGTH.
     pub scope: u8,
     /// The reason for that scope.
     pub scope_why: String,
-    /// The cluster that answers; `None`: SERVFAIL or NODATA, as `reason` says.
+    /// The chosen cluster, or `None` for SERVFAIL or NODATA, as `reason` says.
     pub cluster: Option<String>,
     /// The reason for that cluster: `first`, `next`, …
     pub reason: &'static str,
-    /// The part of the clients in which a share puts this client; empty where no share applies.
+    /// The traffic-split bucket that a `share` assigns to this client; empty if no share applies.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub share: String,
-    /// The target of the CNAME, where the service answers one.
+    /// The CNAME target, if the service answers with a CNAME.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
-    /// The addresses of the answer; none where the CNAME leads outside.
+    /// The addresses in the answer; empty if the CNAME points to an external target.
     pub answer: Vec<IpAddr>,
     /// The TTL of the answer, in seconds.
     pub ttl_s: u32,
@@ -79,58 +84,59 @@ pub struct Explanation {
     pub ttl_why: String,
 }
 
-/// Information for explanations that the Snapshot lacks, since answers do not need it.
+/// Extra data for explanations that the snapshot lacks, because answering does not need it.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Beside<'b> {
-    /// The places around the client's address; `None` where the sources were not read.
+pub struct ExplainContext<'b> {
+    /// The locations around the client's address, or `None` if the geolocation sources were not read.
     pub vicinity: Option<&'b SubnetLocations>,
-    /// The path measurements of each cluster, where there are any.
-    pub ways: &'b [PathQualityByFamily],
-    /// The time since 1970, for the age of measurements; `None`: it is not told.
-    pub unix: Option<Duration>,
+    /// The path measurements of each cluster, if any.
+    pub paths: &'b [PathQualityByFamily],
+    /// The current Unix time, used to show the age of measurements. If `None`, the age is omitted.
+    pub unix_time: Option<Duration>,
 }
 
-/// Explains a client's answer on a route.
-pub fn explain(
+/// Explains the answer on `route` for a query from `peer` with the given client subnet.
+pub fn explain_route(
     snapshot: &Snapshot,
     route: &ServiceRoute,
     subnet: Option<&ClientSubnet>,
     peer: IpAddr,
     now: Instant,
-    beside: &Beside<'_>,
-) -> Explanation {
+    context: &ExplainContext<'_>,
+) -> AnswerExplanation {
     let owner = &snapshot.plan.services[route.service.0 as usize].owner;
-    explain_name(snapshot.service_view(route), owner, subnet, peer, now, beside)
+    explain_name(snapshot.service_view(route), owner, subnet, peer, now, context)
 }
 
-/// Explains a client's answer for a name of a service.
+/// Explains the answer for `name`, which belongs to the service in `view`, for a query from `peer` with the
+/// given client subnet.
 pub fn explain_name(
     view: ServiceView<'_>,
     name: &Name,
     subnet: Option<&ClientSubnet>,
     peer: IpAddr,
     now: Instant,
-    beside: &Beside<'_>,
-) -> Explanation {
+    context: &ExplainContext<'_>,
+) -> AnswerExplanation {
     let ServiceView { snapshot, route, nodes } = view;
     let plan = &*snapshot.plan;
     let service = &plan.services[route.service.0 as usize];
     let policy = &plan.policies[usize::from(service.policy.0)];
     let client = plan.identify_client(route, subnet, peer);
-    let placed = plan.map_client(route, &client);
+    let placement = plan.map_client(route, &client);
     let locating_resolver = plan.resolver_fallback_client(route, &client);
-    let outcome = view.choose_cluster(&placed);
-    let choice = outcome.ok();
-    let (pools, buffer) = (snapshot.pools_for_client(route, &placed), &mut None);
-    let set =
-        choice.map(|choice| view.select_addresses(pools, &choice, (placed.slot, client.source, 0), buffer));
-    let followed = beside.vicinity.map(|vicinity| {
-        let having = |id: &ClusterId| plan.inventory.cluster(*id).has_family(route.family);
-        let candidates: Vec<_> = policy.clusters.iter().copied().filter(having).collect();
+    let result = view.choose_cluster(&placement);
+    let choice = result.ok();
+    let (pools, buffer) = (snapshot.pools_for_client(route, &placement), &mut None);
+    let set = choice
+        .map(|choice| view.select_addresses(pools, &choice, (placement.slot, client.source, 0), buffer));
+    let dominant = context.vicinity.map(|vicinity| {
+        let has_family = |id: &ClusterId| plan.inventory.cluster(*id).has_family(route.family);
+        let candidates: Vec<_> = policy.clusters.iter().copied().filter(has_family).collect();
         let rank = |patch: &SubnetSegment, address| {
             rank_clusters(policy, &candidates, &plan.inventory, &patch.location, address)
         };
-        followed(
+        find_dominant_part(
             vicinity,
             &locating_resolver.unwrap_or(client),
             policy,
@@ -138,21 +144,21 @@ pub fn explain_name(
             rank,
         )
     });
-    let (patch, ranking) = followed.as_ref().map(|followed| (followed.patch, &followed.ranking)).unzip();
-    let way = |id: ClusterId| {
-        let way = beside.ways.get(usize::from(id.0)).and_then(|ways| ways[route.family as usize]);
-        policy.quality.zip(way).map(|(quality, measure)| ListedWay { quality, measure })
+    let (patch, ranking) = dominant.as_ref().map(|dominant| (dominant.patch, &dominant.ranking)).unzip();
+    let path_for = |id: ClusterId| {
+        let path = context.paths.get(usize::from(id.0)).and_then(|paths| paths[route.family as usize]);
+        policy.quality.zip(path).map(|(quality, measure)| ExplainedPath { quality, measure })
     };
-    let ttl_s = match outcome {
+    let ttl_secs = match result {
         Err(NoClusterReason::FamilyDown) => plan.family_down_ttl_secs(route),
         _ => set.map_or(0, |set| set.effective_ttl_secs(route.ttl_secs, now)),
     };
-    let target = choice.and_then(|choice| view.cname_target(pools, &choice, placed.slot));
+    let target = choice.and_then(|choice| view.cname_target(pools, &choice, placement.slot));
     let share = plan.find_share_group(route, &client).map(|(part, group)| {
         let (first, last) = (group.buckets.start, group.buckets.end - 1);
         format!("part {part} of 1000: {first} to {last} get `{}` first", group.name)
     });
-    Explanation {
+    AnswerExplanation {
         service: if nodes.is_some() { name } else { &service.owner }.to_string(),
         family: view.rtype_name(),
         share: share.unwrap_or_default(),
@@ -162,28 +168,34 @@ pub fn explain_name(
             Some(resolver) => {
                 format!("{}, the resolver's: the client subnet has no known location", resolver.address)
             }
-            None => whose(&client, subnet, policy, plan.is_ecs_ignored_from(peer)),
+            None => describe_client(&client, subnet, policy, plan.is_ecs_ignored_from(peer)),
         },
-        follows: followed.as_ref().map(|followed| followed.why.clone()).unwrap_or_default(),
-        known: patch.map(|patch| patch.sources.iter().map(source_text).collect()).unwrap_or_default(),
-        place: patch.map(|patch| place_text(&patch.location)).unwrap_or_default(),
-        rule: ranking.map(|ranking| rule(plan, policy, ranking)).unwrap_or_default(),
-        basis: ranking.map(|ranking| basis(policy, ranking, beside.unix)).unwrap_or_default(),
-        unknown: String::new(),
-        list: listed(view, &placed, ranking, way, now),
-        slot: placed.slot,
-        begins: snapshot.current_ranking(route, &placed).1,
-        scope: if subnet.is_some() { placed.scope_len } else { 0 },
-        scope_why: scope_why(&client, subnet, &placed),
+        follows: dominant.as_ref().map(|dominant| dominant.description.clone()).unwrap_or_default(),
+        source_data: patch
+            .map(|patch| patch.sources.iter().map(format_source_data).collect())
+            .unwrap_or_default(),
+        place: patch.map(|patch| format_location(&patch.location)).unwrap_or_default(),
+        rule: ranking.map(|ranking| describe_rule(plan, policy, ranking)).unwrap_or_default(),
+        basis: ranking
+            .map(|ranking| describe_cost_basis(policy, ranking, context.unix_time))
+            .unwrap_or_default(),
+        location_error: String::new(),
+        list: explain_ranked_list(view, &placement, ranking, path_for, now),
+        slot: placement.slot,
+        start_rank: snapshot.current_ranking(route, &placement).1,
+        scope: if subnet.is_some() { placement.scope_len } else { 0 },
+        scope_why: describe_scope(&client, subnet, &placement),
         cluster: choice.map(|choice| plan.inventory.cluster(choice.cluster).key.to_string()),
-        reason: outcome.map_or_else(NoClusterReason::name, |choice| choice.reason.name()),
-        answer: set.map(|set| addresses(set.as_bytes(), route.family)).unwrap_or_default(),
-        ttl_s,
-        ttl_why: ttl_why(route, ttl_s, outcome),
+        reason: result.map_or_else(NoClusterReason::name, |choice| choice.reason.name()),
+        answer: set.map(|set| parse_packed_addresses(set.as_bytes(), route.family)).unwrap_or_default(),
+        ttl_s: ttl_secs,
+        ttl_why: describe_ttl(route, ttl_secs, result),
     }
 }
 
-fn whose(
+/// Describes the address that was used for steering, and why it is the client subnet's or the resolver's.
+/// `is_distrusted` says whether the resolver is listed in `[ecs] distrust`.
+fn describe_client(
     client: &SteeringClient,
     subnet: Option<&ClientSubnet>,
     policy: &Policy,
@@ -213,36 +225,40 @@ fn whose(
     }
 }
 
-fn source_text(known: &SourceLookup) -> String {
-    match &known.result {
-        Some((place, network)) => format!("{}: {network} is {}", known.source, place_text(place)),
-        None => format!("{}: nothing", known.source),
+/// Formats what one geolocation source has for an address.
+fn format_source_data(source: &SourceLookup) -> String {
+    match &source.result {
+        Some((location, network)) => format!("{}: {network} is {}", source.source, format_location(location)),
+        None => format!("{}: nothing", source.source),
     }
 }
 
-fn place_text(place: &GeoLocation) -> String {
+/// Formats the known parts of a location as a comma-separated list, or returns "unknown".
+fn format_location(location: &GeoLocation) -> String {
     let part = |name: &str, value: Option<String>| value.map(|value| format!("{name} {value}"));
     let parts = [
-        part("continent", place.continent.map(|continent| continent.code().to_owned())),
-        part("country", place.country.map(|country| country.to_string())),
-        part("subdivision", place.subdivision.map(|subdivision| subdivision.to_string())),
-        part("at", place.point.map(|point| point.to_string())),
-        part("AS", place.asn.map(|asn| asn.to_string())),
+        part("continent", location.continent.map(|continent| continent.code().to_owned())),
+        part("country", location.country.map(|country| country.to_string())),
+        part("subdivision", location.subdivision.map(|subdivision| subdivision.to_string())),
+        part("at", location.point.map(|point| point.to_string())),
+        part("AS", location.asn.map(|asn| asn.to_string())),
     ];
     let parts: Vec<_> = parts.into_iter().flatten().collect();
     if parts.is_empty() { "unknown".into() } else { parts.join(", ") }
 }
 
-fn basis(policy: &Policy, ranking: &ClientRanking, unix: Option<Duration>) -> String {
+/// Describes what the costs in a ranking are based on: distance, configuration order, or measured RTTs.
+/// `unix_time` is used to show the age of measurements.
+fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Option<Duration>) -> String {
     let first = ranking.order.first().and_then(|first| policy.rtt_rows.get(first.rtt_row?));
     match (ranking.basis, first) {
         (CostBasis::Estimate, _) => "great-circle distance".into(),
         (CostBasis::FileOrder, _) => "the order of the file: no coordinates are known".into(),
         (CostBasis::Measured, Some(row)) if row.networks > 0 => {
-            let at = |point: GeoPoint| format!("{};{}", point.lat(), point.lon());
+            let format_point = |point: GeoPoint| format!("{};{}", point.lat(), point.lon());
             let from = match row.source {
-                RttSource::Point(point) => format!("point {}", at(point)),
-                RttSource::Carrier(asn, point) => format!("AS{asn} near {}", at(point)),
+                RttSource::Point(point) => format!("point {}", format_point(point)),
+                RttSource::Carrier(asn, point) => format!("AS{asn} near {}", format_point(point)),
                 other => other.to_string(),
             };
             let networks =
@@ -250,111 +266,124 @@ fn basis(policy: &Policy, ranking: &ClientRanking, unix: Option<Duration>) -> St
             let age = policy
                 .rtt_date
                 .as_ref()
-                .zip(unix)
-                .map(|(table, unix)| format!(", {} old", table.format_age(unix)));
+                .zip(unix_time)
+                .map(|(table, unix_time)| format!(", {} old", table.format_age(unix_time)));
             format!("measured: {from}, {networks}{}", age.unwrap_or_default())
         }
         (CostBasis::Measured, _) => "measured round-trip times".into(),
     }
 }
 
-fn rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking) -> String {
-    let Some(at) = ranking.rule else { return "none: by nearness".into() };
-    let (word, clusters) = match &policy.rules[at].order {
+/// Describes the policy rule that produced a ranking, or says that none matched.
+fn describe_rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking) -> String {
+    let Some(index) = ranking.rule else { return "none: by nearness".into() };
+    let (keyword, clusters) = match &policy.rules[index].order {
         RuleOrder::Prefer(clusters) => ("prefer", clusters),
         RuleOrder::Only(clusters) => ("only", clusters),
     };
     let mut keys: Vec<String> =
         clusters.iter().map(|id| plan.inventory.cluster(*id).key.to_string()).collect();
-    for run in &policy.rules[at].distance_groups {
+    for run in &policy.rules[index].distance_groups {
         keys[run.start].insert_str(0, "the nearest of (");
         keys[run.end - 1].push(')');
     }
-    format!("rule {} of `{}`: {word} {}", at + 1, policy.key, keys.join(", "))
+    format!("rule {} of `{}`: {keyword} {}", index + 1, policy.key, keys.join(", "))
 }
 
-fn scope_why(client: &SteeringClient, subnet: Option<&ClientSubnet>, placed: &ClientMapping<'_>) -> String {
-    let scope = placed.scope_len;
+/// Describes why the answer has its ECS scope prefix length.
+fn describe_scope(
+    client: &SteeringClient,
+    subnet: Option<&ClientSubnet>,
+    placement: &ClientMapping<'_>,
+) -> String {
+    let scope = placement.scope_len;
     match (client.source, subnet) {
         (_, None) => "no client subnet in the query".into(),
         (AddressSource::Resolver, Some(_)) => "the client subnet was not used".into(),
         (AddressSource::Unroutable(_), _) => {
             format!("the special-purpose block, clear of operators' prefixes, is a /{scope}")
         }
-        (AddressSource::Subnet { scope_offset: before, .. }, _) if placed.prefix_len + before == scope => {
+        (AddressSource::Subnet { scope_offset: before, .. }, _) if placement.prefix_len + before == scope => {
             format!("all clients of this /{scope} share the ranked list")
         }
         (AddressSource::Subnet { .. }, _) => {
-            format!("the tile is a /{}, spread over slots by /{scope}", placed.prefix_len)
+            format!("the tile is a /{}, spread over slots by /{scope}", placement.prefix_len)
         }
     }
 }
 
-fn ttl_why(route: &ServiceRoute, ttl_s: u32, outcome: Result<ClusterChoice, NoClusterReason>) -> String {
-    match outcome {
+/// Describes why the answer has the TTL `ttl_secs`.
+fn describe_ttl(
+    route: &ServiceRoute,
+    ttl_secs: u32,
+    result: Result<ClusterChoice, NoClusterReason>,
+) -> String {
+    match result {
         Err(NoClusterReason::AllDown) => "nothing to keep".into(),
         Err(NoClusterReason::FamilyDown) => "short, so that clients notice a recovery soon".into(),
-        Ok(_) if ttl_s < route.ttl_secs => {
-            format!("in doubt: decided within {ttl_s} s (else {} s)", route.ttl_secs)
+        Ok(_) if ttl_secs < route.ttl_secs => {
+            format!("in doubt: decided within {ttl_secs} s (else {} s)", route.ttl_secs)
         }
         Ok(_) => "the service's".into(),
     }
 }
 
-/// Converts concatenated octets to addresses.
-pub fn addresses(octets: &[u8], family: IpFamily) -> Vec<IpAddr> {
+/// Splits concatenated address bytes into addresses of the given family.
+pub fn parse_packed_addresses(bytes: &[u8], family: IpFamily) -> Vec<IpAddr> {
     match family {
         IpFamily::V4 => {
-            octets.chunks_exact(4).filter_map(|v4| Some(IpAddr::from(*v4.first_chunk::<4>()?))).collect()
+            bytes.chunks_exact(4).filter_map(|v4| Some(IpAddr::from(*v4.first_chunk::<4>()?))).collect()
         }
         IpFamily::V6 => {
-            octets.chunks_exact(16).filter_map(|v6| Some(IpAddr::from(*v6.first_chunk::<16>()?))).collect()
+            bytes.chunks_exact(16).filter_map(|v6| Some(IpAddr::from(*v6.first_chunk::<16>()?))).collect()
         }
     }
 }
 
-/// The most clusters in a short explanation.
-const SHORT_LIST: usize = 4;
-/// The most failing nodes in a short explanation.
-const SHORT_FAILING: usize = 8;
-/// The longest string in a TXT record, in octets (RFC 1035 §3.3).
-const TXT_MAX: usize = 255;
+/// The maximum number of clusters in a short explanation.
+const MAX_SHORT_CLUSTERS: usize = 4;
+/// The maximum number of failing nodes in a short explanation.
+const MAX_SHORT_FAILING_NODES: usize = 8;
+/// The maximum length of a string in a TXT record, in bytes (RFC 1035 §3.3).
+const MAX_TXT_STRING_LEN: usize = 255;
 
-/// What a list of `all` things leaves out if it shows `most` of them; empty: nothing.
-fn and_more(all: usize, most: usize, of: &str) -> String {
-    if all > most { format!(", and {} more{of}", all - most) } else { String::new() }
+/// Returns ", and N more" followed by `suffix` if a list of `total` items is cut off at `limit`, or else an
+/// empty string.
+fn format_omitted_count(total: usize, limit: usize, suffix: &str) -> String {
+    if total > limit { format!(", and {} more{suffix}", total - limit) } else { String::new() }
 }
 
-/// Shortens a text to so many octets; its last character then is `…`.
-fn cut(text: &mut String, most: usize) {
-    if text.len() > most {
-        while text.len() + '…'.len_utf8() > most {
+/// Truncates `text` to at most `max_bytes` bytes, ending it with `…` if anything was removed.
+fn truncate_with_ellipsis(text: &mut String, max_bytes: usize) {
+    if text.len() > max_bytes {
+        while text.len() + '…'.len_utf8() > max_bytes {
             text.pop();
         }
         text.push('…');
     }
 }
 
-impl Explanation {
-    /// A cost in ms; `-` where no costs are known.
-    fn cost(&self, listed: &Listed, decimals: usize) -> String {
-        let known = self.list.iter().any(|listed| listed.shown_ms() > 0.0);
-        if known { format!("{:.decimals$}ms", listed.shown_ms()) } else { "-".into() }
+impl AnswerExplanation {
+    /// Formats a cluster's cost in ms, or `-` if no costs are known.
+    fn format_cost(&self, entry: &ExplainedCluster, decimals: usize) -> String {
+        let has_costs = self.list.iter().any(|entry| entry.display_cost_ms() > 0.0);
+        if has_costs { format!("{:.decimals$}ms", entry.display_cost_ms()) } else { "-".into() }
     }
 
-    /// The explanation in a few lines of at most 255 octets, for `_why` TXT.
-    pub fn short(&self) -> Vec<String> {
-        let list = self.list.iter().take(SHORT_LIST).map(|listed| {
-            let up = listed.nodes.iter().filter(|node| matches!(node.verdict, "up" | "suspect")).count();
-            let (cost, nodes) = (self.cost(listed, 0), listed.nodes.len());
-            let penalty = match listed.penalty_ms {
+    /// Formats the explanation as a few lines of at most 255 bytes each, for `_why` TXT records.
+    pub fn to_short_lines(&self) -> Vec<String> {
+        let list = self.list.iter().take(MAX_SHORT_CLUSTERS).map(|entry| {
+            let up = entry.nodes.iter().filter(|node| matches!(node.verdict, "up" | "suspect")).count();
+            let (cost, nodes) = (self.format_cost(entry, 0), entry.nodes.len());
+            let penalty = match entry.penalty_ms {
                 0.0 => String::new(),
                 ms => format!("+{ms:.0}ms"),
             };
-            let held_back = if listed.held_back_s.is_some() { " (held back)" } else { "" };
-            format!("{} {cost}{penalty} {}{held_back} {up}/{nodes}", listed.cluster, listed.standing)
+            let held_back = if entry.held_back_s.is_some() { " (held back)" } else { "" };
+            format!("{} {cost}{penalty} {}{held_back} {up}/{nodes}", entry.cluster, entry.pool_status)
         });
-        let list = list.collect::<Vec<_>>().join(", ") + &and_more(self.list.len(), SHORT_LIST, "");
+        let list = list.collect::<Vec<_>>().join(", ")
+            + &format_omitted_count(self.list.len(), MAX_SHORT_CLUSTERS, "");
         let addresses = self.answer.iter().map(IpAddr::to_string);
         let answer: Vec<_> = self.target.iter().cloned().chain(addresses).collect();
         let cluster = self.cluster.as_deref().unwrap_or(self.reason);
@@ -365,12 +394,12 @@ impl Explanation {
         if !self.place.is_empty() {
             lines.push(format!("place {}", self.place));
             lines.push(format!("rule {}", self.rule));
-        } else if !self.unknown.is_empty() {
-            lines.push(format!("place not known: {}; costs are the mean of its list", self.unknown));
+        } else if !self.location_error.is_empty() {
+            lines.push(format!("place not known: {}; costs are the mean of its list", self.location_error));
         }
         lines.extend([
             format!("policy {}: {list}", self.policy),
-            match self.begins {
+            match self.start_rank {
                 0 => format!("slot {} scope {}: {}", self.slot, self.scope, self.scope_why),
                 rank => format!(
                     "slot {} begins at {}: load; scope {}: {}",
@@ -382,68 +411,68 @@ impl Explanation {
             },
             format!("answer {cluster} ({}) ttl {}: {}", self.reason, self.ttl_s, answer.join(" ")),
         ]);
-        let held = self.list.iter().take(SHORT_LIST).filter(|listed| listed.penalty_ms > 0.0);
-        lines.extend(held.filter_map(|listed| Some(format!("{} {}", listed.cluster, listed.way?))));
-        let nodes = self.list.iter().flat_map(|listed| &listed.nodes);
-        let failing: Vec<_> = nodes.filter(|node| !node.cause.is_empty() || node.is_split()).collect();
-        lines.extend(failing.iter().take(SHORT_FAILING).map(|node| {
-            let why = if node.is_split() { node.voted() } else { node.cause.clone() };
-            format!("{} {} {} {} s: {why}", node.node, node.address, node.verdict, node.age_s)
+        let penalized = self.list.iter().take(MAX_SHORT_CLUSTERS).filter(|entry| entry.penalty_ms > 0.0);
+        lines.extend(penalized.filter_map(|entry| Some(format!("{} {}", entry.cluster, entry.path?))));
+        let nodes = self.list.iter().flat_map(|entry| &entry.nodes);
+        let failing: Vec<_> = nodes.filter(|node| !node.cause.is_empty() || node.has_split_vote()).collect();
+        lines.extend(failing.iter().take(MAX_SHORT_FAILING_NODES).map(|node| {
+            let reason = if node.has_split_vote() { node.format_votes() } else { node.cause.clone() };
+            format!("{} {} {} {} s: {reason}", node.node, node.address, node.verdict, node.age_s)
         }));
-        if let Some(last) = lines.last_mut().filter(|_| failing.len() > SHORT_FAILING) {
-            cut(last, TXT_MAX - 40);
-            *last += &and_more(failing.len(), SHORT_FAILING, " nodes");
+        if let Some(last) = lines.last_mut().filter(|_| failing.len() > MAX_SHORT_FAILING_NODES) {
+            truncate_with_ellipsis(last, MAX_TXT_STRING_LEN - 40);
+            *last += &format_omitted_count(failing.len(), MAX_SHORT_FAILING_NODES, " nodes");
         }
-        lines.iter_mut().for_each(|line| cut(line, TXT_MAX));
+        lines.iter_mut().for_each(|line| truncate_with_ellipsis(line, MAX_TXT_STRING_LEN));
         lines
     }
 }
 
-impl fmt::Display for Explanation {
+impl fmt::Display for AnswerExplanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{} {}, policy `{}`", self.service, self.family, self.policy)?;
         writeln!(f, "client   {}", self.client)?;
         if !self.follows.is_empty() {
             writeln!(f, "follows  {}", self.follows)?;
         }
-        for known in &self.known {
-            writeln!(f, "         {known}")?;
+        for source in &self.source_data {
+            writeln!(f, "         {source}")?;
         }
-        if !self.unknown.is_empty() {
-            writeln!(f, "place    not known: {}", self.unknown)?;
+        if !self.location_error.is_empty() {
+            writeln!(f, "place    not known: {}", self.location_error)?;
         }
         if !self.place.is_empty() {
             writeln!(f, "place    {}", self.place)?;
             writeln!(f, "rule     {}", self.rule)?;
             writeln!(f, "costs    {}", self.basis)?;
         }
-        for (rank, listed) in self.list.iter().enumerate() {
-            let mark = if self.cluster.as_deref() == Some(&*listed.cluster) { "*" } else { " " };
+        for (rank, entry) in self.list.iter().enumerate() {
+            let mark = if self.cluster.as_deref() == Some(&*entry.cluster) { "*" } else { " " };
             let mut line = format!(
                 "{:>7} {mark} {:<10} {:>9}  {}",
                 rank + 1,
-                listed.cluster,
-                self.cost(listed, 1),
-                listed.standing
+                entry.cluster,
+                self.format_cost(entry, 1),
+                entry.pool_status
             );
-            if !listed.why.is_empty() {
-                write!(line, "  ({})", listed.why)?;
+            if !entry.why.is_empty() {
+                write!(line, "  ({})", entry.why)?;
             }
-            if listed.penalty_ms > 0.0 {
-                let is = match listed.way {
-                    Some(way) if way.wanted_ms() == 0.0 => "was recently",
+            if entry.penalty_ms > 0.0 {
+                let verb = match entry.path {
+                    Some(path) if path.target_penalty_ms() == 0.0 => "was recently",
                     _ => "is",
                 };
-                write!(line, ", {:.0} ms penalty: its path {is} worse than usual", listed.penalty_ms)?;
+                write!(line, ", {:.0} ms penalty: its path {verb} worse than usual", entry.penalty_ms)?;
             }
-            if listed.held_back_s.is_some() {
-                write!(line, ", failed, and held back until `steerdns clear {}`", listed.cluster)?;
+            if entry.held_back_s.is_some() {
+                write!(line, ", failed, and held back until `steerdns clear {}`", entry.cluster)?;
             }
             writeln!(f, "{line}")?;
-            if let Some(way) = &listed.way {
-                writeln!(f, "            {way}")?;
+            if let Some(path) = &entry.path {
+                writeln!(f, "            {path}")?;
             }
-            for node in &listed.nodes {
+            for node in &entry.nodes {
                 let mut line = format!(
                     "            {:<12} {:<24} {} for {} s",
                     node.node, node.address, node.verdict, node.age_s
@@ -455,9 +484,9 @@ impl fmt::Display for Explanation {
                     write!(line, ", {}", node.cause)?;
                 }
                 if let Some(seconds) = node.held_down_s {
-                    let but =
+                    let note =
                         if node.verdict == "down" { "" } else { "; answered, since too few others are up" };
-                    write!(line, ", held down for {seconds} s more: it keeps falling{but}")?;
+                    write!(line, ", held down for {seconds} s more: it keeps falling{note}")?;
                 }
                 if node.drains {
                     line += ", reports that it is draining";
@@ -465,13 +494,13 @@ impl fmt::Display for Explanation {
                 if !node.pinned.is_empty() {
                     write!(line, ", override {}", node.pinned)?;
                 }
-                if node.is_split() {
-                    write!(line, "; nameservers disagree: {}", node.voted())?;
+                if node.has_split_vote() {
+                    write!(line, "; nameservers disagree: {}", node.format_votes())?;
                 }
                 writeln!(f, "{line}")?;
             }
         }
-        match self.begins {
+        match self.start_rank {
             0 => writeln!(f, "slot     {}", self.slot)?,
             rank => writeln!(f, "slot     {}, which begins at {} because of load", self.slot, rank + 1)?,
         }

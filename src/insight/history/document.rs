@@ -1,10 +1,10 @@
-//! A report as sentences and tables of plain text, and its Markdown.
+//! A report as plain-text sentences and tables, and its rendering as Markdown.
 
 use std::fmt::Write as _;
 
 use crate::base::markdown::escape_markup;
 
-/// A report for people. No text in it is markup.
+/// A human-readable report. None of its text is markup.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReportDocument {
     /// The title.
@@ -20,11 +20,11 @@ pub struct ReportDocument {
 pub struct ReportSection {
     /// The heading.
     pub title: String,
-    /// The headings of the columns.
+    /// The column headings.
     pub columns: Vec<&'static str>,
-    /// The rows; a section without any has no table.
+    /// The rows. A section without rows has no table.
     pub rows: Vec<ReportRow>,
-    /// What stands below the table, or in its place.
+    /// Text shown below the table, or instead of it.
     pub remarks: Vec<String>,
 }
 
@@ -33,15 +33,15 @@ pub struct ReportSection {
 pub struct ReportRow {
     /// A cell for each column.
     pub cells: Vec<String>,
-    /// When the row's subject began and ended, in milliseconds since 1970, for a timeline.
+    /// When the row's subject started and ended, in Unix milliseconds, for a timeline.
     pub span: Option<(u64, u64)>,
-    /// Whether the row tells of a broken promise or of a failure that people must mend.
-    pub is_grave: bool,
+    /// Whether the row reports a missed detection deadline, or a failure that needs to be fixed.
+    pub is_severe: bool,
 }
 
 impl ReportDocument {
-    /// The report in Markdown, with tables as GitHub and GitLab have them.
-    pub fn markdown(&self) -> String {
+    /// Renders the report as Markdown, with tables in the syntax of GitHub and GitLab.
+    pub fn to_markdown(&self) -> String {
         let mut out = format!("# {}\n\n", escape_markup(&self.title));
         for finding in &self.findings {
             let _ = writeln!(out, "- {}", escape_markup(finding));

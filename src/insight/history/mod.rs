@@ -1,18 +1,19 @@
-//! The history of a server, and the report that is made of it.
+//! Records a server's history, and builds incident reports from it.
 //!
 //! ```text
-//! Snapshots --> outages, moves --\
-//! events, changes, notifications --> entry: lines of the log --> testimony: what one server's log says of a period
-//!                                       story: the testimonies of a fleet as one --> tables --> document --> Markdown, a page
+//! snapshots --> outages, traffic_shifts --\
+//! events, changes, notifications ---------> entry: log lines --> server_log: one server's timeline for a period
+//!     --> report: the merged timelines of a fleet --> report_text --> document --> Markdown, dashboard
 //! ```
 //!
-//! An entry about an outage or a move has its whole state, so the last one counts, and one that is lost or deleted falsifies no other.
+//! An entry about an outage or a traffic shift holds its complete state. The last entry therefore wins, and a
+//! lost or deleted entry does not corrupt the others.
 
 pub mod document;
 pub mod entry;
-pub mod moves;
 pub mod outages;
 pub mod period;
-pub mod story;
-pub mod tables;
-pub mod testimony;
+pub mod report;
+pub mod report_text;
+pub mod server_log;
+pub mod traffic_shifts;

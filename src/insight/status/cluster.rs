@@ -1,4 +1,4 @@
-//! Clusters, their nodes, and the addresses of the nodes.
+//! The status of clusters, their nodes, and the nodes' addresses in `/status`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -6,80 +6,81 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::Word;
+use super::StatusKeyword;
 use crate::health::quality::PathQuality;
-use crate::insight::alert::state::State;
+use crate::insight::alert::display_state::DisplayState;
 use crate::places::cluster::OverrideKind;
 
-/// A cluster.
+/// The status of a cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Cluster {
+pub struct ClusterStatus {
     /// The cluster's key.
     pub cluster: Arc<str>,
     /// The cluster's region.
     pub region: Option<Arc<str>>,
     /// Latitude and longitude.
     pub place: Option<[f64; 2]>,
-    /// The name by which viewers reach the cluster in place of addresses.
+    /// The name by which viewers reach the cluster instead of addresses.
     pub target: Option<String>,
-    /// What the cluster can carry, as the files say.
+    /// The configured capacity of the cluster.
     pub capacity: Option<u64>,
-    /// How long ago the cluster failed, if it is up again and its viewers wait for an operator.
+    /// How many seconds ago the cluster failed, if it has recovered and is waiting for a manual failback.
     pub held_back_s: Option<u64>,
-    /// The paths to the cluster, by record type.
-    pub ways: Option<BTreeMap<Word, Option<PathQuality>>>,
-    /// The cluster's load; `None`: load is not balanced.
-    pub load: Option<Load>,
+    /// The measurements of the network paths to the cluster, by record type.
+    #[serde(rename = "ways")]
+    pub paths: Option<BTreeMap<StatusKeyword, Option<PathQuality>>>,
+    /// The cluster's load, or `None` without load balancing.
+    pub load: Option<ClusterLoadStatus>,
     /// The cluster's state.
-    pub state: State,
-    /// Whether a service chooses the cluster.
+    pub state: DisplayState,
+    /// Whether any service uses the cluster.
     pub used: bool,
     /// The cluster's nodes.
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<NodeStatus>,
     /// The addresses of the cluster's nodes, by check.
-    pub targets: Vec<Target>,
+    pub targets: Vec<TargetStatus>,
 }
 
 /// The load of a cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Load {
-    /// The demand of the viewers who have this cluster first.
+pub struct ClusterLoadStatus {
+    /// The demand from viewers whose first choice is this cluster.
     pub demand: f64,
     /// The demand that load balancing assigns to the cluster.
     pub assigned: f64,
-    /// What the nodes that are up can carry.
+    /// The capacity of the nodes that are up.
     pub capacity: f64,
-    /// How much farther the cluster counts, in ms, because it is full.
+    /// The cost added to the cluster because it is full, in ms.
     pub price_ms: f64,
-    /// Slots of viewers who have this cluster first, but get another one.
+    /// The slots of viewers whose first choice is this cluster, but who get another.
     pub shed_slots: u32,
-    /// Slots of viewers who have another cluster first, but get this one.
+    /// The slots of viewers whose first choice is another cluster, but who get this one.
     pub taken_slots: u32,
-    /// Whether the nodes report their load; else it is assumed.
+    /// Whether the nodes report their load. Otherwise, it is estimated.
     pub known: bool,
     /// The cluster's role in balancing: `own`, `takes`, `sheds`, `short` or `down`.
-    pub why: Word,
+    pub why: StatusKeyword,
 }
 
-/// A node.
+/// The status of a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Node {
+pub struct NodeStatus {
     /// The node's key.
     pub node: Arc<str>,
     /// The node's state.
-    pub state: State,
+    pub state: DisplayState,
 }
 
-/// An address of a node under a check.
+/// The status of one address of a node under one check.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Target {
-    /// The cluster, in `/nodes` alone.
+pub struct TargetStatus {
+    /// The cluster; present only in `/nodes`.
     #[serde(skip_serializing_if = "is_empty")]
     pub cluster: Arc<str>,
-    /// The cluster's region, in `/nodes` alone, where it is `null` without one.
+    /// The cluster's region; present only in `/nodes`, where it is `null` if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<Option<Arc<str>>>,
     /// The node.
@@ -91,97 +92,110 @@ pub struct Target {
     /// Where probes are sent: an address or a host name, and a port.
     pub probe: String,
     /// This nameserver's own verdict, from its probes.
-    pub verdict: State,
+    pub verdict: DisplayState,
     /// The verdict that answers are based on.
-    pub counts_as: State,
-    /// How old this nameserver's own verdict is.
+    pub counts_as: DisplayState,
+    /// The age of this nameserver's own verdict, in seconds.
     pub age_s: u64,
-    /// When a suspect address is up or down at the latest.
+    /// The maximum number of seconds until a suspect address is declared up or down.
     pub decided_within_s: Option<f64>,
     /// The failure that keeps the address from being up.
     pub cause: Option<String>,
-    /// How many times in a row the address failed soon after it had recovered.
+    /// How many times in a row the address failed soon after recovering.
     pub relapses: u32,
-    /// For how much longer hold-down keeps the address down although it answers, since it keeps failing.
+    /// The remaining hold-down, in seconds, of an address that responds but has been flapping.
     pub held_down_for_s: Option<u64>,
     /// The override of the node.
     #[serde(rename = "override")]
-    pub pinned: Option<PinnedNode>,
-    /// The days until the certificate expires that the address shows.
+    pub active_override: Option<NodeOverrideStatus>,
+    /// The days until the certificate presented by the address expires.
     pub certificate_days_left: Option<u64>,
     /// Whether the certificate expires within the check's `expires_within`.
     pub certificate_ends_soon: Option<bool>,
-    /// The used share of what the node can carry, as it reports.
+    /// The utilization that the node reports, as a share of its capacity.
     pub load: Option<f64>,
-    /// Whether the node itself wants no new clients.
+    /// Whether the node itself has requested no new clients.
     pub drain: bool,
-    /// The node's own warning.
+    /// A warning reported by the node.
     pub warning: Option<String>,
 }
 
+/// Returns whether `text` is empty. Used by `skip_serializing_if`.
 fn is_empty(text: &Arc<str>) -> bool {
     text.is_empty()
 }
 
-/// The override in force for a node.
+/// The active override of a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct PinnedNode {
+pub struct NodeOverrideStatus {
     /// `drain`, `down` or `up`.
-    pub verdict: Word,
+    pub verdict: StatusKeyword,
     /// The operator's reason.
     pub why: Arc<str>,
 }
 
 /// How many nodes are up, and how many are in each other state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Count {
-    /// The nodes that are up, also by an override.
+pub struct NodeStateCounts {
+    /// The total number of nodes.
     pub up: usize,
     /// All nodes.
-    pub all: usize,
-    /// The nodes in other states than `up`: `1 down, 2 drained`. Nodes that an override holds up count here, too.
-    pub rest: String,
+    pub total: usize,
+    /// The nodes in states other than `up`, such as `1 down, 2 drained`. Nodes that are forced up are counted
+    /// here too.
+    pub other_states: String,
 }
 
-impl Cluster {
-    /// The cluster's nodes with their states. An older server tells only the addresses.
-    pub fn nodes(&self) -> Cow<'_, [Node]> {
+impl ClusterStatus {
+    /// Returns the cluster's nodes with their states. For an older server, which reports only addresses, the
+    /// states are derived from those.
+    pub fn node_statuses(&self) -> Cow<'_, [NodeStatus]> {
         if !self.nodes.is_empty() {
             return Cow::Borrowed(&self.nodes);
         }
-        let nodes = self.targets.chunk_by(|one, other| one.node == other.node).map(|targets| {
-            let pinned = targets[0].pinned.as_ref().and_then(|own| OverrideKind::parse(&own.verdict));
-            // With an override `up`, `counts_as` may be up although the checks fail, so that `verdict` decides.
-            let of = |target: &Target| if pinned.is_some() { target.verdict } else { target.counts_as };
-            let addresses: Vec<State> = targets.iter().map(of).collect();
-            let state = State::of_node(&addresses, pinned, targets.iter().any(|target| target.drain));
-            Node { node: Arc::clone(&targets[0].node), state }
+        let nodes = self.targets.chunk_by(|a, b| a.node == b.node).map(|targets| {
+            let override_kind =
+                targets[0].active_override.as_ref().and_then(|active| OverrideKind::parse(&active.verdict));
+            // With an `up` override, `counts_as` may be up although the checks fail, so `verdict` is used
+            // instead.
+            let address_state = |target: &TargetStatus| {
+                if override_kind.is_some() { target.verdict } else { target.counts_as }
+            };
+            let addresses: Vec<DisplayState> = targets.iter().map(address_state).collect();
+            let state = DisplayState::from_address_states(
+                &addresses,
+                override_kind,
+                targets.iter().any(|target| target.drain),
+            );
+            NodeStatus { node: Arc::clone(&targets[0].node), state }
         });
         Cow::Owned(nodes.collect())
     }
 
-    /// The cluster's state.
-    pub fn state(&self) -> State {
+    /// Returns the cluster's state, deriving it from the addresses if an older server did not report it.
+    pub fn effective_state(&self) -> DisplayState {
         match self.nodes.is_empty() {
-            true => State::of_cluster(&self.nodes().iter().map(|node| node.state).collect::<Vec<_>>()),
+            true => DisplayState::from_node_states(
+                &self.node_statuses().iter().map(|node| node.state).collect::<Vec<_>>(),
+            ),
             false => self.state,
         }
     }
 
-    /// How many of the cluster's nodes are up.
-    pub fn count(&self) -> Count {
-        let nodes = self.nodes();
-        let is_up = |state| matches!(state, State::Up | State::HeldUp);
-        let mut others: Vec<(State, usize)> = Vec::new();
-        for node in nodes.iter().filter(|node| node.state != State::Up) {
+    /// Counts the cluster's nodes by state.
+    pub fn count_nodes(&self) -> NodeStateCounts {
+        let nodes = self.node_statuses();
+        let is_up = |state| matches!(state, DisplayState::Up | DisplayState::HeldUp);
+        let mut others: Vec<(DisplayState, usize)> = Vec::new();
+        for node in nodes.iter().filter(|node| node.state != DisplayState::Up) {
             match others.iter_mut().find(|(state, _)| *state == node.state) {
                 Some((_, count)) => *count += 1,
                 None => others.push((node.state, 1)),
             }
         }
-        let rest: Vec<String> =
-            others.iter().map(|(state, count)| format!("{count} {}", state.word())).collect();
+        let other_states: Vec<String> =
+            others.iter().map(|(state, count)| format!("{count} {}", state.display_name())).collect();
         let up = nodes.iter().filter(|node| is_up(node.state)).count();
-        Count { up, all: nodes.len(), rest: rest.join(", ") }
+        NodeStateCounts { up, total: nodes.len(), other_states: other_states.join(", ") }
     }
 }

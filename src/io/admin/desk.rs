@@ -9,16 +9,16 @@ use serde_json::{Value, json};
 use super::events::Events;
 use super::guard::Guard;
 use crate::base::metrics::Exposition;
-use crate::insight::alert::message::moment;
-use crate::insight::history::period::Period;
-use crate::insight::status::{Override, Status, Target};
+use crate::insight::alert::message::format_rfc3339;
+use crate::insight::history::period::ReportPeriod;
+use crate::insight::status::{OverrideStatus, ServerStatus, TargetStatus};
 use crate::serving::impact::coverage_map::CoverageMap;
 
 /// The future result of a request, or its error as a sentence.
 pub type Awaited = Pin<Box<dyn Future<Output = Result<Value, String>> + Send>>;
 
 /// The nodes that match a target, or why the target is unclear.
-pub type Nodes = Result<Vec<Target>, String>;
+pub type Nodes = Result<Vec<TargetStatus>, String>;
 
 /// The functions that routes call. `ready`, `history`, `drill`, `change` and `push` run on the task that answers, and must not block; the others run
 /// on threads of their own.
@@ -35,9 +35,9 @@ pub struct Desk {
     /// Whether the server is ready; else why not, as a sentence.
     pub ready: Arc<dyn Fn() -> Result<(), String> + Send + Sync>,
     /// The whole state: `/status`.
-    pub status: Arc<dyn Fn() -> Status + Send + Sync>,
+    pub status: Arc<dyn Fn() -> ServerStatus + Send + Sync>,
     /// The overrides that operators set by command, as in `/status`.
-    pub overrides: Arc<dyn Fn() -> Vec<Override> + Send + Sync>,
+    pub overrides: Arc<dyn Fn() -> Vec<OverrideStatus> + Send + Sync>,
     /// All nodes, or those that match a target, as in `/status`.
     pub nodes: Arc<dyn Fn(Option<String>) -> Nodes + Send + Sync>,
     /// The compiled files.
@@ -75,7 +75,7 @@ pub struct HistoryOf {
     /// The name of a server in the fleet; `None`: this server.
     pub server: Option<String>,
     /// The period of the report that needs the entries.
-    pub period: Period,
+    pub period: ReportPeriod,
     /// Where the page begins: 0, or what the page before has as `next`.
     pub from: u64,
 }
@@ -140,7 +140,7 @@ impl By {
         let (Ok(words) | Err(words)) = outcome;
         let words: String = words.trim_end().chars().take(OUTCOME_MAX).collect();
         json!({
-            "at": moment(at), "who": self.who, "from": self.from, "token": self.token.as_deref(),
+            "at": format_rfc3339(at), "who": self.who, "from": self.from, "token": self.token.as_deref(),
             "what": what, "asked": asked, "done": outcome.is_ok(), "outcome": words,
         })
     }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use crate::base::lock::lock_ignore_poison;
-use crate::insight::alert::message::moment;
+use crate::insight::alert::message::format_rfc3339;
 
 /// Octets of events that are kept: some 6000 verdicts.
 const KEPT_MAX: usize = 2 << 20;
@@ -85,7 +85,7 @@ pub struct Event {
 impl Event {
     fn new(id: u64, at: Duration, kind: Kind, what: &str, details: Value) -> Event {
         let what: String = what.chars().take(WHAT_MAX).collect();
-        let bare = json!({ "id": id, "at": moment(at), "kind": kind.word(), "what": what });
+        let bare = json!({ "id": id, "at": format_rfc3339(at), "kind": kind.word(), "what": what });
         let mut whole = bare.clone();
         if let (Some(whole), Value::Object(details)) = (whole.as_object_mut(), details) {
             whole.extend(details.into_iter().filter(|(key, _)| bare.get(key).is_none()));
@@ -232,8 +232,7 @@ mod tests {
         assert_eq!(ids(&events.after(BEGUN + 6, 2)), [7, 8]);
         assert!(events.after(BEGUN + 9, 2).is_empty());
         let event: Value = serde_json::from_str(&events.last(1)[0].json).unwrap();
-        let expected =
-            json!({ "id": BEGUN + 9, "at": moment(at(9)), "kind": "verdict", "what": "a", "node": "sin-1" });
+        let expected = json!({ "id": BEGUN + 9, "at": format_rfc3339(at(9)), "kind": "verdict", "what": "a", "node": "sin-1" });
         assert_eq!(event, expected);
     }
 

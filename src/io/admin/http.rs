@@ -68,7 +68,7 @@ mod tests {
     use super::*;
     use crate::base::metrics::{Exposition, MetricKind};
     use crate::dns::wire::digest::HashedToken;
-    use crate::insight::status::{Status, Target};
+    use crate::insight::status::{ServerStatus, TargetStatus};
     use crate::io::admin::desk::{Refused, Whose};
     use crate::io::admin::events;
     use crate::io::admin::guard::Guard;
@@ -98,9 +98,9 @@ mod tests {
             }),
             ready: Arc::new(|| Err("it warms up".into())),
             overrides: Arc::new(Vec::new),
-            status: Arc::new(|| Status { version: "steerdns 1".into(), ..Status::default() }),
+            status: Arc::new(|| ServerStatus { version: "steerdns 1".into(), ..ServerStatus::default() }),
             nodes: Arc::new(|target| {
-                let node = |key: String| vec![Target { node: key.into(), ..Target::default() }];
+                let node = |key: String| vec![TargetStatus { node: key.into(), ..TargetStatus::default() }];
                 target.map(node).ok_or_else(|| "which?".into())
             }),
             plan: Arc::new(|| json!({})),

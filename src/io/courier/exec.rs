@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::secrets::Secrets;
 use super::{Failure, SAID_MAX, refusal};
 use crate::base::processes::{COMMAND_PATH, ProcessGroupGuard, effective_home_dir};
-use crate::insight::alert::receiver::Notifier;
+use crate::insight::alert::receiver::ExecReceiverConfig;
 
 /// The exit status by which a program says that it will never deliver this message: `EX_DATAERR` of sysexits.h.
 const REFUSED: i32 = 65;
@@ -29,7 +29,7 @@ struct Printed {
 }
 
 /// Runs the program with `input`, and judges its end.
-pub(super) async fn run(notifier: &Notifier, input: String) -> Result<(), Failure> {
+pub(super) async fn run(notifier: &ExecReceiverConfig, input: String) -> Result<(), Failure> {
     let mut printed = Printed::default();
     let status = ended(notifier, input, &mut printed).await?;
     let [output, errors] = [&printed.output, &printed.errors].map(|octets| String::from_utf8_lossy(octets));
@@ -62,7 +62,7 @@ pub(super) async fn run(notifier: &Notifier, input: String) -> Result<(), Failur
 
 /// Runs the program to its end; `None`: its time is over. Then, or when the future is dropped, its whole process group is killed.
 async fn ended(
-    notifier: &Notifier,
+    notifier: &ExecReceiverConfig,
     input: String,
     printed: &mut Printed,
 ) -> Result<Option<ExitStatus>, Failure> {
@@ -92,7 +92,7 @@ async fn ended(
     status.ok().transpose().map_err(|error| failure("cannot be waited for", error))
 }
 
-fn command(program: &str, notifier: &Notifier) -> Command {
+fn command(program: &str, notifier: &ExecReceiverConfig) -> Command {
     let mut command = std::process::Command::new(program);
     command.args(notifier.command.iter().skip(1).map(|word| &word.0));
     // The tools of cloud providers keep files in the home, and alerts are UTF-8.

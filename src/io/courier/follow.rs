@@ -13,11 +13,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Attempted, Attempts, Courier, Failure, Receipts, http};
-use crate::insight::alert::condition::Identity;
-use crate::insight::alert::current::{NotificationCount, Sent};
-use crate::insight::alert::message::for_alertmanager;
+use crate::insight::alert::active::{NotificationCount, ReceiverCounters};
+use crate::insight::alert::condition::AlertKey;
+use crate::insight::alert::message::to_alertmanager_json;
 use crate::insight::alert::notification::Alert;
-use crate::insight::alert::receiver::Hook;
+use crate::insight::alert::receiver::WebhookEndpoint;
 use crate::io::clock::since_1970;
 
 /// How often an unchanged list is sent.
@@ -30,9 +30,9 @@ const AT_ONCE: usize = 250;
 /// Reports firing alerts to an Alertmanager, for as long as it is polled.
 pub async fn follow(
     courier: Courier,
-    hook: Hook,
+    hook: WebhookEndpoint,
     firing: watch::Receiver<Arc<Vec<Alert>>>,
-    sent: Arc<Sent>,
+    sent: Arc<ReceiverCounters>,
     receipts: Receipts,
 ) {
     let to = Arc::new((courier.clone(), hook));
@@ -63,17 +63,17 @@ type Reported = (Alert, Option<Duration>);
 async fn keep_reporting<Posting: Future<Output = Result<(), Failure>>>(
     courier: &Courier,
     mut firing: watch::Receiver<Arc<Vec<Alert>>>,
-    sent: &Sent,
+    sent: &ReceiverCounters,
     send: impl Fn(Vec<Reported>) -> Posting,
 ) {
     let mut attempts = Attempts::new(&courier.receiver.name);
     // Alerts of which the Alertmanager has accepted the start, but not yet the end.
-    let mut known: BTreeMap<Identity, Alert> = BTreeMap::new();
-    let mut ended: BTreeMap<Identity, Ended> = BTreeMap::new();
+    let mut known: BTreeMap<AlertKey, Alert> = BTreeMap::new();
+    let mut ended: BTreeMap<AlertKey, Ended> = BTreeMap::new();
     loop {
-        let now: BTreeMap<Identity, Alert> = {
+        let now: BTreeMap<AlertKey, Alert> = {
             let all = firing.borrow_and_update();
-            let wanted = all.iter().filter(|alert| courier.receiver.selection.has(alert));
+            let wanted = all.iter().filter(|alert| courier.receiver.filter.matches(alert));
             wanted.map(|alert| (alert.identity.clone(), alert.clone())).collect()
         };
         known.retain(|identity, alert| {
@@ -116,11 +116,11 @@ async fn keep_reporting<Posting: Future<Output = Result<(), Failure>>>(
 }
 
 /// Posts firing and ended alerts.
-async fn post(courier: &Courier, hook: &Hook, all: Vec<Reported>) -> Result<(), Failure> {
+async fn post(courier: &Courier, hook: &WebhookEndpoint, all: Vec<Reported>) -> Result<(), Failure> {
     let time = since_1970();
     let alerts: Vec<Value> = all
         .iter()
-        .map(|(alert, ended)| for_alertmanager(alert, courier.letterhead(), *ended, time))
+        .map(|(alert, ended)| to_alertmanager_json(alert, courier.letterhead(), *ended, time))
         .collect();
     for chunk in alerts.chunks(AT_ONCE) {
         http::post(hook, &hook.path, Value::from(chunk).to_string(), None).await?;
@@ -137,18 +137,18 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::insight::alert::condition::{Kind, Label};
-    use crate::insight::alert::receiver::{Receiver, Way};
+    use crate::insight::alert::condition::{AlertKind, AlertLabel};
+    use crate::insight::alert::receiver::{AlertReceiver, DeliveryMethod};
 
     fn alert(node: &str) -> Alert {
-        let labels = vec![(Label::Node, node.into())];
-        let identity = Identity { kind: Kind::NodeDown, labels };
+        let labels = vec![(AlertLabel::Node, node.into())];
+        let identity = AlertKey { kind: AlertKind::NodeDown, labels };
         Alert { identity, summary: node.into(), since: Duration::ZERO, region: None, is_shared: false }
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_end_is_repeated_for_some_minutes_after_it_was_accepted() {
-        let receiver = Receiver::of_all(Way::Alertmanager(Hook::here()));
+        let receiver = AlertReceiver::unfiltered(DeliveryMethod::Alertmanager(WebhookEndpoint::localhost()));
         let courier = Courier { receiver: Arc::new(receiver), mailbox: None, server: "test".into() };
         let (fire, firing) = watch::channel(Arc::new(vec![alert("sin-1")]));
         let heard = RefCell::new(Vec::new());
@@ -165,7 +165,7 @@ mod tests {
             }
             ready(if is_away { Err(Failure::Passing("away".into())) } else { Ok(()) })
         };
-        let sent = Sent::default();
+        let sent = ReceiverCounters::default();
         let reporting = keep_reporting(&courier, firing, &sent, send);
         assert!(timeout(Duration::from_secs(4200), reporting).await.is_err(), "it never ends");
         let heard = heard.into_inner();

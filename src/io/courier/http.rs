@@ -20,8 +20,8 @@ use super::refusal::{self, AFTER_MAX, Response};
 use super::secrets::Secrets;
 use super::{Failure, SAID_MAX, tls, within};
 use crate::base::io_error;
-use crate::insight::alert::condition::one_line;
-use crate::insight::alert::receiver::{Hook, Messenger, Secret};
+use crate::insight::alert::condition::sanitize_line;
+use crate::insight::alert::receiver::{ChatPlatform, SecretString, WebhookEndpoint};
 use crate::io::clock::since_1970;
 
 /// The longest response head, in octets.
@@ -36,10 +36,10 @@ const ADDRESSES_MAX: usize = 4;
 
 /// Posts a body to a path of the hook, and judges the response, that of a robot by its `messenger`. Redirects are not followed.
 pub(super) async fn post(
-    hook: &Hook,
-    path: &Secret,
+    hook: &WebhookEndpoint,
+    path: &SecretString,
     body: String,
-    messenger: Option<Messenger>,
+    messenger: Option<ChatPlatform>,
 ) -> Result<(), Failure> {
     let request = request(hook, path, body)?;
     let body_within = if messenger.is_some() || hook.expect.is_some() { ATTEMPT } else { BODY_WITHIN };
@@ -47,7 +47,8 @@ pub(super) async fn post(
     let exchanged = async {
         let stream = connect(&hook.host, hook.port).await?;
         if hook.is_tls {
-            let stream = tls::handshake(stream, &hook.host, hook.roots.as_deref(), &["http/1.1"]).await?;
+            let stream =
+                tls::handshake(stream, &hook.host, hook.root_certs.as_deref(), &["http/1.1"]).await?;
             exchange(stream, request, body_within, &mut response).await
         } else {
             exchange(stream, request, body_within, &mut response).await
@@ -59,7 +60,11 @@ pub(super) async fn post(
     refusal::judge(&response, messenger, hook.expect.as_ref(), &Secrets::of_request(hook, path))
 }
 
-fn request(hook: &Hook, path: &Secret, body: String) -> Result<Request<Full<Bytes>>, Failure> {
+fn request(
+    hook: &WebhookEndpoint,
+    path: &SecretString,
+    body: String,
+) -> Result<Request<Full<Bytes>>, Failure> {
     let host = if hook.host.contains(':') { format!("[{}]", hook.host) } else { hook.host.clone() };
     let usual = if hook.is_tls { 443 } else { 80 };
     let host = if hook.port == usual { host } else { format!("{host}:{}", hook.port) };
@@ -150,12 +155,12 @@ async fn read(mut body: Incoming, read: &mut Vec<u8>) {
 fn words(error: &hyper::Error) -> Failure {
     let io = error.source().and_then(|source| source.downcast_ref::<io::Error>());
     Failure::Passing(match io {
-        Some(io) => one_line(&io_error::describe_error(io)),
+        Some(io) => sanitize_line(&io_error::describe_error(io)),
         None if error.is_parse() => format!("not HTTP/1.1: {error}"),
         None if error.is_incomplete_message() || error.is_closed() => {
             "closed before the end of the answer".into()
         }
-        None => one_line(&error.to_string()),
+        None => sanitize_line(&error.to_string()),
     })
 }
 

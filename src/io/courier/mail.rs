@@ -16,10 +16,10 @@ use tokio::time::timeout;
 
 use super::smtp::connect;
 use super::{Failure, within};
-use crate::insight::alert::condition::one_line;
-use crate::insight::alert::message::{self, Letterhead};
+use crate::insight::alert::condition::sanitize_line;
+use crate::insight::alert::message::{self, MessageContext};
 use crate::insight::alert::notification::Notification;
-use crate::insight::alert::receiver::Mail;
+use crate::insight::alert::receiver::EmailConfig;
 
 /// The deadline of each step before the mail itself (RFC 5321 §4.5.3.2): some servers are slow on purpose.
 const STEP: Duration = Duration::from_secs(300);
@@ -31,10 +31,10 @@ const GOODBYE: Duration = Duration::from_secs(5);
 
 /// Sends a notification to one of the receiver's mailboxes.
 pub(super) async fn send(
-    mail: &Mail,
+    mail: &EmailConfig,
     to: &str,
     notification: &Notification,
-    letterhead: Letterhead<'_>,
+    letterhead: MessageContext<'_>,
 ) -> Result<(), Failure> {
     let letter = Letter::of(mail, to, notification, letterhead)?;
     let connection = within(STEP, connected(mail)).await?;
@@ -42,7 +42,7 @@ pub(super) async fn send(
 }
 
 /// Connects, starts TLS and logs in. Errors here have nothing to do with the mail.
-async fn connected(mail: &Mail) -> Result<AsyncSmtpConnection, Failure> {
+async fn connected(mail: &EmailConfig) -> Result<AsyncSmtpConnection, Failure> {
     let mut connection = connect(mail, &own_name(mail)).await?;
     if let Some((user, password)) = &mail.login {
         let login = Credentials::new(user.clone(), password.0.clone());
@@ -55,7 +55,7 @@ async fn connected(mail: &Mail) -> Result<AsyncSmtpConnection, Failure> {
 const HOST_NAMES: [&str; 2] = ["/proc/sys/kernel/hostname", "/etc/hostname"];
 
 /// The name for EHLO (RFC 5321 §4.1.1.1).
-fn own_name(mail: &Mail) -> ClientId {
+fn own_name(mail: &EmailConfig) -> ClientId {
     let host = HOST_NAMES.iter().find_map(|path| fs::read_to_string(path).ok());
     greeting(host.as_deref().unwrap_or_default().trim(), &mail.from)
 }
@@ -82,18 +82,19 @@ struct Letter {
 
 impl Letter {
     fn of(
-        mail: &Mail,
+        mail: &EmailConfig,
         to: &str,
         notification: &Notification,
-        letterhead: Letterhead<'_>,
+        letterhead: MessageContext<'_>,
     ) -> Result<Letter, Failure> {
         let mailbox = |address: &str| {
             let read = address.parse::<Mailbox>();
             read.map_err(|error| Failure::Passing(format!("`{address}` is no address: {error}")))
         };
-        let (subject, text) = message::mail(notification, letterhead);
+        let (subject, text) = message::format_email(notification, letterhead);
         let (from, to) = (mailbox(&mail.from)?, mailbox(to)?);
-        let mut builder = Message::builder().from(from.clone()).subject(one_line(&subject)).message_id(None);
+        let mut builder =
+            Message::builder().from(from.clone()).subject(sanitize_line(&subject)).message_id(None);
         // Recipients see each other.
         for reader in &mail.to {
             builder = builder.to(mailbox(reader)?);
@@ -148,7 +149,7 @@ fn words(error: &smtp::Error) -> String {
         }
         source = deeper.source();
     }
-    one_line(&words)
+    sanitize_line(&words)
 }
 
 #[cfg(test)]
@@ -230,21 +231,21 @@ mod tests {
         tokio::spawn(serve(other, answers));
         let name = ClientId::default();
         let connection = AsyncSmtpConnection::connect_with_transport(Box::new(Pipe(own)), &name);
-        let mail = Mail {
+        let mail = EmailConfig {
             host: "mail.example.com".into(),
             port: 25,
             tls: MailTls::None,
-            roots: None,
+            root_certs: None,
             login: None,
             from: "steerdns@example.com".into(),
             to: vec!["ana@example.com".into(), "bo@example.com".into()],
         };
-        let sent = &message::test(Duration::ZERO)[0];
+        let sent = &message::test_notifications(Duration::ZERO)[0];
         let letter = Letter::of(
             &mail,
             "ana@example.com",
             sent,
-            Letterhead { server: "test", runbook: &Default::default() },
+            MessageContext { server: "test", runbook: &Default::default() },
         )
         .unwrap();
         let text = String::from_utf8(letter.octets.clone()).unwrap();

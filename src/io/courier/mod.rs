@@ -35,12 +35,12 @@ pub use follow::follow;
 
 use self::pace::Pace;
 use crate::base::lock::lock_ignore_poison;
-use crate::insight::alert::current::{NotificationCount, Sent};
-use crate::insight::alert::message::{self, Letterhead, RAW};
-use crate::insight::alert::notification::{Alert, Event, Notification};
-use crate::insight::alert::queue::Queue;
-use crate::insight::alert::receiver::{Receiver, Way};
-use crate::insight::alert::template::Escaping;
+use crate::insight::alert::active::{NotificationCount, ReceiverCounters};
+use crate::insight::alert::message::{self, MessageContext, RAW_JSON_PLACEHOLDERS};
+use crate::insight::alert::notification::{Alert, AlertEvent, Notification};
+use crate::insight::alert::queue::NotificationQueue;
+use crate::insight::alert::receiver::{AlertReceiver, DeliveryMethod};
+use crate::insight::alert::template::BodyEscaping;
 use crate::io::clock::since_1970;
 
 /// How much of a response's body, or of a program's output, is read, in octets.
@@ -98,7 +98,7 @@ pub type Receipts = Arc<dyn Fn(Attempted<'_>, &Result<(), Failure>) + Send + Syn
 #[derive(Clone, Debug, PartialEq)]
 pub struct Courier {
     /// The receiver.
-    pub receiver: Arc<Receiver>,
+    pub receiver: Arc<AlertReceiver>,
     /// For email: one of the receiver's mailboxes.
     pub mailbox: Option<Arc<str>>,
     /// The name of this nameserver.
@@ -107,10 +107,13 @@ pub struct Courier {
 
 impl Courier {
     /// The couriers of a receiver: one, or for email one for each mailbox, since mailboxes fail separately.
-    pub fn all(receiver: &Arc<Receiver>, server: &Arc<str>) -> Vec<Courier> {
-        let mailboxes = match &receiver.way {
-            Way::Email(mail) => mail.to.iter().map(|to| Some(to.as_str().into())).collect(),
-            Way::Webhook(..) | Way::Robot(..) | Way::Exec(_) | Way::Alertmanager(_) => vec![None],
+    pub fn all(receiver: &Arc<AlertReceiver>, server: &Arc<str>) -> Vec<Courier> {
+        let mailboxes = match &receiver.delivery {
+            DeliveryMethod::Email(mail) => mail.to.iter().map(|to| Some(to.as_str().into())).collect(),
+            DeliveryMethod::Webhook(..)
+            | DeliveryMethod::ChatBot(..)
+            | DeliveryMethod::Exec(_)
+            | DeliveryMethod::Alertmanager(_) => vec![None],
         };
         let courier =
             |mailbox| Courier { receiver: Arc::clone(receiver), mailbox, server: Arc::clone(server) };
@@ -125,15 +128,15 @@ impl Courier {
         }
     }
 
-    fn letterhead(&self) -> Letterhead<'_> {
-        Letterhead { server: &self.server, runbook: &self.receiver.runbook }
+    fn letterhead(&self) -> MessageContext<'_> {
+        MessageContext { server: &self.server, runbook: &self.receiver.runbook }
     }
 }
 
 /// The queue of one destination, shared by its producer and its courier.
 #[derive(Debug, Default)]
 pub struct Mailbox {
-    queue: Mutex<Queue>,
+    queue: Mutex<NotificationQueue>,
     more: Notify,
 }
 
@@ -147,7 +150,7 @@ impl Mailbox {
 
     /// All waiting notifications.
     pub fn waiting(&self) -> Vec<Arc<Notification>> {
-        self.queue().waiting().cloned().collect()
+        self.queue().pending().cloned().collect()
     }
 
     /// Takes back a notification that waits.
@@ -157,23 +160,23 @@ impl Mailbox {
 
     async fn first(&self) -> Arc<Notification> {
         loop {
-            if let Some(first) = self.queue().first() {
+            if let Some(first) = self.queue().peek() {
                 return Arc::clone(first);
             }
             self.more.notified().await;
         }
     }
 
-    fn queue(&self) -> MutexGuard<'_, Queue> {
+    fn queue(&self) -> MutexGuard<'_, NotificationQueue> {
         lock_ignore_poison(&self.queue)
     }
 }
 
 /// Delivers the notifications of a mailbox in order, for as long as it is polled.
-pub async fn carry(courier: Courier, mailbox: Arc<Mailbox>, sent: Arc<Sent>, receipts: Receipts) {
+pub async fn carry(courier: Courier, mailbox: Arc<Mailbox>, sent: Arc<ReceiverCounters>, receipts: Receipts) {
     let name = courier.name();
     let mut attempts = Attempts::new(&name);
-    let (mut pace, mut unexplained) = (Pace::of(&courier.receiver.way), Unexplained::default());
+    let (mut pace, mut unexplained) = (Pace::of(&courier.receiver.delivery), Unexplained::default());
     loop {
         // The wait comes between two looks at the queue, since a notification may be withdrawn meanwhile.
         mailbox.first().await;
@@ -220,7 +223,7 @@ impl Unexplained {
         let before =
             self.0.take().filter(|(last, _)| Arc::ptr_eq(last, refused)).map_or(0, |(_, times)| times);
         self.0 = Some((Arc::clone(refused), before + 1));
-        match before >= WAITS.len() && mailbox.queue().waiting().nth(1).is_some() {
+        match before >= WAITS.len() && mailbox.queue().pending().nth(1).is_some() {
             true => Failure::Lasting(words),
             false => Failure::Unexplained(words),
         }
@@ -274,11 +277,13 @@ impl Attempts {
 pub async fn deliver(courier: &Courier, notification: &Notification) -> Result<(), Failure> {
     let mut delivered = send(courier, notification).await;
     // Mail servers refuse mailboxes, and Alertmanager has no summary of several alerts.
-    if matches!(courier.receiver.way, Way::Email(_) | Way::Alertmanager(_)) {
+    if matches!(courier.receiver.delivery, DeliveryMethod::Email(_) | DeliveryMethod::Alertmanager(_)) {
         return delivered;
     }
     let mut last = filled(courier, notification);
-    for shorter in std::iter::successors(message::shorter(notification), message::shorter) {
+    for shorter in
+        std::iter::successors(message::shorten_notification(notification), message::shorten_notification)
+    {
         let Err(Failure::Lasting(words) | Failure::Unexplained(words)) = delivered.clone() else { break };
         // A template without details or summary would be the same request again, and may be the same phone call.
         let body = filled(courier, &shorter);
@@ -301,21 +306,21 @@ pub async fn deliver(courier: &Courier, notification: &Notification) -> Result<(
 async fn send(courier: &Courier, notification: &Notification) -> Result<(), Failure> {
     let letterhead = courier.letterhead();
     let body = || filled(courier, notification).unwrap_or_default();
-    match &courier.receiver.way {
-        Way::Webhook(hook, ..) => http::post(hook, &hook.path, body(), None).await,
-        Way::Robot(hook, robot) => {
+    match &courier.receiver.delivery {
+        DeliveryMethod::Webhook(hook, ..) => http::post(hook, &hook.path, body(), None).await,
+        DeliveryMethod::ChatBot(hook, robot) => {
             let (path, body) = robot::request(robot, &hook.path, notification, letterhead, since_1970());
-            http::post(hook, &path, body, Some(robot.messenger)).await
+            http::post(hook, &path, body, Some(robot.platform)).await
         }
-        Way::Exec(notifier) => exec::run(notifier, body()).await,
-        Way::Alertmanager(hook) => {
+        DeliveryMethod::Exec(notifier) => exec::run(notifier, body()).await,
+        DeliveryMethod::Alertmanager(hook) => {
             let now = since_1970();
-            let ended = (notification.event == Event::Resolved).then_some(now);
-            let alert = |alert| message::for_alertmanager(alert, letterhead, ended, now);
+            let ended = (notification.event == AlertEvent::Resolved).then_some(now);
+            let alert = |alert| message::to_alertmanager_json(alert, letterhead, ended, now);
             let alerts: Vec<Value> = notification.alerts.iter().map(alert).collect();
             http::post(hook, &hook.path, Value::from(alerts).to_string(), None).await
         }
-        Way::Email(mail) => match &courier.mailbox {
+        DeliveryMethod::Email(mail) => match &courier.mailbox {
             Some(to) => mail::send(mail, to, notification, letterhead).await,
             None => Err(Failure::Lasting("no mailbox is named".into())),
         },
@@ -324,15 +329,17 @@ async fn send(courier: &Courier, notification: &Notification) -> Result<(), Fail
 
 /// The receiver's template, filled with a notification; `None`: it has no template.
 fn filled(courier: &Courier, notification: &Notification) -> Option<String> {
-    let (template, escaping, token) = match &courier.receiver.way {
-        Way::Webhook(hook, template, escaping) => (template, *escaping, hook.token.as_ref()),
-        Way::Exec(notifier) => (&notifier.body, Escaping::Json, None),
-        Way::Robot(..) | Way::Alertmanager(_) | Way::Email(_) => return None,
+    let (template, escaping, token) = match &courier.receiver.delivery {
+        DeliveryMethod::Webhook(hook, template, escaping) => (template, *escaping, hook.token.as_ref()),
+        DeliveryMethod::Exec(notifier) => (&notifier.body, BodyEscaping::Json, None),
+        DeliveryMethod::ChatBot(..) | DeliveryMethod::Alertmanager(_) | DeliveryMethod::Email(_) => {
+            return None;
+        }
     };
-    let value = |name: &str| message::value(name, notification, courier.letterhead(), token);
+    let value = |name: &str| message::placeholder_value(name, notification, courier.letterhead(), token);
     Some(match escaping {
-        Escaping::Json => template.filled_json(&value, &RAW),
-        Escaping::Form => template.filled_form(&value),
+        BodyEscaping::Json => template.render_json(&value, &RAW_JSON_PLACEHOLDERS),
+        BodyEscaping::Form => template.render_form(&value),
     })
 }
 
@@ -348,7 +355,7 @@ mod tests {
 
     #[test]
     fn an_unexplained_refusal_is_retried_until_it_holds_up_another_alert() {
-        let [first, second] = message::test(Duration::ZERO).map(Arc::new);
+        let [first, second] = message::test_notifications(Duration::ZERO).map(Arc::new);
         let (mailbox, mut unexplained) = (Mailbox::default(), Unexplained::default());
         let mut is_dropped = |refused| {
             matches!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::insight::alert::receiver::{Messenger, Way};
+use crate::insight::alert::receiver::{ChatPlatform, DeliveryMethod};
 
 /// A token bucket: some requests at once, then one in each interval.
 pub(super) struct Pace {
@@ -18,12 +18,12 @@ pub(super) struct Pace {
 
 impl Pace {
     /// The pace of a receiver; those without a documented rate never wait.
-    pub(super) fn of(way: &Way) -> Pace {
+    pub(super) fn of(way: &DeliveryMethod) -> Pace {
         let (at_once, interval_ms) = match way {
             // 5 a second, and 100 a minute.
-            Way::Robot(_, robot) if robot.messenger == Messenger::Feishu => (3, 650),
+            DeliveryMethod::ChatBot(_, robot) if robot.platform == ChatPlatform::Feishu => (3, 650),
             // 20 a minute.
-            Way::Robot(..) => (5, 4000),
+            DeliveryMethod::ChatBot(..) => (5, 4000),
             _ => (1, 0),
         };
         Pace { at_once, interval: Duration::from_millis(interval_ms), full: Instant::now() }
@@ -43,14 +43,16 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::insight::alert::receiver::{Hook, Robot};
+    use crate::insight::alert::receiver::{ChatBotConfig, WebhookEndpoint};
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_of_alerts_stays_below_each_documented_rate() {
-        let rates = [(Messenger::DingTalk, 20, 60), (Messenger::Feishu, 5, 1), (Messenger::Feishu, 100, 60)];
+        let rates =
+            [(ChatPlatform::DingTalk, 20, 60), (ChatPlatform::Feishu, 5, 1), (ChatPlatform::Feishu, 100, 60)];
         for (messenger, most, within_s) in rates {
-            let robot = Robot { messenger, secret: None, mentions: Vec::new() };
-            let (mut pace, mut times) = (Pace::of(&Way::Robot(Hook::here(), robot)), Vec::new());
+            let robot = ChatBotConfig { platform: messenger, secret: None, mentions: Vec::new() };
+            let (mut pace, mut times) =
+                (Pace::of(&DeliveryMethod::ChatBot(WebhookEndpoint::localhost(), robot)), Vec::new());
             for _ in 0..300 {
                 pace.turn().await;
                 times.push(Instant::now());

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::Failure;
 use super::secrets::Secrets;
-use crate::insight::alert::receiver::{Acceptance, Messenger};
+use crate::insight::alert::receiver::{ChatPlatform, DeliveryCriteria};
 
 /// The longest pause that a receiver can ask for; DingTalk's silence is as long.
 pub(super) const AFTER_MAX: Duration = Duration::from_secs(600);
@@ -38,8 +38,8 @@ enum Cause {
 /// Judges a response. A robot's `messenger` must confirm the message; `expect` is what the operator requires.
 pub(super) fn judge(
     response: &Response,
-    messenger: Option<Messenger>,
-    expect: Option<&Acceptance>,
+    messenger: Option<ChatPlatform>,
+    expect: Option<&DeliveryCriteria>,
     secrets: &Secrets,
 ) -> Result<(), Failure> {
     let Response { status, body, after } = response;
@@ -76,7 +76,7 @@ pub(super) fn judge(
 }
 
 /// The first requirement of `expect` that a body does not meet; `json` is the body, or null if it is no JSON.
-pub(super) fn unmet(expect: &Acceptance, body: &str, json: &Value) -> Option<String> {
+pub(super) fn unmet(expect: &DeliveryCriteria, body: &str, json: &Value) -> Option<String> {
     if let Some(text) = expect.body.as_ref().filter(|text| !body.contains(*text)) {
         return Some(format!("`{text}` is missing"));
     }
@@ -87,11 +87,11 @@ pub(super) fn unmet(expect: &Acceptance, body: &str, json: &Value) -> Option<Str
 }
 
 /// Whether a body is a robot's confirmation. A page of a proxy or a captive portal is none.
-fn confirms(messenger: Messenger, json: &Value) -> bool {
+fn confirms(messenger: ChatPlatform, json: &Value) -> bool {
     match messenger {
-        Messenger::DingTalk | Messenger::WeCom => number(&json["errcode"]) == Some(0),
+        ChatPlatform::DingTalk | ChatPlatform::WeCom => number(&json["errcode"]) == Some(0),
         // `StatusCode` is the older name.
-        Messenger::Feishu => number(&json["code"]).or_else(|| number(&json["StatusCode"])) == Some(0),
+        ChatPlatform::Feishu => number(&json["code"]).or_else(|| number(&json["StatusCode"])) == Some(0),
     }
 }
 
@@ -153,10 +153,15 @@ fn number(value: &Value) -> Option<i64> {
 mod tests {
     use super::*;
     use crate::health::check::ExpectedJsonValue;
-    use crate::insight::alert::receiver::Hook;
+    use crate::insight::alert::receiver::WebhookEndpoint;
 
-    fn judged(status: u16, body: &str, messenger: Option<Messenger>, expect: Option<&Acceptance>) -> String {
-        let hook = Hook::here();
+    fn judged(
+        status: u16,
+        body: &str,
+        messenger: Option<ChatPlatform>,
+        expect: Option<&DeliveryCriteria>,
+    ) -> String {
+        let hook = WebhookEndpoint::localhost();
         let response = Response { status, body: body.into(), after: None };
         match judge(&response, messenger, expect, &Secrets::of_request(&hook, &hook.path)) {
             Ok(()) => "accepted".into(),
@@ -210,16 +215,17 @@ mod tests {
 
     #[test]
     fn a_robot_must_confirm() {
-        assert_eq!(judged(200, "<html>", Some(Messenger::WeCom), None), "unexplained");
-        assert_eq!(judged(200, r#"{"code": 5}"#, Some(Messenger::Feishu), None), "unexplained");
-        assert_eq!(judged(200, r#"{"StatusCode": 0}"#, Some(Messenger::Feishu), None), "accepted");
+        assert_eq!(judged(200, "<html>", Some(ChatPlatform::WeCom), None), "unexplained");
+        assert_eq!(judged(200, r#"{"code": 5}"#, Some(ChatPlatform::Feishu), None), "unexplained");
+        assert_eq!(judged(200, r#"{"StatusCode": 0}"#, Some(ChatPlatform::Feishu), None), "accepted");
     }
 
     #[test]
     fn expect_alone_says_what_success_is() {
-        let any = Acceptance { status: vec![(200, 299), (409, 409)], body: None, json: Vec::new() };
-        let code = Acceptance { json: vec![("/code".into(), ExpectedJsonValue::Number(1.0))], ..any.clone() };
-        let text = Acceptance { body: Some("sent".into()), ..any.clone() };
+        let any = DeliveryCriteria { status: vec![(200, 299), (409, 409)], body: None, json: Vec::new() };
+        let code =
+            DeliveryCriteria { json: vec![("/code".into(), ExpectedJsonValue::Number(1.0))], ..any.clone() };
+        let text = DeliveryCriteria { body: Some("sent".into()), ..any.clone() };
         for (expect, status, body, expected) in [
             (&any, 409, r#"{"ok": false}"#, "accepted"),
             (&code, 200, r#"{"code": 1}"#, "accepted"),

@@ -7,9 +7,9 @@ use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
 use serde_json::json;
 
-use crate::insight::alert::message::{self, Letterhead};
+use crate::insight::alert::message::{self, MessageContext};
 use crate::insight::alert::notification::Notification;
-use crate::insight::alert::receiver::{Messenger, Robot, Secret};
+use crate::insight::alert::receiver::{ChatBotConfig, ChatPlatform, SecretString};
 
 /// The longest text that WeCom accepts, in octets.
 const WECOM_OCTETS_MAX: usize = 2048;
@@ -18,17 +18,17 @@ const OCTETS_MAX: usize = 8192;
 
 /// The path and the body of a request at the time `now`, since 1970. A signature holds for an hour, so each attempt gets a new one.
 pub(super) fn request(
-    robot: &Robot,
-    path: &Secret,
+    robot: &ChatBotConfig,
+    path: &SecretString,
     notification: &Notification,
-    letterhead: Letterhead<'_>,
+    letterhead: MessageContext<'_>,
     now: Duration,
-) -> (Secret, String) {
-    let text = |octets_max| message::text(notification, letterhead, octets_max);
+) -> (SecretString, String) {
+    let text = |octets_max| message::format_bot_message(notification, letterhead, octets_max);
     let mut path = path.clone();
-    let body = match robot.messenger {
-        Messenger::DingTalk => {
-            if let Some(Secret(secret)) = &robot.secret {
+    let body = match robot.platform {
+        ChatPlatform::DingTalk => {
+            if let Some(SecretString(secret)) = &robot.secret {
                 let ms = now.as_millis();
                 let sign = signature(secret, &format!("{ms}\n{secret}"));
                 let sign: String = form_urlencoded::byte_serialize(sign.as_bytes()).collect();
@@ -45,18 +45,18 @@ pub(super) fn request(
             let content = with_line(text(OCTETS_MAX), mobiles.iter().map(|mobile| format!("@{mobile}")));
             json!({ "msgtype": "text", "text": { "content": content }, "at": at })
         }
-        Messenger::Feishu => {
+        ChatPlatform::Feishu => {
             let tags = robot.mentions.iter().map(|id| format!("<at user_id=\"{id}\"></at>"));
             let mut body =
                 json!({ "msg_type": "text", "content": { "text": with_line(text(OCTETS_MAX), tags) } });
-            if let Some(Secret(secret)) = &robot.secret {
+            if let Some(SecretString(secret)) = &robot.secret {
                 // Feishu signs the empty message, with time and secret as the key.
                 body["sign"] = signature(&format!("{}\n{secret}", now.as_secs()), "").into();
                 body["timestamp"] = now.as_secs().to_string().into();
             }
             body
         }
-        Messenger::WeCom => {
+        ChatPlatform::WeCom => {
             let text = json!({ "content": text(WECOM_OCTETS_MAX), "mentioned_mobile_list": robot.mentions });
             json!({ "msgtype": "text", "text": text })
         }
@@ -80,34 +80,39 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::insight::alert::runbook::Runbook;
+    use crate::insight::alert::runbook::RunbookLink;
 
     const NOW: Duration = Duration::from_secs(1_795_000_000);
     const TEXT: &str =
         "steerdns ns1: info: a test by 'steerdns alert test': nothing is wrong\nwhat to do: docs/runbook.md";
 
-    fn sent(messenger: Messenger, secret: Option<&str>, mentions: &[&str]) -> (String, Value) {
-        let robot = Robot {
-            messenger,
-            secret: secret.map(|secret| Secret(secret.into())),
+    fn sent(messenger: ChatPlatform, secret: Option<&str>, mentions: &[&str]) -> (String, Value) {
+        let robot = ChatBotConfig {
+            platform: messenger,
+            secret: secret.map(|secret| SecretString(secret.into())),
             mentions: mentions.iter().map(|who| (*who).to_owned()).collect(),
         };
-        let letterhead = Letterhead { server: "ns1", runbook: &Runbook::default() };
-        let (path, body) =
-            request(&robot, &Secret("/send?t=T".into()), &message::test(NOW)[0], letterhead, NOW);
+        let letterhead = MessageContext { server: "ns1", runbook: &RunbookLink::default() };
+        let (path, body) = request(
+            &robot,
+            &SecretString("/send?t=T".into()),
+            &message::test_notifications(NOW)[0],
+            letterhead,
+            NOW,
+        );
         (path.0, serde_json::from_str(&body).unwrap())
     }
 
     #[test]
     fn dingtalk_has_its_signature_in_the_query_and_the_numbers_in_the_text() {
-        let (path, body) = sent(Messenger::DingTalk, Some("SECtest"), &["13800000000"]);
+        let (path, body) = sent(ChatPlatform::DingTalk, Some("SECtest"), &["13800000000"]);
         assert_eq!(
             path,
             "/send?t=T&timestamp=1795000000000&sign=qiQLkEQ8DJleQM01GCnWqDdzXxBSiV7fIW4Og5Iyqsk%3D"
         );
         let text = json!({ "content": format!("{TEXT}\n@13800000000") });
         assert_eq!(body, json!({ "msgtype": "text", "text": text, "at": { "atMobiles": ["13800000000"] } }));
-        let (path, body) = sent(Messenger::DingTalk, None, &["@all"]);
+        let (path, body) = sent(ChatPlatform::DingTalk, None, &["@all"]);
         assert_eq!((&*path, &body["at"]), ("/send?t=T", &json!({ "atMobiles": [], "isAtAll": true })));
     }
 
@@ -117,14 +122,14 @@ mod tests {
             "timestamp": "1795000000", "sign": "npRlOeO18itKaJ5aDok2KA5cHB0l14NHOCu7ioLshqA=", "msg_type": "text",
             "content": { "text": format!("{TEXT}\n<at user_id=\"ou_1\"></at>") },
         });
-        assert_eq!(sent(Messenger::Feishu, Some("test"), &["ou_1"]), ("/send?t=T".into(), expected));
+        assert_eq!(sent(ChatPlatform::Feishu, Some("test"), &["ou_1"]), ("/send?t=T".into(), expected));
     }
 
     #[test]
     fn wecom_has_the_numbers_beside_the_text() {
         let text = json!({ "content": TEXT, "mentioned_mobile_list": ["13800000000"] });
         assert_eq!(
-            sent(Messenger::WeCom, None, &["13800000000"]).1,
+            sent(ChatPlatform::WeCom, None, &["13800000000"]).1,
             json!({ "msgtype": "text", "text": text })
         );
     }

@@ -3,8 +3,8 @@
 
 use std::cmp::Reverse;
 
-use crate::insight::alert::condition::one_line;
-use crate::insight::alert::receiver::{Hook, Notifier, Secret};
+use crate::insight::alert::condition::sanitize_line;
+use crate::insight::alert::receiver::{ExecReceiverConfig, SecretString, WebhookEndpoint};
 
 /// A secret of at least this many octets is hidden wherever it stands; a shorter one only as a word of its own.
 const LONG: usize = 8;
@@ -15,18 +15,18 @@ pub(super) struct Secrets(Vec<String>);
 impl Secrets {
     /// The secrets of a request to `path`: the token, and whatever looks like one in the path or a header, since operators may write it
     /// there.
-    pub(super) fn of_request(hook: &Hook, path: &Secret) -> Secrets {
+    pub(super) fn of_request(hook: &WebhookEndpoint, path: &SecretString) -> Secrets {
         let headers = hook.headers.iter().filter(|(name, _)| name != "content-type").map(|(_, value)| value);
         let pieces = headers.chain([path]).flat_map(|text| text.0.split(['/', '?', '&', '=', ' ']));
         let mut all: Vec<String> = pieces.filter(|piece| looks_random(piece)).map(str::to_owned).collect();
-        if let Some(Secret(token)) = &hook.token {
+        if let Some(SecretString(token)) = &hook.token {
             all.extend([token.clone(), form_urlencoded::byte_serialize(token.as_bytes()).collect()]);
         }
         Secrets::new(all)
     }
 
     /// The secrets of a program: the values of its `env_file` but short ones, such as `1`, and arguments that look like a secret.
-    pub(super) fn of_program(notifier: &Notifier) -> Secrets {
+    pub(super) fn of_program(notifier: &ExecReceiverConfig) -> Secrets {
         let values = notifier.environment.iter().map(|(_, value)| &*value.0).filter(|value| value.len() >= 4);
         let words = notifier.command.iter().skip(1).flat_map(|word| word.0.split(['/', '=', ' ', '"', '\'']));
         Secrets::new(values.chain(words.filter(|word| looks_random(word))).map(str::to_owned).collect())
@@ -54,7 +54,7 @@ impl Secrets {
             }
             text = kept + &text[from..];
         }
-        one_line(&text.split_whitespace().collect::<Vec<_>>().join(" "))
+        sanitize_line(&text.split_whitespace().collect::<Vec<_>>().join(" "))
     }
 }
 
@@ -70,9 +70,14 @@ mod tests {
 
     #[test]
     fn an_error_that_repeats_the_request_shows_no_secret() {
-        let headers = vec![("authorization".into(), Secret("Basic QUN4OnRvaw==".into()))];
-        let hook = Hook { token: Some(Secret("1:tok".into())), headers, ..Hook::here() };
-        let secrets = Secrets::of_request(&hook, &Secret("/services/a1b2c3d4e5?sign=qiQLkEQ8DJ%3D".into()));
+        let headers = vec![("authorization".into(), SecretString("Basic QUN4OnRvaw==".into()))];
+        let hook = WebhookEndpoint {
+            token: Some(SecretString("1:tok".into())),
+            headers,
+            ..WebhookEndpoint::localhost()
+        };
+        let secrets =
+            Secrets::of_request(&hook, &SecretString("/services/a1b2c3d4e5?sign=qiQLkEQ8DJ%3D".into()));
         let said = "Cannot POST /services/a1b2c3d4e5?sign=qiQLkEQ8DJ%3D\n  with 1:tok, 1%3Atok, QUN4OnRvaw==: 1:token";
         assert_eq!(secrets.hidden_in(said), "Cannot POST /services/…?sign=… with …, …, …==: 1:token");
         let at_the_cut = secrets.hidden_in(&format!("{}a1b2c3d4e5", "x".repeat(295)));

@@ -17,20 +17,20 @@ use tokio_rustls::client::TlsStream;
 use super::mail::passing;
 use super::{Failure, http, tls};
 use crate::base::io_error;
-use crate::insight::alert::receiver::{Mail, MailTls};
+use crate::insight::alert::receiver::{EmailConfig, MailTls};
 
 /// lettre reads a greeting on every new stream, but a server sends none after STARTTLS (RFC 3207 §4.2).
 const GREETING: &[u8] = b"220 ready\r\n";
 
 /// Connects, starts TLS as configured, and sends EHLO.
-pub(super) async fn connect(mail: &Mail, hello: &ClientId) -> Result<AsyncSmtpConnection, Failure> {
+pub(super) async fn connect(mail: &EmailConfig, hello: &ClientId) -> Result<AsyncSmtpConnection, Failure> {
     let stream = http::connect(&mail.host, mail.port).await?;
     let (stream, greeting) = match mail.tls {
         MailTls::None => return open(stream, hello).await,
         MailTls::Tls => (stream, &[][..]),
         MailTls::StartTls => (request_tls(stream, hello).await?, GREETING),
     };
-    let stream = tls::handshake(stream, &mail.host, mail.roots.as_deref(), &[]).await?;
+    let stream = tls::handshake(stream, &mail.host, mail.root_certs.as_deref(), &[]).await?;
     open(EncryptedStream { greeting, stream }, hello).await
 }
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::dns::wire::digest::stable_digest;
-use crate::insight::alert::notification::{Event, LISTED_MAX, Notification};
+use crate::insight::alert::notification::{AlertEvent, MAX_LISTED_ALERTS, Notification};
 
 /// The prefix of the keys of notices.
 pub const NOTICE: &str = "notice/";
@@ -26,7 +26,7 @@ pub struct Notice {
     /// The number of the notice, greater than that of each earlier one of this server.
     pub number: u64,
     /// What happened to the alerts.
-    pub event: Event,
+    pub event: AlertEvent,
     /// The incident by which receivers know the notification.
     pub incident: Arc<str>,
     /// The numbers of the couriers that deliver the notification: see [`courier`].
@@ -54,11 +54,7 @@ pub fn courier(name: &str) -> u32 {
 
 /// The numbers by which servers know the listed alerts of a notification.
 pub fn alerts(notification: &Notification) -> Vec<u64> {
-    notification
-        .alerts
-        .iter()
-        .map(|alert| stable_digest([format!("{:?}", alert.identity).as_bytes()]))
-        .collect()
+    notification.alerts.iter().map(|alert| stable_digest([alert.identity.digest_text().as_bytes()])).collect()
 }
 
 /// Whether a receiver has a notification from another server.
@@ -133,7 +129,7 @@ impl Reports {
             }
         }
         // Of a larger group, servers that saw it seconds apart may list different alerts.
-        let enough = if notification.count > LISTED_MAX { alerts.len() / 2 + 1 } else { alerts.len() };
+        let enough = if notification.count > MAX_LISTED_ALERTS { alerts.len() / 2 + 1 } else { alerts.len() };
         let found = match told.len() {
             all if all >= enough => told.pop(),
             some if some + underway.len() >= enough => underway.pop(),
@@ -145,8 +141,8 @@ impl Reports {
 
 /// Whether a receiver that got `last` need not get `event`. A repetition stands for the beginning, too: a server that
 /// has just joined learns that an alert fires when others have repeated it.
-fn says(last: Event, event: Event) -> bool {
-    last == event || (last, event) == (Event::Repeated, Event::Fired)
+fn says(last: AlertEvent, event: AlertEvent) -> bool {
+    last == event || (last, event) == (AlertEvent::Repeated, AlertEvent::Fired)
 }
 
 #[cfg(test)]
@@ -154,11 +150,11 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::insight::alert::message::test;
+    use crate::insight::alert::message::test_notifications;
 
     /// A server with these notices about one alert, of which those from `next` on are not delivered.
-    fn report(events: &[Event], next: u64) -> Reports {
-        let notice = |(number, event): (u64, &Event)| Notice {
+    fn report(events: &[AlertEvent], next: u64) -> Reports {
+        let notice = |(number, event): (u64, &AlertEvent)| Notice {
             number,
             event: *event,
             incident: "fleet/a".into(),
@@ -173,29 +169,29 @@ mod tests {
 
     #[test]
     fn a_notification_is_told_once_the_receiver_has_all_of_its_alerts() {
-        let [fired, resolved] = test(Duration::ZERO);
+        let [fired, resolved] = test_notifications(Duration::ZERO);
         let (told, underway) = (Found::Told("fleet/a".into()), Found::Underway("ns1".into(), 10));
-        let reports = report(&[Event::Fired], 10);
+        let reports = report(&[AlertEvent::Fired], 10);
         assert_eq!(reports.find(1, &fired, &[7, 8]), underway);
         assert_eq!(reports.find(2, &fired, &[7, 8]), told);
         assert_eq!(reports.find(2, &fired, &[7, 9]), Found::Nothing, "one alert is new");
         assert_eq!(reports.find(3, &fired, &[7]), Found::Nothing, "another receiver");
         assert_eq!(reports.find(2, &resolved, &[7]), Found::Nothing);
         // It has ended, and fires again.
-        let reports = report(&[Event::Fired, Event::Resolved], 12);
+        let reports = report(&[AlertEvent::Fired, AlertEvent::Resolved], 12);
         assert_eq!(
             [&fired, &resolved].map(|event| reports.find(1, event, &[7])),
             [Found::Nothing, told.clone()]
         );
         // Of more alerts than are listed, most suffice.
-        let large = Notification { count: LISTED_MAX + 1, ..fired };
-        assert_eq!(report(&[Event::Fired], 11).find(1, &large, &[7, 8, 9]), told);
+        let large = Notification { count: MAX_LISTED_ALERTS + 1, ..fired };
+        assert_eq!(report(&[AlertEvent::Fired], 11).find(1, &large, &[7, 8, 9]), told);
     }
 
     #[test]
     fn notices_of_an_earlier_life_count_no_more() {
-        let [fired, _] = test(Duration::ZERO);
-        let mut all = report(&[Event::Fired], 11).all;
+        let [fired, _] = test_notifications(Duration::ZERO);
+        let mut all = report(&[AlertEvent::Fired], 11).all;
         all[0].delivered.from = 11;
         assert_eq!(Reports::new(all).find(1, &fired, &[7]), Found::Nothing);
     }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use crate::files::expect::WrittenExpectation;
 use crate::files::issue::Issue;
-use crate::insight::expectation::judge::{Verdict, judge};
+use crate::insight::expectation::evaluate::{ExpectationResult, evaluate_expectations};
 use crate::insight::expectation::spec::Expectation;
 use crate::places::geo::location_table::LocationTable;
 use crate::serving::plan::Plan;
@@ -31,14 +31,14 @@ pub(super) fn judged(
         return expected;
     }
     let expectations: Vec<&Expectation> = written.iter().map(|written| &written.expectation).collect();
-    let verdicts = judge(plan, &expectations, places, Instant::now());
+    let verdicts = evaluate_expectations(plan, &expectations, places, Instant::now());
     for (verdict, WrittenExpectation { at, .. }) in verdicts.into_iter().zip(written) {
         match verdict {
-            Verdict::Held => expected.held += 1,
-            Verdict::Broken { what, because } => {
+            ExpectationResult::Passed => expected.held += 1,
+            ExpectationResult::Failed { message: what, explanation: because } => {
                 expected.broken.push(Issue { because, ..Issue::error(at.clone(), what) });
             }
-            Verdict::Unjudged(what) => issues.push(Issue::warning(at.clone(), what)),
+            ExpectationResult::Inconclusive(what) => issues.push(Issue::warning(at.clone(), what)),
         }
     }
     expected

@@ -27,7 +27,7 @@ use super::parsed::ParsedClusters;
 use crate::base::lock::lock_ignore_poison;
 use crate::base::private_dir;
 use crate::files::document::Written;
-use crate::insight::alert::standing::Dated;
+use crate::insight::alert::evaluate::DatabaseBuildDate;
 use crate::places::geo::embedded::BuiltinTable;
 use crate::places::geo::location_table::LocationTable;
 use crate::serving::plan::input::VERSION;
@@ -182,8 +182,11 @@ impl Looks {
 
 impl KnownDatabase {
     /// The name and build time of the database.
-    pub(super) fn dated(&self) -> Dated {
-        Dated { name: self.read.path.to_string_lossy().into(), built: Duration::from_secs(self.built) }
+    pub(super) fn dated(&self) -> DatabaseBuildDate {
+        DatabaseBuildDate {
+            name: self.read.path.to_string_lossy().into(),
+            built_at: Duration::from_secs(self.built),
+        }
     }
 
     /// Whether the file still has the same contents. Reads all of it.

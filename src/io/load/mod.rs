@@ -44,9 +44,9 @@ use crate::files::read::Disk;
 use crate::files::server::ServerFile;
 use crate::files::server::git::{CURRENT, Git};
 use crate::files::tables::rtt;
+use crate::insight::alert::evaluate::DatabaseBuildDate;
 use crate::insight::alert::file_faults::FileFault;
-use crate::insight::alert::receiver::Alerting;
-use crate::insight::alert::standing::Dated;
+use crate::insight::alert::receiver::AlertingConfig;
 use crate::places::cluster::{ClusterId, Inventory};
 use crate::places::geo::embedded::BuiltinTable;
 use crate::places::geo::location_table::LocationTable;
@@ -75,9 +75,9 @@ pub struct Loaded {
     /// How long the load took.
     pub took: Took,
     /// Who gets alerts, and when.
-    pub alerts: Alerting,
+    pub alerts: AlertingConfig,
     /// Names and build times of the databases.
-    pub databases: Vec<Dated>,
+    pub databases: Vec<DatabaseBuildDate>,
     /// The merged places of [`Loaded::geography`]. `None` where maps are kept, as in a server, since places are large.
     pub places: Option<LocationTable>,
     /// Work for after the load, where maps are kept.
@@ -182,7 +182,7 @@ impl<'a> Loading<'a> {
         let mut linked = linked.ok_or_else(|| std::mem::take(&mut issues))?;
         (self.adjust)(&mut linked);
         let Linked { server, mut parts, expectations, alerts, written_at, .. } = linked;
-        let by_place = expectations.iter().any(|written| written.expectation.is_of_places());
+        let by_place = expectations.iter().any(|written| written.expectation.needs_geolocation());
         let mut geography = Geography::new(&server.geoip);
         let known = kept.map_or(vec![], |kept| kept.geofeeds());
         geography.read_geofeeds(&server.geoip, disk, &known, &mut issues);
@@ -439,7 +439,7 @@ pub fn server_as_it_is(config: &Path) -> Result<(ServerFile, Vec<Issue>), Vec<Is
 ///
 /// # Errors
 /// The errors in them.
-pub fn alerts(config: &Path) -> Result<(Alerting, ServerFile), Vec<Issue>> {
+pub fn alerts(config: &Path) -> Result<(AlertingConfig, ServerFile), Vec<Issue>> {
     let server = server(config)?;
     let mut issues = Vec::new();
     let settings = files::server::alerts::settle(&server.alert, &whole, &mut issues);

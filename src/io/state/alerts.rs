@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{SIZE_MAX, VERSION, check_version, read_json, replace, too_large};
-use crate::insight::alert::desk;
+use crate::insight::alert::manager;
 use crate::insight::alert::notification::Notification;
 
 /// The file of alerts.
@@ -24,7 +24,7 @@ pub type Incidents = BTreeMap<Arc<str>, BTreeMap<Arc<str>, Arc<str>>>;
 pub struct KeptAlerts {
     /// Alerts that were reported and not resolved.
     #[serde(rename = "told")]
-    pub reported: Vec<desk::Kept>,
+    pub reported: Vec<manager::StoredAlert>,
     /// Undelivered notifications, by receiver; for email, by mailbox.
     pub waiting: BTreeMap<Arc<str>, Vec<Arc<Notification>>>,
     /// The incidents of other nameservers.
@@ -93,23 +93,35 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::insight::alert::condition::{Condition, Identity, Kind, Label, Place, Region};
-    use crate::insight::alert::message::test;
-    use crate::insight::alert::notification::{Group, Scope};
+    use crate::insight::alert::condition::{
+        AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel,
+    };
+    use crate::insight::alert::message::test_notifications;
+    use crate::insight::alert::notification::{AlertGroup, AlertScope};
 
     fn kept(summary: String) -> KeptAlerts {
-        let region = Some(Region { key: "asia".into(), clusters: 3, nodes: 12 });
-        let condition = Condition {
-            identity: Identity { kind: Kind::NodeDown, labels: vec![(Label::Cluster, "sin".into())] },
+        let region = Some(AffectedRegion { key: "asia".into(), clusters: 3, nodes: 12 });
+        let condition = AlertCondition {
+            identity: AlertKey {
+                kind: AlertKind::NodeDown,
+                labels: vec![(AlertLabel::Cluster, "sin".into())],
+            },
             summary,
             since: Duration::from_millis(1_795_000_000_123),
-            place: Some(Place { cluster: "sin".into(), nodes: 4, region }),
+            place: Some(AffectedCluster { cluster: "sin".into(), nodes: 4, region }),
             is_inhibited: true,
         };
-        let group = Group { name: "NodeDown/sin/1".into(), scope: Some(Scope::Cluster("sin".into())) };
-        let reported =
-            vec![desk::Kept { condition, group: group.into(), at: Duration::from_secs(1_795_000_030) }];
-        let waiting = BTreeMap::from([("chat".into(), test(Duration::from_secs(1)).map(Arc::new).into())]);
+        let group =
+            AlertGroup { name: "NodeDown/sin/1".into(), scope: Some(AlertScope::Cluster("sin".into())) };
+        let reported = vec![manager::StoredAlert {
+            condition,
+            group: group.into(),
+            at: Duration::from_secs(1_795_000_030),
+        }];
+        let waiting = BTreeMap::from([(
+            "chat".into(),
+            test_notifications(Duration::from_secs(1)).map(Arc::new).into(),
+        )]);
         KeptAlerts { reported, waiting, ..KeptAlerts::default() }
     }
 
@@ -133,7 +145,7 @@ mod tests {
     #[test]
     fn a_notification_that_waits_for_many_receivers_is_written_once() {
         let directory = tempfile::tempdir().unwrap();
-        let [first, last] = test(Duration::from_secs(1)).map(Arc::new);
+        let [first, last] = test_notifications(Duration::from_secs(1)).map(Arc::new);
         let both = vec![Arc::clone(&first), Arc::clone(&last)];
         let waiting = (0..64).map(|to| (format!("r{to}").into(), both.clone()));
         let waiting = waiting.chain([("late".into(), vec![last])]).collect();

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{VERSION, check_version, read_json, write_json};
-use crate::insight::alert::followed::Pin;
-use crate::insight::alert::message::since_1970_at;
+use crate::insight::alert::git_sync::CommitPin;
+use crate::insight::alert::message::parse_rfc3339;
 use crate::io::clock::ms;
 
 /// The file of commits.
@@ -22,7 +22,7 @@ pub struct KeptCommits {
     /// Commits that were in force, newest first.
     pub good: Vec<Arc<str>>,
     /// The pinned commit.
-    pub pin: Option<Pin>,
+    pub pin: Option<CommitPin>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -48,8 +48,8 @@ struct Row {
 pub fn write_commits(directory: &Path, kept: &KeptCommits) -> io::Result<()> {
     let pin = kept.pin.as_ref().map(|pin| Row {
         commit: pin.id.clone(),
-        who: pin.who.clone(),
-        why: pin.why.clone(),
+        who: pin.operator.clone(),
+        why: pin.reason.clone(),
         since_unix_ms: ms(pin.since),
     });
     write_json(directory, FILE, &Written { steerdns_commits: VERSION, good: kept.good.clone(), pin })
@@ -63,10 +63,10 @@ pub fn read_commits(directory: &Path) -> Result<KeptCommits, String> {
     let loss = "no commit is pinned, and none is known to roll back to";
     read_json(directory, FILE, loss, |read: Written| {
         check_version("commits", read.steerdns_commits)?;
-        let pin = read.pin.map(|row| Pin {
+        let pin = read.pin.map(|row| CommitPin {
             id: row.commit,
-            who: row.who,
-            why: row.why,
+            operator: row.who,
+            reason: row.why,
             since: Duration::from_millis(row.since_unix_ms),
         });
         Ok(KeptCommits { good: read.good, pin })
@@ -76,7 +76,7 @@ pub fn read_commits(directory: &Path) -> Result<KeptCommits, String> {
 /// What the audit log tells of the pinned commit, for when [`FILE`] is lost. `changes` has the oldest first, `in_force`
 /// is the commit that served last. `None`: the log tells neither of a pin nor of its end; `Some(None)`: no commit is
 /// pinned.
-pub fn pin_by_audit(changes: &[Value], in_force: Option<&str>) -> Option<Option<Pin>> {
+pub fn pin_by_audit(changes: &[Value], in_force: Option<&str>) -> Option<Option<CommitPin>> {
     let is_done = |change: &&Value| change["done"] == true;
     let last = changes
         .iter()
@@ -91,8 +91,13 @@ pub fn pin_by_audit(changes: &[Value], in_force: Option<&str>) -> Option<Option<
     // For a rollback at this server, the outcome begins with `commit c0ffee is in force and pinned`.
     let said = text(&last["outcome"]).split(' ').nth(1).unwrap_or_default().to_owned();
     let id = in_force.map(str::to_owned).unwrap_or(if is_told { text(&asked["pin"]) } else { said });
-    let since = last["at"].as_str().and_then(since_1970_at).unwrap_or_default();
-    Some(Some(Pin { id: id.into(), who: text(&last["who"]).into(), why: text(&asked["why"]).into(), since }))
+    let since = last["at"].as_str().and_then(parse_rfc3339).unwrap_or_default();
+    Some(Some(CommitPin {
+        id: id.into(),
+        operator: text(&last["who"]).into(),
+        reason: text(&asked["why"]).into(),
+        since,
+    }))
 }
 
 /// The commits of the branch that came in force, by the audit log: the newest first.
@@ -126,7 +131,7 @@ mod tests {
         let refused = json!({ "what": "rollback", "asked": { "resume": true }, "done": false });
         let mut log = vec![followed.clone(), pinned, drained, refused];
         let pin = pin_by_audit(&log, Some("b0bb1e99")).unwrap().unwrap();
-        assert_eq!([&*pin.id, &*pin.who, &*pin.why], ["b0bb1e99", "ana", "c0ffee fails"]);
+        assert_eq!([&*pin.id, &*pin.operator, &*pin.reason], ["b0bb1e99", "ana", "c0ffee fails"]);
         assert_eq!(pin.since, Duration::from_secs(1_797_908_400));
         assert_eq!(&*pin_by_audit(&log, None).unwrap().unwrap().id, "b0bb1e", "the mirror is lost, too");
         log.push(entry("rollback", json!({ "resume": true }), "branch main is followed again"));
@@ -145,7 +150,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         assert_eq!(read_commits(directory.path()).unwrap(), KeptCommits::default());
         let since = Duration::from_millis(1_795_000_000_123);
-        let pin = Pin { id: "b".into(), who: "ana".into(), why: "c \"fails\"".into(), since };
+        let pin = CommitPin { id: "b".into(), operator: "ana".into(), reason: "c \"fails\"".into(), since };
         let kept = KeptCommits { good: vec!["c".into(), "b".into()], pin: Some(pin) };
         write_commits(directory.path(), &kept).unwrap();
         assert_eq!(read_commits(directory.path()).unwrap(), kept);

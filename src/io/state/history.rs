@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use super::audit::{last, open};
 use super::octets;
 use crate::base::private_dir;
-use crate::insight::history::entry::{Happening, HistoryEntry};
-use crate::insight::history::period::Period;
+use crate::insight::history::entry::{HistoryEntry, HistoryEvent};
+use crate::insight::history::period::ReportPeriod;
 
 /// The directory of the history, within the state directory. Backups leave it out: earlier releases would refuse them.
 pub const HISTORY: &str = "history";
@@ -118,7 +118,12 @@ struct Head<'l> {
 ///
 /// # Errors
 /// A sentence.
-pub fn read_history(directory: &Path, period: Period, from: u64, most: usize) -> Result<HistoryPage, String> {
+pub fn read_history(
+    directory: &Path,
+    period: ReportPeriod,
+    from: u64,
+    most: usize,
+) -> Result<HistoryPage, String> {
     let unread =
         |path: &Path, why: &dyn std::fmt::Display| format!("`{}` cannot be read: {why}", path.display());
     let all = segments(directory).map_err(|error| match error.kind() {
@@ -138,9 +143,9 @@ pub fn read_history(directory: &Path, period: Period, from: u64, most: usize) ->
             let text = std::str::from_utf8(line).ok().filter(|text| text.len() <= most);
             let head = text.and_then(|text| serde_json::from_str::<Head<'_>>(text).ok());
             ms = head.as_ref().map_or(ms, |head| head.ms);
-            if period.needs(head.as_ref().map_or("damaged", |head| head.kind), ms) {
+            if period.needs_entry(head.as_ref().map_or("damaged", |head| head.kind), ms) {
                 let damaged = || {
-                    String::from_utf8_lossy(&HistoryEntry { ms, what: Happening::Damaged }.line())
+                    String::from_utf8_lossy(&HistoryEntry { ms, what: HistoryEvent::Damaged }.to_json_line())
                         .into_owned()
                 };
                 let text = text.filter(|_| head.is_some()).map_or_else(damaged, str::to_owned);

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use super::sent::Sending;
 use crate::dns::wire::digest::stable_digest;
-use crate::insight::alert::notification::{Alert, Event, Notification};
+use crate::insight::alert::notification::{Alert, AlertEvent, Notification};
 use crate::io::fleet::members::Member;
 
 /// The key under which a server tells which alerts it has delivered.
@@ -18,13 +18,13 @@ const INCIDENTS: &str = "incidents";
 const TOLD_MAX: usize = 400;
 
 /// The number of an alert at a courier: a digest of the courier's name, the alert's identity and the event.
-fn known_by(courier: &str, alert: &Alert, event: Option<Event>) -> u64 {
-    stable_digest([format!("{courier} {event:?} {:?}", alert.identity).as_bytes()])
+fn known_by(courier: &str, alert: &Alert, event: Option<AlertEvent>) -> u64 {
+    stable_digest([format!("{courier} {event:?} {}", alert.identity.digest_text()).as_bytes()])
 }
 
 /// The values that tell servers of the previous release which alerts this server has delivered.
 pub(super) fn told(sent: &VecDeque<Sending>, now: Instant) -> BTreeMap<String, String> {
-    let ids = |sending: &Sending, event: Option<Event>| -> Vec<u64> {
+    let ids = |sending: &Sending, event: Option<AlertEvent>| -> Vec<u64> {
         let Sending { notification, to, .. } = sending;
         let of = |courier| notification.alerts.iter().map(move |alert| known_by(courier, alert, event));
         to.iter().flat_map(|(courier, _)| of(courier)).collect()

@@ -13,8 +13,8 @@ use crate::base::metrics::{self, Exposition};
 use crate::dns::wire::digest::stable_digest;
 use crate::files::text::words::listed;
 use crate::health::verdict::Verdict;
-use crate::insight::alert::condition::{Condition, Identity, Kind, Label, one_line};
-use crate::insight::alert::message::date;
+use crate::insight::alert::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
+use crate::insight::alert::message::format_date;
 use crate::io::fleet::credentials::RENEWED_BEFORE;
 use crate::io::fleet::gossip::Haste;
 use crate::io::fleet::member_state::{FACTS, Facts};
@@ -86,7 +86,7 @@ impl Fleet {
         let databases = self.shared.stats.databases();
         let databases = databases.iter().map(|database| {
             let name = database.name.rsplit('/').next().unwrap_or_default();
-            format!("{name} {}", date(database.built))
+            format!("{name} {}", format_date(database.built_at))
         });
         let serials = plan.served_zones.iter().filter(|zone| !zone.has_generated_serials()).take(SERIALS_MAX);
         let facts = Facts {
@@ -184,17 +184,17 @@ impl Fleet {
     }
 
     /// What is wrong with the fleet.
-    pub(in crate::server) fn conditions(&self, unix: Duration) -> Vec<Condition> {
+    pub(in crate::server) fn conditions(&self, unix: Duration) -> Vec<AlertCondition> {
         let (_, differing) = self.differing_records();
         let (mut known, now) = (lock_ignore_poison(&self.known), Instant::now());
-        let condition = |kind, label, since: Duration, summary: String| Condition {
-            identity: Identity { kind, labels: vec![label] },
-            summary: one_line(&summary),
+        let condition = |kind, label, since: Duration, summary: String| AlertCondition {
+            identity: AlertKey { kind, labels: vec![label] },
+            summary: sanitize_line(&summary),
             since: unix.saturating_sub(since),
             place: None,
             is_inhibited: false,
         };
-        let server = |name: &Arc<str>| (Label::Nameserver, Arc::clone(name));
+        let server = |name: &Arc<str>| (AlertLabel::Nameserver, Arc::clone(name));
         let mut found = Vec::new();
         let quiet = |member: &Member| now.saturating_duration_since(member.heard.unwrap_or(self.began));
         let silent: Vec<_> =
@@ -202,11 +202,11 @@ impl Fleet {
         if !silent.is_empty() && silent.len() == known.members.all().count() {
             let since = silent.iter().map(|(_, member)| quiet(member)).min().unwrap_or_default();
             let what = "this nameserver hears no other of its fleet: it goes on with its own view".to_owned();
-            found.push(condition(Kind::NameserverAlone, server(&self.signer.name), since, what));
+            found.push(condition(AlertKind::NameserverAlone, server(&self.signer.name), since, what));
         } else {
             found.extend(silent.into_iter().map(|(name, member)| {
                 let what = format!("nameserver {name} is silent: the others of its fleet do not hear it");
-                condition(Kind::NameserverSilent, server(name), quiet(member), what)
+                condition(AlertKind::NameserverSilent, server(name), quiet(member), what)
             }));
         }
         for (what, limit, odd) in known.odd_ones(&self.signer.name, now) {
@@ -218,7 +218,12 @@ impl Fleet {
                     "{} differ from the other nameservers of the fleet in their {what}",
                     listed(&odd, "and")
                 );
-                found.push(condition(Kind::FleetDiffers, (Label::Difference, what.into()), since, summary));
+                found.push(condition(
+                    AlertKind::FleetDiffers,
+                    (AlertLabel::Difference, what.into()),
+                    since,
+                    summary,
+                ));
             }
         }
         if let Some((names, since)) = known.stale_ones(differing, now) {
@@ -226,7 +231,12 @@ impl Fleet {
                 "the dynamic records of {} differ from those of this nameserver",
                 listed(&names, "and")
             );
-            found.push(condition(Kind::FleetDiffers, (Label::Difference, "records".into()), since, summary));
+            found.push(condition(
+                AlertKind::FleetDiffers,
+                (AlertLabel::Difference, "records".into()),
+                since,
+                summary,
+            ));
         }
         let left = lock_ignore_poison(&self.credentials).left();
         if left + RENEWAL_LATE < RENEWED_BEFORE {
@@ -237,7 +247,7 @@ impl Fleet {
                 self.signer.name
             );
             found.push(condition(
-                Kind::FleetCertificate,
+                AlertKind::FleetCertificate,
                 server(&self.signer.name),
                 RENEWED_BEFORE - RENEWAL_LATE - left,
                 what,

@@ -14,7 +14,7 @@ use crate::dns::wire::name::Name;
 use crate::health::overrides::{
     ClearScope, FleetStamp, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
 };
-use crate::insight::alert::message::{in_utc, moment};
+use crate::insight::alert::message::{format_rfc3339, humanize_rfc3339};
 use crate::io::admin::desk::By;
 use crate::io::clock::{ms, since_1970};
 use crate::io::fleet::book::Heard;
@@ -268,7 +268,10 @@ fn in_words(spoken: &Spoken) -> String {
     match &spoken.said {
         Said::Override { target, verdict, .. } => format!("`{verdict} {target}`"),
         Said::Scheduled { target, verdict, from_ms, .. } => {
-            format!("`{verdict} {target}` at {}", in_utc(&moment(Duration::from_millis(*from_ms))))
+            format!(
+                "`{verdict} {target}` at {}",
+                humanize_rfc3339(&format_rfc3339(Duration::from_millis(*from_ms)))
+            )
         }
         Said::Proof { name, until_ms, .. } => {
             format!("`{name}` {} a proof", if until_ms.is_some() { "has" } else { "no longer has" })

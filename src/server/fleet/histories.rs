@@ -9,7 +9,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::Fleet;
-use crate::insight::history::period::Period;
+use crate::insight::history::period::ReportPeriod;
 use crate::io::state::{self, HISTORY, HistoryPage};
 
 /// The most octets of a page: with its head, it fits into a frame of the mesh.
@@ -18,7 +18,7 @@ const PAGE_MAX: usize = 64 << 10;
 /// A page of a history that a server asks for.
 #[derive(Serialize, Deserialize)]
 struct Wanted {
-    period: Period,
+    period: ReportPeriod,
     from: u64,
 }
 
@@ -28,7 +28,7 @@ struct Wanted {
 /// A sentence.
 pub(in crate::server) async fn own_page(
     state: &Path,
-    period: Period,
+    period: ReportPeriod,
     from: u64,
 ) -> Result<HistoryPage, String> {
     let directory = state.join(HISTORY);
@@ -44,7 +44,7 @@ impl Fleet {
     pub(in crate::server) async fn page_of(
         &self,
         server: &str,
-        period: Period,
+        period: ReportPeriod,
         from: u64,
     ) -> Result<HistoryPage, String> {
         let question = serde_json::to_vec(&Wanted { period, from }).unwrap_or_default();

@@ -12,7 +12,7 @@ use super::Fleet;
 use super::earlier::Earlier;
 use super::sent::{KEPT, Sent};
 use crate::base::lock::lock_ignore_poison;
-use crate::insight::alert::notification::{Event, Notification};
+use crate::insight::alert::notification::{AlertEvent, Notification};
 use crate::io::fleet::delivered::{self, Found, Report, Reports};
 use crate::io::fleet::gossip::Haste;
 use crate::io::fleet::members::Member;
@@ -64,12 +64,12 @@ impl Once {
         let at = now + TURN * fleet.before_us();
         let mut ended = HashSet::new();
         for notification in due {
-            if notification.kind.is_of_one_server() {
+            if notification.kind.is_server_local() {
                 post.send(Arc::new(notification));
                 continue;
             }
             let alerts = delivered::alerts(&notification);
-            if notification.event == Event::Resolved {
+            if notification.event == AlertEvent::Resolved {
                 ended.extend(&alerts);
             }
             let numbered = |name: Arc<str>| {
@@ -138,7 +138,7 @@ impl Once {
     /// Remembers the incident of another server until the last alert of the group has ended.
     fn learn(&mut self, courier: &Arc<str>, notification: &Notification, incident: Arc<str>) {
         let group = &notification.group.name;
-        let is_over = notification.event == Event::Resolved && notification.firing == 0;
+        let is_over = notification.event == AlertEvent::Resolved && notification.firing == 0;
         let known = self.incidents.get(courier).and_then(|groups| groups.get(group));
         if !is_over && known != Some(&incident) {
             let groups = Arc::make_mut(&mut self.incidents).entry(Arc::clone(courier)).or_default();
@@ -154,7 +154,7 @@ impl Once {
         let group = &notification.group.name;
         let known = self.incidents.get(courier).and_then(|groups| groups.get(group)).cloned();
         let incident = known.unwrap_or_else(|| format!("fleet/{group}").into());
-        if notification.event == Event::Resolved {
+        if notification.event == AlertEvent::Resolved {
             self.learn(courier, notification, Arc::clone(&incident));
         }
         incident

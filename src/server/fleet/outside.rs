@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use super::Fleet;
 use crate::base::lock::lock_ignore_poison;
-use crate::insight::alert::condition::{Condition, Identity, Kind, Label, one_line};
-use crate::insight::alert::message::moment;
+use crate::insight::alert::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
+use crate::insight::alert::message::format_rfc3339;
 use crate::io::clock::since_1970;
 
 /// The fleet, once this server has its credentials. Empty without `[fleet]`.
@@ -109,22 +109,25 @@ impl Joined {
                 json = json!({ "server": &*server, "differ": [], "servers": [] });
             }
             (json["alone"], json["outside"]) = (true.into(), what.into());
-            json["outside_since"] = moment(since).into();
+            json["outside_since"] = format_rfc3339(since).into();
         }
         json
     }
 
     /// What is wrong with the fleet, as far as this server sees.
-    pub(in crate::server) fn conditions(&self, unix: Duration) -> Vec<Condition> {
-        let mut found: Vec<Condition> = Vec::new();
+    pub(in crate::server) fn conditions(&self, unix: Duration) -> Vec<AlertCondition> {
+        let mut found: Vec<AlertCondition> = Vec::new();
         for (trouble, lasting) in &*lock_ignore_poison(&self.troubles.0) {
             let kind = match trouble {
-                Trouble::Outside | Trouble::Closed => Kind::NameserverAlone,
-                Trouble::Certificate => Kind::FleetCertificate,
+                Trouble::Outside | Trouble::Closed => AlertKind::NameserverAlone,
+                Trouble::Certificate => AlertKind::FleetCertificate,
             };
-            found.push(Condition {
-                identity: Identity { kind, labels: vec![(Label::Nameserver, Arc::clone(&lasting.server))] },
-                summary: one_line(&lasting.words(*trouble)),
+            found.push(AlertCondition {
+                identity: AlertKey {
+                    kind,
+                    labels: vec![(AlertLabel::Nameserver, Arc::clone(&lasting.server))],
+                },
+                summary: sanitize_line(&lasting.words(*trouble)),
                 since: lasting.since,
                 place: None,
                 is_inhibited: false,

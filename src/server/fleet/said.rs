@@ -10,7 +10,7 @@ use crate::dns::wire::name::Name;
 use crate::dns::zone::acme_challenge::ChallengeToken;
 use crate::files::text::words::listed;
 use crate::health::overrides::{ClearScope, FleetStamp, OverrideChange};
-use crate::insight::alert::followed::Pin;
+use crate::insight::alert::git_sync::CommitPin;
 use crate::io::clock::{ms, since_1970};
 use crate::io::fleet::credentials::Octets;
 use crate::io::fleet::gossip::Haste;
@@ -250,7 +250,12 @@ impl Turn<'_> {
     }
 
     /// Tells the others of a commit that is pinned here, or that none is.
-    pub(in crate::server) async fn rolled_back(self, pin: Option<&Pin>, who: &str, why: &str) -> String {
+    pub(in crate::server) async fn rolled_back(
+        self,
+        pin: Option<&CommitPin>,
+        who: &str,
+        why: &str,
+    ) -> String {
         let said = Said::Commit { pin: pin.map(|pin| pin.id.to_string()) };
         let subject = self.say(said, self.fleet.word_clock(), who, why).await;
         let fleet = self.fleet;

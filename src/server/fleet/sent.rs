@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::earlier::{self, Earlier};
-use crate::insight::alert::notification::{Event, Notification};
+use crate::insight::alert::notification::{AlertEvent, Notification};
 use crate::io::clock::{ms, since_1970};
 use crate::io::fleet::delivered::{DELIVERED, Delivered, Found, NOTICE, Notice, Reports};
 use crate::server::post::Post;
@@ -81,7 +81,7 @@ impl Sent {
     /// Hears that these alerts have ended.
     pub(super) fn end(&mut self, ended: &HashSet<u64>) {
         for Sending { notice, over, .. } in self.notices.iter_mut().filter(|_| !ended.is_empty()) {
-            if notice.event == Event::Fired {
+            if notice.event == AlertEvent::Fired {
                 over.extend(notice.alerts.iter().filter(|alert| ended.contains(alert)));
             }
         }
@@ -152,7 +152,7 @@ impl Sent {
                 return true;
             }
             let count = notice.alerts.len();
-            notice.alerts.retain(|alert| notice.event == Event::Fired && !over.contains(alert));
+            notice.alerts.retain(|alert| notice.event == AlertEvent::Fired && !over.contains(alert));
             let stays = !notice.alerts.is_empty();
             if notice.alerts.len() < count {
                 news.insert(key(notice.number), if stays { text(notice) } else { String::new() });
@@ -170,6 +170,6 @@ impl Sending {
 
     /// Whether an alert of the notification may still fire.
     pub(super) fn stands(&self) -> bool {
-        self.notice.event == Event::Fired && self.over.len() < self.notice.alerts.len()
+        self.notice.event == AlertEvent::Fired && self.over.len() < self.notice.alerts.len()
     }
 }

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak, mpsc};
 
 use super::Historian;
-use crate::insight::history::entry::{Happening, MoveCountries, MoveState};
-use crate::insight::history::moves::MovedLists;
+use crate::insight::history::entry::{HistoryEvent, TrafficShiftCountries, TrafficShiftState};
+use crate::insight::history::traffic_shifts::ShiftedClients;
 use crate::places::geo::location::Country;
 use crate::server::stats::Stats;
 use crate::server::threads::background;
@@ -25,12 +25,12 @@ const SHARE_LEAST: f64 = 0.01;
 type Origins = Vec<BTreeMap<Option<Country>, f64>>;
 
 /// Hands moves to the thread, which ends with this handle.
-pub(super) struct Locator(mpsc::SyncSender<(MoveState, MovedLists)>);
+pub(super) struct Locator(mpsc::SyncSender<(TrafficShiftState, ShiftedClients)>);
 
 impl Locator {
     /// Starts the thread. `state` is the state directory.
     pub(super) fn start(historian: &Arc<Historian>, stats: &Arc<Stats>, state: PathBuf) -> Locator {
-        let (sender, moves) = mpsc::sync_channel::<(MoveState, MovedLists)>(WAITING_MAX);
+        let (sender, moves) = mpsc::sync_channel::<(TrafficShiftState, ShiftedClients)>(WAITING_MAX);
         let (historian, stats) = (Arc::clone(historian), Arc::clone(stats));
         // Without the thread, moves have no countries.
         let _ = background("countries", move || {
@@ -39,7 +39,7 @@ impl Locator {
                 // The places are read at most once for all moves that wait, and dropped after them.
                 let mut whereabouts = None;
                 known.retain(|(map, _)| map.strong_count() > 0);
-                for (moved, MovedLists { map, lists }) in [first].into_iter().chain(moves.try_iter()) {
+                for (moved, ShiftedClients { map, lists }) in [first].into_iter().chain(moves.try_iter()) {
                     let is_its = |(own, _): &(Weak<RoutingMap>, Origins)| own.as_ptr() == Arc::as_ptr(&map);
                     if !known.iter().any(is_its) {
                         let read = || {
@@ -49,9 +49,11 @@ impl Locator {
                         known.push((Arc::downgrade(&map), origins(whereabouts, &map)));
                     }
                     let Some((_, origins)) = known.iter().find(|own| is_its(own)) else { continue };
-                    let MoveState { key, since_ms, .. } = moved;
+                    let TrafficShiftState { key, since_ms, .. } = moved;
                     let countries = countries(origins, &lists);
-                    historian.add(Happening::Countries(MoveCountries { key, since_ms, countries }.into()));
+                    historian.add(HistoryEvent::Countries(
+                        TrafficShiftCountries { key, since_ms, countries }.into(),
+                    ));
                 }
             }
         });
@@ -59,7 +61,7 @@ impl Locator {
     }
 
     /// Has the countries of a move's clients written to the history.
-    pub(super) fn locate(&self, moved: MoveState, clients: MovedLists) {
+    pub(super) fn locate(&self, moved: TrafficShiftState, clients: ShiftedClients) {
         let _ = self.0.try_send((moved, clients));
     }
 }

@@ -22,10 +22,10 @@ use super::keeping::Keeper;
 use super::threads::{courteous, named};
 use crate::base::lock::lock_ignore_poison;
 use crate::files::server::ServerFile;
-use crate::insight::alert::condition::one_line;
-use crate::insight::alert::message::since_1970_at;
-use crate::insight::alert::notification::Event;
-use crate::insight::history::entry::{Alerted, Audited, Happening, HistoryEntry};
+use crate::insight::alert::condition::sanitize_line;
+use crate::insight::alert::message::parse_rfc3339;
+use crate::insight::alert::notification::AlertEvent;
+use crate::insight::history::entry::{AlertRecord, AuditSummary, HistoryEntry, HistoryEvent};
 use crate::io::admin::events::Kind;
 use crate::io::clock::{ms, since_1970};
 use crate::io::state::{self, HISTORY};
@@ -81,7 +81,7 @@ impl Historian {
     /// Begins the history of this life, and follows the events.
     pub(super) fn new(stats: &Stats) -> Arc<Historian> {
         let historian = Arc::<Historian>::default();
-        historian.add(Happening::Start);
+        historian.add(HistoryEvent::Start);
         let own = Arc::downgrade(&historian);
         stats.events().tap(move |kind, what, details| {
             if let Some((historian, what)) = own.upgrade().zip(of_event(kind, what, details)) {
@@ -107,28 +107,28 @@ impl Historian {
     }
 
     /// Adds an entry of now.
-    fn add(&self, what: Happening) {
+    fn add(&self, what: HistoryEvent) {
         self.add_all([what]);
     }
 
     /// Adds an entry of the audit log, with the time that it has there.
     pub(super) fn changed(&self, change: &Value) {
-        let at = change["at"].as_str().and_then(since_1970_at);
-        if let Some((at, change)) = at.zip(Audited::of(change)) {
-            self.push(&HistoryEntry { ms: ms(at), what: Happening::Change(change.into()) });
+        let at = change["at"].as_str().and_then(parse_rfc3339);
+        if let Some((at, change)) = at.zip(AuditSummary::from_audit_entry(change)) {
+            self.push(&HistoryEntry { ms: ms(at), what: HistoryEvent::Change(change.into()) });
             self.flush();
         }
     }
 
     /// Writes the last entry and all that wait, and ends the thread.
     fn end(&self) {
-        self.add(Happening::Stop);
+        self.add(HistoryEvent::Stop);
         if let Some(writer) = self.writer.get() {
             writer.keeper.end();
         }
     }
 
-    fn add_all(&self, all: impl IntoIterator<Item = Happening>) {
+    fn add_all(&self, all: impl IntoIterator<Item = HistoryEvent>) {
         let count =
             all.into_iter().map(|what| self.push(&HistoryEntry { ms: ms(since_1970()), what })).count();
         if count > 0 {
@@ -137,7 +137,7 @@ impl Historian {
     }
 
     fn push(&self, entry: &HistoryEntry) {
-        let line = entry.line();
+        let line = entry.to_json_line();
         let mut waiting = lock_ignore_poison(&self.waiting);
         if waiting.dropped.is_some() || waiting.lines.len() + line.len() > WAITING_MAX {
             waiting.dropped.get_or_insert((entry.ms, 0)).1 += 1;
@@ -171,8 +171,8 @@ impl Files {
                 return Ok(());
             }
             let now = since_1970();
-            let header = HistoryEntry { ms: ms(now), what: Happening::Server { name: self.name.clone() } };
-            state::add_history(&self.directory, &header.line(), &mut writing, now)?;
+            let header = HistoryEntry { ms: ms(now), what: HistoryEvent::Server { name: self.name.clone() } };
+            state::add_history(&self.directory, &header.to_json_line(), &mut writing, now)?;
         }
     }
 }
@@ -182,7 +182,8 @@ impl Waiting {
     fn take(&mut self) -> Vec<u8> {
         if let Some((since_ms, count)) = self.dropped.take() {
             self.lines.extend(
-                HistoryEntry { ms: ms(since_1970()), what: Happening::Dropped { since_ms, count } }.line(),
+                HistoryEntry { ms: ms(since_1970()), what: HistoryEvent::Dropped { since_ms, count } }
+                    .to_json_line(),
             );
             self.written.gaps += 1;
         }
@@ -191,13 +192,13 @@ impl Waiting {
 }
 
 /// The entry for an event; `None` where outages or the audit log tell the same.
-fn of_event(kind: Kind, what: &str, details: &Value) -> Option<Happening> {
-    let event = || Some(Happening::Event { of: kind.word().into(), what: one_line(what) });
+fn of_event(kind: Kind, what: &str, details: &Value) -> Option<HistoryEvent> {
+    let event = || Some(HistoryEvent::Event { event_kind: kind.word().into(), what: sanitize_line(what) });
     match kind {
-        Kind::Alert => Some(Happening::Alert(Box::new(Alerted {
+        Kind::Alert => Some(HistoryEvent::Alert(Box::new(AlertRecord {
             alert: details["alert"].as_str()?.into(),
-            event: Event::deserialize(&details["event"]).ok()?,
-            summary: one_line(what),
+            event: AlertEvent::deserialize(&details["event"]).ok()?,
+            summary: sanitize_line(what),
         }))),
         // An override that was given for a set time begins without a command.
         Kind::Override if details["became"] == "given" || details["became"] == "expired" => event(),
@@ -215,22 +216,22 @@ fn of_event(kind: Kind, what: &str, details: &Value) -> Option<Happening> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::insight::history::testimony::ServerLog;
+    use crate::insight::history::server_log::ServerLog;
 
     #[test]
     fn entries_that_the_disk_does_not_take_are_bounded_and_then_counted() {
         let historian = Historian::default();
-        let long = || Happening::Event { of: "drill".into(), what: "x".repeat(1 << 20) };
-        historian.add_all((0..20).map(|_| long()).chain([Happening::Alive]));
+        let long = || HistoryEvent::Event { event_kind: "drill".into(), what: "x".repeat(1 << 20) };
+        historian.add_all((0..20).map(|_| long()).chain([HistoryEvent::Alive]));
         assert!(lock_ignore_poison(&historian.waiting).lines.len() <= WAITING_MAX);
         let directory = tempfile::tempdir().unwrap();
         let files =
             Files { directory: directory.path().into(), name: "ns1".into(), writing: Mutex::default() };
         files.write(&historian.waiting).unwrap();
-        let always = crate::insight::history::period::Period { since_ms: 0, until_ms: u64::MAX };
+        let always = crate::insight::history::period::ReportPeriod { since_ms: 0, until_ms: u64::MAX };
         let lines = state::read_history(directory.path(), always, 0, usize::MAX).unwrap().lines;
-        let entries = ServerLog::of("ns1", lines.as_bytes()).entries;
-        assert!(matches!(entries[15..], [HistoryEntry { what: Happening::Dropped { count: 6, .. }, .. }]));
+        let entries = ServerLog::parse("ns1", lines.as_bytes()).entries;
+        assert!(matches!(entries[15..], [HistoryEntry { what: HistoryEvent::Dropped { count: 6, .. }, .. }]));
         assert_eq!(historian.written().gaps, 1, "so that all that goes on is written again");
     }
 }

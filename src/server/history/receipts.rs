@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 
 use super::Historian;
 use crate::base::lock::lock_ignore_poison;
-use crate::insight::alert::condition::{Identity, one_line};
-use crate::insight::alert::notification::{Alert, Event, Notification};
-use crate::insight::history::entry::{Alerted, Delivery, DeliveryOutcome, Happening};
+use crate::insight::alert::condition::{AlertKey, sanitize_line};
+use crate::insight::alert::notification::{Alert, AlertEvent, Notification};
+use crate::insight::history::entry::{AlertRecord, DeliveryOutcome, DeliveryRecord, HistoryEvent};
 use crate::io::clock::ms;
 use crate::io::courier::{Attempted, Courier, Failure, Receipts};
 
@@ -20,9 +20,9 @@ pub(in crate::server) fn receipts(historian: &Arc<Historian>, courier: &Courier)
         let (fate, why) = match outcome {
             Ok(()) => (DeliveryOutcome::Delivered, None),
             Err(failure @ Failure::Lasting(_)) => {
-                (DeliveryOutcome::Refused, Some(one_line(&failure.to_string())))
+                (DeliveryOutcome::Refused, Some(sanitize_line(&failure.to_string())))
             }
-            Err(failure) => (DeliveryOutcome::Failed, Some(one_line(&failure.to_string()))),
+            Err(failure) => (DeliveryOutcome::Failed, Some(sanitize_line(&failure.to_string()))),
         };
         let news = match attempted {
             Attempted::Notification(notification) => vec![about(notification)],
@@ -34,9 +34,14 @@ pub(in crate::server) fn receipts(historian: &Arc<Historian>, courier: &Courier)
             return;
         }
         historian.add_all(news.into_iter().map(|(about, since_ms)| {
-            let delivery =
-                Delivery { receiver: receiver.to_string(), about, since_ms, outcome: fate, why: why.clone() };
-            Happening::Notification(delivery.into())
+            let delivery = DeliveryRecord {
+                receiver: receiver.to_string(),
+                about,
+                since_ms,
+                outcome: fate,
+                why: why.clone(),
+            };
+            HistoryEvent::Notification(delivery.into())
         }));
     })
 }
@@ -44,15 +49,20 @@ pub(in crate::server) fn receipts(historian: &Arc<Historian>, courier: &Courier)
 /// Writes that a notification was dropped from the full mailbox of a receiver.
 pub(in crate::server) fn dropped(historian: &Historian, receiver: &str, notification: &Notification) {
     let (about, since_ms) = about(notification);
-    let delivery =
-        Delivery { receiver: receiver.into(), about, since_ms, outcome: DeliveryOutcome::Dropped, why: None };
-    historian.add(Happening::Notification(delivery.into()));
+    let delivery = DeliveryRecord {
+        receiver: receiver.into(),
+        about,
+        since_ms,
+        outcome: DeliveryOutcome::Dropped,
+        why: None,
+    };
+    historian.add(HistoryEvent::Notification(delivery.into()));
 }
 
 /// What a notification says, and when its condition began.
-fn about(notification: &Notification) -> (Alerted, u64) {
-    let (alert, summary) = (notification.kind.name().into(), one_line(&notification.summary));
-    (Alerted { alert, event: notification.event, summary }, ms(notification.since))
+fn about(notification: &Notification) -> (AlertRecord, u64) {
+    let (alert, summary) = (notification.kind.name().into(), sanitize_line(&notification.summary));
+    (AlertRecord { alert, event: notification.event, summary }, ms(notification.since))
 }
 
 /// What the history has of a receiver.
@@ -61,7 +71,7 @@ struct Told {
     /// Whether the last attempt failed, and is repeated.
     is_failing: bool,
     /// The last list that an Alertmanager accepted: each alert, and whether it had ended.
-    list: BTreeSet<(Identity, bool)>,
+    list: BTreeSet<(AlertKey, bool)>,
 }
 
 impl Told {
@@ -70,9 +80,9 @@ impl Told {
         &mut self,
         alerts: &[(Alert, Option<std::time::Duration>)],
         is_accepted: bool,
-    ) -> Vec<(Alerted, u64)> {
-        let news =
-            [(Event::Fired, false), (Event::Resolved, true)].into_iter().filter_map(|(event, has_ended)| {
+    ) -> Vec<(AlertRecord, u64)> {
+        let news = [(AlertEvent::Fired, false), (AlertEvent::Resolved, true)].into_iter().filter_map(
+            |(event, has_ended)| {
                 let own =
                     alerts.iter().filter(|(_, ended)| ended.is_some() == has_ended).map(|(alert, _)| alert);
                 let new: Vec<&Alert> =
@@ -81,9 +91,13 @@ impl Told {
                 let lead = if has_ended { "resolved: " } else { "" };
                 let more =
                     if new.len() > 1 { format!(" (and {} more)", new.len() - 1) } else { String::new() };
-                let summary = one_line(&format!("{lead}{}{more}", first.summary));
-                Some((Alerted { alert: first.identity.kind.name().into(), event, summary }, ms(first.since)))
-            });
+                let summary = sanitize_line(&format!("{lead}{}{more}", first.summary));
+                Some((
+                    AlertRecord { alert: first.identity.kind.name().into(), event, summary },
+                    ms(first.since),
+                ))
+            },
+        );
         let news = news.collect();
         if is_accepted {
             self.list =

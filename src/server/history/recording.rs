@@ -12,10 +12,10 @@ use crate::base::lock::lock_ignore_poison;
 use crate::files::server::ServerFile;
 use crate::health::target::ProbeSpec;
 use crate::health::verdict::FailureTimeline;
-use crate::insight::history::entry::{ALIVE_EVERY, Happening, RESTATED_EVERY};
-use crate::insight::history::moves::{MoveChange, OpenMoves};
-use crate::insight::history::outages::Outages;
-use crate::insight::history::period::BothClocks;
+use crate::insight::history::entry::{CHECKPOINT_INTERVAL, HISTORY_HEARTBEAT_INTERVAL, HistoryEvent};
+use crate::insight::history::outages::OutageTracker;
+use crate::insight::history::period::ClockReading;
+use crate::insight::history::traffic_shifts::{TrafficShiftChange, TrafficShiftTracker};
 use crate::io::clock::{ms, since_1970};
 use crate::io::state::HISTORY_MAX;
 use crate::server::shared::Shared;
@@ -54,14 +54,14 @@ struct Waiting {
 #[derive(Debug)]
 struct Turn {
     snapshot: Arc<Snapshot>,
-    at: BothClocks,
+    at: ClockReading,
     deaths: Vec<(Arc<ProbeSpec>, FailureTimeline)>,
     /// When the first Snapshot came that this one replaced in the queue.
     skipped_ms: Option<u64>,
 }
 
-fn now() -> BothClocks {
-    BothClocks { instant: Instant::now(), ms: ms(since_1970()) }
+fn now() -> ClockReading {
+    ClockReading { instant: Instant::now(), unix_ms: ms(since_1970()) }
 }
 
 impl Recording {
@@ -75,8 +75,8 @@ impl Recording {
         let recorder = Recorder {
             historian: Arc::clone(historian),
             locator: Locator::start(historian, stats, state.clone()),
-            outages: Outages::default(),
-            moves: OpenMoves::default(),
+            outages: OutageTracker::default(),
+            moves: TrafficShiftTracker::default(),
             alive: Instant::now(),
             restated: (Instant::now(), Written::default()),
         };
@@ -98,7 +98,7 @@ impl Recording {
             let newer = std::mem::replace(&mut turn.deaths, skipped.deaths);
             let room = DEATHS_MAX.saturating_sub(turn.deaths.len());
             turn.deaths.extend(newer.into_iter().take(room));
-            turn.skipped_ms = skipped.skipped_ms.or(Some(skipped.at.ms));
+            turn.skipped_ms = skipped.skipped_ms.or(Some(skipped.at.unix_ms));
         }
         waiting.turns.push_back(turn);
         self.inbox.changed.notify_one();
@@ -120,9 +120,9 @@ impl Recording {
 struct Recorder {
     historian: Arc<Historian>,
     locator: Locator,
-    outages: Outages,
-    moves: OpenMoves,
-    /// When [`Happening::Alive`] was last written.
+    outages: OutageTracker,
+    moves: TrafficShiftTracker,
+    /// When [`HistoryEvent::Alive`] was last written.
     alive: Instant,
     /// When all that goes on was last written, and what the history had taken after that.
     restated: (Instant, Written),
@@ -132,10 +132,10 @@ impl Recorder {
     fn run(mut self, inbox: &Inbox) {
         courteous();
         loop {
-            let alive = self.alive + ALIVE_EVERY;
+            let alive = self.alive + HISTORY_HEARTBEAT_INTERVAL;
             let left = self
                 .moves
-                .due()
+                .next_scan_at()
                 .map_or(alive, |due| due.min(alive))
                 .saturating_duration_since(Instant::now());
             let is_idle = |waiting: &mut Waiting| waiting.turns.is_empty() && !waiting.is_ending;
@@ -153,19 +153,19 @@ impl Recorder {
     }
 
     fn see(&mut self, Turn { snapshot, at, deaths, skipped_ms }: Turn) {
-        self.historian.add_all(skipped_ms.map(|since_ms| Happening::Skipped { since_ms }));
+        self.historian.add_all(skipped_ms.map(|since_ms| HistoryEvent::Skipped { since_ms }));
         // Moves that had to wait are those of the last Snapshot.
         self.look_at_moves(at);
-        self.moves.see(&snapshot, at);
-        self.outages.hear(deaths, at.instant);
-        let outages = self.outages.see(&snapshot, self.moves.answered_dead(), at);
-        self.historian.add_all(outages.into_iter().map(|outage| Happening::Outage(outage.into())));
+        self.moves.observe_snapshot(&snapshot, at);
+        self.outages.record_failures(deaths, at.instant);
+        let outages = self.outages.observe_snapshot(&snapshot, self.moves.fail_open_pools(), at);
+        self.historian.add_all(outages.into_iter().map(|outage| HistoryEvent::Outage(outage.into())));
         self.look_at_moves(at);
     }
 
-    fn look_at_moves(&mut self, now: BothClocks) {
-        for MoveChange { state, clients } in self.moves.changes(now) {
-            self.historian.add(Happening::Move(state.clone().into()));
+    fn look_at_moves(&mut self, now: ClockReading) {
+        for TrafficShiftChange { state, clients } in self.moves.poll_changes(now) {
+            self.historian.add(HistoryEvent::Move(state.clone().into()));
             if let Some(clients) = clients {
                 self.locator.locate(state, clients);
             }
@@ -174,18 +174,19 @@ impl Recorder {
 
     /// Writes that the server lives; and all that goes on, where earlier entries about it are old or may be lost.
     fn keep_up(&mut self, now: Instant) {
-        if now >= self.alive + ALIVE_EVERY {
+        if now >= self.alive + HISTORY_HEARTBEAT_INTERVAL {
             self.alive = now;
-            self.historian.add(Happening::Alive);
+            self.historian.add(HistoryEvent::Alive);
         }
         let ((then, before), written) = (self.restated, self.historian.written());
         let has_lost = written.gaps > before.gaps;
-        if !has_lost && now < then + RESTATED_EVERY && written.octets < before.octets + RESTATED_OCTETS {
+        if !has_lost && now < then + CHECKPOINT_INTERVAL && written.octets < before.octets + RESTATED_OCTETS {
             return;
         }
-        let outages = self.outages.open().map(|outage| Happening::Outage(outage.clone().into()));
-        let moves = self.moves.open().map(|state| Happening::Move(state.clone().into()));
-        self.historian.add_all([Happening::Restating].into_iter().chain(moves).chain(outages));
+        let outages =
+            self.outages.ongoing_outages().map(|outage| HistoryEvent::Outage(outage.clone().into()));
+        let moves = self.moves.ongoing_shifts().map(|state| HistoryEvent::Move(state.clone().into()));
+        self.historian.add_all([HistoryEvent::Checkpoint].into_iter().chain(moves).chain(outages));
         // If this alone overflows the queue, the gap that it leaves must not cause the next time.
         let overflowed = u64::from(lock_ignore_poison(&self.historian.waiting).dropped.is_some());
         let written = self.historian.written();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use crate::files::text::words::counted;
-use crate::insight::alert::message::{date, in_utc, moment};
+use crate::insight::alert::message::{format_date, format_rfc3339, humanize_rfc3339};
 
 /// How far ahead an override may begin.
 const AHEAD_MAX: Duration = Duration::from_secs(366 * 86_400);
@@ -15,7 +15,7 @@ const AHEAD_MAX: Duration = Duration::from_secs(366 * 86_400);
 /// # Errors
 /// The text is no time, has passed, or is more than a year ahead: a sentence that shows a good one.
 pub(super) fn parse(text: &str, now: Duration) -> Result<u64, String> {
-    let day = date(now + Duration::from_secs(86_400));
+    let day = format_date(now + Duration::from_secs(86_400));
     let example = format!("write e.g. `{day} 02:00`, which is UTC, or `{day} 02:00+07:00`");
     let written = text.trim();
     // Operators copy times as steerdns shows them, with `UTC` at the end.
@@ -24,7 +24,10 @@ pub(super) fn parse(text: &str, now: Duration) -> Result<u64, String> {
     let then = time.ok().and_then(|time| u64::try_from(time.as_millisecond()).ok());
     let Some(then) = then else { return Err(format!("`{text}` is no time: {example}")) };
     match Duration::from_millis(then).checked_sub(now) {
-        None => Err(format!("`{text}` has passed, since it is {}: {example}", in_utc(&moment(now)))),
+        None => Err(format!(
+            "`{text}` has passed, since it is {}: {example}",
+            humanize_rfc3339(&format_rfc3339(now))
+        )),
         Some(ahead) if ahead > AHEAD_MAX => Err(format!("`{text}` is more than a year ahead: {example}")),
         Some(_) => Ok(then),
     }
@@ -32,7 +35,7 @@ pub(super) fn parse(text: &str, now: Duration) -> Result<u64, String> {
 
 /// The time at which an override begins: `2027-01-10 02:00 UTC`.
 pub(super) fn shown(unix_ms: u64) -> String {
-    in_utc(&moment(Duration::from_millis(unix_ms)))
+    humanize_rfc3339(&format_rfc3339(Duration::from_millis(unix_ms)))
 }
 
 /// A time to wait in its two largest units: `20 days 5 h`.

@@ -44,9 +44,9 @@ impl Encrypted {
     }
 
     /// The reports of players in the last minutes, for `/status`.
-    pub(super) fn players(&self, unix_s: u64) -> Vec<status::Players> {
+    pub(super) fn players(&self, unix_s: u64) -> Vec<status::PlayerReportStatus> {
         let lately = self.players.lately(unix_s).into_iter();
-        let row = lately.map(|(cluster, country, sum)| status::Players {
+        let row = lately.map(|(cluster, country, sum)| status::PlayerReportStatus {
             cluster,
             country: country.as_ref().map(|country| country.code().to_owned()),
             reports: sum.reports,

@@ -8,7 +8,7 @@ use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{Exposition, MetricKind};
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
-use crate::insight::alert::standing::Dated;
+use crate::insight::alert::evaluate::DatabaseBuildDate;
 use crate::io::net::stream::Counts;
 use crate::places::cluster::IpFamily;
 use crate::places::geo::embedded::BuiltinTable;
@@ -45,7 +45,7 @@ impl Stats {
         self.write_reloads(&mut text);
         let builtin = self.sources().builtin();
         write_databases(&mut text, &lock_ignore_poison(&self.databases), builtin);
-        self.alerts.write(&mut text);
+        self.alerts.write_metrics(&mut text);
         self.write_followed(&mut text);
         self.write_shown(&mut text);
         self.updates.write(&mut text);
@@ -107,7 +107,7 @@ impl Stats {
             fetches.add_sample(&[("outcome", outcome)], count.count());
         }
         let help = "Whether the newest commit of the repository is refused.";
-        let refused = u64::from(followed.refused.is_some());
+        let refused = u64::from(followed.rejected.is_some());
         text.family("steerdns_git_refused", MetricKind::Gauge, help).add_sample(&[], refused);
         let help = "Whether an operator has pinned a commit.";
         text.family("steerdns_git_pinned", MetricKind::Gauge, help)
@@ -143,11 +143,11 @@ impl Stats {
 }
 
 /// The build times of GeoIP databases.
-fn write_databases(text: &mut Exposition, databases: &[Dated], builtin: Option<BuiltinTable>) {
+fn write_databases(text: &mut Exposition, databases: &[DatabaseBuildDate], builtin: Option<BuiltinTable>) {
     let help = "When a GeoIP database in force was built, in seconds since 1970.";
     let mut built = text.family("steerdns_geoip_build_timestamp_seconds", MetricKind::Gauge, help);
     for database in databases {
-        built.add_sample(&[("database", &database.name)], database.built.as_secs());
+        built.add_sample(&[("database", &database.name)], database.built_at.as_secs());
     }
     if let Some(table) = builtin {
         built.add_sample(&[("database", "built-in")], table.info().build_epoch);

@@ -26,11 +26,11 @@ use crate::health::scheduler::{TargetResult, VerdictChange};
 use crate::health::stats::HealthStats;
 use crate::health::target::ProbeSpec;
 use crate::health::verdict::FailureTimeline;
-use crate::insight::alert::current::CurrentAlerts;
+use crate::insight::alert::active::ActiveAlerts;
+use crate::insight::alert::evaluate::DatabaseBuildDate;
 use crate::insight::alert::file_faults::FileFault;
-use crate::insight::alert::followed::Followed;
-use crate::insight::alert::signing::ZoneFault;
-use crate::insight::alert::standing::Dated;
+use crate::insight::alert::git_sync::GitSyncState;
+use crate::insight::alert::signing::SigningFault;
 use crate::insight::alert::unlocated::AnswerCounts;
 use crate::io::admin::events::Events;
 use crate::io::dnstap;
@@ -70,7 +70,7 @@ pub struct Stats {
     /// The databases and geofeeds in force.
     located_by: Mutex<Arc<Sources>>,
     /// The age of the databases.
-    databases: Mutex<Vec<Dated>>,
+    databases: Mutex<Vec<DatabaseBuildDate>>,
     /// Unusable third-party files, whose last good contents stay in force.
     sources: Mutex<Vec<FileFault>>,
     /// State files that were damaged at the start.
@@ -78,7 +78,7 @@ pub struct Stats {
     /// What nodes and the files of the state directory say of this machine's clock.
     clocks: Mutex<ClockSkewDetector>,
     /// What is wrong with signed zones.
-    zone_faults: Mutex<Vec<ZoneFault>>,
+    zone_faults: Mutex<Vec<SigningFault>>,
     /// What secondaries have of each zone.
     secondaries: Mutex<SecondaryMonitor>,
     /// The secondaries that are behind.
@@ -93,11 +93,11 @@ pub struct Stats {
     health: HealthStats,
     reloads: Reloads,
     /// The state of the followed repository, if there is one.
-    followed: Mutex<Option<Arc<Followed>>>,
+    followed: Mutex<Option<Arc<GitSyncState>>>,
     /// The successful and the failed fetches of the repository.
     fetches: [Counter; 2],
     /// Current alerts, and counts of notifications.
-    alerts: Arc<CurrentAlerts>,
+    alerts: Arc<ActiveAlerts>,
     /// The latest events.
     events: Arc<Events>,
     /// Counts of dnstap messages. Only one thread writes this field and the next one.
@@ -166,12 +166,12 @@ impl Stats {
     }
 
     /// What is wrong with signed zones.
-    pub fn zone_faults(&self) -> Vec<ZoneFault> {
+    pub fn zone_faults(&self) -> Vec<SigningFault> {
         lock_ignore_poison(&self.zone_faults).clone()
     }
 
     /// Sets what is wrong with signed zones; what was so before keeps its time.
-    pub fn find_zone_faults(&self, mut faults: Vec<ZoneFault>) {
+    pub fn find_zone_faults(&self, mut faults: Vec<SigningFault>) {
         let mut known = lock_ignore_poison(&self.zone_faults);
         for fault in &mut faults {
             let last = known.iter().find(|last| (&last.zone, last.kind) == (&fault.zone, fault.kind));
@@ -220,7 +220,7 @@ impl Stats {
     }
 
     /// Current alerts, and counts of notifications.
-    pub fn alerts(&self) -> &Arc<CurrentAlerts> {
+    pub fn alerts(&self) -> &Arc<ActiveAlerts> {
         &self.alerts
     }
 
@@ -262,7 +262,7 @@ impl Stats {
     }
 
     /// Stores the databases and geofeeds in force, and the age of the databases.
-    pub fn located_by(&self, sources: Sources, databases: Vec<Dated>) {
+    pub fn located_by(&self, sources: Sources, databases: Vec<DatabaseBuildDate>) {
         *lock_ignore_poison(&self.located_by) = sources.into();
         *lock_ignore_poison(&self.databases) = databases;
     }
@@ -279,7 +279,7 @@ impl Stats {
     }
 
     /// The databases in use, with their age.
-    pub fn databases(&self) -> Vec<Dated> {
+    pub fn databases(&self) -> Vec<DatabaseBuildDate> {
         lock_ignore_poison(&self.databases).clone()
     }
 
@@ -295,7 +295,7 @@ impl Stats {
 
     /// Adds a state file that was damaged at the start; `what` says which file, and what is lost with it.
     pub fn lose(&self, file: &str, what: &str, now: Duration) {
-        lock_ignore_poison(&self.lost).push(FileFault { file: file.into(), since: now, what: what.into() });
+        lock_ignore_poison(&self.lost).push(FileFault { file: file.into(), since: now, reason: what.into() });
     }
 
     /// Stores the current balance of load, and the paths to clusters.
@@ -422,12 +422,12 @@ impl Stats {
     }
 
     /// Stores the state of the followed repository.
-    pub fn follows(&self, followed: Followed) {
+    pub fn follows(&self, followed: GitSyncState) {
         *lock_ignore_poison(&self.followed) = Some(Arc::new(followed));
     }
 
     /// The followed repository, if any.
-    pub fn followed(&self) -> Option<Arc<Followed>> {
+    pub fn followed(&self) -> Option<Arc<GitSyncState>> {
         lock_ignore_poison(&self.followed).clone()
     }
 

@@ -9,15 +9,15 @@ use crate::health::certificate::CertificateExpiry;
 use crate::health::overrides::{NodeSelector, RuntimeOverride};
 use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
 use crate::health::verdict::Verdict;
-use crate::insight::alert::account::Wrong;
-use crate::insight::alert::desk::Stage;
+use crate::insight::alert::display_state::{ClusterNodeStates, DisplayState, collect_node_states};
 use crate::insight::alert::file_faults::FileFault;
-use crate::insight::alert::followed::Followed;
-use crate::insight::alert::message::moment;
+use crate::insight::alert::git_sync::GitSyncState;
+use crate::insight::alert::manager::AlertStage;
+use crate::insight::alert::message::format_rfc3339;
 use crate::insight::alert::notification::Alert;
-use crate::insight::alert::state::{Nodes, State, states};
-use crate::insight::alert::viewers::Served;
-use crate::insight::status::{self, Status};
+use crate::insight::alert::summary::ActiveProblem;
+use crate::insight::alert::viewer_impact::ViewerImpactAnalyzer;
+use crate::insight::status::{self, ServerStatus};
 use crate::io::state::OVERRIDES;
 use crate::places::cluster::{Cluster, IpFamily, Node};
 use crate::serving::answer::metrics::QueryTotals;
@@ -28,19 +28,23 @@ use crate::steering::service::ServiceId;
 
 impl Stats {
     /// `/status`, but for the fleet.
-    pub fn status(&self, snapshot: &Snapshot, now: Instant) -> Status {
+    pub fn status(&self, snapshot: &Snapshot, now: Instant) -> ServerStatus {
         let plan = &snapshot.plan;
         let totals = QueryTotals::new(&lock_ignore_poison(&self.tallies));
         let accounts = lock_ignore_poison(&self.accounts).clone();
         let behind = self.behind(now);
-        let served = Served::new(snapshot);
-        let alert = |(alert, stage): (Alert, Stage)| Wrong::of(&alert, stage, served.notice(&alert.identity));
+        let served = ViewerImpactAnalyzer::new(snapshot);
+        let alert = |(alert, stage): (Alert, AlertStage)| {
+            ActiveProblem::from_alert(&alert, stage, served.condition_impact(&alert.identity))
+        };
         let by_cluster = totals.steered_counts_by_cluster(&accounts).into_iter();
-        let commit =
-            |commit: &GitCommit| status::Commit { id: Arc::clone(&commit.id), modified: commit.is_modified };
-        let account = self.alerts.account(snapshot, now, self.unix(now));
-        Status {
-            summary: account.in_short(),
+        let commit = |commit: &GitCommit| status::CommitStatus {
+            id: Arc::clone(&commit.id),
+            modified: commit.is_modified,
+        };
+        let account = self.alerts.summarize_problems(snapshot, now, self.unix(now));
+        ServerStatus {
+            summary: account.one_line_summary(),
             server: std::str::from_utf8(&plan.settings.nsid)
                 .ok()
                 .filter(|name| !name.is_empty())
@@ -58,7 +62,7 @@ impl Stats {
             alerts: self.alerts.stages().into_iter().map(alert).collect(),
             answered: totals.answered_count(),
             answers_by_cluster: by_cluster
-                .map(|((cluster, reason), answers)| status::Answers {
+                .map(|((cluster, reason), answers)| status::ClusterAnswerCount {
                     cluster: cluster.into(),
                     reason: reason.into(),
                     answers,
@@ -76,13 +80,17 @@ impl Stats {
         }
     }
 
-    fn clusters(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::Cluster> {
+    fn clusters(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::ClusterStatus> {
         let today = lock_ignore_poison(&self.today).clone();
         let today = today.as_ref().filter(|today| Arc::ptr_eq(&today.plan, &snapshot.plan));
-        let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools).zip(states(snapshot));
-        let cluster = |(at, ((cluster, pools), nodes)): (usize, ((&Cluster, &Arc<ClusterPools>), Nodes))| {
+        let clusters =
+            snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools).zip(collect_node_states(snapshot));
+        let cluster = |(at, ((cluster, pools), nodes)): (
+            usize,
+            ((&Cluster, &Arc<ClusterPools>), ClusterNodeStates),
+        )| {
             let way = |(family, way): (IpFamily, _)| (family.rtype().into(), way);
-            status::Cluster {
+            status::ClusterStatus {
                 cluster: Arc::clone(&cluster.key),
                 region: cluster.region.clone(),
                 place: cluster.location.map(|place| [place.lat(), place.lon()]),
@@ -91,11 +99,11 @@ impl Stats {
                 held_back_s: pools
                     .failback_pending_since()
                     .map(|since| now.saturating_duration_since(since).as_secs()),
-                ways: today
+                paths: today
                     .and_then(|today| today.ways.get(at))
                     .map(|ways| IpFamily::ALL.into_iter().zip(*ways).map(way).collect()),
                 load: today.and_then(|today| today.bends.cluster_balances.get(at)).map(|share| {
-                    status::Load {
+                    status::ClusterLoadStatus {
                         demand: share.home_demand,
                         assigned: share.assigned,
                         capacity: share.capacity,
@@ -106,13 +114,13 @@ impl Stats {
                         why: share.role.name().into(),
                     }
                 }),
-                state: State::of_cluster(&nodes.states),
+                state: DisplayState::from_node_states(&nodes.states),
                 used: nodes.is_used,
                 nodes: cluster
                     .nodes
                     .iter()
                     .zip(nodes.states)
-                    .map(|(node, state)| status::Node { node: Arc::clone(&node.key), state })
+                    .map(|(node, state)| status::NodeStatus { node: Arc::clone(&node.key), state })
                     .collect(),
                 targets: pools.targets.iter().map(|held| target(held, snapshot, now)).collect(),
             }
@@ -121,27 +129,31 @@ impl Stats {
     }
 
     /// The overrides given at run time; those that begin later come last.
-    pub fn overrides(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::Override> {
-        let one = |live: &Arc<RuntimeOverride>| status::Override {
-            kept: !self.unwritten().lacks(OVERRIDES, live.since),
+    pub fn overrides(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::OverrideStatus> {
+        let one = |live: &Arc<RuntimeOverride>| status::OverrideStatus {
+            is_persisted: !self.unwritten().lacks(OVERRIDES, live.since),
             ..override_of(live, &snapshot.plan, now)
         };
-        let scheduled = snapshot
-            .scheduled
-            .iter()
-            .map(|live| status::Override { begins_in_s: Some(left_s(live.start_time(), now)), ..one(live) });
+        let scheduled = snapshot.scheduled.iter().map(|live| status::OverrideStatus {
+            begins_in_s: Some(left_s(live.start_time(), now)),
+            ..one(live)
+        });
         snapshot.overrides.iter().map(one).chain(scheduled).collect()
     }
 }
 
 /// The targets of the selected nodes, each with its cluster and region; `None`: all nodes.
-pub fn nodes(snapshot: &Snapshot, selector: Option<&NodeSelector>, now: Instant) -> Vec<status::Target> {
+pub fn nodes(
+    snapshot: &Snapshot,
+    selector: Option<&NodeSelector>,
+    now: Instant,
+) -> Vec<status::TargetStatus> {
     let inventory = &snapshot.plan.inventory;
     let held = snapshot.pools.iter().flat_map(|pools| &pools.targets);
     let selected = held.filter_map(|held| {
         let cluster = inventory.cluster(held.target.cluster);
         let node = &cluster.nodes[usize::from(held.target.node)];
-        selector.is_none_or(|selector| selector.matches_node(cluster, node)).then(|| status::Target {
+        selector.is_none_or(|selector| selector.matches_node(cluster, node)).then(|| status::TargetStatus {
             cluster: Arc::clone(&cluster.key),
             region: Some(cluster.region.clone()),
             ..target(held, snapshot, now)
@@ -150,10 +162,10 @@ pub fn nodes(snapshot: &Snapshot, selector: Option<&NodeSelector>, now: Instant)
     selected.collect()
 }
 
-fn zones(snapshot: &Snapshot) -> Vec<status::Zone> {
+fn zones(snapshot: &Snapshot) -> Vec<status::ZoneStatus> {
     let zones = snapshot.plan.served_zones.iter().zip(0..).map(|(zone, number)| {
         let export = if zone.secondaries.follows_health { "health" } else { "plan" };
-        status::Zone {
+        status::ZoneStatus {
             zone: zone.origin.to_string(),
             serial: snapshot.serial(number),
             export: snapshot.zone_version(number).map(|_| export.into()),
@@ -163,9 +175,9 @@ fn zones(snapshot: &Snapshot) -> Vec<status::Zone> {
     zones.collect()
 }
 
-fn services(snapshot: &Snapshot) -> Vec<status::Service> {
+fn services(snapshot: &Snapshot) -> Vec<status::ServiceStatus> {
     let (plan, down) = (&snapshot.plan, all_down(snapshot));
-    let services = plan.services.iter().zip(0..).map(|(service, id)| status::Service {
+    let services = plan.services.iter().zip(0..).map(|(service, id)| status::ServiceStatus {
         service: service.owner.to_string(),
         policy: Arc::clone(&plan.policies[usize::from(service.policy.0)].key),
         ttl_s: service.ttl_secs,
@@ -175,11 +187,11 @@ fn services(snapshot: &Snapshot) -> Vec<status::Service> {
 }
 
 /// A target of a cluster.
-fn target(held: &TargetState, snapshot: &Snapshot, now: Instant) -> status::Target {
+fn target(held: &TargetState, snapshot: &Snapshot, now: Instant) -> status::TargetStatus {
     let id = held.target.cluster;
     let node = &snapshot.plan.inventory.cluster(id).nodes[usize::from(held.target.node)];
     let effective = snapshot.pools[usize::from(id.0)].overrides.get(usize::from(held.target.node));
-    status::Target {
+    status::TargetStatus {
         cluster: Arc::default(),
         region: None,
         node: Arc::clone(&node.key),
@@ -196,7 +208,7 @@ fn target(held: &TargetState, snapshot: &Snapshot, now: Instant) -> status::Targ
         cause: held.local_verdict.current_cause().map(ToString::to_string),
         relapses: held.flap_count,
         held_down_for_s: held.hold_down_until.map(|until| left_s(until, now)),
-        pinned: effective.and_then(Option::as_ref).map(|own| status::PinnedNode {
+        active_override: effective.and_then(Option::as_ref).map(|own| status::NodeOverrideStatus {
             verdict: own.kind.keyword().into(),
             why: Arc::clone(&own.reason),
         }),
@@ -209,46 +221,55 @@ fn target(held: &TargetState, snapshot: &Snapshot, now: Instant) -> status::Targ
 }
 
 /// The followed repository.
-fn repository(followed: &Followed) -> status::Repository {
-    let Followed { branch, in_force, newest, fetched, unreached, refused, pin, good } = followed.clone();
-    status::Repository {
+fn repository(followed: &GitSyncState) -> status::RepositoryStatus {
+    let GitSyncState {
+        branch,
+        active_commit: in_force,
+        newest_commit: newest,
+        fetched_at: fetched,
+        fetch_failure: unreached,
+        rejected: refused,
+        pin,
+        good_commits: good,
+    } = followed.clone();
+    status::RepositoryStatus {
         branch,
         in_force,
         newest,
-        fetched: fetched.map(moment),
-        unreached: unreached.map(|unreached| status::Unreached {
-            since: moment(unreached.since),
-            times: unreached.times.into(),
-            what: unreached.what,
+        fetched: fetched.map(format_rfc3339),
+        unreached: unreached.map(|unreached| status::FetchFailureStatus {
+            since: format_rfc3339(unreached.since),
+            times: unreached.count.into(),
+            what: unreached.message,
         }),
-        refused: refused.map(|refused| status::RefusedCommit {
+        refused: refused.map(|refused| status::RejectedCommitStatus {
             commit: refused.id,
-            since: moment(refused.since),
-            what: refused.what,
-            others: refused.others,
+            since: format_rfc3339(refused.since),
+            what: refused.first_error,
+            others: refused.other_error_count,
         }),
-        pinned: pin.map(|pin| status::Pinned {
+        pinned: pin.map(|pin| status::PinnedCommitStatus {
             commit: pin.id,
-            since: moment(pin.since),
-            who: pin.who,
-            why: pin.why,
+            since: format_rfc3339(pin.since),
+            who: pin.operator,
+            why: pin.reason,
         }),
         good,
     }
 }
 
 /// Files that cannot be written or used.
-fn files(faults: &[FileFault]) -> Vec<status::FileFault> {
-    let file = |fault: &FileFault| status::FileFault {
+fn files(faults: &[FileFault]) -> Vec<status::FileFaultStatus> {
+    let file = |fault: &FileFault| status::FileFaultStatus {
         file: Arc::clone(&fault.file),
-        since: moment(fault.since),
-        what: Arc::clone(&fault.what),
+        since: format_rfc3339(fault.since),
+        what: Arc::clone(&fault.reason),
     };
     faults.iter().map(file).collect()
 }
 
 /// An override given at run time.
-fn override_of(live: &RuntimeOverride, plan: &Plan, now: Instant) -> status::Override {
+fn override_of(live: &RuntimeOverride, plan: &Plan, now: Instant) -> status::OverrideStatus {
     let nodes = |wanted: fn(&Node) -> bool| -> Vec<String> {
         let of = |cluster: &Cluster| -> Vec<String> {
             let matching =
@@ -257,20 +278,20 @@ fn override_of(live: &RuntimeOverride, plan: &Plan, now: Instant) -> status::Ove
         };
         plan.inventory.clusters.iter().flat_map(of).collect()
     };
-    status::Override {
+    status::OverrideStatus {
         target: live.target.to_string(),
         verdict: live.kind.keyword().into(),
         why: Arc::clone(&live.reason),
         who: Arc::clone(&live.operator),
         age_s: now.saturating_duration_since(live.since).as_secs(),
-        begins: live.scheduled_start.map(|begins| moment(Duration::from_millis(begins.unix_ms))),
+        begins: live.scheduled_start.map(|begins| format_rfc3339(Duration::from_millis(begins.unix_ms))),
         begins_in_s: None,
         ends_in_s: live.until.map(|until| left_s(until, now)),
         fleet: live.stamp.is_some(),
         nodes: nodes(|_| true),
         // An override of the whole cluster does not count.
         in_files: nodes(|node| node.static_override.is_some()),
-        kept: true,
+        is_persisted: true,
     }
 }
 

@@ -4,14 +4,14 @@ use std::sync::{Arc, Mutex};
 
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{Exposition, MetricKind};
-use crate::insight::status::UdpEngine;
+use crate::insight::status::UdpEngineStatus;
 use crate::io::net::xdp::QueueCounts;
 
 /// Which engine answers UDP, and the counts of XDP.
 #[derive(Debug, Default)]
 pub struct UdpStats {
     /// With the engine of the sockets, also while XDP answers.
-    engine: Mutex<UdpEngine>,
+    engine: Mutex<UdpEngineStatus>,
     queues: Mutex<Vec<Arc<QueueCounts>>>,
 }
 
@@ -38,9 +38,9 @@ impl UdpStats {
     }
 
     /// The engine, for `/status`.
-    pub(super) fn engine(&self) -> UdpEngine {
+    pub(super) fn engine(&self) -> UdpEngineStatus {
         let engine = lock_ignore_poison(&self.engine).clone();
-        if engine.xdp.is_some() { UdpEngine { engine: "xdp".into(), ..engine } } else { engine }
+        if engine.xdp.is_some() { UdpEngineStatus { engine: "xdp".into(), ..engine } } else { engine }
     }
 
     /// The queries that the kernel dropped because a queue of XDP was full.

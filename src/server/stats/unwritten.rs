@@ -41,7 +41,7 @@ impl Unwritten {
     pub fn faults(&self) -> Vec<FileFault> {
         let fault = |(file, standing): (&&str, &Standing)| {
             let (since, what) = standing.fault.clone()?;
-            Some(FileFault { file: (*file).into(), since, what })
+            Some(FileFault { file: (*file).into(), since, reason: what })
         };
         lock_ignore_poison(&self.0).iter().filter_map(fault).collect()
     }

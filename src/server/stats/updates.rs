@@ -10,7 +10,7 @@ use crate::dns::dynamic::rrset_write::RrsetWriter;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::update::UpdateMessage;
-use crate::insight::alert::condition::Condition;
+use crate::insight::alert::condition::AlertCondition;
 use crate::insight::alert::rejected::{RejectionMonitor, UpdateSource};
 use crate::serving::plan::Plan;
 
@@ -109,7 +109,7 @@ impl UpdateStats {
     }
 
     /// A condition for each key whose UPDATEs are rejected repeatedly.
-    pub fn conditions(&self, now: Instant) -> Vec<Condition> {
+    pub fn conditions(&self, now: Instant) -> Vec<AlertCondition> {
         lock_ignore_poison(&self.rejections).conditions(now)
     }
 

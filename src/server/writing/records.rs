@@ -14,7 +14,7 @@ use crate::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, Rrset
 use crate::dns::wire::name::Name;
 use crate::files::text::words::{counted, listed};
 use crate::files::zone::rdata::{mnemonic, rtype, written};
-use crate::insight::alert::message::moment;
+use crate::insight::alert::message::format_rfc3339;
 use crate::io::admin::desk::By;
 use crate::io::clock::{ms, since_1970};
 use crate::serving::dynamic::DynamicZones;
@@ -114,7 +114,7 @@ impl RecordFilter {
                     who: by.who.to_string(),
                     from: by.from.to_string(),
                     server: by.server.to_string(),
-                    at: moment(Duration::from_millis(by.at_ms)),
+                    at: format_rfc3339(Duration::from_millis(by.at_ms)),
                 }
             }));
         }

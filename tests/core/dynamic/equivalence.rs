@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use steerdns::insight::alert::account::Account;
-use steerdns::insight::alert::standing::of_snapshot;
-use steerdns::insight::history::moves::OpenMoves;
-use steerdns::insight::history::period::BothClocks;
+use steerdns::insight::alert::evaluate::health_conditions;
+use steerdns::insight::alert::summary::ProblemSummary;
+use steerdns::insight::history::period::ClockReading;
+use steerdns::insight::history::traffic_shifts::TrafficShiftTracker;
 use steerdns::serving::impact::estimate::estimate_failover;
 
 use super::{NEAR_AMS, NEAR_SIN, TOML, Zone};
@@ -131,21 +131,22 @@ fn answers(zone: &mut Zone) -> Vec<String> {
 /// What `status` shows, which includes all alerts.
 fn status(zone: &Zone) -> Vec<String> {
     let world = &zone.desk.world;
-    let conditions = of_snapshot(&world.snapshot, world.now, Duration::ZERO).unwrap();
-    let Account { viewers, headline, wrong } =
-        Account::new(&world.snapshot, &conditions, &Default::default());
+    let conditions = health_conditions(&world.snapshot, world.now, Duration::ZERO).unwrap();
+    let ProblemSummary { viewers, headline, problems: wrong } =
+        ProblemSummary::new(&world.snapshot, &conditions, &Default::default());
     let entries =
         wrong.iter().map(|one| format!("{} {:?} {:?} {}", one.alert, one.labels, one.viewers, one.summary));
     [viewers, headline].into_iter().chain(entries).map(|line| line.replace("*.k8s", "app.k8s")).collect()
 }
 
 /// The moves of `app` that the history has open for `report`.
-fn moves(zone: &Zone, moves: &mut OpenMoves) -> Vec<String> {
+fn moves(zone: &Zone, moves: &mut TrafficShiftTracker) -> Vec<String> {
     let world = &zone.desk.world;
-    let at = BothClocks { instant: world.now, ms: 0 };
-    moves.see(&Arc::new(world.snapshot.clone()), at);
-    moves.changes(BothClocks { instant: moves.due().unwrap_or(at.instant), ..at });
-    let own = moves.open().filter(|state| state.key.services.iter().any(|name| name.starts_with("app.")));
+    let at = ClockReading { instant: world.now, unix_ms: 0 };
+    moves.observe_snapshot(&Arc::new(world.snapshot.clone()), at);
+    moves.poll_changes(ClockReading { instant: moves.next_scan_at().unwrap_or(at.instant), ..at });
+    let own =
+        moves.ongoing_shifts().filter(|state| state.key.services.iter().any(|name| name.starts_with("app.")));
     // Names with the same moves are reported together.
     let each = own.map(|state| (&state.key, state.share, state.added_ms));
     let mut lines: Vec<String> = each
@@ -203,7 +204,7 @@ proptest! {
 
     #[test]
     fn a_dynamic_name_has_the_answers_status_alerts_and_report_of_a_service_from_files(setup in setups(), steps in steps()) {
-        let mut servers = [false, true].map(|is_dynamic| (setup.server(is_dynamic), OpenMoves::default()));
+        let mut servers = [false, true].map(|is_dynamic| (setup.server(is_dynamic), TrafficShiftTracker::default()));
         for step in &steps {
             let [of_files, dynamic] = servers.each_mut().map(|(zone, open)| {
                 setup.apply(zone, step);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use steerdns::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
 use steerdns::dns::wire::name::Name;
 use steerdns::files::issue::Severity;
-use steerdns::insight::alert::condition::Label;
+use steerdns::insight::alert::condition::AlertLabel;
 use steerdns::insight::alert::masked::MaskedNameMonitor;
 
 use super::{DYNAMIC, TOML, Zone, files};
@@ -178,7 +178,7 @@ fn names_that_a_wildcard_stops_covering_are_reported() {
         let conditions = monitor.update(&zone.desk.world.snapshot, zone.desk.world.now, Duration::ZERO);
         conditions
             .iter()
-            .map(|of| of.identity.label(Label::Name).unwrap().replace(&format!(".{K8S}"), ""))
+            .map(|of| of.identity.label(AlertLabel::Name).unwrap().replace(&format!(".{K8S}"), ""))
             .collect()
     };
     assert_eq!(masked("ci", &["add _acme-challenge.shop.apps 60 TXT a", "add a.uncovered 60 TXT a"]), NONE);

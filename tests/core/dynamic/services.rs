@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use steerdns::health::check::CheckKind;
 use steerdns::health::target::ProbeTarget;
-use steerdns::insight::alert::account::{Account, Wrong};
-use steerdns::insight::alert::standing::of_snapshot;
-use steerdns::insight::alert::viewers::Viewers;
-use steerdns::insight::history::moves::OpenMoves;
-use steerdns::insight::history::period::BothClocks;
+use steerdns::insight::alert::evaluate::health_conditions;
+use steerdns::insight::alert::summary::{ActiveProblem, ProblemSummary};
+use steerdns::insight::alert::viewer_impact::ViewerImpact;
+use steerdns::insight::history::period::ClockReading;
+use steerdns::insight::history::traffic_shifts::TrafficShiftTracker;
 use steerdns::server::asked::Asked;
 use steerdns::serving::export;
 use steerdns::serving::impact::displaced::DisplacementReason;
@@ -41,13 +41,13 @@ fn two_names(more: &str) -> Zone {
 }
 
 /// The entries of `status`.
-fn problems(zone: &Zone) -> Vec<Wrong> {
+fn problems(zone: &Zone) -> Vec<ActiveProblem> {
     let world = &zone.desk.world;
-    let conditions = of_snapshot(&world.snapshot, world.now, Duration::ZERO).unwrap();
-    Account::new(&world.snapshot, &conditions, &Default::default()).wrong
+    let conditions = health_conditions(&world.snapshot, world.now, Duration::ZERO).unwrap();
+    ProblemSummary::new(&world.snapshot, &conditions, &Default::default()).problems
 }
 
-fn impacts(zone: &Zone) -> Vec<(String, Viewers)> {
+fn impacts(zone: &Zone) -> Vec<(String, ViewerImpact)> {
     problems(zone).into_iter().map(|one| (one.alert.into_owned(), one.viewers)).collect()
 }
 
@@ -76,7 +76,7 @@ fn a_name_that_is_down_for_the_viewers_of_a_rule_is_critical() {
     let mut zone = two_names("policy = \"ruled\"\nall_down = \"servfail\"\n");
     zone.probe("203.0.113.101", false);
     assert_eq!(zone.viewers("app"), ["203.0.113.1", "SERVFAIL"]);
-    let some = Viewers::SomeUnanswered;
+    let some = ViewerImpact::SomeUnanswered;
     assert_eq!(impacts(&zone), [("NamesDown".into(), some), ("NodeDown".into(), some)]);
     assert!(problems(&zone)[0].summary.starts_with("app.k8s.example.com has no IPv4 address up"));
     zone.write("ams", &["delete app"]);
@@ -90,25 +90,25 @@ fn status_names_a_name_that_fails_over_and_reports_no_impact_for_a_redundant_add
     let mut zone = two_names("");
     zone.write("sin", &["add app 60 A 203.0.113.3"]);
     zone.probe("203.0.113.3", false);
-    assert_eq!(impacts(&zone), [("NodeDown".into(), Viewers::Nothing)]);
+    assert_eq!(impacts(&zone), [("NodeDown".into(), ViewerImpact::Unaffected)]);
     zone.probe("203.0.113.2", false);
     assert_eq!(
         impacts(&zone),
-        [("NodeDown".into(), Viewers::Farther), ("NodeDown".into(), Viewers::Nothing)]
+        [("NodeDown".into(), ViewerImpact::Rerouted), ("NodeDown".into(), ViewerImpact::Unaffected)]
     );
     assert!(problems(&zone)[0].summary.contains("ingest.k8s.example.com has lost this cluster"));
 }
 
 #[test]
 fn the_history_records_the_failover_of_a_single_name_until_the_name_is_deleted() {
-    let (mut zone, mut moves) = (two_names(""), OpenMoves::default());
+    let (mut zone, mut moves) = (two_names(""), TrafficShiftTracker::default());
     let mut open = |zone: &mut Zone| {
         let world = &mut zone.desk.world;
         world.after(Duration::from_secs(10));
-        let at = BothClocks { instant: world.now, ms: 0 };
-        moves.see(&Arc::new(world.snapshot.clone()), at);
-        moves.changes(at);
-        moves.open().cloned().collect::<Vec<_>>()
+        let at = ClockReading { instant: world.now, unix_ms: 0 };
+        moves.observe_snapshot(&Arc::new(world.snapshot.clone()), at);
+        moves.poll_changes(at);
+        moves.ongoing_shifts().cloned().collect::<Vec<_>>()
     };
     assert_eq!(open(&mut zone), []);
     zone.write("sin", &["add spare 60 A 203.0.113.2"]);
@@ -194,7 +194,7 @@ fn ipv6_in_only_some_clusters_is_listed_until_ipv6_is_set() {
             let answer = zone.answer(name, "AAAA", NEAR_SIN);
             assert_eq!((&*answer.status(), answer.addresses().len()), ("NOERROR aa", addresses), "{setting}");
         }
-        let listed = is_listed.then(|| ("Ipv6Incomplete".to_owned(), Viewers::PerhapsFarther));
+        let listed = is_listed.then(|| ("Ipv6Incomplete".to_owned(), ViewerImpact::MaybeRerouted));
         assert_eq!(impacts(&zone), Vec::from_iter(listed));
         zone.write("sin", &["add app 60 AAAA 2001:db8:9::2"]);
         assert_eq!(impacts(&zone), []);
@@ -245,7 +245,7 @@ fn an_application_that_dies_behind_a_healthy_ingress_fails_over_alone() {
     zone.desk.world.down(&failing);
     let near_sin = |zone: &mut Zone| ["a.apps", "b.apps", "plain"].map(|name| zone.viewers(name)[0].clone());
     assert_eq!(near_sin(&mut zone), ["203.0.113.101", "203.0.113.1", "203.0.113.1"]);
-    assert_eq!(impacts(&zone), [("NodeDown".into(), Viewers::Farther)]);
+    assert_eq!(impacts(&zone), [("NodeDown".into(), ViewerImpact::Rerouted)]);
     zone.desk.world.order("drain", "sin/203-0-113-1", None).unwrap();
     assert_eq!(near_sin(&mut zone), ["203.0.113.101"; 3], "a drain of the address covers all of its names");
 }
@@ -351,7 +351,7 @@ fn cnames_to_load_balancers_are_probed_and_steered() {
 
     zone.probe("east.elb.example.net.", false);
     assert_eq!(cnames(&mut zone, "A"), [&*west; 2]);
-    assert_eq!(impacts(&zone), [("ClusterDown".into(), Viewers::Farther)]);
+    assert_eq!(impacts(&zone), [("ClusterDown".into(), ViewerImpact::Rerouted)]);
     let (snapshot, now) = (&zone.desk.world.snapshot, zone.desk.world.now);
     let asked = Asked::parse(&format!("name=app.k8s.example.com&client={NEAR_SIN}&type=AAAA")).unwrap();
     let explained = asked.explain(snapshot, |_| Err(String::new()), &[], now).unwrap();

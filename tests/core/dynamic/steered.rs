@@ -11,8 +11,8 @@ use steerdns::serving::snapshot::PoolSnapshot;
 
 use super::{DYNAMIC, NEAR_AMS, NEAR_SIN, TOML, Zone, files};
 use crate::support::ask::Question;
-use steerdns::insight::alert::account::Account;
-use steerdns::insight::alert::standing::of_snapshot;
+use steerdns::insight::alert::evaluate::health_conditions;
+use steerdns::insight::alert::summary::ProblemSummary;
 
 /// `app` at both clusters, and `solo` at `sin` alone.
 fn written() -> Zone {
@@ -199,7 +199,7 @@ fn explain_says_what_is_answered_and_which_cluster_lacks_the_name() {
         asked.explain(&zone.desk.world.snapshot, |_| Err(String::new()), &[], zone.desk.world.now)
     };
     let solo = explained(&zone, "solo", NEAR_AMS).unwrap();
-    let listed: Vec<_> = solo.list.iter().map(|of| (&*of.cluster, of.standing, of.nodes.len())).collect();
+    let listed: Vec<_> = solo.list.iter().map(|of| (&*of.cluster, of.pool_status, of.nodes.len())).collect();
     assert_eq!(listed, [("ams", "absent", 0), ("sin-k8s", "up", 1)]);
     assert!(explained(&zone, "none", NEAR_AMS).unwrap_err().contains("does not exist"));
     for dead in ["none", "203.0.113.2", "203.0.113.1", "203.0.113.101"] {
@@ -228,9 +228,10 @@ fn guards_count_the_names_that_only_the_clusters_taken_out_wrote() {
 /// What `status` says of viewers, and the summaries of critical alerts.
 fn said(zone: &Zone) -> Vec<String> {
     let world = &zone.desk.world;
-    let conditions = of_snapshot(&world.snapshot, world.now, Duration::ZERO).unwrap();
-    let Account { viewers, wrong, .. } = Account::new(&world.snapshot, &conditions, &Default::default());
-    let critical = wrong.into_iter().filter(|one| one.severity.word() == "critical");
+    let conditions = health_conditions(&world.snapshot, world.now, Duration::ZERO).unwrap();
+    let ProblemSummary { viewers, problems: wrong, .. } =
+        ProblemSummary::new(&world.snapshot, &conditions, &Default::default());
+    let critical = wrong.into_iter().filter(|one| one.severity.name() == "critical");
     [viewers].into_iter().chain(critical.map(|one| format!("{}: {}", one.alert, one.summary))).collect()
 }
 

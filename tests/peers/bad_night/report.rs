@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use steerdns::insight::alert::message::since_1970_at;
+use steerdns::insight::alert::message::parse_rfc3339;
 
 use super::farm::{CLUSTERS, NODES, State, Want};
 use super::story::Deed;
@@ -61,7 +61,7 @@ impl Night<'_> {
     }
 
     fn time(&self, at: &Value) -> Duration {
-        since_1970_at(at.as_str().unwrap()).unwrap().saturating_sub(self.begun)
+        parse_rfc3339(at.as_str().unwrap()).unwrap().saturating_sub(self.begun)
     }
 
     fn span(&self, of: &Value) -> Span {

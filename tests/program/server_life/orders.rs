@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use steerdns::insight::alert::message::{in_utc, moment};
+use steerdns::insight::alert::message::{format_rfc3339, humanize_rfc3339};
 use steerdns::io::clock::since_1970;
 
 use crate::support::hook::Hook;
@@ -175,10 +175,10 @@ fn an_override_for_a_set_time_is_listed_begins_then_and_can_be_taken_back() {
     let served = world.serve_warm();
     let ahead = |seconds| since_1970() + Duration::from_secs(seconds);
     let drain = |target: &str, at: Duration| {
-        served.told(&[&["drain", target, "--at", &moment(at), "--for", "1h"], &BY_ANA[..]].concat())
+        served.told(&[&["drain", target, "--at", &format_rfc3339(at), "--for", "1h"], &BY_ANA[..]].concat())
     };
     let later = ahead(86_400 + 5400);
-    let shown = in_utc(&moment(later));
+    let shown = humanize_rfc3339(&format_rfc3339(later));
     assert_eq!(
         drain("sin", later),
         format!(
@@ -193,8 +193,9 @@ fn an_override_for_a_set_time_is_listed_begins_then_and_can_be_taken_back() {
     served.until_logged(0, "override given: sin/sin-1 drain");
     let messages = served.messages();
     let of_orders: Vec<_> = messages.iter().filter(|message| message.starts_with("override ")).collect();
-    let scheduled =
-        |target: &str, at| format!("override scheduled: {target} drain at {}", in_utc(&moment(at)));
+    let scheduled = |target: &str, at| {
+        format!("override scheduled: {target} drain at {}", humanize_rfc3339(&format_rfc3339(at)))
+    };
     let expected =
         [scheduled("sin", later), scheduled("sin/sin-1", soon), "override given: sin/sin-1 drain".into()];
     assert_eq!(of_orders, expected.iter().collect::<Vec<_>>());

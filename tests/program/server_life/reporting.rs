@@ -5,7 +5,7 @@ use std::process::Output;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use steerdns::insight::alert::message::{moment, since_1970_at};
+use steerdns::insight::alert::message::{format_rfc3339, parse_rfc3339};
 use steerdns::io::clock::since_1970;
 
 use crate::support::hook::{Hook, Reply};
@@ -49,7 +49,7 @@ fn an_outage_is_told_after_its_server_was_killed() {
     let (mut world, chat, manager) = (World::new(), Hook::start(&[Reply::Status(503)]), Hook::start(&[]));
     with_receivers(&world, &[("chat", "webhook", &chat), ("manager", "alertmanager", &manager)]);
     let served = world.serve_warm();
-    let since = ["--since", &moment(since_1970())];
+    let since = ["--since", &format_rfc3339(since_1970())];
     world.backends[..2].iter_mut().for_each(|backend| backend.close());
     let has = |what: &str, so: fn(&Value) -> bool| {
         until_or(what, || so(&story(&world, &since)), || report(&world, &since));
@@ -146,7 +146,7 @@ fn times_are_read_as_operators_write_them() {
         assert_eq!(period(&["--since", since, "--until", until]), expected, "{since}");
     }
     assert_eq!(period(&["--since", "2020-01-09 23:00", "--until", "01:00"])[1], "2020-01-10T01:00:00.000Z");
-    let length = |[since, until]: &[String; 2]| since_1970_at(until).unwrap() - since_1970_at(since).unwrap();
+    let length = |[since, until]: &[String; 2]| parse_rfc3339(until).unwrap() - parse_rfc3339(since).unwrap();
     let night = period(&["--since", "03:00+07:00"]);
     assert!(
         night[0].ends_with("T20:00:00.000Z") && length(&night) < Duration::from_secs(86_400),

@@ -3,7 +3,7 @@
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
-use steerdns::insight::alert::message::moment;
+use steerdns::insight::alert::message::format_rfc3339;
 use steerdns::io::clock::since_1970;
 
 use super::maps::database;
@@ -267,7 +267,7 @@ fn status_is_what_the_admin_listener_has() {
 #[test]
 fn check_tells_of_what_day_a_database_is() {
     let world = World::new();
-    let today = moment(since_1970())[..10].to_owned();
+    let today = format_rfc3339(since_1970())[..10].to_owned();
     let told = stdout(&steerdns(&["check"], &world.config()));
     assert!(told.contains(&format!("countries.mmdb: Test of {today}, ")), "{told}");
 }

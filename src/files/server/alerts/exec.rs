@@ -5,25 +5,28 @@ use super::written::WrittenWay;
 use crate::files::clusters::checks::exec::{program, words};
 use crate::files::document::Table;
 use crate::files::issue::Issue;
-use crate::insight::alert::message::{NAMES, TOKEN};
-use crate::insight::alert::receiver::{Notifier, Secret};
-use crate::insight::alert::template::Template;
+use crate::insight::alert::message::{PLACEHOLDERS, TOKEN_PLACEHOLDER};
+use crate::insight::alert::receiver::{ExecReceiverConfig, SecretString};
+use crate::insight::alert::template::MessageTemplate;
 
 /// The longest `env_file`, in octets. The kernel starts no program with a variable of twice as many.
 const ENVIRONMENT_OCTETS_MAX: usize = 64 * 1024;
 
 pub(super) fn exec(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> Option<WrittenWay> {
     let written = table.need("command", issues).map(|value| words(&value, issues)).unwrap_or_default();
-    let mut command = Vec::from_iter(written.first().and_then(|word| program(word, issues)).map(Secret));
+    let mut command =
+        Vec::from_iter(written.first().and_then(|word| program(word, issues)).map(SecretString));
     for word in written.iter().skip(1) {
         let Some(text) = word.text(issues) else { continue };
         // A dead node's text in an argument could become an option, or code for a shell.
-        if Template::parse(text, &NAMES).is_ok_and(|template| NAMES.iter().any(|name| template.has(name))) {
+        if MessageTemplate::parse(text, &PLACEHOLDERS)
+            .is_ok_and(|template| PLACEHOLDERS.iter().any(|name| template.has_placeholder(name)))
+        {
             let issue = Issue::error(word.at.clone(), "placeholders are not replaced in `command`");
             issues
                 .push(issue.remedy("write them in `body`, which the program reads from its standard input"));
         }
-        command.push(Secret(text.to_owned()));
+        command.push(SecretString(text.to_owned()));
     }
     let env_file = table.take("env_file").and_then(|value| value.path(issues));
     let timeout = table.duration("timeout", issues);
@@ -37,17 +40,17 @@ pub(super) fn exec(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> Option<Wri
     });
     let value = table.take("body");
     let body = json_body(value.as_ref(), issues)?;
-    if let Some(value) = value.filter(|_| body.has(TOKEN)) {
+    if let Some(value) = value.filter(|_| body.has_placeholder(TOKEN_PLACEHOLDER)) {
         let issue = Issue::error(value.at, "a program has no `{{token}}`");
         issues.push(issue.remedy("its secrets stand in `env_file`"));
     }
-    let notifier = Notifier { command, environment: Vec::new(), body, timeout, expect };
+    let notifier = ExecReceiverConfig { command, environment: Vec::new(), body, timeout, expect };
     Some(WrittenWay::Exec { notifier, env_file })
 }
 
 /// The variables of an `env_file`: `NAME=value` on each line, with or without `export` and quotes around the value, and comments on lines
 /// of their own. Nothing is expanded. The error shows no part of the file.
-pub(super) fn environment(text: &str) -> Result<Vec<(String, Secret)>, String> {
+pub(super) fn environment(text: &str) -> Result<Vec<(String, SecretString)>, String> {
     if text.len() > ENVIRONMENT_OCTETS_MAX {
         return Err(format!("is longer than {} KiB", ENVIRONMENT_OCTETS_MAX / 1024));
     }
@@ -61,7 +64,7 @@ pub(super) fn environment(text: &str) -> Result<Vec<(String, Secret)>, String> {
     })
 }
 
-fn variable(line: &str) -> Result<(String, Secret), &'static str> {
+fn variable(line: &str) -> Result<(String, SecretString), &'static str> {
     let is_name = |name: &str| {
         name.starts_with(|first: char| !first.is_ascii_digit())
             && name.bytes().all(|octet| octet.is_ascii_alphanumeric() || octet == b'_')
@@ -78,7 +81,7 @@ fn variable(line: &str) -> Result<(String, Secret), &'static str> {
     if value.contains(|character: char| character.is_control() && character != '\t') {
         return Err("a control character");
     }
-    Ok((name.to_owned(), Secret(value.to_owned())))
+    Ok((name.to_owned(), SecretString(value.to_owned())))
 }
 
 #[cfg(test)]

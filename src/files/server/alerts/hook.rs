@@ -9,8 +9,8 @@ use crate::files::clusters::checks::expect::{range, statuses};
 use crate::files::document::{Table, Value};
 use crate::files::issue::Issue;
 use crate::files::text::words::shown;
-use crate::insight::alert::message::{PAGERDUTY, SLACK, TOKEN};
-use crate::insight::alert::template::{Escaping, Template};
+use crate::insight::alert::message::{PAGERDUTY_BODY, SLACK_BODY, TOKEN_PLACEHOLDER};
+use crate::insight::alert::template::{BodyEscaping, MessageTemplate};
 
 /// The content type with which placeholders are escaped for a form.
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -50,7 +50,8 @@ pub(super) fn hook(
     }
     let body = if let Content::Body(body, _) = &content { Some(body) } else { None };
     let templates = body.into_iter().chain(headers.iter().map(|(_, value)| value)).chain([&url.path]);
-    let is_used = templates.into_iter().any(|template| template.has(TOKEN)) || user.is_some();
+    let is_used =
+        templates.into_iter().any(|template| template.has_placeholder(TOKEN_PLACEHOLDER)) || user.is_some();
     match token_file {
         None if is_used => table.missing("token_file", issues),
         Some(file) if !is_used && matches!(content, Content::Robot(..)) => {
@@ -73,21 +74,21 @@ pub(super) fn hook(
 fn content(
     table: &mut Table<'_>,
     word: Word,
-    headers: &[(String, Template)],
+    headers: &[(String, MessageTemplate)],
     issues: &mut Vec<Issue>,
 ) -> Option<Content> {
-    let is_form = |(name, value): &(String, Template)| {
-        let value = value.filled(&|_| None);
+    let is_form = |(name, value): &(String, MessageTemplate)| {
+        let value = value.render(&|_| None);
         name == "content-type"
             && value.split(';').next().is_some_and(|own| own.trim().eq_ignore_ascii_case(FORM))
     };
     let (body, escaping) = match word {
         Word::Webhook => match table.take("body") {
             Some(value) if headers.iter().any(is_form) => form_body(&value, issues)?,
-            value => (json_body(value.as_ref(), issues)?, Escaping::Json),
+            value => (json_body(value.as_ref(), issues)?, BodyEscaping::Json),
         },
-        Word::Slack => (preset(SLACK), Escaping::Json),
-        Word::PagerDuty => (preset(PAGERDUTY), Escaping::Json),
+        Word::Slack => (preset(SLACK_BODY), BodyEscaping::Json),
+        Word::PagerDuty => (preset(PAGERDUTY_BODY), BodyEscaping::Json),
         Word::Robot(messenger) => {
             let (robot, secret_file) = robot(table, messenger, issues);
             return Some(Content::Robot(robot, secret_file));
@@ -116,8 +117,8 @@ fn basic_user(value: &Value<'_>, has_authorization: bool, issues: &mut Vec<Issue
     Some(user.to_owned())
 }
 
-fn text_with_token(text: &str) -> Template {
-    Template::parse(text, &[TOKEN]).expect("`{{token}}` is a known placeholder")
+fn text_with_token(text: &str) -> MessageTemplate {
+    MessageTemplate::parse(text, &[TOKEN_PLACEHOLDER]).expect("`{{token}}` is a known placeholder")
 }
 
 /// A URL: `http://host:port/path`, `https://[v6]/`.
@@ -151,7 +152,7 @@ fn parts(text: &str) -> Result<Url, String> {
         return Err("its path has spaces, `#` or letters beyond ASCII".into());
     }
     let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-    let path = Template::parse(&path, &[TOKEN]).map_err(|wrong| wrong.to_string())?;
+    let path = MessageTemplate::parse(&path, &[TOKEN_PLACEHOLDER]).map_err(|wrong| wrong.to_string())?;
     Ok(Url { is_tls, host, port: port.unwrap_or(if is_tls { 443 } else { 80 }), path })
 }
 
@@ -181,8 +182,8 @@ pub(super) fn host_port(text: &str) -> Result<(String, Option<u16>), String> {
 }
 
 /// Request headers; their values may hold `{{token}}`.
-fn headers(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<(String, Template)> {
-    let mut headers: Vec<(String, Template)> = Vec::new();
+fn headers(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<(String, MessageTemplate)> {
+    let mut headers: Vec<(String, MessageTemplate)> = Vec::new();
     for entry in value.entries(issues) {
         let token = |octet: u8| octet.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&octet);
         let name = entry.key.to_ascii_lowercase();
@@ -202,9 +203,9 @@ fn headers(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<(String, Template)
                 issues.push(entry.unfit("of ASCII alone"));
                 continue;
             }
-            match Template::parse(text, &[TOKEN]) {
+            match MessageTemplate::parse(text, &[TOKEN_PLACEHOLDER]) {
                 Ok(template) => headers.push((name, template)),
-                Err(wrong) => issues.push(wrong_template(&entry, &wrong, &[TOKEN])),
+                Err(wrong) => issues.push(wrong_template(&entry, &wrong, &[TOKEN_PLACEHOLDER])),
             }
         }
     }
@@ -214,13 +215,13 @@ fn headers(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<(String, Template)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::insight::alert::message::{RAW, WEBHOOK};
+    use crate::insight::alert::message::{RAW_JSON_PLACEHOLDERS, WEBHOOK_BODY};
 
     #[test]
     fn a_url_is_taken_apart() {
         let url = |text: &str| {
             let url = parts(text).unwrap();
-            (url.is_tls, url.host, url.port, url.path.filled(&|_| Some("secret".into())))
+            (url.is_tls, url.host, url.port, url.path.render(&|_| Some("secret".into())))
         };
         assert_eq!(url("http://127.0.0.1:9093"), (false, "127.0.0.1".into(), 9093, "/".into()));
         assert_eq!(url("https://a.example/b?c=d"), (true, "a.example".into(), 443, "/b?c=d".into()));
@@ -242,8 +243,8 @@ mod tests {
 
     #[test]
     fn what_is_sent_unless_told_otherwise_is_json() {
-        for body in [WEBHOOK, SLACK, PAGERDUTY] {
-            preset(body).check_json(&RAW).unwrap();
+        for body in [WEBHOOK_BODY, SLACK_BODY, PAGERDUTY_BODY] {
+            preset(body).validate_json(&RAW_JSON_PLACEHOLDERS).unwrap();
         }
     }
 }

@@ -5,7 +5,7 @@ use super::written::{RECEIVERS_MAX, WrittenWay};
 use crate::files::document::{Table, Value, at_most, each_once};
 use crate::files::issue::Issue;
 use crate::files::text::words::key_fault;
-use crate::insight::alert::receiver::{Mail, MailTls};
+use crate::insight::alert::receiver::{EmailConfig, MailTls};
 
 pub(super) fn mail(table: &mut Table<'_>, has_password: bool, issues: &mut Vec<Issue>) -> Option<WrittenWay> {
     let server = table.need("server", issues);
@@ -37,8 +37,8 @@ pub(super) fn mail(table: &mut Table<'_>, has_password: bool, issues: &mut Vec<I
     });
     let to = to.unwrap_or_default().into_iter().map(|to| to.value).collect();
     let (host, port) = server?;
-    let port = port.unwrap_or(tls.port());
-    let mail = Mail { host, port, tls, roots: None, login: None, from: from?, to };
+    let port = port.unwrap_or(tls.default_port());
+    let mail = EmailConfig { host, port, tls, root_certs: None, login: None, from: from?, to };
     (!mail.to.is_empty()).then_some(WrittenWay::Mail { mail, user })
 }
 

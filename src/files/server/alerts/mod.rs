@@ -19,10 +19,10 @@ pub use self::written::WrittenAlerts;
 use self::written::{RECEIVERS_MAX, Word, WrittenReceiver, WrittenWay};
 use crate::files::document::{Table, Value};
 use crate::files::issue::{self, Issue};
-use crate::insight::alert::receiver::{MailTls, Messenger};
-use crate::insight::alert::runbook::{ALERT, Runbook};
-use crate::insight::alert::template::Template;
-use crate::insight::alert::timing::Timing;
+use crate::insight::alert::receiver::{ChatPlatform, MailTls};
+use crate::insight::alert::runbook::{ALERT_PLACEHOLDER, RunbookLink};
+use crate::insight::alert::template::MessageTemplate;
+use crate::insight::alert::timing::AlertTiming;
 
 /// The longest address of a runbook, in octets: each message has it, and WeCom takes 2048 in all.
 const RUNBOOK_OCTETS_MAX: usize = 512;
@@ -32,16 +32,16 @@ const KINDS: [(&str, Word); 9] = [
     ("webhook", Word::Webhook),
     ("slack", Word::Slack),
     ("pagerduty", Word::PagerDuty),
-    ("dingtalk", Word::Robot(Messenger::DingTalk)),
-    ("feishu", Word::Robot(Messenger::Feishu)),
-    ("wecom", Word::Robot(Messenger::WeCom)),
+    ("dingtalk", Word::Robot(ChatPlatform::DingTalk)),
+    ("feishu", Word::Robot(ChatPlatform::Feishu)),
+    ("wecom", Word::Robot(ChatPlatform::WeCom)),
     ("exec", Word::Exec),
     ("email", Word::Email),
 ];
 
 /// Reads `[alert]`.
 pub fn alerts(mut table: Table<'_>, issues: &mut Vec<Issue>) -> WrittenAlerts {
-    let timing = Timing {
+    let timing = AlertTiming {
         hold: table.duration("hold", issues),
         resolve_after: table.duration("resolve_after", issues),
         group_wait: table.duration("group_wait", issues),
@@ -62,7 +62,7 @@ pub fn alerts(mut table: Table<'_>, issues: &mut Vec<Issue>) -> WrittenAlerts {
     WrittenAlerts { timing, database_age, measurements_age, runbook, receivers }
 }
 
-fn runbook(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Runbook> {
+fn runbook(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<RunbookLink> {
     let text = value.filled(issues)?;
     if text.len() > RUNBOOK_OCTETS_MAX {
         issues.push(Issue::error(
@@ -71,8 +71,9 @@ fn runbook(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Runbook> {
         ));
         return None;
     }
-    let parsed = Template::parse(text, &[ALERT]).map(|template| Runbook(template.into()));
-    parsed.map_err(|wrong| issues.push(wrong_template(value, &wrong, &[ALERT]))).ok()
+    let parsed =
+        MessageTemplate::parse(text, &[ALERT_PLACEHOLDER]).map(|template| RunbookLink(template.into()));
+    parsed.map_err(|wrong| issues.push(wrong_template(value, &wrong, &[ALERT_PLACEHOLDER]))).ok()
 }
 
 fn receiver(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenReceiver> {

@@ -13,8 +13,11 @@ use super::written::{Content, Url, WrittenAlerts, WrittenReceiver, WrittenWay};
 use crate::files::document::Written;
 use crate::files::issue::{At, Issue};
 use crate::files::text::words::shown;
-use crate::insight::alert::receiver::{Alerting, Hook, Mail, Notifier, Receiver, Robot, Secret, Way};
-use crate::insight::alert::template::Template;
+use crate::insight::alert::receiver::{
+    AlertReceiver, AlertingConfig, ChatBotConfig, DeliveryMethod, EmailConfig, ExecReceiverConfig,
+    SecretString, WebhookEndpoint,
+};
+use crate::insight::alert::template::MessageTemplate;
 
 /// The longest secret, in octets.
 const SECRET_OCTETS_MAX: usize = 4096;
@@ -24,16 +27,30 @@ pub fn settle(
     written: &WrittenAlerts,
     file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
     issues: &mut Vec<Issue>,
-) -> Alerting {
+) -> AlertingConfig {
     let mut receivers = BTreeMap::new();
     for receiver in &written.receivers {
         let Some(way) = way(receiver, file, issues) else { continue };
         let WrittenReceiver { name, selection, gets_ends, .. } = receiver.clone();
         let runbook = written.runbook.clone();
-        receivers.insert(Arc::clone(&name), Arc::new(Receiver { name, selection, gets_ends, runbook, way }));
+        receivers.insert(
+            Arc::clone(&name),
+            Arc::new(AlertReceiver {
+                name,
+                filter: selection,
+                send_resolved: gets_ends,
+                runbook,
+                delivery: way,
+            }),
+        );
     }
     let WrittenAlerts { timing, database_age, measurements_age, .. } = *written;
-    Alerting { timing, database_age, measurements_age, receivers }
+    AlertingConfig {
+        timing,
+        max_database_age: database_age,
+        max_measurement_age: measurements_age,
+        receivers,
+    }
 }
 
 /// The way to a receiver, with the contents of its files; `None`: one of them is unusable.
@@ -41,34 +58,35 @@ fn way(
     receiver: &WrittenReceiver,
     file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
     issues: &mut Vec<Issue>,
-) -> Option<Way> {
+) -> Option<DeliveryMethod> {
     let is_password = matches!(receiver.way, WrittenWay::Mail { .. });
     let token = if_named(&receiver.token, |path| secret(path, is_password, file, issues))?;
     let roots = if_named(&receiver.roots, |path| roots(path, file, issues))?;
     Some(match receiver.way.clone() {
         WrittenWay::Hook { url, headers, user, expect, content } => {
             let value = |_: &str| token.as_ref().map(|token| token.0.clone());
-            let filled = |template: &Template| Secret(template.filled(&value));
+            let filled = |template: &MessageTemplate| SecretString(template.render(&value));
             let mut headers: Vec<_> =
                 headers.iter().map(|(name, value)| (name.clone(), filled(value))).collect();
-            if let Some((user, Secret(password))) = user.zip(token.as_ref()) {
+            if let Some((user, SecretString(password))) = user.zip(token.as_ref()) {
                 let basic = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
-                headers.push(("authorization".into(), Secret(basic)));
+                headers.push(("authorization".into(), SecretString(basic)));
             }
             let path = filled(&url.path);
             let Url { is_tls, host, port, .. } = url;
-            let hook = Hook { is_tls, host, port, path, headers, token, roots, expect };
+            let hook =
+                WebhookEndpoint { is_tls, host, port, path, headers, token, root_certs: roots, expect };
             match content {
                 Content::Alerts => {
                     let path = &hook.path.0;
                     let (own, query) = path.split_at(path.find('?').unwrap_or(path.len()));
-                    let path = Secret(format!("{}/api/v2/alerts{query}", own.trim_end_matches('/')));
-                    Way::Alertmanager(Hook { path, ..hook })
+                    let path = SecretString(format!("{}/api/v2/alerts{query}", own.trim_end_matches('/')));
+                    DeliveryMethod::Alertmanager(WebhookEndpoint { path, ..hook })
                 }
-                Content::Body(body, escaping) => Way::Webhook(hook, body, escaping),
+                Content::Body(body, escaping) => DeliveryMethod::Webhook(hook, body, escaping),
                 Content::Robot(robot, secret_file) => {
                     let secret = if_named(&secret_file, |path| secret(path, false, file, issues))?;
-                    Way::Robot(hook, Robot { secret, ..robot })
+                    DeliveryMethod::ChatBot(hook, ChatBotConfig { secret, ..robot })
                 }
             }
         }
@@ -76,9 +94,14 @@ fn way(
             let environment = if_named(&env_file, |path| {
                 environment(&text(path, file, issues)?).map_err(|what| issues.push(wrong(path, &what))).ok()
             })?;
-            Way::Exec(Notifier { environment: environment.unwrap_or_default(), ..notifier })
+            DeliveryMethod::Exec(ExecReceiverConfig {
+                environment: environment.unwrap_or_default(),
+                ..notifier
+            })
         }
-        WrittenWay::Mail { mail, user } => Way::Email(Mail { login: user.zip(token), roots, ..mail }),
+        WrittenWay::Mail { mail, user } => {
+            DeliveryMethod::Email(EmailConfig { login: user.zip(token), root_certs: roots, ..mail })
+        }
     })
 }
 
@@ -114,7 +137,7 @@ fn secret(
     is_password: bool,
     file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
     issues: &mut Vec<Issue>,
-) -> Option<Secret> {
+) -> Option<SecretString> {
     let text = text(path, file, issues)?;
     let mut wrong = |what: &str| {
         issues.push(wrong(path, what));
@@ -128,7 +151,7 @@ fn secret(
         text if !is_password && !text.bytes().all(|octet| octet.is_ascii_graphic()) => {
             wrong("holds more than one word of ASCII")
         }
-        text => Some(Secret(text.to_owned())),
+        text => Some(SecretString(text.to_owned())),
     }
 }
 

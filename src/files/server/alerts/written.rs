@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::files::document::Written;
-use crate::insight::alert::receiver::{Acceptance, Mail, Messenger, Notifier, Robot};
-use crate::insight::alert::runbook::Runbook;
-use crate::insight::alert::selection::Selection;
-use crate::insight::alert::template::{Escaping, Template};
-use crate::insight::alert::timing::Timing;
+use crate::insight::alert::filter::AlertFilter;
+use crate::insight::alert::receiver::{
+    ChatBotConfig, ChatPlatform, DeliveryCriteria, EmailConfig, ExecReceiverConfig,
+};
+use crate::insight::alert::runbook::RunbookLink;
+use crate::insight::alert::template::{BodyEscaping, MessageTemplate};
+use crate::insight::alert::timing::AlertTiming;
 
 /// The most receivers, and the most recipients of one mail.
 pub(super) const RECEIVERS_MAX: usize = 64;
@@ -17,10 +19,10 @@ pub(super) const RECEIVERS_MAX: usize = 64;
 /// `[alert]` as it is written.
 #[derive(Clone, Debug)]
 pub struct WrittenAlerts {
-    pub(super) timing: Timing,
+    pub(super) timing: AlertTiming,
     pub(super) database_age: Duration,
     pub(super) measurements_age: Duration,
-    pub(super) runbook: Runbook,
+    pub(super) runbook: RunbookLink,
     pub(super) receivers: Vec<WrittenReceiver>,
 }
 
@@ -46,7 +48,7 @@ impl WrittenAlerts {
 #[derive(Clone, Debug)]
 pub(super) struct WrittenReceiver {
     pub(super) name: Arc<str>,
-    pub(super) selection: Selection,
+    pub(super) selection: AlertFilter,
     /// The regions of `selection`, with their places.
     pub(super) regions: Vec<Written<Arc<str>>>,
     pub(super) gets_ends: bool,
@@ -61,17 +63,17 @@ pub(super) enum WrittenWay {
     /// With a `user`, the token is the password of Basic authentication.
     Hook {
         url: Url,
-        headers: Vec<(String, Template)>,
+        headers: Vec<(String, MessageTemplate)>,
         user: Option<String>,
-        expect: Option<Acceptance>,
+        expect: Option<DeliveryCriteria>,
         content: Content,
     },
     Exec {
-        notifier: Notifier,
+        notifier: ExecReceiverConfig,
         env_file: Option<Written<PathBuf>>,
     },
     Mail {
-        mail: Mail,
+        mail: EmailConfig,
         user: Option<String>,
     },
 }
@@ -81,9 +83,9 @@ pub(super) enum WrittenWay {
 pub(super) enum Content {
     /// The list of firing alerts, for Alertmanager.
     Alerts,
-    Body(Template, Escaping),
+    Body(MessageTemplate, BodyEscaping),
     /// A text for a robot, and the file of its secret.
-    Robot(Robot, Option<Written<PathBuf>>),
+    Robot(ChatBotConfig, Option<Written<PathBuf>>),
 }
 
 /// The kinds of receivers.
@@ -93,7 +95,7 @@ pub(super) enum Word {
     Webhook,
     Slack,
     PagerDuty,
-    Robot(Messenger),
+    Robot(ChatPlatform),
     Exec,
     Email,
 }
@@ -104,5 +106,5 @@ pub(super) struct Url {
     pub(super) is_tls: bool,
     pub(super) host: String,
     pub(super) port: u16,
-    pub(super) path: Template,
+    pub(super) path: MessageTemplate,
 }

@@ -5,22 +5,22 @@ use maud::{Markup, html};
 use super::shown::{ago, counted, percent};
 use super::{heading, state};
 use crate::health::verdict::PARTIAL_LAYER;
-use crate::insight::alert::state::State;
-use crate::insight::status::{Cluster, Node, Status, Target};
+use crate::insight::alert::display_state::DisplayState;
+use crate::insight::status::{ClusterStatus, NodeStatus, ServerStatus, TargetStatus};
 use crate::serving::impact::coverage_map::CoverageMap;
 
 /// The load from which on a cluster is highlighted.
 const OVER: f64 = 0.95;
 
 /// The symbol of a state.
-pub(super) fn shape(state: State) -> &'static str {
+pub(super) fn shape(state: DisplayState) -> &'static str {
     match state {
-        State::Up => "up",
-        State::HeldUp | State::PartlyDown | State::PartlyOut => "partly",
-        State::Suspect => "doubt",
-        State::Down => "down",
-        State::Draining | State::Drained | State::TakenOut => "drain",
-        State::Unknown | State::Unused => "unknown",
+        DisplayState::Up => "up",
+        DisplayState::HeldUp | DisplayState::PartlyDown | DisplayState::PartlyOut => "partly",
+        DisplayState::Suspect => "doubt",
+        DisplayState::Down => "down",
+        DisplayState::Draining | DisplayState::Drained | DisplayState::TakenOut => "drain",
+        DisplayState::Unknown | DisplayState::Unused => "unknown",
     }
 }
 
@@ -37,10 +37,10 @@ pub(super) enum Full {
 
 impl Full {
     /// The load of a cluster; `None`: load is not balanced.
-    pub(super) fn of(cluster: &Cluster) -> Option<Full> {
+    pub(super) fn of(cluster: &ClusterStatus) -> Option<Full> {
         let load = cluster.load.as_ref()?;
         Some(match load.known {
-            _ if load.capacity <= 0.0 || cluster.state() == State::Down => Full::Nothing,
+            _ if load.capacity <= 0.0 || cluster.effective_state() == DisplayState::Down => Full::Nothing,
             true => Full::Known(load.assigned / load.capacity),
             false => Full::Assumed(load.assigned / load.capacity),
         })
@@ -57,7 +57,7 @@ impl Full {
 }
 
 /// All clusters, each with a table of its nodes, which is open if something is wrong.
-pub(super) fn markup(status: &Status, map: Option<&CoverageMap>) -> Markup {
+pub(super) fn markup(status: &ServerStatus, map: Option<&CoverageMap>) -> Markup {
     let hues = map.map(super::map::hues).unwrap_or_default();
     let served = |key: &str| {
         let mut served = map?.clusters.iter().zip(&hues);
@@ -72,10 +72,10 @@ pub(super) fn markup(status: &Status, map: Option<&CoverageMap>) -> Markup {
                 span { @if status.clusters.iter().any(|cluster| cluster.load.is_some()) { "Load" } }
             }
             @for cluster in &status.clusters {
-                @let (held, count, served) = (cluster.state(), cluster.count(), served(&cluster.cluster));
-                details id={ "cluster-" (cluster.cluster) } open[!matches!(held, State::Up | State::Unused)] {
+                @let (held, count, served) = (cluster.effective_state(), cluster.count_nodes(), served(&cluster.cluster));
+                details id={ "cluster-" (cluster.cluster) } open[!matches!(held, DisplayState::Up | DisplayState::Unused)] {
                     summary {
-                        (state(shape(held), held.word()))
+                        (state(shape(held), held.display_name()))
                         b {
                             @if let Some((_, hue)) = served {
                                 svg class={ "swatch hue" (hue) } viewBox="0 0 10 10" aria-hidden="true" { circle cx="5" cy="5" r="4.5" {} }
@@ -83,7 +83,7 @@ pub(super) fn markup(status: &Status, map: Option<&CoverageMap>) -> Markup {
                             (cluster.cluster)
                         }
                         span.region { (cluster.region.as_deref().unwrap_or_default()) }
-                        span { (count.up) " of " (counted(count.all as u64, "node", "nodes")) }
+                        span { (count.up) " of " (counted(count.total as u64, "node", "nodes")) }
                         span { @if let Some((served, _)) = served { (percent(served.clients)) " of clients" } }
                         span.load {
                             @let full = Full::of(cluster);
@@ -97,7 +97,7 @@ pub(super) fn markup(status: &Status, map: Option<&CoverageMap>) -> Markup {
                             @if let Some(full) = full { span.quiet[!matches!(full, Full::Known(_))] { (full.words()) } }
                         }
                         // A cluster that is not up needs no other reason.
-                        @if let Some(why) = served.and_then(|(served, _)| served.unused).filter(|_| held == State::Up) {
+                        @if let Some(why) = served.and_then(|(served, _)| served.unused).filter(|_| held == DisplayState::Up) {
                             span.unused { "No viewers: " (why) }
                         }
                     }
@@ -109,16 +109,16 @@ pub(super) fn markup(status: &Status, map: Option<&CoverageMap>) -> Markup {
 }
 
 /// The table of a cluster's nodes, with the output of failing checks.
-fn table(cluster: &Cluster) -> Markup {
+fn table(cluster: &ClusterStatus) -> Markup {
     html! {
         div.wide { table {
             thead { tr { th.key scope="col" { "Node" } th.held scope="col" { "State" } th.addresses scope="col" { "Addresses" } th scope="col" { "What checks say" } } }
             tbody {
-                @for Node { node, state: held } in cluster.nodes().iter() {
-                    @let targets: Vec<&Target> = cluster.targets.iter().filter(|target| target.node == *node).collect();
+                @for NodeStatus { node, state: held } in cluster.node_statuses().iter() {
+                    @let targets: Vec<&TargetStatus> = cluster.targets.iter().filter(|target| target.node == *node).collect();
                     tr {
                         th scope="row" { (node) }
-                        td { (state(shape(*held), held.word())) }
+                        td { (state(shape(*held), held.display_name())) }
                         td.addresses { @for address in distinct(&targets, |target| &target.address) { code { (address) } " " } }
                         td { @if !targets.is_empty() { (remarks(&targets)) } }
                     }
@@ -129,7 +129,7 @@ fn table(cluster: &Cluster) -> Markup {
 }
 
 /// The different texts of targets.
-fn distinct<'t>(targets: &[&'t Target], text: impl Fn(&'t Target) -> &'t str) -> Vec<&'t str> {
+fn distinct<'t>(targets: &[&'t TargetStatus], text: impl Fn(&'t TargetStatus) -> &'t str) -> Vec<&'t str> {
     let mut known: Vec<&str> = Vec::new();
     for text in targets.iter().map(|target| text(target)) {
         if !known.contains(&text) {
@@ -140,10 +140,12 @@ fn distinct<'t>(targets: &[&'t Target], text: impl Fn(&'t Target) -> &'t str) ->
 }
 
 /// The targets of a node that have a problem, grouped by problem.
-fn troubles<'t>(targets: &[&'t Target]) -> Vec<Vec<&'t Target>> {
-    let mut all: Vec<Vec<&Target>> = Vec::new();
-    let problem = |target: &'t Target| (target.verdict, &target.cause, target.held_down_for_s.is_some());
-    for target in targets.iter().filter(|target| target.verdict != State::Up || target.cause.is_some()) {
+fn troubles<'t>(targets: &[&'t TargetStatus]) -> Vec<Vec<&'t TargetStatus>> {
+    let mut all: Vec<Vec<&TargetStatus>> = Vec::new();
+    let problem =
+        |target: &'t TargetStatus| (target.verdict, &target.cause, target.held_down_for_s.is_some());
+    for target in targets.iter().filter(|target| target.verdict != DisplayState::Up || target.cause.is_some())
+    {
         match all.iter_mut().find(|alike| problem(alike[0]) == problem(target)) {
             Some(alike) => alike.push(target),
             None => all.push(vec![target]),
@@ -153,13 +155,13 @@ fn troubles<'t>(targets: &[&'t Target]) -> Vec<Vec<&'t Target>> {
 }
 
 /// Whether a target stays in answers although it keeps failing or fails partly.
-fn is_needed(target: &Target) -> bool {
+fn is_needed(target: &TargetStatus) -> bool {
     let fails_partly = target.cause.as_ref().is_some_and(|cause| cause.starts_with(PARTIAL_LAYER));
-    (target.held_down_for_s.is_some() || fails_partly) && target.counts_as != State::Down
+    (target.held_down_for_s.is_some() || fails_partly) && target.counts_as != DisplayState::Down
 }
 
 /// Problems and remarks of a node.
-fn remarks(targets: &[&Target]) -> Markup {
+fn remarks(targets: &[&TargetStatus]) -> Markup {
     let (troubles, addresses) = (troubles(targets), distinct(targets, |target| &target.address).len());
     let longest = targets.iter().map(|target| target.age_s).min().unwrap_or(0);
     let expiring = targets.iter().filter(|target| target.certificate_ends_soon == Some(true));
@@ -171,14 +173,14 @@ fn remarks(targets: &[&Target]) -> Markup {
                     b { (distinct(alike, |target| &target.check).join(" and ")) }
                     @let failing = distinct(alike, |target| &target.address);
                     @if failing.len() < addresses { @for address in failing { " " code { (address) } } }
-                    ": " (target.verdict.word()) " for " (ago(target.age_s))
+                    ": " (target.verdict.display_name()) " for " (ago(target.age_s))
                     @if let Some(cause) = &target.cause { ", " q { (cause) } }
                     @if let Some(left) = target.held_down_for_s { ", held down for " (ago(left)) " more, since it keeps failing" }
                     @if is_needed(target) { "; still in answers, since too few others are up" }
                 }
             }
             @if troubles.is_empty() { li.quiet { "all well for " (ago(longest)) } }
-            @if let Some(pinned) = targets.iter().find_map(|target| target.pinned.as_ref()) { li { "override " b { (pinned.verdict) } ": " (pinned.why) } }
+            @if let Some(pinned) = targets.iter().find_map(|target| target.active_override.as_ref()) { li { "override " b { (pinned.verdict) } ": " (pinned.why) } }
             @if let Some(warning) = targets.iter().find_map(|target| target.warning.as_ref()) { li { "warns: " q { (warning) } } }
             @if let Some(days) = expiring.filter_map(|target| target.certificate_days_left).min() { li { "its certificate expires in " (days) " days" } }
         }

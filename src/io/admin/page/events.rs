@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use super::heading;
 use super::shown::{ago, clock, command, date, list, text};
-use crate::insight::alert::message::in_utc;
-use crate::insight::status::Override;
+use crate::insight::alert::message::humanize_rfc3339;
+use crate::insight::status::OverrideStatus;
 
 /// How many of the latest events are read.
 pub const EVENTS: usize = 2000;
@@ -120,7 +120,7 @@ pub(super) fn events(events: &[Value]) -> Markup {
 }
 
 /// The overrides that operators set by command.
-pub(super) fn overrides(overrides: &[Override]) -> Markup {
+pub(super) fn overrides(overrides: &[OverrideStatus]) -> Markup {
     html! {
         (heading("Overrides", "/overrides"))
         @if overrides.is_empty() {
@@ -133,9 +133,9 @@ pub(super) fn overrides(overrides: &[Override]) -> Markup {
                         tr {
                             th scope="row" { (of.target) }
                             td { (of.verdict)
-                                @if let Some(begins) = of.begins.as_ref().filter(|_| of.begins_in_s.is_some()) { " " span.small { "from " (in_utc(begins)) " on" } } }
+                                @if let Some(begins) = of.begins.as_ref().filter(|_| of.begins_in_s.is_some()) { " " span.small { "from " (humanize_rfc3339(begins)) " on" } } }
                             td { (of.why) " " span.small { "by " (of.who) ", " (ago(of.age_s)) " ago" }
-                                @if !of.kept { " " span.small { "Not on the disk yet: a restart would forget it." } } }
+                                @if !of.is_persisted { " " span.small { "Not on the disk yet: a restart would forget it." } } }
                             td { @if let Some(left) = of.ends_in_s { (ago(left)) } @else { "not by itself" } }
                         }
                     }

@@ -4,11 +4,11 @@ use maud::{Markup, html};
 
 use super::shown::ago;
 use super::{heading, state};
-use crate::insight::alert::followed::short;
-use crate::insight::status::Fleet;
+use crate::insight::alert::git_sync::short_commit_id;
+use crate::insight::status::FleetStatus;
 
 /// A line for each nameserver: whether it is heard, and has all changes and the same files.
-pub(super) fn markup(fleet: &Fleet) -> Markup {
+pub(super) fn markup(fleet: &FleetStatus) -> Markup {
     html! {
         (heading("Nameservers", "status"))
         @if let Some(why) = &fleet.outside { p { "This nameserver is outside its fleet, and serves alone: " (why) } }
@@ -24,7 +24,7 @@ pub(super) fn markup(fleet: &Fleet) -> Markup {
                         (_, Some(seconds)) => { (state("down", "silent")) " for " (ago(seconds)) }
                     }
                     @if server.lacks > 0 { ", lacks " (server.lacks) @if server.lacks == 1 { " change" } @else { " changes" } }
-                    @if let Some(commit) = &server.commit { ", commit " code { (short(commit)) } }
+                    @if let Some(commit) = &server.commit { ", commit " code { (short_commit_id(commit)) } }
                     @if server.files != fleet.servers[0].files { ", other files" }
                     @if server.geoip != fleet.servers[0].geoip { ", other databases" }
                 }

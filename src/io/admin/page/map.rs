@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::clusters::{Full, shape};
 use super::shown::{name, number, percent};
 use super::{View, heading};
-use crate::insight::status::{Cluster, Status};
+use crate::insight::status::{ClusterStatus, ServerStatus};
 use crate::places::geo::grid::grid_position;
 use crate::places::geo::location::GeoPoint;
 use crate::serving::impact::coverage_map::{AreaCoverage, CellOwner, ClusterCoverage, CoverageMap};
@@ -122,7 +122,7 @@ struct Label {
     anchor: &'static str,
 }
 
-fn drawing(map: &CoverageMap, status: &Status) -> Markup {
+fn drawing(map: &CoverageMap, status: &ServerStatus) -> Markup {
     let marks = marks(map, status);
     let labels = labels(&marks);
     let (width, height) = (180.0 * CELL, ROWS * CELL);
@@ -181,11 +181,11 @@ fn drawn(point: GeoPoint) -> (f64, f64) {
     ((x * CELL).round(), (y * CELL).round())
 }
 
-fn marks<'m>(map: &'m CoverageMap, status: &Status) -> Vec<Mark<'m>> {
+fn marks<'m>(map: &'m CoverageMap, status: &ServerStatus) -> Vec<Mark<'m>> {
     let mark = |(served, hue): (&'m ClusterCoverage, usize)| {
         let cluster = status.clusters.iter().find(|cluster| *cluster.cluster == *served.cluster);
-        let state = cluster.map(Cluster::state).unwrap_or_default();
-        let (shape, word, full) = (shape(state), state.word(), cluster.and_then(Full::of));
+        let state = cluster.map(ClusterStatus::effective_state).unwrap_or_default();
+        let (shape, word, full) = (shape(state), state.display_name(), cluster.and_then(Full::of));
         Mark { key: &served.cluster, at: place(served), shape, word, full, hue }
     };
     let mut marks: Vec<Mark> = map.clusters.iter().zip(hues(map)).map(mark).collect();

@@ -32,8 +32,8 @@ pub use self::players::throughput;
 pub use self::report::report_page;
 
 use self::shown::{ago, clock, counted};
-use crate::insight::alert::followed::short;
-use crate::insight::status::Status;
+use crate::insight::alert::git_sync::short_commit_id;
+use crate::insight::status::ServerStatus;
 use crate::io::admin::desk::MapOf;
 use crate::places::geo::embedded::BuiltinTable;
 use crate::serving::impact::coverage_map::CoverageMap;
@@ -52,7 +52,7 @@ pub struct View {
     /// The input in the page's URL.
     pub asked: Asked,
     /// `/status`
-    pub status: Status,
+    pub status: ServerStatus,
     /// `/map`
     pub map: Result<CoverageMap, String>,
     /// `/explain`; `None`: no name was typed.
@@ -143,7 +143,7 @@ pub fn page(view: &View) -> Markup {
                         section #players data-live="players" {
                             @if let Some(players) = status.players.as_ref().filter(|players| !players.is_empty()) { (players::markup(players)) }
                         }
-                        @if let Some(fleet) = status.fleet() {
+                        @if let Some(fleet) = status.parse_fleet() {
                             section #fleet data-live="fleet" { (fleet::markup(&fleet)) }
                         }
                     }
@@ -165,14 +165,14 @@ fn attribution() -> Markup {
 }
 
 /// The server's name, uptime and version of the files.
-fn head(status: &Status) -> Markup {
+fn head(status: &ServerStatus) -> Markup {
     html! {
         h1 { a href="/" { "steerdns" } @if let Some(server) = &status.server { " " b { (server) } } }
         p.facts {
             span { "up " (ago(status.uptime_s)) }
             span { "files loaded " (ago(status.loaded_s_ago)) " ago" }
             @if let Some(commit) = &status.commit {
-                span { "commit " code { (short(&commit.id)) } @if commit.modified { ", modified" } }
+                span { "commit " code { (short_commit_id(&commit.id)) } @if commit.modified { ", modified" } }
             }
             span { (counted(status.answered, "answer", "answers")) }
         }

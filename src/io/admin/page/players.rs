@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::heading;
 use super::shown::number;
-use crate::insight::status::Players;
+use crate::insight::status::PlayerReportStatus;
 
 /// How many rows are shown, those with the most reports.
 const ROWS_MAX: usize = 12;
@@ -17,8 +17,8 @@ pub fn throughput(bits_per_s: Option<f64>) -> String {
 }
 
 /// A row for each cluster and country.
-pub(super) fn markup(players: &[Players]) -> Markup {
-    let mut rows: Vec<&Players> = players.iter().collect();
+pub(super) fn markup(players: &[PlayerReportStatus]) -> Markup {
+    let mut rows: Vec<&PlayerReportStatus> = players.iter().collect();
     rows.sort_by_key(|row| Reverse(row.reports));
     html! {
         (heading("What players get", "status"))

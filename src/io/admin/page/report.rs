@@ -70,7 +70,7 @@ fn section(section: &ReportSection, whole: (u64, u64)) -> Markup {
 fn row(row: &ReportRow, (first, last): (u64, u64)) -> Markup {
     let percent = |ms: u64| 100.0 * ms as f64 / last.saturating_sub(first).max(1) as f64;
     html! {
-        tr.grave[row.is_grave] {
+        tr.grave[row.is_severe] {
             @for cell in &row.cells { td.short[cell.len() <= SHORT] { (cell) } }
             @if let Some((since, until)) = row.span {
                 @let (left, width) = (percent(since.saturating_sub(first)), percent(until.saturating_sub(since)));

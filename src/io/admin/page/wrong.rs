@@ -4,24 +4,24 @@ use maud::{Markup, html};
 
 use super::shown::{clock, date, percent};
 use super::{heading, state};
-use crate::insight::alert::account::{Account, Wrong};
-use crate::insight::alert::condition::{Label, Severity};
-use crate::insight::alert::desk::Stage;
-use crate::insight::status::Status;
+use crate::insight::alert::condition::{AlertLabel, AlertSeverity};
+use crate::insight::alert::manager::AlertStage;
+use crate::insight::alert::summary::{ActiveProblem, ProblemSummary};
+use crate::insight::status::ServerStatus;
 use crate::serving::impact::coverage_map::CoverageMap;
 
 /// The title of the browser's tab, with the server's name, since several may be open.
-pub(super) fn title(status: &Status) -> String {
+pub(super) fn title(status: &ServerStatus) -> String {
     let server = status.server.as_deref().unwrap_or("steerdns");
-    match status.account.count() {
+    match status.account.problem_count() {
         0 => format!("all is well · {server}"),
         count => format!("{count} wrong · {server}"),
     }
 }
 
 /// The icon of the browser's tab.
-pub(super) fn icon(account: &Account) -> &'static str {
-    match account.count() {
+pub(super) fn icon(account: &ProblemSummary) -> &'static str {
+    match account.problem_count() {
         0 => {
             "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Ccircle cx='8' cy='8' r='6' fill='%23418a6f'/%3E%3C/svg%3E"
         }
@@ -32,21 +32,22 @@ pub(super) fn icon(account: &Account) -> &'static str {
 }
 
 /// The headline, all that is wrong, and the alerts whose end is not reported yet.
-pub(super) fn markup(status: &Status, map: Option<&CoverageMap>) -> Markup {
+pub(super) fn markup(status: &ServerStatus, map: Option<&CoverageMap>) -> Markup {
     let account = &status.account;
-    let is_ill = account.count() > 0;
+    let is_ill = account.problem_count() > 0;
     let (title, viewers) = match &*account.headline {
         "" => (&account.viewers, ""),
         _ => (&account.headline, &*account.viewers),
     };
-    let over: Vec<&Wrong> = status.alerts.iter().filter(|alert| alert.stage == Stage::Ending).collect();
+    let over: Vec<&ActiveProblem> =
+        status.alerts.iter().filter(|alert| alert.stage == AlertStage::Ending).collect();
     html! {
         div.verdict.well[!is_ill && !status.warming].ill[is_ill] {
             (heading(title, "/status"))
             @if !viewers.is_empty() { p { (viewers) "." } }
-            @if let Some(map) = map { (of_map(map, is_ill && account.are_served())) }
+            @if let Some(map) = map { (of_map(map, is_ill && account.are_viewers_served())) }
         }
-        @if !account.wrong.is_empty() { ol.things { @for wrong in &account.wrong { li id=(id(wrong)) { (one(wrong)) } } } }
+        @if !account.problems.is_empty() { ol.things { @for wrong in &account.problems { li id=(id(wrong)) { (one(wrong)) } } } }
         @if !over.is_empty() { h3.quiet { "Over" } ol.things { @for wrong in over { li id=(id(wrong)) { (one(wrong)) } } } }
     }
 }
@@ -62,30 +63,30 @@ fn of_map(map: &CoverageMap, is_asked: bool) -> Markup {
 }
 
 /// The HTML id of an alert's entry, by which `page.js` finds it again.
-fn id(wrong: &Wrong) -> String {
+fn id(wrong: &ActiveProblem) -> String {
     std::iter::once(&*wrong.alert)
         .chain(wrong.labels.values().map(|value| &**value))
         .collect::<Vec<_>>()
         .join("-")
 }
 
-fn one(wrong: &Wrong) -> Markup {
-    let is_over = wrong.stage == Stage::Ending;
+fn one(wrong: &ActiveProblem) -> Markup {
+    let is_over = wrong.stage == AlertStage::Ending;
     let (shape, word) = match wrong.severity {
         _ if is_over => ("up", "over"),
-        Severity::Critical => ("down", "critical"),
-        Severity::Warning => ("partly", "warning"),
-        Severity::Info => ("unknown", "info"),
+        AlertSeverity::Critical => ("down", "critical"),
+        AlertSeverity::Warning => ("partly", "warning"),
+        AlertSeverity::Info => ("unknown", "info"),
     };
-    let cluster = wrong.label(Label::Cluster);
+    let cluster = wrong.label(AlertLabel::Cluster);
     html! {
         (state(shape, word))
         div {
             p { (wrong.summary) }
             p.small {
                 "since " time datetime=(wrong.since) title=(date(&wrong.since)) { (clock(&wrong.since)) " UTC" }
-                @if is_over { ", and over: its resolution will be sent soon" } @else { ": viewers " (wrong.viewers.words()) }
-                @if wrong.stage == Stage::Pending { ", not alerted yet" }
+                @if is_over { ", and over: its resolution will be sent soon" } @else { ": viewers " (wrong.viewers.description()) }
+                @if wrong.stage == AlertStage::Pending { ", not alerted yet" }
                 @if !cluster.is_empty() { " · " a href={ "#cluster-" (cluster) } { "nodes of " (cluster) } }
             }
             @if !wrong.more.is_empty() {

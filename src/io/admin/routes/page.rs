@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 
 use super::asked;
 use super::reading::beside;
-use crate::insight::alert::message::moment;
+use crate::insight::alert::message::format_rfc3339;
 use crate::io::admin::caller::Reader;
 use crate::io::admin::desk::{Desk, MapOf};
 use crate::io::admin::page::{Asked, EVENTS, POLICY, SCRIPT, STYLE, View, page};
@@ -69,7 +69,7 @@ async fn whole(
             status: (desk.status)(),
             events: events.iter().filter_map(|event| serde_json::from_str(&event.json).ok()).collect(),
             drill,
-            at: moment(since_1970()),
+            at: format_rfc3339(since_1970()),
             asked,
         })
     });

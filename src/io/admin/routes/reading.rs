@@ -15,8 +15,8 @@ use tokio::sync::Semaphore;
 
 use super::{asked, number};
 use crate::base::metrics::Exposition;
-use crate::insight::alert::message::since_1970_at;
-use crate::insight::history::period::{Period, whole_ms};
+use crate::insight::alert::message::parse_rfc3339;
+use crate::insight::history::period::{ReportPeriod, saturating_millis};
 use crate::io::admin::aside::{Shelf, aside};
 use crate::io::admin::caller::Reader;
 use crate::io::admin::desk::{Desk, HistoryOf};
@@ -146,11 +146,11 @@ async fn history(
             )
         };
         asked(query, key)
-            .map(|text| since_1970_at(&text).map(whole_ms).ok_or_else(|| wrong(text)))
+            .map(|text| parse_rfc3339(&text).map(saturating_millis).ok_or_else(|| wrong(text)))
             .transpose()
     };
     let period =
-        Period { since_ms: time("since")?.unwrap_or(0), until_ms: time("until")?.unwrap_or(u64::MAX) };
+        ReportPeriod { since_ms: time("since")?.unwrap_or(0), until_ms: time("until")?.unwrap_or(u64::MAX) };
     let wanted =
         HistoryOf { server: asked(query, "server"), period, from: number(query, "from")?.unwrap_or(0) };
     let _permit = pages.acquire().await;

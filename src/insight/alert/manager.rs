@@ -1,0 +1,432 @@
+//! The alert manager: tracks conditions, groups them into alerts, and decides when to notify.
+//!
+//! ```text
+//! (none)    --a condition becomes active--> pending
+//! pending   --`hold` elapsed, and `group_wait` of the first in its group--> reported
+//!           --inhibited by a more severe condition--> pending: its hold restarts
+//!           --the condition clears--> (none)
+//! reported  --`repeat` elapsed--> reported again
+//!           --the condition clears--> ending
+//! ending    --the condition is active again--> reported: no notification
+//!           --`resolve_after` elapsed, and `group_wait` unless its whole group cleared--> (none): reported as resolved
+//!             (no `resolve_after` for the expiry of an override: the next occurrence is a new alert)
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel};
+use super::notification::{
+    AffectedCount, Alert, AlertEvent, AlertGroup, AlertScope, MAX_LISTED_ALERTS, Notification,
+    cluster_and_node, format_summary,
+};
+use super::timing::AlertTiming;
+
+/// A larger step between two calls means that the clock was changed or the machine was suspended. Such a step
+/// does not count toward the age of a condition.
+const CLOCK_JUMP_THRESHOLD: Duration = Duration::from_secs(60);
+
+/// Tracks all active conditions and reported alerts, and produces notifications.
+#[derive(Clone, Debug, Default)]
+pub struct AlertManager {
+    timing: AlertTiming,
+    alerts: BTreeMap<AlertKey, TrackedAlert>,
+    /// Whether the current conditions have been received. Until then, no restored alert can resolve.
+    has_conditions: bool,
+    /// The time of the last call.
+    last_call: Option<Duration>,
+}
+
+/// A condition and its phase.
+#[derive(Clone, Debug)]
+struct TrackedAlert {
+    condition: AlertCondition,
+    phase: AlertPhase,
+}
+
+#[derive(Clone, Debug)]
+enum AlertPhase {
+    /// The condition has not been reported yet.
+    Pending { hold_start: Duration },
+    /// The condition was reported in `group`, most recently at `reported_at`. `cleared_at` is `None` while it
+    /// is active.
+    Reported { group: Arc<AlertGroup>, reported_at: Duration, cleared_at: Option<Duration> },
+}
+
+/// Conditions that are due for a notification, each with the time at which it became due.
+type DueAlerts = Vec<(Duration, AlertKey)>;
+/// The total number of clusters in a region, and the keys of the affected ones.
+type RegionClusters<'d> = (usize, BTreeSet<&'d Arc<str>>);
+
+/// Counts for notification summaries. They are computed in one pass, because there may be a thousand
+/// notifications about ten thousand alerts at once.
+#[derive(Default)]
+struct SummaryCounts {
+    /// The number of reported alerts in each group.
+    reported: BTreeMap<Arc<AlertGroup>, usize>,
+    /// How many nodes or clusters are down, by alert kind and by cluster or region.
+    down: BTreeMap<(AlertKind, AlertScope), AffectedCount>,
+}
+
+/// The stage of an alert, as shown to operators.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AlertStage {
+    /// The condition is active, but has not been reported yet.
+    #[default]
+    Pending,
+    /// The condition is active, but a more severe alert covers it.
+    Inhibited,
+    /// The condition was reported and is still active.
+    Firing,
+    /// The condition was reported and has cleared. It will soon be reported as resolved.
+    Ending,
+}
+
+/// A reported alert, as stored in the state file.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StoredAlert {
+    /// The condition.
+    pub condition: AlertCondition,
+    /// The group in which the alert was reported.
+    pub group: Arc<AlertGroup>,
+    /// When the alert was last reported, as Unix time.
+    pub at: Duration,
+}
+
+impl AlertManager {
+    /// Creates a manager with no alerts.
+    pub fn new(timing: AlertTiming) -> AlertManager {
+        AlertManager { timing, ..AlertManager::default() }
+    }
+
+    /// Replaces the timing settings.
+    pub fn set_timing(&mut self, timing: AlertTiming) {
+        self.timing = timing;
+    }
+
+    /// Restores reported alerts after a restart. They are not reported again, and they resolve after
+    /// `resolve_after` unless their conditions are still active.
+    pub fn restore(&mut self, stored: Vec<StoredAlert>, now: Duration) {
+        self.advance_clock(now);
+        for StoredAlert { condition, group, at: reported_at } in stored {
+            // The clock may have been set back, which must not delay the reminder indefinitely.
+            let phase =
+                AlertPhase::Reported { group, reported_at: reported_at.min(now), cleared_at: Some(now) };
+            self.alerts.insert(condition.identity.clone(), TrackedAlert { condition, phase });
+        }
+    }
+
+    /// Sets the complete list of active conditions. Any other condition is considered cleared.
+    pub fn update_conditions(&mut self, active: Vec<AlertCondition>, now: Duration) {
+        self.advance_clock(now);
+        self.has_conditions = true;
+        let mut seen = BTreeSet::new();
+        for condition in active {
+            let key = condition.identity.clone();
+            seen.insert(key.clone());
+            match self.alerts.get_mut(&key) {
+                Some(alert) => {
+                    let since = alert.condition.since;
+                    alert.condition = AlertCondition { since, ..condition };
+                    if let AlertPhase::Reported { cleared_at, .. } = &mut alert.phase {
+                        *cleared_at = None;
+                    }
+                }
+                None => {
+                    let phase = AlertPhase::Pending { hold_start: now };
+                    self.alerts.insert(key, TrackedAlert { condition, phase });
+                }
+            }
+        }
+        self.alerts.retain(|key, alert| match &mut alert.phase {
+            AlertPhase::Pending { .. } => seen.contains(key),
+            AlertPhase::Reported { cleared_at, .. } => {
+                if !seen.contains(key) {
+                    *cleared_at = cleared_at.or(Some(now));
+                }
+                true
+            }
+        });
+    }
+
+    /// Advances to `now` and returns the notifications that are due, resolutions first.
+    pub fn tick(&mut self, now: Duration) -> Vec<Notification> {
+        self.advance_clock(now);
+        for alert in self.alerts.values_mut() {
+            if let AlertPhase::Pending { hold_start } = &mut alert.phase
+                && alert.condition.is_inhibited
+            {
+                *hold_start = now;
+            }
+        }
+        let mut due = if self.has_conditions { self.resolve_cleared_alerts(now) } else { Vec::new() };
+        due.extend(self.fire_due_alerts(now));
+        due.extend(self.repeat_firing_alerts(now));
+        due
+    }
+
+    /// Returns all alerts that were reported and have not resolved.
+    pub fn firing_alerts(&self) -> Vec<Alert> {
+        let reported =
+            self.alerts.values().filter(|alert| matches!(alert.phase, AlertPhase::Reported { .. }));
+        reported.map(|alert| Alert::from_condition(&alert.condition)).collect()
+    }
+
+    /// Returns all tracked alerts, reported or not, with their stages.
+    pub fn stages(&self) -> Vec<(Alert, AlertStage)> {
+        let stage = |alert: &TrackedAlert| match alert.phase {
+            AlertPhase::Reported { cleared_at: None, .. } => AlertStage::Firing,
+            AlertPhase::Reported { .. } => AlertStage::Ending,
+            AlertPhase::Pending { .. } if alert.condition.is_inhibited => AlertStage::Inhibited,
+            AlertPhase::Pending { .. } => AlertStage::Pending,
+        };
+        self.alerts.values().map(|alert| (Alert::from_condition(&alert.condition), stage(alert))).collect()
+    }
+
+    /// Returns the reported alerts, for the state file.
+    pub fn alerts_to_store(&self) -> Vec<StoredAlert> {
+        let reported = self.alerts.values().filter_map(|alert| match &alert.phase {
+            AlertPhase::Reported { group, reported_at, .. } => Some(StoredAlert {
+                condition: alert.condition.clone(),
+                group: Arc::clone(group),
+                at: *reported_at,
+            }),
+            AlertPhase::Pending { .. } => None,
+        });
+        reported.collect()
+    }
+
+    /// Records the current time. If the clock has jumped, shifts all stored times by the same amount.
+    fn advance_clock(&mut self, now: Duration) {
+        let Some(last) = self.last_call.replace(now) else { return };
+        if now >= last && now - last < CLOCK_JUMP_THRESHOLD {
+            return;
+        }
+        let shift = |time: &mut Duration| {
+            *time =
+                if now < last { time.saturating_sub(last - now) } else { time.saturating_add(now - last) };
+        };
+        for alert in self.alerts.values_mut() {
+            shift(&mut alert.condition.since);
+            match &mut alert.phase {
+                AlertPhase::Pending { hold_start } => shift(hold_start),
+                AlertPhase::Reported { reported_at, cleared_at, .. } => {
+                    shift(reported_at);
+                    cleared_at.iter_mut().for_each(shift);
+                }
+            }
+        }
+    }
+
+    /// Marks the conditions that have been active long enough as reported, and returns one notification per
+    /// group.
+    fn fire_due_alerts(&mut self, now: Duration) -> Vec<Notification> {
+        let timing = self.timing;
+        let due_time = |alert: &TrackedAlert| match alert.phase {
+            AlertPhase::Pending { hold_start } if !alert.condition.is_inhibited => {
+                let due_time = hold_start.saturating_add(timing.hold_for(alert.condition.identity.kind));
+                (due_time <= now).then_some(due_time)
+            }
+            _ => None,
+        };
+        let mut groups: BTreeMap<(AlertKind, Option<AlertScope>), DueAlerts> = BTreeMap::new();
+        let regional_outages = self.find_regional_outages(&due_time);
+        for (key, alert) in &self.alerts {
+            let Some(due_time) = due_time(alert) else { continue };
+            let scope = grouping_scope(&alert.condition, &regional_outages);
+            groups.entry((key.kind, scope)).or_default().push((due_time, key.clone()));
+        }
+        let is_wait_over = |kind: AlertKind, members: &[(Duration, AlertKey)]| {
+            let first = members.iter().map(|(due_time, _)| *due_time).min();
+            first.is_some_and(|first| first.saturating_add(timing.group_wait_for(kind)) <= now)
+        };
+        let ready = groups.into_iter().filter(|((kind, _), members)| is_wait_over(*kind, members));
+        let ready: Vec<_> = ready.collect();
+        let mut fired = Vec::new();
+        for ((kind, scope), members) in ready {
+            let scope_suffix = scope.as_ref().map_or_else(String::new, |scope| format!("/{}", scope.key()));
+            let name = format!("{}{scope_suffix}/{}", kind.name(), now.as_millis()).into();
+            let group = Arc::new(AlertGroup { name, scope });
+            for (_, key) in &members {
+                let alert = self.alerts.get_mut(key).expect("it was found there a moment ago");
+                alert.phase =
+                    AlertPhase::Reported { group: Arc::clone(&group), reported_at: now, cleared_at: None };
+            }
+            let members: Vec<_> = members.into_iter().map(|(_, key)| key).collect();
+            fired.push((group, members));
+        }
+        let counts = if fired.is_empty() { SummaryCounts::default() } else { self.compute_summary_counts() };
+        let notification = |(group, members): &(_, Vec<_>)| {
+            self.build_notification(AlertEvent::Fired, group, members, &counts)
+        };
+        fired.iter().map(notification).collect()
+    }
+
+    /// Returns the regions in which most clusters have the same kind of alert, each with that kind. This is
+    /// treated as one event, not one per cluster. `due_time` returns `Some` for a pending alert that is due.
+    fn find_regional_outages(
+        &self,
+        due_time: &impl Fn(&TrackedAlert) -> Option<Duration>,
+    ) -> BTreeSet<(AlertKind, Arc<str>)> {
+        let mut by_region: BTreeMap<(AlertKind, Arc<str>), RegionClusters<'_>> = BTreeMap::new();
+        for (key, alert) in &self.alerts {
+            let is_active = matches!(alert.phase, AlertPhase::Reported { cleared_at: None, .. })
+                || due_time(alert).is_some();
+            if let (true, Some(affected), Some(region)) =
+                (is_active, &alert.condition.place, alert.condition.region())
+            {
+                let clusters = &mut by_region
+                    .entry((key.kind, Arc::clone(&region.key)))
+                    .or_insert((region.clusters, BTreeSet::new()))
+                    .1;
+                clusters.insert(&affected.cluster);
+            }
+        }
+        let is_majority =
+            |(total, clusters): &(usize, BTreeSet<_>)| clusters.len() > 1 && clusters.len() * 2 > *total;
+        by_region
+            .into_iter()
+            .filter(|(_, clusters)| is_majority(clusters))
+            .map(|(region, _)| region)
+            .collect()
+    }
+
+    /// Removes the alerts whose conditions have been clear long enough, and returns one notification per
+    /// group.
+    fn resolve_cleared_alerts(&mut self, now: Duration) -> Vec<Notification> {
+        let timing = self.timing;
+        let mut groups: BTreeMap<Arc<AlertGroup>, DueAlerts> = BTreeMap::new();
+        for (key, alert) in &self.alerts {
+            let AlertPhase::Reported { group, cleared_at: Some(cleared_at), .. } = &alert.phase else {
+                continue;
+            };
+            let notifications = cleared_at.saturating_add(timing.resolve_delay_for(key.kind));
+            if notifications <= now {
+                groups.entry(Arc::clone(group)).or_default().push((notifications, key.clone()));
+            }
+        }
+        let counts = if groups.is_empty() { SummaryCounts::default() } else { self.compute_summary_counts() };
+        let mut notifications = Vec::new();
+        for (group, members) in groups {
+            let kind = members[0].1.kind;
+            let first = members.iter().map(|(notifications, _)| *notifications).min().unwrap_or(now);
+            let is_whole_group = counts.reported.get(&group) == Some(&members.len());
+            // There is no need to wait if the whole group has cleared.
+            if !is_whole_group && first.saturating_add(timing.group_wait_for(kind)) > now {
+                continue;
+            }
+            let members: Vec<_> = members.into_iter().map(|(_, key)| key).collect();
+            let resolved = self.build_notification(AlertEvent::Resolved, &group, &members, &counts);
+            for key in &members {
+                self.alerts.remove(key);
+            }
+            notifications.push(resolved);
+        }
+        notifications
+    }
+
+    /// Returns a reminder for each group that is still firing `repeat` after its last notification.
+    fn repeat_firing_alerts(&mut self, now: Duration) -> Vec<Notification> {
+        let mut groups: BTreeMap<Arc<AlertGroup>, (Duration, Vec<AlertKey>)> = BTreeMap::new();
+        for (key, alert) in &self.alerts {
+            let AlertPhase::Reported { group, reported_at, cleared_at } = &alert.phase else { continue };
+            let (last, members) = groups.entry(Arc::clone(group)).or_default();
+            *last = (*last).max(*reported_at);
+            if cleared_at.is_none() && !alert.condition.is_inhibited {
+                members.push(key.clone());
+            }
+        }
+        let repeat = self.timing.repeat;
+        groups.retain(|_, (last, members)| !members.is_empty() && last.saturating_add(repeat) <= now);
+        let counts = if groups.is_empty() { SummaryCounts::default() } else { self.compute_summary_counts() };
+        let mut notifications = Vec::new();
+        for (group, (_, members)) in groups {
+            for key in &members {
+                let alert = self.alerts.get_mut(key).expect("it was found there a moment ago");
+                if let AlertPhase::Reported { reported_at, .. } = &mut alert.phase {
+                    *reported_at = now;
+                }
+            }
+            notifications.push(self.build_notification(AlertEvent::Repeated, &group, &members, &counts));
+        }
+        notifications
+    }
+
+    /// Counts the reported alerts of each group, and the affected nodes or clusters of each scope.
+    fn compute_summary_counts(&self) -> SummaryCounts {
+        let mut counts = SummaryCounts::default();
+        let mut counted = BTreeSet::new();
+        for alert in self.alerts.values() {
+            if let AlertPhase::Reported { group, .. } = &alert.phase {
+                *counts.reported.entry(Arc::clone(group)).or_default() += 1;
+            }
+            let Some(affected) = &alert.condition.place else { continue };
+            let (kind, is_node_alert) =
+                (alert.condition.identity.kind, alert.condition.identity.label(AlertLabel::Node).is_some());
+            let cluster =
+                is_node_alert.then(|| (AlertScope::Cluster(Arc::clone(&affected.cluster)), affected.nodes));
+            let region = alert.condition.region().map(|region| {
+                let total = if is_node_alert { region.nodes } else { region.clusters };
+                (AlertScope::Region(Arc::clone(&region.key)), total)
+            });
+            let is_down = matches!(alert.phase, AlertPhase::Reported { cleared_at: None, .. });
+            for (scope, total) in cluster.into_iter().chain(region) {
+                let is_new = is_down
+                    && cluster_and_node(&alert.condition)
+                        .is_some_and(|subject| counted.insert((kind, scope.clone(), subject)));
+                let down = counts.down.entry((kind, scope)).or_insert(AffectedCount { affected: 0, total });
+                (down.affected, down.total) = (down.affected + usize::from(is_new), total);
+            }
+        }
+        counts
+    }
+
+    /// Builds the notification about `members`, a non-empty subset of the alerts in `group`.
+    fn build_notification(
+        &self,
+        event: AlertEvent,
+        group: &Arc<AlertGroup>,
+        members: &[AlertKey],
+        counts: &SummaryCounts,
+    ) -> Notification {
+        let conditions: Vec<&AlertCondition> =
+            members.iter().map(|key| &self.alerts[key].condition).collect();
+        let kind = members[0].kind;
+        let down = group.scope.as_ref().and_then(|scope| counts.down.get(&(kind, scope.clone())).copied());
+        let scope = group.scope.as_ref().map(AlertScope::key);
+        let reported = counts.reported.get(group).copied().unwrap_or_default();
+        Notification {
+            event,
+            kind,
+            group: (**group).clone(),
+            summary: format_summary(event, kind, scope.map(|key| &**key), &conditions, down),
+            alerts: conditions
+                .iter()
+                .take(MAX_LISTED_ALERTS)
+                .map(|condition| Alert::from_condition(condition))
+                .collect(),
+            count: conditions.len(),
+            firing: if event == AlertEvent::Resolved { reported - conditions.len() } else { reported },
+            since: conditions.iter().map(|condition| condition.since).min().unwrap_or_default(),
+            incident: None,
+        }
+    }
+}
+
+/// Returns the scope by which a condition is grouped: its region during a regional outage, otherwise its
+/// cluster.
+fn grouping_scope(
+    condition: &AlertCondition,
+    regional_outages: &BTreeSet<(AlertKind, Arc<str>)>,
+) -> Option<AlertScope> {
+    let affected = condition.place.as_ref()?;
+    let region = affected.region.as_ref().map(|region| (condition.identity.kind, Arc::clone(&region.key)));
+    let region = region
+        .filter(|region| regional_outages.contains(region))
+        .map(|(_, region_key)| AlertScope::Region(region_key));
+    Some(region.unwrap_or_else(|| AlertScope::Cluster(Arc::clone(&affected.cluster))))
+}

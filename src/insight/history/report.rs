@@ -1,0 +1,347 @@
+//! Merges the logs of all servers into one incident report for a period. Its JSON form is the output of
+//! `steerdns report --format json`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::entry::{
+    AlertRecord, AuditSummary, DeliveryOutcome, DeliveryRecord, HistoryEvent, TargetOutage, TrafficShiftKey,
+};
+use super::period::{ReportPeriod, WallTime};
+use super::server_log::{HistoryGap, LoggedInterval, ServerLog, ServerTimeline, TrafficShiftSummary};
+
+/// Identical entries from different servers are treated as one event if they are within this many ms.
+const DEDUP_WINDOW_MS: u64 = 15_000;
+
+/// What happened during a period, merged from the logs of all servers.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct IncidentReport {
+    /// When the period starts.
+    pub since: WallTime,
+    /// When the period ends.
+    pub until: WallTime,
+    /// The servers whose logs were read.
+    pub servers: Vec<String>,
+    /// The times for which the logs are missing or incomplete.
+    pub gaps: Vec<HistoryGap>,
+    /// The nodes that were down.
+    pub failures: Vec<NodeFailure>,
+    /// The clients that did not get their preferred cluster.
+    pub moves: Vec<TrafficShift>,
+    /// Changes made by operators or by the servers themselves.
+    pub changes: Vec<MergedEntry<AuditSummary>>,
+    /// Other events.
+    pub events: Vec<MergedEntry<ReportEvent>>,
+    /// The alerts that fired or resolved.
+    pub alerts: Vec<MergedEntry<AlertRecord>>,
+    /// The notifications to receivers.
+    pub notifications: Vec<MergedEntry<ReportNotification>>,
+}
+
+/// A node that was down under one check, merged across its addresses and across the servers that detected it.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct NodeFailure {
+    /// The cluster's key.
+    pub cluster: String,
+    /// The node's key.
+    pub node: String,
+    /// The check's key.
+    pub check: String,
+    /// The addresses that were down.
+    pub addresses: BTreeSet<String>,
+    /// Why the first address went down.
+    pub cause: String,
+    /// The time of the first failed probe, or else of the first verdict. It may be before the period.
+    pub since: WallTime,
+    /// When the last server removed the last address from rotation. `None` if an address stayed in rotation,
+    /// or none was in rotation before.
+    pub out: Option<WallTime>,
+    /// The longest time from an address's first failed probe until its removal from rotation.
+    pub removal_s: Option<f64>,
+    /// The longest time from an address's last successful probe until its removal from rotation. This is an
+    /// upper bound on how long it was served while down.
+    pub unseen_s: Option<f64>,
+    /// The limit that the TTL, or `detect_within`, sets for that time.
+    pub promise_s: Option<f64>,
+    /// Whether an address was removed after its detection deadline.
+    pub late: bool,
+    /// Whether an address that was in rotation was never removed.
+    pub stayed: bool,
+    /// When the node recovered, or else the last time it is known to have been down.
+    pub until: WallTime,
+    /// Whether the node had recovered at `until`.
+    pub ended: bool,
+    /// Notes that explain the times.
+    pub notes: BTreeSet<String>,
+    /// The servers that found the node down.
+    pub servers: BTreeSet<String>,
+}
+
+/// Clients that did not get healthy nodes of their preferred cluster.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct TrafficShift {
+    /// Whose clients moved from which cluster to which, and why.
+    #[serde(flatten)]
+    pub key: TrafficShiftKey,
+    /// When the first server started moving the clients. It may be before the period.
+    pub since: WallTime,
+    /// When the last server stopped moving them, or else the last time the shift is known to have continued.
+    pub until: WallTime,
+    /// Whether the shift ended at `until`.
+    pub ended: bool,
+    /// The peak share of the services' clients that was moved.
+    pub share: f64,
+    /// The mean increase in the clients' costs, in ms.
+    pub added_ms: Option<f64>,
+    /// The countries with the most clients, each with its share of them.
+    pub countries: Vec<(String, f64)>,
+    /// The servers that moved the clients.
+    pub servers: BTreeSet<String>,
+}
+
+/// An entry that one server logged, or that several servers logged identically.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct MergedEntry<T> {
+    /// When the first server logged it.
+    pub at: WallTime,
+    /// The content of the entry.
+    #[serde(flatten)]
+    pub content: T,
+    /// The servers that logged it.
+    pub servers: BTreeSet<String>,
+}
+
+/// An event, as shown by `steerdns events`.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct ReportEvent {
+    /// The event's kind.
+    pub kind: String,
+    /// The event's message.
+    pub what: String,
+}
+
+/// The outcome of a notification to a receiver.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct ReportNotification {
+    /// The receiver's name; for email, with its mailbox.
+    pub receiver: String,
+    /// The content of the notification.
+    #[serde(flatten)]
+    pub about: AlertRecord,
+    /// When the condition behind the alerts started.
+    pub began: WallTime,
+    /// The outcome of the delivery.
+    pub outcome: DeliveryOutcome,
+    /// Why the notification was not delivered.
+    pub why: Option<String>,
+}
+
+impl IncidentReport {
+    /// Merges the logs of all servers into one report. `missing` lists the fleet members whose logs could not
+    /// be fetched, each with the reason.
+    pub fn from_logs(
+        logs: &[ServerLog],
+        missing: &[(String, String)],
+        period: ReportPeriod,
+    ) -> IncidentReport {
+        let (since, until) = (WallTime(period.since_ms), WallTime(period.until_ms));
+        let timelines: Vec<_> =
+            logs.iter().map(|log| (&*log.name, ServerTimeline::from_log(log, period))).collect();
+        let unavailable =
+            missing.iter().cloned().map(|(server, why)| HistoryGap { server, since, until, why });
+        let mut gaps: Vec<HistoryGap> =
+            timelines.iter().flat_map(|(_, timeline)| timeline.gaps.clone()).chain(unavailable).collect();
+        gaps.sort_by_key(|gap| gap.since);
+        // A change that a server replicated to the others is reported once, by that server.
+        let is_replicated = |change: &AuditSummary| {
+            let author = change.from.strip_prefix("server ");
+            change.done && logs.iter().any(|log| Some(&*log.name) == author && !log.entries.is_empty())
+        };
+        IncidentReport {
+            since,
+            until,
+            servers: logs.iter().map(|log| log.name.clone()).collect(),
+            gaps,
+            failures: collect_node_failures(&timelines, period),
+            moves: collect_traffic_shifts(&timelines, period),
+            changes: merge_entries(logs, period, |event| match event {
+                HistoryEvent::Change(change) if !is_replicated(change) => Some(AuditSummary::clone(change)),
+                _ => None,
+            }),
+            events: merge_entries(logs, period, |event| match event {
+                HistoryEvent::Event { event_kind, what: message } => {
+                    Some(ReportEvent { kind: event_kind.clone(), what: message.clone() })
+                }
+                _ => None,
+            }),
+            alerts: merge_entries(logs, period, |event| match event {
+                HistoryEvent::Alert(alerted) => Some(AlertRecord::clone(alerted)),
+                _ => None,
+            }),
+            notifications: merge_entries(logs, period, |event| match event {
+                HistoryEvent::Notification(delivery) => {
+                    let DeliveryRecord { receiver, about, since_ms, outcome, why } =
+                        DeliveryRecord::clone(delivery);
+                    Some(ReportNotification { receiver, about, began: WallTime(since_ms), outcome, why })
+                }
+                _ => None,
+            }),
+        }
+    }
+}
+
+/// What servers logged about one subject, as (start time, server name, interval).
+type ServerObservations<'t, T> = Vec<(u64, &'t str, &'t LoggedInterval<T>)>;
+
+/// Groups observations into episodes. Observations that overlap in time belong to the same episode.
+fn split_into_episodes<T>(mut observations: ServerObservations<'_, T>) -> Vec<ServerObservations<'_, T>> {
+    observations.sort_by_key(|(since_ms, ..)| *since_ms);
+    let (mut episodes, mut until_ms): (Vec<ServerObservations<'_, T>>, u64) = (Vec::new(), 0);
+    for observation in observations {
+        match episodes.last_mut().filter(|_| observation.0 < until_ms) {
+            Some(episode) => episode.push(observation),
+            None => episodes.push(vec![observation]),
+        }
+        until_ms = until_ms.max(observation.2.until_ms);
+    }
+    episodes
+}
+
+/// Returns the end of an episode, clamped to the period, and whether the episode really ended then, as
+/// opposed to the log or the period ending.
+fn episode_end<T>(episode: &ServerObservations<'_, T>, period: ReportPeriod) -> (WallTime, bool) {
+    let (until_ms, has_ended) = episode
+        .iter()
+        .map(|(.., interval)| (interval.until_ms, interval.has_ended))
+        .max()
+        .unwrap_or_default();
+    (WallTime(until_ms.min(period.until_ms)), has_ended && until_ms <= period.until_ms)
+}
+
+/// Returns the names of the servers that observed an episode.
+fn episode_servers<T>(episode: &ServerObservations<'_, T>) -> BTreeSet<String> {
+    episode.iter().map(|(_, server, _)| (*server).to_owned()).collect()
+}
+
+/// Merges the outages in all servers' timelines into node failures, sorted by start time.
+fn collect_node_failures(timelines: &[(&str, ServerTimeline<'_>)], period: ReportPeriod) -> Vec<NodeFailure> {
+    let mut nodes: BTreeMap<[&str; 3], ServerObservations<'_, &TargetOutage>> = BTreeMap::new();
+    for (server, timeline) in timelines {
+        for (([cluster, node, _, check], down_ms), outage) in &timeline.outages {
+            nodes.entry([cluster, node, check]).or_default().push((*down_ms, server, outage));
+        }
+    }
+    let mut failures: Vec<_> = nodes
+        .into_values()
+        .flat_map(split_into_episodes)
+        .map(|episode| summarize_node_failure(&episode, period))
+        .collect();
+    failures.sort_by_key(|failure| failure.since);
+    failures
+}
+
+/// Summarizes one episode of a node's outages. Each duration is measured within a single server's log, so
+/// that clock skew does not distort it.
+fn summarize_node_failure(
+    episode: &ServerObservations<'_, &TargetOutage>,
+    period: ReportPeriod,
+) -> NodeFailure {
+    let outages = || episode.iter().map(|(.., outage)| outage.value);
+    let in_rotation = || outages().filter(|outage| !outage.was_out);
+    let removal_ms = |outage: &TargetOutage| Some(outage.out_ms?.saturating_sub(outage.failed_ms?));
+    let undetected_ms = |outage: &TargetOutage| Some(outage.out_ms?.saturating_sub(outage.alive_ms?));
+    let is_late = |outage: &TargetOutage| {
+        undetected_ms(outage)
+            .or(removal_ms(outage))
+            .zip(outage.promise_ms)
+            .is_some_and(|(elapsed, bound)| elapsed > bound)
+    };
+    let seconds = |ms: u64| ms as f64 / 1000.0;
+    // A server that ran the probes has a more precise cause than one that only follows votes.
+    let first = outages().find(|outage| outage.alive_ms.is_some()).unwrap_or(episode[0].2.value);
+    let (until, ended) = episode_end(episode, period);
+    let stayed = in_rotation().any(|outage| outage.out_ms.is_none());
+    NodeFailure {
+        cluster: first.cluster.clone(),
+        node: first.node.clone(),
+        check: first.check.clone(),
+        addresses: outages().map(|outage| outage.address.clone()).collect(),
+        cause: first.cause.clone(),
+        since: WallTime(
+            outages().map(|outage| outage.failed_ms.unwrap_or(outage.down_ms)).min().unwrap_or_default(),
+        ),
+        out: in_rotation().filter_map(|outage| outage.out_ms).max().filter(|_| !stayed).map(WallTime),
+        removal_s: in_rotation().filter_map(removal_ms).max().map(seconds),
+        unseen_s: in_rotation().filter_map(undetected_ms).max().map(seconds),
+        promise_s: outages().filter_map(|outage| outage.promise_ms).min().map(seconds),
+        late: in_rotation().any(is_late),
+        stayed,
+        until,
+        ended,
+        notes: outages().flat_map(|outage| outage.notes.iter().cloned()).collect(),
+        servers: episode_servers(episode),
+    }
+}
+
+/// Merges the traffic shifts in all servers' timelines, sorted by start time and then by descending share.
+fn collect_traffic_shifts(
+    timelines: &[(&str, ServerTimeline<'_>)],
+    period: ReportPeriod,
+) -> Vec<TrafficShift> {
+    let mut by_key: BTreeMap<&TrafficShiftKey, ServerObservations<'_, TrafficShiftSummary>> = BTreeMap::new();
+    for (server, timeline) in timelines {
+        for ((key, since_ms), shift) in &timeline.shifts {
+            by_key.entry(key).or_default().push((*since_ms, server, shift));
+        }
+    }
+    let shifts = by_key.into_values().flat_map(split_into_episodes).filter_map(|episode| {
+        let summaries = || episode.iter().map(|(.., shift)| &shift.value);
+        let state = &summaries().max_by(|a, b| a.state.share.total_cmp(&b.state.share))?.state;
+        let (until, ended) = episode_end(&episode, period);
+        Some(TrafficShift {
+            key: state.key.clone(),
+            since: WallTime(episode.first()?.0),
+            until,
+            ended,
+            share: state.share,
+            added_ms: state.added_ms,
+            countries: summaries()
+                .map(|summary| &summary.countries)
+                .find(|countries| !countries.is_empty())
+                .cloned()
+                .unwrap_or_default(),
+            servers: episode_servers(&episode),
+        })
+    });
+    let mut shifts: Vec<_> = shifts.collect();
+    shifts.sort_by(|a, b| a.since.cmp(&b.since).then(b.share.total_cmp(&a.share)));
+    shifts
+}
+
+/// Returns the entries in the period for which `select` returns a value, in time order. Identical entries
+/// from several servers are merged into one.
+fn merge_entries<T: Serialize>(
+    logs: &[ServerLog],
+    period: ReportPeriod,
+    select: impl Fn(&HistoryEvent) -> Option<T>,
+) -> Vec<MergedEntry<T>> {
+    let entries = logs.iter().flat_map(|log| log.entries.iter().map(move |entry| (entry, &log.name)));
+    let entries = entries.filter(|(entry, _)| period.contains(entry.ms));
+    let mut selected: Vec<_> =
+        entries.filter_map(|(entry, server)| Some((entry.ms, server, select(&entry.what)?))).collect();
+    selected.sort_by_key(|(ms, ..)| *ms);
+    let (mut merged, mut latest): (Vec<MergedEntry<T>>, BTreeMap<String, usize>) = Default::default();
+    for (ms, server, content) in selected {
+        let text = serde_json::to_string(&content).unwrap_or_default();
+        let existing = latest
+            .get(&text)
+            .map(|index| &mut merged[*index])
+            .filter(|existing| ms - existing.at.0 <= DEDUP_WINDOW_MS);
+        if !existing.is_some_and(|existing| existing.servers.insert(server.clone())) {
+            latest.insert(text, merged.len());
+            merged.push(MergedEntry { at: WallTime(ms), content, servers: [server.clone()].into() });
+        }
+    }
+    merged
+}

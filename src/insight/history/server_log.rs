@@ -1,0 +1,266 @@
+//! Parses one server's history log, and derives its timeline for a period: outages, traffic shifts, and gaps
+//! in the log.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::entry::{
+    HISTORY_HEARTBEAT_INTERVAL, HistoryEntry, HistoryEvent, TargetOutage, TrafficShiftKey, TrafficShiftState,
+};
+use super::period::{ReportPeriod, WallTime, saturating_millis};
+
+/// How many consecutive [`HistoryEvent::Alive`] entries must be missing to count as a gap. A busy machine
+/// writes them late.
+const MISSED_HEARTBEATS_FOR_GAP: u64 = 3;
+/// The clock is assumed to have been set back if an entry is older than its predecessor by more than this
+/// many ms.
+const CLOCK_STEP_BACK_MS: u64 = 2000;
+
+/// The history entries of one server, in the order in which it wrote them.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ServerLog {
+    /// The server's name.
+    pub name: String,
+    /// The entries, without [`HistoryEvent::Server`].
+    pub entries: Vec<HistoryEntry>,
+}
+
+impl ServerLog {
+    /// Parses lines that may come from several servers. Lines before the first [`HistoryEvent::Server`] are
+    /// skipped, so input that is not a history yields no log.
+    pub fn parse_all(lines: &[u8]) -> Vec<ServerLog> {
+        let mut logs: Vec<ServerLog> = Vec::new();
+        for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty()) {
+            let entry = serde_json::from_slice(line).unwrap_or_else(|_| {
+                let last = logs.last().and_then(|log| log.entries.last());
+                HistoryEntry { ms: last.map_or(0, |last| last.ms), what: HistoryEvent::Damaged }
+            });
+            match (entry.what, logs.last_mut()) {
+                (HistoryEvent::Server { name }, Some(log)) if log.name == name => {}
+                (HistoryEvent::Server { name }, _) => logs.push(ServerLog { name, entries: Vec::new() }),
+                (what, Some(log)) => log.entries.push(HistoryEntry { ms: entry.ms, what }),
+                (_, None) => {}
+            }
+        }
+        logs
+    }
+
+    /// Parses the lines of one server into a log called `name`, regardless of the names that the server had
+    /// before.
+    pub fn parse(name: &str, lines: &[u8]) -> ServerLog {
+        let entries = ServerLog::parse_all(lines).into_iter().flat_map(|log| log.entries);
+        ServerLog { name: name.into(), entries: entries.collect() }
+    }
+
+    /// Serializes the log in the format that [`ServerLog::parse_all`] parses.
+    pub fn to_json_lines(&self) -> Vec<u8> {
+        let ms = self.entries.first().map_or(0, |first| first.ms);
+        let header = HistoryEntry { ms, what: HistoryEvent::Server { name: self.name.clone() } };
+        [&header].into_iter().chain(&self.entries).flat_map(HistoryEntry::to_json_line).collect()
+    }
+}
+
+/// A time range for which a server's log is missing or incomplete.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct HistoryGap {
+    /// The server.
+    pub server: String,
+    /// When the gap starts.
+    pub since: WallTime,
+    /// When the gap ends.
+    pub until: WallTime,
+    /// The cause, as far as it is known.
+    pub why: String,
+}
+
+/// An outage or traffic shift, and how long the log shows it to have lasted.
+#[derive(Clone, Debug)]
+pub(super) struct LoggedInterval<T> {
+    pub(super) value: T,
+    /// The end, or else the last time at which it is known to have been ongoing.
+    pub(super) until_ms: u64,
+    pub(super) has_ended: bool,
+    /// Whether the log stops covering it, because the server exited or dropped entries.
+    is_truncated: bool,
+}
+
+/// A traffic shift from its start to its end.
+#[derive(Clone, Debug)]
+pub(super) struct TrafficShiftSummary {
+    /// The last state that started before the end of the period, with `share` set to the peak during the
+    /// period.
+    pub(super) state: TrafficShiftState,
+    pub(super) countries: Vec<(String, f64)>,
+}
+
+/// The outages, traffic shifts and gaps that one server's log shows for a period.
+#[derive(Debug)]
+pub(super) struct ServerTimeline<'l> {
+    server: &'l str,
+    period: ReportPeriod,
+    /// Keyed by cluster, node, address, check, and the time of the verdict.
+    pub(super) outages: BTreeMap<([&'l str; 4], u64), LoggedInterval<&'l TargetOutage>>,
+    /// Keyed by traffic shift and its start time.
+    pub(super) shifts: BTreeMap<(&'l TrafficShiftKey, u64), LoggedInterval<TrafficShiftSummary>>,
+    pub(super) gaps: Vec<HistoryGap>,
+    /// The last entry processed so far.
+    last_entry: Option<&'l HistoryEntry>,
+}
+
+impl<'l> ServerTimeline<'l> {
+    /// Replays a server's log, and keeps what overlaps `period`.
+    pub(super) fn from_log(log: &'l ServerLog, period: ReportPeriod) -> ServerTimeline<'l> {
+        let (outages, shifts, gaps) = Default::default();
+        let mut timeline =
+            ServerTimeline { server: &log.name, period, outages, shifts, gaps, last_entry: None };
+        for entry in &log.entries {
+            // These do not prove that the server was running: a change may come from the audit log, and
+            // countries may be computed after shutdown.
+            if matches!(
+                entry.what,
+                HistoryEvent::Damaged | HistoryEvent::Countries(_) | HistoryEvent::Change(_)
+            ) {
+                timeline.apply_entry(entry);
+                continue;
+            }
+            timeline.detect_gap(entry);
+            timeline.apply_entry(entry);
+            timeline.last_entry = Some(entry);
+        }
+        match timeline.last_entry {
+            None => timeline.record_gap(
+                period.since_ms,
+                period.until_ms,
+                "the server has no history of this time".into(),
+            ),
+            Some(last) => {
+                timeline.truncate_ongoing(last.ms);
+                timeline.record_gap(last.ms, period.until_ms.max(last.ms), shutdown_reason(last).into());
+            }
+        }
+        timeline.outages.retain(|_, interval| {
+            period.overlaps(interval.value.failed_ms.unwrap_or(interval.value.down_ms), interval.until_ms)
+        });
+        timeline.shifts.retain(|(_, since_ms), interval| period.overlaps(*since_ms, interval.until_ms));
+        timeline
+    }
+
+    /// Records a gap if there is one between the previous entry and `entry`.
+    fn detect_gap(&mut self, entry: &HistoryEntry) {
+        let Some(last) = self.last_entry else {
+            let why = "the history begins later: the server did not run, or older entries are deleted";
+            return self.record_gap(self.period.since_ms.min(entry.ms), entry.ms, why.into());
+        };
+        match entry.what {
+            HistoryEvent::Dropped { since_ms, count } => {
+                self.truncate_ongoing(since_ms);
+                self.record_gap(
+                    since_ms,
+                    entry.ms,
+                    format!("{count} entries were dropped, since the disk did not take them"),
+                );
+            }
+            _ if entry.ms.saturating_add(CLOCK_STEP_BACK_MS) < last.ms => {
+                self.record_gap(
+                    entry.ms,
+                    last.ms,
+                    "the server's clock was set back, so that these times occur twice".into(),
+                );
+            }
+            HistoryEvent::Start => self.record_gap(last.ms, entry.ms, shutdown_reason(last).into()),
+            _ if entry.ms.saturating_sub(last.ms)
+                > MISSED_HEARTBEATS_FOR_GAP * saturating_millis(HISTORY_HEARTBEAT_INTERVAL) =>
+            {
+                let why =
+                    "the server wrote nothing: it stood still, its clock was set, or the disk took nothing";
+                self.record_gap(last.ms, entry.ms, why.into());
+            }
+            _ => {}
+        }
+    }
+
+    /// Updates the outages, traffic shifts and gaps from one entry.
+    fn apply_entry(&mut self, entry: &'l HistoryEntry) {
+        match &entry.what {
+            HistoryEvent::Start | HistoryEvent::Checkpoint => {
+                self.truncate_ongoing(self.last_entry.map_or(entry.ms, |last| last.ms))
+            }
+            HistoryEvent::Skipped { since_ms } => {
+                let why = "the server was too busy to record each change: times are late, and short outages may be missing";
+                self.record_gap(*since_ms, entry.ms, why.into());
+            }
+            HistoryEvent::Damaged => self.record_gap(
+                entry.ms,
+                entry.ms.saturating_add(1),
+                "a line of the history is damaged".into(),
+            ),
+            HistoryEvent::Outage(outage) => {
+                let key = ([&*outage.cluster, &outage.node, &outage.address, &outage.check], outage.down_ms);
+                let (until_ms, has_ended) = (outage.up_ms.unwrap_or(entry.ms), outage.up_ms.is_some());
+                self.outages.insert(
+                    key,
+                    LoggedInterval { value: &**outage, until_ms, has_ended, is_truncated: false },
+                );
+            }
+            HistoryEvent::Move(state) => self.apply_shift_state(state, entry.ms),
+            HistoryEvent::Countries(shift) => {
+                if let Some(interval) = self.shifts.get_mut(&(&shift.key, shift.since_ms)) {
+                    interval.value.countries.clone_from(&shift.countries);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Updates a traffic shift from a `state` that was logged at `ms`.
+    fn apply_shift_state(&mut self, state: &'l TrafficShiftState, ms: u64) {
+        let new_interval = || {
+            let value = TrafficShiftSummary { state: state.clone(), countries: Vec::new() };
+            LoggedInterval { value, until_ms: ms, has_ended: false, is_truncated: false }
+        };
+        let interval = self.shifts.entry((&state.key, state.since_ms)).or_insert_with(new_interval);
+        (interval.has_ended, interval.is_truncated) = (state.share <= 0.0, false);
+        interval.until_ms = if interval.has_ended { state.at_ms } else { ms };
+        let summary = &mut interval.value;
+        if state.share > 0.0 && state.at_ms <= self.period.until_ms {
+            // A share that was superseded before the period does not count.
+            let before = if state.at_ms <= self.period.since_ms { 0.0 } else { summary.state.share };
+            summary.state = TrafficShiftState { share: state.share.max(before), ..state.clone() };
+        }
+    }
+
+    /// Marks all ongoing outages and shifts as known only up to `ms`, unless a later entry mentions them
+    /// again.
+    fn truncate_ongoing(&mut self, ms: u64) {
+        /// Extends an unfinished interval to `ms`, unless it is already truncated, and marks it as truncated.
+        fn truncate_interval<T>(interval: &mut LoggedInterval<T>, ms: u64) {
+            if !interval.has_ended && !std::mem::replace(&mut interval.is_truncated, true) {
+                interval.until_ms = interval.until_ms.max(ms);
+            }
+        }
+        self.outages.values_mut().for_each(|outage| truncate_interval(outage, ms));
+        self.shifts.values_mut().for_each(|shift| truncate_interval(shift, ms));
+    }
+
+    /// Records the part of a gap that falls within the period.
+    fn record_gap(&mut self, since_ms: u64, until_ms: u64, why: String) {
+        let (since, until) = (since_ms.max(self.period.since_ms), until_ms.min(self.period.until_ms));
+        if since < until {
+            self.gaps.push(HistoryGap {
+                server: self.server.into(),
+                since: WallTime(since),
+                until: WallTime(until),
+                why,
+            });
+        }
+    }
+}
+
+/// Returns why a server wrote nothing after `last`, the final entry of a run.
+fn shutdown_reason(last: &HistoryEntry) -> &'static str {
+    match last.what {
+        HistoryEvent::Stop => "the server was stopped",
+        _ => "the server ended without notice: it was killed, crashed, or lost power",
+    }
+}
