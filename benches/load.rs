@@ -13,7 +13,7 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 
-use steerdns::files::link::Linked;
+use steerdns::files::validate::ValidatedConfig;
 use steerdns::io::load::{Loaded, Loading, Took};
 use support::{city, loaded};
 use tempfile::TempDir;
@@ -113,7 +113,7 @@ fn run(kind: &str, directory: Option<&Path>) {
         Some(directory) => loaded_by_server(&directory.join("steerdns.toml")),
         None if kind == REGIONS => {
             let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("steerdns.toml");
-            let without_expectations = |linked: &mut Linked| linked.expectations.clear();
+            let without_expectations = |linked: &mut ValidatedConfig| linked.expectations.clear();
             Loading { adjust: &without_expectations, ..Loading::of(&example) }
                 .run()
                 .expect("the example is valid")

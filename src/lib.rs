@@ -120,8 +120,8 @@
 //!   `/status`. [`insight::expectation`]: what operators expect of their files, tested in worlds with nodes
 //!   down. [`insight::history`]: what happened, as entries of a log and as a report.
 //! - [`files`]: what operators write: text in, types or Issues out. The only room that knows TOML.
-//!   [`files::import`]: converts another server's configuration into such texts. [`files::starter`]: writes
-//!   the first ones, for `steerdns init`.
+//!   [`files::import`]: converts another server's configuration into such texts. [`files::init`]: writes the
+//!   first ones, for `steerdns init`.
 //! - [`io`]: sockets, disks and other programs. No module of this room imports another but [`io::clock`], the
 //!   wall clock, so each can be read alone.
 //!   - [`io::net`] answers queries. [`io::probe`] probes nodes. [`io::notify`] sends NOTIFY to secondaries.

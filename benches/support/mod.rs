@@ -13,7 +13,7 @@ use steerdns::dns::dnssec::key::{DnssecKey, KSK};
 use steerdns::dns::dnssec::key_file::KeyTiming;
 use steerdns::dns::dnssec::signer::{SigningState, ZoneKey, ZoneSigner};
 use steerdns::dns::wire::name;
-use steerdns::files::read::Disk;
+use steerdns::files::read::FileSystem;
 use steerdns::io::load::{Loaded, Loading};
 use steerdns::serving::answer::respond::respond;
 use steerdns::serving::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
@@ -110,7 +110,8 @@ pub fn loaded(names: usize, database: Option<&Path>) -> Loaded {
     };
     let files = ["clusters.toml", "live.example.com.toml", "live.example.com.zone"];
     let names = |_: &Path| Ok(files.map(String::from).to_vec());
-    let loaded = Loading::on(Disk { file: &file, names: &names }, Path::new("steerdns.toml")).run();
+    let loaded =
+        Loading::on(FileSystem { read_file: &file, list_dir: &names }, Path::new("steerdns.toml")).run();
     loaded.unwrap_or_else(|issues| panic!("the example is in order: {issues:#?}"))
 }
 

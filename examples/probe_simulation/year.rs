@@ -6,7 +6,7 @@ use std::path::Path as FilePath;
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::files::read::Disk;
+use steerdns::files::read::FileSystem;
 use steerdns::health::check::{HealthCheck, HoldDown};
 use steerdns::health::scheduler::HealthReport;
 use steerdns::health::state_machine::VerdictTracker;
@@ -82,7 +82,7 @@ fn plan() -> Arc<Plan> {
     };
     let names =
         |_: &FilePath| Ok(["clusters.toml", "x.test.toml", "x.test.zone"].map(str::to_owned).to_vec());
-    let disk = Disk { file: &file, names: &names };
+    let disk = FileSystem { read_file: &file, list_dir: &names };
     let loaded = Loading::on(disk, FilePath::new("steerdns.toml")).run();
     Arc::new(loaded.unwrap_or_else(|issues| panic!("{issues:?}")).plan)
 }

@@ -20,9 +20,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use steerdns::dns::wire::name::Name;
-use steerdns::files::issue::Source;
-use steerdns::files::read::Disk;
-use steerdns::files::zone;
+use steerdns::files::diagnostic::SourceFile;
+use steerdns::files::read::FileSystem;
+use steerdns::files::zonefile;
 use steerdns::io::load::{Loaded, Loading};
 use steerdns::io::net::answering::Answering;
 use steerdns::io::net::stream::{self, Counts, Limits, Protocol};
@@ -152,7 +152,7 @@ fn load(texts: &[&[u8]; 4]) -> Option<Loaded> {
     let names = |_: &Path| {
         Ok(["clusters.toml", "live.example.com.toml", "live.example.com.zone"].map(String::from).to_vec())
     };
-    let disk = Disk { file: &|path| file(path, texts), names: &names };
+    let disk = FileSystem { read_file: &|path| file(path, texts), list_dir: &names };
     Loading::on(disk, Path::new("steerdns.toml")).run().ok()
 }
 
@@ -215,12 +215,12 @@ pub fn respond(octets: &[u8]) {
 /// Fuzzes a zone file.
 pub fn master_file(octets: &[u8]) {
     let text = String::from_utf8_lossy(octets).into_owned();
-    let source = Arc::new(Source { path: "zones/live.example.com.zone".into(), text });
+    let source = Arc::new(SourceFile { path: "zones/live.example.com.zone".into(), text });
     let origin = Name::parse("live.example.com.", None).expect("a name");
     let mut issues = Vec::new();
     let mut include =
-        |_: &str, _: &str| Ok(Arc::new(Source { path: "zones/more.zone".into(), text: INCLUDED.into() }));
-    let file = zone::read(&source, &origin, &mut include, &mut issues);
+        |_: &str, _: &str| Ok(Arc::new(SourceFile { path: "zones/more.zone".into(), text: INCLUDED.into() }));
+    let file = zonefile::parse_zone_file(&source, &origin, &mut include, &mut issues);
     assert!(file.records.iter().all(|record| record.owner.is_within(&origin)));
 }
 

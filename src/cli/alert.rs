@@ -7,8 +7,8 @@ use serde_json::json;
 
 use super::status::Form;
 use super::{Config, failed, print};
-use crate::files::issue::show;
-use crate::files::text::words::{listed, nearest};
+use crate::files::diagnostic::render;
+use crate::files::text::wording::{closest_match, format_list};
 use crate::insight::alert::message;
 use crate::insight::alert::receiver::AlertReceiver;
 use crate::io::clock::since_1970;
@@ -56,7 +56,8 @@ impl Test {
     /// Tests the receivers, and returns whether each accepted the test alert and its resolution.
     fn run(self) -> Result<bool, String> {
         let config = &self.config.file();
-        let read = load::alerts(config).map_err(|issues| show::issues(&issues, show::Format::Full));
+        let read = load::alerts(config)
+            .map_err(|issues| render::render_diagnostics(&issues, render::DiagnosticFormat::Full));
         let (alerting, server) = read?;
         let all: Vec<Arc<AlertReceiver>> = alerting.receivers.into_values().collect();
         let names: Vec<&str> = all.iter().map(|receiver| &*receiver.name).collect();
@@ -64,8 +65,8 @@ impl Test {
             return Err(format!("`{}` names no receiver: there is no `[alert.to.…]`", config.display()));
         }
         if let Some(name) = self.receiver.as_deref().filter(|name| !names.contains(name)) {
-            let near = nearest(name, names.iter().copied()).map_or_else(
-                || format!("there is {}", listed(&names, "and")),
+            let near = closest_match(name, names.iter().copied()).map_or_else(
+                || format!("there is {}", format_list(&names, "and")),
                 |near| format!("there is `{near}`"),
             );
             return Err(format!("no receiver is called `{name}` ({near})"));

@@ -9,7 +9,7 @@ use super::status::Form;
 use super::summary::text;
 use super::table::{is_coloured, lines};
 use super::{failed, print};
-use crate::files::issue::show;
+use crate::files::diagnostic::render;
 use crate::insight::history::entry::format_request_parameters;
 use crate::io::load;
 use crate::io::state;
@@ -49,7 +49,7 @@ impl Audit {
             Err(Unreached { what, is_barred: true }) => Err(what),
             Err(_) => {
                 let server = load::server(self.server.config()?)
-                    .map_err(|issues| show::issues(&issues, show::Format::Full))?;
+                    .map_err(|issues| render::render_diagnostics(&issues, render::DiagnosticFormat::Full))?;
                 let changes = state::read_audit(&server.state, self.last);
                 changes.map_err(|error| format!("the audit log cannot be read: {error}"))
             }

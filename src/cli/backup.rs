@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::status::Form;
 use super::{Config, failed, print};
-use crate::files::text::words::counted;
+use crate::files::text::wording::format_count;
 use crate::server::backup::save;
 
 /// Saves a server into one file: steerdns.toml, the files that it names, and the state directory. The server may run meanwhile. Only you
@@ -47,11 +47,11 @@ impl Backup {
         let mut words = format!(
             "{}: {}, and {} of the server's state; keep it as secret as the keys in it\n",
             to.display(),
-            counted(saved.files, "file"),
-            counted(saved.state, "file"),
+            format_count(saved.files, "file"),
+            format_count(saved.state, "file"),
         );
         if saved.databases_left > 0 {
-            let left = counted(saved.databases_left, "database");
+            let left = format_count(saved.databases_left, "database");
             words += &format!("{left} that steerdns.toml names are not in it (`--databases`)\n");
         }
         if let Some(key) = &saved.key_left {

@@ -6,10 +6,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use super::{Config, print};
-use crate::files::issue::show;
-use crate::files::issue::{Issue, Severity};
-use crate::files::server::ServerFile;
-use crate::files::text::words::counted;
+use crate::files::diagnostic::render;
+use crate::files::diagnostic::{Diagnostic, Severity};
+use crate::files::server::ServerConfig;
+use crate::files::text::wording::format_count;
 use crate::insight::alert::evaluate::stale_measurement_conditions;
 use crate::insight::alert::message::format_rfc3339;
 use crate::io::clock::since_1970;
@@ -68,13 +68,13 @@ pub(super) enum Format {
 }
 
 impl Format {
-    /// The format of [`show::issues`], in colour for a terminal.
-    pub(super) fn shown(self, is_terminal: bool) -> show::Format {
+    /// The format of [`render::render_diagnostics`], in colour for a terminal.
+    pub(super) fn shown(self, is_terminal: bool) -> render::DiagnosticFormat {
         match self {
-            Format::Full if is_terminal => show::Format::Coloured,
-            Format::Full => show::Format::Full,
-            Format::Short => show::Format::Short,
-            Format::Json => show::Format::Json,
+            Format::Full if is_terminal => render::DiagnosticFormat::Colored,
+            Format::Full => render::DiagnosticFormat::Full,
+            Format::Short => render::DiagnosticFormat::Short,
+            Format::Json => render::DiagnosticFormat::Json,
         }
     }
 }
@@ -101,42 +101,42 @@ impl Check {
             }
             Err(issues) => issues,
         };
-        let mut text = show::issues(issues, self.format.shown(std::io::stdout().is_terminal()));
+        let mut text = render::render_diagnostics(issues, self.format.shown(std::io::stdout().is_terminal()));
         if self.format == Format::Full {
             if let Ok(loaded) = &loaded {
                 text += &format!("{}\n", summary(loaded));
             }
             if !issues.is_empty() {
-                text += &format!("{}\n", show::counts(issues));
+                text += &format!("{}\n", render::format_counts(issues));
             }
         }
         print(text);
-        let grave = |issue: &Issue| issue.severity >= Strict::least(self.strict);
+        let grave = |issue: &Diagnostic| issue.severity >= Strict::least(self.strict);
         if loaded.is_err() || issues.iter().any(grave) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
     }
 }
 
 /// Why the certificate of `[https]` cannot be used.
-fn uncertified(server: &ServerFile) -> Option<Issue> {
+fn uncertified(server: &ServerConfig) -> Option<Diagnostic> {
     let https = server.https.as_ref()?;
     let files = https.value.identity.clone()?;
     let what = Identity::new(files.certificate, files.key).refresh().err()?;
-    Some(Issue::error(https.at.clone(), what))
+    Some(Diagnostic::error(https.span.clone(), what))
 }
 
 /// Why sockets would answer in place of XDP. Only a note, since the files may be meant for another machine.
-fn without_xdp(server: &ServerFile) -> Option<Issue> {
+fn without_xdp(server: &ServerConfig) -> Option<Diagnostic> {
     let wish = server.udp.xdp.as_ref()?;
     let why = foreseen(wish, &server.listen).err()?;
-    Some(Issue::note(wish.interface.at.clone(), format!("sockets answer UDP here, not XDP: {why}")))
+    Some(Diagnostic::note(wish.interface.span.clone(), format!("sockets answer UDP here, not XDP: {why}")))
 }
 
 /// Warnings of learnt tables that are older than `measurements_age`.
-fn outdated(loaded: &Loaded) -> Vec<Issue> {
+fn outdated(loaded: &Loaded) -> Vec<Diagnostic> {
     let old = stale_measurement_conditions(&loaded.plan, loaded.alerts.max_measurement_age, since_1970());
-    let warning = |what: String| Issue { severity: Severity::Warning, ..Issue::of_all(what) };
+    let warning = |what: String| Diagnostic { severity: Severity::Warning, ..Diagnostic::global_error(what) };
     let remedy = "run `steerdns learn` with newer logs, or raise `[alert] measurements_age`";
-    old.into_iter().map(|old| warning(old.summary.to_string()).remedy(remedy)).collect()
+    old.into_iter().map(|old| warning(old.summary.to_string()).with_hint(remedy)).collect()
 }
 
 /// Counts of what was read, the sizes of compiled maps, and the time that it took.
@@ -148,12 +148,12 @@ fn summary(loaded: &Loaded) -> String {
     let targets =
         plan.targets.iter().filter(|target| plan.inventory.cluster(target.cluster).writer.is_none());
     let counts = [
-        counted(plan.served_zones.len(), "zone"),
-        counted(plan.zones.name_count(), "name"),
-        counted(plan.services.len(), "service"),
-        counted(plan.inventory.clusters.len(), "cluster"),
-        counted(nodes, "node"),
-        counted(targets.count(), "probe target"),
+        format_count(plan.served_zones.len(), "zone"),
+        format_count(plan.zones.name_count(), "name"),
+        format_count(plan.services.len(), "service"),
+        format_count(plan.inventory.clusters.len(), "cluster"),
+        format_count(nodes, "node"),
+        format_count(targets.count(), "probe target"),
     ];
     let mut lines = vec![counts.join(", ")];
     for database in &loaded.geography.databases {
@@ -188,7 +188,7 @@ fn summary(loaded: &Loaded) -> String {
             1 => "1 policy".to_owned(),
             count => format!("{count} policies"),
         },
-        counted(plan.maps.len(), "map")
+        format_count(plan.maps.len(), "map")
     ));
     for map in &plan.maps {
         let mapped = &map.policy_map;
@@ -203,7 +203,7 @@ fn summary(loaded: &Loaded) -> String {
     }
     if loaded.expected.held > 0 {
         let verb = if loaded.expected.held == 1 { "holds" } else { "hold" };
-        lines.push(format!("{} {verb}", counted(loaded.expected.held, "expectation")));
+        lines.push(format!("{} {verb}", format_count(loaded.expected.held, "expectation")));
     }
     lines.extend(loaded.server.udp.xdp.as_ref().and_then(|wish| foreseen(wish, &loaded.server.listen).ok()));
     let took = loaded.took;

@@ -16,11 +16,11 @@ use super::demo_node::Life;
 use super::demo_nodes::{Key, Nodes};
 use super::demos::{self, Home};
 use super::{demo_learn, demo_player, failed, print};
-use crate::files::clusters::targets::resolve;
-use crate::files::issue::Issue;
-use crate::files::link::Linked;
-use crate::files::server::admin::Admin;
-use crate::files::server::logs::{Format, LogLevel};
+use crate::files::clusters::selectors::resolve_selector;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::server::admin::AdminConfig;
+use crate::files::server::logs::{LogFormat, LogLevel};
+use crate::files::validate::ValidatedConfig;
 use crate::health::overrides::NodeSelector;
 use crate::io::load::Loading;
 use crate::io::load::disk::disk;
@@ -49,7 +49,7 @@ pub(super) struct Demo {
 impl Demo {
     pub(super) fn run(self) -> ExitCode {
         // Warnings would disturb the prompt; RUST_LOG brings them back.
-        let _logs = Logs::begin(LogLevel::Error, Format::Auto);
+        let _logs = Logs::begin(LogLevel::Error, LogFormat::Auto);
         let is_first = demos::running().is_empty();
         let home = match Home::make() {
             Ok(home) => home,
@@ -84,7 +84,7 @@ impl Demo {
         let own = Arc::clone(&nodes);
         let loader: Loader = Arc::new(move |_| {
             let placed = Cell::new(Ok(()));
-            let adjust = |linked: &mut Linked| {
+            let adjust = |linked: &mut ValidatedConfig| {
                 placed.set(own.place(&mut linked.parts.inventory));
                 if !self.listen.is_empty() {
                     linked.server.listen.clone_from(&self.listen);
@@ -92,12 +92,12 @@ impl Demo {
                     linked.server.listen.retain(SocketAddr::is_ipv4);
                 }
                 if let Some(listen) = self.admin {
-                    linked.server.admin = Some(Admin { listen, names: Vec::new() });
+                    linked.server.admin = Some(AdminConfig { listen, allowed_hosts: Vec::new() });
                 }
             };
             let mut reading = Loading { adjust: &adjust, ..Loading::on(disk(), &config) }.reading();
             if let Err(error) = placed.into_inner() {
-                reading.loaded = Err(vec![Issue::of_all(cannot(error))]);
+                reading.loaded = Err(vec![Diagnostic::global_error(cannot(error))]);
             }
             reading
         });
@@ -260,7 +260,8 @@ async fn turn(server: &Server, nodes: &Nodes, target: &str, life: Life) {
 fn matching(server: &Server, target: &str) -> Result<Vec<Key>, String> {
     let snapshot = server.live().load();
     let inventory = &snapshot.plan.inventory;
-    let target = resolve(&NodeSelector::parse(target)?, inventory).map_err(|unclear| unclear.to_string())?;
+    let target =
+        resolve_selector(&NodeSelector::parse(target)?, inventory).map_err(|unclear| unclear.to_string())?;
     let of = |cluster: &Cluster| -> Vec<Key> {
         let nodes = cluster.nodes.iter().filter(|node| target.matches_node(cluster, node));
         nodes.map(|node| (Arc::clone(&cluster.key), Arc::clone(&node.key))).collect()

@@ -16,9 +16,9 @@ use super::running::Running;
 use super::{Config, failed, print};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::Record;
-use crate::files::issue::show;
-use crate::files::link::Linked;
-use crate::files::read::{Disk, directory_of};
+use crate::files::diagnostic::render;
+use crate::files::read::{FileSystem, parent_directory};
+use crate::files::validate::ValidatedConfig;
 use crate::health::check::leaf_checks;
 use crate::health::detection_bound::DetectionBound;
 use crate::insight::expectation::spec::Expectation;
@@ -135,11 +135,12 @@ impl Diff {
         if path.is_file() {
             return World::of(path, None, disk());
         }
-        let directory = self.tree().unwrap_or(directory_of(config));
+        let directory = self.tree().unwrap_or(parent_directory(config));
         let directory: PathBuf = fs::canonicalize(directory)
             .map_err(|error| format!("`{}` cannot be read: {error}", directory.display()))?;
         let revision = Revision::open(&directory, name)?;
-        let of = Disk { file: &|path| revision.file(path), names: &|path| revision.names(path) };
+        let of =
+            FileSystem { read_file: &|path| revision.file(path), list_dir: &|path| revision.names(path) };
         let (config, tree) = match &self.tree {
             Some(_) => (config.clone(), Some(&*directory)),
             None => (directory.join(file), None),
@@ -236,13 +237,13 @@ impl World {
 
     fn side(&self) -> DiffSide<'_> {
         let World { places, zones, paper, .. } = self;
-        DiffSide { snapshot: &paper.before, locations: places, zones, format_record: &show::record }
+        DiffSide { snapshot: &paper.before, locations: places, zones, format_record: &render::format_record }
     }
 
     /// Reads the files that `config` names from `disk`, and those that come from a repository from `tree`.
-    fn of(config: &Path, tree: Option<&Path>, disk: Disk<'_>) -> Result<World, String> {
+    fn of(config: &Path, tree: Option<&Path>, disk: FileSystem<'_>) -> Result<World, String> {
         let (zones, expects) = (Cell::default(), Cell::default());
-        let adjust = |linked: &mut Linked| {
+        let adjust = |linked: &mut ValidatedConfig| {
             let all = linked.expectations.iter().map(|written| &written.expectation);
             // An expectation of another answer to the same question replaces the old one.
             let asked =
@@ -252,11 +253,12 @@ impl World {
             zones.set(all.map(|zone| (zone.origin.clone(), zone.records.clone())).collect());
         };
         let loaded = Loading { tree, adjust: &adjust, ..Loading::on(disk, config) }.run();
-        let loaded = loaded.map_err(|issues| show::issues(&issues, show::Format::Full))?;
+        let loaded =
+            loaded.map_err(|issues| render::render_diagnostics(&issues, render::DiagnosticFormat::Full))?;
         let Loaded { server, plan, places, expected, .. } = loaded;
         let (plan, places) = (Arc::new(plan), places.unwrap_or_else(LocationTable::new_empty));
         let paper = Paper::new(&plan, &[]);
-        let unexpected = expected.broken.into_iter().map(|issue| issue.what).collect();
+        let unexpected = expected.broken.into_iter().map(|issue| issue.message).collect();
         let (zones, expects) = (zones.into_inner(), expects.into_inner());
         Ok(World { plan, places, zones, paper, state: server.state, unexpected, expects })
     }

@@ -13,8 +13,8 @@ use super::paper::{Failing, Paper};
 use super::running::Running;
 use super::summary::answers;
 use super::{failed, print};
-use crate::files::clusters::targets::resolve;
-use crate::files::issue::show;
+use crate::files::clusters::selectors::resolve_selector;
+use crate::files::diagnostic::render;
 use crate::health::overrides::NodeSelector;
 use crate::insight::history::document::{ReportRow, ReportSection};
 use crate::io::load::Loading;
@@ -149,7 +149,8 @@ impl Drill {
     fn on_paper(&self) -> Result<Drilled, (u8, String)> {
         let config = self.server.config().map_err(|what| (1, what))?;
         let loaded = Loading::of(config).run();
-        let loaded = loaded.map_err(|issues| (1, show::issues(&issues, show::Format::Full)))?;
+        let loaded = loaded
+            .map_err(|issues| (1, render::render_diagnostics(&issues, render::DiagnosticFormat::Full)))?;
         let demand = if self.live {
             DemandModel::AnswerCounts(answered(&self.server).map_err(|what| (1, what))?)
         } else {
@@ -157,7 +158,7 @@ impl Drill {
         };
         let plan = Arc::new(loaded.plan);
         let resolved = |targets: &[NodeSelector]| -> Result<Vec<NodeSelector>, (u8, String)> {
-            let each = targets.iter().map(|target| resolve(target, &plan.inventory));
+            let each = targets.iter().map(|target| resolve_selector(target, &plan.inventory));
             each.collect::<Result<_, _>>().map_err(|unclear| (USAGE, unclear.to_string()))
         };
         let (kill, down) = (resolved(&self.kill)?, resolved(&self.down)?);

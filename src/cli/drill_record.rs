@@ -13,7 +13,7 @@ use super::failed;
 use super::report::{Histories, server_file};
 use super::report_period::{Written, period};
 use super::running::Running;
-use crate::files::issue::show;
+use crate::files::diagnostic::render;
 use crate::health::verdict::DRILL_LAYER;
 use crate::insight::alert::message::format_rfc3339;
 use crate::insight::history::document::{ReportDocument, ReportRow, ReportSection};
@@ -116,8 +116,8 @@ impl Recorded {
 
 fn test_alerts(server: &Running) -> Result<Vec<Tested>, String> {
     let config = server.config()?;
-    let (alerting, server) =
-        load::alerts(config).map_err(|issues| show::issues(&issues, show::Format::Short))?;
+    let (alerting, server) = load::alerts(config)
+        .map_err(|issues| render::render_diagnostics(&issues, render::DiagnosticFormat::Short))?;
     if alerting.receivers.is_empty() {
         return Err(format!("`{}` names no receiver: there is no `[alert.to.…]`", config.display()));
     }

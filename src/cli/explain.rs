@@ -13,8 +13,8 @@ use super::paper::PEAK;
 use super::running::{Running, Unreached};
 use super::status::Form;
 use super::{failed, print, query};
-use crate::files::clusters::targets::resolve;
-use crate::files::issue::show;
+use crate::files::clusters::selectors::resolve_selector;
+use crate::files::diagnostic::render;
 use crate::health::overrides::NodeSelector;
 use crate::health::target::ProbeTarget;
 use crate::io::load::{Loaded, Loading};
@@ -89,7 +89,7 @@ impl Explain {
         }
         let loaded = Loading::of(self.server.config()?).run();
         let Loaded { server, plan, geography, places, .. } =
-            loaded.map_err(|issues| show::issues(&issues, show::Format::Full))?;
+            loaded.map_err(|issues| render::render_diagnostics(&issues, render::DiagnosticFormat::Full))?;
         let mut plan = Arc::new(plan);
         // Without written records, a name of a dynamic zone is explained as if every cluster had written it.
         let journal = plan
@@ -100,8 +100,9 @@ impl Explain {
         if dynamic.iter().next().is_some() {
             plan = dynamic.plan_with_dynamic_nodes(&plan);
         }
-        let resolved =
-            |down: &NodeSelector| resolve(down, &plan.inventory).map_err(|unclear| unclear.to_string());
+        let resolved = |down: &NodeSelector| {
+            resolve_selector(down, &plan.inventory).map_err(|unclear| unclear.to_string())
+        };
         let down = self.down.iter().map(resolved).collect::<Result<Vec<NodeSelector>, String>>()?;
         let now = Instant::now();
 

@@ -8,8 +8,8 @@ use super::change::Change;
 use super::summary::{list, text};
 use super::table::{age, lines};
 use super::{Config, failed, keeper, print};
-use crate::files::server::ServerFile;
-use crate::files::text::words::key_fault;
+use crate::files::server::ServerConfig;
+use crate::files::text::wording::invalid_key_reason;
 use crate::insight::alert::git_sync::short_commit_id;
 use crate::io::fleet::credentials::Credentials;
 use crate::io::load;
@@ -87,22 +87,24 @@ impl Fleet {
 }
 
 /// steerdns.toml, as far as it can be read.
-fn server(config: &Config) -> Result<ServerFile, String> {
+fn server(config: &Config) -> Result<ServerConfig, String> {
     let read = load::server_as_it_is(&config.file());
     read.map(|(server, _)| server).map_err(|issues| {
-        issues.first().map_or_else(|| "steerdns.toml cannot be read".to_owned(), |issue| issue.what.clone())
+        issues
+            .first()
+            .map_or_else(|| "steerdns.toml cannot be read".to_owned(), |issue| issue.message.clone())
     })
 }
 
 /// Checks that `name` can be the name of a server.
 fn checked(name: &str) -> Result<(), String> {
-    match key_fault(name) {
+    match invalid_key_reason(name) {
         None => Ok(()),
         Some(fault) => Err(format!("the name `{name}` {fault}: use letters, digits and hyphens, e.g. `ns1`")),
     }
 }
 
-fn write(server: &ServerFile, credentials: &Credentials) -> Result<(), String> {
+fn write(server: &ServerConfig, credentials: &Credentials) -> Result<(), String> {
     let text = serde_json::to_string_pretty(credentials).map_err(|error| error.to_string())?;
     let path = server.state.join(state::CREDENTIALS);
     if path.exists() && read_credentials(&server.state).is_err() {
@@ -171,7 +173,7 @@ fn join(mut line: String, replace: bool, config: &Config) -> Result<String, Stri
 }
 
 /// What steerdns.toml lacks for the fleet; empty: nothing.
-fn table(server: &ServerFile, name: &str, is_first: bool, peer: Option<&str>, config: &Config) -> String {
+fn table(server: &ServerConfig, name: &str, is_first: bool, peer: Option<&str>, config: &Config) -> String {
     match &server.fleet {
         Some(fleet) if *fleet.value.name == *name => String::new(),
         Some(fleet) => format!("{} calls it `{}`: correct that\n", config.file().display(), fleet.value.name),

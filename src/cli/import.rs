@@ -9,11 +9,11 @@ use std::process::ExitCode;
 use super::check::Format;
 use super::{failed, print};
 use crate::dns::wire::name::Name;
-use crate::files::import::{Imported, Options, Peer, import};
-use crate::files::issue::Issue;
-use crate::files::issue::show;
-use crate::files::read::Disk;
-use crate::files::text::words::{counted, listed};
+use crate::files::diagnostic::Diagnostic;
+use crate::files::diagnostic::render;
+use crate::files::import::{ImportFormat, ImportOptions, ImportOutput, import_config};
+use crate::files::read::FileSystem;
+use crate::files::text::wording::{format_count, format_list};
 use crate::io::load::Loading;
 use crate::io::load::disk::{entries, whole};
 
@@ -74,18 +74,18 @@ fn zone(text: &str) -> Result<Name, String> {
     Name::parse(text, Some(&Name::root())).map_err(|why| why.to_string())
 }
 
-impl From<Source> for Peer {
-    fn from(source: Source) -> Peer {
+impl From<Source> for ImportFormat {
+    fn from(source: Source) -> ImportFormat {
         match source {
-            Source::Gdnsd => Peer::Gdnsd,
-            Source::Knot => Peer::Knot,
-            Source::Pdns => Peer::Pdns,
-            Source::Route53 => Peer::Route53,
-            Source::Octodns => Peer::Octodns,
-            Source::Bind => Peer::Bind,
-            Source::Nsd => Peer::Nsd,
-            Source::Terraform => Peer::Terraform,
-            Source::Dnscontrol => Peer::Dnscontrol,
+            Source::Gdnsd => ImportFormat::Gdnsd,
+            Source::Knot => ImportFormat::Knot,
+            Source::Pdns => ImportFormat::Pdns,
+            Source::Route53 => ImportFormat::Route53,
+            Source::Octodns => ImportFormat::Octodns,
+            Source::Bind => ImportFormat::Bind,
+            Source::Nsd => ImportFormat::Nsd,
+            Source::Terraform => ImportFormat::Terraform,
+            Source::Dnscontrol => ImportFormat::Dnscontrol,
         }
     }
 }
@@ -93,16 +93,17 @@ impl From<Source> for Peer {
 impl Import {
     pub(super) fn run(self) -> ExitCode {
         let here = std::env::current_dir().unwrap_or_default();
-        let disk = Disk { file: &whole, names: &entries };
+        let disk = FileSystem { read_file: &whole, list_dir: &entries };
         let (root, view, zones) = (self.root.clone(), self.view.clone(), self.zones.clone());
-        let options = Options { here, port: self.port, root, view, zones };
-        let Imported { files, remarks } = match import(self.peer.into(), &self.files, disk, &options) {
-            Ok(imported) => imported,
-            Err(issues) => {
-                print(self.shown(&issues));
-                return failed("nothing was written, since the files have errors");
-            }
-        };
+        let options = ImportOptions { current_dir: here, default_check_port: self.port, root, view, zones };
+        let ImportOutput { files, diagnostics: remarks } =
+            match import_config(self.peer.into(), &self.files, disk, &options) {
+                Ok(imported) => imported,
+                Err(issues) => {
+                    print(self.shown(&issues));
+                    return failed("nothing was written, since the files have errors");
+                }
+            };
         if let Err(what) = self.write(&files) {
             return failed(what);
         }
@@ -113,9 +114,9 @@ impl Import {
             let remarks = if remarks.is_empty() {
                 "everything was converted".into()
             } else {
-                counted(remarks.len(), "remark")
+                format_count(remarks.len(), "remark")
             };
-            text += &format!("{remarks}; {} in {}\n", counted(files.len(), "file"), self.into.display());
+            text += &format!("{remarks}; {} in {}\n", format_count(files.len(), "file"), self.into.display());
         }
         match &loaded {
             Ok(_) if self.format == Format::Full => {
@@ -132,8 +133,8 @@ impl Import {
         }
     }
 
-    fn shown(&self, issues: &[Issue]) -> String {
-        show::issues(issues, self.format.shown(std::io::stdout().is_terminal()))
+    fn shown(&self, issues: &[Diagnostic]) -> String {
+        render::render_diagnostics(issues, self.format.shown(std::io::stdout().is_terminal()))
     }
 
     /// Writes all files; without --force, none if one exists already.
@@ -141,7 +142,7 @@ impl Import {
         let there = files.iter().map(|(path, _)| self.into.join(path)).filter(|path| path.exists());
         let there: Vec<String> = there.map(|path| path.display().to_string()).collect();
         if !there.is_empty() && !self.force {
-            let named = listed(&there[..there.len().min(NAMED_MAX)], "and");
+            let named = format_list(&there[..there.len().min(NAMED_MAX)], "and");
             return Err(format!("{named} would be overwritten: choose another `--into`, or use `--force`"));
         }
         for (path, text) in files {

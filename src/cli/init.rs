@@ -7,10 +7,10 @@ use std::process::ExitCode;
 
 use super::table::lines;
 use super::{PACKAGED, failed, init_files, init_questions, print};
-use crate::files::clusters::place::written;
-use crate::files::issue::show;
-use crate::files::starter::{CommentLanguage, Starter, StarterCluster, StarterPlace, StarterService, told};
-use crate::files::text::words::{counted, shown};
+use crate::files::clusters::location::format_point;
+use crate::files::diagnostic::render;
+use crate::files::init::{CommentLanguage, InitCluster, InitConfig, InitLocation, InitService, input};
+use crate::files::text::wording::{format_count, format_value};
 
 /// The state directory of the package's server, which may write nowhere else.
 const PACKAGED_STATE: &str = "/var/lib/steerdns";
@@ -30,7 +30,7 @@ Examples:
 #[command(after_help = EXAMPLES)]
 pub(super) struct Init {
     /// The zone that is delegated to steerdns, such as live.example.com
-    #[arg(long, value_name = "NAME", value_parser = told::host)]
+    #[arg(long, value_name = "NAME", value_parser = input::parse_host_name)]
     zone: Option<String>,
     /// A cluster and its nodes; may be repeated. A NAME that is a city or an airport code is also its place. Commas separate nodes, `+` joins
     /// the addresses of one node, and `@ADDRESS:PORT` behind a node sends its probes there
@@ -42,8 +42,8 @@ pub(super) struct Init {
     /// A steered name in the zone, and how its nodes are checked; may be repeated. CHECK is `KIND[:PORT][/PATH]`, with the kinds tcp, tls, http,
     /// https, hls, flv, rtmp, rtmps and srt, or just a port (80 and 8080: http, 443 and 8443: https, 1935: rtmp, others: tcp). Without a
     /// PATH, any response and any certificate pass [default: play=http:80]
-    #[arg(long = "service", value_name = "NAME[=CHECK]", value_parser = told::service)]
-    services: Vec<StarterService>,
+    #[arg(long = "service", value_name = "NAME[=CHECK]", value_parser = input::parse_service)]
+    services: Vec<InitService>,
     /// The public addresses of the machines that will run steerdns, or their names in another zone. Commas separate machines, and `+` joins
     /// the addresses of one [default: two example addresses]
     #[arg(long = "nameserver", value_name = "ADDRESSES")]
@@ -93,11 +93,11 @@ impl Init {
     }
 
     /// What the flags say; the zone may still be empty, and so may all lists.
-    fn told(&self) -> Result<Starter, String> {
+    fn told(&self) -> Result<InitConfig, String> {
         let zone = self.zone.clone().unwrap_or_default();
-        let nameservers = told::nameservers(&self.nameservers.join(","), &zone);
+        let nameservers = input::parse_nameservers(&self.nameservers.join(","), &zone);
         let is_packaged = self.into.canonicalize().is_ok_and(|into| into == Path::new(PACKAGED));
-        Ok(Starter {
+        Ok(InitConfig {
             zone,
             clusters: self.clusters()?,
             services: self.services.clone(),
@@ -112,26 +112,31 @@ impl Init {
         })
     }
 
-    fn clusters(&self) -> Result<Vec<StarterCluster>, String> {
+    fn clusters(&self) -> Result<Vec<InitCluster>, String> {
         let mut places = Vec::new();
         for flag in &self.places {
-            let refused = |what| format!("--place {}: {what}", shown(flag));
+            let refused = |what| format!("--place {}: {what}", format_value(flag));
             let (name, place) = flag.split_once('=').ok_or_else(|| refused("write NAME=PLACE".into()))?;
-            places.push((told::cluster(name).map_err(refused)?.0, told::place(place).map_err(refused)?));
+            places.push((
+                input::parse_cluster_name(name).map_err(refused)?.0,
+                input::parse_location(place).map_err(refused)?,
+            ));
         }
-        let mut clusters: Vec<StarterCluster> = Vec::new();
+        let mut clusters: Vec<InitCluster> = Vec::new();
         for flag in &self.clusters {
-            let refused = |what| format!("--cluster {}: {what}", shown(flag));
+            let refused = |what| format!("--cluster {}: {what}", format_value(flag));
             let (name, nodes) = flag
                 .split_once('=')
                 .ok_or_else(|| refused("write NAME=NODES, as in `sin=192.0.2.11`".into()))?;
-            let ((key, named), nodes) =
-                (told::cluster(name).map_err(refused)?, told::nodes(nodes).map_err(refused)?);
+            let ((key, named), nodes) = (
+                input::parse_cluster_name(name).map_err(refused)?,
+                input::parse_nodes(nodes).map_err(refused)?,
+            );
             let given = places.iter().rfind(|(of, _)| *of == key).map(|(_, place)| *place);
-            let place = given.or(named).ok_or_else(|| refused(told::unplaced(&key)))?;
+            let place = given.or(named).ok_or_else(|| refused(input::missing_location_message(&key)))?;
             match clusters.iter_mut().find(|cluster| cluster.key == key) {
                 Some(cluster) => cluster.nodes.extend(nodes),
-                None => clusters.push(StarterCluster { key, place, nodes }),
+                None => clusters.push(InitCluster { key, location: place, nodes }),
             }
         }
         match places.iter().find(|(key, _)| clusters.iter().all(|cluster| cluster.key != *key)) {
@@ -141,7 +146,7 @@ impl Init {
     }
 
     /// Completes `starter`, writes its files, and says what was written.
-    fn write(&self, starter: &mut Starter, is_told: bool) -> Result<String, String> {
+    fn write(&self, starter: &mut InitConfig, is_told: bool) -> Result<String, String> {
         if !is_told {
             // Refuses before the first question, so that nobody answers in vain.
             if !self.force {
@@ -150,9 +155,9 @@ impl Init {
             init_questions::ask(starter, &mut io::stdin().lock())?;
         }
         if starter.services.is_empty() {
-            starter.services.push(told::service(init_questions::USUAL_SERVICE)?);
+            starter.services.push(input::parse_service(init_questions::USUAL_SERVICE)?);
         }
-        let files = starter.files();
+        let files = starter.render_files();
         if !self.force {
             init_files::are_new(&self.into, files.iter().map(|(path, _)| &**path))?;
         }
@@ -161,12 +166,12 @@ impl Init {
         if starter.state != PACKAGED_STATE {
             report += &init_files::ignore_state(&self.into)?;
         }
-        let row = |cluster: &StarterCluster| {
-            let place = match cluster.place {
-                StarterPlace::City(city) => format!("{} ({})", city.name, city.country()),
-                StarterPlace::Point(point) => written(point),
+        let row = |cluster: &InitCluster| {
+            let place = match cluster.location {
+                InitLocation::City(city) => format!("{} ({})", city.name, city.country()),
+                InitLocation::Point(point) => format_point(point),
             };
-            vec![cluster.key.clone(), place, counted(cluster.nodes.len(), "node")]
+            vec![cluster.key.clone(), place, format_count(cluster.nodes.len(), "node")]
         };
         let rows: Vec<_> = starter.clusters.iter().map(row).collect();
         report += "\n";
@@ -179,13 +184,13 @@ impl Init {
             );
         }
         if !notes.is_empty() {
-            report += &format!("\n{}", show::issues(&notes, show::Format::Short));
+            report += &format!("\n{}", render::render_diagnostics(&notes, render::DiagnosticFormat::Short));
         }
         Ok(report)
     }
 
     /// How to try the files, and the delegation.
-    fn next_steps(&self, starter: &Starter) -> String {
+    fn next_steps(&self, starter: &InitConfig) -> String {
         let serve = match self.into.join("steerdns.toml").to_string_lossy() {
             _ if starter.state == PACKAGED_STATE => "sudo systemctl restart steerdns".into(),
             _ if self.into == Path::new(".") => "steerdns serve".into(),
@@ -196,7 +201,7 @@ impl Init {
             (IpAddr::V6(Ipv6Addr::UNSPECIFIED), port) => (Ipv6Addr::LOCALHOST.into(), port),
             own => own,
         };
-        let (name, zone) = (starter.owner(&starter.services[0]), &starter.zone);
+        let (name, zone) = (starter.service_fqdn(&starter.services[0]), &starter.zone);
         let parent = match zone.split_once('.') {
             Some((_, parent)) if parent.contains('.') => format!("whoever runs {parent}"),
             _ => format!("the registrar of {zone}"),
@@ -207,7 +212,8 @@ impl Init {
             ),
             false => String::new(),
         };
-        let records: String = starter.delegation().lines().map(|record| format!("  {record}\n")).collect();
+        let records: String =
+            starter.render_delegation().lines().map(|record| format!("  {record}\n")).collect();
         format!(
             "\nStart the server, and ask it for a viewer in Kuala Lumpur:\n\n  {serve}\n  \
              dig @{address} -p {port} +short {name} +subnet=175.139.142.0/24\n\n\

@@ -5,9 +5,9 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use crate::files::issue::{Issue, Severity, show};
-use crate::files::read::Disk;
-use crate::files::text::words::listed;
+use crate::files::diagnostic::{Diagnostic, Severity, render};
+use crate::files::read::FileSystem;
+use crate::files::text::wording::format_list;
 use crate::io::load::Loading;
 use crate::io::load::disk::disk;
 
@@ -19,43 +19,46 @@ pub(super) fn are_new<'p>(into: &Path, paths: impl IntoIterator<Item = &'p Path>
         true => Ok(()),
         false => Err(format!(
             "{} would be overwritten: choose another `--into`, or use `--force`, which keeps a copy of each",
-            listed(&there, "and")
+            format_list(&there, "and")
         )),
     }
 }
 
 /// Loads the files as `check --strict` would once they stand in `into`, beside the zones that are there. Returns the notes.
-pub(super) fn tried(into: &Path, files: &[(PathBuf, String)]) -> Result<Vec<Issue>, String> {
+pub(super) fn tried(into: &Path, files: &[(PathBuf, String)]) -> Result<Vec<Diagnostic>, String> {
     let files: Vec<(PathBuf, &String)> =
         files.iter().map(|(path, text)| (within(into, path), text)).collect();
     let file = |wanted: &Path| match files.iter().find(|(path, _)| path == wanted) {
         Some((_, text)) => Ok(text.as_bytes().to_vec()),
-        None => (disk().file)(wanted),
+        None => (disk().read_file)(wanted),
     };
     let names = |directory: &Path| {
         let own = files.iter().filter(|(path, _)| path.parent() == Some(directory));
         let mut names: Vec<String> =
             own.filter_map(|(path, _)| Some(path.file_name()?.to_str()?.into())).collect();
-        names.extend((disk().names)(directory).unwrap_or_default());
+        names.extend((disk().list_dir)(directory).unwrap_or_default());
         names.sort();
         names.dedup();
         Ok(names)
     };
-    let issues = match Loading::on(Disk { file: &file, names: &names }, &files[0].0).run() {
+    let issues = match Loading::on(FileSystem { read_file: &file, list_dir: &names }, &files[0].0).run() {
         Ok(loaded) => [loaded.issues, loaded.expected.broken].concat(),
         Err(issues) => issues,
     };
     if issues.iter().all(|issue| issue.severity == Severity::Note) {
         return Ok(issues);
     }
-    let is_own = |issue: &Issue| {
-        issue.at.as_ref().is_some_and(|at| files.iter().any(|(path, _)| *path == Path::new(&*at.source.path)))
+    let is_own = |issue: &Diagnostic| {
+        issue
+            .span
+            .as_ref()
+            .is_some_and(|at| files.iter().any(|(path, _)| *path == Path::new(&*at.source.path)))
     };
     let remedy = match issues.iter().all(is_own) {
         true => "",
         false => "; move the files of other zones away, or choose another `--into`",
     };
-    let shown = show::issues(&issues, show::Format::Full);
+    let shown = render::render_diagnostics(&issues, render::DiagnosticFormat::Full);
     Err(format!(
         "nothing was written, since the files would not pass `steerdns check --strict`{remedy}\n\n{shown}"
     ))

@@ -2,16 +2,19 @@
 
 use std::io::BufRead;
 
-use crate::files::starter::{Starter, StarterCluster, StarterPlace, told};
+use crate::files::init::{InitCluster, InitConfig, InitLocation, input};
 
 /// The steered name of an operator who names none.
 pub(super) const USUAL_SERVICE: &str = "play";
 
 /// Asks for each part of `starter` that is empty.
-pub(super) fn ask(starter: &mut Starter, keyboard: &mut impl BufRead) -> Result<(), String> {
+pub(super) fn ask(starter: &mut InitConfig, keyboard: &mut impl BufRead) -> Result<(), String> {
     if starter.zone.is_empty() {
-        starter.zone =
-            answer(keyboard, "The zone that steerdns will answer for, such as live.example.com", told::host)?;
+        starter.zone = answer(
+            keyboard,
+            "The zone that steerdns will answer for, such as live.example.com",
+            input::parse_host_name,
+        )?;
     }
     if starter.clusters.is_empty() {
         eprintln!("\nName each cluster after its city or airport code, such as Mumbai or sin.");
@@ -21,27 +24,28 @@ pub(super) fn ask(starter: &mut Starter, keyboard: &mut impl BufRead) -> Result<
     }
     if starter.services.is_empty() {
         let question = format!("\nThe name before .{} that viewers ask for [{USUAL_SERVICE}]", starter.zone);
-        let name = answer(keyboard, &question, |name| told::service(or(name, USUAL_SERVICE)))?.name;
+        let name = answer(keyboard, &question, |name| input::parse_service(or(name, USUAL_SERVICE)))?.name;
         let question = format!(
             "How its nodes are checked, such as http/healthz, https:8443/ok or rtmp [{}]",
-            told::USUAL_CHECK
+            input::DEFAULT_CHECK
         );
         let service = |check: &str| match check {
-            "" => told::service(&name),
-            _ => told::service(&format!("{name}={check}")),
+            "" => input::parse_service(&name),
+            _ => input::parse_service(&format!("{name}={check}")),
         };
         starter.services.push(answer(keyboard, &question, service)?);
     }
     if starter.nameservers.is_empty() {
         let question = "\nThe public addresses of the machines that will run steerdns [later]";
-        starter.nameservers = answer(keyboard, question, |text| told::nameservers(text, &starter.zone))?;
+        starter.nameservers =
+            answer(keyboard, question, |text| input::parse_nameservers(text, &starter.zone))?;
     }
     eprintln!();
     Ok(())
 }
 
 /// Asks for one more cluster; `None`: the operator has named all.
-fn cluster(before: &[StarterCluster], keyboard: &mut impl BufRead) -> Result<Option<StarterCluster>, String> {
+fn cluster(before: &[InitCluster], keyboard: &mut impl BufRead) -> Result<Option<InitCluster>, String> {
     let question = if before.is_empty() { "First cluster" } else { "Next cluster [no more]" };
     let named = answer(keyboard, question, |name| {
         if name.is_empty() {
@@ -51,7 +55,7 @@ fn cluster(before: &[StarterCluster], keyboard: &mut impl BufRead) -> Result<Opt
                 Ok(None)
             };
         }
-        match told::cluster(name)? {
+        match input::parse_cluster_name(name)? {
             (key, _) if before.iter().any(|cluster| cluster.key == key) => {
                 Err(format!("`{key}` is a cluster already"))
             }
@@ -61,14 +65,14 @@ fn cluster(before: &[StarterCluster], keyboard: &mut impl BufRead) -> Result<Opt
     let Some((key, place)) = named else { return Ok(None) };
     let place = match place {
         Some(place) => place,
-        None => answer(keyboard, "  Its city, airport code, or latitude,longitude", told::place)?,
+        None => answer(keyboard, "  Its city, airport code, or latitude,longitude", input::parse_location)?,
     };
     let city = match place {
-        StarterPlace::City(city) => format!(" in {} ({})", city.name, city.country()),
-        StarterPlace::Point(_) => String::new(),
+        InitLocation::City(city) => format!(" in {} ({})", city.name, city.country()),
+        InitLocation::Point(_) => String::new(),
     };
-    let nodes = answer(keyboard, &format!("  The addresses of its nodes{city}"), told::nodes)?;
-    Ok(Some(StarterCluster { key, place, nodes }))
+    let nodes = answer(keyboard, &format!("  The addresses of its nodes{city}"), input::parse_nodes)?;
+    Ok(Some(InitCluster { key, location: place, nodes }))
 }
 
 /// Repeats a question until `read` accepts the answer.

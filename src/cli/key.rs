@@ -13,7 +13,7 @@ use crate::dns::dnssec::key_file::{format_ds_record, format_public_key_file};
 use crate::dns::dnssec::rollover::{self, ParentDs};
 use crate::dns::dnssec::signer::{SigningPolicy, ZoneKey};
 use crate::dns::wire::name::Name;
-use crate::files::server::ServerFile;
+use crate::files::server::ServerConfig;
 use crate::io::clock::since_1970;
 use crate::io::load::without_geography;
 use crate::io::probe::parent::ds;
@@ -82,7 +82,7 @@ struct Zone {
     policy: SigningPolicy,
     /// The greatest TTL of the zone's records.
     ttl_s: u32,
-    server: Arc<ServerFile>,
+    server: Arc<ServerConfig>,
     /// The resolvers that the files name, to ask for the parent's DS records.
     resolvers: Arc<[SocketAddr]>,
 }
@@ -103,7 +103,7 @@ impl KeyCommand {
     }
 }
 
-fn read(config: &Config) -> Result<(ServerFile, Plan), String> {
+fn read(config: &Config) -> Result<(ServerConfig, Plan), String> {
     without_geography(&config.file())
         .ok_or_else(|| "the files have mistakes: `steerdns check` lists them".into())
 }

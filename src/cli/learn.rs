@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use super::learn_logs::Reader;
 use super::{Config, failed, print};
-use crate::files::issue::show;
+use crate::files::diagnostic::render;
 use crate::files::tables::rtt::{self, ROWS_MAX};
 use crate::files::text::duration;
-use crate::files::text::words::{counted, listed, shown};
+use crate::files::text::wording::{format_count, format_list, format_value};
 use crate::io::load::{Loading, Located};
 use crate::places::cluster::Inventory;
 use crate::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
@@ -42,7 +42,7 @@ pub(super) struct Learn {
 const MARGIN: Duration = Duration::from_millis(5);
 
 fn recent(text: &str) -> Result<Duration, String> {
-    let known = duration::parse(text).filter(|length| (60..=86_400).contains(&length.as_secs()));
+    let known = duration::parse_duration(text).filter(|length| (60..=86_400).contains(&length.as_secs()));
     known.ok_or_else(|| "write a time from `1m` to `24h`, e.g. `1h`".into())
 }
 
@@ -67,10 +67,10 @@ impl Learn {
     fn learnt(&self) -> Result<(String, String), String> {
         let located = Loading { tree: self.tree.as_deref(), ..Loading::of(&self.config.file()) }.located();
         let Located { inventory, places, policies } =
-            located.map_err(|issues| show::issues(&issues, show::Format::Full))?;
+            located.map_err(|issues| render::render_diagnostics(&issues, render::DiagnosticFormat::Full))?;
         let mut reader = Reader::new(&inventory, self.recent.unwrap_or_default());
         for log in &self.logs {
-            reader.log(log).map_err(|what| format!("`{}`: {what}", shown(&log.to_string_lossy())))?;
+            reader.log(log).map_err(|what| format!("`{}`: {what}", format_value(&log.to_string_lossy())))?;
         }
         let (samples, until, mut told) = reader.end();
         if self.recent.is_some() && samples.newest_timestamp().is_none() {
@@ -82,12 +82,12 @@ impl Learn {
         if rows.is_empty() {
             return Err(format!("the logs teach nothing, so no table is written:\n{}", told.trim_end()));
         }
-        told += &format!("the table has {}\n", counted(rows.len(), "row"));
+        told += &format!("the table has {}\n", format_count(rows.len(), "row"));
         if !policies.iter().any(|policy| policy.clusters.len() > 1 && policy.rtt_margin == MARGIN) {
             told += "a policy with this table wants `rtt_margin = \"5ms\"`: the default, 20 ms, is for tables that are thin\n";
         }
         let keys: Vec<&str> = inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
-        Ok((rtt::write(&rows, &keys, Some(until)), told))
+        Ok((rtt::format_rtt_table(&rows, &keys, Some(until)), told))
     }
 }
 
@@ -104,13 +104,13 @@ fn told_of(account: &LearnStats, inventory: &Inventory) -> String {
         dropped_rows: left_out,
     } = account;
     let countries = if *countries == 1 { "1 country".into() } else { format!("{countries} countries") };
-    let mut told = format!("{} in {countries}\n", counted(*networks, "network"));
+    let mut told = format!("{} in {countries}\n", format_count(*networks, "network"));
     if *one_of > 1 {
         told += &format!("there are more networks than fit into memory: 1 of {one_of} counts\n");
     }
     let mut also = |count: usize, what: &str| {
         if count > 0 {
-            told += &format!("{} {what}\n", counted(count, "network"));
+            told += &format!("{} {what}\n", format_count(count, "network"));
         }
     };
     also(*unplaced, "left out, since no GeoIP source places them: a city database knows more");
@@ -122,16 +122,16 @@ fn told_of(account: &LearnStats, inventory: &Inventory) -> String {
         let keys: Vec<&str> = proxied.iter().map(|id| &*inventory.cluster(*id).key).collect();
         told += &format!(
             "left out the times of {}: most are shorter than light takes, so they are those of a proxy\n",
-            listed(&keys, "and")
+            format_list(&keys, "and")
         );
     }
     if *risen > 0 {
-        told += &format!("{} longer now than usual\n", counted(*risen, "route"));
+        told += &format!("{} longer now than usual\n", format_count(*risen, "route"));
     }
     if *left_out > 0 {
         told += &format!(
             "{} left out, of the carriers with the fewest networks: a table has at most {ROWS_MAX}\n",
-            counted(*left_out, "row")
+            format_count(*left_out, "row")
         );
     }
     told

@@ -9,9 +9,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use flate2::bufread::MultiGzDecoder;
 
-use crate::files::tables::rtt_log::{self, Sample};
-use crate::files::text::packed::Packing;
-use crate::files::text::words::{counted, shown};
+use crate::files::tables::rtt_log::{self, RttLogSample};
+use crate::files::text::archives::ArchiveFormat;
+use crate::files::text::wording::{format_count, format_value};
 use crate::io::clock::since_1970;
 use crate::places::cluster::{ClusterId, Inventory};
 use crate::steering::learn::samples::SampleCollector;
@@ -48,7 +48,7 @@ impl Lines {
 
     fn told(&self) -> String {
         let Lines { read, timeless, ahead, wrong, first } = self;
-        let mut told = format!("{}\n", counted(*read as usize, "line"));
+        let mut told = format!("{}\n", format_count(*read as usize, "line"));
         let mut also = |count: u64, what: &str| {
             if count > 0 {
                 told += &format!("{count} of them left out: {what}\n");
@@ -101,8 +101,8 @@ impl<'i> Reader<'i> {
         };
         self.written = self.written.max(written.unwrap_or_else(since_1970));
         let mut plain = BufReader::with_capacity(1 << 16, file);
-        let is_gzip =
-            Packing::of(plain.fill_buf().map_err(|error| error.to_string())?) == Some(Packing::Gzip);
+        let is_gzip = ArchiveFormat::detect(plain.fill_buf().map_err(|error| error.to_string())?)
+            == Some(ArchiveFormat::Gzip);
         let read = match is_gzip {
             true => self.text(&mut BufReader::with_capacity(1 << 16, MultiGzDecoder::new(plain)), of),
             false => self.text(&mut plain, of),
@@ -122,8 +122,8 @@ impl<'i> Reader<'i> {
         if UTF_16.iter().any(|mark| start.starts_with(mark)) {
             return Err(io::Error::other("it is UTF-16, as Windows programs save text: save it as UTF-8"));
         }
-        if let Some(packing) = Packing::of(start) {
-            let command = packing.printed_by();
+        if let Some(packing) = ArchiveFormat::detect(start) {
+            let command = packing.extract_command();
             return Err(io::Error::other(format!(
                 "it is packed: pipe `{command} FILE` into `steerdns learn -`"
             )));
@@ -132,19 +132,23 @@ impl<'i> Reader<'i> {
             text.consume(BOM.len());
         }
         if text.fill_buf()?.trim_ascii_start().starts_with(b"{") {
-            return rtt_log::connections(text, |sample| self.take(&sample, of)).map_err(io::Error::other);
+            return rtt_log::parse_srt_connections(text, |sample| self.take(&sample, of))
+                .map_err(io::Error::other);
         }
         let mut line = Vec::new();
         while text.by_ref().take(LINE_MAX).read_until(b'\n', &mut line)? > 0 {
             let words = line.trim_ascii();
             if !words.is_empty() && !words.starts_with(b"#") {
-                match std::str::from_utf8(words).ok().and_then(rtt_log::line) {
+                match std::str::from_utf8(words).ok().and_then(rtt_log::parse_log_line) {
                     Some(sample) => self.take(&sample, of),
                     None => {
                         self.lines.read += 1;
                         self.lines.wrong(|| {
                             let words = String::from_utf8_lossy(words);
-                            format!("`{}` is not like `1767571200,203.0.113.7,sin,12500`", shown(&words))
+                            format!(
+                                "`{}` is not like `1767571200,203.0.113.7,sin,12500`",
+                                format_value(&words)
+                            )
                         });
                     }
                 }
@@ -155,7 +159,7 @@ impl<'i> Reader<'i> {
     }
 
     /// Takes a sample. `of` is the cluster of the log, for lines that name none.
-    fn take(&mut self, sample: &Sample<'_>, of: Option<ClusterId>) {
+    fn take(&mut self, sample: &RttLogSample<'_>, of: Option<ClusterId>) {
         self.lines.read += 1;
         let cluster = match sample.cluster {
             None => of,
@@ -165,16 +169,16 @@ impl<'i> Reader<'i> {
         };
         let Some(cluster) = cluster else {
             return self.lines.wrong(|| match sample.cluster {
-                Some(key) => format!("no cluster is called `{}`", shown(key)),
+                Some(key) => format!("no cluster is called `{}`", format_value(key)),
                 None => {
                     "they name no cluster: write e.g. `sin=access.log` for a log of the cluster `sin`".into()
                 }
             });
         };
-        match sample.micros {
+        match sample.rtt_micros {
             None => self.lines.timeless += 1,
-            Some(_) if sample.at.is_some_and(|at| at > self.latest) => self.lines.ahead += 1,
-            Some(micros) => self.samples.add_sample(sample.address, cluster, micros, sample.at),
+            Some(_) if sample.unix_time.is_some_and(|at| at > self.latest) => self.lines.ahead += 1,
+            Some(micros) => self.samples.add_sample(sample.address, cluster, micros, sample.unix_time),
         }
     }
 }

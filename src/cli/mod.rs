@@ -57,7 +57,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::files::server::ServerFile;
+use crate::files::server::ServerConfig;
 use crate::places::geo::embedded::BuiltinTable;
 use crate::serving::plan::input::VERSION;
 
@@ -283,7 +283,7 @@ fn wait<T>(future: impl Future<Output = T>) -> Result<T, String> {
 
 /// The state directory, for a command that writes there. Root becomes the user to whom it belongs, so that the server
 /// can read the new files.
-fn keeper(server: &ServerFile) -> Result<PathBuf, String> {
+fn keeper(server: &ServerConfig) -> Result<PathBuf, String> {
     #[cfg(unix)]
     return crate::server::user::become_keeper(server);
     #[cfg(not(unix))]

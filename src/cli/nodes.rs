@@ -10,7 +10,7 @@ use super::status::Form;
 use super::summary::{is_trouble, row, rows_by_node};
 use super::table::{is_coloured, lines};
 use super::{failed, print, query};
-use crate::files::text::words::counted;
+use crate::files::text::wording::format_count;
 use crate::insight::status::TargetStatus;
 
 const HEAD: [&str; 6] = ["node", "address", "check", "verdict", "for", "why"];
@@ -68,7 +68,7 @@ fn not_well(targets: &[TargetStatus]) -> String {
     let all: BTreeSet<_> = targets.iter().map(key).collect();
     let troubles = || targets.iter().filter(|target| is_trouble(target));
     let troubled: BTreeSet<_> = troubles().map(key).collect();
-    let well = counted(all.len() - troubled.len(), "node");
+    let well = format_count(all.len() - troubled.len(), "node");
     if troubled.is_empty() {
         return format!("{well}, and all are well: `steerdns nodes --all` lists them\n");
     }

@@ -190,7 +190,7 @@ fn exported(overrides: &[Value]) -> String {
         let why = Value::from(format!("{} ({})", text("why"), text("who")));
         let line = format!("override = {{ verdict = \"{}\", why = {why} }}\n", text("verdict"));
         if let Some(seconds) = standing["ends_in_s"].as_u64() {
-            let left = duration::shown(Duration::from_secs(seconds));
+            let left = duration::format_duration(Duration::from_secs(seconds));
             out += &format!("# ends by itself in {left}; in a file it stands until you take it out\n");
         }
         let is_whole = !text("target").contains(['/', ':', '*']);

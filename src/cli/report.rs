@@ -12,8 +12,8 @@ use super::drill::USAGE;
 use super::report_period::{Written, period};
 use super::running::{Running, json_from};
 use super::{failed, print, query};
-use crate::files::issue::show;
-use crate::files::server::ServerFile;
+use crate::files::diagnostic::render;
+use crate::files::server::ServerConfig;
 use crate::files::tables::csv;
 use crate::insight::alert::message::{format_rfc3339, parse_rfc3339};
 use crate::insight::history::entry::{AuditSummary, HistoryEntry, HistoryEvent};
@@ -115,9 +115,10 @@ impl Report {
 }
 
 /// steerdns.toml, as far as it can be read: a mistake in it may be what the report is about.
-pub(super) fn server_file(server: &Running) -> Result<ServerFile, String> {
+pub(super) fn server_file(server: &Running) -> Result<ServerConfig, String> {
     let read = load::server_as_it_is(server.config()?);
-    read.map(|(server, _)| server).map_err(|issues| show::issues(&issues, show::Format::Full))
+    read.map(|(server, _)| server)
+        .map_err(|issues| render::render_diagnostics(&issues, render::DiagnosticFormat::Full))
 }
 
 /// The histories that a report of a period is made of.
@@ -138,7 +139,7 @@ impl Histories {
     }
 
     /// Adds the history in the state directory of this server.
-    pub(super) fn add_own(&mut self, server: &ServerFile) -> Result<(), String> {
+    pub(super) fn add_own(&mut self, server: &ServerConfig) -> Result<(), String> {
         let page = state::read_history(&server.state.join(HISTORY), self.period, 0, usize::MAX)?;
         let mut log = ServerLog::parse(&name_in_history(server), page.lines.as_bytes());
         if control::is_served(&server.state) {
@@ -188,7 +189,7 @@ impl Histories {
     }
 
     /// Adds the histories of the fleet's other servers, as far as they are lacking. This server asks all of them at once.
-    pub(super) fn add_fleet(&mut self, server: &ServerFile) -> Result<(), String> {
+    pub(super) fn add_fleet(&mut self, server: &ServerConfig) -> Result<(), String> {
         if server.fleet.is_none() {
             return Ok(());
         }
@@ -267,6 +268,6 @@ fn file(path: &Path) -> io::Result<Vec<u8>> {
     match octets.len() as u64 > FILE_MAX {
         true => Err(io::Error::other(format!("larger than {} MiB", FILE_MAX >> 20))),
         // Editors and shells of Windows put a byte order mark in front, or write UTF-16.
-        false => Ok(csv::text(octets).trim_start_matches('\u{feff}').into()),
+        false => Ok(csv::decode_text(octets).trim_start_matches('\u{feff}').into()),
     }
 }

@@ -58,8 +58,11 @@ pub(super) fn period(since: &str, until: Option<&str>, now: Duration) -> Result<
 /// Reads a time, and gives its offset from UTC: `usual_s`, unless it names one.
 fn time(text: &str, usual_s: i64, now: Duration) -> Result<(Time, i64), String> {
     let written = text.trim().to_ascii_uppercase();
-    let ago =
-        if written == "NOW" { Some(Duration::ZERO) } else { duration::parse(&written.to_ascii_lowercase()) };
+    let ago = if written == "NOW" {
+        Some(Duration::ZERO)
+    } else {
+        duration::parse_duration(&written.to_ascii_lowercase())
+    };
     if let Some(ago) = ago {
         return Ok((Time::At(ms(now.saturating_sub(ago))), usual_s));
     }

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::change::logged_in;
 use super::status::Form;
 use super::{Config, failed, print};
-use crate::files::text::words::{counted, shown};
+use crate::files::text::wording::{format_count, format_value};
 use crate::insight::alert::message::format_rfc3339;
 use crate::io::admin::desk::By;
 use crate::io::clock::since_1970;
@@ -62,8 +62,11 @@ impl Restore {
                 from: format!("uid {}", rustix::process::getuid().as_raw()),
                 token: None,
             };
-            let done =
-                format!("{} are restored, saved at {}", counted(files, "file"), format_rfc3339(plan.made()));
+            let done = format!(
+                "{} are restored, saved at {}",
+                format_count(files, "file"),
+                format_rfc3339(plan.made())
+            );
             let asked = json!({ "backup": self.from, "why": self.why, "replace": self.replace });
             plan.carry_out(self.replace, &by.entry(since_1970(), "restore", &asked, &Ok(done)))?;
         }
@@ -77,7 +80,8 @@ impl Restore {
                 })
             ));
         }
-        let (files, by, made) = (counted(files, "file"), shown(plan.made_by()), format_rfc3339(plan.made()));
+        let (files, by, made) =
+            (format_count(files, "file"), format_value(plan.made_by()), format_rfc3339(plan.made()));
         let mut words = match self.check {
             true => format!("{} is sound: {files}, saved by {by} at {made}\n", self.from.display()),
             false => {
@@ -97,8 +101,10 @@ impl Restore {
             );
         }
         if let Some(user) = plan.unknown_user() {
-            words +=
-                &format!("this machine has no user `{}`: that user's files now belong to you\n", shown(user));
+            words += &format!(
+                "this machine has no user `{}`: that user's files now belong to you\n",
+                format_value(user)
+            );
         }
         Ok(words)
     }

@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{PACKAGED, demos, usual_config};
-use crate::files::issue::show;
-use crate::files::issue::{Issue, is_grave};
+use crate::files::diagnostic::render;
+use crate::files::diagnostic::{Diagnostic, has_errors};
 use crate::io::admin::control;
 use crate::io::load;
 
@@ -60,9 +60,10 @@ impl Running {
                  Start one with `steerdns demo`, or name the file of yours with --config"
             ));
         }
-        let shown = |issues: &[Issue]| show::issues(issues, show::Format::Full);
+        let shown =
+            |issues: &[Diagnostic]| render::render_diagnostics(issues, render::DiagnosticFormat::Full);
         let (server, issues) = load::server_as_it_is(config).map_err(|issues| shown(&issues))?;
-        if is_grave(&issues) {
+        if has_errors(&issues) {
             eprintln!(
                 "{}steerdns: the running server still has the last good file, and is asked",
                 shown(&issues)

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use super::print;
 use super::status::Form;
-use crate::files::keys;
+use crate::files::schema;
 
 /// Prints every key that a file may have: as a JSON Schema, with which editors complete and check the file, or in words.
 #[derive(Debug, clap::Args)]
@@ -23,12 +23,14 @@ pub(super) struct Schema {
 
 impl Schema {
     pub(super) fn run(self) -> ExitCode {
-        let file = self.file.map(|file| keys::file(&file.file_name().unwrap_or_default().to_string_lossy()));
+        let file = self.file.map(|file| {
+            schema::schema_for_file_name(&file.file_name().unwrap_or_default().to_string_lossy())
+        });
         match (file, self.format) {
-            (Some(file), Some(Form::Text)) => print(keys::page_of(file)),
-            (Some(file), _) => print(format_args!("{:#}\n", keys::schema(file))),
-            (None, Some(Form::Json)) => print(format_args!("{:#}\n", keys::schemas())),
-            (None, _) => print(keys::page()),
+            (Some(file), Some(Form::Text)) => print(schema::render_file_reference(file)),
+            (Some(file), _) => print(format_args!("{:#}\n", schema::file_json_schema(file))),
+            (None, Some(Form::Json)) => print(format_args!("{:#}\n", schema::all_json_schemas())),
+            (None, _) => print(schema::render_reference()),
         }
     }
 }

@@ -6,7 +6,7 @@ use clap::CommandFactory;
 use clap_complete::aot::{Shell, generate};
 
 use super::{Command, print};
-use crate::files::text::words::shown;
+use crate::files::text::wording::format_value;
 
 /// The variable that replaces the default of `--format`.
 const FORMAT: &str = "STEERDNS_FORMAT";
@@ -43,7 +43,10 @@ pub(super) fn with_usual_format(command: clap::Command) -> clap::Command {
         "text" => defaulted(command, "text"),
         "json" => defaulted(command, "json"),
         other => {
-            eprintln!("steerdns: {FORMAT} is ignored: it must be `text` or `json`, is `{}`", shown(other));
+            eprintln!(
+                "steerdns: {FORMAT} is ignored: it must be `text` or `json`, is `{}`",
+                format_value(other)
+            );
             command
         }
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::table::age;
-use crate::files::text::words::counted;
+use crate::files::text::wording::format_count;
 use crate::insight::alert::display_state::DisplayState;
 use crate::insight::alert::git_sync::short_commit_id;
 use crate::insight::alert::summary::ActiveProblem;
@@ -42,7 +42,7 @@ pub(super) fn players(status: &ServerStatus) -> Vec<Vec<String>> {
     players.sort_by_key(|row| Reverse(row.reports));
     let row = |row: &&PlayerReportStatus| {
         let country = row.country.as_deref().unwrap_or("unknown").to_owned();
-        let reports = counted(row.reports as usize, "report");
+        let reports = format_count(row.reports as usize, "report");
         vec![row.cluster.to_string(), country, reports, throughput(row.bits_per_s)]
     };
     players.iter().take(LISTED_MAX).map(row).collect()

@@ -49,7 +49,7 @@ pub(super) fn age(seconds: u64) -> String {
         3600.. => 60,
         _ => 1,
     };
-    duration::shown(Duration::from_secs(seconds / unit * unit))
+    duration::format_duration(Duration::from_secs(seconds / unit * unit))
 }
 
 #[cfg(test)]

@@ -1,84 +1,108 @@
-//! `zones/<origin>.expect.toml`: the answers that operators expect. Every load of the files tests them.
+//! Parses `zones/<origin>.expect.toml`: expected answers, which are tested on every configuration load.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::dns::wire::name::Name;
-use crate::files::clusters::policies::whom;
-use crate::files::document::{Table, Value, Written, at_most, read as read_document};
-use crate::files::issue::{At, Issue, Source};
-use crate::files::keys;
+use crate::files::clusters::policies::parse_client_match;
+use crate::files::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::files::document::{
+    ConfigValue, SpannedValue, TableReader, enforce_max_count, parse_document as read_document,
+};
+use crate::files::schema;
 use crate::files::text::networks;
-use crate::files::text::values::within;
+use crate::files::text::values::parse_name_in_zone;
 use crate::health::overrides::NodeSelector;
 use crate::insight::expectation::spec::{Expectation, ExpectationClients, ExpectedAnswer};
 use crate::places::cluster::IpFamily;
 use crate::serving::impact::client_weights::SlotSource;
 
-/// The most expectations of a zone: each is judged at every load.
+/// Maximum number of expectations per zone; each is evaluated on every load.
 const EXPECTATIONS_MAX: usize = 10_000;
 
-/// The words of `type`.
+/// The values of `type`.
 const TYPES: [(&str, IpFamily); 2] = [("A", IpFamily::V4), ("AAAA", IpFamily::V6)];
 
-/// An expectation as it is written.
+/// A parsed expectation with its source spans.
 #[derive(Clone, Debug)]
-pub struct WrittenExpectation {
+pub struct RawExpectation {
     /// The expectation.
     pub expectation: Expectation,
-    /// Where `gets` or `addresses` is written.
-    pub at: At,
-    /// The clusters, nodes and regions that are down while the answer is tested.
-    pub down: Vec<Written<NodeSelector>>,
+    /// The span of `gets` or `addresses`.
+    pub span: SourceSpan,
+    /// The clusters, nodes and regions that are assumed to be down during the test.
+    pub down: Vec<SpannedValue<NodeSelector>>,
     /// The clusters of `gets`.
-    pub gets: Vec<Written<NodeSelector>>,
+    pub gets: Vec<SpannedValue<NodeSelector>>,
 }
 
-/// Reads the expectations of the zone `origin`.
-pub fn read(source: &Arc<Source>, origin: &Name, issues: &mut Vec<Issue>) -> Vec<WrittenExpectation> {
-    read_document(source, &keys::EXPECTATIONS, issues, |table, issues| root(table, origin, issues)).0
+/// Parses the expectations file of the zone `origin`.
+pub fn parse_expectations(
+    source: &Arc<SourceFile>,
+    origin: &Name,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<RawExpectation> {
+    read_document(source, &schema::EXPECTATIONS, diagnostics, |table, diagnostics| {
+        parse_root_table(table, origin, diagnostics)
+    })
+    .0
 }
 
-fn root(mut table: Table<'_>, origin: &Name, issues: &mut Vec<Issue>) -> Vec<WrittenExpectation> {
+fn parse_root_table(
+    mut table: TableReader<'_>,
+    origin: &Name,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<RawExpectation> {
     let list = table.take("expect");
-    let all = list.as_ref().map(|value| value.list(issues)).unwrap_or_default();
+    let elements = list.as_ref().map(|value| value.parse_list(diagnostics)).unwrap_or_default();
     if let Some(list) = &list {
-        at_most(all.len(), EXPECTATIONS_MAX, "expectations", &list.key_at, issues);
+        enforce_max_count(elements.len(), EXPECTATIONS_MAX, "expectations", &list.key_span, diagnostics);
     }
-    table.finish(issues);
-    all.iter().filter_map(|value| expectation(value, origin, issues)).collect()
+    table.finish(diagnostics);
+    elements.iter().filter_map(|value| parse_expectation(value, origin, diagnostics)).collect()
 }
 
-fn expectation(value: &Value<'_>, origin: &Name, issues: &mut Vec<Issue>) -> Option<WrittenExpectation> {
-    let mut table = value.table("an expectation", issues)?;
-    let name = table.need("name", issues).and_then(|value| {
-        let text = value.filled(issues)?;
-        within(text, &value.at, origin, "an expectation stands in the file of its zone", issues)
+fn parse_expectation(
+    value: &ConfigValue<'_>,
+    origin: &Name,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawExpectation> {
+    let mut table = value.parse_table("an expectation", diagnostics)?;
+    let name = table.take_required("name", diagnostics).and_then(|value| {
+        let text = value.parse_non_empty_string(diagnostics)?;
+        parse_name_in_zone(
+            text,
+            &value.span,
+            origin,
+            "an expectation stands in the file of its zone",
+            diagnostics,
+        )
     });
-    let family = table.word("type", &TYPES, issues);
-    let clients = one_of(&mut table, ["client", "resolver"], issues);
+    let family = table.take_enum("type", &TYPES, diagnostics);
+    let clients = take_exactly_one(&mut table, ["client", "resolver"], diagnostics);
     let clients = clients.and_then(|(key, value)| {
-        let by = if key == "client" { SlotSource::ClientSubnet } else { SlotSource::ResolverAddress };
-        Some((by, clients_of(&value, issues)?))
+        let known_by = if key == "client" { SlotSource::ClientSubnet } else { SlotSource::ResolverAddress };
+        Some((known_by, parse_clients(&value, diagnostics)?))
     });
-    let down = table.take("down").map(|value| selectors(&value, issues)).unwrap_or_default();
-    let wanted = one_of(&mut table, ["gets", "addresses"], issues);
-    let at = wanted.as_ref().map(|(_, value)| value.at.clone());
-    if let (Some(("addresses", _)), Some(share)) = (&wanted, table.peek("share")) {
-        issues.push(Issue::error(share.key_at, "`share` is of clients who get clusters, not addresses"));
+    let down = table.take("down").map(|value| parse_selectors(&value, diagnostics)).unwrap_or_default();
+    let expected = take_exactly_one(&mut table, ["gets", "addresses"], diagnostics);
+    let span = expected.as_ref().map(|(_, value)| value.span.clone());
+    if let (Some(("addresses", _)), Some(share)) = (&expected, table.peek("share")) {
+        diagnostics
+            .push(Diagnostic::error(share.key_span, "`share` is of clients who get clusters, not addresses"));
     }
-    let share = table.number("share", issues);
+    let share = table.take_number("share", diagnostics);
     let mut clusters = Vec::new();
-    let gets = wanted.map(|(key, value)| match key {
+    let gets = expected.map(|(key, value)| match key {
         "gets" => {
-            clusters = selectors(&value, issues);
-            whole_clusters(&clusters, issues);
+            clusters = parse_selectors(&value, diagnostics);
+            reject_node_selectors(&clusters, diagnostics);
             ExpectedAnswer::Clusters(clusters.iter().map(|cluster| cluster.value.clone()).collect())
         }
-        _ => ExpectedAnswer::Addresses(addresses(&value, family, issues)),
+        _ => ExpectedAnswer::Addresses(parse_addresses(&value, family, diagnostics)),
     });
-    table.finish(issues);
+    table.finish(diagnostics);
     let (known_by, clients) = clients?;
     let expectation = Expectation {
         name: name?,
@@ -89,81 +113,93 @@ fn expectation(value: &Value<'_>, origin: &Name, issues: &mut Vec<Issue>) -> Opt
         expected: gets?,
         min_share: share,
     };
-    Some(WrittenExpectation { expectation, at: at?, down, gets: clusters })
+    Some(RawExpectation { expectation, span: span?, down, gets: clusters })
 }
 
-/// The one of two keys that is written, and its value; reports it if both are written, or neither.
-fn one_of<'d>(
-    table: &mut Table<'d>,
+/// Takes whichever of two mutually exclusive keys is present, and returns it with its value. Reports an error
+/// if both or neither are present.
+fn take_exactly_one<'d>(
+    table: &mut TableReader<'d>,
     keys: [&'static str; 2],
-    issues: &mut Vec<Issue>,
-) -> Option<(&'static str, Value<'d>)> {
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<(&'static str, ConfigValue<'d>)> {
     match keys.map(|key| table.take(key)) {
         [Some(value), None] => Some((keys[0], value)),
         [None, Some(value)] => Some((keys[1], value)),
-        [Some(one), Some(other)] => {
-            let what = format!("an expectation has `{}` or `{}`, not both", keys[0], keys[1]);
-            issues.push(Issue::error(other.key_at, what).also(one.key_at, "the other one"));
+        [Some(first), Some(second)] => {
+            let message = format!("an expectation has `{}` or `{}`, not both", keys[0], keys[1]);
+            diagnostics.push(
+                Diagnostic::error(second.key_span, message).with_related(first.key_span, "the other one"),
+            );
             None
         }
         [None, None] => {
-            table.missing(keys[0], issues);
+            table.report_missing(keys[0], diagnostics);
             None
         }
     }
 }
 
-/// An address, a network, or a table with the keys of a rule's `from` except `prefix_file`.
-fn clients_of(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<ExpectationClients> {
+/// Parses an address, a network, or a table with the keys of a rule's `from` except `prefix_file`.
+fn parse_clients(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<ExpectationClients> {
     if !value.is_table() {
-        return networks::prefix(value, issues).map(ExpectationClients::Network);
+        return networks::parse_prefix(value, diagnostics).map(ExpectationClients::Network);
     }
-    let mut table = value.table(format!("`{}`", value.key), issues)?;
-    let (from, _) = whom(&mut table, issues);
+    let mut table = value.parse_table(format!("`{}`", value.key), diagnostics)?;
+    let (from, _) = parse_client_match(&mut table, diagnostics);
     if table.is_empty() {
-        table.missing("country", issues);
+        table.report_missing("country", diagnostics);
     }
-    table.finish(issues);
+    table.finish(diagnostics);
     Some(ExpectationClients::Matching(from))
 }
 
-/// Clusters, nodes and regions, as commands name them.
-fn selectors(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<Written<NodeSelector>> {
-    let elements = value.list(issues);
-    let selector = |element: &Value<'_>| {
-        let parsed = NodeSelector::parse(element.text(issues)?);
-        let selector = parsed.map_err(|what| issues.push(Issue::error(element.at.clone(), what)));
-        Some(element.written(selector.ok()?))
+/// Parses a list of cluster, node and region selectors, in the syntax that commands use.
+fn parse_selectors(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<SpannedValue<NodeSelector>> {
+    let elements = value.parse_list(diagnostics);
+    let selector = |element: &ConfigValue<'_>| {
+        let parsed = NodeSelector::parse(element.parse_string(diagnostics)?);
+        let selector =
+            parsed.map_err(|message| diagnostics.push(Diagnostic::error(element.span.clone(), message)));
+        Some(element.with_span(selector.ok()?))
     };
     elements.iter().filter_map(selector).collect()
 }
 
-/// Reports nodes in `gets`: no client is certain to get a particular node of a cluster.
-fn whole_clusters(selectors: &[Written<NodeSelector>], issues: &mut Vec<Issue>) {
-    issues.extend(
+/// Reports node selectors in `gets`: no client is guaranteed to get a particular node of a cluster.
+fn reject_node_selectors(selectors: &[SpannedValue<NodeSelector>], diagnostics: &mut Vec<Diagnostic>) {
+    diagnostics.extend(
         selectors
             .iter()
-            .filter(|of| !of.value.selects_entire_clusters())
-            .map(|of| no_cluster(&of.value, of.at.clone())),
+            .filter(|selector| !selector.value.selects_entire_clusters())
+            .map(|selector| node_in_gets_error(&selector.value, selector.span.clone())),
     );
 }
 
-/// The error that `gets` names a node.
-pub(in crate::files) fn no_cluster(node: &NodeSelector, at: At) -> Issue {
-    let what = format!("`{node}` is a node: `gets` names clusters and regions");
-    Issue::error(at, what).remedy("`addresses` names all that is answered")
+/// Builds the error for a node selector in `gets`.
+pub(in crate::files) fn node_in_gets_error(node: &NodeSelector, span: SourceSpan) -> Diagnostic {
+    let message = format!("`{node}` is a node: `gets` names clusters and regions");
+    Diagnostic::error(span, message).with_hint("`addresses` names all that is answered")
 }
 
-fn addresses(value: &Value<'_>, family: IpFamily, issues: &mut Vec<Issue>) -> BTreeSet<IpAddr> {
-    let elements = value.list(issues);
-    let address = |element: &Value<'_>| {
-        let text = element.text(issues)?;
+/// Parses a list of IP addresses, which must all be of `family`.
+fn parse_addresses(
+    value: &ConfigValue<'_>,
+    family: IpFamily,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> BTreeSet<IpAddr> {
+    let elements = value.parse_list(diagnostics);
+    let address = |element: &ConfigValue<'_>| {
+        let text = element.parse_string(diagnostics)?;
         let address =
             text.parse::<IpAddr>().ok().filter(|address| IpFamily::from_address(*address) == family);
         if address.is_none() {
-            let issue = element.unfit(&format!("an {} address", family.name()));
-            let other = text.parse::<IpAddr>().is_ok().then(|| "`type` selects A or AAAA".into());
-            issues.push(Issue { remedy: other, ..issue });
+            let diagnostic = element.invalid_value_error(&format!("an {} address", family.name()));
+            let hint = text.parse::<IpAddr>().is_ok().then(|| "`type` selects A or AAAA".into());
+            diagnostics.push(Diagnostic { hint, ..diagnostic });
         }
         address
     };
@@ -173,41 +209,44 @@ fn addresses(value: &Value<'_>, family: IpFamily, issues: &mut Vec<Issue>) -> BT
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::issue::show;
+    use crate::files::diagnostic::render;
 
-    fn read(text: &str) -> (Vec<WrittenExpectation>, String) {
-        let mut issues = Vec::new();
-        let source = Source { path: "live.example.com.expect.toml".into(), text: text.into() };
+    fn parse_and_format_diagnostics(text: &str) -> (Vec<RawExpectation>, String) {
+        let mut diagnostics = Vec::new();
+        let source = SourceFile { path: "live.example.com.expect.toml".into(), text: text.into() };
         let origin = Name::parse("live.example.com.", None).unwrap();
-        let read = super::read(&Arc::new(source), &origin, &mut issues);
-        (read, show::issues(&issues, show::Format::Short))
+        let expectations = super::parse_expectations(&Arc::new(source), &origin, &mut diagnostics);
+        (expectations, render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Short))
     }
 
     #[test]
-    fn every_key_of_an_expectation_is_read() {
-        let (read, said) = read(
+    fn parses_all_expectation_keys() {
+        let (expectations, output) = parse_and_format_diagnostics(
             "[[expect]]\nname = \"play\"\nclient = { country = [\"ID\"], asn = [7713] }\ndown = [\"jkt\", \"sin/sin-1\"]\n\
              gets = [\"sin\", \"region:europe\"]\nshare = 0.95\n\
              [[expect]]\nname = \"@\"\ntype = \"AAAA\"\nresolver = \"192.0.2.7\"\naddresses = [\"2001:db8::1\"]\n",
         );
-        assert_eq!(said, "");
-        let [one, other] = &read[..] else { panic!("two") };
-        let (one, named) = (&one.expectation, [one.down.len(), one.gets.len()]);
+        assert_eq!(output, "");
+        let [first, second] = &expectations[..] else { panic!("two") };
+        let (first, selector_counts) = (&first.expectation, [first.down.len(), first.gets.len()]);
         assert_eq!(
-            (one.name.to_string(), one.family, one.min_share),
+            (first.name.to_string(), first.family, first.min_share),
             ("play.live.example.com.".into(), IpFamily::V4, 0.95)
         );
         assert!(
-            matches!(&one.clients, ExpectationClients::Matching(from) if from.asns == [7713])
-                && one.needs_geolocation()
+            matches!(&first.clients, ExpectationClients::Matching(from) if from.asns == [7713])
+                && first.needs_geolocation()
         );
-        assert!(matches!(&one.expected, ExpectedAnswer::Clusters(clusters) if clusters.len() == 2));
-        assert_eq!((one.known_by, one.down.len(), named), (SlotSource::ClientSubnet, 2, [2, 2]));
-        let other = &other.expectation;
+        assert!(matches!(&first.expected, ExpectedAnswer::Clusters(clusters) if clusters.len() == 2));
         assert_eq!(
-            (other.known_by, other.family, other.needs_geolocation()),
+            (first.known_by, first.down.len(), selector_counts),
+            (SlotSource::ClientSubnet, 2, [2, 2])
+        );
+        let second = &second.expectation;
+        assert_eq!(
+            (second.known_by, second.family, second.needs_geolocation()),
             (SlotSource::ResolverAddress, IpFamily::V6, false)
         );
-        assert!(matches!(&other.expected, ExpectedAnswer::Addresses(addresses) if addresses.len() == 1));
+        assert!(matches!(&second.expected, ExpectedAnswer::Addresses(addresses) if addresses.len() == 1));
     }
 }

@@ -1,32 +1,33 @@
-//! What operators write: text in, types or [`Issue`](issue::Issue)s out. The only room that knows TOML; it reads no disk.
+//! Parses and validates the configuration: text in, types or [`Diagnostic`](diagnostic::Diagnostic)s out.
+//! This is the only module that handles TOML. It does no disk I/O.
 //!
 //! ```text
-//! read          which files are read, in which order: steerdns.toml first, a linked world last
-//!   document    a TOML file, key by key, by the table of all keys (keys)
-//!     server      steerdns.toml
-//!     clusters    zones/clusters.toml
-//!     steering    zones/<origin>.toml
-//!     expect      zones/<origin>.expect.toml
-//!   zone        master files
-//!   tables      geofeeds and tables of round-trip times (CSV)
-//!   link        names that lead from one file to another -> ids
-//! issue         errors, warnings and notes about all of them, and how they are shown
-//! text          values and words that several of them have in common
-//! import        another server's configuration -> files of this one
-//! starter       what `steerdns init` is told -> the first files
+//! read           which files are read, in order: steerdns.toml first, the linked configuration last
+//!   document     a TOML file, read key by key against the schema
+//!     server       steerdns.toml
+//!     clusters     zones/clusters.toml
+//!     zone_config  zones/<origin>.toml
+//!     expect       zones/<origin>.expect.toml
+//!   zone         master files
+//!   tables       geofeeds and RTT tables (CSV)
+//!   link         resolves references between files to IDs
+//! diagnostic     errors, warnings and notes, and their formatting
+//! text           value parsers and text helpers shared by these modules
+//! import         converts another server's configuration
+//! init           generates the initial configuration for `steerdns init`
 //! ```
 
 pub mod clusters;
+pub mod diagnostic;
 pub mod document;
 pub mod expect;
 pub mod import;
-pub mod issue;
-pub mod keys;
-pub mod link;
+pub mod init;
 pub mod read;
+pub mod schema;
 pub mod server;
-pub mod starter;
-pub mod steering;
 pub mod tables;
 pub mod text;
-pub mod zone;
+pub mod validate;
+pub mod zone_config;
+pub mod zonefile;

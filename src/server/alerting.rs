@@ -25,8 +25,8 @@ use super::fleet::once::Once;
 use super::keeping::Keeper;
 use super::post::Post;
 use super::shared::Shared;
-use crate::files::issue::show;
-use crate::files::issue::{Issue, Severity};
+use crate::files::diagnostic::render;
+use crate::files::diagnostic::{Diagnostic, Severity};
 use crate::insight::alert::clock::clock_skew_condition;
 use crate::insight::alert::condition::AlertCondition;
 use crate::insight::alert::evaluate::{
@@ -106,16 +106,17 @@ impl Facts {
     }
 
     /// Adds a rejected reload.
-    pub(super) fn refused(&self, issues: &[Issue], now: Duration) -> Facts {
+    pub(super) fn refused(&self, issues: &[Diagnostic], now: Duration) -> Facts {
         let since = self.refused.as_ref().map_or(now, |earlier| earlier.since);
         Facts { refused: first_error(issues, since), held: None, ..self.clone() }
     }
 }
 
 /// The first error, and how many more there are; `None`: there is none.
-fn first_error(issues: &[Issue], since: Duration) -> Option<ConfigErrorSummary> {
+fn first_error(issues: &[Diagnostic], since: Duration) -> Option<ConfigErrorSummary> {
     let errors = || issues.iter().filter(|issue| issue.severity == Severity::Error);
-    let first = show::issues(std::slice::from_ref(errors().next()?), show::Format::Short);
+    let first =
+        render::render_diagnostics(std::slice::from_ref(errors().next()?), render::DiagnosticFormat::Short);
     Some(ConfigErrorSummary {
         since,
         first_error: first.trim_end().to_owned(),

@@ -2,7 +2,7 @@
 
 use super::keeping::Keeper;
 use crate::dns::wire::cookie::{COOKIE_SECRET_LEN, CookieSecrets};
-use crate::files::server::ServerFile;
+use crate::files::server::ServerConfig;
 use crate::io::load::Loaded;
 use crate::io::state::{self, COOKIE};
 
@@ -12,7 +12,7 @@ pub(super) struct OwnSecret(Option<[u8; COOKIE_SECRET_LEN]>);
 
 impl OwnSecret {
     /// Reads the secret from the state directory, or makes one and has it written there.
-    pub(super) fn new(server: &ServerFile, keeper: &Keeper) -> OwnSecret {
+    pub(super) fn new(server: &ServerConfig, keeper: &Keeper) -> OwnSecret {
         if let Some(kept) = state::read_cookie_secret(&server.state) {
             return OwnSecret(Some(kept));
         }

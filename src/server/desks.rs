@@ -21,8 +21,8 @@ use super::process;
 use super::requests::ENDING;
 use super::shared::Shared;
 use super::start::NotStarted;
-use crate::files::clusters::targets::resolve;
-use crate::files::server::ServerFile;
+use crate::files::clusters::selectors::resolve_selector;
+use crate::files::server::ServerConfig;
 use crate::health::overrides::NodeSelector;
 use crate::insight::status::{ServerStatus, TargetStatus};
 use crate::io::admin::control::{self, SOCKET, Unbound};
@@ -39,7 +39,7 @@ use crate::steering::balance::input::UTILIZATION_MAX;
 /// Starts the admin listener if the files have one. Gives its address, and the task that ends after its last response.
 pub(super) fn admin(
     runtime: &Runtime,
-    server: &ServerFile,
+    server: &ServerConfig,
     desk: &Desk,
     ended: &watch::Receiver<bool>,
 ) -> Result<Option<(SocketAddr, JoinHandle<()>)>, NotStarted> {
@@ -69,7 +69,7 @@ const BIND_AGAIN: Duration = Duration::from_secs(2);
 /// all the same, and tries again.
 pub(super) fn control_socket(
     runtime: &Runtime,
-    server: &ServerFile,
+    server: &ServerConfig,
     desk: &Desk,
     stats: &Arc<Stats>,
     ended: &watch::Receiver<bool>,
@@ -128,8 +128,8 @@ pub(super) struct Behind {
 
 impl Behind {
     /// The functions for the routes.
-    pub(super) fn desk(self, server: &ServerFile) -> Desk {
-        let names = server.admin.iter().flat_map(|admin| admin.names.iter().cloned());
+    pub(super) fn desk(self, server: &ServerConfig) -> Desk {
+        let names = server.admin.iter().flat_map(|admin| admin.allowed_hosts.iter().cloned());
         let nsid = server.nsid.iter().map(|nsid| nsid.to_ascii_lowercase());
         let own = Arc::new(self);
         let of = || Arc::clone(&own);
@@ -203,7 +203,7 @@ impl Behind {
         let snapshot = arc_swap::Guard::into_inner(self.shared.live.load());
         let meant = |target| {
             let target = NodeSelector::parse(target)?;
-            resolve(&target, &snapshot.plan.inventory).map_err(|unclear| unclear.to_string())
+            resolve_selector(&target, &snapshot.plan.inventory).map_err(|unclear| unclear.to_string())
         };
         let selector = target.map(meant).transpose()?;
         Ok(status::nodes(&snapshot, selector.as_ref(), Instant::now()))
@@ -312,7 +312,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::files::read::Disk;
+    use crate::files::read::FileSystem;
     use crate::io::load::Loading;
 
     #[test]
@@ -342,7 +342,7 @@ mod tests {
             found.map(|(_, text)| text.as_bytes().to_vec()).ok_or_else(|| io::ErrorKind::NotFound.into())
         };
         let names = |_: &Path| Ok(vec!["clusters.toml".to_owned(), "x.test.zone".to_owned()]);
-        let disk = Disk { file: &file, names: &names };
+        let disk = FileSystem { read_file: &file, list_dir: &names };
         let plan = Loading::on(disk, Path::new("steerdns.toml")).run().unwrap().plan;
         let meant = |device: &str, ip: &str| {
             let whose = Whose::Device(device.into(), ip.into());

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::handle::Handle;
-use crate::files::clusters::targets::resolve;
+use crate::files::clusters::selectors::resolve_selector;
 use crate::health::overrides::NodeSelector;
 use crate::io::admin::desk::By;
 use crate::places::cluster::Inventory;
@@ -121,7 +121,7 @@ fn asked_at(listening: SocketAddr) -> SocketAddr {
 /// Resolves the targets: `sin-1` to `sin/sin-1`.
 pub(super) fn selectors(kill: &[String], inventory: &Inventory) -> Result<Vec<NodeSelector>, String> {
     let selector = |text: &String| {
-        resolve(&NodeSelector::parse(text)?, inventory).map_err(|unclear| unclear.to_string())
+        resolve_selector(&NodeSelector::parse(text)?, inventory).map_err(|unclear| unclear.to_string())
     };
     match kill.len() {
         0 => Err("no target is given, e.g. --kill sin/sin-1".into()),

@@ -129,7 +129,7 @@ impl Drilling {
     ) -> Result<Value, String> {
         let plan = publisher.plan();
         let kill = selectors(&request.kill, &plan.inventory)?;
-        let length = duration::parse(&request.length)
+        let length = duration::parse_duration(&request.length)
             .filter(|length| !length.is_zero() && *length <= MAX_DRILL_DURATION);
         let length = length.ok_or_else(|| {
             format!("`{}` is no length of a drill: write e.g. `60s`, at most 10m", request.length)
@@ -214,7 +214,7 @@ impl Drilling {
             addresses: answered.iter().map(gone).collect(),
             who,
         };
-        let (kill, who, length) = (last.kill.join(", "), &last.who, duration::shown(length));
+        let (kill, who, length) = (last.kill.join(", "), &last.who, duration::format_duration(length));
         self.log(&kill, who, &format!("drill started: all probes of {kill} fail for {length}"));
         let what = format!("a drill by {who}, for {length}");
         self.nodes.send_replace(Some(Arc::new(DrilledNodes::new(nodes, last.until(), &what))));

@@ -14,7 +14,7 @@ use super::listening::{cannot_listen, report};
 use super::showing::Showing;
 use super::start::NotStarted;
 use super::threads::{alone, courteous, named};
-use crate::files::server::https::Https;
+use crate::files::server::https::HttpsConfig;
 use crate::io::net::answering::{Answering, Respond};
 use crate::io::net::http::Site;
 use crate::io::net::identity::Identity;
@@ -30,7 +30,7 @@ const REFRESH: Duration = Duration::from_secs(1);
 
 /// The bound sockets of the encrypted listeners, and their certificate.
 pub(super) struct Encrypted {
-    settings: Https,
+    settings: HttpsConfig,
     identity: Option<Arc<Identity>>,
     https: Vec<Bound<TcpListener>>,
     dot: Vec<Bound<TcpListener>>,
@@ -44,7 +44,7 @@ type Bound<S> = (SocketAddr, Vec<S>);
 impl Encrypted {
     /// Binds the sockets, and reads the certificate while root may still do so. Without a valid one the handshakes fail until the files hold it; an
     /// address that is taken, as by a web server, stays closed. Port 53 must not wait for either.
-    pub(super) fn bind(settings: &Https) -> Encrypted {
+    pub(super) fn bind(settings: &HttpsConfig) -> Encrypted {
         let identity = settings.identity.clone();
         let identity = identity.map(|files| Arc::new(Identity::new(files.certificate, files.key)));
         if let Some(Err(what)) = identity.as_ref().map(|identity| identity.refresh()) {
@@ -91,7 +91,7 @@ impl Encrypted {
         let config = |protocols: &[&[u8]]| {
             identity.as_ref().map(|identity| identity.config(protocols)).transpose().map_err(NotStarted)
         };
-        let (proxies, ttl_s, drain) = (settings.proxies.clone(), settings.ttl_s, settings.drain);
+        let (proxies, ttl_s, drain) = (settings.proxies.clone(), settings.ttl_secs, settings.drain);
         let client_header = settings.client_header;
         let site = Site { proxies, client_header, ttl_s, drain, ..Site::default() };
         let mut counted = Counted {
@@ -120,9 +120,9 @@ impl Encrypted {
             }
         }
         let limits = Limits {
-            connections: settings.connections as usize,
-            per_client: settings.per_client as usize,
-            idle: settings.idle,
+            connections: settings.max_connections as usize,
+            per_client: settings.max_per_client as usize,
+            idle: settings.idle_timeout,
             ..Limits::default()
         };
         let each = share(limits, of_threads.len().max(1));

@@ -30,7 +30,7 @@ pub(super) fn returning(publisher: &Publisher, target: &NodeSelector, reach: Cle
                 format!(
                     "{}: its clients return over {} (`ramp`)",
                     cluster.key,
-                    duration::shown(cluster.slow_start)
+                    duration::format_duration(cluster.slow_start)
                 )
             }
         }

@@ -19,8 +19,8 @@ use super::pinned::kept_commits;
 use super::start::{Loader, NotStarted};
 use super::upkeep::thrift;
 use super::user;
-use crate::files::issue::Issue;
-use crate::files::issue::show;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::diagnostic::render;
 use crate::insight::alert::git_sync::{CommitPin, short_commit_id};
 use crate::insight::alert::large_removal::LargeRemoval;
 use crate::insight::alert::message::format_rfc3339;
@@ -38,7 +38,7 @@ pub struct First {
     /// The files on the disk, as the load saw them.
     pub(super) seen: Seen,
     /// The errors of the files on the disk, if the last good ones serve in their place.
-    pub(super) refused: Vec<Issue>,
+    pub(super) refused: Vec<Diagnostic>,
     /// What the files on the disk would take away, if they wait for an operator's word.
     pub(super) held: Option<LargeRemoval>,
 }
@@ -56,8 +56,8 @@ impl First {
     }
 }
 
-fn bad(issues: &[Issue]) -> NotStarted {
-    NotStarted(show::issues(issues, show::Format::Full))
+fn bad(issues: &[Diagnostic]) -> NotStarted {
+    NotStarted(render::render_diagnostics(issues, render::DiagnosticFormat::Full))
 }
 
 /// Reads the files for a start, or finds others that serve in their place.
@@ -74,7 +74,7 @@ pub fn first(config: &Path, loader: &Loader) -> Result<First, NotStarted> {
         Ok(loaded) => {
             let trusted = state::read_trusted(&loaded.server.state).unwrap_or_default();
             let early = unsigned_too_early(&loaded.plan, &trusted, since_1970().as_secs());
-            let unsigned: Vec<Issue> = early.into_iter().map(Issue::of_all).collect();
+            let unsigned: Vec<Diagnostic> = early.into_iter().map(Diagnostic::global_error).collect();
             match waiting(&loaded) {
                 _ if !unsigned.is_empty() => (unsigned, None, Some(loaded)),
                 Some((losses, held)) => (losses, Some(held), Some(loaded)),
@@ -104,7 +104,7 @@ pub fn first(config: &Path, loader: &Loader) -> Result<First, NotStarted> {
 }
 
 /// What the files would take away, if they must wait for an operator's word: as issues, and for the alert.
-fn waiting(loaded: &Loaded) -> Option<(Vec<Issue>, LargeRemoval)> {
+fn waiting(loaded: &Loaded) -> Option<(Vec<Diagnostic>, LargeRemoval)> {
     let kept = earlier(&loaded.server.state);
     let mut weighed = Weighed::at_start(&kept, loaded);
     let losses = weighed.allowed(&kept, &loaded.server, since_1970()).err()?;
@@ -112,7 +112,7 @@ fn waiting(loaded: &Loaded) -> Option<(Vec<Issue>, LargeRemoval)> {
 }
 
 /// Requires that the stored dynamic records need no more probes than a cluster can have.
-fn has_room(loaded: Loaded) -> Result<Loaded, Vec<Issue>> {
+fn has_room(loaded: Loaded) -> Result<Loaded, Vec<Diagnostic>> {
     let mut zones = loaded.plan.served_zones.iter().filter_map(|zone| zone.dynamic.as_ref());
     if !zones.any(|dynamic| dynamic.may_multiply_nodes()) {
         return Ok(loaded);
@@ -122,7 +122,7 @@ fn has_room(loaded: Loaded) -> Result<Loaded, Vec<Issue>> {
 }
 
 /// Requires that no file was emptied since the last good ones were copied.
-fn not_emptied(config: &Path, loaded: Loaded) -> Result<Loaded, Vec<Issue>> {
+fn not_emptied(config: &Path, loaded: Loaded) -> Result<Loaded, Vec<Diagnostic>> {
     // Most starts find no empty file, and need not read the copy.
     let last = LazyCell::new(|| last_good::find(config).ok().flatten());
     loaded.not_emptied(|path| last.as_ref().is_some_and(|last| last.held(path)))
@@ -230,6 +230,8 @@ fn take(mirror: &Mirror, id: &str, loader: &Loader, limit: Limit<'_>) -> Result<
     mirror.verify(id, limit).map_err(|failed| not(&failed))?;
     let tree = mirror.tree(id, limit).map_err(|failed| not(&failed))?;
     let loaded = loader(Some(&tree)).loaded;
-    loaded.map_err(|issues| not(&format_args!("\n{}", show::issues(&issues, show::Format::Full))))?;
+    loaded.map_err(|issues| {
+        not(&format_args!("\n{}", render::render_diagnostics(&issues, render::DiagnosticFormat::Full)))
+    })?;
     mirror.put_in_force(id).map_err(|error| not(&error))
 }

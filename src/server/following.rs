@@ -25,7 +25,7 @@ use super::pinned::kept_commits;
 use super::requests::{Broken, Reload, Reply, Request, Requests, Word};
 use super::rollback::RollbackRequest;
 use super::user;
-use crate::files::server::ServerFile;
+use crate::files::server::ServerConfig;
 use crate::insight::alert::git_sync::{FetchFailure, GitSyncState, RejectedCommit, short_commit_id};
 use crate::insight::alert::large_removal::ROLLBACK_HINT;
 use crate::io::admin::desk::By;
@@ -61,7 +61,7 @@ pub(super) enum Errand {
     End,
 }
 
-pub(super) fn mirror(server: &ServerFile) -> Option<Mirror> {
+pub(super) fn mirror(server: &ServerConfig) -> Option<Mirror> {
     let user = server.user.as_ref().and_then(|user| user::of_git(&user.value));
     server.git.as_ref().map(|git| Mirror::new(git.value.clone(), user))
 }
@@ -125,7 +125,7 @@ impl From<Failed> for NotTaken {
 impl Follower {
     /// The follower, if the files name a repository.
     pub(super) fn new(
-        server: &ServerFile,
+        server: &ServerConfig,
         requests: Requests,
         stats: &Arc<Stats>,
         keeper: &Arc<Keeper>,
@@ -401,7 +401,7 @@ pub(super) fn follows(
     in_force: &str,
     limit: Limit<'_>,
 ) -> Result<(), NotTaken> {
-    if !mirror.settings().signed || mirror.is_after(newest, in_force, limit)? {
+    if !mirror.settings().require_signature || mirror.is_after(newest, in_force, limit)? {
         return Ok(());
     }
     let (old, new) = (short_commit_id(in_force), short_commit_id(newest));

@@ -23,7 +23,7 @@ use super::showing::Showing;
 use super::start::NotStarted;
 use super::threads::named;
 use crate::base::lock::lock_ignore_poison;
-use crate::files::server::ServerFile;
+use crate::files::server::ServerConfig;
 use crate::io::admin::control;
 use crate::io::load::without_geography;
 use crate::io::net::answering::Answering;
@@ -56,7 +56,7 @@ impl Answerers {
     /// Answers on these sockets from `live`.
     pub(super) fn start(
         listening: Listening,
-        server: &ServerFile,
+        server: &ServerConfig,
         live: &Arc<SnapshotCell>,
         stats: &Stats,
     ) -> Result<Answerers, NotStarted> {
@@ -89,7 +89,7 @@ impl Door {
     /// Starts the threads, which answer from `live`; an open door has them already.
     pub(super) fn open(
         self,
-        server: &ServerFile,
+        server: &ServerConfig,
         live: &Arc<SnapshotCell>,
         stats: &Stats,
     ) -> Result<Answerers, NotStarted> {
@@ -103,7 +103,7 @@ impl Door {
 /// Answers static names until a server takes it over.
 #[derive(Debug)]
 pub struct Front {
-    server: ServerFile,
+    server: ServerConfig,
     pub(super) live: Arc<SnapshotCell>,
     pub(super) stats: Arc<Stats>,
     pub(super) answerers: Answerers,
@@ -116,7 +116,7 @@ impl Front {
     /// - Another server uses that directory, so this one will not start.
     /// - The program must become another user first.
     /// - A socket cannot be bound.
-    fn open(server: ServerFile, mut plan: Plan) -> Option<Front> {
+    fn open(server: ServerConfig, mut plan: Plan) -> Option<Front> {
         let rests_on_state =
             plan.served_zones.iter().any(|zone| zone.secondaries.follows_health || zone.dnssec.is_some())
                 || plan.accepts_updates();
@@ -137,8 +137,8 @@ impl Front {
     }
 
     /// Returns the Front if a server with these settings can go on with its sockets and threads; otherwise ends these.
-    pub(super) fn fit_for(self, server: &ServerFile) -> Option<Front> {
-        if self.server.changed_for_restart(server).is_empty() {
+    pub(super) fn fit_for(self, server: &ServerConfig) -> Option<Front> {
+        if self.server.changes_requiring_restart(server).is_empty() {
             return Some(self);
         }
         self.answerers.stop.store(true, Ordering::Relaxed);

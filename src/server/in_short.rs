@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use crate::files::text::words::counted;
+use crate::files::text::wording::format_count;
 use crate::health::verdict::Verdict;
 use crate::server::stats::Stats;
 use crate::serving::snapshot::Snapshot;
@@ -13,10 +13,10 @@ pub(super) fn in_short(snapshot: &Snapshot, stats: &Stats) -> String {
     let held = || snapshot.pools.iter().flat_map(|pools| &pools.targets);
     let is_up = |verdict: Verdict| matches!(verdict, Verdict::Up | Verdict::Suspect { .. });
     let up = held().filter(|held| is_up(held.effective_verdict)).count();
-    let (zones, targets) = (counted(snapshot.plan.served_zones.len(), "zone"), held().count());
+    let (zones, targets) = (format_count(snapshot.plan.served_zones.len(), "zone"), held().count());
     let mut words = format!("answers for {zones}");
     if targets > 0 {
-        words += &format!("; {up} of {} up", counted(targets, "target"));
+        words += &format!("; {up} of {} up", format_count(targets, "target"));
     }
     let now = Instant::now();
     let account = stats.alerts().summarize_problems(snapshot, now, stats.unix(now));

@@ -9,8 +9,8 @@ use super::showing::Showing;
 use super::start::NotStarted;
 use super::threads::named;
 use super::xdp::Xdp;
-use crate::files::server::ServerFile;
-use crate::files::server::udp::Engine;
+use crate::files::server::ServerConfig;
+use crate::files::server::udp::UdpEngine;
 use crate::io::net::answering::{Answering, Respond};
 use crate::io::net::stream::{Counts, Limits, Protocol};
 use crate::io::net::{hickory, listen, portable, stream};
@@ -34,7 +34,7 @@ pub(super) struct Listening {
 impl Listening {
     /// Binds all sockets for plain DNS, or none, and those of the encrypted listeners that no other program has. Attaches XDP, if
     /// the files ask for it and it can be had.
-    pub(super) fn bind(server: &ServerFile) -> Result<Listening, NotStarted> {
+    pub(super) fn bind(server: &ServerConfig) -> Result<Listening, NotStarted> {
         let threads = udp_threads(server);
         let encrypted = server.https.as_ref().map(|https| Box::new(Encrypted::bind(&https.value)));
         let mut listening = Listening { addresses: Vec::new(), listeners: Vec::new(), encrypted, xdp: None };
@@ -52,7 +52,7 @@ impl Listening {
     /// Starts a thread for each UDP socket, one for all TCP listeners, and those of XDP and of the encrypted listeners.
     pub(super) fn serve<R: Respond>(
         self,
-        server: &ServerFile,
+        server: &ServerConfig,
         answering: &Answering<R>,
         stats: &Stats,
         showing: &mut Showing,
@@ -63,7 +63,7 @@ impl Listening {
         let mut worker = || showing.watched(Worker::new(share, chance()?));
         let (mut streams, mut one_of_each) = (Vec::new(), Vec::new());
         let octets = usize::from(server.edns_size);
-        stats.udp().sockets_answer(server.udp.engine.word());
+        stats.udp().sockets_answer(server.udp.engine.effective_name());
         for listeners in self.listeners {
             let family = IpFamily::from_address(listeners.address.ip());
             for (number, socket) in listeners.udp.into_iter().enumerate() {
@@ -80,10 +80,10 @@ impl Listening {
                 threads.push(named("dns-udp", move || {
                     report(match engine {
                         #[cfg(target_os = "linux")]
-                        Engine::Auto | Engine::Mmsg => {
+                        UdpEngine::Auto | UdpEngine::Mmsg => {
                             crate::io::net::udp::serve(&socket, &answering, worker, &tally, octets)
                         }
-                        Engine::Hickory => hickory::serve(&socket, &answering, worker, &tally),
+                        UdpEngine::Hickory => hickory::serve(&socket, &answering, worker, &tally),
                         _ => portable::serve(&socket, &answering, worker, &tally),
                     });
                 }));
@@ -101,9 +101,9 @@ impl Listening {
         }
         if !streams.is_empty() {
             let limits = Limits {
-                connections: server.tcp.connections as usize,
-                per_client: server.tcp.per_client as usize,
-                idle: server.tcp.idle,
+                connections: server.tcp.max_connections as usize,
+                per_client: server.tcp.max_per_client as usize,
+                idle: server.tcp.idle_timeout,
                 ..Limits::default()
             };
             let counts = Arc::<Counts>::default();
@@ -121,9 +121,9 @@ impl Listening {
 }
 
 /// The number of UDP threads for each address.
-fn udp_threads(server: &ServerFile) -> usize {
+fn udp_threads(server: &ServerConfig) -> usize {
     match (server.udp.engine, server.udp.threads) {
-        (Engine::Hickory, _) => 1,
+        (UdpEngine::Hickory, _) => 1,
         (_, 0) => thread::available_parallelism().map_or(1, usize::from),
         (_, threads) => threads.into(),
     }

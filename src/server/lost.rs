@@ -66,8 +66,8 @@ fn given(audit: &[Value], now: Duration) -> BTreeMap<(String, String), (Override
         if begins <= now {
             asked.at.clear();
         }
-        let left =
-            duration::parse(&asked.length).map(|length| length.saturating_sub(now.saturating_sub(begins)));
+        let left = duration::parse_duration(&asked.length)
+            .map(|length| length.saturating_sub(now.saturating_sub(begins)));
         let key = (target, asked.at.clone());
         match left == Some(Duration::ZERO) {
             true => drop(given.remove(&key)),
@@ -83,7 +83,7 @@ fn command(target: &str, asked: &OverrideRequest, left: Option<Duration>) -> Str
     let is_plain = target.chars().all(|c| c.is_ascii_alphanumeric() || "-/:".contains(c));
     let target = if is_plain { target.to_owned() } else { quoted(target) };
     let length = left.map_or_else(String::new, |left| {
-        format!(" --for {}", duration::shown(Duration::from_secs(left.as_secs().max(1))))
+        format!(" --for {}", duration::format_duration(Duration::from_secs(left.as_secs().max(1))))
     });
     let here = if asked.here { " --here" } else { "" };
     let at = if asked.at.is_empty() { String::new() } else { format!(" --at {}", quoted(&asked.at)) };

@@ -6,8 +6,8 @@ use std::thread::JoinHandle;
 
 use super::showing::Showing;
 use super::start::NotStarted;
-use crate::files::server::ServerFile;
-use crate::files::server::udp::XdpWish;
+use crate::files::server::ServerConfig;
+use crate::files::server::udp::XdpConfig;
 use crate::io::net::answering::Answering;
 use crate::server::stats::Stats;
 use crate::serving::plan::Plan;
@@ -18,7 +18,7 @@ const WHY: &str = "only Linux has XDP";
 pub(super) enum Xdp {}
 
 impl Xdp {
-    pub(super) fn attach(_: &XdpWish, _: &[SocketAddr]) -> Result<Xdp, String> {
+    pub(super) fn attach(_: &XdpConfig, _: &[SocketAddr]) -> Result<Xdp, String> {
         Err(WHY.into())
     }
 
@@ -35,11 +35,11 @@ impl Xdp {
 }
 
 /// Tells `steerdns check` why sockets would answer.
-pub fn foreseen(_: &XdpWish, _: &[SocketAddr]) -> Result<String, String> {
+pub fn foreseen(_: &XdpConfig, _: &[SocketAddr]) -> Result<String, String> {
     Err(WHY.into())
 }
 
 /// Does nothing: only Linux has capabilities.
-pub fn withhold_capabilities(_: &ServerFile) {}
+pub fn withhold_capabilities(_: &ServerConfig) {}
 
-pub(super) fn drop_capabilities(_: &ServerFile, _: &Plan) {}
+pub(super) fn drop_capabilities(_: &ServerConfig, _: &Plan) {}

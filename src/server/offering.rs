@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use super::keeping::Keeper;
 use super::requests::Word;
-use crate::files::issue::Issue;
-use crate::files::server::{Losing, ServerFile};
+use crate::files::diagnostic::Diagnostic;
+use crate::files::server::{RemovalPolicy, ServerConfig};
 use crate::insight::alert::large_removal::{CONFIRM_COMMAND, LargeRemoval};
 use crate::io::load::Loaded;
 use crate::io::state::{self, KeptOffer, OFFER};
@@ -58,10 +58,10 @@ impl Weighed {
     pub(super) fn allowed(
         &mut self,
         kept: &KeptOffer,
-        server: &ServerFile,
+        server: &ServerConfig,
         now: Duration,
-    ) -> Result<(), Vec<Issue>> {
-        let is_to_wait = kept.is_held || server.reload.losses == Losing::Hold;
+    ) -> Result<(), Vec<Diagnostic>> {
+        let is_to_wait = kept.is_held || server.reload.removal_policy == RemovalPolicy::Hold;
         let Some(what) = self.losses.destructive_summary().filter(|_| is_to_wait) else { return Ok(()) };
         self.held = Some(LargeRemoval {
             since: now,
@@ -69,8 +69,8 @@ impl Weighed {
             is_from_repository: server.git.is_some(),
         });
         Err(vec![
-            Issue::of_all(format!("with these files {what}"))
-                .remedy(format!("`{CONFIRM_COMMAND}` lets it pass")),
+            Diagnostic::global_error(format!("with these files {what}"))
+                .with_hint(format!("`{CONFIRM_COMMAND}` lets it pass")),
         ])
     }
 }
@@ -94,11 +94,11 @@ impl Offering {
         &mut self,
         weighed: Weighed,
         word: Word,
-        server: &ServerFile,
+        server: &ServerConfig,
         now: Duration,
     ) -> Option<LargeRemoval> {
         let Weighed { losses, offer, .. } = weighed;
-        let is_held = server.reload.losses == Losing::Hold || word == Word::LastGood;
+        let is_held = server.reload.removal_policy == RemovalPolicy::Hold || word == Word::LastGood;
         let lost = losses.destructive_summary().filter(|_| word == Word::Unsaid);
         let since = lost.as_ref().map(|_| self.kept.since.unwrap_or(now));
         let offer = if lost.is_some() { Arc::clone(&self.kept.offer) } else { offer };
@@ -121,10 +121,11 @@ impl Offering {
 ///
 /// # Errors
 /// An issue for each such cluster.
-pub(super) fn require_room(loaded: Loaded, records: &DynamicZones) -> Result<Loaded, Vec<Issue>> {
+pub(super) fn require_room(loaded: Loaded, records: &DynamicZones) -> Result<Loaded, Vec<Diagnostic>> {
     let remedy = "split the names among several `[dynamic.name]` patterns, each with a `check`";
-    let issue = |what| Issue::of_all(what).remedy(remedy);
-    let issues: Vec<Issue> = records.describe_pool_overflows(&loaded.plan).into_iter().map(issue).collect();
+    let issue = |what| Diagnostic::global_error(what).with_hint(remedy);
+    let issues: Vec<Diagnostic> =
+        records.describe_pool_overflows(&loaded.plan).into_iter().map(issue).collect();
     if issues.is_empty() { Ok(loaded) } else { Err(issues) }
 }
 

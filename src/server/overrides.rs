@@ -16,9 +16,9 @@ use super::alerting::since_1970;
 use super::failback;
 use super::keeping::Keeper;
 use super::requests::Reply;
-use crate::files::clusters::targets::resolve;
+use crate::files::clusters::selectors::resolve_selector;
 use crate::files::text::duration;
-use crate::files::text::words;
+use crate::files::text::wording;
 use crate::health::overrides::{
     ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideEvent, OverrideStage,
     RuntimeOverride, ScheduledStart,
@@ -161,8 +161,8 @@ impl OverrideRequest {
         let until = match &*self.length {
             "" => None,
             text => {
-                let length =
-                    duration::parse(text).filter(|length| !length.is_zero() && *length <= LENGTH_MAX);
+                let length = duration::parse_duration(text)
+                    .filter(|length| !length.is_zero() && *length <= LENGTH_MAX);
                 let wrong =
                     || format!("`{text}` is no length: write e.g. `30m`, `2h` or `7d`, at most a year");
                 Some(begins.map_or(now, |begins| begins.instant) + length.ok_or_else(wrong)?)
@@ -201,7 +201,7 @@ pub(super) fn prepare(
     let inventory = &publisher.plan().inventory;
     match change {
         OverrideChange::Set(given) => {
-            let target = resolve(&given.target, inventory).map_err(|unclear| unclear.to_string())?;
+            let target = resolve_selector(&given.target, inventory).map_err(|unclear| unclear.to_string())?;
             let (count, given) =
                 (target.count_matching_nodes(inventory), RuntimeOverride { target, ..given });
             let overrides = publisher.overrides();
@@ -214,11 +214,14 @@ pub(super) fn prepare(
             }
             let end = match given.until {
                 Some(until) => {
-                    format!("for {}", duration::shown(until.saturating_duration_since(given.start_time())))
+                    format!(
+                        "for {}",
+                        duration::format_duration(until.saturating_duration_since(given.start_time()))
+                    )
                 }
                 None => "until it is cleared".into(),
             };
-            let count = words::counted(count, "node");
+            let count = wording::format_count(count, "node");
             let begins = given.scheduled_start.map_or_else(String::new, |begins| {
                 let left = begins.instant.saturating_duration_since(given.since);
                 format!("at {}, in {}, ", set_time::shown(begins.unix_ms), wait(left))
@@ -247,7 +250,7 @@ pub(super) fn prepare(
                 }
             }
             // The target as written comes first, since its nodes may be gone from the files.
-            let resolved = resolve(&written, inventory).ok();
+            let resolved = resolve_selector(&written, inventory).ok();
             let known = [Some(&written), resolved.as_ref()]
                 .into_iter()
                 .flatten()
@@ -289,8 +292,8 @@ pub(super) fn prepare(
 fn some_of(targets: &[&NodeSelector]) -> String {
     let first: Vec<String> = targets.iter().take(NAMED_MAX).map(ToString::to_string).collect();
     match targets.len().saturating_sub(NAMED_MAX) {
-        0 => words::listed(&first, "and"),
-        more => format!("{} and {more} more: see `steerdns overrides`", words::listed(&first, "and")),
+        0 => wording::format_list(&first, "and"),
+        more => format!("{} and {more} more: see `steerdns overrides`", wording::format_list(&first, "and")),
     }
 }
 
@@ -312,7 +315,7 @@ fn moves(before: &Snapshot, after: &Snapshot) -> String {
         let mut named: Vec<String> =
             all.iter().take(CLUSTERS_NAMED).map(|gets| cluster(gets, share(gets))).collect();
         if all.len() > CLUSTERS_NAMED {
-            named.push(words::counted(all.len() - CLUSTERS_NAMED, "other cluster"));
+            named.push(wording::format_count(all.len() - CLUSTERS_NAMED, "other cluster"));
         }
         named.join(", ")
     };

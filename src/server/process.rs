@@ -2,15 +2,15 @@
 
 use super::probing::PROBES;
 use crate::base::metrics::Exposition;
-use crate::files::server::ServerFile;
+use crate::files::server::ServerConfig;
 
 /// Open files beside those of probes and connections: sockets, logs, the state file.
 const FILES_BESIDE: u64 = 64;
 
 /// Raises the soft limit of open files to what probes and connections may hold, as far as the system lets us.
-pub(super) fn raise_open_files(server: &ServerFile) {
-    let encrypted = server.https.as_ref().map_or(0, |https| https.value.connections);
-    let wanted = PROBES as u64 + u64::from(server.tcp.connections) + u64::from(encrypted) + FILES_BESIDE;
+pub(super) fn raise_open_files(server: &ServerConfig) {
+    let encrypted = server.https.as_ref().map_or(0, |https| https.value.max_connections);
+    let wanted = PROBES as u64 + u64::from(server.tcp.max_connections) + u64::from(encrypted) + FILES_BESIDE;
     match rlimit::increase_nofile_limit(wanted) {
         Ok(limit) if limit < wanted => tracing::warn!(
             limit,

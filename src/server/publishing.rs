@@ -24,7 +24,7 @@ use super::shared::Shared;
 use super::signing_ahead::Changed;
 use super::telling::{LocalFailures, tell};
 use super::threads::named;
-use crate::files::server::Losing;
+use crate::files::server::RemovalPolicy;
 use crate::health::clock_step::WallClock;
 use crate::health::probe_details::ProbeDetail;
 use crate::health::scheduler::TargetResult;
@@ -191,7 +191,8 @@ impl Publishing {
                 after.is_relisted = self.reloading.loaded(*reading, *weighed, reload, &mut self.publisher);
             }
             Request::Override(change, word, reply) => {
-                let is_to_ask = word == Word::Unsaid && self.reloading.in_force.reload.losses == Losing::Hold;
+                let is_to_ask = word == Word::Unsaid
+                    && self.reloading.in_force.reload.removal_policy == RemovalPolicy::Hold;
                 match overrides::prepare(&self.publisher, change) {
                     Ok((_, effect)) if is_to_ask && effect.is_last => _ = reply.send(Err(effect.unsure())),
                     Ok((change, effect)) => {

@@ -8,9 +8,9 @@ use std::time::Duration;
 use super::alerting::since_1970;
 use super::start::Loader;
 use super::user;
-use crate::files::issue::{Issue, Severity};
-use crate::files::read::directory_of;
-use crate::files::server::ServerFile;
+use crate::files::diagnostic::{Diagnostic, Severity};
+use crate::files::read::parent_directory;
+use crate::files::server::ServerConfig;
 use crate::insight::alert::file_faults::FileFault;
 use crate::io::git::run::Limit;
 use crate::io::git::tree;
@@ -32,7 +32,9 @@ pub fn loader(config: PathBuf) -> Loader {
             match commit(&loaded.server, &reading.seen) {
                 Ok(commit) => loaded.plan.settings.commit = commit,
                 Err(what) => {
-                    loaded.issues.push(Issue { severity: Severity::Warning, ..Issue::of_all(what) });
+                    loaded
+                        .issues
+                        .push(Diagnostic { severity: Severity::Warning, ..Diagnostic::global_error(what) });
                 }
             }
         }
@@ -50,19 +52,19 @@ fn read(config: &Path, tree: Option<&Path>, kept: &Arc<KeptMaps>) -> Reading {
     let Some(mut again) = again else { return reading };
     // The files do not load with the last good versions either: the errors of the first reading count.
     let Ok(loaded) = &mut again.loaded else { return reading };
-    let faults: Vec<&Issue> = issues.iter().filter(|issue| issue.of_others.is_some()).collect();
+    let faults: Vec<&Diagnostic> = issues.iter().filter(|issue| issue.external_file.is_some()).collect();
     for issue in faults {
-        let what = format!("{}; its last good version still serves", issue.what);
-        loaded.issues.push(Issue { severity: Severity::Warning, what, ..issue.clone() });
-        let file = issue.of_others.clone().unwrap_or_default();
-        loaded.unusable.push(FileFault { file, since: since_1970(), reason: issue.what.as_str().into() });
+        let what = format!("{}; its last good version still serves", issue.message);
+        loaded.issues.push(Diagnostic { severity: Severity::Warning, message: what, ..issue.clone() });
+        let file = issue.external_file.clone().unwrap_or_default();
+        loaded.unusable.push(FileFault { file, since: since_1970(), reason: issue.message.as_str().into() });
     }
     again
 }
 
 /// The commit of the followed repository, else of the working tree around the zones, else of the one around steerdns.toml.
-pub(super) fn commit(server: &ServerFile, seen: &Seen) -> Result<Option<GitCommit>, String> {
-    if let Some(tree) = &server.tree {
+pub(super) fn commit(server: &ServerConfig, seen: &Seen) -> Result<Option<GitCommit>, String> {
+    if let Some(tree) = &server.working_copy {
         let id = tree.file_name().map(|id| id.to_string_lossy());
         return Ok(id.map(|id| GitCommit { id: id.into(), is_modified: false }));
     }
@@ -77,8 +79,8 @@ pub(super) fn commit(server: &ServerFile, seen: &Seen) -> Result<Option<GitCommi
     };
     let limit = Limit { within: GIT_WITHIN, stop: &AtomicBool::new(false) };
     let mut found = None;
-    let config = Path::new(&*server.zones.at.source.path);
-    for directory in [&server.zones.value, directory_of(config)] {
+    let config = Path::new(&*server.zones.span.source.path);
+    for directory in [&server.zones.value, parent_directory(config)] {
         found = tree::commit(directory, seen.files(), user.as_ref(), limit)?;
         if found.is_some() {
             break;

@@ -33,9 +33,9 @@ use super::threads::background;
 use super::upkeep::{Served, keep, trim};
 use super::watching::Watched;
 use crate::dns::dnssec::signer::ZoneSigner;
-use crate::files::issue::show;
-use crate::files::issue::{Issue, Severity};
-use crate::files::server::ServerFile;
+use crate::files::diagnostic::render;
+use crate::files::diagnostic::{Diagnostic, Severity};
+use crate::files::server::ServerConfig;
 use crate::health::overrides::NodeSelector;
 use crate::insight::alert::large_removal::LargeRemoval;
 use crate::io::admin::events::Kind;
@@ -68,11 +68,11 @@ pub(super) struct Reloading {
     /// What alerts need besides the Snapshot.
     pub(super) facts: watch::Sender<Arc<Facts>>,
     /// Publishes steerdns.toml to the threads that apply its changes without a restart.
-    pub(super) settings: watch::Sender<Arc<ServerFile>>,
+    pub(super) settings: watch::Sender<Arc<ServerConfig>>,
     /// steerdns.toml as the server started with it, to tell the operator which changes to it need a restart.
-    pub(super) started: Arc<ServerFile>,
+    pub(super) started: Arc<ServerConfig>,
     /// steerdns.toml in force.
-    pub(super) in_force: Arc<ServerFile>,
+    pub(super) in_force: Arc<ServerConfig>,
     /// The services and clusters that new files are compared with, to notice what they take away.
     pub(super) offering: Offering,
     /// Which of the files in force were not empty, so that a reload can reject a file that was emptied since.
@@ -125,7 +125,7 @@ impl Reloading {
         let (loader, requests) = (Arc::clone(&self.loader), self.shared.requests.clone());
         let (cookie_secret, keys, ledger) = (self.cookie_secret, self.keys.clone(), Arc::clone(&self.ledger));
         let last = arc_swap::Guard::into_inner(self.shared.live.load());
-        let tree: Option<PathBuf> = reload.tree.clone().or_else(|| self.in_force.tree.clone());
+        let tree: Option<PathBuf> = reload.tree.clone().or_else(|| self.in_force.working_copy.clone());
         let (contents, offered) = (Arc::clone(&self.contents), Arc::clone(&self.offering.kept));
         let server = Arc::clone(&self.in_force);
         // A rollback, `--accept-losses` and `--last-good` do not wait: with them an operator has chosen the files.
@@ -154,12 +154,13 @@ impl Reloading {
                 if let Ok(loaded) = &mut reading.loaded
                     && let Err(wrong) = keys.add_to(&mut loaded.plan, Some(&last))
                 {
-                    reading.loaded = Err(wrong.into_iter().map(Issue::of_all).collect());
+                    reading.loaded = Err(wrong.into_iter().map(Diagnostic::global_error).collect());
                 }
                 if let Ok(loaded) = &mut reading.loaded {
                     cookie_secret.add_to(loaded);
                     let unseen = edit(loaded, Some(&last), &ledger);
-                    let warning = |what| Issue { severity: Severity::Warning, ..Issue::of_all(what) };
+                    let warning =
+                        |what| Diagnostic { severity: Severity::Warning, ..Diagnostic::global_error(what) };
                     loaded.issues.extend(unseen.into_iter().map(warning));
                 }
                 (reading, weighed)
@@ -167,7 +168,7 @@ impl Reloading {
             // A panic of the loader is a bug; it must not keep later reloads waiting.
             let (reading, weighed) = catch_unwind(AssertUnwindSafe(read)).unwrap_or_else(|_| {
                 let what = "reading the files failed: this is a bug";
-                let loaded = Err(vec![Issue::of_all(what)]);
+                let loaded = Err(vec![Diagnostic::global_error(what)]);
                 (Reading { loaded, seen: Seen::default() }, Weighed::default())
             });
             let is_rejected = reading.loaded.is_err();
@@ -281,11 +282,12 @@ impl Reloading {
 }
 
 /// The last good files, of which the state directory has a copy.
-fn last_good(server: &ServerFile) -> Reading {
-    let found = last_good::find(Path::new(&*server.zones.at.source.path));
+fn last_good(server: &ServerConfig) -> Reading {
+    let found = last_good::find(Path::new(&*server.zones.span.source.path));
     let found =
         found.and_then(|found| found.ok_or_else(|| "the state directory has no copy of good files".into()));
-    let loaded = found.map_err(|what: String| vec![Issue::of_all(what)]).and_then(|found| found.load());
+    let loaded =
+        found.map_err(|what: String| vec![Diagnostic::global_error(what)]).and_then(|found| found.load());
     Reading { loaded, seen: Seen::default() }
 }
 
@@ -312,7 +314,7 @@ struct Lost<'l> {
 }
 
 /// Logs good files and what they change. Gives the reply to the operator.
-fn report(loaded: &Loaded, last: &Plan, lost: &Lost<'_>, started: &ServerFile, stats: &Stats) -> String {
+fn report(loaded: &Loaded, last: &Plan, lost: &Lost<'_>, started: &ServerConfig, stats: &Stats) -> String {
     let mut words = String::from("reloaded");
     let gone = only(last, &loaded.plan);
     for (zones, what) in [(&gone, "served no more"), (&only(&loaded.plan, last), "new")] {
@@ -342,7 +344,7 @@ fn report(loaded: &Loaded, last: &Plan, lost: &Lost<'_>, started: &ServerFile, s
             format_names_with_verb(lost.overrides)
         );
     }
-    let changed = started.changed_for_restart(&loaded.server);
+    let changed = started.changes_requiring_restart(&loaded.server);
     if !changed.is_empty() {
         words += &format!("; what changed of {} takes a restart", changed.join(", "));
     }
@@ -351,7 +353,10 @@ fn report(loaded: &Loaded, last: &Plan, lost: &Lost<'_>, started: &ServerFile, s
     }
     let issues = [&loaded.issues[..], &loaded.expected.broken].concat();
     if !issues.is_empty() {
-        words = format!("{words}\n{}", show::issues(&issues, show::Format::Short).trim_end());
+        words = format!(
+            "{words}\n{}",
+            render::render_diagnostics(&issues, render::DiagnosticFormat::Short).trim_end()
+        );
     }
     if gone.is_empty()
         && lost.services.is_empty()
@@ -375,9 +380,9 @@ fn only(plan: &Plan, other: &Plan) -> Vec<String> {
 }
 
 /// Logs why files are rejected. Gives the reply to the operator.
-fn report_rejected(issues: &[Issue], stats: &Stats) -> String {
+fn report_rejected(issues: &[Diagnostic], stats: &Stats) -> String {
     stats.reloaded(false, Instant::now());
-    let issues = show::issues(issues, show::Format::Short);
+    let issues = render::render_diagnostics(issues, render::DiagnosticFormat::Short);
     let what = format!("the reload is refused, the last good files stay in force:\n{}", issues.trim_end());
     tracing::error!("{what}");
     stats.events().tell(since_1970(), Kind::Refused, &what, json!({}));

@@ -12,7 +12,7 @@ use super::overrides::Effect;
 use crate::dns::dnssec::signer::SigningState;
 use crate::dns::dynamic::rrset_write::RrsetWrite;
 use crate::dns::zone::version::ZoneVersion;
-use crate::files::server::ServerFile;
+use crate::files::server::ServerConfig;
 use crate::health::overrides::OverrideChange;
 use crate::health::quorum::Quorum;
 use crate::io::load::Reading;
@@ -56,7 +56,7 @@ pub(super) enum Request {
     /// Bend the ranked lists of this Plan.
     Bend(Arc<Plan>, Arc<RankAdjustments>),
     /// The files in force, which this steerdns.toml names, now belong to this commit.
-    Commit(Arc<ServerFile>, Option<GitCommit>),
+    Commit(Arc<ServerConfig>, Option<GitCommit>),
 }
 
 /// A reload, and who waits for it.

@@ -16,7 +16,7 @@ use super::history::recording::Recording;
 use super::in_short::in_short;
 use super::keeping::Keeper;
 use super::showing::Shower;
-use crate::files::server::ServerFile;
+use crate::files::server::ServerConfig;
 use crate::serving::snapshot::SnapshotCell;
 
 /// A server that answers.
@@ -40,7 +40,7 @@ pub struct Server {
     pub(super) followed: std_mpsc::Receiver<()>,
     /// Written by the publishing task with each tick, and closed with it.
     pub(super) alive: watch::Receiver<()>,
-    pub(super) settings: watch::Receiver<Arc<ServerFile>>,
+    pub(super) settings: watch::Receiver<Arc<ServerConfig>>,
     pub(super) shower: Shower,
     pub(super) recording: Arc<Recording>,
     /// The threads that write the state directory. They end after the tasks that hand them files.
@@ -69,7 +69,7 @@ impl Server {
     }
 
     /// The steerdns.toml in force.
-    pub fn settings(&self) -> &watch::Receiver<Arc<ServerFile>> {
+    pub fn settings(&self) -> &watch::Receiver<Arc<ServerConfig>> {
         &self.settings
     }
 

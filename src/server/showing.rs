@@ -14,8 +14,8 @@ use super::alerting::since_1970;
 use super::listening::chance;
 use super::start::NotStarted;
 use super::threads::named;
-use crate::files::server::ServerFile;
-use crate::files::server::logs::{Dnstap, Queries};
+use crate::files::server::ServerConfig;
+use crate::files::server::logs::{DnstapConfig, QueryLogConfig};
 use crate::io::dnstap::{self, Outbox, Sender};
 use crate::io::logs::QUERIES;
 use crate::server::stats::Stats;
@@ -75,7 +75,7 @@ impl Showing {
     /// Starts the thread, which follows the settings in force.
     pub(super) fn start(
         self,
-        mut settings: watch::Receiver<Arc<ServerFile>>,
+        mut settings: watch::Receiver<Arc<ServerConfig>>,
         stats: Arc<Stats>,
     ) -> Result<Shower, NotStarted> {
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
@@ -116,7 +116,7 @@ struct Desk {
 
 /// The connection to the reader of dnstap.
 struct Tap {
-    settings: Dnstap,
+    settings: DnstapConfig,
     name: Arc<str>,
     sender: Sender,
     sending: Task<()>,
@@ -124,7 +124,7 @@ struct Tap {
 
 /// The rate limit of logged queries.
 struct Lines {
-    settings: Queries,
+    settings: QueryLogConfig,
     since: Instant,
     /// How many queries the log was allowed to get since `since`.
     allowed: u64,
@@ -132,7 +132,7 @@ struct Lines {
 
 impl Desk {
     /// Takes over new settings.
-    fn follow(&mut self, server: &ServerFile) {
+    fn follow(&mut self, server: &ServerConfig) {
         let name = server.name();
         let is_same = |tap: &Tap| Some(&tap.settings) == server.dnstap.as_ref() && tap.name == name;
         if !self.tap.as_ref().is_some_and(is_same) {
@@ -142,7 +142,7 @@ impl Desk {
             self.tap = server.dnstap.clone().map(|settings| {
                 let (outbox, counts) = (Arc::<Outbox>::default(), Arc::clone(self.stats.dnstap()));
                 let sender = Sender::new(&name, VERSION, Arc::clone(&outbox), Arc::clone(&counts));
-                let sending = tokio::spawn(dnstap::run(settings.reader.clone(), outbox, counts));
+                let sending = tokio::spawn(dnstap::run(settings.endpoint.clone(), outbox, counts));
                 Tap { settings, name, sender, sending }
             });
         }
@@ -187,9 +187,9 @@ impl Desk {
 }
 
 /// Logs a query.
-fn log(exchange: &TappedExchange<'_>, settings: Queries, stats: &Stats) {
+fn log(exchange: &TappedExchange<'_>, settings: QueryLogConfig, stats: &Stats) {
     let QueryLogEntry { client, resolver, transport, name, qtype, rcode, cluster, reason } =
-        QueryLogEntry::from_exchange(exchange, !settings.is_whole);
+        QueryLogEntry::from_exchange(exchange, !settings.full_addresses);
     let words = if rcode.is_some() { "answered" } else { "not answered" };
     tracing::info!(
         target: QUERIES,

@@ -19,7 +19,7 @@ use crate::dns::dnssec::rollover::{self, ParentDs};
 use crate::dns::dnssec::signature_cache::SignatureCache;
 use crate::dns::dnssec::signer::{SigningPolicy, SigningState, ZoneKey, ZoneSigner};
 use crate::dns::wire::name::Name;
-use crate::files::server::ServerFile;
+use crate::files::server::ServerConfig;
 use crate::insight::alert::condition::AlertKind;
 use crate::insight::alert::signing::SigningFault;
 use crate::io::state::{KEYS, KeyFile, list_keys, read_listed, remove_key, write_key};
@@ -55,7 +55,7 @@ struct Known {
 }
 
 impl KeyHolder {
-    pub(super) fn new(server: &ServerFile) -> KeyHolder {
+    pub(super) fn new(server: &ServerConfig) -> KeyHolder {
         let (state, is_in_fleet) = (server.state.clone(), server.fleet.is_some());
         KeyHolder {
             parents: Arc::new(Parents::new(state.clone())),

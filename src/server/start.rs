@@ -57,9 +57,9 @@ use super::writing::store::Store;
 use super::xdp::drop_capabilities;
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::journal::RecordJournal;
-use crate::files::issue::show;
-use crate::files::issue::{Issue, Severity};
-use crate::files::server::ServerFile;
+use crate::files::diagnostic::render;
+use crate::files::diagnostic::{Diagnostic, Severity};
+use crate::files::server::ServerConfig;
 use crate::health::clock_step::WallClock;
 use crate::insight::alert::large_removal::LargeRemoval;
 use crate::io::admin::events::Kind;
@@ -294,7 +294,7 @@ fn spawn(
 fn offered(
     loaded: &Loaded,
     held: Option<LargeRemoval>,
-    refused: &[Issue],
+    refused: &[Diagnostic],
     keeper: &Arc<Keeper>,
 ) -> (Offering, Facts) {
     let mut offering = Offering::new(&loaded.server.state, keeper);
@@ -315,17 +315,20 @@ fn offered(
 
 /// Logs the warnings and notes of the files, and the expectations that do not hold. Returns whether all hold.
 fn warn(loaded: &Loaded) -> bool {
-    let (notes, warnings): (Vec<Issue>, Vec<Issue>) =
+    let (notes, warnings): (Vec<Diagnostic>, Vec<Diagnostic>) =
         loaded.issues.iter().cloned().partition(|issue| issue.severity == Severity::Note);
     if !warnings.is_empty() {
-        tracing::warn!("{}", show::issues(&warnings, show::Format::Short).trim_end());
+        tracing::warn!(
+            "{}",
+            render::render_diagnostics(&warnings, render::DiagnosticFormat::Short).trim_end()
+        );
     }
     if !notes.is_empty() {
-        tracing::info!("{}", show::issues(&notes, show::Format::Short).trim_end());
+        tracing::info!("{}", render::render_diagnostics(&notes, render::DiagnosticFormat::Short).trim_end());
     }
     let broken = &loaded.expected.broken;
     if !broken.is_empty() {
-        let broken = show::issues(broken, show::Format::Short);
+        let broken = render::render_diagnostics(broken, render::DiagnosticFormat::Short);
         tracing::error!("it serves, though not as it is expected to:\n{}", broken.trim_end());
     }
     loaded.expected.broken.is_empty()
@@ -336,7 +339,7 @@ fn warn(loaded: &Loaded) -> bool {
 fn restored(
     plan: Plan,
     journal: &RecordJournal,
-    server: &ServerFile,
+    server: &ServerConfig,
     stats: &Stats,
 ) -> (Publisher, WallClock) {
     let kept = state::read_verdicts(&server.state, SystemTime::now()).unwrap_or_else(|error| {

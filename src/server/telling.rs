@@ -25,7 +25,8 @@ pub(super) fn tell(news: &StateChanges, stats: &Stats, now: Instant) {
     for certificate in &news.certificates {
         let (key, days) = (&certificate.spec.key, certificate.remaining.as_secs() / 86_400);
         let address = certificate.spec.format_address();
-        let Some(within) = certificate.spec.check.kind.tls().map(|tls| duration::shown(tls.expires_within))
+        let Some(within) =
+            certificate.spec.check.kind.tls().map(|tls| duration::format_duration(tls.expires_within))
         else {
             continue;
         };

@@ -7,7 +7,7 @@ use super::clerk::Clerk;
 use super::keeping::Keeper;
 use super::requests::Requests;
 use super::threads::idle;
-use crate::files::server::ServerFile;
+use crate::files::server::ServerConfig;
 use crate::insight::alert::file_faults::FileFault;
 use crate::io::load::kept::{Undone, Upkeep};
 use crate::io::load::seen::Seen;
@@ -22,7 +22,7 @@ const LARGE: libc::c_int = 1 << 20;
 #[derive(Debug)]
 pub(super) struct Served {
     /// steerdns.toml.
-    pub(super) server: Arc<ServerFile>,
+    pub(super) server: Arc<ServerConfig>,
     /// The files, as the load saw them.
     pub(super) seen: Seen,
     /// The commit of the files.

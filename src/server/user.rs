@@ -12,16 +12,16 @@ use rustix::io::Errno;
 
 use super::start::NotStarted;
 use crate::base::private_dir;
-use crate::files::document::Written;
-use crate::files::issue::Issue;
-use crate::files::issue::show;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::diagnostic::render;
+use crate::files::document::SpannedValue;
 use crate::files::server;
 use crate::io::git::run;
 use crate::io::load::open_secrets::open_secrets;
 use crate::io::load::seen::Seen;
 
 /// Becomes the user that the files name, now that the ports are open.
-pub(super) fn drop_root(server: &server::ServerFile, seen: &Seen) -> Result<(), NotStarted> {
+pub(super) fn drop_root(server: &server::ServerConfig, seen: &Seen) -> Result<(), NotStarted> {
     let Some(user) = &server.user else { return Ok(()) };
     become_user(user, &server.state)?;
     let lost = unreadable(seen.files());
@@ -35,13 +35,13 @@ pub(super) fn drop_root(server: &server::ServerFile, seen: &Seen) -> Result<(), 
 }
 
 /// Logs what the operator may have overlooked: files of secrets that all users can read, and that the program stays root.
-pub(super) fn tell_of_open_doors(server: &server::ServerFile) {
+pub(super) fn tell_of_open_doors(server: &server::ServerConfig) {
     if is_root() && may_do_much() {
         tracing::warn!(
             "it stays root, and so do git and the commands of `exec` checks: name a user without rights in `user`"
         );
     }
-    for Issue { what, remedy, .. } in open_secrets(server) {
+    for Diagnostic { message: what, hint: remedy, .. } in open_secrets(server) {
         tracing::warn!("{what} ({})", remedy.unwrap_or_default());
     }
 }
@@ -57,11 +57,11 @@ fn may_do_much() -> bool {
 }
 
 /// Becomes a user for good, in all threads, and gives the state directory and its files to that user.
-fn become_user(wanted: &Written<server::User>, state: &Path) -> Result<(), NotStarted> {
-    let server::User { user, group } = &wanted.value;
+fn become_user(wanted: &SpannedValue<server::RunAsUser>, state: &Path) -> Result<(), NotStarted> {
+    let server::RunAsUser { user, group } = &wanted.value;
     let failed = |what: String| {
-        let issue = Issue::error(wanted.at.clone(), format!("cannot become user `{user}`: {what}"));
-        NotStarted(show::issues(&[issue], show::Format::Full))
+        let issue = Diagnostic::error(wanted.span.clone(), format!("cannot become user `{user}`: {what}"));
+        NotStarted(render::render_diagnostics(&[issue], render::DiagnosticFormat::Full))
     };
     let found = User::from_name(user).map_err(|error| failed(error.to_string()))?;
     let found = found.ok_or_else(|| failed("this machine has no such user".into()))?;
@@ -98,7 +98,7 @@ pub(super) fn is_root() -> bool {
 }
 
 /// The user that git runs as; `None`: unknown, or we may not run programs as that user.
-pub(super) fn of_git(wanted: &server::User) -> Option<run::User> {
+pub(super) fn of_git(wanted: &server::RunAsUser) -> Option<run::User> {
     let found = User::from_name(&wanted.user).ok()??;
     let gid = match &wanted.group {
         Some(group) => Group::from_name(group).ok()??.gid,
@@ -121,7 +121,7 @@ fn unreadable<'f>(files: impl Iterator<Item = &'f Path>) -> Vec<&'f Path> {
 /// # Errors
 /// A sentence.
 #[allow(clippy::disallowed_methods, reason = "it looks whose the state directory is")]
-pub fn become_keeper(server: &server::ServerFile) -> Result<PathBuf, String> {
+pub fn become_keeper(server: &server::ServerConfig) -> Result<PathBuf, String> {
     let state = &server.state;
     if !is_root() {
         return Ok(state.clone());

@@ -13,7 +13,7 @@ use super::reading::commit;
 use super::requests::{Request, Requests};
 use super::start::NotStarted;
 use super::threads::background;
-use crate::files::server::{Reload, ServerFile};
+use crate::files::server::{ReloadConfig, ServerConfig};
 use crate::io::load::seen::Seen;
 
 /// The shortest and the longest time between looks.
@@ -27,7 +27,7 @@ pub(super) struct Watched {
     /// Whether the files of the last load are in force; else they were rejected, and earlier ones serve.
     pub(super) is_taken: bool,
     /// The steerdns.toml in force, which sets whether and when to reload.
-    pub(super) server: Arc<ServerFile>,
+    pub(super) server: Arc<ServerConfig>,
 }
 
 /// Starts the thread that watches the files, at first those of the start. The sender takes the files of each later load
@@ -48,7 +48,7 @@ pub(super) fn start(
 fn watch(mut watched: Watched, loads: &std_mpsc::Receiver<Watched>, requests: &Requests, clerk: &Clerk) {
     let mut settling = Settling::default();
     loop {
-        let Reload { watch, settle, .. } = watched.server.reload;
+        let ReloadConfig { watch, debounce: settle, .. } = watched.server.reload;
         let next = match watch {
             true => loads.recv_timeout((settle / 2).clamp(LOOK.0, LOOK.1)),
             false => loads.recv().map_err(|_| std_mpsc::RecvTimeoutError::Disconnected),

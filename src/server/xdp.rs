@@ -11,9 +11,9 @@ use super::listening::chance;
 use super::showing::Showing;
 use super::start::NotStarted;
 use super::threads::named;
-use crate::files::server::ServerFile;
-use crate::files::server::udp::XdpWish;
-use crate::files::text::words::counted;
+use crate::files::server::ServerConfig;
+use crate::files::server::udp::XdpConfig;
+use crate::files::text::wording::format_count;
 use crate::health::check::CheckKind;
 use crate::io::net::answering::{Answering, Respond, STOP_SEEN};
 use crate::io::net::xdp::attached::{Attached, NoXdp, usable};
@@ -37,7 +37,7 @@ pub(super) struct Xdp {
 
 impl Xdp {
     /// Attaches XDP for the bound addresses. The error is a sentence.
-    pub(super) fn attach(wish: &XdpWish, listen: &[SocketAddr]) -> Result<Xdp, String> {
+    pub(super) fn attach(wish: &XdpConfig, listen: &[SocketAddr]) -> Result<Xdp, String> {
         let attached = Attached::to(&wish.interface.value, listen, wish.zero_copy);
         let (attached, queues) = attached.map_err(|why| why.words(&wish.interface.value))?;
         Ok(Xdp { attached, queues })
@@ -72,7 +72,7 @@ impl Xdp {
         let how = format!(
             "on `{}`: {}, {} mode, {}",
             attached.interface.name,
-            counted(share, "queue"),
+            format_count(share, "queue"),
             if attached.is_native { "native" } else { "generic" },
             if attached.is_zero_copy { "zero copy" } else { "copying" },
         );
@@ -115,10 +115,10 @@ fn watch(mut attached: Attached, queues: Vec<JoinHandle<()>>, stop: &AtomicBool,
 }
 
 /// What a server with these settings would do on this machine, for `steerdns check`. The error tells why sockets would answer.
-pub fn foreseen(wish: &XdpWish, listen: &[SocketAddr]) -> Result<String, String> {
+pub fn foreseen(wish: &XdpConfig, listen: &[SocketAddr]) -> Result<String, String> {
     let name = &wish.interface.value;
     let interface = usable(name, listen).map_err(|why| why.words(name))?;
-    let (queues, mib) = (counted(interface.queues as usize, "queue"), interface.locked() >> 20);
+    let (queues, mib) = (format_count(interface.queues as usize, "queue"), interface.locked() >> 20);
     let mut line = format!("XDP answers UDP on `{name}`: {queues}, {mib} MiB of locked memory");
     let lacking = capabilities::lacking();
     if !lacking.is_empty() {
@@ -128,7 +128,7 @@ pub fn foreseen(wish: &XdpWish, listen: &[SocketAddr]) -> Result<String, String>
 }
 
 /// Keeps the capabilities of XDP from git, which may run before they are dropped. Call it before any thread starts.
-pub fn withhold_capabilities(server: &ServerFile) {
+pub fn withhold_capabilities(server: &ServerConfig) {
     if server.udp.xdp.is_some() {
         // `drop_capabilities` reports a system that refuses this.
         let _ = capabilities::withhold_from_children();
@@ -136,7 +136,7 @@ pub fn withhold_capabilities(server: &ServerFile) {
 }
 
 /// Drops the capabilities that were given for XDP, whether or not it could be attached. CAP_NET_RAW stays if `icmp` checks depend on it.
-pub(super) fn drop_capabilities(server: &ServerFile, plan: &Plan) {
+pub(super) fn drop_capabilities(server: &ServerConfig, plan: &Plan) {
     if server.udp.xdp.is_none() {
         return;
     }

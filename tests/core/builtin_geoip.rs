@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns::files::issue::Severity;
+use steerdns::files::diagnostic::Severity;
 use steerdns::io::load::builtin_notes::builtin_notes;
 use steerdns::io::load::geography::Sources;
 use steerdns::io::load::kept::KeptMaps;
@@ -76,7 +76,7 @@ fn rules_can_name_subdivisions_of_the_region_table() {
     };
     let loaded = files(REGIONS, &[rule("US-NY"), rule("DE-BY")].concat()).load().unwrap();
     let [issue] = &loaded.issues[..] else { panic!("{:?}", loaded.issues) };
-    assert!(issue.remedy.as_ref().unwrap().contains("City database"), "the table lacks Bavaria: {issue:?}");
+    assert!(issue.hint.as_ref().unwrap().contains("City database"), "the table lacks Bavaria: {issue:?}");
     assert_eq!(clusters(loaded, [NEW_YORK]), ["sjc"]);
     files("", &rule("US-NY")).says(Severity::Warning, REGIONS);
 }

@@ -12,11 +12,11 @@ use clap::error::ErrorKind;
 use steerdns::cli;
 use steerdns::dns::wire::name::Name;
 use steerdns::files::clusters;
+use steerdns::files::diagnostic::{Severity, SourceFile};
 use steerdns::files::expect;
-use steerdns::files::issue::{Severity, Source};
-use steerdns::files::keys::{self, FILES, File};
+use steerdns::files::schema::{self, FILES, FileSchema};
 use steerdns::files::server;
-use steerdns::files::steering;
+use steerdns::files::zone_config;
 use steerdns::insight::alert::condition::{AlertKind, AlertSeverity as Severe};
 
 fn read(path: &str) -> String {
@@ -160,10 +160,10 @@ fn shown_files(text: &str) -> Vec<(String, String)> {
 }
 
 /// The kind of the file that has these keys at its root.
-fn kind_by_keys(text: &str) -> Option<&'static File> {
+fn kind_by_keys(text: &str) -> Option<&'static FileSchema> {
     let line = text.lines().find(|line| !line.is_empty() && !line.starts_with('#'))?;
     let key = line.trim_start_matches('[').split(['.', ']', ' ', '=']).next()?;
-    FILES.iter().find(|file| file.root.all().any(|known| known.name == key))
+    FILES.iter().find(|file| file.root.all_keys().any(|known| known.name == key))
 }
 
 /// Whether an error only concerns missing parts: pages show excerpts.
@@ -172,28 +172,32 @@ fn is_missing(mistake: &str) -> bool {
 }
 
 /// The errors of a file, from its own parser.
-fn mistakes(file: &File, text: &str) -> Vec<String> {
-    let source = Arc::new(Source { path: file.name.into(), text: text.into() });
+fn mistakes(file: &FileSchema, text: &str) -> Vec<String> {
+    let source = Arc::new(SourceFile { path: file.name.into(), text: text.into() });
     let origin = Name::parse("live.example.com.", None).unwrap();
     let mut issues = Vec::new();
     match file.name {
-        "steerdns.toml" => drop(server::read(&source, &mut issues)),
-        "zones/clusters.toml" => drop(clusters::read(&source, &mut issues)),
-        "zones/<origin>.expect.toml" => drop(expect::read(&source, &origin, &mut issues)),
-        _ => drop(steering::read(&source, &origin, &mut issues)),
+        "steerdns.toml" => drop(server::parse_server_config(&source, &mut issues)),
+        "zones/clusters.toml" => drop(clusters::parse_clusters_config(&source, &mut issues)),
+        "zones/<origin>.expect.toml" => drop(expect::parse_expectations(&source, &origin, &mut issues)),
+        _ => drop(zone_config::parse_zone_config(&source, &origin, &mut issues)),
     }
     let errors = issues.into_iter().filter(|issue| issue.severity == Severity::Error);
-    errors.map(|issue| issue.what).collect()
+    errors.map(|issue| issue.message).collect()
 }
 
 /// All files shown in pages: location, kind and text.
-fn shown() -> Vec<(String, &'static File, String)> {
+fn shown() -> Vec<(String, &'static FileSchema, String)> {
     let mut all = Vec::new();
     for (name, page) in pages() {
         for block in blocks(&page).0.iter().filter(|block| block.kind == "toml") {
             for (file, text) in shown_files(&block.text) {
                 let base = file.rsplit('/').next().unwrap_or_default();
-                let kind = if file.is_empty() { kind_by_keys(&text) } else { Some(keys::file(base)) };
+                let kind = if file.is_empty() {
+                    kind_by_keys(&text)
+                } else {
+                    Some(schema::schema_for_file_name(base))
+                };
                 let kind =
                     kind.unwrap_or_else(|| panic!("docs/{name}:{}: of which file is this?", block.line));
                 all.push((format!("docs/{name}:{}", block.line), kind, text));
@@ -215,14 +219,18 @@ fn what_pages_show_of_files_is_read_without_a_mistake() {
 
 #[test]
 fn the_page_of_all_keys_is_that_of_this_program() {
-    assert!(keys::page() == read("docs/keys.md"), "renew it: cargo run -- schema --words >docs/keys.md");
+    assert!(
+        schema::render_reference() == read("docs/keys.md"),
+        "renew it: cargo run -- schema --words >docs/keys.md"
+    );
 }
 
 /// Validates files against the schemas with taplo, as editors do; `None`: no errors.
-fn refused_by_editors(taplo: &Path, files: &[(&'static File, String)]) -> Option<String> {
+fn refused_by_editors(taplo: &Path, files: &[(&'static FileSchema, String)]) -> Option<String> {
     let home = tempfile::tempdir().unwrap();
     for (number, file) in FILES.iter().enumerate() {
-        fs::write(home.path().join(format!("{number}.json")), keys::schema(file).to_string()).unwrap();
+        fs::write(home.path().join(format!("{number}.json")), schema::file_json_schema(file).to_string())
+            .unwrap();
     }
     for (number, (file, text)) in files.iter().enumerate() {
         let kind = FILES.iter().position(|other| other.name == file.name).unwrap();

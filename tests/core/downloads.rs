@@ -8,7 +8,7 @@ use flate2::Compression;
 use flate2::read::GzEncoder;
 use maxminddb_writer::paths::IpAddrWithMask;
 use serde_json::json;
-use steerdns::files::issue::Severity::{Error, Note, Warning};
+use steerdns::files::diagnostic::Severity::{Error, Note, Warning};
 use steerdns::insight::explain::AnswerExplanation;
 use steerdns::io::load::Loaded;
 use steerdns::io::load::geography::Sources;
@@ -101,7 +101,7 @@ fn a_database_is_read_from_the_archive_that_it_came_in() {
     ] {
         saved.put("City.mmdb", download).says(Error, words);
         assert!(
-            saved.load().unwrap_err()[0].of_others.is_some(),
+            saved.load().unwrap_err()[0].external_file.is_some(),
             "a running server keeps the database of before"
         );
     }

@@ -8,8 +8,8 @@ use proptest::prelude::{Just, Strategy, any, prop_assert, prop_assert_eq, prop_o
 
 use steerdns::dns::wire::name::Name;
 use steerdns::dns::zone::record::{Record, rtype};
-use steerdns::files::issue::{At, Issue, Severity, Source};
-use steerdns::files::zone::{self, ZoneFile};
+use steerdns::files::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
+use steerdns::files::zonefile::{self, ZoneFile};
 
 const ORIGIN: &str = "example.com.";
 
@@ -30,22 +30,22 @@ fn name(text: &str) -> Name {
 }
 
 /// Parses a file; the last newline is added.
-fn read(text: &str) -> (ZoneFile, Vec<Issue>) {
+fn read(text: &str) -> (ZoneFile, Vec<Diagnostic>) {
     let end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
     read_as_it_is(&format!("{text}{end}"))
 }
 
-fn read_as_it_is(text: &str) -> (ZoneFile, Vec<Issue>) {
-    let source = Arc::new(Source { path: "a.zone".into(), text: text.to_string() });
+fn read_as_it_is(text: &str) -> (ZoneFile, Vec<Diagnostic>) {
+    let source = Arc::new(SourceFile { path: "a.zone".into(), text: text.to_string() });
     let mut issues = Vec::new();
     let mut include = |path: &str, by: &str| {
         assert!(by.ends_with(".zone") || by.ends_with(".inc"));
         let found = INCLUDED.iter().find(|(name, _)| *name == path);
         let (path, text) = found.ok_or("there is no such file")?;
-        Ok(Arc::new(Source { path: (*path).into(), text: (*text).to_string() }))
+        Ok(Arc::new(SourceFile { path: (*path).into(), text: (*text).to_string() }))
     };
-    let zone = zone::read(&source, &name("@"), &mut include, &mut issues);
-    assert_eq!(zone.records.len(), zone.at.len());
+    let zone = zonefile::parse_zone_file(&source, &name("@"), &mut include, &mut issues);
+    assert_eq!(zone.records.len(), zone.spans.len());
     (zone, issues)
 }
 
@@ -64,8 +64,8 @@ fn hex(octets: &[u8]) -> String {
 }
 
 /// `line:column`, from 1, in characters.
-fn place(at: &At) -> String {
-    let before = &at.source.text[..at.span.start];
+fn place(at: &SourceSpan) -> String {
+    let before = &at.source.text[..at.range.start];
     let line = before.matches('\n').count() + 1;
     let column = before.rsplit('\n').next().map_or(0, |line| line.chars().count()) + 1;
     let path = if &*at.source.path == "a.zone" { String::new() } else { format!("{}:", at.source.path) };
@@ -73,19 +73,19 @@ fn place(at: &At) -> String {
 }
 
 /// An issue on one line: severity where it is a warning, place, what, remedy, other place.
-fn told(issue: &Issue) -> String {
+fn told(issue: &Diagnostic) -> String {
     let mut line = String::new();
     if issue.severity == Severity::Warning {
         line.push_str("warning ");
     }
-    line.push_str(&place(issue.at.as_ref().expect("mistakes in text have a place")));
+    line.push_str(&place(issue.span.as_ref().expect("mistakes in text have a place")));
     line.push_str(": ");
-    line.push_str(&issue.what);
-    if let Some(remedy) = &issue.remedy {
+    line.push_str(&issue.message);
+    if let Some(remedy) = &issue.hint {
         line.push_str(" | ");
         line.push_str(remedy);
     }
-    if let Some((at, what)) = &issue.also {
+    if let Some((at, what)) = &issue.related {
         line.push_str(&format!(" | {}: {what}", place(at)));
     }
     line
@@ -704,7 +704,7 @@ fn loose_ends_are_told_but_not_where_a_service_stands() {
     for (lines, expected) in LOOSE_ENDS {
         let (zone, mut issues) = read(&format!("{HEAD}{lines}"));
         assert!(issues.is_empty(), "{lines}: {:?}", issues.iter().map(told).collect::<Vec<_>>());
-        zone::loose_ends(&zone, &|name| *name == self::name("steered"), &mut issues);
+        zonefile::lint_dangling_targets(&zone, &|name| *name == self::name("steered"), &mut issues);
         assert_eq!(issues.iter().map(told).collect::<Vec<_>>(), *expected, "{lines}");
     }
 }
@@ -713,7 +713,7 @@ fn loose_ends_are_told_but_not_where_a_service_stands() {
 fn every_type_is_read() {
     for text in [include_str!("../data/zones/types.zone"), include_str!("../data/zones/types_rare.zone")] {
         let (_, mut issues) = read(text);
-        issues.retain(|issue| !issue.what.contains("join them to `plainwords`"));
+        issues.retain(|issue| !issue.message.contains("join them to `plainwords`"));
         assert!(issues.is_empty(), "{:?}", issues.iter().map(told).collect::<Vec<_>>());
     }
 }
@@ -754,8 +754,8 @@ fn an_include_gives_back_the_origin_and_takes_one_of_its_own() {
 fn a_record_knows_where_it_stands() {
     let (zone, _) = read(&format!("{HEAD}a 60 IN A 192.0.2.1\n  ; c\n  AAAA 2001:db8::1\n"));
     let shown = |index: usize| {
-        let At { source, span } = &zone.at[index];
-        (place(&zone.at[index]), source.text[span.clone()].to_string())
+        let SourceSpan { source, range: span } = &zone.spans[index];
+        (place(&zone.spans[index]), source.text[span.clone()].to_string())
     };
     assert_eq!(shown(2), ("4:1".to_string(), "a 60 IN A".to_string()));
     assert_eq!(shown(3), ("6:3".to_string(), "AAAA".to_string()));
@@ -773,7 +773,7 @@ fn a_record_that_stands_twice_counts_once() {
 fn mistakes_are_told_to_a_bound() {
     let (zone, issues) = read(&format!("{HEAD}{}b A 192.0.2.1\n", "a A x\n".repeat(1000)));
     assert_eq!(issues.len(), 101);
-    assert_eq!(issues[100].what, "these were 100 errors; there are 900 more");
+    assert_eq!(issues[100].message, "these were 100 errors; there are 900 more");
     assert_eq!(zone.records.len(), 3, "what stands behind them is read");
     let (zone, issues) = read(&format!("{HEAD}{}", "a A 192.0.2.1\n".repeat(1000)));
     assert_eq!((zone.records.len(), issues.len()), (3, 101));
@@ -843,9 +843,9 @@ fn bombs_end_soon() {
         assert!(!read(&text).1.is_empty());
     }
     let (zone, issues) = read(&generated);
-    assert!(zone.records.len() <= zone::GENERATED_RECORDS_MAX + 2);
+    assert!(zone.records.len() <= zonefile::GENERATED_RECORDS_MAX + 2);
     assert!(
-        issues.iter().any(|issue| issue.what.contains("makes more than")),
+        issues.iter().any(|issue| issue.message.contains("makes more than")),
         "{:?}",
         issues.iter().map(told).next()
     );
@@ -853,15 +853,20 @@ fn bombs_end_soon() {
 
 #[test]
 fn includes_that_fan_out_end_soon() {
-    let source = |path: &str, text: String| Arc::new(Source { path: path.into(), text });
+    let source = |path: &str, text: String| Arc::new(SourceFile { path: path.into(), text });
     let mut asked = 0;
     let mut include = |_: &str, by: &str| {
         asked += 1;
         Ok(source(&format!("{by}x"), "$INCLUDE a\n".repeat(100)))
     };
     let mut issues = Vec::new();
-    zone::read(&source("a", "$INCLUDE a\n".repeat(100)), &name("@"), &mut include, &mut issues);
-    assert!(asked <= zone::INCLUDE_FILES_MAX && issues.len() <= 101);
+    zonefile::parse_zone_file(
+        &source("a", "$INCLUDE a\n".repeat(100)),
+        &name("@"),
+        &mut include,
+        &mut issues,
+    );
+    assert!(asked <= zonefile::INCLUDE_FILES_MAX && issues.len() <= 101);
 }
 
 /// Fragments for random texts that resemble zone files and are mostly invalid.
@@ -921,11 +926,11 @@ proptest! {
     #[test]
     fn reading_never_panics(text in prop_oneof![scraps(), any::<String>(), scraps().prop_map(|text| format!("{HEAD}{text}"))]) {
         let (zone, issues) = read(&text);
-        for at in issues.iter().filter_map(|issue| issue.at.as_ref()).chain(&zone.at) {
-            prop_assert!(at.source.text.get(at.span.clone()).is_some(), "{:?} of {:?}", at.span, at.source.text);
+        for at in issues.iter().filter_map(|issue| issue.span.as_ref()).chain(&zone.spans) {
+            prop_assert!(at.source.text.get(at.range.clone()).is_some(), "{:?} of {:?}", at.range, at.source.text);
         }
         let mut more = Vec::new();
-        zone::loose_ends(&zone, &|_| false, &mut more);
+        zonefile::lint_dangling_targets(&zone, &|_| false, &mut more);
         for record in &zone.records {
             prop_assert!(record.owner.is_within(&zone.origin) && record.rdata.len() <= 65_535);
         }
@@ -970,7 +975,7 @@ fn every_type_reads_back_equal_from_its_generic_form() {
 fn through_generic_form(text: &str) -> (Vec<Record>, Vec<Record>, Option<String>) {
     let (zone, _) = read(text);
     let (again, issues) = read(&zone.records.iter().map(generic).collect::<String>());
-    let refused = issues.iter().find(|issue| issue.what.contains("octets"));
+    let refused = issues.iter().find(|issue| issue.message.contains("octets"));
     (zone.records, again.records, refused.map(told))
 }
 

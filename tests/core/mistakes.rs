@@ -21,10 +21,10 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use steerdns::dns::wire::name::Name;
 use steerdns::dns::zone::record::{Record, rtype};
-use steerdns::files::issue::show::{Format, counts, issues as shown};
-use steerdns::files::issue::{At, Issue, Severity, Source, is_grave};
-use steerdns::files::link::Linked;
-use steerdns::files::read::{Disk, Tree, read};
+use steerdns::files::diagnostic::render::{DiagnosticFormat, format_counts, render_diagnostics as shown};
+use steerdns::files::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan, has_errors};
+use steerdns::files::read::{FileSystem, WorkingCopy, read_config};
+use steerdns::files::validate::ValidatedConfig;
 
 type World = BTreeMap<PathBuf, String>;
 
@@ -38,7 +38,7 @@ fn good() -> World {
 }
 
 /// Loads a world from memory.
-fn read_world(world: &World) -> (Option<Linked>, Vec<Issue>) {
+fn read_world(world: &World) -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
     let file = |path: &Path| {
         let text = world.get(path).ok_or(io::ErrorKind::NotFound)?;
         Ok(text.clone().into_bytes())
@@ -49,12 +49,16 @@ fn read_world(world: &World) -> (Option<Linked>, Vec<Issue>) {
             within.map(|path| path.file_name().unwrap().to_str().unwrap().to_owned()).collect();
         if names.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(names) }
     };
-    let disk = Disk { file: &file, names: &names };
-    read(Path::new("steerdns.toml"), Tree::InForce(&|_| None), disk, &records)
+    let disk = FileSystem { read_file: &file, list_dir: &names };
+    read_config(Path::new("steerdns.toml"), WorkingCopy::Active(&|_| None), disk, &records)
 }
 
 /// The owner and type of each line, which is all that linking needs of a zone file.
-fn records(source: &Arc<Source>, origin: &Name, _: &mut Vec<Issue>) -> (Vec<Record>, Vec<At>) {
+fn records(
+    source: &Arc<SourceFile>,
+    origin: &Name,
+    _: &mut Vec<Diagnostic>,
+) -> (Vec<Record>, Vec<SourceSpan>) {
     let (mut records, mut places) = (Vec::new(), Vec::new());
     let mut start = 0;
     for line in source.text.split_inclusive('\n') {
@@ -72,7 +76,7 @@ fn records(source: &Arc<Source>, origin: &Name, _: &mut Vec<Issue>) -> (Vec<Reco
             };
             let Ok(owner) = Name::parse(owner, Some(origin)) else { continue };
             records.push(Record { owner, rtype, ttl_secs: 3600, rdata: Box::new([]) });
-            places.push(At { source: source.clone(), span: start..start + line.trim_end().len() });
+            places.push(SourceSpan { source: source.clone(), range: start..start + line.trim_end().len() });
         }
         start += line.len();
     }
@@ -153,7 +157,7 @@ fn case_files() -> Vec<(String, String)> {
 #[test]
 fn the_good_world_has_no_issue() {
     let (linked, issues) = read_world(&good());
-    assert_eq!(shown(&issues, Format::Short), "");
+    assert_eq!(shown(&issues, DiagnosticFormat::Short), "");
     assert_eq!(linked.unwrap().parts.services().count(), 2);
 }
 
@@ -164,13 +168,13 @@ fn every_mistake_is_told_in_these_words() {
         for case in cases(&text) {
             count += 1;
             let (linked, issues) = read_world(&changed(&case));
-            let said = shown(&issues, Format::Short);
+            let said = shown(&issues, DiagnosticFormat::Short);
             let expected: String = case.says.iter().map(|line| format!("{line}\n")).collect();
             if said != expected {
                 let said: String = said.lines().map(|line| format!("says {line}\n")).collect();
                 wrong.push_str(&format!("{path}\n== {}\n{said}\n", case.title));
             }
-            assert_eq!(linked.is_none(), is_grave(&issues), "{}", case.title);
+            assert_eq!(linked.is_none(), has_errors(&issues), "{}", case.title);
         }
     }
     assert!(wrong.is_empty(), "\n{wrong}");
@@ -183,7 +187,7 @@ fn an_error_beside_a_warned_node_is_a_warning_that_says_so() {
     let text = "== IPv6 only at sin\nin zones/clusters.toml\n- fra-1 = [\"192.0.2.21\", \"2001:db8:2::21\"]\n+ fra-1 = [\"127.0.0.1\"]\n";
     let (linked, issues) = read_world(&changed(&cases(text)[0]));
     assert!(
-        shown(&issues, Format::Short).contains(
+        shown(&issues, DiagnosticFormat::Short).contains(
             "warning: an error once these nodes have public addresses: `fra-2` has no IPv6 address"
         )
     );
@@ -219,9 +223,9 @@ error: no check is called `egde`
   = help: there is `edge`
 
 ";
-    let said = shown(&issues, Format::Full);
+    let said = shown(&issues, DiagnosticFormat::Full);
     assert_eq!(said, wanted, "\n{said}");
-    assert_eq!(counts(&issues), "2 errors");
+    assert_eq!(format_counts(&issues), "2 errors");
 }
 
 #[test]
@@ -236,7 +240,7 @@ fn a_mistake_is_one_json_object_for_programs() {
         r#""line":4,"column":1,"end_line":4,"end_column":4,"message":"first written here"}}"#,
         "\n"
     );
-    assert_eq!(shown(&issues, Format::Json), wanted);
+    assert_eq!(shown(&issues, DiagnosticFormat::Json), wanted);
 }
 
 #[test]
@@ -247,15 +251,15 @@ fn a_file_in_another_encoding_is_told_as_such() {
         false => world.get(path).map(|text| text.clone().into_bytes()).ok_or(io::ErrorKind::NotFound.into()),
     };
     let names = |_: &Path| Ok(vec!["clusters.toml".into(), "live.example.com.zone".into()]);
-    let (linked, issues) = read(
+    let (linked, issues) = read_config(
         Path::new("steerdns.toml"),
-        Tree::InForce(&|_| None),
-        Disk { file: &file, names: &names },
+        WorkingCopy::Active(&|_| None),
+        FileSystem { read_file: &file, list_dir: &names },
         &records,
     );
     assert!(linked.is_none());
     assert_eq!(
-        shown(&issues, Format::Short),
+        shown(&issues, DiagnosticFormat::Short),
         "zones/clusters.toml:1:4: error: this is not UTF-8 text (save the file as UTF-8)\n"
     );
 }
@@ -273,32 +277,38 @@ fn what_depends_on_a_file_that_cannot_be_read_is_not_told() {
         let names = |_: &Path| {
             Ok(["clusters.toml", "live.example.com.toml", "live.example.com.zone"].map(Into::into).to_vec())
         };
-        let disk = Disk { file: &file, names: &names };
-        let (linked, issues) = read(Path::new("steerdns.toml"), Tree::InForce(&|_| None), disk, &records);
+        let disk = FileSystem { read_file: &file, list_dir: &names };
+        let (linked, issues) =
+            read_config(Path::new("steerdns.toml"), WorkingCopy::Active(&|_| None), disk, &records);
         assert!(linked.is_none());
         assert_eq!(
-            shown(&issues, Format::Short),
+            shown(&issues, DiagnosticFormat::Short),
             format!("zones/{torn}:1:4: error: this is not UTF-8 text (save the file as UTF-8)\n")
         );
     }
 }
 
 /// The example of the repository, from the disk.
-fn example() -> (Option<Linked>, Vec<Issue>) {
+fn example() -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let file = |path: &Path| std::fs::read(root.join(path));
     let names = |directory: &Path| {
         let entries = std::fs::read_dir(root.join(directory))?;
         entries.map(|entry| Ok(entry?.file_name().into_string().unwrap())).collect()
     };
-    let zone = |_: &Arc<Source>, _: &Name, _: &mut Vec<Issue>| (Vec::new(), Vec::new());
-    read(Path::new("steerdns.toml"), Tree::InForce(&|_| None), Disk { file: &file, names: &names }, &zone)
+    let zone = |_: &Arc<SourceFile>, _: &Name, _: &mut Vec<Diagnostic>| (Vec::new(), Vec::new());
+    read_config(
+        Path::new("steerdns.toml"),
+        WorkingCopy::Active(&|_| None),
+        FileSystem { read_file: &file, list_dir: &names },
+        &zone,
+    )
 }
 
 #[test]
 fn the_example_of_the_repository_has_no_issue() {
     let (linked, issues) = example();
-    assert_eq!(shown(&issues, Format::Full), "");
+    assert_eq!(shown(&issues, DiagnosticFormat::Full), "");
     let linked = linked.unwrap().parts;
     let keys: Vec<&str> = linked.inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
     assert_eq!(keys, ["sin", "jkt", "bkk", "sgn", "iad", "pdx", "yyz", "fra", "lhr", "cdg", "gru", "eze"]);
@@ -331,7 +341,7 @@ proptest! {
     fn a_slip_of_the_hand_never_panics(world in mutated()) {
         let (linked, issues) = read_world(&world);
         prop_assert_eq!(linked.is_none(), issues.iter().any(|issue| issue.severity == Severity::Error));
-        for format in [Format::Full, Format::Coloured, Format::Short, Format::Json] {
+        for format in [DiagnosticFormat::Full, DiagnosticFormat::Colored, DiagnosticFormat::Short, DiagnosticFormat::Json] {
             shown(&issues, format);
         }
     }
@@ -342,7 +352,7 @@ proptest! {
         let mut world = good();
         *world.values_mut().nth(file).unwrap() = text;
         let (_, issues) = read_world(&world);
-        shown(&issues, Format::Full);
+        shown(&issues, DiagnosticFormat::Full);
     }
 
     // Errors in two files are reported together, each as if it were alone.
@@ -374,7 +384,10 @@ fn checks_that_share_their_layers_are_counted_soon() {
         }
     }
     let (_, issues) = read_world(&world);
-    assert!(issues.iter().any(|issue| issue.what.contains("is made of more than 64 probes")), "{issues:?}");
+    assert!(
+        issues.iter().any(|issue| issue.message.contains("is made of more than 64 probes")),
+        "{issues:?}"
+    );
 }
 
 /// The keys whose values may be secret, each in a table in which it may stand, with `%` for its value.
@@ -435,8 +448,8 @@ fn no_message_repeats_a_secret_however_it_is_mistyped() {
             let text = world.get_mut(Path::new(path)).unwrap();
             *text += &lines.replace('%', &slip.replace('@', marker));
             let issues = read_world(&world).1;
-            wrong += usize::from(is_grave(&issues));
-            for format in [Format::Short, Format::Json, Format::Full] {
+            wrong += usize::from(has_errors(&issues));
+            for format in [DiagnosticFormat::Short, DiagnosticFormat::Json, DiagnosticFormat::Full] {
                 let said = shown(&issues, format);
                 assert!(!said.contains(marker), "{lines}{slip}:\n{said}");
             }
@@ -447,8 +460,11 @@ fn no_message_repeats_a_secret_however_it_is_mistyped() {
 
 /// The line that a message shows for a mark on the last character of a file.
 fn last_line_shown(path: &str, text: &str) -> String {
-    let source = Arc::new(Source { path: path.into(), text: text.into() });
-    let said = shown(&[Issue::error(At { source, span: text.len() - 1..text.len() }, "odd")], Format::Full);
+    let source = Arc::new(SourceFile { path: path.into(), text: text.into() });
+    let said = shown(
+        &[Diagnostic::error(SourceSpan { source, range: text.len() - 1..text.len() }, "odd")],
+        DiagnosticFormat::Full,
+    );
     let column = text.lines().last().unwrap().chars().count();
     assert!(said.contains(&format!("{path}:{}:{column}\n", text.lines().count())), "{said}");
     said.lines().nth(3).unwrap().split_once("| ").unwrap().1.to_owned()
@@ -505,7 +521,7 @@ proptest! {
         start in 0usize..80,
         len in 0usize..20,
     ) {
-        let at = At { source: Arc::new(Source { path: path.into(), text }), span: start..start + len };
-        prop_assert!(shown(&[Issue::error(at, "odd")], Format::Full).starts_with("error: odd"));
+        let at = SourceSpan { source: Arc::new(SourceFile { path: path.into(), text }), range: start..start + len };
+        prop_assert!(shown(&[Diagnostic::error(at, "odd")], DiagnosticFormat::Full).starts_with("error: odd"));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::symlink;
 
-use steerdns::files::issue::Severity::{Error, Note, Warning};
+use steerdns::files::diagnostic::Severity::{Error, Note, Warning};
 use steerdns::io::load::Loading;
 
 use crate::support::saved::{HEAD, Saved};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use steerdns::dns::wire::name::Name;
-use steerdns::files::issue::Severity::{self, Error, Note, Warning};
-use steerdns::files::issue::{Source, show};
-use steerdns::files::zone;
+use steerdns::files::diagnostic::Severity::{self, Error, Note, Warning};
+use steerdns::files::diagnostic::{SourceFile, render};
+use steerdns::files::zonefile;
 
 use crate::support::saved::{HEAD, Saved};
 
@@ -28,10 +28,10 @@ fn each(severity: Severity, cases: &[(&str, &str)]) {
 
 /// The records behind the head.
 fn records(lines: &str) -> Vec<String> {
-    let source = Arc::new(Source { path: "a.zone".into(), text: format!("{HEAD}{lines}\n") });
+    let source = Arc::new(SourceFile { path: "a.zone".into(), text: format!("{HEAD}{lines}\n") });
     let origin = Name::parse("example.com.", None).unwrap();
-    let file = zone::read(&source, &origin, &mut |_, _| Err(String::new()), &mut Vec::new());
-    let shown = file.records[2..].iter().map(|record| (record, show::record(record)));
+    let file = zonefile::parse_zone_file(&source, &origin, &mut |_, _| Err(String::new()), &mut Vec::new());
+    let shown = file.records[2..].iter().map(|record| (record, render::format_record(record)));
     shown
         .map(|(record, (rtype, data))| format!("{} {} {rtype} {data}", record.owner, record.ttl_secs))
         .collect()

@@ -7,9 +7,9 @@ use std::process::Command;
 
 use crate::support::dice::Dice;
 use steerdns::dns::wire::name::Name;
-use steerdns::files::issue::Severity;
-use steerdns::files::zone;
-use steerdns::files::zone::octets::master;
+use steerdns::files::diagnostic::Severity;
+use steerdns::files::zonefile;
+use steerdns::files::zonefile::encoding::decode_zone_file;
 
 const ORIGIN: &str = "example.com.";
 
@@ -413,16 +413,17 @@ type Row = (String, u16, u32, Vec<u8>);
 
 /// Loads a file with steerdns: whether it is accepted, its records, and the messages.
 fn ours(path: &str, octets: &[u8]) -> (bool, Vec<Row>, String) {
-    let source = |path: &str, octets: &[u8]| Ok(master(path, octets.to_vec())?.0);
+    let source = |path: &str, octets: &[u8]| Ok(decode_zone_file(path, octets.to_vec())?.0);
     let (source, mut issues) =
         (source(path, octets).unwrap_or_else(|what: &str| panic!("{what}")), Vec::new());
     let mut include = |written: &str, by: &str| {
         let path = Path::new(by).parent().expect("a file has a folder").join(written);
         let octets = std::fs::read(&path).map_err(|error| error.to_string())?;
-        Ok(master(&path.to_string_lossy(), octets)?.0)
+        Ok(decode_zone_file(&path.to_string_lossy(), octets)?.0)
     };
-    let zone = zone::read(&source, &Name::parse(ORIGIN, None).unwrap(), &mut include, &mut issues);
-    assert_eq!(zone.records.len(), zone.at.len());
+    let zone =
+        zonefile::parse_zone_file(&source, &Name::parse(ORIGIN, None).unwrap(), &mut include, &mut issues);
+    assert_eq!(zone.records.len(), zone.spans.len());
     let taken = !issues.iter().any(|issue| issue.severity == Severity::Error);
     let mut rows: Vec<Row> = zone
         .records
@@ -433,7 +434,7 @@ fn ours(path: &str, octets: &[u8]) -> (bool, Vec<Row>, String) {
         })
         .collect();
     rows.sort();
-    let said = issues.iter().map(|issue| issue.what.clone()).collect::<Vec<_>>().join("\n  ");
+    let said = issues.iter().map(|issue| issue.message.clone()).collect::<Vec<_>>().join("\n  ");
     (taken, rows, said)
 }
 

@@ -14,8 +14,8 @@ use crate::support::world::{Files, World};
 use maxminddb_writer::Database;
 use maxminddb_writer::paths::IpAddrWithMask;
 use serde_json::json;
-use steerdns::files::import::{Options, Peer, import};
-use steerdns::files::issue::show::{Format, issues as shown};
+use steerdns::files::diagnostic::render::{DiagnosticFormat, render_diagnostics as shown};
+use steerdns::files::import::{ImportFormat, ImportOptions, import_config};
 use steerdns::io::load::disk::disk;
 use steerdns::places::geo::countries;
 use steerdns::places::geo::location::Country;
@@ -82,10 +82,14 @@ fn copied(source: &str, database_at: &str, words: &[(&str, &str, &str)]) -> Temp
 }
 
 /// The imported world, with all nodes up.
-fn ours(peer: Peer, files: &[PathBuf]) -> World {
-    let imported =
-        import(peer, files, disk(), &Options { here: "/".into(), port: 443, ..Options::default() });
-    let imported = imported.unwrap_or_else(|issues| panic!("{}", shown(&issues, Format::Short)));
+fn ours(peer: ImportFormat, files: &[PathBuf]) -> World {
+    let imported = import_config(
+        peer,
+        files,
+        disk(),
+        &ImportOptions { current_dir: "/".into(), default_check_port: 443, ..ImportOptions::default() },
+    );
+    let imported = imported.unwrap_or_else(|issues| panic!("{}", shown(&issues, DiagnosticFormat::Short)));
     let mut texts = Files::default();
     imported.files.iter().for_each(|(path, text)| texts.put(path.to_str().unwrap(), text));
     let mut world = World::start(&texts).unwrap();
@@ -175,7 +179,7 @@ fn gdnsd(source: &str, words: &[(&str, &str, &str)]) -> Option<(World, SocketAdd
     let words = [&[("config", "options => {", options.as_str())], words].concat();
     let directory = copied(source, "geoip/City.mmdb", &words);
     let gdnsd = Program::start("/usr/sbin/gdnsd", &["-c", directory.path().to_str().unwrap(), "start"]);
-    let world = ours(Peer::Gdnsd, &[directory.path().join("config")]);
+    let world = ours(ImportFormat::Gdnsd, &[directory.path().join("config")]);
     Some((world, at, gdnsd, directory))
 }
 
@@ -219,7 +223,7 @@ fn knot(source: &str) -> Option<(World, SocketAddr, Program, TempDir)> {
     );
     let config = directory.path().join("knot.conf");
     let knot = Program::start("/usr/sbin/knotd", &["-c", config.to_str().unwrap()]);
-    Some((ours(Peer::Knot, &[config]), at, knot, directory))
+    Some((ours(ImportFormat::Knot, &[config]), at, knot, directory))
 }
 
 #[test]
@@ -262,7 +266,7 @@ fn powerdns(source: &str) -> Option<(World, SocketAddr, Program, TempDir)> {
         "/usr/sbin/pdns_server",
         &[config.as_str(), "--daemon=no", "--guardian=no", "--loglevel=3"],
     );
-    Some((ours(Peer::Pdns, &[directory.path().join("pdns.conf")]), at, pdns, directory))
+    Some((ours(ImportFormat::Pdns, &[directory.path().join("pdns.conf")]), at, pdns, directory))
 }
 
 #[test]
@@ -330,15 +334,15 @@ fn powerdns_clients_get_the_same_from_a_zone_of_zones_dir() {
     fs::create_dir(copy.path().join("zd")).unwrap();
     fs::write(copy.path().join("zd/example.com.yaml"), listed.replace("domains:\n- ", "zone:\n  ")).unwrap();
     fs::write(copy.path().join("geo.yaml"), "zones_dir: /etc/powerdns/zd\n").unwrap();
-    let world = ours(Peer::Pdns, &[copy.path().join("pdns.conf")]);
+    let world = ours(ImportFormat::Pdns, &[copy.path().join("pdns.conf")]);
     assert_eq!(same_reach(&world, *at, &["www.example.com."]), 3);
 }
 
 /// Waits until a server has loaded the zones, and asserts that the imported files have the same records at these names.
-fn same_records(peer: Peer, config: PathBuf, at: SocketAddr, names: &[&str]) {
-    let options = Options { port: 443, ..Options::default() };
-    let imported = import(peer, &[config], disk(), &options)
-        .unwrap_or_else(|issues| panic!("{}", shown(&issues, Format::Short)));
+fn same_records(peer: ImportFormat, config: PathBuf, at: SocketAddr, names: &[&str]) {
+    let options = ImportOptions { default_check_port: 443, ..ImportOptions::default() };
+    let imported = import_config(peer, &[config], disk(), &options)
+        .unwrap_or_else(|issues| panic!("{}", shown(&issues, DiagnosticFormat::Short)));
     let mut texts = Files::default();
     imported.files.iter().for_each(|(path, text)| texts.put(path.to_str().unwrap(), text));
     let (world, mut count) = (World::start(&texts).unwrap(), 0);
@@ -403,7 +407,7 @@ fn binds_public_view_is_the_same_with_a_raw_file_and_a_journal() {
     let names = ["", "www.", "new.", "gone.", "_rtmp._tcp."]
         .map(|name| [format!("{name}example.com."), format!("{name}example.org.")]);
     same_records(
-        Peer::Bind,
+        ImportFormat::Bind,
         config,
         at,
         &names.as_flattened().iter().map(String::as_str).collect::<Vec<_>>(),
@@ -425,7 +429,7 @@ fn nsds_zones_are_the_same() {
     let _nsd = Program::start("/usr/sbin/nsd", &["-d", "-c", config.to_str().unwrap()]);
     await_zone("example.com.", at);
     same_records(
-        Peer::Nsd,
+        ImportFormat::Nsd,
         config,
         at,
         &["example.com.", "www.example.com.", "_rtmp._tcp.example.com.", "new.example.com."],

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use steerdns::files::issue::Severity::Note;
+use steerdns::files::diagnostic::Severity::Note;
 
 use crate::support::missing;
 use crate::support::saved::Saved;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use steerdns::files::clusters;
-use steerdns::files::issue::Source;
+use steerdns::files::diagnostic::SourceFile;
 use steerdns::health::check::{CheckKind, RtmpCheck, SrtCheck, SrtRejectPolicy};
 use steerdns::health::probe_details::ProbeDetail;
 use tokio::net::UdpSocket;
@@ -41,8 +41,8 @@ fn shown(section: &str, language: &str) -> Vec<String> {
 
 /// A check of a section of the page.
 fn check(section: &str, key: &str) -> CheckKind {
-    let source = Source { path: "clusters.toml".into(), text: shown(section, "toml").remove(0) };
-    let checks = clusters::read(&Arc::new(source), &mut Vec::new()).checks;
+    let source = SourceFile { path: "clusters.toml".into(), text: shown(section, "toml").remove(0) };
+    let checks = clusters::parse_clusters_config(&Arc::new(source), &mut Vec::new()).checks;
     checks.into_iter().find(|check| &*check.key.value == key).unwrap().check.kind
 }
 

@@ -5,8 +5,8 @@ use std::process::Command;
 use std::sync::Arc;
 
 use steerdns::dns::wire::name::Name;
-use steerdns::files::issue::{Severity, Source};
-use steerdns::files::zone;
+use steerdns::files::diagnostic::{Severity, SourceFile};
+use steerdns::files::zonefile;
 
 use crate::support::missing;
 use crate::support::saved::{HEAD, Saved};
@@ -16,8 +16,8 @@ const SLIPS: &str = "_sip._tls.@ SRV 1 1 443 sip.example.net\nk TXT v=DKIM1; k=r
 
 fn records(text: String) -> BTreeSet<(Name, u16, u32, Box<[u8]>)> {
     let (source, origin) =
-        (Arc::new(Source { path: "a.zone".into(), text }), Name::parse("example.com.", None).unwrap());
-    let file = zone::read(&source, &origin, &mut |_, _| Err(String::new()), &mut Vec::new());
+        (Arc::new(SourceFile { path: "a.zone".into(), text }), Name::parse("example.com.", None).unwrap());
+    let file = zonefile::parse_zone_file(&source, &origin, &mut |_, _| Err(String::new()), &mut Vec::new());
     file.records
         .into_iter()
         .map(|record| (record.owner, record.rtype, record.ttl_secs, record.rdata))

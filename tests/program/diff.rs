@@ -13,7 +13,7 @@ use crate::support::dice::Dice;
 use nix::unistd::Uid;
 use serde_json::{Value, json};
 use steerdns::dns::wire::edns::ClientSubnet;
-use steerdns::files::issue::show;
+use steerdns::files::diagnostic::render;
 use steerdns::io::load::Loading;
 use steerdns::places::geo::location_table::LocationTable;
 use steerdns::serving::impact::change::{ChangeReport, DiffSide};
@@ -483,7 +483,7 @@ fn shares_are_those_of_the_answers() {
         snapshot: &snapshots[at],
         locations: &worlds[at].1,
         zones: &[],
-        format_record: &show::record,
+        format_record: &render::format_record,
     };
     let change = ChangeReport::new(&side(0), &side(1), None);
     let of = change.moves.iter().find(|of| of.types.contains(&"A")).unwrap();

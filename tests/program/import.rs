@@ -20,10 +20,10 @@ use std::process::{Command, Output};
 use crate::support::ask::Question;
 use crate::support::world::{Files, World};
 use proptest::prelude::*;
-use steerdns::files::import::{Imported, Options, Peer, import};
-use steerdns::files::issue::show::{Format, issues as shown};
-use steerdns::files::issue::{Issue, Severity};
-use steerdns::files::read::Disk;
+use steerdns::files::diagnostic::render::{DiagnosticFormat, render_diagnostics as shown};
+use steerdns::files::diagnostic::{Diagnostic, Severity};
+use steerdns::files::import::{ImportFormat, ImportOptions, ImportOutput, import_config};
+use steerdns::files::read::FileSystem;
 use steerdns::io::load::disk::entries;
 use steerdns::serving::answer::worker::Worker;
 
@@ -31,25 +31,25 @@ use steerdns::serving::answer::worker::Worker;
 const SOURCES: &str = "tests/data/import";
 
 /// The files with which each source is imported.
-const PEERS: [(Peer, &[&str]); 14] = [
-    (Peer::Gdnsd, &["gdnsd/config"]),
-    (Peer::Knot, &["knot/knot.conf"]),
-    (Peer::Pdns, &["pdns/pdns.conf"]),
-    (Peer::Pdns, &["pdns/example.com.zone"]),
-    (Peer::Route53, &["route53/records.json", "route53/checks.json", "route53/networks.json"]),
-    (Peer::Octodns, &["octodns/example.com.yaml"]),
-    (Peer::Gdnsd, &["gdnsd-cdn/config"]),
-    (Peer::Knot, &["knot-cdn/knot.conf"]),
-    (Peer::Pdns, &["pdns-cdn/pdns.conf"]),
-    (Peer::Route53, &["route53-cdn/records.json", "route53-cdn/checks.json"]),
-    (Peer::Octodns, &["octodns-cdn/example.com.yaml"]),
-    (Peer::Terraform, &["terraform/plan.json"]),
-    (Peer::Dnscontrol, &["dnscontrol/ir.json"]),
-    (Peer::Dnscontrol, &["dnscontrol/zones.txt"]),
+const PEERS: [(ImportFormat, &[&str]); 14] = [
+    (ImportFormat::Gdnsd, &["gdnsd/config"]),
+    (ImportFormat::Knot, &["knot/knot.conf"]),
+    (ImportFormat::Pdns, &["pdns/pdns.conf"]),
+    (ImportFormat::Pdns, &["pdns/example.com.zone"]),
+    (ImportFormat::Route53, &["route53/records.json", "route53/checks.json", "route53/networks.json"]),
+    (ImportFormat::Octodns, &["octodns/example.com.yaml"]),
+    (ImportFormat::Gdnsd, &["gdnsd-cdn/config"]),
+    (ImportFormat::Knot, &["knot-cdn/knot.conf"]),
+    (ImportFormat::Pdns, &["pdns-cdn/pdns.conf"]),
+    (ImportFormat::Route53, &["route53-cdn/records.json", "route53-cdn/checks.json"]),
+    (ImportFormat::Octodns, &["octodns-cdn/example.com.yaml"]),
+    (ImportFormat::Terraform, &["terraform/plan.json"]),
+    (ImportFormat::Dnscontrol, &["dnscontrol/ir.json"]),
+    (ImportFormat::Dnscontrol, &["dnscontrol/zones.txt"]),
 ];
 
-fn options() -> Options {
-    Options { here: "/srv".into(), port: 443, ..Options::default() }
+fn options() -> ImportOptions {
+    ImportOptions { current_dir: "/srv".into(), default_check_port: 443, ..ImportOptions::default() }
 }
 
 fn paths(files: &[&str]) -> Vec<PathBuf> {
@@ -57,7 +57,11 @@ fn paths(files: &[&str]) -> Vec<PathBuf> {
 }
 
 /// Imports files; `cut` truncates one of them.
-fn imported(peer: Peer, files: &[&str], cut: Option<(&Path, usize)>) -> Result<Imported, Vec<Issue>> {
+fn imported(
+    peer: ImportFormat,
+    files: &[&str],
+    cut: Option<(&Path, usize)>,
+) -> Result<ImportOutput, Vec<Diagnostic>> {
     let file = |path: &Path| {
         let mut octets = fs::read(path)?;
         if let Some((_, len)) = cut.filter(|(cut, _)| *cut == path) {
@@ -65,18 +69,22 @@ fn imported(peer: Peer, files: &[&str], cut: Option<(&Path, usize)>) -> Result<I
         }
         Ok(octets)
     };
-    import(peer, &paths(files), Disk { file: &file, names: &entries }, &options())
+    import_config(peer, &paths(files), FileSystem { read_file: &file, list_dir: &entries }, &options())
 }
 
 /// Imports the first of these files, or all if the format has several, given as names and texts.
-fn written(peer: Peer, files: &[(&str, &str)]) -> Result<Imported, Vec<Issue>> {
+fn written(peer: ImportFormat, files: &[(&str, &str)]) -> Result<ImportOutput, Vec<Diagnostic>> {
     let file = |path: &Path| {
         let found = files.iter().find(|(name, _)| path.ends_with(name));
         found.map(|(_, text)| text.as_bytes().to_vec()).ok_or(std::io::ErrorKind::NotFound.into())
     };
     let named: Vec<PathBuf> = files.iter().map(|(name, _)| name.into()).collect();
-    let named = if matches!(peer, Peer::Route53 | Peer::Terraform) { &named[..] } else { &named[..1] };
-    import(peer, named, Disk { file: &file, names: &|_| Ok(Vec::new()) }, &options())
+    let named = if matches!(peer, ImportFormat::Route53 | ImportFormat::Terraform) {
+        &named[..]
+    } else {
+        &named[..1]
+    };
+    import_config(peer, named, FileSystem { read_file: &file, list_dir: &|_| Ok(Vec::new()) }, &options())
 }
 
 /// A directory with these files, given as paths and contents.
@@ -91,8 +99,17 @@ fn laid(files: &[(&str, &[u8])]) -> tempfile::TempDir {
 }
 
 /// Imports a file of this machine.
-fn from_disk(peer: Peer, file: PathBuf, options: &Options) -> Result<Imported, Vec<Issue>> {
-    import(peer, &[file], Disk { file: &|path| fs::read(path), names: &entries }, options)
+fn from_disk(
+    peer: ImportFormat,
+    file: PathBuf,
+    options: &ImportOptions,
+) -> Result<ImportOutput, Vec<Diagnostic>> {
+    import_config(
+        peer,
+        &[file],
+        FileSystem { read_file: &|path| fs::read(path), list_dir: &entries },
+        options,
+    )
 }
 
 /// Asserts that remarks have each of these texts.
@@ -102,13 +119,13 @@ fn tells(remarks: &str, texts: &[&str]) {
 }
 
 /// The world of an imported source with all nodes up, and the remarks, one a line.
-fn world(peer: Peer, files: &[&str]) -> (World, String) {
+fn world(peer: ImportFormat, files: &[&str]) -> (World, String) {
     started(imported(peer, files, None))
 }
 
-fn started(imported: Result<Imported, Vec<Issue>>) -> (World, String) {
-    let Imported { files, remarks } =
-        imported.unwrap_or_else(|issues| panic!("{}", shown(&issues, Format::Short)));
+fn started(imported: Result<ImportOutput, Vec<Diagnostic>>) -> (World, String) {
+    let ImportOutput { files, diagnostics: remarks } =
+        imported.unwrap_or_else(|issues| panic!("{}", shown(&issues, DiagnosticFormat::Short)));
     let mut texts = Files::default();
     files.iter().for_each(|(path, text)| texts.put(path.to_str().unwrap(), text));
     let server = files.iter().find(|(path, _)| path.ends_with("steerdns.toml")).unwrap().0.to_str().unwrap();
@@ -116,7 +133,7 @@ fn started(imported: Result<Imported, Vec<Issue>>) -> (World, String) {
     let all: String = files.iter().map(|(path, text)| format!("=== {}\n{text}", path.display())).collect();
     let mut world = World::start(&texts).unwrap_or_else(|issues| panic!("{issues}\n{all}"));
     world.all_up();
-    (world, shown(&remarks, Format::Short))
+    (world, shown(&remarks, DiagnosticFormat::Short))
 }
 
 /// The addresses that a client gets, sorted; or the name outside the zones to which a CNAME leads it.
@@ -145,7 +162,7 @@ fn answers(world: &World, name: &str, qtype: &str) -> Vec<String> {
 }
 
 /// The text of the file with this suffix.
-fn text_of(imported: &Result<Imported, Vec<Issue>>, name: &str) -> String {
+fn text_of(imported: &Result<ImportOutput, Vec<Diagnostic>>, name: &str) -> String {
     let files = &imported.as_ref().unwrap().files;
     files.iter().find(|(path, _)| path.ends_with(name)).unwrap().1.clone()
 }
@@ -179,7 +196,7 @@ fn gets(world: &World, wanted: &[(&str, &str, &str, &str)]) {
 
 #[test]
 fn gdnsds_maps_and_resources_are_clusters_rules_and_checks() {
-    let (world, remarks) = world(Peer::Gdnsd, &["gdnsd/config"]);
+    let (world, remarks) = world(ImportFormat::Gdnsd, &["gdnsd/config"]);
     gets(
         &world,
         &[
@@ -208,7 +225,7 @@ fn gdnsds_maps_and_resources_are_clusters_rules_and_checks() {
 
 #[test]
 fn knots_geoip_module_is_rules_and_the_zones_own_addresses_come_last() {
-    let (world, remarks) = world(Peer::Knot, &["knot/knot.conf"]);
+    let (world, remarks) = world(ImportFormat::Knot, &["knot/knot.conf"]);
     gets(
         &world,
         &[
@@ -231,7 +248,7 @@ fn knots_geoip_module_is_rules_and_the_zones_own_addresses_come_last() {
 
 #[test]
 fn powerdns_lua_records_and_its_geoip_backend_are_services() {
-    let (world, remarks) = world(Peer::Pdns, &["pdns/pdns.conf"]);
+    let (world, remarks) = world(ImportFormat::Pdns, &["pdns/pdns.conf"]);
     gets(
         &world,
         &[
@@ -272,10 +289,10 @@ fn a_secondary_with_primaries_and_a_zone_that_includes_another_file_are_read() {
         }
         .into())
     };
-    let disk = Disk { file: &file, names: &|_| Ok(Vec::new()) };
-    let imported = import(Peer::Pdns, &["named.conf".into()], disk, &options());
-    let Imported { files, .. } =
-        imported.unwrap_or_else(|issues| panic!("{}", shown(&issues, Format::Short)));
+    let disk = FileSystem { read_file: &file, list_dir: &|_| Ok(Vec::new()) };
+    let imported = import_config(ImportFormat::Pdns, &["named.conf".into()], disk, &options());
+    let ImportOutput { files, .. } =
+        imported.unwrap_or_else(|issues| panic!("{}", shown(&issues, DiagnosticFormat::Short)));
     let services = &files.iter().find(|(path, _)| path.ends_with("example.com.toml")).unwrap().1;
     assert!(services.contains("ttl = \"5m\""), "{services}");
 }
@@ -288,7 +305,7 @@ fn what_has_the_weight_0_gets_nobody() {
         "$ORIGIN example.com.\n{HEAD}www LUA A \"pickwrandom({{{{0, '192.0.2.1'}}, {{7, '192.0.2.2'}}}})\"\n\
          all LUA A \"pickwrandom({{{{0, '192.0.2.1'}}, {{0, '192.0.2.2'}}}})\"\n"
     );
-    let (world, _) = started(written(Peer::Pdns, &[("example.com.zone", &zone)]));
+    let (world, _) = started(written(ImportFormat::Pdns, &[("example.com.zone", &zone)]));
     assert_eq!(shares(&world, "www.example.com", "A").into_keys().collect::<Vec<_>>(), ["192.0.2.2"]);
     assert_eq!(shares(&world, "all.example.com", "A").len(), 2, "where all have it, all are alike");
 }
@@ -298,7 +315,7 @@ fn what_an_import_leaves_out_of_a_zone_is_marked_in_it() {
     let zone = format!(
         "$ORIGIN example.com.\n{HEAD}www LUA A \"pickrandom({{'192.0.2.1'}})\"\nodd LUA A \"closestMagic()\"\n"
     );
-    let Imported { files, .. } = written(Peer::Pdns, &[("example.com.zone", &zone)]).unwrap();
+    let ImportOutput { files, .. } = written(ImportFormat::Pdns, &[("example.com.zone", &zone)]).unwrap();
     let zone = &files.iter().find(|(path, _)| path.ends_with("example.com.zone")).unwrap().1;
     assert!(zone.contains("\n; steered: www LUA") && zone.contains("\n; LEFT OUT: odd LUA"), "{zone}");
 }
@@ -325,7 +342,7 @@ domains:
   services:
     play.geo.example.com: [ '%cc.play.geo.example.com', 'default.geo.example.com' ]
 ";
-    let (world, _) = started(written(Peer::Pdns, &[("geo.yaml", zone)]));
+    let (world, _) = started(written(ImportFormat::Pdns, &[("geo.yaml", zone)]));
     let play = "play.geo.example.com";
     gets(&world, &[(play, "A", GERMAN, "192.0.2.1"), (play, "A", AMERICAN, "192.0.2.9")]);
     let shares = shares(&world, "some.geo.example.com", "A");
@@ -368,7 +385,7 @@ www.example.com:
         ("places.conf", places),
         ("example.com.zone", &zone),
     ];
-    let (world, remarks) = started(written(Peer::Knot, &files));
+    let (world, remarks) = started(written(ImportFormat::Knot, &files));
     assert!(!remarks.contains("IPv6"), "{remarks}");
     let shares = shares(&world, "some.example.com", "A");
     assert!((40..60).contains(&shares.get("192.0.2.33").copied().unwrap_or(0)), "{shares:?}");
@@ -387,7 +404,7 @@ www.example.com:
 
 #[test]
 fn octodns_pools_are_clusters_and_fall_back_as_theirs_do() {
-    let (mut world, _) = world(Peer::Octodns, &["octodns/example.com.yaml"]);
+    let (mut world, _) = world(ImportFormat::Octodns, &["octodns/example.com.yaml"]);
     let first = |world: &World, client| asked(world, "www.example.com", "A", client)[..11].to_owned();
     assert_eq!(asked(&world, "www.example.com", "AAAA", GERMAN), "2001:db8:2::1");
     assert_eq!(asked(&world, "www.example.com", "A", AMERICAN), "198.51.100.21", "the other one is down");
@@ -436,7 +453,7 @@ fn the_command_writes_what_check_accepts_and_nothing_over_what_is_there() {
 
 #[test]
 fn comments_of_a_zone_are_kept_and_what_is_steered_is_commented_out() {
-    let Imported { files, .. } = imported(Peer::Gdnsd, &["gdnsd/config"], None).unwrap();
+    let ImportOutput { files, .. } = imported(ImportFormat::Gdnsd, &["gdnsd/config"], None).unwrap();
     let zone = &files.iter().find(|(path, _)| path.ends_with("example.com.zone")).unwrap().1;
     assert!(zone.contains("@\tMX\t10 mail    ; the old mail server\n"), "{zone}");
     assert!(zone.contains("; steered: www\t300\tDYNA\tgeoip!www\n"), "{zone}");
@@ -472,7 +489,7 @@ proptest! {
         let (at, path, len) = which.get(&all);
         let (peer, files) = PEERS[*at];
         if let Err(issues) = imported(peer, files, Some((path, (cut * *len as f64) as usize))) {
-            prop_assert!(issues.iter().any(|issue| issue.severity == Severity::Error && !issue.what.is_empty()));
+            prop_assert!(issues.iter().any(|issue| issue.severity == Severity::Error && !issue.message.is_empty()));
         }
     }
 }

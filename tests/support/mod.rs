@@ -39,17 +39,18 @@ use std::sync::Arc;
 
 use proptest::prelude::ProptestConfig;
 use steerdns::dns::wire::name::Name;
-use steerdns::files::issue::{Issue, Severity, Source};
-use steerdns::files::zone;
+use steerdns::files::diagnostic::{Diagnostic, Severity, SourceFile};
+use steerdns::files::zonefile;
 use steerdns::serving::plan::input::ZoneInput;
 use steerdns::serving::plan::zones::SecondariesConfig;
 
 /// A zone without services, from the text of its zone file; panics on errors.
 pub fn zone(origin: &str, text: &str) -> ZoneInput {
-    let source = Arc::new(Source { path: format!("{origin}zone").into(), text: text.into() });
+    let source = Arc::new(SourceFile { path: format!("{origin}zone").into(), text: text.into() });
     let origin = Name::parse(origin, None).unwrap();
-    let mut issues: Vec<Issue> = Vec::new();
-    let file = zone::read(&source, &origin, &mut |_, _| Err("no includes here".into()), &mut issues);
+    let mut issues: Vec<Diagnostic> = Vec::new();
+    let file =
+        zonefile::parse_zone_file(&source, &origin, &mut |_, _| Err("no includes here".into()), &mut issues);
     let errors: Vec<_> = issues.iter().filter(|issue| issue.severity == Severity::Error).collect();
     assert!(errors.is_empty(), "{errors:#?}");
     let (services, challenges) = (Vec::new(), Vec::new());

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::PathBuf;
 
-use steerdns::files::issue::show::{self, Format};
-use steerdns::files::issue::{Issue, Severity};
+use steerdns::files::diagnostic::render::{self, DiagnosticFormat};
+use steerdns::files::diagnostic::{Diagnostic, Severity};
 use steerdns::io::load::{Loaded, Loading};
 use tempfile::TempDir;
 
@@ -33,15 +33,15 @@ impl Saved {
         self
     }
 
-    pub fn load(&self) -> Result<Loaded, Vec<Issue>> {
+    pub fn load(&self) -> Result<Loaded, Vec<Diagnostic>> {
         Loading::of(&self.path("steerdns.toml")).run()
     }
 
     /// The gravest issue, and all of them one a line, with paths within the directory.
     pub fn said(&self) -> (Option<Severity>, String) {
         let issues = self.load().map_or_else(|issues| issues, |loaded| loaded.issues);
-        let lines =
-            show::issues(&issues, Format::Short).replace(&format!("{}/", self.0.path().display()), "");
+        let lines = render::render_diagnostics(&issues, DiagnosticFormat::Short)
+            .replace(&format!("{}/", self.0.path().display()), "");
         (issues.iter().map(|issue| issue.severity).max(), lines)
     }
 

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use super::countries;
 use steerdns::dns::wire::name::Name;
-use steerdns::files::issue::Issue;
-use steerdns::files::issue::show::{Format, issues as shown};
-use steerdns::files::read::Disk;
+use steerdns::files::diagnostic::Diagnostic;
+use steerdns::files::diagnostic::render::{DiagnosticFormat, render_diagnostics as shown};
+use steerdns::files::read::FileSystem;
 use steerdns::health::overrides::{
     ClearScope, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
 };
@@ -54,9 +54,9 @@ impl Files {
             None if path.ends_with(countries::NAME) => Ok(countries::database()),
             None => std::fs::read(repository().join(plain(path))),
         };
-        let disk = Disk { file: &file, names: &|of| self.names(of) };
+        let disk = FileSystem { read_file: &file, list_dir: &|of| self.names(of) };
         let loaded = Loading::on(disk, Path::new("steerdns.toml")).run();
-        loaded.map_err(|issues: Vec<Issue>| shown(&issues, Format::Short))
+        loaded.map_err(|issues: Vec<Diagnostic>| shown(&issues, DiagnosticFormat::Short))
     }
 
     /// A directory is in memory if any of its files is.

@@ -1,46 +1,46 @@
-//! `[balance]` of clusters.toml: how clients are divided among clusters by their capacity.
+//! Parses `[balance]` in clusters.toml: capacity-based load balancing between clusters.
 
-use crate::files::document::Table;
-use crate::files::issue::{At, Issue};
+use crate::files::diagnostic::{Diagnostic, SourceSpan};
+use crate::files::document::TableReader;
 use crate::steering::balance::settings::{BalanceConfig, LoadWatermarks};
 
-/// How load is balanced.
+/// The parsed `[balance]` table.
 #[derive(Clone, Debug)]
-pub struct Balancing {
-    /// Where `[balance]` is written.
-    pub at: Option<At>,
+pub struct BalanceSection {
+    /// The span of `[balance]`, if present.
+    pub span: Option<SourceSpan>,
     /// Whether `enabled` is false.
-    pub is_off: bool,
-    /// The settings.
+    pub is_disabled: bool,
+    /// The load balancing parameters.
     pub settings: BalanceConfig,
 }
 
-/// Takes `[balance]` from clusters.toml.
-pub fn balance(root: &mut Table<'_>, issues: &mut Vec<Issue>) -> Balancing {
-    let is_written = root.peek("balance").is_some();
-    let mut table = root.part("balance", issues);
-    let at = is_written.then(|| table.at().clone());
-    let is_off = !table.flag("enabled", issues);
-    let written = table.peek("low").or_else(|| table.peek("high"));
-    let (low, high) = (table.number("low", issues), table.number("high", issues));
-    let marks = LoadWatermarks::new(low, high);
-    if let (None, Some(value)) = (marks, written) {
-        let what = format!("`low` is {low}, and `high` is {high}");
-        issues.push(Issue::error(value.at, what).remedy("`low` must not exceed `high`"));
+/// Takes `[balance]` from the root table of clusters.toml and parses it.
+pub fn parse_balance(root: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> BalanceSection {
+    let is_present = root.peek("balance").is_some();
+    let mut table = root.take_table_or_default("balance", diagnostics);
+    let span = is_present.then(|| table.span().clone());
+    let is_disabled = !table.take_bool("enabled", diagnostics);
+    let raw_watermark = table.peek("low").or_else(|| table.peek("high"));
+    let (low, high) = (table.take_number("low", diagnostics), table.take_number("high", diagnostics));
+    let watermarks = LoadWatermarks::new(low, high);
+    if let (None, Some(value)) = (watermarks, raw_watermark) {
+        let message = format!("`low` is {low}, and `high` is {high}");
+        diagnostics.push(Diagnostic::error(value.span, message).with_hint("`low` must not exceed `high`"));
     }
     let settings = BalanceConfig {
-        watermarks: marks.unwrap_or_default(),
-        assumed_utilization: table.number("assumed", issues),
-        hold_time: table.duration("hold", issues),
-        follow_time: table.duration("follow", issues),
-        damping: table.duration("damping", issues),
-        report_expiry: table.duration("expiry", issues),
-        demand_retention: table.duration("memory", issues),
+        watermarks: watermarks.unwrap_or_default(),
+        assumed_utilization: table.take_number("assumed", diagnostics),
+        hold_time: table.take_duration("hold", diagnostics),
+        follow_time: table.take_duration("follow", diagnostics),
+        damping: table.take_duration("damping", diagnostics),
+        report_expiry: table.take_duration("expiry", diagnostics),
+        demand_retention: table.take_duration("memory", diagnostics),
     };
     if settings.hold_time < settings.follow_time {
-        let issue = Issue::error(table.at().clone(), "`hold` is shorter than `follow`");
-        issues.push(issue.remedy("clients must be able to follow before a slot moves again"));
+        let diagnostic = Diagnostic::error(table.span().clone(), "`hold` is shorter than `follow`");
+        diagnostics.push(diagnostic.with_hint("clients must be able to follow before a slot moves again"));
     }
-    table.finish(issues);
-    Balancing { at, is_off, settings }
+    table.finish(diagnostics);
+    BalanceSection { span, is_disabled, settings }
 }

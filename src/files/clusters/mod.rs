@@ -1,27 +1,30 @@
-//! zones/clusters.toml: clusters, their nodes, checks and policies, shared by all zones.
+//! Parses zones/clusters.toml: the clusters, nodes, checks and policies that all zones share.
 
 pub mod balance;
 pub mod checks;
+pub mod location;
 pub mod nodes;
-pub mod place;
 pub mod policies;
+pub mod selectors;
 pub mod shares;
-pub mod targets;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::balance::{Balancing, balance};
-use self::checks::{WrittenCheck, check};
-use self::nodes::{WrittenNode, host, node, pinned};
-use self::place::{place_of, written_city};
-use self::policies::{WrittenPolicy, policy};
+use self::balance::{BalanceSection, parse_balance};
+use self::checks::{RawCheck, parse_check};
+use self::location::{format_city, parse_location};
+use self::nodes::{RawNode, parse_node, parse_override, parse_target_host};
+use self::policies::{RawPolicy, parse_policy};
 use crate::dns::wire::name::Name;
-use crate::files::document::{Table, Value, Wholeness, Written, at_most, read as read_document, same_keys};
-use crate::files::issue::{At, Issue, Source, defer, is_grave};
-use crate::files::keys;
-use crate::files::server::fleet::{WrittenVantage, vantage};
-use crate::files::text::words::shown;
+use crate::files::diagnostic::{Diagnostic, SourceFile, SourceSpan, downgrade_errors, has_errors};
+use crate::files::document::{
+    ConfigValue, ParseStatus, SpannedValue, TableReader, enforce_max_count, parse_document as read_document,
+    reject_case_collisions,
+};
+use crate::files::schema;
+use crate::files::server::fleet::{RawVantage, parse_vantage};
+use crate::files::text::wording::format_value;
 use crate::health::quorum::MAX_VANTAGES;
 use crate::places::cluster::{
     CLUSTERS_MAX, FAMILY_ADDRESSES_MAX, FailbackMode, IpFamily, Node, StaticOverride,
@@ -29,216 +32,243 @@ use crate::places::cluster::{
 use crate::places::geo::cities;
 use crate::places::geo::location::GeoPoint;
 
-/// The most checks, so that ids stay small.
+/// Maximum number of checks; keeps check IDs small.
 pub const CHECKS_MAX: usize = 1024;
-/// clusters.toml as it is written: references are still names, not ids.
+/// The parsed clusters.toml. References are still names, not IDs.
 #[derive(Clone, Debug)]
-pub struct ClustersFile {
-    /// The checks, in the order of the file.
-    pub checks: Vec<WrittenCheck>,
-    /// The clusters, in the order of the file.
-    pub clusters: Vec<WrittenCluster>,
-    /// The policies, in the order of the file.
-    pub policies: Vec<WrittenPolicy>,
-    /// How load is balanced.
-    pub balancing: Balancing,
-    /// The regions of a fleet's nameservers, in the order of the file.
-    pub vantages: Vec<WrittenVantage>,
+pub struct ClustersConfig {
+    /// The checks, in file order.
+    pub checks: Vec<RawCheck>,
+    /// The clusters, in file order.
+    pub clusters: Vec<RawCluster>,
+    /// The policies, in file order.
+    pub policies: Vec<RawPolicy>,
+    /// Load balancing settings.
+    pub balance: BalanceSection,
+    /// The vantage points (regions of the fleet's nameservers), in file order.
+    pub vantages: Vec<RawVantage>,
     /// Whether clusters.toml exists.
-    pub is_there: bool,
-    /// Whether all of it is TOML.
-    pub wholeness: Wholeness,
+    pub exists: bool,
+    /// Whether the file parsed without syntax errors.
+    pub parse_status: ParseStatus,
 }
 
-/// A cluster as it is written.
+/// A parsed `[cluster.…]` table with unresolved references.
 #[derive(Clone, Debug)]
-pub struct WrittenCluster {
+pub struct RawCluster {
     /// The key of the cluster.
-    pub key: Written<Arc<str>>,
-    /// The location; `None`: clients reach the cluster by its `target`, and its location is unknown.
-    pub place: Option<GeoPoint>,
-    /// Where `place` is written.
-    pub place_at: Option<At>,
-    /// The host name by which clients reach the cluster, instead of nodes.
+    pub key: SpannedValue<Arc<str>>,
+    /// The location. `None` only for an external target whose location is unknown.
+    pub location: Option<GeoPoint>,
+    /// The span of `place`.
+    pub location_span: Option<SourceSpan>,
+    /// The host name of an external target, such as a CDN, which replaces nodes.
     pub target: Option<Name>,
-    /// The region in which the operator put the cluster.
+    /// The operator-defined region of the cluster.
     pub region: Option<Arc<str>>,
     /// The capacity, in the unit that all clusters share.
     pub capacity: Option<u64>,
-    /// The check of services that name none.
-    pub check: Option<Written<Arc<str>>>,
+    /// The default check, for services that do not set one.
+    pub check: Option<SpannedValue<Arc<str>>>,
     /// How many nodes must be up for the cluster to be up, counted per address family.
-    pub min_nodes: Written<u16>,
-    /// How long the cluster, and each of its nodes, takes to return to its full share of clients.
-    pub ramp: Duration,
-    /// How clients return after an outage of the whole cluster.
+    pub min_nodes: SpannedValue<u16>,
+    /// The slow start duration: how long the cluster, or one of its nodes, takes to regain its full share of
+    /// clients.
+    pub slow_start: Duration,
+    /// How traffic fails back after an outage of the whole cluster.
     pub failback: FailbackMode,
     /// The override for all nodes without one of their own.
-    pub pinned: Option<StaticOverride>,
-    /// The nodes, in the order of the file.
-    pub nodes: Vec<WrittenNode>,
-    /// Set if the cluster has neither nodes nor a `target`: the errors of that, unless it writes a dynamic zone.
-    pub no_nodes: Option<Vec<Issue>>,
-    /// Whether the nodes could be read without an error. If not, the cluster may seem to lack a node or an address,
-    /// which is not reported.
-    pub is_whole: bool,
-    /// Whether the nodes have issues; without errors, these are warnings of loopback and link-local addresses. Release
-    /// 0.1 did not look for errors in such a cluster or in its services, so `defer` turns them into warnings.
-    pub is_warned: bool,
+    pub static_override: Option<StaticOverride>,
+    /// The nodes, in file order.
+    pub nodes: Vec<RawNode>,
+    /// Set if the cluster has neither nodes nor a `target`: the errors to report unless the cluster updates a
+    /// dynamic zone.
+    pub missing_node_errors: Option<Vec<Diagnostic>>,
+    /// Whether the nodes parsed without errors. If not, nodes or addresses may be missing, and that is not
+    /// reported again.
+    pub has_valid_nodes: bool,
+    /// Whether the nodes have any diagnostics. Apart from errors, these are warnings about loopback and
+    /// link-local addresses. Release 0.1 did not validate such a cluster or its services further, so those
+    /// errors are downgraded to warnings.
+    pub has_node_diagnostics: bool,
 }
 
-impl WrittenCluster {
-    /// Whether any node has an address of `family`.
-    pub fn has(&self, family: IpFamily) -> bool {
+impl RawCluster {
+    /// Returns whether any node has an address of `family`.
+    pub fn has_family(&self, family: IpFamily) -> bool {
         let mut addresses = self.nodes.iter().flat_map(|node| &node.node.addresses);
         addresses.any(|address| IpFamily::from_address(address.ip) == family)
     }
 }
 
-/// Reads clusters.toml.
-pub fn read(source: &Arc<Source>, issues: &mut Vec<Issue>) -> ClustersFile {
-    let (file, wholeness) = read_document(source, &keys::CLUSTERS, issues, root);
-    ClustersFile { wholeness, ..file }
+/// Parses clusters.toml.
+pub fn parse_clusters_config(source: &Arc<SourceFile>, diagnostics: &mut Vec<Diagnostic>) -> ClustersConfig {
+    let (file, parse_status) = read_document(source, &schema::CLUSTERS, diagnostics, parse_root_table);
+    ClustersConfig { parse_status, ..file }
 }
 
-/// A clusters.toml that does not exist.
-pub fn missing() -> ClustersFile {
-    let empty = Arc::new(Source { path: keys::CLUSTERS.name.into(), text: String::new() });
-    ClustersFile { is_there: false, ..read(&empty, &mut Vec::new()) }
+/// Returns the empty configuration that is used when clusters.toml does not exist.
+pub fn missing_clusters_config() -> ClustersConfig {
+    let empty = Arc::new(SourceFile { path: schema::CLUSTERS.name.into(), text: String::new() });
+    ClustersConfig { exists: false, ..parse_clusters_config(&empty, &mut Vec::new()) }
 }
 
-fn root(mut table: Table<'_>, issues: &mut Vec<Issue>) -> ClustersFile {
-    let checks = table.named("check", issues, check);
-    let clusters = table.named("cluster", issues, cluster);
-    let policies = table.named("policy", issues, policy);
-    let balancing = balance(&mut table, issues);
-    let vantages = table.named("vantage", issues, vantage);
-    let at = table.at().clone();
-    table.finish(issues);
-    same_keys(checks.iter().map(|check| &check.key), "check", issues);
-    same_keys(clusters.iter().map(|cluster| &cluster.key), "cluster", issues);
-    same_keys(policies.iter().map(|policy| &policy.key), "policy", issues);
-    at_most(checks.len(), CHECKS_MAX, "checks", &at, issues);
-    at_most(clusters.len(), CLUSTERS_MAX, "clusters", &at, issues);
-    same_keys(vantages.iter().map(|vantage| &vantage.key), "vantage", issues);
-    at_most(vantages.len(), MAX_VANTAGES, "vantages", &at, issues);
-    let wholeness = Wholeness::Whole;
-    ClustersFile { checks, clusters, policies, balancing, vantages, is_there: true, wholeness }
+fn parse_root_table(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> ClustersConfig {
+    let checks = table.take_named_entries("check", diagnostics, parse_check);
+    let clusters = table.take_named_entries("cluster", diagnostics, parse_cluster);
+    let policies = table.take_named_entries("policy", diagnostics, parse_policy);
+    let balance = parse_balance(&mut table, diagnostics);
+    let vantages = table.take_named_entries("vantage", diagnostics, parse_vantage);
+    let span = table.span().clone();
+    table.finish(diagnostics);
+    reject_case_collisions(checks.iter().map(|check| &check.key), "check", diagnostics);
+    reject_case_collisions(clusters.iter().map(|cluster| &cluster.key), "cluster", diagnostics);
+    reject_case_collisions(policies.iter().map(|policy| &policy.key), "policy", diagnostics);
+    enforce_max_count(checks.len(), CHECKS_MAX, "checks", &span, diagnostics);
+    enforce_max_count(clusters.len(), CLUSTERS_MAX, "clusters", &span, diagnostics);
+    reject_case_collisions(vantages.iter().map(|vantage| &vantage.key), "vantage", diagnostics);
+    enforce_max_count(vantages.len(), MAX_VANTAGES, "vantages", &span, diagnostics);
+    let parse_status = ParseStatus::Complete;
+    ClustersConfig { checks, clusters, policies, balance, vantages, exists: true, parse_status }
 }
 
-fn cluster(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenCluster> {
-    let key = value.label("cluster", issues);
-    match value.named("cluster", issues) {
-        Some(table) => described(key, table, issues),
-        // The cluster stays known by its key, so that policies that name it are not reported, too.
+/// Parses one `[cluster.…]` entry.
+fn parse_cluster(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawCluster> {
+    let key = value.parse_key_as_label("cluster", diagnostics);
+    match value.parse_named_table("cluster", diagnostics) {
+        Some(table) => parse_cluster_table(key, table, diagnostics),
+        // Keep the cluster's key, so that policies that refer to it do not cause further errors.
         None => {
-            let cluster = described(key, value.unwritten(), &mut Vec::new())?;
-            Some(WrittenCluster { no_nodes: None, is_whole: false, is_warned: false, ..cluster })
+            let cluster = parse_cluster_table(key, value.empty_table(), &mut Vec::new())?;
+            Some(RawCluster {
+                missing_node_errors: None,
+                has_valid_nodes: false,
+                has_node_diagnostics: false,
+                ..cluster
+            })
         }
     }
 }
 
-fn described(
-    key: Written<Arc<str>>,
-    mut table: Table<'_>,
-    issues: &mut Vec<Issue>,
-) -> Option<WrittenCluster> {
+/// Parses and validates the settings and nodes of the cluster named `key`.
+fn parse_cluster_table(
+    key: SpannedValue<Arc<str>>,
+    mut table: TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawCluster> {
     let target = table.take("target");
-    let told = issues.len();
-    let place = match target {
+    let start_index = diagnostics.len();
+    let location = match target {
         Some(_) => table.take("place"),
-        None => table.need("place", issues),
+        None => table.take_required("place", diagnostics),
     };
-    // The example for a missing place is the cluster's own city, since people paste it.
-    if let Some((missing, city)) =
-        issues.get_mut(told).and_then(|issue| Some((issue, cities::find_by_cluster_key(&key.value)?)))
+    // Use the cluster's own city in the hint for a missing `place`, because users paste the example.
+    if let Some((missing, city)) = diagnostics
+        .get_mut(start_index)
+        .and_then(|diagnostic| Some((diagnostic, cities::find_by_cluster_key(&key.value)?)))
     {
-        missing.remedy = Some(format!("e.g. `place = {}`", written_city(city)));
+        missing.hint = Some(format!("e.g. `place = {}`", format_city(city)));
     }
-    let place_at = place.as_ref().map(|value| value.at.clone());
-    let place = place.and_then(|value| place_of(&value, issues));
-    // A cluster without a place has its error already.
-    let place = if target.is_some() { place } else { place.or(GeoPoint::new(0.0, 0.0)) };
-    let region = table.take("region").and_then(|value| value.label_text(issues));
-    let capacity = table.take("capacity").and_then(|value| value.whole(issues));
-    let check = table.take("check").and_then(|value| value.reference(issues));
-    let min_nodes_at = table.peek("min_nodes").map_or_else(|| table.at().clone(), |value| value.at);
-    let min_nodes = Written { value: table.whole("min_nodes", issues), at: min_nodes_at };
-    let ramp = table.duration("ramp", issues);
-    let failback = table.word("failback", &FailbackMode::ALL, issues);
-    let pinned = table.take("override").and_then(|value| pinned(&value, issues));
-    let told = issues.len();
-    let node_at = table.peek("node").map(|value| value.key_at);
-    let mut nodes = table.named("node", issues, node);
-    let name = target.as_ref().and_then(|target| host(target, issues));
-    let mut no_nodes = None;
-    match (&target, node_at) {
-        (Some(target), Some(node_at)) => {
-            let issue = Issue::error(node_at, "a cluster has nodes or a `target`, not both");
-            let issue = issue.also(target.key_at.clone(), "`target` is here");
-            issues.push(issue.remedy("write a second cluster, and name both in the policy"));
+    let location_span = location.as_ref().map(|value| value.span.clone());
+    let location = location.and_then(|value| parse_location(&value, diagnostics));
+    // A missing location has already been reported; use a placeholder.
+    let location = if target.is_some() { location } else { location.or(GeoPoint::new(0.0, 0.0)) };
+    let region = table.take("region").and_then(|value| value.parse_label(diagnostics));
+    let capacity = table.take("capacity").and_then(|value| value.parse_integer(diagnostics));
+    let check = table.take("check").and_then(|value| value.parse_reference(diagnostics));
+    let min_nodes_span = table.peek("min_nodes").map_or_else(|| table.span().clone(), |value| value.span);
+    let min_nodes =
+        SpannedValue { value: table.take_integer("min_nodes", diagnostics), span: min_nodes_span };
+    let slow_start = table.take_duration("ramp", diagnostics);
+    let failback = table.take_enum("failback", &FailbackMode::ALL, diagnostics);
+    let static_override = table.take("override").and_then(|value| parse_override(&value, diagnostics));
+    let start_index = diagnostics.len();
+    let node_span = table.peek("node").map(|value| value.key_span);
+    let mut nodes = table.take_named_entries("node", diagnostics, parse_node);
+    let name = target.as_ref().and_then(|target| parse_target_host(target, diagnostics));
+    let mut missing_node_errors = None;
+    match (&target, node_span) {
+        (Some(target), Some(node_span)) => {
+            let diagnostic = Diagnostic::error(node_span, "a cluster has nodes or a `target`, not both");
+            let diagnostic = diagnostic.with_related(target.key_span.clone(), "`target` is here");
+            diagnostics.push(diagnostic.with_hint("write a second cluster, and name both in the policy"));
         }
         (Some(target), None) => nodes.extend(name.as_ref().map(|name| {
-            let (node, at) = (Node::from_external_target(name), target.at.clone());
+            let (node, span) = (Node::from_external_target(name), target.span.clone());
             (
-                Written { value: node.key.clone(), at: at.clone() },
-                WrittenNode { node, addresses_at: vec![at], probe_at: None, probed_by: Vec::new() },
+                SpannedValue { value: node.key.clone(), span: span.clone() },
+                RawNode { node, address_spans: vec![span], probe_span: None, probe_checks: Vec::new() },
             )
         })),
-        (None, _) if nodes.is_empty() => table.missing("node", no_nodes.insert(Vec::new())),
+        (None, _) if nodes.is_empty() => table.report_missing("node", missing_node_errors.insert(Vec::new())),
         _ => {}
     }
-    let (is_whole, is_warned) = (!is_grave(&issues[told..]), issues.len() > told);
-    let at = table.at().clone();
-    table.finish(issues);
-    same_keys(nodes.iter().map(|(key, _)| key), "node", issues);
-    let nodes: Vec<WrittenNode> = nodes.into_iter().map(|(_, node)| node).collect();
-    if is_whole {
-        let told = issues.len();
-        short_of_nodes(&min_nodes, &key.value, &nodes, issues);
-        if is_warned {
-            defer(&mut issues[told..]);
+    let (has_valid_nodes, has_node_diagnostics) =
+        (!has_errors(&diagnostics[start_index..]), diagnostics.len() > start_index);
+    let span = table.span().clone();
+    table.finish(diagnostics);
+    reject_case_collisions(nodes.iter().map(|(key, _)| key), "node", diagnostics);
+    let nodes: Vec<RawNode> = nodes.into_iter().map(|(_, node)| node).collect();
+    if has_valid_nodes {
+        let start_index = diagnostics.len();
+        validate_min_nodes(&min_nodes, &key.value, &nodes, diagnostics);
+        if has_node_diagnostics {
+            downgrade_errors(&mut diagnostics[start_index..]);
         }
     }
     for family in IpFamily::ALL {
         let addresses = nodes.iter().flat_map(|node| &node.node.addresses);
         let count = addresses.filter(|address| IpFamily::from_address(address.ip) == family).count();
-        at_most(count, FAMILY_ADDRESSES_MAX, "addresses of one family in a cluster", &at, issues);
+        enforce_max_count(
+            count,
+            FAMILY_ADDRESSES_MAX,
+            "addresses of one family in a cluster",
+            &span,
+            diagnostics,
+        );
     }
-    Some(WrittenCluster {
+    Some(RawCluster {
         key,
-        place,
-        place_at,
+        location,
+        location_span,
         target: name,
         region: region.map(|region| region.value),
         capacity,
         check,
         min_nodes,
-        ramp,
+        slow_start,
         failback,
-        pinned,
+        static_override,
         nodes,
-        no_nodes,
-        is_whole,
-        is_warned,
+        missing_node_errors,
+        has_valid_nodes,
+        has_node_diagnostics,
     })
 }
 
-/// Reports a family in which the cluster can never be up: some nodes have such an address, but fewer than `min_nodes`.
-fn short_of_nodes(needed: &Written<u16>, key: &str, nodes: &[WrittenNode], issues: &mut Vec<Issue>) {
+/// Reports each address family in which the cluster can never be up: some nodes have such an address, but
+/// fewer than `min_nodes`.
+fn validate_min_nodes(
+    min_nodes: &SpannedValue<u16>,
+    key: &str,
+    nodes: &[RawNode],
+    diagnostics: &mut Vec<Diagnostic>,
+) {
     for family in IpFamily::ALL {
-        let has = |node: &&WrittenNode| {
-            node.node.addresses.iter().any(|own| IpFamily::from_address(own.ip) == family)
+        let has_family = |node: &&RawNode| {
+            node.node.addresses.iter().any(|address| IpFamily::from_address(address.ip) == family)
         };
-        let count = nodes.iter().filter(has).count();
-        if (1..usize::from(needed.value)).contains(&count) {
-            let what = format!(
+        let count = nodes.iter().filter(has_family).count();
+        if (1..usize::from(min_nodes.value)).contains(&count) {
+            let message = format!(
                 "`min_nodes` is {}, but `{}` has {count} with an {} address: it would never be up there",
-                needed.value,
-                shown(key),
+                min_nodes.value,
+                format_value(key),
                 family.name()
             );
-            issues.push(Issue::error(needed.at.clone(), what).remedy(format!("at most {count}")));
+            diagnostics.push(
+                Diagnostic::error(min_nodes.span.clone(), message).with_hint(format!("at most {count}")),
+            );
         }
     }
 }
@@ -254,48 +284,48 @@ mod tests {
     use crate::places::cluster::OverrideKind;
     use std::time::Duration;
 
-    fn file(text: &str) -> ClustersFile {
-        let mut issues = Vec::new();
-        let source = Arc::new(Source { path: "zones/clusters.toml".into(), text: text.into() });
-        let file = read(&source, &mut issues);
-        assert!(issues.is_empty(), "{issues:?}");
+    fn parse_valid_config(text: &str) -> ClustersConfig {
+        let mut diagnostics = Vec::new();
+        let source = Arc::new(SourceFile { path: "zones/clusters.toml".into(), text: text.into() });
+        let file = parse_clusters_config(&source, &mut diagnostics);
+        assert!(diagnostics.is_empty(), "{diagnostics:?}");
         file
     }
 
     #[test]
-    fn clusters_keep_the_order_of_the_file() {
-        let one =
+    fn clusters_preserve_file_order() {
+        let cluster_toml =
             |key: &str| format!("[cluster.{key}]\nplace = [0, 0.5]\nnode = {{ n1 = [\"192.0.2.1\"] }}\n");
-        let keys: Vec<String> = ["sin", "bkk", "ams"].map(one).into();
-        let file = file(&keys.concat());
+        let keys: Vec<String> = ["sin", "bkk", "ams"].map(cluster_toml).into();
+        let file = parse_valid_config(&keys.concat());
         let keys: Vec<&str> = file.clusters.iter().map(|cluster| &*cluster.key.value).collect();
         assert_eq!(keys, ["sin", "bkk", "ams"]);
     }
 
     #[test]
-    fn a_node_may_be_probed_elsewhere() {
-        let file = file(
+    fn node_can_have_separate_probe_addresses() {
+        let file = parse_valid_config(
             "[cluster.sin]\nplace = [1.35, 103.82]\n[cluster.sin.node]\n\
              sin-1 = [\"192.0.2.11\", \"2001:db8::11\"]\n\
              sin-2 = { addresses = [\"192.0.2.12\", \"2001:db8::12\"], weight = 2, \
              probe = [\"10.0.0.12\", \"[fd00::12]:8080\"], override = { verdict = \"drain\", why = \"disk\" } }",
         );
-        let [one, two] = &file.clusters[0].nodes[..] else { panic!("two nodes") };
-        assert!(one.node.addresses.iter().all(|address| address.probe_ip == address.ip));
-        assert_eq!((one.node.weight, &one.node.static_override), (1, &None));
+        let [first, second] = &file.clusters[0].nodes[..] else { panic!("two nodes") };
+        assert!(first.node.addresses.iter().all(|address| address.probe_ip == address.ip));
+        assert_eq!((first.node.weight, &first.node.static_override), (1, &None));
         let probes: Vec<_> =
-            two.node.addresses.iter().map(|address| (address.probe_ip, address.probe_port)).collect();
+            second.node.addresses.iter().map(|address| (address.probe_ip, address.probe_port)).collect();
         assert_eq!(probes, [("10.0.0.12".parse().unwrap(), None), ("fd00::12".parse().unwrap(), Some(8080))]);
         assert_eq!(
-            two.node.static_override,
+            second.node.static_override,
             Some(StaticOverride { kind: OverrideKind::Drain, reason: "disk".into() })
         );
-        assert_eq!(two.node.weight, 2);
+        assert_eq!(second.node.weight, 2);
     }
 
     #[test]
-    fn a_check_has_the_port_of_its_kind() {
-        let file = file(
+    fn check_port_defaults_by_kind() {
+        let file = parse_valid_config(
             "check.t = { kind = \"tcp\", port = 8890 }\ncheck.h = { kind = \"http\" }\n\
              check.s = { kind = \"https\" }\ncheck.r = { kind = \"rtmp\" }\ncheck.l = { kind = \"tls\" }",
         );
@@ -318,8 +348,8 @@ mod tests {
     }
 
     #[test]
-    fn checks_beyond_http_have_the_defaults_of_the_documentation() {
-        let file = file(
+    fn non_http_checks_have_documented_defaults() {
+        let file = parse_valid_config(
             "check.a = { kind = \"rtmps\", play = \"show\" }\ncheck.b = { kind = \"srt\", port = 9000 }\n\
              check.c = { kind = \"stun\" }\ncheck.d = { kind = \"dns\", name = \"www.example.com\" }\n\
              check.e = { kind = \"icmp\", loss_max = 0.2 }\n\
@@ -337,7 +367,7 @@ mod tests {
             &CheckKind::Srt(SrtCheck { streamid: None, on_reject: SrtRejectPolicy::Pass, publish: None })
         );
         let name = Name::parse("www.example.com.", None).unwrap();
-        let asked = DnsCheck {
+        let expected = DnsCheck {
             name,
             rtype: 1,
             transport: DnsCheckTransport::Udp,
@@ -345,7 +375,7 @@ mod tests {
             min_answers: 1,
             authoritative: false,
         };
-        assert_eq!(dns, &CheckKind::Dns(asked));
+        assert_eq!(dns, &CheckKind::Dns(expected));
         assert_eq!(icmp, &CheckKind::Icmp(IcmpCheck { loss: Some(IcmpLossLimit { max: 0.2, window: 20 }) }));
         let command = vec!["/bin/true".into(), "${NODE}".into()];
         assert_eq!(
@@ -356,8 +386,8 @@ mod tests {
     }
 
     #[test]
-    fn a_dns_check_that_wants_an_error_wants_no_records() {
-        let file = file(
+    fn dns_check_with_error_rcode_expects_no_answers() {
+        let file = parse_valid_config(
             "check.d = { kind = \"dns\", name = \".\", rcode = \"REFUSED\", type = \"SOA\", tcp = true }",
         );
         let CheckKind::Dns(dns) = &file.checks[0].check.kind else { panic!("dns") };
@@ -365,8 +395,8 @@ mod tests {
     }
 
     #[test]
-    fn an_http_check_says_what_is_asked_and_what_must_come_back() {
-        let file = file(
+    fn parses_http_check_request_and_expected_response() {
+        let file = parse_valid_config(
             "[check.edge]\nkind = \"https\"\nport = 8443\nmethod = \"GET\"\npath = \"/live?x=1\"\n\
              host = \"play.example.com\"\nheaders = { X-Probe = \"1\" }\nsni = \"edge.example.com\"\nroots = \"own.pem\"\n\
              expect = { status = [200, \"301-302\"], body = \"ok\", header = { Server = \"nginx\" } }",
@@ -384,8 +414,8 @@ mod tests {
     }
 
     #[test]
-    fn checks_of_media_say_what_is_looked_at() {
-        let file = file(
+    fn parses_hls_flv_whip_and_grpc_checks() {
+        let file = parse_valid_config(
             "[check.h]\nkind = \"hls\"\npath = \"/live/a.m3u8\"\nmax_age = \"9s\"\n\
              [check.f]\nkind = \"flv\"\npath = \"/live/a.flv\"\ntags = 150\ntls = true\nroots = \"own.pem\"\nexpires_within = \"3d\"\n\
              [check.w]\nkind = \"whip\"\npath = \"/whip\"\npost = true\ntoken = \"t0ken\"\nhost = \"in.example.com\"\n\
@@ -415,8 +445,8 @@ mod tests {
     }
 
     #[test]
-    fn an_http_check_says_its_version_what_json_must_hold_and_where_load_is() {
-        let file = file(
+    fn parses_http_version_expected_json_and_load_source() {
+        let file = parse_valid_config(
             "[check.a]\nkind = \"http\"\nhttp = \"2\"\nexpect.json = { \"/ready\" = true, \"/n\" = 2, \"/s\" = \"up\" }\n\
              load = { json = \"/out\", max = 9e9 }\n\
              [check.b]\nkind = \"https\"\nhttp = \"any\"\nload = { prometheus = 'out{dev=\"e\"}', max = 5, rate = true }\n",
@@ -426,18 +456,18 @@ mod tests {
             panic!("http, https")
         };
         assert_eq!((a.version, b.version), (HttpVersion::Http2, HttpVersion::Any));
-        let wanted = [
+        let expected = [
             ExpectedJsonValue::Boolean(true),
             ExpectedJsonValue::Number(2.0),
             ExpectedJsonValue::String("up".into()),
         ];
-        assert_eq!(a.json.len(), wanted.len());
-        for wanted in wanted {
-            assert!(a.json.iter().any(|(_, is)| *is == wanted), "{wanted}");
+        assert_eq!(a.json.len(), expected.len());
+        for expected in expected {
+            assert!(a.json.iter().any(|(_, actual)| *actual == expected), "{expected}");
         }
-        let figure = LoadMetric::Json("/out".into());
-        assert_eq!(a.load, Some(LoadSource { metric: figure, max: 9e9, is_rate: false }));
-        let figure = LoadMetric::Prometheus(PrometheusSeries::parse("out{dev=\"e\"}").unwrap());
-        assert_eq!(b.load, Some(LoadSource { metric: figure, max: 5.0, is_rate: true }));
+        let metric = LoadMetric::Json("/out".into());
+        assert_eq!(a.load, Some(LoadSource { metric, max: 9e9, is_rate: false }));
+        let metric = LoadMetric::Prometheus(PrometheusSeries::parse("out{dev=\"e\"}").unwrap());
+        assert_eq!(b.load, Some(LoadSource { metric, max: 5.0, is_rate: true }));
     }
 }

@@ -1,45 +1,50 @@
-//! Policies: which clusters, in which order, for whom; in clusters.toml, in a zone's file, or inline in a service.
+//! Parses steering policies, which rank clusters for each client. They appear in clusters.toml, in a zone's
+//! TOML file, or inline in a service.
 
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::files::clusters::shares::{WrittenShare, share};
-use crate::files::document::{Table, Value, Written, each_once};
-use crate::files::issue::{At, Issue};
-use crate::files::text::codes;
+use crate::files::clusters::shares::{RawShare, parse_share};
+use crate::files::diagnostic::{Diagnostic, SourceSpan};
+use crate::files::document::{ConfigValue, SpannedValue, TableReader, reject_duplicates};
+use crate::files::text::geo_codes;
 use crate::files::text::networks;
 use crate::places::geo::location::Prefix;
 use crate::steering::rules::{ClientMatch, QualityWeight, SpreadPrefixLen};
 
-/// A policy as it is written: clusters are still names, not ids, and the files that it names are not read yet.
+/// A parsed policy. Clusters are still names, not IDs, and referenced files have not been read.
 #[derive(Clone, Debug)]
-pub struct WrittenPolicy {
-    /// The policy's name. An inline policy is called `service <owner>`, and is written at the service's key.
-    pub key: Written<Arc<str>>,
+pub struct RawPolicy {
+    /// The policy's name. An inline policy is named `service <owner>` and has the span of the service's key.
+    pub key: SpannedValue<Arc<str>>,
     /// The clusters that the policy may choose; `None`: all.
-    pub clusters: Option<Written<Vec<Written<Arc<str>>>>>,
-    /// The rules, in the order of the file.
-    pub rules: Vec<WrittenRule>,
+    pub clusters: Option<SpannedValue<Vec<SpannedValue<Arc<str>>>>>,
+    /// The rules, in file order.
+    pub rules: Vec<RawRule>,
     /// How the policy divides clients among clusters.
-    pub share: Option<WrittenShare>,
+    pub share: Option<RawShare>,
     /// The widest network whose clients share a slot.
     pub spread: SpreadPrefixLen,
     /// Whether EDNS Client Subnet is used.
     pub ecs: bool,
-    /// The table of measured round-trip times.
-    pub rtt: Option<Written<PathBuf>>,
-    /// By how much another cluster must beat the nearest one in `rtt` before measured times replace estimates.
+    /// The file with measured round-trip times.
+    pub rtt: Option<SpannedValue<PathBuf>>,
+    /// How much faster than the nearest cluster another one must be in `rtt` before measured times replace
+    /// estimates.
     pub rtt_margin: Duration,
     /// How a degraded path to a cluster affects its rank; `None`: not at all.
     pub quality: Option<QualityWeight>,
 }
 
-impl WrittenPolicy {
-    /// The policy that gives each client the nearest of these clusters.
-    pub fn nearest(key: Written<Arc<str>>, clusters: Written<Vec<Written<Arc<str>>>>) -> WrittenPolicy {
-        WrittenPolicy {
+impl RawPolicy {
+    /// Creates a policy that gives each client the nearest of `clusters`.
+    pub fn by_distance(
+        key: SpannedValue<Arc<str>>,
+        clusters: SpannedValue<Vec<SpannedValue<Arc<str>>>>,
+    ) -> RawPolicy {
+        RawPolicy {
             key,
             clusters: Some(clusters),
             rules: Vec::new(),
@@ -53,211 +58,230 @@ impl WrittenPolicy {
     }
 }
 
-/// A rule as it is written.
+/// A parsed policy rule.
 #[derive(Clone, Debug)]
-pub struct WrittenRule {
-    /// Where the rule begins.
-    pub at: At,
-    /// The clients that the rule matches, but for those of `prefix_file`.
+pub struct RawRule {
+    /// The span of the start of the rule.
+    pub span: SourceSpan,
+    /// The clients that the rule matches, excluding those in `prefix_file`.
     pub from: ClientMatch,
-    /// The prefixes of `from`, and where each is written.
-    pub prefixes: Vec<Written<Prefix>>,
-    /// The file of further prefixes.
-    pub prefix_file: Option<Written<PathBuf>>,
+    /// The prefixes in `from`, with their spans.
+    pub prefixes: Vec<SpannedValue<Prefix>>,
+    /// A file with more prefixes.
+    pub prefix_file: Option<SpannedValue<PathBuf>>,
     /// Whether the rule matches all clients: `from` is missing or empty.
-    pub is_for_everyone: bool,
+    pub is_catch_all: bool,
     /// The clusters that the rule names.
-    pub order: WrittenOrder,
-    /// The index ranges of `order` that are written as lists within the list. Of each, the nearest cluster comes first.
-    pub nearest: Vec<Range<usize>>,
-    /// How the rule divides its clients among clusters; `None`: as the policy does.
-    pub share: Option<WrittenShare>,
+    pub order: RawClusterOrder,
+    /// The index ranges of `order` that are nested lists. Within each range, clusters are ranked by distance.
+    pub distance_groups: Vec<Range<usize>>,
+    /// How the rule divides its clients among clusters; `None` inherits the policy's share.
+    pub share: Option<RawShare>,
 }
 
-/// The clusters of a rule, by their keys or their regions.
+/// The clusters of a rule, named by key or region.
 #[derive(Clone, Debug)]
-pub enum WrittenOrder {
+pub enum RawClusterOrder {
     /// `prefer`: these clusters first.
-    Prefer(Vec<Written<Arc<str>>>),
-    /// `only`: these clusters and no others; with the place of the whole list.
-    Only(Written<Vec<Written<Arc<str>>>>),
-    /// Neither `prefer` nor `only`, or both: an issue tells why.
-    Unread,
+    Prefer(Vec<SpannedValue<Arc<str>>>),
+    /// `only`: these clusters and no others, with the span of the whole list.
+    Only(SpannedValue<Vec<SpannedValue<Arc<str>>>>),
+    /// The rule has neither `prefer` nor `only`, or both. An error has been reported.
+    Invalid,
 }
 
-impl WrittenOrder {
-    /// The clusters that the rule names.
-    pub fn clusters(&self) -> &[Written<Arc<str>>] {
+impl RawClusterOrder {
+    /// Returns the clusters that the rule names.
+    pub fn clusters(&self) -> &[SpannedValue<Arc<str>>] {
         match self {
-            WrittenOrder::Prefer(clusters) => clusters,
-            WrittenOrder::Only(clusters) => &clusters.value,
-            WrittenOrder::Unread => &[],
+            RawClusterOrder::Prefer(clusters) => clusters,
+            RawClusterOrder::Only(clusters) => &clusters.value,
+            RawClusterOrder::Invalid => &[],
         }
     }
 }
 
-/// Reads `[policy.…]`.
-pub fn policy(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenPolicy> {
-    let key = value.label("policy", issues);
-    let mut table = value.named("policy", issues)?;
-    let policy = keys(&mut table, key, issues);
-    table.finish(issues);
+/// Parses one `[policy.…]` entry.
+pub fn parse_policy(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawPolicy> {
+    let key = value.parse_key_as_label("policy", diagnostics);
+    let mut table = value.parse_named_table("policy", diagnostics)?;
+    let policy = parse_policy_settings(&mut table, key, diagnostics);
+    table.finish(diagnostics);
     Some(policy)
 }
 
-/// Takes the keys of a policy from a table.
-pub fn keys(table: &mut Table<'_>, key: Written<Arc<str>>, issues: &mut Vec<Issue>) -> WrittenPolicy {
-    let clusters = table.take("clusters").map(|value| clusters(&value, issues));
+/// Takes the policy settings from `table`, which may be a service's table, and names the policy `key`.
+pub fn parse_policy_settings(
+    table: &mut TableReader<'_>,
+    key: SpannedValue<Arc<str>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> RawPolicy {
+    let clusters = table.take("clusters").map(|value| parse_cluster_list(&value, diagnostics));
     let clusters = clusters.filter(|clusters| !clusters.value.is_empty());
-    let spread = spread(table, issues);
-    let ecs = table.flag("ecs", issues);
-    let rtt = table.take("rtt").and_then(|value| value.path(issues));
+    let spread = parse_spread(table, diagnostics);
+    let ecs = table.take_bool("ecs", diagnostics);
+    let rtt = table.take("rtt").and_then(|value| value.parse_path(diagnostics));
     let margin = table.peek("rtt_margin");
-    let rtt_margin = table.duration("rtt_margin", issues);
+    let rtt_margin = table.take_duration("rtt_margin", diagnostics);
     if let Some(value) = margin.filter(|_| rtt.is_none()) {
-        let issue = Issue::warning(value.key_at, "`rtt_margin` does nothing without a table");
-        issues.push(issue.remedy("add `rtt = \"…\"`, or leave it out"));
+        let diagnostic = Diagnostic::warning(value.key_span, "`rtt_margin` does nothing without a table");
+        diagnostics.push(diagnostic.with_hint("add `rtt = \"…\"`, or leave it out"));
     }
-    let quality = table.take("quality").and_then(|value| quality(&value, issues));
-    let share = table.take("share").and_then(|value| share(&value, issues));
-    let rules = table.take("rule").map(|value| value.list(issues)).unwrap_or_default();
-    let rules: Vec<WrittenRule> = rules.iter().filter_map(|value| rule(value, issues)).collect();
-    warn_of_unreached(&rules, issues);
-    WrittenPolicy { key, clusters, rules, share, spread, ecs, rtt, rtt_margin, quality }
+    let quality = table.take("quality").and_then(|value| parse_quality_weight(&value, diagnostics));
+    let share = table.take("share").and_then(|value| parse_share(&value, diagnostics));
+    let rules = table.take("rule").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let rules: Vec<RawRule> = rules.iter().filter_map(|value| parse_rule(value, diagnostics)).collect();
+    warn_unreachable_rules(&rules, diagnostics);
+    RawPolicy { key, clusters, rules, share, spread, ecs, rtt, rtt_margin, quality }
 }
 
-/// Reads `quality`; `{}` stands for its defaults.
-fn quality(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<QualityWeight> {
-    let mut table = value.table("`quality`", issues)?;
-    let weight = table.number("weight", issues) as f32;
-    let tolerate_ms = table.number("tolerate_ms", issues) as f32;
-    table.finish(issues);
+/// Parses `quality`; `{}` selects the defaults.
+fn parse_quality_weight(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<QualityWeight> {
+    let mut table = value.parse_table("`quality`", diagnostics)?;
+    let weight = table.take_number("weight", diagnostics) as f32;
+    let tolerate_ms = table.take_number("tolerate_ms", diagnostics) as f32;
+    table.finish(diagnostics);
     Some(QualityWeight { weight, tolerate_ms })
 }
 
-fn warn_of_unreached(rules: &[WrittenRule], issues: &mut Vec<Issue>) {
-    let Some(last) = rules.iter().position(|rule| rule.is_for_everyone) else { return };
-    if let Some(next) = rules.get(last + 1) {
-        let issue = Issue::warning(next.at.clone(), "this rule never matches: one before it is for everyone");
-        issues.push(issue.also(rules[last].at.clone(), "it has no `from`").remedy("the first match wins"));
+/// Warns if a rule follows a catch-all rule.
+fn warn_unreachable_rules(rules: &[RawRule], diagnostics: &mut Vec<Diagnostic>) {
+    let Some(catch_all_index) = rules.iter().position(|rule| rule.is_catch_all) else { return };
+    if let Some(next) = rules.get(catch_all_index + 1) {
+        let diagnostic =
+            Diagnostic::warning(next.span.clone(), "this rule never matches: one before it is for everyone");
+        diagnostics.push(
+            diagnostic
+                .with_related(rules[catch_all_index].span.clone(), "it has no `from`")
+                .with_hint("the first match wins"),
+        );
     }
 }
 
-/// Names of clusters, each once.
-pub(in crate::files) fn clusters(
-    value: &Value<'_>,
-    issues: &mut Vec<Issue>,
-) -> Written<Vec<Written<Arc<str>>>> {
-    let elements = value.list(issues);
-    let clusters = elements.iter().filter_map(|element| element.reference(issues)).collect();
-    value.written(each_once(clusters, issues))
+/// Parses a list of cluster names, and reports duplicates.
+pub(in crate::files) fn parse_cluster_list(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> SpannedValue<Vec<SpannedValue<Arc<str>>>> {
+    let elements = value.parse_list(diagnostics);
+    let clusters = elements.iter().filter_map(|element| element.parse_reference(diagnostics)).collect();
+    value.with_span(reject_duplicates(clusters, diagnostics))
 }
 
-fn spread(policy: &mut Table<'_>, issues: &mut Vec<Issue>) -> SpreadPrefixLen {
-    let mut table = policy.part("spread", issues);
-    let spread = SpreadPrefixLen { ipv4: table.whole("ipv4", issues), ipv6: table.whole("ipv6", issues) };
-    table.finish(issues);
+fn parse_spread(policy: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> SpreadPrefixLen {
+    let mut table = policy.take_table_or_default("spread", diagnostics);
+    let spread = SpreadPrefixLen {
+        ipv4: table.take_integer("ipv4", diagnostics),
+        ipv6: table.take_integer("ipv6", diagnostics),
+    };
+    table.finish(diagnostics);
     spread
 }
 
-fn rule(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenRule> {
-    let mut table = value.table("a rule", issues)?;
-    let at = table.at().clone();
-    let mut rule = WrittenRule {
-        at: at.clone(),
+fn parse_rule(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawRule> {
+    let mut table = value.parse_table("a rule", diagnostics)?;
+    let span = table.span().clone();
+    let mut rule = RawRule {
+        span: span.clone(),
         from: ClientMatch::default(),
         prefixes: Vec::new(),
         prefix_file: None,
-        is_for_everyone: true,
-        order: WrittenOrder::Unread,
-        nearest: Vec::new(),
+        is_catch_all: true,
+        order: RawClusterOrder::Invalid,
+        distance_groups: Vec::new(),
         share: None,
     };
     if let Some(value) = table.take("from") {
-        from(&value, &mut rule, issues);
+        parse_rule_match(&value, &mut rule, diagnostics);
     }
-    let mut order = |key: &'static str, issues: &mut Vec<Issue>| {
+    let mut take_order = |key: &'static str, diagnostics: &mut Vec<Diagnostic>| {
         let value = table.take(key)?;
-        let (clusters, nearest) = ordered(&value, issues);
-        rule.nearest = nearest;
-        Some((value.key_at.clone(), clusters))
+        let (clusters, distance_groups) = parse_cluster_order(&value, diagnostics);
+        rule.distance_groups = distance_groups;
+        Some((value.key_span.clone(), clusters))
     };
-    let (prefer, only) = (order("prefer", issues), order("only", issues));
-    let shared = table.take("share");
-    rule.share = shared.as_ref().and_then(|value| share(value, issues));
+    let (prefer, only) = (take_order("prefer", diagnostics), take_order("only", diagnostics));
+    let raw_share = table.take("share");
+    rule.share = raw_share.as_ref().and_then(|value| parse_share(value, diagnostics));
     rule.order = match (prefer, only) {
-        (Some((_, prefer)), None) => WrittenOrder::Prefer(prefer.value),
-        (None, Some((_, only))) => WrittenOrder::Only(only),
+        (Some((_, prefer)), None) => RawClusterOrder::Prefer(prefer.value),
+        (None, Some((_, only))) => RawClusterOrder::Only(only),
         (Some((prefer, _)), Some((only, _))) => {
-            let issue = Issue::error(only, "a rule has `prefer` or `only`, not both");
-            issues.push(issue.also(prefer, "`prefer` is here"));
-            WrittenOrder::Unread
+            let diagnostic = Diagnostic::error(only, "a rule has `prefer` or `only`, not both");
+            diagnostics.push(diagnostic.with_related(prefer, "`prefer` is here"));
+            RawClusterOrder::Invalid
         }
-        (None, None) if shared.is_some() => WrittenOrder::Prefer(Vec::new()),
+        (None, None) if raw_share.is_some() => RawClusterOrder::Prefer(Vec::new()),
         (None, None) => {
-            table.missing("prefer", issues);
-            WrittenOrder::Unread
+            table.report_missing("prefer", diagnostics);
+            RawClusterOrder::Invalid
         }
     };
-    table.finish(issues);
+    table.finish(diagnostics);
     Some(rule)
 }
 
-/// Keys of clusters, as they are written.
-type Keys = Vec<Written<Arc<str>>>;
+/// Cluster keys with their spans.
+type SpannedKeys = Vec<SpannedValue<Arc<str>>>;
 
-/// Clusters in an order, none twice, and the runs that are written as lists within the list: `[["fra", "ams"], "iad"]`.
-fn ordered(value: &Value<'_>, issues: &mut Vec<Issue>) -> (Written<Keys>, Vec<Range<usize>>) {
-    let (mut all, mut nearest) = (Keys::new(), Vec::new());
-    for element in value.list(issues) {
+/// Parses an ordered cluster list such as `[["fra", "ams"], "iad"]`. Returns the flattened list without
+/// duplicates, and the index ranges of the nested lists.
+fn parse_cluster_order(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> (SpannedValue<SpannedKeys>, Vec<Range<usize>>) {
+    let (mut keys, mut distance_groups) = (SpannedKeys::new(), Vec::new());
+    for element in value.parse_list(diagnostics) {
         if !element.is_list() {
-            all.extend(element.reference(issues));
+            keys.extend(element.parse_reference(diagnostics));
             continue;
         }
-        let group = element.list(issues);
-        let first = all.len();
-        all.extend(group.iter().filter_map(|element| element.reference(issues)));
-        nearest.extend((all.len() > first + 1).then_some(first..all.len()));
+        let group = element.parse_list(diagnostics);
+        let first = keys.len();
+        keys.extend(group.iter().filter_map(|element| element.parse_reference(diagnostics)));
+        distance_groups.extend((keys.len() > first + 1).then_some(first..keys.len()));
     }
-    (value.written(each_once(all, issues)), nearest)
+    (value.with_span(reject_duplicates(keys, diagnostics)), distance_groups)
 }
 
-fn from(value: &Value<'_>, rule: &mut WrittenRule, issues: &mut Vec<Issue>) {
-    let Some(mut table) = value.table("`from`", issues) else { return };
-    (rule.from, rule.prefixes) = whom(&mut table, issues);
-    rule.prefix_file = table.take("prefix_file").and_then(|value| value.path(issues));
-    let at = table.at().clone();
-    rule.is_for_everyone = table.is_empty();
+/// Parses a rule's `from` table into `rule`.
+fn parse_rule_match(value: &ConfigValue<'_>, rule: &mut RawRule, diagnostics: &mut Vec<Diagnostic>) {
+    let Some(mut table) = value.parse_table("`from`", diagnostics) else { return };
+    (rule.from, rule.prefixes) = parse_client_match(&mut table, diagnostics);
+    rule.prefix_file = table.take("prefix_file").and_then(|value| value.parse_path(diagnostics));
+    let span = table.span().clone();
+    rule.is_catch_all = table.is_empty();
     if table.is_empty() {
-        let issue = Issue::warning(at, "`from` is empty: this rule is for everyone");
-        issues.push(issue.remedy("leave `from` out to say so"));
+        let diagnostic = Diagnostic::warning(span, "`from` is empty: this rule is for everyone");
+        diagnostics.push(diagnostic.with_hint("leave `from` out to say so"));
     }
-    table.finish(issues);
+    table.finish(diagnostics);
 }
 
-/// Takes the keys that match clients, and returns them; the prefixes also with where each is written.
-pub(in crate::files) fn whom(
-    table: &mut Table<'_>,
-    issues: &mut Vec<Issue>,
-) -> (ClientMatch, Vec<Written<Prefix>>) {
-    fn all<'d, T>(
-        table: &mut Table<'d>,
+/// Takes the keys that match clients from `table`. Returns the match, and its prefixes with their spans.
+pub(in crate::files) fn parse_client_match(
+    table: &mut TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> (ClientMatch, Vec<SpannedValue<Prefix>>) {
+    /// Parses each element of the optional list `key` with `read`, skipping invalid ones.
+    fn parse_list<'d, T>(
+        table: &mut TableReader<'d>,
         key: &'static str,
-        issues: &mut Vec<Issue>,
-        read: impl Fn(&Value<'d>, &mut Vec<Issue>) -> Option<T>,
+        diagnostics: &mut Vec<Diagnostic>,
+        read: impl Fn(&ConfigValue<'d>, &mut Vec<Diagnostic>) -> Option<T>,
     ) -> Vec<T> {
-        let elements = table.take(key).map(|value| value.list(issues)).unwrap_or_default();
-        elements.iter().filter_map(|element| read(element, issues)).collect()
+        let elements = table.take(key).map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+        elements.iter().filter_map(|element| read(element, diagnostics)).collect()
     }
-    let written = |element: &Value<'_>, issues: &mut Vec<Issue>| {
-        networks::prefix(element, issues).map(|prefix| element.written(prefix))
+    let parse_spanned_prefix = |element: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>| {
+        networks::parse_prefix(element, diagnostics).map(|prefix| element.with_span(prefix))
     };
-    let prefixes = all(table, "prefix", issues, written);
+    let prefixes = parse_list(table, "prefix", diagnostics, parse_spanned_prefix);
     let from = ClientMatch {
-        continents: all(table, "continent", issues, codes::continent),
-        countries: all(table, "country", issues, codes::country),
-        subdivisions: all(table, "subdivision", issues, codes::subdivision),
-        asns: all(table, "asn", issues, codes::asn),
+        continents: parse_list(table, "continent", diagnostics, geo_codes::parse_continent),
+        countries: parse_list(table, "country", diagnostics, geo_codes::parse_country),
+        subdivisions: parse_list(table, "subdivision", diagnostics, geo_codes::parse_subdivision),
+        asns: parse_list(table, "asn", diagnostics, geo_codes::parse_asn),
         prefixes: prefixes.iter().map(|prefix| prefix.value).collect(),
     };
     (from, prefixes)
@@ -267,19 +291,19 @@ pub(in crate::files) fn whom(
 mod tests {
     use super::*;
     use crate::files::clusters;
-    use crate::files::issue::Source;
+    use crate::files::diagnostic::SourceFile;
 
-    fn policy(text: &str) -> WrittenPolicy {
-        let mut issues = Vec::new();
-        let source = Arc::new(Source { path: "zones/clusters.toml".into(), text: text.into() });
-        let mut file = clusters::read(&source, &mut issues);
-        assert!(issues.is_empty(), "{issues:?}");
+    fn parse_valid_policy(text: &str) -> RawPolicy {
+        let mut diagnostics = Vec::new();
+        let source = Arc::new(SourceFile { path: "zones/clusters.toml".into(), text: text.into() });
+        let mut file = clusters::parse_clusters_config(&source, &mut diagnostics);
+        assert!(diagnostics.is_empty(), "{diagnostics:?}");
         file.policies.remove(0)
     }
 
     #[test]
-    fn rules_are_read_in_order_with_all_their_keys() {
-        let policy = policy(
+    fn parses_all_rule_keys_in_order() {
+        let policy = parse_valid_policy(
             "[policy.p]\nspread = { ipv6 = 48 }\necs = false\nrtt = \"../geoip/rtt.csv\"\nrtt_margin = \"5ms\"\n\
              [[policy.p.rule]]\nfrom = { continent = [\"as\"], country = [\"id\", \"MY\"], subdivision = [\"US-CA\"], \
              asn = [7713], prefix = [\"192.0.2.0/24\"], prefix_file = \"telco.txt\" }\nprefer = [\"jkt\", \"sin\"]\n\
@@ -296,9 +320,9 @@ mod tests {
             (first.from.continents.len(), first.from.subdivisions.len(), first.from.prefixes.len()),
             (1, 1, 1)
         );
-        assert!(first.prefix_file.is_some() && !first.is_for_everyone && last.is_for_everyone);
-        assert!(matches!(&first.order, WrittenOrder::Prefer(keys) if keys.len() == 2));
-        assert!(matches!(&last.order, WrittenOrder::Only(keys) if keys.value.len() == 3));
-        assert_eq!((first.nearest.len(), &last.nearest[..]), (0, &[1..3][..]));
+        assert!(first.prefix_file.is_some() && !first.is_catch_all && last.is_catch_all);
+        assert!(matches!(&first.order, RawClusterOrder::Prefer(keys) if keys.len() == 2));
+        assert!(matches!(&last.order, RawClusterOrder::Only(keys) if keys.value.len() == 3));
+        assert_eq!((first.distance_groups.len(), &last.distance_groups[..]), (0, &[1..3][..]));
     }
 }

@@ -1,9 +1,9 @@
-//! A TOML document, read key by key. Range and default of a value come from the table of its key ([`keys`]).
+//! Reads a TOML document key by key. The range and default of each value come from the schema ([`schema`]).
 //!
 //! ```text
-//! read(source, keys, ..)  ->  Table  --take("listen")--> Value --list(), text(), whole(), table()..-->
-//!                               ├──duration("idle"), flag("watch")..: the value of a key, or its default
-//!                               └──finish(): reports keys that may not stand here, with the nearest that may
+//! parse_document(..) -> TableReader --take("listen")--> ConfigValue --parse_list(), parse_string()..-->
+//!                         ├──take_duration("idle"), take_bool("watch")..: a key's value, or its default
+//!                         └──finish(): reports unknown keys, and suggests the closest known one
 //! ```
 
 pub mod syntax;
@@ -14,80 +14,108 @@ use std::sync::Arc;
 
 use toml::de::{DeTable, Error};
 
-use self::syntax::Syntax;
-use crate::files::issue::{At, Issue, Source};
-use crate::files::keys;
-use crate::files::text::lines::Lines;
-use crate::files::text::words::shown;
+use self::syntax::SyntaxReport;
+use crate::files::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::files::schema;
+use crate::files::text::lines::LineIndex;
+use crate::files::text::wording::format_value;
 
 mod paths;
+mod spanned;
 mod table;
 mod value;
-mod written;
 
-pub use paths::{absolute, beside};
-pub use table::Table;
-pub use value::Value;
-use written::Document;
-pub use written::{Wholeness, Written};
+pub use paths::{normalize_path, resolve_relative_path};
+use spanned::DocumentContext;
+pub use spanned::{ParseStatus, SpannedValue};
+pub use table::TableReader;
+pub use value::ConfigValue;
 
-/// Parses a document and lets `walk` read it; reports mistakes of syntax together with those that `walk` finds.
+/// Parses a TOML document and passes its root table to `visit`. Reports syntax errors together with the
+/// diagnostics from `visit`.
 ///
-/// Drops the issues that `walk` finds in lines that are no TOML, since the parser only guessed the values there.
-pub fn read<T>(
-    source: &Arc<Source>,
-    file: &keys::File,
-    issues: &mut Vec<Issue>,
-    walk: impl FnOnce(Table<'_>, &mut Vec<Issue>) -> T,
-) -> (T, Wholeness) {
+/// Drops diagnostics from `visit` on lines with syntax errors, because the parser only guessed those values.
+pub fn parse_document<T>(
+    source: &Arc<SourceFile>,
+    schema: &schema::FileSchema,
+    diagnostics: &mut Vec<Diagnostic>,
+    visit: impl FnOnce(TableReader<'_>, &mut Vec<Diagnostic>) -> T,
+) -> (T, ParseStatus) {
     let (root, errors): (_, Vec<Error>) = DeTable::parse_recoverable(&source.text);
-    let lines = Lines::new(&source.text);
-    let syntax = Syntax::new(source, &lines, root.get_ref(), &errors);
-    let wholeness = if errors.is_empty() { Wholeness::Whole } else { Wholeness::Torn };
-    let document = Document { source, wholeness, root: file.root };
-    let table = Table::new(document, file.root, Some(root.get_ref()), String::new(), document.at(0..0));
-    let mut found = Vec::new();
-    let read = walk(table, &mut found);
-    found.retain(|issue| issue.at.as_ref().is_none_or(|at| !syntax.tears(lines.index(at.span.start))));
-    issues.extend(syntax.issues);
-    issues.extend(found);
-    (read, wholeness)
+    let lines = LineIndex::new(&source.text);
+    let syntax = SyntaxReport::new(source, &lines, root.get_ref(), &errors);
+    let parse_status = if errors.is_empty() { ParseStatus::Complete } else { ParseStatus::Partial };
+    let document = DocumentContext { source, parse_status, root_schema: schema.root };
+    let table = TableReader::new(
+        document,
+        schema.root,
+        Some(root.get_ref()),
+        String::new(),
+        document.source_span(0..0),
+    );
+    let mut visit_diagnostics = Vec::new();
+    let result = visit(table, &mut visit_diagnostics);
+    visit_diagnostics.retain(|diagnostic| {
+        diagnostic
+            .span
+            .as_ref()
+            .is_none_or(|span| !syntax.has_error_on_line(lines.line_at_offset(span.range.start)))
+    });
+    diagnostics.extend(syntax.diagnostics);
+    diagnostics.extend(visit_diagnostics);
+    (result, parse_status)
 }
 
-/// The elements of a list, each once; reports repeated ones.
-pub fn each_once<T: Clone + Eq + Hash + ToString>(
-    list: Vec<Written<T>>,
-    issues: &mut Vec<Issue>,
-) -> Vec<Written<T>> {
-    let mut first: HashMap<T, At> = HashMap::new();
-    let mut once = Vec::new();
+/// Removes duplicates from a list, and reports each as an error.
+pub fn reject_duplicates<T: Clone + Eq + Hash + ToString>(
+    list: Vec<SpannedValue<T>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<SpannedValue<T>> {
+    let mut first_spans: HashMap<T, SourceSpan> = HashMap::new();
+    let mut unique = Vec::new();
     for element in list {
-        if let Some(at) = first.get(&element.value) {
-            let what = format!("`{}` is listed twice", shown(&element.value.to_string()));
-            issues.push(Issue::error(element.at, what).also(at.clone(), "first listed here"));
+        if let Some(span) = first_spans.get(&element.value) {
+            let message = format!("`{}` is listed twice", format_value(&element.value.to_string()));
+            diagnostics.push(
+                Diagnostic::error(element.span, message).with_related(span.clone(), "first listed here"),
+            );
             continue;
         }
-        first.insert(element.value.clone(), element.at.clone());
-        once.push(element);
+        first_spans.insert(element.value.clone(), element.span.clone());
+        unique.push(element);
     }
-    once
+    unique
 }
 
-/// Reports names that differ in case alone; `noun` is what they name.
-pub fn same_keys<'k>(keys: impl Iterator<Item = &'k Written<Arc<str>>>, noun: &str, issues: &mut Vec<Issue>) {
-    let mut seen: HashMap<String, &Written<Arc<str>>> = HashMap::new();
+/// Reports keys that differ only in case. `noun` is what the keys name, such as "cluster".
+pub fn reject_case_collisions<'k>(
+    keys: impl Iterator<Item = &'k SpannedValue<Arc<str>>>,
+    noun: &str,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let mut seen: HashMap<String, &SpannedValue<Arc<str>>> = HashMap::new();
     for key in keys {
         if let Some(first) = seen.insert(key.value.to_ascii_lowercase(), key) {
-            let (one, other) = (shown(&key.value), shown(&first.value));
-            let what = format!("{noun} `{one}` differs from `{other}` in case alone");
-            issues.push(Issue::error(key.at.clone(), what).also(first.at.clone(), "the other one"));
+            let (name, first_name) = (format_value(&key.value), format_value(&first.value));
+            let message = format!("{noun} `{name}` differs from `{first_name}` in case alone");
+            diagnostics.push(
+                Diagnostic::error(key.span.clone(), message)
+                    .with_related(first.span.clone(), "the other one"),
+            );
         }
     }
 }
 
-/// Reports more than `max` of something, which `nouns` names.
-pub fn at_most(count: usize, max: usize, nouns: &str, at: &At, issues: &mut Vec<Issue>) {
+/// Reports an error at `span` if `count` exceeds `max`. `plural_noun` names what is counted.
+pub fn enforce_max_count(
+    count: usize,
+    max: usize,
+    plural_noun: &str,
+    span: &SourceSpan,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
     if count > max {
-        issues.push(Issue::error(at.clone(), format!("{count} {nouns} are more than {max}")));
+        diagnostics
+            .push(Diagnostic::error(span.clone(), format!("{count} {plural_noun} are more than {max}")));
     }
 }

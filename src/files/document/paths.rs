@@ -1,20 +1,20 @@
-//! Paths that files name.
+//! Resolves paths that appear in configuration files.
 
 use std::path::{Component, Path, PathBuf};
 
-/// The path that `text` means in the file `named_in`: relative to its directory.
-pub fn beside(named_in: &str, text: &str) -> PathBuf {
-    Path::new(named_in).parent().unwrap_or(Path::new("")).join(text)
+/// Resolves `text` relative to the directory of the file `config_path`.
+pub fn resolve_relative_path(config_path: &str, text: &str) -> PathBuf {
+    Path::new(config_path).parent().unwrap_or(Path::new("")).join(text)
 }
 
-/// A path from the root on, without `.` and `..`.
-pub fn absolute(path: &Path) -> PathBuf {
-    let mut plain = PathBuf::new();
+/// Makes a path absolute and lexically removes `.` and `..`.
+pub fn normalize_path(path: &Path) -> PathBuf {
+    let mut normalized = PathBuf::new();
     for part in std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).components() {
         match part {
-            Component::ParentDir => _ = plain.pop(),
-            part => plain.push(part),
+            Component::ParentDir => _ = normalized.pop(),
+            part => normalized.push(part),
         }
     }
-    plain
+    normalized
 }

@@ -1,4 +1,4 @@
-//! A table of a TOML document, whose keys are taken one by one.
+//! Reads a TOML table by taking its keys one at a time and validating them against the schema.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -6,305 +6,388 @@ use std::time::Duration;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::value::{Value, meaning};
-use super::written::{Document, Wholeness, Written};
-use crate::files::issue::{At, Issue};
-use crate::files::keys::{self, Form, Key, Without};
+use super::spanned::{DocumentContext, ParseStatus, SpannedValue};
+use super::value::{ConfigValue, lookup_variant};
+use crate::files::diagnostic::{Diagnostic, SourceSpan};
+use crate::files::schema::{self, KeyPresence, KeySchema, ValueType};
 use crate::files::text::duration;
-use crate::files::text::words::{listed, nearest, shown};
+use crate::files::text::wording::{closest_match, format_list, format_value};
 
-/// A key and its value, as the parser has them.
-type Entry<'d> = (&'d Spanned<Cow<'d, str>>, &'d Spanned<DeValue<'d>>);
+/// A key and its value, as the TOML parser returns them.
+type TomlEntry<'d> = (&'d Spanned<Cow<'d, str>>, &'d Spanned<DeValue<'d>>);
 
-/// A table whose keys are taken one by one.
-pub struct Table<'d> {
-    document: Document<'d>,
-    keys: &'static keys::Table,
-    /// The word of `kind`, once that key was read. It decides which other keys are allowed.
+/// A TOML table whose keys are consumed one at a time. Keys that are left over are reported as errors.
+pub struct TableReader<'d> {
+    document: DocumentContext<'d>,
+    schema: &'static schema::TableSchema,
+    /// The value of `kind`, once read. It determines which other keys are allowed.
     kind: Option<&'static str>,
-    /// The name of the table in sentences, such as ``check `ingest` ``; empty for the whole document.
+    /// The name of the table in diagnostics, such as ``check `ingest` ``; empty for the root table.
     title: String,
-    at: At,
-    /// The entries that have not been taken, in the order of the file.
-    left: Vec<Entry<'d>>,
+    span: SourceSpan,
+    /// The entries not yet taken, in file order.
+    remaining: Vec<TomlEntry<'d>>,
     is_empty: bool,
-    /// The names of keys that were asked for.
-    taken: Vec<&'static str>,
+    /// The names of the keys that have been requested, whether present or not.
+    requested_keys: Vec<&'static str>,
 }
 
-impl<'d> Table<'d> {
-    /// `None` is a table that is not written: each of its keys has its default.
+impl<'d> TableReader<'d> {
+    /// Creates a reader. If `table` is `None`, the table is absent and every key has its default.
     pub(super) fn new(
-        document: Document<'d>,
-        keys: &'static keys::Table,
+        document: DocumentContext<'d>,
+        schema: &'static schema::TableSchema,
         table: Option<&'d DeTable<'d>>,
         title: String,
-        at: At,
-    ) -> Table<'d> {
-        let mut left: Vec<Entry<'d>> = table.into_iter().flatten().collect();
-        left.sort_by_key(|(key, _)| key.span().start);
-        let is_empty = left.is_empty();
-        Table { document, keys, kind: None, title, at, left, is_empty, taken: Vec::new() }
+        span: SourceSpan,
+    ) -> TableReader<'d> {
+        let mut remaining: Vec<TomlEntry<'d>> = table.into_iter().flatten().collect();
+        remaining.sort_by_key(|(key, _)| key.span().start);
+        let is_empty = remaining.is_empty();
+        TableReader {
+            document,
+            schema,
+            kind: None,
+            title,
+            span,
+            remaining,
+            is_empty,
+            requested_keys: Vec::new(),
+        }
     }
 
-    /// Where the table begins: its key, or its braces.
-    pub fn at(&self) -> &At {
-        &self.at
+    /// Returns the span of the table: its key, or its braces if it is inline.
+    pub fn span(&self) -> &SourceSpan {
+        &self.span
     }
 
-    /// Whether no key at all is written in the table.
+    /// Returns whether the table has no keys in the file.
     pub fn is_empty(&self) -> bool {
         self.is_empty
     }
 
-    fn key(&self, name: &str) -> &'static Key {
-        let mut keys = self.keys.beside(self.kind);
-        keys.find(|key| key.name == name).expect("each key that a reader takes has its line in files/keys/")
+    /// Returns the schema of the key `name` for the current `kind`. Panics if the schema has no such key.
+    fn key_schema(&self, name: &str) -> &'static KeySchema {
+        let mut allowed_keys = self.schema.keys_for_kind(self.kind);
+        allowed_keys
+            .find(|key| key.name == name)
+            .expect("each key that a reader takes has its line in files/keys/")
     }
 
-    /// The value of a key, which stays to be taken.
-    pub fn peek(&self, name: &'static str) -> Option<Value<'d>> {
-        let (key, value) = self.left.iter().find(|(key, _)| key.get_ref() == name)?;
-        Some(Value::new(self.document, key, value, &self.key(name).form))
+    /// Returns the value of a key without consuming it.
+    pub fn peek(&self, name: &'static str) -> Option<ConfigValue<'d>> {
+        let (key, value) = self.remaining.iter().find(|(key, _)| key.get_ref() == name)?;
+        Some(ConfigValue::new(self.document, key, value, &self.key_schema(name).value_type))
     }
 
-    /// The value of a key, where it is written.
-    pub fn take(&mut self, name: &'static str) -> Option<Value<'d>> {
-        let form = &self.key(name).form;
-        self.taken.push(name);
-        let place = self.left.iter().position(|(key, _)| key.get_ref() == name)?;
-        let (key, value) = self.left.remove(place);
-        Some(Value::new(self.document, key, value, form))
+    /// Consumes a key and returns its value, if present.
+    pub fn take(&mut self, name: &'static str) -> Option<ConfigValue<'d>> {
+        let value_type = &self.key_schema(name).value_type;
+        self.requested_keys.push(name);
+        let index = self.remaining.iter().position(|(key, _)| key.get_ref() == name)?;
+        let (key, value) = self.remaining.remove(index);
+        Some(ConfigValue::new(self.document, key, value, value_type))
     }
 
-    /// The value of a key that must be written.
-    pub fn need(&mut self, name: &'static str, issues: &mut Vec<Issue>) -> Option<Value<'d>> {
+    /// Consumes a required key and returns its value. Reports an error if it is missing.
+    pub fn take_required(
+        &mut self,
+        name: &'static str,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<ConfigValue<'d>> {
         let value = self.take(name);
         if value.is_none() {
-            self.missing(name, issues);
+            self.report_missing(name, diagnostics);
         }
         value
     }
 
-    /// Reports that a key is missing, unless it may stand in a line that is no TOML.
-    pub fn missing(&self, name: &str, issues: &mut Vec<Issue>) {
-        if self.document.wholeness == Wholeness::Torn {
+    /// Reports a missing key, unless the file has syntax errors that may hide it.
+    pub fn report_missing(&self, name: &str, diagnostics: &mut Vec<Diagnostic>) {
+        if self.document.parse_status == ParseStatus::Partial {
             return;
         }
-        let what = match &*self.title {
+        let message = match &*self.title {
             "" => format!("`{name}` is missing"),
             title => format!("{title} has no `{name}`"),
         };
-        let remedy = format!("e.g. `{}`", self.key(name).example());
-        issues.push(Issue::error(self.at.clone(), what).remedy(remedy));
+        let hint = format!("e.g. `{}`", self.key_schema(name).example());
+        diagnostics.push(Diagnostic::error(self.span.clone(), message).with_hint(hint));
     }
 
-    /// The default of a key.
-    pub fn usual<T>(&self, name: &str, read: impl Fn(&'static str) -> Option<T>) -> T {
-        let usual = match self.key(name).without {
-            Without::Same(usual) => read(usual),
-            Without::Refused | Without::Other(_) | Without::Nothing => None,
+    /// Returns the schema's default for the key `name`, converted by `parse`. Panics if there is no valid
+    /// default.
+    pub fn default_value<T>(&self, name: &str, parse: impl Fn(&'static str) -> Option<T>) -> T {
+        let default = match self.key_schema(name).presence {
+            KeyPresence::HasDefault(default) => parse(default),
+            KeyPresence::Required | KeyPresence::RequiredUnless(_) | KeyPresence::Optional => None,
         };
-        usual.expect("the line of a key that is read with its default has one of its form")
+        default.expect("the line of a key that is read with its default has one of its form")
     }
 
-    /// A string that is not empty, or the default.
-    pub fn text(&mut self, name: &'static str, issues: &mut Vec<Issue>) -> Written<&'d str> {
-        let written = self.take(name).and_then(|value| Some(value.written(value.filled(issues)?)));
-        written.unwrap_or_else(|| Written { value: self.usual(name, Some), at: self.at.clone() })
-    }
-
-    /// `true` or `false`, or the default.
-    pub fn flag(&mut self, name: &'static str, issues: &mut Vec<Issue>) -> bool {
-        let written = self.take(name).and_then(|value| value.flag(issues));
-        written.unwrap_or_else(|| self.usual(name, |usual| usual.parse().ok()))
-    }
-
-    /// An integer, or the default.
-    pub fn whole<T: TryFrom<i64>>(&mut self, name: &'static str, issues: &mut Vec<Issue>) -> T {
-        let written = self.take(name).and_then(|value| value.whole(issues));
-        written.unwrap_or_else(|| self.usual(name, |usual| usual.parse::<i64>().ok()?.try_into().ok()))
-    }
-
-    /// A number, or the default.
-    pub fn number(&mut self, name: &'static str, issues: &mut Vec<Issue>) -> f64 {
-        let written = self.take(name).and_then(|value| value.number(issues));
-        written.unwrap_or_else(|| self.usual(name, |usual| usual.parse().ok()))
-    }
-
-    /// A duration, or the default.
-    pub fn duration(&mut self, name: &'static str, issues: &mut Vec<Issue>) -> Duration {
-        let written = self.take(name).and_then(|value| value.duration(issues));
-        written.unwrap_or_else(|| self.usual(name, duration::parse))
-    }
-
-    /// What a word stands for, or the default.
-    pub fn word<T: Copy>(
+    /// Takes a non-empty string. Returns the default if the key is absent or invalid.
+    pub fn take_string(
         &mut self,
         name: &'static str,
-        meanings: &[(&'static str, T)],
-        issues: &mut Vec<Issue>,
-    ) -> T {
-        let written = self.take(name).and_then(|value| value.word(meanings, issues));
-        written.unwrap_or_else(|| self.usual(name, |usual| Some(meaning(usual, meanings))))
-    }
-
-    /// What the word of `kind` stands for: it decides which other keys may stand here.
-    pub fn kind<T: Copy>(&mut self, meanings: &[(&'static str, T)], issues: &mut Vec<Issue>) -> Option<T> {
-        let value = self.need("kind", issues)?;
-        let meaning = value.word(meanings, issues)?;
-        self.kind = meanings.iter().map(|(word, _)| *word).find(|word| value.as_text() == Some(word));
-        Some(meaning)
-    }
-
-    /// The table of a key, where it is written; `title` is how sentences call it.
-    pub fn table(&mut self, name: &'static str, title: &str, issues: &mut Vec<Issue>) -> Option<Table<'d>> {
-        self.take(name)?.table(title, issues)
-    }
-
-    /// The table `[name]` of steerdns.toml, written or not.
-    pub fn section(&mut self, name: &'static str, issues: &mut Vec<Issue>) -> Table<'d> {
-        self.table_or_empty(name, format!("`[{name}]`"), issues)
-    }
-
-    /// The table of a key, written or not.
-    pub fn part(&mut self, name: &'static str, issues: &mut Vec<Issue>) -> Table<'d> {
-        self.table_or_empty(name, format!("`{name}`"), issues)
-    }
-
-    /// The table of a key. One that is not written has no keys, and so all defaults.
-    fn table_or_empty(&mut self, name: &'static str, title: String, issues: &mut Vec<Issue>) -> Table<'d> {
-        let written = self.table(name, &title, issues);
-        written.unwrap_or_else(|| {
-            Table::new(self.document, table_of(&self.key(name).form), None, title, self.at.clone())
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> SpannedValue<&'d str> {
+        let explicit = self
+            .take(name)
+            .and_then(|value| Some(value.with_span(value.parse_non_empty_string(diagnostics)?)));
+        explicit.unwrap_or_else(|| SpannedValue {
+            value: self.default_value(name, Some),
+            span: self.span.clone(),
         })
     }
 
-    /// Reads each table of `[name.…]`.
-    pub fn named<T>(
+    /// Takes a boolean. Returns the default if the key is absent or invalid.
+    pub fn take_bool(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> bool {
+        let explicit = self.take(name).and_then(|value| value.parse_bool(diagnostics));
+        explicit.unwrap_or_else(|| self.default_value(name, |default| default.parse().ok()))
+    }
+
+    /// Takes an integer. Returns the default if the key is absent or invalid.
+    pub fn take_integer<T: TryFrom<i64>>(
         &mut self,
         name: &'static str,
-        issues: &mut Vec<Issue>,
-        read: impl Fn(&Value<'d>, &mut Vec<Issue>) -> Option<T>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> T {
+        let explicit = self.take(name).and_then(|value| value.parse_integer(diagnostics));
+        explicit.unwrap_or_else(|| {
+            self.default_value(name, |default| default.parse::<i64>().ok()?.try_into().ok())
+        })
+    }
+
+    /// Takes a number. Returns the default if the key is absent or invalid.
+    pub fn take_number(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> f64 {
+        let explicit = self.take(name).and_then(|value| value.parse_number(diagnostics));
+        explicit.unwrap_or_else(|| self.default_value(name, |default| default.parse().ok()))
+    }
+
+    /// Takes a duration. Returns the default if the key is absent or invalid.
+    pub fn take_duration(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> Duration {
+        let explicit = self.take(name).and_then(|value| value.parse_duration(diagnostics));
+        explicit.unwrap_or_else(|| self.default_value(name, duration::parse_duration))
+    }
+
+    /// Takes a keyword and maps it through `variants`. Returns the default if the key is absent or invalid.
+    pub fn take_enum<T: Copy>(
+        &mut self,
+        name: &'static str,
+        variants: &[(&'static str, T)],
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> T {
+        let explicit = self.take(name).and_then(|value| value.parse_enum(variants, diagnostics));
+        explicit
+            .unwrap_or_else(|| self.default_value(name, |default| Some(lookup_variant(default, variants))))
+    }
+
+    /// Takes the required `kind` key and maps it through `variants`. The kind determines which other keys are
+    /// allowed.
+    pub fn take_kind<T: Copy>(
+        &mut self,
+        variants: &[(&'static str, T)],
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<T> {
+        let value = self.take_required("kind", diagnostics)?;
+        let variant = value.parse_enum(variants, diagnostics)?;
+        self.kind =
+            variants.iter().map(|(keyword, _)| *keyword).find(|keyword| value.as_str() == Some(keyword));
+        Some(variant)
+    }
+
+    /// Takes a nested table, if present. `title` names it in diagnostics.
+    pub fn take_table(
+        &mut self,
+        name: &'static str,
+        title: &str,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<TableReader<'d>> {
+        self.take(name)?.parse_table(title, diagnostics)
+    }
+
+    /// Takes the section `[name]` of steerdns.toml. Returns an empty table if it is absent.
+    pub fn take_section(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> TableReader<'d> {
+        self.take_titled_table_or_default(name, format!("`[{name}]`"), diagnostics)
+    }
+
+    /// Takes a nested table, which diagnostics call `name`. Returns an empty table if it is absent.
+    pub fn take_table_or_default(
+        &mut self,
+        name: &'static str,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> TableReader<'d> {
+        self.take_titled_table_or_default(name, format!("`{name}`"), diagnostics)
+    }
+
+    /// Takes a nested table. If it is absent, returns an empty table in which every key has its default.
+    fn take_titled_table_or_default(
+        &mut self,
+        name: &'static str,
+        title: String,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> TableReader<'d> {
+        let explicit = self.take_table(name, &title, diagnostics);
+        explicit.unwrap_or_else(|| {
+            TableReader::new(
+                self.document,
+                table_schema(&self.key_schema(name).value_type),
+                None,
+                title,
+                self.span.clone(),
+            )
+        })
+    }
+
+    /// Parses each `[name.…]` entry with `parse`, in file order, and collects the valid ones.
+    pub fn take_named_entries<T>(
+        &mut self,
+        name: &'static str,
+        diagnostics: &mut Vec<Diagnostic>,
+        parse: impl Fn(&ConfigValue<'d>, &mut Vec<Diagnostic>) -> Option<T>,
     ) -> Vec<T> {
-        let entries = self.take(name).map(|value| value.entries(issues)).unwrap_or_default();
-        entries.iter().filter_map(|value| read(value, issues)).collect()
+        let entries = self.take(name).map(|value| value.parse_entries(diagnostics)).unwrap_or_default();
+        entries.iter().filter_map(|value| parse(value, diagnostics)).collect()
     }
 
-    /// Where this table has a key that belongs to the table `other`: the first one that has not been taken.
-    pub fn first_of(&self, other: &keys::Table) -> Option<At> {
-        let (key, _) = self.left.iter().find(|(key, _)| other.all().any(|of| *of.name == **key.get_ref()))?;
-        Some(self.document.at(key.span()))
+    /// Returns the span of the first remaining key that belongs to the schema `other`.
+    pub fn find_key_in_schema(&self, other: &schema::TableSchema) -> Option<SourceSpan> {
+        let (key, _) = self
+            .remaining
+            .iter()
+            .find(|(key, _)| other.all_keys().any(|other_key| *other_key.name == **key.get_ref()))?;
+        Some(self.document.source_span(key.span()))
     }
 
-    /// Takes all tables that have not been taken: the key of each, and where it is written.
-    pub fn strange_tables(&mut self) -> Vec<(&'d str, At)> {
-        let (tables, left) =
-            std::mem::take(&mut self.left).into_iter().partition(|(_, value)| value.get_ref().is_table());
-        self.left = left;
-        let tables: Vec<Entry<'d>> = tables;
-        tables.into_iter().map(|(key, _)| (&**key.get_ref(), self.document.at(key.span()))).collect()
+    /// Consumes all remaining nested tables, and returns their keys and spans.
+    pub fn take_remaining_tables(&mut self) -> Vec<(&'d str, SourceSpan)> {
+        let (tables, remaining) = std::mem::take(&mut self.remaining)
+            .into_iter()
+            .partition(|(_, value)| value.get_ref().is_table());
+        self.remaining = remaining;
+        let tables: Vec<TomlEntry<'d>> = tables;
+        tables.into_iter().map(|(key, _)| (&**key.get_ref(), self.document.source_span(key.span()))).collect()
     }
 
-    /// Reports a key that is written here, but may stand only elsewhere.
-    pub fn refuse(&mut self, name: &str, what: &str, remedy: &str, issues: &mut Vec<Issue>) {
-        if let Some(place) = self.left.iter().position(|(key, _)| key.get_ref() == name) {
-            let (key, _) = self.left.remove(place);
-            issues.push(Issue::error(self.document.at(key.span()), what).remedy(remedy));
+    /// If the key `name` is present, consumes it and reports an error with `message` and `hint`.
+    pub fn reject_key(&mut self, name: &str, message: &str, hint: &str, diagnostics: &mut Vec<Diagnostic>) {
+        if let Some(index) = self.remaining.iter().position(|(key, _)| key.get_ref() == name) {
+            let (key, _) = self.remaining.remove(index);
+            diagnostics
+                .push(Diagnostic::error(self.document.source_span(key.span()), message).with_hint(hint));
         }
     }
 
-    /// Ends the reading: reports what has not been taken.
-    pub fn finish(self, issues: &mut Vec<Issue>) {
-        let has_kinds = self.keys.all().any(|key| key.name == "kind");
-        let mut known: Vec<&str> = self.keys.beside(self.kind).map(|key| key.name).collect();
-        known.dedup();
-        let unread = known.iter().find(|name| !self.taken.contains(name));
+    /// Reports every key that has not been taken as an error.
+    pub fn finish(self, diagnostics: &mut Vec<Diagnostic>) {
+        let has_kinds = self.schema.all_keys().any(|key| key.name == "kind");
+        let mut known_keys: Vec<&str> = self.schema.keys_for_kind(self.kind).map(|key| key.name).collect();
+        known_keys.dedup();
+        let unread = known_keys.iter().find(|name| !self.requested_keys.contains(name));
         debug_assert!(
             unread.is_none() || has_kinds && self.kind.is_none(),
             "nobody reads {unread:?} of {}",
             self.title
         );
-        for (key, _) in &self.left {
-            let (name, at) = (&**key.get_ref(), self.document.at(key.span()));
-            let kinds = self.keys.all().filter(|key| key.name == name).flat_map(|key| key.kinds);
+        for (key, _) in &self.remaining {
+            let (name, span) = (&**key.get_ref(), self.document.source_span(key.span()));
+            let kinds = self.schema.all_keys().filter(|key| key.name == name).flat_map(|key| key.kinds);
             let kinds: Vec<&str> = kinds.copied().collect();
             match self.kind {
-                // Without a kind it is open which of these may stand here.
+                // Without a valid kind, it is unknown whether this key is allowed.
                 None if !kinds.is_empty() => continue,
                 Some(kind) if !kinds.is_empty() => {
                     let noun = self.title.split(' ').next().unwrap_or_default();
-                    let what = format!("`{name}` is not a key of a {noun} of kind `{kind}`");
-                    let remedy = format!("it is one of kind {}", listed(&kinds, "or"));
-                    issues.push(Issue::error(at, what).remedy(remedy));
+                    let message = format!("`{name}` is not a key of a {noun} of kind `{kind}`");
+                    let hint = format!("it is one of kind {}", format_list(&kinds, "or"));
+                    diagnostics.push(Diagnostic::error(span, message).with_hint(hint));
                     continue;
                 }
                 _ => {}
             }
-            let of = if self.title.is_empty() { String::new() } else { format!(" of {}", self.title) };
-            let issue = Issue::error(at, format!("`{}` is not a key{of}", shown(name)));
-            issues.push(if !self.title.is_empty() && self.document.root.all().any(|key| key.name == name) {
-                issue.remedy("it stands at the beginning of the file, above the first `[table]`")
-            } else if let Some(files) = files_with(name).filter(|_| self.title.is_empty()) {
-                issue.remedy(format!("it belongs into {files}"))
-            } else if let Some(meant) = nearest(name, known.iter().copied()) {
-                issue.remedy(format!("there is `{meant}`"))
-            } else {
-                issue.remedy(format!("there is {}", listed(&known, "and")))
-            });
+            let title_suffix =
+                if self.title.is_empty() { String::new() } else { format!(" of {}", self.title) };
+            let diagnostic =
+                Diagnostic::error(span, format!("`{}` is not a key{title_suffix}", format_value(name)));
+            diagnostics.push(
+                if !self.title.is_empty() && self.document.root_schema.all_keys().any(|key| key.name == name)
+                {
+                    diagnostic.with_hint("it stands at the beginning of the file, above the first `[table]`")
+                } else if let Some(files) = list_files_with_root_key(name).filter(|_| self.title.is_empty()) {
+                    diagnostic.with_hint(format!("it belongs into {files}"))
+                } else if let Some(suggestion) = closest_match(name, known_keys.iter().copied()) {
+                    diagnostic.with_hint(format!("there is `{suggestion}`"))
+                } else {
+                    diagnostic.with_hint(format!("there is {}", format_list(&known_keys, "and")))
+                },
+            );
         }
     }
 }
 
-/// The files that have a key at their top, as a sentence lists them; `None`: none has.
-fn files_with(name: &str) -> Option<String> {
-    let files = keys::FILES.iter().filter(|file| file.root.all().any(|key| key.name == name));
+/// Lists the files that have the top-level key `name`, for use in a message. Returns `None` if there are
+/// none.
+fn list_files_with_root_key(name: &str) -> Option<String> {
+    let files = schema::FILES.iter().filter(|file| file.root.all_keys().any(|key| key.name == name));
     let files: Vec<&str> = files.map(|file| file.name).collect();
-    (!files.is_empty()).then(|| listed(&files, "or"))
+    (!files.is_empty()).then(|| format_list(&files, "or"))
 }
 
-/// The keys that a value of this form may have, if it is a table.
-fn table_of(form: &'static Form) -> &'static keys::Table {
-    let table = |form: &Form| if let Form::Table(keys) = form { Some(*keys) } else { None };
-    form.each().iter().find_map(table).expect("a key that is read as a table is one in files/keys/")
+/// Returns the table schema of `value_type`. Panics if it cannot be a table.
+fn table_schema(value_type: &'static ValueType) -> &'static schema::TableSchema {
+    let table =
+        |value_type: &ValueType| if let ValueType::Table(schema) = value_type { Some(*schema) } else { None };
+    value_type
+        .alternatives()
+        .iter()
+        .find_map(table)
+        .expect("a key that is read as a table is one in files/keys/")
 }
 
-impl<'d> Value<'d> {
-    /// A table; `title` is how sentences call it.
-    pub fn table(&self, title: impl Into<String>, issues: &mut Vec<Issue>) -> Option<Table<'d>> {
+impl<'d> ConfigValue<'d> {
+    /// Returns a reader for this value, which must be a table. `title` names it in diagnostics.
+    pub fn parse_table(
+        &self,
+        title: impl Into<String>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<TableReader<'d>> {
         let Some(table) = self.value.as_table() else {
-            self.mistyped("a table", None, issues);
+            self.report_type_mismatch("a table", None, diagnostics);
             return None;
         };
-        // A table under a header is shown by its key there; one in braces, by the braces.
-        let inline = self.raw().starts_with('{');
-        let at = if inline { self.at.clone() } else { self.key_at.clone() };
-        Some(Table::new(self.document, table_of(self.form), Some(table), title.into(), at))
+        // Diagnostics point to the key of a table with a header, and to the braces of an inline table.
+        let inline = self.redacted_source().starts_with('{');
+        let span = if inline { self.span.clone() } else { self.key_span.clone() };
+        Some(TableReader::new(self.document, table_schema(self.value_type), Some(table), title.into(), span))
     }
 
-    /// A table under a name that the operator gives; `noun` is what that names.
-    pub fn named(&self, noun: &str, issues: &mut Vec<Issue>) -> Option<Table<'d>> {
-        self.table(format!("{noun} `{}`", shown(self.key)), issues)
+    /// Returns a reader for a table with a user-defined name. `noun` is what it defines, such as "cluster".
+    pub fn parse_named_table(
+        &self,
+        noun: &str,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<TableReader<'d>> {
+        self.parse_table(format!("{noun} `{}`", format_value(self.key)), diagnostics)
     }
 
-    /// An empty table in place of this value: each of its keys has its default.
-    pub fn unwritten(&self) -> Table<'d> {
-        Table::new(self.document, table_of(self.form), None, String::new(), self.at.clone())
+    /// Returns an empty table in place of this value, in which every key has its default.
+    pub fn empty_table(&self) -> TableReader<'d> {
+        TableReader::new(self.document, table_schema(self.value_type), None, String::new(), self.span.clone())
     }
 
-    /// The entries of a table whose keys are names that the operator gives, in the order of the file.
-    pub fn entries(&self, issues: &mut Vec<Issue>) -> Vec<Value<'d>> {
-        let element = self.among(|form| match form {
-            Form::Named(_, element) => Some(*element),
+    /// Returns the entries of a table with user-defined keys, in file order.
+    pub fn parse_entries(&self, diagnostics: &mut Vec<Diagnostic>) -> Vec<ConfigValue<'d>> {
+        let element = self.select_type(|value_type| match value_type {
+            ValueType::Map(_, element) => Some(*element),
             _ => None,
         });
         let Some(table) = self.value.as_table() else {
-            self.mistyped("a table", None, issues);
+            self.report_type_mismatch("a table", None, diagnostics);
             return Vec::new();
         };
-        let value = |(key, value): Entry<'d>| Value::new(self.document, key, value, element);
-        let mut entries: Vec<Value<'d>> = table.iter().map(value).collect();
-        entries.sort_by_key(|entry| entry.key_at.span.start);
+        let value = |(key, value): TomlEntry<'d>| ConfigValue::new(self.document, key, value, element);
+        let mut entries: Vec<ConfigValue<'d>> = table.iter().map(value).collect();
+        entries.sort_by_key(|entry| entry.key_span.range.start);
         entries
     }
 }

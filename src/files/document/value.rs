@@ -1,4 +1,4 @@
-//! A value of a TOML document, read by the form that the table of its key gives it.
+//! Converts a TOML value to a Rust type, validating it against the schema of its key.
 
 use std::borrow::Cow;
 use std::path::PathBuf;
@@ -8,52 +8,60 @@ use std::time::Duration;
 use toml::Spanned;
 use toml::de::DeValue;
 
-use super::paths::beside;
-use super::written::{Document, Written};
-use crate::files::issue::{At, Issue};
-use crate::files::keys::Form;
+use super::paths::resolve_relative_path;
+use super::spanned::{DocumentContext, SpannedValue};
+use crate::files::diagnostic::{Diagnostic, SourceSpan};
+use crate::files::schema::ValueType;
 use crate::files::text::duration;
-use crate::files::text::words::{key_fault, listed, nearest, shown, without_query};
+use crate::files::text::wording::{
+    closest_match, format_list, format_value, invalid_key_reason, redact_query_string,
+};
 
-/// A value and its key.
+/// A TOML value with its key, spans and expected type.
 #[derive(Clone)]
-pub struct Value<'d> {
-    /// The key; of an element of a list, the list's.
+pub struct ConfigValue<'d> {
+    /// The key. A list element has the key of its list.
     pub key: &'d str,
-    /// Where the key is written; of an element of a list, where the element is.
-    pub key_at: At,
-    /// Where the value is written.
-    pub at: At,
-    /// The form that the value must have, from the table of keys.
-    pub(super) form: &'static Form,
-    pub(super) document: Document<'d>,
+    /// The span of the key. For a list element, the span of the element.
+    pub key_span: SourceSpan,
+    /// The span of the value.
+    pub span: SourceSpan,
+    /// The type that the schema requires.
+    pub(super) value_type: &'static ValueType,
+    pub(super) document: DocumentContext<'d>,
     pub(super) value: &'d DeValue<'d>,
 }
 
-/// A number without a range.
-const ANY_NUMBER: Form = Form::Number(f64::MIN, f64::MAX, &[]);
-/// A bug: the form of a key and its reader differ.
-const MISREAD: &str = "a key is read as what its line in files/keys/ says";
+/// A number with no range limit.
+const ANY_NUMBER: ValueType = ValueType::Number(f64::MIN, f64::MAX, &[]);
+/// Panic message for a parser that disagrees with the schema about a key's type.
+const SCHEMA_MISMATCH: &str = "a key is read as what its line in files/keys/ says";
 
-impl<'d> Value<'d> {
+impl<'d> ConfigValue<'d> {
     pub(super) fn new(
-        document: Document<'d>,
+        document: DocumentContext<'d>,
         key: &'d Spanned<Cow<'d, str>>,
         value: &'d Spanned<DeValue<'d>>,
-        form: &'static Form,
-    ) -> Value<'d> {
-        let (key_at, at) = (document.at(key.span()), document.at(value.span()));
-        Value { key: key.get_ref(), key_at, at, form, document, value: value.get_ref() }
+        value_type: &'static ValueType,
+    ) -> ConfigValue<'d> {
+        let (key_span, span) = (document.source_span(key.span()), document.source_span(value.span()));
+        ConfigValue { key: key.get_ref(), key_span, span, value_type, document, value: value.get_ref() }
     }
 
-    /// The first result of `of` among the forms that the value may have.
-    pub(super) fn among<T>(&self, of: impl Fn(&'static Form) -> Option<T>) -> T {
-        self.form.each().iter().find_map(of).expect(MISREAD)
+    /// Returns the first `Some` that `select` produces for the value's allowed types. Panics if there is
+    /// none.
+    pub(super) fn select_type<T>(&self, select: impl Fn(&'static ValueType) -> Option<T>) -> T {
+        self.value_type.alternatives().iter().find_map(select).expect(SCHEMA_MISMATCH)
     }
 
-    /// Reports that the value is of another type than it `must` be.
-    pub(super) fn mistyped(&self, must: &str, remedy: Option<String>, issues: &mut Vec<Issue>) {
-        let is = match self.value {
+    /// Reports that the value has the wrong TOML type. `expected` describes the right one.
+    pub(super) fn report_type_mismatch(
+        &self,
+        expected: &str,
+        hint: Option<String>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) {
+        let actual = match self.value {
             DeValue::String(_) => "a string",
             DeValue::Integer(_) => "an integer",
             DeValue::Float(_) => "a fraction",
@@ -62,268 +70,308 @@ impl<'d> Value<'d> {
             DeValue::Array(_) => "a list",
             DeValue::Table(_) => "a table",
         };
-        let issue = Issue::error(self.at.clone(), format!("`{}` must be {must}, is {is}", shown(self.key)));
-        issues.push(Issue { remedy, ..issue });
+        let diagnostic = Diagnostic::error(
+            self.span.clone(),
+            format!("`{}` must be {expected}, is {actual}", format_value(self.key)),
+        );
+        diagnostics.push(Diagnostic { hint, ..diagnostic });
     }
 
-    /// Whether the value, or a part of it, may be a secret.
-    pub fn holds_secret(&self) -> bool {
-        self.form.holds_secret()
+    /// Returns whether the value, or part of it, may be a secret.
+    pub fn may_contain_secret(&self) -> bool {
+        self.value_type.may_contain_secret()
     }
 
-    /// The value as a sentence shows it: a string without its quotes, anything else as it is written. Of a secret it shows nothing, because
-    /// messages go to logs, pages and chats.
-    pub fn shown(&self) -> String {
+    /// Formats the value for a message: a string without its quotes, anything else as in the file. Secrets
+    /// are redacted, because messages reach logs, the dashboard and chats.
+    pub fn format_redacted(&self) -> String {
         match self.value {
-            _ if self.holds_secret() => "…".into(),
-            DeValue::String(text) => shown(&without_query(text)),
-            _ => self.raw(),
+            _ if self.may_contain_secret() => "…".into(),
+            DeValue::String(text) => format_value(&redact_query_string(text)),
+            _ => self.redacted_source(),
         }
     }
 
-    /// The error that the value is not what it `must` be.
-    pub fn unfit(&self, must: &str) -> Issue {
-        let is = if self.holds_secret() { String::new() } else { format!(", is `{}`", self.shown()) };
-        Issue::error(self.at.clone(), format!("`{}` must be {must}{is}", shown(self.key)))
+    /// Builds the error "`key` must be `expected`", which includes the actual value unless it is a secret.
+    pub fn invalid_value_error(&self, expected: &str) -> Diagnostic {
+        let actual = if self.may_contain_secret() {
+            String::new()
+        } else {
+            format!(", is `{}`", self.format_redacted())
+        };
+        Diagnostic::error(
+            self.span.clone(),
+            format!("`{}` must be {expected}{actual}", format_value(self.key)),
+        )
     }
 
-    /// `value`, which was read from this one, with its place in the file.
-    pub fn written<T>(&self, value: T) -> Written<T> {
-        Written { value, at: self.at.clone() }
+    /// Attaches this value's span to `value`.
+    pub fn with_span<T>(&self, value: T) -> SpannedValue<T> {
+        SpannedValue { value, span: self.span.clone() }
     }
 
-    /// The value if it is a string; reports nothing if it is not.
-    pub fn as_text(&self) -> Option<&'d str> {
+    /// Returns the value if it is a string, without reporting an error otherwise.
+    pub fn as_str(&self) -> Option<&'d str> {
         self.value.as_str()
     }
 
-    /// The value if it is an integer; reports nothing if it is not.
-    pub fn as_whole(&self) -> Option<i64> {
+    /// Returns the value if it is an integer, without reporting an error otherwise.
+    pub fn as_integer(&self) -> Option<i64> {
         let integer = self.value.as_integer()?;
         i64::from_str_radix(integer.as_str(), integer.radix()).ok()
     }
 
-    /// Whether the value is a list.
+    /// Returns whether the value is a list.
     pub fn is_list(&self) -> bool {
         self.value.is_array()
     }
 
-    /// Whether the value is `true` or `false`.
-    pub fn is_flag(&self) -> bool {
+    /// Returns whether the value is a boolean.
+    pub fn is_bool(&self) -> bool {
         self.value.is_bool()
     }
 
-    /// Whether the value is an integer or a fraction.
+    /// Returns whether the value is an integer or a float.
     pub fn is_number(&self) -> bool {
         self.value.is_integer() || self.value.is_float()
     }
 
-    /// Whether the value is a table.
+    /// Returns whether the value is a table.
     pub fn is_table(&self) -> bool {
         self.value.is_table()
     }
 
-    /// A string, without control characters.
-    pub fn text(&self, issues: &mut Vec<Issue>) -> Option<&'d str> {
-        let Some(text) = self.as_text() else {
-            let remedy = (self.value.is_integer() || self.value.is_float())
-                .then(|| format!("write `{} = \"{}\"`", self.key, self.shown()));
-            self.mistyped("a string", remedy, issues);
+    /// Parses a string that has no control characters.
+    pub fn parse_string(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<&'d str> {
+        let Some(text) = self.as_str() else {
+            let hint = (self.value.is_integer() || self.value.is_float())
+                .then(|| format!("write `{} = \"{}\"`", self.key, self.format_redacted()));
+            self.report_type_mismatch("a string", hint, diagnostics);
             return None;
         };
         if text.chars().any(char::is_control) {
-            issues.push(self.unfit("a string without control characters"));
+            diagnostics.push(self.invalid_value_error("a string without control characters"));
             return None;
         }
         Some(text)
     }
 
-    /// A string that is not empty, without control characters.
-    pub fn filled(&self, issues: &mut Vec<Issue>) -> Option<&'d str> {
-        let text = self.text(issues)?;
+    /// Parses a non-empty string that has no control characters.
+    pub fn parse_non_empty_string(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<&'d str> {
+        let text = self.parse_string(diagnostics)?;
         if text.is_empty() {
-            issues.push(Issue::error(self.at.clone(), format!("`{}` is empty", shown(self.key))));
+            diagnostics
+                .push(Diagnostic::error(self.span.clone(), format!("`{}` is empty", format_value(self.key))));
             return None;
         }
         Some(text)
     }
 
-    /// An integer within the range of its key.
-    pub fn whole<T: TryFrom<i64>>(&self, issues: &mut Vec<Issue>) -> Option<T> {
-        let (from, to) = self.among(|form| match form {
-            Form::Whole(from, to) => Some((*from, *to)),
+    /// Parses an integer within the schema's range.
+    pub fn parse_integer<T: TryFrom<i64>>(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<T> {
+        let (min, max) = self.select_type(|value_type| match value_type {
+            ValueType::Integer(min, max) => Some((*min, *max)),
             _ => None,
         });
-        let must = format!("an integer from {from} to {to}");
+        let expected = format!("an integer from {min} to {max}");
         if !self.value.is_integer() {
-            let digits = self.as_text().filter(|text| text.parse::<i64>().is_ok());
-            let remedy = digits.map(|digits| format!("write `{} = {digits}`", self.key));
-            self.mistyped(&must, remedy, issues);
+            let digits = self.as_str().filter(|text| text.parse::<i64>().is_ok());
+            let hint = digits.map(|digits| format!("write `{} = {digits}`", self.key));
+            self.report_type_mismatch(&expected, hint, diagnostics);
             return None;
         }
-        let fit = self.as_whole().filter(|whole| (from..=to).contains(whole));
-        if fit.is_none() {
-            issues.push(self.unfit(&must));
+        let in_range = self.as_integer().filter(|integer| (min..=max).contains(integer));
+        if in_range.is_none() {
+            diagnostics.push(self.invalid_value_error(&expected));
         }
-        fit.and_then(|whole| whole.try_into().ok())
+        in_range.and_then(|integer| integer.try_into().ok())
     }
 
-    /// A finite number within the range of its key.
-    pub fn number(&self, issues: &mut Vec<Issue>) -> Option<f64> {
-        let form = self.among(|form| matches!(form, Form::Number(..)).then_some(form));
-        let Form::Number(from, to, without) = form else { return None };
+    /// Parses a finite number within the schema's range.
+    pub fn parse_number(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<f64> {
+        let value_type =
+            self.select_type(|value_type| matches!(value_type, ValueType::Number(..)).then_some(value_type));
+        let ValueType::Number(min, max, excluded) = value_type else { return None };
         let number = match self.value {
-            DeValue::Integer(_) => self.as_whole().map(|whole| whole as f64),
+            DeValue::Integer(_) => self.as_integer().map(|integer| integer as f64),
             DeValue::Float(float) => float.as_str().parse().ok(),
             _ => {
-                let digits = self.as_text().filter(|text| text.parse::<f64>().is_ok());
-                let remedy = digits.map(|digits| format!("write `{digits}`, without quotes"));
-                self.mistyped("a number", remedy, issues);
+                let digits = self.as_str().filter(|text| text.parse::<f64>().is_ok());
+                let hint = digits.map(|digits| format!("write `{digits}`, without quotes"));
+                self.report_type_mismatch("a number", hint, diagnostics);
                 return None;
             }
         };
         let Some(number) = number.filter(|number: &f64| number.is_finite()) else {
-            issues.push(self.unfit("a finite number"));
+            diagnostics.push(self.invalid_value_error("a finite number"));
             return None;
         };
-        let fits = (*from..=*to).contains(&number) && !without.contains(&number);
-        if !fits {
-            let range = form.what();
-            let issue = self.unfit(&if range.starts_with("more") { range } else { format!("from {range}") });
-            let is_percent = *to == 1.0 && (2.0..=100.0).contains(&number);
-            let remedy = is_percent.then(|| format!("`{}` is {number} %", number / 100.0));
-            issues.push(Issue { remedy, ..issue });
+        let is_in_range = (*min..=*max).contains(&number) && !excluded.contains(&number);
+        if !is_in_range {
+            let range = value_type.describe();
+            let diagnostic = self.invalid_value_error(&if range.starts_with("more") {
+                range
+            } else {
+                format!("from {range}")
+            });
+            let is_percent = *max == 1.0 && (2.0..=100.0).contains(&number);
+            let hint = is_percent.then(|| format!("`{}` is {number} %", number / 100.0));
+            diagnostics.push(Diagnostic { hint, ..diagnostic });
         }
-        fits.then_some(number)
+        is_in_range.then_some(number)
     }
 
-    /// `true` or `false`.
-    pub fn flag(&self, issues: &mut Vec<Issue>) -> Option<bool> {
-        let flag = self.value.as_bool();
-        if flag.is_none() {
-            let word = self.as_text().filter(|text| ["true", "false"].contains(text));
-            let remedy = word.map(|word| format!("write `{} = {word}`, without quotes", self.key));
-            self.mistyped("true or false", remedy, issues);
+    /// Parses a boolean.
+    pub fn parse_bool(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<bool> {
+        let boolean = self.value.as_bool();
+        if boolean.is_none() {
+            let keyword = self.as_str().filter(|text| ["true", "false"].contains(text));
+            let hint = keyword.map(|keyword| format!("write `{} = {keyword}`, without quotes", self.key));
+            self.report_type_mismatch("true or false", hint, diagnostics);
         }
-        flag
+        boolean
     }
 
-    /// A duration within the range of its key.
-    pub fn duration(&self, issues: &mut Vec<Issue>) -> Option<Duration> {
-        let (from, to) = self.among(|form| match form {
-            Form::Duration(from, to) => Some((*from, *to)),
+    /// Parses a duration within the schema's range.
+    pub fn parse_duration(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<Duration> {
+        let (min, max) = self.select_type(|value_type| match value_type {
+            ValueType::Duration(min, max) => Some((*min, *max)),
             _ => None,
         });
-        let Some(text) = self.as_text() else {
-            let remedy = (self.value.is_integer() || self.value.is_float())
-                .then(|| format!("write it with its unit: `{} = \"{}s\"`", self.key, self.shown()));
-            self.mistyped("a string with a unit", remedy, issues);
+        let Some(text) = self.as_str() else {
+            let hint = (self.value.is_integer() || self.value.is_float())
+                .then(|| format!("write it with its unit: `{} = \"{}s\"`", self.key, self.format_redacted()));
+            self.report_type_mismatch("a string with a unit", hint, diagnostics);
             return None;
         };
-        let Some(read) = duration::parse(text) else {
-            let digits = !text.is_empty() && text.bytes().all(|octet| octet.is_ascii_digit());
-            let remedy = if digits {
+        let Some(parsed) = duration::parse_duration(text) else {
+            let is_digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+            let hint = if is_digits {
                 format!("write its unit: `\"{text}s\"` or `\"{text}ms\"`")
             } else {
                 "numbers with the units d, h, m, s, ms, down to whole milliseconds: `\"1m30s\"`, `\"2.5s\"`"
                     .into()
             };
-            issues.push(self.unfit(&format!("a duration from {from} to {to}")).remedy(remedy));
+            diagnostics
+                .push(self.invalid_value_error(&format!("a duration from {min} to {max}")).with_hint(hint));
             return None;
         };
-        let [least, most] = [from, to].map(|end| duration::parse(end).expect(MISREAD));
-        let fit = (least..=most).contains(&read);
-        if !fit {
-            issues.push(self.unfit(&format!("from {from} to {to}")));
+        let [min_duration, max_duration] =
+            [min, max].map(|end| duration::parse_duration(end).expect(SCHEMA_MISMATCH));
+        let is_in_range = (min_duration..=max_duration).contains(&parsed);
+        if !is_in_range {
+            diagnostics.push(self.invalid_value_error(&format!("from {min} to {max}")));
         }
-        fit.then_some(read)
+        is_in_range.then_some(parsed)
     }
 
-    /// One of the words of its key; `meanings` has what each stands for.
-    pub fn word<T: Copy>(&self, meanings: &[(&'static str, T)], issues: &mut Vec<Issue>) -> Option<T> {
-        let words = self.among(|form| match form {
-            Form::Word(words) => Some(*words),
+    /// Parses one of the keywords that the schema allows, and maps it through `variants`.
+    pub fn parse_enum<T: Copy>(
+        &self,
+        variants: &[(&'static str, T)],
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<T> {
+        let keywords = self.select_type(|value_type| match value_type {
+            ValueType::Enum(keywords) => Some(*keywords),
             _ => None,
         });
-        let Some(text) = self.as_text() else {
-            self.mistyped(&listed(words, "or"), None, issues);
+        let Some(text) = self.as_str() else {
+            self.report_type_mismatch(&format_list(keywords, "or"), None, diagnostics);
             return None;
         };
-        if !words.contains(&text) {
-            let near = nearest(text, words.iter().copied());
-            let remedy = near.map(|near| format!("there is `{near}`"));
-            issues.push(Issue { remedy, ..self.unfit(&listed(words, "or")) });
+        if !keywords.contains(&text) {
+            let suggestion = closest_match(text, keywords.iter().copied());
+            let hint = suggestion.map(|suggestion| format!("there is `{suggestion}`"));
+            diagnostics.push(Diagnostic { hint, ..self.invalid_value_error(&format_list(keywords, "or")) });
             return None;
         }
-        Some(meaning(text, meanings))
+        Some(lookup_variant(text, variants))
     }
 
-    /// The elements of a list; reports an empty one where the key must have elements.
-    pub fn list(&self, issues: &mut Vec<Issue>) -> Vec<Value<'d>> {
-        let (form, example, is_filled) = self.among(|form| match form {
-            Form::List(element) => Some((*element, element.example(), false)),
-            Form::Filled(element) => Some((*element, element.example(), true)),
-            Form::Point => Some((&ANY_NUMBER, "1.35, 103.82".into(), false)),
+    /// Returns the elements of a list. Reports an empty list if the schema requires elements.
+    pub fn parse_list(&self, diagnostics: &mut Vec<Diagnostic>) -> Vec<ConfigValue<'d>> {
+        let (value_type, example, is_non_empty) = self.select_type(|value_type| match value_type {
+            ValueType::List(element) => Some((*element, element.example(), false)),
+            ValueType::NonEmptyList(element) => Some((*element, element.example(), true)),
+            ValueType::Coordinates => Some((&ANY_NUMBER, "1.35, 103.82".into(), false)),
             _ => None,
         });
         let Some(elements) = self.value.as_array() else {
-            let same = matches!(self.value, DeValue::String(_)) == example.starts_with('"');
-            let shown = if same && !self.is_table() { self.raw() } else { example };
-            self.mistyped("a list", Some(format!("write `{} = [{shown}]`", self.key)), issues);
-            // A single value of the right type is checked as the only element, so that its own errors are reported now, too.
-            return if same && !self.is_table() { vec![Value { form, ..self.clone() }] } else { Vec::new() };
+            let is_element_type = matches!(self.value, DeValue::String(_)) == example.starts_with('"');
+            let suggested_element =
+                if is_element_type && !self.is_table() { self.redacted_source() } else { example };
+            self.report_type_mismatch(
+                "a list",
+                Some(format!("write `{} = [{suggested_element}]`", self.key)),
+                diagnostics,
+            );
+            // Treat a single value of the right type as the only element, so that its own errors are reported
+            // in the same run.
+            return if is_element_type && !self.is_table() {
+                vec![ConfigValue { value_type, ..self.clone() }]
+            } else {
+                Vec::new()
+            };
         };
-        if is_filled && elements.is_empty() {
-            issues.push(Issue::error(self.at.clone(), format!("`{}` is an empty list", shown(self.key))));
+        if is_non_empty && elements.is_empty() {
+            diagnostics.push(Diagnostic::error(
+                self.span.clone(),
+                format!("`{}` is an empty list", format_value(self.key)),
+            ));
         }
         let element = |element: &'d Spanned<DeValue<'d>>| {
-            let at = self.document.at(element.span());
-            Value { key_at: at.clone(), at, form, value: element.get_ref(), ..self.clone() }
+            let span = self.document.source_span(element.span());
+            ConfigValue { key_span: span.clone(), span, value_type, value: element.get_ref(), ..self.clone() }
         };
         elements.iter().map(element).collect()
     }
 
-    /// The key, which must be one LDH label; `noun` is what it names.
-    pub fn label(&self, noun: &str, issues: &mut Vec<Issue>) -> Written<Arc<str>> {
-        if let Some(fault) = key_fault(self.key) {
-            let what = format!("the key of {noun} `{}` {fault}", shown(self.key));
-            issues.push(Issue::error(self.key_at.clone(), what).remedy(LABEL_REMEDY));
+    /// Returns the key, and reports an error unless it is a single LDH label. `noun` is what it names, such
+    /// as "cluster".
+    pub fn parse_key_as_label(
+        &self,
+        noun: &str,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> SpannedValue<Arc<str>> {
+        if let Some(problem) = invalid_key_reason(self.key) {
+            let message = format!("the key of {noun} `{}` {problem}", format_value(self.key));
+            diagnostics.push(Diagnostic::error(self.key_span.clone(), message).with_hint(LABEL_HINT));
         }
-        Written { value: self.key.into(), at: self.key_at.clone() }
+        SpannedValue { value: self.key.into(), span: self.key_span.clone() }
     }
 
-    /// A string that must be one LDH label.
-    pub fn label_text(&self, issues: &mut Vec<Issue>) -> Option<Written<Arc<str>>> {
-        let text = self.text(issues)?;
-        if let Some(fault) = key_fault(text) {
-            let what = format!("`{}` `{}` {fault}", shown(self.key), shown(text));
-            issues.push(Issue::error(self.at.clone(), what).remedy(LABEL_REMEDY));
+    /// Parses a string, and reports an error unless it is a single LDH label.
+    pub fn parse_label(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<Arc<str>>> {
+        let text = self.parse_string(diagnostics)?;
+        if let Some(problem) = invalid_key_reason(text) {
+            let message = format!("`{}` `{}` {problem}", format_value(self.key), format_value(text));
+            diagnostics.push(Diagnostic::error(self.span.clone(), message).with_hint(LABEL_HINT));
         }
-        Some(self.written(text.into()))
+        Some(self.with_span(text.into()))
     }
 
-    /// The key of something that is defined elsewhere.
-    pub fn reference(&self, issues: &mut Vec<Issue>) -> Option<Written<Arc<str>>> {
-        self.filled(issues).map(|text| self.written(text.into()))
+    /// Parses the name of something defined elsewhere, such as a check or a cluster.
+    pub fn parse_reference(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<Arc<str>>> {
+        self.parse_non_empty_string(diagnostics).map(|text| self.with_span(text.into()))
     }
 
-    /// A path, relative to the directory of this document.
-    pub fn path(&self, issues: &mut Vec<Issue>) -> Option<Written<PathBuf>> {
-        let text = self.filled(issues)?;
-        Some(self.written(beside(&self.document.source.path, text)))
+    /// Parses a path, and resolves it relative to the document's directory.
+    pub fn parse_path(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<PathBuf>> {
+        let text = self.parse_non_empty_string(diagnostics)?;
+        Some(self.with_span(resolve_relative_path(&self.document.source.path, text)))
     }
 
-    /// The value as the file has it, but URLs without their queries, and `"…"` for a secret.
-    pub(super) fn raw(&self) -> String {
-        let raw = self.document.source.text.get(self.at.span.clone()).unwrap_or_default();
-        if self.holds_secret() { "\"…\"".into() } else { shown(&without_query(raw)) }
+    /// Returns the value's source text, with URL queries removed and secrets replaced by `"…"`.
+    pub(super) fn redacted_source(&self) -> String {
+        let raw = self.document.source.text.get(self.span.range.clone()).unwrap_or_default();
+        if self.may_contain_secret() { "\"…\"".into() } else { format_value(&redact_query_string(raw)) }
     }
 }
 
-/// What a word of a key stands for.
-pub(super) fn meaning<T: Copy>(word: &str, meanings: &[(&'static str, T)]) -> T {
-    meanings.iter().find(|(known, _)| *known == word).expect(MISREAD).1
+/// Returns the variant for `keyword`. Panics if `variants` lacks it.
+pub(super) fn lookup_variant<T: Copy>(keyword: &str, variants: &[(&'static str, T)]) -> T {
+    variants.iter().find(|(known, _)| *known == keyword).expect(SCHEMA_MISMATCH).1
 }
 
-/// The remedy for a name that is not one label.
-const LABEL_REMEDY: &str = "keys are one label each: letters, digits, hyphens between";
+/// The hint for a name that is not a single label.
+const LABEL_HINT: &str = "keys are one label each: letters, digits, hyphens between";

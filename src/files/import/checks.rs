@@ -1,155 +1,193 @@
-//! The checks of a source, with intervals, timeouts and thresholds that keep the one-TTL promise.
+//! Converts imported health checks, adjusting their timing so that failures are detected within one TTL.
 
 use std::time::Duration;
 
-use super::draft::{Probe, Service, Site};
-use super::settle::{distinct, label};
-use crate::files::issue::Issue;
-use crate::files::text::duration::shown;
+use super::lower::{sanitize_key, unique_key};
+use super::model::{ImportedProbe, ImportedService, ImportedSite};
+use crate::files::diagnostic::Diagnostic;
+use crate::files::text::duration::format_duration;
 use crate::health::check::{CheckKind, HealthCheck, HoldDown};
 use crate::health::detection_bound::DetectionBound;
 
-/// Interval, timeout, and `fall`, the number of failures that turn a verdict.
-pub(super) type Pace = (Duration, Duration, u32);
+/// Interval, timeout and `fall` (the number of failures that mark a node down).
+pub(super) type ProbeTiming = (Duration, Duration, u32);
 
-/// Paces for checks that cannot see a silent death within the TTL: the first one that can is written, or else the last.
-const PACES: [Pace; 4] = [pace(1000, 2500, 5), pace(1000, 1000, 4), pace(500, 500, 2), pace(200, 250, 2)];
+/// Timings for checks that cannot detect an unresponsive node within the TTL. The first that is fast enough
+/// is used, otherwise the last.
+const FALLBACK_TIMINGS: [ProbeTiming; 4] = [
+    timing_from_millis(1000, 2500, 5),
+    timing_from_millis(1000, 1000, 4),
+    timing_from_millis(500, 500, 2),
+    timing_from_millis(200, 250, 2),
+];
 
-const fn pace(interval_ms: u64, timeout_ms: u64, fall: u32) -> Pace {
+const fn timing_from_millis(interval_ms: u64, timeout_ms: u64, fall: u32) -> ProbeTiming {
     (Duration::from_millis(interval_ms), Duration::from_millis(timeout_ms), fall)
 }
 
-/// A check as it will be written.
-pub(super) struct SettledCheck {
+/// A check as it appears in the generated file.
+pub(super) struct OutputCheck {
     pub(super) key: String,
     /// The comment above the check.
-    pub(super) about: String,
-    pub(super) what: What,
+    pub(super) comment: String,
+    pub(super) body: OutputCheckBody,
 }
 
-/// What a check does.
-pub(super) enum What {
+/// What a check does: probe nodes, or combine other checks.
+pub(super) enum OutputCheckBody {
     Probe(Box<HealthCheck>),
-    /// A check of kind `all`, made of the checks with these keys.
+    /// A check of kind `all`, which combines the checks with these keys.
     All(Vec<String>),
 }
 
-/// All checks of all services.
-pub(super) struct Checks {
-    /// The source's check, and what is written for it.
-    probes: Vec<(HealthCheck, SettledCheck)>,
-    together: Vec<SettledCheck>,
-    /// The check for sites that the source does not probe.
-    otherwise: HealthCheck,
+/// The checks of all imported services.
+pub(super) struct OutputChecks {
+    /// Each imported check, with the check generated for it.
+    probes: Vec<(HealthCheck, OutputCheck)>,
+    combined: Vec<OutputCheck>,
+    /// The check for sites that have none in the source.
+    default_check: HealthCheck,
 }
 
-impl Checks {
-    /// The checks of these services; `port` is probed where the source probes nothing.
-    pub(super) fn of(services: &[&Service], port: u16, remarks: &mut Vec<Issue>) -> Checks {
-        let otherwise = check(&format!("tcp-{port}"), CheckKind::Tcp, port, PACES[0]);
-        let mut checks = Checks { probes: Vec::new(), together: Vec::new(), otherwise };
-        let bare = services.iter().find(|service| service.sites.iter().any(|site| site.probes.is_empty()));
-        if let Some(service) = bare {
-            let what = format!("nothing probes the addresses of `{}`", service.owner);
-            remarks.push(Issue::warning(service.at.clone(), what).remedy(format!(
-                "here they, and others like them, are probed by a TCP connection to port {port}: say in zones/clusters.toml what \
+impl OutputChecks {
+    /// Collects the checks of `services`. Sites without a check get a TCP check on `default_port`.
+    pub(super) fn from_services(
+        services: &[&ImportedService],
+        default_port: u16,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> OutputChecks {
+        let default_check =
+            build_check(&format!("tcp-{default_port}"), CheckKind::Tcp, default_port, FALLBACK_TIMINGS[0]);
+        let mut checks = OutputChecks { probes: Vec::new(), combined: Vec::new(), default_check };
+        let unchecked =
+            services.iter().find(|service| service.sites.iter().any(|site| site.probes.is_empty()));
+        if let Some(service) = unchecked {
+            let message = format!("nothing probes the addresses of `{}`", service.owner);
+            diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(format!(
+                "here they, and others like them, are probed by a TCP connection to port {default_port}: say in zones/clusters.toml what \
                  they serve, or import again with `--port`"
             )));
         }
-        let mut found: Vec<(Probe, u32)> = Vec::new();
+        let mut unique_probes: Vec<(ImportedProbe, u32)> = Vec::new();
         for service in services {
-            let own = service.sites.iter().flat_map(|site| checks.probes_of(site, service));
-            for probe in own {
-                match found.iter_mut().find(|(other, _)| other.check == probe.check) {
-                    Some((_, ttl_s)) => *ttl_s = service.ttl_s.min(*ttl_s),
-                    None => found.push((probe, service.ttl_s)),
+            let service_probes =
+                service.sites.iter().flat_map(|site| checks.probes_or_default(site, service));
+            for probe in service_probes {
+                match unique_probes.iter_mut().find(|(other, _)| other.check == probe.check) {
+                    Some((_, ttl_secs)) => *ttl_secs = service.ttl_secs.min(*ttl_secs),
+                    None => unique_probes.push((probe, service.ttl_secs)),
                 }
             }
         }
-        for (probe, ttl_s) in found {
-            let settled = checks.settle(&probe, Duration::from_secs(ttl_s.max(1).into()), remarks);
-            checks.probes.push((probe.check, settled));
+        for (probe, ttl_secs) in unique_probes {
+            let output =
+                checks.convert_probe(&probe, Duration::from_secs(ttl_secs.max(1).into()), diagnostics);
+            checks.probes.push((probe.check, output));
         }
         for site in services.iter().flat_map(|service| &service.sites).filter(|site| site.probes.len() > 1) {
-            let of = checks.keys(site);
-            if !checks.together.iter().any(|check| matches!(&check.what, What::All(others) if *others == of))
+            let member_keys = checks.member_keys(site);
+            if !checks
+                .combined
+                .iter()
+                .any(|check| matches!(&check.body, OutputCheckBody::All(members) if *members == member_keys))
             {
-                let key = distinct(&label(&of.join("-and-"), "all"), |key| checks.is_taken(key));
-                let about = "All of them must succeed.".into();
-                checks.together.push(SettledCheck { key, about, what: What::All(of) });
+                let key = unique_key(&sanitize_key(&member_keys.join("-and-"), "all"), |key| {
+                    checks.is_key_taken(key)
+                });
+                let comment = "All of them must succeed.".into();
+                checks.combined.push(OutputCheck { key, comment, body: OutputCheckBody::All(member_keys) });
             }
         }
         checks
     }
 
-    fn probes_of(&self, site: &Site, service: &Service) -> Vec<Probe> {
+    /// Returns the probes of `site`, or the default TCP probe if it has none.
+    fn probes_or_default(&self, site: &ImportedSite, service: &ImportedService) -> Vec<ImportedProbe> {
         if !site.probes.is_empty() {
             return site.probes.clone();
         }
-        vec![Probe { check: self.otherwise.clone(), at: service.at.clone(), unseen: Duration::ZERO }]
+        vec![ImportedProbe {
+            check: self.default_check.clone(),
+            span: service.span.clone(),
+            detection_time: Duration::ZERO,
+        }]
     }
 
-    fn is_taken(&self, key: &str) -> bool {
-        self.probes.iter().map(|(_, check)| check).chain(&self.together).any(|check| check.key == key)
+    fn is_key_taken(&self, key: &str) -> bool {
+        self.probes.iter().map(|(_, check)| check).chain(&self.combined).any(|check| check.key == key)
     }
 
-    /// Keeps the source's interval, timeout and thresholds if both the source and steerdns see a silent death within
-    /// `ttl` by them; else takes faster ones.
-    fn settle(&self, probe: &Probe, ttl: Duration, remarks: &mut Vec<Issue>) -> SettledCheck {
-        let key = distinct(&label(&probe.check.key, "check"), |key| self.is_taken(key));
+    /// Converts an imported probe into a check with a unique key.
+    ///
+    /// Keeps the interval, timeout and thresholds if both the source and steerdns detect an unresponsive node
+    /// within `ttl` with them. Otherwise uses faster timing.
+    fn convert_probe(
+        &self,
+        probe: &ImportedProbe,
+        ttl: Duration,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> OutputCheck {
+        let key = unique_key(&sanitize_key(&probe.check.key, "check"), |key| self.is_key_taken(key));
         let mut check = HealthCheck { key: key.as_str().into(), ..probe.check.clone() };
         check.interval = check.interval.clamp(Duration::from_millis(100), Duration::from_secs(3600));
         check.timeout = check.timeout.clamp(Duration::from_millis(50), Duration::from_secs(60));
         check.fall = check.fall.clamp(1, 100);
         check.rise = check.rise.clamp(1, 100);
-        let is_kept = |check: &HealthCheck| DetectionBound::worst_case(check).total() <= ttl;
-        if probe.unseen > ttl || !is_kept(&check) {
-            let faster = PACES.into_iter().map(|pace| paced(&check, pace));
-            check = faster.clone().find(is_kept).or_else(|| faster.clone().next_back()).unwrap_or(check);
+        let meets_ttl = |check: &HealthCheck| DetectionBound::worst_case(check).total() <= ttl;
+        if probe.detection_time > ttl || !meets_ttl(&check) {
+            let faster = FALLBACK_TIMINGS.into_iter().map(|timing| cap_timing(&check, timing));
+            check = faster.clone().find(meets_ttl).or_else(|| faster.clone().next_back()).unwrap_or(check);
         }
-        let now = shown(DetectionBound::worst_case(&check).total());
-        let about = match probe.unseen {
-            Duration::ZERO => format!("A silent death is seen within {now}."),
-            unseen => format!("A silent death is seen within {now}; it was {} before.", shown(unseen)),
+        let new_detection_time = format_duration(DetectionBound::worst_case(&check).total());
+        let comment = match probe.detection_time {
+            Duration::ZERO => format!("A silent death is seen within {new_detection_time}."),
+            detection_time => format!(
+                "A silent death is seen within {new_detection_time}; it was {} before.",
+                format_duration(detection_time)
+            ),
         };
-        if probe.unseen > ttl {
-            let what = format!(
+        if probe.detection_time > ttl {
+            let message = format!(
                 "check `{key}` lets a death go unseen for {}, longer than the TTL of {} that answers have",
-                shown(probe.unseen),
-                shown(ttl)
+                format_duration(probe.detection_time),
+                format_duration(ttl)
             );
-            remarks.push(
-                Issue::warning(probe.at.clone(), what).remedy(format!(
-                    "here it probes every {}, and sees it within {now}",
-                    shown(check.interval)
-                )),
-            );
+            diagnostics.push(Diagnostic::warning(probe.span.clone(), message).with_hint(format!(
+                "here it probes every {}, and sees it within {new_detection_time}",
+                format_duration(check.interval)
+            )));
         }
-        SettledCheck { key, about, what: What::Probe(check.into()) }
+        OutputCheck { key, comment, body: OutputCheckBody::Probe(check.into()) }
     }
 
-    fn keys(&self, site: &Site) -> Vec<String> {
-        let bare = [&self.otherwise];
-        let own: Vec<&HealthCheck> = site.probes.iter().map(|probe| &probe.check).collect();
-        let own = if own.is_empty() { &bare[..] } else { &own };
-        let settled = own.iter().filter_map(|own| self.probes.iter().find(|(check, _)| check == *own));
-        settled.map(|(_, settled)| settled.key.clone()).collect()
+    /// Returns the keys of the individual checks that apply to `site`.
+    fn member_keys(&self, site: &ImportedSite) -> Vec<String> {
+        let default = [&self.default_check];
+        let checks: Vec<&HealthCheck> = site.probes.iter().map(|probe| &probe.check).collect();
+        let checks = if checks.is_empty() { &default[..] } else { &checks };
+        let output =
+            checks.iter().filter_map(|wanted| self.probes.iter().find(|(check, _)| check == *wanted));
+        output.map(|(_, output)| output.key.clone()).collect()
     }
 
-    /// The key of the check that judges a site.
-    pub(super) fn key(&self, site: &Site) -> String {
-        let mut keys = self.keys(site);
-        let together = self.together.iter().find(|check| matches!(&check.what, What::All(of) if *of == keys));
-        together.map_or_else(|| keys.swap_remove(0), |check| check.key.clone())
+    /// Returns the key of the check for `site`: the combined check if it has several.
+    pub(super) fn key_for_site(&self, site: &ImportedSite) -> String {
+        let mut keys = self.member_keys(site);
+        let combined = self
+            .combined
+            .iter()
+            .find(|check| matches!(&check.body, OutputCheckBody::All(members) if *members == keys));
+        combined.map_or_else(|| keys.swap_remove(0), |check| check.key.clone())
     }
 
-    /// All checks: first those that probe, then those that combine others.
-    pub(super) fn settled(self) -> Vec<SettledCheck> {
-        self.probes.into_iter().map(|(_, check)| check).chain(self.together).collect()
+    /// Returns all checks: first those that probe, then those that combine others.
+    pub(super) fn into_list(self) -> Vec<OutputCheck> {
+        self.probes.into_iter().map(|(_, check)| check).chain(self.combined).collect()
     }
 }
 
-fn paced(check: &HealthCheck, (interval, timeout, fall): Pace) -> HealthCheck {
+/// Returns a copy of `check` whose interval, timeout and `fall` are at most the given values.
+fn cap_timing(check: &HealthCheck, (interval, timeout, fall): ProbeTiming) -> HealthCheck {
     HealthCheck {
         interval: interval.min(check.interval),
         timeout: timeout.min(check.timeout),
@@ -158,8 +196,13 @@ fn paced(check: &HealthCheck, (interval, timeout, fall): Pace) -> HealthCheck {
     }
 }
 
-/// A check with this pace, and with a `rise` that equals its `fall`.
-pub(super) fn check(key: &str, kind: CheckKind, port: u16, (interval, timeout, fall): Pace) -> HealthCheck {
+/// Creates a check with the given timing, and `rise` equal to `fall`.
+pub(super) fn build_check(
+    key: &str,
+    kind: CheckKind,
+    port: u16,
+    (interval, timeout, fall): ProbeTiming,
+) -> HealthCheck {
     HealthCheck {
         key: key.into(),
         kind,

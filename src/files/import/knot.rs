@@ -1,339 +1,392 @@
-//! Knot DNS: knot.conf, its zones, and what mod-geoip answers in them.
+//! Imports Knot DNS: knot.conf, its zones, and their mod-geoip responses.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use super::draft::{Draft, Fate, Node, Rule, Service, Site, Zone, add, together};
-use super::settings::{self, Settings};
-use super::sources::{Sources, beside};
-use super::tree::{Entry, Form, Value};
-use super::{master, yaml};
+use super::loader::{ImportFileLoader, resolve_relative_to};
+use super::model::{
+    CommentReason, ImportModel, ImportedNode, ImportedRule, ImportedService, ImportedSite, ImportedZone,
+    add_node, merge_nodes,
+};
+use super::unsupported_settings::{self, UnsupportedSettings};
+use super::value::{SourceContent, SourceEntry, SourceValue};
+use super::{yaml, zonefile};
 use crate::dns::wire::name::Name;
-use crate::files::issue::Issue;
-use crate::files::text::words::shown;
-use crate::files::zone::Dialect;
-use crate::files::zone::ttl::seconds;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::text::wording::format_value;
+use crate::files::zonefile::ZoneDialect;
+use crate::files::zonefile::ttl::parse_seconds;
 use crate::places::cluster::IpFamily;
 use crate::places::geo::location::{Continent, Country, Prefix, Subdivision};
 use crate::steering::rules::ClientMatch;
 
 /// The default of `storage`, the directory of Knot's zone files.
-const STORAGE: &str = "/var/lib/knot";
-/// The default of `ttl`, the TTL of mod-geoip's answers.
-const TTL_S: u32 = 60;
+const DEFAULT_STORAGE_DIR: &str = "/var/lib/knot";
+/// The default of `ttl`, the TTL of mod-geoip responses.
+const DEFAULT_GEOIP_TTL_SECS: u32 = 60;
 
-/// What to do about a zone whose file is not there.
-const ZONE_REMEDY: &str = "a secondary keeps its zone in the journal: `knotc zone-flush` writes it";
+/// The hint for a zone whose file is missing.
+const MISSING_ZONE_FILE_HINT: &str =
+    "a secondary keeps its zone in the journal: `knotc zone-flush` writes it";
 
-/// What to do about a zone whose changes are in Knot's journal alone.
-const KNOTS_JOURNAL: &str =
+/// The hint for a zone whose changes may exist only in Knot's journal.
+const JOURNAL_HINT: &str =
     "the zone's file may lack changes that are in the journal: run `knotc -f zone-flush`, and import again";
-/// The settings of a zone that are not carried over, and what to do.
-const SETTINGS: [(&str, &str); 3] =
-    [("master", settings::SECONDARY), ("notify", settings::TRANSFERS), ("acl", settings::TRANSFERS)];
+/// Zone settings that are not imported, each with a hint.
+const UNSUPPORTED_SETTINGS: [(&str, &str); 3] = [
+    ("master", unsupported_settings::SECONDARY_HINT),
+    ("notify", unsupported_settings::TRANSFERS_HINT),
+    ("acl", unsupported_settings::TRANSFERS_HINT),
+];
 
-/// Reads knot.conf.
-pub(super) fn read(config: &Path, sources: &Sources<'_>, remarks: &mut Vec<Issue>) -> Draft {
+/// Imports a knot.conf and its zones.
+pub(super) fn import_file(
+    config: &Path,
+    loader: &ImportFileLoader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ImportModel {
     let mut files = Vec::new();
-    if let Err(issue) = open(config, sources, &mut files, 0, remarks) {
-        remarks.push(issue);
-        return Draft::default();
+    if let Err(diagnostic) = load_with_includes(config, loader, &mut files, 0, diagnostics) {
+        diagnostics.push(diagnostic);
+        return ImportModel::default();
     }
-    // A section may stand several times, in several files.
-    let section = |name: &str| -> Vec<&Value> {
-        let entries = files.iter().flat_map(|file: &Value| file.entries()).filter(|entry| entry.key == name);
+    // A section can appear several times, in several files.
+    let section = |name: &str| -> Vec<&SourceValue> {
+        let entries =
+            files.iter().flat_map(|file: &SourceValue| file.entries()).filter(|entry| entry.key == name);
         entries.flat_map(|entry| entry.value.elements()).collect()
     };
     let (templates, modules) = (section("template"), section("mod-geoip"));
-    let ecs = section("server").iter().any(|server| server.flag_of("edns-client-subnet"));
-    let (mut draft, mut settings) = (Draft::default(), Settings::default());
-    for written in section("zone") {
-        let Some(domain) = written.text_of("domain") else { continue };
+    let ecs = section("server").iter().any(|server| server.is_enabled("edns-client-subnet"));
+    let (mut model, mut settings) = (ImportModel::default(), UnsupportedSettings::default());
+    for zone_config in section("zone") {
+        let Some(domain) = zone_config.get_str("domain") else { continue };
         let Ok(origin) = Name::parse(domain, Some(&Name::root())) else {
-            remarks.push(written.remark(format!("`{}` is not a name", shown(domain)), "left out"));
+            diagnostics
+                .push(zone_config.warning(format!("`{}` is not a name", format_value(domain)), "left out"));
             continue;
         };
-        let template = written.text_of("template").unwrap_or("default");
-        let template = templates.iter().find(|of| of.text_of("id") == Some(template)).copied();
-        let of = |key: &str| written.get(key).or_else(|| template?.get(key));
-        let file = of("file").and_then(Value::text).unwrap_or("%s.zone");
-        let storage = of("storage").and_then(Value::text).unwrap_or(STORAGE);
+        let template = zone_config.get_str("template").unwrap_or("default");
+        let template = templates.iter().find(|candidate| candidate.get_str("id") == Some(template)).copied();
+        let lookup = |key: &str| zone_config.get(key).or_else(|| template?.get(key));
+        let file = lookup("file").and_then(SourceValue::as_str).unwrap_or("%s.zone");
+        let storage = lookup("storage").and_then(SourceValue::as_str).unwrap_or(DEFAULT_STORAGE_DIR);
         let path = Path::new(storage).join(file.replace("%s", domain.trim_end_matches('.')));
-        let source = match sources.text(&beside(config, &path.to_string_lossy())) {
+        let source = match loader.read_text(&resolve_relative_to(config, &path.to_string_lossy())) {
             Ok(source) => source,
-            Err(why) => {
-                let remark = written.remark(format!("the zone `{origin}` is left out: {why}"), ZONE_REMEDY);
-                remarks.push(remark);
+            Err(reason) => {
+                let warning = zone_config
+                    .warning(format!("the zone `{origin}` is left out: {reason}"), MISSING_ZONE_FILE_HINT);
+                diagnostics.push(warning);
                 continue;
             }
         };
-        let Some((mut zone, _)) = master::zone(&source, &origin, Dialect::default(), None, sources, remarks)
+        let Some((mut zone, _)) =
+            zonefile::parse_zone(&source, &origin, ZoneDialect::default(), None, loader, diagnostics)
         else {
             continue;
         };
-        for (key, setting) in SETTINGS {
-            of(key).into_iter().for_each(|value| settings.note(key, setting, &origin, &value.at));
-        }
-        let is_behind = |key: &str| of(key).filter(|value| matches!(value.text(), Some("-1" | "none")));
-        for key in ["zonefile-sync", "zonefile-load"] {
-            is_behind(key)
+        for (key, hint) in UNSUPPORTED_SETTINGS {
+            lookup(key)
                 .into_iter()
-                .for_each(|value| settings.note(key, KNOTS_JOURNAL, &origin, &value.at));
+                .for_each(|value| settings.record_setting(key, hint, &origin, &value.span));
         }
-        for value in of("module").map(Value::elements).unwrap_or_default() {
-            let name = value.text().unwrap_or_default();
+        let find_if_disabled =
+            |key: &str| lookup(key).filter(|value| matches!(value.as_str(), Some("-1" | "none")));
+        for key in ["zonefile-sync", "zonefile-load"] {
+            find_if_disabled(key)
+                .into_iter()
+                .for_each(|value| settings.record_setting(key, JOURNAL_HINT, &origin, &value.span));
+        }
+        for value in lookup("module").map(SourceValue::elements).unwrap_or_default() {
+            let name = value.as_str().unwrap_or_default();
             let id = name.strip_prefix("mod-geoip/");
-            let Some(module) = modules.iter().find(|module| id.is_some() && module.text_of("id") == id)
+            let Some(module) = modules.iter().find(|module| id.is_some() && module.get_str("id") == id)
             else {
-                settings.note(name, "what the module answers or does is not here", &origin, &value.at);
+                settings.record_setting(
+                    name,
+                    "what the module answers or does is not here",
+                    &origin,
+                    &value.span,
+                );
                 continue;
             };
-            geoip(module, config, &mut zone, ecs, sources, remarks);
-            if let Some(database) = module.text_of("geodb-file") {
-                let path = beside(config, database);
-                let is_there = sources.has(&path);
-                if !draft.databases.iter().any(|(known, _)| *known == path) {
-                    draft.databases.push((path, is_there));
+            add_geoip_services(module, config, &mut zone, ecs, loader, diagnostics);
+            if let Some(database) = module.get_str("geodb-file") {
+                let path = resolve_relative_to(config, database);
+                let exists = loader.exists(&path);
+                if !model.databases.iter().any(|(parsed, _)| *parsed == path) {
+                    model.databases.push((path, exists));
                 }
             }
         }
-        if let Some(signing) = of("dnssec-signing").filter(|signing| signing.text() == Some("on")) {
-            let what = format!("`{origin}` is signed there, and its keys are not imported");
-            remarks.push(signing.remark(
-                what,
+        if let Some(signing) = lookup("dnssec-signing").filter(|signing| signing.as_str() == Some("on")) {
+            let message = format!("`{origin}` is signed there, and its keys are not imported");
+            diagnostics.push(signing.warning(
+                message,
                 "import them with `steerdns key import`, and write `[dnssec]` with `sign = true`, before the delegation changes: see \"Moving a signed \
                  zone to steerdns\" in docs/dnssec.md",
             ));
         }
-        draft.zones.push(zone);
+        model.zones.push(zone);
     }
-    settings.tell(remarks);
-    draft
+    settings.report(diagnostics);
+    model
 }
 
-/// Joins items of one name into one item with a list of values, as Knot does. This holds within a file: `read` joins the sections of
-/// several files.
-fn lists(value: Value) -> Value {
-    let form = match value.form {
-        Form::List(elements) => Form::List(elements.into_iter().map(lists).collect()),
-        Form::Table(entries) => {
-            let mut joined: Vec<Entry> = Vec::with_capacity(entries.len());
+/// Merges repeated keys into one key with a list of values, as Knot does. This applies within one file;
+/// `import_file` merges sections across files.
+fn merge_repeated_keys(value: SourceValue) -> SourceValue {
+    let form = match value.content {
+        SourceContent::List(elements) => {
+            SourceContent::List(elements.into_iter().map(merge_repeated_keys).collect())
+        }
+        SourceContent::Table(entries) => {
+            let mut merged: Vec<SourceEntry> = Vec::with_capacity(entries.len());
             for entry in entries {
-                let entry = Entry { value: lists(entry.value), ..entry };
-                let Some(same) = joined.iter_mut().find(|own| own.key == entry.key) else {
-                    joined.push(entry);
+                let entry = SourceEntry { value: merge_repeated_keys(entry.value), ..entry };
+                let Some(same) = merged.iter_mut().find(|existing| existing.key == entry.key) else {
+                    merged.push(entry);
                     continue;
                 };
                 let values = same.value.elements().iter().chain(entry.value.elements()).cloned().collect();
-                same.value.form = Form::List(values);
+                same.value.content = SourceContent::List(values);
             }
-            Form::Table(joined)
+            SourceContent::Table(merged)
         }
         form => form,
     };
-    Value { form, ..value }
+    SourceValue { content: form, ..value }
 }
 
-/// Reads a configuration file, and then those that it includes, into `files`.
-fn open(
+/// Parses the configuration file at `path`, then the files it includes, and appends them to `files`.
+fn load_with_includes(
     path: &Path,
-    sources: &Sources<'_>,
-    files: &mut Vec<Value>,
+    loader: &ImportFileLoader<'_>,
+    files: &mut Vec<SourceValue>,
     depth: usize,
-    remarks: &mut Vec<Issue>,
-) -> Result<(), Issue> {
-    let root = lists(yaml::read(&sources.text(path).map_err(Issue::of_all)?)?);
-    let includes = root.get("include").map(Value::elements).unwrap_or_default().to_vec();
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Result<(), Diagnostic> {
+    let root = merge_repeated_keys(yaml::parse_first_document(
+        &loader.read_text(path).map_err(Diagnostic::global_error)?,
+    )?);
+    let includes = root.get("include").map(SourceValue::elements).unwrap_or_default().to_vec();
     files.push(root);
     for include in includes {
-        let written = include.text().unwrap_or_default();
-        let found = sources.glob(&path.to_string_lossy(), written);
-        // Knot starts without the files of a pattern, too.
-        let found: Vec<PathBuf> = found.unwrap_or_else(|why| {
-            remarks.push(include.remark(why, "if it has zones, copy it beside the configuration"));
+        let pattern = include.as_str().unwrap_or_default();
+        let paths = loader.expand_glob(&path.to_string_lossy(), pattern);
+        // Knot also starts if the files of a pattern are missing.
+        let paths: Vec<PathBuf> = paths.unwrap_or_else(|reason| {
+            diagnostics.push(include.warning(reason, "if it has zones, copy it beside the configuration"));
             Vec::new()
         });
-        if depth == super::tree::DEPTH_MAX {
-            return Err(Issue::error(include.at, "files include one another"));
+        if depth == super::value::MAX_NESTING_DEPTH {
+            return Err(Diagnostic::error(include.span, "files include one another"));
         }
-        found.iter().try_for_each(|path| open(path, sources, files, depth + 1, remarks))?;
+        paths.iter().try_for_each(|path| load_with_includes(path, loader, files, depth + 1, diagnostics))?;
     }
     Ok(())
 }
 
-/// Adds to a zone the services that one section of mod-geoip answers.
-fn geoip(
-    module: &Value,
+/// Adds the services of one mod-geoip section to `zone`.
+fn add_geoip_services(
+    module: &SourceValue,
     config: &Path,
-    zone: &mut Zone,
+    zone: &mut ImportedZone,
     ecs: bool,
-    sources: &Sources<'_>,
-    remarks: &mut Vec<Issue>,
+    loader: &ImportFileLoader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
 ) {
-    let path = beside(config, module.text_of("config-file").unwrap_or_default());
-    let read = sources.text(&path).map_err(|why| Issue::error(module.at.clone(), why));
-    let names = match read.and_then(|source| yaml::read(&source)) {
-        Ok(names) => lists(names),
-        Err(issue) => return remarks.push(issue),
+    let path = resolve_relative_to(config, module.get_str("config-file").unwrap_or_default());
+    let loaded = loader.read_text(&path).map_err(|reason| Diagnostic::error(module.span.clone(), reason));
+    let names = match loaded.and_then(|source| yaml::parse_first_document(&source)) {
+        Ok(names) => merge_repeated_keys(names),
+        Err(diagnostic) => return diagnostics.push(diagnostic),
     };
-    names.doubt_numbers(&["weight"], remarks);
-    let keys = module.get("geodb-key").map(Value::texts).unwrap_or_else(|| vec!["country/iso_code"]);
-    let ttl_s = module.text_of("ttl").map_or(Ok(TTL_S), seconds).unwrap_or_else(|_| {
-        remarks.push(module.remark("its `ttl` is no time", format!("{TTL_S} seconds are taken")));
-        TTL_S
-    });
+    names.warn_non_integers(&["weight"], diagnostics);
+    let keys =
+        module.get("geodb-key").map(SourceValue::string_elements).unwrap_or_else(|| vec!["country/iso_code"]);
+    let ttl_secs =
+        module.get_str("ttl").map_or(Ok(DEFAULT_GEOIP_TTL_SECS), parse_seconds).unwrap_or_else(|_| {
+            diagnostics.push(
+                module.warning("its `ttl` is no time", format!("{DEFAULT_GEOIP_TTL_SECS} seconds are taken")),
+            );
+            DEFAULT_GEOIP_TTL_SECS
+        });
     for entry in names.entries() {
         let absolute =
             Name::parse(&entry.key, Some(&Name::root())).ok().filter(|name| name.is_within(&zone.origin));
         let Some(owner) = absolute.or_else(|| Name::parse(&entry.key, Some(&zone.origin)).ok()) else {
-            let what = format!("`{}` is not a name", shown(&entry.key));
-            remarks.push(Issue::warning(entry.key_at.clone(), what).remedy("left out"));
+            let message = format!("`{}` is not a name", format_value(&entry.key));
+            diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint("left out"));
             continue;
         };
-        let mut service = Service {
+        let mut service = ImportedService {
             owner: owner.clone(),
-            at: entry.key_at.clone(),
-            policy: entry.key.split('.').next().unwrap_or_default().into(),
-            ttl_s,
+            span: entry.key_span.clone(),
+            policy_name: entry.key.split('.').next().unwrap_or_default().into(),
+            ttl_secs,
             ecs,
             sites: Vec::new(),
             rules: Vec::new(),
         };
-        let mut weighted = Site { answers: 1, ..Site::default() };
-        let mut found: Vec<(usize, Rule)> = Vec::new();
+        let mut weighted = ImportedSite { max_answers: 1, ..ImportedSite::default() };
+        let mut ranked_rules: Vec<(usize, ImportedRule)> = Vec::new();
         for (number, answer) in (1..).zip(entry.value.elements()) {
-            let nodes = nodes(answer, &owner, &zone.origin, remarks);
-            if let Some(weight) = answer.number_of::<u32>("weight") {
+            let nodes = parse_answer_nodes(answer, &owner, &zone.origin, diagnostics);
+            if let Some(weight) = answer.get_number::<u32>("weight") {
                 let name = u32::to_string(&number);
                 let node = match &nodes[..] {
-                    [node @ Node { target: Some(_), .. }] => Node { name, weight, ..node.clone() },
-                    _ => together(&name, nodes, weight),
+                    [node @ ImportedNode { target: Some(_), .. }] => {
+                        ImportedNode { name, weight, ..node.clone() }
+                    }
+                    _ => merge_nodes(&name, nodes, weight),
                 };
-                add(&mut weighted.nodes, node);
+                add_node(&mut weighted.nodes, node);
                 continue;
             }
-            let Some((order, from)) = from(answer, &keys, remarks) else { continue };
-            found.push((order, Rule::ordered(from, [service.sites.len()])));
-            service.sites.push(Site { nodes, ..Site::default() });
+            let Some((specificity, clients)) = parse_client_match(answer, &keys, diagnostics) else {
+                continue;
+            };
+            ranked_rules
+                .push((specificity, ImportedRule::from_failover_order(clients, [service.sites.len()])));
+            service.sites.push(ImportedSite { nodes, ..ImportedSite::default() });
         }
-        // The most specific answers: the longest prefix, or the most keys.
-        found.sort_by_key(|(order, _)| std::cmp::Reverse(*order));
-        service.rules = found.into_iter().map(|(_, rule)| rule).collect();
+        // The most specific match wins: the longest prefix, or the most keys.
+        ranked_rules.sort_by_key(|(specificity, _)| std::cmp::Reverse(*specificity));
+        service.rules = ranked_rules.into_iter().map(|(_, rule)| rule).collect();
         if !weighted.nodes.is_empty() {
             service.sites = vec![weighted];
         }
-        otherwise(&mut service, zone);
+        add_zone_fallback(&mut service, zone);
         if service.sites.iter().any(|site| !site.nodes.is_empty()) {
             zone.services.push(service);
         }
     }
 }
 
-/// Adds the name's own records in the zone, for clients that match no answer of mod-geoip, or one that lacks a family.
-fn otherwise(service: &mut Service, zone: &mut Zone) {
-    let mut own = master::take(zone, &service.owner, Fate::Steered);
-    // A CNAME answers for all types.
-    let stands_for = |answer: &Node, own: &Node| {
-        let is_alias = answer.target.is_some() || own.target.is_some();
-        is_alias || IpFamily::ALL.iter().any(|family| answer.count(*family) > 0 && own.count(*family) > 0)
+/// Moves the name's static records from `zone` into `service`. They serve clients that match no mod-geoip
+/// entry, or whose entry lacks an address family.
+fn add_zone_fallback(service: &mut ImportedService, zone: &mut ImportedZone) {
+    let mut static_nodes = zonefile::take_address_records(zone, &service.owner, CommentReason::Steered);
+    // A CNAME applies to all record types.
+    let overrides = |answer: &ImportedNode, static_node: &ImportedNode| {
+        let is_alias = answer.target.is_some() || static_node.target.is_some();
+        is_alias
+            || IpFamily::ALL
+                .iter()
+                .any(|family| answer.address_count(*family) > 0 && static_node.address_count(*family) > 0)
     };
     if let ([site], []) = (&mut service.sites[..], &service.rules[..]) {
-        own.retain(|own| !site.nodes.iter().any(|node| stands_for(node, own)));
-        for (at, node) in (1..).zip(own) {
-            add(&mut site.nodes, Node { name: format!("own-{at}"), ..node });
+        static_nodes.retain(|static_node| !site.nodes.iter().any(|node| overrides(node, static_node)));
+        for (number, node) in (1..).zip(static_nodes) {
+            add_node(&mut site.nodes, ImportedNode { name: format!("own-{number}"), ..node });
         }
         return;
     }
-    if own.is_empty() {
+    if static_nodes.is_empty() {
         return;
     }
-    if service.rules.iter().all(|rule| rule.from != ClientMatch::default()) {
-        service.rules.push(Rule::ordered(ClientMatch::default(), []));
+    if service.rules.iter().all(|rule| rule.clients != ClientMatch::default()) {
+        service.rules.push(ImportedRule::from_failover_order(ClientMatch::default(), []));
     }
     let (sites, rules) = (&service.sites, &mut service.rules);
-    let lacks = |rule: &Rule, own: &Node| {
-        !rule.all().any(|at| sites[at].nodes.iter().any(|node| stands_for(node, own)))
+    let lacks = |rule: &ImportedRule, static_node: &ImportedNode| {
+        !rule.site_indexes().any(|index| sites[index].nodes.iter().any(|node| overrides(node, static_node)))
     };
-    own.retain(|own| rules.iter().any(|rule| lacks(rule, own)));
+    static_nodes.retain(|static_node| rules.iter().any(|rule| lacks(rule, static_node)));
     for rule in rules {
-        if own.iter().any(|own| lacks(rule, own)) {
-            rule.then(sites.len());
+        if static_nodes.iter().any(|static_node| lacks(rule, static_node)) {
+            rule.add_fallback(sites.len());
         }
     }
-    let mut site = Site { name: "elsewhere".into(), ..Site::default() };
-    for (at, node) in (1..).zip(own) {
-        add(&mut site.nodes, Node { name: u32::to_string(&at), ..node });
+    let mut site = ImportedSite { name: "elsewhere".into(), ..ImportedSite::default() };
+    for (number, node) in (1..).zip(static_nodes) {
+        add_node(&mut site.nodes, ImportedNode { name: u32::to_string(&number), ..node });
     }
     service.sites.push(site);
 }
 
-/// The addresses of one answer, or the name that its CNAME leads to. Other types are left out, with a remark.
-fn nodes(answer: &Value, owner: &Name, origin: &Name, remarks: &mut Vec<Issue>) -> Vec<Node> {
+/// Returns the addresses or the CNAME target of one mod-geoip entry as nodes. Skips other record types with a
+/// warning.
+fn parse_answer_nodes(
+    answer: &SourceValue,
+    owner: &Name,
+    origin: &Name,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<ImportedNode> {
     let mut nodes = Vec::new();
     for entry in
         answer.entries().iter().filter(|entry| !["geo", "net", "subnet", "weight"].contains(&&*entry.key))
     {
-        let kind = entry.key.to_ascii_uppercase();
-        if !["A", "AAAA", "CNAME"].contains(&&*kind) {
-            let what = format!("the {} of `{owner}` depends on the client", shown(&kind));
-            let remedy = "left out: write the record into the zone, the same for all";
-            remarks.push(Issue::warning(entry.key_at.clone(), what).remedy(remedy));
+        let record_type = entry.key.to_ascii_uppercase();
+        if !["A", "AAAA", "CNAME"].contains(&&*record_type) {
+            let message = format!("the {} of `{owner}` depends on the client", format_value(&record_type));
+            let hint = "left out: write the record into the zone, the same for all";
+            diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint));
             continue;
         }
-        for (at, value) in (1..).zip(entry.value.elements()) {
-            let (name, text) = (u32::to_string(&at), value.text().unwrap_or_default());
-            let node = match kind.as_str() {
-                "CNAME" => {
-                    Name::parse(text, Some(origin)).ok().map(|to| Node::of_name(name, to, value.at.clone()))
-                }
-                _ => text.parse().ok().map(|ip: IpAddr| Node::new(name, ip)),
+        for (number, value) in (1..).zip(entry.value.elements()) {
+            let (name, text) = (u32::to_string(&number), value.as_str().unwrap_or_default());
+            let node = match record_type.as_str() {
+                "CNAME" => Name::parse(text, Some(origin))
+                    .ok()
+                    .map(|target| ImportedNode::from_hostname(name, target, value.span.clone())),
+                _ => text.parse().ok().map(|ip: IpAddr| ImportedNode::new(name, ip)),
             };
             match node {
-                Some(node) => add(&mut nodes, node),
-                None => {
-                    remarks.push(value.remark(format!("{} is no {kind} record", value.called()), "left out"))
-                }
+                Some(node) => add_node(&mut nodes, node),
+                None => diagnostics.push(
+                    value.warning(format!("{} is no {record_type} record", value.describe()), "left out"),
+                ),
             }
         }
     }
     nodes
 }
 
-/// The clients of an answer, and how specific it is: the length of its prefix, or the number of its keys.
-fn from(answer: &Value, keys: &[&str], remarks: &mut Vec<Issue>) -> Option<(usize, ClientMatch)> {
-    let mut from = ClientMatch::default();
+/// Returns the specificity of a mod-geoip entry (its prefix length or number of keys) and the clients it
+/// matches. `keys` is the `geodb-key` setting.
+fn parse_client_match(
+    answer: &SourceValue,
+    keys: &[&str],
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<(usize, ClientMatch)> {
+    let mut clients = ClientMatch::default();
     if let Some(net) = answer.get("net").or_else(|| answer.get("subnet")) {
-        let prefix = net.text().and_then(Prefix::parse);
+        let prefix = net.as_str().and_then(Prefix::parse);
         if prefix.is_none() {
-            remarks.push(net.remark(format!("{} is no network", net.called()), "left out"));
+            diagnostics.push(net.warning(format!("{} is no network", net.describe()), "left out"));
         }
         let prefix = prefix?;
-        from.prefixes.extend((prefix.prefix_len() > 0).then_some(prefix));
-        return Some((prefix.prefix_len().into(), from));
+        clients.prefixes.extend((prefix.prefix_len() > 0).then_some(prefix));
+        return Some((prefix.prefix_len().into(), clients));
     }
     let geo = answer.get("geo")?;
-    let mut order = 0;
-    for (value, key) in geo.text()?.split(';').map(str::trim).zip(keys).filter(|(value, _)| *value != "*") {
-        order += 1;
+    let mut specificity = 0;
+    for (value, key) in geo.as_str()?.split(';').map(str::trim).zip(keys).filter(|(value, _)| *value != "*") {
+        specificity += 1;
         let key = key.trim_start_matches("(id)").trim();
-        let known = match key {
-            "continent/code" => Continent::parse(value).map(|continent| from.continents.push(continent)),
-            "country/iso_code" => Country::parse(value).map(|country| from.countries.push(country)),
-            "autonomous_system_number" => value.parse().ok().map(|asn| from.asns.push(asn)),
+        let parsed = match key {
+            "continent/code" => Continent::parse(value).map(|continent| clients.continents.push(continent)),
+            "country/iso_code" => Country::parse(value).map(|country| clients.countries.push(country)),
+            "autonomous_system_number" => value.parse().ok().map(|asn| clients.asns.push(asn)),
             _ if key.starts_with("subdivisions/") && key.ends_with("/iso_code") => {
-                let subdivision = from.countries.pop().and_then(|country| Subdivision::new(country, value));
-                subdivision.map(|subdivision| from.subdivisions.push(subdivision))
+                let subdivision =
+                    clients.countries.pop().and_then(|country| Subdivision::new(country, value));
+                subdivision.map(|subdivision| clients.subdivisions.push(subdivision))
             }
             _ => None,
         };
-        if known.is_none() {
-            let what = format!("`{}` of `{}` cannot be asked for by a rule", shown(value), shown(key));
-            remarks.push(geo.remark(
-                what,
+        if parsed.is_none() {
+            let message =
+                format!("`{}` of `{}` cannot be asked for by a rule", format_value(value), format_value(key));
+            diagnostics.push(geo.warning(
+                message,
                 "rules know continents, countries, subdivisions, autonomous systems and prefixes",
             ));
             return None;
         }
     }
-    Some((order, from))
+    Some((specificity, clients))
 }

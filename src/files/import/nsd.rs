@@ -1,149 +1,185 @@
-//! NSD: nsd.conf and its zones.
+//! Imports an NSD configuration (nsd.conf) and its zones.
 
 use std::path::Path;
 
-use super::draft::Draft;
-use super::master;
-use super::settings::{self, Settings};
-use super::sources::{Sources, beside};
-use super::tree::{DEPTH_MAX, Entry, Form, Value};
+use super::loader::{ImportFileLoader, resolve_relative_to};
+use super::model::ImportModel;
+use super::unsupported_settings::{self, UnsupportedSettings};
+use super::value::{MAX_NESTING_DEPTH, SourceContent, SourceEntry, SourceValue};
+use super::zonefile;
 use crate::dns::wire::name::Name;
-use crate::files::issue::Issue;
-use crate::files::text::words::shown;
-use crate::files::zone::Dialect;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::text::wording::format_value;
+use crate::files::zonefile::ZoneDialect;
 
-/// The settings of a zone that are not carried over, and what to do.
-const SETTINGS: [(&str, &str); 4] = [
-    ("request-xfr", settings::SECONDARY),
-    ("notify", settings::TRANSFERS),
-    ("provide-xfr", settings::TRANSFERS),
-    ("allow-query", settings::QUERIES),
+/// Zone settings that are not imported, each with a hint.
+const UNSUPPORTED_SETTINGS: [(&str, &str); 4] = [
+    ("request-xfr", unsupported_settings::SECONDARY_HINT),
+    ("notify", unsupported_settings::TRANSFERS_HINT),
+    ("provide-xfr", unsupported_settings::TRANSFERS_HINT),
+    ("allow-query", unsupported_settings::QUERY_ACL_HINT),
 ];
-/// Where Debian's NSD lists the zones that `nsd-control addzone` added.
-const ZONE_LIST: &str = "/var/lib/nsd/zone.list";
+/// Where NSD on Debian lists the zones added with `nsd-control addzone`.
+const DEFAULT_ZONE_LIST: &str = "/var/lib/nsd/zone.list";
 
-/// Reads nsd.conf, and the list of zones that were added at run time.
-pub(super) fn read(config: &Path, sources: &Sources<'_>, remarks: &mut Vec<Issue>) -> Draft {
-    let (mut clauses, mut draft, mut settings) = (Vec::new(), Draft::default(), Settings::default());
-    if let Err(issue) = open(config, sources, &mut clauses, 0, remarks) {
-        remarks.push(issue);
-        return draft;
+/// Imports an nsd.conf, including the zones that were added at run time.
+pub(super) fn import_file(
+    config: &Path,
+    loader: &ImportFileLoader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ImportModel {
+    let (mut clauses, mut model, mut settings) =
+        (Vec::new(), ImportModel::default(), UnsupportedSettings::default());
+    if let Err(diagnostic) = load_with_includes(config, loader, &mut clauses, 0, diagnostics) {
+        diagnostics.push(diagnostic);
+        return model;
     }
-    let all = |key: &'static str| clauses.iter().filter(move |own| own.key == key).map(|own| &own.value);
-    let server = |key: &str| all("server").filter_map(|server| server.text_of(key)).next_back();
-    let directory = beside(config, server("zonesdir").unwrap_or_default());
-    let list = server("zonelistfile").map_or_else(|| ZONE_LIST.into(), |list| directory.join(list));
-    let added = added(&list, sources, remarks);
-    for written in all("zone").chain(&added) {
-        let name = written.text_of("name").unwrap_or_default();
+    let clauses_named = |key: &'static str| {
+        clauses.iter().filter(move |clause| clause.key == key).map(|clause| &clause.value)
+    };
+    let server = |key: &str| clauses_named("server").filter_map(|server| server.get_str(key)).next_back();
+    let directory = resolve_relative_to(config, server("zonesdir").unwrap_or_default());
+    let list = server("zonelistfile").map_or_else(|| DEFAULT_ZONE_LIST.into(), |list| directory.join(list));
+    let added = load_zone_list(&list, loader, diagnostics);
+    for zone_config in clauses_named("zone").chain(&added) {
+        let name = zone_config.get_str("name").unwrap_or_default();
         // The zone's own settings, then those of the patterns that it includes.
-        let (mut scopes, mut at) = (vec![written], 0);
-        while at < scopes.len().min(DEPTH_MAX) {
-            let included = scopes[at].entries().iter().filter(|entry| entry.key == "include-pattern");
-            let pattern =
-                |entry: &Entry| all("pattern").find(|own| own.text_of("name") == entry.value.text());
+        let (mut scopes, mut index) = (vec![zone_config], 0);
+        while index < scopes.len().min(MAX_NESTING_DEPTH) {
+            let included = scopes[index].entries().iter().filter(|entry| entry.key == "include-pattern");
+            let pattern = |entry: &SourceEntry| {
+                clauses_named("pattern").find(|clause| clause.get_str("name") == entry.value.as_str())
+            };
             scopes.extend(included.rev().filter_map(pattern));
-            at += 1;
+            index += 1;
         }
-        let of = |key: &str| scopes.iter().find_map(|scope| scope.get(key));
-        let read = Name::parse(name, Some(&Name::root())).map_err(|why| why.to_string()).and_then(|origin| {
-            let file = of("zonefile").and_then(Value::text).ok_or("it has no `zonefile`")?;
-            Ok((origin, sources.text(&directory.join(filled(file, name)))?))
-        });
-        let (origin, source) = match read {
-            Ok(read) => read,
-            Err(why) => {
-                let what = format!("the zone `{}` is left out: {why}", shown(name));
-                remarks.push(written.remark(what, "`nsd-control write` writes the file of a secondary"));
+        let lookup = |key: &str| scopes.iter().find_map(|scope| scope.get(key));
+        let loaded =
+            Name::parse(name, Some(&Name::root())).map_err(|reason| reason.to_string()).and_then(|origin| {
+                let file = lookup("zonefile").and_then(SourceValue::as_str).ok_or("it has no `zonefile`")?;
+                Ok((origin, loader.read_text(&directory.join(expand_zonefile_pattern(file, name)))?))
+            });
+        let (origin, source) = match loaded {
+            Ok(loaded) => loaded,
+            Err(reason) => {
+                let message = format!("the zone `{}` is left out: {reason}", format_value(name));
+                diagnostics
+                    .push(zone_config.warning(message, "`nsd-control write` writes the file of a secondary"));
                 continue;
             }
         };
-        for (key, remedy) in SETTINGS {
-            of(key).into_iter().for_each(|value| settings.note(key, remedy, &origin, &value.at));
+        for (key, hint) in UNSUPPORTED_SETTINGS {
+            lookup(key)
+                .into_iter()
+                .for_each(|value| settings.record_setting(key, hint, &origin, &value.span));
         }
-        let zone = master::zone(&source, &origin, Dialect::default(), Some(&directory), sources, remarks);
-        draft.zones.extend(zone.map(|(zone, _)| zone));
+        let zone = zonefile::parse_zone(
+            &source,
+            &origin,
+            ZoneDialect::default(),
+            Some(&directory),
+            loader,
+            diagnostics,
+        );
+        model.zones.extend(zone.map(|(zone, _)| zone));
     }
-    settings.tell(remarks);
-    draft
+    settings.report(diagnostics);
+    model
 }
 
-/// A `zonefile` for the zone `name`: `%s` is the name, `%1` to `%3` its first letters, `%z`, `%y` and `%x` its last labels.
-fn filled(file: &str, name: &str) -> String {
+/// Expands a `zonefile` pattern for the zone `name`: `%s` is the name, `%1` to `%3` its first characters, and
+/// `%z`, `%y` and `%x` its last labels.
+fn expand_zonefile_pattern(file: &str, name: &str) -> String {
     let letters = ["%1", "%2", "%3"].into_iter().zip(name.chars().map(String::from));
     let labels = ["%z", "%y", "%x"].into_iter().zip(name.trim_end_matches('.').rsplit('.').map(String::from));
-    letters.chain(labels).fold(file.replace("%s", name), |file, (word, meant)| file.replace(word, &meant))
+    letters.chain(labels).fold(file.replace("%s", name), |file, (placeholder, replacement)| {
+        file.replace(placeholder, &replacement)
+    })
 }
 
-/// The zones of a `zonelistfile`, whose lines are `add NAME PATTERN`.
-fn added(list: &Path, sources: &Sources<'_>, remarks: &mut Vec<Issue>) -> Vec<Value> {
-    let source =
-        sources.has(list).then(|| sources.text(list).map_err(|why| remarks.push(super::remark(why))).ok());
+/// Loads the zones of a `zonelistfile`, whose lines are `add NAME PATTERN`.
+fn load_zone_list(
+    list: &Path,
+    loader: &ImportFileLoader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<SourceValue> {
+    let source = loader.exists(list).then(|| {
+        loader.read_text(list).map_err(|reason| diagnostics.push(super::global_warning(reason))).ok()
+    });
     let Some(source) = source.flatten() else { return Vec::new() };
-    let zones = master::lines(&source).filter_map(|(line, at)| {
+    let zones = zonefile::lines_with_spans(&source).filter_map(|(line, span)| {
         let (name, pattern) = line.strip_prefix("add ")?.split_once(' ')?;
-        Some(Value::of_json(&serde_json::json!({ "name": name, "include-pattern": pattern }), &at))
+        Some(SourceValue::from_json(&serde_json::json!({ "name": name, "include-pattern": pattern }), &span))
     });
     zones.collect()
 }
 
-/// Reads the clauses of a file (`zone:`) with their settings (`name: example.com`), and those of the files that it includes.
-fn open(
+/// Parses a file and the files it includes, and appends each clause (`zone:`) with its settings
+/// (`name: example.com`) to `clauses`.
+fn load_with_includes(
     path: &Path,
-    sources: &Sources<'_>,
-    clauses: &mut Vec<Entry>,
+    loader: &ImportFileLoader<'_>,
+    clauses: &mut Vec<SourceEntry>,
     depth: usize,
-    remarks: &mut Vec<Issue>,
-) -> Result<(), Issue> {
-    let source = sources.text(path).map_err(Issue::of_all)?;
-    for (line, at) in master::lines(&source) {
-        let mut words = words(line).into_iter();
-        while let Some(word) = words.next() {
-            let Some(key) = word.strip_suffix(':') else { continue };
-            let entry =
-                |form| Entry { key: key.into(), key_at: at.clone(), value: Value { at: at.clone(), form } };
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Result<(), Diagnostic> {
+    let source = loader.read_text(path).map_err(Diagnostic::global_error)?;
+    for (line, span) in zonefile::lines_with_spans(&source) {
+        let mut tokens = tokenize_line(line).into_iter();
+        while let Some(token) = tokens.next() {
+            let Some(key) = token.strip_suffix(':') else { continue };
+            let entry = |content| SourceEntry {
+                key: key.into(),
+                key_span: span.clone(),
+                value: SourceValue { span: span.clone(), content },
+            };
             if ["server", "zone", "pattern", "key", "remote-control", "tls-auth", "dnstap", "verify"]
                 .contains(&key)
             {
-                clauses.push(entry(Form::Table(Vec::new())));
+                clauses.push(entry(SourceContent::Table(Vec::new())));
                 continue;
             }
-            let value = words.next().unwrap_or_default();
+            let value = tokens.next().unwrap_or_default();
             if key != "include" {
-                if let Some(Form::Table(entries)) = clauses.last_mut().map(|clause| &mut clause.value.form) {
-                    entries.push(entry(Form::Text(value.into())));
+                if let Some(SourceContent::Table(entries)) =
+                    clauses.last_mut().map(|clause| &mut clause.value.content)
+                {
+                    entries.push(entry(SourceContent::Scalar(value.into())));
                 }
                 continue;
             }
-            if depth == DEPTH_MAX {
-                return Err(Issue::error(at, "files include one another"));
+            if depth == MAX_NESTING_DEPTH {
+                return Err(Diagnostic::error(span, "files include one another"));
             }
-            let lost = |why| {
-                Issue::warning(at.clone(), why).remedy("if it has zones, copy it beside the configuration")
+            let include_warning = |reason| {
+                Diagnostic::warning(span.clone(), reason)
+                    .with_hint("if it has zones, copy it beside the configuration")
             };
-            for path in
-                sources.glob(&source.path, value).map_err(|why| remarks.push(lost(why))).unwrap_or_default()
+            for path in loader
+                .expand_glob(&source.path, value)
+                .map_err(|reason| diagnostics.push(include_warning(reason)))
+                .unwrap_or_default()
             {
-                open(&path, sources, clauses, depth + 1, remarks)?;
+                load_with_includes(&path, loader, clauses, depth + 1, diagnostics)?;
             }
         }
     }
     Ok(())
 }
 
-/// The words of a line, without quotes and without its comment.
-fn words(line: &str) -> Vec<&str> {
-    let mut words = Vec::new();
-    for (at, part) in line.split('"').enumerate() {
-        if at % 2 == 1 {
-            words.push(part);
+/// Splits a line into tokens, removing quotes and any comment.
+fn tokenize_line(line: &str) -> Vec<&str> {
+    let mut tokens = Vec::new();
+    for (index, part) in line.split('"').enumerate() {
+        if index % 2 == 1 {
+            tokens.push(part);
             continue;
         }
         let before = part.split('#').next().unwrap_or_default();
-        words.extend(before.split_whitespace().map(|word| word.trim_matches('\'')));
+        tokens.extend(before.split_whitespace().map(|token| token.trim_matches('\'')));
         if before.len() < part.len() {
             break;
         }
     }
-    words
+    tokens
 }

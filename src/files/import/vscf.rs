@@ -1,225 +1,249 @@
-//! gdnsd's configuration language: hashes, arrays and texts (gdnsd.config(5), "LOW-LEVEL SYNTAX").
+//! Parses gdnsd's configuration language: hashes, arrays and scalars (gdnsd.config(5), "LOW-LEVEL SYNTAX").
 
 use std::sync::Arc;
 
-use super::sources::Sources;
-use super::tree::{DEPTH_MAX, Entry, Form, Value};
+use super::loader::ImportFileLoader;
+use super::value::{MAX_NESTING_DEPTH, SourceContent, SourceEntry, SourceValue};
 use crate::dns::wire::name::parse_escape;
-use crate::files::issue::{At, Issue, Source};
+use crate::files::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 
-/// What ends an unquoted text, beside blanks.
-const META: &[u8] = b"][}{;#,\"=";
+/// The characters, other than whitespace, that end an unquoted scalar.
+const DELIMITERS: &[u8] = b"][}{;#,\"=";
 
-/// A file and all that it includes: a hash without braces, or an array.
-pub(super) fn read(source: &Arc<Source>, sources: &Sources<'_>) -> Result<Value, Issue> {
-    file(source, sources, 0)
+/// Parses a file and everything it includes. The top level is a hash without braces, or an array.
+pub(super) fn parse_vscf(
+    source: &Arc<SourceFile>,
+    loader: &ImportFileLoader<'_>,
+) -> Result<SourceValue, Diagnostic> {
+    parse_file(source, loader, 0)
 }
 
-fn file(source: &Arc<Source>, sources: &Sources<'_>, depth: usize) -> Result<Value, Issue> {
-    let mut reader = Reader { source, sources, at: 0 };
-    reader.blanks();
-    let form = match reader.peek() {
-        Some(b'[') => reader.value(depth)?.form,
-        _ => Form::Table(reader.entries(None, depth)?),
+/// Parses one file. `depth` counts the enclosing hashes, arrays and includes.
+fn parse_file(
+    source: &Arc<SourceFile>,
+    loader: &ImportFileLoader<'_>,
+    depth: usize,
+) -> Result<SourceValue, Diagnostic> {
+    let mut parser = VscfParser { source, loader, pos: 0 };
+    parser.skip_whitespace();
+    let content = match parser.peek() {
+        Some(b'[') => parser.parse_value(depth)?.content,
+        _ => SourceContent::Table(parser.parse_entries(None, depth)?),
     };
-    reader.blanks();
-    match reader.peek() {
-        None => Ok(Value { at: reader.here(0), form }),
-        Some(_) => Err(Issue::error(reader.here(1), "something stands behind the end of the array")),
+    parser.skip_whitespace();
+    match parser.peek() {
+        None => Ok(SourceValue { span: parser.span_at_cursor(0), content }),
+        Some(_) => {
+            Err(Diagnostic::error(parser.span_at_cursor(1), "something stands behind the end of the array"))
+        }
     }
 }
 
-struct Reader<'a> {
-    source: &'a Arc<Source>,
-    sources: &'a Sources<'a>,
-    at: usize,
+struct VscfParser<'a> {
+    source: &'a Arc<SourceFile>,
+    loader: &'a ImportFileLoader<'a>,
+    pos: usize,
 }
 
-impl Reader<'_> {
+impl VscfParser<'_> {
     fn peek(&self) -> Option<u8> {
-        self.source.text.as_bytes().get(self.at).copied()
+        self.source.text.as_bytes().get(self.pos).copied()
     }
 
-    /// The place of the next `len` octets, for an error.
-    fn here(&self, len: usize) -> At {
-        let end = (self.at + len).min(self.source.text.len());
-        At { source: self.source.clone(), span: self.at.min(end)..end }
+    /// Returns the span of the next `len` bytes, for an error.
+    fn span_at_cursor(&self, len: usize) -> SourceSpan {
+        let end = (self.pos + len).min(self.source.text.len());
+        SourceSpan { source: self.source.clone(), range: self.pos.min(end)..end }
     }
 
-    /// Blanks, and comments, which run from `#` or `;` to the end of the line.
-    fn blanks(&mut self) {
-        while let Some(octet) = self.peek() {
-            match octet {
+    /// Skips whitespace and comments, which run from `#` or `;` to the end of the line.
+    fn skip_whitespace(&mut self) {
+        while let Some(byte) = self.peek() {
+            match byte {
                 b'#' | b';' => {
-                    let rest = &self.source.text.as_bytes()[self.at..];
-                    self.at += rest.iter().position(|octet| *octet == b'\n').unwrap_or(rest.len());
+                    let rest = &self.source.text.as_bytes()[self.pos..];
+                    self.pos += rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());
                 }
-                _ if octet.is_ascii_whitespace() => self.at += 1,
+                _ if byte.is_ascii_whitespace() => self.pos += 1,
                 _ => return,
             }
         }
     }
 
-    /// The entries of a hash up to its `}`. `open`: the place of its `{`; `None` for a whole file, which has no braces.
-    fn entries(&mut self, open: Option<At>, depth: usize) -> Result<Vec<Entry>, Issue> {
-        let mut entries: Vec<Entry> = Vec::new();
+    /// Parses the entries of a hash up to its `}`. `open_brace` is the span of its `{`, or `None` for a whole
+    /// file, which has no braces.
+    fn parse_entries(
+        &mut self,
+        open_brace: Option<SourceSpan>,
+        depth: usize,
+    ) -> Result<Vec<SourceEntry>, Diagnostic> {
+        let mut entries: Vec<SourceEntry> = Vec::new();
         loop {
-            self.blanks();
-            match (self.peek(), &open) {
+            self.skip_whitespace();
+            match (self.peek(), &open_brace) {
                 (None, None) => return Ok(entries),
-                (None, Some(open)) => {
-                    return Err(Issue::error(open.clone(), "a `{` that nothing closes")
-                        .remedy("the file may have been cut off"));
+                (None, Some(open_brace)) => {
+                    return Err(Diagnostic::error(open_brace.clone(), "a `{` that nothing closes")
+                        .with_hint("the file may have been cut off"));
                 }
                 (Some(b'}'), Some(_)) => {
-                    self.at += 1;
+                    self.pos += 1;
                     return Ok(entries);
                 }
                 _ => {}
             }
-            let merged = match self.include(depth)? {
+            let merged = match self.parse_include(depth)? {
                 Some(included) => included.into_iter().flat_map(|value| value.entries().to_vec()).collect(),
-                None => vec![self.entry(depth)?],
+                None => vec![self.parse_entry(depth)?],
             };
             for entry in merged {
                 if let Some(first) = entries.iter().find(|first| first.key == entry.key) {
-                    let issue = Issue::error(entry.key_at, format!("`{}` is written twice", entry.key));
-                    return Err(issue.also(first.key_at.clone(), "first written here"));
+                    let diagnostic =
+                        Diagnostic::error(entry.key_span, format!("`{}` is written twice", entry.key));
+                    return Err(diagnostic.with_related(first.key_span.clone(), "first written here"));
                 }
                 entries.push(entry);
             }
-            self.comma();
+            self.skip_comma();
         }
     }
 
-    fn entry(&mut self, depth: usize) -> Result<Entry, Issue> {
-        let key = self.text()?;
-        self.blanks();
+    fn parse_entry(&mut self, depth: usize) -> Result<SourceEntry, Diagnostic> {
+        let key = self.parse_scalar()?;
+        self.skip_whitespace();
         if self.peek() != Some(b'=') {
-            let what = format!("`{}` is a key without a value", key.0);
-            return Err(Issue::error(key.1, what).remedy("between them stands `=>` or `=`"));
+            let message = format!("`{}` is a key without a value", key.0);
+            return Err(Diagnostic::error(key.1, message).with_hint("between them stands `=>` or `=`"));
         }
-        self.at += 1;
+        self.pos += 1;
         if self.peek() == Some(b'>') {
-            self.at += 1;
+            self.pos += 1;
         }
-        let value = self.value(depth + 1)?;
-        Ok(Entry { key: key.0, key_at: key.1, value })
+        let value = self.parse_value(depth + 1)?;
+        Ok(SourceEntry { key: key.0, key_span: key.1, value })
     }
 
-    fn comma(&mut self) {
-        self.blanks();
+    fn skip_comma(&mut self) {
+        self.skip_whitespace();
         if self.peek() == Some(b',') {
-            self.at += 1;
+            self.pos += 1;
         }
     }
 
-    fn value(&mut self, depth: usize) -> Result<Value, Issue> {
-        self.blanks();
-        let start = self.here(1);
-        if depth > DEPTH_MAX {
-            return Err(Issue::error(start, format!("hashes and arrays nest more than {DEPTH_MAX} deep")));
+    fn parse_value(&mut self, depth: usize) -> Result<SourceValue, Diagnostic> {
+        self.skip_whitespace();
+        let start = self.span_at_cursor(1);
+        if depth > MAX_NESTING_DEPTH {
+            return Err(Diagnostic::error(
+                start,
+                format!("hashes and arrays nest more than {MAX_NESTING_DEPTH} deep"),
+            ));
         }
-        if let Some(included) = self.include(depth)? {
+        if let Some(included) = self.parse_include(depth)? {
             let mut included = included.into_iter();
             return match (included.next(), included.next()) {
                 (Some(value), None) => Ok(value),
-                _ => Err(Issue::error(start, "a value is one file, no more and no less")),
+                _ => Err(Diagnostic::error(start, "a value is one file, no more and no less")),
             };
         }
-        let form = match self.peek() {
-            None => return Err(Issue::error(start, "the file ends where a value ought to stand")),
+        let content = match self.peek() {
+            None => return Err(Diagnostic::error(start, "the file ends where a value ought to stand")),
             Some(b'{') => {
-                self.at += 1;
-                Form::Table(self.entries(Some(start.clone()), depth)?)
+                self.pos += 1;
+                SourceContent::Table(self.parse_entries(Some(start.clone()), depth)?)
             }
             Some(b'[') => {
-                self.at += 1;
+                self.pos += 1;
                 let mut list = Vec::new();
                 loop {
-                    self.blanks();
+                    self.skip_whitespace();
                     match self.peek() {
-                        Some(b']') => break self.at += 1,
+                        Some(b']') => break self.pos += 1,
                         None => {
-                            return Err(Issue::error(start, "a `[` that nothing closes")
-                                .remedy("the file may have been cut off"));
+                            return Err(Diagnostic::error(start, "a `[` that nothing closes")
+                                .with_hint("the file may have been cut off"));
                         }
-                        Some(_) => list.push(self.value(depth + 1)?),
+                        Some(_) => list.push(self.parse_value(depth + 1)?),
                     }
-                    self.comma();
+                    self.skip_comma();
                 }
-                Form::List(list)
+                SourceContent::List(list)
             }
             Some(_) => {
-                let (text, at) = self.text()?;
-                return Ok(Value { at, form: Form::Text(text) });
+                let (text, span) = self.parse_scalar()?;
+                return Ok(SourceValue { span, content: SourceContent::Scalar(text) });
             }
         };
-        Ok(Value { at: start, form })
+        Ok(SourceValue { span: start, content })
     }
 
-    /// A text, quoted or not, and where it stands.
-    fn text(&mut self) -> Result<(String, At), Issue> {
-        let start = self.at;
-        let octets = self.source.text.as_bytes();
-        let quoted = self.peek() == Some(b'"');
-        self.at += usize::from(quoted);
+    /// Parses a quoted or unquoted scalar, and returns it with its span.
+    fn parse_scalar(&mut self) -> Result<(String, SourceSpan), Diagnostic> {
+        let start = self.pos;
+        let bytes = self.source.text.as_bytes();
+        let is_quoted = self.peek() == Some(b'"');
+        self.pos += usize::from(is_quoted);
         let mut text = Vec::new();
-        while let Some(&octet) = octets.get(self.at) {
-            match octet {
+        while let Some(&byte) = bytes.get(self.pos) {
+            match byte {
                 b'\\' => {
-                    let Some((octet, behind)) = parse_escape(&octets[self.at + 1..]) else {
-                        let what = "a `\\` must be followed by a character or by three digits up to 255";
-                        return Err(Issue::error(self.here(1), what));
+                    let Some((byte, rest)) = parse_escape(&bytes[self.pos + 1..]) else {
+                        let message = "a `\\` must be followed by a character or by three digits up to 255";
+                        return Err(Diagnostic::error(self.span_at_cursor(1), message));
                     };
-                    text.push(octet);
-                    self.at = octets.len() - behind.len();
+                    text.push(byte);
+                    self.pos = bytes.len() - rest.len();
                 }
-                b'"' if quoted => break,
-                _ if !quoted && (octet.is_ascii_whitespace() || META.contains(&octet)) => break,
+                b'"' if is_quoted => break,
+                _ if !is_quoted && (byte.is_ascii_whitespace() || DELIMITERS.contains(&byte)) => break,
                 _ => {
-                    text.push(octet);
-                    self.at += 1;
+                    text.push(byte);
+                    self.pos += 1;
                 }
             }
         }
-        if quoted {
+        if is_quoted {
             if self.peek().is_none() {
-                let at = At { source: self.source.clone(), span: start..start + 1 };
-                return Err(Issue::error(at, "a `\"` that nothing closes"));
+                let span = SourceSpan { source: self.source.clone(), range: start..start + 1 };
+                return Err(Diagnostic::error(span, "a `\"` that nothing closes"));
             }
-            self.at += 1;
-        } else if self.at == start {
-            return Err(Issue::error(self.here(1), "a text ought to stand here"));
+            self.pos += 1;
+        } else if self.pos == start {
+            return Err(Diagnostic::error(self.span_at_cursor(1), "a text ought to stand here"));
         }
-        let at = At { source: self.source.clone(), span: start..self.at };
-        Ok((String::from_utf8_lossy(&text).into_owned(), at))
+        let span = SourceSpan { source: self.source.clone(), range: start..self.pos };
+        Ok((String::from_utf8_lossy(&text).into_owned(), span))
     }
 
-    /// `$include{…}`: the contents of the files that it names. `None`: something else stands here.
-    fn include(&mut self, depth: usize) -> Result<Option<Vec<Value>>, Issue> {
-        const WORD: &str = "$include{";
-        let start = self.here(WORD.len());
-        if !self.source.text.as_bytes()[self.at..].starts_with(WORD.as_bytes()) {
+    /// Parses `$include{…}` and returns the contents of the files it names. Returns `None` if the input does
+    /// not continue with an include.
+    fn parse_include(&mut self, depth: usize) -> Result<Option<Vec<SourceValue>>, Diagnostic> {
+        const DIRECTIVE: &str = "$include{";
+        let start = self.span_at_cursor(DIRECTIVE.len());
+        if !self.source.text.as_bytes()[self.pos..].starts_with(DIRECTIVE.as_bytes()) {
             return Ok(None);
         }
-        if depth > DEPTH_MAX {
-            return Err(Issue::error(start, format!("files include one another more than {DEPTH_MAX} deep")));
+        if depth > MAX_NESTING_DEPTH {
+            return Err(Diagnostic::error(
+                start,
+                format!("files include one another more than {MAX_NESTING_DEPTH} deep"),
+            ));
         }
-        self.at += WORD.len();
-        self.blanks();
-        let (path, at) = self.text()?;
-        self.blanks();
+        self.pos += DIRECTIVE.len();
+        self.skip_whitespace();
+        let (path, span) = self.parse_scalar()?;
+        self.skip_whitespace();
         if self.peek() != Some(b'}') {
-            return Err(Issue::error(start, "an `$include{` that nothing closes"));
+            return Err(Diagnostic::error(start, "an `$include{` that nothing closes"));
         }
-        self.at += 1;
-        let found = self.sources.glob(&self.source.path, &path);
-        let found = found.map_err(|why| Issue::error(at.clone(), why))?;
-        let read = found.iter().map(|path| {
-            let source = self.sources.text(path).map_err(|why| Issue::error(at.clone(), why))?;
-            file(&source, self.sources, depth + 1)
+        self.pos += 1;
+        let paths = self.loader.expand_glob(&self.source.path, &path);
+        let paths = paths.map_err(|reason| Diagnostic::error(span.clone(), reason))?;
+        let parsed = paths.iter().map(|path| {
+            let source =
+                self.loader.read_text(path).map_err(|reason| Diagnostic::error(span.clone(), reason))?;
+            parse_file(&source, self.loader, depth + 1)
         });
-        read.collect::<Result<_, _>>().map(Some)
+        parsed.collect::<Result<_, _>>().map(Some)
     }
 }

@@ -1,391 +1,463 @@
-//! From steerdns.toml to a linked world: which files are read, in which order.
+//! Reads and validates all configuration files, starting from steerdns.toml.
 //!
 //! ```text
-//! steerdns.toml -> zones/clusters.toml -> zones/*.zone, *.toml, *.expect.toml -> what those name (RTT tables, prefix files, roots) -> link
+//! steerdns.toml -> zones/clusters.toml -> zones/*.zone, *.toml, *.expect.toml -> referenced files (RTT tables, prefixes, roots) -> validate
 //! ```
 //!
-//! Reads no disk: the shell that does hands in [`Disk`].
+//! This module does no I/O itself. The caller provides a [`FileSystem`].
 
-pub mod content;
-pub(super) mod disk;
-pub(super) mod naming;
+pub mod empty_file;
+pub(super) mod filesystem;
+pub(super) mod ignored_files;
 pub(super) mod secrets;
-pub(super) mod strays;
+pub(super) mod zone_filename;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use self::disk::CLUSTERS_FILE;
+use self::filesystem::CLUSTERS_FILE;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::Record;
-use crate::files::clusters::policies::WrittenPolicy;
-use crate::files::clusters::{self, ClustersFile};
-use crate::files::document::{Wholeness, Written};
+use crate::files::clusters::policies::RawPolicy;
+use crate::files::clusters::{self, ClustersConfig};
+use crate::files::diagnostic::{Diagnostic, SourceFile, SourceSpan, has_errors};
+use crate::files::document::{ParseStatus, SpannedValue};
 use crate::files::expect;
-use crate::files::issue::{At, Issue, Source, is_grave};
-use crate::files::keys;
-use crate::files::link::{Includes, Linked, World, WrittenZone, link};
-use crate::files::server::git::Git;
-use crate::files::server::{self, ServerFile, alerts};
-use crate::files::steering::{self, ServicePolicy, SteeringFile};
+use crate::files::schema;
+use crate::files::server::git::GitConfig;
+use crate::files::server::{self, ServerConfig, alerts};
 use crate::files::tables::{csv, rtt};
+use crate::files::text::archives::ArchiveFormat;
 use crate::files::text::idn;
-use crate::files::text::lines::unended;
+use crate::files::text::lines::lint_missing_final_newline;
 use crate::files::text::networks;
-use crate::files::text::packed::Packing;
-use crate::files::text::words::shown;
-use crate::files::zone::octets;
+use crate::files::text::wording::format_value;
+use crate::files::validate::{ParsedConfig, RawZone, ReferencedFiles, ValidatedConfig, validate_config};
+use crate::files::zone_config::{self, ServicePolicy, ZoneConfig};
+use crate::files::zonefile::encoding;
 use crate::places::cluster::ClusterId;
 
-pub use self::disk::{Disk, directory_of, is_of_zones, stem_of};
+pub use self::filesystem::{FileSystem, has_config_extension, parent_directory, zone_file_stem};
 
-/// The largest TOML file: its parser takes several times as much memory.
-pub const TOML_OCTETS_MAX: usize = 16 << 20;
-/// Reads a master file: its records, and where each is written.
-pub type ReadZone<'z> = dyn Fn(&Arc<Source>, &Name, &mut Vec<Issue>) -> (Vec<Record>, Vec<At>) + 'z;
+/// The maximum size of a TOML file. The parser needs several times as much memory.
+pub const TOML_BYTES_MAX: usize = 16 << 20;
+/// A function that parses a zone file with the given origin, and returns its records and their spans.
+pub type ParseZoneFn<'z> =
+    dyn Fn(&Arc<SourceFile>, &Name, &mut Vec<Diagnostic>) -> (Vec<Record>, Vec<SourceSpan>) + 'z;
 
-/// Parses clusters.toml.
-pub type ReadClusters<'c> = dyn Fn(&Arc<Source>, &mut Vec<Issue>) -> ClustersFile + 'c;
+/// A function that parses clusters.toml.
+pub type ParseClustersFn<'c> = dyn Fn(&Arc<SourceFile>, &mut Vec<Diagnostic>) -> ClustersConfig + 'c;
 
-/// The working copy that files are read from, where `[git]` names a repository.
+/// The working copy to read from if `[git]` specifies a repository.
 #[derive(Clone, Copy)]
-pub enum Tree<'t> {
+pub enum WorkingCopy<'t> {
     /// The working copy in this directory.
-    Here(&'t Path),
-    /// The working copy in force, which this function finds; it returns `None` if this machine has none yet.
-    InForce(&'t dyn Fn(&Git) -> Option<PathBuf>),
+    Directory(&'t Path),
+    /// The active working copy, which this function locates. It returns `None` if this machine has none yet.
+    Active(&'t dyn Fn(&GitConfig) -> Option<PathBuf>),
 }
 
-/// Reads all that `config` (steerdns.toml) names, and links it; where it names a repository, from `tree`.
+/// Reads and validates steerdns.toml at `config_path` and all files that it refers to. If it specifies a
+/// repository, those are read from `working_copy`.
 ///
-/// `None` where an issue is an error; warnings may stand beside a linked world.
-pub fn read(
-    config: &Path,
-    tree: Tree<'_>,
-    disk: Disk<'_>,
-    zone: &ReadZone<'_>,
-) -> (Option<Linked>, Vec<Issue>) {
-    read_by(config, tree, disk, disk, &clusters::read, zone)
+/// The result is `None` if any diagnostic is an error. A valid configuration may still come with warnings.
+pub fn read_config(
+    config_path: &Path,
+    working_copy: WorkingCopy<'_>,
+    fs: FileSystem<'_>,
+    parse_zone: &ParseZoneFn<'_>,
+) -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
+    read_config_with_parsers(config_path, working_copy, fs, fs, &clusters::parse_clusters_config, parse_zone)
 }
 
-/// Like [`read`], with another way to parse clusters.toml. Files that are only looked at for a note come from `aside`.
-pub fn read_by(
-    config: &Path,
-    tree: Tree<'_>,
-    disk: Disk<'_>,
-    aside: Disk<'_>,
-    clusters: &ReadClusters<'_>,
-    zone: &ReadZone<'_>,
-) -> (Option<Linked>, Vec<Issue>) {
-    let mut reader = Reader { tree, commit: None, disk, aside, clusters, zone, issues: Vec::new() };
-    let linked = reader.world(config).and_then(|world| link(world, &mut reader.issues));
-    (linked, reader.issues)
+/// Like [`read_config`], but with a custom parser for clusters.toml. Files that are inspected only to produce
+/// a note are read from `lint_fs`.
+pub fn read_config_with_parsers(
+    config_path: &Path,
+    working_copy: WorkingCopy<'_>,
+    fs: FileSystem<'_>,
+    lint_fs: FileSystem<'_>,
+    parse_clusters: &ParseClustersFn<'_>,
+    parse_zone: &ParseZoneFn<'_>,
+) -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
+    let mut reader = ConfigReader {
+        working_copy,
+        checkout_dir: None,
+        fs,
+        lint_fs,
+        parse_clusters,
+        parse_zone,
+        diagnostics: Vec::new(),
+    };
+    let validated =
+        reader.parse_config(config_path).and_then(|parsed| validate_config(parsed, &mut reader.diagnostics));
+    (validated, reader.diagnostics)
 }
 
-/// The error of a missing file.
-const MISSING: &str = "does not exist";
-const NO_CONFIG_REMEDY: &str = "`--config FILE` names another; `steerdns demo` shows an example without any";
-const NO_COMMIT_REMEDY: &str =
+/// The error message for a missing file.
+const NOT_FOUND_MESSAGE: &str = "does not exist";
+const NO_CONFIG_HINT: &str = "`--config FILE` names another; `steerdns demo` shows an example without any";
+const NO_COMMIT_HINT: &str =
     "`steerdns serve` fetches it when it starts, `steerdns check --tree DIR` reads a working copy";
 
-struct Reader<'a> {
-    tree: Tree<'a>,
-    /// The working copy that files are read from; `None`: they come from no repository.
-    commit: Option<PathBuf>,
-    disk: Disk<'a>,
-    aside: Disk<'a>,
-    clusters: &'a ReadClusters<'a>,
-    zone: &'a ReadZone<'a>,
-    issues: Vec<Issue>,
+/// Reads and parses the configuration files, collecting diagnostics.
+struct ConfigReader<'a> {
+    working_copy: WorkingCopy<'a>,
+    /// The directory of the working copy being read, or `None` if there is no repository.
+    checkout_dir: Option<PathBuf>,
+    fs: FileSystem<'a>,
+    lint_fs: FileSystem<'a>,
+    parse_clusters: &'a ParseClustersFn<'a>,
+    parse_zone: &'a ParseZoneFn<'a>,
+    diagnostics: Vec<Diagnostic>,
 }
 
-impl Reader<'_> {
-    fn world(&mut self, config: &Path) -> Option<World> {
-        let source = self.toml(config, None).or_else(|| {
-            let missing = self.issues.last_mut().filter(|issue| issue.what.ends_with(MISSING));
-            missing.into_iter().for_each(|issue| issue.remedy = Some(NO_CONFIG_REMEDY.into()));
+impl ConfigReader<'_> {
+    /// Parses steerdns.toml and every file that it refers to. Returns `None` if steerdns.toml, the working
+    /// copy or the zone directory is unavailable.
+    fn parse_config(&mut self, config_path: &Path) -> Option<ParsedConfig> {
+        let source = self.read_toml(config_path, None).or_else(|| {
+            let missing = self
+                .diagnostics
+                .last_mut()
+                .filter(|diagnostic| diagnostic.message.ends_with(NOT_FOUND_MESSAGE));
+            missing.into_iter().for_each(|diagnostic| diagnostic.hint = Some(NO_CONFIG_HINT.into()));
             None
         })?;
-        let mut server = server::read(&source, &mut self.issues);
-        let tree = match (self.tree, &server.git) {
-            (Tree::InForce(_), None) => None,
-            (Tree::InForce(find), Some(git)) => Some((git, find(&git.value))),
-            (Tree::Here(tree), Some(git)) => Some((git, Some(tree.to_owned()))),
-            (Tree::Here(_), None) => {
-                let what =
-                    format!("`[git]` is not in `{}`: the zones come from no repository", shown(&source.path));
-                self.nowhere(what, "a server that runs with it must be restarted to do without");
+        let mut server = server::parse_server_config(&source, &mut self.diagnostics);
+        let tree = match (self.working_copy, &server.git) {
+            (WorkingCopy::Active(_), None) => None,
+            (WorkingCopy::Active(find), Some(git)) => Some((git, find(&git.value))),
+            (WorkingCopy::Directory(tree), Some(git)) => Some((git, Some(tree.to_owned()))),
+            (WorkingCopy::Directory(_), None) => {
+                let message = format!(
+                    "`[git]` is not in `{}`: the zones come from no repository",
+                    format_value(&source.path)
+                );
+                self.report_file_error(message, "a server that runs with it must be restarted to do without");
                 return None;
             }
         };
         if let Some((git, tree)) = tree {
             let Some(tree) = tree else {
-                // An error in steerdns.toml is reported already, and may be the cause.
-                if !is_grave(&self.issues) {
-                    let issue = Issue::error(git.at.clone(), "no commit of the repository is here yet");
-                    self.issues.push(issue.remedy(NO_COMMIT_REMEDY));
+                // An error in steerdns.toml has already been reported, and may be the cause.
+                if !has_errors(&self.diagnostics) {
+                    let diagnostic =
+                        Diagnostic::error(git.span.clone(), "no commit of the repository is here yet");
+                    self.diagnostics.push(diagnostic.with_hint(NO_COMMIT_HINT));
                 }
                 return None;
             };
-            self.commit = Some(tree.clone());
-            server.within(tree);
+            self.checkout_dir = Some(tree.clone());
+            server.set_working_copy(tree);
         }
         let directory = server.zones.clone();
-        let names = match (self.disk.names)(&directory.value) {
+        let names = match (self.fs.list_dir)(&directory.value) {
             Ok(names) => BTreeSet::from_iter(names),
-            Err(fault) => {
-                self.unreadable(&directory.value, Some(directory.at), &fault);
+            Err(error) => {
+                self.report_unreadable(&directory.value, Some(directory.span), &error);
                 return None;
             }
         };
-        let clusters = match self.beside(&directory, &names, CLUSTERS_FILE) {
-            Beside::Read(source) => (self.clusters)(&source, &mut self.issues),
-            Beside::Missing => clusters::missing(),
-            Beside::Unreadable => ClustersFile { wholeness: Wholeness::Torn, ..clusters::missing() },
+        let clusters = match self.read_optional_toml(&directory, &names, CLUSTERS_FILE) {
+            OptionalFile::Read(source) => (self.parse_clusters)(&source, &mut self.diagnostics),
+            OptionalFile::Missing => clusters::missing_clusters_config(),
+            OptionalFile::Unreadable => {
+                ClustersConfig { parse_status: ParseStatus::Partial, ..clusters::missing_clusters_config() }
+            }
         };
         server.check_secrets =
-            clusters.checks.iter().flat_map(|check| check.secrets.all()).cloned().collect();
-        let zones = self.zones(&directory, &names);
-        let includes = self.includes(&server, &clusters, &zones);
-        Some(World { server, clusters, zones, includes })
+            clusters.checks.iter().flat_map(|check| check.secrets.paths()).cloned().collect();
+        let zones = self.read_zones(&directory, &names);
+        let includes = self.read_referenced_files(&server, &clusters, &zones);
+        Some(ParsedConfig { server, clusters, zones, includes })
     }
 
-    /// All zones of the directory.
-    fn zones(&mut self, directory: &Written<PathBuf>, names: &BTreeSet<String>) -> Vec<WrittenZone> {
-        let mut zones: BTreeMap<Name, (String, WrittenZone)> = BTreeMap::new();
-        let mut masters = Vec::new();
+    /// Reads all zones in `directory`, whose entries are `names`, and reports files that are ignored.
+    fn read_zones(&mut self, directory: &SpannedValue<PathBuf>, names: &BTreeSet<String>) -> Vec<RawZone> {
+        let mut zones: BTreeMap<Name, (String, RawZone)> = BTreeMap::new();
+        let mut zone_files = Vec::new();
         let stems = names.iter().filter_map(|name| Some((name, name.strip_suffix(".zone")?)));
         for (file, stem) in stems {
             let path = directory.value.join(file);
             let origin = match Name::parse(stem, Some(&Name::root())) {
                 Ok(_) if stem.contains(char::is_control) => Err("it has control characters".to_owned()),
-                parsed => parsed.map_err(|fault| fault.to_string()),
+                parsed => parsed.map_err(|error| error.to_string()),
             };
             let origin = match origin {
                 Ok(origin) => origin,
-                Err(fault) => {
-                    let what =
-                        format!("`{}` is not named after a zone: {fault}", shown(&path.to_string_lossy()));
-                    self.nowhere(what, "e.g. `live.example.com.zone`");
+                Err(error) => {
+                    let message = format!(
+                        "`{}` is not named after a zone: {error}",
+                        format_value(&path.to_string_lossy())
+                    );
+                    self.report_file_error(message, "e.g. `live.example.com.zone`");
                     continue;
                 }
             };
             if let Some((other, _)) = zones.get(&origin) {
-                let what = format!("`{}` and `{}` are the same zone", shown(other), shown(file));
-                self.nowhere(what, "leave one of them out");
+                let message =
+                    format!("`{}` and `{}` are the same zone", format_value(other), format_value(file));
+                self.report_file_error(message, "leave one of them out");
                 continue;
             }
-            if let Some(ascii) = idn::ascii(stem).filter(|_| !stem.is_ascii()) {
-                let what = format!("no client asks for the zone of `{}`", shown(&path.to_string_lossy()));
-                let remedy = format!("call it `{ascii}.zone` (RFC 5891)");
-                self.issues.push(Issue::warning(directory.at.clone(), what).remedy(remedy));
+            if let Some(ascii) = idn::to_ascii_name(stem).filter(|_| !stem.is_ascii()) {
+                let message =
+                    format!("no client asks for the zone of `{}`", format_value(&path.to_string_lossy()));
+                let hint = format!("call it `{ascii}.zone` (RFC 5891)");
+                self.diagnostics.push(Diagnostic::warning(directory.span.clone(), message).with_hint(hint));
             }
-            self.issues.extend(strays::misnamed(directory, stem));
-            let Some(source) = self.master(&path) else { continue };
-            let (records, records_at) = (self.zone)(&source, &origin, &mut self.issues);
-            let sources = records_at.chunk_by(|a, b| Arc::ptr_eq(&a.source, &b.source));
-            masters.extend(sources.map(|same| Arc::clone(&same[0].source)).chain([source]));
-            let steering = match self.beside(directory, names, &format!("{stem}.toml")) {
-                Beside::Read(source) => steering::read(&source, &origin, &mut self.issues),
-                Beside::Missing => SteeringFile::default(),
-                Beside::Unreadable => SteeringFile { wholeness: Wholeness::Torn, ..SteeringFile::default() },
+            self.diagnostics.extend(ignored_files::lint_zone_file_name(directory, stem));
+            let Some(source) = self.read_zone_source(&path) else { continue };
+            let (records, record_spans) = (self.parse_zone)(&source, &origin, &mut self.diagnostics);
+            let sources = record_spans.chunk_by(|a, b| Arc::ptr_eq(&a.source, &b.source));
+            zone_files.extend(sources.map(|same| Arc::clone(&same[0].source)).chain([source]));
+            let steering = match self.read_optional_toml(directory, names, &format!("{stem}.toml")) {
+                OptionalFile::Read(source) => {
+                    zone_config::parse_zone_config(&source, &origin, &mut self.diagnostics)
+                }
+                OptionalFile::Missing => ZoneConfig::default(),
+                OptionalFile::Unreadable => {
+                    ZoneConfig { parse_status: ParseStatus::Partial, ..ZoneConfig::default() }
+                }
             };
-            let expected =
-                match self.beside(directory, names, &format!("{stem}{}", keys::EXPECTATIONS_ENDING)) {
-                    Beside::Read(source) => expect::read(&source, &origin, &mut self.issues),
-                    Beside::Missing | Beside::Unreadable => Vec::new(),
-                };
-            let zone = WrittenZone {
+            let expectations = match self.read_optional_toml(
+                directory,
+                names,
+                &format!("{stem}{}", schema::EXPECTATIONS_SUFFIX),
+            ) {
+                OptionalFile::Read(source) => {
+                    expect::parse_expectations(&source, &origin, &mut self.diagnostics)
+                }
+                OptionalFile::Missing | OptionalFile::Unreadable => Vec::new(),
+            };
+            let zone = RawZone {
                 origin: origin.clone(),
                 records,
-                records_at,
+                record_spans,
                 steering,
-                expectations: expected,
-                exposed: HashSet::new(),
+                expectations,
+                exposed_names: HashSet::new(),
             };
             zones.insert(origin, (file.clone(), zone));
         }
-        if zones.is_empty() && !is_grave(&self.issues) {
-            let what = format!("no master file is in `{}`", shown(&directory.value.to_string_lossy()));
-            let issue = Issue::error(directory.at.clone(), what);
-            self.issues.push(issue.remedy("e.g. `live.example.com.zone`"));
+        if zones.is_empty() && !has_errors(&self.diagnostics) {
+            let message =
+                format!("no master file is in `{}`", format_value(&directory.value.to_string_lossy()));
+            let diagnostic = Diagnostic::error(directory.span.clone(), message);
+            self.diagnostics.push(diagnostic.with_hint("e.g. `live.example.com.zone`"));
         }
-        self.issues.extend(strays::lonely(directory, names));
-        self.issues.extend(strays::unread(directory, names, &masters, self.disk, self.aside));
+        self.diagnostics.extend(ignored_files::find_orphaned_toml_files(directory, names));
+        self.diagnostics.extend(ignored_files::find_ignored_files(
+            directory,
+            names,
+            &zone_files,
+            self.fs,
+            self.lint_fs,
+        ));
         zones.into_values().map(|(_, zone)| zone).collect()
     }
 
-    /// Reads the RTT tables, prefix files, roots and secrets that TOML files name, each once. `load` reads GeoIP databases and geofeeds.
-    fn includes(&mut self, server: &ServerFile, file: &ClustersFile, zones: &[WrittenZone]) -> Includes {
-        let mut includes = Includes::default();
-        let of_zones = zones.iter().flat_map(|zone| policies_of(&zone.steering));
-        let policies: Vec<&WrittenPolicy> = file.policies.iter().chain(of_zones).collect();
-        // More clusters than an id can count have their issue already, from `clusters::read`.
+    /// Reads each RTT table, prefix file, certificate and secret that the TOML files refer to, once. The
+    /// loader reads GeoIP databases and geofeeds.
+    fn read_referenced_files(
+        &mut self,
+        server: &ServerConfig,
+        file: &ClustersConfig,
+        zones: &[RawZone],
+    ) -> ReferencedFiles {
+        let mut includes = ReferencedFiles::default();
+        let zone_policies = zones.iter().flat_map(|zone| policies_in_zone(&zone.steering));
+        let policies: Vec<&RawPolicy> = file.policies.iter().chain(zone_policies).collect();
+        // `clusters::parse_clusters_config` has already reported more clusters than an ID can represent.
         let ids = (0..=u16::MAX).map(ClusterId).zip(&file.clusters);
         let ids: BTreeMap<&str, ClusterId> = ids.map(|(id, cluster)| (&*cluster.key.value, id)).collect();
-        for path in distinct(policies.iter().filter_map(|policy| policy.rtt.as_ref())) {
-            let Some(source) = self.table(path) else {
-                let last = self.issues.last_mut().expect("it was told just now");
-                last.of_others = Some(path.value.to_string_lossy().into());
+        for path in dedup_paths(policies.iter().filter_map(|policy| policy.rtt.as_ref())) {
+            let Some(source) = self.read_table_source(path) else {
+                let last = self.diagnostics.last_mut().expect("it was told just now");
+                last.external_file = Some(path.value.to_string_lossy().into());
                 continue;
             };
-            // An alert about the table outlives the working copy of a commit.
-            let name = server.tree.as_ref().and_then(|tree| path.value.strip_prefix(tree).ok());
+            // Use a relative path, because an alert about the table outlives the commit's working copy.
+            let name = server.working_copy.as_ref().and_then(|tree| path.value.strip_prefix(tree).ok());
             let name = name.map_or_else(|| source.path.clone(), |name| name.to_string_lossy().into());
-            let (table, issues) = rtt::read(&source, &name, &ids);
-            self.issues.extend(issues.into_iter().chain(unended(&source)));
+            let (table, diagnostics) = rtt::parse_rtt_table(&source, &name, &ids);
+            self.diagnostics.extend(diagnostics.into_iter().chain(lint_missing_final_newline(&source)));
             includes.rtt.insert(path.value.clone(), table);
         }
         let rules = policies.iter().flat_map(|policy| &policy.rules);
-        for path in distinct(rules.filter_map(|rule| rule.prefix_file.as_ref())) {
-            let Some(source) = self.table(path) else { continue };
-            includes.prefixes.insert(path.value.clone(), networks::read(&source, &mut self.issues));
-            self.issues.extend(unended(&source));
+        for path in dedup_paths(rules.filter_map(|rule| rule.prefix_file.as_ref())) {
+            let Some(source) = self.read_table_source(path) else { continue };
+            includes
+                .prefixes
+                .insert(path.value.clone(), networks::parse_prefix_file(&source, &mut self.diagnostics));
+            self.diagnostics.extend(lint_missing_final_newline(&source));
         }
         let roots = file.checks.iter().filter_map(|check| check.roots.as_ref());
         let identities = file.checks.iter().filter_map(|check| check.secrets.client_identity.as_ref());
-        for path in distinct(roots.chain(identities.map(|files| &files.certificate))) {
-            match (self.disk.file)(&path.value) {
-                Ok(pem) if pem.windows(PEM_MARK.len()).any(|window| window == PEM_MARK) => {
+        for path in dedup_paths(roots.chain(identities.map(|files| &files.certificate))) {
+            match (self.fs.read_file)(&path.value) {
+                Ok(pem)
+                    if pem
+                        .windows(PEM_CERTIFICATE_HEADER.len())
+                        .any(|window| window == PEM_CERTIFICATE_HEADER) =>
+                {
                     includes.certificates.insert(path.value.clone(), pem.into());
                 }
                 Ok(_) => {
-                    let what = format!("`{}` holds no certificate", shown(&path.value.to_string_lossy()));
-                    self.issues.push(Issue::error(path.at.clone(), what).remedy("PEM, as openssl writes it"));
+                    let message =
+                        format!("`{}` holds no certificate", format_value(&path.value.to_string_lossy()));
+                    self.diagnostics.push(
+                        Diagnostic::error(path.span.clone(), message).with_hint("PEM, as openssl writes it"),
+                    );
                 }
-                Err(fault) => self.unreadable(&path.value, Some(path.at.clone()), &fault),
+                Err(error) => self.report_unreadable(&path.value, Some(path.span.clone()), &error),
             }
         }
-        for path in distinct(server.secret_files()) {
-            match (self.disk.file)(&path.value) {
-                Ok(octets) => _ = includes.secrets.insert(path.value.clone(), octets),
-                Err(fault) => {
-                    self.unreadable(&path.value, Some(path.at.clone()), &fault);
+        for path in dedup_paths(server.secret_files()) {
+            match (self.fs.read_file)(&path.value) {
+                Ok(bytes) => _ = includes.secrets.insert(path.value.clone(), bytes),
+                Err(error) => {
+                    self.report_unreadable(&path.value, Some(path.span.clone()), &error);
                     let is_token = server.access.tokens.iter().any(|token| token.file.value == path.value);
-                    if let Some(issue) = self.issues.last_mut().filter(|_| is_token) {
-                        issue.remedy =
+                    if let Some(diagnostic) = self.diagnostics.last_mut().filter(|_| is_token) {
+                        diagnostic.hint =
                             Some("to revoke a token, remove its key as well: until then it holds".into());
                     }
                 }
             }
         }
-        includes.alerts = alerts::settle(&server.alert, self.disk.file, &mut self.issues);
+        includes.alerts = alerts::resolve_alerts(&server.alert, self.fs.read_file, &mut self.diagnostics);
         includes
     }
 
-    /// An optional TOML file in the directory of the zones.
-    fn beside(&mut self, directory: &Written<PathBuf>, names: &BTreeSet<String>, name: &str) -> Beside {
-        match names.contains(name).then(|| self.toml(&directory.value.join(name), None)) {
-            None => Beside::Missing,
-            Some(None) => Beside::Unreadable,
-            Some(Some(source)) => Beside::Read(source),
+    /// Reads the TOML file `name` in the zone directory, if it is among the directory's entries, `names`.
+    fn read_optional_toml(
+        &mut self,
+        directory: &SpannedValue<PathBuf>,
+        names: &BTreeSet<String>,
+        name: &str,
+    ) -> OptionalFile {
+        match names.contains(name).then(|| self.read_toml(&directory.value.join(name), None)) {
+            None => OptionalFile::Missing,
+            Some(None) => OptionalFile::Unreadable,
+            Some(Some(source)) => OptionalFile::Read(source),
         }
     }
 
-    /// The text of a TOML file.
-    fn toml(&mut self, path: &Path, named_at: Option<&At>) -> Option<Arc<Source>> {
-        let source = self.text(path, named_at)?;
-        if source.text.len() > TOML_OCTETS_MAX {
-            let what = format!("`{}` is larger than {} MiB", shown(&source.path), TOML_OCTETS_MAX >> 20);
-            self.nowhere(what, "is this a TOML file?");
+    /// Reads a TOML file as UTF-8 text, enforcing the size limit.
+    fn read_toml(&mut self, path: &Path, reference_span: Option<&SourceSpan>) -> Option<Arc<SourceFile>> {
+        let source = self.read_utf8(path, reference_span)?;
+        if source.text.len() > TOML_BYTES_MAX {
+            let message =
+                format!("`{}` is larger than {} MiB", format_value(&source.path), TOML_BYTES_MAX >> 20);
+            self.report_file_error(message, "is this a TOML file?");
             return None;
         }
         Some(source)
     }
 
-    /// The text of a master file.
-    fn master(&mut self, path: &Path) -> Option<Arc<Source>> {
-        let octets = self.octets(path, None)?;
-        match octets::master(&path.to_string_lossy(), octets) {
+    /// Reads and decodes the text of a zone file.
+    fn read_zone_source(&mut self, path: &Path) -> Option<Arc<SourceFile>> {
+        let bytes = self.read_bytes(path, None)?;
+        match encoding::decode_zone_file(&path.to_string_lossy(), bytes) {
             Ok((source, warning)) => {
-                self.issues.extend(warning);
+                self.diagnostics.extend(warning);
                 Some(source)
             }
-            Err(what) => {
-                let path = shown(&path.to_string_lossy());
-                self.issues.push(Issue::of_all(format!("`{path}` {what}")));
+            Err(message) => {
+                let path = format_value(&path.to_string_lossy());
+                self.diagnostics.push(Diagnostic::global_error(format!("`{path}` {message}")));
                 None
             }
         }
     }
 
-    /// The text of an RTT table or a prefix file, in whatever encoding it was saved.
-    fn table(&mut self, path: &Written<PathBuf>) -> Option<Arc<Source>> {
-        let (octets, name) = (self.octets(&path.value, Some(&path.at))?, path.value.to_string_lossy());
-        if let Some(packing) = Packing::of(&octets) {
-            self.issues.push(Issue::error(path.at.clone(), format!("`{}` {}", shown(&name), packing.said())));
+    /// Reads the text of an RTT table or prefix file, detecting its encoding.
+    fn read_table_source(&mut self, path: &SpannedValue<PathBuf>) -> Option<Arc<SourceFile>> {
+        let (bytes, name) = (self.read_bytes(&path.value, Some(&path.span))?, path.value.to_string_lossy());
+        if let Some(archive) = ArchiveFormat::detect(&bytes) {
+            self.diagnostics.push(Diagnostic::error(
+                path.span.clone(),
+                format!("`{}` {}", format_value(&name), archive.error_message()),
+            ));
             return None;
         }
-        Some(Arc::new(Source { path: name.into(), text: csv::text(octets) }))
+        Some(Arc::new(SourceFile { path: name.into(), text: csv::decode_text(bytes) }))
     }
 
-    /// The octets of a file; `named_at` is where another file names it.
-    fn octets(&mut self, path: &Path, named_at: Option<&At>) -> Option<Vec<u8>> {
-        let read = (self.disk.file)(path);
-        read.map_err(|fault| self.unreadable(path, named_at.cloned(), &fault)).ok()
+    /// Reads a file, reporting a failure at `reference_span`, where another file refers to it.
+    fn read_bytes(&mut self, path: &Path, reference_span: Option<&SourceSpan>) -> Option<Vec<u8>> {
+        let result = (self.fs.read_file)(path);
+        result.map_err(|error| self.report_unreadable(path, reference_span.cloned(), &error)).ok()
     }
 
-    /// The text of a file; `named_at` is where another file names it.
-    fn text(&mut self, path: &Path, named_at: Option<&At>) -> Option<Arc<Source>> {
-        let octets = self.octets(path, named_at)?;
-        let shown_path: Arc<str> = path.to_string_lossy().into();
-        match String::from_utf8(octets) {
-            Ok(text) => Some(Arc::new(Source { path: shown_path, text })),
-            Err(fault) => {
-                let at = fault.utf8_error().valid_up_to();
-                let text = String::from_utf8_lossy(fault.as_bytes()).into_owned();
-                let source = Arc::new(Source { path: shown_path, text });
-                let issue = Issue::error(At { source, span: at..at + 1 }, "this is not UTF-8 text");
-                self.issues.push(issue.remedy("save the file as UTF-8"));
+    /// Reads a file as UTF-8 text, reporting a read failure at `reference_span`, where another file refers to
+    /// it.
+    fn read_utf8(&mut self, path: &Path, reference_span: Option<&SourceSpan>) -> Option<Arc<SourceFile>> {
+        let bytes = self.read_bytes(path, reference_span)?;
+        let display_path: Arc<str> = path.to_string_lossy().into();
+        match String::from_utf8(bytes) {
+            Ok(text) => Some(Arc::new(SourceFile { path: display_path, text })),
+            Err(error) => {
+                let offset = error.utf8_error().valid_up_to();
+                let text = String::from_utf8_lossy(error.as_bytes()).into_owned();
+                let source = Arc::new(SourceFile { path: display_path, text });
+                let diagnostic = Diagnostic::error(
+                    SourceSpan { source, range: offset..offset + 1 },
+                    "this is not UTF-8 text",
+                );
+                self.diagnostics.push(diagnostic.with_hint("save the file as UTF-8"));
                 None
             }
         }
     }
 
-    fn unreadable(&mut self, path: &Path, named_at: Option<At>, fault: &io::Error) {
-        // The path of a working copy means nothing to an operator: the path within the commit does.
-        let within = self.commit.as_ref().and_then(|commit| path.strip_prefix(commit).ok());
-        let (path, whence) = within.map_or((path, ""), |within| (within, " in the commit"));
-        let path = shown(&path.to_string_lossy());
-        let what = match fault.kind() {
-            io::ErrorKind::NotFound => format!("`{path}` {MISSING}{whence}"),
+    fn report_unreadable(&mut self, path: &Path, reference_span: Option<SourceSpan>, error: &io::Error) {
+        // The working copy's path means nothing to an operator, so show the path within the commit.
+        let relative = self.checkout_dir.as_ref().and_then(|commit| path.strip_prefix(commit).ok());
+        let (path, suffix) = relative.map_or((path, ""), |relative| (relative, " in the commit"));
+        let path = format_value(&path.to_string_lossy());
+        let message = match error.kind() {
+            io::ErrorKind::NotFound => format!("`{path}` {NOT_FOUND_MESSAGE}{suffix}"),
             io::ErrorKind::PermissionDenied => format!("`{path}` may not be read by this user"),
-            _ => format!("`{path}` cannot be read: {fault}"),
+            _ => format!("`{path}` cannot be read: {error}"),
         };
-        self.issues.push(Issue { at: named_at, ..Issue::of_all(what) });
+        self.diagnostics.push(Diagnostic { span: reference_span, ..Diagnostic::global_error(message) });
     }
 
-    /// An error of a whole file.
-    fn nowhere(&mut self, what: String, remedy: &str) {
-        let remedy = Some(remedy.to_owned());
-        self.issues.push(Issue { remedy, ..Issue::of_all(what) });
+    /// Reports an error about a whole file, without a span.
+    fn report_file_error(&mut self, message: String, hint: &str) {
+        let hint = Some(hint.to_owned());
+        self.diagnostics.push(Diagnostic { hint, ..Diagnostic::global_error(message) });
     }
 }
 
-/// An optional file in the directory of the zones.
-enum Beside {
-    Read(Arc<Source>),
+/// The result of reading an optional file in the zone directory.
+enum OptionalFile {
+    Read(Arc<SourceFile>),
     Missing,
-    /// The file exists, and an issue tells why it cannot be read. What may stand in it is not reported as missing.
+    /// The file exists but cannot be read, which has been reported. Definitions that it may contain are not
+    /// reported as missing.
     Unreadable,
 }
 
-/// What begins a certificate in PEM (RFC 7468 §5.1).
-const PEM_MARK: &[u8] = b"-----BEGIN CERTIFICATE-----";
+/// The line that starts a PEM certificate (RFC 7468 §5.1).
+const PEM_CERTIFICATE_HEADER: &[u8] = b"-----BEGIN CERTIFICATE-----";
 
-/// A zone's own policies, those inline included.
-fn policies_of(file: &SteeringFile) -> impl Iterator<Item = &WrittenPolicy> {
+/// Returns the policies that a zone's TOML file defines, including inline ones.
+fn policies_in_zone(file: &ZoneConfig) -> impl Iterator<Item = &RawPolicy> {
     let inline = file.services.iter().filter_map(|service| match &service.policy {
         ServicePolicy::Inline(policy) => Some(&**policy),
-        ServicePolicy::Named(_) | ServicePolicy::Unread => None,
+        ServicePolicy::Named(_) | ServicePolicy::Invalid => None,
     });
     file.policies.iter().chain(inline)
 }
 
-/// Each path once, at the first place that names it.
-fn distinct<'w>(paths: impl Iterator<Item = &'w Written<PathBuf>>) -> Vec<&'w Written<PathBuf>> {
+/// Removes duplicate paths, keeping the first reference to each.
+fn dedup_paths<'w>(paths: impl Iterator<Item = &'w SpannedValue<PathBuf>>) -> Vec<&'w SpannedValue<PathBuf>> {
     let mut seen = BTreeSet::new();
     paths.filter(|path| seen.insert(&path.value)).collect()
 }
@@ -393,66 +465,74 @@ fn distinct<'w>(paths: impl Iterator<Item = &'w Written<PathBuf>>) -> Vec<&'w Wr
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::keys::{File, Form, Table, Without};
+    use crate::files::schema::{FileSchema, KeyPresence, TableSchema, ValueType};
 
-    /// An example of a value, with all tables within it, and one table for each `kind`.
-    fn opened(form: &'static Form) -> String {
+    /// Returns an example value that includes all nested tables, with one table for each `kind`.
+    fn expanded_example(form: &'static ValueType) -> String {
         match form {
-            Form::Table(table) => format!("{{ {} }}", lines(table, None).join(", ")),
-            Form::List(element) | Form::Filled(element) => format!("[{}]", opened(element)),
-            Form::Either(forms) => {
-                opened(forms.iter().find(|form| matches!(form, Form::Table(_))).unwrap_or(&forms[0]))
+            ValueType::Table(table) => format!("{{ {} }}", example_lines(table, None).join(", ")),
+            ValueType::List(element) | ValueType::NonEmptyList(element) => {
+                format!("[{}]", expanded_example(element))
             }
-            Form::Named(_, Form::Table(table)) => {
-                let kinds = table.keys.iter().find_map(|key| match key.form {
-                    Form::Word(words) if key.name == "kind" => Some(words),
+            ValueType::AnyOf(forms) => expanded_example(
+                forms.iter().find(|form| matches!(form, ValueType::Table(_))).unwrap_or(&forms[0]),
+            ),
+            ValueType::Map(_, ValueType::Table(table)) => {
+                let kinds = table.keys.iter().find_map(|key| match key.value_type {
+                    ValueType::Enum(choices) if key.name == "kind" => Some(choices),
                     _ => None,
                 });
                 let Some(kinds) = kinds else {
-                    return format!("{{ a = {{ {} }} }}", lines(table, None).join(", "));
+                    return format!("{{ a = {{ {} }} }}", example_lines(table, None).join(", "));
                 };
-                let one = |kind: &&str| format!("{kind} = {{ {} }}", lines(table, Some(*kind)).join(", "));
-                format!("{{ {} }}", kinds.iter().map(one).collect::<Vec<_>>().join(", "))
+                let kind_table =
+                    |kind: &&str| format!("{kind} = {{ {} }}", example_lines(table, Some(*kind)).join(", "));
+                format!("{{ {} }}", kinds.iter().map(kind_table).collect::<Vec<_>>().join(", "))
             }
-            Form::Named(_, element) => format!("{{ a = {} }}", opened(element)),
+            ValueType::Map(_, element) => format!("{{ a = {} }}", expanded_example(element)),
             plain => plain.example(),
         }
     }
 
-    /// The keys that a table needs, and those that are tables.
-    fn lines(table: &'static Table, kind: Option<&str>) -> Vec<String> {
-        let keys = table.keys.iter().filter(|key| key.is_of(kind));
-        let line = |key: &'static keys::Key| {
+    /// Returns example `key = value` lines for a table's required keys and nested tables.
+    fn example_lines(table: &'static TableSchema, kind: Option<&str>) -> Vec<String> {
+        let keys = table.keys.iter().filter(|key| key.is_allowed_for_kind(kind));
+        let line = |key: &'static schema::KeySchema| {
             let value = match kind.filter(|_| key.name == "kind") {
                 Some(kind) => format!("{kind:?}"),
-                None => opened(&key.form),
+                None => expanded_example(&key.value_type),
             };
-            let is_needed = matches!(key.without, Without::Refused) || value.contains('{');
+            let is_needed = matches!(key.presence, KeyPresence::Required) || value.contains('{');
             is_needed.then(|| format!("{} = {value}", key.name))
         };
         keys.filter_map(line).collect()
     }
 
-    // `Table::finish` panics where a reader leaves out a key of its table, `Table::take` where the table lacks a key of its reader.
+    // `TableSchema::finish` panics if a parser skips a key of the schema, and `TableSchema::take` panics if
+    // it reads a key that the schema lacks.
     #[test]
-    fn every_key_has_a_reader() {
+    fn every_schema_key_is_parsed() {
         let origin = Name::parse("live.example.com.", None).unwrap();
-        let source = |file: &File| {
-            let text = lines(file.root, None).join("\n");
-            Arc::new(Source { path: file.name.into(), text })
+        let source = |file: &FileSchema| {
+            let text = example_lines(file.root, None).join("\n");
+            Arc::new(SourceFile { path: file.name.into(), text })
         };
-        let issues = &mut Vec::new();
-        server::read(&source(&keys::SERVER), issues);
-        clusters::read(&source(&keys::CLUSTERS), issues);
+        let diagnostics = &mut Vec::new();
+        server::parse_server_config(&source(&schema::SERVER), diagnostics);
+        clusters::parse_clusters_config(&source(&schema::CLUSTERS), diagnostics);
         // A dynamic zone has no services.
         let (dynamic, others): (Vec<_>, Vec<_>) =
-            lines(keys::ZONE.root, None).into_iter().partition(|line| line.starts_with("dynamic"));
+            example_lines(schema::ZONE.root, None).into_iter().partition(|line| line.starts_with("dynamic"));
         for text in [dynamic.join("\n"), others.join("\n")] {
-            steering::read(&Arc::new(Source { path: keys::ZONE.name.into(), text }), &origin, issues);
+            zone_config::parse_zone_config(
+                &Arc::new(SourceFile { path: schema::ZONE.name.into(), text }),
+                &origin,
+                diagnostics,
+            );
         }
-        expect::read(&source(&keys::EXPECTATIONS), &origin, issues);
-        let unknown: Vec<&Issue> =
-            issues.iter().filter(|issue| issue.what.contains("is not a key")).collect();
+        expect::parse_expectations(&source(&schema::EXPECTATIONS), &origin, diagnostics);
+        let unknown: Vec<&Diagnostic> =
+            diagnostics.iter().filter(|diagnostic| diagnostic.message.contains("is not a key")).collect();
         assert!(unknown.is_empty(), "{unknown:?}");
     }
 }

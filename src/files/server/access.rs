@@ -1,46 +1,53 @@
-//! The tokens of the admin listener: `[admin]` of steerdns.toml.
+//! Parses the admin API tokens in `[admin]` of steerdns.toml.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::files::document::{Table, Value, Written};
-use crate::files::issue::{At, Issue};
+use crate::files::diagnostic::{Diagnostic, SourceSpan};
+use crate::files::document::{ConfigValue, SpannedValue, TableReader};
 use crate::serving::plan::access::AdminRole;
 
-/// The tokens of the admin listener, as they are written.
+/// The parsed access settings of the admin listener. Token files have not been read.
 #[derive(Clone, Debug, Default)]
-pub struct WrittenAccess {
+pub struct RawAdminAccess {
     /// The tokens.
-    pub tokens: Vec<WrittenToken>,
-    /// Where `read = "token"` is written; `None`: requests that only read need no token.
-    pub closed: Option<At>,
+    pub tokens: Vec<RawAdminToken>,
+    /// The span of `read = "token"`; `None` if read-only requests need no token.
+    pub read_auth_span: Option<SourceSpan>,
 }
 
-/// A token, as it is written.
+/// A parsed admin token definition.
 #[derive(Clone, Debug)]
-pub struct WrittenToken {
+pub struct RawAdminToken {
     /// The name of the token's owner in the audit log.
     pub name: Arc<str>,
     /// What the token permits.
     pub role: AdminRole,
     /// The file that holds the token.
-    pub file: Written<PathBuf>,
+    pub file: SpannedValue<PathBuf>,
 }
 
-pub(super) fn access(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> WrittenAccess {
+/// Takes `read`, `push_token_file` and `token` from the `[admin]` table.
+pub(super) fn parse_admin_access(
+    table: &mut TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> RawAdminAccess {
     let read = table.peek("read");
-    let is_closed = table.word("read", &[("anyone", false), ("token", true)], issues);
-    let push = table.take("push_token_file").and_then(|value| value.path(issues));
-    let push = push.map(|file| WrittenToken { name: "push_token_file".into(), role: AdminRole::Push, file });
-    let tokens = push.into_iter().chain(table.named("token", issues, token)).collect();
-    WrittenAccess { tokens, closed: read.filter(|_| is_closed).map(|value| value.at) }
+    let read_requires_token = table.take_enum("read", &[("anyone", false), ("token", true)], diagnostics);
+    let push = table.take("push_token_file").and_then(|value| value.parse_path(diagnostics));
+    let push = push.map(|file| RawAdminToken { name: "push_token_file".into(), role: AdminRole::Push, file });
+    let tokens =
+        push.into_iter().chain(table.take_named_entries("token", diagnostics, parse_admin_token)).collect();
+    RawAdminAccess { tokens, read_auth_span: read.filter(|_| read_requires_token).map(|value| value.span) }
 }
 
-fn token(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenToken> {
-    let name = value.label("token", issues).value;
-    let mut table = value.named("token", issues)?;
-    let file = table.need("file", issues).and_then(|value| value.path(issues));
-    let role = table.need("role", issues).and_then(|value| value.word(&AdminRole::NAMES, issues));
-    table.finish(issues);
-    Some(WrittenToken { name, role: role?, file: file? })
+fn parse_admin_token(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawAdminToken> {
+    let name = value.parse_key_as_label("token", diagnostics).value;
+    let mut table = value.parse_named_table("token", diagnostics)?;
+    let file = table.take_required("file", diagnostics).and_then(|value| value.parse_path(diagnostics));
+    let role = table
+        .take_required("role", diagnostics)
+        .and_then(|value| value.parse_enum(&AdminRole::NAMES, diagnostics));
+    table.finish(diagnostics);
+    Some(RawAdminToken { name, role: role?, file: file? })
 }

@@ -1,61 +1,67 @@
-//! `[admin]` of steerdns.toml: the listener for operators and their tools.
+//! Parses `[admin]` in steerdns.toml: the HTTP listener for operators and tools.
 
 use std::net::SocketAddr;
 
-use crate::files::document::{Table, Value, Written};
-use crate::files::issue::Issue;
-use crate::files::server::access::{WrittenAccess, access};
-use crate::files::text::values::listener;
-use crate::files::text::words::key_fault;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::document::{ConfigValue, SpannedValue, TableReader};
+use crate::files::server::access::{RawAdminAccess, parse_admin_access};
+use crate::files::text::values::parse_listen_address;
+use crate::files::text::wording::invalid_key_reason;
 use crate::steering::client::unroutable_prefix_len;
 
-/// The listener of operators and their tools.
+/// The settings of the admin listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Admin {
+pub struct AdminConfig {
     /// The address of the listener.
     pub listen: SocketAddr,
-    /// Host names that requests may be sent to, beside addresses, `localhost` and the NSID; in lower case. Requests to
-    /// other names are refused, since attacks by DNS rebinding use them.
-    pub names: Vec<String>,
+    /// Lowercase host names that requests may use, in addition to IP addresses, `localhost` and the NSID.
+    /// Other names are rejected to prevent DNS rebinding.
+    pub allowed_hosts: Vec<String>,
 }
 
-pub(super) fn admin(
-    mut table: Table<'_>,
-    listen: &[Written<SocketAddr>],
-    granted: &mut WrittenAccess,
-    issues: &mut Vec<Issue>,
-) -> Option<Admin> {
-    let value = table.need("listen", issues);
-    let names = table.take("names").map(|value| value.list(issues));
-    let names = names.iter().flatten().filter_map(|value| name(value, issues)).collect();
-    *granted = access(&mut table, issues);
-    table.finish(issues);
+/// Parses `[admin]` and stores its tokens in `access`. The address must differ from those in `dns_listen`.
+pub(super) fn parse_admin(
+    mut table: TableReader<'_>,
+    dns_listen: &[SpannedValue<SocketAddr>],
+    access: &mut RawAdminAccess,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<AdminConfig> {
+    let value = table.take_required("listen", diagnostics);
+    let allowed_hosts = table.take("names").map(|value| value.parse_list(diagnostics));
+    let allowed_hosts =
+        allowed_hosts.iter().flatten().filter_map(|value| parse_host_name(value, diagnostics)).collect();
+    *access = parse_admin_access(&mut table, diagnostics);
+    table.finish(diagnostics);
     let value = value?;
-    let own = listener(&value, issues)?;
-    if let Some(same) = listen.iter().find(|socket| socket.value == own && own.port() != 0) {
-        let what = format!("`{own}` answers queries: it cannot be the admin address, too");
-        issues.push(Issue::error(value.at, what).also(same.at.clone(), "queries are answered here"));
-    } else if own.ip().is_unspecified() || unroutable_prefix_len(own.ip()).is_none() {
-        let what = match granted.closed {
-            Some(_) => format!("tokens travel to `{own}` unencrypted: anyone on the path can read them"),
+    let address = parse_listen_address(&value, diagnostics)?;
+    if let Some(conflict) = dns_listen.iter().find(|socket| socket.value == address && address.port() != 0) {
+        let message = format!("`{address}` answers queries: it cannot be the admin address, too");
+        diagnostics.push(
+            Diagnostic::error(value.span, message)
+                .with_related(conflict.span.clone(), "queries are answered here"),
+        );
+    } else if address.ip().is_unspecified() || unroutable_prefix_len(address.ip()).is_none() {
+        let message = match access.read_auth_span {
+            Some(_) => format!("tokens travel to `{address}` unencrypted: anyone on the path can read them"),
             None => {
                 format!(
-                    "`{own}` serves `/metrics` and `/status` to every network that reaches it, without a password"
+                    "`{address}` serves `/metrics` and `/status` to every network that reaches it, without a password"
                 )
             }
         };
-        let remedy = "listen on loopback or in a network of your own, or restrict access by a firewall";
-        issues.push(Issue::warning(value.at, what).remedy(remedy));
+        let hint = "listen on loopback or in a network of your own, or restrict access by a firewall";
+        diagnostics.push(Diagnostic::warning(value.span, message).with_hint(hint));
     }
-    Some(Admin { listen: own, names })
+    Some(AdminConfig { listen: address, allowed_hosts })
 }
 
-/// A host name, without a port.
-fn name(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<String> {
-    let text = value.filled(issues)?;
+/// Parses a host name without a port, and lowercases it.
+fn parse_host_name(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
+    let text = value.parse_non_empty_string(diagnostics)?;
     let name = text.strip_suffix('.').unwrap_or(text);
-    if name.split('.').any(|label| key_fault(label).is_some()) {
-        issues.push(value.unfit("a host name").remedy("without a port: `ns1.example.com`"));
+    if name.split('.').any(|label| invalid_key_reason(label).is_some()) {
+        diagnostics
+            .push(value.invalid_value_error("a host name").with_hint("without a port: `ns1.example.com`"));
         return None;
     }
     Some(name.to_ascii_lowercase())

@@ -1,81 +1,93 @@
-//! `[fleet]` of steerdns.toml: the other nameservers of the same zones. `[vantage]` of clusters.toml: where they are.
+//! Parses `[fleet]` in steerdns.toml (the other nameservers of the same zones) and `[vantage]` in
+//! clusters.toml (their locations).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::files::clusters::place::place_of;
-use crate::files::document::{Table, Value, Written};
-use crate::files::issue::{At, Issue};
-use crate::files::text::values::listener;
-use crate::files::text::words::{key_fault, shown};
+use crate::files::clusters::location::parse_location;
+use crate::files::diagnostic::{Diagnostic, SourceSpan};
+use crate::files::document::{ConfigValue, SpannedValue, TableReader};
+use crate::files::text::values::parse_listen_address;
+use crate::files::text::wording::{format_value, invalid_key_reason};
 use crate::places::geo::location::GeoPoint;
 
-/// The other nameservers of the same zones, and this one's place among them.
+/// This server's identity in the fleet, and how it reaches its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fleet {
+pub struct FleetConfig {
     /// The name of this server: one label.
     pub name: Arc<str>,
-    /// The region of this server; `None`: all servers without one are one region.
+    /// The region of this server. All servers without a region form one region.
     pub region: Option<Arc<str>>,
-    /// Where the other nameservers connect; `None`: this server only connects to them.
+    /// The address that peers connect to; `None` if this server only makes outbound connections.
     pub listen: Option<SocketAddr>,
     /// Servers to connect to: `host:port`.
     pub peers: Vec<Arc<str>>,
 }
 
-/// A region of a fleet's nameservers.
+/// A parsed vantage point: a region of the fleet's nameservers.
 #[derive(Clone, Debug)]
-pub struct WrittenVantage {
-    /// The region's name, to which `region` of steerdns.toml refers.
-    pub key: Written<Arc<str>>,
-    /// Where the region's nameservers are.
-    pub place: GeoPoint,
-    /// Where `place` is written.
-    pub place_at: At,
+pub struct RawVantage {
+    /// The region's name, which `region` in steerdns.toml refers to.
+    pub key: SpannedValue<Arc<str>>,
+    /// The location of the region's nameservers.
+    pub location: GeoPoint,
+    /// The span of `place`.
+    pub location_span: SourceSpan,
 }
 
-pub(in crate::files) fn vantage(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenVantage> {
-    let key = value.label("vantage", issues);
-    let mut table = value.named("vantage", issues)?;
-    let place = table.need("place", issues).and_then(|value| Some((place_of(&value, issues)?, value.at)));
-    table.finish(issues);
-    place.map(|(place, place_at)| WrittenVantage { key, place, place_at })
+pub(in crate::files) fn parse_vantage(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawVantage> {
+    let key = value.parse_key_as_label("vantage", diagnostics);
+    let mut table = value.parse_named_table("vantage", diagnostics)?;
+    let location = table
+        .take_required("place", diagnostics)
+        .and_then(|value| Some((parse_location(&value, diagnostics)?, value.span)));
+    table.finish(diagnostics);
+    location.map(|(location, location_span)| RawVantage { key, location, location_span })
 }
 
-pub(super) fn fleet(mut table: Table<'_>, issues: &mut Vec<Issue>) -> Written<Fleet> {
-    let at = table.at().clone();
-    let name = table.need("name", issues).and_then(|value| value.label_text(issues));
-    let region = table.take("region").and_then(|value| value.label_text(issues)).map(|region| region.value);
-    let listen = table.take("listen").and_then(|value| listener(&value, issues));
-    let peers = table.take("peers").map(|value| value.list(issues)).unwrap_or_default();
-    let peers: Vec<Arc<str>> = peers.iter().filter_map(|value| peer(value, issues)).collect();
-    table.finish(issues);
+pub(super) fn parse_fleet(
+    mut table: TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> SpannedValue<FleetConfig> {
+    let span = table.span().clone();
+    let name = table.take_required("name", diagnostics).and_then(|value| value.parse_label(diagnostics));
+    let region =
+        table.take("region").and_then(|value| value.parse_label(diagnostics)).map(|region| region.value);
+    let listen = table.take("listen").and_then(|value| parse_listen_address(&value, diagnostics));
+    let peers = table.take("peers").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let peers: Vec<Arc<str>> = peers.iter().filter_map(|value| parse_peer(value, diagnostics)).collect();
+    table.finish(diagnostics);
     if listen.is_none() && peers.is_empty() {
-        let issue =
-            Issue::warning(at.clone(), "`[fleet]` has neither `listen` nor `peers`: this server stays alone");
-        issues.push(issue.remedy("e.g. `listen = \"[::]:7946\"`, and `peers` on the others"));
+        let diagnostic = Diagnostic::warning(
+            span.clone(),
+            "`[fleet]` has neither `listen` nor `peers`: this server stays alone",
+        );
+        diagnostics.push(diagnostic.with_hint("e.g. `listen = \"[::]:7946\"`, and `peers` on the others"));
     }
     let name = name.map_or_else(|| Arc::from(""), |name| name.value);
-    Written { value: Fleet { name, region, listen, peers }, at }
+    SpannedValue { value: FleetConfig { name, region, listen, peers }, span }
 }
 
-/// `host:port`, where the host is a name or an address.
-fn peer(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Arc<str>> {
-    let text = value.filled(issues)?;
+/// Parses `host:port`, where the host is a name or an IP address.
+fn parse_peer(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Arc<str>> {
+    let text = value.parse_non_empty_string(diagnostics)?;
     let is_name = |host: &str| {
         let host = host.strip_suffix('.').unwrap_or(host);
-        !host.is_empty() && host.split('.').all(|label| key_fault(label).is_none())
+        !host.is_empty() && host.split('.').all(|label| invalid_key_reason(label).is_none())
     };
-    let is_peer = match (text.parse::<SocketAddr>(), text.rsplit_once(':')) {
+    let is_valid = match (text.parse::<SocketAddr>(), text.rsplit_once(':')) {
         (Ok(socket), _) => socket.port() != 0,
         (_, Some((host, port))) => is_name(host) && port.parse::<u16>().is_ok_and(|port| port != 0),
         _ => false,
     };
-    if !is_peer {
-        let what = format!("`{}` is not a host and a port", shown(text));
-        issues.push(
-            Issue::error(value.at.clone(), what)
-                .remedy("e.g. `\"ns2.example.com:7946\"` or `\"[2001:db8::2]:7946\"`"),
+    if !is_valid {
+        let message = format!("`{}` is not a host and a port", format_value(text));
+        diagnostics.push(
+            Diagnostic::error(value.span.clone(), message)
+                .with_hint("e.g. `\"ns2.example.com:7946\"` or `\"[2001:db8::2]:7946\"`"),
         );
         return None;
     }

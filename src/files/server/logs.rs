@@ -1,42 +1,45 @@
-//! `[log]` and `[dnstap]` of steerdns.toml.
+//! Parses `[log]` and `[dnstap]` in steerdns.toml.
 
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::files::document::{Table, read};
-use crate::files::issue::{Issue, Source};
-use crate::files::keys;
-use crate::files::text::values::peer;
+use crate::files::diagnostic::{Diagnostic, SourceFile};
+use crate::files::document::{TableReader, parse_document};
+use crate::files::schema;
+use crate::files::text::values::parse_peer_address;
 
-/// The log.
+/// Logging settings.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Log {
-    /// The least severe messages that are logged.
+pub struct LogConfig {
+    /// The minimum severity that is logged.
     pub level: LogLevel,
     /// The format of the log.
-    pub format: Format,
-    /// Which queries are logged; `None`: none.
-    pub queries: Option<Queries>,
+    pub format: LogFormat,
+    /// Query logging; `None` disables it.
+    pub queries: Option<QueryLogConfig>,
 }
 
-impl Default for Log {
-    /// The defaults of steerdns.toml.
-    fn default() -> Log {
-        let empty = Arc::new(Source { path: keys::SERVER.name.into(), text: String::new() });
-        read(&empty, &keys::SERVER, &mut Vec::new(), |mut root, issues| log(&mut root, issues)).0
+impl Default for LogConfig {
+    /// Returns the defaults from the schema of steerdns.toml.
+    fn default() -> LogConfig {
+        let empty = Arc::new(SourceFile { path: schema::SERVER.name.into(), text: String::new() });
+        parse_document(&empty, &schema::SERVER, &mut Vec::new(), |mut root, diagnostics| {
+            parse_log(&mut root, diagnostics)
+        })
+        .0
     }
 }
 
 /// The severity of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogLevel {
-    /// What ends or harms the service.
+    /// Failures that stop or degrade the service.
     Error,
-    /// What an operator should look at.
+    /// Conditions that need an operator's attention.
     Warn,
-    /// Verdicts, reloads, starts and ends.
+    /// Health status changes, reloads, startup and shutdown.
     Info,
     /// Every probe.
     Debug,
@@ -45,64 +48,64 @@ pub enum LogLevel {
 }
 
 impl LogLevel {
-    /// The level's word in steerdns.toml.
-    pub fn word(self) -> &'static str {
-        LEVELS.into_iter().find(|(_, level)| *level == self).map_or("info", |(word, _)| word)
+    /// Returns the level's keyword in steerdns.toml.
+    pub fn as_str(self) -> &'static str {
+        LEVELS.into_iter().find(|(_, level)| *level == self).map_or("info", |(keyword, _)| keyword)
     }
 }
 
 /// The format of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
-    /// Text on a terminal, fields where journald reads, else JSON.
+pub enum LogFormat {
+    /// Text on a terminal, structured fields under journald, otherwise JSON.
     Auto,
-    /// Lines for people.
+    /// Human-readable lines.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
-    /// Messages with fields, to the socket of journald.
+    /// Structured messages, sent to the journald socket.
     Journald,
 }
 
-/// Which queries are logged.
+/// Query logging settings.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Queries {
-    /// The probability of each query to be logged.
+pub struct QueryLogConfig {
+    /// The probability that a query is logged.
     pub sample: f64,
-    /// The most queries that are logged in a second.
+    /// Maximum number of queries logged per second.
     pub per_second: u32,
-    /// Whether addresses are logged whole; else their /24 and /56.
-    pub is_whole: bool,
+    /// Whether full addresses are logged, rather than their /24 or /56.
+    pub full_addresses: bool,
 }
 
-/// The reader of dnstap, and its share of the queries.
+/// The `[dnstap]` settings.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Dnstap {
-    /// The reader.
-    pub reader: Reader,
-    /// The probability of each query to be sent.
+pub struct DnstapConfig {
+    /// Where the dnstap collector listens.
+    pub endpoint: DnstapEndpoint,
+    /// The probability that a query is sent.
     pub sample: f64,
 }
 
-/// Where the reader of dnstap listens.
+/// Where the dnstap collector listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reader {
+pub enum DnstapEndpoint {
     /// On a Unix socket.
-    Socket(PathBuf),
+    Unix(PathBuf),
     /// Over TCP.
-    Address(SocketAddr),
+    Tcp(SocketAddr),
 }
 
-impl fmt::Display for Reader {
+impl fmt::Display for DnstapEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Reader::Socket(path) => write!(f, "{}", path.display()),
-            Reader::Address(address) => write!(f, "{address}"),
+            DnstapEndpoint::Unix(path) => write!(f, "{}", path.display()),
+            DnstapEndpoint::Tcp(address) => write!(f, "{address}"),
         }
     }
 }
 
-/// The words of `log.level`.
+/// The values of `log.level`.
 const LEVELS: [(&str, LogLevel); 5] = [
     ("error", LogLevel::Error),
     ("warn", LogLevel::Warn),
@@ -111,50 +114,60 @@ const LEVELS: [(&str, LogLevel); 5] = [
     ("trace", LogLevel::Trace),
 ];
 
-/// The words of `log.format`.
-const FORMATS: [(&str, Format); 4] =
-    [("auto", Format::Auto), ("text", Format::Text), ("json", Format::Json), ("journald", Format::Journald)];
+/// The values of `log.format`.
+const FORMATS: [(&str, LogFormat); 4] = [
+    ("auto", LogFormat::Auto),
+    ("text", LogFormat::Text),
+    ("json", LogFormat::Json),
+    ("journald", LogFormat::Journald),
+];
 
-/// Reads `[log]`; `log = "debug"` is short for its level alone.
-pub(super) fn log(root: &mut Table<'_>, issues: &mut Vec<Issue>) -> Log {
-    let is_word = root.peek("log").is_some_and(|value| value.as_text().is_some());
-    let short = is_word.then(|| root.word("log", &LEVELS, issues));
-    let mut table = root.section("log", issues);
-    let level = table.word("level", &LEVELS, issues);
-    let queries = table.table("queries", "`[log.queries]`", issues);
-    let log = Log {
-        level: short.unwrap_or(level),
-        format: table.word("format", &FORMATS, issues),
-        queries: queries.map(|table| self::queries(table, issues)),
+/// Parses `[log]`. `log = "debug"` is shorthand for setting only the level.
+pub(super) fn parse_log(root: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> LogConfig {
+    let is_shorthand = root.peek("log").is_some_and(|value| value.as_str().is_some());
+    let shorthand_level = is_shorthand.then(|| root.take_enum("log", &LEVELS, diagnostics));
+    let mut table = root.take_section("log", diagnostics);
+    let level = table.take_enum("level", &LEVELS, diagnostics);
+    let queries = table.take_table("queries", "`[log.queries]`", diagnostics);
+    let log = LogConfig {
+        level: shorthand_level.unwrap_or(level),
+        format: table.take_enum("format", &FORMATS, diagnostics),
+        queries: queries.map(|table| self::parse_query_log(table, diagnostics)),
     };
-    table.finish(issues);
+    table.finish(diagnostics);
     log
 }
 
-fn queries(mut table: Table<'_>, issues: &mut Vec<Issue>) -> Queries {
-    let queries = Queries {
-        sample: table.number("sample", issues),
-        per_second: table.whole("per_second", issues),
-        is_whole: table.word("addresses", &[("cut", false), ("whole", true)], issues),
+fn parse_query_log(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> QueryLogConfig {
+    let queries = QueryLogConfig {
+        sample: table.take_number("sample", diagnostics),
+        per_second: table.take_integer("per_second", diagnostics),
+        full_addresses: table.take_enum("addresses", &[("cut", false), ("whole", true)], diagnostics),
     };
-    table.finish(issues);
+    table.finish(diagnostics);
     queries
 }
 
-/// Reads `[dnstap]`.
-pub(super) fn dnstap(mut table: Table<'_>, issues: &mut Vec<Issue>) -> Option<Dnstap> {
+/// Parses `[dnstap]`.
+pub(super) fn parse_dnstap(
+    mut table: TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<DnstapConfig> {
     let (socket, address) = (table.take("socket"), table.take("address"));
-    let sample = table.number("sample", issues);
+    let sample = table.take_number("sample", diagnostics);
     if socket.is_none() && address.is_none() {
-        table.missing("socket", issues);
+        table.report_missing("socket", diagnostics);
     }
-    table.finish(issues);
+    table.finish(diagnostics);
     if let (Some(socket), Some(address)) = (&socket, &address) {
-        let issue = Issue::error(address.key_at.clone(), "`[dnstap]` has a `socket` and an `address`");
-        let issue = issue.also(socket.key_at.clone(), "the socket");
-        issues.push(issue.remedy("one of them reads: leave the other out"));
+        let diagnostic =
+            Diagnostic::error(address.key_span.clone(), "`[dnstap]` has a `socket` and an `address`");
+        let diagnostic = diagnostic.with_related(socket.key_span.clone(), "the socket");
+        diagnostics.push(diagnostic.with_hint("one of them reads: leave the other out"));
     }
-    let socket = socket.and_then(|value| value.path(issues)).map(|path| Reader::Socket(path.value));
-    let address = address.and_then(|value| peer(&value, "e.g. `\"192.0.2.9:6000\"`", issues));
-    Some(Dnstap { reader: socket.or(address.map(Reader::Address))?, sample })
+    let socket =
+        socket.and_then(|value| value.parse_path(diagnostics)).map(|path| DnstapEndpoint::Unix(path.value));
+    let address =
+        address.and_then(|value| parse_peer_address(&value, "e.g. `\"192.0.2.9:6000\"`", diagnostics));
+    Some(DnstapConfig { endpoint: socket.or(address.map(DnstapEndpoint::Tcp))?, sample })
 }

@@ -1,43 +1,43 @@
-//! `[udp]`: the engine that answers datagrams.
+//! Parses `[udp]` in steerdns.toml: UDP worker threads and the I/O engine.
 
 use std::sync::Arc;
 
-use crate::files::document::{Table, Value, Written};
-use crate::files::issue::Issue;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::document::{ConfigValue, SpannedValue, TableReader};
 
-/// The most octets of an interface's name (`IFNAMSIZ` of Linux, without the final zero).
-const INTERFACE_OCTETS_MAX: usize = 15;
+/// Maximum length of an interface name (Linux `IFNAMSIZ`, without the terminating NUL).
+const INTERFACE_BYTES_MAX: usize = 15;
 
-/// `[udp]`.
+/// The `[udp]` settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Udp {
-    /// Answering threads for each address; 0: one per core.
+pub struct UdpConfig {
+    /// Worker threads per listen address; 0 means one per core.
     pub threads: u16,
-    /// The implementation that receives and sends the datagrams of sockets.
-    pub engine: Engine,
-    /// XDP in front of the sockets; `None`: sockets answer everything.
-    pub xdp: Option<XdpWish>,
+    /// The I/O engine for UDP sockets.
+    pub engine: UdpEngine,
+    /// XDP in front of the sockets; `None` if sockets handle all queries.
+    pub xdp: Option<XdpConfig>,
 }
 
-/// An implementation that receives and sends the datagrams of sockets.
+/// An implementation of UDP socket I/O.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Engine {
+pub enum UdpEngine {
     /// `mmsg` on Linux, `portable` elsewhere.
     Auto,
-    /// recvmmsg and sendmmsg, in batches: Linux alone.
+    /// Batched I/O with recvmmsg and sendmmsg; Linux only.
     Mmsg,
-    /// One datagram a system call: everywhere.
+    /// One datagram per system call; all platforms.
     Portable,
     /// hickory-server.
     Hickory,
 }
 
-impl Engine {
-    /// The word of the engine that runs on this system.
-    pub fn word(self) -> &'static str {
+impl UdpEngine {
+    /// Returns the name of the engine that actually runs on this platform.
+    pub fn effective_name(self) -> &'static str {
         match self {
-            Engine::Auto | Engine::Mmsg if cfg!(target_os = "linux") => "mmsg",
-            Engine::Hickory => "hickory",
+            UdpEngine::Auto | UdpEngine::Mmsg if cfg!(target_os = "linux") => "mmsg",
+            UdpEngine::Hickory => "hickory",
             _ => "portable",
         }
     }
@@ -45,59 +45,67 @@ impl Engine {
 
 /// The settings of `engine = "xdp"`.
 #[derive(Clone, Debug)]
-pub struct XdpWish {
+pub struct XdpConfig {
     /// The name of the interface on which queries arrive.
-    pub interface: Written<Arc<str>>,
-    /// Whether the card may read and write the server's memory, if its driver can do that.
+    pub interface: SpannedValue<Arc<str>>,
+    /// Whether the NIC may access the server's memory directly, if its driver supports it.
     pub zero_copy: bool,
 }
 
-/// Compares the values, wherever in the file they stand.
-impl PartialEq for XdpWish {
-    fn eq(&self, other: &XdpWish) -> bool {
+/// Compares values and ignores source spans.
+impl PartialEq for XdpConfig {
+    fn eq(&self, other: &XdpConfig) -> bool {
         (&self.interface.value, self.zero_copy) == (&other.interface.value, other.zero_copy)
     }
 }
 
-impl Eq for XdpWish {}
+impl Eq for XdpConfig {}
 
-/// The words of `udp.engine`; `None` is XDP, in front of the usual engine.
-const ENGINES: [(&str, Option<Engine>); 5] = [
-    ("auto", Some(Engine::Auto)),
-    ("mmsg", Some(Engine::Mmsg)),
-    ("portable", Some(Engine::Portable)),
-    ("hickory", Some(Engine::Hickory)),
+/// The values of `udp.engine`. `None` selects XDP in front of the default engine.
+const ENGINES: [(&str, Option<UdpEngine>); 5] = [
+    ("auto", Some(UdpEngine::Auto)),
+    ("mmsg", Some(UdpEngine::Mmsg)),
+    ("portable", Some(UdpEngine::Portable)),
+    ("hickory", Some(UdpEngine::Hickory)),
     ("xdp", None),
 ];
 
-pub(super) fn udp(mut table: Table<'_>, issues: &mut Vec<Issue>) -> Udp {
-    let written = table.peek("engine");
-    let (threads, engine) = (table.whole("threads", issues), table.word("engine", &ENGINES, issues));
-    let (named, zero_copy) = (table.take("interface"), table.flag("zero_copy", issues));
-    table.finish(issues);
-    let interface = named.as_ref().and_then(|value| interface(value, issues));
-    match (engine, written, named) {
-        (None, Some(written), None) => issues.push(
-            Issue::error(written.at, "`engine = \"xdp\"` needs an interface")
-                .remedy("name the one on which queries arrive: `interface = \"eth0\"`"),
+pub(super) fn parse_udp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> UdpConfig {
+    let raw_engine = table.peek("engine");
+    let (threads, engine) =
+        (table.take_integer("threads", diagnostics), table.take_enum("engine", &ENGINES, diagnostics));
+    let (raw_interface, zero_copy) = (table.take("interface"), table.take_bool("zero_copy", diagnostics));
+    table.finish(diagnostics);
+    let interface = raw_interface.as_ref().and_then(|value| parse_interface_name(value, diagnostics));
+    match (engine, raw_engine, raw_interface) {
+        (None, Some(raw_engine), None) => diagnostics.push(
+            Diagnostic::error(raw_engine.span, "`engine = \"xdp\"` needs an interface")
+                .with_hint("name the one on which queries arrive: `interface = \"eth0\"`"),
         ),
-        // Only a note, so that one word turns XDP off.
-        (Some(_), _, Some(named)) => {
-            issues.push(Issue::note(named.at, "`interface` has no effect without `engine = \"xdp\"`"));
+        // Only a note, so that changing `engine` is enough to turn XDP off.
+        (Some(_), _, Some(raw_interface)) => {
+            diagnostics.push(Diagnostic::note(
+                raw_interface.span,
+                "`interface` has no effect without `engine = \"xdp\"`",
+            ));
         }
         _ => {}
     }
-    let xdp = interface.filter(|_| engine.is_none()).map(|interface| XdpWish { interface, zero_copy });
-    Udp { threads, engine: engine.unwrap_or(Engine::Auto), xdp }
+    let xdp = interface.filter(|_| engine.is_none()).map(|interface| XdpConfig { interface, zero_copy });
+    UdpConfig { threads, engine: engine.unwrap_or(UdpEngine::Auto), xdp }
 }
 
-/// A name that Linux allows for an interface.
-fn interface(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Written<Arc<str>>> {
-    let name = value.filled(issues)?;
-    let is_odd = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '/' | ':');
-    if name.len() > INTERFACE_OCTETS_MAX || name.contains(is_odd) || matches!(name, "." | "..") {
-        issues.push(value.unfit("the name of one interface, as `ip link` shows it: `eth0`"));
+/// Parses a valid Linux network interface name.
+fn parse_interface_name(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<SpannedValue<Arc<str>>> {
+    let name = value.parse_non_empty_string(diagnostics)?;
+    let is_forbidden = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '/' | ':');
+    if name.len() > INTERFACE_BYTES_MAX || name.contains(is_forbidden) || matches!(name, "." | "..") {
+        diagnostics
+            .push(value.invalid_value_error("the name of one interface, as `ip link` shows it: `eth0`"));
         return None;
     }
-    Some(value.written(name.into()))
+    Some(value.with_span(name.into()))
 }

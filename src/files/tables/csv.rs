@@ -1,238 +1,257 @@
-//! CSV as networks publish it and spreadsheets save it: RFC 4180, and what is usual beside it.
+//! A lenient CSV parser for published feeds and spreadsheet exports: RFC 4180 and common variants.
 //!
 //! ```text
-//! encoding    UTF-8, UTF-16 with its byte order mark, else Latin-1 (Windows-1252 differs from it in 0x80 to 0x9F alone)
-//! line ends   LF, CRLF, or CR alone
-//! separators  a comma; a semicolon where the comma is decimal; a tab
-//! comments    from `#` to the end of the line, unless it stands within a quoted field
+//! encoding    UTF-8, UTF-16 with a byte order mark, else Latin-1 (Windows-1252 differs only in 0x80 to 0x9F)
+//! line ends   LF, CRLF or CR
+//! separators  comma, semicolon (in locales with a decimal comma) or tab
+//! comments    from `#` to the end of the line, except inside a quoted field
 //! ```
 
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::files::issue::{At, Issue, Severity, Source};
-use crate::files::text::words::counted;
+use crate::files::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
+use crate::files::text::wording::format_count;
 
-/// The characters that may separate fields; `Line::separator` finds that of a line.
+/// The possible field separators. `CsvLine::detect_separator` detects the one that a line uses.
 pub const SEPARATORS: [u8; 3] = *b",;\t";
-/// Excel writes the separator of a file into a first line of its own: `sep=;`.
+/// Excel declares a file's separator on a separate first line: `sep=;`.
 const SEPARATOR_LINE: &str = "sep=";
-/// The most warnings about one file.
-const REMARKS_MAX: usize = 100;
-/// After so many wrong lines without a right one the file is of another kind: the rest is not read.
-const HOPELESS: usize = 100;
+/// Maximum number of warnings per file.
+const WARNINGS_MAX: usize = 100;
+/// After this many invalid lines without a valid one, the file is assumed to have another format, and parsing
+/// stops.
+const ABORT_AFTER_INVALID_LINES: usize = 100;
 
-/// The text of a file in whatever encoding it was saved. Lines end with LF: a CR that stands alone becomes one.
-pub fn text(octets: Vec<u8>) -> String {
+/// Decodes a file from UTF-8, UTF-16 or Latin-1, and converts bare CR line endings to LF.
+pub fn decode_text(bytes: Vec<u8>) -> String {
     let utf_16 = |unit: fn([u8; 2]) -> u16| {
-        let units = octets[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
-        char::decode_utf16(units).map(|read| read.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
+        let units = bytes[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
+        char::decode_utf16(units).map(|decoded| decoded.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
     };
-    let text = match octets[..] {
+    let text = match bytes[..] {
         [0xFF, 0xFE, ..] => utf_16(u16::from_le_bytes),
         [0xFE, 0xFF, ..] => utf_16(u16::from_be_bytes),
-        // The fields that matter are ASCII; other letters are in names of cities, which are not read.
-        _ => String::from_utf8(octets)
-            .unwrap_or_else(|fault| fault.as_bytes().iter().map(|octet| char::from(*octet)).collect()),
+        // The relevant fields are ASCII. Other characters occur only in city names, which are ignored.
+        _ => String::from_utf8(bytes)
+            .unwrap_or_else(|error| error.as_bytes().iter().map(|byte| char::from(*byte)).collect()),
     };
-    let is_alone = |at: usize| text.as_bytes().get(at + 1) != Some(&b'\n');
-    match text.match_indices('\r').any(|(at, _)| is_alone(at)) {
+    let is_bare_cr = |offset: usize| text.as_bytes().get(offset + 1) != Some(&b'\n');
+    match text.match_indices('\r').any(|(offset, _)| is_bare_cr(offset)) {
         true => text.replace("\r\n", "\n").replace('\r', "\n"),
         false => text,
     }
 }
 
-/// A field: its text without quotes and blanks around it, and where it stands in the file.
+/// A CSV field and its position in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Field<'t> {
-    /// The text of the field.
+pub struct CsvField<'t> {
+    /// The text of the field, without surrounding quotes and whitespace.
     pub text: Cow<'t, str>,
-    /// The octets of the field in the file, with its quotes.
+    /// The byte range of the field in the file, including quotes.
     pub span: Range<usize>,
 }
 
 /// A line that is neither empty nor a comment.
 #[derive(Clone, Copy, Debug)]
-pub struct Line<'t> {
-    /// The line without its end.
+pub struct CsvLine<'t> {
+    /// The line without its terminator.
     pub text: &'t str,
-    /// Where the line begins in the file.
+    /// The byte offset of the line in the file.
     pub start: usize,
 }
 
-/// The lines of a text, without empty ones, comments, lines of separators alone and Excel's `sep=`.
-pub fn lines(text: &str) -> impl Iterator<Item = Line<'_>> {
+/// Returns the data lines of `text`. Skips empty lines, comments, lines with only separators, and Excel's
+/// `sep=`.
+pub fn data_lines(text: &str) -> impl Iterator<Item = CsvLine<'_>> {
     let mut next = 0;
     let all = text.split_inclusive('\n').map(move |line| {
         let start = next;
         next += line.len();
-        let marked = if start == 0 { line.trim_start_matches('\u{feff}') } else { line };
-        Line { text: marked.trim_end_matches(['\n', '\r']), start: start + line.len() - marked.len() }
+        let without_bom = if start == 0 { line.trim_start_matches('\u{feff}') } else { line };
+        CsvLine {
+            text: without_bom.trim_end_matches(['\n', '\r']),
+            start: start + line.len() - without_bom.len(),
+        }
     });
     all.filter(|line| {
         let first = line.text.trim_start().trim_start_matches('"').trim_start();
-        let is_of_separators =
-            first.bytes().all(|octet| SEPARATORS.contains(&octet) || b"\" ".contains(&octet));
-        !is_of_separators && !first.starts_with('#') && !first.starts_with(SEPARATOR_LINE)
+        let has_only_separators =
+            first.bytes().all(|byte| SEPARATORS.contains(&byte) || b"\" ".contains(&byte));
+        !has_only_separators && !first.starts_with('#') && !first.starts_with(SEPARATOR_LINE)
     })
 }
 
-impl<'t> Line<'t> {
-    /// The octets of the line in the file.
+impl<'t> CsvLine<'t> {
+    /// Returns the byte range of the line in the file.
     pub fn span(&self) -> Range<usize> {
         self.start..self.start + self.text.len()
     }
 
-    /// The separator of this line: the first one that stands outside of quotes; a comma where there is none.
-    pub fn separator(&self) -> u8 {
+    /// Returns the first separator outside quotes, or a comma if there is none.
+    pub fn detect_separator(&self) -> u8 {
         let mut is_quoted = false;
-        let found = self.text.bytes().find(|octet| {
-            is_quoted ^= *octet == b'"';
-            !is_quoted && SEPARATORS.contains(octet)
+        let found = self.text.bytes().find(|byte| {
+            is_quoted ^= *byte == b'"';
+            !is_quoted && SEPARATORS.contains(byte)
         });
         found.unwrap_or(b',')
     }
 
-    /// Splits the line into `fields`. A field in quotes may hold separators and `#`, and a quote within it is written twice.
+    /// Splits the line into `fields`. A quoted field may contain separators and `#`, and escapes a quote by
+    /// doubling it.
     ///
     /// # Errors
-    /// The octets from a quote that nothing closes on this line to the end of the line.
-    pub fn fields(&self, separator: u8, fields: &mut Vec<Field<'t>>) -> Result<(), Range<usize>> {
+    /// The byte range from an unclosed quote to the end of the line.
+    pub fn split_fields(&self, separator: u8, fields: &mut Vec<CsvField<'t>>) -> Result<(), Range<usize>> {
         fields.clear();
-        let octets = self.text.as_bytes();
-        let mut at = 0;
+        let bytes = self.text.as_bytes();
+        let mut offset = 0;
         loop {
-            let from = at;
-            at += octets[at..].iter().take_while(|octet| **octet == b' ').count();
-            if octets.get(at) == Some(&b'"') {
-                let quote = at;
-                at = closing(octets, quote + 1).ok_or(self.start + quote..self.start + octets.len())?;
+            let field_start = offset;
+            offset += bytes[offset..].iter().take_while(|byte| **byte == b' ').count();
+            if bytes.get(offset) == Some(&b'"') {
+                let quote = offset;
+                offset = find_closing_quote(bytes, quote + 1)
+                    .ok_or(self.start + quote..self.start + bytes.len())?;
             }
-            let end = octets[at..].iter().position(|octet| *octet == separator || *octet == b'#');
-            at = end.map_or(octets.len(), |end| at + end);
-            fields.push(self.field(from..at));
-            if octets.get(at) != Some(&separator) {
+            let end = bytes[offset..].iter().position(|byte| *byte == separator || *byte == b'#');
+            offset = end.map_or(bytes.len(), |end| offset + end);
+            fields.push(self.parse_field(field_start..offset));
+            if bytes.get(offset) != Some(&separator) {
                 return Ok(());
             }
-            at += 1;
+            offset += 1;
         }
     }
 
-    fn field(&self, span: Range<usize>) -> Field<'t> {
+    /// Trims and unquotes the field at `span`, which is relative to the line.
+    fn parse_field(&self, span: Range<usize>) -> CsvField<'t> {
         let raw = &self.text[span.clone()];
         let text = raw.trim();
         let first = self.start + span.start + raw.len() - raw.trim_start().len();
         let quoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).map(str::trim);
-        let plain = match quoted {
+        let unquoted = match quoted {
             Some(quoted) if quoted.contains("\"\"") => quoted.replace("\"\"", "\"").into(),
             Some(quoted) => quoted.into(),
             None => text.into(),
         };
-        Field { text: plain, span: first..first + text.len() }
+        CsvField { text: unquoted, span: first..first + text.len() }
     }
 }
 
-/// The offset behind the closing quote, searched from `at` on; `None`: there is none.
-fn closing(octets: &[u8], mut at: usize) -> Option<usize> {
+/// Returns the offset just past the closing quote, searching from `offset`, or `None` if there is none.
+fn find_closing_quote(bytes: &[u8], mut offset: usize) -> Option<usize> {
     loop {
-        at += octets.get(at..)?.iter().position(|octet| *octet == b'"')? + 1;
-        match octets.get(at) {
-            Some(b'"') => at += 1,
-            _ => return Some(at),
+        offset += bytes.get(offset..)?.iter().position(|byte| *byte == b'"')? + 1;
+        match bytes.get(offset) {
+            Some(b'"') => offset += 1,
+            _ => return Some(offset),
         }
     }
 }
 
-/// The warnings about an imported file: its wrong lines are left out, the others are used.
-pub struct Remarks<'s> {
-    source: &'s Arc<Source>,
-    issues: Vec<Issue>,
-    /// How many warnings there would be without a limit.
-    warnings: usize,
-    left_out: usize,
+/// Collects the warnings about a CSV file, whose invalid lines are skipped while the rest is used.
+pub struct CsvDiagnostics<'s> {
+    source: &'s Arc<SourceFile>,
+    diagnostics: Vec<Diagnostic>,
+    /// The total number of warnings, including those over the limit.
+    warning_count: usize,
+    skipped_lines: usize,
 }
 
-impl<'s> Remarks<'s> {
-    /// Begins without warnings.
-    pub fn new(source: &'s Arc<Source>) -> Remarks<'s> {
-        Remarks { source, issues: Vec::new(), warnings: 0, left_out: 0 }
+impl<'s> CsvDiagnostics<'s> {
+    /// Creates an empty collector for `source`.
+    pub fn new(source: &'s Arc<SourceFile>) -> CsvDiagnostics<'s> {
+        CsvDiagnostics { source, diagnostics: Vec::new(), warning_count: 0, skipped_lines: 0 }
     }
 
-    /// Warns about a field.
-    pub fn warn(&mut self, span: &Range<usize>, what: impl FnOnce() -> (String, Option<String>)) {
-        self.warnings += 1;
-        if self.warnings <= REMARKS_MAX {
-            let (what, remedy) = what();
-            self.issues.push(Issue { remedy, ..Issue::warning(self.at(span.clone()), what) });
+    /// Adds a warning at `span`. `describe` returns its message and hint, and is not called once the limit is
+    /// reached.
+    pub fn warn(&mut self, span: &Range<usize>, describe: impl FnOnce() -> (String, Option<String>)) {
+        self.warning_count += 1;
+        if self.warning_count <= WARNINGS_MAX {
+            let (message, hint) = describe();
+            self.diagnostics
+                .push(Diagnostic { hint, ..Diagnostic::warning(self.source_span(span.clone()), message) });
         }
     }
 
-    /// Adds another place to the last warning, if that was kept.
-    pub fn also(&mut self, span: impl FnOnce() -> Range<usize>, what: &str) {
-        if self.warnings <= REMARKS_MAX
-            && let Some(last) = self.issues.last_mut()
+    /// Adds a related span to the last warning, unless that warning was over the limit.
+    pub fn add_related(&mut self, span: impl FnOnce() -> Range<usize>, message: &str) {
+        if self.warning_count <= WARNINGS_MAX
+            && let Some(last) = self.diagnostics.last_mut()
         {
-            last.also = Some((At { source: Arc::clone(self.source), span: span() }, what.to_owned()));
+            last.related =
+                Some((SourceSpan { source: Arc::clone(self.source), range: span() }, message.to_owned()));
         }
     }
 
-    /// Counts a line that is left out; a warning has the reason.
-    pub fn leave_out(&mut self) {
-        self.left_out += 1;
+    /// Counts a skipped line. The caller reports the reason in a warning.
+    pub fn count_skipped_line(&mut self) {
+        self.skipped_lines += 1;
     }
 
-    /// How many lines are left out.
-    pub fn left_out(&self) -> usize {
-        self.left_out
+    /// Returns the number of skipped lines.
+    pub fn skipped_lines(&self) -> usize {
+        self.skipped_lines
     }
 
-    /// Whether the file is of another kind: many of its lines are left out, and none was `taken`.
-    pub fn is_hopeless(&self, taken: usize) -> bool {
-        taken == 0 && self.left_out >= HOPELESS
+    /// Returns whether the file appears to have another format: many lines were skipped and none was
+    /// `accepted`.
+    pub fn should_abort(&self, accepted: usize) -> bool {
+        accepted == 0 && self.skipped_lines >= ABORT_AFTER_INVALID_LINES
     }
 
-    /// The issues of the file once it is read; `taken` is how many of its lines are used. If all were left out, one error reports that the
-    /// file is no `kind`, with `like` as an example of a right line. If it has none to read, one warning reports that it is empty.
-    pub fn end(mut self, taken: usize, kind: &str, like: &str) -> Vec<Issue> {
+    /// Returns the file's diagnostics, given the number of `accepted` lines. If all lines were skipped,
+    /// returns one error that the file is not a valid `kind`, with `example` as a valid line. If it has no
+    /// data lines, returns one warning that it is empty.
+    pub fn finish(mut self, accepted: usize, kind: &str, example: &str) -> Vec<Diagnostic> {
         let path = &self.source.path;
-        if taken == 0 {
-            let issue = match self.left_out {
+        if accepted == 0 {
+            let diagnostic = match self.skipped_lines {
                 0 => {
-                    let what = format!("`{path}` is empty: nothing follows from it");
-                    let issue =
-                        Issue::warning(self.at(0..0), what).remedy("a download that failed may have left it");
-                    // A blank file may be a failed download: a server keeps the last good one. A header or a comment is there on purpose.
+                    let message = format!("`{path}` is empty: nothing follows from it");
+                    let diagnostic = Diagnostic::warning(self.source_span(0..0), message)
+                        .with_hint("a download that failed may have left it");
+                    // A blank file may be a failed download, so the server keeps the last good version. A
+                    // header or a comment shows that it is empty on purpose.
                     let is_blank = self.source.text.trim().is_empty();
-                    return vec![if is_blank { issue.of_others(path) } else { issue }];
+                    return vec![if is_blank { diagnostic.with_external_file(path) } else { diagnostic }];
                 }
                 count => {
-                    let none = match count {
+                    let reason = match count {
                         1 => "its only line cannot be read".into(),
                         _ => format!("none of its first {count} lines can be read"),
                     };
-                    let first = self.issues.first().map(|first| format!("the first: {}", first.what));
-                    let issue = Issue::error(self.at(0..0), format!("`{path}` is no {kind}: {none}"));
-                    Issue { because: first.into_iter().collect(), ..issue }
-                        .remedy(format!("a line is like `{like}`"))
+                    let first = self.diagnostics.first().map(|first| format!("the first: {}", first.message));
+                    let diagnostic =
+                        Diagnostic::error(self.source_span(0..0), format!("`{path}` is no {kind}: {reason}"));
+                    Diagnostic { details: first.into_iter().collect(), ..diagnostic }
+                        .with_hint(format!("a line is like `{example}`"))
                 }
             };
-            return vec![issue.of_others(path)];
+            return vec![diagnostic.with_external_file(path)];
         }
-        if self.warnings > REMARKS_MAX {
-            let all = counted(self.warnings, "warning");
-            let left_out = counted(self.left_out, "line");
-            let what = format!(
-                "these were the first {REMARKS_MAX} of {all} about this file; it is read without {left_out}"
+        if self.warning_count > WARNINGS_MAX {
+            let total = format_count(self.warning_count, "warning");
+            let skipped = format_count(self.skipped_lines, "line");
+            let message = format!(
+                "these were the first {WARNINGS_MAX} of {total} about this file; it is read without {skipped}"
             );
-            let at = self.issues.last().and_then(|last| last.at.clone());
-            self.issues.push(Issue { severity: Severity::Warning, at, ..Issue::of_all(what) });
+            let span = self.diagnostics.last().and_then(|last| last.span.clone());
+            self.diagnostics.push(Diagnostic {
+                severity: Severity::Warning,
+                span,
+                ..Diagnostic::global_error(message)
+            });
         }
-        self.issues
+        self.diagnostics
     }
 
-    fn at(&self, span: Range<usize>) -> At {
-        At { source: Arc::clone(self.source), span }
+    fn source_span(&self, span: Range<usize>) -> SourceSpan {
+        SourceSpan { source: Arc::clone(self.source), range: span }
     }
 }
 
@@ -242,57 +261,59 @@ mod tests {
 
     use super::*;
 
-    fn rows(text: &str) -> Vec<Vec<String>> {
-        let row = |line: Line<'_>| -> Vec<String> {
+    fn parse_rows(text: &str) -> Vec<Vec<String>> {
+        let row = |line: CsvLine<'_>| -> Vec<String> {
             let mut fields = Vec::new();
-            line.fields(line.separator(), &mut fields).unwrap();
+            line.split_fields(line.detect_separator(), &mut fields).unwrap();
             fields.iter().map(|field| field.text.to_string()).collect()
         };
-        lines(text).map(row).collect()
+        data_lines(text).map(row).collect()
     }
 
     #[test]
-    fn a_table_says_the_same_however_a_spreadsheet_saved_it() {
-        let plain = "# of May\na,b c,\"d, \"\"e\"\"\"\n\n1,2,3 # three\n,,\n";
+    fn parses_all_spreadsheet_export_variants() {
+        let original = "# of May\na,b c,\"d, \"\"e\"\"\"\n\n1,2,3 # three\n,,\n";
         let expected = [["a", "b c", "d, \"e\""], ["1", "2", "3"]];
-        assert_eq!(rows(plain), expected);
-        for (separator, by) in [(";", ";"), ("\t", "\t"), (",", " , ")] {
-            let saved =
-                plain.replace("a,b c,", &format!("a{by}b c{by}")).replace("1,2,3", &format!("1{by}2{by}3"));
+        assert_eq!(parse_rows(original), expected);
+        for (separator, delimiter) in [(";", ";"), ("\t", "\t"), (",", " , ")] {
+            let saved = original
+                .replace("a,b c,", &format!("a{delimiter}b c{delimiter}"))
+                .replace("1,2,3", &format!("1{delimiter}2{delimiter}3"));
             let saved = saved.replace(",,", &separator.repeat(2));
-            assert_eq!(rows(&saved), expected, "{separator}");
+            assert_eq!(parse_rows(&saved), expected, "{separator}");
         }
-        assert_eq!(rows("sep=;\n\"# no\";\"row\"\n\"a\";\"b c\";\"d, \"\"e\"\"\"\n1;2;3"), expected);
-        let utf_16 =
-            |octets: fn(u16) -> [u8; 2]| format!("\u{feff}{plain}").encode_utf16().flat_map(octets).collect();
-        for octets in [
-            plain.as_bytes().to_vec(),
-            format!("\u{feff}{plain}").into_bytes(),
+        assert_eq!(parse_rows("sep=;\n\"# no\";\"row\"\n\"a\";\"b c\";\"d, \"\"e\"\"\"\n1;2;3"), expected);
+        let utf_16 = |bytes: fn(u16) -> [u8; 2]| {
+            format!("\u{feff}{original}").encode_utf16().flat_map(bytes).collect()
+        };
+        for bytes in [
+            original.as_bytes().to_vec(),
+            format!("\u{feff}{original}").into_bytes(),
             utf_16(u16::to_le_bytes),
             utf_16(u16::to_be_bytes),
-            plain.replace('\n', "\r\n").into_bytes(),
-            plain.replace('\n', "\r").into_bytes(),
+            original.replace('\n', "\r\n").into_bytes(),
+            original.replace('\n', "\r").into_bytes(),
         ] {
-            assert_eq!(rows(&text(octets.clone())), expected, "{octets:?}");
+            assert_eq!(parse_rows(&decode_text(bytes.clone())), expected, "{bytes:?}");
         }
-        assert_eq!(text(b"S\xe3o Paulo".to_vec()), "São Paulo");
+        assert_eq!(decode_text(b"S\xe3o Paulo".to_vec()), "São Paulo");
     }
 
     #[test]
-    fn a_quotation_without_an_end_is_told_where_it_begins() {
-        let line = lines("\na, \"b\"\"\n").next().unwrap();
-        assert_eq!(line.fields(b',', &mut Vec::new()), Err(4..8));
-        assert_eq!(rows("Saint \"X\",b"), [["Saint \"X\"", "b"]]);
+    fn unclosed_quote_is_reported_at_its_start() {
+        let line = data_lines("\na, \"b\"\"\n").next().unwrap();
+        assert_eq!(line.split_fields(b',', &mut Vec::new()), Err(4..8));
+        assert_eq!(parse_rows("Saint \"X\",b"), [["Saint \"X\"", "b"]]);
     }
 
     proptest! {
-        /// Whatever the octets, fields point into the text, one behind the other.
+        /// For any input, field spans are ordered and lie within the text.
         #[test]
-        fn any_octets_are_read(octets in proptest::collection::vec(prop_oneof![any::<u8>(), Just(b','), Just(b'"'), Just(b'\n')], 0..80)) {
-            let text = text(octets);
-            for line in lines(&text) {
+        fn arbitrary_bytes_yield_valid_spans(bytes in proptest::collection::vec(prop_oneof![any::<u8>(), Just(b','), Just(b'"'), Just(b'\n')], 0..80)) {
+            let text = decode_text(bytes);
+            for line in data_lines(&text) {
                 let mut fields = Vec::new();
-                let _ = line.fields(line.separator(), &mut fields);
+                let _ = line.split_fields(line.detect_separator(), &mut fields);
                 prop_assert!(fields.is_sorted_by_key(|field| field.span.start));
                 prop_assert!(fields.iter().all(|field| text.get(field.span.clone()).is_some()));
             }

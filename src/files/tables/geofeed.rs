@@ -1,11 +1,12 @@
-//! Geofeeds (RFC 8805): lines of `prefix,country,region,city,postal code`, as networks publish them of themselves.
+//! Parses geofeeds (RFC 8805): `prefix,country,region,city,postal code` lines that networks publish about
+//! themselves.
 //!
-//! City and postal code are not read: no coordinates follow from them. Fields beyond the fifth are ignored, since later versions of the
-//! format may add some (§2.1.3).
+//! City and postal code are ignored, because they give no coordinates. Fields after the fifth are ignored,
+//! because later versions of the format may add some (§2.1.3).
 //!
-//! Most of these files come from other networks. So a wrong line is left out with a warning, and the others are used.
-//! What has only one possible meaning is accepted without a warning: `UK` for `GB`, `PB` for `BR-PB`, `ZZ` for no country (§2.1.2), a header,
-//! a repeated line.
+//! Most geofeeds come from third parties, so an invalid line is skipped with a warning and the rest is used.
+//! Unambiguous deviations are accepted silently: `UK` for `GB`, `PB` for `BR-PB`, `ZZ` for no country
+//! (§2.1.2), a header, and repeated lines.
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -13,60 +14,65 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-use crate::files::issue::{At, Issue, Source};
-use crate::files::tables::csv::{Field, Line, Remarks, lines};
-use crate::files::text::codes::country_meant;
-use crate::files::text::words::{and_more, shown};
+use crate::files::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::files::tables::csv::{CsvDiagnostics, CsvField, CsvLine, data_lines};
+use crate::files::text::geo_codes::parse_country_lenient;
+use crate::files::text::wording::{format_and_more, format_value};
 use crate::places::geo::countries;
 use crate::places::geo::geofeed::{Geofeed, GeofeedEntry};
 use crate::places::geo::location::{Country, Prefix, Subdivision};
 use crate::places::geo::subnet_locations::enclosing_subnet;
 
-/// The longest IPv6 prefix that gets a place of its own: a /64 with several places gets that of most of its addresses.
-const IPV6_BITS_MAX: u8 = 64;
-/// The code by which a geofeed says that the country is unknown, as by an empty field (RFC 8805 §2.1.2).
-const UNKNOWN: &str = "ZZ";
-/// How many lines before the first entry may be titles and names of columns.
+/// The longest IPv6 prefix that gets its own location. A /64 with several locations gets the one that covers
+/// most of its addresses.
+const IPV6_PREFIX_LEN_MAX: u8 = 64;
+/// The code for an unknown country, equivalent to an empty field (RFC 8805 §2.1.2).
+const UNKNOWN_COUNTRY: &str = "ZZ";
+/// Maximum number of title and header lines before the first entry.
 const HEADER_LINES_MAX: usize = 2;
 
-/// Reads a file: its valid entries, and warnings about the others.
-pub fn parse(source: &Arc<Source>) -> (Geofeed, Vec<Issue>) {
-    let mut reader =
-        Reader { source, remarks: Remarks::new(source), entries: Vec::new(), starts: Vec::new() };
+/// Parses a geofeed. Returns its valid entries, and diagnostics for the rest.
+pub fn parse_geofeed(source: &Arc<SourceFile>) -> (Geofeed, Vec<Diagnostic>) {
+    let mut parser = GeofeedParser {
+        source,
+        diagnostics: CsvDiagnostics::new(source),
+        entries: Vec::new(),
+        line_offsets: Vec::new(),
+    };
     // The index in `entries` of each prefix.
-    let mut written: HashMap<Prefix, u32> = HashMap::new();
+    let mut index_by_prefix: HashMap<Prefix, u32> = HashMap::new();
     let (mut fields, mut headers) = (Vec::new(), 0);
-    for line in lines(&source.text) {
-        if let Err(span) = line.fields(line.separator(), &mut fields) {
-            reader.leave_out(&span, || ("this quotation has no end on its line".into(), None));
-        } else if reader.entries.is_empty() && headers < HEADER_LINES_MAX && is_header(&fields) {
+    for line in data_lines(&source.text) {
+        if let Err(span) = line.split_fields(line.detect_separator(), &mut fields) {
+            parser.skip_line(&span, || ("this quotation has no end on its line".into(), None));
+        } else if parser.entries.is_empty() && headers < HEADER_LINES_MAX && is_header(&fields) {
             headers += 1;
-        } else if let Some(entry) = reader.entry(&fields) {
-            match written.get(&entry.prefix) {
+        } else if let Some(entry) = parser.parse_entry(&fields) {
+            match index_by_prefix.get(&entry.prefix) {
                 None => {
-                    let number =
-                        u32::try_from(reader.entries.len()).expect("a file of 4 GiB has fewer lines");
-                    written.insert(entry.prefix, number);
-                    reader.entries.push(entry);
-                    reader.starts.push(line.start);
+                    let index = u32::try_from(parser.entries.len()).expect("a file of 4 GiB has fewer lines");
+                    index_by_prefix.insert(entry.prefix, index);
+                    parser.entries.push(entry);
+                    parser.line_offsets.push(line.start);
                 }
-                Some(first) => reader.again(&entry, &fields[0], *first as usize),
+                Some(first) => parser.report_duplicate(&entry, &fields[0], *first as usize),
             }
         }
-        if reader.remarks.is_hopeless(reader.entries.len()) {
+        if parser.diagnostics.should_abort(parser.entries.len()) {
             break;
         }
     }
-    let outvoted = reader.outvoted();
-    let Reader { remarks, entries, .. } = reader;
-    let left_out = remarks.left_out();
-    let mut issues = remarks.end(entries.len(), "geofeed", "192.0.2.0/24,SG,SG-01,Singapore,");
-    issues.extend(outvoted);
-    (Geofeed { name: source.path.to_string(), entries, skipped_lines: left_out }, issues)
+    let minority_note = parser.minority_entries_note();
+    let GeofeedParser { diagnostics: csv_diagnostics, entries, .. } = parser;
+    let skipped_lines = csv_diagnostics.skipped_lines();
+    let mut diagnostics =
+        csv_diagnostics.finish(entries.len(), "geofeed", "192.0.2.0/24,SG,SG-01,Singapore,");
+    diagnostics.extend(minority_note);
+    (Geofeed { name: source.path.to_string(), entries, skipped_lines }, diagnostics)
 }
 
-/// Whether a line before all entries is a title or the names of columns: no address begins like this.
-fn is_header(fields: &[Field<'_>]) -> bool {
+/// Returns whether a line before the first entry is a title or a header: it cannot start with an address.
+fn is_header(fields: &[CsvField<'_>]) -> bool {
     let first = &fields[0].text;
     fields.len() > 1
         && !first.contains(['.', ':'])
@@ -74,161 +80,174 @@ fn is_header(fields: &[Field<'_>]) -> bool {
         && fields.get(1).is_none_or(|second| Country::parse(&second.text).is_none())
 }
 
-struct Reader<'a> {
-    source: &'a Arc<Source>,
-    remarks: Remarks<'a>,
+struct GeofeedParser<'a> {
+    source: &'a Arc<SourceFile>,
+    diagnostics: CsvDiagnostics<'a>,
     entries: Vec<GeofeedEntry>,
-    /// Where the line of each entry begins.
-    starts: Vec<usize>,
+    /// The byte offset of each entry's line.
+    line_offsets: Vec<usize>,
 }
 
-impl Reader<'_> {
-    fn leave_out(&mut self, span: &Range<usize>, what: impl FnOnce() -> (String, Option<String>)) {
-        self.remarks.warn(span, what);
-        self.remarks.leave_out();
+impl GeofeedParser<'_> {
+    /// Counts a skipped line and warns at `span`. `describe` returns the message and hint.
+    fn skip_line(&mut self, span: &Range<usize>, describe: impl FnOnce() -> (String, Option<String>)) {
+        self.diagnostics.warn(span, describe);
+        self.diagnostics.count_skipped_line();
     }
 
-    /// Warns of a second entry for a prefix (RFC 8805 §2.1.3), unless it equals the first. The first one counts.
-    fn again(&mut self, entry: &GeofeedEntry, prefix: &Field<'_>, first: usize) {
-        if self.entries[first] == *entry {
+    /// Warns about a duplicate prefix (RFC 8805 §2.1.3), unless `entry` equals the earlier one at
+    /// `first_index`. The first entry wins.
+    fn report_duplicate(&mut self, entry: &GeofeedEntry, prefix: &CsvField<'_>, first_index: usize) {
+        if self.entries[first_index] == *entry {
             return;
         }
-        let what = || {
+        let describe = || {
             (format!("`{}` stands here again, with another place: the first one holds", entry.prefix), None)
         };
-        self.leave_out(&prefix.span, what);
-        let (text, start) = (&self.source.text, self.starts[first]);
-        let line = Line { text: text[start..].lines().next().unwrap_or_default(), start };
-        self.remarks.also(|| line.span(), "the first one");
+        self.skip_line(&prefix.span, describe);
+        let (text, start) = (&self.source.text, self.line_offsets[first_index]);
+        let line = CsvLine { text: text[start..].lines().next().unwrap_or_default(), start };
+        self.diagnostics.add_related(|| line.span(), "the first one");
     }
 
-    /// One note about all entries that may change no answer: a /24 (/56) gets that of most of its addresses, and the entries of their
-    /// place make up no more than half of it. Entries finer than a /64 have a warning each.
-    fn outvoted(&self) -> Option<Issue> {
-        let is_part = |entry: &GeofeedEntry| {
-            (enclosing_subnet(entry.prefix.address()).prefix_len() + 1..=IPV6_BITS_MAX)
+    /// Returns one note for all entries that may have no effect: a /24 (/56) gets the answer of most of its
+    /// addresses, and their location covers at most half of it. Entries longer than /64 get their own
+    /// warnings.
+    fn minority_entries_note(&self) -> Option<Diagnostic> {
+        let is_partial_subnet = |entry: &GeofeedEntry| {
+            (enclosing_subnet(entry.prefix.address()).prefix_len() + 1..=IPV6_PREFIX_LEN_MAX)
                 .contains(&entry.prefix.prefix_len())
         };
         let group = |entry: &GeofeedEntry| {
             (enclosing_subnet(entry.prefix.address()), entry.country, entry.subdivision)
         };
         let mut shares: HashMap<_, f64> = HashMap::new();
-        for entry in self.entries.iter().filter(|entry| is_part(entry)) {
+        for entry in self.entries.iter().filter(|entry| is_partial_subnet(entry)) {
             let group = group(entry);
             *shares.entry(group).or_default() +=
                 0.5_f64.powi(i32::from(entry.prefix.prefix_len() - group.0.prefix_len()));
         }
-        let entries = self.entries.iter().zip(&self.starts);
-        let mut few = entries.filter(|(entry, _)| is_part(entry) && shares[&group(entry)] <= 0.5);
-        let (first, start) = few.next()?;
-        let (more, within) = (and_more(few.count()), enclosing_subnet(first.prefix.address()));
-        let bits = within.prefix_len();
-        let what = format!(
-            "`{}`{more} is finer than a /{bits}: it counts only if most of its /{bits} gets the same answer",
+        let entries = self.entries.iter().zip(&self.line_offsets);
+        let mut minority =
+            entries.filter(|(entry, _)| is_partial_subnet(entry) && shares[&group(entry)] <= 0.5);
+        let (first, start) = minority.next()?;
+        let (more, subnet) = (format_and_more(minority.count()), enclosing_subnet(first.prefix.address()));
+        let prefix_len = subnet.prefix_len();
+        let message = format!(
+            "`{}`{more} is finer than a /{prefix_len}: it counts only if most of its /{prefix_len} gets the same answer",
             first.prefix
         );
         let line =
-            Line { text: self.source.text[*start..].lines().next().unwrap_or_default(), start: *start };
-        let note = Issue::note(At { source: Arc::clone(self.source), span: line.span() }, what);
-        Some(note.remedy(format!(
-            "write `{within}` to place all of it; a rule with `prefix` holds for single resolvers"
+            CsvLine { text: self.source.text[*start..].lines().next().unwrap_or_default(), start: *start };
+        let note =
+            Diagnostic::note(SourceSpan { source: Arc::clone(self.source), range: line.span() }, message);
+        Some(note.with_hint(format!(
+            "write `{subnet}` to place all of it; a rule with `prefix` holds for single resolvers"
         )))
     }
 
-    /// The entry that a line writes; `None`: the line is left out.
-    fn entry(&mut self, fields: &[Field<'_>]) -> Option<GeofeedEntry> {
+    /// Parses the fields of one line. Returns `None` if the line is skipped.
+    fn parse_entry(&mut self, fields: &[CsvField<'_>]) -> Option<GeofeedEntry> {
         let [country, region, city, postal_code] =
-            [1, 2, 3, 4].map(|at| fields.get(at).filter(|field| !field.text.is_empty()));
-        let prefix = self.prefix(&fields[0])?;
-        let is_unknown = |field: &&Field<'_>| {
-            field.text.split('-').next().is_some_and(|code| code.eq_ignore_ascii_case(UNKNOWN))
+            [1, 2, 3, 4].map(|index| fields.get(index).filter(|field| !field.text.is_empty()));
+        let prefix = self.parse_prefix(&fields[0])?;
+        let is_unknown = |field: &&CsvField<'_>| {
+            field.text.split('-').next().is_some_and(|code| code.eq_ignore_ascii_case(UNKNOWN_COUNTRY))
         };
         let [country, region] = [country, region].map(|field| field.filter(|field| !is_unknown(field)));
         let country = match country {
-            Some(country) => Some(self.country(country)?),
+            Some(country) => Some(self.parse_country(country)?),
             None => None,
         };
         let subdivision = match region {
-            Some(region) => self.region(region, country)?,
+            Some(region) => self.parse_region(region, country)?,
             None => None,
         };
         if let (None, Some(field)) = (country, city.or(postal_code)) {
-            self.remarks.warn(&field.span, || {
-                let what = format!(
+            self.diagnostics.warn(&field.span, || {
+                let message = format!(
                     "`{}` is not read without a country: nothing is known of `{prefix}` then",
-                    shown(&field.text)
+                    format_value(&field.text)
                 );
-                (what, None)
+                (message, None)
             });
         }
         Some(GeofeedEntry { prefix, country, subdivision })
     }
 
-    /// An address, or a prefix without bits behind its length (RFC 8805 §2.1.1.1).
-    fn prefix(&mut self, field: &Field<'_>) -> Option<Prefix> {
+    /// Parses an address, or a prefix with no host bits set (RFC 8805 §2.1.1.1).
+    fn parse_prefix(&mut self, field: &CsvField<'_>) -> Option<Prefix> {
         let text = &*field.text;
         let Some(prefix) = Prefix::parse(text) else {
-            self.leave_out(&field.span, || match around(text) {
-                Some(around) => {
-                    let what = format!("`{text}` has bits set behind its length");
-                    (what, Some(format!("`{around}` is the network around it")))
+            self.skip_line(&field.span, || match enclosing_network(text) {
+                Some(network) => {
+                    let message = format!("`{text}` has bits set behind its length");
+                    (message, Some(format!("`{network}` is the network around it")))
                 }
-                None => (format!("`{}` is no address or prefix", shown(text)), None),
+                None => (format!("`{}` is no address or prefix", format_value(text)), None),
             });
             return None;
         };
-        if prefix.address().is_ipv6() && prefix.prefix_len() > IPV6_BITS_MAX {
-            self.remarks.warn(&field.span, || {
-                let what = format!(
-                    "`{prefix}` is finer than a /{IPV6_BITS_MAX}: it counts only if entries like it make up most of one"
+        if prefix.address().is_ipv6() && prefix.prefix_len() > IPV6_PREFIX_LEN_MAX {
+            self.diagnostics.warn(&field.span, || {
+                let message = format!(
+                    "`{prefix}` is finer than a /{IPV6_PREFIX_LEN_MAX}: it counts only if entries like it make up most of one"
                 );
-                (what, None)
+                (message, None)
             });
         }
         Some(prefix)
     }
 
-    /// A code of ISO 3166-1 (RFC 8805 §2.1.1.2).
-    fn country(&mut self, field: &Field<'_>) -> Option<Country> {
-        let country = country_meant(&field.text);
+    /// Parses an ISO 3166-1 country code (RFC 8805 §2.1.1.2).
+    fn parse_country(&mut self, field: &CsvField<'_>) -> Option<Country> {
+        let country = parse_country_lenient(&field.text);
         if country.is_none() {
-            self.leave_out(&field.span, || {
-                let remedy = "two letters of ISO 3166-1; leave it empty where nothing shall be known";
-                (format!("no country has the code `{}`", shown(&field.text)), Some(remedy.into()))
+            self.skip_line(&field.span, || {
+                let hint = "two letters of ISO 3166-1; leave it empty where nothing shall be known";
+                (format!("no country has the code `{}`", format_value(&field.text)), Some(hint.into()))
             });
         }
         country
     }
 
-    /// A code of ISO 3166-2 in `country`, with that country's code before it or without (RFC 8805 §2.1.1.3).
-    /// `Some(None)`: the text is no such code, and the country alone is used. `None`: the region is not in `country`,
-    /// or there is no country, and the line is left out.
-    fn region(&mut self, field: &Field<'_>, country: Option<Country>) -> Option<Option<Subdivision>> {
+    /// Parses an ISO 3166-2 code in `country`, with or without the country prefix (RFC 8805 §2.1.1.3).
+    ///
+    /// Returns `Some(None)` if the code is invalid; only the country is then used. Returns `None`, and skips
+    /// the line, if the region is not in `country` or there is no country.
+    fn parse_region(
+        &mut self,
+        field: &CsvField<'_>,
+        country: Option<Country>,
+    ) -> Option<Option<Subdivision>> {
         let text = &*field.text;
-        let whole = || country.and_then(|country| Subdivision::new(country, text));
-        let Some(region) = Subdivision::parse(text).or_else(whole) else {
-            self.remarks.warn(&field.span, || {
-                (format!("`{}` is no region of ISO 3166-2: the country alone is read", shown(text)), None)
+        let with_country = || country.and_then(|country| Subdivision::new(country, text));
+        let Some(region) = Subdivision::parse(text).or_else(with_country) else {
+            self.diagnostics.warn(&field.span, || {
+                (
+                    format!("`{}` is no region of ISO 3166-2: the country alone is read", format_value(text)),
+                    None,
+                )
             });
             return Some(None);
         };
         match country {
             Some(country) if region.country() == country => {
                 if countries::is_invalid_subdivision(region) {
-                    self.remarks.warn(&field.span, || {
+                    self.diagnostics.warn(&field.span, || {
                         (format!("no region of `{country}` has the code `{region}`"), None)
                     });
                 }
                 Some(Some(region))
             }
             Some(country) => {
-                self.leave_out(&field.span, || (format!("`{region}` is not a region of `{country}`"), None));
+                self.skip_line(&field.span, || (format!("`{region}` is not a region of `{country}`"), None));
                 None
             }
             None => {
-                self.leave_out(&field.span, || {
-                    let remedy = format!("write `{}` before it", region.country());
-                    (format!("`{region}` stands without its country"), Some(remedy))
+                self.skip_line(&field.span, || {
+                    let hint = format!("write `{}` before it", region.country());
+                    (format!("`{region}` stands without its country"), Some(hint))
                 });
                 None
             }
@@ -236,22 +255,22 @@ impl Reader<'_> {
     }
 }
 
-/// The network around an address that is written with bits behind its length.
-fn around(text: &str) -> Option<Prefix> {
-    let (address, bits) = text.split_once('/')?;
-    let (address, bits): (IpAddr, u8) = (address.parse().ok()?, bits.parse().ok()?);
-    let most = if address.is_ipv4() { 32 } else { 128 };
-    (bits <= most).then(|| Prefix::new_masked(address, bits))
+/// Returns the network that contains a prefix written with host bits set.
+fn enclosing_network(text: &str) -> Option<Prefix> {
+    let (address, prefix_len) = text.split_once('/')?;
+    let (address, prefix_len): (IpAddr, u8) = (address.parse().ok()?, prefix_len.parse().ok()?);
+    let max_len = if address.is_ipv4() { 32 } else { 128 };
+    (prefix_len <= max_len).then(|| Prefix::new_masked(address, prefix_len))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::issue::Severity;
+    use crate::files::diagnostic::Severity;
     use proptest::prelude::*;
 
-    fn read(text: &str) -> (Geofeed, Vec<Issue>) {
-        parse(&Arc::new(Source { path: "own.csv".into(), text: text.into() }))
+    fn parse_text(text: &str) -> (Geofeed, Vec<Diagnostic>) {
+        parse_geofeed(&Arc::new(SourceFile { path: "own.csv".into(), text: text.into() }))
     }
 
     fn entry(prefix: &str, country: &str, region: &str) -> GeofeedEntry {
@@ -262,28 +281,31 @@ mod tests {
         }
     }
 
-    /// Every issue as `line:column: sentence (remedy)`.
-    fn told(text: &str) -> Vec<String> {
-        let (_, issues) = read(text);
-        let shown = issues.iter().map(|issue| {
-            let at = issue.at.as_ref().unwrap();
-            let before = &at.source.text[..at.span.start];
+    /// Formats each diagnostic as `line:column: message (hint)`.
+    fn format_diagnostics(text: &str) -> Vec<String> {
+        let (_, diagnostics) = parse_text(text);
+        let formatted = diagnostics.iter().map(|diagnostic| {
+            let span = diagnostic.span.as_ref().unwrap();
+            let before = &span.source.text[..span.range.start];
             let line = before.matches('\n').count() + 1;
             let column = before.len() - before.rfind('\n').map_or(0, |end| end + 1) + 1;
-            let remedy = issue.remedy.as_ref().map(|remedy| format!(" ({remedy})")).unwrap_or_default();
-            format!("{line}:{column}: {}{remedy}", issue.what)
+            let hint = diagnostic.hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();
+            format!("{line}:{column}: {}{hint}", diagnostic.message)
         });
-        shown.collect()
+        formatted.collect()
     }
 
     #[test]
-    fn the_examples_of_the_rfc_are_read() {
+    fn parses_rfc_8805_examples() {
         // RFC 8805 §2.1.1.1 to §2.1.2, with its comments and blank lines.
-        let (geofeed, issues) = read(
+        let (geofeed, diagnostics) = parse_text(
             "# asterisks\r\n\r\n192.0.2.0/25,US,US-AL,,\r\n192.0.2.5,US,US-AL,Alabaster,\r\n192.0.2.128/25,PL,PL-MZ,,\n\
              2001:db8::/32,PL,,,\n2001:db8:cafe::/48,PL,PL-MZ,,02-784 # Warsaw\n198.51.100.0/24,,,,\n203.0.113.0/24",
         );
-        assert!(issues.iter().all(|issue| issue.severity == Severity::Note), "{issues:?}");
+        assert!(
+            diagnostics.iter().all(|diagnostic| diagnostic.severity == Severity::Note),
+            "{diagnostics:?}"
+        );
         assert_eq!(
             geofeed.entries,
             [
@@ -299,15 +321,15 @@ mod tests {
     }
 
     #[test]
-    fn case_blanks_quotes_a_byte_order_mark_and_fields_to_come_do_not_matter() {
-        let (geofeed, issues) =
-            read("\u{feff} 192.0.2.0/24 ,\"us\", us-dc ,\"Washington, \"\"D.C.\"\"\",,new,fields\n");
-        assert!(issues.is_empty(), "{issues:?}");
+    fn ignores_case_whitespace_quotes_bom_and_extra_fields() {
+        let (geofeed, diagnostics) =
+            parse_text("\u{feff} 192.0.2.0/24 ,\"us\", us-dc ,\"Washington, \"\"D.C.\"\"\",,new,fields\n");
+        assert!(diagnostics.is_empty(), "{diagnostics:?}");
         assert_eq!(geofeed.entries, [entry("192.0.2.0/24", "US", "US-DC")]);
     }
 
     #[test]
-    fn a_line_that_is_wrong_is_told_and_left_out_and_the_others_count() {
+    fn invalid_lines_are_reported_and_skipped() {
         let text = "192.0.2.0/24,US,,,\n\
                     192.0.2.1/24,DE,,,\n\
                     example.com,GB,GB-ENG,,\n\
@@ -329,21 +351,29 @@ mod tests {
             "9:19: this quotation has no end on its line",
             "10:1: `203.0.113.128/33` is no address or prefix",
         ];
-        assert_eq!(told(text), expected);
-        let (geofeed, issues) = read(text);
+        assert_eq!(format_diagnostics(text), expected);
+        let (geofeed, diagnostics) = parse_text(text);
         assert_eq!(geofeed.entries, [entry("192.0.2.0/24", "US", ""), entry("203.0.113.0/24", "EC", "")]);
         assert_eq!(geofeed.skipped_lines, 8);
-        assert!(issues.iter().all(|issue| issue.severity == Severity::Warning && issue.of_others.is_none()));
-        assert_eq!(issues[6].also.as_ref().unwrap().0.span, 0..18);
+        assert!(
+            diagnostics
+                .iter()
+                .all(|diagnostic| diagnostic.severity == Severity::Warning
+                    && diagnostic.external_file.is_none())
+        );
+        assert_eq!(diagnostics[6].related.as_ref().unwrap().0.range, 0..18);
     }
 
     #[test]
-    fn what_can_be_meant_in_one_way_alone_is_taken_without_a_word() {
-        let (geofeed, issues) = read(
+    fn unambiguous_deviations_are_accepted_silently() {
+        let (geofeed, diagnostics) = parse_text(
             "prefix,country,region,city,postal\n198.51.100.0/24,US,US-UT,Salt Lake City,\n203.0.113.0/25,BR,PB,Campina Grande,\n\
              198.51.100.0/24,US,US-UT,Salt Lake City,\n203.0.113.128/25,UK,,,\n,,,,\n",
         );
-        assert!(issues.iter().all(|issue| issue.what.contains("finer than a /24")), "{issues:?}");
+        assert!(
+            diagnostics.iter().all(|diagnostic| diagnostic.message.contains("finer than a /24")),
+            "{diagnostics:?}"
+        );
         let expected = [
             entry("198.51.100.0/24", "US", "US-UT"),
             entry("203.0.113.0/25", "BR", "BR-PB"),
@@ -353,55 +383,62 @@ mod tests {
     }
 
     #[test]
-    fn another_kind_of_file_is_refused_after_its_first_lines_and_an_empty_one_is_warned_of() {
+    fn wrong_format_is_rejected_early_and_empty_file_warns() {
         let other = "network,geoname_id,registered\n".to_owned()
             + &"192.0.2.0/24,2077456,2077456,,0\n".repeat(100_000);
-        let (geofeed, issues) = read(&other);
-        assert!(geofeed.entries.is_empty() && issues.len() == 1, "{issues:?}");
-        let issue = &issues[0];
-        assert_eq!(issue.what, "`own.csv` is no geofeed: none of its first 100 lines can be read");
-        assert_eq!(issue.because, ["the first: no country has the code `2077456`"]);
-        assert_eq!((issue.severity, issue.of_others.as_deref()), (Severity::Error, Some("own.csv")));
-        assert_eq!(read("<html>").1[0].what, "`own.csv` is no geofeed: its only line cannot be read");
+        let (geofeed, diagnostics) = parse_text(&other);
+        assert!(geofeed.entries.is_empty() && diagnostics.len() == 1, "{diagnostics:?}");
+        let diagnostic = &diagnostics[0];
+        assert_eq!(diagnostic.message, "`own.csv` is no geofeed: none of its first 100 lines can be read");
+        assert_eq!(diagnostic.details, ["the first: no country has the code `2077456`"]);
+        assert_eq!(
+            (diagnostic.severity, diagnostic.external_file.as_deref()),
+            (Severity::Error, Some("own.csv"))
+        );
+        assert_eq!(
+            parse_text("<html>").1[0].message,
+            "`own.csv` is no geofeed: its only line cannot be read"
+        );
         for empty in ["", "prefix,country\n", "# 192.0.2.0/24,SG\n"] {
-            let issues = read(empty).1;
-            assert_eq!(issues[0].what, "`own.csv` is empty: nothing follows from it", "{empty}");
-            assert_eq!((issues.len(), issues[0].severity), (1, Severity::Warning));
+            let diagnostics = parse_text(empty).1;
+            assert_eq!(diagnostics[0].message, "`own.csv` is empty: nothing follows from it", "{empty}");
+            assert_eq!((diagnostics.len(), diagnostics[0].severity), (1, Severity::Warning));
         }
     }
 
     #[test]
-    fn a_thousand_wrong_lines_are_a_hundred_warnings_and_their_number() {
-        let wrong: String = (0..1000).map(|line| format!("x{line},DE,,,\n")).collect();
-        let (geofeed, issues) = read(&format!("192.0.2.0/24,DE,,,\n{wrong}198.51.100.0/24,DE,,,\n"));
-        assert_eq!((geofeed.entries.len(), geofeed.skipped_lines, issues.len()), (2, 1000, 101));
+    fn warnings_are_capped_and_summarized() {
+        let invalid_lines: String = (0..1000).map(|line| format!("x{line},DE,,,\n")).collect();
+        let (geofeed, diagnostics) =
+            parse_text(&format!("192.0.2.0/24,DE,,,\n{invalid_lines}198.51.100.0/24,DE,,,\n"));
+        assert_eq!((geofeed.entries.len(), geofeed.skipped_lines, diagnostics.len()), (2, 1000, 101));
         let last = "these were the first 100 of 1000 warnings about this file; it is read without 1000 lines";
-        assert_eq!(issues[100].what, last);
+        assert_eq!(diagnostics[100].message, last);
     }
 
     #[test]
-    fn what_would_surprise_is_a_warning_and_kept() {
+    fn questionable_entries_are_accepted_with_warnings() {
         let text = "2001:db8::1,DE,,,\n192.0.2.0/24,US,US-CF,,\n198.51.100.0/24,,,Berlin,";
         let expected = [
             "1:1: `2001:db8::1/128` is finer than a /64: it counts only if entries like it make up most of one",
             "2:17: no region of `US` has the code `US-CF`",
             "3:19: `Berlin` is not read without a country: nothing is known of `198.51.100.0/24` then",
         ];
-        assert_eq!(told(text), expected);
-        let (geofeed, issues) = read(text);
+        assert_eq!(format_diagnostics(text), expected);
+        let (geofeed, diagnostics) = parse_text(text);
         assert_eq!(geofeed.entries.len(), 3);
-        assert!(issues.iter().all(|issue| issue.severity == Severity::Warning));
+        assert!(diagnostics.iter().all(|diagnostic| diagnostic.severity == Severity::Warning));
     }
 
     proptest! {
-        /// Any text is read without a panic, and every issue points into it.
+        /// Parsing never panics, and every diagnostic span lies within the text.
         #[test]
-        fn any_text_is_read(text in "([0-9a-f:./,\"#A-Z é\u{feff}\r-]|\n|,US,US-CA,|192.0.2.0/2){0,60}") {
-            let (geofeed, issues) = read(&text);
+        fn parsing_never_panics(text in "([0-9a-f:./,\"#A-Z é\u{feff}\r-]|\n|,US,US-CA,|192.0.2.0/2){0,60}") {
+            let (geofeed, diagnostics) = parse_text(&text);
             prop_assert!(geofeed.entries.len() <= text.lines().count() + 1);
-            for issue in issues {
-                let at = issue.at.unwrap();
-                prop_assert!(at.source.text.get(at.span).is_some());
+            for diagnostic in diagnostics {
+                let span = diagnostic.span.unwrap();
+                prop_assert!(span.source.text.get(span.range).is_some());
             }
         }
     }

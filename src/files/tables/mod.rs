@@ -1,4 +1,4 @@
-//! Tables of networks as CSV: geofeeds, measured round-trip times, and the logs from which those are learnt.
+//! Parses CSV data about networks: geofeeds, RTT tables, and the logs from which RTT tables are built.
 
 pub mod csv;
 pub mod geofeed;

@@ -1,15 +1,16 @@
-//! Durations as operators write them: `20ms`, `2.5s`, `1m30s`.
+//! Parses and formats durations such as `20ms`, `2.5s` and `1m30s`.
 
 use std::fmt::Write;
 use std::time::Duration;
 
-/// The units, longest first, in milliseconds.
+/// The unit suffixes and their lengths in milliseconds, largest first.
 const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
-/// Reads numbers with units, the longer unit first, each once: `1h30m`, `2.5s`, `0ms`.
+/// Parses a sequence of numbers with units, in descending order of unit and each unit at most once: `1h30m`,
+/// `2.5s`, `0ms`.
 ///
-/// A fraction is allowed where it ends in whole milliseconds. `None` for everything else.
-pub fn parse(text: &str) -> Option<Duration> {
+/// A fraction is allowed if it amounts to whole milliseconds. Returns `None` for any other input.
+pub fn parse_duration(text: &str) -> Option<Duration> {
     if text.is_empty() {
         return None;
     }
@@ -18,48 +19,50 @@ pub fn parse(text: &str) -> Option<Duration> {
     let mut units = &UNITS[..];
     while !rest.is_empty() {
         let number_end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, behind) = rest.split_at(number_end);
-        let unit_end = behind.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(behind.len());
-        let (unit, behind) = behind.split_at(unit_end);
-        let place = units.iter().position(|(word, _)| *word == unit)?;
-        total_ms = total_ms.checked_add(in_ms(number, units[place].1)?)?;
-        units = &units[place + 1..];
-        rest = behind;
+        let (number, remainder) = rest.split_at(number_end);
+        let unit_end = remainder.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(remainder.len());
+        let (unit, remainder) = remainder.split_at(unit_end);
+        let unit_index = units.iter().position(|(suffix, _)| *suffix == unit)?;
+        total_ms = total_ms.checked_add(to_millis(number, units[unit_index].1)?)?;
+        units = &units[unit_index + 1..];
+        rest = remainder;
     }
     Some(Duration::from_millis(total_ms))
 }
 
-/// `number` units of `unit_ms` each; `None` where that is no whole number of milliseconds.
-fn in_ms(number: &str, unit_ms: u64) -> Option<u64> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    if whole.is_empty() || fraction.is_empty() || fraction.len() > 9 {
+/// Multiplies the decimal `number` by `unit_ms`. Returns `None` if the result is not a whole number of
+/// milliseconds.
+fn to_millis(number: &str, unit_ms: u64) -> Option<u64> {
+    let (integer, fraction) = number.split_once('.').unwrap_or((number, "0"));
+    if integer.is_empty() || fraction.is_empty() || fraction.len() > 9 {
         return None;
     }
-    let tenths = 10u64.pow(u32::try_from(fraction.len()).ok()?);
+    let scale = 10u64.pow(u32::try_from(fraction.len()).ok()?);
     let part = fraction.parse::<u64>().ok()?.checked_mul(unit_ms)?;
-    let whole_ms = whole.parse::<u64>().ok()?.checked_mul(unit_ms)?;
-    part.is_multiple_of(tenths).then(|| whole_ms.checked_add(part / tenths))?
+    let integer_ms = integer.parse::<u64>().ok()?.checked_mul(unit_ms)?;
+    part.is_multiple_of(scale).then(|| integer_ms.checked_add(part / scale))?
 }
 
-/// The duration in the notation that [`parse`] reads, so that it can be copied into a file; whole milliseconds.
-pub fn shown(duration: Duration) -> String {
+/// Formats a duration, truncated to milliseconds, in the syntax that [`parse_duration`] accepts, so that it
+/// can be copied into the configuration.
+pub fn format_duration(duration: Duration) -> String {
     let ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     match ms {
         0 => "0s".into(),
         1..1000 => format!("{ms}ms"),
         _ => {
             let mut out = String::new();
-            let mut left = ms;
-            for (word, unit_ms) in UNITS {
-                if word == "s" && !left.is_multiple_of(unit_ms) {
-                    let fraction = format!("{:03}", left % 1000);
-                    write!(out, "{}.{}s", left / 1000, fraction.trim_end_matches('0'))
+            let mut remaining_ms = ms;
+            for (suffix, unit_ms) in UNITS {
+                if suffix == "s" && !remaining_ms.is_multiple_of(unit_ms) {
+                    let fraction = format!("{:03}", remaining_ms % 1000);
+                    write!(out, "{}.{}s", remaining_ms / 1000, fraction.trim_end_matches('0'))
                         .expect("a String takes all");
                     break;
                 }
-                if left >= unit_ms {
-                    write!(out, "{}{word}", left / unit_ms).expect("a String takes all");
-                    left %= unit_ms;
+                if remaining_ms >= unit_ms {
+                    write!(out, "{}{suffix}", remaining_ms / unit_ms).expect("a String takes all");
+                    remaining_ms %= unit_ms;
                 }
             }
             out
@@ -73,7 +76,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn numbers_carry_their_units() {
+    fn numbers_with_units_are_parsed() {
         for (text, ms) in [
             ("1s", 1000),
             ("2.5s", 2500),
@@ -85,12 +88,12 @@ mod tests {
             ("0.001s", 1),
             ("1.5m", 90_000),
         ] {
-            assert_eq!(parse(text), Some(Duration::from_millis(ms)), "{text}");
+            assert_eq!(parse_duration(text), Some(Duration::from_millis(ms)), "{text}");
         }
     }
 
     #[test]
-    fn what_is_no_duration_is_not_guessed() {
+    fn invalid_durations_are_rejected() {
         for bad in [
             "",
             "20",
@@ -112,28 +115,28 @@ mod tests {
             "1sx",
             "١s",
         ] {
-            assert_eq!(parse(bad), None, "{bad}");
+            assert_eq!(parse_duration(bad), None, "{bad}");
         }
     }
 
     #[test]
-    fn durations_are_shown_as_they_are_written() {
+    fn durations_are_formatted_in_config_syntax() {
         for text in ["6.9s", "100ms", "1h", "1m30s", "1m5.9s", "20s", "1d", "2.75s", "0s"] {
-            assert_eq!(shown(parse(text).unwrap()), text);
+            assert_eq!(format_duration(parse_duration(text).unwrap()), text);
         }
     }
 
     proptest! {
-        // What is shown reads back as the same.
+        // A formatted duration parses back to the same value.
         #[test]
-        fn shown_then_read_is_the_same(ms in 0u64..1_000_000_000_000) {
+        fn format_then_parse_round_trips(ms in 0u64..1_000_000_000_000) {
             let duration = Duration::from_millis(ms);
-            prop_assert_eq!(parse(&shown(duration)), Some(duration));
+            prop_assert_eq!(parse_duration(&format_duration(duration)), Some(duration));
         }
 
         #[test]
-        fn reading_never_panics(text in "\\PC*|[0-9.dhms]{0,40}") {
-            let _ = parse(&text);
+        fn parsing_never_panics(text in "\\PC*|[0-9.dhms]{0,40}") {
+            let _ = parse_duration(&text);
         }
     }
 }

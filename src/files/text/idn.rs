@@ -1,22 +1,24 @@
-//! Names with letters beyond ASCII, in the form in which clients ask for them (RFC 5891; Punycode: RFC 3492).
+//! Converts internationalized domain names to the ASCII form that clients query (RFC 5891; Punycode:
+//! RFC 3492).
 
-/// What to do about a name that is written with letters beyond ASCII.
-pub(in crate::files) fn remedy(name: &str) -> String {
-    match ascii(name) {
+/// Returns a hint that suggests the `xn--` form of a name with non-ASCII characters.
+pub(in crate::files) fn ascii_form_hint(name: &str) -> String {
+    match to_ascii_name(name) {
         Some(ascii) => format!("write `{ascii}`: browsers ask for that form (RFC 5891)"),
         None => "browsers ask for the `xn--` form (RFC 5891)".into(),
     }
 }
 
-/// The name with each label in ASCII. `None` if it has escapes, or combining characters, which only tables of Unicode can compose.
-pub fn ascii(name: &str) -> Option<String> {
+/// Converts each label of `name` to ASCII. Returns `None` if the name has escapes, or combining characters,
+/// which would need Unicode tables to compose.
+pub fn to_ascii_name(name: &str) -> Option<String> {
     let is_combining = |c: char| matches!(c, '\u{300}'..='\u{36f}' | '\\');
     if name.contains(is_combining) {
         return None;
     }
     let label = |label: &str| match label.is_ascii() {
         true => Some(label.to_owned()),
-        false => punycode(&label.to_lowercase()).map(|encoded| format!("xn--{encoded}")),
+        false => encode_punycode(&label.to_lowercase()).map(|encoded| format!("xn--{encoded}")),
     };
     let labels: Option<Vec<String>> = name.split('.').map(label).collect();
     Some(labels?.join("."))
@@ -26,27 +28,27 @@ const BASE: u32 = 36;
 const T_MIN: u32 = 1;
 const T_MAX: u32 = 26;
 
-/// Encodes a label by Punycode (RFC 3492 §6.3).
-fn punycode(label: &str) -> Option<String> {
+/// Encodes a label as Punycode (RFC 3492 §6.3).
+fn encode_punycode(label: &str) -> Option<String> {
     let mut out: String = label.chars().filter(char::is_ascii).collect();
     let basic = u32::try_from(out.len()).ok()?;
-    let all = u32::try_from(label.chars().count()).ok()?;
+    let total = u32::try_from(label.chars().count()).ok()?;
     if basic > 0 {
         out.push('-');
     }
-    let (mut next, mut delta, mut bias, mut done) = (128, 0u32, 72, basic);
-    while done < all {
+    let (mut next, mut delta, mut bias, mut handled) = (128, 0u32, 72, basic);
+    while handled < total {
         let least = label.chars().map(u32::from).filter(|code| *code >= next).min()?;
-        delta = delta.checked_add((least - next).checked_mul(done + 1)?)?;
+        delta = delta.checked_add((least - next).checked_mul(handled + 1)?)?;
         next = least;
         for code in label.chars().map(u32::from) {
             if code < next {
                 delta = delta.checked_add(1)?;
             }
             if code == next {
-                put(delta, bias, &mut out);
-                bias = adapted(delta, done + 1, done == basic);
-                (delta, done) = (0, done + 1);
+                push_variable_length_integer(delta, bias, &mut out);
+                bias = adapt_bias(delta, handled + 1, handled == basic);
+                (delta, handled) = (0, handled + 1);
             }
         }
         (delta, next) = (delta.checked_add(1)?, next + 1);
@@ -54,8 +56,8 @@ fn punycode(label: &str) -> Option<String> {
     Some(out)
 }
 
-/// Writes a generalized variable-length integer (RFC 3492 §3.3).
-fn put(mut number: u32, bias: u32, out: &mut String) {
+/// Appends a generalized variable-length integer to `out` (RFC 3492 §3.3).
+fn push_variable_length_integer(mut number: u32, bias: u32, out: &mut String) {
     let digit = |digit: u32| char::from(b"abcdefghijklmnopqrstuvwxyz0123456789"[digit as usize]);
     for weight in (BASE..).step_by(BASE as usize) {
         let threshold = weight.saturating_sub(bias).clamp(T_MIN, T_MAX);
@@ -68,8 +70,8 @@ fn put(mut number: u32, bias: u32, out: &mut String) {
     out.push(digit(number));
 }
 
-/// The bias for the next number of a label (RFC 3492 §6.1).
-fn adapted(delta: u32, count: u32, is_first: bool) -> u32 {
+/// Computes the Punycode bias for the next delta (RFC 3492 §6.1).
+fn adapt_bias(delta: u32, count: u32, is_first: bool) -> u32 {
     let mut delta = if is_first { delta / 700 } else { delta / 2 };
     delta += delta / count;
     let mut bias = 0;
@@ -85,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_are_encoded_as_registries_have_them() {
+    fn labels_are_encoded_as_punycode() {
         for (name, encoded) in [
             ("exämple.com", "xn--exmple-cua.com"),
             ("Bücher.example.", "xn--bcher-kva.example."),
@@ -94,8 +96,8 @@ mod tests {
             ("пример.испытание", "xn--e1afmkfd.xn--80akhbyknj4f"),
             ("www", "www"),
         ] {
-            assert_eq!(ascii(name).as_deref(), Some(encoded));
+            assert_eq!(to_ascii_name(name).as_deref(), Some(encoded));
         }
-        assert_eq!(ascii("exa\u{308}mple.com"), None);
+        assert_eq!(to_ascii_name("exa\u{308}mple.com"), None);
     }
 }

@@ -1,77 +1,83 @@
-//! Where the lines of a text begin: from octets to lines and columns.
+//! Converts byte offsets in a text to lines and columns.
 
 use std::sync::Arc;
 
-use crate::files::issue::{At, Issue, Source};
+use crate::files::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 
-/// The warning that a text does not end with a newline: the program that wrote or copied it may have stopped there.
-pub fn unended(source: &Arc<Source>) -> Option<Issue> {
+/// Returns a warning if a file does not end with a newline, because it may have been truncated while it was
+/// written or copied.
+pub fn lint_missing_final_newline(source: &Arc<SourceFile>) -> Option<Diagnostic> {
     let end = source.text.len();
-    let at = || At { source: Arc::clone(source), span: source.text.rfind('\n').map_or(0, |at| at + 1)..end };
-    let is_cut = end > 0 && !source.text.ends_with('\n');
-    is_cut.then(|| {
-        Issue::warning(at(), "the file ends within this line: is it whole?")
-            .remedy("end its last line with a newline")
+    let last_line = || SourceSpan {
+        source: Arc::clone(source),
+        range: source.text.rfind('\n').map_or(0, |newline| newline + 1)..end,
+    };
+    let is_truncated = end > 0 && !source.text.ends_with('\n');
+    is_truncated.then(|| {
+        Diagnostic::warning(last_line(), "the file ends within this line: is it whole?")
+            .with_hint("end its last line with a newline")
     })
 }
 
-/// A text by its lines.
+/// An index of the line starts in a text.
 #[derive(Debug)]
-pub struct Lines<'t> {
+pub struct LineIndex<'t> {
     text: &'t str,
-    /// The offset of each line's first octet; the first is 0.
+    /// The byte offset of each line. The first is 0.
     starts: Vec<usize>,
 }
 
-/// A line and a column, both from 1; columns count characters. A byte order mark takes no column.
+/// A 1-based line and column. Columns count characters, excluding a byte order mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Position {
-    /// The line.
+pub struct LineColumn {
+    /// The line number.
     pub line: usize,
-    /// The column.
+    /// The column number.
     pub column: usize,
 }
 
-impl<'t> Lines<'t> {
-    /// Finds the lines of `text`.
-    pub fn new(text: &'t str) -> Lines<'t> {
-        let newlines = text.bytes().enumerate().filter(|(_, octet)| *octet == b'\n');
-        let starts = std::iter::once(0).chain(newlines.map(|(at, _)| at + 1)).collect();
-        Lines { text, starts }
+impl<'t> LineIndex<'t> {
+    /// Indexes the lines of `text`.
+    pub fn new(text: &'t str) -> LineIndex<'t> {
+        let newlines = text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n');
+        let starts = std::iter::once(0).chain(newlines.map(|(offset, _)| offset + 1)).collect();
+        LineIndex { text, starts }
     }
 
-    /// The index, from 0, of the line on which `offset` stands; behind the end, that of the last line.
-    pub fn index(&self, offset: usize) -> usize {
+    /// Returns the 0-based index of the line that contains byte `offset`, or of the last line if `offset` is
+    /// past the end.
+    pub fn line_at_offset(&self, offset: usize) -> usize {
         self.starts.partition_point(|start| *start <= offset) - 1
     }
 
-    /// How many lines there are; at least one.
-    pub fn count(&self) -> usize {
+    /// Returns the number of lines, which is at least one.
+    pub fn line_count(&self) -> usize {
         self.starts.len()
     }
 
-    /// The offset at which the line of this index begins.
-    pub fn start(&self, index: usize) -> usize {
+    /// Returns the byte offset of the line at `index`.
+    pub fn line_start(&self, index: usize) -> usize {
         self.starts[index.min(self.starts.len() - 1)]
     }
 
-    /// The line of this index, without its end.
-    pub fn line(&self, index: usize) -> &'t str {
-        let start = self.start(index);
+    /// Returns the line at `index`, without its line terminator.
+    pub fn line_text(&self, index: usize) -> &'t str {
+        let start = self.line_start(index);
         let end = self.starts.get(index + 1).copied().unwrap_or(self.text.len());
         self.text[start..end].trim_end_matches(['\n', '\r'])
     }
 
-    /// The position of an offset; behind the end means the end, within a character its first octet.
-    pub fn position(&self, offset: usize) -> Position {
+    /// Returns the line and column of byte `offset`, clamped to the end of the text and rounded down to a
+    /// character boundary.
+    pub fn position(&self, offset: usize) -> LineColumn {
         let mut offset = offset.min(self.text.len());
         while !self.text.is_char_boundary(offset) {
             offset -= 1;
         }
-        let index = self.index(offset);
-        let before = &self.text[self.start(index)..offset];
-        let mark = usize::from(index == 0 && before.starts_with('\u{feff}'));
-        Position { line: index + 1, column: before.chars().count() + 1 - mark }
+        let index = self.line_at_offset(offset);
+        let before = &self.text[self.line_start(index)..offset];
+        let bom_columns = usize::from(index == 0 && before.starts_with('\u{feff}'));
+        LineColumn { line: index + 1, column: before.chars().count() + 1 - bom_columns }
     }
 }
 
@@ -81,19 +87,19 @@ mod tests {
 
     #[test]
     fn columns_count_characters_from_one() {
-        let lines = Lines::new("a\né = 1\r\n\tb");
-        assert_eq!(lines.position(0), Position { line: 1, column: 1 });
-        assert_eq!(lines.position(2), Position { line: 2, column: 1 });
-        assert_eq!(lines.position(3), Position { line: 2, column: 1 }, "within the é");
-        assert_eq!(lines.position(4), Position { line: 2, column: 2 });
-        assert_eq!(lines.position(99), Position { line: 3, column: 3 });
-        assert_eq!(lines.line(1), "é = 1");
+        let lines = LineIndex::new("a\né = 1\r\n\tb");
+        assert_eq!(lines.position(0), LineColumn { line: 1, column: 1 });
+        assert_eq!(lines.position(2), LineColumn { line: 2, column: 1 });
+        assert_eq!(lines.position(3), LineColumn { line: 2, column: 1 }, "within the é");
+        assert_eq!(lines.position(4), LineColumn { line: 2, column: 2 });
+        assert_eq!(lines.position(99), LineColumn { line: 3, column: 3 });
+        assert_eq!(lines.line_text(1), "é = 1");
     }
 
     #[test]
     fn a_byte_order_mark_takes_no_column() {
-        assert_eq!(Lines::new("\u{feff}a").position(3), Position { line: 1, column: 1 });
-        assert_eq!(Lines::new("\u{feff}a").position(4), Position { line: 1, column: 2 });
-        assert_eq!(Lines::new("").position(5), Position { line: 1, column: 1 });
+        assert_eq!(LineIndex::new("\u{feff}a").position(3), LineColumn { line: 1, column: 1 });
+        assert_eq!(LineIndex::new("\u{feff}a").position(4), LineColumn { line: 1, column: 2 });
+        assert_eq!(LineIndex::new("").position(5), LineColumn { line: 1, column: 1 });
     }
 }

@@ -1,11 +1,11 @@
-//! Values and words that files of several kinds have in common: from text to types, and into messages.
+//! Value parsers and message formatting helpers shared by several file formats.
 
-pub mod codes;
+pub mod archives;
+pub(super) mod confusables;
 pub mod duration;
+pub mod geo_codes;
 pub mod idn;
 pub mod lines;
-pub(super) mod lookalikes;
 pub mod networks;
-pub mod packed;
 pub mod values;
-pub mod words;
+pub mod wording;

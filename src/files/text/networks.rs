@@ -1,16 +1,19 @@
-//! Networks: in TOML, and in prefix files (one a line, `#` begins a comment).
+//! Parses IP prefixes in TOML values and in prefix files (one per line, with `#` starting a comment).
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::files::document::{Table, Value, Written};
-use crate::files::issue::{At, Issue, Source};
-use crate::files::text::words::{and_more, shown};
+use crate::files::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::files::document::{ConfigValue, SpannedValue, TableReader};
+use crate::files::text::wording::{format_and_more, format_value};
 use crate::places::geo::location::Prefix;
 use crate::places::geo::subnet_locations::enclosing_subnet;
 
-/// Reads a prefix file.
-pub fn read(source: &Arc<Source>, issues: &mut Vec<Issue>) -> Vec<Written<Prefix>> {
+/// Parses a prefix file. Invalid lines are reported and skipped.
+pub fn parse_prefix_file(
+    source: &Arc<SourceFile>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<SpannedValue<Prefix>> {
     let mut prefixes = Vec::new();
     let mut offset = 0;
     for line in source.text.split_inclusive('\n') {
@@ -19,77 +22,92 @@ pub fn read(source: &Arc<Source>, issues: &mut Vec<Issue>) -> Vec<Written<Prefix
         let text = body.trim();
         if !text.is_empty() {
             let start = offset + line.find(text).unwrap_or(0);
-            let at = At { source: source.clone(), span: start..start + text.len() };
+            let span = SourceSpan { source: source.clone(), range: start..start + text.len() };
             match Prefix::parse(text) {
-                Some(prefix) => prefixes.push(Written { value: prefix, at }),
-                None => issues.push(fault(text, at)),
+                Some(prefix) => prefixes.push(SpannedValue { value: prefix, span }),
+                None => diagnostics.push(invalid_prefix_error(text, span)),
             }
         }
         offset += line.len();
     }
     if prefixes.is_empty() {
-        let at = At { source: source.clone(), span: 0..0 };
-        issues
-            .push(Issue::warning(at, "no prefix is in this file").remedy("one a line, e.g. `192.0.2.0/24`"));
+        let span = SourceSpan { source: source.clone(), range: 0..0 };
+        diagnostics.push(
+            Diagnostic::warning(span, "no prefix is in this file")
+                .with_hint("one a line, e.g. `192.0.2.0/24`"),
+        );
     }
     prefixes
 }
 
-/// A prefix in TOML.
-pub fn prefix(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Prefix> {
-    let text = value.text(issues)?;
+/// Parses a TOML string as an IP prefix.
+pub fn parse_prefix(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Prefix> {
+    let text = value.parse_string(diagnostics)?;
     let prefix = Prefix::parse(text);
     if prefix.is_none() {
-        issues.push(fault(text, value.at.clone()));
+        diagnostics.push(invalid_prefix_error(text, value.span.clone()));
     }
     prefix
 }
 
-/// The prefixes of a key that is a list, or those of its default.
-pub fn prefixes(table: &mut Table<'_>, key: &'static str, issues: &mut Vec<Issue>) -> Vec<Prefix> {
+/// Takes `key` from `table` as a list of prefixes, or returns the key's default.
+pub fn take_prefix_list(
+    table: &mut TableReader<'_>,
+    key: &'static str,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<Prefix> {
     match table.take(key) {
-        Some(value) => value.list(issues).iter().filter_map(|element| prefix(element, issues)).collect(),
-        None => table.usual(key, |list| list.split('"').skip(1).step_by(2).map(Prefix::parse).collect()),
+        Some(value) => value
+            .parse_list(diagnostics)
+            .iter()
+            .filter_map(|element| parse_prefix(element, diagnostics))
+            .collect(),
+        None => {
+            table.default_value(key, |list| list.split('"').skip(1).step_by(2).map(Prefix::parse).collect())
+        }
     }
 }
 
-/// Warns of prefixes that are longer than client subnets; one warning for all of a list.
-pub fn warn_of_long(prefixes: &[Written<Prefix>], issues: &mut Vec<Issue>) {
-    let mut long = prefixes.iter().filter(|prefix| is_long(prefix.value));
-    issues.extend(long.next().map(|first| too_long(first, long.count())));
+/// Adds a single warning for all prefixes in the list that are longer than a client subnet.
+pub fn warn_long_prefixes(prefixes: &[SpannedValue<Prefix>], diagnostics: &mut Vec<Diagnostic>) {
+    let mut long = prefixes.iter().filter(|prefix| is_longer_than_client_subnet(prefix.value));
+    diagnostics.extend(long.next().map(|first| long_prefix_warning(first, long.count())));
 }
 
-/// Whether a prefix is longer than client subnets. All client subnets in one /24 (/56) get the ranked list of most of its addresses, so
-/// such a prefix matches exactly only a resolver's own address.
-pub fn is_long(prefix: Prefix) -> bool {
+/// Returns whether a prefix is longer than a client subnet (/24 or /56). All clients in such a subnet get the
+/// ranked list of the majority of its addresses, so a longer prefix is matched exactly only against a
+/// resolver's own address.
+pub fn is_longer_than_client_subnet(prefix: Prefix) -> bool {
     prefix.prefix_len() > enclosing_subnet(prefix.address()).prefix_len()
 }
 
-/// The warning that the `first` prefix of a list, and so many `more`, are [long](is_long).
-pub fn too_long(first: &Written<Prefix>, more: usize) -> Issue {
-    let (prefix, more) = (first.value, and_more(more));
+/// Builds the warning that the prefix `first` and `more` others are [too long](is_longer_than_client_subnet).
+pub fn long_prefix_warning(first: &SpannedValue<Prefix>, more: usize) -> Diagnostic {
+    let (prefix, more) = (first.value, format_and_more(more));
     let bits = enclosing_subnet(prefix.address()).prefix_len();
-    let what =
+    let message =
         format!("`{prefix}`{more} is longer than /{bits}: with ECS its /{bits} counts as most of it does");
-    Issue::warning(first.at.clone(), what).remedy("it holds exactly for a resolver's own address alone")
+    Diagnostic::warning(first.span.clone(), message)
+        .with_hint("it holds exactly for a resolver's own address alone")
 }
 
-/// The error that a text is no prefix; the remedy is the prefix that is probably meant.
-fn fault(text: &str, at: At) -> Issue {
+/// Builds the error for an invalid prefix, with a hint that suggests the likely intended one.
+fn invalid_prefix_error(text: &str, span: SourceSpan) -> Diagnostic {
     let (address, bits) = text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
     let Ok(ip) = address.parse::<IpAddr>() else {
-        let issue = Issue::error(at, format!("`{}` is not a prefix", shown(text)));
-        return issue.remedy("e.g. `192.0.2.0/24` or `2001:db8::/32`");
+        let diagnostic = Diagnostic::error(span, format!("`{}` is not a prefix", format_value(text)));
+        return diagnostic.with_hint("e.g. `192.0.2.0/24` or `2001:db8::/32`");
     };
     let max: u8 = if ip.is_ipv4() { 32 } else { 128 };
     match bits.and_then(|bits| bits.parse::<u8>().ok()).filter(|bits| *bits <= max) {
         Some(bits) => {
-            let issue = Issue::error(at, format!("`{}` has bits set behind its length", shown(text)));
-            issue.remedy(format!("write `{}`", Prefix::new_masked(ip, bits)))
+            let diagnostic =
+                Diagnostic::error(span, format!("`{}` has bits set behind its length", format_value(text)));
+            diagnostic.with_hint(format!("write `{}`", Prefix::new_masked(ip, bits)))
         }
         None => {
-            let issue = Issue::error(at, format!("`{}` is not a prefix", shown(text)));
-            issue.remedy(format!("its length must be 0 to {max}"))
+            let diagnostic = Diagnostic::error(span, format!("`{}` is not a prefix", format_value(text)));
+            diagnostic.with_hint(format!("its length must be 0 to {max}"))
         }
     }
 }
@@ -98,27 +116,30 @@ fn fault(text: &str, at: At) -> Issue {
 mod tests {
     use super::*;
 
-    fn source(text: &str) -> Arc<Source> {
-        Arc::new(Source { path: "telco.txt".into(), text: text.into() })
+    fn source(text: &str) -> Arc<SourceFile> {
+        Arc::new(SourceFile { path: "telco.txt".into(), text: text.into() })
     }
 
     #[test]
-    fn a_prefix_file_has_one_a_line_with_comments() {
-        let mut issues = Vec::new();
+    fn prefix_file_has_one_prefix_per_line_and_comments() {
+        let mut diagnostics = Vec::new();
         let text = "\u{feff}# ours\n192.0.2.0/24 # core\r\n\n  2001:db8::/32\n198.51.100.7";
-        let prefixes: Vec<String> =
-            read(&source(text), &mut issues).iter().map(|prefix| prefix.value.to_string()).collect();
+        let prefixes: Vec<String> = parse_prefix_file(&source(text), &mut diagnostics)
+            .iter()
+            .map(|prefix| prefix.value.to_string())
+            .collect();
         assert_eq!(prefixes, ["192.0.2.0/24", "2001:db8::/32", "198.51.100.7/32"]);
-        assert!(issues.is_empty());
+        assert!(diagnostics.is_empty());
     }
 
     #[test]
-    fn every_bad_line_is_told() {
-        let mut issues = Vec::new();
-        read(&source("192.0.2.1/24\nx\n192.0.2.0/33\n"), &mut issues);
-        let remedies: Vec<_> = issues.iter().map(|issue| issue.remedy.as_deref().unwrap()).collect();
+    fn every_invalid_line_is_reported() {
+        let mut diagnostics = Vec::new();
+        parse_prefix_file(&source("192.0.2.1/24\nx\n192.0.2.0/33\n"), &mut diagnostics);
+        let hints: Vec<_> =
+            diagnostics.iter().map(|diagnostic| diagnostic.hint.as_deref().unwrap()).collect();
         assert_eq!(
-            remedies,
+            hints,
             [
                 "write `192.0.2.0/24`",
                 "e.g. `192.0.2.0/24` or `2001:db8::/32`",

@@ -14,7 +14,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use super::outbox::{Counts, Frames, Outbox};
-use crate::files::server::logs::Reader;
+use crate::files::server::logs::DnstapEndpoint;
 
 /// The content type of the frames.
 const CONTENT_TYPE: &[u8] = b"protobuf:dnstap.Dnstap";
@@ -59,7 +59,7 @@ impl Stream for UnixStream {}
 impl Stream for TcpStream {}
 
 /// Sends the frames of the outbox to the reader, and reconnects whenever the connection breaks, until the outbox ends.
-pub async fn run(reader: Reader, outbox: Arc<Outbox>, counts: Arc<Counts>) {
+pub async fn run(reader: DnstapEndpoint, outbox: Arc<Outbox>, counts: Arc<Counts>) {
     // Consecutive connections that failed, and that were brief.
     let (mut failed, mut brief) = (0, 0);
     while !outbox.is_ended() {
@@ -104,10 +104,10 @@ fn hangs() -> io::Error {
 }
 
 /// Connects and agrees with the reader on the content type.
-async fn connect(reader: &Reader) -> io::Result<Box<dyn Stream>> {
+async fn connect(reader: &DnstapEndpoint) -> io::Result<Box<dyn Stream>> {
     let mut stream: Box<dyn Stream> = match reader {
-        Reader::Socket(path) => Box::new(UnixStream::connect(path).await?),
-        Reader::Address(address) => Box::new(TcpStream::connect(address).await?),
+        DnstapEndpoint::Unix(path) => Box::new(UnixStream::connect(path).await?),
+        DnstapEndpoint::Tcp(address) => Box::new(TcpStream::connect(address).await?),
     };
     stream.write_all(&control(Control::Ready)).await?;
     let fields = expect(&mut *stream, Control::Accept).await?;
@@ -207,7 +207,7 @@ mod tests {
     async fn frames_without_a_reader_are_dropped_and_counted() {
         let directory = tempfile::tempdir().unwrap();
         let (outbox, counts) = (Arc::<Outbox>::default(), Arc::<Counts>::default());
-        let nobody = Reader::Socket(directory.path().join("tap.sock"));
+        let nobody = DnstapEndpoint::Unix(directory.path().join("tap.sock"));
         tokio::spawn(run(nobody, Arc::clone(&outbox), Arc::clone(&counts)));
         for number in 1..=3 {
             assert!(outbox.put(|frames| frames.push(0)));

@@ -19,7 +19,7 @@ use std::time::{Duration, SystemTime};
 
 use super::run::{Failed, Git, Limit, User};
 use crate::base::private_dir;
-use crate::files::server::git::{CURRENT, Git as Settings};
+use crate::files::server::git::{CURRENT_LINK, GitConfig as Settings};
 
 /// The ref of the branch in the mirror.
 const REF: &str = "refs/steerdns/branch";
@@ -170,7 +170,7 @@ impl Mirror {
     /// # Errors
     /// Nobody who is trusted signed it, or it cannot be checked.
     pub fn verify(&self, id: &str, limit: Limit<'_>) -> Result<(), Failed> {
-        if !self.settings.signed {
+        if !self.settings.require_signature {
             return Ok(());
         }
         let mut git = self.git();
@@ -244,13 +244,13 @@ impl Mirror {
 
     /// The commit in force, if its working copy exists.
     pub fn in_force(&self) -> Option<String> {
-        let tree = fs::canonicalize(self.settings.directory.join(CURRENT)).ok()?;
+        let tree = fs::canonicalize(self.settings.directory.join(CURRENT_LINK)).ok()?;
         Some(tree.file_name()?.to_str()?.to_owned())
     }
 
     /// The commit that was last in force; its working copy may be missing.
     pub fn linked(&self) -> Option<String> {
-        let tree = fs::read_link(self.settings.directory.join(CURRENT)).ok()?;
+        let tree = fs::read_link(self.settings.directory.join(CURRENT_LINK)).ok()?;
         Some(tree.file_name()?.to_str()?.to_owned())
     }
 
@@ -260,7 +260,7 @@ impl Mirror {
     /// The disk's.
     pub fn put_in_force(&self, id: &str) -> io::Result<()> {
         let (link, fresh) =
-            (self.settings.directory.join(CURRENT), self.settings.directory.join("current.new"));
+            (self.settings.directory.join(CURRENT_LINK), self.settings.directory.join("current.new"));
         let _ = fs::remove_file(&fresh);
         symlink(Path::new("trees").join(id), &fresh)?;
         fs::rename(&fresh, &link)?;

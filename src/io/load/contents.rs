@@ -4,10 +4,10 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::files::issue::Issue;
-use crate::files::read::Disk;
-use crate::files::read::content::is_there;
-use crate::files::text::words::shown;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::read::FileSystem;
+use crate::files::read::empty_file::has_content;
+use crate::files::text::wording::format_value;
 
 /// For each file whether it held anything. Files of a repository have their paths within it, so that commits can be compared.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,22 +15,22 @@ pub struct Contents(BTreeMap<PathBuf, bool>);
 
 impl Contents {
     /// Reads from a disk, and records which files hold anything.
-    pub(super) fn reading<T>(disk: Disk<'_>, read: impl FnOnce(Disk<'_>) -> T) -> (T, Contents) {
+    pub(super) fn reading<T>(disk: FileSystem<'_>, read: impl FnOnce(FileSystem<'_>) -> T) -> (T, Contents) {
         let held = RefCell::<BTreeMap<PathBuf, bool>>::default();
         let file = |path: &Path| {
-            let octets = (disk.file)(path)?;
-            held.borrow_mut().insert(path.to_owned(), is_there(&octets));
+            let octets = (disk.read_file)(path)?;
+            held.borrow_mut().insert(path.to_owned(), has_content(&octets));
             Ok(octets)
         };
-        let read = read(Disk { file: &file, names: disk.names });
+        let read = read(FileSystem { read_file: &file, list_dir: disk.list_dir });
         (read, Contents(held.into_inner()))
     }
 
     /// Names the files of a working copy by their paths within it. Leaves out unusable files that other programs write,
     /// since servers keep the last good contents of these.
-    pub(super) fn of(mut self, tree: Option<&Path>, issues: &[Issue]) -> Contents {
+    pub(super) fn of(mut self, tree: Option<&Path>, issues: &[Diagnostic]) -> Contents {
         for issue in issues {
-            issue.of_others.as_ref().and_then(|path| self.0.remove(Path::new(&**path)));
+            issue.external_file.as_ref().and_then(|path| self.0.remove(Path::new(&**path)));
         }
         let within = |path: PathBuf| match tree.and_then(|tree| path.strip_prefix(tree).ok()) {
             Some(within) => within.to_owned(),
@@ -45,12 +45,13 @@ impl Contents {
     }
 
     /// An error for each file that holds nothing, and `held` something before.
-    pub(super) fn emptied(&self, held: impl Fn(&Path) -> bool) -> Vec<Issue> {
+    pub(super) fn emptied(&self, held: impl Fn(&Path) -> bool) -> Vec<Diagnostic> {
         let emptied = self.0.iter().filter(|(path, is_there)| !**is_there && held(path));
         let emptied = emptied.map(|(path, _)| {
-            let what = format!("`{}` is empty now, and was not before", shown(&path.to_string_lossy()));
-            Issue::of_all(what)
-                .remedy("a copy that failed may have left it; `steerdns reload --accept-losses` takes it")
+            let what =
+                format!("`{}` is empty now, and was not before", format_value(&path.to_string_lossy()));
+            Diagnostic::global_error(what)
+                .with_hint("a copy that failed may have left it; `steerdns reload --accept-losses` takes it")
         });
         emptied.collect()
     }

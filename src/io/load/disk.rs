@@ -5,11 +5,11 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
-use crate::files::read::Disk;
+use crate::files::read::FileSystem;
 
 /// The machine's own disk.
-pub fn disk() -> Disk<'static> {
-    Disk { file: &whole, names: &listing }
+pub fn disk() -> FileSystem<'static> {
+    FileSystem { read_file: &whole, list_dir: &listing }
 }
 
 /// The largest file that is read, enough for 2 million lines. Only GeoIP databases may be larger.
@@ -82,8 +82,8 @@ pub fn names(directory: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// The names in a directory, as [`Disk::names`] has them: a `/` ends those of directories, of links that lead nowhere, and those that are
-/// not UTF-8.
+/// The names in a directory, as [`FileSystem::list_dir`] has them: a `/` ends those of directories, of links
+/// that lead nowhere, and those that are not UTF-8.
 fn listing(directory: &Path) -> io::Result<Vec<String>> {
     let named = |entry: fs::DirEntry| {
         let name = entry.file_name().to_string_lossy().into_owned();

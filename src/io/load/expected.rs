@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::files::expect::WrittenExpectation;
-use crate::files::issue::Issue;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::expect::RawExpectation;
 use crate::insight::expectation::evaluate::{ExpectationResult, evaluate_expectations};
 use crate::insight::expectation::spec::Expectation;
 use crate::places::geo::location_table::LocationTable;
@@ -16,15 +16,15 @@ pub struct Expected {
     /// How many expectations are met.
     pub held: usize,
     /// Errors for expectations that are not met. `check` and a reload fail on them, but a start does not.
-    pub broken: Vec<Issue>,
+    pub broken: Vec<Diagnostic>,
 }
 
 /// Judges the expectations. Adds a warning to `issues` for each one that cannot be judged.
 pub(super) fn judged(
     plan: &Arc<Plan>,
-    written: &[WrittenExpectation],
+    written: &[RawExpectation],
     places: Option<&LocationTable>,
-    issues: &mut Vec<Issue>,
+    issues: &mut Vec<Diagnostic>,
 ) -> Expected {
     let mut expected = Expected::default();
     if written.is_empty() {
@@ -32,13 +32,13 @@ pub(super) fn judged(
     }
     let expectations: Vec<&Expectation> = written.iter().map(|written| &written.expectation).collect();
     let verdicts = evaluate_expectations(plan, &expectations, places, Instant::now());
-    for (verdict, WrittenExpectation { at, .. }) in verdicts.into_iter().zip(written) {
+    for (verdict, RawExpectation { span: at, .. }) in verdicts.into_iter().zip(written) {
         match verdict {
             ExpectationResult::Passed => expected.held += 1,
             ExpectationResult::Failed { message: what, explanation: because } => {
-                expected.broken.push(Issue { because, ..Issue::error(at.clone(), what) });
+                expected.broken.push(Diagnostic { details: because, ..Diagnostic::error(at.clone(), what) });
             }
-            ExpectationResult::Inconclusive(what) => issues.push(Issue::warning(at.clone(), what)),
+            ExpectationResult::Inconclusive(what) => issues.push(Diagnostic::warning(at.clone(), what)),
         }
     }
     expected

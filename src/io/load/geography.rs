@@ -11,12 +11,12 @@ use super::kept::{self, KnownDatabase, Looks};
 use super::unpack::unpacked;
 use crate::base::lock::lock_ignore_poison;
 use crate::files;
-use crate::files::document::Written;
-use crate::files::issue::{Issue, Source};
-use crate::files::read::Disk;
-use crate::files::server::Geoip;
+use crate::files::diagnostic::{Diagnostic, SourceFile};
+use crate::files::document::SpannedValue;
+use crate::files::read::FileSystem;
+use crate::files::server::GeoipConfig;
 use crate::files::tables::csv;
-use crate::files::text::packed::Packing;
+use crate::files::text::archives::ArchiveFormat;
 use crate::places::geo::compact_geofeed::CompactGeofeed;
 use crate::places::geo::database::{DatabaseError, GeoDatabase};
 use crate::places::geo::embedded::BuiltinTable;
@@ -52,7 +52,7 @@ pub struct ReadGeofeed {
     /// The prefixes of the geofeed that touch special-purpose networks.
     pub(super) special: Vec<Prefix>,
     /// Warnings about lines of the geofeed, without its text.
-    issues: Vec<Issue>,
+    issues: Vec<Diagnostic>,
 }
 
 /// The sources of places in force, for explanations: geofeeds in memory, databases in their files.
@@ -76,8 +76,8 @@ pub struct FileRead {
 
 impl Geography {
     /// The sources that `geoip` selects, before any file is read.
-    pub(super) fn new(geoip: &Geoip) -> Geography {
-        Geography { builtin: geoip.builtin_in_use(), ..Geography::default() }
+    pub(super) fn new(geoip: &GeoipConfig) -> Geography {
+        Geography { builtin: geoip.active_builtin_table(), ..Geography::default() }
     }
 
     /// The places around an address, and what each source has for them. `places` are the [merged ones](Geography::places).
@@ -100,16 +100,16 @@ impl Geography {
     /// Reads the databases, and returns how to recognise their files later.
     pub(super) fn read_databases(
         &mut self,
-        geoip: &Geoip,
-        disk: Disk<'_>,
-        issues: &mut Vec<Issue>,
+        geoip: &GeoipConfig,
+        disk: FileSystem<'_>,
+        issues: &mut Vec<Diagnostic>,
     ) -> Vec<KnownDatabase> {
         let mut known = Vec::new();
         for path in &geoip.databases {
             let looks = Looks::of(&path.value).ok(); // Taken first, so that a later change is noticed.
             let Some(octets) = octets(path, disk, issues) else { continue };
             let read = FileRead::new(&path.value, &octets);
-            let (name, is_packed) = (path.value.to_string_lossy(), Packing::of(&octets).is_some());
+            let (name, is_packed) = (path.value.to_string_lossy(), ArchiveFormat::detect(&octets).is_some());
             match unpacked(&name, octets).and_then(|octets| GeoDatabase::parse(&name, octets)) {
                 Ok(database) => {
                     if is_packed {
@@ -117,14 +117,14 @@ impl Geography {
                             format!("`{name}` is an archive, which is unpacked again for each explanation");
                         let remedy =
                             "unpack it once, and name the `.mmdb` in it: explanations then take milliseconds";
-                        issues.push(Issue::note(path.at.clone(), what).remedy(remedy));
+                        issues.push(Diagnostic::note(path.span.clone(), what).with_hint(remedy));
                     }
                     known.push(KnownDatabase { read, looks, built: database.info().build_epoch });
                     self.databases.push(database);
                 }
                 Err(error) => {
-                    let issue = Issue::error(path.at.clone(), error.to_string());
-                    issues.push(issue.of_others(&name));
+                    let issue = Diagnostic::error(path.span.clone(), error.to_string());
+                    issues.push(issue.with_external_file(&name));
                 }
             }
         }
@@ -134,17 +134,18 @@ impl Geography {
     /// Reads the geofeeds. Does not parse those again that are among the `known` ones.
     pub(super) fn read_geofeeds(
         &mut self,
-        geoip: &Geoip,
-        disk: Disk<'_>,
+        geoip: &GeoipConfig,
+        disk: FileSystem<'_>,
         known: &[Arc<ReadGeofeed>],
-        issues: &mut Vec<Issue>,
+        issues: &mut Vec<Diagnostic>,
     ) {
         for path in &geoip.geofeeds {
             let Some(octets) = octets(path, disk, issues) else { continue };
-            if let Some(packing) = Packing::of(&octets) {
+            if let Some(packing) = ArchiveFormat::detect(&octets) {
                 let name = path.value.to_string_lossy();
                 issues.push(
-                    Issue::error(path.at.clone(), format!("`{name}` {}", packing.said())).of_others(&name),
+                    Diagnostic::error(path.span.clone(), format!("`{name}` {}", packing.error_message()))
+                        .with_external_file(&name),
                 );
                 continue;
             }
@@ -162,25 +163,26 @@ impl Geography {
 }
 
 impl ReadGeofeed {
-    fn parsed(read: FileRead, octets: Vec<u8>, issues: &mut Vec<Issue>) -> ReadGeofeed {
-        let source = Source { path: read.path.to_string_lossy().into(), text: csv::text(octets) };
-        let (feed, found) = files::tables::geofeed::parse(&Arc::new(source));
+    fn parsed(read: FileRead, octets: Vec<u8>, issues: &mut Vec<Diagnostic>) -> ReadGeofeed {
+        let source = SourceFile { path: read.path.to_string_lossy().into(), text: csv::decode_text(octets) };
+        let (feed, found) = files::tables::geofeed::parse_geofeed(&Arc::new(source));
         let prefixes = feed.entries.iter().map(|entry| entry.prefix);
         let special = prefixes.filter(overlaps_unroutable).collect();
-        let textless = Arc::new(Source { path: Arc::default(), text: String::new() });
-        let kept = found.iter().cloned().map(|issue| issue.within(&textless)).collect();
+        let textless = Arc::new(SourceFile { path: Arc::default(), text: String::new() });
+        let kept = found.iter().cloned().map(|issue| issue.with_source(&textless)).collect();
         issues.extend(found);
         ReadGeofeed { read, packed: CompactGeofeed::new(&feed), special, issues: kept }
     }
 
     /// The warnings about the geofeed; `octets` is what its file holds.
-    fn issues(&self, octets: Vec<u8>) -> Vec<Issue> {
+    fn issues(&self, octets: Vec<u8>) -> Vec<Diagnostic> {
         if self.issues.is_empty() {
             return Vec::new();
         }
-        let source = Source { path: self.read.path.to_string_lossy().into(), text: csv::text(octets) };
+        let source =
+            SourceFile { path: self.read.path.to_string_lossy().into(), text: csv::decode_text(octets) };
         let source = Arc::new(source);
-        self.issues.iter().cloned().map(|issue| issue.within(&source)).collect()
+        self.issues.iter().cloned().map(|issue| issue.with_source(&source)).collect()
     }
 }
 
@@ -274,11 +276,15 @@ impl FileRead {
     }
 }
 
-fn octets(path: &Written<PathBuf>, disk: Disk<'_>, issues: &mut Vec<Issue>) -> Option<Vec<u8>> {
-    let read = (disk.file)(&path.value).map_err(|error| {
+fn octets(
+    path: &SpannedValue<PathBuf>,
+    disk: FileSystem<'_>,
+    issues: &mut Vec<Diagnostic>,
+) -> Option<Vec<u8>> {
+    let read = (disk.read_file)(&path.value).map_err(|error| {
         let shown = path.value.to_string_lossy();
-        let issue = Issue::error(path.at.clone(), format!("`{shown}` cannot be read: {error}"));
-        issues.push(issue.of_others(&shown));
+        let issue = Diagnostic::error(path.span.clone(), format!("`{shown}` cannot be read: {error}"));
+        issues.push(issue.with_external_file(&shown));
     });
     read.ok()
 }

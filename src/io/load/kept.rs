@@ -26,7 +26,7 @@ use super::geography::{FileRead, Geography, ReadGeofeed};
 use super::parsed::ParsedClusters;
 use crate::base::lock::lock_ignore_poison;
 use crate::base::private_dir;
-use crate::files::document::Written;
+use crate::files::document::SpannedValue;
 use crate::insight::alert::evaluate::DatabaseBuildDate;
 use crate::places::geo::embedded::BuiltinTable;
 use crate::places::geo::location_table::LocationTable;
@@ -97,7 +97,7 @@ impl KeptMaps {
     pub(super) fn databases(
         &self,
         state: &Path,
-        paths: &[Written<PathBuf>],
+        paths: &[SpannedValue<PathBuf>],
         before: bool,
     ) -> Option<Vec<KnownDatabase>> {
         let mut known = lock_ignore_poison(&self.known);

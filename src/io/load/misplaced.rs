@@ -3,9 +3,9 @@
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
-use crate::files::clusters::place::written;
-use crate::files::issue::{At, Issue};
-use crate::files::link::WrittenAt;
+use crate::files::clusters::location::format_point;
+use crate::files::diagnostic::{Diagnostic, SourceSpan};
+use crate::files::validate::DefinitionSpans;
 use crate::places::cluster::{Cluster, Inventory};
 use crate::places::geo::location::{Country, GeoPoint, Prefix};
 use crate::places::geo::location_table::LocationTable;
@@ -29,13 +29,13 @@ pub(super) enum LocatedBy {
 /// Notes each cluster that is far from all countries of its public addresses, unless its place has an issue already.
 pub(super) fn note(
     inventory: &Inventory,
-    at: &WrittenAt,
+    at: &DefinitionSpans,
     (places, by): (&LocationTable, LocatedBy),
-    issues: &mut Vec<Issue>,
+    issues: &mut Vec<Diagnostic>,
 ) {
     let land = LazyCell::new(LandPoints::from_builtin_data);
     // The place of the only cluster decides nothing.
-    let clusters = inventory.clusters.iter().zip(&at.places).filter(|_| inventory.clusters.len() > 1);
+    let clusters = inventory.clusters.iter().zip(&at.locations).filter(|_| inventory.clusters.len() > 1);
     for (cluster, at) in clusters {
         let (Some(place), Some(at)) = (cluster.location, at) else { continue };
         let countries = countries(cluster, places);
@@ -46,7 +46,7 @@ pub(super) fn note(
         }
         let codes = countries.iter().map(Country::code).collect::<Vec<_>>().join(", ");
         let remedy = match typo_corrections(place).find(|(point, _)| is_near(*point, INLAND_KM)) {
-            Some((point, slip)) => format!("{slip}: `{}` is there", written(point)),
+            Some((point, slip)) => format!("{slip}: `{}` is there", format_point(point)),
             // Clouds register blocks in the United States, and use them all over the world.
             None if by == LocatedBy::Registries && codes == "US" => continue,
             None => {
@@ -55,7 +55,7 @@ pub(super) fn note(
         };
         let what =
             format!("cluster `{}` stands far from {codes}, where GeoIP locates its addresses", cluster.key);
-        issues.push(Issue::note(at.clone(), what).remedy(remedy));
+        issues.push(Diagnostic::note(at.clone(), what).with_hint(remedy));
     }
 }
 
@@ -68,8 +68,8 @@ fn countries(cluster: &Cluster, places: &LocationTable) -> BTreeSet<Country> {
 }
 
 /// Whether linking has reported the place: as [0, 0], or with a note at the same spot.
-fn is_reported(place: GeoPoint, at: &At, issues: &[Issue]) -> bool {
-    let is_here = |other: &At| other.span == at.span && other.source.path == at.source.path;
+fn is_reported(place: GeoPoint, at: &SourceSpan, issues: &[Diagnostic]) -> bool {
+    let is_here = |other: &SourceSpan| other.range == at.range && other.source.path == at.source.path;
     (place.lat(), place.lon()) == (0.0, 0.0)
-        || issues.iter().any(|issue| issue.at.as_ref().is_some_and(is_here))
+        || issues.iter().any(|issue| issue.span.as_ref().is_some_and(is_here))
 }

@@ -38,12 +38,12 @@ use self::misplaced::LocatedBy;
 use self::no_effect::warn;
 use self::seen::Seen;
 use crate::files;
-use crate::files::issue::{Issue, Severity, Source, is_grave};
-use crate::files::link::Linked;
-use crate::files::read::Disk;
-use crate::files::server::ServerFile;
-use crate::files::server::git::{CURRENT, Git};
+use crate::files::diagnostic::{Diagnostic, Severity, SourceFile, has_errors};
+use crate::files::read::FileSystem;
+use crate::files::server::ServerConfig;
+use crate::files::server::git::{CURRENT_LINK, GitConfig};
 use crate::files::tables::rtt;
+use crate::files::validate::ValidatedConfig;
 use crate::insight::alert::evaluate::DatabaseBuildDate;
 use crate::insight::alert::file_faults::FileFault;
 use crate::insight::alert::receiver::AlertingConfig;
@@ -61,7 +61,7 @@ use crate::steering::rules::Policy;
 #[derive(Debug)]
 pub struct Loaded {
     /// steerdns.toml.
-    pub server: ServerFile,
+    pub server: ServerConfig,
     /// The Plan that was compiled from all files.
     pub plan: Plan,
     /// The sources of places. Its databases are large, and only needed to explain
@@ -69,7 +69,7 @@ pub struct Loaded {
     /// databases where [`Loading::kept`] made reading them unnecessary.
     pub geography: Geography,
     /// Warnings and notes.
-    pub issues: Vec<Issue>,
+    pub issues: Vec<Diagnostic>,
     /// The results of operators' expectations.
     pub expected: Expected,
     /// How long the load took.
@@ -93,7 +93,7 @@ impl Loaded {
     ///
     /// # Errors
     /// The expectations that are not met, and all warnings.
-    pub fn as_expected(mut self) -> Result<Loaded, Vec<Issue>> {
+    pub fn as_expected(mut self) -> Result<Loaded, Vec<Diagnostic>> {
         if self.expected.broken.is_empty() {
             return Ok(self);
         }
@@ -105,7 +105,7 @@ impl Loaded {
     ///
     /// # Errors
     /// The emptied files, and all warnings.
-    pub fn not_emptied(mut self, held: impl Fn(&Path) -> bool) -> Result<Loaded, Vec<Issue>> {
+    pub fn not_emptied(mut self, held: impl Fn(&Path) -> bool) -> Result<Loaded, Vec<Diagnostic>> {
         let mut emptied = self.contents.emptied(held);
         if emptied.is_empty() {
             return Ok(self);
@@ -134,22 +134,22 @@ pub struct Loading<'a> {
     /// The working copy that files of the repository are read from; `None`: the one in force.
     pub tree: Option<&'a Path>,
     /// Finds the working copy in force.
-    pub in_force: &'a dyn Fn(&Git) -> Option<PathBuf>,
+    pub in_force: &'a dyn Fn(&GitConfig) -> Option<PathBuf>,
     /// The disk that files are read from.
-    pub disk: Disk<'a>,
+    pub disk: FileSystem<'a>,
     /// Maps and places of earlier loads, which this one neither compiles nor reads again: see [`kept`].
     pub kept: Option<&'a Arc<KeptMaps>>,
     /// Whether to assume that all GeoIP databases are as they were when last read, as far as their maps are kept.
     pub trusts_databases: bool,
     /// Changes the linked files before they are compiled.
-    pub adjust: &'a dyn Fn(&mut Linked),
+    pub adjust: &'a dyn Fn(&mut ValidatedConfig),
 }
 
 /// The result of a load for a server, good or bad, and the files that it read.
 #[derive(Debug)]
 pub struct Reading {
     /// The compiled files, or all errors and warnings.
-    pub loaded: Result<Loaded, Vec<Issue>>,
+    pub loaded: Result<Loaded, Vec<Diagnostic>>,
     /// The files and directories that the load read.
     pub seen: Seen,
 }
@@ -164,8 +164,8 @@ impl<'a> Loading<'a> {
     }
 
     /// A load from any disk, without a working copy in force.
-    pub fn on(disk: Disk<'a>, config: &'a Path) -> Loading<'a> {
-        let (in_force, adjust) = (&|_: &Git| None, &|_: &mut Linked| {});
+    pub fn on(disk: FileSystem<'a>, config: &'a Path) -> Loading<'a> {
+        let (in_force, adjust) = (&|_: &GitConfig| None, &|_: &mut ValidatedConfig| {});
         Loading { config, tree: None, in_force, disk, kept: None, trusts_databases: false, adjust }
     }
 
@@ -173,7 +173,7 @@ impl<'a> Loading<'a> {
     ///
     /// # Errors
     /// All errors and warnings.
-    pub fn run(self) -> Result<Loaded, Vec<Issue>> {
+    pub fn run(self) -> Result<Loaded, Vec<Diagnostic>> {
         let Loading { disk, kept, .. } = self;
         let began = Instant::now();
         let ((linked, mut issues), contents) =
@@ -181,7 +181,7 @@ impl<'a> Loading<'a> {
         let read = Instant::now();
         let mut linked = linked.ok_or_else(|| std::mem::take(&mut issues))?;
         (self.adjust)(&mut linked);
-        let Linked { server, mut parts, expectations, alerts, written_at, .. } = linked;
+        let ValidatedConfig { server, mut parts, expectations, alerts, spans: written_at, .. } = linked;
         let by_place = expectations.iter().any(|written| written.expectation.needs_geolocation());
         let mut geography = Geography::new(&server.geoip);
         let known = kept.map_or(vec![], |kept| kept.geofeeds());
@@ -212,7 +212,7 @@ impl<'a> Loading<'a> {
         let (databases, mapped) = unread.unzip();
         let databases =
             databases.unwrap_or_else(|| geography.read_databases(&server.geoip, disk, &mut issues));
-        if is_grave(&issues) {
+        if has_errors(&issues) {
             return Err(issues);
         }
         geography.files = databases.iter().map(|database| database.read.clone()).collect();
@@ -227,7 +227,7 @@ impl<'a> Loading<'a> {
             (build_maps(&wanted, &parts, print, compiled).unwrap_or_default(), Some(places), located)
         });
         let plan = Plan::with_maps(maps, wanted, parts).map(Arc::new).map_err(|large| {
-            issues.push(Issue::of_all(large.to_string()));
+            issues.push(Diagnostic::global_error(large.to_string()));
             std::mem::take(&mut issues)
         })?;
         warn(&plan, &written_at, &mut issues);
@@ -246,7 +246,7 @@ impl<'a> Loading<'a> {
             let (kept, state, maps) = (Arc::clone(kept), server.state.clone(), plan.maps.clone());
             Upkeep { kept, state, maps, databases, geography: print, places: places.take(), is_unread }
         });
-        let contents = contents.of(server.tree.as_deref(), &issues);
+        let contents = contents.of(server.working_copy.as_deref(), &issues);
         Ok(Loaded {
             server,
             plan,
@@ -284,7 +284,8 @@ impl<'a> Loading<'a> {
         let now = reading.seen.again();
         if let (Ok(_), Some(path)) = (&reading.loaded, now.other_than(&reading.seen)) {
             let what = format!("`{}` changed while the files were read, {TRIES} times", path.display());
-            reading.loaded = Err(vec![Issue::of_all(what).remedy("reload once they are all there")]);
+            reading.loaded =
+                Err(vec![Diagnostic::global_error(what).with_hint("reload once they are all there")]);
         }
         reading
     }
@@ -294,21 +295,21 @@ impl<'a> Loading<'a> {
         let seen = RefCell::new(Seen::default());
         let file = |path: &Path| {
             seen.borrow_mut().file(path);
-            (self.disk.file)(path)
+            (self.disk.read_file)(path)
         };
         let listed = |directory: &Path| {
-            let names = (self.disk.names)(directory);
+            let names = (self.disk.list_dir)(directory);
             seen.borrow_mut().directory(directory, names.as_deref().ok());
             names
         };
-        let read = read(Loading { disk: Disk { file: &file, names: &listed }, ..self });
+        let read = read(Loading { disk: FileSystem { read_file: &file, list_dir: &listed }, ..self });
         (read, seen.into_inner())
     }
 }
 
 /// Resolves the link to the working copy in force once, for the whole load.
-fn in_force(git: &Git) -> Option<PathBuf> {
-    fs::canonicalize(git.directory.join(CURRENT)).ok()
+fn in_force(git: &GitConfig) -> Option<PathBuf> {
+    fs::canonicalize(git.directory.join(CURRENT_LINK)).ok()
 }
 
 /// The files that a server needs except databases, with those that only
@@ -316,7 +317,7 @@ fn in_force(git: &Git) -> Option<PathBuf> {
 #[derive(Debug)]
 pub struct Named {
     /// steerdns.toml.
-    pub server: ServerFile,
+    pub server: ServerConfig,
     /// The contents of each file.
     pub files: BTreeMap<PathBuf, Vec<u8>>,
 }
@@ -338,24 +339,24 @@ impl Loading<'_> {
     ///
     /// # Errors
     /// The errors in the other files.
-    pub fn located(self) -> Result<Located, Vec<Issue>> {
+    pub fn located(self) -> Result<Located, Vec<Diagnostic>> {
         let (mut linked, mut issues) = self.linked();
         let errors = issues.iter().filter(|issue| issue.severity == Severity::Error);
         let broken: Option<Vec<PathBuf>> =
-            errors.map(|issue| Some(PathBuf::from(&**issue.of_others.as_ref()?))).collect();
+            errors.map(|issue| Some(PathBuf::from(&**issue.external_file.as_ref()?))).collect();
         if let (None, Some(broken)) = (&linked, broken) {
             let file = |path: &Path| match broken.iter().any(|broken| broken == path) {
-                true => Ok(rtt::write(&[], &[], None).into_bytes()),
-                false => (self.disk.file)(path),
+                true => Ok(rtt::format_rtt_table(&[], &[], None).into_bytes()),
+                false => (self.disk.read_file)(path),
             };
-            let disk = Disk { file: &file, names: self.disk.names };
+            let disk = FileSystem { read_file: &file, list_dir: self.disk.list_dir };
             (linked, issues) = Loading { disk, ..self }.linked();
         }
-        let Linked { server, parts, .. } = linked.ok_or_else(|| std::mem::take(&mut issues))?;
+        let ValidatedConfig { server, parts, .. } = linked.ok_or_else(|| std::mem::take(&mut issues))?;
         let mut geography = Geography::new(&server.geoip);
         geography.read_geofeeds(&server.geoip, self.disk, &[], &mut issues);
         geography.read_databases(&server.geoip, self.disk, &mut issues);
-        if is_grave(&issues) {
+        if has_errors(&issues) {
             return Err(issues);
         }
         Ok(Located { inventory: parts.inventory, places: geography.places(), policies: parts.policies })
@@ -365,14 +366,14 @@ impl Loading<'_> {
     ///
     /// # Errors
     /// The errors in them.
-    pub fn named(self) -> Result<Named, Vec<Issue>> {
+    pub fn named(self) -> Result<Named, Vec<Diagnostic>> {
         let files = RefCell::<BTreeMap<PathBuf, Vec<u8>>>::default();
         let file = |path: &Path| {
-            let octets = (self.disk.file)(path)?;
+            let octets = (self.disk.read_file)(path)?;
             files.borrow_mut().insert(path.to_owned(), octets.clone());
             Ok(octets)
         };
-        let disk = Disk { file: &file, names: self.disk.names };
+        let disk = FileSystem { read_file: &file, list_dir: self.disk.list_dir };
         let (linked, mut issues) = Loading { disk, ..self }.linked_beside(self.disk);
         let server = linked.ok_or_else(|| std::mem::take(&mut issues))?.server;
         Geography::default().read_geofeeds(&server.geoip, disk, &[], &mut issues);
@@ -380,17 +381,18 @@ impl Loading<'_> {
         let signers = server.git.as_ref().and_then(|git| git.value.allowed_signers.as_deref());
         let _ = signers.map(file);
         // Only the listeners read these. A certificate without its key is of no use.
-        if let Some(identity) = server.identity().filter(|own| (disk.file)(&own.certificate).is_ok()) {
+        if let Some(identity) = server.tls_identity().filter(|own| (disk.read_file)(&own.certificate).is_ok())
+        {
             let _ = file(&identity.key).and_then(|_| file(&identity.certificate));
         }
-        if is_grave(&issues) { Err(issues) } else { Ok(Named { server, files: files.into_inner() }) }
+        if has_errors(&issues) { Err(issues) } else { Ok(Named { server, files: files.into_inner() }) }
     }
 
     /// Like [`Loading::named`], but repeats if files change meanwhile.
     ///
     /// # Errors
     /// The errors in them, or that they keep changing.
-    pub fn steady_named(self) -> Result<Named, Vec<Issue>> {
+    pub fn steady_named(self) -> Result<Named, Vec<Diagnostic>> {
         for _ in 0..TRIES {
             let (named, mut seen) = self.seeing(|load| load.named());
             seen.heads();
@@ -399,7 +401,7 @@ impl Loading<'_> {
             }
         }
         let what = format!("the files changed while they were read, {TRIES} times");
-        Err(vec![Issue::of_all(what).remedy("try again once they are all there")])
+        Err(vec![Diagnostic::global_error(what).with_hint("try again once they are all there")])
     }
 }
 
@@ -407,30 +409,30 @@ impl Loading<'_> {
 ///
 /// # Errors
 /// The errors in it.
-pub fn server(config: &Path) -> Result<ServerFile, Vec<Issue>> {
+pub fn server(config: &Path) -> Result<ServerConfig, Vec<Diagnostic>> {
     let (server, issues) = server_as_it_is(config)?;
-    if is_grave(&issues) { Err(issues) } else { Ok(server) }
+    if has_errors(&issues) { Err(issues) } else { Ok(server) }
 }
 
 /// Reads steerdns.toml as far as possible, and returns its errors too.
 ///
 /// # Errors
 /// steerdns.toml cannot be read at all.
-pub fn server_as_it_is(config: &Path) -> Result<(ServerFile, Vec<Issue>), Vec<Issue>> {
+pub fn server_as_it_is(config: &Path) -> Result<(ServerConfig, Vec<Diagnostic>), Vec<Diagnostic>> {
     let path = config.display();
     let octets = whole(config).map_err(|error| {
-        vec![Issue::of_all(match error.kind() {
+        vec![Diagnostic::global_error(match error.kind() {
             io::ErrorKind::NotFound => format!("`{path}` does not exist: --config names another"),
             _ => format!("`{path}` cannot be read: {error}"),
         })]
     })?;
     let mut issues = Vec::new();
     let text = String::from_utf8(octets).unwrap_or_else(|fault| {
-        issues.push(Issue::of_all(format!("`{path}` is not UTF-8 text")));
+        issues.push(Diagnostic::global_error(format!("`{path}` is not UTF-8 text")));
         String::from_utf8_lossy(fault.as_bytes()).into_owned()
     });
-    let source = Arc::new(Source { path: config.to_string_lossy().into(), text });
-    let server = files::server::read(&source, &mut issues);
+    let source = Arc::new(SourceFile { path: config.to_string_lossy().into(), text });
+    let server = files::server::parse_server_config(&source, &mut issues);
     Ok((server, issues))
 }
 
@@ -439,19 +441,19 @@ pub fn server_as_it_is(config: &Path) -> Result<(ServerFile, Vec<Issue>), Vec<Is
 ///
 /// # Errors
 /// The errors in them.
-pub fn alerts(config: &Path) -> Result<(AlertingConfig, ServerFile), Vec<Issue>> {
+pub fn alerts(config: &Path) -> Result<(AlertingConfig, ServerConfig), Vec<Diagnostic>> {
     let server = server(config)?;
     let mut issues = Vec::new();
-    let settings = files::server::alerts::settle(&server.alert, &whole, &mut issues);
-    if is_grave(&issues) { Err(issues) } else { Ok((settings, server)) }
+    let settings = files::server::alerts::resolve_alerts(&server.alert, &whole, &mut issues);
+    if has_errors(&issues) { Err(issues) } else { Ok((settings, server)) }
 }
 
 /// The files without GeoIP databases and geofeeds, with all clients of a policy in one ranked list: enough to answer
 /// names that are not steered. `None` where a file has an error.
-pub fn without_geography(config: &Path) -> Option<(ServerFile, Plan)> {
+pub fn without_geography(config: &Path) -> Option<(ServerConfig, Plan)> {
     let (linked, issues) = Loading::of(config).linked();
-    let linked = linked.filter(|_| !is_grave(&issues))?;
-    let (Linked { server, parts, .. }, everywhere) = (linked, PrefixMap::new_zeroed());
+    let linked = linked.filter(|_| !has_errors(&issues))?;
+    let (ValidatedConfig { server, parts, .. }, everywhere) = (linked, PrefixMap::new_zeroed());
     let wanted = collect_map_specs(&parts);
     let one_list = |_, of: PolicyMapInput<'_>| {
         Some(PolicyMap::single_cluster(ClusterId(0), of.policy.spread, &everywhere))

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use crate::files::issue::Issue;
-use crate::files::link::WrittenAt;
-use crate::files::text::words::counted;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::text::wording::format_count;
+use crate::files::validate::DefinitionSpans;
 use crate::places::cluster::{Cluster, ClusterId, IpFamily, Node, OverrideKind, WEIGHT_MAX};
 use crate::places::geo::countries::subdivision_point;
 use crate::serving::plan::{ClientMapping, Plan, PoolKind};
@@ -21,13 +21,13 @@ const WEIGHED_MAX: usize = 20;
 
 /// Warns of rules that match no client, nodes that are in no answer, and services that overrides in the files leave
 /// without nodes.
-pub(super) fn warn(plan: &Arc<Plan>, at: &WrittenAt, issues: &mut Vec<Issue>) {
+pub(super) fn warn(plan: &Arc<Plan>, at: &DefinitionSpans, issues: &mut Vec<Diagnostic>) {
     idle_rules(plan, at, issues);
     idle_nodes(plan, at, issues);
     unanswered(plan, at, issues);
 }
 
-fn idle_rules(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
+fn idle_rules(plan: &Plan, at: &DefinitionSpans, issues: &mut Vec<Diagnostic>) {
     let mut reported = HashSet::new();
     for route in &plan.routes {
         let policy = usize::from(plan.services[route.service.0 as usize].policy.0);
@@ -37,28 +37,28 @@ fn idle_rules(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
         let written = |rule: u32| rules_at.get(rule as usize).cloned();
         for &(rule, because) in &idle.explained {
             let Some(rule_at) = written(rule) else { continue };
-            let warning = |what: &str| Issue::warning(rule_at.clone(), what);
+            let warning = |what: &str| Diagnostic::warning(rule_at.clone(), what);
             issues.push(match because {
                 // Rules behind one that matches everyone were reported when the files were linked.
                 UnusedRuleReason::Shadowed(earlier) if is_for_everyone(policy, earlier) => continue,
                 UnusedRuleReason::Shadowed(earlier) => {
                     let issue = warning("this rule never matches: earlier rules match all of its clients")
-                        .remedy("the first match wins: move it above them");
+                        .with_hint("the first match wins: move it above them");
                     match written(earlier) {
-                        Some(at) => issue.also(at, "this one matches some of them"),
+                        Some(at) => issue.with_related(at, "this one matches some of them"),
                         None => issue,
                     }
                 }
                 UnusedRuleReason::NoAsnData => warning("this rule matches no client: no source has AS numbers")
-                    .remedy(
+                    .with_hint(
                         "add a GeoIP database that has them to `[geoip] databases`, such as GeoLite2-ASN",
                     ),
                 UnusedRuleReason::NoSubdivisionData => warning("this rule matches no client: no source has subdivisions")
-                    .remedy(
+                    .with_hint(
                         "set `[geoip] builtin = \"regions\"` (AU, BR, CA, CN, IN, RU, US), or add a City database to `databases`",
                     ),
                 UnusedRuleReason::NoMatchingAddress if names_only_unknown_subdivisions(&policy.rules[rule as usize].clients) => {
-                    warning("this rule matches no client: no source places any client there").remedy(
+                    warning("this rule matches no client: no source places any client there").with_hint(
                         "outside AU, BR, CA, CN, IN, RU and US, subdivisions need a geofeed, or a City database with ISO codes such as GeoLite2-City",
                     )
                 }
@@ -70,8 +70,8 @@ fn idle_rules(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
         let last =
             idle.explained.last().filter(|_| idle.unexplained_count > 0).and_then(|(rule, _)| written(*rule));
         issues.extend(last.map(|last| {
-            let others = counted(idle.unexplained_count as usize, "more rule");
-            Issue::warning(
+            let others = format_count(idle.unexplained_count as usize, "more rule");
+            Diagnostic::warning(
                 last,
                 format!("{others} of policy `{}` after this one match no client", policy.key),
             )
@@ -89,7 +89,7 @@ fn is_for_everyone(policy: &Policy, rule: u32) -> bool {
 }
 
 /// Warns of nodes that are in no answer although no override excludes them, since their weight is too small for a slot.
-fn idle_nodes(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
+fn idle_nodes(plan: &Plan, at: &DefinitionSpans, issues: &mut Vec<Diagnostic>) {
     let mut kinds: BTreeMap<ClusterId, BTreeSet<u16>> = BTreeMap::new();
     for group in &plan.groups {
         group.candidates.iter().for_each(|id| _ = kinds.entry(*id).or_default().insert(group.kind));
@@ -127,7 +127,7 @@ fn idle_nodes(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
         let node = &cluster.nodes[nodes[0]];
         let others = match nodes.len() {
             1 => String::new(),
-            count => format!(", as {} of `{}`", counted(count - 1, "other node"), cluster.key),
+            count => format!(", as {} of `{}`", format_count(count - 1, "other node"), cluster.key),
         };
         let what = format!(
             "no viewer gets `{}`{others}: its weight of {} is too small for any of {SLOTS} shares",
@@ -135,10 +135,10 @@ fn idle_nodes(plan: &Plan, at: &WrittenAt, issues: &mut Vec<Issue>) {
         );
         let enough = (reported < WEIGHED_MAX).then(|| least_weight(cluster, nodes[0], &kind)).flatten();
         reported += 1;
-        let issue = Issue::warning(node_at.clone(), what);
+        let issue = Diagnostic::warning(node_at.clone(), what);
         issues.push(match enough {
-            Some(weight) => issue.remedy(format!("a weight of {weight} is the least that gets one")),
-            None => issue.remedy("a service with more `answers` names more nodes to each viewer"),
+            Some(weight) => issue.with_hint(format!("a weight of {weight} is the least that gets one")),
+            None => issue.with_hint("a service with more `answers` names more nodes to each viewer"),
         });
     }
 }
@@ -166,7 +166,7 @@ fn least_weight(cluster: &Cluster, node: usize, kind: &PoolKind) -> Option<u32> 
 }
 
 /// Warns of services whose clients get no address whatever probes find, because overrides in the files keep all their clusters down.
-fn unanswered(plan: &Arc<Plan>, at: &WrittenAt, issues: &mut Vec<Issue>) {
+fn unanswered(plan: &Arc<Plan>, at: &DefinitionSpans, issues: &mut Vec<Diagnostic>) {
     let is_held = |cluster: &Cluster| {
         let of_nodes = cluster.nodes.iter().filter_map(|node| node.static_override.as_ref());
         cluster.static_override.iter().chain(of_nodes).any(|pinned| pinned.kind == OverrideKind::Down)
@@ -196,6 +196,6 @@ fn unanswered(plan: &Arc<Plan>, at: &WrittenAt, issues: &mut Vec<Issue>) {
             route.family.rtype()
         );
         let remedy = "take an `override` out of clusters.toml, or give them another cluster";
-        issues.push(Issue::warning(service_at.clone(), what).remedy(remedy));
+        issues.push(Diagnostic::warning(service_at.clone(), what).with_hint(remedy));
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex};
 
 use crate::base::lock::lock_ignore_poison;
-use crate::files::clusters::{self, ClustersFile};
-use crate::files::issue::{Issue, Source};
+use crate::files::clusters::{self, ClustersConfig};
+use crate::files::diagnostic::{Diagnostic, SourceFile};
 
 /// The last clusters.toml, which is parsed again only when its text or its path differs. Takes some five times the memory of the text.
 #[derive(Debug, Default)]
@@ -12,21 +12,21 @@ pub(super) struct ParsedClusters(Mutex<Option<Parsed>>);
 
 #[derive(Debug)]
 struct Parsed {
-    source: Arc<Source>,
-    file: ClustersFile,
-    issues: Vec<Issue>,
+    source: Arc<SourceFile>,
+    file: ClustersConfig,
+    issues: Vec<Diagnostic>,
 }
 
 impl ParsedClusters {
     /// Parses the file, or returns what the same text gave last time.
-    pub(super) fn read(&self, source: &Arc<Source>, issues: &mut Vec<Issue>) -> ClustersFile {
+    pub(super) fn read(&self, source: &Arc<SourceFile>, issues: &mut Vec<Diagnostic>) -> ClustersConfig {
         let mut last = lock_ignore_poison(&self.0);
         let is_same = |last: &Parsed| (&last.source.path, &last.source.text) == (&source.path, &source.text);
         let parsed = match last.take() {
             Some(last) if is_same(&last) => last,
             _ => {
                 let mut issues = Vec::new();
-                let file = clusters::read(source, &mut issues);
+                let file = clusters::parse_clusters_config(source, &mut issues);
                 Parsed { source: Arc::clone(source), file, issues }
             }
         };
@@ -43,10 +43,10 @@ mod tests {
     fn the_same_text_is_parsed_once_and_warned_of_each_time() {
         let parsed = ParsedClusters::default();
         let read = |path: &str, text: &str| {
-            let source = Arc::new(Source { path: path.into(), text: text.into() });
+            let source = Arc::new(SourceFile { path: path.into(), text: text.into() });
             let mut issues = Vec::new();
             let file = parsed.read(&source, &mut issues);
-            (Arc::clone(&file.clusters[0].key.at.source), issues.len())
+            (Arc::clone(&file.clusters[0].key.span.source), issues.len())
         };
         let text = "[cluster.sin]\nplace = [1.35, 103.82]\nnodes = 3\n";
         let first = read("clusters.toml", text);

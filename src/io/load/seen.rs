@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use super::disk::names;
-use crate::files::read::is_of_zones;
+use crate::files::read::has_config_extension;
 
 /// Files in git's directory that change with each commit and each checkout.
 const GIT_HEADS: [&str; 2] = ["HEAD", "logs/HEAD"];
@@ -57,7 +57,8 @@ impl Seen {
 
     /// Records the names in a directory.
     pub(super) fn directory(&mut self, path: &Path, names: Option<&[String]>) {
-        let names = names.map(|names| names.iter().filter(|name| is_of_zones(name)).cloned().collect());
+        let names =
+            names.map(|names| names.iter().filter(|name| has_config_extension(name)).cloned().collect());
         self.directories.entry(path.to_owned()).or_insert(names);
     }
 

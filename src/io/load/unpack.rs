@@ -5,8 +5,8 @@ use std::io::{self, Read};
 use flate2::read::MultiGzDecoder;
 
 use super::disk::has_mark;
-use crate::files::text::packed::Packing;
-use crate::files::text::words::{listed, shown};
+use crate::files::text::archives::ArchiveFormat;
+use crate::files::text::wording::{format_list, format_value};
 use crate::places::geo::database::DatabaseError;
 
 /// The most octets that an archive may hold, so that a small file cannot fill the memory. Databases compress to a third or a fifth.
@@ -17,17 +17,18 @@ const NAMED_MAX: usize = 5;
 /// The database in the file `name`: all of its `octets`, unless they are an archive.
 pub(super) fn unpacked(name: &str, octets: Vec<u8>) -> Result<Vec<u8>, DatabaseError> {
     let broken = |cause: String| DatabaseError::Corrupt { name: name.into(), cause };
-    let damaged =
-        |error: io::Error| broken(format!("its archive cannot be unpacked: {}", shown(&error.to_string())));
-    let packing = Packing::of(&octets);
+    let damaged = |error: io::Error| {
+        broken(format!("its archive cannot be unpacked: {}", format_value(&error.to_string())))
+    };
+    let packing = ArchiveFormat::detect(&octets);
     let octets = match packing {
         None => return Ok(octets),
-        Some(Packing::Gzip) => gunzipped(&octets, UNPACKED_OCTETS_MAX).map_err(damaged)?,
-        Some(Packing::Tar) => octets,
-        Some(other) => return Err(broken(format!("it {}", other.said()))),
+        Some(ArchiveFormat::Gzip) => gunzipped(&octets, UNPACKED_OCTETS_MAX).map_err(damaged)?,
+        Some(ArchiveFormat::Tar) => octets,
+        Some(other) => return Err(broken(format!("it {}", other.error_message()))),
     };
-    let mut octets = match Packing::of(&octets) {
-        Some(Packing::Tar) => octets,
+    let mut octets = match ArchiveFormat::detect(&octets) {
+        Some(ArchiveFormat::Tar) => octets,
         None if has_mark(&octets) => return Ok(octets),
         _ => return Err(broken("it is a gzip archive of something else".into())),
     };
@@ -47,7 +48,7 @@ pub(super) fn unpacked(name: &str, octets: Vec<u8>) -> Result<Vec<u8>, DatabaseE
             let paths: Vec<&str> = several.iter().take(NAMED_MAX).map(|member| &*member.path).collect();
             Err(broken(format!(
                 "it is a tar archive of several, {}: unpack it, and name each",
-                listed(&paths, "and")
+                format_list(&paths, "and")
             )))
         }
     }
@@ -79,7 +80,7 @@ fn databases(archive: &[u8]) -> io::Result<Vec<Member>> {
         let name = path.rsplit('/').next().unwrap_or_default().to_ascii_lowercase();
         if entry.header().entry_type().is_file() && name.ends_with(".mmdb") && !name.starts_with("._") {
             members.push(Member {
-                path: shown(&path),
+                path: format_value(&path),
                 start: entry.raw_file_position(),
                 octets: entry.size(),
             });

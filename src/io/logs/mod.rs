@@ -22,7 +22,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
 use self::journal::{Journal, Socket};
-use crate::files::server::logs::{Format, LogLevel};
+use crate::files::server::logs::{LogFormat, LogLevel};
 
 /// The target of logged queries, which have a rate limit of their own.
 pub const QUERIES: &str = "queries";
@@ -40,32 +40,32 @@ pub struct Logs {
 
 impl Logs {
     /// Starts the log, once in a process: messages of `level` and above, unless RUST_LOG sets another one.
-    pub fn begin(level: LogLevel, format: Format) -> Logs {
+    pub fn begin(level: LogLevel, format: LogFormat) -> Logs {
         let given = std::env::var("RUST_LOG").ok().filter(|given| !given.is_empty());
         let given = given.and_then(|given| given.parse::<Targets>().ok());
         let is_given = given.is_some();
         let (filter, handle) = reload::Layer::new(given.unwrap_or_else(|| filter(level)));
         let format = match format {
-            Format::Auto if io::stderr().is_terminal() => Format::Text,
-            Format::Auto if journal::reads(2) => Format::Journald,
-            Format::Journald if !Path::new(journal::SOCKET).exists() => Format::Json,
-            Format::Auto => Format::Json,
+            LogFormat::Auto if io::stderr().is_terminal() => LogFormat::Text,
+            LogFormat::Auto if journal::reads(2) => LogFormat::Journald,
+            LogFormat::Journald if !Path::new(journal::SOCKET).exists() => LogFormat::Json,
+            LogFormat::Auto => LogFormat::Json,
             format => format,
         };
         let (writer, writing) = match format {
-            Format::Journald => match Socket::to(journal::SOCKET.into()) {
+            LogFormat::Journald => match Socket::to(journal::SOCKET.into()) {
                 Ok(socket) => non_blocking(socket),
                 Err(_) => non_blocking(io::stderr()),
             },
             _ => non_blocking(io::stderr()),
         };
         let written: Box<dyn Layer<Filtered> + Send + Sync> = match format {
-            Format::Journald => Journal::new(writer).boxed(),
-            Format::Text => {
+            LogFormat::Journald => Journal::new(writer).boxed(),
+            LogFormat::Text => {
                 let text = layer().with_target(false).fmt_fields(text::fields()).with_writer(writer);
                 if io::stderr().is_terminal() { text.boxed() } else { text.with_ansi(false).boxed() }
             }
-            Format::Json | Format::Auto => layer()
+            LogFormat::Json | LogFormat::Auto => layer()
                 .json()
                 .flatten_event(true)
                 .with_current_span(false)
@@ -88,5 +88,5 @@ impl Logs {
 
 fn filter(level: LogLevel) -> Targets {
     let others = Targets::new().with_target(QUERIES, Level::INFO).with_target("hickory_server", Level::WARN);
-    others.with_default(level.word().parse::<LevelFilter>().unwrap_or(LevelFilter::INFO))
+    others.with_default(level.as_str().parse::<LevelFilter>().unwrap_or(LevelFilter::INFO))
 }

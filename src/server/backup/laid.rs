@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::archive::Archive;
-use crate::files::document::absolute;
+use crate::files::document::normalize_path;
 
 /// The files of an archive by their paths on this machine.
 pub(super) struct Laid<'a> {
@@ -21,13 +21,13 @@ impl<'a> Laid<'a> {
 
     /// The content of a file.
     pub(super) fn file(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let number = self.by_path.get(&*absolute(path)).ok_or(io::ErrorKind::NotFound)?;
+        let number = self.by_path.get(&*normalize_path(path)).ok_or(io::ErrorKind::NotFound)?;
         self.archive.octets(*number)
     }
 
     /// The names of the files in a directory.
     pub(super) fn names(&self, directory: &Path) -> io::Result<Vec<String>> {
-        let directory = absolute(directory);
+        let directory = normalize_path(directory);
         let within = self.by_path.keys().filter(|path| path.parent() == Some(&directory));
         Ok(within.filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect())
     }

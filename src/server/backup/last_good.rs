@@ -19,11 +19,11 @@ use super::laid::Laid;
 use super::place::STATE;
 use super::roots::Roots;
 use super::save::{Collected, write};
-use crate::files::document::absolute;
-use crate::files::issue::{Issue, Severity, Source};
-use crate::files::read::Disk;
-use crate::files::read::content::is_there;
-use crate::files::server::{self, ServerFile};
+use crate::files::diagnostic::{Diagnostic, Severity, SourceFile};
+use crate::files::document::normalize_path;
+use crate::files::read::FileSystem;
+use crate::files::read::empty_file::has_content;
+use crate::files::server::{self, ServerConfig};
 use crate::insight::alert::file_faults::FileFault;
 use crate::io::load::disk::{names, whole};
 use crate::io::load::seen::Seen;
@@ -38,7 +38,7 @@ pub const FILE: &str = "last-good.tar";
 /// # Errors
 /// A sentence: most often the files have changed since they were loaded. Then the old archive stays.
 pub fn keep(
-    server: &ServerFile,
+    server: &ServerConfig,
     seen: &Seen,
     commit: Option<&GitCommit>,
     unusable: &[FileFault],
@@ -73,7 +73,7 @@ pub fn keep(
         .map_err(|error| format!("`{}` cannot be written: {error}", path.display()))?;
     // If the state directory has moved, a start must not find the archive in the old one.
     let earlier = states(&config, String::new()).map(|state| state.join(FILE));
-    for earlier in earlier.iter().filter(|earlier| absolute(earlier) != absolute(&path)) {
+    for earlier in earlier.iter().filter(|earlier| normalize_path(earlier) != normalize_path(&path)) {
         if matches!(open(earlier, &config), Ok(Some(_))) {
             let _ = fs::remove_file(earlier);
         }
@@ -82,17 +82,17 @@ pub fn keep(
 }
 
 /// The path of steerdns.toml.
-fn config_of(server: &ServerFile) -> PathBuf {
-    PathBuf::from(&*server.zones.at.source.path)
+fn config_of(server: &ServerConfig) -> PathBuf {
+    PathBuf::from(&*server.zones.span.source.path)
 }
 
-fn is_database(server: &ServerFile, path: &Path) -> bool {
+fn is_database(server: &ServerConfig, path: &Path) -> bool {
     server.geoip.databases.iter().any(|database| database.value == path)
 }
 
 /// Whether a path is in the directory of the repository. Compares it with the resolved path of that directory, since a
 /// load resolves the links in the path of a working copy.
-fn is_of_repository(server: &ServerFile, path: &Path) -> bool {
+fn is_of_repository(server: &ServerConfig, path: &Path) -> bool {
     let directory = server.git.as_ref().and_then(|git| fs::canonicalize(&git.value.directory).ok());
     directory.is_some_and(|directory| path.starts_with(directory))
 }
@@ -103,13 +103,17 @@ pub struct LastGood {
     archive: Archive,
     /// The path of each file on this machine, in the order of the archive.
     paths: Vec<PathBuf>,
-    server: ServerFile,
+    server: ServerConfig,
 }
 
 /// Possible state directories: the one in this text of steerdns.toml, as far as that can be read; the default; that of packages.
 fn states(config: &Path, text: String) -> [PathBuf; 3] {
     let named = |text: String| {
-        server::read(&Arc::new(Source { path: config.to_string_lossy().into(), text }), &mut Vec::new()).state
+        server::parse_server_config(
+            &Arc::new(SourceFile { path: config.to_string_lossy().into(), text }),
+            &mut Vec::new(),
+        )
+        .state
     };
     [named(text), named(String::new()), STATE.into()]
 }
@@ -121,8 +125,8 @@ fn text(config: &Path) -> String {
 
 /// A sentence about where [`find`] looked; `None`: steerdns.toml names the state directory, so it looked there.
 pub fn guessed(config: &Path) -> Option<String> {
-    let source = Source { path: config.to_string_lossy().into(), text: text(config) };
-    if server::written_state(&source).is_some() {
+    let source = SourceFile { path: config.to_string_lossy().into(), text: text(config) };
+    if server::extract_state_dir(&source).is_some() {
         return None;
     }
     let [_, beside, packaged] = states(config, String::new());
@@ -159,7 +163,7 @@ fn open(path: &Path, config: &Path) -> Result<Option<LastGood>, String> {
     if ![Uid::from_raw(0), Uid::effective()].contains(&archive.owner()?) {
         return Err("it belongs to another user than the one who starts this".into());
     }
-    if Path::new(&archive.manifest.config) != absolute(config) {
+    if Path::new(&archive.manifest.config) != normalize_path(config) {
         return Ok(None);
     }
     let (server, _) = super::restore::named_by(&archive, config)?;
@@ -172,12 +176,12 @@ fn open(path: &Path, config: &Path) -> Result<Option<LastGood>, String> {
 /// used now. `None`: the operator's own files have errors, too, or no other version of these files is kept.
 pub fn with_earlier<T>(
     load: Loading<'_>,
-    issues: &[Issue],
+    issues: &[Diagnostic],
     read: impl FnOnce(Loading<'_>) -> T,
 ) -> Option<T> {
-    let is_own = |issue: &Issue| issue.severity == Severity::Error && issue.of_others.is_none();
+    let is_own = |issue: &Diagnostic| issue.severity == Severity::Error && issue.external_file.is_none();
     let unusable: BTreeSet<&Path> =
-        issues.iter().filter_map(|issue| Some(Path::new(&**issue.of_others.as_ref()?))).collect();
+        issues.iter().filter_map(|issue| Some(Path::new(&**issue.external_file.as_ref()?))).collect();
     if unusable.is_empty() || issues.iter().any(is_own) {
         return None;
     }
@@ -200,20 +204,20 @@ pub fn with_earlier<T>(
         files.extend(feeds.filter_map(|feed| Some((feed.clone(), last.octets(feed)?))));
     }
     let file = |path: &Path| files.get(path).map_or_else(|| whole(path), |octets| Ok(octets.clone()));
-    let disk = Disk { file: &file, ..load.disk };
+    let disk = FileSystem { read_file: &file, ..load.disk };
     Some(read(Loading { disk, trusts_databases: databases, ..load }))
 }
 
 impl LastGood {
     /// The content of a file.
     fn octets(&self, path: &Path) -> Option<Vec<u8>> {
-        let number = self.paths.iter().position(|known| *known == absolute(path))?;
+        let number = self.paths.iter().position(|known| *known == normalize_path(path))?;
         self.archive.octets(number).ok()
     }
 
     /// Whether the last good version of a file held anything.
     pub fn held(&self, path: &Path) -> bool {
-        self.octets(path).is_some_and(|octets| is_there(&octets))
+        self.octets(path).is_some_and(|octets| has_content(&octets))
     }
 
     /// When the archive was written, since 1970-01-01 UTC.
@@ -225,7 +229,7 @@ impl LastGood {
     ///
     /// # Errors
     /// Errors of the files, e.g. after an upgrade, or without their repository.
-    pub fn load(&self) -> Result<Loaded, Vec<Issue>> {
+    pub fn load(&self) -> Result<Loaded, Vec<Diagnostic>> {
         let (laid, server) = (Laid::new(&self.archive, &self.paths), &self.server);
         let file = |path: &Path| match is_database(server, path) || is_of_repository(server, path) {
             true => whole(path),
@@ -235,13 +239,13 @@ impl LastGood {
             true => names(directory),
             false => laid.names(directory),
         };
-        let disk = Disk { file: &file, names: &listed };
+        let disk = FileSystem { read_file: &file, list_dir: &listed };
         let (config, kept) = (config_of(server), Arc::default());
         let load = Loading { disk, kept: Some(&kept), ..Loading::of(&config) };
         let trusting = |issues| Loading { trusts_databases: true, ..load }.run().map_err(|_| issues);
         let mut loaded = load.run().or_else(trusting)?;
         // With a repository, its commit in force now, even if it was another one when the archive was written.
-        let of_tree = loaded.server.tree.as_ref().and_then(|tree| tree.file_name());
+        let of_tree = loaded.server.working_copy.as_ref().and_then(|tree| tree.file_name());
         let of_tree = of_tree.map(|id| GitCommit { id: id.to_string_lossy().into(), is_modified: false });
         let kept = || self.archive.manifest.commit.clone().map(Into::into);
         loaded.plan.settings.commit = of_tree.or_else(kept);

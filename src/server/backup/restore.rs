@@ -18,13 +18,13 @@ use super::owner::Owner;
 use super::place::{Place, STATE};
 use super::roots::Roots;
 use super::with_ending;
-use crate::files::document::absolute;
-use crate::files::issue::Source;
-use crate::files::issue::show;
-use crate::files::read::{Disk, is_of_zones};
-use crate::files::server::git::CURRENT;
-use crate::files::server::{self, ServerFile};
-use crate::files::text::words::shown;
+use crate::files::diagnostic::SourceFile;
+use crate::files::diagnostic::render;
+use crate::files::document::normalize_path;
+use crate::files::read::{FileSystem, has_config_extension};
+use crate::files::server::git::CURRENT_LINK;
+use crate::files::server::{self, ServerConfig};
+use crate::files::text::wording::format_value;
 use crate::io::admin::control;
 use crate::io::git::mirror::Mirror;
 use crate::io::load::disk::names;
@@ -42,7 +42,7 @@ pub struct Plan {
     archive: Archive,
     /// The path of each file of the archive.
     paths: Vec<PathBuf>,
-    server: ServerFile,
+    server: ServerConfig,
     state: PathBuf,
     /// The working copy that will be in force.
     commit: Option<(Mirror, String)>,
@@ -62,7 +62,7 @@ pub fn plan(backup: &Path, config: &Path, into: &[PathBuf]) -> Result<Plan, Stri
         let (server, commit) = named_by(&archive, config)?;
         let roots = Roots::new(config, &server);
         let (paths, is_certificate_outside) = paths(&archive, &roots, into, &identity(&server))?;
-        let server = loaded(&archive, &paths, &roots, server.tree.as_deref())?;
+        let server = loaded(&archive, &paths, &roots, server.working_copy.as_deref())?;
         Ok(Plan { state: roots.state, archive, paths, server, commit, is_certificate_outside })
     };
     planned().map_err(|what: String| format!("`{}` cannot be restored: {what}", backup.display()))
@@ -72,27 +72,27 @@ pub fn plan(backup: &Path, config: &Path, into: &[PathBuf]) -> Result<Plan, Stri
 pub(super) fn named_by(
     archive: &Archive,
     config: &Path,
-) -> Result<(ServerFile, Option<(Mirror, String)>), String> {
+) -> Result<(ServerConfig, Option<(Mirror, String)>), String> {
     let number = archive.files.iter().position(|(place, _)| *place == Place::Config);
     let text = archive.octets(number.ok_or("it has no steerdns.toml")?).map_err(|error| error.to_string())?;
     let text = String::from_utf8(text).map_err(|_| "its steerdns.toml is not UTF-8 text")?;
-    let source = Source { path: config.to_string_lossy().into(), text };
+    let source = SourceFile { path: config.to_string_lossy().into(), text };
     // Its errors are reported with those of the other files.
-    let mut server = server::read(&Arc::new(source), &mut Vec::new());
+    let mut server = server::parse_server_config(&Arc::new(source), &mut Vec::new());
     let id = archive.files.iter().find_map(|(place, _)| match place {
         Place::Tree(id, _) => Some(id.clone()),
         _ => None,
     });
     let commit = server.git.as_ref().zip(id).map(|(git, id)| (Mirror::new(git.value.clone(), None), id));
-    server.tree = commit.as_ref().map(|(mirror, id)| mirror.tree_of(id));
+    server.working_copy = commit.as_ref().map(|(mirror, id)| mirror.tree_of(id));
     Ok((server, commit))
 }
 
 /// The certificate of `[https]` and its key, if there are any.
-fn identity(server: &ServerFile) -> Vec<PathBuf> {
+fn identity(server: &ServerConfig) -> Vec<PathBuf> {
     server
-        .identity()
-        .map_or_else(Vec::new, |own| [&own.certificate, &own.key].map(|path| absolute(path)).into())
+        .tls_identity()
+        .map_or_else(Vec::new, |own| [&own.certificate, &own.key].map(|path| normalize_path(path)).into())
 }
 
 /// The path of each file; and whether one of `identity` is outside the allowed directories: the restore then leaves
@@ -105,7 +105,7 @@ fn paths(
     identity: &[PathBuf],
 ) -> Result<(Vec<PathBuf>, bool), String> {
     let own = [&*roots.beside, Path::new(STATE)];
-    let into: Vec<PathBuf> = into.iter().map(|directory| absolute(directory)).collect();
+    let into: Vec<PathBuf> = into.iter().map(|directory| normalize_path(directory)).collect();
     let (mut paths, mut is_certificate_outside) = (Vec::new(), false);
     for (place, _) in &archive.files {
         let path = roots.path(place).ok_or_else(|| format!("`{place}` is of no repository that it names"))?;
@@ -141,24 +141,27 @@ fn loaded(
     paths: &[PathBuf],
     roots: &Roots,
     tree: Option<&Path>,
-) -> Result<ServerFile, String> {
+) -> Result<ServerConfig, String> {
     let laid = Laid::new(archive, paths);
     let (file, names) = (|path: &Path| laid.file(path), |directory: &Path| laid.names(directory));
-    let disk = Disk { file: &file, names: &names };
+    let disk = FileSystem { read_file: &file, list_dir: &names };
     let named = Loading { tree, ..Loading::on(disk, &roots.config) }.named();
     let Named { server, files } = named.map_err(|issues| {
-        let issues = show::issues(&issues, show::Format::Full);
+        let issues = render::render_diagnostics(&issues, render::DiagnosticFormat::Full);
         let was = Path::new(&archive.manifest.config);
         let moved = match was == roots.config {
             true => String::new(),
             false => {
-                format!("it was `{}`: does it name files from the root on?", shown(&was.to_string_lossy()))
+                format!(
+                    "it was `{}`: does it name files from the root on?",
+                    format_value(&was.to_string_lossy())
+                )
             }
         };
         format!("no server could start with it:\n{issues}{moved}")
     })?;
-    let databases = server.geoip.databases.iter().map(|path| absolute(&path.value));
-    let named: BTreeSet<PathBuf> = files.keys().map(|path| absolute(path)).chain(databases).collect();
+    let databases = server.geoip.databases.iter().map(|path| normalize_path(&path.value));
+    let named: BTreeSet<PathBuf> = files.keys().map(|path| normalize_path(path)).chain(databases).collect();
     let mut written = archive.files.iter().map(|(place, _)| place).zip(paths);
     let unnamed = written.find(|(place, path)| {
         let is_kept = match place {
@@ -206,7 +209,7 @@ impl Plan {
     /// GeoIP databases that the backup's steerdns.toml names, and that are neither in the backup nor on this machine.
     pub fn missing(&self) -> Vec<&Path> {
         let databases = self.server.geoip.databases.iter().map(|path| &*path.value);
-        databases.filter(|path| !path.exists() && !self.paths.contains(&absolute(path))).collect()
+        databases.filter(|path| !path.exists() && !self.paths.contains(&normalize_path(path))).collect()
     }
 
     /// A user who owned files of the backup, and is unknown here: these files then belong to whoever restores them.
@@ -273,7 +276,7 @@ impl Plan {
     fn link(&self) -> Option<PathBuf> {
         let git = self.state.join("git");
         let of_git = fs::read_dir(&git).into_iter().flatten().flatten().map(|entry| entry.path());
-        let of_git = of_git.filter(|path| !path.ends_with(CURRENT));
+        let of_git = of_git.filter(|path| !path.ends_with(CURRENT_LINK));
         let is_below = |path: &&Path| path.starts_with(&self.state) && **path != *self.state;
         let above = self.paths.iter().flat_map(|path| path.ancestors().skip(1)).filter(is_below);
         let own = [self.state.join(state::KEYS), git.clone()].into_iter().chain(of_git);
@@ -287,8 +290,9 @@ impl Plan {
         let restored = self.paths.iter().filter(|path| !left.contains(&&***path));
         let mut there: BTreeSet<PathBuf> =
             restored.filter(|path| path.symlink_metadata().is_ok()).cloned().collect();
-        let zones = absolute(&self.server.zones.value);
-        let of_zones = names(&zones).unwrap_or_default().into_iter().filter(|name| is_of_zones(name));
+        let zones = normalize_path(&self.server.zones.value);
+        let of_zones =
+            names(&zones).unwrap_or_default().into_iter().filter(|name| has_config_extension(name));
         there.extend(of_zones.map(|name| zones.join(name)));
         // The last good files of before must not come back, either.
         let of_state = state::FILES.iter().chain([&last_good::FILE]).map(|name| self.state.join(name));

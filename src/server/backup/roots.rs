@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::place::Place;
-use crate::files::document::absolute;
-use crate::files::read::directory_of;
-use crate::files::server::ServerFile;
+use crate::files::document::normalize_path;
+use crate::files::read::parent_directory;
+use crate::files::server::ServerConfig;
 
 /// The directories of a server.
 #[derive(Debug)]
@@ -19,18 +19,18 @@ pub(super) struct Roots {
 }
 
 impl Roots {
-    pub(super) fn new(config: &Path, server: &ServerFile) -> Roots {
+    pub(super) fn new(config: &Path, server: &ServerConfig) -> Roots {
         Roots {
-            config: absolute(config),
-            beside: absolute(directory_of(config)),
-            state: absolute(&server.state),
-            tree: server.tree.as_deref().map(absolute),
+            config: normalize_path(config),
+            beside: normalize_path(parent_directory(config)),
+            state: normalize_path(&server.state),
+            tree: server.working_copy.as_deref().map(normalize_path),
         }
     }
 
     /// The place of a file in a backup. `None`: its path is not UTF-8, has control characters, or leads into `.git`.
     pub(super) fn place(&self, path: &Path) -> Option<Place> {
-        let path = absolute(path);
+        let path = normalize_path(path);
         let below = |root: &Path| path.strip_prefix(root).ok()?.to_str().map(str::to_owned);
         let of_tree = || {
             let tree = self.tree.as_deref()?;

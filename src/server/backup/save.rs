@@ -11,7 +11,7 @@ use super::last_good;
 use super::owner::Owner;
 use super::place::Place;
 use super::roots::Roots;
-use crate::files::issue::show;
+use crate::files::diagnostic::render;
 use crate::io::clock::{ms, since_1970};
 use crate::io::load::Loading;
 use crate::io::state;
@@ -52,13 +52,14 @@ pub fn save(config: &Path, to: Option<&Path>, with_databases: bool) -> Result<Sa
         again.and_then(Result::ok).ok_or(issues)
     });
     let named = named.map_err(|issues| {
-        let issues = show::issues(&issues, show::Format::Full);
+        let issues = render::render_diagnostics(&issues, render::DiagnosticFormat::Full);
         format!("no server could start with these files, so they are not saved:\n{issues}")
     })?;
     let server = &named.server;
     let roots = Roots::new(config, server);
     let mut all = Collected { roots, files: BTreeMap::new() };
-    let key = server.identity().map(|identity| &identity.key).filter(|key| !named.files.contains_key(*key));
+    let key =
+        server.tls_identity().map(|identity| &identity.key).filter(|key| !named.files.contains_key(*key));
     let key_left = key.cloned();
     for (path, octets) in named.files {
         all.take(&path, octets)?;

@@ -11,7 +11,7 @@ use super::{Fleet, Known, said, views};
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{self, Exposition};
 use crate::dns::wire::digest::stable_digest;
-use crate::files::text::words::listed;
+use crate::files::text::wording::format_list;
 use crate::health::verdict::Verdict;
 use crate::insight::alert::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 use crate::insight::alert::message::format_date;
@@ -216,7 +216,7 @@ impl Fleet {
             if since >= limit + late {
                 let summary = format!(
                     "{} differ from the other nameservers of the fleet in their {what}",
-                    listed(&odd, "and")
+                    format_list(&odd, "and")
                 );
                 found.push(condition(
                     AlertKind::FleetDiffers,
@@ -229,7 +229,7 @@ impl Fleet {
         if let Some((names, since)) = known.stale_ones(differing, now) {
             let summary = format!(
                 "the dynamic records of {} differ from those of this nameserver",
-                listed(&names, "and")
+                format_list(&names, "and")
             );
             found.push(condition(
                 AlertKind::FleetDiffers,

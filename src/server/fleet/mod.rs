@@ -68,7 +68,7 @@ const RENEWED: &str = "renewed/";
 /// This server in its fleet.
 pub(super) struct Fleet {
     shared: Shared,
-    settings: files::Fleet,
+    settings: files::FleetConfig,
     /// How often new commits are fetched; zero without a repository.
     fetched_every: Duration,
     credentials: Mutex<Arc<Credentials>>,
@@ -118,7 +118,12 @@ struct Known {
 
 /// Joins the fleet, and stays in it until the server ends.
 /// `fetched_every` tells how often new commits are fetched; zero without a repository.
-pub(super) async fn run(shared: Shared, joined: Joined, settings: files::Fleet, fetched_every: Duration) {
+pub(super) async fn run(
+    shared: Shared,
+    joined: Joined,
+    settings: files::FleetConfig,
+    fetched_every: Duration,
+) {
     let mut ended = shared.ended.clone();
     let fleet = async {
         let entry = loop {
@@ -150,7 +155,7 @@ struct Entry {
 ///
 /// # Errors
 /// There are none, or they are unusable: a sentence.
-fn enter(state: &Path, settings: &files::Fleet) -> Result<Entry, String> {
+fn enter(state: &Path, settings: &files::FleetConfig) -> Result<Entry, String> {
     let credentials = read_credentials(state)?;
     if credentials.name != settings.name {
         let (own, its) = (&settings.name, &credentials.name);
@@ -194,7 +199,7 @@ pub fn read_credentials(state: &Path) -> Result<Credentials, String> {
 
 async fn live(
     shared: Shared,
-    settings: files::Fleet,
+    settings: files::FleetConfig,
     fetched_every: Duration,
     entry: Entry,
     joined: &Joined,

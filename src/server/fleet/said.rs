@@ -8,7 +8,7 @@ use super::{Fleet, LOOK, records};
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::acme_challenge::ChallengeToken;
-use crate::files::text::words::listed;
+use crate::files::text::wording::format_list;
 use crate::health::overrides::{ClearScope, FleetStamp, OverrideChange};
 use crate::insight::alert::git_sync::CommitPin;
 use crate::io::clock::{ms, since_1970};
@@ -64,7 +64,9 @@ impl Fleet {
             let found = known.members.all().find(|(name, _)| ***name == *server);
             let (name, member) = found.ok_or_else(|| match all.len() {
                 0 => "this server knows no other one of its fleet".to_owned(),
-                _ => format!("no server of the fleet is called `{server}`, only {}", listed(&all, "and")),
+                _ => {
+                    format!("no server of the fleet is called `{server}`, only {}", format_list(&all, "and"))
+                }
             })?;
             let key = credentials.key_of(member.certificate());
             (
@@ -137,10 +139,10 @@ impl Fleet {
             some => format!("{some} of {count} nameservers of the fleet have it"),
         };
         if !lacking.is_empty() {
-            words += &format!("; {} not yet", listed(&lacking, "and"));
+            words += &format!("; {} not yet", format_list(&lacking, "and"));
         }
         if !silent.is_empty() {
-            words += &format!("; {} cannot be reached, and will get it then", listed(&silent, "and"));
+            words += &format!("; {} cannot be reached, and will get it then", format_list(&silent, "and"));
         }
         words
     }

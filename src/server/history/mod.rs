@@ -21,7 +21,7 @@ use serde_json::Value;
 use super::keeping::Keeper;
 use super::threads::{courteous, named};
 use crate::base::lock::lock_ignore_poison;
-use crate::files::server::ServerFile;
+use crate::files::server::ServerConfig;
 use crate::insight::alert::condition::sanitize_line;
 use crate::insight::alert::message::parse_rfc3339;
 use crate::insight::alert::notification::AlertEvent;
@@ -35,7 +35,7 @@ use crate::server::stats::Stats;
 const WAITING_MAX: usize = 16 << 20;
 
 /// The name of a server in histories and reports: that in its fleet, else its `nsid`.
-pub fn name_in_history(server: &ServerFile) -> String {
+pub fn name_in_history(server: &ServerConfig) -> String {
     server.fleet.as_ref().map_or_else(|| server.name(), |fleet| Arc::clone(&fleet.value.name)).to_string()
 }
 
@@ -92,7 +92,7 @@ impl Historian {
     }
 
     /// Starts to write. A second server that is refused the state directory must not have written there.
-    fn open(&self, server: &ServerFile, stats: &Arc<Stats>) {
+    fn open(&self, server: &ServerConfig, stats: &Arc<Stats>) {
         let keeper = Keeper::start(stats, |body| {
             Some(named("history", || {
                 courteous();

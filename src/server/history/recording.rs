@@ -9,7 +9,7 @@ use std::time::Instant;
 use super::countries::Locator;
 use super::{Historian, Written};
 use crate::base::lock::lock_ignore_poison;
-use crate::files::server::ServerFile;
+use crate::files::server::ServerConfig;
 use crate::health::target::ProbeSpec;
 use crate::health::verdict::FailureTimeline;
 use crate::insight::history::entry::{CHECKPOINT_INTERVAL, HISTORY_HEARTBEAT_INTERVAL, HistoryEvent};
@@ -68,7 +68,7 @@ impl Recording {
     /// Starts to write the history, and the thread, which begins with the Snapshot in force.
     pub(in crate::server) fn start(
         Shared { live, stats, historian, state, .. }: &Shared,
-        server: &ServerFile,
+        server: &ServerConfig,
     ) -> Recording {
         historian.open(server, stats);
         let inbox = Arc::<Inbox>::default();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use crate::files::text::words::counted;
+use crate::files::text::wording::format_count;
 use crate::insight::alert::message::{format_date, format_rfc3339, humanize_rfc3339};
 
 /// How far ahead an override may begin.
@@ -50,7 +50,7 @@ pub fn wait(left: Duration) -> String {
         (0, 0, 0) => format!("{seconds} s"),
         (0, 0, _) => format!("{minutes} min"),
         (0, ..) => two(format!("{hours} h"), minutes, "min"),
-        _ => two(counted(usize::try_from(days).unwrap_or(usize::MAX), "day"), hours, "h"),
+        _ => two(format_count(usize::try_from(days).unwrap_or(usize::MAX), "day"), hours, "h"),
     }
 }
 

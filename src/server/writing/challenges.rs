@@ -66,7 +66,10 @@ impl Writing {
         };
         self.change("challenge", by, asked, judge).await.map_err(|rejection| in_words(&rejection))?;
         Ok(match request.stands {
-            true => format!("{name} has the proof, for {} or until it is removed", duration::shown(lasts)),
+            true => format!(
+                "{name} has the proof, for {} or until it is removed",
+                duration::format_duration(lasts)
+            ),
             false => format!("{name} no longer has the proof"),
         })
     }

@@ -36,8 +36,8 @@ use crate::dns::wire::edns::{EDE_OTHER, ExtendedError};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::update::UpdateMessage;
-use crate::files::text::words::listed;
-use crate::files::zone::rdata::is_sound;
+use crate::files::text::wording::format_list;
+use crate::files::zonefile::rdata::is_valid_rdata;
 use crate::io::admin::desk::By;
 use crate::io::clock::{ms, since_1970};
 use crate::server::stats::updates::UpdateAttempt;
@@ -93,7 +93,7 @@ impl Writing {
                 let writes = dynamic::evaluate_update(
                     snapshot,
                     zone,
-                    SignedUpdate { update, key: &key, author: by, is_valid_rdata: is_sound },
+                    SignedUpdate { update, key: &key, author: by, is_valid_rdata },
                 )?;
                 return Ok(dynamic::build_rrset_edits(update, writes));
             }
@@ -145,7 +145,7 @@ impl Writing {
             let (lacking, ()) =
                 tokio::join!(spread, scribe.telling.changed(what, &by, &asked, &made.changed));
             if !lacking.is_empty() {
-                let lacking = listed(&lacking, "and");
+                let lacking = format_list(&lacking, "and");
                 let words = format!("{what}: not all nameservers of the fleet have the change: {lacking}");
                 if what == "challenge" {
                     tracing::error!(target: "steerdns::server::challenging", "{words}");

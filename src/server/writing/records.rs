@@ -12,8 +12,8 @@ use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::draft::RrSetEdit;
 use crate::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
 use crate::dns::wire::name::Name;
-use crate::files::text::words::{counted, listed};
-use crate::files::zone::rdata::{mnemonic, rtype, written};
+use crate::files::text::wording::{format_count, format_list};
+use crate::files::zonefile::rdata::{format_wire_rdata, parse_rtype, type_mnemonic};
 use crate::insight::alert::message::format_rfc3339;
 use crate::io::admin::desk::By;
 use crate::io::clock::{ms, since_1970};
@@ -70,7 +70,8 @@ impl RecordFilter {
         let name = |name: String| {
             Name::parse(&name, Some(&Name::root())).map_err(|error| format!("`{name}`: {error}"))
         };
-        let of_type = |word: String| rtype(&word).ok_or_else(|| format!("`{word}` is no type of record"));
+        let of_type =
+            |word: String| parse_rtype(&word).ok_or_else(|| format!("`{word}` is no type of record"));
         Ok(RecordFilter {
             name: value("name").map(name).transpose()?,
             is_below: value("below").is_some_and(|below| below == "true"),
@@ -91,7 +92,7 @@ impl RecordFilter {
 
     fn has_data(&self, rtype: u16, rdata: &[u8]) -> bool {
         let bare = |text: &str| text.trim_matches(['"', '.']).to_owned();
-        self.data.as_ref().is_none_or(|data| bare(data) == bare(&written(rtype, rdata)))
+        self.data.as_ref().is_none_or(|data| bare(data) == bare(&format_wire_rdata(rtype, rdata)))
     }
 
     /// The records of these writes that the request means, sorted by name, type and writer.
@@ -105,9 +106,9 @@ impl RecordFilter {
             records.extend(write.rdatas.iter().filter(|rdata| self.has_data(*rtype, rdata)).map(|rdata| {
                 ListedRecord {
                     name: owner.to_string(),
-                    rtype: mnemonic(*rtype).to_string(),
+                    rtype: type_mnemonic(*rtype).to_string(),
                     ttl_s: write.ttl_secs,
-                    data: written(*rtype, rdata),
+                    data: format_wire_rdata(*rtype, rdata),
                     by: called(writer).into(),
                     steered: write.is_steered() || dynamic.is_some_and(|zone| zone.is_load_balancer(write)),
                     unserved: unserved.map(|why| why.description().into()),
@@ -164,13 +165,13 @@ impl Writing {
         let writer = match writers[..] {
             [] => return Err(format!("{name} has no such record: `steerdns records` lists all")),
             [only] if !filter.is_below || filter.by.is_some() => only,
-            _ => return Err(format!("say whose records, with --by: {}", listed(&writers, "or"))),
+            _ => return Err(format!("say whose records, with --by: {}", format_list(&writers, "or"))),
         };
         let matching = |write: &Arc<RrsetWrite>| {
             write.rdatas.iter().filter(|of| filter.has_data(write.key.rtype, of)).count()
         };
         let words =
-            format!("{} of `{writer}` taken out", counted(found.iter().map(matching).sum(), "record"));
+            format!("{} of `{writer}` taken out", format_count(found.iter().map(matching).sum(), "record"));
         let filter = RecordFilter { by: Some(writer.to_owned()), ..filter };
         let judge = move |snapshot: &Snapshot, by: &Arc<ChangeAuthor>| {
             let without = |write: Arc<RrsetWrite>| {

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::rrset_write::{RrsetWrite, RrsetWriter};
 use crate::dns::wire::query::rcode;
-use crate::files::zone::rdata::{mnemonic, written};
+use crate::files::zonefile::rdata::{format_wire_rdata, type_mnemonic};
 use crate::io::admin::desk::By;
 use crate::io::clock::since_1970;
 use crate::server::clerk::Clerk;
@@ -163,7 +163,9 @@ pub(super) fn in_words(UpdateRejection { response: updated, record }: &UpdateRej
         (None, rcode::FORMERR) => "the UPDATE is malformed".into(),
         (None, other) => format!("rcode {other}"),
     };
-    record.as_ref().map_or(cause.clone(), |(owner, rtype)| format!("{owner} {}: {cause}", mnemonic(*rtype)))
+    record
+        .as_ref()
+        .map_or(cause.clone(), |(owner, rtype)| format!("{owner} {}: {cause}", type_mnemonic(*rtype)))
 }
 
 /// A write as text.
@@ -177,10 +179,15 @@ fn shown(RrsetWrite { key: subject, rdatas, .. }: &RrsetWrite) -> String {
         return format!("{owner} has `{text}`{more}");
     }
     match &rdatas[..] {
-        [] => format!("{owner} has no {}", mnemonic(rtype)),
-        [only] => format!("{owner} has {} {}", mnemonic(rtype), written(rtype, only)),
+        [] => format!("{owner} has no {}", type_mnemonic(rtype)),
+        [only] => format!("{owner} has {} {}", type_mnemonic(rtype), format_wire_rdata(rtype, only)),
         [first, others @ ..] => {
-            format!("{owner} has {} {} and {} more", mnemonic(rtype), written(rtype, first), others.len())
+            format!(
+                "{owner} has {} {} and {} more",
+                type_mnemonic(rtype),
+                format_wire_rdata(rtype, first),
+                others.len()
+            )
         }
     }
 }

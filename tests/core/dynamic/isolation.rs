@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use steerdns::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
 use steerdns::dns::wire::name::Name;
-use steerdns::files::issue::Severity;
+use steerdns::files::diagnostic::Severity;
 use steerdns::insight::alert::condition::AlertLabel;
 use steerdns::insight::alert::masked::MaskedNameMonitor;
 
@@ -203,7 +203,7 @@ fn check_notes_nameservers_that_do_not_receive_the_records() {
         files.append(TOML, zone_settings);
         files.append("steerdns.toml", server_settings);
         let issues = files.load().unwrap().issues.into_iter();
-        let found = issues.filter(|issue| issue.what.contains(K8S) && issue.what.contains("`[fleet]`"));
+        let found = issues.filter(|issue| issue.message.contains(K8S) && issue.message.contains("`[fleet]`"));
         found.map(|issue| issue.severity).collect::<Vec<_>>()
     };
     let (second, no_secondaries) = ("@ NS ns2.example.com.\n", "[transfer]\nallow = []\n");

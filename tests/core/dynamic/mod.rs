@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use steerdns::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
 use steerdns::dns::wire::update::UpdateMessage;
-use steerdns::files::zone::rdata::{is_sound, mnemonic, written};
+use steerdns::files::zonefile::rdata::{format_wire_rdata, is_valid_rdata, type_mnemonic};
 use steerdns::serving::answer::worker::{ReplyAction, UpdateResponse};
 use steerdns::serving::publisher::PublisherEvent;
 use steerdns::serving::update::dynamic::{SignedUpdate, evaluate_update};
@@ -70,7 +70,7 @@ impl Zone {
         let judged = evaluate_update(
             &self.desk.world.snapshot,
             self.number(),
-            SignedUpdate { update, key, author: &by, is_valid_rdata: is_sound },
+            SignedUpdate { update, key, author: &by, is_valid_rdata },
         );
         let updated = judged.map_or_else(
             |rejection| rejection.response,
@@ -155,5 +155,5 @@ impl Zone {
 fn shown(rr: &Rr) -> String {
     let owner = steerdns::dns::wire::name::Name::from_wire(&rr.owner).unwrap().to_string();
     let owner = owner.strip_suffix(&format!(".{K8S}")).unwrap_or("@");
-    format!("{owner} {} {} {}", rr.ttl_s, mnemonic(rr.rtype), written(rr.rtype, &rr.rdata))
+    format!("{owner} {} {} {}", rr.ttl_s, type_mnemonic(rr.rtype), format_wire_rdata(rr.rtype, &rr.rdata))
 }

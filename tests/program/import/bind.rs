@@ -52,12 +52,12 @@ fn journal(steps: u8) -> Vec<u8> {
 
 const ONE_ZONE: &[u8] = b"zone \"example.com\" { type primary; file \"db\"; };";
 
-fn of_bind(files: &[(&str, &[u8])], view: Option<&str>) -> Result<Imported, Vec<Issue>> {
+fn of_bind(files: &[(&str, &[u8])], view: Option<&str>) -> Result<ImportOutput, Vec<Diagnostic>> {
     let directory = laid(files);
     from_disk(
-        Peer::Bind,
+        ImportFormat::Bind,
         directory.path().join("named.conf"),
-        &Options { view: view.map(Into::into), ..options() },
+        &ImportOptions { view: view.map(Into::into), ..options() },
     )
 }
 
@@ -73,7 +73,7 @@ fn a_secondarys_zone_in_the_raw_format_is_read_and_a_cut_one_is_named() {
     gets(&world, &[("www.example.com", "A", GERMAN, "192.0.2.80")]);
     assert!(answers(&world, "www.example.com", "TXT")[0].contains("a; "));
     let cut = of_bind(&[("named.conf", ONE_ZONE), ("db", &file[..file.len() - 1])], None);
-    tells(&shown(&cut.unwrap_err(), Format::Short), &["raw format", "named-compilezone"]);
+    tells(&shown(&cut.unwrap_err(), DiagnosticFormat::Short), &["raw format", "named-compilezone"]);
 }
 
 #[test]
@@ -132,7 +132,10 @@ fn two_views_of_a_zone_refuse_nothing_and_the_inner_one_is_not_published() {
         ],
     );
     gets(&started(of_bind(&files, Some("inside"))).0, &[("www.example.com", "A", GERMAN, "10.0.0.80")]);
-    tells(&shown(&of_bind(&files, Some("in")).unwrap_err(), Format::Short), &["no view is called `in`"]);
+    tells(
+        &shown(&of_bind(&files, Some("in")).unwrap_err(), DiagnosticFormat::Short),
+        &["no view is called `in`"],
+    );
 }
 
 #[test]
@@ -182,7 +185,8 @@ fn nsds_zones_are_found_by_patterns_includes_and_its_list() {
         ("zones/com/example.com.zone", zone.as_bytes()),
         ("zones/org/example.org.zone", zone.as_bytes()),
     ]);
-    let (world, remarks) = started(from_disk(Peer::Nsd, directory.path().join("nsd.conf"), &options()));
+    let (world, remarks) =
+        started(from_disk(ImportFormat::Nsd, directory.path().join("nsd.conf"), &options()));
     gets(
         &world,
         &[("www.example.com", "A", GERMAN, "192.0.2.80"), ("www.example.org", "A", GERMAN, "192.0.2.80")],
@@ -193,7 +197,7 @@ fn nsds_zones_are_found_by_patterns_includes_and_its_list() {
 #[test]
 fn a_reverse_zone_that_is_named_after_its_network_is_one_that_clients_ask_for() {
     let zone = "$TTL 60\n@ SOA ns.example.net. h.example.net. 1 1h 1h 1w 1h\n@ NS ns.example.net.\n1 PTR a.example.net.\n";
-    let (world, remarks) = started(written(Peer::Bind, &[("db.192.0.2", zone)]));
+    let (world, remarks) = started(written(ImportFormat::Bind, &[("db.192.0.2", zone)]));
     tells(&answers(&world, "1.2.0.192.in-addr.arpa", "PTR").concat(), &["a.example.net"]);
     tells(&remarks, &["the reverse zone of 192.0.2.0/24"]);
 }

@@ -1,13 +1,13 @@
 //! Names of CDNs, load balancers and other services: clusters with a `target`, and weights between them as shares.
 
-use steerdns::files::import::Peer;
+use steerdns::files::import::ImportFormat;
 
 use super::{
     AMERICAN, AUSTRALIAN, BRITISH, GERMAN, JAPANESE, MALAYSIAN, PEERS, gets, imported, shares, text_of, world,
 };
 
 /// Requires that clusters.toml of an imported source has these texts.
-fn writes((peer, files): (Peer, &[&str]), texts: &[&str]) {
+fn writes((peer, files): (ImportFormat, &[&str]), texts: &[&str]) {
     let clusters = text_of(&imported(peer, files, None), "clusters.toml");
     for text in texts {
         assert!(clusters.contains(text), "{text}\n--- is not in\n{clusters}");
@@ -16,7 +16,7 @@ fn writes((peer, files): (Peer, &[&str]), texts: &[&str]) {
 
 #[test]
 fn gdnsds_dync_leads_to_names() {
-    let (world, remarks) = world(Peer::Gdnsd, PEERS[6].1);
+    let (world, remarks) = world(ImportFormat::Gdnsd, PEERS[6].1);
     gets(
         &world,
         &[
@@ -42,7 +42,7 @@ fn gdnsds_dync_leads_to_names() {
 
 #[test]
 fn knots_cnames_by_place_and_by_weight_lead_to_names_beside_addresses() {
-    let (world, remarks) = world(Peer::Knot, PEERS[7].1);
+    let (world, remarks) = world(ImportFormat::Knot, PEERS[7].1);
     gets(
         &world,
         &[
@@ -54,7 +54,7 @@ fn knots_cnames_by_place_and_by_weight_lead_to_names_beside_addresses() {
     let trial = shares(&world, "trial.example.com", "A");
     assert!(trial["192.0.2.2"] > 80 && trial["play.cdn-a.example"] > 2, "{trial:?}");
     writes(PEERS[7], &["share = { trial = 90, cdn-a = 10 }\n"]);
-    let zone = text_of(&imported(Peer::Knot, PEERS[7].1, None), "example.com.zone");
+    let zone = text_of(&imported(ImportFormat::Knot, PEERS[7].1, None), "example.com.zone");
     assert!(zone.contains("; LEFT OUT: play  TXT") && zone.contains("; LEFT OUT: @     MX"), "{zone}");
     for part in [
         "example.com.zone:7:1: warning: `play.example.com.` leads clients to names by a CNAME, beside which its TXT",
@@ -67,7 +67,7 @@ fn knots_cnames_by_place_and_by_weight_lead_to_names_beside_addresses() {
 
 #[test]
 fn powerdns_programs_aliases_and_places_lead_to_names() {
-    let (world, remarks) = world(Peer::Pdns, PEERS[8].1);
+    let (world, remarks) = world(ImportFormat::Pdns, PEERS[8].1);
     gets(
         &world,
         &[
@@ -92,7 +92,7 @@ fn powerdns_programs_aliases_and_places_lead_to_names() {
 
 #[test]
 fn route_53s_cnames_and_aliases_lead_to_names_each_with_its_own_check() {
-    let (mut world, remarks) = world(Peer::Route53, PEERS[9].1);
+    let (mut world, remarks) = world(ImportFormat::Route53, PEERS[9].1);
     gets(
         &world,
         &[
@@ -137,7 +137,7 @@ fn route_53s_cnames_and_aliases_lead_to_names_each_with_its_own_check() {
 
 #[test]
 fn octodns_pools_of_names_are_clusters_and_shares() {
-    let (mut world, remarks) = world(Peer::Octodns, PEERS[10].1);
+    let (mut world, remarks) = world(ImportFormat::Octodns, PEERS[10].1);
     let www = "www.example.com";
     gets(&world, &[(www, "A", JAPANESE, "play.cdn-c.example")]);
     // A name that depends on the client itself is led to as well.

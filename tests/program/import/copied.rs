@@ -3,7 +3,7 @@
 use super::*;
 
 /// Imports a copy of `files`, in which `$OLD` is the directory that they had. This machine has that directory, too, with another zone.
-fn copy(peer: Peer, files: &[(&str, &str)], zone_at: &str) -> (String, String) {
+fn copy(peer: ImportFormat, files: &[(&str, &str)], zone_at: &str) -> (String, String) {
     let directories = [laid(&[]), laid(&[])];
     let old = directories[0].path().to_str().unwrap();
     for (directory, address) in directories.iter().zip(["192.0.2.2", "192.0.2.1"]) {
@@ -24,10 +24,10 @@ type Texts<'t> = &'t [(&'t str, &'t str)];
 #[test]
 fn a_copied_configuration_does_not_take_this_machines_files() {
     let zone = "zone \"example.com\" { type master; file \"$OLD/zones/db\"; };";
-    let copies: [(Peer, Texts<'_>, &str); 6] = [
-        (Peer::Bind, &[("named.conf", "include \"$OLD/local\";"), ("local", zone)], "zones/db"),
+    let copies: [(ImportFormat, Texts<'_>, &str); 6] = [
+        (ImportFormat::Bind, &[("named.conf", "include \"$OLD/local\";"), ("local", zone)], "zones/db"),
         (
-            Peer::Bind,
+            ImportFormat::Bind,
             &[(
                 "etc/bind/named.conf",
                 "options { directory \"$OLD/var/bind\"; };\nzone \"example.com\" { file \"db\"; };",
@@ -35,12 +35,12 @@ fn a_copied_configuration_does_not_take_this_machines_files() {
             "var/bind/db",
         ),
         (
-            Peer::Pdns,
+            ImportFormat::Pdns,
             &[("pdns.conf", "include-dir=$OLD/d"), ("d/a.conf", "bind-config=$OLD/named"), ("named", zone)],
             "zones/db",
         ),
         (
-            Peer::Knot,
+            ImportFormat::Knot,
             &[
                 ("knot.conf", "include: $OLD/d/*.conf"),
                 ("d/a.conf", "zone:\n  - domain: example.com\n    storage: $OLD/z"),
@@ -48,12 +48,12 @@ fn a_copied_configuration_does_not_take_this_machines_files() {
             "z/example.com.zone",
         ),
         (
-            Peer::Nsd,
+            ImportFormat::Nsd,
             &[("nsd.conf", "server:\n zonesdir: $OLD/z\nzone:\n name: example.com\n zonefile: db")],
             "z/db",
         ),
         (
-            Peer::Gdnsd,
+            ImportFormat::Gdnsd,
             &[
                 ("config", "$include{$OLD/more}"),
                 ("more", "options => {}"),
@@ -81,9 +81,9 @@ fn a_file_that_was_not_copied_is_this_machines_and_root_says_where_the_old_ones_
     ]);
     let with = |root: Option<PathBuf>| {
         let (world, remarks) = started(from_disk(
-            Peer::Bind,
+            ImportFormat::Bind,
             copy.path().join("conf/named.conf"),
-            &Options { root, ..options() },
+            &ImportOptions { root, ..options() },
         ));
         (asked(&world, "www.example.com", "A", GERMAN), remarks)
     };

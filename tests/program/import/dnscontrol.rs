@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn the_zones_of_get_zones_keep_the_aliases_in_their_comments() {
-    let (world, remarks) = world(Peer::Dnscontrol, &["dnscontrol/zones.txt"]);
+    let (world, remarks) = world(ImportFormat::Dnscontrol, &["dnscontrol/zones.txt"]);
     gets(
         &world,
         &[
@@ -24,7 +24,7 @@ fn the_zones_of_get_zones_keep_the_aliases_in_their_comments() {
 
 #[test]
 fn print_irs_fields_are_records_and_its_weights_a_service() {
-    let imported = imported(Peer::Dnscontrol, &["dnscontrol/ir.json"], None);
+    let imported = imported(ImportFormat::Dnscontrol, &["dnscontrol/ir.json"], None);
     let zone = text_of(&imported, "example.com.zone");
     tells(
         &zone,
@@ -49,7 +49,8 @@ fn print_irs_fields_are_records_and_its_weights_a_service() {
             "the tag `inside` is left out",
         ],
     );
-    let inside = Options { view: Some("inside".into()), ..options() };
-    let (world, _) = started(from_disk(Peer::Dnscontrol, paths(&["dnscontrol/ir.json"]).remove(0), &inside));
+    let inside = ImportOptions { view: Some("inside".into()), ..options() };
+    let (world, _) =
+        started(from_disk(ImportFormat::Dnscontrol, paths(&["dnscontrol/ir.json"]).remove(0), &inside));
     gets(&world, &[("mail.example.com", "A", GERMAN, "10.0.0.25")]);
 }

@@ -1,8 +1,8 @@
 //! Route 53: routing policies, alone and combined, and health checks.
 
 use serde_json::{Value, json};
-use steerdns::files::import::Peer;
-use steerdns::files::issue::show::{Format, issues as shown};
+use steerdns::files::diagnostic::render::{DiagnosticFormat, render_diagnostics as shown};
+use steerdns::files::import::ImportFormat;
 
 use super::{
     AMERICAN, BRITISH, GERMAN, MALAYSIAN, PEERS, asked, gets, shares, started, text_of, world, written,
@@ -10,7 +10,7 @@ use super::{
 
 #[test]
 fn route_53s_policies_are_clusters_and_rules() {
-    let (world, _) = world(Peer::Route53, PEERS[4].1);
+    let (world, _) = world(ImportFormat::Route53, PEERS[4].1);
     gets(
         &world,
         &[
@@ -68,7 +68,7 @@ fn an_alias_of_weighted_records_keeps_their_weights() {
         ("us", "192.0.2.11", json!({ "Weight": 30 })),
         ("us", "192.0.2.12", json!({ "Weight": 10 })),
     ]);
-    let (world, _) = started(written(Peer::Route53, &[("z.json", &records)]));
+    let (world, _) = started(written(ImportFormat::Route53, &[("z.json", &records)]));
     assert_eq!(shares(&world, "live.example.com", "A").into_keys().collect::<Vec<_>>(), ["192.0.2.1"]);
     assert!(["192.0.2.11", "192.0.2.12"].contains(&&*asked(&world, "live.example.com", "A", AMERICAN)));
 }
@@ -90,7 +90,7 @@ fn a_failover_to_names_by_place_keeps_the_places() {
         ("plain", "192.0.2.250", json!({ "Failover": "SECONDARY" })),
         ("one", "192.0.2.21", json!({ "Weight": 1 })),
     ]);
-    let (mut world, remarks) = started(written(Peer::Route53, &[("z.json", &records)]));
+    let (mut world, remarks) = started(written(ImportFormat::Route53, &[("z.json", &records)]));
     let play = "play.example.com";
     gets(&world, &[(play, "A", GERMAN, "192.0.2.1"), (play, "A", AMERICAN, "192.0.2.2")]);
     gets(
@@ -114,8 +114,9 @@ fn a_failover_to_names_by_place_keeps_the_places() {
 fn a_zone_that_is_given_twice_is_refused_with_both_files() {
     let (public, private) =
         (listed(&[("www", "192.0.2.1", json!({}))]), listed(&[("www", "192.0.2.2", json!({}))]));
-    let issues = written(Peer::Route53, &[("public.json", &public), ("private.json", &private)]).unwrap_err();
-    let said = shown(&issues, Format::Short);
+    let issues =
+        written(ImportFormat::Route53, &[("public.json", &public), ("private.json", &private)]).unwrap_err();
+    let said = shown(&issues, DiagnosticFormat::Short);
     assert!(
         said.starts_with("private.json:1:") && said.contains("`example.com.` is in `public.json`, too"),
         "{said}"
@@ -127,15 +128,15 @@ fn a_list_that_is_cut_off_is_no_zone() {
     let mut records: Value = serde_json::from_str(&listed(&[("www", "192.0.2.1", json!({}))])).unwrap();
     records["IsTruncated"] = json!(true);
     records["NextRecordName"] = json!("x.example.com.");
-    let issues = written(Peer::Route53, &[("z.json", &records.to_string())]).unwrap_err();
-    let said = shown(&issues, Format::Short);
+    let issues = written(ImportFormat::Route53, &[("z.json", &records.to_string())]).unwrap_err();
+    let said = shown(&issues, DiagnosticFormat::Short);
     assert!(said.contains("this list is cut off: it goes on at `x.example.com.`"), "{said}");
 }
 
 #[test]
 fn clients_without_a_location_of_theirs_are_told_of() {
     let records = listed(&[("www", "192.0.2.1", json!({ "GeoLocation": { "CountryCode": "KR" } }))]);
-    let (_, remarks) = started(written(Peer::Route53, &[("z.json", &records)]));
+    let (_, remarks) = started(written(ImportFormat::Route53, &[("z.json", &records)]));
     assert!(remarks.contains("`www.example.com.` has no addresses there for clients elsewhere"), "{remarks}");
 }
 
@@ -150,7 +151,7 @@ fn a_cname_by_place_leads_to_the_addresses_of_the_zone() {
             .unwrap();
     let sets = records["ResourceRecordSets"].as_array_mut().unwrap();
     sets.extend([cname("eu", json!({ "CountryCode": "*" })), cname("us", json!({ "ContinentCode": "NA" }))]);
-    let (world, _) = started(written(Peer::Route53, &[("z.json", &records.to_string())]));
+    let (world, _) = started(written(ImportFormat::Route53, &[("z.json", &records.to_string())]));
     let www = "www.example.com";
     gets(&world, &[(www, "A", GERMAN, "192.0.2.1"), (www, "A", AMERICAN, "192.0.2.2")]);
 }
@@ -168,7 +169,7 @@ fn places_that_lead_to_a_failover_keep_both() {
         ("na", "192.0.2.1", json!({ "Weight": 1 })),
         ("eu", "192.0.2.2", json!({ "Weight": 1 })),
     ]);
-    let (mut world, remarks) = started(written(Peer::Route53, &[("z.json", &records)]));
+    let (mut world, remarks) = started(written(ImportFormat::Route53, &[("z.json", &records)]));
     let www = "www.example.com";
     gets(&world, &[(www, "A", GERMAN, "192.0.2.2"), (www, "A", AMERICAN, "192.0.2.1")]);
     for target in
@@ -204,7 +205,8 @@ fn a_check_that_is_disabled_holds_its_nodes() {
         ("on", "192.0.2.31", json!({ "Failover": "PRIMARY", "HealthCheckId": "on" })),
         ("on", "192.0.2.32", json!({ "Failover": "SECONDARY" })),
     ]);
-    let imported = written(Peer::Route53, &[("z.json", &records), ("checks.json", &checks.to_string())]);
+    let imported =
+        written(ImportFormat::Route53, &[("z.json", &records), ("checks.json", &checks.to_string())]);
     let clusters = text_of(&imported, "clusters.toml");
     assert!(clusters.contains("verify = false"), "Route 53 looks at no certificate: {clusters}");
     let (mut world, remarks) = started(imported);
@@ -231,7 +233,7 @@ fn both_addresses_of_a_weighted_record_are_told_of() {
         serde_json::from_str(&listed(&[("www", "192.0.2.1", json!({ "Weight": 90 }))])).unwrap();
     records["ResourceRecordSets"][2]["ResourceRecords"] =
         json!([{ "Value": "192.0.2.1" }, { "Value": "192.0.2.2" }]);
-    let (_, remarks) = started(written(Peer::Route53, &[("z.json", &records.to_string())]));
+    let (_, remarks) = started(written(ImportFormat::Route53, &[("z.json", &records.to_string())]));
     assert!(
         remarks.contains("`www.example.com.` answers several addresses that share one weight together"),
         "{remarks}"

@@ -12,8 +12,8 @@ fn state(resources: &[(&str, Value)]) -> String {
         .to_string()
 }
 
-fn of(resources: &[(&str, Value)]) -> Result<Imported, Vec<Issue>> {
-    written(Peer::Terraform, &[("state.json", &state(resources))])
+fn of(resources: &[(&str, Value)]) -> Result<ImportOutput, Vec<Diagnostic>> {
+    written(ImportFormat::Terraform, &[("state.json", &state(resources))])
 }
 
 /// A table with the keys of two.
@@ -28,7 +28,7 @@ fn kill(world: &mut World, cluster: &str) {
 
 #[test]
 fn a_plan_of_new_resources_has_its_zones_checks_and_pools_by_their_references() {
-    let imported = imported(Peer::Terraform, &["terraform/plan.json"], None);
+    let imported = imported(ImportFormat::Terraform, &["terraform/plan.json"], None);
     tells(&text_of(&imported, "example.com.zone"), &["\"one\" \"two\"", "\"v=spf1 -all\""]);
     let (mut world, remarks) = started(imported);
     gets(

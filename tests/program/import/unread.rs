@@ -25,7 +25,7 @@ fn route53s_lists_are_read_without_their_tables_with_nulls_and_with_points_in_nu
     let records =
         format!("\u{feff}{}", hosted(&[record("a", "192.0.2.1", 1.0), record("b", "192.0.2.2", 0.0), alias]));
     let checks = json!([{ "Id": "c", "HealthCheckConfig": { "Type": "TCP", "Port": 1935.0 } }]).to_string();
-    let imported = written(Peer::Route53, &[("records.json", &records), ("checks.json", &checks)]);
+    let imported = written(ImportFormat::Route53, &[("records.json", &records), ("checks.json", &checks)]);
     assert!(text_of(&imported, "clusters.toml").contains("port = 1935"));
     let (world, _) = started(imported);
     assert_eq!(answers(&world, "www.example.com", "A"), ["www.example.com. 60 A 192.0.2.1"]);
@@ -46,7 +46,7 @@ fn a_traffic_policy_a_strange_ttl_and_an_unknown_key_are_named() {
         json!({ "Name": "d.example.com.", "Type": "A", "Tomorrow": 1, "ResourceRecords": values }),
         json!({ "Name": "e.example.com.", "Type": "TXT", "TTL": 60 }),
     ]);
-    let (_, remarks) = started(written(Peer::Route53, &[("records.json", &records.to_string())]));
+    let (_, remarks) = started(written(ImportFormat::Route53, &[("records.json", &records.to_string())]));
     tells(
         &remarks,
         &[
@@ -64,8 +64,8 @@ fn a_traffic_policy_a_strange_ttl_and_an_unknown_key_are_named() {
             "`e.example.com.` has no values",
         ],
     );
-    let twice = written(Peer::Route53, &[("records.json", &format!("{records}\n{records}"))]);
-    tells(&shown(&twice.unwrap_err(), Format::Short), &["records.json:2:1: error: a second value"]);
+    let twice = written(ImportFormat::Route53, &[("records.json", &format!("{records}\n{records}"))]);
+    tells(&shown(&twice.unwrap_err(), DiagnosticFormat::Short), &["records.json:2:1: error: a second value"]);
 }
 
 const CLI53: &str = "$ORIGIN example.com.\n\
@@ -80,7 +80,7 @@ const CLI53: &str = "$ORIGIN example.com.\n\
 #[test]
 fn the_routing_in_the_comments_of_cli53_is_imported() {
     let export = format!("{CLI53}www\t86400\tAWS\tALIAS\tA play $self false\n");
-    let (world, remarks) = started(written(Peer::Route53, &[("export.txt", &export)]));
+    let (world, remarks) = started(written(ImportFormat::Route53, &[("export.txt", &export)]));
     gets(
         &world,
         &[
@@ -135,7 +135,7 @@ fn powerdns_zones_dir_is_read_and_a_service_has_the_ttl_of_its_records() {
         ("zd/b.yaml", b"domain: example.org\n"),
         ("zd/c.yaml.txt", b""),
     ]);
-    let imported = from_disk(Peer::Pdns, directory.path().join("pdns.conf"), &options());
+    let imported = from_disk(ImportFormat::Pdns, directory.path().join("pdns.conf"), &options());
     tells(&text_of(&imported, "example.com.toml"), &["ttl = \"10s\"", "ttl = \"2m\""]);
     let (world, remarks) = started(imported);
     gets(
@@ -162,14 +162,14 @@ fn an_include_of_knot_that_matches_nothing_is_no_error_and_other_modules_are_nam
         zone:\n  - domain: example.com\n    storage: .\n    module: mod-synthrecord/a\n    zonefile-sync: -1\n";
     let directory =
         laid(&[("knot.conf", config), ("empty/README", b""), ("example.com.zone", HEAD.as_bytes())]);
-    let (_, remarks) = started(from_disk(Peer::Knot, directory.path().join("knot.conf"), &options()));
+    let (_, remarks) = started(from_disk(ImportFormat::Knot, directory.path().join("knot.conf"), &options()));
     tells(&remarks, &["`gone/*.conf`", "`mod-synthrecord/a` of `example.com.`", "zone-flush"]);
     assert!(!remarks.contains("empty/"), "{remarks}");
 }
 
 #[test]
 fn gdnsds_resources_on_one_map_load_whether_they_have_addresses_or_names() {
-    let (world, _) = world(Peer::Gdnsd, &["gdnsd-mixed/config"]);
+    let (world, _) = world(ImportFormat::Gdnsd, &["gdnsd-mixed/config"]);
     gets(
         &world,
         &[
@@ -199,7 +199,7 @@ fn what_steerdns_would_refuse_is_left_out_so_that_the_new_files_load() {
         json!({ "Type": "HTTP", "ResourcePath": "/ü p", "FullyQualifiedDomainName": "*.example.com" });
     let checks = json!([{ "Id": "c", "HealthCheckConfig": config }]);
     let imported = written(
-        Peer::Route53,
+        ImportFormat::Route53,
         &[("records.json", &records.to_string()), ("checks.json", &checks.to_string())],
     );
     tells(&text_of(&imported, "clusters.toml"), &["path = \"/%C3%BC%20p\""]);

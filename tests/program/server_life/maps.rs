@@ -221,5 +221,5 @@ fn a_database_is_read_once_and_again_where_something_is_amiss() {
     assert!(read(&loaded(&world.config(), &Arc::default())), "nobody knows what it holds");
     fs::remove_file(world.path("own.mmdb")).unwrap();
     let issues = Loading { kept: Some(&life), ..Loading::of(&world.config()) }.run().unwrap_err();
-    assert!(issues.iter().any(|issue| issue.what.contains("own.mmdb")), "{issues:?}");
+    assert!(issues.iter().any(|issue| issue.message.contains("own.mmdb")), "{issues:?}");
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use proptest::prelude::*;
-use steerdns::files::issue::show;
+use steerdns::files::diagnostic::render;
 use steerdns::io::load::geography::Sources;
 use steerdns::io::load::kept::KeptMaps;
 use steerdns::io::load::{Loaded, Loading};
@@ -82,7 +82,7 @@ fn told(loaded: Loaded) -> Vec<String> {
     let Loaded { plan, geography, issues, .. } = loaded;
     let (snapshot, now) = (Snapshot::all_up(Arc::new(plan)), Instant::now());
     let questions = ["play", "www", "news"].map(|name| format!("{name}.live.example.com."));
-    let mut told = vec![show::issues(&issues, show::Format::Full)];
+    let mut told = vec![render::render_diagnostics(&issues, render::DiagnosticFormat::Full)];
     let sources = Sources::new(geography);
     for client in [SINGAPORE, GERMANY, "11.0.1.128/25", "20.1.2.0/24", "2001:db8::/56"] {
         for name in &questions {

@@ -1,9 +1,10 @@
-//! The keys with which a probe identifies itself to a listener: `proxy_protocol`, `client_certificate` and `client_key`.
+//! Parses the keys that identify a probe to the server: `proxy_protocol`, `client_certificate` and
+//! `client_key`.
 
 use std::path::PathBuf;
 
-use crate::files::document::{Table, Value, Written};
-use crate::files::issue::Issue;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::document::{ConfigValue, SpannedValue, TableReader};
 use crate::health::check::{CheckKind, ProxyProtocol};
 
 /// The values of `proxy_protocol`.
@@ -13,39 +14,39 @@ const VERSIONS: [(&str, ProxyProtocol); 2] = [("v1", ProxyProtocol::V1), ("v2", 
 #[derive(Clone, Debug)]
 pub struct ClientIdentityFiles {
     /// The certificate and its chain.
-    pub certificate: Written<PathBuf>,
+    pub certificate: SpannedValue<PathBuf>,
     /// The private key: the certificate's file if `client_key` is not set.
-    pub key: Written<PathBuf>,
+    pub key: SpannedValue<PathBuf>,
 }
 
-/// Reads `proxy_protocol`, which only kinds that connect over TCP may have.
-pub(super) fn proxy_protocol(
-    table: &mut Table<'_>,
+/// Parses `proxy_protocol`, which is allowed only for checks that use TCP.
+pub(super) fn parse_proxy_protocol(
+    table: &mut TableReader<'_>,
     kind: &CheckKind,
-    issues: &mut Vec<Issue>,
+    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<ProxyProtocol> {
     const NAME: &str = "proxy_protocol";
     if !kind.uses_tcp() {
-        let (what, remedy) = match kind {
+        let (reason, hint) = match kind {
             CheckKind::Composite(_) => {
                 ("a combined check opens no connection".into(), "set it on the checks in `of`")
             }
             CheckKind::Dns(_) => ("this `dns` check uses UDP".into(), "add `tcp = true`, or remove it"),
             _ => (format!("a check of kind `{}` opens none", kind.as_str()), "remove it"),
         };
-        table.refuse(NAME, &format!("`{NAME}` needs a TCP connection, but {what}"), remedy, issues);
+        table.reject_key(NAME, &format!("`{NAME}` needs a TCP connection, but {reason}"), hint, diagnostics);
         if !matches!(kind, CheckKind::Dns(_)) {
             return None;
         }
     }
-    table.take(NAME)?.word(&VERSIONS, issues)
+    table.take(NAME)?.parse_enum(&VERSIONS, diagnostics)
 }
 
-/// Reads `client_certificate` and `client_key`, for kinds that can use TLS.
-pub(super) fn client_identity(
-    table: &mut Table<'_>,
+/// Parses `client_certificate` and `client_key` for check kinds that support TLS.
+pub(super) fn parse_client_identity(
+    table: &mut TableReader<'_>,
     kind: &CheckKind,
-    issues: &mut Vec<Issue>,
+    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<ClientIdentityFiles> {
     let is_web =
         matches!(kind, CheckKind::Hls(_) | CheckKind::Flv(_) | CheckKind::Whip(_) | CheckKind::Grpc(_));
@@ -54,19 +55,24 @@ pub(super) fn client_identity(
     }
     let (certificate, key) = (table.take("client_certificate"), table.take("client_key"));
     if certificate.is_none() && key.is_some() {
-        table.missing("client_certificate", issues);
+        table.report_missing("client_certificate", diagnostics);
     }
-    let certificate = certificate.and_then(|value| pem_path(&value, issues));
-    let key = key.map_or_else(|| certificate.clone(), |value| pem_path(&value, issues));
+    let certificate = certificate.and_then(|value| parse_pem_path(&value, diagnostics));
+    let key = key.map_or_else(|| certificate.clone(), |value| parse_pem_path(&value, diagnostics));
     Some(ClientIdentityFiles { certificate: certificate?, key: key? })
 }
 
-/// The path of a PEM file. Pasted PEM is rejected here, because the error about a missing file would repeat it.
-fn pem_path(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<Written<PathBuf>> {
-    if value.as_text().is_some_and(|text| text.contains("-----BEGIN")) {
-        let issue = Issue::error(value.at.clone(), format!("`{}` must be a path, not PEM text", value.key));
-        issues.push(issue.remedy("save the text in a file, and name that file here"));
+/// Parses the path of a PEM file. Rejects pasted PEM text here, because a "file not found" error would echo
+/// it.
+fn parse_pem_path(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<SpannedValue<PathBuf>> {
+    if value.as_str().is_some_and(|text| text.contains("-----BEGIN")) {
+        let diagnostic =
+            Diagnostic::error(value.span.clone(), format!("`{}` must be a path, not PEM text", value.key));
+        diagnostics.push(diagnostic.with_hint("save the text in a file, and name that file here"));
         return None;
     }
-    value.path(issues)
+    value.parse_path(diagnostics)
 }

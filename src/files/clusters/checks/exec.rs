@@ -1,74 +1,86 @@
-//! The keys of exec checks.
+//! Parses the settings of `exec` checks.
 
-use crate::files::document::{Table, Value};
-use crate::files::issue::Issue;
-use crate::files::text::words::{listed, nearest};
+use crate::files::diagnostic::Diagnostic;
+use crate::files::document::{ConfigValue, TableReader};
+use crate::files::text::wording::{closest_match, format_list};
 use crate::health::check::{EXEC_VARIABLES, ExecCheck};
 
-/// The most words of a command.
-const WORDS_MAX: usize = 64;
+/// Maximum number of elements in `command`, including the program.
+const ARGS_MAX: usize = 64;
 
-pub(super) fn exec(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> ExecCheck {
-    let command = table.need("command", issues).map(|value| command_of(&value, issues)).unwrap_or_default();
-    let load = table.text("load", issues).value.into();
-    let unknown_fails = table.word("unknown", &[("stands", false), ("fails", true)], issues);
+pub(super) fn parse_exec_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> ExecCheck {
+    let command = table
+        .take_required("command", diagnostics)
+        .map(|value| parse_command(&value, diagnostics))
+        .unwrap_or_default();
+    let load = table.take_string("load", diagnostics).value.into();
+    let unknown_fails = table.take_enum("unknown", &[("stands", false), ("fails", true)], diagnostics);
     ExecCheck { command, load_label: load, unknown_is_failure: unknown_fails }
 }
 
-fn command_of(value: &Value<'_>, issues: &mut Vec<Issue>) -> Vec<String> {
-    let words = words(value, issues);
-    let words = words.iter().enumerate();
-    words
-        .filter_map(|(at, word)| if at == 0 { program(word, issues) } else { argument(word, issues) })
-        .collect()
+/// Parses `command` into the program path followed by its arguments.
+fn parse_command(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Vec<String> {
+    let args = command_elements(value, diagnostics);
+    let args = args.iter().enumerate();
+    args.filter_map(|(index, arg)| {
+        if index == 0 { parse_program_path(arg, diagnostics) } else { parse_argument(arg, diagnostics) }
+    })
+    .collect()
 }
 
-/// The words of `command`, as far as it may have them.
-pub(in crate::files) fn words<'d>(value: &Value<'d>, issues: &mut Vec<Issue>) -> Vec<Value<'d>> {
-    let mut words = value.list(issues);
-    if words.len() > WORDS_MAX {
-        issues.push(Issue::error(value.at.clone(), "`command` has more than 64 words"));
+/// Returns the elements of `command`. Reports and truncates a list that is too long.
+pub(in crate::files) fn command_elements<'d>(
+    value: &ConfigValue<'d>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<ConfigValue<'d>> {
+    let mut args = value.parse_list(diagnostics);
+    if args.len() > ARGS_MAX {
+        diagnostics.push(Diagnostic::error(value.span.clone(), "`command` has more than 64 words"));
     }
-    words.truncate(WORDS_MAX);
-    words
+    args.truncate(ARGS_MAX);
+    args
 }
 
-/// The program, by its absolute path: neither PATH nor the working directory matter.
-pub(in crate::files) fn program(word: &Value<'_>, issues: &mut Vec<Issue>) -> Option<String> {
-    let text = word.filled(issues)?;
+/// Parses the program path. It must be absolute, so that neither PATH nor the working directory matters.
+pub(in crate::files) fn parse_program_path(
+    arg: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<String> {
+    let text = arg.parse_non_empty_string(diagnostics)?;
     if text.starts_with('/') && !text.ends_with('/') {
         return Some(text.into());
     }
-    let remedy = match text.contains(' ') {
+    let hint = match text.contains(' ') {
         true => "one word each: `[\"/bin/sh\", \"-c\", \"…\"]`",
         false => "write where it is, from `/` on",
     };
-    issues.push(word.unfit("a program by its absolute path").remedy(remedy));
+    diagnostics.push(arg.invalid_value_error("a program by its absolute path").with_hint(hint));
     None
 }
 
-/// An argument, in which `${NAME}` is replaced by a fact about the target.
-fn argument(word: &Value<'_>, issues: &mut Vec<Issue>) -> Option<String> {
-    let text = word.text(issues)?;
+/// Parses an argument and validates its `${NAME}` variables, which expand to properties of the probe target.
+fn parse_argument(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
+    let text = arg.parse_string(diagnostics)?;
     for part in text.split("${").skip(1) {
         let Some((name, _)) = part.split_once('}') else {
-            issues.push(Issue::warning(word.at.clone(), "a `${` has no `}`: it stays as it is"));
+            diagnostics.push(Diagnostic::warning(arg.span.clone(), "a `${` has no `}`: it stays as it is"));
             break;
         };
         if !EXEC_VARIABLES.contains(&name) {
-            let remedy = match nearest(name, EXEC_VARIABLES) {
-                Some(meant) => format!("there is `${{{meant}}}`"),
-                None => {
-                    format!("there is {}", listed(&EXEC_VARIABLES.map(|name| format!("${{{name}}}")), "and"))
-                }
+            let hint = match closest_match(name, EXEC_VARIABLES) {
+                Some(suggestion) => format!("there is `${{{suggestion}}}`"),
+                None => format!(
+                    "there is {}",
+                    format_list(&EXEC_VARIABLES.map(|name| format!("${{{name}}}")), "and")
+                ),
             };
-            issues.push(Issue::error(word.at.clone(), "a `${…}` is not known").remedy(remedy));
+            diagnostics.push(Diagnostic::error(arg.span.clone(), "a `${…}` is not known").with_hint(hint));
             return None;
         }
     }
     if let Some(name) = EXEC_VARIABLES.iter().find(|name| text.strip_prefix('$') == Some(**name)) {
-        let issue = Issue::error(word.at.clone(), format!("no shell replaces `${name}`"));
-        issues.push(issue.remedy(format!("write `${{{name}}}`")));
+        let diagnostic = Diagnostic::error(arg.span.clone(), format!("no shell replaces `${name}`"));
+        diagnostics.push(diagnostic.with_hint(format!("write `${{{name}}}`")));
         return None;
     }
     Some(text.into())

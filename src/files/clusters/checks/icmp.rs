@@ -1,16 +1,16 @@
-//! The keys of icmp checks.
+//! Parses the settings of `icmp` checks.
 
-use crate::files::document::Table;
-use crate::files::issue::Issue;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::document::TableReader;
 use crate::health::check::{IcmpCheck, IcmpLossLimit};
 
-pub(super) fn icmp(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> IcmpCheck {
-    let written = table.take("loss_max");
-    let max = written.as_ref().and_then(|value| value.number(issues));
-    if let Some(value) = table.peek("window").filter(|_| written.is_none()) {
-        let issue = Issue::error(value.key_at, "without a `loss_max` there is no `window`");
-        issues.push(issue.remedy("write `loss_max = 0.2`, or leave `window` out"));
+pub(super) fn parse_icmp_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> IcmpCheck {
+    let raw_loss_max = table.take("loss_max");
+    let max = raw_loss_max.as_ref().and_then(|value| value.parse_number(diagnostics));
+    if let Some(value) = table.peek("window").filter(|_| raw_loss_max.is_none()) {
+        let diagnostic = Diagnostic::error(value.key_span, "without a `loss_max` there is no `window`");
+        diagnostics.push(diagnostic.with_hint("write `loss_max = 0.2`, or leave `window` out"));
     }
-    let window = table.whole("window", issues);
+    let window = table.take_integer("window", diagnostics);
     IcmpCheck { loss: max.map(|max| IcmpLossLimit { max, window }) }
 }

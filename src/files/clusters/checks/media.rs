@@ -1,76 +1,106 @@
-//! The keys of hls, flv, whip and grpc checks.
+//! Parses the settings of `hls`, `flv`, `whip` and `grpc` checks.
 
 use std::path::PathBuf;
 
-use super::http::tls;
-use super::request::{headers, host, path};
-use crate::files::document::{Table, Value, Written};
-use crate::files::issue::Issue;
+use super::http::parse_tls_settings;
+use super::request::{parse_request_headers, parse_request_host, parse_request_path};
+use crate::files::diagnostic::Diagnostic;
+use crate::files::document::{ConfigValue, SpannedValue, TableReader};
 use crate::health::http_resource::{FlvCheck, GrpcCheck, HlsCheck, HttpResource, WhipCheck};
 
 /// The keys that have no effect without TLS.
 const TLS_KEYS: [&str; 6] = ["sni", "verify", "roots", "expires_within", "client_certificate", "client_key"];
-/// The method of the health checking protocol of gRPC.
+/// The request path of the gRPC health checking protocol.
 const GRPC_PATH: &str = "/grpc.health.v1.Health/Check";
 
-/// The path of a check's `roots`, which the functions here fill in.
-type Roots = Option<Written<PathBuf>>;
+/// Output parameter for the path of a check's root certificate file.
+type RootsPath = Option<SpannedValue<PathBuf>>;
 
-pub(super) fn hls(table: &mut Table<'_>, roots: &mut Roots, issues: &mut Vec<Issue>) -> HlsCheck {
-    let path = needed_path(table, issues);
-    let at = resource(table, path, roots, issues);
-    let live = table.flag("live", issues);
+pub(super) fn parse_hls_check(
+    table: &mut TableReader<'_>,
+    roots: &mut RootsPath,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> HlsCheck {
+    let path = parse_required_path(table, diagnostics);
+    let resource = parse_http_resource(table, path, roots, diagnostics);
+    let live = table.take_bool("live", diagnostics);
     let max_age_value = table.take("max_age");
-    let max_age = max_age_value.as_ref().and_then(|value| value.duration(issues));
+    let max_age = max_age_value.as_ref().and_then(|value| value.parse_duration(diagnostics));
     if let Some(value) = max_age_value.filter(|_| !live) {
-        let issue = Issue::error(value.key_at, "`max_age` does nothing where `live` is false");
-        issues.push(issue.remedy("leave one of them out"));
+        let diagnostic = Diagnostic::error(value.key_span, "`max_age` does nothing where `live` is false");
+        diagnostics.push(diagnostic.with_hint("leave one of them out"));
     }
-    HlsCheck { resource: at, live, max_age }
+    HlsCheck { resource, live, max_age }
 }
 
-pub(super) fn flv(table: &mut Table<'_>, roots: &mut Roots, issues: &mut Vec<Issue>) -> FlvCheck {
-    let path = needed_path(table, issues);
-    FlvCheck { resource: resource(table, path, roots, issues), min_tags: table.whole("tags", issues) }
+pub(super) fn parse_flv_check(
+    table: &mut TableReader<'_>,
+    roots: &mut RootsPath,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> FlvCheck {
+    let path = parse_required_path(table, diagnostics);
+    FlvCheck {
+        resource: parse_http_resource(table, path, roots, diagnostics),
+        min_tags: table.take_integer("tags", diagnostics),
+    }
 }
 
-pub(super) fn whip(table: &mut Table<'_>, roots: &mut Roots, issues: &mut Vec<Issue>) -> WhipCheck {
-    let path = needed_path(table, issues);
-    let at = resource(table, path, roots, issues);
-    let post = table.flag("post", issues);
-    let token = table.take("token").and_then(|value| token(&value, issues));
-    WhipCheck { resource: at, post, token }
+pub(super) fn parse_whip_check(
+    table: &mut TableReader<'_>,
+    roots: &mut RootsPath,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> WhipCheck {
+    let path = parse_required_path(table, diagnostics);
+    let resource = parse_http_resource(table, path, roots, diagnostics);
+    let post = table.take_bool("post", diagnostics);
+    let token = table.take("token").and_then(|value| parse_bearer_token(&value, diagnostics));
+    WhipCheck { resource, post, token }
 }
 
-pub(super) fn grpc(table: &mut Table<'_>, roots: &mut Roots, issues: &mut Vec<Issue>) -> GrpcCheck {
-    let at = resource(table, GRPC_PATH.into(), roots, issues);
-    let service = table.take("service").and_then(|value| value.text(issues)).unwrap_or_default();
-    GrpcCheck { resource: at, service: service.into() }
+pub(super) fn parse_grpc_check(
+    table: &mut TableReader<'_>,
+    roots: &mut RootsPath,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> GrpcCheck {
+    let resource = parse_http_resource(table, GRPC_PATH.into(), roots, diagnostics);
+    let service = table.take("service").and_then(|value| value.parse_string(diagnostics)).unwrap_or_default();
+    GrpcCheck { resource, service: service.into() }
 }
 
-fn needed_path(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> String {
-    table.need("path", issues).and_then(|value| path(&value, issues)).unwrap_or_default()
+fn parse_required_path(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> String {
+    table
+        .take_required("path", diagnostics)
+        .and_then(|value| parse_request_path(&value, diagnostics))
+        .unwrap_or_default()
 }
 
-fn resource(table: &mut Table<'_>, path: String, roots: &mut Roots, issues: &mut Vec<Issue>) -> HttpResource {
-    let host = table.take("host").and_then(|value| host(&value, issues));
-    let headers = table.take("headers").map(|value| headers(&value, issues)).unwrap_or_default();
-    let encrypted = table.flag("tls", issues);
-    if !encrypted {
+/// Parses the host, headers and TLS settings for requests to `path`. Stores the path of the root certificate
+/// file in `roots`.
+fn parse_http_resource(
+    table: &mut TableReader<'_>,
+    path: String,
+    roots: &mut RootsPath,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> HttpResource {
+    let host = table.take("host").and_then(|value| parse_request_host(&value, diagnostics));
+    let headers =
+        table.take("headers").map(|value| parse_request_headers(&value, diagnostics)).unwrap_or_default();
+    let uses_tls = table.take_bool("tls", diagnostics);
+    if !uses_tls {
         for key in TLS_KEYS {
-            let what = format!("`{key}` does nothing without TLS");
-            table.refuse(key, &what, "write `tls = true`, or leave it out", issues);
+            let message = format!("`{key}` does nothing without TLS");
+            table.reject_key(key, &message, "write `tls = true`, or leave it out", diagnostics);
         }
     }
-    let tls = tls(table, roots, issues);
-    HttpResource { path, host, headers, tls: encrypted.then_some(tls) }
+    let tls = parse_tls_settings(table, roots, diagnostics);
+    HttpResource { path, host, headers, tls: uses_tls.then_some(tls) }
 }
 
-/// A bearer token (RFC 6750 §2.1).
-fn token(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<String> {
-    let text = value.filled(issues)?;
-    if !text.bytes().all(|octet| octet.is_ascii_alphanumeric() || b"-._~+/=".contains(&octet)) {
-        issues.push(value.unfit("a bearer token: letters, digits and `-._~+/=`"));
+/// Parses a bearer token (RFC 6750 §2.1).
+fn parse_bearer_token(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    if !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte)) {
+        diagnostics.push(value.invalid_value_error("a bearer token: letters, digits and `-._~+/=`"));
         return None;
     }
     Some(text.into())

@@ -1,14 +1,14 @@
-//! `[check.…]` of clusters.toml: how nodes are probed.
+//! Parses health check definitions: `[check.…]` in clusters.toml.
 
+mod composite;
 mod connection;
 mod dns;
 pub(in crate::files) mod exec;
 pub(in crate::files) mod expect;
 mod http;
 mod icmp;
-mod layers;
 mod media;
-mod push;
+mod publish;
 mod request;
 mod rtmp;
 mod secrets;
@@ -17,50 +17,50 @@ mod srt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use self::composite::parse_composite_check;
+pub use self::composite::{CompositeMode, RawComposite};
 pub use self::connection::ClientIdentityFiles;
-use self::connection::proxy_protocol;
-use self::dns::dns;
-use self::exec::exec;
-use self::http::{http, protocols, tls};
-use self::icmp::icmp;
-use self::layers::layers;
-pub use self::layers::{Least, WrittenLayers};
-use self::media::{flv, grpc, hls, whip};
-use self::push::paced;
-use self::rtmp::rtmp;
-pub use self::secrets::SecretFiles;
-use self::secrets::secret_files;
-use self::srt::srt;
-use crate::files::document::{Table, Value, Written};
-use crate::files::issue::Issue;
-use crate::files::text::duration::shown as shown_duration;
+use self::connection::parse_proxy_protocol;
+use self::dns::parse_dns_check;
+use self::exec::parse_exec_check;
+use self::http::{parse_alpn_protocols, parse_http_check, parse_tls_settings};
+use self::icmp::parse_icmp_check;
+use self::media::{parse_flv_check, parse_grpc_check, parse_hls_check, parse_whip_check};
+use self::publish::read_timing_key;
+use self::rtmp::parse_rtmp_check;
+pub use self::secrets::CheckSecretFiles;
+use self::secrets::parse_secret_files;
+use self::srt::parse_srt_check;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::document::{ConfigValue, SpannedValue, TableReader};
+use crate::files::text::duration::format_duration as shown_duration;
 use crate::health::check::{
     CheckKind, CheckSecrets, CompositeCheck, HealthCheck, HoldDown, PUBLISH_INTERVAL, PUBLISH_RISE,
     PUBLISH_TIMEOUT,
 };
 use crate::health::http_resource::HttpResource;
 
-/// The port of kinds that have none.
+/// Placeholder port for check kinds that do not use one.
 const NO_PORT: u16 = 0;
 
-/// A check as it is written.
+/// A parsed check whose files and references are not yet resolved.
 #[derive(Clone, Debug)]
-pub struct WrittenCheck {
+pub struct RawCheck {
     /// The name of the check.
-    pub key: Written<Arc<str>>,
-    /// The check, without its `roots`, secrets and layers.
+    pub key: SpannedValue<Arc<str>>,
+    /// The check, without its root certificates, secrets and member checks.
     pub check: HealthCheck,
-    /// The file of the root certificates that a probe trusts.
-    pub roots: Option<Written<PathBuf>>,
-    /// The files of its key, its passphrase and its client certificate.
-    pub secrets: SecretFiles,
-    /// The checks that this one is made of; `None` for a check with a probe of its own.
-    pub layers: Option<WrittenLayers>,
+    /// The file with the root certificates that probes trust.
+    pub roots: Option<SpannedValue<PathBuf>>,
+    /// The files with the check's key, passphrase and client certificate.
+    pub secrets: CheckSecretFiles,
+    /// The members of a composite check; `None` for a check that sends its own probes.
+    pub composite: Option<RawComposite>,
 }
 
-/// The kinds of checks.
+/// The value of a check's `kind` key.
 #[derive(Clone, Copy, PartialEq)]
-enum Word {
+enum CheckKindTag {
     Tcp,
     Http,
     Https,
@@ -77,130 +77,161 @@ enum Word {
     Flv,
     Whip,
     Grpc,
-    /// `all`, `any` and `at-least`: made of other checks.
-    Several(Least),
+    /// `all`, `any` and `at-least`: a combination of other checks.
+    Composite(CompositeMode),
 }
 
-/// The words of `kind`.
-const KINDS: &[(&str, Word)] = &[
-    ("tcp", Word::Tcp),
-    ("http", Word::Http),
-    ("https", Word::Https),
-    ("rtmp", Word::Rtmp),
-    ("rtmps", Word::Rtmps),
-    ("srt", Word::Srt),
-    ("stun", Word::Stun),
-    ("dns", Word::Dns),
-    ("icmp", Word::Icmp),
-    ("exec", Word::Exec),
-    ("agent", Word::Agent),
-    ("tls", Word::Tls),
-    ("hls", Word::Hls),
-    ("flv", Word::Flv),
-    ("whip", Word::Whip),
-    ("grpc", Word::Grpc),
-    ("all", Word::Several(Least::All)),
-    ("any", Word::Several(Least::One)),
-    ("at-least", Word::Several(Least::Some)),
+/// The values of `kind`.
+const KINDS: &[(&str, CheckKindTag)] = &[
+    ("tcp", CheckKindTag::Tcp),
+    ("http", CheckKindTag::Http),
+    ("https", CheckKindTag::Https),
+    ("rtmp", CheckKindTag::Rtmp),
+    ("rtmps", CheckKindTag::Rtmps),
+    ("srt", CheckKindTag::Srt),
+    ("stun", CheckKindTag::Stun),
+    ("dns", CheckKindTag::Dns),
+    ("icmp", CheckKindTag::Icmp),
+    ("exec", CheckKindTag::Exec),
+    ("agent", CheckKindTag::Agent),
+    ("tls", CheckKindTag::Tls),
+    ("hls", CheckKindTag::Hls),
+    ("flv", CheckKindTag::Flv),
+    ("whip", CheckKindTag::Whip),
+    ("grpc", CheckKindTag::Grpc),
+    ("all", CheckKindTag::Composite(CompositeMode::All)),
+    ("any", CheckKindTag::Composite(CompositeMode::Any)),
+    ("at-least", CheckKindTag::Composite(CompositeMode::AtLeast)),
 ];
 
-/// Reads one check.
-pub fn check(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<WrittenCheck> {
-    let key = value.label("check", issues);
-    let mut table = value.named("check", issues)?;
-    let word = table.kind(KINDS, issues);
-    let port = port(&mut table, word, issues);
-    let (mut roots, mut made_of) = (None, None);
-    let kind = match word {
-        Some(Word::Tcp) | None => CheckKind::Tcp,
-        Some(Word::Http) => CheckKind::Http(http(&mut table, issues)),
-        Some(Word::Https) => CheckKind::Https(http(&mut table, issues), tls(&mut table, &mut roots, issues)),
-        Some(Word::Rtmp) => CheckKind::Rtmp(rtmp(&mut table, issues)),
-        Some(Word::Rtmps) => CheckKind::Rtmps(rtmp(&mut table, issues), tls(&mut table, &mut roots, issues)),
-        Some(Word::Srt) => CheckKind::Srt(srt(&mut table, issues)),
-        Some(Word::Stun) => CheckKind::Stun,
-        Some(Word::Dns) => CheckKind::Dns(dns(&mut table, issues)),
-        Some(Word::Icmp) => CheckKind::Icmp(icmp(&mut table, issues)),
-        Some(Word::Exec) => CheckKind::Exec(exec(&mut table, issues)),
-        Some(Word::Agent) => CheckKind::Agent,
-        Some(Word::Tls) => {
-            let protocols = table.take("alpn").map(|value| protocols(&value, issues)).unwrap_or_default();
-            CheckKind::Tls(tls(&mut table, &mut roots, issues), protocols)
+/// Parses one `[check.…]` entry.
+pub fn parse_check(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawCheck> {
+    let key = value.parse_key_as_label("check", diagnostics);
+    let mut table = value.parse_named_table("check", diagnostics)?;
+    let kind_tag = table.take_kind(KINDS, diagnostics);
+    let port = parse_port(&mut table, kind_tag, diagnostics);
+    let (mut roots, mut composite) = (None, None);
+    let kind = match kind_tag {
+        Some(CheckKindTag::Tcp) | None => CheckKind::Tcp,
+        Some(CheckKindTag::Http) => CheckKind::Http(parse_http_check(&mut table, diagnostics)),
+        Some(CheckKindTag::Https) => CheckKind::Https(
+            parse_http_check(&mut table, diagnostics),
+            parse_tls_settings(&mut table, &mut roots, diagnostics),
+        ),
+        Some(CheckKindTag::Rtmp) => CheckKind::Rtmp(parse_rtmp_check(&mut table, diagnostics)),
+        Some(CheckKindTag::Rtmps) => CheckKind::Rtmps(
+            parse_rtmp_check(&mut table, diagnostics),
+            parse_tls_settings(&mut table, &mut roots, diagnostics),
+        ),
+        Some(CheckKindTag::Srt) => CheckKind::Srt(parse_srt_check(&mut table, diagnostics)),
+        Some(CheckKindTag::Stun) => CheckKind::Stun,
+        Some(CheckKindTag::Dns) => CheckKind::Dns(parse_dns_check(&mut table, diagnostics)),
+        Some(CheckKindTag::Icmp) => CheckKind::Icmp(parse_icmp_check(&mut table, diagnostics)),
+        Some(CheckKindTag::Exec) => CheckKind::Exec(parse_exec_check(&mut table, diagnostics)),
+        Some(CheckKindTag::Agent) => CheckKind::Agent,
+        Some(CheckKindTag::Tls) => {
+            let protocols =
+                table.take("alpn").map(|value| parse_alpn_protocols(&value, diagnostics)).unwrap_or_default();
+            CheckKind::Tls(parse_tls_settings(&mut table, &mut roots, diagnostics), protocols)
         }
-        Some(Word::Hls) => CheckKind::Hls(hls(&mut table, &mut roots, issues)),
-        Some(Word::Flv) => CheckKind::Flv(flv(&mut table, &mut roots, issues)),
-        Some(Word::Whip) => CheckKind::Whip(whip(&mut table, &mut roots, issues)),
-        Some(Word::Grpc) => CheckKind::Grpc(grpc(&mut table, &mut roots, issues)),
-        Some(Word::Several(least)) => {
-            let layers = layers(&mut table, least, port.is_some(), issues);
-            let least = layers.least;
-            made_of = Some(layers);
-            // The ids of the layers are known once all files are read.
-            CheckKind::Composite(CompositeCheck { min_up: least, components: Vec::new() })
+        Some(CheckKindTag::Hls) => CheckKind::Hls(parse_hls_check(&mut table, &mut roots, diagnostics)),
+        Some(CheckKindTag::Flv) => CheckKind::Flv(parse_flv_check(&mut table, &mut roots, diagnostics)),
+        Some(CheckKindTag::Whip) => CheckKind::Whip(parse_whip_check(&mut table, &mut roots, diagnostics)),
+        Some(CheckKindTag::Grpc) => CheckKind::Grpc(parse_grpc_check(&mut table, &mut roots, diagnostics)),
+        Some(CheckKindTag::Composite(mode)) => {
+            let members = parse_composite_check(&mut table, mode, port.is_some(), diagnostics);
+            let min_up = members.min_up;
+            composite = Some(members);
+            // Member IDs are resolved after all files have been read.
+            CheckKind::Composite(CompositeCheck { min_up, components: Vec::new() })
         }
     };
-    let usual_port = match &kind {
-        CheckKind::Hls(hls) => web_port(&hls.resource),
-        CheckKind::Flv(flv) => web_port(&flv.resource),
-        CheckKind::Whip(whip) => web_port(&whip.resource),
+    let default_port = match &kind {
+        CheckKind::Hls(hls) => default_http_port(&hls.resource),
+        CheckKind::Flv(flv) => default_http_port(&flv.resource),
+        CheckKind::Whip(whip) => default_http_port(&whip.resource),
         _ => NO_PORT,
     };
-    let (secrets, pushes) = (secret_files(&mut table, &kind, issues), kind.publishes_stream());
-    let proxy_protocol = proxy_protocol(&mut table, &kind, issues);
-    // A check that is made of others has no `interval` and the like: it gets their defaults, which nothing uses.
-    let mut unwritten = value.unwritten();
-    let pace = if made_of.is_some() { &mut unwritten } else { &mut table };
+    let (secrets, publishes) = (parse_secret_files(&mut table, &kind, diagnostics), kind.publishes_stream());
+    let proxy_protocol = parse_proxy_protocol(&mut table, &kind, diagnostics);
+    // A composite check has no timing keys. It gets the defaults, which are never used.
+    let mut empty_table = value.empty_table();
+    let timing = if composite.is_some() { &mut empty_table } else { &mut table };
     let check = HealthCheck {
         key: key.value.clone(),
         kind,
-        port: port.unwrap_or(usual_port),
-        interval: paced(pace, "interval", pushes.then_some(PUBLISH_INTERVAL), |pace, key| {
-            pace.duration(key, issues)
+        port: port.unwrap_or(default_port),
+        interval: read_timing_key(
+            timing,
+            "interval",
+            publishes.then_some(PUBLISH_INTERVAL),
+            |timing, key| timing.take_duration(key, diagnostics),
+        ),
+        timeout: read_timing_key(timing, "timeout", publishes.then_some(PUBLISH_TIMEOUT), |timing, key| {
+            timing.take_duration(key, diagnostics)
         }),
-        timeout: paced(pace, "timeout", pushes.then_some(PUBLISH_TIMEOUT), |pace, key| {
-            pace.duration(key, issues)
+        fall: timing.take_integer("fall", diagnostics),
+        rise: read_timing_key(timing, "rise", publishes.then_some(PUBLISH_RISE), |timing, key| {
+            timing.take_integer(key, diagnostics)
         }),
-        fall: pace.whole("fall", issues),
-        rise: paced(pace, "rise", pushes.then_some(PUBLISH_RISE), |pace, key| pace.whole(key, issues)),
-        hold_down: if made_of.is_some() { HoldDown::default() } else { hold_down(pace, issues) },
+        hold_down: if composite.is_some() {
+            HoldDown::default()
+        } else {
+            parse_hold_down(timing, diagnostics)
+        },
         proxy_protocol,
         secrets: CheckSecrets::default(),
     };
-    table.finish(issues);
-    Some(WrittenCheck { key, check, roots, secrets, layers: made_of })
+    table.finish(diagnostics);
+    Some(RawCheck { key, check, roots, secrets, composite })
 }
 
-/// The port as written, or the kind's default. `None` if neither exists, and where the default depends on other keys.
-fn port(table: &mut Table<'_>, word: Option<Word>, issues: &mut Vec<Issue>) -> Option<u16> {
-    match word? {
-        Word::Icmp => {
-            table.refuse("port", "an echo has no `port`", "leave it out", issues);
+/// Returns the configured port, or the default for the kind. Returns `None` if there is neither, or if the
+/// default depends on other keys.
+fn parse_port(
+    table: &mut TableReader<'_>,
+    kind_tag: Option<CheckKindTag>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<u16> {
+    match kind_tag? {
+        CheckKindTag::Icmp => {
+            table.reject_key("port", "an echo has no `port`", "leave it out", diagnostics);
             None
         }
-        Word::Tcp | Word::Srt | Word::Grpc | Word::Agent => {
-            table.need("port", issues).and_then(|value| value.whole(issues))
+        CheckKindTag::Tcp | CheckKindTag::Srt | CheckKindTag::Grpc | CheckKindTag::Agent => {
+            table.take_required("port", diagnostics).and_then(|value| value.parse_integer(diagnostics))
         }
-        Word::Http | Word::Https | Word::Tls | Word::Rtmp | Word::Rtmps | Word::Stun | Word::Dns => {
-            Some(table.whole("port", issues))
-        }
-        Word::Hls | Word::Flv | Word::Whip | Word::Exec | Word::Several(_) => {
-            table.take("port").and_then(|value| value.whole(issues))
-        }
+        CheckKindTag::Http
+        | CheckKindTag::Https
+        | CheckKindTag::Tls
+        | CheckKindTag::Rtmp
+        | CheckKindTag::Rtmps
+        | CheckKindTag::Stun
+        | CheckKindTag::Dns => Some(table.take_integer("port", diagnostics)),
+        CheckKindTag::Hls
+        | CheckKindTag::Flv
+        | CheckKindTag::Whip
+        | CheckKindTag::Exec
+        | CheckKindTag::Composite(_) => table.take("port").and_then(|value| value.parse_integer(diagnostics)),
     }
 }
 
-fn hold_down(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> HoldDown {
-    let written = table.peek("hold_down");
-    let (first, most) = (table.duration("hold_down", issues), table.duration("hold_down_max", issues));
-    let Some(value) = written else { return HoldDown { initial: first.min(most), max: most } };
-    if first > most {
-        let what = format!("`hold_down` is longer than `hold_down_max`, {}", shown_duration(most));
-        issues.push(Issue::error(value.at, what).remedy("the first hold is the shortest one"));
+/// Parses `hold_down` and `hold_down_max`. An explicit `hold_down` above the maximum is an error; the default
+/// is clamped.
+fn parse_hold_down(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> HoldDown {
+    let raw = table.peek("hold_down");
+    let (initial, max) =
+        (table.take_duration("hold_down", diagnostics), table.take_duration("hold_down_max", diagnostics));
+    let Some(value) = raw else { return HoldDown { initial: initial.min(max), max } };
+    if initial > max {
+        let message = format!("`hold_down` is longer than `hold_down_max`, {}", shown_duration(max));
+        diagnostics
+            .push(Diagnostic::error(value.span, message).with_hint("the first hold is the shortest one"));
     }
-    HoldDown { initial: first, max: most }
+    HoldDown { initial, max }
 }
 
-/// The default port of a resource on a web server.
-fn web_port(at: &HttpResource) -> u16 {
-    if at.tls.is_some() { 443 } else { 80 }
+/// Returns the default port for an HTTP resource: 443 with TLS, otherwise 80.
+fn default_http_port(resource: &HttpResource) -> u16 {
+    if resource.tls.is_some() { 443 } else { 80 }
 }

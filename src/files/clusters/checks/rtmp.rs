@@ -1,27 +1,35 @@
-//! The keys of rtmp and rtmps checks.
+//! Parses the settings of `rtmp` and `rtmps` checks.
 
-use super::push::publish;
-use super::request::host;
-use crate::files::document::Table;
-use crate::files::issue::Issue;
+use super::publish::parse_publish_name;
+use super::request::parse_request_host;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::document::TableReader;
 use crate::health::check::RtmpCheck;
 
-pub(super) fn rtmp(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> RtmpCheck {
-    let connects = table.flag("connect", issues);
+pub(super) fn parse_rtmp_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> RtmpCheck {
+    let connects = table.take_bool("connect", diagnostics);
     if !connects {
         for key in ["app", "play", "publish"] {
-            let what = format!("`{key}` has no effect with `connect = false`");
-            table.refuse(key, &what, "remove one of them", issues);
+            let message = format!("`{key}` has no effect with `connect = false`");
+            table.reject_key(key, &message, "remove one of them", diagnostics);
         }
     }
-    let app = table.text("app", issues).value;
+    let app = table.take_string("app", diagnostics).value;
     let app = if connects { app.into() } else { String::new() };
-    let host = table.take("host").and_then(|value| host(&value, issues));
-    let play = table.take("play").and_then(|value| value.filled(issues)).map(String::from);
-    let written = table.take("publish");
-    if let Some(value) = written.as_ref().filter(|_| play.is_some()) {
-        let issue = Issue::error(value.key_at.clone(), "a probe plays or publishes, not both");
-        issues.push(issue.remedy("write two checks, and a third with `kind = \"all\"` that is made of them"));
+    let host = table.take("host").and_then(|value| parse_request_host(&value, diagnostics));
+    let play =
+        table.take("play").and_then(|value| value.parse_non_empty_string(diagnostics)).map(String::from);
+    let raw_publish = table.take("publish");
+    if let Some(value) = raw_publish.as_ref().filter(|_| play.is_some()) {
+        let diagnostic = Diagnostic::error(value.key_span.clone(), "a probe plays or publishes, not both");
+        diagnostics.push(
+            diagnostic.with_hint("write two checks, and a third with `kind = \"all\"` that is made of them"),
+        );
     }
-    RtmpCheck { app, host, play, publish: written.and_then(|value| publish(&value, issues)) }
+    RtmpCheck {
+        app,
+        host,
+        play,
+        publish: raw_publish.and_then(|value| parse_publish_name(&value, diagnostics)),
+    }
 }

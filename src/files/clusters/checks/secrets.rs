@@ -1,34 +1,38 @@
-//! `key_file` and `passphrase_file` of checks, and the settings in which `${KEY}` may stand.
+//! Parses `key_file` and `passphrase_file` of checks, and validates the use of `${KEY}`.
 
 use std::path::PathBuf;
 
-use super::connection::{ClientIdentityFiles, client_identity};
-use crate::files::document::{Table, Written};
-use crate::files::issue::Issue;
+use super::connection::{ClientIdentityFiles, parse_client_identity};
+use crate::files::diagnostic::Diagnostic;
+use crate::files::document::{SpannedValue, TableReader};
 use crate::health::check::{CheckKind, KEY_PLACEHOLDER};
 
-/// The files of a check's secrets.
+/// The files that hold a check's secrets.
 #[derive(Clone, Debug, Default)]
-pub struct SecretFiles {
-    /// The file of the key.
-    pub key: Option<Written<PathBuf>>,
-    /// The file of SRT's passphrase.
-    pub passphrase: Option<Written<PathBuf>>,
+pub struct CheckSecretFiles {
+    /// The file with the secret that replaces `${KEY}`.
+    pub key: Option<SpannedValue<PathBuf>>,
+    /// The file with the SRT passphrase.
+    pub passphrase: Option<SpannedValue<PathBuf>>,
     /// The files of the client certificate.
     pub client_identity: Option<ClientIdentityFiles>,
 }
 
-impl SecretFiles {
-    /// The files that hold secrets. A certificate without its key is public.
-    pub fn all(&self) -> impl Iterator<Item = &Written<PathBuf>> {
+impl CheckSecretFiles {
+    /// Returns the paths of all secret files. The client certificate is public, so only its key is included.
+    pub fn paths(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
         self.key.iter().chain(&self.passphrase).chain(self.client_identity.iter().map(|files| &files.key))
     }
 }
 
-/// Reads the keys that name files of secrets, for kinds that have them.
-pub(super) fn secret_files(table: &mut Table<'_>, kind: &CheckKind, issues: &mut Vec<Issue>) -> SecretFiles {
-    let client_identity = client_identity(table, kind, issues);
-    let (settings, places): (Vec<&String>, _) = match kind {
+/// Parses the secret file settings that `kind` supports.
+pub(super) fn parse_secret_files(
+    table: &mut TableReader<'_>,
+    kind: &CheckKind,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> CheckSecretFiles {
+    let client_identity = parse_client_identity(table, kind, diagnostics);
+    let (settings, allowed_keys): (Vec<&String>, _) = match kind {
         CheckKind::Http(http) | CheckKind::Https(http, _) => {
             let values = http.headers.iter().map(|(_, value)| value);
             (values.chain([&http.path]).collect(), "`path` or a value of `headers`")
@@ -37,28 +41,31 @@ pub(super) fn secret_files(table: &mut Table<'_>, kind: &CheckKind, issues: &mut
             (rtmp.publish.iter().chain(&rtmp.play).chain([&rtmp.app]).collect(), "`publish`, `play` or `app`")
         }
         CheckKind::Srt(srt) => (srt.publish.iter().chain(&srt.streamid).collect(), "`publish` or `streamid`"),
-        _ => return SecretFiles { client_identity, ..SecretFiles::default() },
+        _ => return CheckSecretFiles { client_identity, ..CheckSecretFiles::default() },
     };
     let is_used = settings.iter().any(|setting| setting.contains(KEY_PLACEHOLDER));
     let key = table.take("key_file");
     match &key {
         Some(value) if !is_used => {
-            let issue = Issue::error(value.key_at.clone(), "the key in `key_file` is used nowhere");
-            issues.push(issue.remedy(format!("write `{KEY_PLACEHOLDER}` in {places}")));
+            let diagnostic =
+                Diagnostic::error(value.key_span.clone(), "the key in `key_file` is used nowhere");
+            diagnostics.push(diagnostic.with_hint(format!("write `{KEY_PLACEHOLDER}` in {allowed_keys}")));
         }
-        None if is_used && kind.publishes_stream() => table.missing("key_file", issues),
-        // A server may expect these very characters.
+        None if is_used && kind.publishes_stream() => table.report_missing("key_file", diagnostics),
+        // Only a note: the server may expect this literal text.
         None if is_used => {
-            let issue =
-                Issue::note(table.at().clone(), format!("`{KEY_PLACEHOLDER}` is sent as it is written"));
-            issues.push(issue.remedy("name the file of the key in `key_file`"));
+            let diagnostic = Diagnostic::note(
+                table.span().clone(),
+                format!("`{KEY_PLACEHOLDER}` is sent as it is written"),
+            );
+            diagnostics.push(diagnostic.with_hint("name the file of the key in `key_file`"));
         }
         _ => {}
     }
     let passphrase = matches!(kind, CheckKind::Srt(_)).then(|| table.take("passphrase_file")).flatten();
-    SecretFiles {
-        key: key.and_then(|value| value.path(issues)),
-        passphrase: passphrase.and_then(|value| value.path(issues)),
+    CheckSecretFiles {
+        key: key.and_then(|value| value.parse_path(diagnostics)),
+        passphrase: passphrase.and_then(|value| value.parse_path(diagnostics)),
         client_identity,
     }
 }

@@ -1,56 +1,56 @@
-//! BIND 9, and PowerDNS's bind backend: the zones of a named.conf, in one of its views.
+//! Imports the zones of one view of a named.conf, for BIND 9 and the PowerDNS bind backend.
 
-mod conf;
 mod journal;
+mod named_conf;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use self::conf::Statement;
-pub(super) use self::journal::catch_up;
-use super::settings::{self, Settings};
-use super::some;
-use super::sources::Sources;
-use super::tree::DEPTH_MAX;
+pub(super) use self::journal::apply_journal;
+use self::named_conf::BindStatement;
+use super::format_truncated_list;
+use super::loader::ImportFileLoader;
+use super::unsupported_settings::{self, UnsupportedSettings};
+use super::value::MAX_NESTING_DEPTH;
 use crate::dns::wire::name::Name;
-use crate::files::issue::{Issue, Source};
-use crate::files::text::words::shown;
+use crate::files::diagnostic::{Diagnostic, SourceFile};
+use crate::files::text::wording::format_value;
 
-/// What to do about dynamic updates.
-const UPDATES: &str =
+/// The hint for zones that allow dynamic updates.
+const DYNAMIC_UPDATE_HINT: &str =
     "steerdns takes an UPDATE for ACME challenges alone: change other records in the zone's file";
-/// What to do about a signed zone.
-const SIGNED: &str = "the zone is unsigned here: see \"Moving a signed zone to steerdns\" in docs/dnssec.md before the delegation changes";
-/// The settings of a zone, of its view or of `options` that are not carried over, and what to do.
-const SETTINGS: [(&str, &str); 9] = [
-    ("primaries", settings::SECONDARY),
-    ("masters", settings::SECONDARY),
-    ("allow-transfer", settings::TRANSFERS),
-    ("also-notify", settings::TRANSFERS),
-    ("allow-update", UPDATES),
-    ("update-policy", UPDATES),
-    ("dnssec-policy", SIGNED),
-    ("auto-dnssec", SIGNED),
-    ("allow-query", settings::QUERIES),
+/// The hint for signed zones.
+const SIGNED_ZONE_HINT: &str = "the zone is unsigned here: see \"Moving a signed zone to steerdns\" in docs/dnssec.md before the delegation changes";
+/// Zone, view and `options` settings that are not imported, each with a hint.
+const UNSUPPORTED_SETTINGS: [(&str, &str); 9] = [
+    ("primaries", unsupported_settings::SECONDARY_HINT),
+    ("masters", unsupported_settings::SECONDARY_HINT),
+    ("allow-transfer", unsupported_settings::TRANSFERS_HINT),
+    ("also-notify", unsupported_settings::TRANSFERS_HINT),
+    ("allow-update", DYNAMIC_UPDATE_HINT),
+    ("update-policy", DYNAMIC_UPDATE_HINT),
+    ("dnssec-policy", SIGNED_ZONE_HINT),
+    ("auto-dnssec", SIGNED_ZONE_HINT),
+    ("allow-query", unsupported_settings::QUERY_ACL_HINT),
 ];
-/// The types of zones for which a server is not authoritative.
-const OF_RESOLVERS: [&str; 7] =
+/// Zone types for which a server is not authoritative.
+const RESOLVER_ZONE_TYPES: [&str; 7] =
     ["hint", "forward", "stub", "static-stub", "mirror", "redirect", "delegation-only"];
 
-/// A zone that a named.conf names.
-pub(super) struct Named {
+/// A zone declared in a named.conf.
+pub(super) struct BindZone {
     pub(super) origin: Name,
     /// The zone's master file.
-    pub(super) text: Arc<Source>,
-    /// Where BIND keeps the changes that are not yet in that file.
+    pub(super) zone_file: Arc<SourceFile>,
+    /// The path of the journal, which holds changes not yet written to the zone file.
     pub(super) journal: PathBuf,
 }
 
-/// Whether a line begins a statement that only a named.conf has.
-pub(super) fn begins_statement(line: &str) -> bool {
-    let (word, rest) = line.split_at(line.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(line.len()));
+/// Returns whether `line` starts a statement that occurs only in a named.conf.
+pub(super) fn is_named_conf_line(line: &str) -> bool {
+    let (keyword, rest) = line.split_at(line.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(line.len()));
     let rest = rest.trim_start();
-    match word {
+    match keyword {
         "zone" | "view" => rest.starts_with(['"', '\'']) || rest.contains('{') && !rest.contains('"'),
         "include" => rest.starts_with('"'),
         "options" => rest.is_empty() || rest.starts_with('{'),
@@ -58,131 +58,171 @@ pub(super) fn begins_statement(line: &str) -> bool {
     }
 }
 
-/// The directory at which the relative paths of a named.conf begin, and its zones. If it has views, those are the zones of `view`, or else
-/// of the view that answers everybody.
-pub(super) fn zones(
-    source: &Arc<Source>,
+/// Returns the base directory for the relative paths in a named.conf, and its zones.
+///
+/// If there are views, returns the zones of `view`, or by default those of the view that matches all clients.
+pub(super) fn load_zones(
+    source: &Arc<SourceFile>,
     view: Option<&str>,
-    sources: &Sources<'_>,
-    remarks: &mut Vec<Issue>,
-) -> (PathBuf, Vec<Named>) {
-    let (all, directory) = conf::read(source, sources, remarks);
-    let view = chosen(&all, view, remarks);
-    let options = all.iter().find(|statement| statement.is("options"));
-    let (mut zones, mut settings) = (Vec::new(), Settings::default());
-    for written in all.iter().chain(view.iter().flat_map(|view| &view.block)).filter(|own| own.is("zone")) {
-        let zone = shared(written, &all).unwrap_or(written);
-        match named(zone, &directory, sources) {
-            Ok(named) => {
-                for (key, remedy) in SETTINGS {
-                    let setting = [Some(zone), view, options].into_iter().find_map(|scope| scope?.get(key));
-                    if let Some(setting) = setting.filter(|setting| !is_idle(setting)) {
-                        settings.note(key, remedy, &named.origin, &setting.at);
+    loader: &ImportFileLoader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> (PathBuf, Vec<BindZone>) {
+    let (statements, directory) = named_conf::parse_named_conf(source, loader, diagnostics);
+    let view = select_view(&statements, view, diagnostics);
+    let options = statements.iter().find(|statement| statement.has_keyword("options"));
+    let (mut zones, mut settings) = (Vec::new(), UnsupportedSettings::default());
+    for declaration in statements
+        .iter()
+        .chain(view.iter().flat_map(|view| &view.block))
+        .filter(|statement| statement.has_keyword("zone"))
+    {
+        let zone = resolve_in_view(declaration, &statements).unwrap_or(declaration);
+        match load_zone(zone, &directory, loader) {
+            Ok(bind_zone) => {
+                for (key, hint) in UNSUPPORTED_SETTINGS {
+                    let setting =
+                        [Some(zone), view, options].into_iter().find_map(|scope| scope?.find_child(key));
+                    if let Some(setting) = setting.filter(|setting| !is_redundant_setting(setting)) {
+                        settings.record_setting(key, hint, &bind_zone.origin, &setting.span);
                     }
                 }
-                zones.push(named);
+                zones.push(bind_zone);
             }
-            Err(why) => {
-                let what = format!("the zone `{}` is left out: {why}", shown(written.word(1)));
-                remarks.push(Issue::warning(written.at.clone(), what));
+            Err(reason) => {
+                let message =
+                    format!("the zone `{}` is left out: {reason}", format_value(declaration.arg(1)));
+                diagnostics.push(Diagnostic::warning(declaration.span.clone(), message));
             }
         }
     }
-    settings.tell(remarks);
+    settings.report(diagnostics);
     (directory, zones)
 }
 
-/// Whether a setting says what steerdns does anyway.
-fn is_idle(setting: &Statement) -> bool {
-    let usual = if setting.is("allow-query") { "any" } else { "none" };
-    matches!(setting.word(1), "none" | "off") || setting.block.first().is_some_and(|first| first.is(usual))
+/// Returns whether a setting matches what steerdns does anyway.
+fn is_redundant_setting(setting: &BindStatement) -> bool {
+    let default = if setting.has_keyword("allow-query") { "any" } else { "none" };
+    matches!(setting.arg(1), "none" | "off")
+        || setting.block.first().is_some_and(|first| first.has_keyword(default))
 }
 
-/// The zone of another view that `in-view` names.
-fn shared<'s>(zone: &Statement, all: &'s [Statement]) -> Option<&'s Statement> {
-    let name = zone.get("in-view")?.word(1);
-    let view = all.iter().find(|view| view.is("view") && view.word(1) == name)?;
-    let plain = |zone: &Statement| zone.word(1).trim_end_matches('.').to_ascii_lowercase();
-    view.block.iter().find(|own| own.is("zone") && plain(own) == plain(zone))
+/// Returns the zone in another view that the `in-view` option of `zone` refers to.
+fn resolve_in_view<'s>(zone: &BindStatement, statements: &'s [BindStatement]) -> Option<&'s BindStatement> {
+    let name = zone.find_child("in-view")?.arg(1);
+    let view = statements.iter().find(|view| view.has_keyword("view") && view.arg(1) == name)?;
+    let normalized_name = |zone: &BindStatement| zone.arg(1).trim_end_matches('.').to_ascii_lowercase();
+    view.block.iter().find(|statement| {
+        statement.has_keyword("zone") && normalized_name(statement) == normalized_name(zone)
+    })
 }
 
-/// Reads the file of a zone; the error says why the zone is left out.
-fn named(zone: &Statement, directory: &Path, sources: &Sources<'_>) -> Result<Named, String> {
-    let origin = Name::parse(zone.word(1), Some(&Name::root())).map_err(|why| why.to_string())?;
-    if let Some(kind) = zone.get("type").map(|kind| kind.word(1)).filter(|kind| OF_RESOLVERS.contains(kind)) {
+/// Loads the master file of a `zone` statement. The error is the reason the zone is skipped.
+fn load_zone(
+    zone: &BindStatement,
+    directory: &Path,
+    loader: &ImportFileLoader<'_>,
+) -> Result<BindZone, String> {
+    let origin = Name::parse(zone.arg(1), Some(&Name::root())).map_err(|reason| reason.to_string())?;
+    if let Some(kind) =
+        zone.find_child("type").map(|kind| kind.arg(1)).filter(|kind| RESOLVER_ZONE_TYPES.contains(kind))
+    {
         return Err(format!("its type `{kind}` is for resolvers"));
     }
-    if !["", "in"].contains(&&*zone.word(2).to_ascii_lowercase()) {
-        return Err(format!("its class is `{}`", shown(zone.word(2))));
+    if !["", "in"].contains(&&*zone.arg(2).to_ascii_lowercase()) {
+        return Err(format!("its class is `{}`", format_value(zone.arg(2))));
     }
-    let path = |key: &str| Some(directory.join(zone.get(key)?.word(1)));
-    let text = sources.text(&path("file").ok_or("it has no `file`")?)?;
+    let path = |key: &str| Some(directory.join(zone.find_child(key)?.arg(1)));
+    let text = loader.read_text(&path("file").ok_or("it has no `file`")?)?;
     let journal = path("journal").unwrap_or_else(|| format!("{}.jnl", text.path).into());
-    Ok(Named { origin, text, journal })
+    Ok(BindZone { origin, zone_file: text, journal })
 }
 
-/// The view that is imported: the wanted one, else the first that matches all clients, else the last. A remark names each other one: its
-/// zones are for some clients, and steerdns would give them to all.
-fn chosen<'s>(all: &'s [Statement], wanted: Option<&str>, remarks: &mut Vec<Issue>) -> Option<&'s Statement> {
-    let views: Vec<&Statement> = all.iter().filter(|statement| statement.is("view")).collect();
-    let is_public = |view: &&&Statement| {
-        let lists = ["match-clients", "match-destinations"].into_iter().filter_map(|key| view.get(key));
-        let is_recursive = view.get("match-recursive-only").is_some_and(|only| only.word(1) == "yes");
-        let is_internet = ["", "in"].contains(&&*view.word(2).to_ascii_lowercase());
-        is_internet && !is_recursive && lists.into_iter().all(|list| has_any(&list.block, all, &mut 0))
+/// Selects the view to import: `requested`, otherwise the first that matches all clients, otherwise the last.
+///
+/// Warns about each other view. Its zones are meant for some clients only, and steerdns would serve them to
+/// all.
+fn select_view<'s>(
+    statements: &'s [BindStatement],
+    requested: Option<&str>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<&'s BindStatement> {
+    let views: Vec<&BindStatement> =
+        statements.iter().filter(|statement| statement.has_keyword("view")).collect();
+    let is_public = |view: &&&BindStatement| {
+        let lists =
+            ["match-clients", "match-destinations"].into_iter().filter_map(|key| view.find_child(key));
+        let is_recursive =
+            view.find_child("match-recursive-only").is_some_and(|setting| setting.arg(1) == "yes");
+        let is_internet = ["", "in"].contains(&&*view.arg(2).to_ascii_lowercase());
+        is_internet
+            && !is_recursive
+            && lists.into_iter().all(|list| matches_all_clients(&list.block, statements, &mut 0))
     };
     let last = views.last()?;
-    let view = match (wanted, views.iter().find(is_public)) {
-        (Some(wanted), _) => {
-            let view = views.iter().find(|view| view.word(1) == wanted);
+    let view = match (requested, views.iter().find(is_public)) {
+        (Some(requested), _) => {
+            let view = views.iter().find(|view| view.arg(1) == requested);
             if view.is_none() {
-                let known = some(views.iter().map(|view| view.word(1)));
-                remarks.push(
-                    Issue::of_all(format!("no view is called `{}`", shown(wanted)))
-                        .remedy(format!("there are {known}")),
+                let available = format_truncated_list(views.iter().map(|view| view.arg(1)));
+                diagnostics.push(
+                    Diagnostic::global_error(format!("no view is called `{}`", format_value(requested)))
+                        .with_hint(format!("there are {available}")),
                 );
             }
             view?
         }
         (None, Some(public)) => public,
         (None, None) => {
-            let what =
-                format!("no view matches all clients: the last one, `{}`, is imported", shown(last.word(1)));
-            remarks.push(
-                Issue::warning(last.at.clone(), what)
-                    .remedy("here it answers everybody; `--view` chooses another"),
+            let message = format!(
+                "no view matches all clients: the last one, `{}`, is imported",
+                format_value(last.arg(1))
+            );
+            diagnostics.push(
+                Diagnostic::warning(last.span.clone(), message)
+                    .with_hint("here it answers everybody; `--view` chooses another"),
             );
             last
         }
     };
     for other in views.iter().filter(|other| !std::ptr::eq(**other, *view)) {
-        let zones: Vec<&str> =
-            other.block.iter().filter(|own| own.is("zone")).map(|zone| zone.word(1)).collect();
+        let zones: Vec<&str> = other
+            .block
+            .iter()
+            .filter(|statement| statement.has_keyword("zone"))
+            .map(|zone| zone.arg(1))
+            .collect();
         if !zones.is_empty() {
-            let (name, imported) = (shown(other.word(1)), shown(view.word(1)));
-            let what = format!(
+            let (name, imported) = (format_value(other.arg(1)), format_value(view.arg(1)));
+            let message = format!(
                 "the view `{name}` is left out, with its {}: all clients get the view `{imported}`",
-                some(zones)
+                format_truncated_list(zones)
             );
-            let remedy = format!(
+            let hint = format!(
                 "import it by `--view {name}` into another directory, or write rules for its clients"
             );
-            remarks.push(Issue::warning(other.at.clone(), what).remedy(remedy));
+            diagnostics.push(Diagnostic::warning(other.span.clone(), message).with_hint(hint));
         }
     }
     Some(view)
 }
 
-/// Whether an address match list ends up matching everybody whom it does not exclude. `followed` counts the named lists that were looked
-/// into: they may name one another.
-fn has_any(list: &[Statement], all: &[Statement], followed: &mut usize) -> bool {
+/// Returns whether an address match list matches every client that it does not explicitly exclude.
+///
+/// `acls_followed` counts the named ACLs visited so far, because ACLs can refer to each other.
+fn matches_all_clients(
+    list: &[BindStatement],
+    statements: &[BindStatement],
+    acls_followed: &mut usize,
+) -> bool {
     list.iter().any(|element| {
-        let word = element.word(0);
-        let acl =
-            all.iter().find(|acl| acl.is("acl") && acl.word(1) == word).filter(|_| *followed < DEPTH_MAX);
-        *followed += usize::from(acl.is_some());
-        matches!(word, "any" | "0.0.0.0/0" | "0/0")
-            || word.is_empty() && has_any(&element.block, all, followed)
-            || acl.is_some_and(|acl| has_any(&acl.block, all, followed))
+        let token = element.arg(0);
+        let acl = statements
+            .iter()
+            .find(|acl| acl.has_keyword("acl") && acl.arg(1) == token)
+            .filter(|_| *acls_followed < MAX_NESTING_DEPTH);
+        *acls_followed += usize::from(acl.is_some());
+        matches!(token, "any" | "0.0.0.0/0" | "0/0")
+            || token.is_empty() && matches_all_clients(&element.block, statements, acls_followed)
+            || acl.is_some_and(|acl| matches_all_clients(&acl.block, statements, acls_followed))
     })
 }

@@ -1,110 +1,136 @@
-//! What `dnscontrol print-ir` writes: the zones of a dnsconfig.js as JSON.
+//! Parses the output of `dnscontrol print-ir`: the zones of a dnsconfig.js as JSON.
 
-use super::{FORMATS, Record, TTL_S, name};
+use super::{DEFAULT_TTL_SECS, DnsControlRecord, FORMATS_HINT, parse_name};
 use crate::dns::wire::name::Name;
-use crate::files::import::listed::Listed;
-use crate::files::import::master;
-use crate::files::import::settings::Settings;
-use crate::files::import::tree::Value;
-use crate::files::issue::Issue;
-use crate::files::text::words::shown;
-use crate::files::zone::respell::quoted;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::import::record_list::ImportedZoneBuilder;
+use crate::files::import::unsupported_settings::UnsupportedSettings;
+use crate::files::import::value::SourceValue;
+use crate::files::import::zonefile;
+use crate::files::text::wording::format_value;
+use crate::files::zonefile::normalize::quote_character_string;
 
-/// What to do about records that DNSControl leaves to others.
-const UNMANAGED: &str =
+/// The hint for zones with records that DNSControl does not manage.
+const UNMANAGED_HINT: &str =
     "the zone may have records that are not in this file: `dnscontrol get-zones --format=zone` lists all";
 
-/// The zones with the wanted tag, and those that have none.
-pub(super) fn read(
-    root: &Value,
+/// Returns the zones tagged `tag`, and the untagged zones that have no counterpart with that tag.
+pub(super) fn parse_zones(
+    root: &SourceValue,
     tag: Option<&str>,
-    settings: &mut Settings,
-    remarks: &mut Vec<Issue>,
-) -> Result<Vec<(Listed, Vec<Record>)>, Issue> {
-    let domains = root
-        .get("domains")
-        .ok_or_else(|| Issue::error(root.at.clone(), "no `domains` are here").remedy(FORMATS))?;
-    root.doubt_numbers(&["ttl"], remarks);
-    let split = |domain: &Value| {
-        let written = domain.text_of("name").unwrap_or_default();
-        let (name, own) = written.split_once('!').unwrap_or((written, ""));
-        let own =
-            domain.text_of("tag").or_else(|| domain.get("meta")?.text_of("dnscontrol_tag")).unwrap_or(own);
-        (name.to_ascii_lowercase(), own.to_owned())
+    settings: &mut UnsupportedSettings,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Result<Vec<(ImportedZoneBuilder, Vec<DnsControlRecord>)>, Diagnostic> {
+    let domains = root.get("domains").ok_or_else(|| {
+        Diagnostic::error(root.span.clone(), "no `domains` are here").with_hint(FORMATS_HINT)
+    })?;
+    root.warn_non_integers(&["ttl"], diagnostics);
+    let split_tag = |domain: &SourceValue| {
+        let raw = domain.get_str("name").unwrap_or_default();
+        let (name, zone_tag) = raw.split_once('!').unwrap_or((raw, ""));
+        let zone_tag = domain
+            .get_str("tag")
+            .or_else(|| domain.get("meta")?.get_str("dnscontrol_tag"))
+            .unwrap_or(zone_tag);
+        (name.to_ascii_lowercase(), zone_tag.to_owned())
     };
-    let all: Vec<(String, String)> = domains.elements().iter().map(split).collect();
+    let tagged_names: Vec<(String, String)> = domains.elements().iter().map(split_tag).collect();
     let mut zones = Vec::new();
-    for (domain, (written, own)) in domains.elements().iter().zip(&all) {
-        let has_wanted = || all.iter().any(|(name, own)| name == written && Some(&**own) == tag);
-        if Some(&**own) != tag && (!own.is_empty() || has_wanted()) {
-            let what = format!("the zone `{}` with the tag `{}` is left out", shown(written), shown(own));
-            remarks
-                .push(domain.remark(what, "`--view` chooses a tag: import each into a directory of its own"));
+    for (domain, (zone_name, zone_tag)) in domains.elements().iter().zip(&tagged_names) {
+        let has_requested_tag =
+            || tagged_names.iter().any(|(name, zone_tag)| name == zone_name && Some(&**zone_tag) == tag);
+        if Some(&**zone_tag) != tag && (!zone_tag.is_empty() || has_requested_tag()) {
+            let message = format!(
+                "the zone `{}` with the tag `{}` is left out",
+                format_value(zone_name),
+                format_value(zone_tag)
+            );
+            diagnostics.push(
+                domain.warning(message, "`--view` chooses a tag: import each into a directory of its own"),
+            );
             continue;
         }
-        let Ok(origin) = Name::parse(written, Some(&Name::root())) else {
-            remarks.push(domain.remark(format!("`{}` is not a name", shown(written)), "left out"));
+        let Ok(origin) = Name::parse(zone_name, Some(&Name::root())) else {
+            diagnostics
+                .push(domain.warning(format!("`{}` is not a name", format_value(zone_name)), "left out"));
             continue;
         };
-        let list = |key: &str| domain.get(key).map(Value::elements).unwrap_or_default();
-        let mut note = |word, remedy, is: bool| is.then(|| settings.note(word, remedy, &origin, &domain.at));
-        note("NO_PURGE", UNMANAGED, domain.flag_of("keepunknown"));
-        note(
+        let list = |key: &str| domain.get(key).map(SourceValue::elements).unwrap_or_default();
+        let mut report_if = |setting, hint, is_set: bool| {
+            is_set.then(|| settings.record_setting(setting, hint, &origin, &domain.span))
+        };
+        report_if("NO_PURGE", UNMANAGED_HINT, domain.is_enabled("keepunknown"));
+        report_if(
             "IGNORE",
-            UNMANAGED,
-            domain.flag_of("ignore_external_dns")
+            UNMANAGED_HINT,
+            domain.is_enabled("ignore_external_dns")
                 || ["unmanaged", "ignored_names"].iter().any(|key| !list(key).is_empty()),
         );
-        note(
+        report_if(
             "AUTODNSSEC_ON",
             "remove the DS record from the parent zone before the delegation changes",
-            domain.flag_of("auto_dnssec"),
+            domain.is_enabled("auto_dnssec"),
         );
-        note("rawrecords", "run `dnscontrol print-ir` without `--raw`", !list("rawrecords").is_empty());
-        let meta = domain.get("meta").map(Value::entries).unwrap_or_default();
-        let is_proxied =
-            meta.iter().any(|own| own.key == "cloudflare_proxy_default" && own.value.text() == Some("on"));
-        note(
+        report_if("rawrecords", "run `dnscontrol print-ir` without `--raw`", !list("rawrecords").is_empty());
+        let meta = domain.get("meta").map(SourceValue::entries).unwrap_or_default();
+        let is_proxied = meta
+            .iter()
+            .any(|entry| entry.key == "cloudflare_proxy_default" && entry.value.as_str() == Some("on"));
+        report_if(
             "cloudflare_proxy_default",
             "clients get the addresses of the origins, which are public then",
             is_proxied,
         );
-        let mut zone = Listed::new(origin.clone(), domain.at.clone());
-        let ttl_s = domain.get("meta").and_then(|meta| meta.number_of("ns_ttl")).unwrap_or(TTL_S);
+        let mut zone = ImportedZoneBuilder::new(origin.clone(), domain.span.clone());
+        let ttl_secs =
+            domain.get("meta").and_then(|meta| meta.get_number("ns_ttl")).unwrap_or(DEFAULT_TTL_SECS);
         for server in list("nameservers") {
-            zone.record(&origin, ttl_s, "NS", server.text_of("name").unwrap_or_default(), &server.at);
+            zone.add_record(
+                &origin,
+                ttl_secs,
+                "NS",
+                server.get_str("name").unwrap_or_default(),
+                &server.span,
+            );
         }
         let records = list("records").iter().filter_map(|record| {
-            let read = of_record(record, &origin);
-            if read.is_none() {
-                let [kind, name] = ["type", "name"].map(|key| shown(record.text_of(key).unwrap_or_default()));
-                remarks.push(record.remark(
-                    format!("the {kind} of `{name}` cannot be read"),
+            let parsed = parse_record(record, &origin);
+            if parsed.is_none() {
+                let [record_type, name] =
+                    ["type", "name"].map(|key| format_value(record.get_str(key).unwrap_or_default()));
+                diagnostics.push(record.warning(
+                    format!("the {record_type} of `{name}` cannot be read"),
                     "left out: write it into the zone",
                 ));
             }
-            read
+            parsed
         });
         zones.push((zone, records.collect()));
     }
     Ok(zones)
 }
 
-/// A record of `print-ir`, which leaves out fields that are 0 or empty.
-fn of_record(record: &Value, origin: &Name) -> Option<Record> {
-    let (kind, target) = (record.text_of("type")?, record.text_of("target").unwrap_or_default());
+/// Parses a `print-ir` record. The format omits fields that are 0 or empty.
+fn parse_record(record: &SourceValue, origin: &Name) -> Option<DnsControlRecord> {
+    let (record_type, target) = (record.get_str("type")?, record.get_str("target").unwrap_or_default());
     let numbers = |keys: &str| {
-        keys.split(' ').map(|key| record.text_of(key).unwrap_or("0")).collect::<Vec<_>>().join(" ")
+        keys.split(' ').map(|key| record.get_str(key).unwrap_or("0")).collect::<Vec<_>>().join(" ")
     };
-    let text = |key: &str| record.text_of(key).unwrap_or_default();
-    let string = |key: &str| quoted(text(key).as_bytes());
-    let host = || Some(name(if target.is_empty() { "." } else { target }, origin)?.to_string());
-    let data = match kind {
+    let text = |key: &str| record.get_str(key).unwrap_or_default();
+    let string = |key: &str| quote_character_string(text(key).as_bytes());
+    let host = || Some(parse_name(if target.is_empty() { "." } else { target }, origin)?.to_string());
+    let data = match record_type {
         _ if !text("zonfefilepartial").is_empty() => text("zonfefilepartial").into(),
         "CNAME" | "DNAME" | "NS" | "PTR" | "ALIAS" | "R53_ALIAS" => host()?,
-        "TXT" => match record.get("txtstrings").map(Value::texts).filter(|strings| !strings.is_empty()) {
-            Some(strings) => strings.into_iter().map(master::strings).collect::<Vec<_>>().join(" "),
-            None => master::strings(target),
+        "TXT" => match record
+            .get("txtstrings")
+            .map(SourceValue::string_elements)
+            .filter(|strings| !strings.is_empty())
+        {
+            Some(strings) => {
+                strings.into_iter().map(zonefile::format_txt_strings).collect::<Vec<_>>().join(" ")
+            }
+            None => zonefile::format_txt_strings(target),
         },
         "MX" => format!("{} {}", numbers("mxpreference"), host()?),
         "SRV" => format!("{} {}", numbers("srvpriority srvweight srvport"), host()?),
@@ -122,30 +148,30 @@ fn of_record(record: &Value, origin: &Name) -> Option<Record> {
             format!("{} {strings} {}", numbers("naptrorder naptrpreference"), host()?)
         }
         "SOA" => {
-            let mailbox = name(&text("soambox").replacen('@', ".", 1), origin)?;
+            let mailbox = parse_name(&text("soambox").replacen('@', ".", 1), origin)?;
             format!("{} {mailbox} {}", host()?, numbers("soaserial soarefresh soaretry soaexpire soaminttl"))
         }
-        // The fields are those of the wire (RFC 1876 §2).
+        // The fields are in wire format (RFC 1876 §2).
         "LOC" => {
             let hex =
-                |key: &str, width: usize| format!("{:0width$x}", record.number_of::<u32>(key).unwrap_or(0));
-            let octets =
+                |key: &str, width: usize| format!("{:0width$x}", record.get_number::<u32>(key).unwrap_or(0));
+            let bytes =
                 ["locversion", "locsize", "lochorizpre", "locvertpre"].map(|key| hex(key, 2)).concat();
             format!(
-                "\\# 16 {octets}{}",
+                "\\# 16 {bytes}{}",
                 ["loclatitude", "loclongitude", "localtitude"].map(|key| hex(key, 8)).concat()
             )
         }
         _ => target.into(),
     };
-    let meta = record.get("meta").map(Value::entries).unwrap_or_default().iter();
-    Some(Record {
-        owner: name(record.text_of("name")?, origin)?,
-        ttl_s: record.number_of("ttl").filter(|ttl_s| *ttl_s > 0).unwrap_or(TTL_S),
-        kind: kind.into(),
+    let meta = record.get("meta").map(SourceValue::entries).unwrap_or_default().iter();
+    Some(DnsControlRecord {
+        owner: parse_name(record.get_str("name")?, origin)?,
+        ttl_secs: record.get_number("ttl").filter(|ttl_secs| *ttl_secs > 0).unwrap_or(DEFAULT_TTL_SECS),
+        record_type: record_type.into(),
         data,
-        of_alias: record.get("r53_alias").and_then(|alias| alias.text_of("type")).map(String::from),
-        meta: meta.filter_map(|entry| Some((entry.key.clone(), entry.value.text()?.into()))).collect(),
-        at: record.at.clone(),
+        alias_type: record.get("r53_alias").and_then(|alias| alias.get_str("type")).map(String::from),
+        meta: meta.filter_map(|entry| Some((entry.key.clone(), entry.value.as_str()?.into()))).collect(),
+        span: record.span.clone(),
     })
 }

@@ -1,112 +1,132 @@
-//! gdnsd 3: its configuration, and the zones beside it.
+//! Imports a gdnsd 3 configuration and the zones next to it.
 //!
 //! ```text
 //! zones/example.com      www 300/30 DYNA geoip!prod/fra
-//! config                 plugins geoip maps, resources -> datacentres -> multifo, weighted, simplefo   -> sites and rules
+//! config                 plugins geoip maps, resources -> datacenters -> multifo, weighted, simplefo   -> sites and rules
 //!                        service_types                                                                 -> checks
 //! ```
 
-mod map;
+mod admin_state;
+mod geoip_map;
 mod monitors;
 mod resources;
 mod sites;
-mod state;
 
 use std::path::{Path, PathBuf};
 
-use self::resources::{Resources, Steer};
-use super::draft::{Draft, Service};
-use super::sources::Sources;
-use super::{master, remark, vscf};
+use self::resources::{GdnsdResolver, ResolvedResource};
+use super::loader::ImportFileLoader;
+use super::model::{ImportModel, ImportedService};
+use super::{global_warning, vscf, zonefile};
 use crate::dns::wire::name::Name;
-use crate::files::issue::Issue;
-use crate::files::read::directory_of;
-use crate::files::text::words::shown;
-use crate::files::zone::respell::Spelling;
-use crate::files::zone::ttl::seconds;
-use crate::files::zone::{Dialect, Foreign};
+use crate::files::diagnostic::Diagnostic;
+use crate::files::read::parent_directory;
+use crate::files::text::wording::format_value;
+use crate::files::zonefile::normalize::ZoneSyntax;
+use crate::files::zonefile::ttl::parse_seconds;
+use crate::files::zonefile::{VendorRecord, ZoneDialect};
 
 /// The default of `zones_default_ttl`: the TTL of records without one.
-const DEFAULT_TTL_S: u32 = 86_400;
+const DEFAULT_TTL_SECS: u32 = 86_400;
 
-/// Reads `config`, or the directory that it is in.
-pub(super) fn read(config: &Path, sources: &Sources<'_>, remarks: &mut Vec<Issue>) -> Draft {
-    let within = config.join("config");
-    let config: PathBuf = if sources.has(&within) { within } else { config.into() };
-    let root = sources.text(&config).map_err(Issue::of_all).and_then(|source| vscf::read(&source, sources));
+/// Imports a gdnsd configuration. `config` is the path of the `config` file or of its directory.
+pub(super) fn import_file(
+    config: &Path,
+    loader: &ImportFileLoader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ImportModel {
+    let nested = config.join("config");
+    let config: PathBuf = if loader.exists(&nested) { nested } else { config.into() };
+    let root = loader
+        .read_text(&config)
+        .map_err(Diagnostic::global_error)
+        .and_then(|source| vscf::parse_vscf(&source, loader));
     let root = match root {
         Ok(root) => root,
-        Err(issue) => {
-            remarks.push(issue);
-            return Draft::default();
+        Err(diagnostic) => {
+            diagnostics.push(diagnostic);
+            return ImportModel::default();
         }
     };
-    root.doubt_numbers(&["zones_default_ttl", "interval", "timeout", "port"], remarks);
-    let directory = directory_of(&config).join("zones");
-    let names = sources.names(&directory);
+    root.warn_non_integers(&["zones_default_ttl", "interval", "timeout", "port"], diagnostics);
+    let directory = parent_directory(&config).join("zones");
+    let names = loader.file_names(&directory);
     if names.is_empty() {
-        let what = format!("no zone is in `{}`", shown(&directory.to_string_lossy()));
-        remarks.push(
-            Issue::of_all(what).remedy("gdnsd has its zones in the directory `zones` beside its `config`"),
+        let message = format!("no zone is in `{}`", format_value(&directory.to_string_lossy()));
+        diagnostics.push(
+            Diagnostic::global_error(message)
+                .with_hint("gdnsd has its zones in the directory `zones` beside its `config`"),
         );
     }
-    let default_ttl_s = root.get("options").and_then(|options| options.number_of("zones_default_ttl"));
-    let dialect = Dialect {
-        types: &["DYNA", "DYNC"],
-        default_ttl_s: Some(default_ttl_s.unwrap_or(DEFAULT_TTL_S)),
-        spelling: Spelling::Gdnsd,
+    let default_ttl_secs = root.get("options").and_then(|options| options.get_number("zones_default_ttl"));
+    let dialect = ZoneDialect {
+        vendor_types: &["DYNA", "DYNC"],
+        default_ttl_secs: Some(default_ttl_secs.unwrap_or(DEFAULT_TTL_SECS)),
+        syntax: ZoneSyntax::Gdnsd,
     };
-    let mut resources = Resources::new(&root, &config, sources, remarks);
-    let mut draft = Draft::default();
+    let mut resources = GdnsdResolver::new(&root, &config, loader, diagnostics);
+    let mut model = ImportModel::default();
     for name in names {
-        // RFC 2317's slashes are written as `@`, since names of files have none.
+        // File names cannot contain the slashes of RFC 2317 zones, so gdnsd uses `@`.
         let Ok(origin) = Name::parse(&name.replace('@', "/"), Some(&Name::root())) else {
-            remarks.push(remark(format!("`{}` is not named after a zone: left out", shown(&name))));
+            diagnostics.push(global_warning(format!(
+                "`{}` is not named after a zone: left out",
+                format_value(&name)
+            )));
             continue;
         };
         let path = directory.join(&name);
-        let source = match sources.text(&path) {
+        let source = match loader.read_text(&path) {
             Ok(source) => source,
-            // A directory beside the zones may hold files that they include.
-            Err(_) if sources.is_directory(&path) => continue,
-            Err(why) => {
-                remarks.push(remark(format!("the zone `{origin}` is left out: {why}")));
+            // A subdirectory may hold files that the zones include.
+            Err(_) if loader.is_directory(&path) => continue,
+            Err(reason) => {
+                diagnostics.push(global_warning(format!("the zone `{origin}` is left out: {reason}")));
                 continue;
             }
         };
-        let Some((mut zone, steered)) = master::zone(&source, &origin, dialect, None, sources, remarks)
+        let Some((mut zone, dynamic_entries)) =
+            zonefile::parse_zone(&source, &origin, dialect, None, loader, diagnostics)
         else {
             continue;
         };
-        for entry in &steered {
-            let service = service(entry, &mut resources, remarks);
-            master::steer(&mut zone, entry, service, Vec::push);
+        for entry in &dynamic_entries {
+            let service = build_service(entry, &mut resources, diagnostics);
+            zonefile::replace_entry_with_service(&mut zone, entry, service, Vec::push);
         }
-        draft.zones.push(zone);
+        model.zones.push(zone);
     }
-    draft.databases = resources.databases();
-    draft
+    model.databases = resources.into_databases();
+    model
 }
 
-fn service(entry: &Foreign, resources: &mut Resources<'_>, remarks: &mut Vec<Issue>) -> Option<Service> {
-    let written = entry.fields.first().map(String::as_str).unwrap_or_default();
-    let Steer { name, sites, rules, ecs, renewed_s } = resources.resolve(written, &entry.at, remarks)?;
-    Some(Service {
+/// Builds the service for a DYNA or DYNC record. Returns `None`, with a warning, if its resource cannot be
+/// imported.
+fn build_service(
+    entry: &VendorRecord,
+    resources: &mut GdnsdResolver<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<ImportedService> {
+    let reference = entry.fields.first().map(String::as_str).unwrap_or_default();
+    let ResolvedResource { name, sites, rules, ecs, state_change_secs } =
+        resources.resolve_reference(reference, &entry.span, diagnostics)?;
+    Some(ImportedService {
         owner: entry.owner.clone(),
-        at: entry.at.clone(),
-        policy: name,
-        ttl_s: ttl_s(entry, renewed_s),
+        span: entry.span.clone(),
+        policy_name: name,
+        ttl_secs: effective_ttl_secs(entry, state_change_secs),
         ecs,
         sites,
         rules,
     })
 }
 
-/// The TTL of gdnsd's answers while all nodes are up: the shortest time in which a verdict can change, within MIN and MAX of `MAX/MIN`.
-fn ttl_s(entry: &Foreign, renewed_s: Option<u32>) -> u32 {
-    let written = entry.ttl.as_deref().unwrap_or_default();
-    let (max, min) = written.split_once('/').unwrap_or((written, ""));
-    let max = seconds(max).ok().or(entry.default_ttl_s).unwrap_or(DEFAULT_TTL_S);
-    let min = seconds(min).unwrap_or(max / 2).min(max);
-    renewed_s.map_or(max, |renewed_s| renewed_s.clamp(min, max))
+/// Returns the TTL that gdnsd serves while all nodes are up: the shortest time in which a node's state can
+/// change, clamped to the record's `MAX/MIN`.
+fn effective_ttl_secs(entry: &VendorRecord, state_change_secs: Option<u32>) -> u32 {
+    let raw = entry.ttl.as_deref().unwrap_or_default();
+    let (max, min) = raw.split_once('/').unwrap_or((raw, ""));
+    let max = parse_seconds(max).ok().or(entry.default_ttl_secs).unwrap_or(DEFAULT_TTL_SECS);
+    let min = parse_seconds(min).unwrap_or(max / 2).min(max);
+    state_change_secs.map_or(max, |state_change_secs| state_change_secs.clamp(min, max))
 }

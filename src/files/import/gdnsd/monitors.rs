@@ -1,39 +1,45 @@
-//! gdnsd's `service_types`: how it monitors addresses.
+//! Converts gdnsd `service_types` into health checks.
 
 use std::time::Duration;
 
-use crate::files::import::checks::check;
-use crate::files::import::draft::Probe;
-use crate::files::import::tree::Value;
-use crate::files::issue::Issue;
-use crate::files::text::words::shown;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::import::checks::build_check;
+use crate::files::import::model::ImportedProbe;
+use crate::files::import::value::SourceValue;
+use crate::files::text::wording::format_value;
 use crate::health::check::{CheckKind, ExecCheck, HealthCheck, HttpCheck, HttpMethod, HttpVersion};
 
-/// The check for a service type. `None`: it monitors nothing, or cannot be carried over; then there is a remark.
-pub(super) fn probe(types: Option<&Value>, name: &Value, remarks: &mut Vec<Issue>) -> Option<Probe> {
-    let word = name.text()?;
+/// Converts the service type `name` into a probe. Returns `None` if it monitors nothing, or, with a warning,
+/// if it cannot be imported.
+pub(super) fn convert_service_type(
+    types: Option<&SourceValue>,
+    name: &SourceValue,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<ImportedProbe> {
+    let type_name = name.as_str()?;
     // `up` and `down` are built in.
-    let of = types.and_then(|types| types.get(word))?;
-    let lost = |what: &str, remedy: &str| {
-        let remark = of.remark(format!("service type `{}` {what}", shown(word)), remedy);
-        Some(remark)
+    let service_type = types.and_then(|types| types.get(type_name))?;
+    let unsupported = |problem: &str, hint: &str| {
+        let diagnostic =
+            service_type.warning(format!("service type `{}` {problem}", format_value(type_name)), hint);
+        Some(diagnostic)
     };
-    let seconds = |key, otherwise| of.number_of::<u64>(key).unwrap_or(otherwise).clamp(1, 255);
+    let seconds = |key, default| service_type.get_number::<u64>(key).unwrap_or(default).clamp(1, 255);
     let interval = seconds("interval", 10);
-    let timeout = of.number_of::<f64>("timeout").filter(|timeout| (0.05..=60.0).contains(timeout));
-    let mut port = of.number_of::<u16>("port");
-    let (kind, lost) = match of.text_of("plugin").unwrap_or_default() {
+    let timeout = service_type.get_number::<f64>("timeout").filter(|timeout| (0.05..=60.0).contains(timeout));
+    let mut port = service_type.get_number::<u16>("port");
+    let (kind, warning) = match service_type.get_str("plugin").unwrap_or_default() {
         "http_status" => {
             port = port.or(Some(80));
-            (Some(CheckKind::Http(http(of))), None)
+            (Some(CheckKind::Http(convert_http_status(service_type))), None)
         }
         "tcp_connect" => (
             port.map(|_| CheckKind::Tcp),
-            port.is_none().then(|| lost("has no port", "write a check")).flatten(),
+            port.is_none().then(|| unsupported("has no port", "write a check")).flatten(),
         ),
         "extmon" => {
             port = Some(0);
-            match command(of) {
+            match convert_extmon_command(service_type) {
                 Some(command) => (
                     Some(CheckKind::Exec(ExecCheck {
                         command,
@@ -44,7 +50,7 @@ pub(super) fn probe(types: Option<&Value>, name: &Value, remarks: &mut Vec<Issue
                 ),
                 None => (
                     None,
-                    lost(
+                    unsupported(
                         "runs a command that has no absolute path, or `${` in it",
                         "write a check of kind `exec`",
                     ),
@@ -54,33 +60,36 @@ pub(super) fn probe(types: Option<&Value>, name: &Value, remarks: &mut Vec<Issue
         "static" | "null" => (None, None),
         "extfile" => (
             None,
-            lost(
+            unsupported(
                 "reads its verdicts from a file",
                 "write a check of kind `exec` that looks there, or probe the nodes",
             ),
         ),
-        _ => (None, lost("is of a plugin that is not known here", "write a check of kind `exec`")),
+        _ => (None, unsupported("is of a plugin that is not known here", "write a check of kind `exec`")),
     };
-    remarks.extend(lost);
-    let fall = of.number_of("down_thresh").unwrap_or(10);
+    diagnostics.extend(warning);
+    let fall = service_type.get_number("down_thresh").unwrap_or(10);
     let timeout = timeout.map_or(Duration::from_secs(interval) / 2, Duration::from_secs_f64);
     let interval = Duration::from_secs(interval);
-    let rise = of.number_of("up_thresh").unwrap_or(20);
-    let check =
-        HealthCheck { rise, ..check(word, kind?, port.unwrap_or_default(), (interval, timeout, fall)) };
-    let unseen = interval * fall.min(65_535) + timeout;
-    Some(Probe { check, at: of.at.clone(), unseen })
+    let rise = service_type.get_number("up_thresh").unwrap_or(20);
+    let check = HealthCheck {
+        rise,
+        ..build_check(type_name, kind?, port.unwrap_or_default(), (interval, timeout, fall))
+    };
+    let detection_time = interval * fall.min(65_535) + timeout;
+    Some(ImportedProbe { check, span: service_type.span.clone(), detection_time })
 }
 
-fn http(of: &Value) -> HttpCheck {
-    let codes = of.get("ok_codes").map(Value::texts).unwrap_or_default();
+/// Converts a service type of the `http_status` plugin into the settings of an HTTP check.
+fn convert_http_status(service_type: &SourceValue) -> HttpCheck {
+    let codes = service_type.get("ok_codes").map(SourceValue::string_elements).unwrap_or_default();
     let codes: Vec<(u16, u16)> =
         codes.iter().filter_map(|code| code.parse().ok()).map(|code: u16| (code, code)).collect();
     HttpCheck {
         version: HttpVersion::Http1,
         method: HttpMethod::Get,
-        path: of.text_of("url_path").filter(|path| path.starts_with('/')).unwrap_or("/").into(),
-        host: of.text_of("vhost").map(Into::into),
+        path: service_type.get_str("url_path").filter(|path| path.starts_with('/')).unwrap_or("/").into(),
+        host: service_type.get_str("vhost").map(Into::into),
         headers: Vec::new(),
         status: if codes.is_empty() { vec![(200, 200)] } else { codes },
         body: None,
@@ -90,12 +99,15 @@ fn http(of: &Value) -> HttpCheck {
     }
 }
 
-/// The command of `extmon`. For gdnsd, any exit status but 0 is a failure; for checks of kind `exec`, as for Nagios' plugins, 1 is only a
-/// warning. So a shell turns each failure into 2.
-fn command(of: &Value) -> Option<Vec<String>> {
-    let words = of.get("cmd")?.texts();
-    let is_ours = words.first()?.starts_with('/') && words.iter().all(|word| !word.contains("${"));
-    let words = words.iter().map(|word| word.replace("%%ITEM%%", "${TARGET}"));
+/// Converts an `extmon` command for an `exec` check. Returns `None` if it lacks an absolute path or contains
+/// `${`.
+///
+/// gdnsd treats any nonzero exit status as a failure. For `exec` checks, as for Nagios plugins, 1 is only a
+/// warning. A shell wrapper therefore maps every failure to 2.
+fn convert_extmon_command(service_type: &SourceValue) -> Option<Vec<String>> {
+    let args = service_type.get("cmd")?.string_elements();
+    let is_supported = args.first()?.starts_with('/') && args.iter().all(|arg| !arg.contains("${"));
+    let args = args.iter().map(|arg| arg.replace("%%ITEM%%", "${TARGET}"));
     let shell = ["/bin/sh", "-c", "\"$0\" \"$@\" || exit 2"].map(String::from);
-    is_ours.then(|| shell.into_iter().chain(words).collect())
+    is_supported.then(|| shell.into_iter().chain(args).collect())
 }

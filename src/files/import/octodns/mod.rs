@@ -1,8 +1,8 @@
-//! octoDNS: its configuration, and zones as YAML.
+//! Imports an octoDNS configuration and its YAML zones.
 //!
 //! ```text
 //! octodns.yaml        zones, their sources -> files of YamlProviders
-//! example.com.yaml    records -> lines of a master file; `dynamic` and `geo` -> services
+//! example.com.yaml    records -> master file lines; `dynamic` and `geo` -> services
 //! ```
 
 mod dynamic;
@@ -10,84 +10,94 @@ mod zone;
 
 use std::path::{Path, PathBuf};
 
-use self::zone::Written;
-use super::draft::Draft;
-use super::sources::{Sources, beside, is_like};
-use super::tree::{Entry, Form, Value};
+use self::zone::OctoDnsZoneFiles;
+use super::loader::{ImportFileLoader, matches_glob, resolve_relative_to};
+use super::model::ImportModel;
+use super::value::{SourceContent, SourceEntry, SourceValue};
 use super::yaml;
-use crate::files::issue::Issue;
-use crate::files::text::words::shown;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::text::wording::format_value;
 
-/// octoDNS's own `default_ttl`.
-const TTL_S: u32 = 3600;
+/// The octoDNS default for `default_ttl`.
+const DEFAULT_TTL_SECS: u32 = 3600;
 
-/// Reads zones (`example.com.yaml`), or a configuration that names their directories.
-pub(super) fn read(file: &Path, sources: &Sources<'_>, remarks: &mut Vec<Issue>) -> Draft {
-    let mut draft = Draft::default();
-    let read = sources.text(file).map_err(Issue::of_all);
-    let root = match read.and_then(|source| yaml::read_whole(&source, sources)) {
+/// Imports a zone file (`example.com.yaml`), or a configuration file that names the zone directories.
+pub(super) fn import_file(
+    file: &Path,
+    loader: &ImportFileLoader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ImportModel {
+    let mut model = ImportModel::default();
+    let loaded = loader.read_text(file).map_err(Diagnostic::global_error);
+    let root = match loaded.and_then(|source| yaml::parse_with_includes(&source, loader)) {
         Ok(root) => root,
-        Err(issue) => {
-            remarks.push(issue);
-            return draft;
+        Err(diagnostic) => {
+            diagnostics.push(diagnostic);
+            return model;
         }
     };
     if root.get("providers").is_none() {
         let name = file.file_stem().map(|stem| stem.to_string_lossy().into_owned()).unwrap_or_default();
-        let part = zone::Part { ttl_s: TTL_S, replaces: false, root: root.clone() };
-        let written = Written { parts: vec![part], targets: None };
-        draft.zones.extend(zone::read(&name, &root.at, &written, remarks));
-        return draft;
+        let part =
+            zone::OctoDnsZoneFile { default_ttl_secs: DEFAULT_TTL_SECS, replaces: false, root: root.clone() };
+        let zone_files = OctoDnsZoneFiles { files: vec![part], targets: None };
+        model.zones.extend(zone::build_zone(&name, &root.span, &zone_files, diagnostics));
+        return model;
     }
-    root.doubt_numbers(&["default_ttl"], remarks);
-    let config = Config { file, root: &root, sources };
-    let zones = root.get("zones").map(Value::entries).unwrap_or_default();
+    root.warn_non_integers(&["default_ttl"], diagnostics);
+    let config = OctoDnsConfig { file, root: &root, loader };
+    let zones = root.get("zones").map(SourceValue::entries).unwrap_or_default();
     for entry in zones {
-        for name in config.names(entry, zones, remarks) {
-            // `alias` is another zone with the same records.
+        for name in config.zone_names(entry, zones, diagnostics) {
+            // `alias` names another zone with the same records.
             let alias =
-                entry.value.text_of("alias").and_then(|alias| zones.iter().find(|own| own.key == alias));
-            let (of, written) =
-                alias.map_or((&entry.value, name.as_str()), |own| (&own.value, own.key.as_str()));
-            match config.zone(written, of, remarks) {
-                Ok(found) => draft.zones.extend(zone::read(&name, &entry.key_at, &found, remarks)),
-                Err(why) => {
-                    let what = format!("the zone `{}` is left out: {why}", shown(&name));
-                    remarks.push(
-                        Issue::warning(entry.key_at.clone(), what).remedy("import the zone's file itself"),
+                entry.value.get_str("alias").and_then(|alias| zones.iter().find(|other| other.key == alias));
+            let (zone_config, source_zone) =
+                alias.map_or((&entry.value, name.as_str()), |other| (&other.value, other.key.as_str()));
+            match config.load_zone_files(source_zone, zone_config, diagnostics) {
+                Ok(zone_files) => {
+                    model.zones.extend(zone::build_zone(&name, &entry.key_span, &zone_files, diagnostics))
+                }
+                Err(reason) => {
+                    let message = format!("the zone `{}` is left out: {reason}", format_value(&name));
+                    diagnostics.push(
+                        Diagnostic::warning(entry.key_span.clone(), message)
+                            .with_hint("import the zone's file itself"),
                     );
                 }
             }
         }
     }
-    draft
+    model
 }
 
-/// The configuration file, which says where the files of each zone are.
-struct Config<'a> {
+/// The octoDNS configuration file, which says where each zone's files are.
+struct OctoDnsConfig<'a> {
     file: &'a Path,
-    root: &'a Value,
-    sources: &'a Sources<'a>,
+    root: &'a SourceValue,
+    loader: &'a ImportFileLoader<'a>,
 }
 
-impl Config<'_> {
-    /// The providers that a zone comes from: those whose records are in files.
-    fn providers(&self, zone: &Value, remarks: &mut Vec<Issue>) -> Vec<&Value> {
-        let all = self.root.get("providers").map(Value::entries).unwrap_or_default();
-        let is_yaml =
-            |provider: &Value| provider.text_of("class").is_some_and(|class| class.ends_with("YamlProvider"));
-        let Some(named) = zone.get("sources") else {
-            return all.iter().map(|entry| &entry.value).filter(|provider| is_yaml(provider)).collect();
+impl OctoDnsConfig<'_> {
+    /// Returns the file-based providers that `zone` is sourced from. Warns about its other sources.
+    fn yaml_providers(&self, zone: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Vec<&SourceValue> {
+        let providers = self.root.get("providers").map(SourceValue::entries).unwrap_or_default();
+        let is_yaml = |provider: &SourceValue| {
+            provider.get_str("class").is_some_and(|class| class.ends_with("YamlProvider"))
+        };
+        let Some(source_names) = zone.get("sources") else {
+            return providers.iter().map(|entry| &entry.value).filter(|provider| is_yaml(provider)).collect();
         };
         let mut found = Vec::new();
-        for source in named.elements() {
-            let name = source.text().unwrap_or_default();
-            match all.iter().find(|entry| entry.key == name).filter(|entry| is_yaml(&entry.value)) {
+        for source in source_names.elements() {
+            let name = source.as_str().unwrap_or_default();
+            match providers.iter().find(|entry| entry.key == name).filter(|entry| is_yaml(&entry.value)) {
                 Some(entry) => found.push(&entry.value),
                 None => {
-                    let what = format!("the source `{}` has its records in no files", shown(name));
-                    remarks.push(
-                        source.remark(what, "what it adds to the zone is not here: write it into the zone"),
+                    let message = format!("the source `{}` has its records in no files", format_value(name));
+                    diagnostics.push(
+                        source
+                            .warning(message, "what it adds to the zone is not here: write it into the zone"),
                     );
                 }
             }
@@ -95,76 +105,89 @@ impl Config<'_> {
         found
     }
 
-    /// The zones of an entry: `example.com.` itself; for `*`, all zones of its providers that have no entry of their own.
-    fn names(&self, entry: &Entry, zones: &[Entry], remarks: &mut Vec<Issue>) -> Vec<String> {
+    /// Returns the zone names of an entry: its own name or, for `*`, all zones of its providers that have no
+    /// entry in `zones`.
+    fn zone_names(
+        &self,
+        entry: &SourceEntry,
+        zones: &[SourceEntry],
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Vec<String> {
         if !entry.key.starts_with('*') {
             return vec![entry.key.clone()];
         }
         let mut names = Vec::new();
-        for provider in self.providers(&entry.value, remarks) {
-            let directory = self.directory(provider);
-            let extension = provider.text_of("split_extension").unwrap_or_default();
-            for name in self.sources.names(&directory) {
-                let is_split = !extension.is_empty() && self.sources.is_directory(&directory.join(&name));
-                let of_file = name.strip_suffix("yaml").filter(|stem| stem.matches('.').count() > 1);
-                let of_directory =
+        for provider in self.yaml_providers(&entry.value, diagnostics) {
+            let directory = self.provider_directory(provider);
+            let extension = provider.get_str("split_extension").unwrap_or_default();
+            for name in self.loader.file_names(&directory) {
+                let is_split = !extension.is_empty() && self.loader.is_directory(&directory.join(&name));
+                let file_zone = name.strip_suffix("yaml").filter(|stem| stem.matches('.').count() > 1);
+                let directory_zone =
                     name.strip_suffix(extension).filter(|_| is_split).map(|stem| format!("{stem}."));
-                names.extend(of_directory.or_else(|| of_file.map(str::to_owned)));
+                names.extend(directory_zone.or_else(|| file_zone.map(str::to_owned)));
             }
         }
-        let pattern = entry.value.text_of("glob").unwrap_or("*");
+        let pattern = entry.value.get_str("glob").unwrap_or("*");
         if entry.value.get("regex").is_some() {
-            let remedy = "all zones of its directory are here: delete the files of those that are not meant";
-            remarks.push(entry.value.remark("`regex` is not read", remedy));
+            let hint = "all zones of its directory are here: delete the files of those that are not meant";
+            diagnostics.push(entry.value.warning("`regex` is not read", hint));
         }
-        names.retain(|name| is_like(name, pattern) && zones.iter().all(|own| own.key != *name));
+        names.retain(|name| matches_glob(name, pattern) && zones.iter().all(|other| other.key != *name));
         names.sort();
         names.dedup();
         names
     }
 
-    fn directory(&self, provider: &Value) -> PathBuf {
-        beside(self.file, provider.text_of("directory").unwrap_or_default())
+    fn provider_directory(&self, provider: &SourceValue) -> PathBuf {
+        resolve_relative_to(self.file, provider.get_str("directory").unwrap_or_default())
     }
 
-    /// All files of a zone.
-    fn zone(&self, name: &str, zone: &Value, remarks: &mut Vec<Issue>) -> Result<Written, String> {
+    /// Loads all files of the zone `name`. The error is the reason the zone is skipped.
+    fn load_zone_files(
+        &self,
+        name: &str,
+        zone: &SourceValue,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Result<OctoDnsZoneFiles, String> {
         if let Some(processors) =
             zone.get("processors").filter(|processors| !processors.elements().is_empty())
         {
-            let what = format!("processors change the records of `{}` on their way", shown(name));
-            remarks.push(processors.remark(what, "here the records are as they stand in the files"));
+            let message = format!("processors change the records of `{}` on their way", format_value(name));
+            diagnostics.push(processors.warning(message, "here the records are as they stand in the files"));
         }
         let mut parts = Vec::new();
-        for provider in self.providers(zone, remarks) {
-            let directory = self.directory(provider);
+        for provider in self.yaml_providers(zone, diagnostics) {
+            let directory = self.provider_directory(provider);
             let mut paths = Vec::new();
             if let Some(extension) =
-                provider.text_of("split_extension").filter(|extension| !extension.is_empty())
+                provider.get_str("split_extension").filter(|extension| !extension.is_empty())
             {
                 let split = directory.join(format!("{}{extension}", name.trim_end_matches('.')));
-                let names = self.sources.names(&split).into_iter().filter(|name| name.ends_with(".yaml"));
+                let names = self.loader.file_names(&split).into_iter().filter(|name| name.ends_with(".yaml"));
                 paths.extend(names.map(|name| split.join(name)));
             }
-            let whole = directory.join(format!("{}.yaml", name.trim_end_matches('.')));
+            let zone_path = directory.join(format!("{}.yaml", name.trim_end_matches('.')));
             paths.extend(
-                Some(whole).filter(|path| !provider.flag_of("disable_zonefile") && self.sources.has(path)),
+                Some(zone_path)
+                    .filter(|path| !provider.is_enabled("disable_zonefile") && self.loader.exists(path)),
             );
-            paths.extend(provider.text_of("shared_filename").map(|name| directory.join(name)));
+            paths.extend(provider.get_str("shared_filename").map(|name| directory.join(name)));
             for path in paths {
-                let root = yaml::read_whole(&self.sources.text(&path)?, self.sources);
-                parts.push(zone::Part {
-                    ttl_s: provider.number_of("default_ttl").unwrap_or(TTL_S),
-                    replaces: provider.flag_of("populate_should_replace"),
-                    root: root.map_err(|issue| issue.what)?,
+                let root = yaml::parse_with_includes(&self.loader.read_text(&path)?, self.loader);
+                parts.push(zone::OctoDnsZoneFile {
+                    default_ttl_secs: provider.get_number("default_ttl").unwrap_or(DEFAULT_TTL_SECS),
+                    replaces: provider.is_enabled("populate_should_replace"),
+                    root: root.map_err(|diagnostic| diagnostic.message)?,
                 });
             }
         }
-        let has_records = parts.iter().any(|part| matches!(part.root.form, Form::Table(_)));
-        let targets =
-            zone.get("targets").map(|targets| targets.texts().into_iter().map(str::to_owned).collect());
+        let has_records = parts.iter().any(|part| matches!(part.root.content, SourceContent::Table(_)));
+        let targets = zone
+            .get("targets")
+            .map(|targets| targets.string_elements().into_iter().map(str::to_owned).collect());
         if has_records {
-            Ok(Written { parts, targets })
+            Ok(OctoDnsZoneFiles { files: parts, targets })
         } else {
             Err("it is in no directory of a YamlProvider".into())
         }

@@ -1,72 +1,76 @@
-//! The part of Lua that LUA records use: an expression, or variables followed by `if … then return … end`.
+//! Parses the subset of Lua that LUA records use: an expression, or variables followed by
+//! `if … then return … end`.
 
 use std::collections::HashMap;
 
-use crate::files::import::choice::RULES_MAX;
-use crate::files::import::tree::DEPTH_MAX;
+use crate::files::import::merge::MAX_RULES;
+use crate::files::import::value::MAX_NESTING_DEPTH;
 
-/// An expression.
+/// A Lua expression.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Expr {
-    Text(String),
+pub(super) enum LuaExpr {
+    Str(String),
     Number(f64),
-    /// A word whose value is not known here: `true`, `qname`, `bestwho`.
-    Name(String),
-    /// The values of a table, each with its key, where one is written.
-    Table(Vec<(Option<String>, Expr)>),
-    Call(String, Vec<Expr>),
-    Either(Box<Expr>, Box<Expr>),
-    Both(Box<Expr>, Box<Expr>),
-    Equal(Box<Expr>, Box<Expr>),
+    /// An identifier whose value is unknown here, such as `true`, `qname` or `bestwho`.
+    Identifier(String),
+    /// The values of a table, each with its key if it has one.
+    Table(Vec<(Option<String>, LuaExpr)>),
+    Call(String, Vec<LuaExpr>),
+    Or(Box<LuaExpr>, Box<LuaExpr>),
+    And(Box<LuaExpr>, Box<LuaExpr>),
+    Equal(Box<LuaExpr>, Box<LuaExpr>),
 }
 
-/// A statement.
+/// A Lua statement.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Step {
-    /// Conditions with their statements; `None` is `else`.
-    If(Vec<(Option<Expr>, Vec<Step>)>),
-    Return(Expr),
+pub(super) enum LuaStatement {
+    /// Each condition with its statements. `None` is the `else` branch.
+    If(Vec<(Option<LuaExpr>, Vec<LuaStatement>)>),
+    Return(LuaExpr),
 }
 
-/// The snippet of a LUA record: an expression, or behind a `;` statements. The error names what is not understood.
-pub(super) fn parse(text: &str) -> Result<Vec<Step>, String> {
-    let mut parser = Parser { tokens: tokens(text)?, at: 0, depth: 0, named: HashMap::new(), size: 0 };
-    let steps = match text.trim_start().starts_with(';') {
+/// Parses the snippet of a LUA record: an expression, or statements after a leading `;`. The error names the
+/// unsupported construct.
+pub(super) fn parse_snippet(text: &str) -> Result<Vec<LuaStatement>, String> {
+    let mut parser =
+        LuaParser { tokens: tokenize(text)?, pos: 0, depth: 0, variables: HashMap::new(), expr_count: 0 };
+    let statements = match text.trim_start().starts_with(';') {
         true => {
-            parser.at = 1;
-            parser.names()?;
-            parser.block()?
+            parser.pos = 1;
+            parser.parse_variables()?;
+            parser.parse_block()?
         }
-        false => vec![Step::Return(parser.expr()?)],
+        false => vec![LuaStatement::Return(parser.parse_expr()?)],
     };
     match parser.peek() {
-        None => Ok(steps),
-        Some(token) => Err(format!("`{}`", token.shown())),
+        None => Ok(statements),
+        Some(token) => Err(format!("`{}`", token.to_source_text())),
     }
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Token {
-    Text(String),
+enum LuaToken {
+    Str(String),
     Number(f64),
-    Word(String),
-    Sign(&'static str),
+    Identifier(String),
+    Symbol(&'static str),
 }
 
-impl Token {
-    fn shown(&self) -> String {
+impl LuaToken {
+    /// Formats the token as Lua source, for error messages.
+    fn to_source_text(&self) -> String {
         match self {
-            Token::Text(text) => format!("'{text}'"),
-            Token::Number(number) => number.to_string(),
-            Token::Word(word) => word.clone(),
-            Token::Sign(sign) => (*sign).into(),
+            LuaToken::Str(text) => format!("'{text}'"),
+            LuaToken::Number(number) => number.to_string(),
+            LuaToken::Identifier(name) => name.clone(),
+            LuaToken::Symbol(symbol) => (*symbol).into(),
         }
     }
 }
 
-const SIGNS: [&str; 12] = ["==", "{", "}", "(", ")", "[", "]", ",", ";", "=", ":", "."];
+const SYMBOLS: [&str; 12] = ["==", "{", "}", "(", ")", "[", "]", ",", ";", "=", ":", "."];
 
-fn tokens(text: &str) -> Result<Vec<Token>, String> {
+fn tokenize(text: &str) -> Result<Vec<LuaToken>, String> {
     let mut tokens = Vec::new();
     let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {
@@ -74,221 +78,237 @@ fn tokens(text: &str) -> Result<Vec<Token>, String> {
             rest.find('\n').unwrap_or(rest.len())
         } else if first == '\'' || first == '"' {
             let end = rest[1..].find(first).ok_or("a text without its end")?;
-            tokens.push(Token::Text(rest[1..=end].into()));
+            tokens.push(LuaToken::Str(rest[1..=end].into()));
             end + 2
         } else if first.is_ascii_digit() {
             let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-            tokens.push(Token::Number(rest[..end].parse().map_err(|_| format!("`{}`", &rest[..end]))?));
+            tokens.push(LuaToken::Number(rest[..end].parse().map_err(|_| format!("`{}`", &rest[..end]))?));
             end
         } else if first.is_ascii_alphabetic() || first == '_' {
             let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(rest.len());
-            tokens.push(Token::Word(rest[..end].into()));
+            tokens.push(LuaToken::Identifier(rest[..end].into()));
             end
         } else {
-            let sign = SIGNS.into_iter().find(|sign| rest.starts_with(sign)).ok_or(format!("`{first}`"))?;
-            tokens.push(Token::Sign(sign));
-            sign.len()
+            let symbol =
+                SYMBOLS.into_iter().find(|symbol| rest.starts_with(symbol)).ok_or(format!("`{first}`"))?;
+            tokens.push(LuaToken::Symbol(symbol));
+            symbol.len()
         };
         rest = rest[len..].trim_start();
     }
     Ok(tokens)
 }
 
-/// The most expressions in a snippet with variables. Each use of a variable counts all of its value, since variables can multiply one
-/// another.
-const NAMED_MAX: usize = 10_000;
+/// The maximum number of expressions in a snippet with variables. Each use of a variable counts its full
+/// value, because variables can expand exponentially.
+const MAX_EXPANDED_EXPRS: usize = 10_000;
 
-/// Counts a further condition in a chain of `or` or `and`. Each is a level of the expression, so a chain without end would overflow the stack.
-fn linked(links: usize) -> Result<usize, String> {
-    if links >= RULES_MAX { Err(format!("more than {RULES_MAX} conditions")) } else { Ok(links + 1) }
+/// Counts one more condition in an `or` or `and` chain, and fails at the limit. Each adds a nesting level, so
+/// an unbounded chain would overflow the stack.
+fn increment_chain_len(chain_len: usize) -> Result<usize, String> {
+    if chain_len >= MAX_RULES { Err(format!("more than {MAX_RULES} conditions")) } else { Ok(chain_len + 1) }
 }
 
-struct Parser {
-    tokens: Vec<Token>,
-    at: usize,
+struct LuaParser {
+    tokens: Vec<LuaToken>,
+    pos: usize,
     depth: usize,
-    /// The values of variables, and how many expressions each is made of.
-    named: HashMap<String, (Expr, usize)>,
-    /// How many expressions were read.
-    size: usize,
+    /// The value of each variable, and the number of expressions in it.
+    variables: HashMap<String, (LuaExpr, usize)>,
+    /// The number of expressions parsed so far.
+    expr_count: usize,
 }
 
-impl Parser {
-    fn peek(&self) -> Option<&Token> {
-        self.tokens.get(self.at)
+impl LuaParser {
+    fn peek(&self) -> Option<&LuaToken> {
+        self.tokens.get(self.pos)
     }
 
-    fn takes(&mut self, sign: &str) -> bool {
-        let is = match self.peek() {
-            Some(Token::Sign(own)) => *own == sign,
-            Some(Token::Word(own)) => own == sign,
+    /// Consumes the next token if it is the punctuation or keyword `symbol`. Returns whether it did.
+    fn consume_if(&mut self, symbol: &str) -> bool {
+        let matches = match self.peek() {
+            Some(LuaToken::Symbol(actual)) => *actual == symbol,
+            Some(LuaToken::Identifier(actual)) => actual == symbol,
             _ => false,
         };
-        self.at += usize::from(is);
-        is
+        self.pos += usize::from(matches);
+        matches
     }
 
-    fn wants(&mut self, sign: &str) -> Result<(), String> {
-        if self.takes(sign) {
+    /// Consumes the punctuation or keyword `symbol`, or fails if the next token differs.
+    fn expect_token(&mut self, symbol: &str) -> Result<(), String> {
+        if self.consume_if(symbol) {
             return Ok(());
         }
-        let found = self.peek().map_or("the end".into(), |token| format!("`{}`", token.shown()));
-        Err(format!("{found} where `{sign}` ought to stand"))
+        let found = self.peek().map_or("the end".into(), |token| format!("`{}`", token.to_source_text()));
+        Err(format!("{found} where `{symbol}` ought to stand"))
     }
 
-    /// The variables at the beginning: `local ips = {…}`.
-    fn names(&mut self) -> Result<(), String> {
+    /// Parses the leading variable definitions, such as `local ips = {…}`.
+    fn parse_variables(&mut self) -> Result<(), String> {
         loop {
-            while self.takes(";") {}
-            let start = self.at;
-            let _ = self.takes("local");
-            let (Some(Token::Word(name)), Some(Token::Sign("="))) =
-                (self.peek().cloned(), self.tokens.get(self.at + 1))
+            while self.consume_if(";") {}
+            let start = self.pos;
+            let _ = self.consume_if("local");
+            let (Some(LuaToken::Identifier(name)), Some(LuaToken::Symbol("="))) =
+                (self.peek().cloned(), self.tokens.get(self.pos + 1))
             else {
-                self.at = start;
+                self.pos = start;
                 return Ok(());
             };
-            self.at += 2;
-            let before = self.size;
-            let value = self.expr()?;
-            self.named.insert(name, (value, self.size - before));
+            self.pos += 2;
+            let before = self.expr_count;
+            let value = self.parse_expr()?;
+            self.variables.insert(name, (value, self.expr_count - before));
         }
     }
 
-    /// Statements up to `end`, `else`, `elseif` or the end of the text.
-    fn block(&mut self) -> Result<Vec<Step>, String> {
-        let mut steps = Vec::new();
+    /// Parses statements up to `end`, `else`, `elseif` or the end of the input.
+    fn parse_block(&mut self) -> Result<Vec<LuaStatement>, String> {
+        let mut statements = Vec::new();
         loop {
-            if self.takes(";") {
+            if self.consume_if(";") {
                 continue;
             }
-            if self.takes("return") {
-                steps.push(Step::Return(self.expr()?));
-                self.takes(";");
-                return Ok(steps);
+            if self.consume_if("return") {
+                statements.push(LuaStatement::Return(self.parse_expr()?));
+                self.consume_if(";");
+                return Ok(statements);
             }
-            if !self.takes("if") {
-                return Ok(steps);
+            if !self.consume_if("if") {
+                return Ok(statements);
             }
-            self.deeper()?;
+            self.enter_nesting()?;
             let mut arms = Vec::new();
             loop {
-                let condition = self.expr()?;
-                self.wants("then")?;
-                arms.push((Some(condition), self.block()?));
-                if self.takes("elseif") {
+                let condition = self.parse_expr()?;
+                self.expect_token("then")?;
+                arms.push((Some(condition), self.parse_block()?));
+                if self.consume_if("elseif") {
                     continue;
                 }
-                if self.takes("else") {
-                    arms.push((None, self.block()?));
+                if self.consume_if("else") {
+                    arms.push((None, self.parse_block()?));
                 }
-                self.wants("end")?;
+                self.expect_token("end")?;
                 break;
             }
             self.depth -= 1;
-            steps.push(Step::If(arms));
+            statements.push(LuaStatement::If(arms));
         }
     }
 
-    fn deeper(&mut self) -> Result<(), String> {
+    /// Increments the nesting depth, and fails if it exceeds the limit.
+    fn enter_nesting(&mut self) -> Result<(), String> {
         self.depth += 1;
-        if self.depth > DEPTH_MAX { Err(format!("more than {DEPTH_MAX} levels")) } else { Ok(()) }
+        if self.depth > MAX_NESTING_DEPTH {
+            Err(format!("more than {MAX_NESTING_DEPTH} levels"))
+        } else {
+            Ok(())
+        }
     }
 
-    fn expr(&mut self) -> Result<Expr, String> {
-        let mut expr = self.and()?;
-        let mut links = 0;
-        while self.takes("or") {
-            links = linked(links)?;
-            expr = Expr::Either(expr.into(), self.and()?.into());
+    fn parse_expr(&mut self) -> Result<LuaExpr, String> {
+        let mut expr = self.parse_and()?;
+        let mut chain_len = 0;
+        while self.consume_if("or") {
+            chain_len = increment_chain_len(chain_len)?;
+            expr = LuaExpr::Or(expr.into(), self.parse_and()?.into());
         }
         Ok(expr)
     }
 
-    fn and(&mut self) -> Result<Expr, String> {
-        let mut expr = self.equal()?;
-        let mut links = 0;
-        while self.takes("and") {
-            links = linked(links)?;
-            expr = Expr::Both(expr.into(), self.equal()?.into());
+    fn parse_and(&mut self) -> Result<LuaExpr, String> {
+        let mut expr = self.parse_equality()?;
+        let mut chain_len = 0;
+        while self.consume_if("and") {
+            chain_len = increment_chain_len(chain_len)?;
+            expr = LuaExpr::And(expr.into(), self.parse_equality()?.into());
         }
         Ok(expr)
     }
 
-    fn equal(&mut self) -> Result<Expr, String> {
-        let expr = self.one()?;
-        if self.takes("==") { Ok(Expr::Equal(expr.into(), self.one()?.into())) } else { Ok(expr) }
+    fn parse_equality(&mut self) -> Result<LuaExpr, String> {
+        let expr = self.parse_primary()?;
+        if self.consume_if("==") {
+            Ok(LuaExpr::Equal(expr.into(), self.parse_primary()?.into()))
+        } else {
+            Ok(expr)
+        }
     }
 
-    fn one(&mut self) -> Result<Expr, String> {
-        self.deeper()?;
-        self.size += 1;
+    /// Parses a literal, table, call, variable or parenthesized expression.
+    fn parse_primary(&mut self) -> Result<LuaExpr, String> {
+        self.enter_nesting()?;
+        self.expr_count += 1;
         let token = self.peek().cloned().ok_or("the end")?;
-        self.at += 1;
+        self.pos += 1;
         let expr = match token {
-            Token::Text(text) => Expr::Text(text),
-            Token::Number(number) => Expr::Number(number),
-            Token::Sign("{") => self.table()?,
-            Token::Sign("(") => {
-                let inner = self.expr()?;
-                self.wants(")")?;
+            LuaToken::Str(text) => LuaExpr::Str(text),
+            LuaToken::Number(number) => LuaExpr::Number(number),
+            LuaToken::Symbol("{") => self.parse_table()?,
+            LuaToken::Symbol("(") => {
+                let inner = self.parse_expr()?;
+                self.expect_token(")")?;
                 inner
             }
-            Token::Word(word) if self.takes("(") => {
+            LuaToken::Identifier(name) if self.consume_if("(") => {
                 let mut arguments = Vec::new();
-                while !self.takes(")") {
-                    arguments.push(self.expr()?);
-                    if !self.takes(",") {
-                        self.wants(")")?;
+                while !self.consume_if(")") {
+                    arguments.push(self.parse_expr()?);
+                    if !self.consume_if(",") {
+                        self.expect_token(")")?;
                         break;
                     }
                 }
-                Expr::Call(word, arguments)
+                LuaExpr::Call(name, arguments)
             }
             // `pickclosest{…}` is `pickclosest({…})`.
-            Token::Word(word) if self.takes("{") => Expr::Call(word, vec![self.table()?]),
-            Token::Word(word) => match self.named.get(&word) {
+            LuaToken::Identifier(name) if self.consume_if("{") => {
+                LuaExpr::Call(name, vec![self.parse_table()?])
+            }
+            LuaToken::Identifier(name) => match self.variables.get(&name) {
                 Some((value, size)) => {
-                    self.size += size;
-                    if self.size > NAMED_MAX {
-                        return Err(format!("more than {NAMED_MAX} values"));
+                    self.expr_count += size;
+                    if self.expr_count > MAX_EXPANDED_EXPRS {
+                        return Err(format!("more than {MAX_EXPANDED_EXPRS} values"));
                     }
                     value.clone()
                 }
-                None => Expr::Name(word),
+                None => LuaExpr::Identifier(name),
             },
-            other => return Err(format!("`{}`", other.shown())),
+            other => return Err(format!("`{}`", other.to_source_text())),
         };
         self.depth -= 1;
         Ok(expr)
     }
 
-    /// Reads the rest of a table, behind its `{`.
-    fn table(&mut self) -> Result<Expr, String> {
+    /// Parses the rest of a table, after its `{`.
+    fn parse_table(&mut self) -> Result<LuaExpr, String> {
         let mut entries = Vec::new();
-        while !self.takes("}") {
-            let key = match (self.tokens.get(self.at), self.tokens.get(self.at + 1)) {
-                (Some(Token::Word(word)), Some(Token::Sign("="))) => {
-                    let word = word.clone();
-                    self.at += 2;
-                    Some(word)
+        while !self.consume_if("}") {
+            let key = match (self.tokens.get(self.pos), self.tokens.get(self.pos + 1)) {
+                (Some(LuaToken::Identifier(name)), Some(LuaToken::Symbol("="))) => {
+                    let name = name.clone();
+                    self.pos += 2;
+                    Some(name)
                 }
-                (Some(Token::Sign("[")), Some(Token::Text(text))) => {
+                (Some(LuaToken::Symbol("[")), Some(LuaToken::Str(text))) => {
                     let text = text.clone();
-                    self.at += 2;
-                    self.wants("]")?;
-                    self.wants("=")?;
+                    self.pos += 2;
+                    self.expect_token("]")?;
+                    self.expect_token("=")?;
                     Some(text)
                 }
                 _ => None,
             };
-            entries.push((key, self.expr()?));
-            if !self.takes(",") && !self.takes(";") {
-                self.wants("}")?;
+            entries.push((key, self.parse_expr()?));
+            if !self.consume_if(",") && !self.consume_if(";") {
+                self.expect_token("}")?;
                 break;
             }
         }
-        Ok(Expr::Table(entries))
+        Ok(LuaExpr::Table(entries))
     }
 }
 
@@ -298,7 +318,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn what_the_manual_shows_is_read() {
+    fn parses_examples_from_the_powerdns_manual() {
         for text in [
             "ifportup(443, {'192.0.2.1', '192.0.2.2'}, {selector='pickclosest'})",
             ";if(continent('EU')) then return {'192.0.2.1'} else return {'192.0.2.2'} end",
@@ -306,21 +326,23 @@ mod tests {
             ";local ips = {'192.0.2.1'} options={interval=8}; return ifportup(443, ips, options)",
             "ifurlextup({{['192.168.0.1']='https://example.com/',['192.168.0.2']='https://example.com/404'}})",
         ] {
-            parse(text).unwrap();
+            parse_snippet(text).unwrap();
         }
-        assert_eq!(parse("a(").unwrap_err(), "the end");
-        assert!(parse(";for x in y").is_err() && parse("a 'b'").is_err());
-        let [Step::Return(Expr::Call(_, arguments))] = &parse(";a = 'b' return f(a)").unwrap()[..] else {
+        assert_eq!(parse_snippet("a(").unwrap_err(), "the end");
+        assert!(parse_snippet(";for x in y").is_err() && parse_snippet("a 'b'").is_err());
+        let [LuaStatement::Return(LuaExpr::Call(_, arguments))] =
+            &parse_snippet(";a = 'b' return f(a)").unwrap()[..]
+        else {
             panic!()
         };
-        assert_eq!(arguments[..], [Expr::Text("b".into())]);
+        assert_eq!(arguments[..], [LuaExpr::Str("b".into())]);
     }
 
     proptest! {
         #[test]
-        fn reading_never_panics(text in "(if|then|return|end|or|and|not|[a-z]{1,3}|'[a-z]*'|[0-9.]+|[\"{}()\\[\\],;=é ]){0,60}") {
-            let _ = parse(&text);
-            let _ = parse(&format!(";{text}"));
+        fn parsing_never_panics(text in "(if|then|return|end|or|and|not|[a-z]{1,3}|'[a-z]*'|[0-9.]+|[\"{}()\\[\\],;=é ]){0,60}") {
+            let _ = parse_snippet(&text);
+            let _ = parse_snippet(&format!(";{text}"));
         }
     }
 }

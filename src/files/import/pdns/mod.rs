@@ -1,174 +1,213 @@
-//! PowerDNS: pdns.conf, the zones of its bind backend with their LUA records, and the geoip backend's YAML.
+//! Imports PowerDNS: pdns.conf, bind backend zones with their LUA records, and the geoip backend's YAML.
 //!
-//! Zones of a database are imported from the master files that `pdnsutil list-zone` writes.
+//! Zones in a database are imported from the master files that `pdnsutil list-zone` writes.
 
+mod check_options;
 mod conditions;
-mod formats;
-mod geo;
+mod geoip_backend;
+mod geoip_formats;
 mod lua;
-mod options;
-mod record;
+mod lua_record;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::draft::{Draft, Zone, join};
-use super::sources::{Sources, beside};
-use super::{Peer, bind, master, nsd};
+use super::loader::{ImportFileLoader, resolve_relative_to};
+use super::model::{ImportModel, ImportedZone, add_service};
+use super::{ImportFormat, bind, nsd, zonefile};
 use crate::dns::wire::name::Name;
-use crate::files::issue::{At, Issue, Source};
-use crate::files::text::words::shown;
-use crate::files::zone::Dialect;
-use crate::files::zone::respell::Spelling;
+use crate::files::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::files::text::wording::format_value;
+use crate::files::zonefile::ZoneDialect;
+use crate::files::zonefile::normalize::ZoneSyntax;
 
-/// What PowerDNS's master files have of their own: types, the default TTL, and the meaning of `$ORIGIN`.
-const DIALECT: Dialect =
-    Dialect { types: &["LUA", "ALIAS"], default_ttl_s: Some(3600), spelling: Spelling::PowerDns };
-/// What to do about zones that are in no file.
-const DATABASE_REMEDY: &str =
+/// The PowerDNS master file dialect: extra record types, the default TTL, and the meaning of `$ORIGIN`.
+const DIALECT: ZoneDialect = ZoneDialect {
+    vendor_types: &["LUA", "ALIAS"],
+    default_ttl_secs: Some(3600),
+    syntax: ZoneSyntax::PowerDns,
+};
+/// The hint for zones that are not stored in files.
+const DATABASE_HINT: &str =
     "zones of a database: `pdnsutil list-zone example.com >example.com.zone`, and import that file";
 
-/// How the files of one server are read.
-struct Reader<'a> {
-    dialect: Dialect,
-    /// The view of a named.conf that the operator chose.
+/// The settings used to import one server's files.
+struct PdnsImporter<'a> {
+    dialect: ZoneDialect,
+    /// The named.conf view that the operator selected.
     view: Option<&'a str>,
-    sources: &'a Sources<'a>,
+    loader: &'a ImportFileLoader<'a>,
 }
 
-/// Reads pdns.conf, named.conf, the YAML of the geoip backend, or the master file of one zone. Master files mean what they mean to `peer`,
-/// which is PowerDNS or BIND.
-pub(super) fn read(
+/// Imports a pdns.conf, a named.conf, a geoip backend YAML file or a single master file, detected by content.
+///
+/// `format` (PowerDNS or BIND) determines how master files are interpreted.
+pub(super) fn import_file(
     file: &Path,
-    peer: Peer,
+    format: ImportFormat,
     view: Option<&str>,
-    sources: &Sources<'_>,
-    remarks: &mut Vec<Issue>,
-) -> Draft {
-    let source = match sources.text(file) {
+    loader: &ImportFileLoader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ImportModel {
+    let source = match loader.read_text(file) {
         Ok(source) => source,
-        Err(why) => {
-            remarks.push(Issue::of_all(why));
-            return Draft::default();
+        Err(reason) => {
+            diagnostics.push(Diagnostic::global_error(reason));
+            return ImportModel::default();
         }
     };
-    let dialect =
-        if peer == Peer::Bind { Dialect { types: DIALECT.types, ..Dialect::default() } } else { DIALECT };
-    let (reader, mut draft) = (Reader { dialect, view, sources }, Draft::default());
-    let lines = || source.text.lines().map(|line| line.trim_start_matches('\u{feff}').trim_start());
-    let has = |word: &str| lines().any(|line| line.starts_with(word));
-    if has("zonefile:") || has("zonesdir:") {
-        return nsd::read(file, sources, remarks);
-    } else if ["domains:", "zones_dir:", "zone:"].into_iter().any(has) {
-        geo::read(&source, sources, &mut draft, remarks);
-    } else if lines().any(bind::begins_statement) {
-        reader.named(&source, &mut draft, remarks);
-    } else if source.text.split_whitespace().any(|word| word.eq_ignore_ascii_case("SOA")) {
-        draft.zones.extend(reader.master_file(&source, remarks));
+    let dialect = if format == ImportFormat::Bind {
+        ZoneDialect { vendor_types: DIALECT.vendor_types, ..ZoneDialect::default() }
     } else {
-        reader.settings(&source, &mut draft, remarks);
+        DIALECT
+    };
+    let (importer, mut model) = (PdnsImporter { dialect, view, loader }, ImportModel::default());
+    let lines = || source.text.lines().map(|line| line.trim_start_matches('\u{feff}').trim_start());
+    let has_keyword = |keyword: &str| lines().any(|line| line.starts_with(keyword));
+    if has_keyword("zonefile:") || has_keyword("zonesdir:") {
+        return nsd::import_file(file, loader, diagnostics);
+    } else if ["domains:", "zones_dir:", "zone:"].into_iter().any(has_keyword) {
+        geoip_backend::import_zones(&source, loader, &mut model, diagnostics);
+    } else if lines().any(bind::is_named_conf_line) {
+        importer.import_named_conf(&source, &mut model, diagnostics);
+    } else if source.text.split_whitespace().any(|keyword| keyword.eq_ignore_ascii_case("SOA")) {
+        model.zones.extend(importer.import_master_file(&source, diagnostics));
+    } else {
+        importer.import_pdns_conf(&source, &mut model, diagnostics);
     }
-    draft
+    model
 }
 
-impl Reader<'_> {
-    /// pdns.conf: the zones and GeoIP databases that it names, and whether it uses client subnets.
-    fn settings(&self, source: &Arc<Source>, draft: &mut Draft, remarks: &mut Vec<Issue>) {
-        let (sources, mut files) = (self.sources, vec![source.clone()]);
-        if let Some((directory, at)) = setting(&files, "include-dir") {
-            let directory = beside(Path::new(&*source.path), &directory);
-            let mut lost = |why: String| {
-                remarks.push(Issue::warning(at.clone(), why).remedy("its settings are left out"))
+impl PdnsImporter<'_> {
+    /// Imports the zones and GeoIP databases that a pdns.conf names, and its ECS setting.
+    fn import_pdns_conf(
+        &self,
+        source: &Arc<SourceFile>,
+        model: &mut ImportModel,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) {
+        let (loader, mut files) = (self.loader, vec![source.clone()]);
+        if let Some((directory, span)) = last_setting_value(&files, "include-dir") {
+            let directory = resolve_relative_to(Path::new(&*source.path), &directory);
+            let mut warn = |reason: String| {
+                diagnostics
+                    .push(Diagnostic::warning(span.clone(), reason).with_hint("its settings are left out"))
             };
-            if !sources.is_directory(&directory) {
-                lost(format!("`{}` cannot be read", shown(&directory.to_string_lossy())));
+            if !loader.is_directory(&directory) {
+                warn(format!("`{}` cannot be read", format_value(&directory.to_string_lossy())));
             }
-            let names = sources.names(&directory).into_iter().filter(|name| name.ends_with(".conf"));
-            files
-                .extend(names.filter_map(|name| sources.text(&directory.join(name)).map_err(&mut lost).ok()));
+            let names = loader.file_names(&directory).into_iter().filter(|name| name.ends_with(".conf"));
+            files.extend(
+                names.filter_map(|name| loader.read_text(&directory.join(name)).map_err(&mut warn).ok()),
+            );
         }
-        let open = |key: &str, remarks: &mut Vec<Issue>| {
-            let (path, at) = setting(&files, key)?;
-            let read = sources.text(&beside(Path::new(&*at.source.path), &path));
-            read.map_err(|why| remarks.push(Issue::error(at, why))).ok()
+        let load_setting_file = |key: &str, diagnostics: &mut Vec<Diagnostic>| {
+            let (path, span) = last_setting_value(&files, key)?;
+            let loaded = loader.read_text(&resolve_relative_to(Path::new(&*span.source.path), &path));
+            loaded.map_err(|reason| diagnostics.push(Diagnostic::error(span, reason))).ok()
         };
-        if let Some(zones) = open("bind-config", remarks) {
-            self.named(&zones, draft, remarks);
+        if let Some(zones) = load_setting_file("bind-config", diagnostics) {
+            self.import_named_conf(&zones, model, diagnostics);
         }
-        if let Some(zones) = open("geoip-zones-file", remarks) {
-            geo::read(&zones, sources, draft, remarks);
+        if let Some(zones) = load_setting_file("geoip-zones-file", diagnostics) {
+            geoip_backend::import_zones(&zones, loader, model, diagnostics);
         }
-        if ["bind-config", "geoip-zones-file"].iter().all(|key| setting(&files, key).is_none()) {
-            let what = "no zone was found: it names neither `bind-config` nor `geoip-zones-file`";
-            remarks
-                .push(Issue::error(At { source: source.clone(), span: 0..0 }, what).remedy(DATABASE_REMEDY));
+        if ["bind-config", "geoip-zones-file"].iter().all(|key| last_setting_value(&files, key).is_none()) {
+            let message = "no zone was found: it names neither `bind-config` nor `geoip-zones-file`";
+            diagnostics.push(
+                Diagnostic::error(SourceSpan { source: source.clone(), range: 0..0 }, message)
+                    .with_hint(DATABASE_HINT),
+            );
         }
-        for (backends, at) in values(&files, "launch") {
-            let others =
+        for (backends, span) in setting_values(&files, "launch") {
+            let unsupported =
                 backends.split([',', ' ']).filter(|backend| !["", "bind", "geoip"].contains(backend));
-            for backend in others {
-                let what = format!("the zones of the backend `{}` are left out", shown(backend));
-                remarks.push(Issue::warning(at.clone(), what).remedy(DATABASE_REMEDY));
+            for backend in unsupported {
+                let message = format!("the zones of the backend `{}` are left out", format_value(backend));
+                diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(DATABASE_HINT));
             }
         }
-        let databases = setting(&files, "geoip-database-files").map(|(paths, _)| paths).unwrap_or_default();
+        let databases =
+            last_setting_value(&files, "geoip-database-files").map(|(paths, _)| paths).unwrap_or_default();
         for path in databases.split([',', ' ', '\t']) {
             // `mmdb:/path;language=en`
             let path = path.strip_prefix("mmdb:").unwrap_or(path).split(';').next().unwrap_or_default();
             if path.ends_with(".mmdb") {
-                draft.databases.push((PathBuf::from(path), sources.has(Path::new(path))));
+                model.databases.push((PathBuf::from(path), loader.exists(Path::new(path))));
             }
         }
-        let ecs = setting(&files, "edns-subnet-processing").is_some_and(|(value, _)| value != "no");
-        draft.zones.iter_mut().flat_map(|zone| &mut zone.services).for_each(|service| service.ecs = ecs);
+        let ecs =
+            last_setting_value(&files, "edns-subnet-processing").is_some_and(|(value, _)| value != "no");
+        model.zones.iter_mut().flat_map(|zone| &mut zone.services).for_each(|service| service.ecs = ecs);
     }
 
-    /// The zones of a named.conf.
-    fn named(&self, source: &Arc<Source>, draft: &mut Draft, remarks: &mut Vec<Issue>) {
-        let (directory, zones) = bind::zones(source, self.view, self.sources, remarks);
-        for bind::Named { origin, text, journal } in zones {
-            draft.zones.extend(self.zone(&text, &origin, Some(&directory), &journal, remarks));
+    /// Imports the zones of a named.conf.
+    fn import_named_conf(
+        &self,
+        source: &Arc<SourceFile>,
+        model: &mut ImportModel,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) {
+        let (directory, zones) = bind::load_zones(source, self.view, self.loader, diagnostics);
+        for bind::BindZone { origin, zone_file, journal } in zones {
+            model.zones.extend(self.import_zone(
+                &zone_file,
+                &origin,
+                Some(&directory),
+                &journal,
+                diagnostics,
+            ));
         }
     }
 
-    /// The master file of one zone.
-    fn master_file(&self, source: &Arc<Source>, remarks: &mut Vec<Issue>) -> Option<Zone> {
-        let origin = master::origin(source, remarks).map_err(|issue| remarks.push(issue)).ok()?;
-        self.zone(source, &origin, None, Path::new(&format!("{}.jnl", source.path)), remarks)
+    /// Imports a standalone master file, inferring its origin.
+    fn import_master_file(
+        &self,
+        source: &Arc<SourceFile>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<ImportedZone> {
+        let origin = zonefile::infer_origin(source, diagnostics)
+            .map_err(|diagnostic| diagnostics.push(diagnostic))
+            .ok()?;
+        self.import_zone(source, &origin, None, Path::new(&format!("{}.jnl", source.path)), diagnostics)
     }
 
-    fn zone(
+    /// Parses a master file, applies its `journal`, and converts its LUA and ALIAS records into services.
+    fn import_zone(
         &self,
-        source: &Arc<Source>,
+        source: &Arc<SourceFile>,
         origin: &Name,
         directory: Option<&Path>,
         journal: &Path,
-        remarks: &mut Vec<Issue>,
-    ) -> Option<Zone> {
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<ImportedZone> {
         let (mut zone, foreign) =
-            master::zone(source, origin, self.dialect, directory, self.sources, remarks)?;
-        bind::catch_up(&mut zone, journal, self.sources, remarks);
+            zonefile::parse_zone(source, origin, self.dialect, directory, self.loader, diagnostics)?;
+        bind::apply_journal(&mut zone, journal, self.loader, diagnostics);
         for entry in &foreign {
-            let service = record::service(entry, remarks);
-            master::steer(&mut zone, entry, service, |services, service| join(services, service, remarks));
+            let service = lua_record::build_service(entry, diagnostics);
+            zonefile::replace_entry_with_service(&mut zone, entry, service, |services, service| {
+                add_service(services, service, diagnostics)
+            });
         }
         Some(zone)
     }
 }
 
-/// The last value of a setting, and where it stands.
-fn setting(files: &[Arc<Source>], key: &str) -> Option<(String, At)> {
-    values(files, key).pop().filter(|(value, _)| !value.is_empty())
+/// Returns the last value of a setting with its span, unless that value is empty.
+fn last_setting_value(files: &[Arc<SourceFile>], key: &str) -> Option<(String, SourceSpan)> {
+    setting_values(files, key).pop().filter(|(value, _)| !value.is_empty())
 }
 
-/// All values of a setting, and where they stand.
-fn values(files: &[Arc<Source>], key: &str) -> Vec<(String, At)> {
+/// Returns all values of a setting, each with its span.
+fn setting_values(files: &[Arc<SourceFile>], key: &str) -> Vec<(String, SourceSpan)> {
     let mut found = Vec::new();
     for source in files {
-        for (line, at) in master::lines(source) {
+        for (line, span) in zonefile::lines_with_spans(source) {
             let line = line.split(" #").next().unwrap_or_default();
-            let value = line.split_once('=').filter(|(own, _)| own.trim_end_matches('+').trim() == key);
-            found.extend(value.map(|(_, value)| (value.trim().to_owned(), at)));
+            let value =
+                line.split_once('=').filter(|(line_key, _)| line_key.trim_end_matches('+').trim() == key);
+            found.extend(value.map(|(_, value)| (value.trim().to_owned(), span)));
         }
     }
     found

@@ -1,89 +1,108 @@
-//! Health checks of Route 53.
+//! Converts Route 53 health checks.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::Lists;
+use super::Route53Converter;
+use crate::files::diagnostic::Diagnostic;
 use crate::files::import::checks;
-use crate::files::import::draft::{Probe, Site};
-use crate::files::import::tree::Value;
-use crate::files::import::web;
-use crate::files::issue::Issue;
-use crate::files::text::words::shown;
+use crate::files::import::http_checks;
+use crate::files::import::model::{ImportedProbe, ImportedSite};
+use crate::files::import::value::SourceValue;
+use crate::files::text::wording::format_value;
 use crate::health::check::CheckKind;
 
-impl Lists<'_> {
-    /// Gives a site the health check of its record, if that has one.
-    pub(super) fn monitor(&self, record: &Value, site: &mut Site, remarks: &mut Vec<Issue>) {
-        let Some(id) = record.text_of("HealthCheckId") else { return };
-        let Some(check) = self.checks.iter().find(|check| check.text_of("Id") == Some(id)) else {
-            let what = format!("health check `{}` is in no list", shown(id));
-            remarks
-                .push(record.remark(what, "give the file that `aws route53 list-health-checks` writes, too"));
+impl Route53Converter<'_> {
+    /// Applies the health check of `record`, if any, to `site`. A disabled or inverted check becomes an
+    /// override.
+    pub(super) fn apply_health_check(
+        &self,
+        record: &SourceValue,
+        site: &mut ImportedSite,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) {
+        let Some(id) = record.get_str("HealthCheckId") else { return };
+        let Some(check) = self.checks.iter().find(|check| check.get_str("Id") == Some(id)) else {
+            let message = format!("health check `{}` is in no list", format_value(id));
+            diagnostics.push(
+                record.warning(message, "give the file that `aws route53 list-health-checks` writes, too"),
+            );
             return;
         };
         let Some(config) = check.get("HealthCheckConfig") else { return };
-        let is_inverted = config.flag_of("Inverted");
-        // Route 53 takes a disabled check for healthy, or with `Inverted` for unhealthy.
-        let held = match (config.flag_of("Disabled"), is_inverted) {
+        let is_inverted = config.is_enabled("Inverted");
+        // Route 53 treats a disabled check as healthy, or as unhealthy if it is also `Inverted`.
+        let override_state = match (config.is_enabled("Disabled"), is_inverted) {
             (true, true) => Some(("down", "disabled and inverted")),
             (true, false) => Some(("up", "disabled")),
             (false, true) => {
-                let what =
-                    format!("health check `{}` is inverted: it is up where the probe fails", shown(id));
-                let remedy = "here its nodes are held up: write a check of kind `exec` that says the opposite, and take out `override`";
-                remarks.push(config.remark(what, remedy));
+                let message = format!(
+                    "health check `{}` is inverted: it is up where the probe fails",
+                    format_value(id)
+                );
+                let hint = "here its nodes are held up: write a check of kind `exec` that says the opposite, and take out `override`";
+                diagnostics.push(config.warning(message, hint));
                 Some(("up", "inverted"))
             }
             (false, false) => None,
         };
-        if let Some((verdict, why)) = held {
-            let held = Some((verdict, format!("its health check was {why} in Route 53")));
-            site.nodes.iter_mut().for_each(|node| node.held.clone_from(&held));
+        if let Some((verdict, reason)) = override_state {
+            let override_state = Some((verdict, format!("its health check was {reason} in Route 53")));
+            site.nodes.iter_mut().for_each(|node| node.override_state.clone_from(&override_state));
             return;
         }
         let addresses = || site.nodes.iter().flat_map(|node| &node.addresses);
-        let probed = config.text_of("IPAddress").and_then(|address| address.parse::<IpAddr>().ok());
-        if let Some(probed) = probed.filter(|probed| addresses().all(|own| own != probed)) {
-            let what = format!(
+        let probed = config.get_str("IPAddress").and_then(|address| address.parse::<IpAddr>().ok());
+        if let Some(probed) = probed.filter(|probed| addresses().all(|address| address != probed)) {
+            let message = format!(
                 "health check `{}` probes `{probed}`, which its record does not answer with",
-                shown(id)
+                format_value(id)
             );
-            remarks.push(record.remark(what, "here the nodes themselves are probed"));
+            diagnostics.push(record.warning(message, "here the nodes themselves are probed"));
         }
-        site.probes = self.probe(config, remarks).into_iter().collect();
+        site.probes = self.convert_health_check(config, diagnostics).into_iter().collect();
     }
 
-    fn probe(&self, config: &Value, remarks: &mut Vec<Issue>) -> Option<Probe> {
-        let port: Option<u16> = config.number_of("Port");
-        let kind = config.text_of("Type").unwrap_or_default();
+    /// Converts a `HealthCheckConfig` into a probe. Returns `None`, with a warning, if its type is
+    /// unsupported.
+    fn convert_health_check(
+        &self,
+        config: &SourceValue,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<ImportedProbe> {
+        let port: Option<u16> = config.get_number("Port");
+        let kind = config.get_str("Type").unwrap_or_default();
         let (host, path) =
-            (config.text_of("FullyQualifiedDomainName"), config.text_of("ResourcePath").unwrap_or("/"));
+            (config.get_str("FullyQualifiedDomainName"), config.get_str("ResourcePath").unwrap_or("/"));
         let (kind, port) = match kind {
             "TCP" if port.is_some() => (CheckKind::Tcp, port?),
             "HTTP" | "HTTPS" | "HTTP_STR_MATCH" | "HTTPS_STR_MATCH" => {
-                let is_encrypted = kind.starts_with("HTTPS");
-                let body = config.text_of("SearchString").filter(|_| kind.ends_with("MATCH"));
+                let use_tls = kind.starts_with("HTTPS");
+                let body = config.get_str("SearchString").filter(|_| kind.ends_with("MATCH"));
                 (
-                    web::kind(is_encrypted, host, path, (200, 399), body),
-                    port.unwrap_or(if is_encrypted { 443 } else { 80 }),
+                    http_checks::build_http_check(use_tls, host, path, (200, 399), body),
+                    port.unwrap_or(if use_tls { 443 } else { 80 }),
                 )
             }
             _ => {
-                let what = format!("a health check of type `{}`", shown(kind));
-                remarks.push(config.remark(
-                    what,
+                let message = format!("a health check of type `{}`", format_value(kind));
+                diagnostics.push(config.warning(
+                    message,
                     "steerdns probes nodes itself: write a check, or one of kind `exec` that asks there",
                 ));
                 return None;
             }
         };
-        let interval = Duration::from_secs(config.number_of("RequestInterval").unwrap_or(30));
-        let fall: u32 = config.number_of("FailureThreshold").unwrap_or(3);
+        let interval = Duration::from_secs(config.get_number("RequestInterval").unwrap_or(30));
+        let fall: u32 = config.get_number("FailureThreshold").unwrap_or(3);
         let name = host
             .map_or_else(|| format!("{}-{port}", kind.as_str()), |host| format!("{}-{host}", kind.as_str()));
         let timeout = Duration::from_secs(4);
-        let check = checks::check(&name, kind, port, (interval, timeout, fall));
-        Some(Probe { check, at: config.at.clone(), unseen: interval * fall.min(1000) + timeout })
+        let check = checks::build_check(&name, kind, port, (interval, timeout, fall));
+        Some(ImportedProbe {
+            check,
+            span: config.span.clone(),
+            detection_time: interval * fall.min(1000) + timeout,
+        })
     }
 }

@@ -1,27 +1,27 @@
-//! Amazon Route 53: what `aws route53` lists, as JSON, and the zones that cli53 exports.
+//! Imports Amazon Route 53: the JSON that `aws route53` lists, and the zones that cli53 exports.
 //!
-//! The records of one name that have a routing policy (by place, by weight, by health) become one service.
+//! The records of one name that have a routing policy (by location, weight or health) become one service.
 
 mod cli53;
+mod geolocation;
 mod health;
-mod order;
 mod service;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use super::draft::Draft;
-use super::listed::Listed;
-use super::sources::Sources;
-use super::tree::{Form, Value};
-use super::{some, yaml};
+use super::loader::ImportFileLoader;
+use super::model::ImportModel;
+use super::record_list::ImportedZoneBuilder;
+use super::value::{SourceContent, SourceValue};
+use super::{format_truncated_list, yaml};
 use crate::dns::wire::name::Name;
-use crate::files::issue::{Issue, is_grave};
-use crate::files::text::words::shown;
+use crate::files::diagnostic::{Diagnostic, has_errors};
+use crate::files::text::wording::format_value;
 
-/// The keys of routing policies. A record with one of them is one of several for its name and type.
-const ROUTED: [&str; 7] = [
+/// The keys of routing policies. A record that has one is one of several with its name and type.
+const ROUTING_POLICY_KEYS: [&str; 7] = [
     "Weight",
     "Region",
     "GeoLocation",
@@ -30,12 +30,12 @@ const ROUTED: [&str; 7] = [
     "MultiValueAnswer",
     "CidrRoutingConfig",
 ];
-/// The most aliases that are followed in a zone, and the longest chain of them: aliases can lead to aliases, even in circles.
-const FOLLOWED_MAX: usize = 100_000;
-const ALIASES_MAX: usize = 8;
+/// Limits on the aliases followed per zone and per chain. Aliases can point to aliases, even in cycles.
+const MAX_ALIASES_FOLLOWED: usize = 100_000;
+const MAX_ALIAS_DEPTH: usize = 8;
 
-/// The other keys of a record that are read.
-const READ: [&str; 8] = [
+/// The other record keys that are imported.
+const KNOWN_KEYS: [&str; 8] = [
     "Name",
     "Type",
     "TTL",
@@ -45,239 +45,292 @@ const READ: [&str; 8] = [
     "HealthCheckId",
     "TrafficPolicyInstanceId",
 ];
-/// The keys of whole numbers.
-const NUMBERS: [&str; 5] = ["TTL", "Weight", "Port", "RequestInterval", "FailureThreshold"];
+/// The keys that have integer values.
+const INTEGER_KEYS: [&str; 5] = ["TTL", "Weight", "Port", "RequestInterval", "FailureThreshold"];
 /// The TTL of a record that has none.
-const TTL_S: u32 = 300;
+const DEFAULT_TTL_SECS: u32 = 300;
 
-/// The health checks and networks of all files.
+/// The health checks and CIDR blocks from all files, which records refer to.
 #[derive(Default)]
-pub(super) struct Shared {
-    pub(super) checks: Vec<Value>,
-    pub(super) networks: Vec<Value>,
+pub(super) struct Route53References {
+    pub(super) checks: Vec<SourceValue>,
+    pub(super) cidr_blocks: Vec<SourceValue>,
 }
 
-/// The records of one zone, with the health checks and networks of all files.
-struct Lists<'v> {
-    /// The records that have addresses or lead to some, by name.
-    addresses: BTreeMap<Name, Vec<&'v Value>>,
-    /// How often an alias was followed.
-    followed: Cell<usize>,
-    /// The lowest TTL of the records that were read for the present service.
-    ttl_s: Cell<Option<u32>>,
-    checks: &'v [Value],
-    networks: &'v [Value],
+/// Converts the records of one zone into services, using the health checks and CIDR blocks from all files.
+struct Route53Converter<'v> {
+    /// The records that have addresses or point to some, by name.
+    address_records: BTreeMap<Name, Vec<&'v SourceValue>>,
+    /// The number of aliases followed so far.
+    aliases_followed: Cell<usize>,
+    /// The lowest TTL of the records read for the current service.
+    min_ttl_secs: Cell<Option<u32>>,
+    checks: &'v [SourceValue],
+    cidr_blocks: &'v [SourceValue],
 }
 
-/// Reads `list-resource-record-sets`, `list-health-checks`, `list-cidr-blocks` and `cli53 export`, told apart by what is in them.
-pub(super) fn read(files: &[PathBuf], sources: &Sources<'_>, remarks: &mut Vec<Issue>) -> Draft {
+/// Imports the output of `list-resource-record-sets`, `list-health-checks`, `list-cidr-blocks` and
+/// `cli53 export`, detected by content.
+pub(super) fn import_files(
+    files: &[PathBuf],
+    loader: &ImportFileLoader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ImportModel {
     let (mut roots, mut exports) = (Vec::new(), Vec::new());
     for file in files {
-        match sources.text(file) {
+        match loader.read_text(file) {
             Ok(source) if cli53::is_export(&source) => exports.push(source),
-            Ok(source) => roots.extend(yaml::read_alone(&source).map_err(|issue| remarks.push(issue))),
-            Err(why) => remarks.push(Issue::of_all(why)),
+            Ok(source) => roots.extend(
+                yaml::parse_single_document(&source).map_err(|diagnostic| diagnostics.push(diagnostic)),
+            ),
+            Err(reason) => diagnostics.push(Diagnostic::global_error(reason)),
         }
     }
     for root in &mut roots {
-        root.drop_nothing();
-        root.doubt_numbers(&NUMBERS, remarks);
+        root.remove_null_entries();
+        root.warn_non_integers(&INTEGER_KEYS, diagnostics);
     }
-    // `jq --slurp` makes a list of what several commands wrote.
-    let is_table = |value: &Value| LISTS.iter().any(|(key, _)| value.get(key).is_some());
+    // `jq --slurp` wraps the output of several commands in a list.
+    let is_table = |value: &SourceValue| ALL_LISTS.iter().any(|(key, _)| value.get(key).is_some());
     let roots = roots.iter().flat_map(|root| match root.elements() {
         tables if tables.iter().any(is_table) => tables,
         _ => std::slice::from_ref(root),
     });
-    let roots: Vec<&Value> = roots.collect();
-    let all = |of| roots.iter().filter_map(|root| list(root, of)).flatten().cloned().collect();
-    let (shared, mut draft) = (Shared { checks: all(CHECKS), networks: all(NETWORKS) }, Draft::default());
+    let roots: Vec<&SourceValue> = roots.collect();
+    let collect_all =
+        |list_keys| roots.iter().filter_map(|root| find_list(root, list_keys)).flatten().cloned().collect();
+    let (references, mut model) = (
+        Route53References { checks: collect_all(CHECK_LIST), cidr_blocks: collect_all(CIDR_LIST) },
+        ImportModel::default(),
+    );
     for root in &roots {
-        // SDKs list 300 records at a time; the command line stops at `--max-items`.
-        if root.flag_of("IsTruncated") || root.text_of("NextToken").is_some() {
-            let next = root.text_of("NextRecordName").map(|name| format!(" at `{}`", shown(name)));
-            let what = format!("this list is cut off: it goes on{}", next.unwrap_or_default());
-            let remedy = "`aws route53 list-resource-record-sets --hosted-zone-id ID`, without `--max-items`, writes it whole";
-            remarks.push(Issue::error(root.at.clone(), what).remedy(remedy));
+        // SDKs list 300 records at a time, and the CLI stops at `--max-items`.
+        if root.is_enabled("IsTruncated") || root.get_str("NextToken").is_some() {
+            let next = root.get_str("NextRecordName").map(|name| format!(" at `{}`", format_value(name)));
+            let message = format!("this list is cut off: it goes on{}", next.unwrap_or_default());
+            let hint = "`aws route53 list-resource-record-sets --hosted-zone-id ID`, without `--max-items`, writes it whole";
+            diagnostics.push(Diagnostic::error(root.span.clone(), message).with_hint(hint));
             continue;
         }
-        let records = list(root, RECORDS).unwrap_or_default();
-        let Some(soa) = records.iter().find(|record| record.text_of("Type") == Some("SOA")) else {
-            let is_empty = matches!(&root.form, Form::List(list) if list.is_empty());
+        let records = find_list(root, RECORD_LIST).unwrap_or_default();
+        let Some(soa) = records.iter().find(|record| record.get_str("Type") == Some("SOA")) else {
+            let is_empty = matches!(&root.content, SourceContent::List(list) if list.is_empty());
             if !records.is_empty()
-                || !is_empty && list(root, CHECKS).or_else(|| list(root, NETWORKS)).is_none()
+                || !is_empty && find_list(root, CHECK_LIST).or_else(|| find_list(root, CIDR_LIST)).is_none()
             {
-                let issue = Issue::error(
-                    root.at.clone(),
+                let diagnostic = Diagnostic::error(
+                    root.span.clone(),
                     "no zone is here: a list of `ResourceRecordSets` has a SOA",
                 );
-                remarks.push(
-                    issue.remedy("`aws route53 list-resource-record-sets --hosted-zone-id ID` writes one"),
+                diagnostics.push(
+                    diagnostic
+                        .with_hint("`aws route53 list-resource-record-sets --hosted-zone-id ID` writes one"),
                 );
             }
             continue;
         };
-        let Some(origin) = name(soa) else {
-            remarks.push(soa.remark("the `Name` of this SOA is no name", "the zone is left out"));
+        let Some(origin) = record_owner(soa) else {
+            diagnostics.push(soa.warning("the `Name` of this SOA is no name", "the zone is left out"));
             continue;
         };
-        let mut listed = Listed::new(origin, soa.at.clone());
-        add(&mut listed, records, &shared, remarks);
-        draft.zones.extend(listed.zone(remarks));
+        let mut builder = ImportedZoneBuilder::new(origin, soa.span.clone());
+        add_record_sets(&mut builder, records, &references, diagnostics);
+        model.zones.extend(builder.build(diagnostics));
     }
-    draft.zones.extend(exports.iter().filter_map(|source| cli53::zone(source, &shared, sources, remarks)));
-    if draft.zones.is_empty() && !is_grave(remarks) {
-        remarks.push(
-            Issue::of_all("no list of records was given")
-                .remedy("`aws route53 list-resource-record-sets` writes one"),
+    model.zones.extend(
+        exports.iter().filter_map(|source| cli53::import_zone(source, &references, loader, diagnostics)),
+    );
+    if model.zones.is_empty() && !has_errors(diagnostics) {
+        diagnostics.push(
+            Diagnostic::global_error("no list of records was given")
+                .with_hint("`aws route53 list-resource-record-sets` writes one"),
         );
     }
-    draft
+    model
 }
 
-/// The lists that the command line writes: the key of each, and a key of its elements.
-const RECORDS: (&str, &str) = ("ResourceRecordSets", "Type");
-const CHECKS: (&str, &str) = ("HealthChecks", "HealthCheckConfig");
-const NETWORKS: (&str, &str) = ("CidrBlocks", "CidrBlock");
-const LISTS: [(&str, &str); 3] = [RECORDS, CHECKS, NETWORKS];
+/// The lists that the CLI writes: the key of each list, and a key that identifies its elements.
+const RECORD_LIST: (&str, &str) = ("ResourceRecordSets", "Type");
+const CHECK_LIST: (&str, &str) = ("HealthChecks", "HealthCheckConfig");
+const CIDR_LIST: (&str, &str) = ("CidrBlocks", "CidrBlock");
+const ALL_LISTS: [(&str, &str); 3] = [RECORD_LIST, CHECK_LIST, CIDR_LIST];
 
-/// A list within its table, or alone, as `--query` and `jq` write it.
-fn list<'v>(root: &'v Value, (key, of_element): (&str, &str)) -> Option<&'v [Value]> {
-    let alone = || root.elements().iter().any(|element| element.get(of_element).is_some()).then_some(root);
-    root.get(key).or_else(alone).map(Value::elements)
+/// Returns the list under `key`, or `root` itself if it is the bare list that `--query` and `jq` write.
+fn find_list<'v>(root: &'v SourceValue, (key, element_key): (&str, &str)) -> Option<&'v [SourceValue]> {
+    let bare_list =
+        || root.elements().iter().any(|element| element.get(element_key).is_some()).then_some(root);
+    root.get(key).or_else(bare_list).map(SourceValue::elements)
 }
 
-fn name(record: &Value) -> Option<Name> {
-    Name::parse(&decimal(record.text_of("Name")?), Some(&Name::root())).ok()
+fn record_owner(record: &SourceValue) -> Option<Name> {
+    Name::parse(&octal_escapes_to_decimal(record.get_str("Name")?), Some(&Name::root())).ok()
 }
 
-/// Route 53 escapes octets by three octal digits (`\052` is `*`), where master files have decimal ones.
-pub(super) fn decimal(text: &str) -> String {
-    rebased(text, 8, |octet| format!("{octet:03}"))
+/// Converts Route 53's octal escapes (`\052` is `*`) to the decimal escapes of master files.
+pub(super) fn octal_escapes_to_decimal(text: &str) -> String {
+    convert_escapes(text, 8, |byte| format!("{byte:03}"))
 }
 
-/// The text of a master file, with the escapes of Route 53.
-pub(super) fn octal(text: &str) -> String {
-    rebased(text, 10, |octet| format!("{octet:03o}"))
+/// Converts the decimal escapes of master files to Route 53's octal escapes.
+pub(super) fn decimal_escapes_to_octal(text: &str) -> String {
+    convert_escapes(text, 10, |byte| format!("{byte:03o}"))
 }
 
-/// Writes anew each escape of three digits to the base `radix`.
-fn rebased(text: &str, radix: u32, written: fn(u8) -> String) -> String {
-    // An escaped backslash begins no escape.
-    let between = text.split("\\\\").map(|text| {
+/// Parses each three-digit escape in base `radix` and rewrites it with `format_byte`.
+fn convert_escapes(text: &str, radix: u32, format_byte: fn(u8) -> String) -> String {
+    // An escaped backslash does not start an escape.
+    let segments = text.split("\\\\").map(|text| {
         let mut parts = text.split('\\');
         let mut out = parts.next().unwrap_or_default().to_owned();
         for part in parts {
-            let digits = part.get(..3).filter(|digits| digits.bytes().all(|octet| octet.is_ascii_digit()));
+            let digits = part.get(..3).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()));
             match digits.and_then(|digits| u8::from_str_radix(digits, radix).ok()) {
-                Some(octet) => out += &format!("\\{}{}", written(octet), &part[3..]),
+                Some(byte) => out += &format!("\\{}{}", format_byte(byte), &part[3..]),
                 None => out += &format!("\\{part}"),
             }
         }
         out
     });
-    between.collect::<Vec<_>>().join("\\\\")
+    segments.collect::<Vec<_>>().join("\\\\")
 }
 
-/// The name that an alias leads to.
-fn target(record: &Value) -> Option<Name> {
-    Name::parse(&decimal(record.get("AliasTarget")?.text_of("DNSName")?), Some(&Name::root())).ok()
+/// Returns the target name of an alias record.
+fn alias_target(record: &SourceValue) -> Option<Name> {
+    Name::parse(
+        &octal_escapes_to_decimal(record.get("AliasTarget")?.get_str("DNSName")?),
+        Some(&Name::root()),
+    )
+    .ok()
 }
 
-fn is_routed(record: &Value) -> bool {
-    routing(record).is_some()
+fn has_routing_policy(record: &SourceValue) -> bool {
+    routing_policy_key(record).is_some()
 }
 
-/// The key of a record's routing policy.
-fn routing(record: &Value) -> Option<&'static str> {
-    ROUTED.into_iter().find(|key| record.get(key).is_some_and(|value| value.text() != Some("false")))
+/// Returns the key of the record's routing policy, if it has one.
+fn routing_policy_key(record: &SourceValue) -> Option<&'static str> {
+    ROUTING_POLICY_KEYS
+        .into_iter()
+        .find(|key| record.get(key).is_some_and(|value| value.as_str() != Some("false")))
 }
 
-/// Whether a record has addresses, or leads to some and depends on the client.
-fn is_address(record: &Value) -> bool {
-    let kind = record.text_of("Type");
-    matches!(kind, Some("A" | "AAAA")) || kind == Some("CNAME") && is_routed(record)
+/// Returns whether a record is an A or AAAA, or a CNAME with a routing policy.
+fn is_address_record(record: &SourceValue) -> bool {
+    let record_type = record.get_str("Type");
+    matches!(record_type, Some("A" | "AAAA")) || record_type == Some("CNAME") && has_routing_policy(record)
 }
 
-/// Adds records in the form of `list-resource-record-sets` to a zone.
-pub(super) fn add(zone: &mut Listed, records: &[Value], shared: &Shared, remarks: &mut Vec<Issue>) {
-    let mut addresses: BTreeMap<Name, Vec<&Value>> = BTreeMap::new();
-    for record in records.iter().filter(|record| is_address(record)) {
-        name(record).into_iter().for_each(|name| addresses.entry(name).or_default().push(record));
+/// Adds records in `list-resource-record-sets` format to `zone`.
+pub(super) fn add_record_sets(
+    zone: &mut ImportedZoneBuilder,
+    records: &[SourceValue],
+    references: &Route53References,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let mut addresses: BTreeMap<Name, Vec<&SourceValue>> = BTreeMap::new();
+    for record in records.iter().filter(|record| is_address_record(record)) {
+        record_owner(record).into_iter().for_each(|name| addresses.entry(name).or_default().push(record));
     }
-    let Shared { checks, networks } = shared;
-    let lists = Lists { addresses, followed: Cell::new(0), ttl_s: Cell::new(None), checks, networks };
-    let is_steered = |record: &&Value| is_routed(record) || record.get("AliasTarget").is_some();
-    let steered = lists.addresses.iter().filter(|(_, records)| records.iter().any(is_steered));
+    let Route53References { checks, cidr_blocks } = references;
+    let converter = Route53Converter {
+        address_records: addresses,
+        aliases_followed: Cell::new(0),
+        min_ttl_secs: Cell::new(None),
+        checks,
+        cidr_blocks,
+    };
+    let is_steered =
+        |record: &&SourceValue| has_routing_policy(record) || record.get("AliasTarget").is_some();
+    let steered = converter.address_records.iter().filter(|(_, records)| records.iter().any(is_steered));
     let owners: BTreeSet<&Name> = steered.map(|(owner, _)| owner).collect();
     for record in records {
-        let (Some(owner), Some(kind)) = (name(record), record.text_of("Type")) else {
-            remarks
-                .push(record.remark("this record has no `Name` or no `Type` that can be read", "left out"));
+        let (Some(owner), Some(record_type)) = (record_owner(record), record.get_str("Type")) else {
+            diagnostics
+                .push(record.warning("this record has no `Name` or no `Type` that can be read", "left out"));
             continue;
         };
-        doubt(record, &owner, kind, remarks);
-        if is_address(record) && owners.contains(&owner) {
+        report_record_problems(record, &owner, record_type, diagnostics);
+        if is_address_record(record) && owners.contains(&owner) {
             continue;
         }
-        if let Some(target) = target(record).filter(|_| kind == "CNAME") {
-            // An alias has the data of the record that it leads to, and both names lead to the same host.
-            zone.record(&owner, service::ALIAS_TTL_S, kind, &target.to_string(), &record.at);
+        if let Some(target) = alias_target(record).filter(|_| record_type == "CNAME") {
+            // An alias has the data of its target record, so both names point to the same host.
+            zone.add_record(&owner, service::ALIAS_TTL_SECS, record_type, &target.to_string(), &record.span);
             continue;
         }
         if is_steered(&record) {
-            let what = format!("the {kind} of `{owner}` depends on the client, or leads elsewhere");
-            remarks.push(record.remark(what, "left out: write the record into the zone, the same for all"));
+            let message = format!("the {record_type} of `{owner}` depends on the client, or leads elsewhere");
+            diagnostics
+                .push(record.warning(message, "left out: write the record into the zone, the same for all"));
             continue;
         }
-        let ttl_s = record.number_of("TTL").unwrap_or(TTL_S);
-        for value in record.get("ResourceRecords").map(Value::elements).unwrap_or_default() {
-            zone.record(&owner, ttl_s, kind, &decimal(value.text_of("Value").unwrap_or_default()), &value.at);
+        let ttl_secs = record.get_number("TTL").unwrap_or(DEFAULT_TTL_SECS);
+        for value in record.get("ResourceRecords").map(SourceValue::elements).unwrap_or_default() {
+            zone.add_record(
+                &owner,
+                ttl_secs,
+                record_type,
+                &octal_escapes_to_decimal(value.get_str("Value").unwrap_or_default()),
+                &value.span,
+            );
         }
-        if kind == "NS" && owner == zone.origin {
-            remarks.push(record.remark(
+        if record_type == "NS" && owner == zone.origin {
+            diagnostics.push(record.warning(
                 format!("the nameservers of `{owner}` are those of Route 53"),
                 "write your own into the zone before it is delegated to them",
             ));
         }
     }
-    for service in owners.into_iter().filter_map(|owner| lists.service(owner, remarks)).collect::<Vec<_>>() {
-        zone.steer(service, remarks);
+    for service in
+        owners.into_iter().filter_map(|owner| converter.build_service(owner, diagnostics)).collect::<Vec<_>>()
+    {
+        zone.add_service(service, diagnostics);
     }
 }
 
-/// Remarks on what a record says, or lacks, beyond the keys that are read.
-fn doubt(record: &Value, owner: &Name, kind: &str, remarks: &mut Vec<Issue>) {
+/// Warns about a record's missing fields, and about settings that are not imported.
+fn report_record_problems(
+    record: &SourceValue,
+    owner: &Name,
+    record_type: &str,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
     let has_values = record.get("ResourceRecords").is_some_and(|values| !values.elements().is_empty());
     let has_data = has_values || record.get("AliasTarget").is_some();
-    if let Some(id) = record.text_of("TrafficPolicyInstanceId") {
-        let what =
-            format!("a traffic policy steers the {kind} of `{owner}`, and its rules are not in this list");
-        let fate = if has_data { "all clients get what the list has" } else { "left out" };
-        let remedy = format!(
-            "{fate}: write a service by hand; `aws route53 get-traffic-policy-instance --id {}` names the policy, and \
-             `get-traffic-policy` shows it",
-            shown(id)
+    if let Some(id) = record.get_str("TrafficPolicyInstanceId") {
+        let message = format!(
+            "a traffic policy steers the {record_type} of `{owner}`, and its rules are not in this list"
         );
-        remarks.push(record.remark(what, remedy));
+        let outcome = if has_data { "all clients get what the list has" } else { "left out" };
+        let hint = format!(
+            "{outcome}: write a service by hand; `aws route53 get-traffic-policy-instance --id {}` names the policy, and \
+             `get-traffic-policy` shows it",
+            format_value(id)
+        );
+        diagnostics.push(record.warning(message, hint));
     } else if !has_data {
-        remarks.push(record.remark(format!("the {kind} of `{owner}` has no values"), "left out"));
+        diagnostics.push(record.warning(format!("the {record_type} of `{owner}` has no values"), "left out"));
     }
     if has_values && record.get("TTL").is_none() {
-        remarks.push(
-            record
-                .remark(format!("the {kind} of `{owner}` has no `TTL`"), "correct the one that it has here"),
-        );
+        diagnostics.push(record.warning(
+            format!("the {record_type} of `{owner}` has no `TTL`"),
+            "correct the one that it has here",
+        ));
     }
-    if record.get("HealthCheckId").is_some() && !is_routed(record) && record.get("AliasTarget").is_none() {
-        let what = format!("the {kind} of `{owner}` has a health check, but no routing policy");
-        remarks.push(record.remark(what, "the record is answered whatever its health, there and here"));
+    if record.get("HealthCheckId").is_some()
+        && !has_routing_policy(record)
+        && record.get("AliasTarget").is_none()
+    {
+        let message = format!("the {record_type} of `{owner}` has a health check, but no routing policy");
+        diagnostics
+            .push(record.warning(message, "the record is answered whatever its health, there and here"));
     }
-    let is_unread = |key: &&str| !READ.contains(key) && !ROUTED.contains(key);
-    let unread: Vec<&str> = record.entries().iter().map(|entry| &*entry.key).filter(is_unread).collect();
-    if !unread.is_empty() {
-        remarks.push(record.remark(
-            format!("{} of `{owner}` is not read", some(unread)),
+    let is_unknown = |key: &&str| !KNOWN_KEYS.contains(key) && !ROUTING_POLICY_KEYS.contains(key);
+    let unknown_keys: Vec<&str> =
+        record.entries().iter().map(|entry| &*entry.key).filter(is_unknown).collect();
+    if !unknown_keys.is_empty() {
+        diagnostics.push(record.warning(
+            format!("{} of `{owner}` is not read", format_truncated_list(unknown_keys)),
             "the record is imported without it",
         ));
     }
@@ -288,9 +341,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn octal_escapes_are_those_of_master_files() {
-        assert_eq!(decimal("\\052.example.com."), "\\042.example.com.");
-        assert_eq!(decimal("\"a\\\"b\\\\\""), "\"a\\\"b\\\\\"");
-        assert_eq!(decimal("\\é\\"), "\\é\\");
+    fn octal_escapes_convert_to_master_file_escapes() {
+        assert_eq!(octal_escapes_to_decimal("\\052.example.com."), "\\042.example.com.");
+        assert_eq!(octal_escapes_to_decimal("\"a\\\"b\\\\\""), "\"a\\\"b\\\\\"");
+        assert_eq!(octal_escapes_to_decimal("\\é\\"), "\\é\\");
     }
 }

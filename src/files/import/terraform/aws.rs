@@ -1,124 +1,138 @@
-//! The provider `aws`: resources of Route 53, put into the form in which its command line lists them.
+//! Imports the Route 53 resources of the `aws` provider by converting them to the AWS CLI's format.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
 
-use super::azure::Managers;
-use super::state::{Stack, blocks, is_set, tell_rest, text, texts};
-use super::zones::Zones;
+use super::azure::TrafficManagers;
+use super::state::{
+    TerraformState, is_set, nested_blocks, string_attr, string_list_attr, warn_unsupported_attributes,
+};
+use super::zones::TerraformZones;
 use crate::dns::wire::name::Name;
-use crate::files::import::route53::{self, Shared};
-use crate::files::import::tree::Value;
-use crate::files::issue::Issue;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::import::route53::{self, Route53References};
+use crate::files::import::value::SourceValue;
 
-pub(super) const RECORDS: [&str; 1] = ["aws_route53_record"];
-const CHECK: &str = "aws_route53_health_check";
-const NETWORKS: &str = "aws_route53_cidr_location";
-pub(super) const OTHERS: [&str; 4] =
-    [CHECK, NETWORKS, "aws_route53_cidr_collection", "aws_route53_delegation_set"];
+pub(super) const RECORD_TYPES: [&str; 1] = ["aws_route53_record"];
+const HEALTH_CHECK_TYPE: &str = "aws_route53_health_check";
+const CIDR_LOCATION_TYPE: &str = "aws_route53_cidr_location";
+pub(super) const RELATED_TYPES: [&str; 4] =
+    [HEALTH_CHECK_TYPE, CIDR_LOCATION_TYPE, "aws_route53_cidr_collection", "aws_route53_delegation_set"];
 
-/// The attributes of a record that are read, or change no answer.
-const OF_RECORD: &str = "zone_id type ttl records alias set_identifier health_check_id allow_overwrite weighted_routing_policy \
+/// Record attributes that are imported, or that do not affect answers.
+const RECORD_ATTRIBUTES: &str = "zone_id type ttl records alias set_identifier health_check_id allow_overwrite weighted_routing_policy \
     latency_routing_policy geolocation_routing_policy geoproximity_routing_policy failover_routing_policy cidr_routing_policy \
     multivalue_answer_routing_policy";
-/// The attributes of a health check that are read, or that say how Amazon's own probes work. Those of calculated checks and of alarms
-/// are named by the remark on their `type`.
-const OF_CHECK: &str = "type ip_address port resource_path search_string request_interval failure_threshold disabled \
+/// Health check attributes that are imported, or that only configure Amazon's own probes. Those of calculated
+/// and alarm checks are covered by the warning about their `type`.
+const CHECK_ATTRIBUTES: &str = "type ip_address port resource_path search_string request_interval failure_threshold disabled \
     invert_healthcheck enable_sni measure_latency regions reference_name triggers child_healthchecks child_health_threshold \
     cloudwatch_alarm_name cloudwatch_alarm_region insufficient_data_health_status routing_control_arn";
 
-/// Adds the records of Route 53 to their zones.
-pub(super) fn read(
-    stack: &Stack,
-    zones: &mut Zones<'_>,
-    managers: &mut Managers<'_>,
-    remarks: &mut Vec<Issue>,
+/// Adds all Route 53 records to their zones.
+pub(super) fn import_records(
+    state: &TerraformState,
+    zones: &mut TerraformZones<'_>,
+    traffic_managers: &mut TrafficManagers<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
 ) {
-    let mut shared = Shared::default();
-    for value in stack.all(&[CHECK]).map(|check| &check.value) {
-        tell_rest(value, OF_CHECK, remarks);
-        shared.checks.push(Value::of_json(&check(value), &value.at));
+    let mut references = Route53References::default();
+    for value in state.managed_resources(&[HEALTH_CHECK_TYPE]).map(|check| &check.value) {
+        warn_unsupported_attributes(value, CHECK_ATTRIBUTES, diagnostics);
+        references.checks.push(SourceValue::from_json(&health_check_to_cli_json(value), &value.span));
     }
-    for value in stack.all(&[NETWORKS]).map(|location| &location.value) {
-        let (name, collection) = (text(value, "name"), text(value, "cidr_collection_id"));
+    for value in state.managed_resources(&[CIDR_LOCATION_TYPE]).map(|location| &location.value) {
+        let (name, collection) = (string_attr(value, "name"), string_attr(value, "cidr_collection_id"));
         let block = |block| json!({ "CidrBlock": block, "LocationName": name, "CollectionId": collection });
-        shared.networks.extend(
-            texts(value, "cidr_blocks").into_iter().map(|own| Value::of_json(&block(own), &value.at)),
+        references.cidr_blocks.extend(
+            string_list_attr(value, "cidr_blocks")
+                .into_iter()
+                .map(|cidr| SourceValue::from_json(&block(cidr), &value.span)),
         );
     }
-    let mut records: BTreeMap<Name, Vec<Value>> = BTreeMap::new();
-    for resource in stack.all(&RECORDS) {
-        let Some((owner, zone)) = zones.of(resource, remarks) else { continue };
+    let mut records: BTreeMap<Name, Vec<SourceValue>> = BTreeMap::new();
+    for resource in state.managed_resources(&RECORD_TYPES) {
+        let Some((owner, zone)) = zones.resolve_record(resource, diagnostics) else { continue };
         let value = &resource.value;
-        tell_rest(value, OF_RECORD, remarks);
-        let is_plain = text(value, "type") == Some("CNAME") && text(value, "set_identifier").is_none();
-        let target = texts(value, "records").pop().filter(|_| is_plain);
-        if target.is_some_and(|target| managers.steer(zone, &owner, target, value, remarks)) {
+        warn_unsupported_attributes(value, RECORD_ATTRIBUTES, diagnostics);
+        let is_plain_cname =
+            string_attr(value, "type") == Some("CNAME") && string_attr(value, "set_identifier").is_none();
+        let target = string_list_attr(value, "records").pop().filter(|_| is_plain_cname);
+        if target
+            .is_some_and(|target| traffic_managers.try_add_service(zone, &owner, target, value, diagnostics))
+        {
             continue;
         }
         let is_pending =
-            |key: &String| key == "alias.name" || key == "records" && texts(value, key).is_empty();
+            |key: &String| key == "alias.name" || key == "records" && string_list_attr(value, key).is_empty();
         if !resource.pending.iter().any(is_pending) {
             records
                 .entry(zone.origin.clone())
                 .or_default()
-                .push(Value::of_json(&record(value, &owner), &value.at));
+                .push(SourceValue::from_json(&record_to_cli_json(value, &owner), &value.span));
         }
     }
     for (origin, records) in records {
-        route53::add(zones.listed(&origin, &records[0].at), &records, &shared, remarks);
+        route53::add_record_sets(
+            zones.get_or_create(&origin, &records[0].span),
+            &records,
+            &references,
+            diagnostics,
+        );
     }
 }
 
-fn check(value: &Value) -> Json {
-    let of = |key: &str| value.get(key).filter(|own| is_set(own)).and_then(Value::text);
-    json!({ "Id": of("id"), "HealthCheckConfig": {
-        "Type": of("type").map(str::to_ascii_uppercase), "IPAddress": of("ip_address"), "FullyQualifiedDomainName": of("fqdn"),
-        "Port": of("port"), "ResourcePath": of("resource_path"), "SearchString": of("search_string"),
-        "RequestInterval": of("request_interval"), "FailureThreshold": of("failure_threshold"),
-        "Disabled": of("disabled"), "Inverted": of("invert_healthcheck"),
+/// Converts an `aws_route53_health_check` to `list-health-checks` format.
+fn health_check_to_cli_json(value: &SourceValue) -> Json {
+    let attr = |key: &str| value.get(key).filter(|attribute| is_set(attribute)).and_then(SourceValue::as_str);
+    json!({ "Id": attr("id"), "HealthCheckConfig": {
+        "Type": attr("type").map(str::to_ascii_uppercase), "IPAddress": attr("ip_address"), "FullyQualifiedDomainName": attr("fqdn"),
+        "Port": attr("port"), "ResourcePath": attr("resource_path"), "SearchString": attr("search_string"),
+        "RequestInterval": attr("request_interval"), "FailureThreshold": attr("failure_threshold"),
+        "Disabled": attr("disabled"), "Inverted": attr("invert_healthcheck"),
     } })
 }
 
-fn record(value: &Value, owner: &Name) -> Json {
-    let kind = text(value, "type").unwrap_or_default();
-    // The provider puts a text in quotes; `""` within it ends one string, and begins the next.
-    let data = |data: &str| match kind {
-        "TXT" | "SPF" => json!({ "Value": format!("\"{}\"", split(data)) }),
+/// Converts an `aws_route53_record` to `list-resource-record-sets` format.
+fn record_to_cli_json(value: &SourceValue, owner: &Name) -> Json {
+    let record_type = string_attr(value, "type").unwrap_or_default();
+    // The provider quotes the text. A `""` inside it ends one string and starts the next.
+    let data = |data: &str| match record_type {
+        "TXT" | "SPF" => json!({ "Value": format!("\"{}\"", separate_txt_strings(data)) }),
         _ => json!({ "Value": data }),
     };
-    let block = |key: &str| blocks(value, key).first();
-    let of = |key: &str, attribute: &str| text(block(key)?, attribute);
-    let alias = of("alias", "name").map(|name| json!({ "DNSName": name }));
-    let place = block("geolocation_routing_policy").map(|place| {
+    let block = |key: &str| nested_blocks(value, key).first();
+    let attr = |key: &str, attribute: &str| string_attr(block(key)?, attribute);
+    let alias = attr("alias", "name").map(|name| json!({ "DNSName": name }));
+    let location = block("geolocation_routing_policy").map(|location| {
         json!({
-            "ContinentCode": text(place, "continent"), "CountryCode": text(place, "country"),
-            "SubdivisionCode": text(place, "subdivision"),
+            "ContinentCode": string_attr(location, "continent"), "CountryCode": string_attr(location, "country"),
+            "SubdivisionCode": string_attr(location, "subdivision"),
         })
     });
-    let near = block("geoproximity_routing_policy").map(|near| {
-        let degrees = |key: &str| text(blocks(near, "coordinates").first()?, key);
+    let proximity = block("geoproximity_routing_policy").map(|proximity| {
+        let degrees = |key: &str| string_attr(nested_blocks(proximity, "coordinates").first()?, key);
         json!({
-            "AWSRegion": text(near, "aws_region"), "LocalZoneGroup": text(near, "local_zone_group"), "Bias": text(near, "bias"),
+            "AWSRegion": string_attr(proximity, "aws_region"), "LocalZoneGroup": string_attr(proximity, "local_zone_group"), "Bias": string_attr(proximity, "bias"),
             "Coordinates": { "Latitude": degrees("latitude"), "Longitude": degrees("longitude") },
         })
     });
     let networks = block("cidr_routing_policy")
-        .map(|own| json!({ "LocationName": text(own, "location_name"), "CollectionId": text(own, "collection_id") }));
+        .map(|policy| json!({ "LocationName": string_attr(policy, "location_name"), "CollectionId": string_attr(policy, "collection_id") }));
     json!({
-        "Name": route53::octal(&owner.to_string()), "Type": kind, "TTL": text(value, "ttl"), "AliasTarget": alias,
-        "ResourceRecords": texts(value, "records").into_iter().map(data).collect::<Vec<_>>(),
-        "SetIdentifier": text(value, "set_identifier"), "HealthCheckId": text(value, "health_check_id"),
-        "Weight": block("weighted_routing_policy").map(|own| text(own, "weight").unwrap_or("0")),
-        "Region": of("latency_routing_policy", "region"), "Failover": of("failover_routing_policy", "type"),
-        "GeoLocation": place, "GeoProximityLocation": near, "CidrRoutingConfig": networks,
-        "MultiValueAnswer": text(value, "multivalue_answer_routing_policy"),
+        "Name": route53::decimal_escapes_to_octal(&owner.to_string()), "Type": record_type, "TTL": string_attr(value, "ttl"), "AliasTarget": alias,
+        "ResourceRecords": string_list_attr(value, "records").into_iter().map(data).collect::<Vec<_>>(),
+        "SetIdentifier": string_attr(value, "set_identifier"), "HealthCheckId": string_attr(value, "health_check_id"),
+        "Weight": block("weighted_routing_policy").map(|policy| string_attr(policy, "weight").unwrap_or("0")),
+        "Region": attr("latency_routing_policy", "region"), "Failover": attr("failover_routing_policy", "type"),
+        "GeoLocation": location, "GeoProximityLocation": proximity, "CidrRoutingConfig": networks,
+        "MultiValueAnswer": string_attr(value, "multivalue_answer_routing_policy"),
     })
 }
 
-/// Puts a blank between two quotes that end one string and begin the next.
-fn split(text: &str) -> String {
+/// Inserts a space between adjacent quotes that end one string and start the next.
+fn separate_txt_strings(text: &str) -> String {
     let parts: Vec<String> = text.split("\\\"").map(|part| part.replace("\"\"", "\" \"")).collect();
     parts.join("\\\"")
 }

@@ -1,142 +1,182 @@
-//! The provider `google`: record sets of Cloud DNS, with their routing policies.
+//! Imports the Cloud DNS record sets of the `google` provider, with their routing policies.
 
-use super::azure::Managers;
-use super::state::{Stack, blocks, is_set, tell_rest, text, texts};
-use super::zones::Placed;
+use super::azure::TrafficManagers;
+use super::state::{
+    TerraformState, is_set, nested_blocks, string_attr, string_list_attr, warn_unsupported_attributes,
+};
+use super::zones::RecordInZone;
 use super::{pools, regions};
-use crate::files::import::draft::{Probe, Rule, Service, Site};
-use crate::files::import::tree::Value;
-use crate::files::import::web;
-use crate::files::issue::Issue;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::import::http_checks;
+use crate::files::import::model::{ImportedProbe, ImportedRule, ImportedService, ImportedSite};
+use crate::files::import::value::SourceValue;
 use crate::health::check::CheckKind;
 use crate::steering::rules::ClientMatch;
 
-pub(super) const RECORDS: [&str; 1] = ["google_dns_record_set"];
+pub(super) const RECORD_TYPES: [&str; 1] = ["google_dns_record_set"];
 
-/// Adds a record set of Cloud DNS to its zone.
-pub(super) fn read(record: Placed<'_>, stack: &Stack, managers: &mut Managers<'_>, remarks: &mut Vec<Issue>) {
-    let Placed { resource, owner, zone } = record;
+/// Adds a Cloud DNS record set to its zone.
+pub(super) fn import_record_set(
+    record: RecordInZone<'_>,
+    state: &TerraformState,
+    traffic_managers: &mut TrafficManagers<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let RecordInZone { resource, owner, zone } = record;
     let value = &resource.value;
-    tell_rest(value, "managed_zone type ttl rrdatas routing_policy", remarks);
-    let (kind, ttl_s) = (text(value, "type").unwrap_or_default(), value.number_of("ttl").unwrap_or(0));
-    let Some(policy) = blocks(value, "routing_policy").first() else {
-        let all = texts(value, "rrdatas");
-        if all.is_empty() && resource.pending.is_empty() {
-            remarks.push(value.remark(format!("`{owner}` has no `rrdatas`"), "left out"));
+    warn_unsupported_attributes(value, "managed_zone type ttl rrdatas routing_policy", diagnostics);
+    let (record_type, ttl_secs) =
+        (string_attr(value, "type").unwrap_or_default(), value.get_number("ttl").unwrap_or(0));
+    let Some(policy) = nested_blocks(value, "routing_policy").first() else {
+        let rrdatas = string_list_attr(value, "rrdatas");
+        if rrdatas.is_empty() && resource.pending.is_empty() {
+            diagnostics.push(value.warning(format!("`{owner}` has no `rrdatas`"), "left out"));
         }
-        for data in all {
-            // A `;` begins no comment there.
-            let data =
-                if kind == "TXT" && !data.contains('"') { data.replace(';', "\\;") } else { data.into() };
-            if kind != "CNAME" || !managers.steer(zone, &owner, &data, value, remarks) {
-                zone.record(&owner, ttl_s, kind, &data, &value.at);
+        for data in rrdatas {
+            // In Cloud DNS, `;` does not start a comment.
+            let data = if record_type == "TXT" && !data.contains('"') {
+                data.replace(';', "\\;")
+            } else {
+                data.into()
+            };
+            if record_type != "CNAME"
+                || !traffic_managers.try_add_service(zone, &owner, &data, value, diagnostics)
+            {
+                zone.add_record(&owner, ttl_secs, record_type, &data, &value.span);
             }
         }
         return;
     };
-    if !["A", "AAAA", "CNAME"].contains(&kind) {
-        let what = format!("the {kind} of `{owner}` has a `routing_policy`");
-        remarks.push(value.remark(what, "left out: write the record into the zone, the same for all"));
+    if !["A", "AAAA", "CNAME"].contains(&record_type) {
+        let message = format!("the {record_type} of `{owner}` has a `routing_policy`");
+        diagnostics
+            .push(value.warning(message, "left out: write the record into the zone, the same for all"));
         return;
     }
-    let service = service(Service::new(owner, ttl_s, &value.at), policy, stack, remarks);
-    zone.steer(service, remarks);
+    let service =
+        apply_routing_policy(ImportedService::new(owner, ttl_secs, &value.span), policy, state, diagnostics);
+    zone.add_service(service, diagnostics);
 }
 
-/// Gives a service the sites and rules of a routing policy.
-fn service(mut service: Service, policy: &Value, stack: &Stack, remarks: &mut Vec<Issue>) -> Service {
-    tell_rest(policy, "wrr geo primary_backup health_check enable_geo_fencing", remarks);
-    let check = text(policy, "health_check")
-        .and_then(|id| stack.linked(id, policy, "its check is left out", remarks));
-    let probe = check.and_then(|check| probe(&check.value, remarks));
-    let failover = blocks(policy, "primary_backup").first();
+/// Adds the sites and rules of a routing policy to `service`.
+fn apply_routing_policy(
+    mut service: ImportedService,
+    policy: &SourceValue,
+    state: &TerraformState,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ImportedService {
+    warn_unsupported_attributes(
+        policy,
+        "wrr geo primary_backup health_check enable_geo_fencing",
+        diagnostics,
+    );
+    let check = string_attr(policy, "health_check")
+        .and_then(|id| state.resolve_reference(id, policy, "its check is left out", diagnostics));
+    let probe = check.and_then(|check| convert_health_check(&check.value, diagnostics));
+    let failover = nested_blocks(policy, "primary_backup").first();
     let mut groups = Vec::new();
     if let Some(failover) = failover {
-        tell_rest(failover, "primary backup_geo enable_geo_fencing_for_backups", remarks);
-        service.sites.push(site(
+        warn_unsupported_attributes(
+            failover,
+            "primary backup_geo enable_geo_fencing_for_backups",
+            diagnostics,
+        );
+        service.sites.push(build_site(
             "primary",
             &[],
-            blocks(failover, "primary"),
+            nested_blocks(failover, "primary"),
             probe.as_ref(),
             failover,
-            remarks,
+            diagnostics,
         ));
         groups.push(vec![0]);
     }
-    let item = |name: &str, item: &Value, remarks: &mut Vec<Issue>| {
-        site(
+    let item = |name: &str, item: &SourceValue, diagnostics: &mut Vec<Diagnostic>| {
+        build_site(
             name,
-            &texts(item, "rrdatas"),
-            blocks(item, "health_checked_targets"),
+            &string_list_attr(item, "rrdatas"),
+            nested_blocks(item, "health_checked_targets"),
             probe.as_ref(),
             item,
-            remarks,
+            diagnostics,
         )
     };
     let first = service.sites.len();
-    for own in failover.map_or(blocks(policy, "geo"), |failover| blocks(failover, "backup_geo")) {
-        let region = text(own, "location").unwrap_or_default();
-        service.sites.push(Site { place: regions::place(region), ..item(region, own, remarks) });
+    for block in
+        failover.map_or(nested_blocks(policy, "geo"), |failover| nested_blocks(failover, "backup_geo"))
+    {
+        let region = string_attr(block, "location").unwrap_or_default();
+        service.sites.push(ImportedSite {
+            location: regions::region_location(region),
+            ..item(region, block, diagnostics)
+        });
     }
-    let weighted = (1..).zip(blocks(policy, "wrr"));
-    let weighted = weighted
-        .map(|(at, own)| (own.number_of("weight").unwrap_or(0.0), item(&format!("item-{at}"), own, remarks)));
-    let weighted: Vec<(f64, Site)> = weighted.collect();
+    let weighted = (1..).zip(nested_blocks(policy, "wrr"));
+    let weighted = weighted.map(|(number, block)| {
+        (block.get_number("weight").unwrap_or(0.0), item(&format!("item-{number}"), block, diagnostics))
+    });
+    let weighted: Vec<(f64, ImportedSite)> = weighted.collect();
     if !weighted.is_empty() {
-        service.sites.push(pools::weighted(weighted, policy, remarks));
+        service.sites.push(pools::merge_weighted_sites(weighted, policy, diagnostics));
     }
     groups.extend((first < service.sites.len()).then(|| (first..service.sites.len()).collect()));
-    service.rules.push(Rule { from: ClientMatch::default(), sites: groups, ..Rule::default() });
-    if policy.flag_of("enable_geo_fencing")
-        || failover.is_some_and(|own| own.flag_of("enable_geo_fencing_for_backups"))
+    service.rules.push(ImportedRule {
+        clients: ClientMatch::default(),
+        tiers: groups,
+        ..ImportedRule::default()
+    });
+    if policy.is_enabled("enable_geo_fencing")
+        || failover.is_some_and(|block| block.is_enabled("enable_geo_fencing_for_backups"))
     {
-        let what =
+        let message =
             format!("`enable_geo_fencing` keeps the clients of `{}` in a region that is down", service.owner);
-        remarks.push(
-            policy.remark(what, "here they get the next region: write rules with `only` if they must not"),
+        diagnostics.push(
+            policy
+                .warning(message, "here they get the next region: write rules with `only` if they must not"),
         );
     }
     service
 }
 
-/// The site with fixed addresses, and with those of `targets`, which are probed.
-fn site(
+/// Builds a site from `static_addresses` and the addresses of the health-checked `targets`. Warnings point to
+/// `context`.
+fn build_site(
     name: &str,
-    fixed: &[&str],
-    targets: &[Value],
-    probe: Option<&Probe>,
-    of: &Value,
-    remarks: &mut Vec<Issue>,
-) -> Site {
-    let balancers: Vec<&Value> =
-        targets.iter().flat_map(|own| blocks(own, "internal_load_balancers")).collect();
-    let mut addresses = fixed.to_vec();
-    addresses.extend(targets.iter().flat_map(|own| texts(own, "external_endpoints")));
-    addresses.extend(balancers.iter().filter_map(|own| text(own, "ip_address")));
-    let mut site = pools::site(name, &addresses, of, remarks);
+    static_addresses: &[&str],
+    targets: &[SourceValue],
+    probe: Option<&ImportedProbe>,
+    context: &SourceValue,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ImportedSite {
+    let balancers: Vec<&SourceValue> =
+        targets.iter().flat_map(|block| nested_blocks(block, "internal_load_balancers")).collect();
+    let mut addresses = static_addresses.to_vec();
+    addresses.extend(targets.iter().flat_map(|block| string_list_attr(block, "external_endpoints")));
+    addresses.extend(balancers.iter().filter_map(|block| string_attr(block, "ip_address")));
+    let mut site = pools::build_site(name, &addresses, context, diagnostics);
     site.probes.extend(probe.cloned());
-    // Cloud DNS asks a load balancer about the health of its backends.
+    // Cloud DNS gets the health of the backends from the load balancer.
     if let Some(balancer) = balancers.first().filter(|_| probe.is_none()) {
         let port = balancer
-            .number_of("port")
-            .filter(|port| *port > 0 && text(balancer, "ip_protocol") != Some("udp"));
-        site.probes.extend(port.map(|port| pools::probe(CheckKind::Tcp, port, (5, 5, 2), balancer)));
-        let what = "Cloud DNS knows the health of the backends of `internal_load_balancers`";
-        remarks.push(balancer.remark(
-            what,
+            .get_number("port")
+            .filter(|port| *port > 0 && string_attr(balancer, "ip_protocol") != Some("udp"));
+        site.probes.extend(port.map(|port| pools::build_probe(CheckKind::Tcp, port, (5, 5, 2), balancer)));
+        let message = "Cloud DNS knows the health of the backends of `internal_load_balancers`";
+        diagnostics.push(balancer.warning(
+            message,
             "here their addresses are probed: write the backends' check in zones/clusters.toml",
         ));
     }
     site
 }
 
-/// A `google_compute_health_check`.
-fn probe(check: &Value, remarks: &mut Vec<Issue>) -> Option<Probe> {
+/// Converts a `google_compute_health_check`. Returns `None`, with a warning, if it is not HTTP, HTTPS or TCP.
+fn convert_health_check(check: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Option<ImportedProbe> {
     let kinds = [("http_health_check", 80), ("https_health_check", 443), ("tcp_health_check", 443)];
-    let Some((key, port, own)) =
-        kinds.into_iter().find_map(|(key, port)| Some((key, port, blocks(check, key).first()?)))
+    let Some((key, port, block)) =
+        kinds.into_iter().find_map(|(key, port)| Some((key, port, nested_blocks(check, key).first()?)))
     else {
-        remarks.push(check.remark(
+        diagnostics.push(check.warning(
             "a health check that is not of HTTP, HTTPS or TCP",
             "left out: write a check in zones/clusters.toml",
         ));
@@ -144,8 +184,8 @@ fn probe(check: &Value, remarks: &mut Vec<Issue>) -> Option<Probe> {
     };
     let kind = match key {
         "tcp_health_check" => {
-            if ["request", "response"].iter().any(|key| own.get(key).is_some_and(is_set)) {
-                remarks.push(own.remark(
+            if ["request", "response"].iter().any(|key| block.get(key).is_some_and(is_set)) {
+                diagnostics.push(block.warning(
                     "`request` and `response` of a TCP check are not carried over",
                     "here it only connects",
                 ));
@@ -153,14 +193,25 @@ fn probe(check: &Value, remarks: &mut Vec<Issue>) -> Option<Probe> {
             CheckKind::Tcp
         }
         _ => {
-            let path = text(own, "request_path").unwrap_or("/");
-            web::kind(port == 443, text(own, "host"), path, (200, 200), text(own, "response"))
+            let path = string_attr(block, "request_path").unwrap_or("/");
+            http_checks::build_http_check(
+                port == 443,
+                string_attr(block, "host"),
+                path,
+                (200, 200),
+                string_attr(block, "response"),
+            )
         }
     };
-    let number = |key: &str, usual: u32| check.number_of(key).unwrap_or(usual);
-    let pace = (number("check_interval_sec", 5), number("timeout_sec", 5), number("unhealthy_threshold", 2));
-    let mut probe =
-        pools::probe(kind, own.number_of("port").filter(|own| *own > 0).unwrap_or(port), pace, check);
+    let number = |key: &str, default: u32| check.get_number(key).unwrap_or(default);
+    let timing =
+        (number("check_interval_sec", 5), number("timeout_sec", 5), number("unhealthy_threshold", 2));
+    let mut probe = pools::build_probe(
+        kind,
+        block.get_number("port").filter(|configured| *configured > 0).unwrap_or(port),
+        timing,
+        check,
+    );
     probe.check.rise = number("healthy_threshold", 2);
     Some(probe)
 }

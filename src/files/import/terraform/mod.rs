@@ -1,7 +1,8 @@
-//! Terraform and OpenTofu: the DNS resources of AWS, Google Cloud, Azure and Cloudflare, in a state or a plan.
+//! Imports the AWS, Google Cloud, Azure and Cloudflare DNS resources of a Terraform or OpenTofu state or
+//! plan.
 //!
 //! ```text
-//! state      JSON -> resources of all modules; `plan` fills in what a plan knows only after `apply`
+//! state      JSON -> resources of all modules; `plan` fills in values that are known only after `apply`
 //! zones      the zone of each record
 //! aws, google, azure, cloudflare       resources -> records and services; `pools` combines their addresses
 //! ```
@@ -19,21 +20,31 @@ mod zones;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use self::state::{Resource, Stack};
-use self::zones::{Placed, Zones};
-use super::draft::Draft;
-use super::sources::Sources;
-use super::{Options, some};
-use crate::files::issue::{Issue, is_grave};
-use crate::files::text::words::shown;
+use self::state::{TerraformResource, TerraformState};
+use self::zones::{RecordInZone, TerraformZones};
+use super::loader::ImportFileLoader;
+use super::model::ImportModel;
+use super::{ImportOptions, format_truncated_list};
+use crate::files::diagnostic::{Diagnostic, has_errors};
+use crate::files::text::wording::format_value;
 
-/// The types of resources that are records of a zone, and those that records refer to.
-const RECORDS: [&[&str]; 5] =
-    [&aws::RECORDS, &google::RECORDS, &azure::RECORDS, &cloudflare::RECORDS, &cloudflare::BALANCERS];
-const OTHERS: [&[&str]; 5] =
-    [&zones::KINDS, &aws::OTHERS, &azure::OTHERS, &azure::ENDPOINTS, &cloudflare::OTHERS];
-/// Parts of the types of resources that may change answers. A remark names those that are not read.
-const OF_DNS: [&str; 8] = [
+/// The resource types that are zone records, and those that records refer to.
+const RECORD_TYPES: [&[&str]; 5] = [
+    &aws::RECORD_TYPES,
+    &google::RECORD_TYPES,
+    &azure::RECORD_TYPES,
+    &cloudflare::RECORD_TYPES,
+    &cloudflare::BALANCER_TYPES,
+];
+const RELATED_TYPES: [&[&str]; 5] = [
+    &zones::ZONE_TYPES,
+    &aws::RELATED_TYPES,
+    &azure::PROFILE_TYPES,
+    &azure::ENDPOINT_TYPES,
+    &cloudflare::RELATED_TYPES,
+];
+/// Substrings of resource types that may affect answers. Matching types that are not imported get a warning.
+const DNS_TYPE_FRAGMENTS: [&str; 8] = [
     "dns",
     "route53",
     "traffic_manager",
@@ -45,61 +56,69 @@ const OF_DNS: [&str; 8] = [
 ];
 
 /// Adds one resource to its zone.
-type Reader = fn(Placed<'_>, &Stack, &mut azure::Managers<'_>, &mut Vec<Issue>);
-/// The types of records that are read one by one, with their readers. Route 53's are read together, since several make one answer.
-const READERS: [(&[&str], Reader); 4] = [
-    (&google::RECORDS, google::read),
-    (&cloudflare::RECORDS, cloudflare::read),
-    (&cloudflare::BALANCERS, cloudflare::read),
-    (&azure::RECORDS, azure::read),
+type ResourceImporter =
+    fn(RecordInZone<'_>, &TerraformState, &mut azure::TrafficManagers<'_>, &mut Vec<Diagnostic>);
+/// The record types that are imported one by one, with their importers. Route 53 records are imported
+/// together, because several form one answer.
+const IMPORTERS: [(&[&str], ResourceImporter); 4] = [
+    (&google::RECORD_TYPES, google::import_record_set),
+    (&cloudflare::RECORD_TYPES, cloudflare::import_resource),
+    (&cloudflare::BALANCER_TYPES, cloudflare::import_resource),
+    (&azure::RECORD_TYPES, azure::import_record_set),
 ];
 
-/// Reads states and plans. Resources of one file may refer to those of another.
-pub(super) fn read(
+/// Imports state and plan files. Resources in one file can refer to those in another.
+pub(super) fn import_files(
     files: &[PathBuf],
-    options: &Options,
-    sources: &Sources<'_>,
-    remarks: &mut Vec<Issue>,
-) -> Draft {
-    let stack = Stack::read(files, sources, remarks);
-    if is_grave(remarks) {
-        return Draft::default();
+    options: &ImportOptions,
+    loader: &ImportFileLoader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ImportModel {
+    let state = TerraformState::load(files, loader, diagnostics);
+    if has_errors(diagnostics) {
+        return ImportModel::default();
     }
-    tell_unread(&stack, remarks);
-    let records: Vec<&Resource> = RECORDS.iter().flat_map(|kinds| stack.all(kinds)).collect();
-    let mut zones = Zones::new(&stack, &records, options, remarks);
-    let mut managers = azure::Managers::new(&stack);
-    aws::read(&stack, &mut zones, &mut managers, remarks);
-    for (kinds, read) in READERS {
-        for resource in stack.all(kinds) {
-            if let Some((owner, zone)) = zones.of(resource, remarks) {
-                read(Placed { resource, owner, zone }, &stack, &mut managers, remarks);
+    warn_unsupported_resources(&state, diagnostics);
+    let records: Vec<&TerraformResource> =
+        RECORD_TYPES.iter().flat_map(|types| state.managed_resources(types)).collect();
+    let mut zones = TerraformZones::new(&state, &records, options, diagnostics);
+    let mut traffic_managers = azure::TrafficManagers::new(&state);
+    aws::import_records(&state, &mut zones, &mut traffic_managers, diagnostics);
+    for (types, import) in IMPORTERS {
+        for resource in state.managed_resources(types) {
+            if let Some((owner, zone)) = zones.resolve_record(resource, diagnostics) {
+                import(RecordInZone { resource, owner, zone }, &state, &mut traffic_managers, diagnostics);
             }
         }
     }
-    managers.name_the_rest(&mut zones, options.zones.first(), remarks);
-    Draft { zones: zones.finish(remarks), databases: Vec::new() }
+    traffic_managers.add_unreferenced_profiles(&mut zones, options.zones.first(), diagnostics);
+    ImportModel { zones: zones.build_all(diagnostics), databases: Vec::new() }
 }
 
-/// Names the resources of DNS that no module here reads, and the values of the others that are not known yet.
-fn tell_unread(stack: &Stack, remarks: &mut Vec<Issue>) {
-    let mut unread: BTreeMap<&str, Vec<&Resource>> = BTreeMap::new();
-    for resource in stack.resources.iter().filter(|resource| !resource.is_data) {
-        let is_read = RECORDS.iter().chain(&OTHERS).any(|kinds| kinds.contains(&&*resource.kind));
-        if is_read && !resource.pending.is_empty() {
-            let what = format!("the plan knows {} only after `apply`", some(&resource.pending));
-            remarks.push(
+/// Warns about DNS resources that are not imported, and about values of imported resources that are not yet
+/// known.
+fn warn_unsupported_resources(state: &TerraformState, diagnostics: &mut Vec<Diagnostic>) {
+    let mut unsupported: BTreeMap<&str, Vec<&TerraformResource>> = BTreeMap::new();
+    for resource in state.resources.iter().filter(|resource| !resource.is_data) {
+        let is_supported =
+            RECORD_TYPES.iter().chain(&RELATED_TYPES).any(|types| types.contains(&&*resource.resource_type));
+        if is_supported && !resource.pending.is_empty() {
+            let message =
+                format!("the plan knows {} only after `apply`", format_truncated_list(&resource.pending));
+            diagnostics.push(
                 resource
                     .value
-                    .remark(what, "what depends on that is left out: import the state after `apply`"),
+                    .warning(message, "what depends on that is left out: import the state after `apply`"),
             );
-        } else if !is_read && OF_DNS.iter().any(|part| resource.kind.contains(part)) {
-            unread.entry(&resource.kind).or_default().push(resource);
+        } else if !is_supported && DNS_TYPE_FRAGMENTS.iter().any(|part| resource.resource_type.contains(part))
+        {
+            unsupported.entry(&resource.resource_type).or_default().push(resource);
         }
     }
-    for (kind, resources) in unread {
-        let addresses = some(resources.iter().map(|resource| &resource.address));
-        let what = format!("resources of the type `{}` are not read: {addresses}", shown(kind));
-        remarks.push(resources[0].value.remark(what, "left out: write their records or services by hand"));
+    for (kind, resources) in unsupported {
+        let addresses = format_truncated_list(resources.iter().map(|resource| &resource.address));
+        let message = format!("resources of the type `{}` are not read: {addresses}", format_value(kind));
+        diagnostics
+            .push(resources[0].value.warning(message, "left out: write their records or services by hand"));
     }
 }

@@ -1,21 +1,21 @@
-//! Values that a plan knows only after `apply`.
+//! Fills in values that a Terraform plan knows only after `apply`.
 //!
-//! A new resource has no id yet, so a record does not say which zone, health check or pool is its own. The plan's `configuration` lists
-//! the references of each expression, and these say it. A new resource gets its address as its id.
+//! A new resource has no ID yet, so a record does not identify its zone, health check or pool. The references
+//! of each expression in the plan's `configuration` provide that. A new resource gets its address as its ID.
 
 use std::collections::{BTreeMap, HashMap};
 
 use serde_json::Value as Json;
 
-use super::state::{Instance, is_harmless, list};
-use super::zones::owner;
+use super::state::{RawResourceInstance, is_ignored_attribute, json_elements};
+use super::zones::parse_owner;
 use crate::dns::wire::name::Name;
-use crate::files::import::remark;
-use crate::files::issue::Issue;
-use crate::files::text::words::shown;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::import::global_warning;
+use crate::files::text::wording::format_value;
 
-/// The attributes that hold an id, and those that hold several.
-const IDS: [&str; 11] = [
+/// Attributes that hold one ID, and those that hold several.
+const ID_ATTRIBUTES: [&str; 11] = [
     "zone_id",
     "health_check_id",
     "health_check",
@@ -28,94 +28,109 @@ const IDS: [&str; 11] = [
     "cidr_collection_id",
     "managed_zone",
 ];
-const LISTS_OF_IDS: [&str; 3] = ["default_pool_ids", "default_pools", "pool_ids"];
-/// The attributes that may hold the `fqdn` of another resource, and those that may hold several.
-const NAMES: [&str; 5] = ["name", "record", "target", "content", "value"];
-const LISTS_OF_NAMES: [&str; 2] = ["records", "rrdatas"];
-/// The attributes that no provider computes. Those of `dynamic` blocks have no expression that would show that they are set.
-const WRITTEN: [&str; 8] =
+const ID_LIST_ATTRIBUTES: [&str; 3] = ["default_pool_ids", "default_pools", "pool_ids"];
+/// Attributes that may hold the `fqdn` of another resource, and those that may hold several.
+const NAME_ATTRIBUTES: [&str; 5] = ["name", "record", "target", "content", "value"];
+const NAME_LIST_ATTRIBUTES: [&str; 2] = ["records", "rrdatas"];
+/// Attributes that no provider computes. Inside `dynamic` blocks, they have no expression that shows they are
+/// set.
+const NEVER_COMPUTED_ATTRIBUTES: [&str; 8] =
     ["name", "records", "rrdatas", "address", "target", "pool_ids", "ip_address", "external_endpoints"];
-/// The most references that are followed for one value: modules hand them on, and each may name several.
-const FOLLOWED_MAX: usize = 1000;
+/// The maximum number of references followed for one value. Modules pass them on, and each can name several
+/// more.
+const MAX_REFERENCES_FOLLOWED: usize = 1000;
 
-/// Fills in the ids and names of other resources, and notes which other values are not known.
-pub(super) fn complete(instances: &mut [Instance], root: &Json, path: &str, remarks: &mut Vec<Issue>) {
-    let changes = list(&root["resource_changes"]).iter().filter(|change| change.get("deposed").is_none());
+/// Fills in the IDs and names of referenced resources, and records which other values remain unknown.
+pub(super) fn fill_unknown_values(
+    instances: &mut [RawResourceInstance],
+    root: &Json,
+    path: &str,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let changes =
+        json_elements(&root["resource_changes"]).iter().filter(|change| change.get("deposed").is_none());
     let unknown: HashMap<&str, &Json> = changes
         .filter_map(|change| Some((change["address"].as_str()?, &change["change"]["after_unknown"])))
         .collect();
     let mut by_resource: HashMap<String, Vec<usize>> = HashMap::new();
-    for (at, one) in instances.iter_mut().enumerate() {
-        if !one.values["id"].is_string() {
-            one.values["id"] = format!("{path}/{}", one.address).into();
+    for (index, instance) in instances.iter_mut().enumerate() {
+        if !instance.values["id"].is_string() {
+            instance.values["id"] = format!("{path}/{}", instance.address).into();
         }
-        by_resource.entry(unindexed(&one.address)).or_default().push(at);
+        by_resource.entry(strip_index(&instance.address)).or_default().push(index);
     }
     let ids = instances
         .iter()
         .enumerate()
-        .filter_map(|(at, one)| Some((one.values["id"].as_str()?.to_owned(), at)));
+        .filter_map(|(index, instance)| Some((instance.values["id"].as_str()?.to_owned(), index)));
     let ids: HashMap<String, usize> = ids.collect();
     let mut is_filled = false;
-    // Names come in a second round: that of a record depends on its zone.
+    // Names are filled in a second pass, because a record's name depends on its zone.
     for fills_names in [false, true] {
-        for at in 0..instances.len() {
-            let Some(unknown) = unknown.get(&*instances[at].address) else { continue };
+        for index in 0..instances.len() {
+            let Some(unknown) = unknown.get(&*instances[index].address) else { continue };
             let root = &root["configuration"]["root_module"];
-            let plan = Plan { root, instances, by_resource: &by_resource, ids: &ids };
-            let mut filler = Filler { plan: &plan, of: &instances[at], fills_names, pending: Vec::new() };
-            let mut values = instances[at].values.clone();
-            filler.block(&mut values, unknown, plan.expressions(&instances[at]), "");
+            let resolver = ReferenceResolver { root, instances, by_resource: &by_resource, ids: &ids };
+            let mut filler = UnknownValueFiller {
+                resolver: &resolver,
+                instance: &instances[index],
+                fills_names,
+                pending: Vec::new(),
+            };
+            let mut values = instances[index].values.clone();
+            filler.fill_block(&mut values, unknown, resolver.resource_expressions(&instances[index]), "");
             let pending = filler.pending;
-            is_filled |= values != instances[at].values;
-            (instances[at].values, instances[at].pending) = (values, pending);
+            is_filled |= values != instances[index].values;
+            (instances[index].values, instances[index].pending) = (values, pending);
         }
     }
     if is_filled {
-        let what = format!(
+        let message = format!(
             "`{}` creates resources: which of them belong together is read from their references",
-            shown(path)
+            format_value(path)
         );
-        remarks.push(remark(what).remedy("a plan does not show conditions and functions: compare the answers, or import the state after `apply`"));
+        diagnostics.push(global_warning(message).with_hint("a plan does not show conditions and functions: compare the answers, or import the state after `apply`"));
     }
 }
 
-/// The parts of an address or a reference, each with its index: `a.b["c.d"]` is `a` and `b` with `["c.d"]`.
-fn parts(address: &str) -> Vec<(&str, &str)> {
+/// Splits an address or reference into (name, index) parts. `a.b["c.d"]` becomes `a`, and `b` with `["c.d"]`.
+fn split_address(address: &str) -> Vec<(&str, &str)> {
     let (mut parts, mut start, mut is_quoted, mut is_escaped) = (Vec::new(), 0, false, false);
-    for (at, character) in address.char_indices().chain([(address.len(), '.')]) {
+    for (offset, character) in address.char_indices().chain([(address.len(), '.')]) {
         is_quoted ^= character == '"' && !is_escaped;
         is_escaped = character == '\\' && !is_escaped;
-        if character == '.' && !is_quoted && at > start {
-            let part = &address[start..at];
+        if character == '.' && !is_quoted && offset > start {
+            let part = &address[start..offset];
             parts.push(part.split_at(part.find('[').unwrap_or(part.len())));
-            start = at + 1;
+            start = offset + 1;
         }
     }
     parts
 }
 
-fn joined(parts: &[(&str, &str)]) -> String {
+/// Joins (name, index) parts into an address prefix with a trailing dot.
+fn join_address_parts(parts: &[(&str, &str)]) -> String {
     parts.iter().map(|(name, index)| format!("{name}{index}.")).collect()
 }
 
-/// The address of an instance without its own index.
-fn unindexed(address: &str) -> String {
-    address[..address.len() - parts(address).last().map_or(0, |(_, index)| index.len())].into()
+/// Returns an instance address without its final index.
+fn strip_index(address: &str) -> String {
+    address[..address.len() - split_address(address).last().map_or(0, |(_, index)| index.len())].into()
 }
 
-struct Plan<'p> {
+/// Resolves the references in a plan's configuration to resource instances.
+struct ReferenceResolver<'p> {
     /// The configuration of the root module.
     root: &'p Json,
-    instances: &'p [Instance],
-    /// Indexes of instances, by their address without the last index, and by their id.
+    instances: &'p [RawResourceInstance],
+    /// Instance indexes by address without the final index, and by ID.
     by_resource: &'p HashMap<String, Vec<usize>>,
     ids: &'p HashMap<String, usize>,
 }
 
-impl<'p> Plan<'p> {
-    /// The configuration of a module, given by the parts of its address.
-    fn module(&self, address: &[(&str, &str)]) -> &'p Json {
+impl<'p> ReferenceResolver<'p> {
+    /// Returns the configuration of the module with the given address parts.
+    fn module_config(&self, address: &[(&str, &str)]) -> &'p Json {
         address
             .iter()
             .skip(1)
@@ -123,68 +138,87 @@ impl<'p> Plan<'p> {
             .fold(self.root, |module, (name, _)| &module["module_calls"][name]["module"])
     }
 
-    fn expressions(&self, of: &Instance) -> &'p Json {
-        let own = unindexed(&of.address);
-        let resources = list(&self.module(&parts(&of.module))["resources"]);
-        let resource =
-            resources.iter().find(|resource| resource["address"].as_str() == own.strip_prefix(&of.module));
+    /// Returns the attribute expressions that configure `instance`, or `null` if there are none.
+    fn resource_expressions(&self, instance: &RawResourceInstance) -> &'p Json {
+        let address = strip_index(&instance.address);
+        let resources = json_elements(&self.module_config(&split_address(&instance.module))["resources"]);
+        let resource = resources
+            .iter()
+            .find(|resource| resource["address"].as_str() == address.strip_prefix(&instance.module));
         resource.map_or(&Json::Null, |resource| &resource["expressions"])
     }
 
-    /// Adds the instances that an expression of a module refers to, in its order. `index` is what `each.key` and `count.index` are there.
-    fn referred(
+    /// Appends the instances that an expression in `module` refers to, in order, to `found`.
+    ///
+    /// `index` is the value of `each.key` or `count.index` there. `followed` counts the references visited.
+    fn collect_references(
         &self,
         expression: &Json,
         module: &str,
         index: &str,
         followed: &mut usize,
-        found: &mut Vec<&'p Instance>,
+        found: &mut Vec<&'p RawResourceInstance>,
     ) {
-        let references: Vec<&str> = list(&expression["references"]).iter().filter_map(Json::as_str).collect();
-        let is_indexed = references.iter().any(|own| ["each.key", "count.index"].contains(own));
-        let (within, mut before) = (parts(module), "");
+        let references: Vec<&str> =
+            json_elements(&expression["references"]).iter().filter_map(Json::as_str).collect();
+        let is_indexed = references.iter().any(|reference| ["each.key", "count.index"].contains(reference));
+        let (module_parts, mut previous) = (split_address(module), "");
         for reference in references {
-            // Behind `a.b[0].id` stand `a.b[0]` and `a.b`.
-            let rest = std::mem::replace(&mut before, reference).strip_prefix(reference);
+            // Terraform lists `a.b[0]` and `a.b` after `a.b[0].id`.
+            let rest = std::mem::replace(&mut previous, reference).strip_prefix(reference);
             *followed += 1;
-            if rest.is_some_and(|rest| rest.starts_with(['.', '['])) || *followed > FOLLOWED_MAX {
+            if rest.is_some_and(|rest| rest.starts_with(['.', '['])) || *followed > MAX_REFERENCES_FOLLOWED {
                 continue;
             }
-            match (&parts(reference)[..], &within[..]) {
+            match (&split_address(reference)[..], &module_parts[..]) {
                 ([("var", _), (name, _), ..], [parent @ .., _, (call, index)]) => {
-                    let given = &self.module(parent)["module_calls"][call]["expressions"][name];
-                    self.referred(given, &joined(parent), index, followed, found);
+                    let argument = &self.module_config(parent)["module_calls"][call]["expressions"][name];
+                    self.collect_references(argument, &join_address_parts(parent), index, followed, found);
                 }
-                ([("module", _), (call, own), (output, _), ..], _) => {
-                    let output = &self.module(&within)["module_calls"][call]["module"]["outputs"][output]["expression"];
-                    self.referred(output, &format!("{module}module.{call}{own}."), "", followed, found);
+                ([("module", _), (call, explicit_index), (output, _), ..], _) => {
+                    let output = &self.module_config(&module_parts)["module_calls"][call]["module"]["outputs"]
+                        [output]["expression"];
+                    self.collect_references(
+                        output,
+                        &format!("{module}module.{call}{explicit_index}."),
+                        "",
+                        followed,
+                        found,
+                    );
                 }
                 (parts, _) => {
                     let len = if parts.first().is_some_and(|(first, _)| *first == "data") { 3 } else { 2 };
-                    let Some((&(name, own), kind)) = parts.get(..len).and_then(<[_]>::split_last) else {
+                    let Some((&(name, explicit_index), kind)) = parts.get(..len).and_then(<[_]>::split_last)
+                    else {
                         continue;
                     };
-                    let resource = format!("{module}{}{name}", joined(kind));
-                    let wanted = if own.is_empty() && is_indexed { index } else { own };
-                    let all =
-                        self.by_resource.get(&resource).into_iter().flatten().map(|at| &self.instances[*at]);
-                    found.extend(all.filter(|one| one.address == resource || one.address.ends_with(wanted)));
+                    let resource = format!("{module}{}{name}", join_address_parts(kind));
+                    let wanted = if explicit_index.is_empty() && is_indexed { index } else { explicit_index };
+                    let candidates = self
+                        .by_resource
+                        .get(&resource)
+                        .into_iter()
+                        .flatten()
+                        .map(|position| &self.instances[*position]);
+                    found.extend(candidates.filter(|instance| {
+                        instance.address == resource || instance.address.ends_with(wanted)
+                    }));
                 }
             }
         }
     }
 
-    /// The whole name of a record of Route 53 or of a profile of Traffic Manager.
-    fn fqdn(&self, of: &Instance) -> Option<String> {
-        let values = &of.values;
-        match &*of.kind {
+    /// Returns the fully qualified name of a Route 53 record or a Traffic Manager profile.
+    fn resource_fqdn(&self, instance: &RawResourceInstance) -> Option<String> {
+        let values = &instance.values;
+        match &*instance.resource_type {
             "azurerm_traffic_manager_profile" => {
                 Some(format!("{}.trafficmanager.net.", values["dns_config"][0]["relative_name"].as_str()?))
             }
             "aws_route53_record" => {
                 let zone = &self.instances[*self.ids.get(values["zone_id"].as_str()?)?];
                 let origin = Name::parse(zone.values["name"].as_str()?, Some(&Name::root())).ok()?;
-                Some(owner(values["name"].as_str()?, &origin)?.to_string())
+                Some(parse_owner(values["name"].as_str()?, &origin)?.to_string())
             }
             _ => None,
         }
@@ -192,80 +226,95 @@ impl<'p> Plan<'p> {
 }
 
 /// Fills in the unknown values of one instance.
-struct Filler<'f> {
-    plan: &'f Plan<'f>,
-    of: &'f Instance,
+struct UnknownValueFiller<'f> {
+    resolver: &'f ReferenceResolver<'f>,
+    instance: &'f RawResourceInstance,
     fills_names: bool,
-    /// The attributes that stay unknown.
+    /// The attributes that remain unknown.
     pending: Vec<String>,
 }
 
-impl Filler<'_> {
-    /// Completes a resource or a block. `unknown` has its shape, with `true` for each unknown value; `path` leads to it.
-    fn block(&mut self, values: &mut Json, unknown: &Json, expressions: &Json, path: &str) {
+impl UnknownValueFiller<'_> {
+    /// Fills in a resource or a block. `unknown` mirrors its structure, with `true` for each unknown value.
+    /// `path` is its attribute path prefix.
+    fn fill_block(&mut self, values: &mut Json, unknown: &Json, expressions: &Json, path: &str) {
         let Some(values) = values.as_object_mut() else { return };
-        for (key, unknown) in unknown.as_object().into_iter().flatten().filter(|(_, own)| has_unknown(own)) {
+        for (key, unknown) in
+            unknown.as_object().into_iter().flatten().filter(|(_, marker)| has_unknown(marker))
+        {
             let (expression, path) = (&expressions[key], format!("{path}{key}"));
             let value = values.entry(key).or_insert(Json::Null);
             let is_blocks =
-                list(unknown).iter().any(Json::is_object) && expression.get("references").is_none();
+                json_elements(unknown).iter().any(Json::is_object) && expression.get("references").is_none();
             if let Some(blocks) = value.as_array_mut().filter(|_| is_blocks) {
-                // The blocks of a set have another order than in the configuration: their constants tell them apart.
-                let mut written: BTreeMap<usize, &Json> = list(expression).iter().enumerate().collect();
-                for (block, unknown) in blocks.iter_mut().zip(list(unknown)) {
-                    let own = written.iter().find(|(_, own)| is_written_as(block, own)).map(|(at, _)| *at);
-                    let own = own.and_then(|at| written.remove(&at)).unwrap_or(&Json::Null);
-                    self.block(block, unknown, own, &format!("{path}."));
+                // The blocks of a set are ordered differently than in the configuration, so match them by
+                // their constants.
+                let mut configured: BTreeMap<usize, &Json> =
+                    json_elements(expression).iter().enumerate().collect();
+                for (block, unknown) in blocks.iter_mut().zip(json_elements(unknown)) {
+                    let matching = configured
+                        .iter()
+                        .find(|(_, matching)| matches_constants(block, matching))
+                        .map(|(index, _)| *index);
+                    let matching =
+                        matching.and_then(|index| configured.remove(&index)).unwrap_or(&Json::Null);
+                    self.fill_block(block, unknown, matching, &format!("{path}."));
                 }
                 continue;
             }
-            let is_written = !expression.is_null() || WRITTEN.contains(&&**key);
-            let is_told = is_written && (key == "name" || !is_harmless(key)) && !self.pending.contains(&path);
-            if !self.fill(key, value, expression) && is_told {
+            let is_configured = !expression.is_null() || NEVER_COMPUTED_ATTRIBUTES.contains(&&**key);
+            let should_report = is_configured
+                && (key == "name" || !is_ignored_attribute(key))
+                && !self.pending.contains(&path);
+            if !self.fill_attribute(key, value, expression) && should_report {
                 self.pending.push(path);
             }
         }
     }
 
-    /// Fills in one attribute, and returns whether it is whole now.
-    fn fill(&self, key: &str, value: &mut Json, expression: &Json) -> bool {
-        let is_id = IDS.contains(&key) || LISTS_OF_IDS.contains(&key);
-        let is_list = LISTS_OF_IDS.contains(&key) || LISTS_OF_NAMES.contains(&key);
-        if !is_id && !(self.fills_names && (is_list || NAMES.contains(&key))) {
+    /// Fills in one attribute, and returns whether it is now fully known.
+    fn fill_attribute(&self, key: &str, value: &mut Json, expression: &Json) -> bool {
+        let is_id = ID_ATTRIBUTES.contains(&key) || ID_LIST_ATTRIBUTES.contains(&key);
+        let is_list = ID_LIST_ATTRIBUTES.contains(&key) || NAME_LIST_ATTRIBUTES.contains(&key);
+        if !is_id && !(self.fills_names && (is_list || NAME_ATTRIBUTES.contains(&key))) {
             return false;
         }
-        let is_whole = |value: &Json| !value.is_null() && !list(value).contains(&Json::Null);
-        if is_whole(value) {
+        let is_complete = |value: &Json| !value.is_null() && !json_elements(value).contains(&Json::Null);
+        if is_complete(value) {
             return true;
         }
-        let (mut referred, address) = (Vec::new(), &self.of.address);
-        self.plan.referred(
+        let (mut referenced, address) = (Vec::new(), &self.instance.address);
+        self.resolver.collect_references(
             expression,
-            &self.of.module,
-            &address[unindexed(address).len()..],
+            &self.instance.module,
+            &address[strip_index(address).len()..],
             &mut 0,
-            &mut referred,
+            &mut referenced,
         );
-        let stand_in = |one: &&Instance| {
-            if is_id { Some(one.values["id"].clone()) } else { self.plan.fqdn(one).map(Json::from) }
+        let placeholder = |instance: &&RawResourceInstance| {
+            if is_id {
+                Some(instance.values["id"].clone())
+            } else {
+                self.resolver.resource_fqdn(instance).map(Json::from)
+            }
         };
-        let Some(mut found) = referred.iter().map(stand_in).collect::<Option<Vec<Json>>>() else {
+        let Some(mut found) = referenced.iter().map(placeholder).collect::<Option<Vec<Json>>>() else {
             return false;
         };
         found.dedup();
-        found.retain(|one| !list(value).contains(one));
+        found.retain(|resolved| !json_elements(value).contains(resolved));
         match value {
             Json::Array(elements) => {
                 let holes: Vec<&mut Json> = elements.iter_mut().filter(|element| element.is_null()).collect();
                 if holes.len() == found.len() {
-                    holes.into_iter().zip(found).for_each(|(hole, one)| *hole = one);
+                    holes.into_iter().zip(found).for_each(|(hole, resolved)| *hole = resolved);
                 }
             }
             _ if is_list && !found.is_empty() => *value = found.into(),
             _ if found.len() == 1 => *value = found.swap_remove(0),
             _ => {}
         }
-        is_whole(value)
+        is_complete(value)
     }
 }
 
@@ -277,12 +326,12 @@ fn has_unknown(unknown: &Json) -> bool {
     }
 }
 
-/// Whether a block has the constant texts of a block of the configuration.
-fn is_written_as(block: &Json, expressions: &Json) -> bool {
+/// Returns whether `block` has the constant strings of the configuration block `expressions`.
+fn matches_constants(block: &Json, expressions: &Json) -> bool {
     expressions.as_object().into_iter().flatten().all(|(key, expression)| {
         expression["constant_value"]
             .as_str()
             .zip(block[key].as_str())
-            .is_none_or(|(written, is)| written == is)
+            .is_none_or(|(expected, actual)| expected == actual)
     })
 }

@@ -1,11 +1,11 @@
-//! The regions of Google Cloud, Azure and Cloudflare.
+//! Locations of the Google Cloud, Azure and Cloudflare regions.
 
 use crate::places::geo::cities;
 use crate::places::geo::location::{Continent, Country, GeoPoint, Subdivision};
 use crate::steering::rules::ClientMatch;
 
-/// Regions of Google Cloud and Azure, behind a word for a city of [`cities`] in or near them.
-const NEAR: &str = "iad:us-east4,eastus,eastus2 cmh:us-east5 atl:us-east1 dfw:us-south1,southcentralus pdx:us-west1 lax:us-west2 \
+/// Google Cloud and Azure regions, each list prefixed with the code of a nearby city from [`cities`].
+const REGIONS_BY_CITY: &str = "iad:us-east4,eastus,eastus2 cmh:us-east5 atl:us-east1 dfw:us-south1,southcentralus pdx:us-west1 lax:us-west2 \
     sfo:westus sea:westus2 ord:northcentralus den:westcentralus yul:northamerica-northeast1,canadaeast \
     yyz:northamerica-northeast2,canadacentral qro:northamerica-south1,mexicocentral gru:southamerica-east1,brazilsouth,brazilsoutheast \
     scl:southamerica-west1,chilecentral lhr:europe-west2,uksouth,ukwest fra:europe-west3,germanywestcentral ams:europe-west4,westeurope \
@@ -17,8 +17,8 @@ const NEAR: &str = "iad:us-east4,eastus,eastus2 cmh:us-east5 atl:us-east1 dfw:us
     cgk:asia-southeast2,indonesiacentral kul:malaysiawest syd:australia-southeast1,australiaeast,australiacentral \
     mel:australia-southeast2,australiasoutheast akl:newzealandnorth tlv:me-west1,israelcentral bah:me-central1,me-central2,qatarcentral \
     dxb:uaenorth,uaecentral jnb:africa-south1,southafricanorth cpt:southafricawest";
-/// Regions far from those cities, with their coordinates.
-const FAR: [(&str, f64, f64); 8] = [
+/// Regions that are far from those cities, with their coordinates.
+const REGION_COORDINATES: [(&str, f64, f64); 8] = [
     ("us-central1", 41.26, -95.86),
     ("centralus", 41.59, -93.62),
     ("us-west3", 40.76, -111.89),
@@ -32,9 +32,9 @@ const FAR: [(&str, f64, f64); 8] = [
 /// The countries of the Middle East, which neither Azure nor Cloudflare counts as Asia.
 pub(super) const MIDDLE_EAST: &str = "AE BH IL IQ IR JO KW LB OM PS QA SA SY TR YE";
 
-/// Cloudflare's regions, which are sets of its data centres, by the places near those. A region that is a continent here has what the
-/// others leave of it.
-pub(super) const OF_CLOUDFLARE: [(&str, Continent, &str); 13] = [
+/// Cloudflare's regions, which are sets of data centers, approximated by the areas near them. A region
+/// without areas covers the rest of its continent.
+pub(super) const CLOUDFLARE_REGIONS: [(&str, Continent, &str); 13] = [
     (
         "WNAM",
         Continent::NorthAmerica,
@@ -54,19 +54,20 @@ pub(super) const OF_CLOUDFLARE: [(&str, Continent, &str); 13] = [
     ("OC", Continent::Oceania, ""),
 ];
 
-/// The place of a region of Google Cloud (`europe-west3`) or Azure (`West Europe`, `westeurope`).
-pub(super) fn place(region: &str) -> Option<GeoPoint> {
+/// Returns the location of a Google Cloud region (`europe-west3`) or an Azure region (`West Europe`,
+/// `westeurope`).
+pub(super) fn region_location(region: &str) -> Option<GeoPoint> {
     let region = region.replace(' ', "").to_ascii_lowercase();
-    if let Some((_, lat, lon)) = FAR.iter().find(|(own, ..)| *own == region) {
+    if let Some((_, lat, lon)) = REGION_COORDINATES.iter().find(|(entry, ..)| *entry == region) {
         return GeoPoint::new(*lat, *lon);
     }
-    let mut near = NEAR.split_whitespace().filter_map(|own| own.split_once(':'));
-    let (city, _) = near.find(|(_, regions)| regions.split(',').any(|own| own == region))?;
+    let mut by_city = REGIONS_BY_CITY.split_whitespace().filter_map(|entry| entry.split_once(':'));
+    let (city, _) = by_city.find(|(_, regions)| regions.split(',').any(|entry| entry == region))?;
     cities::find_hub_in_name(city).map(cities::DataCenterCity::point)
 }
 
-/// The clients in countries or in subdivisions, whose codes blanks separate.
-pub(super) fn within(codes: &str) -> ClientMatch {
+/// Returns a match for the clients in a space-separated list of country or subdivision codes.
+pub(super) fn parse_area_codes(codes: &str) -> ClientMatch {
     let codes = || codes.split(' ');
     let (countries, subdivisions) =
         (codes().filter_map(Country::parse), codes().filter_map(Subdivision::parse));
@@ -82,10 +83,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_region_has_a_place() {
-        let regions = NEAR.split_whitespace().flat_map(|own| own.split_once(':').unwrap().1.split(','));
-        regions.for_each(|region| assert!(place(region).is_some(), "{region}"));
-        assert_eq!(place("West Europe"), place("europe-west4"));
-        assert_ne!(place("europe-west1"), place("europe-west10"));
+    fn every_region_has_a_location() {
+        let regions =
+            REGIONS_BY_CITY.split_whitespace().flat_map(|entry| entry.split_once(':').unwrap().1.split(','));
+        regions.for_each(|region| assert!(region_location(region).is_some(), "{region}"));
+        assert_eq!(region_location("West Europe"), region_location("europe-west4"));
+        assert_ne!(region_location("europe-west1"), region_location("europe-west10"));
     }
 }

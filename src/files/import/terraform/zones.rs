@@ -1,218 +1,252 @@
-//! The zone of each record. Records name it by an id, and the resource with that id may be in another state.
+//! Finds the zone of each Terraform record. Records refer to it by ID, and that resource may be in another
+//! state.
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::state::{Resource, Stack, blocks, is_set, text};
+use super::state::{TerraformResource, TerraformState, is_set, nested_blocks, string_attr};
 use crate::dns::wire::name::Name;
-use crate::files::import::draft::Zone;
-use crate::files::import::listed::Listed;
-use crate::files::import::route53::decimal;
-use crate::files::import::{Options, some};
-use crate::files::issue::{At, Issue};
-use crate::files::text::words::shown;
+use crate::files::diagnostic::{Diagnostic, SourceSpan};
+use crate::files::import::model::ImportedZone;
+use crate::files::import::record_list::ImportedZoneBuilder;
+use crate::files::import::route53::octal_escapes_to_decimal;
+use crate::files::import::{ImportOptions, format_truncated_list};
+use crate::files::text::wording::format_value;
 
-/// The types of zones.
-pub(super) const KINDS: [&str; 4] =
+/// The resource types of zones.
+pub(super) const ZONE_TYPES: [&str; 4] =
     ["aws_route53_zone", "google_dns_managed_zone", "cloudflare_zone", "azurerm_dns_zone"];
-/// The attributes by which a record names its zone.
-const LINKS: &str = "zone_id managed_zone zone_name";
+/// The attributes by which a record refers to its zone.
+const ZONE_REFERENCE_ATTRIBUTES: &str = "zone_id managed_zone zone_name";
 
-/// All zones, with the records that were added.
-pub(super) struct Zones<'s> {
-    listed: BTreeMap<Name, Listed>,
-    /// The name of each zone, by the text with which records name it. `None`: it is left out, which a remark says.
+/// All zones, with the records added so far.
+pub(super) struct TerraformZones<'s> {
+    builders: BTreeMap<Name, ImportedZoneBuilder>,
+    /// The origin of each zone, by the string that records use to refer to it. `None` if the zone was skipped
+    /// with a warning.
     origins: HashMap<&'s str, Option<Name>>,
-    /// The zones of the files and of `--zone`, for records that name none of them.
+    /// The zones from the files and from `--zone`, for records that refer to none of them.
     known: Vec<Name>,
 }
 
-/// The resource of a record, with its owner and the zone that it belongs to.
-pub(super) struct Placed<'r> {
-    pub(super) resource: &'r Resource,
+/// A record resource, with its owner name and its zone.
+pub(super) struct RecordInZone<'r> {
+    pub(super) resource: &'r TerraformResource,
     pub(super) owner: Name,
-    pub(super) zone: &'r mut Listed,
+    pub(super) zone: &'r mut ImportedZoneBuilder,
 }
 
-/// The owner of a record, whose name may be relative to its zone or whole, with or without a dot.
-pub(super) fn owner(written: &str, origin: &Name) -> Option<Name> {
-    if ["", "@"].contains(&written) {
+/// Parses a record's owner, which can be relative to `origin` or fully qualified, with or without a trailing
+/// dot.
+pub(super) fn parse_owner(raw: &str, origin: &Name) -> Option<Name> {
+    if ["", "@"].contains(&raw) {
         return Some(origin.clone());
     }
-    let whole = whole(written).filter(|name| name.is_within(origin));
-    whole.or_else(|| Name::parse(&decimal(written), Some(origin)).ok())
+    let fqdn = parse_fqdn(raw).filter(|name| name.is_within(origin));
+    fqdn.or_else(|| Name::parse(&octal_escapes_to_decimal(raw), Some(origin)).ok())
 }
 
-/// A name that is whole, with or without a dot at its end.
-pub(super) fn whole(written: &str) -> Option<Name> {
-    Name::parse(&decimal(written), Some(&Name::root())).ok()
+/// Parses a fully qualified name, with or without a trailing dot.
+pub(super) fn parse_fqdn(raw: &str) -> Option<Name> {
+    Name::parse(&octal_escapes_to_decimal(raw), Some(&Name::root())).ok()
 }
 
-impl<'s> Zones<'s> {
-    /// The zones of the files, and those of `records` that name a zone which is in none.
+impl<'s> TerraformZones<'s> {
+    /// Collects the zones in `state`, and infers those that `records` refer to but no file defines.
     pub(super) fn new(
-        stack: &'s Stack,
-        records: &[&'s Resource],
-        options: &Options,
-        remarks: &mut Vec<Issue>,
-    ) -> Zones<'s> {
-        let mut zones =
-            Zones { listed: BTreeMap::new(), origins: HashMap::new(), known: options.zones.clone() };
-        let mut by_link: BTreeMap<&str, Vec<&Resource>> = BTreeMap::new();
+        state: &'s TerraformState,
+        records: &[&'s TerraformResource],
+        options: &ImportOptions,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> TerraformZones<'s> {
+        let mut zones = TerraformZones {
+            builders: BTreeMap::new(),
+            origins: HashMap::new(),
+            known: options.zones.clone(),
+        };
+        let mut by_zone_ref: BTreeMap<&str, Vec<&TerraformResource>> = BTreeMap::new();
         for record in records {
-            by_link.entry(text(&record.value, LINKS).unwrap_or_default()).or_default().push(record);
+            by_zone_ref
+                .entry(string_attr(&record.value, ZONE_REFERENCE_ATTRIBUTES).unwrap_or_default())
+                .or_default()
+                .push(record);
         }
-        for Resource { value, kind, is_data, .. } in
-            stack.resources.iter().filter(|own| KINDS.contains(&&*own.kind))
+        for TerraformResource { value, resource_type, is_data, .. } in
+            state.resources.iter().filter(|resource| ZONE_TYPES.contains(&&*resource.resource_type))
         {
-            let Some(origin) = text(value, "dns_name zone name").and_then(whole) else { continue };
-            // Google's and Azure's records name their zone by its `name`.
-            let is_named = kind.starts_with("google") || kind.starts_with("azurerm");
+            let Some(origin) = string_attr(value, "dns_name zone name").and_then(parse_fqdn) else {
+                continue;
+            };
+            // Google and Azure records refer to their zone by its `name`.
+            let is_named = resource_type.starts_with("google") || resource_type.starts_with("azurerm");
             let keys = ["id", "zone_id"].into_iter().chain(is_named.then_some("name"));
-            let links: Vec<&str> = keys.filter_map(|key| text(value, key)).collect();
-            if *is_data && links.iter().all(|link| !by_link.contains_key(link)) {
+            let zone_refs: Vec<&str> = keys.filter_map(|key| string_attr(value, key)).collect();
+            if *is_data && zone_refs.iter().all(|zone_ref| !by_zone_ref.contains_key(zone_ref)) {
                 continue;
             }
-            let is_private = !blocks(value, "vpc").is_empty()
-                || value.flag_of("private_zone")
-                || value.text_of("visibility") == Some("private");
+            let is_private = !nested_blocks(value, "vpc").is_empty()
+                || value.is_enabled("private_zone")
+                || value.get_str("visibility") == Some("private");
             let is_wanted = is_private == (options.view.as_deref() == Some("private"));
-            zones.origins.extend(links.into_iter().map(|link| (link, is_wanted.then(|| origin.clone()))));
+            zones
+                .origins
+                .extend(zone_refs.into_iter().map(|zone_ref| (zone_ref, is_wanted.then(|| origin.clone()))));
             if !is_wanted {
-                let (word, how) = if is_private { ("private", "with") } else { ("public", "without") };
-                let what = format!("the {word} zone `{origin}` is left out, with its records");
-                remarks.push(
-                    value.remark(what, format!("import it {how} `--view private` into another directory")),
-                );
+                let (visibility, preposition) =
+                    if is_private { ("private", "with") } else { ("public", "without") };
+                let message = format!("the {visibility} zone `{origin}` is left out, with its records");
+                diagnostics.push(value.warning(
+                    message,
+                    format!("import it {preposition} `--view private` into another directory"),
+                ));
                 continue;
             }
-            if blocks(value, "dnssec_config")
+            if nested_blocks(value, "dnssec_config")
                 .iter()
-                .any(|own| own.text_of("state").is_some_and(|state| state != "off"))
+                .any(|dnssec| dnssec.get_str("state").is_some_and(|state| state != "off"))
             {
-                let remedy = "remove its DS record from the parent zone before the delegation changes";
-                remarks.push(
-                    value
-                        .remark(format!("`{origin}` is signed there, and its keys are not imported"), remedy),
+                let hint = "remove its DS record from the parent zone before the delegation changes";
+                diagnostics.push(
+                    value.warning(format!("`{origin}` is signed there, and its keys are not imported"), hint),
                 );
             }
             for key in ["forwarding_config", "peering_config"]
                 .into_iter()
                 .filter(|key| value.get(key).is_some_and(is_set))
             {
-                remarks.push(value.remark(format!("`{key}` of `{origin}` is for resolvers"), "left out"));
+                diagnostics
+                    .push(value.warning(format!("`{key}` of `{origin}` is for resolvers"), "left out"));
             }
             zones.known.push(origin.clone());
             if *is_data {
-                zones.add_foreign(origin, &value.at, remarks);
+                zones.add_unmanaged_zone(origin, &value.span, diagnostics);
             } else {
-                zones.listed(&origin, &value.at);
+                zones.get_or_create(&origin, &value.span);
             }
         }
-        for (link, records) in by_link {
-            if !zones.origins.contains_key(link) {
-                zones.infer(link, &records, remarks);
+        for (zone_ref, records) in by_zone_ref {
+            if !zones.origins.contains_key(zone_ref) {
+                zones.infer_zone(zone_ref, &records, diagnostics);
             }
         }
         zones
     }
 
-    /// Adds a zone that the files do not manage.
-    fn add_foreign(&mut self, origin: Name, at: &At, remarks: &mut Vec<Issue>) {
-        if !self.listed.contains_key(&origin) {
-            let what = format!(
+    /// Adds a zone that the imported files do not manage, with a warning.
+    fn add_unmanaged_zone(&mut self, origin: Name, span: &SourceSpan, diagnostics: &mut Vec<Diagnostic>) {
+        if !self.builders.contains_key(&origin) {
+            let message = format!(
                 "the zone `{origin}` is managed elsewhere, and may have more records than these files"
             );
-            remarks.push(
-                Issue::warning(at.clone(), what).remedy("compare it with the provider's list of its records"),
+            diagnostics.push(
+                Diagnostic::warning(span.clone(), message)
+                    .with_hint("compare it with the provider's list of its records"),
             );
-            self.listed(&origin, at);
+            self.get_or_create(&origin, span);
         }
     }
 
-    /// Finds the zone of records whose link leads to no resource: by what they say of it, else among the known zones, else by a guess.
-    fn infer(&mut self, link: &'s str, records: &[&Resource], remarks: &mut Vec<Issue>) {
-        let names = records.iter().filter_map(|record| whole(text(&record.value, "fqdn hostname name")?));
+    /// Determines the zone of records whose `zone_ref` matches no resource: from their attributes, otherwise
+    /// from the known zones, otherwise by guessing.
+    fn infer_zone(
+        &mut self,
+        zone_ref: &'s str,
+        records: &[&TerraformResource],
+        diagnostics: &mut Vec<Diagnostic>,
+    ) {
+        let names =
+            records.iter().filter_map(|record| parse_fqdn(string_attr(&record.value, "fqdn hostname name")?));
         let names: Vec<Name> = names.filter(|name| name.label_count() > 1).collect();
-        let said = records.iter().find_map(|record| said(record));
+        let declared = records.iter().find_map(|record| declared_zone(record));
         let is_known = |name: &Name| self.known.iter().any(|zone| name.is_within(zone));
-        if said.is_none() && (names.iter().any(is_known) || names.is_empty()) {
+        if declared.is_none() && (names.iter().any(is_known) || names.is_empty()) {
             return;
         }
-        let at = &records[0].value.at;
-        let Some(origin) = said.clone().or_else(|| common(&names)) else { return };
-        if said.is_none() {
-            let what = format!("the zone of {} is in no file: `{origin}` is a guess", some(&names));
-            remarks.push(
-                Issue::warning(at.clone(), what)
-                    .remedy("name it by `--zone`, or give the state that has it, too"),
+        let span = &records[0].value.span;
+        let Some(origin) = declared.clone().or_else(|| common_ancestor(&names)) else { return };
+        if declared.is_none() {
+            let message =
+                format!("the zone of {} is in no file: `{origin}` is a guess", format_truncated_list(&names));
+            diagnostics.push(
+                Diagnostic::warning(span.clone(), message)
+                    .with_hint("name it by `--zone`, or give the state that has it, too"),
             );
         }
-        self.origins.insert(link, Some(origin.clone()));
-        self.add_foreign(origin, at, remarks);
+        self.origins.insert(zone_ref, Some(origin.clone()));
+        self.add_unmanaged_zone(origin, span, diagnostics);
     }
 
-    /// The zone `origin`, new or known.
-    pub(super) fn listed(&mut self, origin: &Name, at: &At) -> &mut Listed {
-        self.listed.entry(origin.clone()).or_insert_with(|| Listed::new(origin.clone(), at.clone()))
+    /// Returns the builder for the zone `origin`, creating it if needed.
+    pub(super) fn get_or_create(&mut self, origin: &Name, span: &SourceSpan) -> &mut ImportedZoneBuilder {
+        self.builders
+            .entry(origin.clone())
+            .or_insert_with(|| ImportedZoneBuilder::new(origin.clone(), span.clone()))
     }
 
-    /// The owner of a record, and its zone. `None`: it is left out, which a remark says.
-    pub(super) fn of(&mut self, record: &Resource, remarks: &mut Vec<Issue>) -> Option<(Name, &mut Listed)> {
+    /// Returns a record's owner and its zone. Returns `None` if the record is skipped; a warning explains
+    /// why.
+    pub(super) fn resolve_record(
+        &mut self,
+        record: &TerraformResource,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<(Name, &mut ImportedZoneBuilder)> {
         if record.pending.iter().any(|key| key == "name") {
             return None;
         }
         let value = &record.value;
-        let written = text(value, "fqdn hostname name").unwrap_or_default();
-        let origin = match self.origins.get(text(value, LINKS).unwrap_or_default()) {
+        let raw = string_attr(value, "fqdn hostname name").unwrap_or_default();
+        let origin = match self.origins.get(string_attr(value, ZONE_REFERENCE_ATTRIBUTES).unwrap_or_default())
+        {
             Some(origin) => Some(origin.clone()?),
             None => {
-                let around =
-                    self.known.iter().filter(|zone| whole(written).is_some_and(|name| name.is_within(zone)));
-                // A relative name can be in one zone alone.
-                let is_alone = self.known.iter().all(|zone| Some(zone) == self.known.first());
-                around
+                let enclosing =
+                    self.known.iter().filter(|zone| parse_fqdn(raw).is_some_and(|name| name.is_within(zone)));
+                // A relative name is unambiguous only if there is a single zone.
+                let has_single_zone = self.known.iter().all(|zone| Some(zone) == self.known.first());
+                enclosing
                     .max_by_key(|zone| zone.label_count())
-                    .or(self.known.first().filter(|_| is_alone))
+                    .or(self.known.first().filter(|_| has_single_zone))
                     .cloned()
             }
         };
         let Some(origin) = origin else {
-            let what = format!("the zone of `{}` is in no file", shown(written));
-            remarks.push(
-                value.remark(what, "left out: name it by `--zone`, or give the state that has it, too"),
+            let message = format!("the zone of `{}` is in no file", format_value(raw));
+            diagnostics.push(
+                value.warning(message, "left out: name it by `--zone`, or give the state that has it, too"),
             );
             return None;
         };
-        let Some(owner) = owner(written, &origin) else {
-            remarks.push(value.remark(format!("`{}` is not a name", shown(written)), "left out"));
+        let Some(owner) = parse_owner(raw, &origin) else {
+            diagnostics.push(value.warning(format!("`{}` is not a name", format_value(raw)), "left out"));
             return None;
         };
-        Some((owner, self.listed(&origin, &value.at)))
+        Some((owner, self.get_or_create(&origin, &value.span)))
     }
 
-    /// The zones with all their records.
-    pub(super) fn finish(self, remarks: &mut Vec<Issue>) -> Vec<Zone> {
-        self.listed.into_values().filter_map(|listed| listed.zone(remarks)).collect()
+    /// Builds all zones with their records.
+    pub(super) fn build_all(self, diagnostics: &mut Vec<Diagnostic>) -> Vec<ImportedZone> {
+        self.builders.into_values().filter_map(|builder| builder.build(diagnostics)).collect()
     }
 }
 
-/// The zone that a record names, or that its whole name has beyond its relative one.
-fn said(record: &Resource) -> Option<Name> {
-    if let Some(zone) = text(&record.value, "zone_name") {
-        return whole(zone);
+/// Returns the zone that a record names, or derives it by removing the record's relative name from its FQDN.
+fn declared_zone(record: &TerraformResource) -> Option<Name> {
+    if let Some(zone) = string_attr(&record.value, "zone_name") {
+        return parse_fqdn(zone);
     }
-    let name = whole(text(&record.value, "fqdn hostname")?)?;
-    let labels = match record.value.text_of("name")? {
+    let name = parse_fqdn(string_attr(&record.value, "fqdn hostname")?)?;
+    let labels = match record.value.get_str("name")? {
         "" | "@" => 0,
-        relative => whole(relative)?.label_count(),
+        relative => parse_fqdn(relative)?.label_count(),
     };
     std::iter::successors(Some(name), Name::parent).nth(labels).filter(|zone| zone.label_count() > 1)
 }
 
-/// The longest name of two labels or more that all of these are within. One name alone is rather below the apex than at it.
-fn common(names: &[Name]) -> Option<Name> {
+/// Returns the longest name with at least two labels that contains all `names`. A single name is assumed to
+/// be below the apex.
+fn common_ancestor(names: &[Name]) -> Option<Name> {
     let first = names.first()?;
-    let is_alone = first.label_count() > 2 && names.iter().all(|name| name == first);
-    let mut above = std::iter::successors(Some(first.clone()), Name::parent).skip(usize::from(is_alone));
-    above.find(|zone| names.iter().all(|name| name.is_within(zone))).filter(|zone| zone.label_count() > 1)
+    let is_single_name = first.label_count() > 2 && names.iter().all(|name| name == first);
+    let mut ancestors =
+        std::iter::successors(Some(first.clone()), Name::parent).skip(usize::from(is_single_name));
+    ancestors.find(|zone| names.iter().all(|name| name.is_within(zone))).filter(|zone| zone.label_count() > 1)
 }

@@ -1,73 +1,84 @@
-//! Receivers that are programs: `command`, and the format of `env_file`.
+//! Parses `exec` receivers and the format of their `env_file`.
 
-use super::body::{expect, json_body};
-use super::written::WrittenWay;
-use crate::files::clusters::checks::exec::{program, words};
-use crate::files::document::Table;
-use crate::files::issue::Issue;
+use super::body::{parse_expected_response, parse_json_body};
+use super::raw::RawDeliveryMethod;
+use crate::files::clusters::checks::exec::{command_elements, parse_program_path};
+use crate::files::diagnostic::Diagnostic;
+use crate::files::document::TableReader;
 use crate::insight::alert::message::{PLACEHOLDERS, TOKEN_PLACEHOLDER};
 use crate::insight::alert::receiver::{ExecReceiverConfig, SecretString};
 use crate::insight::alert::template::MessageTemplate;
 
-/// The longest `env_file`, in octets. The kernel starts no program with a variable of twice as many.
-const ENVIRONMENT_OCTETS_MAX: usize = 64 * 1024;
+/// Maximum size of `env_file`, in bytes. The kernel cannot start a program with a variable twice this size.
+const ENV_FILE_BYTES_MAX: usize = 64 * 1024;
 
-pub(super) fn exec(table: &mut Table<'_>, issues: &mut Vec<Issue>) -> Option<WrittenWay> {
-    let written = table.need("command", issues).map(|value| words(&value, issues)).unwrap_or_default();
+pub(super) fn parse_exec_receiver(
+    table: &mut TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawDeliveryMethod> {
+    let args = table
+        .take_required("command", diagnostics)
+        .map(|value| command_elements(&value, diagnostics))
+        .unwrap_or_default();
     let mut command =
-        Vec::from_iter(written.first().and_then(|word| program(word, issues)).map(SecretString));
-    for word in written.iter().skip(1) {
-        let Some(text) = word.text(issues) else { continue };
-        // A dead node's text in an argument could become an option, or code for a shell.
+        Vec::from_iter(args.first().and_then(|arg| parse_program_path(arg, diagnostics)).map(SecretString));
+    for arg in args.iter().skip(1) {
+        let Some(text) = arg.parse_string(diagnostics) else { continue };
+        // Text from a failed node could inject an option or shell code into an argument.
         if MessageTemplate::parse(text, &PLACEHOLDERS)
             .is_ok_and(|template| PLACEHOLDERS.iter().any(|name| template.has_placeholder(name)))
         {
-            let issue = Issue::error(word.at.clone(), "placeholders are not replaced in `command`");
-            issues
-                .push(issue.remedy("write them in `body`, which the program reads from its standard input"));
+            let diagnostic =
+                Diagnostic::error(arg.span.clone(), "placeholders are not replaced in `command`");
+            diagnostics.push(
+                diagnostic.with_hint("write them in `body`, which the program reads from its standard input"),
+            );
         }
         command.push(SecretString(text.to_owned()));
     }
-    let env_file = table.take("env_file").and_then(|value| value.path(issues));
-    let timeout = table.duration("timeout", issues);
-    let expect = table.table("expect", "`expect`", issues).map(|mut table| {
+    let env_file = table.take("env_file").and_then(|value| value.parse_path(diagnostics));
+    let timeout = table.take_duration("timeout", diagnostics);
+    let expect = table.take_table("expect", "`expect`", diagnostics).map(|mut table| {
         if let Some(status) = table.take("status") {
-            issues.push(
-                Issue::error(status.key_at, "a program must exit with status 0").remedy("leave `status` out"),
+            diagnostics.push(
+                Diagnostic::error(status.key_span, "a program must exit with status 0")
+                    .with_hint("leave `status` out"),
             );
         }
-        expect(table, Vec::new(), issues)
+        parse_expected_response(table, Vec::new(), diagnostics)
     });
     let value = table.take("body");
-    let body = json_body(value.as_ref(), issues)?;
+    let body = parse_json_body(value.as_ref(), diagnostics)?;
     if let Some(value) = value.filter(|_| body.has_placeholder(TOKEN_PLACEHOLDER)) {
-        let issue = Issue::error(value.at, "a program has no `{{token}}`");
-        issues.push(issue.remedy("its secrets stand in `env_file`"));
+        let diagnostic = Diagnostic::error(value.span, "a program has no `{{token}}`");
+        diagnostics.push(diagnostic.with_hint("its secrets stand in `env_file`"));
     }
     let notifier = ExecReceiverConfig { command, environment: Vec::new(), body, timeout, expect };
-    Some(WrittenWay::Exec { notifier, env_file })
+    Some(RawDeliveryMethod::Exec { notifier, env_file })
 }
 
-/// The variables of an `env_file`: `NAME=value` on each line, with or without `export` and quotes around the value, and comments on lines
-/// of their own. Nothing is expanded. The error shows no part of the file.
-pub(super) fn environment(text: &str) -> Result<Vec<(String, SecretString)>, String> {
-    if text.len() > ENVIRONMENT_OCTETS_MAX {
-        return Err(format!("is longer than {} KiB", ENVIRONMENT_OCTETS_MAX / 1024));
+/// Parses an `env_file`: one `NAME=value` per line, with optional `export` and quotes, and full-line
+/// comments. Nothing is expanded. Errors never quote the file.
+pub(super) fn parse_env_file(text: &str) -> Result<Vec<(String, SecretString)>, String> {
+    if text.len() > ENV_FILE_BYTES_MAX {
+        return Err(format!("is longer than {} KiB", ENV_FILE_BYTES_MAX / 1024));
     }
     let lines = text.lines().map(str::trim).zip(1..);
     let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with(['#', ';']));
-    let all =
-        lines.map(|(line, number)| variable(line).map_err(|what| format!("has {what} in line {number}")));
-    all.collect::<Result<Vec<_>, _>>().and_then(|all| match all.is_empty() {
+    let variables = lines.map(|(line, line_number)| {
+        parse_env_line(line).map_err(|message| format!("has {message} in line {line_number}"))
+    });
+    variables.collect::<Result<Vec<_>, _>>().and_then(|variables| match variables.is_empty() {
         true => Err("is empty".into()),
-        false => Ok(all),
+        false => Ok(variables),
     })
 }
 
-fn variable(line: &str) -> Result<(String, SecretString), &'static str> {
+/// Parses one `NAME=value` line. The error is a phrase that describes the problem.
+fn parse_env_line(line: &str) -> Result<(String, SecretString), &'static str> {
     let is_name = |name: &str| {
         name.starts_with(|first: char| !first.is_ascii_digit())
-            && name.bytes().all(|octet| octet.is_ascii_alphanumeric() || octet == b'_')
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
     };
     let parts = line.strip_prefix("export ").unwrap_or(line).split_once('=');
     let parts = parts.map(|(name, value)| (name.trim(), value.trim()));
@@ -89,19 +100,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_env_file_is_read_as_systemd_and_shells_write_it() {
-        let read =
-            environment("# keys\r\nID=a=b\r\n\r\nexport KEY = \"x $y\"\n; old\nNONE=\nSIGN='直播'").unwrap();
-        let read: Vec<_> = read.iter().map(|(name, value)| (&**name, &*value.0)).collect();
-        assert_eq!(read, [("ID", "a=b"), ("KEY", "x $y"), ("NONE", ""), ("SIGN", "直播")]);
-        for (text, what) in [
+    fn env_file_accepts_systemd_and_shell_syntax() {
+        let variables =
+            parse_env_file("# keys\r\nID=a=b\r\n\r\nexport KEY = \"x $y\"\n; old\nNONE=\nSIGN='直播'")
+                .unwrap();
+        let variables: Vec<_> = variables.iter().map(|(name, value)| (&**name, &*value.0)).collect();
+        assert_eq!(variables, [("ID", "a=b"), ("KEY", "x $y"), ("NONE", ""), ("SIGN", "直播")]);
+        for (text, message) in [
             ("A=1\ns3cret", "has no `NAME=value` in line 2"),
             ("=s3cret", "has no `NAME=value` in line 1"),
             ("A=\"", "has a value that does not end with its quote in line 1"),
             ("A=s3\0cret", "has a control character in line 1"),
             ("# nothing\n", "is empty"),
         ] {
-            assert_eq!(environment(text).unwrap_err(), what);
+            assert_eq!(parse_env_file(text).unwrap_err(), message);
         }
     }
 }

@@ -1,58 +1,81 @@
-//! Receivers of mail.
+//! Parses email receivers.
 
-use super::hook::{host_port, is_here};
-use super::written::{RECEIVERS_MAX, WrittenWay};
-use crate::files::document::{Table, Value, at_most, each_once};
-use crate::files::issue::Issue;
-use crate::files::text::words::key_fault;
+use super::raw::{RECEIVERS_MAX, RawDeliveryMethod};
+use super::webhook::{is_loopback_host, split_host_port};
+use crate::files::diagnostic::Diagnostic;
+use crate::files::document::{ConfigValue, TableReader, enforce_max_count, reject_duplicates};
+use crate::files::text::wording::invalid_key_reason;
 use crate::insight::alert::receiver::{EmailConfig, MailTls};
 
-pub(super) fn mail(table: &mut Table<'_>, has_password: bool, issues: &mut Vec<Issue>) -> Option<WrittenWay> {
-    let server = table.need("server", issues);
+/// Parses an `email` receiver. `has_password` is whether it has a `password_file`.
+pub(super) fn parse_email_receiver(
+    table: &mut TableReader<'_>,
+    has_password: bool,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawDeliveryMethod> {
+    let server = table.take_required("server", diagnostics);
     let server = server.and_then(|value| {
-        let text = value.filled(issues)?;
-        host_port(text)
-            .map_err(|why| issues.push(value.unfit("a host, or a host and a port").remedy(why)))
+        let text = value.parse_non_empty_string(diagnostics)?;
+        split_host_port(text)
+            .map_err(|reason| {
+                diagnostics.push(value.invalid_value_error("a host, or a host and a port").with_hint(reason))
+            })
             .ok()
     });
-    let tls = table.word("tls", &MailTls::ALL, issues);
+    let tls = table.take_enum("tls", &MailTls::ALL, diagnostics);
     let user_value = table.take("user");
-    let user = user_value.as_ref().and_then(|value| value.filled(issues)).map(str::to_owned);
+    let user =
+        user_value.as_ref().and_then(|value| value.parse_non_empty_string(diagnostics)).map(str::to_owned);
     match &user_value {
-        Some(_) if !has_password => table.missing("password_file", issues),
-        None if has_password => table.missing("user", issues),
-        Some(user) if tls == MailTls::None && !server.as_ref().is_some_and(|(host, _)| is_here(host)) => {
-            let issue = Issue::error(user.key_at.clone(), "a password is not sent without TLS");
-            issues.push(issue.remedy("write `tls = \"starttls\"`, or leave `user` and `password_file` out"));
+        Some(_) if !has_password => table.report_missing("password_file", diagnostics),
+        None if has_password => table.report_missing("user", diagnostics),
+        Some(user)
+            if tls == MailTls::None && !server.as_ref().is_some_and(|(host, _)| is_loopback_host(host)) =>
+        {
+            let diagnostic = Diagnostic::error(user.key_span.clone(), "a password is not sent without TLS");
+            diagnostics.push(
+                diagnostic.with_hint("write `tls = \"starttls\"`, or leave `user` and `password_file` out"),
+            );
         }
         _ => {}
     }
-    let from = table.need("from", issues);
-    let from = from.and_then(|value| address(&value, issues));
-    let to = table.need("to", issues);
+    let from = table.take_required("from", diagnostics);
+    let from = from.and_then(|value| parse_email_address(&value, diagnostics));
+    let to = table.take_required("to", diagnostics);
     let to = to.map(|value| {
-        let all = value.list(issues);
-        at_most(all.len(), RECEIVERS_MAX, "mailboxes", &value.at, issues);
-        each_once(all.iter().filter_map(|each| Some(each.written(address(each, issues)?))).collect(), issues)
+        let elements = value.parse_list(diagnostics);
+        enforce_max_count(elements.len(), RECEIVERS_MAX, "mailboxes", &value.span, diagnostics);
+        reject_duplicates(
+            elements
+                .iter()
+                .filter_map(|element| Some(element.with_span(parse_email_address(element, diagnostics)?)))
+                .collect(),
+            diagnostics,
+        )
     });
     let to = to.unwrap_or_default().into_iter().map(|to| to.value).collect();
     let (host, port) = server?;
     let port = port.unwrap_or(tls.default_port());
     let mail = EmailConfig { host, port, tls, root_certs: None, login: None, from: from?, to };
-    (!mail.to.is_empty()).then_some(WrittenWay::Mail { mail, user })
+    (!mail.to.is_empty()).then_some(RawDeliveryMethod::Email { mail, user })
 }
 
-/// A mail address: `local@domain`, of those characters that need no quotes (RFC 5321 §4.1.2).
-fn address(value: &Value<'_>, issues: &mut Vec<Issue>) -> Option<String> {
-    let text = value.filled(issues)?;
-    let atom = |octet: u8| octet.is_ascii_alphanumeric() || b"!#$%&'*+-/=?^_`{|}~".contains(&octet);
-    let dotted = |text: &str| text.split('.').all(|part| !part.is_empty() && part.bytes().all(atom));
-    let label = |label: &str| key_fault(label).is_none();
-    let is_one =
-        text.rsplit_once('@').is_some_and(|(local, domain)| dotted(local) && domain.split('.').all(label));
-    if !is_one {
-        issues
-            .push(value.unfit("a mail address").remedy("without a name and brackets: `oncall@example.com`"));
+/// Parses an email address, `local@domain`, made of characters that need no quoting (RFC 5321 §4.1.2).
+fn parse_email_address(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    let is_atom_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-/=?^_`{|}~".contains(&byte);
+    let is_dot_string =
+        |text: &str| text.split('.').all(|part| !part.is_empty() && part.bytes().all(is_atom_byte));
+    let label = |label: &str| invalid_key_reason(label).is_none();
+    let is_valid = text
+        .rsplit_once('@')
+        .is_some_and(|(local, domain)| is_dot_string(local) && domain.split('.').all(label));
+    if !is_valid {
+        diagnostics.push(
+            value
+                .invalid_value_error("a mail address")
+                .with_hint("without a name and brackets: `oncall@example.com`"),
+        );
         return None;
     }
     Some(text.to_owned())

@@ -13,7 +13,7 @@ use super::{Asked, Context, Response, kept, said};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 use crate::files::text::idn;
-use crate::files::zone::rdata::written;
+use crate::files::zonefile::rdata::format_wire_rdata;
 use crate::io::net::answering::Respond;
 
 /// The longest text of a name: 255 octets, each written as an escape of four characters.
@@ -57,7 +57,7 @@ pub(super) fn name(text: &str) -> Result<Name, String> {
     if text.len() > NAME_MAX {
         return Err("`name` is too long".into());
     }
-    let ascii = if text.is_ascii() { None } else { idn::ascii(text) };
+    let ascii = if text.is_ascii() { None } else { idn::to_ascii_name(text) };
     Name::parse(ascii.as_deref().unwrap_or(text), Some(&Name::root()))
         .map_err(|fault| format!("`{text}`: {fault}"))
 }
@@ -66,9 +66,9 @@ pub(super) fn name(text: &str) -> Result<Name, String> {
 fn data(data: &RData) -> String {
     let rtype = u16::from(data.record_type());
     match data {
-        RData::Unknown { rdata, .. } => written(rtype, &rdata.anything),
+        RData::Unknown { rdata, .. } => format_wire_rdata(rtype, &rdata.anything),
         RData::SVCB(_) | RData::HTTPS(_) => {
-            data.to_bytes().map_or_else(|_| data.to_string(), |wire| written(rtype, &wire))
+            data.to_bytes().map_or_else(|_| data.to_string(), |wire| format_wire_rdata(rtype, &wire))
         }
         _ => data.to_string(),
     }

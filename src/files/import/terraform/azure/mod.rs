@@ -1,17 +1,19 @@
-//! The provider `azurerm`: records of Azure DNS, and profiles of Traffic Manager.
+//! Imports the Azure DNS records and Traffic Manager profiles of the `azurerm` provider.
 
-mod clients;
-mod manager;
+mod geo_routing;
+mod traffic_manager;
 
-pub(super) use self::manager::Managers;
-use super::state::{Stack, blocks, tell_rest, text, texts};
-use super::zones::Placed;
-use crate::files::import::master;
-use crate::files::import::tree::Value;
-use crate::files::issue::Issue;
-use crate::files::zone::respell::quoted;
+pub(super) use self::traffic_manager::TrafficManagers;
+use super::state::{
+    TerraformState, nested_blocks, string_attr, string_list_attr, warn_unsupported_attributes,
+};
+use super::zones::RecordInZone;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::import::value::SourceValue;
+use crate::files::import::zonefile;
+use crate::files::zonefile::normalize::quote_character_string;
 
-pub(super) const RECORDS: [&str; 9] = [
+pub(super) const RECORD_TYPES: [&str; 9] = [
     "azurerm_dns_a_record",
     "azurerm_dns_aaaa_record",
     "azurerm_dns_caa_record",
@@ -22,57 +24,85 @@ pub(super) const RECORDS: [&str; 9] = [
     "azurerm_dns_srv_record",
     "azurerm_dns_txt_record",
 ];
-pub(super) const OTHERS: [&str; 1] = ["azurerm_traffic_manager_profile"];
-/// The types of endpoints; before version 3 of the provider, the last stood for all.
-pub(super) const ENDPOINTS: [&str; 4] = [
+pub(super) const PROFILE_TYPES: [&str; 1] = ["azurerm_traffic_manager_profile"];
+/// The endpoint resource types. Before version 3 of the provider, the last one covered all endpoints.
+pub(super) const ENDPOINT_TYPES: [&str; 4] = [
     "azurerm_traffic_manager_external_endpoint",
     "azurerm_traffic_manager_azure_endpoint",
     "azurerm_traffic_manager_nested_endpoint",
     "azurerm_traffic_manager_endpoint",
 ];
 
-/// Adds a record set of Azure DNS to its zone.
-pub(super) fn read(record: Placed<'_>, stack: &Stack, managers: &mut Managers<'_>, remarks: &mut Vec<Issue>) {
-    let Placed { resource, owner, zone } = record;
+/// Adds an Azure DNS record set to its zone.
+pub(super) fn import_record_set(
+    record: RecordInZone<'_>,
+    state: &TerraformState,
+    traffic_managers: &mut TrafficManagers<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let RecordInZone { resource, owner, zone } = record;
     let value = &resource.value;
-    tell_rest(value, "zone_name ttl record records target_resource_id", remarks);
-    let kind =
-        resource.kind.trim_start_matches("azurerm_dns_").trim_end_matches("_record").to_ascii_uppercase();
-    let mut all = data(&kind, value);
-    // An alias has the data of another resource: a profile, a public address, or a record set.
-    if let Some(id) = text(value, "target_resource_id") {
-        if managers.steer(zone, &owner, id, value, remarks) {
+    warn_unsupported_attributes(value, "zone_name ttl record records target_resource_id", diagnostics);
+    let record_type = resource
+        .resource_type
+        .trim_start_matches("azurerm_dns_")
+        .trim_end_matches("_record")
+        .to_ascii_uppercase();
+    let mut rdatas = format_rdatas(&record_type, value);
+    // An alias takes its data from another resource: a profile, a public IP address or a record set.
+    if let Some(id) = string_attr(value, "target_resource_id") {
+        if traffic_managers.try_add_service(zone, &owner, id, value, diagnostics) {
             return;
         }
-        let Some(target) = stack.linked(id, value, "the alias is left out", remarks) else { return };
-        all = data(&kind, &target.value);
-        all.extend(
-            text(&target.value, if kind == "CNAME" { "host_name" } else { "ip_address" }).map(String::from),
+        let Some(target) = state.resolve_reference(id, value, "the alias is left out", diagnostics) else {
+            return;
+        };
+        rdatas = format_rdatas(&record_type, &target.value);
+        rdatas.extend(
+            string_attr(&target.value, if record_type == "CNAME" { "host_name" } else { "ip_address" })
+                .map(String::from),
         );
     }
-    if all.is_empty() && resource.pending.is_empty() {
-        remarks.push(value.remark(format!("the {kind} of `{owner}` has no data in these files"), "left out"));
+    if rdatas.is_empty() && resource.pending.is_empty() {
+        diagnostics.push(
+            value.warning(format!("the {record_type} of `{owner}` has no data in these files"), "left out"),
+        );
     }
-    for data in all {
-        if kind != "CNAME" || !managers.steer(zone, &owner, &data, value, remarks) {
-            zone.record(&owner, value.number_of("ttl").unwrap_or(3600), &kind, &data, &value.at);
+    for data in rdatas {
+        if record_type != "CNAME"
+            || !traffic_managers.try_add_service(zone, &owner, &data, value, diagnostics)
+        {
+            zone.add_record(
+                &owner,
+                value.get_number("ttl").unwrap_or(3600),
+                &record_type,
+                &data,
+                &value.span,
+            );
         }
     }
 }
 
-/// The data of each record of a set, as a master file has it.
-fn data(kind: &str, value: &Value) -> Vec<String> {
-    let one = |record: &Value| {
-        let of = |key: &str| record.text_of(key).unwrap_or_default();
-        match kind {
-            "MX" => format!("{} {}", of("preference"), of("exchange")),
-            "SRV" => ["priority", "weight", "port", "target"].map(of).join(" "),
-            "CAA" => format!("{} {} {}", of("flags"), of("tag"), quoted(of("value").as_bytes())),
-            "TXT" => master::strings(of("value")),
-            _ => record.text().unwrap_or_default().into(),
+/// Returns the data of each record in a set, in master file syntax.
+fn format_rdatas(record_type: &str, value: &SourceValue) -> Vec<String> {
+    let format_record = |record: &SourceValue| {
+        let field = |key: &str| record.get_str(key).unwrap_or_default();
+        match record_type {
+            "MX" => format!("{} {}", field("preference"), field("exchange")),
+            "SRV" => ["priority", "weight", "port", "target"].map(field).join(" "),
+            "CAA" => format!(
+                "{} {} {}",
+                field("flags"),
+                field("tag"),
+                quote_character_string(field("value").as_bytes())
+            ),
+            "TXT" => zonefile::format_txt_strings(field("value")),
+            _ => record.as_str().unwrap_or_default().into(),
         }
     };
-    let all =
-        texts(value, "records").into_iter().map(String::from).chain(blocks(value, "record").iter().map(one));
-    all.filter(|data| !data.is_empty()).collect()
+    let rdatas = string_list_attr(value, "records")
+        .into_iter()
+        .map(String::from)
+        .chain(nested_blocks(value, "record").iter().map(format_record));
+    rdatas.filter(|data| !data.is_empty()).collect()
 }

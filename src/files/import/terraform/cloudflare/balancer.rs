@@ -1,38 +1,43 @@
-//! Cloudflare's load balancers: which pools, in which order, for whom.
+//! Converts Cloudflare load balancers into services: which clients get which pools, and in what order.
 
 use super::pool;
 use crate::dns::wire::name::Name;
-use crate::files::import::draft::{Rule, Service, Site};
-use crate::files::import::some;
-use crate::files::import::terraform::state::{Stack, blocks, is_set, tell_rest, text, texts};
+use crate::files::diagnostic::Diagnostic;
+use crate::files::import::format_truncated_list;
+use crate::files::import::model::{ImportedRule, ImportedService, ImportedSite};
+use crate::files::import::terraform::state::{
+    TerraformState, is_set, nested_blocks, string_attr, string_list_attr, warn_unsupported_attributes,
+};
 use crate::files::import::terraform::{pools, regions};
-use crate::files::import::tree::Value;
-use crate::files::issue::Issue;
-use crate::files::text::words::shown;
+use crate::files::import::value::SourceValue;
+use crate::files::text::wording::format_value;
 use crate::places::geo::countries;
 use crate::places::geo::location::Country;
 use crate::steering::rules::ClientMatch;
 
-/// The attributes that are read, or change no answer. Those of sessions only matter beside `session_affinity`, which a remark names.
-const OF_BALANCER: &str = "zone_id zone_name ttl proxied enabled steering_policy default_pool_ids default_pools fallback_pool_id \
+/// Attributes that are imported, or that do not affect answers. Session attributes matter only with
+/// `session_affinity`, which gets a warning.
+const BALANCER_ATTRIBUTES: &str = "zone_id zone_name ttl proxied enabled steering_policy default_pool_ids default_pools fallback_pool_id \
     fallback_pool region_pools country_pools random_steering location_strategy session_affinity_attributes session_affinity_ttl networks";
 
-/// The pools of one load balancer, each of which is a site of its service.
-struct Pools<'a> {
-    stack: &'a Stack,
-    balancer: &'a Value,
+/// The pools of one load balancer. Each becomes a site of its service.
+struct BalancerPools<'a> {
+    state: &'a TerraformState,
+    balancer: &'a SourceValue,
     ids: Vec<&'a str>,
-    sites: Vec<Site>,
+    sites: Vec<ImportedSite>,
 }
 
-impl<'a> Pools<'a> {
-    /// The sites of these pools. A remark names a pool that is in no file.
-    fn of(&mut self, ids: &[&'a str], remarks: &mut Vec<Issue>) -> Vec<usize> {
+impl<'a> BalancerPools<'a> {
+    /// Returns the site indexes of the pools `ids`, converting each on first use. Warns about pools that are
+    /// not in the imported files.
+    fn find_or_add_sites(&mut self, ids: &[&'a str], diagnostics: &mut Vec<Diagnostic>) -> Vec<usize> {
         let site = |id: &&'a str| {
-            self.ids.iter().position(|own| own == id).or_else(|| {
-                let pool = self.stack.linked(id, self.balancer, "the pool is left out", remarks)?;
+            self.ids.iter().position(|known| known == id).or_else(|| {
+                let pool =
+                    self.state.resolve_reference(id, self.balancer, "the pool is left out", diagnostics)?;
                 self.ids.push(id);
-                self.sites.push(pool::site(&pool.value, self.stack, remarks));
+                self.sites.push(pool::convert_pool(&pool.value, self.state, diagnostics));
                 Some(self.sites.len() - 1)
             })
         };
@@ -40,132 +45,165 @@ impl<'a> Pools<'a> {
     }
 }
 
-/// The service of a load balancer. `None`, with a remark: it is disabled.
-pub(super) fn service(
+/// Builds the service for a load balancer. Returns `None`, with a warning, if it is disabled.
+pub(super) fn build_service(
     owner: Name,
-    balancer: &Value,
-    stack: &Stack,
-    remarks: &mut Vec<Issue>,
-) -> Option<Service> {
-    if text(balancer, "enabled") == Some("false") {
-        remarks.push(balancer.remark(
+    balancer: &SourceValue,
+    state: &TerraformState,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<ImportedService> {
+    if string_attr(balancer, "enabled") == Some("false") {
+        diagnostics.push(balancer.warning(
             format!("the load balancer of `{owner}` is disabled"),
             "left out: it has no answers there, either",
         ));
         return None;
     }
-    tell_rest(balancer, OF_BALANCER, remarks);
-    let mut pools = Pools { stack, balancer, ids: Vec::new(), sites: Vec::new() };
-    let mut usual =
-        pools.of(&[texts(balancer, "default_pool_ids"), texts(balancer, "default_pools")].concat(), remarks);
-    let has_places =
+    warn_unsupported_attributes(balancer, BALANCER_ATTRIBUTES, diagnostics);
+    let mut pools = BalancerPools { state, balancer, ids: Vec::new(), sites: Vec::new() };
+    let mut default_sites = pools.find_or_add_sites(
+        &[string_list_attr(balancer, "default_pool_ids"), string_list_attr(balancer, "default_pools")]
+            .concat(),
+        diagnostics,
+    );
+    let has_geo_pools =
         ["region_pools", "country_pools"].iter().any(|key| balancer.get(key).is_some_and(is_set));
-    let policy = text(balancer, "steering_policy").unwrap_or(if has_places { "geo" } else { "off" });
-    let mut rules = if policy == "geo" { by_place(&mut pools, &usual, remarks) } else { Vec::new() };
-    if has_places && policy != "geo" {
-        let what = format!(
+    let policy =
+        string_attr(balancer, "steering_policy").unwrap_or(if has_geo_pools { "geo" } else { "off" });
+    let mut rules =
+        if policy == "geo" { build_geo_rules(&mut pools, &default_sites, diagnostics) } else { Vec::new() };
+    if has_geo_pools && policy != "geo" {
+        let message = format!(
             "`region_pools` and `country_pools` are left out beside the `steering_policy` `{}`",
-            shown(policy)
+            format_value(policy)
         );
-        remarks.push(
-            balancer.remark(what, "all clients get the default pools: write rules if some are to get others"),
+        diagnostics.push(
+            balancer
+                .warning(message, "all clients get the default pools: write rules if some are to get others"),
         );
     }
     if !["off", "geo", "proximity", "random"].contains(&policy) {
-        let fate = if policy == "dynamic_latency" {
+        let outcome = if policy == "dynamic_latency" {
             "the nearest pool answers"
         } else {
             "the weights alone divide clients"
         };
-        remarks.push(
-            balancer.remark(format!("`steering_policy` is `{}`", shown(policy)), format!("here {fate}")),
+        diagnostics.push(
+            balancer.warning(
+                format!("`steering_policy` is `{}`", format_value(policy)),
+                format!("here {outcome}"),
+            ),
         );
     }
     let is_weighted = !["off", "geo", "proximity", "dynamic_latency"].contains(&policy);
     if is_weighted {
-        let steering = blocks(balancer, "random_steering").first();
+        let steering = nested_blocks(balancer, "random_steering").first();
         let weight = |id: &str| {
-            let own = steering.and_then(|own| own.get("pool_weights")?.number_of(id));
-            own.or_else(|| steering?.number_of("default_weight")).unwrap_or(1.0)
+            let explicit = steering.and_then(|settings| settings.get("pool_weights")?.get_number(id));
+            explicit.or_else(|| steering?.get_number("default_weight")).unwrap_or(1.0)
         };
-        let sites = usual.iter().map(|at| (weight(pools.ids[*at]), pools.sites[*at].clone())).collect();
+        let sites = default_sites
+            .iter()
+            .map(|index| (weight(pools.ids[*index]), pools.sites[*index].clone()))
+            .collect();
         pools.ids.push("");
-        pools.sites.push(pools::weighted(sites, balancer, remarks));
-        usual = vec![pools.sites.len() - 1];
+        pools.sites.push(pools::merge_weighted_sites(sites, balancer, diagnostics));
+        default_sites = vec![pools.sites.len() - 1];
     }
     rules.push(match policy {
-        "proximity" | "dynamic_latency" => Rule::nearest(ClientMatch::default(), usual),
-        _ => Rule::ordered(ClientMatch::default(), usual),
+        "proximity" | "dynamic_latency" => ImportedRule::from_nearest(ClientMatch::default(), default_sites),
+        _ => ImportedRule::from_failover_order(ClientMatch::default(), default_sites),
     });
-    for fallback in pools.of(&Vec::from_iter(text(balancer, "fallback_pool_id fallback_pool")), remarks) {
-        rules.iter_mut().for_each(|rule| rule.then(fallback));
-        // All clusters of a service answer with as many addresses, and weights need answers of one.
+    for fallback in pools.find_or_add_sites(
+        &Vec::from_iter(string_attr(balancer, "fallback_pool_id fallback_pool")),
+        diagnostics,
+    ) {
+        rules.iter_mut().for_each(|rule| rule.add_fallback(fallback));
+        // All clusters of a service return the same number of addresses, and weights need one per answer.
         if is_weighted {
-            pools.sites[fallback].answers = 1;
+            pools.sites[fallback].max_answers = 1;
         }
     }
-    let ttl_s = balancer.number_of("ttl").filter(|ttl_s| *ttl_s > 0).unwrap_or(30);
-    let ecs =
-        blocks(balancer, "location_strategy").iter().all(|own| text(own, "prefer_ecs") != Some("never"));
-    Some(Service { sites: pools.sites, rules, ecs, ..Service::new(owner, ttl_s, &balancer.at) })
+    let ttl_secs = balancer.get_number("ttl").filter(|ttl_secs| *ttl_secs > 0).unwrap_or(30);
+    let ecs = nested_blocks(balancer, "location_strategy")
+        .iter()
+        .all(|strategy| string_attr(strategy, "prefer_ecs") != Some("never"));
+    Some(ImportedService {
+        sites: pools.sites,
+        rules,
+        ecs,
+        ..ImportedService::new(owner, ttl_secs, &balancer.span)
+    })
 }
 
-/// The lists of pools by their country or region: blocks, or from version 5 on a map. Those whose pools a plan does not know are left out.
-fn lists<'v>(balancer: &'v Value, key: &str, of_block: &str) -> Vec<(&'v str, Vec<&'v str>)> {
-    let mut found = Vec::new();
-    for own in blocks(balancer, key) {
-        match text(own, of_block) {
-            Some(code) => found.push((code, texts(own, "pool_ids"))),
-            None => found.extend(own.entries().iter().map(|entry| (&*entry.key, entry.value.texts()))),
+/// Returns the pool IDs under `key` by country or region code. They are blocks with a `code_key` attribute
+/// or, since version 5, a map. Skips lists whose pools are unknown in a plan.
+fn pool_lists<'v>(balancer: &'v SourceValue, key: &str, code_key: &str) -> Vec<(&'v str, Vec<&'v str>)> {
+    let mut lists = Vec::new();
+    for block in nested_blocks(balancer, key) {
+        match string_attr(block, code_key) {
+            Some(code) => lists.push((code, string_list_attr(block, "pool_ids"))),
+            None => {
+                lists.extend(block.entries().iter().map(|entry| (&*entry.key, entry.value.string_elements())))
+            }
         }
     }
-    found.retain(|(_, ids)| !ids.is_empty());
-    found
+    lists.retain(|(_, ids)| !ids.is_empty());
+    lists
 }
 
-/// The rules for countries, then those for regions. `usual` are the sites of all other clients.
-fn by_place(pools: &mut Pools<'_>, usual: &[usize], remarks: &mut Vec<Issue>) -> Vec<Rule> {
+/// Returns the country rules, followed by the region rules. `default_sites` serve all other clients.
+fn build_geo_rules(
+    pools: &mut BalancerPools<'_>,
+    default_sites: &[usize],
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<ImportedRule> {
     let (balancer, mut rules) = (pools.balancer, Vec::new());
-    let no_place = |code: &str| {
-        balancer.remark(format!("`{}` is no place", shown(code)), "left out: no client is there")
+    let unknown_location = |code: &str| {
+        balancer.warning(format!("`{}` is no place", format_value(code)), "left out: no client is there")
     };
-    for (code, ids) in lists(balancer, "country_pools", "country") {
+    for (code, ids) in pool_lists(balancer, "country_pools", "country") {
         match Country::parse(code).filter(countries::is_known_country) {
-            Some(country) => rules.push(Rule::ordered(
+            Some(country) => rules.push(ImportedRule::from_failover_order(
                 ClientMatch { countries: vec![country], ..ClientMatch::default() },
-                pools.of(&ids, remarks),
+                pools.find_or_add_sites(&ids, diagnostics),
             )),
-            None => remarks.push(no_place(code)),
+            None => diagnostics.push(unknown_location(code)),
         }
     }
-    let written = lists(balancer, "region_pools", "region");
-    let is_unknown = |code: &&str| regions::OF_CLOUDFLARE.iter().all(|(own, ..)| own != code);
-    remarks.extend(written.iter().map(|(code, _)| *code).filter(is_unknown).map(no_place));
-    let ids_of = |code: &str| written.iter().find(|(own, _)| *own == code).map(|(_, ids)| ids);
-    for (code, continent, places) in regions::OF_CLOUDFLARE {
-        let from = match places {
+    let region_pools = pool_lists(balancer, "region_pools", "region");
+    let is_unknown = |code: &&str| regions::CLOUDFLARE_REGIONS.iter().all(|(region, ..)| region != code);
+    diagnostics.extend(region_pools.iter().map(|(code, _)| *code).filter(is_unknown).map(unknown_location));
+    let pool_ids_for =
+        |code: &str| region_pools.iter().find(|(region, _)| *region == code).map(|(_, ids)| ids);
+    for (code, continent, area_codes) in regions::CLOUDFLARE_REGIONS {
+        let clients = match area_codes {
             "" => ClientMatch { continents: vec![continent], ..ClientMatch::default() },
-            _ => regions::within(places),
+            _ => regions::parse_area_codes(area_codes),
         };
-        let rest =
-            regions::OF_CLOUDFLARE.iter().find(|(_, own, places)| *own == continent && places.is_empty());
-        let of_rest = rest.and_then(|(rest, ..)| ids_of(rest));
-        match ids_of(code) {
-            // The rule for the rest of the continent says the same.
-            Some(ids) if !places.is_empty() && of_rest == Some(ids) => {}
-            Some(ids) => rules.push(Rule::ordered(from, pools.of(ids, remarks))),
-            // The rule for the rest of the continent must not take these clients.
-            None if of_rest.is_some() => rules.push(Rule::ordered(from, usual.iter().copied())),
+        let rest = regions::CLOUDFLARE_REGIONS.iter().find(|(_, region_continent, area_codes)| {
+            *region_continent == continent && area_codes.is_empty()
+        });
+        let rest_pool_ids = rest.and_then(|(rest, ..)| pool_ids_for(rest));
+        match pool_ids_for(code) {
+            // The rule for the rest of the continent is equivalent.
+            Some(ids) if !area_codes.is_empty() && rest_pool_ids == Some(ids) => {}
+            Some(ids) => rules
+                .push(ImportedRule::from_failover_order(clients, pools.find_or_add_sites(ids, diagnostics))),
+            // The rule for the rest of the continent must not match these clients.
+            None if rest_pool_ids.is_some() => {
+                rules.push(ImportedRule::from_failover_order(clients, default_sites.iter().copied()))
+            }
             None => {}
         }
     }
-    if !written.is_empty() {
-        let what = format!(
+    if !region_pools.is_empty() {
+        let message = format!(
             "the regions {} are sets of Cloudflare's data centres",
-            some(written.iter().map(|(code, _)| code))
+            format_truncated_list(region_pools.iter().map(|(code, _)| code))
         );
-        let remedy = "here they are the countries near those: check the rules; `WNAM` needs a GeoIP database with subdivisions";
-        remarks.push(balancer.remark(what, remedy));
+        let hint = "here they are the countries near those: check the rules; `WNAM` needs a GeoIP database with subdivisions";
+        diagnostics.push(balancer.warning(message, hint));
     }
     rules
 }

@@ -1,131 +1,162 @@
-//! Pools of Cloudflare's load balancers, and their monitors.
+//! Converts Cloudflare load balancer pools and their monitors.
 
-use crate::files::import::draft::{Node, Probe, Site, add};
+use crate::files::diagnostic::Diagnostic;
+use crate::files::import::http_checks;
+use crate::files::import::model::{ImportedNode, ImportedProbe, ImportedSite, add_node};
 use crate::files::import::terraform::pools;
-use crate::files::import::terraform::state::{Stack, blocks, tell_rest, text, texts};
-use crate::files::import::tree::Value;
-use crate::files::import::web;
-use crate::files::issue::Issue;
-use crate::files::text::words::shown;
+use crate::files::import::terraform::state::{
+    TerraformState, nested_blocks, string_attr, string_list_attr, warn_unsupported_attributes,
+};
+use crate::files::import::value::SourceValue;
+use crate::files::text::wording::format_value;
 use crate::health::check::{CheckKind, HttpMethod, IcmpCheck};
 use crate::places::geo::location::GeoPoint;
 
-/// The attributes that are read, or change no answer.
-const OF_POOL: &str = "origins enabled minimum_origins latitude longitude monitor origin_steering load_shedding check_regions \
+/// Attributes that are imported, or that do not affect answers.
+const POOL_ATTRIBUTES: &str = "origins enabled minimum_origins latitude longitude monitor origin_steering load_shedding check_regions \
     notification_email notification_filter disabled_at networks";
-const OF_ORIGIN: &str = "address enabled weight header disabled_at flatten_cname";
-const OF_MONITOR: &str = "type method path port expected_codes expected_body header interval timeout retries consecutive_down \
+const ORIGIN_ATTRIBUTES: &str = "address enabled weight header disabled_at flatten_cname";
+const MONITOR_ATTRIBUTES: &str = "type method path port expected_codes expected_body header interval timeout retries consecutive_down \
     consecutive_up allow_insecure";
 
-/// The site of a pool. Disabled origins, and all of a disabled pool, are held down.
-pub(super) fn site(pool: &Value, stack: &Stack, remarks: &mut Vec<Issue>) -> Site {
-    tell_rest(pool, OF_POOL, remarks);
-    for shedding in blocks(pool, "load_shedding") {
-        tell_rest(shedding, "default_policy session_policy", remarks);
+/// Converts a pool into a site. Disabled origins, and all origins of a disabled pool, get a `down` override.
+pub(super) fn convert_pool(
+    pool: &SourceValue,
+    state: &TerraformState,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ImportedSite {
+    warn_unsupported_attributes(pool, POOL_ATTRIBUTES, diagnostics);
+    for shedding in nested_blocks(pool, "load_shedding") {
+        warn_unsupported_attributes(shedding, "default_policy session_policy", diagnostics);
     }
-    let steering = blocks(pool, "origin_steering").first().and_then(|own| text(own, "policy"));
+    let steering =
+        nested_blocks(pool, "origin_steering").first().and_then(|block| string_attr(block, "policy"));
     if let Some(policy) = steering.filter(|policy| policy.starts_with("least")) {
-        remarks.push(pool.remark(
-            format!("`origin_steering` is `{}`", shown(policy)),
+        diagnostics.push(pool.warning(
+            format!("`origin_steering` is `{}`", format_value(policy)),
             "here the weights alone divide clients",
         ));
     }
     let point =
-        pool.number_of("latitude").zip(pool.number_of("longitude")).filter(|point| *point != (0.0, 0.0));
-    let mut site = Site {
-        name: text(pool, "name").unwrap_or_default().into(),
-        place: point.and_then(|(lat, lon)| GeoPoint::new(lat, lon)),
-        min_nodes: pool.number_of("minimum_origins").unwrap_or(1),
-        ..Site::default()
+        pool.get_number("latitude").zip(pool.get_number("longitude")).filter(|point| *point != (0.0, 0.0));
+    let mut site = ImportedSite {
+        name: string_attr(pool, "name").unwrap_or_default().into(),
+        location: point.and_then(|(lat, lon)| GeoPoint::new(lat, lon)),
+        min_nodes: pool.get_number("minimum_origins").unwrap_or(1),
+        ..ImportedSite::default()
     };
-    let origins = blocks(pool, "origins");
-    let weights = pools::whole_weights(
-        &origins.iter().map(|own| own.number_of("weight").unwrap_or(1.0)).collect::<Vec<_>>(),
+    let origins = nested_blocks(pool, "origins");
+    let weights = pools::to_integer_weights(
+        &origins.iter().map(|origin| origin.get_number("weight").unwrap_or(1.0)).collect::<Vec<_>>(),
     );
-    // Cloudflare answers with all addresses of a pool if their weights are equal, and else with one.
-    site.answers = usize::from(weights.iter().any(|weight| *weight != weights[0]));
+    // Cloudflare returns all addresses of a pool if their weights are equal, and otherwise one.
+    site.max_answers = usize::from(weights.iter().any(|weight| *weight != weights[0]));
     for (origin, weight) in origins.iter().zip(weights) {
-        tell_rest(origin, OF_ORIGIN, remarks);
-        let name = text(origin, "name").unwrap_or_default();
-        let Some(node) = text(origin, "address").and_then(|own| pools::node(name, own, origin, remarks))
+        warn_unsupported_attributes(origin, ORIGIN_ATTRIBUTES, diagnostics);
+        let name = string_attr(origin, "name").unwrap_or_default();
+        let Some(node) = string_attr(origin, "address")
+            .and_then(|address| pools::parse_node(name, address, origin, diagnostics))
         else {
             continue;
         };
-        let is_disabled = [pool, origin].iter().any(|own| text(own, "enabled") == Some("false"));
-        let held = is_disabled.then(|| ("down", "it was disabled in Cloudflare".into()));
-        add(&mut site.nodes, Node { weight: if site.answers == 1 { weight } else { 1 }, held, ..node });
+        let is_disabled = [pool, origin].iter().any(|scope| string_attr(scope, "enabled") == Some("false"));
+        let override_state = is_disabled.then(|| ("down", "it was disabled in Cloudflare".into()));
+        add_node(
+            &mut site.nodes,
+            ImportedNode { weight: if site.max_answers == 1 { weight } else { 1 }, override_state, ..node },
+        );
     }
-    let monitor =
-        text(pool, "monitor").and_then(|id| stack.linked(id, pool, "its check is left out", remarks));
+    let monitor = string_attr(pool, "monitor")
+        .and_then(|id| state.resolve_reference(id, pool, "its check is left out", diagnostics));
     let mut hosts: Vec<Option<&str>> =
-        origins.iter().map(|own| headers(own).first().map(|(_, host)| *host)).collect();
+        origins.iter().map(|origin| parse_headers(origin).first().map(|(_, host)| *host)).collect();
     hosts.dedup();
     if hosts.len() > 1 && monitor.is_some() {
-        remarks.push(pool.remark(
+        diagnostics.push(pool.warning(
             "its origins differ in their `header`",
             "here one check judges all nodes of a cluster: the first one's",
         ));
     }
-    site.probes
-        .extend(monitor.and_then(|monitor| probe(&monitor.value, hosts.first().copied().flatten(), remarks)));
+    site.probes.extend(
+        monitor.and_then(|monitor| {
+            convert_monitor(&monitor.value, hosts.first().copied().flatten(), diagnostics)
+        }),
+    );
     site
 }
 
-/// The headers of a monitor or an origin: blocks with `header` and `values`, or from version 5 on a map of lists.
-fn headers(of: &Value) -> Vec<(&str, &str)> {
-    let mut found = Vec::new();
-    for own in blocks(of, "header") {
-        match text(own, "header") {
-            Some(name) => found.extend(texts(own, "values").first().map(|value| (name, *value))),
-            None => found.extend(
-                own.entries().iter().filter_map(|entry| Some((&*entry.key, *entry.value.texts().first()?))),
+/// Returns the headers of a monitor or an origin: blocks with `header` and `values` or, since version 5, a
+/// map of lists.
+fn parse_headers(parent: &SourceValue) -> Vec<(&str, &str)> {
+    let mut headers = Vec::new();
+    for block in nested_blocks(parent, "header") {
+        match string_attr(block, "header") {
+            Some(name) => {
+                headers.extend(string_list_attr(block, "values").first().map(|value| (name, *value)))
+            }
+            None => headers.extend(
+                block
+                    .entries()
+                    .iter()
+                    .filter_map(|entry| Some((&*entry.key, *entry.value.string_elements().first()?))),
             ),
         }
     }
-    found
+    headers
 }
 
-/// The check of a monitor; `host` replaces its own Host header.
-fn probe(monitor: &Value, host: Option<&str>, remarks: &mut Vec<Issue>) -> Option<Probe> {
-    tell_rest(monitor, OF_MONITOR, remarks);
-    let port = monitor.number_of::<u16>("port").filter(|port| *port > 0);
-    let (path, body) = (text(monitor, "path").unwrap_or("/"), text(monitor, "expected_body"));
-    let (mut kind, port) = match (text(monitor, "type").unwrap_or("http"), port) {
-        ("http", _) => (web::kind(false, None, path, (200, 200), body), port.unwrap_or(80)),
-        ("https", _) => (web::kind(true, None, path, (200, 200), body), port.unwrap_or(443)),
+/// Converts a monitor into a probe. `host` overrides its Host header. Returns `None`, with a warning, if its
+/// type is unsupported.
+fn convert_monitor(
+    monitor: &SourceValue,
+    host: Option<&str>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<ImportedProbe> {
+    warn_unsupported_attributes(monitor, MONITOR_ATTRIBUTES, diagnostics);
+    let port = monitor.get_number::<u16>("port").filter(|port| *port > 0);
+    let (path, body) = (string_attr(monitor, "path").unwrap_or("/"), string_attr(monitor, "expected_body"));
+    let (mut kind, port) = match (string_attr(monitor, "type").unwrap_or("http"), port) {
+        ("http", _) => {
+            (http_checks::build_http_check(false, None, path, (200, 200), body), port.unwrap_or(80))
+        }
+        ("https", _) => {
+            (http_checks::build_http_check(true, None, path, (200, 200), body), port.unwrap_or(443))
+        }
         ("tcp", Some(port)) => (CheckKind::Tcp, port),
         ("icmp_ping", _) => (CheckKind::Icmp(IcmpCheck { loss: None }), 0),
         (kind, _) => {
-            remarks.push(monitor.remark(
-                format!("a monitor of type `{}`", shown(kind)),
+            diagnostics.push(monitor.warning(
+                format!("a monitor of type `{}`", format_value(kind)),
                 "left out: write a check in zones/clusters.toml",
             ));
             return None;
         }
     };
-    if matches!(kind, CheckKind::Https(..)) && !monitor.flag_of("allow_insecure") {
-        let remedy = "here it does not, since only Cloudflare trusts its origin certificates: remove `verify = false` if yours are public";
-        remarks.push(monitor.remark("the monitor verifies certificates", remedy));
+    if matches!(kind, CheckKind::Https(..)) && !monitor.is_enabled("allow_insecure") {
+        let hint = "here it does not, since only Cloudflare trusts its origin certificates: remove `verify = false` if yours are public";
+        diagnostics.push(monitor.warning("the monitor verifies certificates", hint));
     }
-    if let Some(http) = pools::request(&mut kind) {
+    if let Some(http) = pools::http_settings_mut(&mut kind) {
         let codes: Vec<&str> =
-            text(monitor, "expected_codes").into_iter().flat_map(|own| own.split(',')).collect();
-        pools::expect(http, &codes, monitor, remarks);
-        let headers = headers(monitor).into_iter().chain(host.map(|host| ("Host", host)));
+            string_attr(monitor, "expected_codes").into_iter().flat_map(|codes| codes.split(',')).collect();
+        pools::set_expected_statuses(http, &codes, monitor, diagnostics);
+        let headers = parse_headers(monitor).into_iter().chain(host.map(|host| ("Host", host)));
         headers.for_each(|(name, value)| pools::set_header(http, name, value));
-        match text(monitor, "method").unwrap_or("GET") {
+        match string_attr(monitor, "method").unwrap_or("GET") {
             "GET" => {}
             "HEAD" if body.is_none() => http.method = HttpMethod::Head,
-            other => {
-                remarks.push(monitor.remark(format!("the `method` is `{}`", shown(other)), "here it is GET"))
-            }
+            other => diagnostics.push(
+                monitor.warning(format!("the `method` is `{}`", format_value(other)), "here it is GET"),
+            ),
         }
     }
-    let number = |key: &str, usual: u32| monitor.number_of(key).filter(|own| *own > 0).unwrap_or(usual);
-    // Retries follow a timeout at once, and count as failures here.
+    let number =
+        |key: &str, default: u32| monitor.get_number(key).filter(|value| *value > 0).unwrap_or(default);
+    // Cloudflare retries immediately after a timeout. Here, retries count as failures.
     let (rounds, tries) =
-        (number("consecutive_down", 1), monitor.number_of::<u32>("retries").unwrap_or(2).saturating_add(1));
-    let mut probe = pools::probe(kind, port, (number("interval", 60), number("timeout", 5), rounds), monitor);
+        (number("consecutive_down", 1), monitor.get_number::<u32>("retries").unwrap_or(2).saturating_add(1));
+    let mut probe =
+        pools::build_probe(kind, port, (number("interval", 60), number("timeout", 5), rounds), monitor);
     (probe.check.fall, probe.check.rise) = (rounds.max(tries), number("consecutive_up", 1));
     Some(probe)
 }

@@ -1,0 +1,131 @@
+//! Diagnostics (errors, warnings and notes) about the configuration, each with a source location, a message
+//! and a hint.
+
+mod redact;
+pub mod render;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The path and contents of a file that has been read.
+#[derive(Debug)]
+pub struct SourceFile {
+    /// The path to display in diagnostics.
+    pub path: Arc<str>,
+    /// The contents of the file.
+    pub text: String,
+}
+
+/// A byte range in a source file.
+#[derive(Clone, Debug)]
+pub struct SourceSpan {
+    /// The file.
+    pub source: Arc<SourceFile>,
+    /// The byte range within the file's text. May be empty.
+    pub range: Range<usize>,
+}
+
+/// The severity of a diagnostic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// The configuration still loads. Earlier releases did not report the problem, so only
+    /// `check --strict=new` fails.
+    Note,
+    /// The configuration still loads, but `check --strict` fails.
+    Warning,
+    /// The configuration does not load, unless the invalid file can be replaced by its last good version
+    /// (`Diagnostic::with_external_file`).
+    Error,
+}
+
+/// An error, warning or note about the configuration.
+#[derive(Clone, Debug)]
+pub struct Diagnostic {
+    /// How severe the problem is.
+    pub severity: Severity,
+    /// The location of the problem. `None` if it concerns a whole file (which the message names) or no
+    /// particular file.
+    pub span: Option<SourceSpan>,
+    /// The problem in one sentence: lowercase, no final period, values in backticks.
+    pub message: String,
+    /// Further lines of explanation, if one sentence is not enough.
+    pub details: Vec<String>,
+    /// A suggested fix, if one is known, in the same style as `message`.
+    pub hint: Option<String>,
+    /// A related location and its label, such as `first written here`.
+    pub related: Option<(SourceSpan, String)>,
+    /// The path of an unusable file that another program generates (a GeoIP database, geofeed or RTT table).
+    /// A running server keeps using that file's previous contents.
+    pub external_file: Option<Arc<str>>,
+}
+
+/// Returns whether any of the diagnostics is an error.
+pub fn has_errors(diagnostics: &[Diagnostic]) -> bool {
+    diagnostics.iter().any(|diagnostic| diagnostic.severity == Severity::Error)
+}
+
+/// Downgrades the errors of a cluster with loopback or link-local addresses to warnings that announce a
+/// future error.
+///
+/// Release 0.1 did not validate such clusters, so deployed configurations may contain these errors. The
+/// configuration is rejected once clients can reach the addresses.
+pub fn downgrade_errors(diagnostics: &mut [Diagnostic]) {
+    for diagnostic in diagnostics.iter_mut().filter(|diagnostic| diagnostic.severity == Severity::Error) {
+        diagnostic.severity = Severity::Warning;
+        diagnostic.message =
+            format!("an error once these nodes have public addresses: {}", diagnostic.message);
+    }
+}
+
+impl Diagnostic {
+    /// Creates an error at `span`.
+    pub fn error(span: SourceSpan, message: impl Into<String>) -> Diagnostic {
+        Diagnostic { span: Some(span), ..Diagnostic::global_error(message) }
+    }
+
+    /// Creates an error without a location, for a problem with a whole file or with no particular file.
+    pub fn global_error(message: impl Into<String>) -> Diagnostic {
+        let severity = Severity::Error;
+        Diagnostic {
+            severity,
+            span: None,
+            message: message.into(),
+            details: Vec::new(),
+            hint: None,
+            related: None,
+            external_file: None,
+        }
+    }
+
+    /// Creates a warning at `span`.
+    pub fn warning(span: SourceSpan, message: impl Into<String>) -> Diagnostic {
+        Diagnostic { severity: Severity::Warning, ..Diagnostic::error(span, message) }
+    }
+
+    /// Creates a note at `span`.
+    pub fn note(span: SourceSpan, message: impl Into<String>) -> Diagnostic {
+        Diagnostic { severity: Severity::Note, ..Diagnostic::error(span, message) }
+    }
+
+    /// Adds a suggested fix.
+    pub fn with_hint(self, hint: impl Into<String>) -> Diagnostic {
+        Diagnostic { hint: Some(hint.into()), ..self }
+    }
+
+    /// Adds a related location and its label.
+    pub fn with_related(self, span: SourceSpan, label: impl Into<String>) -> Diagnostic {
+        Diagnostic { related: Some((span, label.into())), ..self }
+    }
+
+    /// Points all spans at `source`, which must be another copy of the same file's text.
+    pub fn with_source(mut self, source: &Arc<SourceFile>) -> Diagnostic {
+        let spans = self.span.iter_mut().chain(self.related.as_mut().map(|(span, _)| span));
+        spans.for_each(|span| span.source = Arc::clone(source));
+        self
+    }
+
+    /// Attributes the diagnostic to the unusable file at `path`, which another program generates.
+    pub fn with_external_file(self, path: &str) -> Diagnostic {
+        Diagnostic { external_file: Some(path.into()), ..self }
+    }
+}

@@ -1,0 +1,50 @@
+//! The kinds of TOML configuration files, and their schemas.
+
+use super::key::TableSchema;
+use super::{clusters, expect, server, zone};
+
+/// The suffix that follows the zone name in the name of an expectations file.
+pub const EXPECTATIONS_SUFFIX: &str = ".expect.toml";
+
+/// The schema of one kind of configuration file.
+#[derive(Clone, Copy, Debug)]
+pub struct FileSchema {
+    /// The relative path of the file; `<origin>` is a placeholder for a zone name.
+    pub name: &'static str,
+    /// What the file is for.
+    pub description: &'static str,
+    /// The schema of the root table.
+    pub root: &'static TableSchema,
+}
+
+/// The schema of steerdns.toml.
+pub const SERVER: FileSchema =
+    FileSchema { name: "steerdns.toml", description: "The server itself.", root: &server::ROOT };
+/// The schema of zones/clusters.toml.
+pub const CLUSTERS: FileSchema = FileSchema {
+    name: "zones/clusters.toml",
+    description: "Clusters, their nodes, checks and policies, shared by all zones.",
+    root: &clusters::ROOT,
+};
+/// The schema of a zone's TOML file.
+pub const ZONE: FileSchema =
+    FileSchema { name: "zones/<origin>.toml", description: "What is steered in a zone.", root: &zone::ROOT };
+/// The schema of a zone's expectations file.
+pub const EXPECTATIONS: FileSchema = FileSchema {
+    name: "zones/<origin>.expect.toml",
+    description: "Answers that every load of the files is tested for: [expectations](expectations.md).",
+    root: &expect::ROOT,
+};
+
+/// All file schemas, in the order of docs/keys.md.
+pub const FILES: [FileSchema; 4] = [SERVER, CLUSTERS, ZONE, EXPECTATIONS];
+
+/// Returns the schema for a file name. Any unrecognized name is treated as a zone's TOML file.
+pub fn schema_for_file_name(name: &str) -> &'static FileSchema {
+    match name {
+        "steerdns.toml" => &SERVER,
+        "clusters.toml" => &CLUSTERS,
+        name if name.ends_with(EXPECTATIONS_SUFFIX) => &EXPECTATIONS,
+        _ => &ZONE,
+    }
+}

@@ -1,0 +1,104 @@
+//! Determines which keys may contain secrets, so that syntax errors and source excerpts can redact their
+//! values.
+
+use super::file::FILES;
+use super::key::{TableSchema, ValueType};
+
+/// Returns whether a key called `name` may contain a secret in any table, or `None` if there is no such key.
+pub fn is_secret_key(name: &str) -> Option<bool> {
+    let mut flags = Vec::new();
+    FILES.iter().for_each(|file| collect_secret_flags(file.root, name, &mut flags));
+    flags.into_iter().reduce(|a, b| a || b)
+}
+
+/// Returns whether any file has a top-level key called `name`.
+pub fn is_root_key(name: &str) -> bool {
+    FILES.iter().any(|file| file.root.all_keys().any(|key| key.name == name))
+}
+
+/// Returns whether the value at `path`, a key path from the root of a file, may be a secret. An unknown key
+/// may be a typo, so it counts as secret in any table that has secrets.
+pub fn is_secret_path(path: &[&str]) -> bool {
+    let Some(first) = path.first() else { return false };
+    let mut files = FILES.iter().filter(|file| file.root.all_keys().any(|key| key.name == *first)).peekable();
+    files.peek().is_none() || files.any(|file| is_secret_path_in_table(file.root, path))
+}
+
+/// Returns whether the value at `path`, relative to `table`, may be a secret.
+fn is_secret_path_in_table(table: &'static TableSchema, path: &[&str]) -> bool {
+    let Some((name, rest)) = path.split_first() else { return false };
+    let mut keys = table.all_keys().filter(|key| key.name == *name).peekable();
+    match keys.peek() {
+        Some(_) => keys.any(|key| is_secret_path_in_value(&key.value_type, rest)),
+        None => {
+            is_secret_key(name) == Some(true)
+                || table.all_keys().any(|key| has_nested_secrets(&key.value_type))
+        }
+    }
+}
+
+/// Returns whether the value at `path`, relative to a value of `value_type`, may be a secret.
+fn is_secret_path_in_value(value_type: &'static ValueType, path: &[&str]) -> bool {
+    match value_type {
+        _ if value_type.may_contain_secret() => true,
+        ValueType::Table(table) => is_secret_path_in_table(table, path),
+        ValueType::Map(_, element) => {
+            path.split_first().is_some_and(|(_, rest)| is_secret_path_in_value(element, rest))
+        }
+        ValueType::List(element) | ValueType::NonEmptyList(element) => is_secret_path_in_value(element, path),
+        ValueType::AnyOf(value_types) => {
+            value_types.iter().any(|value_type| is_secret_path_in_value(value_type, path))
+        }
+        _ => false,
+    }
+}
+
+/// Returns whether a value of this type, or any table nested in it, may contain a secret.
+fn has_nested_secrets(value_type: &'static ValueType) -> bool {
+    match value_type {
+        ValueType::Table(table) => table.all_keys().any(|key| has_nested_secrets(&key.value_type)),
+        ValueType::List(element) | ValueType::NonEmptyList(element) | ValueType::Map(_, element) => {
+            has_nested_secrets(element)
+        }
+        ValueType::AnyOf(value_types) => value_types.iter().any(has_nested_secrets),
+        _ => value_type.may_contain_secret(),
+    }
+}
+
+/// Appends to `flags`, for each key called `name` in or below `table`, whether it may contain a secret.
+fn collect_secret_flags(table: &'static TableSchema, name: &str, flags: &mut Vec<bool>) {
+    for key in table.all_keys() {
+        if key.name == name {
+            flags.push(key.value_type.may_contain_secret());
+        }
+        collect_nested_secret_flags(&key.value_type, name, flags);
+    }
+}
+
+/// Appends to `flags`, for each key called `name` in the tables within `value_type`, whether it may contain a
+/// secret.
+fn collect_nested_secret_flags(value_type: &'static ValueType, name: &str, flags: &mut Vec<bool>) {
+    match value_type {
+        ValueType::Table(table) => collect_secret_flags(table, name, flags),
+        ValueType::List(element) | ValueType::NonEmptyList(element) | ValueType::Map(_, element) => {
+            collect_nested_secret_flags(element, name, flags)
+        }
+        ValueType::AnyOf(value_types) => {
+            value_types.iter().for_each(|value_type| collect_nested_secret_flags(value_type, name, flags))
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_secret_key;
+
+    #[test]
+    fn key_that_is_secret_in_any_table_is_secret_everywhere() {
+        assert_eq!(["kind", "port", "path"].map(is_secret_key), [Some(false); 3]);
+        let secrets = ["secret", "token", "headers", "command", "url", "repository"];
+        assert_eq!(secrets.map(is_secret_key), [Some(true); 6]);
+        assert_eq!(["secert", "sin-1", ""].map(is_secret_key), [None; 3]);
+    }
+}

@@ -1,0 +1,131 @@
+//! Helpers for messages: spelling suggestions, lists, escaping of values, and key validation.
+
+use std::borrow::Cow;
+
+use super::confusables::ConfusableChar;
+
+/// The maximum length of an input or candidate for spelling suggestions, in characters.
+const SUGGESTION_CHARS_MAX: usize = 64;
+/// A value in a message is truncated after this many characters.
+const DISPLAY_CHARS_MAX: usize = 60;
+/// The maximum length of a key, because keys are also used as DNS labels (RFC 1035 §2.3.4).
+const KEY_BYTES_MAX: usize = 63;
+
+/// Returns the candidate that is most similar to `input` by edit distance, or `None` if none is close.
+pub fn closest_match<'a>(input: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    if input.chars().count() > SUGGESTION_CHARS_MAX {
+        return None;
+    }
+    let lower = input.to_lowercase();
+    let distance_if_close = |candidate: &str| {
+        let distance = strsim::damerau_levenshtein(&lower, &candidate.to_lowercase());
+        // Allow a third of the characters to differ, so that `fra2` matches `fra-2` but `sin` does not match
+        // `bkk`.
+        let allowed = (lower.chars().count().max(candidate.chars().count()) / 3).max(1);
+        (distance <= allowed).then_some(distance)
+    };
+    let candidates =
+        candidates.into_iter().filter(|candidate| candidate.chars().count() <= SUGGESTION_CHARS_MAX);
+    let similar = candidates.filter_map(|candidate| Some((distance_if_close(candidate)?, candidate)));
+    similar.min_by_key(|(distance, _)| *distance).map(|(_, candidate)| candidate)
+}
+
+/// Joins `items` in backticks for a message, such as `` `a`, `b` or `c` `` if `conjunction` is `or`.
+pub fn format_list<T: AsRef<str>>(items: &[T], conjunction: &str) -> String {
+    let quoted: Vec<String> = items.iter().map(|item| format!("`{}`", item.as_ref())).collect();
+    match quoted.split_last() {
+        None => String::new(),
+        Some((only, [])) => only.clone(),
+        Some((end, front)) => format!("{} {conjunction} {end}", front.join(", ")),
+    }
+}
+
+/// Formats a count with a singular or plural noun: `1 error`, `2 errors`.
+pub fn format_count(count: usize, noun: &str) -> String {
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{count} {noun}{plural}")
+}
+
+/// Returns a suffix such as ` (and 2 more)` for a message that names only the first item, or an empty string
+/// if `more` is 0.
+pub fn format_and_more(more: usize) -> String {
+    if more == 0 { String::new() } else { format!(" (and {more} more)") }
+}
+
+/// Formats a value for a message: truncated, on one line, and with invisible characters shown as code points.
+pub fn format_value(text: &str) -> String {
+    let mut out = String::new();
+    for (index, character) in text.chars().enumerate() {
+        if index == DISPLAY_CHARS_MAX {
+            out.push('…');
+            break;
+        }
+        match character {
+            '`' => out.push('\''),
+            control if control.is_control() => out.extend(control.escape_default()),
+            invisible if ConfusableChar::classify(invisible).is_some_and(ConfusableChar::is_invisible) => {
+                out += &format!("<invisible U+{:04X}>", u32::from(invisible));
+            }
+            plain => out.push(plain),
+        }
+    }
+    out
+}
+
+/// Replaces the query string of a path or URL with an ellipsis, because it may contain a secret.
+pub fn redact_query_string(text: &str) -> Cow<'_, str> {
+    match text.split_once('?') {
+        Some((before, _)) => format!("{before}?…").into(),
+        None => text.into(),
+    }
+}
+
+/// Returns the reason why `key` is not a single LDH label (RFC 1123 §2.1), or `None` if it is valid.
+pub fn invalid_key_reason(key: &str) -> Option<&'static str> {
+    let is_ldh = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+    match key {
+        "" => Some("is empty"),
+        long if long.len() > KEY_BYTES_MAX => Some("is longer than 63 octets"),
+        key if !key.bytes().all(is_ldh) => Some("has other characters than letters, digits and hyphens"),
+        key if key.starts_with('-') || key.ends_with('-') => Some("begins or ends with a hyphen"),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn typo_matches_the_intended_name() {
+        assert_eq!(closest_match("fra2", ["sin", "fra-2", "bkk"]), Some("fra-2"));
+        assert_eq!(closest_match("up_tresh", ["fall", "up_thresh"]), Some("up_thresh"));
+        assert_eq!(closest_match("itnerval", ["timeout", "interval"]), Some("interval"));
+        assert_eq!(closest_match("GET", ["get"]), Some("get"));
+        assert_eq!(closest_match("sin", ["bkk", "fra"]), None);
+        assert_eq!(closest_match(&"a".repeat(1_000_000), ["a"]), None);
+    }
+
+    #[test]
+    fn lists_and_counts_are_formatted_as_prose() {
+        assert_eq!(format_list(&["a"], "or"), "`a`");
+        assert_eq!(format_list(&["a", "b", "c"], "and"), "`a`, `b` and `c`");
+        assert_eq!(format_list::<&str>(&[], "or"), "");
+        assert_eq!(format_count(1, "error"), "1 error");
+        assert_eq!(format_count(0, "warning"), "0 warnings");
+    }
+
+    #[test]
+    fn formatted_value_is_one_short_line() {
+        assert_eq!(format_value("a\nb`c\u{1b}"), "a\\nb'c\\u{1b}");
+        assert_eq!(format_value(&"é".repeat(100)).chars().count(), 61);
+    }
+
+    #[test]
+    fn a_key_is_one_ldh_label() {
+        assert_eq!(invalid_key_reason("sin-1"), None);
+        for bad in ["", "a_b", "-a", "a-", "a.b", "größe", &"a".repeat(64)] {
+            assert!(invalid_key_reason(bad).is_some(), "{bad}");
+        }
+    }
+}
