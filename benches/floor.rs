@@ -35,8 +35,8 @@ mod linux {
     use std::thread::{self, JoinHandle};
     use std::time::{Duration, Instant};
 
-    use steerdns::io::net::answering::{Answering, Respond};
-    use steerdns::io::net::{errand, listen, udp};
+    use steerdns::io::net::handler::{HandlerContext, QueryHandler};
+    use steerdns::io::net::{deferred, listen, udp};
     use steerdns::places::cluster::IpFamily;
     use steerdns::serving::answer::counters::QueryCounters;
     use steerdns::serving::answer::respond;
@@ -153,7 +153,7 @@ mod linux {
         serve: impl FnOnce(UdpSocket, &Arc<AtomicBool>) + Send + 'static,
     ) -> Served {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        let listeners = listen::bind(any, 1, 0).expect("loopback has free ports");
+        let listeners = listen::bind_listeners(any, 1, 0).expect("loopback has free ports");
         let socket = listeners.udp.into_iter().next().expect("one was asked for");
         let stop = Arc::clone(stop);
         let thread = thread::spawn(move || {
@@ -200,10 +200,16 @@ mod linux {
         respond::respond(snapshot, worker, now, buf, len, peer, transport)
     }
 
-    fn engine<R: Respond>(socket: UdpSocket, stop: &Arc<AtomicBool>, snapshot: Snapshot, respond: R) {
+    fn engine<R: QueryHandler>(socket: UdpSocket, stop: &Arc<AtomicBool>, snapshot: Snapshot, respond: R) {
         let live = Arc::new(SnapshotCell::new(snapshot));
-        let (lane, _errands) = errand::lane(1);
-        let answering = Answering { live, respond, lane, panics: Arc::default(), stop: Arc::clone(stop) };
+        let (lane, _errands) = deferred::slow_path_channel(1);
+        let answering = HandlerContext {
+            snapshot_cell: live,
+            respond,
+            slow_path: lane,
+            panic_log: Arc::default(),
+            stop: Arc::clone(stop),
+        };
         let tally = QueryCounters::new(Transport::Udp, IpFamily::V4);
         udp::serve(&Arc::new(socket), &answering, Worker::default(), &tally, 1232)
             .expect("the socket is good");

@@ -14,7 +14,7 @@ use std::process::{Command, ExitCode};
 use std::sync::Arc;
 
 use steerdns::files::validate::ValidatedConfig;
-use steerdns::io::load::{Loaded, Loading, Took};
+use steerdns::io::load::{ConfigLoader, LoadTimings, LoadedConfig};
 use support::{city, loaded};
 use tempfile::TempDir;
 
@@ -84,7 +84,7 @@ fn kept(database: &Path) -> TempDir {
     write("zones/live.example.com.toml", include_str!("../zones/live.example.com.toml"));
     write("zones/live.example.com.zone", include_str!("../zones/live.example.com.zone"));
     write("geoip/rtt.csv", include_str!("../geoip/rtt.csv"));
-    loaded_by_server(&config).upkeep.expect("a server's load").run().expect("it is kept");
+    loaded_by_server(&config).cache_update.expect("a server's load").run().expect("it is kept");
     let changed = clusters.replace("prefer = [\"jkt\", \"sin\"]", "prefer = [\"sin\", \"jkt\"]");
     assert_ne!(changed, clusters, "the example has such a rule");
     write("zones/clusters.toml", &changed);
@@ -92,8 +92,10 @@ fn kept(database: &Path) -> TempDir {
 }
 
 /// Loads as a server does when it starts.
-fn loaded_by_server(config: &Path) -> Loaded {
-    Loading { kept: Some(&Arc::default()), ..Loading::of(config) }.run().expect("the example is in order")
+fn loaded_by_server(config: &Path) -> LoadedConfig {
+    ConfigLoader { map_cache: Some(&Arc::default()), ..ConfigLoader::new(config) }
+        .load()
+        .expect("the example is in order")
 }
 
 /// The figures of a run, and its description of the maps.
@@ -114,18 +116,18 @@ fn run(kind: &str, directory: Option<&Path>) {
         None if kind == REGIONS => {
             let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("steerdns.toml");
             let without_expectations = |linked: &mut ValidatedConfig| linked.expectations.clear();
-            Loading { adjust: &without_expectations, ..Loading::of(&example) }
-                .run()
+            ConfigLoader { adjust: &without_expectations, ..ConfigLoader::new(&example) }
+                .load()
                 .expect("the example is valid")
         }
         None => loaded(names, database.as_deref()),
     };
-    let Loaded { plan, geography, took, .. } = loaded;
+    let LoadedConfig { plan, geo_data: geography, timings: took, .. } = loaded;
     if kind == RULES {
         assert!(geography.databases.is_empty(), "places were kept, and no database was read");
     }
     drop(geography); // like `serve`
-    let Took { reading, geography, compiling } = took;
+    let LoadTimings { reading, geo_data: geography, compiling } = took;
     let seconds = [reading, geography, compiling].map(|took| took.as_secs_f64());
     let (resident, peak) = (status_mb("VmRSS:"), status_mb("VmHWM:"));
     let maps: Vec<String> = plan

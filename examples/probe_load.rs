@@ -21,7 +21,7 @@ use steerdns::health::scheduler::{ProbeList, ProbeListEntry};
 use steerdns::health::target::{ProbeSpec, TargetKey};
 use steerdns::health::target_status::TargetVerdict;
 use steerdns::health::verdict::ProbeResult;
-use steerdns::io::probe::schedule::{AT_ONCE_DEFAULT, ProberMessage, run};
+use steerdns::io::probe::runner::{DEFAULT_MAX_IN_FLIGHT, ProberMessage, run_prober};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{mpsc, watch};
@@ -101,7 +101,7 @@ async fn measure(load: Load, port: u16, servers: &mut Child) {
     let (_lists, list) = watch::channel(Arc::new(list(&load, port)));
     let (tell, mut seen) = mpsc::channel(4096);
     let (_drills, drill) = watch::channel(None);
-    tokio::spawn(run(list, drill, tell, AT_ONCE_DEFAULT));
+    tokio::spawn(run_prober(list, drill, tell, DEFAULT_MAX_IN_FLIGHT));
     println!(
         "{:>10} {:>10} {:>8} {:>8} {:>8} {:>8} {:>8}",
         "", "succeeded", "late", "failed", "local", "cpu", "RSS"
@@ -118,7 +118,7 @@ async fn measure(load: Load, port: u16, servers: &mut Child) {
         let (mut succeeded, mut late, mut failed, mut local) = (0, 0, 0, 0);
         let (end, cpu) = (Instant::now() + Duration::from_secs(1), cpu_ms());
         while let Ok(Some(told)) = tokio::time::timeout_at(end.into(), seen.recv()).await {
-            let ProberMessage::Seen(observation) = told else { continue };
+            let ProberMessage::Observation(observation) = told else { continue };
             match observation.timed.result {
                 ProbeResult::Succeeded(_) => {
                     succeeded += 1;

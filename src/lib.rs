@@ -40,7 +40,7 @@
 //! ```
 //!
 //! Alerts follow from the current state, not from events: `server::alerting` reads the Snapshot in force,
-//! [`insight::alert::manager`] decides when an alert fires, and [`io::courier`] sends it.
+//! [`insight::alert::manager`] decides when an alert fires, and [`io::notifier`] sends it.
 //!
 //! Operators and their tools send requests to [`io::admin::routes`]: commands through a Unix socket, browsers
 //! and programs through the admin listener. [`server::stats`] keeps the latest events for clients that follow
@@ -124,9 +124,10 @@
 //!   first ones, for `steerdns init`.
 //! - [`io`]: sockets, disks and other programs. No module of this room imports another but [`io::clock`], the
 //!   wall clock, so each can be read alone.
-//!   - [`io::net`] answers queries. [`io::probe`] probes nodes. [`io::notify`] sends NOTIFY to secondaries.
-//!     [`io::dnstap`] sends copies of messages. [`io::fleet`] connects the nameservers of the same zones.
-//!   - [`io::admin`] serves operators: the page, the API, the control socket. [`io::courier`] sends alerts.
+//!   - [`io::net`] answers queries. [`io::probe`] probes nodes. [`io::dns_notify`] sends NOTIFY to
+//!     secondaries. [`io::dnstap`] sends copies of messages. [`io::fleet`] connects the nameservers of the
+//!     same zones.
+//!   - [`io::admin`] serves operators: the page, the API, the control socket. [`io::notifier`] sends alerts.
 //!     [`io::logs`] writes the log.
 //!   - [`io::load`] reads the operators' files, and keeps compiled maps and places. [`io::state`] reads and
 //!     writes the state directory: verdicts, overrides, written records, keys, the history. [`io::git`] runs

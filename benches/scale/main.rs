@@ -33,9 +33,9 @@ use steerdns::health::scheduler::HealthReport;
 use steerdns::health::state_machine::VerdictTracker;
 use steerdns::health::target_status::TargetVerdict;
 use steerdns::health::verdict::Verdict;
-use steerdns::io::load::geography::Sources;
-use steerdns::io::load::kept::KeptMaps;
-use steerdns::io::load::{Loaded, Loading, Took};
+use steerdns::io::load::geo_data::ActiveGeoSources;
+use steerdns::io::load::map_cache::MapCache;
+use steerdns::io::load::{ConfigLoader, LoadTimings, LoadedConfig};
 use steerdns::serving::answer::respond::respond;
 use steerdns::serving::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
 use steerdns::serving::plan::Plan;
@@ -152,9 +152,9 @@ fn axis(label: &str) -> Axis {
 fn run(label: &str, size: &str, directory: &Path) {
     let size = size.parse().expect("a number of ours");
     let (axis, sizes) = (axis(label), Sizes::of(axis(label), size));
-    let life = Arc::<KeptMaps>::default();
-    let (Loaded { mut plan, geography, .. }, load) = loaded(directory, &life);
-    let sources = Sources::new(geography);
+    let life = Arc::<MapCache>::default();
+    let (LoadedConfig { mut plan, geo_data: geography, .. }, load) = loaded(directory, &life);
+    let sources = ActiveGeoSources::new(geography);
     // SAFETY: it has no precondition, and changes nothing that is in use.
     unsafe { libc::malloc_trim(0) };
     let mb = resident_mb();
@@ -170,15 +170,16 @@ fn run(label: &str, size: &str, directory: &Path) {
 }
 
 /// Loads the files, and gives the seconds that it took. Keeps what a server keeps.
-fn loaded(directory: &Path, life: &Arc<KeptMaps>) -> (Loaded, f64) {
-    let loaded = Loading { kept: Some(life), ..Loading::of(&directory.join("steerdns.toml")) }.run();
+fn loaded(directory: &Path, life: &Arc<MapCache>) -> (LoadedConfig, f64) {
+    let loaded =
+        ConfigLoader { map_cache: Some(life), ..ConfigLoader::new(&directory.join("steerdns.toml")) }.load();
     let loaded = loaded.unwrap_or_else(|issues| panic!("{:#?}", &issues[..1]));
-    let Took { reading, geography, compiling } = loaded.took;
+    let LoadTimings { reading, geo_data: geography, compiling } = loaded.timings;
     (loaded, (reading + geography + compiling).as_secs_f64())
 }
 
 /// The seconds of a reload after a change of one zone, a small one if there is any.
-fn s_with_one_zone_changed(directory: &Path, life: &Arc<KeptMaps>) -> f64 {
+fn s_with_one_zone_changed(directory: &Path, life: &Arc<MapCache>) -> f64 {
     let zones =
         ["z0.example.net.zone", "live.example.com.zone"].map(|name| directory.join("zones").join(name));
     let zone = zones.into_iter().find(|zone| zone.exists()).expect("each world has the second one");
@@ -191,11 +192,15 @@ fn s_with_one_zone_changed(directory: &Path, life: &Arc<KeptMaps>) -> f64 {
 }
 
 /// The processor time in which the places of a client are found.
-fn ms_of_an_explanation(sources: &Sources) -> f64 {
+fn ms_of_an_explanation(sources: &ActiveGeoSources) -> f64 {
     let explain = |n: usize| {
         // A database may be read on two threads.
         let began = ns_by(libc::CLOCK_PROCESS_CPUTIME_ID);
-        black_box(sources.of(IpAddr::V4(Ipv4Addr::new(20 + n as u8, 1, 2, 3))).expect("no file has changed"));
+        black_box(
+            sources
+                .lookup_vicinity(IpAddr::V4(Ipv4Addr::new(20 + n as u8, 1, 2, 3)))
+                .expect("no file has changed"),
+        );
         (ns_by(libc::CLOCK_PROCESS_CPUTIME_ID) - began) / 1e6
     };
     median((0..PASSES).map(explain).collect())

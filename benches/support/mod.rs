@@ -14,7 +14,7 @@ use steerdns::dns::dnssec::key_file::KeyTiming;
 use steerdns::dns::dnssec::signer::{SigningState, ZoneKey, ZoneSigner};
 use steerdns::dns::wire::name;
 use steerdns::files::read::FileSystem;
-use steerdns::io::load::{Loaded, Loading};
+use steerdns::io::load::{ConfigLoader, LoadedConfig};
 use steerdns::serving::answer::respond::respond;
 use steerdns::serving::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
 use steerdns::serving::plan::input::RrlConfig;
@@ -86,7 +86,7 @@ pub struct World {
 }
 
 /// Loads the example with `names` additional static names, and with the City database if given.
-pub fn loaded(names: usize, database: Option<&Path>) -> Loaded {
+pub fn loaded(names: usize, database: Option<&Path>) -> LoadedConfig {
     let config = match database {
         Some(path) => {
             format!("listen = ['127.0.0.1:5300']\n[geoip]\ndatabases = [{:?}]\n", path.to_string_lossy())
@@ -110,8 +110,11 @@ pub fn loaded(names: usize, database: Option<&Path>) -> Loaded {
     };
     let files = ["clusters.toml", "live.example.com.toml", "live.example.com.zone"];
     let names = |_: &Path| Ok(files.map(String::from).to_vec());
-    let loaded =
-        Loading::on(FileSystem { read_file: &file, list_dir: &names }, Path::new("steerdns.toml")).run();
+    let loaded = ConfigLoader::from_file_system(
+        FileSystem { read_file: &file, list_dir: &names },
+        Path::new("steerdns.toml"),
+    )
+    .load();
     loaded.unwrap_or_else(|issues| panic!("the example is in order: {issues:#?}"))
 }
 
@@ -133,10 +136,10 @@ pub fn city() -> Option<PathBuf> {
 impl World {
     /// The world with the databases that the environment names.
     pub fn new() -> World {
-        let Loaded { mut plan, geography, .. } = loaded(0, city().as_deref());
+        let LoadedConfig { mut plan, geo_data: geography, .. } = loaded(0, city().as_deref());
         // Counts towards rate limits like a real server, but never reaches them.
         plan.settings.rrl = Some(RrlConfig::new(u32::MAX, 2, 24, 56, vec![]));
-        let places = geography.places();
+        let places = geography.build_location_table();
         let mut networks = Vec::with_capacity(NETWORKS);
         let mut random = 1_u64;
         while networks.len() < NETWORKS {

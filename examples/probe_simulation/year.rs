@@ -13,7 +13,7 @@ use steerdns::health::state_machine::VerdictTracker;
 use steerdns::health::target::TargetId;
 use steerdns::health::target_status::TargetVerdict;
 use steerdns::health::verdict::Verdict;
-use steerdns::io::load::Loading;
+use steerdns::io::load::ConfigLoader;
 use steerdns::places::cluster::ClusterId;
 use steerdns::serving::plan::Plan;
 use steerdns::serving::publisher::{Publisher, PublisherEvent};
@@ -83,7 +83,7 @@ fn plan() -> Arc<Plan> {
     let names =
         |_: &FilePath| Ok(["clusters.toml", "x.test.toml", "x.test.zone"].map(str::to_owned).to_vec());
     let disk = FileSystem { read_file: &file, list_dir: &names };
-    let loaded = Loading::on(disk, FilePath::new("steerdns.toml")).run();
+    let loaded = ConfigLoader::from_file_system(disk, FilePath::new("steerdns.toml")).load();
     Arc::new(loaded.unwrap_or_else(|issues| panic!("{issues:?}")).plan)
 }
 

@@ -23,10 +23,10 @@ use steerdns::dns::wire::name::Name;
 use steerdns::files::diagnostic::SourceFile;
 use steerdns::files::read::FileSystem;
 use steerdns::files::zonefile;
-use steerdns::io::load::{Loaded, Loading};
-use steerdns::io::net::answering::Answering;
-use steerdns::io::net::stream::{self, Counts, Limits, Protocol};
-use steerdns::io::net::{errand, listen};
+use steerdns::io::load::{ConfigLoader, LoadedConfig};
+use steerdns::io::net::handler::HandlerContext;
+use steerdns::io::net::stream::{self, ConnectionCounters, ConnectionLimits, StreamProtocol};
+use steerdns::io::net::{deferred, listen};
 use steerdns::places::cluster::IpFamily;
 use steerdns::places::geo::database::GeoDatabase;
 use steerdns::serving::answer::counters::QueryCounters;
@@ -148,15 +148,15 @@ fn file(path: &Path, texts: &[&[u8]; 4]) -> io::Result<Vec<u8>> {
     Ok(octets.to_vec())
 }
 
-fn load(texts: &[&[u8]; 4]) -> Option<Loaded> {
+fn load(texts: &[&[u8]; 4]) -> Option<LoadedConfig> {
     let names = |_: &Path| {
         Ok(["clusters.toml", "live.example.com.toml", "live.example.com.zone"].map(String::from).to_vec())
     };
     let disk = FileSystem { read_file: &|path| file(path, texts), list_dir: &names };
-    Loading::on(disk, Path::new("steerdns.toml")).run().ok()
+    ConfigLoader::from_file_system(disk, Path::new("steerdns.toml")).load().ok()
 }
 
-fn snapshot(loaded: Loaded) -> Snapshot {
+fn snapshot(loaded: LoadedConfig) -> Snapshot {
     let now = Instant::now();
     let plan = attach_zone_versions(loaded.plan, &|_| None, &|_| None, now, 1_800_000_000);
     let snapshot = Publisher::new(Arc::new(plan), &[], now).publish(now).0.expect("the first one is new");
@@ -240,21 +240,24 @@ pub fn files(octets: &[u8]) {
 
 /// The server for `stream`.
 static SERVED: LazyLock<SocketAddr> = LazyLock::new(|| {
-    let listeners = listen::bind(([127, 0, 0, 1], 0).into(), 1, 1).expect("a port");
-    let (lane, _errands) = errand::lane(1);
-    let answering = Answering {
-        live: Arc::new(SnapshotCell::new(WORLD.clone())),
+    let listeners = listen::bind_listeners(([127, 0, 0, 1], 0).into(), 1, 1).expect("a port");
+    let (lane, _errands) = deferred::slow_path_channel(1);
+    let answering = HandlerContext {
+        snapshot_cell: Arc::new(SnapshotCell::new(WORLD.clone())),
         respond: answer,
-        lane,
-        panics: Arc::default(),
+        slow_path: lane,
+        panic_log: Arc::default(),
         stop: Arc::default(),
     };
     let tally = Arc::new(QueryCounters::new(Transport::Tcp, IpFamily::V4));
-    let listeners_tcp =
-        listeners.tcp.into_iter().map(|listener| (listener, Arc::clone(&tally), Protocol::Tcp)).collect();
-    let counts = Arc::<Counts>::default();
+    let listeners_tcp = listeners
+        .tcp
+        .into_iter()
+        .map(|listener| (listener, Arc::clone(&tally), StreamProtocol::Tcp))
+        .collect();
+    let counts = Arc::<ConnectionCounters>::default();
     thread::spawn(move || {
-        stream::serve(listeners_tcp, &answering, Worker::default(), Limits::default(), counts)
+        stream::serve(listeners_tcp, &answering, Worker::default(), ConnectionLimits::default(), counts)
             .expect("it serves to the end");
     });
     listeners.address

@@ -11,9 +11,9 @@ use crate::files::diagnostic::render;
 use crate::files::text::wording::{closest_match, format_list};
 use crate::insight::alert::message;
 use crate::insight::alert::receiver::AlertReceiver;
-use crate::io::clock::since_1970;
-use crate::io::courier::{Courier, deliver};
+use crate::io::clock::unix_now;
 use crate::io::load;
+use crate::io::notifier::{NotifyDestination, deliver_notification};
 
 /// Tests whether alerts arrive.
 #[derive(Debug, clap::Args)]
@@ -56,7 +56,7 @@ impl Test {
     /// Tests the receivers, and returns whether each accepted the test alert and its resolution.
     fn run(self) -> Result<bool, String> {
         let config = &self.config.file();
-        let read = load::alerts(config)
+        let read = load::read_alert_config(config)
             .map_err(|issues| render::render_diagnostics(&issues, render::DiagnosticFormat::Full));
         let (alerting, server) = read?;
         let all: Vec<Arc<AlertReceiver>> = alerting.receivers.into_values().collect();
@@ -75,7 +75,7 @@ impl Test {
         for receiver in
             all.iter().filter(|own| self.receiver.as_deref().is_none_or(|name| name == &*own.name))
         {
-            for courier in Courier::all(receiver, &server.name()) {
+            for courier in NotifyDestination::for_receiver(receiver, &server.name()) {
                 let failed = super::wait(try_out(&courier))?;
                 all_taken &= failed.is_none();
                 print(outcome(&courier, failed, self.format));
@@ -86,12 +86,12 @@ impl Test {
 }
 
 /// Sends a test alert, and its resolution if the receiver gets such. `None`: it accepted them; else which one it rejected, and why.
-pub(super) async fn try_out(courier: &Courier) -> Option<(&'static str, String)> {
+pub(super) async fn try_out(courier: &NotifyDestination) -> Option<(&'static str, String)> {
     let count = if courier.receiver.send_resolved { 2 } else { 1 };
     for (notification, what) in
-        message::test_notifications(since_1970()).iter().zip(["the test alert", "its resolution"]).take(count)
+        message::test_notifications(unix_now()).iter().zip(["the test alert", "its resolution"]).take(count)
     {
-        if let Err(failure) = deliver(courier, notification).await {
+        if let Err(failure) = deliver_notification(courier, notification).await {
             return Some((what, failure.to_string()));
         }
     }
@@ -99,7 +99,7 @@ pub(super) async fn try_out(courier: &Courier) -> Option<(&'static str, String)>
 }
 
 /// The line for a receiver.
-fn outcome(courier: &Courier, failed: Option<(&str, String)>, format: Form) -> String {
+fn outcome(courier: &NotifyDestination, failed: Option<(&str, String)>, format: Form) -> String {
     let receiver = &*courier.name();
     match (format, failed) {
         (Form::Json, failed) => {

@@ -48,9 +48,9 @@ impl Audit {
             Ok(reply) => serde_json::from_str(&reply?).map_err(|_| "the server's answer is no JSON".into()),
             Err(Unreached { what, is_barred: true }) => Err(what),
             Err(_) => {
-                let server = load::server(self.server.config()?)
+                let server = load::read_server_config(self.server.config()?)
                     .map_err(|issues| render::render_diagnostics(&issues, render::DiagnosticFormat::Full))?;
-                let changes = state::read_audit(&server.state, self.last);
+                let changes = state::read_audit_entries(&server.state, self.last);
                 changes.map_err(|error| format!("the audit log cannot be read: {error}"))
             }
         }

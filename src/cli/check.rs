@@ -12,11 +12,11 @@ use crate::files::server::ServerConfig;
 use crate::files::text::wording::format_count;
 use crate::insight::alert::evaluate::stale_measurement_conditions;
 use crate::insight::alert::message::format_rfc3339;
-use crate::io::clock::since_1970;
-use crate::io::load::builtin_notes::builtin_notes;
-use crate::io::load::open_secrets::open_secrets;
-use crate::io::load::{Loaded, Loading};
-use crate::io::net::identity::Identity;
+use crate::io::clock::unix_now;
+use crate::io::load::lint_builtin_geoip::lint_builtin_table;
+use crate::io::load::lint_permissions::lint_secret_permissions;
+use crate::io::load::{ConfigLoader, LoadedConfig};
+use crate::io::net::tls_cert::CertResolver;
 use crate::server::xdp::foreseen;
 
 /// Reads and compiles all files as `serve` does, and prints their errors, warnings and notes. The exit status is 1 if there is an error.
@@ -81,16 +81,18 @@ impl Format {
 
 impl Check {
     pub(super) fn run(self) -> ExitCode {
-        let loaded = Loading { tree: self.tree.as_deref(), ..Loading::of(&self.config.file()) }.run();
+        let loaded =
+            ConfigLoader { working_copy: self.tree.as_deref(), ..ConfigLoader::new(&self.config.file()) }
+                .load();
         let issues = match &loaded {
             Ok(loaded) => {
                 let identity = uncertified(&loaded.server).into_iter().collect::<Vec<_>>();
-                let secrets = open_secrets(&loaded.server);
+                let secrets = lint_secret_permissions(&loaded.server);
                 let xdp = without_xdp(&loaded.server).into_iter().collect::<Vec<_>>();
-                let geoip = builtin_notes(&loaded.server.geoip, &loaded.geography.databases, since_1970());
+                let geoip = lint_builtin_table(&loaded.server.geoip, &loaded.geo_data.databases, unix_now());
                 &[
-                    &loaded.issues[..],
-                    &loaded.expected.broken,
+                    &loaded.diagnostics[..],
+                    &loaded.expectations.failures,
                     &identity,
                     &secrets,
                     &outdated(loaded),
@@ -120,7 +122,7 @@ impl Check {
 fn uncertified(server: &ServerConfig) -> Option<Diagnostic> {
     let https = server.https.as_ref()?;
     let files = https.value.identity.clone()?;
-    let what = Identity::new(files.certificate, files.key).refresh().err()?;
+    let what = CertResolver::new(files.certificate, files.key).reload_if_changed().err()?;
     Some(Diagnostic::error(https.span.clone(), what))
 }
 
@@ -132,15 +134,15 @@ fn without_xdp(server: &ServerConfig) -> Option<Diagnostic> {
 }
 
 /// Warnings of learnt tables that are older than `measurements_age`.
-fn outdated(loaded: &Loaded) -> Vec<Diagnostic> {
-    let old = stale_measurement_conditions(&loaded.plan, loaded.alerts.max_measurement_age, since_1970());
+fn outdated(loaded: &LoadedConfig) -> Vec<Diagnostic> {
+    let old = stale_measurement_conditions(&loaded.plan, loaded.alerts.max_measurement_age, unix_now());
     let warning = |what: String| Diagnostic { severity: Severity::Warning, ..Diagnostic::global_error(what) };
     let remedy = "run `steerdns learn` with newer logs, or raise `[alert] measurements_age`";
     old.into_iter().map(|old| warning(old.summary.to_string()).with_hint(remedy)).collect()
 }
 
 /// Counts of what was read, the sizes of compiled maps, and the time that it took.
-fn summary(loaded: &Loaded) -> String {
+fn summary(loaded: &LoadedConfig) -> String {
     let plan = &loaded.plan;
     // Clusters that write into dynamic zones have only stand-ins here.
     let of_files = plan.inventory.clusters.iter().filter(|cluster| cluster.writer.is_none());
@@ -156,7 +158,7 @@ fn summary(loaded: &Loaded) -> String {
         format_count(targets.count(), "probe target"),
     ];
     let mut lines = vec![counts.join(", ")];
-    for database in &loaded.geography.databases {
+    for database in &loaded.geo_data.databases {
         let about = database.info();
         let built = format_rfc3339(Duration::from_secs(about.build_epoch));
         let date = built.split('T').next().unwrap_or_default();
@@ -167,10 +169,10 @@ fn summary(loaded: &Loaded) -> String {
             about.network_count
         ));
     }
-    if let Some(table) = loaded.geography.builtin {
+    if let Some(table) = loaded.geo_data.builtin {
         lines.push(format!("{}: {}", table.name(), table.info()));
     }
-    for feed in loaded.geography.geofeeds.iter().map(|feed| &feed.packed) {
+    for feed in loaded.geo_data.geofeeds.iter().map(|feed| &feed.packed) {
         let left_out = match feed.skipped_lines {
             0 => String::new(),
             1 => ", 1 line is left out".into(),
@@ -201,16 +203,16 @@ fn summary(loaded: &Loaded) -> String {
             mapped.memory_bytes() as f64 / 1e6,
         ));
     }
-    if loaded.expected.held > 0 {
-        let verb = if loaded.expected.held == 1 { "holds" } else { "hold" };
-        lines.push(format!("{} {verb}", format_count(loaded.expected.held, "expectation")));
+    if loaded.expectations.passed > 0 {
+        let verb = if loaded.expectations.passed == 1 { "holds" } else { "hold" };
+        lines.push(format!("{} {verb}", format_count(loaded.expectations.passed, "expectation")));
     }
     lines.extend(loaded.server.udp.xdp.as_ref().and_then(|wish| foreseen(wish, &loaded.server.listen).ok()));
-    let took = loaded.took;
+    let took = loaded.timings;
     lines.push(format!(
         "read in {:.2} s, located in {:.2} s, compiled in {:.2} s",
         took.reading.as_secs_f64(),
-        took.geography.as_secs_f64(),
+        took.geo_data.as_secs_f64(),
         took.compiling.as_secs_f64(),
     ));
     lines.join("\n")

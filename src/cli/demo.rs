@@ -22,9 +22,9 @@ use crate::files::server::admin::AdminConfig;
 use crate::files::server::logs::{LogFormat, LogLevel};
 use crate::files::validate::ValidatedConfig;
 use crate::health::overrides::NodeSelector;
-use crate::io::load::Loading;
-use crate::io::load::disk::disk;
-use crate::io::logs::Logs;
+use crate::io::load::ConfigLoader;
+use crate::io::load::disk::local_file_system;
+use crate::io::logs::LogHandle;
 use crate::places::cluster::Cluster;
 use crate::server::first::First;
 use crate::server::{Loader, NotStarted, Server, start};
@@ -49,7 +49,7 @@ pub(super) struct Demo {
 impl Demo {
     pub(super) fn run(self) -> ExitCode {
         // Warnings would disturb the prompt; RUST_LOG brings them back.
-        let _logs = Logs::begin(LogLevel::Error, LogFormat::Auto);
+        let _logs = LogHandle::init(LogLevel::Error, LogFormat::Auto);
         let is_first = demos::running().is_empty();
         let home = match Home::make() {
             Ok(home) => home,
@@ -95,9 +95,13 @@ impl Demo {
                     linked.server.admin = Some(AdminConfig { listen, allowed_hosts: Vec::new() });
                 }
             };
-            let mut reading = Loading { adjust: &adjust, ..Loading::on(disk(), &config) }.reading();
+            let mut reading = ConfigLoader {
+                adjust: &adjust,
+                ..ConfigLoader::from_file_system(local_file_system(), &config)
+            }
+            .load_tracked();
             if let Err(error) = placed.into_inner() {
-                reading.loaded = Err(vec![Diagnostic::global_error(cannot(error))]);
+                reading.result = Err(vec![Diagnostic::global_error(cannot(error))]);
             }
             reading
         });

@@ -98,7 +98,7 @@ pub(super) fn running() -> Vec<PathBuf> {
     let top = top();
     // In a directory that others can write to, the server could be theirs.
     let homes = if is_private(&top) { homes(&top) } else { Vec::new() };
-    homes.iter().filter(|home| control::is_served(&state(home))).map(|home| config(home)).collect()
+    homes.iter().filter(|home| control::is_server_reachable(&state(home))).map(|home| config(home)).collect()
 }
 
 /// Whether a file is the example's steerdns.toml, as in a checkout of the repository.
@@ -129,7 +129,7 @@ fn homes(top: &Path) -> Vec<PathBuf> {
 
 /// Whether the control socket is there and nothing listens on it. A demo that is starting has none yet.
 fn has_crashed(home: &Path) -> bool {
-    let connected = UnixStream::connect(control::socket(&state(home)));
+    let connected = UnixStream::connect(control::socket_path(&state(home)));
     connected.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
 }
 

@@ -22,8 +22,8 @@ use crate::files::validate::ValidatedConfig;
 use crate::health::check::leaf_checks;
 use crate::health::detection_bound::DetectionBound;
 use crate::insight::expectation::spec::Expectation;
-use crate::io::load::disk::disk;
-use crate::io::load::{Loaded, Loading};
+use crate::io::load::disk::local_file_system;
+use crate::io::load::{ConfigLoader, LoadedConfig};
 use crate::io::state;
 use crate::places::geo::location_table::LocationTable;
 use crate::serving::dynamic::DynamicZones;
@@ -89,7 +89,7 @@ impl Diff {
         let old = self.world(&self.old)?;
         let new = match &self.new {
             Some(new) => self.world(new)?,
-            None => World::of(&self.config.file(), self.tree(), disk())?,
+            None => World::of(&self.config.file(), self.tree(), local_file_system())?,
         };
         let counts = if self.live { Some(answered(&Running::of(self.config.named.clone()))?) } else { None };
         let mut change = ChangeReport::new(&old.side(), &new.side(), counts.as_ref());
@@ -99,7 +99,7 @@ impl Diff {
         change.broken.extend(new.lost_expectations(&old));
         if old.plan.accepts_updates() {
             // Only where the server's state directory is at hand, as on a nameserver.
-            let journal = state::read_records(&new.state).journal;
+            let journal = state::read_journal(&new.state).journal;
             change.broken.extend(
                 DynamicZones::from_journal(&journal, &old.plan).describe_lost_records(&old.plan, &new.plan),
             );
@@ -130,10 +130,10 @@ impl Diff {
         let config = &self.config.file();
         let file = config.file_name().ok_or("--config is no file")?;
         if path.is_dir() {
-            return World::of(&path.join(file), None, disk());
+            return World::of(&path.join(file), None, local_file_system());
         }
         if path.is_file() {
-            return World::of(path, None, disk());
+            return World::of(path, None, local_file_system());
         }
         let directory = self.tree().unwrap_or(parent_directory(config));
         let directory: PathBuf = fs::canonicalize(directory)
@@ -252,13 +252,18 @@ impl World {
             let all = linked.parts.zones.iter();
             zones.set(all.map(|zone| (zone.origin.clone(), zone.records.clone())).collect());
         };
-        let loaded = Loading { tree, adjust: &adjust, ..Loading::on(disk, config) }.run();
+        let loaded = ConfigLoader {
+            working_copy: tree,
+            adjust: &adjust,
+            ..ConfigLoader::from_file_system(disk, config)
+        }
+        .load();
         let loaded =
             loaded.map_err(|issues| render::render_diagnostics(&issues, render::DiagnosticFormat::Full))?;
-        let Loaded { server, plan, places, expected, .. } = loaded;
+        let LoadedConfig { server, plan, locations: places, expectations: expected, .. } = loaded;
         let (plan, places) = (Arc::new(plan), places.unwrap_or_else(LocationTable::new_empty));
         let paper = Paper::new(&plan, &[]);
-        let unexpected = expected.broken.into_iter().map(|issue| issue.message).collect();
+        let unexpected = expected.failures.into_iter().map(|issue| issue.message).collect();
         let (zones, expects) = (zones.into_inner(), expects.into_inner());
         Ok(World { plan, places, zones, paper, state: server.state, unexpected, expects })
     }

@@ -17,7 +17,7 @@ use crate::files::clusters::selectors::resolve_selector;
 use crate::files::diagnostic::render;
 use crate::health::overrides::NodeSelector;
 use crate::insight::history::document::{ReportRow, ReportSection};
-use crate::io::load::Loading;
+use crate::io::load::ConfigLoader;
 use crate::places::cluster::Inventory;
 use crate::places::geo::location_table::LocationTable;
 use crate::serving::impact::baseline::{DemandModel, ImpactBaseline};
@@ -148,7 +148,7 @@ impl Drill {
 
     fn on_paper(&self) -> Result<Drilled, (u8, String)> {
         let config = self.server.config().map_err(|what| (1, what))?;
-        let loaded = Loading::of(config).run();
+        let loaded = ConfigLoader::new(config).load();
         let loaded = loaded
             .map_err(|issues| (1, render::render_diagnostics(&issues, render::DiagnosticFormat::Full)))?;
         let demand = if self.live {
@@ -162,7 +162,7 @@ impl Drill {
             each.collect::<Result<_, _>>().map_err(|unclear| (USAGE, unclear.to_string()))
         };
         let (kill, down) = (resolved(&self.kill)?, resolved(&self.down)?);
-        let places = loaded.places.unwrap_or_else(LocationTable::new_empty);
+        let places = loaded.locations.unwrap_or_else(LocationTable::new_empty);
         let paper = Paper::new(&plan, &down);
         let stage = ImpactBaseline::new(&paper.before, &places, &demand, self.peak);
         let impacts = self.impacts(&kill, &paper.failing(&stage), &plan);

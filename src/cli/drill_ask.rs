@@ -12,7 +12,7 @@ use crate::dns::wire::client;
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
-use crate::io::probe::dns::exchange;
+use crate::io::probe::dns::exchange_over_tcp;
 
 /// How long an answer is waited for: the server is on this machine.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -85,7 +85,7 @@ impl Resolver {
             Some(stream) => stream,
             none => none.insert(connect(self.to).await?),
         };
-        let octets = exchange(stream, message.encode_with_id(self.id.to_be_bytes())).await?;
+        let octets = exchange_over_tcp(stream, message.encode_with_id(self.id.to_be_bytes())).await?;
         let response = message.parse_response(&octets);
         let response = response.map_err(|_| io::Error::other("no response to this question"))?;
         let address = |rdata: &[u8]| match rdata.len() {

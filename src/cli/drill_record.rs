@@ -20,10 +20,10 @@ use crate::insight::history::document::{ReportDocument, ReportRow, ReportSection
 use crate::insight::history::period::ReportPeriod;
 use crate::insight::history::report::IncidentReport;
 use crate::insight::history::report_text::build_report_document;
-use crate::io::admin::page::report_page;
-use crate::io::clock::{ms, since_1970};
-use crate::io::courier::Courier;
+use crate::io::admin::dashboard::render_report_html;
+use crate::io::clock::{duration_to_millis, unix_now};
 use crate::io::load;
+use crate::io::notifier::NotifyDestination;
 use crate::serving::impact::displaced::DisplacementReason;
 
 /// The period that the report of a drill on paper looks back on: all of the history.
@@ -84,7 +84,7 @@ impl Recorded {
         }
         // A period must not be empty.
         let usual = if is_real { "1ms" } else { LOOKS_BACK };
-        period(self.since.as_deref().unwrap_or(usual), None, since_1970())
+        period(self.since.as_deref().unwrap_or(usual), None, unix_now())
     }
 
     /// Tests the receivers and writes the report, as far as the options ask for it. Both also follow a drill that failed or could not
@@ -116,12 +116,15 @@ impl Recorded {
 
 fn test_alerts(server: &Running) -> Result<Vec<Tested>, String> {
     let config = server.config()?;
-    let (alerting, server) = load::alerts(config)
+    let (alerting, server) = load::read_alert_config(config)
         .map_err(|issues| render::render_diagnostics(&issues, render::DiagnosticFormat::Short))?;
     if alerting.receivers.is_empty() {
         return Err(format!("`{}` names no receiver: there is no `[alert.to.…]`", config.display()));
     }
-    let couriers = alerting.receivers.values().flat_map(|receiver| Courier::all(receiver, &server.name()));
+    let couriers = alerting
+        .receivers
+        .values()
+        .flat_map(|receiver| NotifyDestination::for_receiver(receiver, &server.name()));
     let tested = couriers.map(|courier| {
         let why = super::wait(try_out(&courier))?.map(|(what, why)| format!("{what} was not taken: {why}"));
         Ok(Tested { receiver: courier.name().to_string(), taken: why.is_none(), why })
@@ -154,7 +157,7 @@ fn write(
             .as_ref()
             .and_then(|ending| ending.to_str())
         {
-            Some("html" | "htm") => report_page(&document),
+            Some("html" | "htm") => render_report_html(&document),
             Some("json") => {
                 let mut all = json!(story);
                 (all["passed"], all["faults"]) = (drilled.faults.is_empty().into(), json!(drilled.faults));
@@ -175,7 +178,7 @@ fn story(server: &Running, since_ms: u64, drilled: &Drilled) -> Result<IncidentR
     let (server, begun) = (server_file(server)?, Instant::now());
     loop {
         let mut histories =
-            Histories::new(ReportPeriod { since_ms, until_ms: ms(since_1970()).max(since_ms) });
+            Histories::new(ReportPeriod { since_ms, until_ms: duration_to_millis(unix_now()).max(since_ms) });
         histories.add_own(&server)?;
         let story = histories.story();
         let goes_on = story.failures.iter().any(|of| !of.ended && of.cause.starts_with(DRILL_LAYER))

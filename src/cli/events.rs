@@ -13,7 +13,7 @@ use super::summary::text;
 use super::table::{is_coloured, lines};
 use super::{failed, print};
 use crate::io::admin::control;
-use crate::io::admin::page::{EVENTS, is_doubt};
+use crate::io::admin::dashboard::{MAX_DASHBOARD_EVENTS, is_minor_verdict_change};
 
 /// How soon --follow connects again after the server ended.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ impl Events {
     pub(super) fn run(self) -> ExitCode {
         if !self.follow {
             // More than asked for, since some are left out.
-            let asked = if self.is_whole() { self.last } else { self.last.max(EVENTS) };
+            let asked = if self.is_whole() { self.last } else { self.last.max(MAX_DASHBOARD_EVENTS) };
             let events = match self.server.json(&format!("/events?last={asked}")) {
                 Ok(events) => events.as_array().cloned().unwrap_or_default(),
                 Err(what) => return failed(what),
@@ -93,7 +93,7 @@ impl Events {
     }
 
     fn shows(&self, event: &Value) -> bool {
-        self.is_whole() || !is_doubt(event)
+        self.is_whole() || !is_minor_verdict_change(event)
     }
 
     fn shown(&self, events: &[Value]) -> String {

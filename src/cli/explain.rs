@@ -17,7 +17,7 @@ use crate::files::clusters::selectors::resolve_selector;
 use crate::files::diagnostic::render;
 use crate::health::overrides::NodeSelector;
 use crate::health::target::ProbeTarget;
-use crate::io::load::{Loaded, Loading};
+use crate::io::load::{ConfigLoader, LoadedConfig};
 use crate::io::state;
 use crate::places::geo::location_table::LocationTable;
 use crate::server::asked::Asked;
@@ -87,14 +87,14 @@ impl Explain {
                 }
             }
         }
-        let loaded = Loading::of(self.server.config()?).run();
-        let Loaded { server, plan, geography, places, .. } =
+        let loaded = ConfigLoader::new(self.server.config()?).load();
+        let LoadedConfig { server, plan, geo_data: geography, locations: places, .. } =
             loaded.map_err(|issues| render::render_diagnostics(&issues, render::DiagnosticFormat::Full))?;
         let mut plan = Arc::new(plan);
         // Without written records, a name of a dynamic zone is explained as if every cluster had written it.
         let journal = plan
             .accepts_updates()
-            .then(|| state::read_records(&server.state).journal)
+            .then(|| state::read_journal(&server.state).journal)
             .filter(|journal| journal.entry_count() > 0);
         let dynamic = journal.map(|journal| DynamicZones::from_journal(&journal, &plan)).unwrap_or_default();
         if dynamic.iter().next().is_some() {
@@ -128,7 +128,7 @@ impl Explain {
         let places = places.unwrap_or_else(LocationTable::new_empty);
         let snapshot =
             Snapshot { dynamic: Arc::new(dynamic), ..predict_snapshot(&plan, dead, &places, PEAK, now) };
-        let located = |address| Ok(geography.vicinity(address, &places));
+        let located = |address| Ok(geography.lookup_vicinity(address, &places));
         let explanation = asked.explain(&snapshot, located, &[], now)?;
         Ok(asked.shown(&explanation))
     }

@@ -11,7 +11,7 @@ use super::{Config, failed, keeper, print};
 use crate::files::server::ServerConfig;
 use crate::files::text::wording::invalid_key_reason;
 use crate::insight::alert::git_sync::short_commit_id;
-use crate::io::fleet::credentials::Credentials;
+use crate::io::fleet::credentials::FleetCredentials;
 use crate::io::load;
 use crate::io::state;
 use crate::server::fleet::read_credentials;
@@ -88,7 +88,7 @@ impl Fleet {
 
 /// steerdns.toml, as far as it can be read.
 fn server(config: &Config) -> Result<ServerConfig, String> {
-    let read = load::server_as_it_is(&config.file());
+    let read = load::read_server_config_lenient(&config.file());
     read.map(|(server, _)| server).map_err(|issues| {
         issues
             .first()
@@ -104,15 +104,15 @@ fn checked(name: &str) -> Result<(), String> {
     }
 }
 
-fn write(server: &ServerConfig, credentials: &Credentials) -> Result<(), String> {
+fn write(server: &ServerConfig, credentials: &FleetCredentials) -> Result<(), String> {
     let text = serde_json::to_string_pretty(credentials).map_err(|error| error.to_string())?;
-    let path = server.state.join(state::CREDENTIALS);
+    let path = server.state.join(state::CREDENTIALS_FILE);
     if path.exists() && read_credentials(&server.state).is_err() {
         // The unreadable file may have the key of the fleet's authority, of which there is no other.
-        eprintln!("{}", state::preserve(&path)?);
+        eprintln!("{}", state::preserve_corrupt_file(&path)?);
     }
     state::write_credentials(&keeper(server)?, &text)
-        .map_err(|error| format!("{}: {error}", server.state.join(state::CREDENTIALS).display()))
+        .map_err(|error| format!("{}: {error}", server.state.join(state::CREDENTIALS_FILE).display()))
 }
 
 fn init(name: Option<String>, config: &Config) -> Result<String, String> {
@@ -123,7 +123,7 @@ fn init(name: Option<String>, config: &Config) -> Result<String, String> {
     let written = server.fleet.as_ref().map(|fleet| fleet.value.name.to_string());
     let name = name.or(written).ok_or("name this server: `steerdns fleet init --name ns1`")?;
     checked(&name)?;
-    write(&server, &Credentials::found(&name)?)?;
+    write(&server, &FleetCredentials::create_fleet(&name)?)?;
     let next = "on it, `steerdns fleet add ns2` prints the line with which ns2 joins";
     Ok(format!(
         "the fleet is made, and this server is `{name}` in it; {next}\n{}",
@@ -146,11 +146,11 @@ fn add(name: &str, config: &Config) -> Result<String, String> {
         .filter(|ip| !ip.is_unspecified() && !ip.is_loopback())
         .map(|ip| std::net::SocketAddr::new(ip, port));
     let peer = own.map(|own| own.to_string()).next();
-    let added = Credentials { peer, ..credentials.admit(name)? };
+    let added = FleetCredentials { peer, ..credentials.issue_credentials(name)? };
     eprintln!(
         "on {name}, run `steerdns fleet join -` and paste this line; it holds a private key, so send it by a safe way:"
     );
-    Ok(format!("{}\n", added.line()))
+    Ok(format!("{}\n", added.to_join_token()))
 }
 
 fn join(mut line: String, replace: bool, config: &Config) -> Result<String, String> {
@@ -160,7 +160,7 @@ fn join(mut line: String, replace: bool, config: &Config) -> Result<String, Stri
         // One line, so that a terminal need not end the input.
         std::io::stdin().read_line(&mut line).map_err(|error| error.to_string())?;
     }
-    let new = Credentials::parse(&line)?;
+    let new = FleetCredentials::parse_join_token(&line)?;
     if let Ok(known) = read_credentials(&server.state)
         && known.authority != new.authority
         && !replace

@@ -14,8 +14,8 @@ use crate::files::diagnostic::render;
 use crate::files::import::{ImportFormat, ImportOptions, ImportOutput, import_config};
 use crate::files::read::FileSystem;
 use crate::files::text::wording::{format_count, format_list};
-use crate::io::load::Loading;
-use crate::io::load::disk::{entries, whole};
+use crate::io::load::ConfigLoader;
+use crate::io::load::disk::{list_entries, read_file};
 
 /// The most existing files that the error message names.
 const NAMED_MAX: usize = 5;
@@ -93,7 +93,7 @@ impl From<Source> for ImportFormat {
 impl Import {
     pub(super) fn run(self) -> ExitCode {
         let here = std::env::current_dir().unwrap_or_default();
-        let disk = FileSystem { read_file: &whole, list_dir: &entries };
+        let disk = FileSystem { read_file: &read_file, list_dir: &list_entries };
         let (root, view, zones) = (self.root.clone(), self.view.clone(), self.zones.clone());
         let options = ImportOptions { current_dir: here, default_check_port: self.port, root, view, zones };
         let ImportOutput { files, diagnostics: remarks } =
@@ -108,7 +108,7 @@ impl Import {
             return failed(what);
         }
         let config = self.into.join("steerdns.toml");
-        let loaded = Loading::of(&config).run();
+        let loaded = ConfigLoader::new(&config).load();
         let mut text = self.shown(&remarks);
         if self.format == Format::Full {
             let remarks = if remarks.is_empty() {

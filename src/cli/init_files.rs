@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use crate::files::diagnostic::{Diagnostic, Severity, render};
 use crate::files::read::FileSystem;
 use crate::files::text::wording::format_list;
-use crate::io::load::Loading;
-use crate::io::load::disk::disk;
+use crate::io::load::ConfigLoader;
+use crate::io::load::disk::local_file_system;
 
 /// Refuses if one of the paths exists in the directory `into`.
 pub(super) fn are_new<'p>(into: &Path, paths: impl IntoIterator<Item = &'p Path>) -> Result<(), String> {
@@ -30,21 +30,24 @@ pub(super) fn tried(into: &Path, files: &[(PathBuf, String)]) -> Result<Vec<Diag
         files.iter().map(|(path, text)| (within(into, path), text)).collect();
     let file = |wanted: &Path| match files.iter().find(|(path, _)| path == wanted) {
         Some((_, text)) => Ok(text.as_bytes().to_vec()),
-        None => (disk().read_file)(wanted),
+        None => (local_file_system().read_file)(wanted),
     };
     let names = |directory: &Path| {
         let own = files.iter().filter(|(path, _)| path.parent() == Some(directory));
         let mut names: Vec<String> =
             own.filter_map(|(path, _)| Some(path.file_name()?.to_str()?.into())).collect();
-        names.extend((disk().list_dir)(directory).unwrap_or_default());
+        names.extend((local_file_system().list_dir)(directory).unwrap_or_default());
         names.sort();
         names.dedup();
         Ok(names)
     };
-    let issues = match Loading::on(FileSystem { read_file: &file, list_dir: &names }, &files[0].0).run() {
-        Ok(loaded) => [loaded.issues, loaded.expected.broken].concat(),
-        Err(issues) => issues,
-    };
+    let issues =
+        match ConfigLoader::from_file_system(FileSystem { read_file: &file, list_dir: &names }, &files[0].0)
+            .load()
+        {
+            Ok(loaded) => [loaded.diagnostics, loaded.expectations.failures].concat(),
+            Err(issues) => issues,
+        };
     if issues.iter().all(|issue| issue.severity == Severity::Note) {
         return Ok(issues);
     }

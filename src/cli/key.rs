@@ -14,10 +14,10 @@ use crate::dns::dnssec::rollover::{self, ParentDs};
 use crate::dns::dnssec::signer::{SigningPolicy, ZoneKey};
 use crate::dns::wire::name::Name;
 use crate::files::server::ServerConfig;
-use crate::io::clock::since_1970;
-use crate::io::load::without_geography;
-use crate::io::probe::parent::ds;
-use crate::io::state::{KEYS, read_keys, write_key};
+use crate::io::clock::unix_now;
+use crate::io::load::load_without_geo_data;
+use crate::io::probe::parent_ds::lookup_parent_ds;
+use crate::io::state::{KEYS_DIR, read_zone_keys, write_key};
 use crate::server::signing::make_keys;
 use crate::serving::plan::Plan;
 use crate::serving::plan::zones::ServedZone;
@@ -104,7 +104,7 @@ impl KeyCommand {
 }
 
 fn read(config: &Config) -> Result<(ServerConfig, Plan), String> {
-    without_geography(&config.file())
+    load_without_geo_data(&config.file())
         .ok_or_else(|| "the files have mistakes: `steerdns check` lists them".into())
 }
 
@@ -157,7 +157,7 @@ impl Zone {
     }
 
     fn keys_in(&self, state: &Path) -> Result<Vec<ZoneKey>, String> {
-        let keys = read_keys(state, &self.origin)?;
+        let keys = read_zone_keys(state, &self.origin)?;
         match keys.is_empty() {
             false => Ok(keys),
             true => Err(format!(
@@ -169,12 +169,12 @@ impl Zone {
 
     /// The DS records in the parent zone; `None` where it cannot be asked.
     fn parent(&self) -> Option<ParentDs> {
-        wait(ds(&self.origin, &self.policy.parent_servers, &self.resolvers)).ok()?.ok()
+        wait(lookup_parent_ds(&self.origin, &self.policy.parent_servers, &self.resolvers)).ok()?.ok()
     }
 }
 
 fn list(zones: &[Zone]) -> Result<String, String> {
-    let now = since_1970().as_secs();
+    let now = unix_now().as_secs();
     let mut rows =
         vec![["zone", "key", "algorithm", "signs", "next step", "state"].map(String::from).to_vec()];
     for zone in zones {
@@ -213,7 +213,7 @@ fn list(zones: &[Zone]) -> Result<String, String> {
 }
 
 fn for_parent(zone: &Zone) -> Result<String, String> {
-    let now = since_1970().as_secs();
+    let now = unix_now().as_secs();
     if zone.policy.withdraw_ds {
         return Ok(format!(
             "; {} goes unsigned (`withdraw = true`): remove all of its DS records\n",
@@ -243,10 +243,10 @@ fn for_parent(zone: &Zone) -> Result<String, String> {
 
 fn generate(zone: &Zone) -> Result<String, String> {
     let state = keeper(&zone.server)?;
-    if !read_keys(&state, &zone.origin)?.is_empty() {
+    if !read_zone_keys(&state, &zone.origin)?.is_empty() {
         return Err(format!("{} has keys already: `steerdns key roll` replaces one", zone.origin));
     }
-    let keys = make_keys(&state, &zone.origin, &zone.policy, since_1970().as_secs())?;
+    let keys = make_keys(&state, &zone.origin, &zone.policy, unix_now().as_secs())?;
     let entry = keys.iter().map(|held| held.key.public_key()).find(|key| key.is_ksk());
     let ds = entry.map(|key| format_ds_record(&zone.origin, key, DsDigest::Sha256)).unwrap_or_default();
     Ok(format!(
@@ -269,7 +269,7 @@ fn import(files: &[PathBuf], dnskey: Option<&Path>, config: &Config) -> Result<S
         let is_like = |held: &&ZoneKey| {
             new.iter().any(|new| name(new) == name(held) && new.key.public_key() != held.key.public_key())
         };
-        if let Some(like) = read_keys(&state, origin)?.iter().find(is_like) {
+        if let Some(like) = read_zone_keys(&state, origin)?.iter().find(is_like) {
             // Files are named by tag and algorithm, and validators would have to try both keys.
             return Err(format!(
                 "{origin} has another key {} of the same algorithm: replace that one first, with `steerdns key roll`",
@@ -277,10 +277,10 @@ fn import(files: &[PathBuf], dnskey: Option<&Path>, config: &Config) -> Result<S
             ));
         }
     }
-    let now = since_1970().as_secs();
+    let now = unix_now().as_secs();
     for (origin, mut new) in keys {
         let is_known = |held: &ZoneKey| new.iter().any(|new| new.key.public_key() == held.key.public_key());
-        let mut held = read_keys(&state, &origin)?;
+        let mut held = read_zone_keys(&state, &origin)?;
         held.retain(|held| !is_known(held));
         let from = held.len();
         let number = plan.apexes.get(&origin).copied();
@@ -295,7 +295,7 @@ fn import(files: &[PathBuf], dnskey: Option<&Path>, config: &Config) -> Result<S
         }
         let policy = number.and_then(|zone| plan.served_zones[zone as usize].dnssec.as_ref());
         let at = policy.map_or(&[][..], |policy| &policy.parent_servers);
-        let parent = wait(ds(&origin, at, &plan.settings.resolvers)).ok().and_then(Result::ok);
+        let parent = wait(lookup_parent_ds(&origin, at, &plan.settings.resolvers)).ok().and_then(Result::ok);
         let is_split = new.iter().any(|held| !held.key.public_key().is_ksk());
         if is_split && policy.is_some_and(|policy| !policy.has_separate_zsk) {
             let _ = writeln!(
@@ -308,7 +308,7 @@ fn import(files: &[PathBuf], dnskey: Option<&Path>, config: &Config) -> Result<S
         rollover::adopt_imported_keys(&mut held, &origin, parent.as_ref(), now);
         for ZoneKey { key, times } in &held[from..] {
             write_key(&state, &origin, key, times).map_err(|error| {
-                let directory = server.state.join(KEYS);
+                let directory = server.state.join(KEYS_DIR);
                 format!("key {} cannot be kept in `{}`: {error}", key.key_tag(), directory.display())
             })?;
             let _ = writeln!(words, "{origin} has key {} now", key.key_tag());
@@ -319,7 +319,7 @@ fn import(files: &[PathBuf], dnskey: Option<&Path>, config: &Config) -> Result<S
 
 fn begin(zone: &Zone, data: bool) -> Result<String, String> {
     let state = keeper(&zone.server)?;
-    let (now, mut held) = (since_1970().as_secs(), zone.keys_in(&state)?);
+    let (now, mut held) = (unix_now().as_secs(), zone.keys_in(&state)?);
     let wrong = |what: String| format!("{}: {what}", zone.origin);
     let kept = |error: std::io::Error| {
         format!("the keys cannot be kept in `{}`: {error}", zone.server.state.display())

@@ -10,7 +10,7 @@ use crate::dns::dnssec::key_file::{KeyTiming, parse_private_key_file, parse_publ
 use crate::dns::dnssec::pem::{is_pem, parse_private_key};
 use crate::dns::dnssec::signer::ZoneKey;
 use crate::dns::wire::name::Name;
-use crate::io::load::disk::whole;
+use crate::io::load::disk::read_file;
 
 /// Keys by their zones.
 type Keys = BTreeMap<Name, Vec<ZoneKey>>;
@@ -117,7 +117,7 @@ fn published(text: &str) -> Result<Vec<(Name, PublicKey)>, String> {
 }
 
 fn text(path: &Path) -> Result<String, String> {
-    let octets = whole(path).map_err(|error| wrong(path, &format!("cannot be read: {error}")))?;
+    let octets = read_file(path).map_err(|error| wrong(path, &format!("cannot be read: {error}")))?;
     String::from_utf8(octets).map_err(|_| wrong(path, "is not UTF-8 text"))
 }
 

@@ -13,7 +13,7 @@ use crate::files::diagnostic::render;
 use crate::files::tables::rtt::{self, ROWS_MAX};
 use crate::files::text::duration;
 use crate::files::text::wording::{format_count, format_list, format_value};
-use crate::io::load::{Loading, Located};
+use crate::io::load::{ConfigLoader, LoadedTopology};
 use crate::places::cluster::Inventory;
 use crate::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
 
@@ -65,8 +65,10 @@ impl Learn {
 
     /// The table as text, and what to say of it.
     fn learnt(&self) -> Result<(String, String), String> {
-        let located = Loading { tree: self.tree.as_deref(), ..Loading::of(&self.config.file()) }.located();
-        let Located { inventory, places, policies } =
+        let located =
+            ConfigLoader { working_copy: self.tree.as_deref(), ..ConfigLoader::new(&self.config.file()) }
+                .load_topology();
+        let LoadedTopology { inventory, locations: places, policies } =
             located.map_err(|issues| render::render_diagnostics(&issues, render::DiagnosticFormat::Full))?;
         let mut reader = Reader::new(&inventory, self.recent.unwrap_or_default());
         for log in &self.logs {

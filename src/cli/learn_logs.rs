@@ -12,7 +12,7 @@ use flate2::bufread::MultiGzDecoder;
 use crate::files::tables::rtt_log::{self, RttLogSample};
 use crate::files::text::archives::ArchiveFormat;
 use crate::files::text::wording::{format_count, format_value};
-use crate::io::clock::since_1970;
+use crate::io::clock::unix_now;
 use crate::places::cluster::{ClusterId, Inventory};
 use crate::steering::learn::samples::SampleCollector;
 
@@ -76,7 +76,7 @@ impl<'i> Reader<'i> {
     pub(super) fn new(inventory: &'i Inventory, recent: Duration) -> Reader<'i> {
         let clusters = (0..).map(ClusterId).zip(&inventory.clusters).map(|(id, cluster)| (&*cluster.key, id));
         let seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
-        let latest = seconds(since_1970() + AHEAD);
+        let latest = seconds(unix_now() + AHEAD);
         Reader {
             clusters: clusters.collect(),
             samples: SampleCollector::new(seconds(recent)),
@@ -99,7 +99,7 @@ impl<'i> Reader<'i> {
                 (Box::new(file), written.and_then(|written| written.duration_since(UNIX_EPOCH).ok()))
             }
         };
-        self.written = self.written.max(written.unwrap_or_else(since_1970));
+        self.written = self.written.max(written.unwrap_or_else(unix_now));
         let mut plain = BufReader::with_capacity(1 << 16, file);
         let is_gzip = ArchiveFormat::detect(plain.fill_buf().map_err(|error| error.to_string())?)
             == Some(ArchiveFormat::Gzip);

@@ -74,9 +74,9 @@ impl Records {
             Ok(reply) => parsed(&reply?),
             Err(Unreached { what, is_barred: true }) => Err(what),
             Err(Unreached { what, .. }) => {
-                let (server, plan) = load::without_geography(self.server.config()?).ok_or(what)?;
-                let kept = state::read_records(&server.state);
-                kept.damage.iter().for_each(|what| eprintln!("steerdns: {what}"));
+                let (server, plan) = load::load_without_geo_data(self.server.config()?).ok_or(what)?;
+                let kept = state::read_journal(&server.state);
+                kept.corruption.iter().for_each(|what| eprintln!("steerdns: {what}"));
                 let value = |key: &str| {
                     self.meant().into_iter().find(|(name, _)| *name == key).map(|(_, value)| value.into())
                 };

@@ -23,14 +23,14 @@ use crate::insight::history::report_text::build_report_document;
 use crate::insight::history::server_log::ServerLog;
 use crate::insight::status::ServerStatus;
 use crate::io::admin::control;
-use crate::io::admin::page::report_page;
-use crate::io::clock::{ms, since_1970};
+use crate::io::admin::dashboard::render_report_html;
+use crate::io::clock::{duration_to_millis, unix_now};
 use crate::io::load;
-use crate::io::state::{self, HISTORY, HISTORY_MAX, HistoryPage};
+use crate::io::state::{self, HISTORY_DIR, HistoryPage, MAX_HISTORY_BYTES};
 use crate::server::history::name_in_history;
 
 /// The most octets of a file of --with: the full histories of sixteen servers.
-const FILE_MAX: u64 = 16 * HISTORY_MAX;
+const FILE_MAX: u64 = 16 * MAX_HISTORY_BYTES;
 
 /// Reports on a period of the last 7 days: what failed when, how fast it left the answers, which viewers were moved where and for how
 /// long, what was far away without need, who did what, and which alerts went to whom. No server needs to run; one that runs in a fleet
@@ -73,7 +73,7 @@ enum Format {
 
 impl Report {
     pub(super) fn run(self) -> ExitCode {
-        let Written { period, offset_s } = match period(&self.since, self.until.as_deref(), since_1970()) {
+        let Written { period, offset_s } = match period(&self.since, self.until.as_deref(), unix_now()) {
             Ok(written) => written,
             Err(what) => {
                 failed(what);
@@ -89,7 +89,7 @@ impl Report {
         }
         print(match self.format {
             Format::Markdown => build_report_document(&histories.story(), offset_s).to_markdown(),
-            Format::Html => report_page(&build_report_document(&histories.story(), offset_s)),
+            Format::Html => render_report_html(&build_report_document(&histories.story(), offset_s)),
             Format::Json => serde_json::to_string_pretty(&histories.story()).unwrap_or_default() + "\n",
             Format::Log => histories
                 .logs
@@ -116,7 +116,7 @@ impl Report {
 
 /// steerdns.toml, as far as it can be read: a mistake in it may be what the report is about.
 pub(super) fn server_file(server: &Running) -> Result<ServerConfig, String> {
-    let read = load::server_as_it_is(server.config()?);
+    let read = load::read_server_config_lenient(server.config()?);
     read.map(|(server, _)| server)
         .map_err(|issues| render::render_diagnostics(&issues, render::DiagnosticFormat::Full))
 }
@@ -140,18 +140,18 @@ impl Histories {
 
     /// Adds the history in the state directory of this server.
     pub(super) fn add_own(&mut self, server: &ServerConfig) -> Result<(), String> {
-        let page = state::read_history(&server.state.join(HISTORY), self.period, 0, usize::MAX)?;
+        let page = state::read_history_page(&server.state.join(HISTORY_DIR), self.period, 0, usize::MAX)?;
         let mut log = ServerLog::parse(&name_in_history(server), page.lines.as_bytes());
-        if control::is_served(&server.state) {
+        if control::is_server_reachable(&server.state) {
             runs(&mut log);
         }
         // The audit log is on the disk before a command returns, so it may have changes that the history has lost.
-        let audit = state::read_audit(&server.state, usize::MAX);
+        let audit = state::read_audit_entries(&server.state, usize::MAX);
         let audit = audit.map_err(|error| format!("the audit log cannot be read: {error}"))?;
         let known = log.entries.iter().filter(|entry| matches!(entry.what, HistoryEvent::Change(_)));
         let known: HashSet<Vec<u8>> = known.map(HistoryEntry::to_json_line).collect();
         let changes = audit.iter().filter_map(|change| {
-            let at = ms(parse_rfc3339(change["at"].as_str()?)?);
+            let at = duration_to_millis(parse_rfc3339(change["at"].as_str()?)?);
             Some(HistoryEntry {
                 ms: at,
                 what: HistoryEvent::Change(AuditSummary::from_audit_entry(change)?.into()),
@@ -169,8 +169,8 @@ impl Histories {
         let shown = path.display();
         let lines = match path.is_dir() {
             true => {
-                let directory = Some(path.join(HISTORY)).filter(|within| within.is_dir());
-                state::read_history(directory.as_deref().unwrap_or(path), self.period, 0, usize::MAX)?
+                let directory = Some(path.join(HISTORY_DIR)).filter(|within| within.is_dir());
+                state::read_history_page(directory.as_deref().unwrap_or(path), self.period, 0, usize::MAX)?
                     .lines
                     .into_bytes()
             }
@@ -193,13 +193,13 @@ impl Histories {
         if server.fleet.is_none() {
             return Ok(());
         }
-        let (socket, period) = (control::socket(&server.state), self.period);
+        let (socket, period) = (control::socket_path(&server.state), self.period);
         let status = super::wait(json_from::<ServerStatus>(&socket, "GET", "/status", String::new()))?;
         let names: Vec<String> = match status.as_ref().ok().and_then(ServerStatus::parse_fleet) {
             Some(fleet) if fleet.outside.is_none() => {
                 fleet.servers.into_iter().map(|other| other.server).collect()
             }
-            _ => state::read_life(&server.state)
+            _ => state::read_fleet_state(&server.state)
                 .unwrap_or_default()
                 .members
                 .keys()
@@ -239,7 +239,8 @@ impl Histories {
 /// Notes in the log of a server that it runs now, so that the seconds since its last entry are no gap.
 fn runs(log: &mut ServerLog) {
     let last = log.entries.last().map_or(0, |last| last.ms);
-    log.entries.push(HistoryEntry { ms: ms(since_1970()).max(last), what: HistoryEvent::Alive });
+    log.entries
+        .push(HistoryEntry { ms: duration_to_millis(unix_now()).max(last), what: HistoryEvent::Alive });
 }
 
 /// The history of another server of the fleet, by way of the server behind this socket.
@@ -247,7 +248,7 @@ async fn fetched(socket: &Path, server: &str, period: ReportPeriod) -> Result<Se
     let [since, until] =
         [period.since_ms, period.until_ms].map(|ms| format_rfc3339(Duration::from_millis(ms)));
     let (mut lines, mut next) = (String::new(), Some(0));
-    while let Some(from) = next.filter(|_| lines.len() as u64 <= 2 * HISTORY_MAX) {
+    while let Some(from) = next.filter(|_| lines.len() as u64 <= 2 * MAX_HISTORY_BYTES) {
         let asked =
             query([("server", server), ("since", &since), ("until", &until), ("from", &from.to_string())]);
         let page: HistoryPage = json_from(socket, "GET", &format!("/history?{asked}"), String::new()).await?;

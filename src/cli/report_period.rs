@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::files::text::duration;
 use crate::insight::alert::message::{format_date, format_rfc3339, humanize_rfc3339, parse_rfc3339};
 use crate::insight::history::period::ReportPeriod;
-use crate::io::clock::ms;
+use crate::io::clock::duration_to_millis;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -30,7 +30,7 @@ enum Time {
 /// # Errors
 /// A sentence that shows good times.
 pub(super) fn period(since: &str, until: Option<&str>, now: Duration) -> Result<Written, String> {
-    let now_ms = ms(now);
+    let now_ms = duration_to_millis(now);
     let (first, offset_s) = time(since, 0, now)?;
     let since_ms = match first {
         Time::At(at) => at,
@@ -64,7 +64,7 @@ fn time(text: &str, usual_s: i64, now: Duration) -> Result<(Time, i64), String> 
         duration::parse_duration(&written.to_ascii_lowercase())
     };
     if let Some(ago) = ago {
-        return Ok((Time::At(ms(now.saturating_sub(ago))), usual_s));
+        return Ok((Time::At(duration_to_millis(now.saturating_sub(ago))), usual_s));
     }
     let read = || {
         let (local, offset_s) = without_offset(&written, usual_s)?;
@@ -76,7 +76,7 @@ fn time(text: &str, usual_s: i64, now: Duration) -> Result<(Time, i64), String> 
         let zero = if clock.find(':')? == 1 { "0" } else { "" };
         // The second day of 1970 stands in for a day that is not named, so that no offset leads before the first.
         let at = parse_rfc3339(&format!("{}T{zero}{clock}Z", day.unwrap_or("1970-01-02")))?;
-        let at = ms(at).checked_add_signed(-offset_s * 1000)?;
+        let at = duration_to_millis(at).checked_add_signed(-offset_s * 1000)?;
         Some((if day.is_some() { Time::At(at) } else { Time::OfDay(at % DAY_MS) }, offset_s))
     };
     read().ok_or_else(|| {

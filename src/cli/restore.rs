@@ -10,8 +10,8 @@ use super::status::Form;
 use super::{Config, failed, print};
 use crate::files::text::wording::{format_count, format_value};
 use crate::insight::alert::message::format_rfc3339;
-use crate::io::admin::desk::By;
-use crate::io::clock::since_1970;
+use crate::io::admin::backend::AuditActor;
+use crate::io::clock::unix_now;
 use crate::server::backup;
 
 /// Restores a backup of `steerdns backup`: steerdns.toml to the path of --config, and the other files to where that names them. Before it
@@ -57,10 +57,10 @@ impl Restore {
         let files = plan.files(self.replace || self.check);
         let left: Vec<PathBuf> = plan.left(self.replace || self.check).into_iter().map(Into::into).collect();
         if !self.check {
-            let by = By {
-                who: self.who.unwrap_or_else(logged_in),
-                from: format!("uid {}", rustix::process::getuid().as_raw()),
-                token: None,
+            let by = AuditActor {
+                name: self.who.unwrap_or_else(logged_in),
+                origin: format!("uid {}", rustix::process::getuid().as_raw()),
+                token_name: None,
             };
             let done = format!(
                 "{} are restored, saved at {}",
@@ -68,7 +68,7 @@ impl Restore {
                 format_rfc3339(plan.made())
             );
             let asked = json!({ "backup": self.from, "why": self.why, "replace": self.replace });
-            plan.carry_out(self.replace, &by.entry(since_1970(), "restore", &asked, &Ok(done)))?;
+            plan.carry_out(self.replace, &by.audit_entry(unix_now(), "restore", &asked, &Ok(done)))?;
         }
         if self.format == Form::Json {
             return Ok(format!(

@@ -10,9 +10,9 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use crate::io::git::run::{Failed, Git, Limit, Talk};
-use crate::io::git::tree;
-use crate::io::load::disk::{names, whole};
+use crate::io::git::command::{GitCommand, GitError, GitLimits, GitProcess};
+use crate::io::git::worktree;
+use crate::io::load::disk::{list_files, read_file};
 
 /// How git's error begins for a repository whose owner it does not trust.
 const DUBIOUS: &str = "detected dubious ownership";
@@ -24,7 +24,7 @@ pub(super) struct Revision {
     root: PathBuf,
     commit: String,
     /// A running `git cat-file`, which prints object by object.
-    objects: RefCell<Talk>,
+    objects: RefCell<GitProcess>,
 }
 
 impl Revision {
@@ -33,22 +33,22 @@ impl Revision {
     /// # Errors
     /// There is no repository, no such commit, or no `git`.
     pub(super) fn open(directory: &Path, name: &str) -> Result<Revision, String> {
-        let root = tree::top(directory)
+        let root = worktree::find_root(directory)
             .ok_or_else(|| format!("`{name}` is no directory, and here is no git repository"))?;
         let revision = format!("{name}^{{commit}}");
         let words = ["rev-parse", "--verify", "--quiet", "--end-of-options", &revision];
         let commit = git(&root, &words).map_err(|failed| match failed {
-            Failed::Said(words, _) if words.starts_with(DUBIOUS) => {
+            GitError::Exited(words, _) if words.starts_with(DUBIOUS) => {
                 let root = root.display();
                 format!(
                     "`{root}` belongs to another user, and git runs commands that its settings name: if you trust that user, \
                      `git config --global --add safe.directory {root}`"
                 )
             }
-            Failed::Said(..) => unknown(&root, name),
+            GitError::Exited(..) => unknown(&root, name),
             failed => failed.to_string(),
         })?;
-        let objects = Git::at(&root).args(["cat-file", "--batch", "--follow-symlinks"]).talk();
+        let objects = GitCommand::new(&root).args(["cat-file", "--batch", "--follow-symlinks"]).spawn_piped();
         let objects = RefCell::new(objects.map_err(|failed| failed.to_string())?);
         let commit = String::from_utf8_lossy(&commit).trim().to_owned();
         Ok(Revision { root, commit, objects })
@@ -61,11 +61,11 @@ impl Revision {
 
     /// Reads a file of the commit. Files outside the repository, and those that it ignores, are read from the disk.
     pub(super) fn file(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let Some(within) = self.within(path) else { return whole(path) };
+        let Some(within) = self.within(path) else { return read_file(path) };
         match self.object(&within)? {
-            Some(object) if object.kind == OUTSIDE => whole(&object.target(&self.root)),
+            Some(object) if object.kind == OUTSIDE => read_file(&object.target(&self.root)),
             Some(Object { kind, content, .. }) if kind == "blob" => Ok(content),
-            _ if self.is_ignored(&within) => whole(path),
+            _ if self.is_ignored(&within) => read_file(path),
             _ => Err(io::ErrorKind::NotFound.into()),
         }
     }
@@ -77,10 +77,10 @@ impl Revision {
 
     /// The names of the files of a directory of the commit.
     pub(super) fn names(&self, directory: &Path) -> io::Result<Vec<String>> {
-        let Some(within) = self.within(directory) else { return names(directory) };
+        let Some(within) = self.within(directory) else { return list_files(directory) };
         let tree = self.object(&within)?.ok_or(io::ErrorKind::NotFound)?;
         if tree.kind == OUTSIDE {
-            return names(&tree.target(&self.root));
+            return list_files(&tree.target(&self.root));
         }
         let listed = git(&self.root, &["ls-tree", "-z", &tree.id]);
         let listed = listed.map_err(|_| io::Error::from(io::ErrorKind::NotFound))?;
@@ -153,14 +153,14 @@ impl Object {
 }
 
 /// Reads the object of a name; `None`: there is none.
-fn object(talk: &mut Talk, name: &str) -> io::Result<Option<Object>> {
+fn object(talk: &mut GitProcess, name: &str) -> io::Result<Option<Object>> {
     if name.contains('\n') {
         return Ok(None);
     }
-    writeln!(talk.questions, "{name}")?;
-    talk.questions.flush()?;
+    writeln!(talk.stdin, "{name}")?;
+    talk.stdin.flush()?;
     let mut head = String::new();
-    talk.answers.read_line(&mut head)?;
+    talk.stdout.read_line(&mut head)?;
     // `<object> blob <octets>`, then the octets; or `<name> missing`, or `symlink <octets>` and the octets of its target.
     let words: Vec<&str> = head.split_whitespace().collect();
     let (id, kind, octets) = match *words.as_slice() {
@@ -170,7 +170,7 @@ fn object(talk: &mut Talk, name: &str) -> io::Result<Option<Object>> {
     };
     let Some(octets) = octets.filter(|_| !head.trim_end().ends_with(" missing")) else { return Ok(None) };
     let mut content = Vec::new();
-    let read = (&mut talk.answers).take(octets + 1).read_to_end(&mut content)?;
+    let read = (&mut talk.stdout).take(octets + 1).read_to_end(&mut content)?;
     if read as u64 != octets + 1 {
         return Err(io::Error::other("git ended early"));
     }
@@ -179,7 +179,7 @@ fn object(talk: &mut Talk, name: &str) -> io::Result<Option<Object>> {
 }
 
 /// Runs git in a repository, and gives its output.
-fn git(root: &Path, arguments: &[&str]) -> Result<Vec<u8>, Failed> {
+fn git(root: &Path, arguments: &[&str]) -> Result<Vec<u8>, GitError> {
     let stop = AtomicBool::new(false);
-    Git::at(root).args(arguments).run(Limit { within: WITHIN, stop: &stop })
+    GitCommand::new(root).args(arguments).run(GitLimits { timeout: WITHIN, cancel: &stop })
 }

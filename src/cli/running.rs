@@ -62,14 +62,14 @@ impl Running {
         }
         let shown =
             |issues: &[Diagnostic]| render::render_diagnostics(issues, render::DiagnosticFormat::Full);
-        let (server, issues) = load::server_as_it_is(config).map_err(|issues| shown(&issues))?;
+        let (server, issues) = load::read_server_config_lenient(config).map_err(|issues| shown(&issues))?;
         if has_errors(&issues) {
             eprintln!(
                 "{}steerdns: the running server still has the last good file, and is asked",
                 shown(&issues)
             );
         }
-        Ok(control::socket(&server.state))
+        Ok(control::socket_path(&server.state))
     }
 
     /// Sends GET. The outer error: no server was reached; the inner one: the server rejected the request.
@@ -85,7 +85,8 @@ impl Running {
         body: String,
     ) -> Result<Result<String, String>, Unreached> {
         let socket = self.socket()?;
-        super::wait(control::ask(&socket, method, path, body))?.map_err(|error| unanswered(&socket, &error))
+        super::wait(control::call_server(&socket, method, path, body))?
+            .map_err(|error| unanswered(&socket, &error))
     }
 
     /// Sends GET, and parses the reply.
@@ -135,8 +136,8 @@ fn default_config() -> Result<PathBuf, String> {
 
 /// Whether a server runs with this steerdns.toml, and this user may send it commands.
 fn answers(config: &Path) -> bool {
-    let server = load::server_as_it_is(config).ok();
-    server.is_some_and(|(server, _)| control::is_served(&server.state))
+    let server = load::read_server_config_lenient(config).ok();
+    server.is_some_and(|(server, _)| control::is_server_reachable(&server.state))
 }
 
 /// The `outcome` in the reply to a change.
@@ -171,7 +172,8 @@ pub(super) async fn json_from<T: DeserializeOwned>(
     path: &str,
     body: String,
 ) -> Result<T, String> {
-    let reply = control::ask(socket, method, path, body).await.map_err(|error| unanswered(socket, &error))?;
+    let reply =
+        control::call_server(socket, method, path, body).await.map_err(|error| unanswered(socket, &error))?;
     parsed(&reply?)
 }
 

@@ -9,9 +9,9 @@ use tokio::runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{Config, failed, systemd};
-use crate::io::admin::desk::By;
+use crate::io::admin::backend::AuditActor;
 use crate::io::load;
-use crate::io::logs::Logs;
+use crate::io::logs::LogHandle;
 use crate::server::first::first;
 use crate::server::front::Opening;
 use crate::server::reading::loader;
@@ -29,9 +29,9 @@ impl Serve {
     pub(super) fn run(self) -> ExitCode {
         let config = self.config.file();
         // The errors of a file that cannot be read are printed below.
-        let server = load::server(&config).inspect(withhold_capabilities);
+        let server = load::read_server_config(&config).inspect(withhold_capabilities);
         let log = server.map(|server| server.log).unwrap_or_default();
-        let logs = Logs::begin(log.level, log.format);
+        let logs = LogHandle::init(log.level, log.format);
         match serve(config, &logs) {
             Ok(()) => ExitCode::SUCCESS,
             Err(what) => failed(what),
@@ -41,7 +41,7 @@ impl Serve {
 
 /// Answers until SIGTERM or SIGINT; SIGHUP reloads. It fails if the server does not start, or if verdicts no longer reach the answers: then
 /// a restart is better.
-fn serve(config: PathBuf, logs: &Logs) -> Result<(), String> {
+fn serve(config: PathBuf, logs: &LogHandle) -> Result<(), String> {
     let unheard = |error: io::Error| format!("signals cannot be received: {error}");
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(unheard)?;
     let _entered = runtime.enter();
@@ -78,19 +78,20 @@ fn serve(config: PathBuf, logs: &Logs) -> Result<(), String> {
             hangup.recv().await;
             systemd::reloading();
             // The reload logs its outcome itself.
-            let words = match server.handle().reload(serde_json::Value::Null, By::itself("signal")).await {
-                Ok(_) => server.in_short(),
-                Err(_) => {
-                    "the reload is refused, the last good files serve: `steerdns check` says why".into()
-                }
-            };
+            let words =
+                match server.handle().reload(serde_json::Value::Null, AuditActor::system("signal")).await {
+                    Ok(_) => server.in_short(),
+                    Err(_) => {
+                        "the reload is refused, the last good files serve: `steerdns check` says why".into()
+                    }
+                };
             systemd::ready(&words);
         }
     };
     let mut settings = server.settings().clone();
     let levels = async {
         while settings.changed().await.is_ok() {
-            logs.follow(settings.borrow_and_update().log.level);
+            logs.set_level(settings.borrow_and_update().log.level);
         }
         std::future::pending().await
     };

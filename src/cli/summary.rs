@@ -12,7 +12,7 @@ use crate::insight::alert::display_state::DisplayState;
 use crate::insight::alert::git_sync::short_commit_id;
 use crate::insight::alert::summary::ActiveProblem;
 use crate::insight::status::{PlayerReportStatus, ServerStatus, TargetStatus};
-use crate::io::admin::page::{throughput, without_figures};
+use crate::io::admin::dashboard::{format_throughput, strip_digits};
 
 /// The most rows of a list. Where [`shortened`] cuts one, a last row counts the others.
 const LISTED_MAX: usize = 20;
@@ -43,7 +43,7 @@ pub(super) fn players(status: &ServerStatus) -> Vec<Vec<String>> {
     let row = |row: &&PlayerReportStatus| {
         let country = row.country.as_deref().unwrap_or("unknown").to_owned();
         let reports = format_count(row.reports as usize, "report");
-        vec![row.cluster.to_string(), country, reports, throughput(row.bits_per_s)]
+        vec![row.cluster.to_string(), country, reports, format_throughput(row.bits_per_s)]
     };
     players.iter().take(LISTED_MAX).map(row).collect()
 }
@@ -98,7 +98,7 @@ pub(super) fn rows_by_node<'v>(
     for (cluster, target) in targets {
         let row = row(cluster, target);
         // Durations differ from address to address.
-        let cause = without_figures(target.cause.as_deref().unwrap_or_default());
+        let cause = strip_digits(target.cause.as_deref().unwrap_or_default());
         let problem =
             (target.verdict.display_name(), cause, &target.warning, target.held_down_for_s.is_some());
         let at = *known.entry((cluster, &target.node, problem)).or_insert(rows.len());

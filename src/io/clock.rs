@@ -1,14 +1,15 @@
-//! The wall clock, for the shells: `tests/core/layering.rs` keeps the core from importing it.
+//! The wall clock, for the I/O layers. `tests/core/layering.rs` prevents the core from importing it.
 #![allow(clippy::disallowed_methods)] // It reads the clock.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The time since 1970-01-01 UTC by this machine's clock; zero if the clock is set to an earlier time.
-pub fn since_1970() -> Duration {
+/// Returns the time since the Unix epoch by the system clock, or zero if the clock is set before 1970.
+pub fn unix_now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// A time since 1970 in whole milliseconds, as state files and other servers have it.
-pub fn ms(since_1970: Duration) -> u64 {
-    u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
+/// Converts a Unix time to whole milliseconds, the unit of state files and fleet messages. Saturates on
+/// overflow.
+pub fn duration_to_millis(unix_time: Duration) -> u64 {
+    u64::try_from(unix_time.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,8 +1,9 @@
-//! All that touches sockets, disks and other programs. No module here imports another but [`clock`], so each can be read alone.
+//! All code that touches sockets, disks and other programs. These modules do not import each other, except
+//! for [`clock`], so each can be read on its own.
 
 pub mod admin;
 pub mod clock;
-pub mod courier;
+pub mod dns_notify;
 pub mod dnstap;
 pub mod fleet;
 #[cfg(unix)]
@@ -10,6 +11,6 @@ pub mod git;
 pub mod load;
 pub mod logs;
 pub mod net;
-pub mod notify;
+pub mod notifier;
 pub mod probe;
 pub mod state;

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tokio::sync::watch;
 
-pub(super) use crate::io::clock::since_1970;
+pub(super) use crate::io::clock::unix_now;
 
 use super::fleet::Joined;
 use super::fleet::once::Once;
@@ -52,9 +52,9 @@ use crate::insight::alert::signing::signing_conditions;
 use crate::insight::alert::slow_path::SlowPathMonitor;
 use crate::insight::alert::timing::AlertTiming;
 use crate::insight::alert::unlocated::UnlocatedMonitor;
-use crate::io::admin::events::Kind;
-use crate::io::load::Loaded;
-use crate::io::state::{self, ALERTS, KeptAlerts};
+use crate::io::admin::events::EventKind;
+use crate::io::load::LoadedConfig;
+use crate::io::state::{self, ALERTS, StoredAlerts};
 use crate::server::stats::Stats;
 use crate::serving::snapshot::{Snapshot, SnapshotCell};
 
@@ -86,14 +86,14 @@ pub(super) struct Facts {
 
 impl Facts {
     /// The facts of files in force.
-    pub(super) fn of(loaded: &Loaded) -> Facts {
+    pub(super) fn of(loaded: &LoadedConfig) -> Facts {
         Facts {
             alerting: loaded.alerts.clone(),
             databases: loaded.databases.clone(),
             server: loaded.server.name(),
             refused: None,
-            unusable: loaded.unusable.clone(),
-            broken: first_error(&loaded.expected.broken, since_1970()),
+            unusable: loaded.unusable_files.clone(),
+            broken: first_error(&loaded.expectations.failures, unix_now()),
             removed: None,
             held: None,
         }
@@ -129,7 +129,7 @@ fn first_error(issues: &[Diagnostic], since: Duration) -> Option<ConfigErrorSumm
 pub(super) fn show_told(state: &Path, stats: &Stats) {
     let kept = state::read_alerts(state).unwrap_or_default();
     let mut desk = AlertManager::new(AlertTiming::default());
-    desk.restore(kept.reported, since_1970());
+    desk.restore(kept.reported, unix_now());
     stats.alerts().set_stages(desk.stages());
 }
 
@@ -158,13 +158,13 @@ async fn run(shared: Shared, fleet: Joined, mut latest: watch::Receiver<Arc<Fact
     let facts = Arc::clone(&latest.borrow_and_update());
     let kept = state::read_alerts(&state).unwrap_or_else(|error| {
         tracing::warn!("{error}");
-        KeptAlerts::default()
+        StoredAlerts::default()
     });
     let mut keeping = Keeping { state, keeper, last: Arc::new(kept.clone()) };
     let mut desk = AlertManager::new(facts.alerting.timing);
     let mut flapping = FlapMonitor::from_stored(&kept.reported, Instant::now());
     let mut earlier = RestoredSecondaryAlerts::from_stored(&kept.reported, Instant::now());
-    desk.restore(kept.reported, since_1970());
+    desk.restore(kept.reported, unix_now());
     let current = Arc::clone(stats.alerts());
     let mut post = Post::new(Arc::clone(&current), historian);
     post.follow(&facts);
@@ -183,7 +183,7 @@ async fn run(shared: Shared, fleet: Joined, mut latest: watch::Receiver<Arc<Fact
         // fleet's, must not wait for it, and a pause must follow it.
         tokio::task::block_in_place(|| {
             let facts = Arc::clone(&latest.borrow_and_update());
-            let now = since_1970();
+            let now = unix_now();
             desk.set_timing(facts.alerting.timing);
             post.follow(&facts);
             let snapshot = arc_swap::Guard::into_inner(live.load());
@@ -212,7 +212,7 @@ async fn run(shared: Shared, fleet: Joined, mut latest: watch::Receiver<Arc<Fact
             };
             post.fire(desk.firing_alerts().into_iter().map(shared).collect());
             current.set_stages(desk.stages());
-            keeping.keep(KeptAlerts {
+            keeping.keep(StoredAlerts {
                 reported: desk.alerts_to_store(),
                 waiting: post.waiting(),
                 incidents: once.incidents(),
@@ -220,7 +220,7 @@ async fn run(shared: Shared, fleet: Joined, mut latest: watch::Receiver<Arc<Fact
         });
         tick.reset();
     }
-    keeping.keep(KeptAlerts {
+    keeping.keep(StoredAlerts {
         reported: desk.alerts_to_store(),
         waiting: post.waiting(),
         incidents: once.incidents(),
@@ -248,7 +248,9 @@ fn others(
     standing.extend(lost_state_conditions(&stats.lost()));
     standing.extend(signing_conditions(&stats.zone_faults()));
     let certificate = stats.certificate();
-    standing.extend(certificate.and_then(|own| listener_certificate_condition(own.left(), own.lasts(), now)));
+    standing.extend(certificate.and_then(|own| {
+        listener_certificate_condition(own.remaining_validity(), own.validity_period(), now)
+    }));
     standing.extend(stats.closed().and_then(|(closed, since)| closed_listener_condition(closed, *since)));
     standing.extend(lane.update(stats.refused_by_lane(), Instant::now(), now));
     standing.extend({
@@ -268,7 +270,7 @@ fn report(notification: &Notification, stats: &Stats) {
         "alert": kind, "event": notification.event, "severity": notification.kind.severity().name(), "group": &**group,
         "count": notification.count,
     });
-    stats.events().tell(since_1970(), Kind::Alert, summary, details);
+    stats.events().publish(unix_now(), EventKind::Alert, summary, details);
     match notification.event {
         AlertEvent::Fired => tracing::warn!(alert = kind, %group, "alert: {summary}"),
         AlertEvent::Repeated => tracing::warn!(alert = kind, %group, "alert, still: {summary}"),
@@ -305,11 +307,11 @@ impl Health {
 struct Keeping {
     state: PathBuf,
     keeper: Arc<Keeper>,
-    last: Arc<KeptAlerts>,
+    last: Arc<StoredAlerts>,
 }
 
 impl Keeping {
-    fn keep(&mut self, now: KeptAlerts) {
+    fn keep(&mut self, now: StoredAlerts) {
         if now == *self.last {
             return;
         }

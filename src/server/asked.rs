@@ -7,7 +7,7 @@ use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::PathQualityByFamily;
 use crate::insight::explain::{AnswerExplanation, ExplainContext, explain_name};
-use crate::io::clock::since_1970;
+use crate::io::clock::unix_now;
 use crate::places::cluster::IpFamily;
 use crate::places::geo::subnet_locations::SubnetLocations;
 use crate::serving::snapshot::Snapshot;
@@ -80,7 +80,7 @@ impl Asked {
         let subnet = self.client.and_then(|(address, bits)| ClientSubnet::new(address, bits));
         let located = located(plan.located_address(service.route, subnet.as_ref(), self.resolver));
         let beside =
-            ExplainContext { vicinity: located.as_ref().ok(), paths: ways, unix_time: Some(since_1970()) };
+            ExplainContext { vicinity: located.as_ref().ok(), paths: ways, unix_time: Some(unix_now()) };
         let explanation = explain_name(service, &self.name, subnet.as_ref(), self.resolver, now, &beside);
         Ok(AnswerExplanation { location_error: located.err().unwrap_or_default(), ..explanation })
     }

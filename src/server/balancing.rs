@@ -14,7 +14,7 @@ use crate::base::lock::lock_ignore_poison;
 use crate::health::quality::{QualityMonitor, compute_path_quality};
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
-use crate::io::state::{load, ways};
+use crate::io::state::{demand, path_baselines};
 use crate::serving::plan::Plan;
 use crate::serving::rerank::{RerankMeasurements, Reranker, collect_learned_demand};
 use crate::serving::snapshot::Snapshot;
@@ -38,7 +38,7 @@ pub(super) fn senses(senses: &Senses) -> std::sync::MutexGuard<'_, QualityMonito
 /// Measurements that begin with the usual latencies of the state directory.
 pub(super) fn remembered(state: &Path, plan: &Plan, now: Instant) -> Senses {
     let mut quality = QualityMonitor::new(now);
-    match ways::read(state, SystemTime::now()) {
+    match path_baselines::read_path_baselines(state, SystemTime::now()) {
         Ok(kept) => quality.restore_baselines(&kept, plan.targets.iter().map(|target| &target.spec), now),
         Err(error) => tracing::warn!("{error}"),
     }
@@ -50,7 +50,7 @@ pub(super) async fn run(shared: Shared, fleet: Joined) {
     let Shared { live, senses: quality, stats, requests, state, keeper, mut ended, .. } = shared;
     let mut tick = tokio::time::interval(STEP);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let recalled = load::read(&state, SystemTime::now()).unwrap_or_else(|error| {
+    let recalled = demand::read_demand(&state, SystemTime::now()).unwrap_or_else(|error| {
         tracing::warn!("{error}");
         Vec::new()
     });
@@ -114,7 +114,9 @@ pub(super) async fn run(shared: Shared, fleet: Joined) {
 fn keep_load(keeper: &Keeper, state: &Path, learnt: Vec<(Arc<str>, LearnedDemand)>) {
     if !learnt.is_empty() {
         let (state, now) = (state.to_owned(), SystemTime::now());
-        keeper.keep(load::FILE, move || load::write(&state, &learnt, now).map_err(|error| error.to_string()));
+        keeper.keep(demand::FILE, move || {
+            demand::write_demand(&state, &learnt, now).map_err(|error| error.to_string())
+        });
     }
 }
 
@@ -144,9 +146,10 @@ fn measured(snapshot: &Snapshot, quality: &Senses, now: Instant) -> RerankMeasur
 /// Has usual latencies written for the next start.
 fn keep(keeper: &Keeper, state: &Path, quality: &Senses) {
     let (state, quality) = (state.to_owned(), Arc::clone(quality));
-    keeper.keep(ways::FILE, move || {
+    keeper.keep(path_baselines::FILE, move || {
         let kept = senses(&quality).stored_baselines(Instant::now());
-        ways::write(&state, &kept, SystemTime::now()).map_err(|error| error.to_string())
+        path_baselines::write_path_baselines(&state, &kept, SystemTime::now())
+            .map_err(|error| error.to_string())
     });
 }
 

@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::history::Historian;
 use super::keeping::Keeper;
 use super::requests::{Request, Requests, Word};
 use crate::base::lock::lock_ignore_poison;
-use crate::io::admin::desk::By;
-use crate::io::admin::guard::Misuse;
+use crate::io::admin::backend::AuditActor;
+use crate::io::admin::token_auth::AuthFailureReport;
 use crate::io::state::{self, AUDIT};
 
 /// How many entries wait for a disk that cannot be written; beyond that the oldest are lost.
@@ -35,8 +35,8 @@ impl Clerk {
     }
 
     /// Writes an entry, and waits for the disk.
-    pub(super) fn write(&self, what: &str, by: &By, asked: &Value, outcome: &Result<String, String>) {
-        let change = by.entry(since_1970(), what, asked, outcome);
+    pub(super) fn write(&self, what: &str, by: &AuditActor, asked: &Value, outcome: &Result<String, String>) {
+        let change = by.audit_entry(unix_now(), what, asked, outcome);
         self.historian.changed(&change);
         {
             let mut waiting = lock_ignore_poison(&self.waiting);
@@ -50,7 +50,7 @@ impl Clerk {
                 // The lock is not held while the disk is written.
                 let next = lock_ignore_poison(&waiting).front().cloned();
                 let Some(next) = next else { return Ok(()) };
-                state::add_audit(&directory, &next).map_err(|error| error.to_string())?;
+                state::append_audit_entry(&directory, &next).map_err(|error| error.to_string())?;
                 lock_ignore_poison(&waiting).pop_front();
             }
         };
@@ -63,7 +63,7 @@ impl Clerk {
     pub(super) async fn written(
         self: &Arc<Clerk>,
         what: &'static str,
-        by: By,
+        by: AuditActor,
         asked: Value,
         outcome: Result<String, String>,
     ) -> Result<String, String> {
@@ -73,8 +73,9 @@ impl Clerk {
     }
 
     /// Logs wrong tokens.
-    pub(super) fn misused(self: &Arc<Clerk>, misuse: Misuse) {
-        let Misuse { from, wanted, times, is_out } = misuse;
+    pub(super) fn misused(self: &Arc<Clerk>, misuse: AuthFailureReport) {
+        let AuthFailureReport { client: from, required_role: wanted, count: times, is_rate_limited: is_out } =
+            misuse;
         let mut what = match times {
             1 => format!("a wrong token for `{}`", wanted.as_str()),
             _ => format!("{times} wrong tokens, the last for `{}`", wanted.as_str()),
@@ -83,21 +84,22 @@ impl Clerk {
             what += "; further ones from this address are logged every 6 s at most";
         }
         tracing::warn!(%from, "{what}");
-        let by = By { who: "unknown".into(), from: from.to_canonical().to_string(), token: None };
+        let by =
+            AuditActor { name: "unknown".into(), origin: from.to_canonical().to_string(), token_name: None };
         let clerk = Arc::clone(self);
         tokio::task::spawn_blocking(move || clerk.write("token", &by, &Value::Null, &Err(what)));
     }
 
     /// The newest entries, the oldest first.
     pub(super) fn newest(&self, count: usize) -> Result<Value, String> {
-        let changes = state::read_audit(&self.directory, count);
+        let changes = state::read_audit_entries(&self.directory, count);
         changes.map(Value::Array).map_err(|error| format!("the audit log cannot be read: {error}"))
     }
 
     /// Reloads the files for the server itself, and waits for the outcome; `from` names the cause. `None`: the server is ending.
     pub(super) fn reload(&self, requests: &Requests, from: &str) -> Option<()> {
         let outcome = requests.reply_blocking(|reply| Request::reload(Word::Unsaid, reply))?;
-        self.write("reload", &By::itself(from), &Value::Null, &outcome);
+        self.write("reload", &AuditActor::system(from), &Value::Null, &outcome);
         Some(())
     }
 }

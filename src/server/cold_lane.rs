@@ -16,8 +16,8 @@ use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
 use crate::insight::why_txt::answer_why_query;
 
-use crate::io::net::answering::Clocks;
-use crate::io::net::errand::Errand;
+use crate::io::net::deferred::SlowPathJob;
+use crate::io::net::handler::CachedClock;
 use crate::places::cluster::IpFamily;
 use crate::server::stats::Stats;
 use crate::serving::answer::counters::{QueryCounters, QueryEvent};
@@ -49,7 +49,7 @@ const MESSAGE: usize = 65_535;
 
 /// Answers questions one after the other. Explanations and UPDATEs need the disk: they run beside that.
 pub(super) async fn serve(
-    mut errands: mpsc::Receiver<Errand>,
+    mut errands: mpsc::Receiver<SlowPathJob>,
     live: Arc<SnapshotCell>,
     stats: Arc<Stats>,
     writing: Writing,
@@ -62,7 +62,7 @@ pub(super) async fn serve(
     let beginning = Beginning { stats, writing, found, updating: Arc::new(Semaphore::new(UPDATING_MAX)) };
     let worker = Worker { may_sign: true, ..worker };
     let mut desk = Desk { worker, buf: vec![0; MESSAGE], tallies };
-    let mut clocks = Clocks::looked_at();
+    let mut clocks = CachedClock::start();
     let mut waiting = VecDeque::new();
     loop {
         tokio::select! {
@@ -88,7 +88,7 @@ pub(super) async fn serve(
                 }
                 let snapshot = arc_swap::Guard::into_inner(live.load());
                 match desk.answer(&snapshot, errand, clocks.now()) {
-                    Some(errand) if errand.ask.key.is_some() => beginning.update(errand, snapshot),
+                    Some(errand) if errand.query.key.is_some() => beginning.update(errand, snapshot),
                     Some(errand) if waiting.len() >= WAITING_MAX => desk.tallies.drop(errand),
                     errand => waiting.extend(errand),
                 }
@@ -107,30 +107,38 @@ struct Beginning {
 
 impl Beginning {
     /// Begins an UPDATE.
-    fn update(&self, errand: Errand, snapshot: Arc<Snapshot>) {
+    fn update(&self, errand: SlowPathJob, snapshot: Arc<Snapshot>) {
         let (writing, found) = (self.writing.clone(), self.found.clone());
         let Ok(seat) = Arc::clone(&self.updating).try_acquire_owned() else {
             let _ = found.try_send(Found { errand, snapshot, what: What::Updated(BUSY) });
             return;
         };
         tokio::spawn(async move {
-            let (key, from) =
-                (errand.ask.key.clone().unwrap_or_else(Name::root), errand.ends.peer.ip().to_canonical());
-            let updated = writing.update(errand.ask.query.clone(), key, from).await;
+            let (key, from) = (
+                errand.query.key.clone().unwrap_or_else(Name::root),
+                errand.endpoints.peer.ip().to_canonical(),
+            );
+            let updated = writing.update(errand.query.query.clone(), key, from).await;
             let _ = found.send(Found { errand, snapshot, what: What::Updated(updated) }).await;
             drop(seat);
         });
     }
 
     /// Begins the explanation that a question asks for. `seat` is free again when that ends.
-    fn begin(&self, errand: Errand, snapshot: Arc<Snapshot>, now: QueryTime, seat: OwnedSemaphorePermit) {
+    fn begin(
+        &self,
+        errand: SlowPathJob,
+        snapshot: Arc<Snapshot>,
+        now: QueryTime,
+        seat: OwnedSemaphorePermit,
+    ) {
         let found = self.found.clone();
         let (ways, sources) = (self.stats.ways(&snapshot.plan), self.stats.sources());
         tokio::task::spawn_blocking(move || {
-            let (query, peer) = (&errand.ask.query, errand.ends.peer.ip());
-            if let Some(why) =
-                answer_why_query(&snapshot, query, peer, now.instant, &ways, |address| sources.of(address))
-            {
+            let (query, peer) = (&errand.query.query, errand.endpoints.peer.ip());
+            if let Some(why) = answer_why_query(&snapshot, query, peer, now.instant, &ways, |address| {
+                sources.lookup_vicinity(address)
+            }) {
                 let _ = found.blocking_send(Found { errand, snapshot, what: What::Why(why) });
             }
             drop(seat);
@@ -140,7 +148,7 @@ impl Beginning {
 
 /// An explanation or an UPDATE that is done, with its question.
 struct Found {
-    errand: Errand,
+    errand: SlowPathJob,
     snapshot: Arc<Snapshot>,
     what: What,
 }
@@ -159,9 +167,9 @@ struct Desk {
 
 impl Desk {
     /// Answers and counts a question, or gives it back if its explanation or UPDATE must be made first. A panic loses only this answer.
-    fn answer(&mut self, snapshot: &Snapshot, errand: Errand, now: QueryTime) -> Option<Errand> {
+    fn answer(&mut self, snapshot: &Snapshot, errand: SlowPathJob, now: QueryTime) -> Option<SlowPathJob> {
         let Desk { worker, buf, tallies } = self;
-        let (query, ends) = (&errand.ask.query, errand.ends);
+        let (query, ends) = (&errand.query.query, errand.endpoints);
         buf[..query.len()].copy_from_slice(query);
         let (peer, transport) = (ends.peer.ip(), ends.transport);
         let tally = tallies.of(transport, peer);
@@ -179,7 +187,7 @@ impl Desk {
                         &buf[..len],
                     );
                 }
-                errand.answer(&buf[..len]);
+                errand.respond(&buf[..len]);
             }
             Ok(ReplyAction::Defer(_)) => return Some(errand),
             Ok(ReplyAction::RateLimited) => tally.counts[QueryEvent::RateLimited].increment(),
@@ -200,8 +208,9 @@ struct Tallies {
 impl Tallies {
     /// Drops a question that needs an explanation, since too many wait. Questions that lack only a
     /// signature must not wait for them.
-    fn drop(&mut self, errand: Errand) {
-        self.of(errand.ends.transport, errand.ends.peer.ip()).counts[QueryEvent::DeferredDropped].increment();
+    fn drop(&mut self, errand: SlowPathJob) {
+        self.of(errand.endpoints.transport, errand.endpoints.peer.ip()).counts[QueryEvent::DeferredDropped]
+            .increment();
     }
 
     fn of(&mut self, transport: Transport, peer: IpAddr) -> &QueryCounters {

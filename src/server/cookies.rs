@@ -3,8 +3,8 @@
 use super::keeping::Keeper;
 use crate::dns::wire::cookie::{COOKIE_SECRET_LEN, CookieSecrets};
 use crate::files::server::ServerConfig;
-use crate::io::load::Loaded;
-use crate::io::state::{self, COOKIE};
+use crate::io::load::LoadedConfig;
+use crate::io::state::{self, COOKIE_SECRET_FILE};
 
 /// The server's own secret; `None`: there are no random numbers, and cookies are off.
 #[derive(Clone, Copy, Debug)]
@@ -23,14 +23,14 @@ impl OwnSecret {
         }
         let state = server.state.clone();
         // A write that fails is repeated until the disk takes it.
-        let _ = keeper.wait(COOKIE, move || {
+        let _ = keeper.wait(COOKIE_SECRET_FILE, move || {
             state::write_cookie_secret(&state, &fresh).map_err(|error| error.to_string())
         });
         OwnSecret(Some(fresh))
     }
 
     /// Adds the secret to the settings of files that turn cookies on and name no secret.
-    pub(super) fn add_to(&self, loaded: &mut Loaded) {
+    pub(super) fn add_to(&self, loaded: &mut LoadedConfig) {
         let cookies = &loaded.server.cookies;
         if cookies.enabled && cookies.secret_file.is_none() {
             loaded.plan.settings.cookies = CookieSecrets::new(self.0.into_iter().collect());

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::io::clock::since_1970;
+use crate::io::clock::unix_now;
 use crate::io::state;
 use crate::server::stats::Stats;
 
@@ -17,10 +17,10 @@ const EACH: Duration = Duration::from_secs(60);
 /// Reads when the state directory was last written, before this server writes anything there. Logs an error if this
 /// machine's clock is behind that.
 pub(super) fn begin(directory: &Path, stats: &Stats) {
-    let Some(newest) = state::newest(directory) else { return };
+    let Some(newest) = state::latest_mtime(directory) else { return };
     let mut clocks = stats.clocks();
     clocks.set_newest_file_time(newest, Instant::now());
-    let behind = clocks.lag_behind_files(Instant::now(), since_1970());
+    let behind = clocks.lag_behind_files(Instant::now(), unix_now());
     if !behind.is_zero() {
         let hours = behind.as_secs() / 3600;
         tracing::error!(
@@ -35,10 +35,10 @@ pub(super) fn begin(directory: &Path, stats: &Stats) {
 pub(super) async fn run(directory: PathBuf, stats: Arc<Stats>) {
     loop {
         tokio::time::sleep(EACH).await;
-        let (now, directory) = (since_1970(), directory.clone());
+        let (now, directory) = (unix_now(), directory.clone());
         if stats.clocks().lag_behind_files(Instant::now(), now).is_zero() {
             // If this fails, other files cannot be written either, and raise the alert `StateUnwritten`.
-            let _ = tokio::task::spawn_blocking(move || state::date(&directory, now)).await;
+            let _ = tokio::task::spawn_blocking(move || state::record_current_time(&directory, now)).await;
         }
     }
 }

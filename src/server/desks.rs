@@ -10,7 +10,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::balancing::{Senses, senses};
 use super::drill_requests::{self, DrillCommand};
 use super::fleet::histories::own_page;
@@ -25,10 +25,13 @@ use crate::files::clusters::selectors::resolve_selector;
 use crate::files::server::ServerConfig;
 use crate::health::overrides::NodeSelector;
 use crate::insight::status::{ServerStatus, TargetStatus};
-use crate::io::admin::control::{self, SOCKET, Unbound};
-use crate::io::admin::desk::{By, Change, Deed, Desk, HistoryOf, Push, Refused, Whose};
-use crate::io::admin::guard::Guard;
+use crate::io::admin::backend::{
+    AdminAction, AdminBackend, AuditActor, ChangeRequest, HistoryRequest, LoadReportError, LoadReporter,
+    PushedLoad,
+};
+use crate::io::admin::control::{self, ControlBindError, SOCKET_FILE};
 use crate::io::admin::http;
+use crate::io::admin::token_auth::TokenAuthenticator;
 use crate::places::cluster::{Cluster, Inventory, Node};
 use crate::server::asked::Asked;
 use crate::server::stats::Stats;
@@ -40,7 +43,7 @@ use crate::steering::balance::input::UTILIZATION_MAX;
 pub(super) fn admin(
     runtime: &Runtime,
     server: &ServerConfig,
-    desk: &Desk,
+    desk: &AdminBackend,
     ended: &watch::Receiver<bool>,
 ) -> Result<Option<(SocketAddr, JoinHandle<()>)>, NotStarted> {
     let Some(admin) = &server.admin else { return Ok(None) };
@@ -70,21 +73,21 @@ const BIND_AGAIN: Duration = Duration::from_secs(2);
 pub(super) fn control_socket(
     runtime: &Runtime,
     server: &ServerConfig,
-    desk: &Desk,
+    desk: &AdminBackend,
     stats: &Arc<Stats>,
     ended: &watch::Receiver<bool>,
 ) -> Result<JoinHandle<()>, NotStarted> {
-    let path = control::socket(&server.state);
+    let path = control::socket_path(&server.state);
     let first = match runtime.block_on(control::bind(&path)) {
         Ok(listener) => Some(listener),
-        Err(Unbound::Wrong(what)) => return Err(NotStarted(what)),
-        Err(Unbound::Disk(what)) => {
+        Err(ControlBindError::Fatal(what)) => return Err(NotStarted(what)),
+        Err(ControlBindError::Transient(what)) => {
             let way = match &server.admin {
                 Some(admin) => format!("by the admin listener alone, {}", admin.listen),
                 None => "not, since no `[admin]` is set up".into(),
             };
             tracing::error!("nothing is kept for a restart, and commands reach this server {way}: {what}");
-            stats.unwritten().failed(SOCKET, &what, since_1970());
+            stats.unwritten().failed(SOCKET_FILE, &what, unix_now());
             None
         }
     };
@@ -101,14 +104,14 @@ pub(super) fn control_socket(
             }
             bound = control::bind(&path).await.ok();
         };
-        if stats.unwritten().written(SOCKET, Instant::now()) {
+        if stats.unwritten().written(SOCKET_FILE, Instant::now()) {
             tracing::info!("commands reach this server again by `{}`", path.display());
         }
         let events = Arc::clone(&desk.events);
         let stopped = async move {
             let _ = ended.wait_for(|ended| *ended).await;
             // Clients that follow events must not keep the server from ending.
-            events.end();
+            events.close();
         };
         if let Err(error) = control::serve(listener, &path, desk, stopped).await {
             tracing::error!("the control socket ended: {error}");
@@ -128,7 +131,7 @@ pub(super) struct Behind {
 
 impl Behind {
     /// The functions for the routes.
-    pub(super) fn desk(self, server: &ServerConfig) -> Desk {
+    pub(super) fn desk(self, server: &ServerConfig) -> AdminBackend {
         let names = server.admin.iter().flat_map(|admin| admin.allowed_hosts.iter().cloned());
         let nsid = server.nsid.iter().map(|nsid| nsid.to_ascii_lowercase());
         let own = Arc::new(self);
@@ -138,9 +141,9 @@ impl Behind {
         let (metrics, ready, status, overrides, nodes, plan) = (of(), of(), of(), of(), of(), of());
         let (mapper, records) = (Arc::clone(&own.mapper), own.handle.writing.clone());
         let (explain, audit, history, drill, change, push) = (of(), of(), of(), of(), of(), of());
-        Desk {
-            names: names.chain(nsid).collect(),
-            guard: Arc::new(Guard::new(access, move |misuse| clerk.misused(misuse))),
+        AdminBackend {
+            allowed_hosts: names.chain(nsid).collect(),
+            authenticator: Arc::new(TokenAuthenticator::new(access, move |misuse| clerk.misused(misuse))),
             events: Arc::clone(own.shared.stats.events()),
             metrics: Arc::new(move || {
                 let mut text = metrics.shared.stats.exposition(&metrics.shared.live.load(), Instant::now());
@@ -150,7 +153,7 @@ impl Behind {
                 process::write(&mut text);
                 text
             }),
-            ready: Arc::new(move || match ready.shared.live.load().is_warming_up {
+            check_ready: Arc::new(move || match ready.shared.live.load().is_warming_up {
                 true => Err("the first probes have not ended yet".into()),
                 false => Ok(()),
             }),
@@ -170,11 +173,11 @@ impl Behind {
                 snapshot.plan.to_json(snapshot.commit.as_ref())
             }),
             explain: Arc::new(move |asked| explain.explain(&asked)),
-            map: Arc::new(move |of| mapper.territory(&of)),
-            records: Arc::new(move |query| {
+            routing_map: Arc::new(move |of| mapper.territory(&of)),
+            dynamic_records: Arc::new(move |query| {
                 records.list(&query).map(|listed| serde_json::to_vec(&listed).unwrap_or_default())
             }),
-            audit: Arc::new(move |count| audit.shared.clerk.newest(count)),
+            audit_entries: Arc::new(move |count| audit.shared.clerk.newest(count)),
             history: Arc::new(move |wanted| {
                 let own = Arc::clone(&history);
                 Box::pin(async move { own.history(wanted).await })
@@ -183,16 +186,16 @@ impl Behind {
                 let own = Arc::clone(&drill);
                 Box::pin(async move { own.handle.drill(DrillCommand::Watch(id)).await })
             }),
-            change: Arc::new(move |change_, by| {
+            apply_change: Arc::new(move |change_, by| {
                 let own = Arc::clone(&change);
                 // In a task of its own: if the client hangs up, the change still goes through, and into the audit log.
                 let doing = tokio::spawn(async move { own.change(change_, by).await });
                 Box::pin(async move { doing.await.unwrap_or_else(|_| Err(ENDING.into())) })
             }),
-            push: Arc::new(move |push_| {
+            report_load: Arc::new(move |push_| {
                 let (cluster, node) = take_load(&push_, &push.shared.live.load().plan, &push.shared.senses)?;
                 if let Some(fleet) = push.handle.fleet.get() {
-                    fleet.tell_load(&cluster, &node, push_.used);
+                    fleet.tell_load(&cluster, &node, push_.utilization);
                 }
                 Ok(())
             }),
@@ -214,11 +217,15 @@ impl Behind {
         let (snapshot, sources) =
             (arc_swap::Guard::into_inner(self.shared.live.load()), self.shared.stats.sources());
         let ways = self.shared.stats.ways(&snapshot.plan);
-        let explanation = asked.explain(&snapshot, |address| sources.of(address), &ways, Instant::now())?;
+        let explanation =
+            asked.explain(&snapshot, |address| sources.lookup_vicinity(address), &ways, Instant::now())?;
         Ok(asked.shown(&explanation))
     }
 
-    async fn history(&self, HistoryOf { server, period, from }: HistoryOf) -> Result<Value, String> {
+    async fn history(
+        &self,
+        HistoryRequest { server, period, cursor: from }: HistoryRequest,
+    ) -> Result<Value, String> {
         let page = match (server, self.handle.fleet.get()) {
             (None, _) => own_page(&self.shared.state, period, from).await,
             (Some(server), Some(fleet)) => fleet.page_of(&server, period, from).await,
@@ -227,64 +234,80 @@ impl Behind {
         page.map(|page| json!(page))
     }
 
-    async fn change(&self, Change { deed, mut asked }: Change, by: By) -> Result<Value, String> {
+    async fn change(
+        &self,
+        ChangeRequest { action: deed, params: mut asked }: ChangeRequest,
+        by: AuditActor,
+    ) -> Result<Value, String> {
         let handle = &self.handle;
         let outcome = match deed {
-            Deed::Reload => handle.reload(asked, by).await,
-            Deed::Override => handle.override_nodes(asked, by).await,
-            Deed::Clear => {
+            AdminAction::Reload => handle.reload(asked, by).await,
+            AdminAction::SetOverride => handle.override_nodes(asked, by).await,
+            AdminAction::ClearOverride => {
                 let word = |key: &str| asked[key].as_str().unwrap_or_default();
                 let (target, why) = (word("target"), word("why"));
                 let here = word("here") == "true";
                 let cleared =
-                    json!({ "target": target, "verdict": "clear", "why": why, "who": by.who, "here": here });
+                    json!({ "target": target, "verdict": "clear", "why": why, "who": by.name, "here": here });
                 handle.override_nodes(cleared, by).await
             }
-            Deed::Prove => handle.writing.prove(asked, by).await,
-            Deed::Unprove => {
+            AdminAction::AddChallenge => handle.writing.prove(asked, by).await,
+            AdminAction::RemoveChallenge => {
                 asked["stands"] = false.into();
                 handle.writing.prove(asked, by).await
             }
-            Deed::Unwrite => handle.writing.remove(asked, by).await,
-            Deed::Rollback => handle.roll_back(asked, by).await,
-            Deed::Remove => handle.remove_server(asked, by).await,
-            Deed::Drill => {
+            AdminAction::DeleteRecords => handle.writing.remove(asked, by).await,
+            AdminAction::Rollback => handle.roll_back(asked, by).await,
+            AdminAction::RemoveServer => handle.remove_server(asked, by).await,
+            AdminAction::StartDrill => {
                 return drill_requests::begin(asked, by, handle, &self.addresses).await;
             }
-            Deed::EndDrill => return drill_requests::end(asked, by, handle).await,
+            AdminAction::EndDrill => return drill_requests::end(asked, by, handle).await,
         };
         outcome.map(|words| json!({ "outcome": words }))
     }
 }
 
 /// Takes the load that a node reports. Returns the keys of the node's cluster and of the node.
-fn take_load(push: &Push, plan: &Plan, quality: &Senses) -> Result<(Arc<str>, Arc<str>), Refused> {
-    if !(0.0..=UTILIZATION_MAX).contains(&push.used) {
-        return Err(Refused::Nonsense(format!(
+fn take_load(
+    push: &PushedLoad,
+    plan: &Plan,
+    quality: &Senses,
+) -> Result<(Arc<str>, Arc<str>), LoadReportError> {
+    if !(0.0..=UTILIZATION_MAX).contains(&push.utilization) {
+        return Err(LoadReportError::InvalidValue(format!(
             "a load is from 0 to {UTILIZATION_MAX}: the used share of what the node can carry"
         )));
     }
-    let (cluster, node) = node_of(&push.whose, &plan.inventory)?;
+    let (cluster, node) = node_of(&push.reporter, &plan.inventory)?;
     if plan.balance.is_none() {
-        return Err(Refused::Unused(
+        return Err(LoadReportError::BalancingDisabled(
             "load is not balanced: see `[balance]` and `capacity` in clusters.toml".into(),
         ));
     }
-    senses(quality).record_pushed_load(cluster.key.clone(), node.key.clone(), push.used, Instant::now());
+    senses(quality).record_pushed_load(
+        cluster.key.clone(),
+        node.key.clone(),
+        push.utilization,
+        Instant::now(),
+    );
     Ok((cluster.key.clone(), node.key.clone()))
 }
 
 /// The node of a report. A key is unique only within its cluster: alone it must belong to one node, and so must an address.
-fn node_of<'p>(whose: &Whose, inventory: &'p Inventory) -> Result<(&'p Cluster, &'p Node), Refused> {
+fn node_of<'p>(
+    whose: &LoadReporter,
+    inventory: &'p Inventory,
+) -> Result<(&'p Cluster, &'p Node), LoadReportError> {
     let all = || {
         inventory.clusters.iter().flat_map(|cluster| cluster.nodes.iter().map(move |node| (cluster, node)))
     };
     let named =
         |cluster: &str, node: &str| all().find(|(own, other)| *own.key == *cluster && *other.key == *node);
-    let unknown = || Refused::Unknown("no node of this key or address".into());
+    let unknown = || LoadReportError::UnknownNode("no node of this key or address".into());
     let (device, ip) = match whose {
-        Whose::Node { cluster, node } => return named(cluster, node).ok_or_else(unknown),
-        Whose::Device(device, ip) => (device, ip),
+        LoadReporter::Node { cluster, node } => return named(cluster, node).ok_or_else(unknown),
+        LoadReporter::SrsDevice(device, ip) => (device, ip),
     };
     if let Some((cluster, node)) = device.split_once('/') {
         return named(cluster, node).ok_or_else(unknown);
@@ -297,11 +320,11 @@ fn node_of<'p>(whose: &Whose, inventory: &'p Inventory) -> Result<(&'p Cluster, 
     match (&of_key[..], &of_address[..]) {
         ([one], _) | ([], [one]) => Ok(*one),
         ([], []) => Err(unknown()),
-        ([], _) => Err(Refused::Unknown(format!("{} nodes have this address", of_address.len()))),
+        ([], _) => Err(LoadReportError::UnknownNode(format!("{} nodes have this address", of_address.len()))),
         (several, _) => {
             let names: Vec<_> =
                 several.iter().map(|(cluster, node)| format!("{}/{}", cluster.key, node.key)).collect();
-            Err(Refused::Unknown(format!("say which `{device}`: {}", names.join(", "))))
+            Err(LoadReportError::UnknownNode(format!("say which `{device}`: {}", names.join(", "))))
         }
     }
 }
@@ -313,7 +336,7 @@ mod tests {
 
     use super::*;
     use crate::files::read::FileSystem;
-    use crate::io::load::Loading;
+    use crate::io::load::ConfigLoader;
 
     #[test]
     fn a_heartbeat_is_taken_for_the_node_that_it_means_or_for_none() {
@@ -343,9 +366,9 @@ mod tests {
         };
         let names = |_: &Path| Ok(vec!["clusters.toml".to_owned(), "x.test.zone".to_owned()]);
         let disk = FileSystem { read_file: &file, list_dir: &names };
-        let plan = Loading::on(disk, Path::new("steerdns.toml")).run().unwrap().plan;
+        let plan = ConfigLoader::from_file_system(disk, Path::new("steerdns.toml")).load().unwrap().plan;
         let meant = |device: &str, ip: &str| {
-            let whose = Whose::Device(device.into(), ip.into());
+            let whose = LoadReporter::SrsDevice(device.into(), ip.into());
             node_of(&whose, &plan.inventory)
                 .map(|(cluster, node)| format!("{}/{}", cluster.key, node.key))
                 .ok()

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::handle::Handle;
 use crate::files::clusters::selectors::resolve_selector;
 use crate::health::overrides::NodeSelector;
-use crate::io::admin::desk::By;
+use crate::io::admin::backend::AuditActor;
 use crate::places::cluster::Inventory;
 use crate::places::cluster::IpFamily;
 use crate::serving::impact::clients::select_monitored_queries;
@@ -67,7 +67,7 @@ pub(super) enum DrillCommand {
 /// A sentence.
 pub(super) async fn begin(
     asked: Value,
-    by: By,
+    by: AuditActor,
     handle: &Handle,
     addresses: &[SocketAddr],
 ) -> Result<Value, String> {
@@ -97,7 +97,7 @@ async fn started(asked: &Value, handle: &Handle, addresses: &[SocketAddr]) -> Re
 ///
 /// # Errors
 /// A sentence.
-pub(super) async fn end(asked: Value, by: By, handle: &Handle) -> Result<Value, String> {
+pub(super) async fn end(asked: Value, by: AuditActor, handle: &Handle) -> Result<Value, String> {
     let report = match asked["id"].as_str().and_then(|id| id.parse().ok()) {
         Some(id) => handle.drill(DrillCommand::End(id)).await,
         None => Err("`id` is missing: which drill?".into()),

@@ -9,7 +9,7 @@ use std::time::Instant;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::drill_requests::{DrillCommand, DrillRequest, addresses, selectors};
 use super::listening::chance;
 use crate::files::text::duration;
@@ -17,8 +17,8 @@ use crate::health::drill::{DRILL_POLL_TIMEOUT, DrilledNodes, MAX_DRILL_DURATION}
 use crate::health::overrides::MAX_TEXT_CHARS;
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
-use crate::io::admin::events::Kind;
-use crate::io::probe::schedule::Drill;
+use crate::io::admin::events::EventKind;
+use crate::io::probe::runner::DrillReceiver;
 use crate::places::cluster::{IpFamily, format_address};
 use crate::server::stats::Stats;
 use crate::serving::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
@@ -75,7 +75,7 @@ struct AddressTimes {
 
 impl Drilling {
     /// No drill yet; and the receiver for the prober.
-    pub(super) fn new(stats: Arc<Stats>) -> (Drilling, Drill) {
+    pub(super) fn new(stats: Arc<Stats>) -> (Drilling, DrillReceiver) {
         let (nodes, drill) = watch::channel(None);
         (Drilling { stats, nodes, last: None }, drill)
     }
@@ -235,7 +235,7 @@ impl Drilling {
     /// Logs a sentence, and adds it to the events.
     fn log(&self, kill: &str, who: &str, what: &str) {
         tracing::warn!(%kill, %who, "{what}");
-        self.stats.events().tell(since_1970(), Kind::Drill, what, json!({ "kill": kill, "who": who }));
+        self.stats.events().publish(unix_now(), EventKind::Drill, what, json!({ "kill": kill, "who": who }));
     }
 
     /// Notes when targets and addresses reacted to the drill, and ends it once that is due.

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use tokio::time::interval;
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::listening::{cannot_listen, report};
 use super::showing::Showing;
 use super::start::NotStarted;
 use super::threads::{alone, courteous, named};
 use crate::files::server::https::HttpsConfig;
-use crate::io::net::answering::{Answering, Respond};
-use crate::io::net::http::Site;
-use crate::io::net::identity::Identity;
-use crate::io::net::stream::{Limits, Protocol};
+use crate::io::net::handler::{HandlerContext, QueryHandler};
+use crate::io::net::http::HttpListenerConfig;
+use crate::io::net::stream::{ConnectionLimits, StreamProtocol};
+use crate::io::net::tls_cert::CertResolver;
 use crate::io::net::{listen, quic, stream};
 use crate::places::cluster::IpFamily;
 use crate::server::stats::Stats;
@@ -31,7 +31,7 @@ const REFRESH: Duration = Duration::from_secs(1);
 /// The bound sockets of the encrypted listeners, and their certificate.
 pub(super) struct Encrypted {
     settings: HttpsConfig,
-    identity: Option<Arc<Identity>>,
+    identity: Option<Arc<CertResolver>>,
     https: Vec<Bound<TcpListener>>,
     dot: Vec<Bound<TcpListener>>,
     doq: Vec<Bound<UdpSocket>>,
@@ -46,17 +46,17 @@ impl Encrypted {
     /// address that is taken, as by a web server, stays closed. Port 53 must not wait for either.
     pub(super) fn bind(settings: &HttpsConfig) -> Encrypted {
         let identity = settings.identity.clone();
-        let identity = identity.map(|files| Arc::new(Identity::new(files.certificate, files.key)));
-        if let Some(Err(what)) = identity.as_ref().map(|identity| identity.refresh()) {
+        let identity = identity.map(|files| Arc::new(CertResolver::new(files.certificate, files.key)));
+        if let Some(Err(what)) = identity.as_ref().map(|identity| identity.reload_if_changed()) {
             tracing::error!("no certificate for `[https]`, so it answers nobody yet: {what}");
         }
         let mut closed = Vec::new();
         let mut bind = |address: &SocketAddr, udp, tcp| {
-            let bound = listen::bind(*address, udp, tcp).or_else(|error| {
+            let bound = listen::bind_listeners(*address, udp, tcp).or_else(|error| {
                 if error.kind() != ErrorKind::AddrNotAvailable {
                     return Err(error);
                 }
-                let bound = listen::bind_early(*address, udp, tcp).map_err(|_| error)?;
+                let bound = listen::bind_nonlocal(*address, udp, tcp).map_err(|_| error)?;
                 tracing::warn!(
                     "`{address}` is no address of this machine yet; once it is, `[https]` answers there"
                 );
@@ -81,35 +81,49 @@ impl Encrypted {
     }
 
     /// Starts a thread for each core, which serves TLS and HTTP; one for QUIC; and one that reads a changed certificate.
-    pub(super) fn serve<R: Respond>(
+    pub(super) fn serve<R: QueryHandler>(
         self,
-        answering: &Answering<R>,
+        answering: &HandlerContext<R>,
         stats: &Stats,
         showing: &mut Showing,
     ) -> Result<Vec<JoinHandle<()>>, NotStarted> {
         let Encrypted { settings, identity, https, dot, doq, closed } = self;
         let config = |protocols: &[&[u8]]| {
-            identity.as_ref().map(|identity| identity.config(protocols)).transpose().map_err(NotStarted)
+            identity
+                .as_ref()
+                .map(|identity| identity.build_server_config(protocols))
+                .transpose()
+                .map_err(NotStarted)
         };
         let (proxies, ttl_s, drain) = (settings.proxies.clone(), settings.ttl_secs, settings.drain);
         let client_header = settings.client_header;
-        let site = Site { proxies, client_header, ttl_s, drain, ..Site::default() };
+        let site = HttpListenerConfig {
+            proxies,
+            client_header,
+            max_ttl_secs: ttl_s,
+            drain_period: drain,
+            ..HttpListenerConfig::default()
+        };
         let mut counted = Counted {
             https: https.iter().map(|(address, _)| *address).collect(),
-            closed: (closed, since_1970()),
+            closed: (closed, unix_now()),
             identity: identity.clone(),
-            players: Arc::clone(&site.players),
+            players: Arc::clone(&site.player_stats),
             ..Counted::default()
         };
         let mut protocols = Vec::new();
         tell("HTTPS", &https);
-        let protocol = Protocol::Http(config(&[b"h2", b"http/1.1"])?.map(Arc::new), Arc::new(site));
+        let protocol = StreamProtocol::Http(config(&[b"h2", b"http/1.1"])?.map(Arc::new), Arc::new(site));
         protocols.push((https, Transport::Https, protocol));
-        if let Some(config) = config(&[stream::DOT])? {
+        if let Some(config) = config(&[stream::DOT_ALPN])? {
             tell("DNS over TLS", &dot);
-            protocols.push((dot, Transport::Tls, Protocol::Tls(Arc::new(config), settings.proxies.into())));
+            protocols.push((
+                dot,
+                Transport::Tls,
+                StreamProtocol::Tls(Arc::new(config), settings.proxies.into()),
+            ));
         }
-        let mut of_threads: Vec<Vec<stream::Listener>> = Vec::new();
+        let mut of_threads: Vec<Vec<stream::StreamListener>> = Vec::new();
         for (bound, transport, protocol) in protocols {
             for (address, listeners) in bound {
                 of_threads.resize_with(of_threads.len().max(listeners.len()), Vec::new);
@@ -119,16 +133,16 @@ impl Encrypted {
                 }
             }
         }
-        let limits = Limits {
-            connections: settings.max_connections as usize,
-            per_client: settings.max_per_client as usize,
-            idle: settings.idle_timeout,
-            ..Limits::default()
+        let limits = ConnectionLimits {
+            max_connections: settings.max_connections as usize,
+            max_per_client: settings.max_per_client as usize,
+            idle_timeout: settings.idle_timeout,
+            ..ConnectionLimits::default()
         };
         let each = share(limits, of_threads.len().max(1));
         let mut threads = Vec::new();
         for listeners in of_threads {
-            let counts = Arc::<stream::Counts>::default();
+            let counts = Arc::<stream::ConnectionCounters>::default();
             counted.streams.push(Arc::clone(&counts));
             let (answering, worker) = (answering.clone(), showing.watched(Worker::default())?);
             threads.push(named("dns-tls", move || {
@@ -136,9 +150,9 @@ impl Encrypted {
                 report(stream::serve(listeners, &answering, worker, each, counts));
             }));
         }
-        if let Some(config) = config(&[quic::ALPN])?.filter(|_| !doq.is_empty()) {
+        if let Some(config) = config(&[quic::DOQ_ALPN])?.filter(|_| !doq.is_empty()) {
             tell("DNS over QUIC", &doq);
-            let counts = Arc::<quic::Counts>::default();
+            let counts = Arc::<quic::QuicCounters>::default();
             counted.quic.push(Arc::clone(&counts));
             let sockets = doq.into_iter().flat_map(|(address, sockets)| {
                 let tally = stats.tally(Transport::Quic, IpFamily::from_address(address.ip()));
@@ -162,12 +176,12 @@ impl Encrypted {
 
 /// The limits of one of several threads. The system spreads a client's connections by a hash, so each thread allows three standard deviations
 /// more than its part, but never more than all.
-fn share(limits: Limits, threads: usize) -> Limits {
-    let part = limits.per_client as f64 / threads as f64;
+fn share(limits: ConnectionLimits, threads: usize) -> ConnectionLimits {
+    let part = limits.max_per_client as f64 / threads as f64;
     let per_client = (part + 3.0 * part.sqrt()).ceil() as usize;
-    Limits {
-        connections: limits.connections.div_ceil(threads),
-        per_client: per_client.min(limits.per_client),
+    ConnectionLimits {
+        max_connections: limits.max_connections.div_ceil(threads),
+        max_per_client: per_client.min(limits.max_per_client),
         ..limits
     }
 }
@@ -185,15 +199,15 @@ fn tell<S>(what: &str, bound: &[Bound<S>]) {
 }
 
 /// Reads the files of the certificate again and again, until the server stops.
-async fn refresh(identity: Arc<Identity>, stop: Arc<AtomicBool>) {
+async fn refresh(identity: Arc<CertResolver>, stop: Arc<AtomicBool>) {
     let (mut look, mut told) = (interval(REFRESH), String::new());
     while !stop.load(Ordering::Relaxed) {
         look.tick().await;
-        match identity.refresh() {
+        match identity.reload_if_changed() {
             Ok(false) => told.clear(),
             Ok(true) => {
                 told.clear();
-                let days = identity.left().as_secs() / 86_400;
+                let days = identity.remaining_validity().as_secs() / 86_400;
                 tracing::info!("there is a new certificate, valid for {days} days");
             }
             Err(what) if what == told => {}

@@ -26,10 +26,10 @@ use super::requests::{Request, Requests};
 use crate::dns::dnssec::signer::SigningState;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::version::{ZoneCheckpoint, ZoneVersion, is_newer_serial};
-use crate::io::clock::since_1970;
-use crate::io::load::Loaded;
-use crate::io::notify;
-use crate::io::state::{self, SERIALS};
+use crate::io::clock::unix_now;
+use crate::io::dns_notify;
+use crate::io::load::LoadedConfig;
+use crate::io::state::{self, SERIALS_FILE};
 use crate::server::stats::Stats;
 use crate::serving::export::dynamic::build_incremental_version;
 use crate::serving::export::notify::SecondaryRequest;
@@ -49,7 +49,7 @@ pub(super) const UNSEEN: &str = "its secondaries do not see it";
 
 /// Seconds since 1970.
 pub(super) fn unix_s() -> u64 {
-    since_1970().as_secs()
+    unix_now().as_secs()
 }
 
 /// The serials that secondaries have seen, also before a restart. Each is on the disk before a secondary gets it,
@@ -96,14 +96,14 @@ impl Ledger {
             let (state, marks) = (self.state.clone(), marks.clone());
             let write = move || state::write_serials(&state, &marks).map_err(|error| error.to_string());
             // If the disk fails, secondaries get the edition all the same, and the write is repeated.
-            let _ = self.keeper.wait(SERIALS, write);
+            let _ = self.keeper.wait(SERIALS_FILE, write);
         }
     }
 }
 
 /// Makes the editions of loaded zones, which follow those of `last`, or after a start those of `ledger`. Gives a warning for each zone that
 /// changed without a higher serial.
-pub(super) fn edit(loaded: &mut Loaded, last: Option<&Snapshot>, ledger: &Ledger) -> Vec<String> {
+pub(super) fn edit(loaded: &mut LoadedConfig, last: Option<&Snapshot>, ledger: &Ledger) -> Vec<String> {
     let of = |origin: &Name| {
         let last = last?;
         last.zone_version(*last.plan.apexes.get(origin)?).cloned()
@@ -358,9 +358,13 @@ pub(super) async fn tell(
         }
         let notice =
             SecondaryRequest::notify(edition, u16::from_be_bytes(id), notified.key.clone(), unix_s());
-        let heard = notify::send_until_answered(to, source, notice.as_bytes(), notify::NOTIFY, |message| {
-            notice.match_response(message, unix_s())
-        });
+        let heard = dns_notify::send_until_answered(
+            to,
+            source,
+            notice.as_bytes(),
+            dns_notify::NOTIFY_TIMEOUTS,
+            |message| notice.match_response(message, unix_s()),
+        );
         let from = source.map(|source| format!(" from {source}")).unwrap_or_default();
         match heard.await {
             Ok(Some(0)) => {

@@ -6,12 +6,12 @@ use std::time::{Instant, SystemTime};
 
 use serde_json::json;
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::keeping::Keeper;
 use crate::files::text::duration;
 use crate::health::overrides::{ClearScope, NodeSelector};
-use crate::io::admin::events::Kind;
-use crate::io::state::{self, FAILBACKS};
+use crate::io::admin::events::EventKind;
+use crate::io::state::{self, FAILBACKS_FILE};
 use crate::server::stats::Stats;
 use crate::serving::publisher::Publisher;
 use crate::serving::publisher::changes::FailbackEvent;
@@ -42,7 +42,7 @@ pub(super) fn returning(publisher: &Publisher, target: &NodeSelector, reach: Cle
 pub(super) fn keep(keeper: &Keeper, state: &Path, publisher: &Publisher) {
     let (state, kept, now) =
         (state.to_owned(), publisher.failbacks().to_stored(Instant::now()), SystemTime::now());
-    keeper.keep(FAILBACKS, move || {
+    keeper.keep(FAILBACKS_FILE, move || {
         state::write_failbacks(&state, &kept, now).map_err(|error| error.to_string())
     });
 }
@@ -58,5 +58,5 @@ pub(super) fn report(news: &FailbackEvent, stats: &Stats) {
     };
     tracing::warn!(%cluster, "{what}");
     let details = json!({ "cluster": &**cluster, "held_back": is_held_back });
-    stats.events().tell(since_1970(), Kind::Failback, &what, details);
+    stats.events().publish(unix_now(), EventKind::Failback, &what, details);
 }

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::clerk::Clerk;
 use super::exporting::UNSEEN;
 use super::keeping::Keeper;
@@ -28,11 +28,11 @@ use super::user;
 use crate::files::server::ServerConfig;
 use crate::insight::alert::git_sync::{FetchFailure, GitSyncState, RejectedCommit, short_commit_id};
 use crate::insight::alert::large_removal::ROLLBACK_HINT;
-use crate::io::admin::desk::By;
-use crate::io::admin::events::Kind;
-use crate::io::git::mirror::Mirror;
-use crate::io::git::run::{Failed, Limit};
-use crate::io::state::{self, COMMITS, KeptCommits};
+use crate::io::admin::backend::AuditActor;
+use crate::io::admin::events::EventKind;
+use crate::io::git::command::{GitError, GitLimits};
+use crate::io::git::mirror::GitMirror;
+use crate::io::state::{self, COMMITS, StoredCommits};
 use crate::server::stats::Stats;
 
 /// How long one run of git may take, as for the first fetch of a large repository over a slow line.
@@ -61,14 +61,14 @@ pub(super) enum Errand {
     End,
 }
 
-pub(super) fn mirror(server: &ServerConfig) -> Option<Mirror> {
+pub(super) fn mirror(server: &ServerConfig) -> Option<GitMirror> {
     let user = server.user.as_ref().and_then(|user| user::of_git(&user.value));
-    server.git.as_ref().map(|git| Mirror::new(git.value.clone(), user))
+    server.git.as_ref().map(|git| GitMirror::new(git.value.clone(), user))
 }
 
 /// Follows a repository.
 pub(super) struct Follower {
-    pub(super) mirror: Mirror,
+    pub(super) mirror: GitMirror,
     /// What the operator who waits says of a commit that takes much away.
     word: Word,
     /// What the commit in force took away, a line of its own; empty: nothing much.
@@ -116,8 +116,8 @@ pub(super) struct NotTaken {
     is_of_files: bool,
 }
 
-impl From<Failed> for NotTaken {
-    fn from(failed: Failed) -> NotTaken {
+impl From<GitError> for NotTaken {
+    fn from(failed: GitError) -> NotTaken {
         NotTaken { what: failed.to_string(), others: 0, is_of_files: false }
     }
 }
@@ -135,8 +135,8 @@ impl Follower {
         let kept = kept_commits(&server.state, &mirror);
         let followed = GitSyncState {
             branch: mirror.settings().branch.clone(),
-            active_commit: mirror.in_force().unwrap_or_default().into(),
-            good_commits: kept.good,
+            active_commit: mirror.active_commit().unwrap_or_default().into(),
+            good_commits: kept.known_good,
             pin: kept.pin,
             ..GitSyncState::default()
         };
@@ -261,8 +261,8 @@ impl Follower {
 
     /// Fetches the branch, and gives its newest commit; `None`: that failed, or was interrupted.
     pub(super) fn fetch(&mut self, within: Duration) -> Option<Arc<str>> {
-        let fetched = self.mirror.fetch(Limit { within, ..self.limit() });
-        if !matches!(fetched, Err(Failed::Stopped)) {
+        let fetched = self.mirror.fetch(GitLimits { timeout: within, ..self.limit() });
+        if !matches!(fetched, Err(GitError::Canceled)) {
             self.stats.fetched(fetched.is_ok());
         }
         match fetched {
@@ -272,10 +272,10 @@ impl Follower {
                 }
                 let newest: Arc<str> = newest.into();
                 (self.followed.newest_commit, self.followed.fetched_at) =
-                    (Some(newest.clone()), Some(since_1970()));
+                    (Some(newest.clone()), Some(unix_now()));
                 Some(newest)
             }
-            Err(Failed::Stopped) => None,
+            Err(GitError::Canceled) => None,
             Err(failed) => {
                 let what: Arc<str> = failed.to_string().into();
                 let earlier = self.followed.fetch_failure.take();
@@ -283,7 +283,7 @@ impl Follower {
                     tracing::warn!("the repository cannot be fetched: {what}");
                 }
                 self.followed.fetch_failure = Some(FetchFailure {
-                    since: earlier.as_ref().map_or_else(since_1970, |earlier| earlier.since),
+                    since: earlier.as_ref().map_or_else(unix_now, |earlier| earlier.since),
                     count: earlier.map_or(0, |earlier| earlier.count).saturating_add(1),
                     message: what,
                 });
@@ -312,13 +312,13 @@ impl Follower {
                         (short_commit_id(newest), short_commit_id(&self.followed.active_commit));
                     let told = format!("commit {refused} is refused, {serves} serves: {what}");
                     tracing::error!(commit = %newest, "{told}");
-                    self.happened(Kind::Refused, newest, &told);
+                    self.happened(EventKind::Rejected, newest, &told);
                     self.write(newest, Err(what.clone()));
                 }
                 let words = format!("commit {} is refused: {what}", short_commit_id(newest));
                 self.followed.rejected = Some(RejectedCommit {
                     id: newest.clone(),
-                    since: earlier.map_or_else(since_1970, |earlier| earlier.since),
+                    since: earlier.map_or_else(unix_now, |earlier| earlier.since),
                     first_error: what.into(),
                     other_error_count: others,
                     has_config_errors: is_of_files,
@@ -330,21 +330,21 @@ impl Follower {
 
     /// Puts a commit in force, now and for the next start. Gives warnings about zones whose secondaries do not see the change.
     pub(super) fn apply(&mut self, id: &Arc<str>, broken: Broken) -> Result<String, NotTaken> {
-        self.mirror.verify(id, self.limit())?;
-        let tree = self.mirror.tree(id, self.limit())?;
-        let ending = || NotTaken::from(Failed::Stopped);
+        self.mirror.verify_signature(id, self.limit())?;
+        let tree = self.mirror.check_out(id, self.limit())?;
+        let ending = || NotTaken::from(GitError::Canceled);
         let word = self.word;
         let reload = |reply| Request::Reload(Reload { tree: Some(tree.clone()), broken, word, reply });
         let outcome = self.requests.reply_blocking(reload).ok_or_else(ending)?;
         let words = outcome.map_err(|issues| not_taken(&issues, &tree))?;
         self.followed.active_commit = id.clone();
         self.followed.rejected = None;
-        if let Err(error) = self.mirror.put_in_force(id) {
+        if let Err(error) = self.mirror.set_active_commit(id) {
             tracing::error!("a restart will serve the commit of before: {error}");
         }
         let told = format!("commit {} is in force", short_commit_id(id));
         tracing::info!(commit = %id, "{told}");
-        self.happened(Kind::Commit, id, &told);
+        self.happened(EventKind::Commit, id, &told);
         let lines = |with: &str| -> String {
             words.lines().filter(|line| line.contains(with)).map(|line| format!("\n{line}")).collect()
         };
@@ -364,13 +364,14 @@ impl Follower {
         // If the disk fails, the keeper repeats the write, and reports it.
         let _ = self.keep();
         let kept = self.followed.good_commits.iter().take(TREES_MAX).map(ToString::to_string);
-        self.mirror.tidy(&kept.collect::<BTreeSet<_>>(), self.limit());
+        self.mirror.collect_garbage(&kept.collect::<BTreeSet<_>>(), self.limit());
     }
 
     /// Writes the good commits and the pin.
     pub(super) fn keep(&self) -> Result<(), String> {
         let GitSyncState { good_commits: good, pin, .. } = &self.followed;
-        let (state, kept) = (self.state.clone(), KeptCommits { good: good.clone(), pin: pin.clone() });
+        let (state, kept) =
+            (self.state.clone(), StoredCommits { known_good: good.clone(), pin: pin.clone() });
         self.keeper
             .wait(COMMITS, move || state::write_commits(&state, &kept).map_err(|error| error.to_string()))
     }
@@ -379,29 +380,29 @@ impl Follower {
         self.stats.follows(self.followed.clone());
     }
 
-    pub(super) fn happened(&self, kind: Kind, commit: &str, what: &str) {
-        self.stats.events().tell(since_1970(), kind, what, json!({ "commit": commit }));
+    pub(super) fn happened(&self, kind: EventKind, commit: &str, what: &str) {
+        self.stats.events().publish(unix_now(), kind, what, json!({ "commit": commit }));
     }
 
     /// Writes a commit that the server took by itself to the audit log.
     fn write(&self, commit: &str, outcome: Result<String, String>) {
-        self.clerk.write("commit", &By::itself("repository"), &json!({ "commit": commit }), &outcome);
+        self.clerk.write("commit", &AuditActor::system("repository"), &json!({ "commit": commit }), &outcome);
     }
 
-    pub(super) fn limit(&self) -> Limit<'_> {
-        Limit { within: GIT_WITHIN, stop: &self.hurry }
+    pub(super) fn limit(&self) -> GitLimits<'_> {
+        GitLimits { timeout: GIT_WITHIN, cancel: &self.hurry }
     }
 }
 
 /// Whether a commit may follow the one in force. With signatures it must descend from that one, so that nobody can replay an old signed
 /// commit.
 pub(super) fn follows(
-    mirror: &Mirror,
+    mirror: &GitMirror,
     newest: &str,
     in_force: &str,
-    limit: Limit<'_>,
+    limit: GitLimits<'_>,
 ) -> Result<(), NotTaken> {
-    if !mirror.settings().require_signature || mirror.is_after(newest, in_force, limit)? {
+    if !mirror.settings().require_signature || mirror.is_descendant(newest, in_force, limit)? {
         return Ok(());
     }
     let (old, new) = (short_commit_id(in_force), short_commit_id(newest));

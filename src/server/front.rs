@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::cold_lane;
 use super::listening::{Listening, chance};
 use super::showing::Showing;
@@ -25,9 +25,9 @@ use super::threads::named;
 use crate::base::lock::lock_ignore_poison;
 use crate::files::server::ServerConfig;
 use crate::io::admin::control;
-use crate::io::load::without_geography;
-use crate::io::net::answering::Answering;
-use crate::io::net::errand::{Errand, lane};
+use crate::io::load::load_without_geo_data;
+use crate::io::net::deferred::{SlowPathJob, slow_path_channel};
+use crate::io::net::handler::HandlerContext;
 use crate::io::net::panics;
 use crate::server::stats::Stats;
 use crate::serving::answer::respond::respond;
@@ -46,7 +46,7 @@ pub(super) struct Answerers {
     /// Set to end the threads.
     pub(super) stop: Arc<AtomicBool>,
     /// The questions of the cold lane, which [`cold_lane::serve`] answers.
-    pub(super) errands: mpsc::Receiver<Errand>,
+    pub(super) errands: mpsc::Receiver<SlowPathJob>,
     pub(super) showing: Showing,
     /// The worker of the cold lane.
     pub(super) late: Worker,
@@ -61,9 +61,15 @@ impl Answerers {
         stats: &Stats,
     ) -> Result<Answerers, NotStarted> {
         let (stop, mut showing) = (Arc::new(AtomicBool::new(false)), Showing::new(stats.auth_failures()));
-        let (lane, errands) = lane(cold_lane::ERRANDS);
+        let (lane, errands) = slow_path_channel(cold_lane::ERRANDS);
         let (live, panics) = (Arc::clone(live), Arc::default());
-        let answering = Answering { live, respond, lane, panics, stop: Arc::clone(&stop) };
+        let answering = HandlerContext {
+            snapshot_cell: live,
+            respond,
+            slow_path: lane,
+            panic_log: panics,
+            stop: Arc::clone(&stop),
+        };
         let addresses = listening.addresses.clone();
         let threads = listening.serve(server, &answering, stats, &mut showing)?;
         let late = showing.watched(Worker::new(1, chance()?))?;
@@ -120,11 +126,11 @@ impl Front {
         let rests_on_state =
             plan.served_zones.iter().any(|zone| zone.secondaries.follows_health || zone.dnssec.is_some())
                 || plan.accepts_updates();
-        if rests_on_state || server.user.is_some() || control::is_served(&server.state) {
+        if rests_on_state || server.user.is_some() || control::is_server_reachable(&server.state) {
             return None;
         }
-        panics::hook();
-        let stats = Arc::new(Stats::new(Instant::now()).dated(since_1970()));
+        panics::install_panic_hook();
+        let stats = Arc::new(Stats::new(Instant::now()).dated(unix_now()));
         stats.count(&mut plan);
         let snapshot = Snapshot { is_warming_up: true, ..Snapshot::all_up(Arc::new(plan)) };
         let live = Arc::new(SnapshotCell::new(snapshot));
@@ -178,7 +184,7 @@ fn open(config: PathBuf, loaded: &Receiver<()>, opened: &Mutex<Result<Option<Fro
     if loaded.recv_timeout(PATIENCE) != Err(RecvTimeoutError::Timeout) {
         return;
     }
-    let Some((server, plan)) = without_geography(&config) else { return };
+    let Some((server, plan)) = load_without_geo_data(&config) else { return };
     let mut opened = lock_ignore_poison(opened);
     if opened.is_ok() {
         *opened = Ok(Front::open(server, plan));
@@ -195,7 +201,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::io::load::Loading;
+    use crate::io::load::ConfigLoader;
     use crate::server::first::First;
     use crate::server::start::{Loader, start_behind};
 
@@ -255,7 +261,7 @@ mod tests {
         assert_eq!(until(|| ask(address, "ns1")), 53);
         assert_eq!(ask(address, "play"), None, "where clients go is not known yet");
 
-        let loader: Loader = Arc::new(move |_: Option<&Path>| Loading::of(&config).reading());
+        let loader: Loader = Arc::new(move |_: Option<&Path>| ConfigLoader::new(&config).load_tracked());
         let first = First::of(loader(None)).unwrap();
         let server = start_behind(opening.end(), first, &loader).unwrap();
         assert_eq!(server.addresses(), [address]);
@@ -266,9 +272,9 @@ mod tests {
     #[test]
     fn who_will_not_start_since_another_server_has_the_state_directory_answers_nothing_before() {
         let (_directory, config) = world();
-        let (server, plan) = without_geography(&config).unwrap();
+        let (server, plan) = load_without_geo_data(&config).unwrap();
         fs::create_dir_all(&server.state).unwrap();
-        let _other = UnixListener::bind(control::socket(&server.state)).unwrap();
+        let _other = UnixListener::bind(control::socket_path(&server.state)).unwrap();
         assert!(Front::open(server, plan).is_none());
     }
 

@@ -16,8 +16,8 @@ use super::rollback::RollbackRequest;
 use super::shared::Shared;
 use super::writing::Writing;
 use crate::health::overrides::OverrideChange;
-use crate::io::admin::desk::By;
-use crate::io::clock::since_1970;
+use crate::io::admin::backend::AuditActor;
+use crate::io::clock::unix_now;
 
 /// Sends requests to a running server, from any thread. Each change goes to the audit log with its outcome.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ const NO_COPY: &str =
 impl Handle {
     /// Reloads the files, then fetches the repository if there is one. `Err`: the files or the newest commit are
     /// rejected, and those before them stay in force.
-    pub async fn reload(&self, asked: Value, by: By) -> Result<String, String> {
+    pub async fn reload(&self, asked: Value, by: AuditActor) -> Result<String, String> {
         let asked_at = Instant::now();
         let word = match (asked["accept_losses"] == true, asked["last_good"] == true) {
             (true, _) => Word::Accepted,
@@ -63,7 +63,7 @@ impl Handle {
     }
 
     /// Pins an earlier commit of the repository, or follows its branch again.
-    pub(super) async fn roll_back(&self, asked: Value, by: By) -> Result<String, String> {
+    pub(super) async fn roll_back(&self, asked: Value, by: AuditActor) -> Result<String, String> {
         let outcome = self.rolled_back(&asked).await;
         self.shared.clerk.written("rollback", by, asked, outcome).await
     }
@@ -89,7 +89,7 @@ impl Handle {
     }
 
     /// Removes a server from the fleet.
-    pub(super) async fn remove_server(&self, asked: Value, by: By) -> Result<String, String> {
+    pub(super) async fn remove_server(&self, asked: Value, by: AuditActor) -> Result<String, String> {
         let outcome = async {
             let word = |key: &str| one_line(asked[key].as_str().unwrap_or_default());
             let (server, who, why) = (word("server"), word("who"), word("why"));
@@ -114,7 +114,7 @@ impl Handle {
     }
 
     /// Sets or clears an override, and waits until that is in force and on the disk. The outcome describes the effect on viewers.
-    pub(super) async fn override_nodes(&self, asked: Value, by: By) -> Result<String, String> {
+    pub(super) async fn override_nodes(&self, asked: Value, by: AuditActor) -> Result<String, String> {
         let outcome = self.overridden(&asked).await;
         self.shared.clerk.written("override", by, asked, outcome).await
     }
@@ -122,7 +122,7 @@ impl Handle {
     async fn overridden(&self, asked: &Value) -> Result<String, String> {
         let request =
             OverrideRequest::deserialize(asked).map_err(|error| format!("not an override: {error}"))?;
-        let mut change = request.change(Instant::now(), since_1970())?;
+        let mut change = request.change(Instant::now(), unix_now())?;
         let turn = match self.fleet.get().filter(|_| !request.here) {
             Some(fleet) => Some(fleet.turn().await),
             None => None,

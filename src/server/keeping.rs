@@ -15,7 +15,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::requests::ENDING;
 use crate::base::lock::lock_ignore_poison;
 use crate::server::stats::Stats;
@@ -196,7 +196,7 @@ fn write(name: &'static str, file: &mut File, stats: &Stats) -> bool {
             }
         }
         Err(what) => {
-            if stats.unwritten().failed(name, what, since_1970()) {
+            if stats.unwritten().failed(name, what, unix_now()) {
                 tracing::error!(
                     "`{name}` cannot be written: {what}; the server keeps trying, and a restart would forget the changes"
                 );

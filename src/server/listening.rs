@@ -11,9 +11,9 @@ use super::threads::named;
 use super::xdp::Xdp;
 use crate::files::server::ServerConfig;
 use crate::files::server::udp::UdpEngine;
-use crate::io::net::answering::{Answering, Respond};
-use crate::io::net::stream::{Counts, Limits, Protocol};
-use crate::io::net::{hickory, listen, portable, stream};
+use crate::io::net::handler::{HandlerContext, QueryHandler};
+use crate::io::net::stream::{ConnectionCounters, ConnectionLimits, StreamProtocol};
+use crate::io::net::{hickory, listen, stream, udp_portable};
 use crate::places::cluster::IpFamily;
 use crate::server::stats::Stats;
 use crate::serving::answer::worker::{Transport, Worker};
@@ -25,7 +25,7 @@ const UPDATE_OCTETS_MAX: usize = 4096;
 pub(super) struct Listening {
     /// The addresses for plain DNS, with the ports that the system chose.
     pub(super) addresses: Vec<SocketAddr>,
-    listeners: Vec<listen::Listeners>,
+    listeners: Vec<listen::BoundSockets>,
     encrypted: Option<Box<Encrypted>>,
     /// XDP, or why it cannot be had; `None`: the files do not ask for it.
     xdp: Option<Result<Box<Xdp>, String>>,
@@ -39,7 +39,7 @@ impl Listening {
         let encrypted = server.https.as_ref().map(|https| Box::new(Encrypted::bind(&https.value)));
         let mut listening = Listening { addresses: Vec::new(), listeners: Vec::new(), encrypted, xdp: None };
         for address in &server.listen {
-            let bound = listen::bind(*address, threads, 1);
+            let bound = listen::bind_listeners(*address, threads, 1);
             let bound = bound.map_err(|error| NotStarted(cannot_listen(*address, &error)))?;
             listening.addresses.push(bound.address);
             listening.listeners.push(bound);
@@ -50,10 +50,10 @@ impl Listening {
     }
 
     /// Starts a thread for each UDP socket, one for all TCP listeners, and those of XDP and of the encrypted listeners.
-    pub(super) fn serve<R: Respond>(
+    pub(super) fn serve<R: QueryHandler>(
         self,
         server: &ServerConfig,
-        answering: &Answering<R>,
+        answering: &HandlerContext<R>,
         stats: &Stats,
         showing: &mut Showing,
     ) -> Result<Vec<JoinHandle<()>>, NotStarted> {
@@ -84,11 +84,11 @@ impl Listening {
                             crate::io::net::udp::serve(&socket, &answering, worker, &tally, octets)
                         }
                         UdpEngine::Hickory => hickory::serve(&socket, &answering, worker, &tally),
-                        _ => portable::serve(&socket, &answering, worker, &tally),
+                        _ => udp_portable::serve(&socket, &answering, worker, &tally),
                     });
                 }));
             }
-            let door = |listener| (listener, stats.tally(Transport::Tcp, family), Protocol::Tcp);
+            let door = |listener| (listener, stats.tally(Transport::Tcp, family), StreamProtocol::Tcp);
             streams.extend(listeners.tcp.into_iter().map(door));
         }
         match self.xdp {
@@ -100,13 +100,13 @@ impl Listening {
             None => {}
         }
         if !streams.is_empty() {
-            let limits = Limits {
-                connections: server.tcp.max_connections as usize,
-                per_client: server.tcp.max_per_client as usize,
-                idle: server.tcp.idle_timeout,
-                ..Limits::default()
+            let limits = ConnectionLimits {
+                max_connections: server.tcp.max_connections as usize,
+                max_per_client: server.tcp.max_per_client as usize,
+                idle_timeout: server.tcp.idle_timeout,
+                ..ConnectionLimits::default()
             };
-            let counts = Arc::<Counts>::default();
+            let counts = Arc::<ConnectionCounters>::default();
             stats.streams(&counts);
             let (answering, worker) = (answering.clone(), showing.watched(Worker::default())?);
             threads.push(named("dns-tcp", move || {

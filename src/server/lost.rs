@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::overrides::OverrideRequest;
 use crate::files::text::duration;
 use crate::health::overrides::OverrideEntry;
-use crate::io::state::{self, OVERRIDES};
+use crate::io::state::{self, OVERRIDES_FILE};
 use crate::server::stats::Stats;
 
 /// How many entries of the audit log are searched for overrides.
@@ -22,8 +22,8 @@ const NAMED_MAX: usize = 3;
 
 /// Records overrides that cannot be read, with the commands that give them again as far as the audit log knows them.
 pub(super) fn lose_overrides(stats: &Stats, state: &Path, kept: &[OverrideEntry], is_in_fleet: bool) {
-    let audit = state::read_audit(state, ENTRIES_MAX).unwrap_or_default();
-    let mut lost = given(&audit, since_1970());
+    let audit = state::read_audit_entries(state, ENTRIES_MAX).unwrap_or_default();
+    let mut lost = given(&audit, unix_now());
     lost.retain(|(target, _), (asked, _)| {
         // The other nameservers of a fleet have those that hold on all.
         (asked.here || !is_in_fleet) && !kept.iter().any(|kept| kept.runtime.target.to_string() == *target)
@@ -40,8 +40,8 @@ pub(super) fn lose_overrides(stats: &Stats, state: &Path, kept: &[OverrideEntry]
         0 => "overrides given by command are lost; see `steerdns audit`".into(),
         _ => format!("overrides are lost; to give them again: {}{more}", named.join(", ")),
     };
-    let what = format!("{OVERRIDES} was damaged when this server started: {then}");
-    stats.lose(OVERRIDES, &what, since_1970());
+    let what = format!("{OVERRIDES_FILE} was damaged when this server started: {then}");
+    stats.lose(OVERRIDES_FILE, &what, unix_now());
 }
 
 /// The overrides that stand or wait according to the audit log, each with the time that it has left: by target and, where

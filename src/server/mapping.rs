@@ -6,10 +6,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, TryLockError};
 use std::time::{Duration, Instant};
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::wire::name::Name;
-use crate::io::admin::desk::MapOf;
+use crate::io::admin::backend::MapRequest;
 use crate::places::cluster::IpFamily;
 use crate::server::stats::Stats;
 use crate::serving::impact::client_locations::{AreaPopulation, ClientLocations};
@@ -58,7 +58,7 @@ impl Mapper {
     ///
     /// # Errors
     /// A sentence: there is no such service, or the GeoIP files are not those in force.
-    pub(super) fn territory(&self, of: &MapOf) -> Result<CoverageMap, String> {
+    pub(super) fn territory(&self, of: &MapRequest) -> Result<CoverageMap, String> {
         let family = match of.rtype.as_deref() {
             None | Some("A") => IpFamily::V4,
             Some("AAAA") => IpFamily::V6,
@@ -67,7 +67,7 @@ impl Mapper {
         let snapshot = arc_swap::Guard::into_inner(self.live.load());
         let route = route(&snapshot, of.service.as_deref(), family)?;
         let Clients { whereabouts, residents, is_by_country } = self.known(&snapshot, route)?;
-        let asked = self.stats.asked_of_late(MINUTES, since_1970().as_secs());
+        let asked = self.stats.asked_of_late(MINUTES, unix_now().as_secs());
         let territory = CoverageMap::new(&snapshot, route, &whereabouts, &residents, asked.into_iter());
         Ok(if is_by_country { territory.with_country_only_hint() } else { territory })
     }
@@ -79,8 +79,9 @@ impl Mapper {
         if known.as_ref().is_none_or(|known| !known.plan.is_from_same_load(plan)) {
             *known = None;
             let sources = self.stats.sources();
-            let is_by_country = sources.is_by_country();
-            let whereabouts = sources.places().map(|places| Arc::new(ClientLocations::new(&places)));
+            let is_by_country = sources.uses_country_table();
+            let whereabouts =
+                sources.build_location_table().map(|places| Arc::new(ClientLocations::new(&places)));
             let (plan, residents) = (Arc::clone(plan), HashMap::new());
             *known = Some(Known { plan, whereabouts, is_by_country, residents, looked: Instant::now() });
         }

@@ -16,8 +16,8 @@ use super::requests::Word;
 use crate::files::diagnostic::Diagnostic;
 use crate::files::server::{RemovalPolicy, ServerConfig};
 use crate::insight::alert::large_removal::{CONFIRM_COMMAND, LargeRemoval};
-use crate::io::load::Loaded;
-use crate::io::state::{self, KeptOffer, OFFER};
+use crate::io::load::LoadedConfig;
+use crate::io::state::{self, REMOVAL_BASELINE_FILE, StoredRemovalBaseline};
 use crate::serving::dynamic::DynamicZones;
 use crate::serving::impact::removals::{RemovalBaseline, RemovalReport};
 use crate::serving::plan::Plan;
@@ -33,21 +33,25 @@ pub(super) struct Weighed {
 
 impl Weighed {
     /// [`Weighed::of`] with the dynamic records of the state directory.
-    pub(super) fn at_start(kept: &KeptOffer, loaded: &Loaded) -> Weighed {
+    pub(super) fn at_start(kept: &StoredRemovalBaseline, loaded: &LoadedConfig) -> Weighed {
         Weighed::of(kept, &loaded.plan, || Arc::new(stored_records(&loaded.server.state)))
     }
 
     /// Compares the offer of new files with `kept`. Calls `records` only if the files serve dynamic records differently.
-    pub(super) fn of(kept: &KeptOffer, plan: &Plan, records: impl FnOnce() -> Arc<DynamicZones>) -> Weighed {
+    pub(super) fn of(
+        kept: &StoredRemovalBaseline,
+        plan: &Plan,
+        records: impl FnOnce() -> Arc<DynamicZones>,
+    ) -> Weighed {
         let offer = RemovalBaseline::from_plan(plan);
-        let mut losses = kept.offer.find_removals(&offer, plan);
-        if kept.offer.has_changed_dynamic_filters(&offer) {
-            kept.offer.add_dynamic_removals(&offer, plan, &records(), &mut losses);
+        let mut losses = kept.baseline.find_removals(&offer, plan);
+        if kept.baseline.has_changed_dynamic_filters(&offer) {
+            kept.baseline.add_dynamic_removals(&offer, plan, &records(), &mut losses);
         }
         // An equal offer shares the `Arc`: the publishing task, which has
         // no time to compare offers, sees that nothing changed.
-        let is_same = offer == *kept.offer;
-        let offer = if is_same { Arc::clone(&kept.offer) } else { Arc::new(offer) };
+        let is_same = offer == *kept.baseline;
+        let offer = if is_same { Arc::clone(&kept.baseline) } else { Arc::new(offer) };
         Weighed { losses, offer, held: None }
     }
 
@@ -57,11 +61,11 @@ impl Weighed {
     /// What would be gone, and the command that lets it pass.
     pub(super) fn allowed(
         &mut self,
-        kept: &KeptOffer,
+        kept: &StoredRemovalBaseline,
         server: &ServerConfig,
         now: Duration,
     ) -> Result<(), Vec<Diagnostic>> {
-        let is_to_wait = kept.is_held || server.reload.removal_policy == RemovalPolicy::Hold;
+        let is_to_wait = kept.requires_confirmation || server.reload.removal_policy == RemovalPolicy::Hold;
         let Some(what) = self.losses.destructive_summary().filter(|_| is_to_wait) else { return Ok(()) };
         self.held = Some(LargeRemoval {
             since: now,
@@ -78,7 +82,7 @@ impl Weighed {
 /// The offer that new files are compared with. While the files in force take much away without an operator's word, it
 /// is that of earlier files.
 pub(super) struct Offering {
-    pub(super) kept: Arc<KeptOffer>,
+    pub(super) kept: Arc<StoredRemovalBaseline>,
     keeper: Arc<Keeper>,
 }
 
@@ -100,14 +104,23 @@ impl Offering {
         let Weighed { losses, offer, .. } = weighed;
         let is_held = server.reload.removal_policy == RemovalPolicy::Hold || word == Word::LastGood;
         let lost = losses.destructive_summary().filter(|_| word == Word::Unsaid);
-        let since = lost.as_ref().map(|_| self.kept.since.unwrap_or(now));
-        let offer = if lost.is_some() { Arc::clone(&self.kept.offer) } else { offer };
-        let KeptOffer { offer: earlier, since: begun, is_held: was_held } = &*self.kept;
+        let since = lost.as_ref().map(|_| self.kept.reduced_since.unwrap_or(now));
+        let offer = if lost.is_some() { Arc::clone(&self.kept.baseline) } else { offer };
+        let StoredRemovalBaseline {
+            baseline: earlier,
+            reduced_since: begun,
+            requires_confirmation: was_held,
+        } = &*self.kept;
         if !Arc::ptr_eq(&offer, earlier) || (since, is_held) != (*begun, *was_held) {
-            self.kept = Arc::new(KeptOffer { offer, since, is_held });
+            self.kept = Arc::new(StoredRemovalBaseline {
+                baseline: offer,
+                reduced_since: since,
+                requires_confirmation: is_held,
+            });
             let (directory, kept) = (server.state.clone(), Arc::clone(&self.kept));
-            let write = move || state::write_offer(&directory, &kept).map_err(|error| error.to_string());
-            self.keeper.keep(OFFER, write);
+            let write =
+                move || state::write_removal_baseline(&directory, &kept).map_err(|error| error.to_string());
+            self.keeper.keep(REMOVAL_BASELINE_FILE, write);
         }
         Some(LargeRemoval {
             since: since?,
@@ -121,7 +134,10 @@ impl Offering {
 ///
 /// # Errors
 /// An issue for each such cluster.
-pub(super) fn require_room(loaded: Loaded, records: &DynamicZones) -> Result<Loaded, Vec<Diagnostic>> {
+pub(super) fn require_room(
+    loaded: LoadedConfig,
+    records: &DynamicZones,
+) -> Result<LoadedConfig, Vec<Diagnostic>> {
     let remedy = "split the names among several `[dynamic.name]` patterns, each with a `check`";
     let issue = |what| Diagnostic::global_error(what).with_hint(remedy);
     let issues: Vec<Diagnostic> =
@@ -131,12 +147,12 @@ pub(super) fn require_room(loaded: Loaded, records: &DynamicZones) -> Result<Loa
 
 /// The dynamic records of the state directory, before any files serve them.
 pub(super) fn stored_records(directory: &Path) -> DynamicZones {
-    DynamicZones::from_journal(&state::read_records(directory).journal, &Plan::default())
+    DynamicZones::from_journal(&state::read_journal(directory).journal, &Plan::default())
 }
 
 /// The offer that an earlier life of the server kept to compare files with; an empty one if there is none.
-pub(super) fn earlier(directory: &Path) -> KeptOffer {
-    let kept = state::read_offer(directory).unwrap_or_else(|what| {
+pub(super) fn earlier(directory: &Path) -> StoredRemovalBaseline {
+    let kept = state::read_removal_baseline(directory).unwrap_or_else(|what| {
         tracing::warn!("{what}");
         None
     });

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 pub use self::set_time::wait;
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::failback;
 use super::keeping::Keeper;
 use super::requests::Reply;
@@ -23,8 +23,8 @@ use crate::health::overrides::{
     ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideEvent, OverrideStage,
     RuntimeOverride, ScheduledStart,
 };
-use crate::io::admin::events::Kind;
-use crate::io::state::{self, OVERRIDES};
+use crate::io::admin::events::EventKind;
+use crate::io::state::{self, OVERRIDES_FILE};
 use crate::places::cluster::OverrideKind;
 use crate::server::stats::Stats;
 use crate::serving::impact::clients::describe_names_losing_answers;
@@ -376,7 +376,7 @@ pub(super) fn report(news: &OverrideEvent, stats: &Stats) {
     let details = json!({
         "target": target.to_string(), "verdict": word, "became": became, "who": &**who, "why": &**why,
     });
-    stats.events().tell(since_1970(), Kind::Override, &what, details);
+    stats.events().publish(unix_now(), EventKind::Override, &what, details);
 }
 
 /// Has all overrides written, and replies to the operator of the last one whether it is on the disk.
@@ -390,8 +390,8 @@ pub(super) fn keep(
     let overrides = publisher.overrides().to_stored(at);
     let write =
         move || state::write_overrides(&state, &overrides, now, at).map_err(|error| error.to_string());
-    let Some((reply, effect)) = last else { return keeper.keep(OVERRIDES, write) };
-    keeper.keep_then(OVERRIDES, write, move |written| {
+    let Some((reply, effect)) = last else { return keeper.keep(OVERRIDES_FILE, write) };
+    keeper.keep_then(OVERRIDES_FILE, write, move |written| {
         // The operator may have hung up.
         let _ = reply.send(Ok(Effect { unwritten: written.as_ref().err().cloned(), ..effect }));
     });

@@ -12,7 +12,7 @@ use tokio::runtime::Builder;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::dnssec::rollover::ParentDs;
 use crate::dns::dnssec::signer::{SigningPolicy, SigningState, ZoneSigner};
@@ -20,8 +20,8 @@ use crate::dns::wire::name::Name;
 use crate::insight::alert::condition::AlertKind;
 use crate::insight::alert::message::format_rfc3339;
 use crate::insight::alert::signing::SigningFault;
-use crate::io::probe::parent::{DS_TTL_S, ds};
-use crate::io::state::{Trusted, read_trusted, write_trusted};
+use crate::io::probe::parent_ds::{DEFAULT_DS_TTL_SECS, lookup_parent_ds};
+use crate::io::state::{ParentDsExpiry, read_parent_ds, write_parent_ds};
 use crate::serving::plan::Plan;
 use crate::serving::plan::zones::ServedZone;
 use crate::serving::snapshot::Snapshot;
@@ -54,7 +54,7 @@ pub(super) struct Parents {
 /// The zones whose DS records validators may have, also those from before a restart.
 #[derive(Debug, Default)]
 struct Kept {
-    zones: Trusted,
+    zones: ParentDsExpiry,
     /// Whether `zones` has changed since the state directory got it.
     is_new: bool,
 }
@@ -80,9 +80,9 @@ impl Kept {
 impl Parents {
     /// Begins with the zones in the state directory, whose DS records validators may have.
     pub(super) fn new(state: PathBuf) -> Parents {
-        let zones = read_trusted(&state).unwrap_or_else(|what| {
+        let zones = read_parent_ds(&state).unwrap_or_else(|what| {
             tracing::warn!("{what}");
-            Trusted::new()
+            ParentDsExpiry::new()
         });
         Parents {
             state,
@@ -103,7 +103,7 @@ impl Parents {
         let is_said = lock_ignore_poison(&self.said)
             .get(origin)
             .is_some_and(|(_, parent)| !parent.on_any_server.is_empty());
-        is_said || has_ds(lock_ignore_poison(&self.trusted).zones.get(origin), since_1970().as_secs())
+        is_said || has_ds(lock_ignore_poison(&self.trusted).zones.get(origin), unix_now().as_secs())
     }
 
     /// Whether nobody knows if the parent of a zone has DS records.
@@ -123,7 +123,7 @@ impl Parents {
         let ending: HashSet<&Name> = ending.iter().map(|zone| &zone.origin).collect();
         let mut trusted = lock_ignore_poison(&self.trusted).zones.clone();
         trusted.retain(|origin, _| ending.contains(origin));
-        unsigned_too_early(plan, &trusted, since_1970().as_secs())
+        unsigned_too_early(plan, &trusted, unix_now().as_secs())
     }
 
     /// Forgets the zones that the Plan in force does not sign.
@@ -168,7 +168,7 @@ impl Parents {
     async fn ask(&self, origin: &Name, policy: &SigningPolicy, resolvers: &[SocketAddr]) -> bool {
         let _seat = self.asking.acquire().await;
         let asked = Instant::now();
-        match ds(origin, &policy.parent_servers, resolvers).await {
+        match lookup_parent_ds(origin, &policy.parent_servers, resolvers).await {
             Ok(parent) => {
                 if lock_ignore_poison(&self.silent).remove(origin) {
                     tracing::info!(zone = %origin, "the parent zone of {origin} answers again");
@@ -179,9 +179,10 @@ impl Parents {
                 }
                 let has_ds = !parent.on_any_server.is_empty();
                 let last = said.insert(origin.clone(), (asked, parent.into())).map(|(_, last)| last);
-                let ttl_s =
-                    last.filter(|last| !last.on_any_server.is_empty()).map_or(DS_TTL_S, |last| last.ttl_secs);
-                lock_ignore_poison(&self.trusted).learn(origin, has_ds, ttl_s, since_1970().as_secs());
+                let ttl_s = last
+                    .filter(|last| !last.on_any_server.is_empty())
+                    .map_or(DEFAULT_DS_TTL_SECS, |last| last.ttl_secs);
+                lock_ignore_poison(&self.trusted).learn(origin, has_ds, ttl_s, unix_now().as_secs());
                 true
             }
             // Logged once, though a rollover waits for the parent and asks for as long as it is silent.
@@ -197,7 +198,7 @@ impl Parents {
     pub(super) fn keep(&self) {
         let mut trusted = lock_ignore_poison(&self.trusted);
         if std::mem::take(&mut trusted.is_new)
-            && let Err(error) = write_trusted(&self.state, &trusted.zones)
+            && let Err(error) = write_parent_ds(&self.state, &trusted.zones)
         {
             tracing::warn!("`{}`: the zones with DS records cannot be kept: {error}", self.state.display());
         }
@@ -205,7 +206,7 @@ impl Parents {
 
     /// Asks the parents of signed zones for their DS records, those often that a rollover waits for.
     pub(super) fn ask_due(self: &Arc<Parents>, snapshot: &Snapshot, asked: &mut HashMap<Name, Duration>) {
-        let now = since_1970();
+        let now = unix_now();
         for (number, zone) in (0..).zip(&snapshot.plan.served_zones) {
             let Some(policy) = &zone.dnssec else { continue };
             // A rollover waits, or a withdrawal.
@@ -244,7 +245,7 @@ impl Parents {
             SigningFault {
             zone: zone.origin.to_string().into(),
             kind: AlertKind::ZoneUntrusted,
-            since: since_1970(),
+            since: unix_now(),
             description: format!(
                 "validators refuse every answer of {}: its parent zone has DS records, but none for a key that signs here",
                 zone.origin
@@ -261,13 +262,13 @@ fn is_unsigned(plan: &Plan, origin: &Name) -> bool {
     plan.apexes.get(origin).is_some_and(|zone| plan.served_zones[*zone as usize].dnssec.is_none())
 }
 
-/// Whether validators may have DS records of a zone, by its entry in [`Trusted`].
+/// Whether validators may have DS records of a zone, by its entry in [`ParentDsExpiry`].
 fn has_ds(until: Option<&Option<u64>>, now: u64) -> bool {
     until.is_some_and(|until| until.is_none_or(|until| until > now))
 }
 
 /// A sentence for each zone that a Plan serves unsigned although validators may have its DS records.
-pub(super) fn unsigned_too_early(plan: &Plan, trusted: &Trusted, now: u64) -> Vec<String> {
+pub(super) fn unsigned_too_early(plan: &Plan, trusted: &ParentDsExpiry, now: u64) -> Vec<String> {
     let early =
         trusted.iter().filter(|(origin, until)| is_unsigned(plan, origin) && has_ds(Some(until), now));
     let sentence = |(origin, until): (&Name, &Option<u64>)| match until {

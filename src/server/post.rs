@@ -11,7 +11,7 @@ use super::history::{Historian, receipts};
 use crate::insight::alert::active::{ActiveAlerts, NotificationCount};
 use crate::insight::alert::notification::{Alert, Notification};
 use crate::insight::alert::receiver::DeliveryMethod;
-use crate::io::courier::{self, Courier, Mailbox};
+use crate::io::notifier::{self, DeliveryQueue, NotifyDestination};
 
 /// The couriers of all receivers.
 pub(super) struct Post {
@@ -22,8 +22,8 @@ pub(super) struct Post {
 }
 
 struct Carried {
-    courier: Courier,
-    mailbox: Arc<Mailbox>,
+    courier: NotifyDestination,
+    mailbox: Arc<DeliveryQueue>,
     task: JoinHandle<()>,
 }
 
@@ -35,7 +35,7 @@ impl Post {
     /// Starts and stops couriers as the files name receivers. An unchanged receiver goes on undisturbed; a changed one keeps its mailbox.
     pub(super) fn follow(&mut self, facts: &Facts) {
         let receivers = facts.alerting.receivers.values();
-        let wanted = receivers.flat_map(|receiver| Courier::all(receiver, &facts.server));
+        let wanted = receivers.flat_map(|receiver| NotifyDestination::for_receiver(receiver, &facts.server));
         let wanted: BTreeMap<_, _> = wanted.map(|courier| (courier.name(), courier)).collect();
         self.couriers.retain(|name, carried| {
             let stays = wanted.contains_key(name);
@@ -58,14 +58,23 @@ impl Post {
             let task = match &courier.receiver.delivery {
                 DeliveryMethod::Alertmanager(hook) => {
                     let firing = self.firing.subscribe();
-                    tokio::spawn(courier::follow(courier.clone(), hook.clone(), firing, sent, receipts))
+                    tokio::spawn(notifier::run_alertmanager_sync(
+                        courier.clone(),
+                        hook.clone(),
+                        firing,
+                        sent,
+                        receipts,
+                    ))
                 }
                 DeliveryMethod::Webhook(..)
                 | DeliveryMethod::ChatBot(..)
                 | DeliveryMethod::Exec(_)
-                | DeliveryMethod::Email(_) => {
-                    tokio::spawn(courier::carry(courier.clone(), Arc::clone(&mailbox), sent, receipts))
-                }
+                | DeliveryMethod::Email(_) => tokio::spawn(notifier::run_delivery_loop(
+                    courier.clone(),
+                    Arc::clone(&mailbox),
+                    sent,
+                    receipts,
+                )),
             };
             self.couriers.insert(name, Carried { courier, mailbox, task });
         }
@@ -111,7 +120,7 @@ impl Post {
     /// Takes a notification back that a courier could not deliver yet.
     pub(super) fn withdraw(&self, courier: &str, notification: &Arc<Notification>) {
         if let Some(carried) = self.couriers.get(courier) {
-            carried.mailbox.withdraw(notification);
+            carried.mailbox.remove(notification);
         }
     }
 
@@ -138,8 +147,10 @@ impl Post {
     }
 
     pub(super) fn waiting(&self) -> BTreeMap<Arc<str>, Vec<Arc<Notification>>> {
-        let waiting =
-            self.couriers.iter().map(|(name, carried)| (Arc::clone(name), carried.mailbox.waiting()));
+        let waiting = self
+            .couriers
+            .iter()
+            .map(|(name, carried)| (Arc::clone(name), carried.mailbox.pending_notifications()));
         waiting.filter(|(_, waiting)| !waiting.is_empty()).collect()
     }
 }

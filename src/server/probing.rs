@@ -7,26 +7,26 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::health::scheduler::ProbeList;
-use crate::io::probe::schedule::{self, Drill, ProberMessage};
+use crate::io::probe::runner::{self, DrillReceiver, ProberMessage};
 
 /// Reports that may wait for the publishing task. A prober that finds the queue full goes on, and reports later what holds by then.
 const REPORTS: usize = 16_384;
 /// How many probes may run at once: each holds a file descriptor.
-pub(super) const PROBES: usize = schedule::AT_ONCE_DEFAULT;
+pub(super) const PROBES: usize = runner::DEFAULT_MAX_IN_FLIGHT;
 
 /// The prober's task.
 pub(super) struct Probing {
     /// Probes run on threads of their own, which nothing else keeps busy.
     runtime: Handle,
     targets: watch::Sender<Arc<ProbeList>>,
-    drill: Drill,
+    drill: DrillReceiver,
     task: JoinHandle<()>,
     reports: mpsc::Receiver<ProberMessage>,
 }
 
 impl Probing {
     /// Starts probing these targets; `drill` names those that fail whatever they answer.
-    pub(super) fn start(runtime: Handle, list: ProbeList, drill: Drill) -> Probing {
+    pub(super) fn start(runtime: Handle, list: ProbeList, drill: DrillReceiver) -> Probing {
         let targets = watch::Sender::new(Arc::new(list));
         let (task, reports) = spawn(&runtime, &targets, &drill);
         Probing { runtime, targets, drill, task, reports }
@@ -59,8 +59,8 @@ impl Drop for Probing {
 fn spawn(
     runtime: &Handle,
     targets: &watch::Sender<Arc<ProbeList>>,
-    drill: &Drill,
+    drill: &DrillReceiver,
 ) -> (JoinHandle<()>, mpsc::Receiver<ProberMessage>) {
     let (told, reports) = mpsc::channel(REPORTS);
-    (runtime.spawn(schedule::run(targets.subscribe(), drill.clone(), told, PROBES)), reports)
+    (runtime.spawn(runner::run_prober(targets.subscribe(), drill.clone(), told, PROBES)), reports)
 }

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tokio::sync::{Notify, mpsc, watch};
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::balancing::senses;
-use crate::io::clock::ms;
+use crate::io::clock::duration_to_millis;
 use crate::serving::update::acme_journal;
 
 use super::drilling::Drilling;
@@ -28,7 +28,7 @@ use crate::files::server::RemovalPolicy;
 use crate::health::clock_step::WallClock;
 use crate::health::probe_details::ProbeDetail;
 use crate::health::scheduler::TargetResult;
-use crate::io::probe::schedule::ProberMessage;
+use crate::io::probe::runner::ProberMessage;
 use crate::io::state;
 use crate::serving::publisher::changes::StateChanges;
 use crate::serving::publisher::{Publisher, PublisherEvent};
@@ -145,18 +145,20 @@ impl Publishing {
         let now = Instant::now();
         for report in reports.drain(..) {
             match report {
-                ProberMessage::Reported(report) => {
+                ProberMessage::StateReport(report) => {
                     self.publisher.handle_event(PublisherEvent::HealthReport(report), now)
                 }
-                ProberMessage::Noted(aim, ProbeDetail::Clock { ahead_secs: ahead_s }) => {
+                ProberMessage::Detail(aim, ProbeDetail::Clock { ahead_secs: ahead_s }) => {
                     self.shared.stats.clocks().record_node_offset(&aim.key, ahead_s, now);
                 }
-                ProberMessage::Noted(aim, note) => {
+                ProberMessage::Detail(aim, note) => {
                     senses(&self.shared.senses).record_detail(&aim, &note, now);
                     self.publisher.handle_event(PublisherEvent::ProbeDetail(aim, note), now);
                 }
-                ProberMessage::Pulse { at, behind } => self.shared.stats.pulse(at, behind, now),
-                ProberMessage::Seen(observation) => after.observations.push(observation),
+                ProberMessage::Heartbeat { sent_at: at, max_lag: behind } => {
+                    self.shared.stats.pulse(at, behind, now)
+                }
+                ProberMessage::Observation(observation) => after.observations.push(observation),
             }
         }
     }
@@ -170,7 +172,7 @@ impl Publishing {
 
     /// Tells the publisher whether this machine's clock was set.
     fn look_at_clock(&mut self, after: &mut Afterwards) {
-        if let Some(step) = self.wall_clock.detect_step(Instant::now(), since_1970()) {
+        if let Some(step) = self.wall_clock.detect_step(Instant::now(), unix_now()) {
             tracing::warn!("this machine's clock was set: {step:?}");
             self.shared.stats.clocks().mark_clock_set();
             self.publisher.handle_event(PublisherEvent::ClockStepped(step), Instant::now());
@@ -212,7 +214,9 @@ impl Publishing {
             Request::Write(writes, head, reply) => {
                 let steps = writes
                     .iter()
-                    .filter_map(|write| acme_journal::write_to_change(write, now, ms(since_1970())))
+                    .filter_map(|write| {
+                        acme_journal::write_to_change(write, now, duration_to_millis(unix_now()))
+                    })
                     .collect();
                 self.publisher.handle_event(PublisherEvent::AcmeChanged(steps), now);
                 self.publisher.handle_event(PublisherEvent::DynamicUpdate(writes, head), now);
@@ -273,7 +277,7 @@ impl Publishing {
     fn save_verdicts(&self) {
         let (state, now) = (self.shared.state.clone(), SystemTime::now());
         let verdicts = self.publisher.health_table().to_stored(Instant::now());
-        self.shared.keeper.keep(state::FILE, move || {
+        self.shared.keeper.keep(state::VERDICTS_FILE, move || {
             state::write_verdicts(&state, &verdicts, now).map_err(|error| error.to_string())
         });
     }

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::start::Loader;
 use super::user;
 use crate::files::diagnostic::{Diagnostic, Severity};
 use crate::files::read::parent_directory;
 use crate::files::server::ServerConfig;
 use crate::insight::alert::file_faults::FileFault;
-use crate::io::git::run::Limit;
-use crate::io::git::tree;
-use crate::io::load::kept::KeptMaps;
-use crate::io::load::seen::Seen;
-use crate::io::load::{Loading, Reading};
+use crate::io::git::command::GitLimits;
+use crate::io::git::worktree;
+use crate::io::load::file_stamps::FileStamps;
+use crate::io::load::map_cache::MapCache;
+use crate::io::load::{ConfigLoader, TrackedLoad};
 use crate::server::backup::last_good;
 use crate::serving::plan::input::GitCommit;
 
@@ -25,15 +25,15 @@ const GIT_WITHIN: Duration = Duration::from_secs(5);
 
 /// A loader for this steerdns.toml.
 pub fn loader(config: PathBuf) -> Loader {
-    let kept = Arc::<KeptMaps>::default();
+    let kept = Arc::<MapCache>::default();
     Arc::new(move |tree| {
         let mut reading = read(&config, tree, &kept);
-        if let Ok(loaded) = &mut reading.loaded {
-            match commit(&loaded.server, &reading.seen) {
+        if let Ok(loaded) = &mut reading.result {
+            match commit(&loaded.server, &reading.stamps) {
                 Ok(commit) => loaded.plan.settings.commit = commit,
                 Err(what) => {
                     loaded
-                        .issues
+                        .diagnostics
                         .push(Diagnostic { severity: Severity::Warning, ..Diagnostic::global_error(what) });
                 }
             }
@@ -44,26 +44,30 @@ pub fn loader(config: PathBuf) -> Loader {
 
 /// Reads the files. If GeoIP files cannot be used, their last good versions count, so that a supplier's mistake does not reject an
 /// operator's change.
-fn read(config: &Path, tree: Option<&Path>, kept: &Arc<KeptMaps>) -> Reading {
-    let load = Loading { tree, kept: Some(kept), ..Loading::of(config) };
-    let reading = load.steady_reading();
-    let issues = reading.loaded.as_ref().map_or_else(|issues| issues, |loaded| &loaded.issues);
-    let again = last_good::with_earlier(load, issues, |load| load.steady_reading());
+fn read(config: &Path, tree: Option<&Path>, kept: &Arc<MapCache>) -> TrackedLoad {
+    let load = ConfigLoader { working_copy: tree, map_cache: Some(kept), ..ConfigLoader::new(config) };
+    let reading = load.load_consistent();
+    let issues = reading.result.as_ref().map_or_else(|issues| issues, |loaded| &loaded.diagnostics);
+    let again = last_good::with_earlier(load, issues, |load| load.load_consistent());
     let Some(mut again) = again else { return reading };
     // The files do not load with the last good versions either: the errors of the first reading count.
-    let Ok(loaded) = &mut again.loaded else { return reading };
+    let Ok(loaded) = &mut again.result else { return reading };
     let faults: Vec<&Diagnostic> = issues.iter().filter(|issue| issue.external_file.is_some()).collect();
     for issue in faults {
         let what = format!("{}; its last good version still serves", issue.message);
-        loaded.issues.push(Diagnostic { severity: Severity::Warning, message: what, ..issue.clone() });
+        loaded.diagnostics.push(Diagnostic { severity: Severity::Warning, message: what, ..issue.clone() });
         let file = issue.external_file.clone().unwrap_or_default();
-        loaded.unusable.push(FileFault { file, since: since_1970(), reason: issue.message.as_str().into() });
+        loaded.unusable_files.push(FileFault {
+            file,
+            since: unix_now(),
+            reason: issue.message.as_str().into(),
+        });
     }
     again
 }
 
 /// The commit of the followed repository, else of the working tree around the zones, else of the one around steerdns.toml.
-pub(super) fn commit(server: &ServerConfig, seen: &Seen) -> Result<Option<GitCommit>, String> {
+pub(super) fn commit(server: &ServerConfig, seen: &FileStamps) -> Result<Option<GitCommit>, String> {
     if let Some(tree) = &server.working_copy {
         let id = tree.file_name().map(|id| id.to_string_lossy());
         return Ok(id.map(|id| GitCommit { id: id.into(), is_modified: false }));
@@ -77,16 +81,16 @@ pub(super) fn commit(server: &ServerConfig, seen: &Seen) -> Result<Option<GitCom
         },
         _ => None,
     };
-    let limit = Limit { within: GIT_WITHIN, stop: &AtomicBool::new(false) };
+    let limit = GitLimits { timeout: GIT_WITHIN, cancel: &AtomicBool::new(false) };
     let mut found = None;
     let config = Path::new(&*server.zones.span.source.path);
     for directory in [&server.zones.value, parent_directory(config)] {
-        found = tree::commit(directory, seen.files(), user.as_ref(), limit)?;
+        found = worktree::head_commit(directory, seen.readable_files(), user.as_ref(), limit)?;
         if found.is_some() {
             break;
         }
     }
     // Files that changed since they were read may belong to another commit.
-    let is_other = found.is_some() && seen.again().other_than(seen).is_some();
+    let is_other = found.is_some() && seen.rescan().first_changed_path(seen).is_some();
     Ok(found.map(|commit| GitCommit { is_modified: commit.is_modified || is_other, ..commit }))
 }

@@ -19,7 +19,7 @@ use std::time::Instant;
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::alerting::{Facts, since_1970};
+use super::alerting::{Facts, unix_now};
 use super::cookies::OwnSecret;
 use super::exporting::{Ledger, edit};
 use super::following::Errand;
@@ -38,11 +38,11 @@ use crate::files::diagnostic::{Diagnostic, Severity};
 use crate::files::server::ServerConfig;
 use crate::health::overrides::NodeSelector;
 use crate::insight::alert::large_removal::LargeRemoval;
-use crate::io::admin::events::Kind;
-use crate::io::load::contents::Contents;
-use crate::io::load::geography::Sources;
-use crate::io::load::seen::Seen;
-use crate::io::load::{Loaded, Reading};
+use crate::io::admin::events::EventKind;
+use crate::io::load::emptied_files::FileEmptiness;
+use crate::io::load::file_stamps::FileStamps;
+use crate::io::load::geo_data::ActiveGeoSources;
+use crate::io::load::{LoadedConfig, TrackedLoad};
 use crate::server::backup::last_good;
 use crate::server::stats::Stats;
 use crate::serving::impact::removals::format_names_with_verb;
@@ -76,7 +76,7 @@ pub(super) struct Reloading {
     /// The services and clusters that new files are compared with, to notice what they take away.
     pub(super) offering: Offering,
     /// Which of the files in force were not empty, so that a reload can reject a file that was emptied since.
-    pub(super) contents: Arc<Contents>,
+    pub(super) contents: Arc<FileEmptiness>,
     pub(super) stage: Stage,
     /// Reloads that wait for the one under way.
     pub(super) queue: VecDeque<Reload>,
@@ -139,29 +139,31 @@ impl Reloading {
                     Word::Unsaid | Word::Accepted => loader(tree.as_deref()),
                 };
                 if reload.broken == Broken::Rejected {
-                    reading.loaded = reading.loaded.and_then(Loaded::as_expected);
+                    reading.result = reading.result.and_then(LoadedConfig::require_expectations_met);
                 }
                 if reload.word == Word::Unsaid {
-                    reading.loaded = reading.loaded.and_then(|of| of.not_emptied(|path| contents.held(path)));
+                    reading.result = reading
+                        .result
+                        .and_then(|of| of.reject_emptied_files(|path| contents.has_content(path)));
                 }
-                reading.loaded = reading.loaded.and_then(|loaded| require_room(loaded, &last.dynamic));
-                if let Ok(loaded) = &reading.loaded {
+                reading.result = reading.result.and_then(|loaded| require_room(loaded, &last.dynamic));
+                if let Ok(loaded) = &reading.result {
                     weighed = Weighed::of(&offered, &loaded.plan, || Arc::clone(&last.dynamic));
-                    if is_to_wait && let Err(losses) = weighed.allowed(&offered, &server, since_1970()) {
-                        reading.loaded = Err(losses);
+                    if is_to_wait && let Err(losses) = weighed.allowed(&offered, &server, unix_now()) {
+                        reading.result = Err(losses);
                     }
                 }
-                if let Ok(loaded) = &mut reading.loaded
+                if let Ok(loaded) = &mut reading.result
                     && let Err(wrong) = keys.add_to(&mut loaded.plan, Some(&last))
                 {
-                    reading.loaded = Err(wrong.into_iter().map(Diagnostic::global_error).collect());
+                    reading.result = Err(wrong.into_iter().map(Diagnostic::global_error).collect());
                 }
-                if let Ok(loaded) = &mut reading.loaded {
+                if let Ok(loaded) = &mut reading.result {
                     cookie_secret.add_to(loaded);
                     let unseen = edit(loaded, Some(&last), &ledger);
                     let warning =
                         |what| Diagnostic { severity: Severity::Warning, ..Diagnostic::global_error(what) };
-                    loaded.issues.extend(unseen.into_iter().map(warning));
+                    loaded.diagnostics.extend(unseen.into_iter().map(warning));
                 }
                 (reading, weighed)
             };
@@ -169,9 +171,9 @@ impl Reloading {
             let (reading, weighed) = catch_unwind(AssertUnwindSafe(read)).unwrap_or_else(|_| {
                 let what = "reading the files failed: this is a bug";
                 let loaded = Err(vec![Diagnostic::global_error(what)]);
-                (Reading { loaded, seen: Seen::default() }, Weighed::default())
+                (TrackedLoad { result: loaded, stamps: FileStamps::default() }, Weighed::default())
             });
-            let is_rejected = reading.loaded.is_err();
+            let is_rejected = reading.result.is_err();
             requests.send_blocking(Request::Loaded(Box::new(reading), Box::new(weighed), reload));
             // Gives the memory of rejected files back to the system. For good files, `upkeep` does so after its work.
             if is_rejected {
@@ -183,12 +185,12 @@ impl Reloading {
     /// Hands good files to the publisher, or replies why it rejects the others. Returns whether they are good.
     pub(super) fn loaded(
         &mut self,
-        reading: Reading,
+        reading: TrackedLoad,
         weighed: Weighed,
         reload: Reload,
         publisher: &mut Publisher,
     ) -> bool {
-        let Reading { loaded, seen } = reading;
+        let TrackedLoad { result: loaded, stamps: seen } = reading;
         let is_of_disk = reload.word != Word::LastGood;
         if let Ok(loaded) = &loaded {
             self.in_force = Arc::new(loaded.server.clone());
@@ -209,7 +211,7 @@ impl Reloading {
                     facts = facts.waiting(loss);
                 } else if reload.tree.is_none() && is_of_disk {
                     // `following` raises the alert for a rejected commit.
-                    facts = facts.refused(&issues, since_1970());
+                    facts = facts.refused(&issues, unix_now());
                 }
                 self.facts.send_replace(Arc::new(facts));
                 let _ = reload.reply.send(Err(report_rejected(&issues, &self.shared.stats)));
@@ -222,26 +224,26 @@ impl Reloading {
 
     fn accept(
         &mut self,
-        mut loaded: Loaded,
-        seen: Seen,
+        mut loaded: LoadedConfig,
+        seen: FileStamps,
         weighed: Weighed,
         reload: Reload,
         publisher: &mut Publisher,
     ) {
         let Reload { word, reply, .. } = reload;
         let gone = weighed.losses.services.clone();
-        let removed = self.offering.settle(weighed, word, &self.in_force, since_1970());
+        let removed = self.offering.settle(weighed, word, &self.in_force, unix_now());
         // Files that took much away do not replace the copy of the last good ones until an operator accepts the loss.
-        let is_good = loaded.expected.broken.is_empty() && removed.is_none() && word != Word::LastGood;
+        let is_good = loaded.expectations.failures.is_empty() && removed.is_none() && word != Word::LastGood;
         let served = is_good.then(|| Served {
             server: Arc::clone(&self.in_force),
             seen,
             commit: loaded.plan.settings.commit.clone(),
-            unusable: loaded.unusable.clone(),
+            unusable: loaded.unusable_files.clone(),
         });
-        self.contents = Arc::new(std::mem::take(&mut loaded.contents));
-        let upkeep = loaded.upkeep.take().filter(|_| word != Word::LastGood);
-        loaded.unusable = self.shared.stats.unusable(std::mem::take(&mut loaded.unusable));
+        self.contents = Arc::new(std::mem::take(&mut loaded.emptiness));
+        let upkeep = loaded.cache_update.take().filter(|_| word != Word::LastGood);
+        loaded.unusable_files = self.shared.stats.unusable(std::mem::take(&mut loaded.unusable_files));
         let (last, new) = (&publisher.plan().inventory, &loaded.plan.inventory);
         // The files have none of the addresses that clusters wrote.
         let is_written = |target: &NodeSelector| {
@@ -263,9 +265,9 @@ impl Reloading {
         let held = (word == Word::LastGood).then(|| brought_back(&self.facts.borrow()));
         self.facts.send_replace(Arc::new(Facts { removed, held, ..Facts::of(&loaded) }));
         self.settings.send_replace(Arc::clone(&self.in_force));
-        let Loaded { mut plan, geography, databases, .. } = loaded;
+        let LoadedConfig { mut plan, geo_data: geography, databases, .. } = loaded;
         let now = Instant::now();
-        self.shared.stats.located_by(Sources::new(geography), databases);
+        self.shared.stats.located_by(ActiveGeoSources::new(geography), databases);
         self.shared.stats.count(&mut plan);
         self.shared.stats.reloaded(true, now);
         publisher.handle_event(PublisherEvent::PlanLoaded(Arc::new(plan)), now);
@@ -282,13 +284,13 @@ impl Reloading {
 }
 
 /// The last good files, of which the state directory has a copy.
-fn last_good(server: &ServerConfig) -> Reading {
+fn last_good(server: &ServerConfig) -> TrackedLoad {
     let found = last_good::find(Path::new(&*server.zones.span.source.path));
     let found =
         found.and_then(|found| found.ok_or_else(|| "the state directory has no copy of good files".into()));
     let loaded =
         found.map_err(|what: String| vec![Diagnostic::global_error(what)]).and_then(|found| found.load());
-    Reading { loaded, seen: Seen::default() }
+    TrackedLoad { result: loaded, stamps: FileStamps::default() }
 }
 
 /// What the alert `ReloadHeld` says of the files on the disk after `steerdns reload --last-good`: the loss that they
@@ -297,7 +299,7 @@ fn brought_back(facts: &Facts) -> LargeRemoval {
     let earlier = facts.removed.as_ref().or(facts.held.as_ref()).cloned();
     let what = "an operator brought back the last good files".into();
     earlier.unwrap_or_else(|| LargeRemoval {
-        since: since_1970(),
+        since: unix_now(),
         description: what,
         is_from_repository: false,
     })
@@ -314,7 +316,13 @@ struct Lost<'l> {
 }
 
 /// Logs good files and what they change. Gives the reply to the operator.
-fn report(loaded: &Loaded, last: &Plan, lost: &Lost<'_>, started: &ServerConfig, stats: &Stats) -> String {
+fn report(
+    loaded: &LoadedConfig,
+    last: &Plan,
+    lost: &Lost<'_>,
+    started: &ServerConfig,
+    stats: &Stats,
+) -> String {
     let mut words = String::from("reloaded");
     let gone = only(last, &loaded.plan);
     for (zones, what) in [(&gone, "served no more"), (&only(&loaded.plan, last), "new")] {
@@ -351,7 +359,7 @@ fn report(loaded: &Loaded, last: &Plan, lost: &Lost<'_>, started: &ServerConfig,
     if let Some(much) = lost.much {
         words += &format!("\n{}", much.format_warning());
     }
-    let issues = [&loaded.issues[..], &loaded.expected.broken].concat();
+    let issues = [&loaded.diagnostics[..], &loaded.expectations.failures].concat();
     if !issues.is_empty() {
         words = format!(
             "{words}\n{}",
@@ -369,7 +377,7 @@ fn report(loaded: &Loaded, last: &Plan, lost: &Lost<'_>, started: &ServerConfig,
         tracing::warn!("{words}");
     }
     let commit = loaded.plan.settings.commit.as_ref().map(|commit| commit.id.to_string());
-    stats.events().tell(since_1970(), Kind::Reload, &words, json!({ "commit": commit, "gone": gone }));
+    stats.events().publish(unix_now(), EventKind::Reload, &words, json!({ "commit": commit, "gone": gone }));
     words
 }
 
@@ -385,6 +393,6 @@ fn report_rejected(issues: &[Diagnostic], stats: &Stats) -> String {
     let issues = render::render_diagnostics(issues, render::DiagnosticFormat::Short);
     let what = format!("the reload is refused, the last good files stay in force:\n{}", issues.trim_end());
     tracing::error!("{what}");
-    stats.events().tell(since_1970(), Kind::Refused, &what, json!({}));
+    stats.events().publish(unix_now(), EventKind::Rejected, &what, json!({}));
     issues
 }

@@ -15,7 +15,7 @@ use crate::dns::zone::version::ZoneVersion;
 use crate::files::server::ServerConfig;
 use crate::health::overrides::OverrideChange;
 use crate::health::quorum::Quorum;
-use crate::io::load::Reading;
+use crate::io::load::TrackedLoad;
 use crate::serving::plan::Plan;
 use crate::serving::plan::input::GitCommit;
 
@@ -35,7 +35,7 @@ pub(super) enum Request {
     /// Reload the files. The reply comes once they are in force or rejected.
     Reload(Reload),
     /// The files of a reload have been read, and weighed against those in force.
-    Loaded(Box<Reading>, Box<Weighed>, Reload),
+    Loaded(Box<TrackedLoad>, Box<Weighed>, Reload),
     /// Set or clear an override. The reply comes once it is in force and on the disk. The word is about one that takes the last node of a
     /// service away.
     Override(OverrideChange, Word, Reply<Effect>),

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::following::{ASKED_WITHIN, Follower, NotTaken};
 use super::overrides::one_line;
 use super::requests::Broken;
 use crate::insight::alert::git_sync::{CommitPin, GitSyncState, short_commit_id};
-use crate::io::admin::events::Kind;
+use crate::io::admin::events::EventKind;
 
 /// The request of `steerdns rollback` and of the API.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -54,9 +54,9 @@ impl Follower {
         })?;
         let told = format!("commit {} is pinned", short_commit_id(&id));
         tracing::warn!(commit = %id, %who, %why, "{told}");
-        self.happened(Kind::Commit, &id, &format!("{told} by {who}: {why}"));
+        self.happened(EventKind::Commit, &id, &format!("{told} by {who}: {why}"));
         self.followed.pin =
-            Some(CommitPin { id: id.clone(), operator: who.into(), reason: why.into(), since: since_1970() });
+            Some(CommitPin { id: id.clone(), operator: who.into(), reason: why.into(), since: unix_now() });
         let branch = &self.followed.branch;
         let words = format!(
             "commit {} is in force and pinned; `steerdns rollback --resume` follows branch {branch} again{unseen}",
@@ -88,11 +88,11 @@ impl Follower {
     /// The commit with this ID or these first digits. If the mirror has none, it fetches first.
     fn find(&mut self, words: &str) -> Result<String, String> {
         let words = words.to_ascii_lowercase();
-        match self.mirror.find(&words, self.limit()) {
+        match self.mirror.resolve_commit(&words, self.limit()) {
             Ok(id) => Ok(id),
             Err(unknown) => {
                 self.fetch(ASKED_WITHIN).ok_or_else(|| unknown.to_string())?;
-                self.mirror.find(&words, self.limit()).map_err(|failed| failed.to_string())
+                self.mirror.resolve_commit(&words, self.limit()).map_err(|failed| failed.to_string())
             }
         }
     }
@@ -106,7 +106,7 @@ impl Follower {
         let who = one_line(&request.who);
         let told = format!("commit {} is pinned no more", short_commit_id(&pin.id));
         tracing::warn!(commit = %pin.id, %who, "{told}");
-        self.happened(Kind::Commit, &pin.id, &told);
+        self.happened(EventKind::Commit, &pin.id, &told);
         let mut words = format!("branch {} is followed again", self.followed.branch);
         let newest = match self.fetch(ASKED_WITHIN) {
             Some(newest) => newest,
@@ -116,7 +116,7 @@ impl Follower {
                     ", as it was fetched last: it cannot be fetched now: {}",
                     why.unwrap_or_default()
                 );
-                match self.mirror.newest(self.limit()) {
+                match self.mirror.branch_tip(self.limit()) {
                     Ok(newest) => newest.into(),
                     Err(_) => return Ok(words),
                 }

@@ -10,7 +10,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use super::exporting::{sources_to, tell, unix_s};
 use crate::dns::wire::name::Name;
-use crate::io::notify::{QUESTION, send_until_answered};
+use crate::io::dns_notify::{QUERY_TIMEOUTS, send_until_answered};
 use crate::server::stats::Stats;
 use crate::serving::export::notify::{SecondaryRequest, SoaQueryResult};
 use crate::serving::plan::zones::NotifyTarget;
@@ -88,7 +88,7 @@ async fn ask(zone: &Name, notified: &NotifyTarget, sources: &[Option<IpAddr>]) -
         let read = |message: &[u8]| {
             Some(SoaQueryResult::from_response(message, question.match_response(message, unix_s())?))
         };
-        match send_until_answered(to, source, question.as_bytes(), QUESTION, read).await {
+        match send_until_answered(to, source, question.as_bytes(), QUERY_TIMEOUTS, read).await {
             Ok(Some(SoaQueryResult::Undisclosed)) => last = SoaQueryResult::Undisclosed,
             Ok(Some(told)) => return told,
             Ok(None) | Err(_) => {}

@@ -10,14 +10,14 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle as Task;
 use tokio::time::{sleep, timeout};
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::listening::chance;
 use super::start::NotStarted;
 use super::threads::named;
 use crate::files::server::ServerConfig;
 use crate::files::server::logs::{DnstapConfig, QueryLogConfig};
-use crate::io::dnstap::{self, Outbox, Sender};
-use crate::io::logs::QUERIES;
+use crate::io::dnstap::{self, DnstapSender, FrameQueue};
+use crate::io::logs::QUERY_LOG_TARGET;
 use crate::server::stats::Stats;
 use crate::serving::answer::auth_failures::AuthFailureTracker;
 use crate::serving::answer::log_line::QueryLogEntry;
@@ -96,7 +96,7 @@ impl Showing {
                 }
                 desk.show();
                 if let Some(tap) = desk.tap.take() {
-                    tap.sender.outbox().end();
+                    tap.sender.queue().close();
                     let _ = timeout(LAST_WORDS, tap.sending).await;
                 }
             });
@@ -118,7 +118,7 @@ struct Desk {
 struct Tap {
     settings: DnstapConfig,
     name: Arc<str>,
-    sender: Sender,
+    sender: DnstapSender,
     sending: Task<()>,
 }
 
@@ -137,12 +137,12 @@ impl Desk {
         let is_same = |tap: &Tap| Some(&tap.settings) == server.dnstap.as_ref() && tap.name == name;
         if !self.tap.as_ref().is_some_and(is_same) {
             if let Some(tap) = self.tap.take() {
-                tap.sender.outbox().end();
+                tap.sender.queue().close();
             }
             self.tap = server.dnstap.clone().map(|settings| {
-                let (outbox, counts) = (Arc::<Outbox>::default(), Arc::clone(self.stats.dnstap()));
-                let sender = Sender::new(&name, VERSION, Arc::clone(&outbox), Arc::clone(&counts));
-                let sending = tokio::spawn(dnstap::run(settings.endpoint.clone(), outbox, counts));
+                let (outbox, counts) = (Arc::<FrameQueue>::default(), Arc::clone(self.stats.dnstap()));
+                let sender = DnstapSender::new(&name, VERSION, Arc::clone(&outbox), Arc::clone(&counts));
+                let sending = tokio::spawn(dnstap::run_writer(settings.endpoint.clone(), outbox, counts));
                 Tap { settings, name, sender, sending }
             });
         }
@@ -158,13 +158,13 @@ impl Desk {
     /// Empties the queues.
     fn show(&mut self) {
         let Desk { showing, stats, octets, tap, lines } = self;
-        let (now, wall) = (Instant::now(), since_1970());
+        let (now, wall) = (Instant::now(), unix_now());
         let at_wall = |at: Instant| wall.saturating_sub(now.saturating_duration_since(at));
         for queue in &mut showing.queues {
             for _ in 0..AT_ONCE {
                 let Some(exchange) = queue.pop_exchange(octets) else { break };
                 if let Some(tap) = tap.as_ref().filter(|_| exchange.is_sampled_by(TapObserver::Dnstap)) {
-                    tap.sender.send(&exchange, at_wall);
+                    tap.sender.send_exchange(&exchange, at_wall);
                 }
                 if let Some(lines) = lines.as_ref().filter(|_| exchange.is_sampled_by(TapObserver::Log)) {
                     log(&exchange, lines.settings, stats);
@@ -173,7 +173,7 @@ impl Desk {
             stats.unseen(queue.take_dropped_counts());
         }
         if let Some(tap) = tap {
-            tap.sender.outbox().flush();
+            tap.sender.queue().flush();
         }
         if let Some(lines) = lines {
             let most = lines.settings.per_second;
@@ -192,7 +192,7 @@ fn log(exchange: &TappedExchange<'_>, settings: QueryLogConfig, stats: &Stats) {
         QueryLogEntry::from_exchange(exchange, !settings.full_addresses);
     let words = if rcode.is_some() { "answered" } else { "not answered" };
     tracing::info!(
-        target: QUERIES,
+        target: QUERY_LOG_TARGET,
         name = name.as_ref().map(display),
         "type" = name.as_ref().map(|_| display(&qtype)),
         %client,

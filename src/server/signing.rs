@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::fleet::Joined;
 use super::parents::Parents;
 use super::requests::Request;
@@ -22,7 +22,9 @@ use crate::dns::wire::name::Name;
 use crate::files::server::ServerConfig;
 use crate::insight::alert::condition::AlertKind;
 use crate::insight::alert::signing::SigningFault;
-use crate::io::state::{KEYS, KeyFile, list_keys, read_listed, remove_key, write_key};
+use crate::io::state::{
+    KEYS_DIR, PrivateKeyFile, list_key_files, read_listed_zone_keys, remove_key, write_key,
+};
 use crate::server::stats::Stats;
 use crate::serving::plan::Plan;
 use crate::serving::plan::zones::ServedZone;
@@ -49,7 +51,7 @@ pub(super) struct KeyHolder {
 /// The keys as they were last read.
 #[derive(Debug, Default)]
 struct Known {
-    listed: Vec<KeyFile>,
+    listed: Vec<PrivateKeyFile>,
     /// The keys that were read from these files so far, by zone.
     held: HashMap<Name, Vec<ZoneKey>>,
 }
@@ -96,7 +98,7 @@ impl KeyHolder {
 
     /// Forgets the keys that were read if any file has changed since.
     fn look(&self) -> Result<(), String> {
-        let (listed, mut known) = (list_keys(&self.state)?, lock_ignore_poison(&self.known));
+        let (listed, mut known) = (list_key_files(&self.state)?, lock_ignore_poison(&self.known));
         if known.listed != listed {
             *known = Known { listed, held: HashMap::new() };
         }
@@ -110,7 +112,7 @@ impl KeyHolder {
             return Ok(held.clone());
         }
         // Errors are not kept: their cause may go without a change of the `.private` files, which alone are listed.
-        let held = read_listed(&self.state, origin, &known.listed)?;
+        let held = read_listed_zone_keys(&self.state, origin, &known.listed)?;
         known.held.insert(origin.clone(), held.clone());
         Ok(held)
     }
@@ -141,7 +143,7 @@ impl KeyHolder {
             let known = known(zone);
             let what = match self.signer(&zone.origin, zone.dnssec.as_ref()?, may_make && known.is_none()) {
                 Ok(None) if known.is_some() => {
-                    format!("its keys are gone from `{}`", self.state.join(KEYS).display())
+                    format!("its keys are gone from `{}`", self.state.join(KEYS_DIR).display())
                 }
                 Ok(signer) => return signer.map(Arc::new),
                 Err(what) => what,
@@ -162,13 +164,13 @@ impl KeyHolder {
         policy: &SigningPolicy,
         may_make: bool,
     ) -> Result<Option<ZoneSigner>, String> {
-        let now = since_1970().as_secs();
+        let now = unix_now().as_secs();
         let mut held = self.keys(origin)?;
         if held.is_empty() && may_make && self.parents.have_ds(origin) {
             return Err(format!(
                 "it has no keys in `{}`, and its parent has a DS record for another one: import that key, copy it from another server, or restore it; \
                  if it is lost for good, run `steerdns key generate` and replace the DS record",
-                self.state.join(KEYS).display()
+                self.state.join(KEYS_DIR).display()
             ));
         }
         if held.is_empty() && may_make {
@@ -195,16 +197,16 @@ impl KeyHolder {
 
     /// Notes by how much this machine's clock may be behind: new signatures hold for so much longer.
     pub(super) fn look_at_clock(&self, stats: &Stats) {
-        self.signatures.set_clock_lag(stats.clocks().lag_behind_files(Instant::now(), since_1970()));
+        self.signatures.set_clock_lag(stats.clocks().lag_behind_files(Instant::now(), unix_now()));
     }
 
     /// A sentence if a key of the zone was made over a day from now by this machine's clock, which must be behind then:
     /// validators may find new signatures expired. `None` if these already hold for so much longer.
     fn is_behind(&self, origin: &Name, stats: &Stats) -> Option<String> {
-        let (now, held) = (since_1970().as_secs(), self.keys(origin).ok()?);
+        let (now, held) = (unix_now().as_secs(), self.keys(origin).ok()?);
         let made = held.iter().filter_map(|held| held.times.created).max()?;
         let may_be =
-            || stats.clocks().is_plausible_time(Duration::from_secs(made), Instant::now(), since_1970());
+            || stats.clocks().is_plausible_time(Duration::from_secs(made), Instant::now(), unix_now());
         (made > now + self.signatures.clock_lag_secs() + 86_400 && may_be()).then(|| {
             let days = (made - now) / 86_400;
             format!("one was made {days} days from now, by this machine's clock: set it, or validators refuse all signatures")
@@ -230,7 +232,7 @@ impl KeyHolder {
 
     /// Goes on with the rollovers of a zone.
     fn roll(&self, origin: &Name) -> Result<(), String> {
-        let (now, mut held) = (since_1970().as_secs(), self.keys(origin)?);
+        let (now, mut held) = (unix_now().as_secs(), self.keys(origin)?);
         let before: Vec<KeyTiming> = held.iter().map(|held| held.times).collect();
         if let Some(parent) = self.parents.of(origin) {
             rollover::advance_rollovers(&mut held, origin, &parent, now);
@@ -304,7 +306,7 @@ pub(super) async fn run(holder: KeyHolder, shared: Shared, fleet: Joined) {
         let Ok((signing, wrong)) = tokio::task::spawn_blocking(look).await else { continue };
         let unusable = wrong.into_iter().map(|(zone, what)| SigningFault {
             kind: AlertKind::KeysUnusable,
-            since: since_1970(),
+            since: unix_now(),
             description: format!("the keys of {zone} cannot be used: {what}").into(),
             zone: zone.to_string().into(),
         });

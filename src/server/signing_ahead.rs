@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::start::NotStarted;
 use super::threads::background;
 use crate::dns::dnssec::signer::{CoveredRrset, ZoneSigner};
@@ -120,6 +120,6 @@ fn sign(snapshot: &Snapshot, routes: &[usize], is_outdated: &dyn Fn() -> bool) {
 
 /// Has an RRset signed, anew if that is due. Without random numbers the cold lane reports it.
 fn make(snapshot: &Snapshot, signer: &ZoneSigner, owner: &Name, rtype: u16, ttl_s: u32, rdatas: &[&[u8]]) {
-    let (covered, now) = (CoveredRrset::new(owner, rtype, ttl_s), since_1970().as_secs());
+    let (covered, now) = (CoveredRrset::new(owner, rtype, ttl_s), unix_now().as_secs());
     let _ = signer.sign_rrset(&snapshot.signing.cache, &covered, rdatas, now, true);
 }

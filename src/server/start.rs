@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
-use super::alerting::{Facts, show_told, since_1970, watch_over};
+use super::alerting::{Facts, show_told, unix_now, watch_over};
 use super::balancing;
 use super::clerk::Clerk;
 use super::cold_lane;
@@ -62,12 +62,12 @@ use crate::files::diagnostic::{Diagnostic, Severity};
 use crate::files::server::ServerConfig;
 use crate::health::clock_step::WallClock;
 use crate::insight::alert::large_removal::LargeRemoval;
-use crate::io::admin::events::Kind;
-use crate::io::clock::ms;
-use crate::io::load::geography::Sources;
-use crate::io::load::{Loaded, Reading};
+use crate::io::admin::events::EventKind;
+use crate::io::clock::duration_to_millis;
+use crate::io::load::geo_data::ActiveGeoSources;
+use crate::io::load::{LoadedConfig, TrackedLoad};
 use crate::io::net::panics;
-use crate::io::state::{self, Damaged, OVERRIDES};
+use crate::io::state::{self, CorruptStateFile, OVERRIDES_FILE};
 use crate::server::stats::Stats;
 use crate::serving::plan::Plan;
 use crate::serving::publisher::{Publisher, PublisherEvent};
@@ -76,7 +76,7 @@ use crate::serving::update::acme_journal;
 
 /// Reads all files; those of a repository from the given working copy,
 /// else from the one in force. `demo` has a loader of its own.
-pub type Loader = Arc<dyn Fn(Option<&Path>) -> Reading + Send + Sync>;
+pub type Loader = Arc<dyn Fn(Option<&Path>) -> TrackedLoad + Send + Sync>;
 
 /// Why the server did not start: a sentence.
 #[derive(Debug)]
@@ -97,13 +97,13 @@ pub fn start(first: First, loader: &Loader) -> Result<Server, NotStarted> {
 pub fn start_behind(front: Option<Front>, first: First, loader: &Loader) -> Result<Server, NotStarted> {
     let First { mut loaded, seen, refused, held } = first;
     let is_as_expected = warn(&loaded);
-    let sources = Sources::new(std::mem::take(&mut loaded.geography));
+    let sources = ActiveGeoSources::new(std::mem::take(&mut loaded.geo_data));
     raise_open_files(&loaded.server);
-    panics::hook();
+    panics::install_panic_hook();
     let (live, stats, door) = match front.and_then(|front| front.fit_for(&loaded.server)) {
         Some(Front { live, stats, answerers, .. }) => (live, stats, Door::Open(Box::new(answerers))),
         None => {
-            let stats = Stats::new(Instant::now()).dated(since_1970());
+            let stats = Stats::new(Instant::now()).dated(unix_now());
             (Arc::default(), Arc::new(stats), Door::Bound(Listening::bind(&loaded.server)?))
         }
     };
@@ -115,7 +115,15 @@ pub fn start_behind(front: Option<Front>, first: First, loader: &Loader) -> Resu
     let (offering, facts) = offered(&loaded, held, &refused, &keeper);
     // Files that take much away must not replace the copy of the last good files.
     let is_whole = facts.removed.is_none();
-    let Loaded { server, mut plan, upkeep, databases, unusable, contents, .. } = loaded;
+    let LoadedConfig {
+        server,
+        mut plan,
+        cache_update: upkeep,
+        databases,
+        unusable_files: unusable,
+        emptiness: contents,
+        ..
+    } = loaded;
     stats.count(&mut plan);
     stats.located_by(sources, databases);
     stats.unusable(unusable.clone());
@@ -230,10 +238,12 @@ pub fn start_behind(front: Option<Front>, first: First, loader: &Loader) -> Resu
 /// that write it. The second one copies the last good files: that may take a while, and overrides must not wait for it.
 fn open_state(state: &Path, stats: &Arc<Stats>) -> (Arc<Keeper>, Arc<Keeper>) {
     dating::begin(state, stats);
-    for Damaged { file, why, lost } in state::put_damaged_aside(state, SystemTime::now()) {
+    for CorruptStateFile { file, reason: why, impact: lost } in
+        state::quarantine_corrupt_files(state, SystemTime::now())
+    {
         tracing::error!("{why}");
         if let Some(what) = lost {
-            stats.lose(file, &what, since_1970());
+            stats.lose(file, &what, unix_now());
         }
     }
     let keeper = Keeper::start(stats, |body| Some(named("state", body)));
@@ -248,7 +258,11 @@ fn open_state(state: &Path, stats: &Arc<Stats>) -> (Arc<Keeper>, Arc<Keeper>) {
 
 /// Adds to loaded files what the state directory has for them: the keys of signed zones, the serials that secondaries
 /// have seen, the secret of DNS cookies.
-fn complete(loaded: &mut Loaded, keeper: &Arc<Keeper>, stats: &Stats) -> (KeyHolder, Arc<Ledger>, OwnSecret) {
+fn complete(
+    loaded: &mut LoadedConfig,
+    keeper: &Arc<Keeper>,
+    stats: &Stats,
+) -> (KeyHolder, Arc<Ledger>, OwnSecret) {
     let keys = KeyHolder::new(&loaded.server);
     keys.look_at_clock(stats);
     if let Err(wrong) = keys.add_to(&mut loaded.plan, None) {
@@ -292,7 +306,7 @@ fn spawn(
 /// that is much. If the last good files serve, `held` is what those on the disk would take away, or `refused` has their
 /// errors.
 fn offered(
-    loaded: &Loaded,
+    loaded: &LoadedConfig,
     held: Option<LargeRemoval>,
     refused: &[Diagnostic],
     keeper: &Arc<Keeper>,
@@ -300,23 +314,23 @@ fn offered(
     let mut offering = Offering::new(&loaded.server.state, keeper);
     let weighed = Weighed::at_start(&offering.kept, loaded);
     let word = if held.is_some() { Word::LastGood } else { Word::Unsaid };
-    let removed = offering.settle(weighed, word, &loaded.server, since_1970());
+    let removed = offering.settle(weighed, word, &loaded.server, unix_now());
     if let Some(loss) = &removed {
         tracing::warn!("{}", loss.format_warning());
     }
     let facts = Facts { removed, ..Facts::of(loaded) };
     let facts = match held {
         Some(loss) => facts.waiting(loss),
-        None if !refused.is_empty() => facts.refused(refused, since_1970()),
+        None if !refused.is_empty() => facts.refused(refused, unix_now()),
         None => facts,
     };
     (offering, facts)
 }
 
 /// Logs the warnings and notes of the files, and the expectations that do not hold. Returns whether all hold.
-fn warn(loaded: &Loaded) -> bool {
+fn warn(loaded: &LoadedConfig) -> bool {
     let (notes, warnings): (Vec<Diagnostic>, Vec<Diagnostic>) =
-        loaded.issues.iter().cloned().partition(|issue| issue.severity == Severity::Note);
+        loaded.diagnostics.iter().cloned().partition(|issue| issue.severity == Severity::Note);
     if !warnings.is_empty() {
         tracing::warn!(
             "{}",
@@ -326,12 +340,12 @@ fn warn(loaded: &Loaded) -> bool {
     if !notes.is_empty() {
         tracing::info!("{}", render::render_diagnostics(&notes, render::DiagnosticFormat::Short).trim_end());
     }
-    let broken = &loaded.expected.broken;
+    let broken = &loaded.expectations.failures;
     if !broken.is_empty() {
         let broken = render::render_diagnostics(broken, render::DiagnosticFormat::Short);
         tracing::error!("it serves, though not as it is expected to:\n{}", broken.trim_end());
     }
-    loaded.expected.broken.is_empty()
+    loaded.expectations.failures.is_empty()
 }
 
 /// A publisher with the verdicts, overrides, failed clusters and written records of the state directory; and a
@@ -351,20 +365,21 @@ fn restored(
     if server.fleet.is_some() && publisher.plan().has_dynamic_zone() {
         publisher.handle_event(PublisherEvent::CatchingUp(true), now);
     }
-    let wall_clock = WallClock::new(Instant::now(), since_1970());
+    let wall_clock = WallClock::new(Instant::now(), unix_now());
     let (overrides, lost) = state::read_overrides(&server.state, SystemTime::now(), now);
     lost.iter().for_each(|what| tracing::error!("{what}"));
     if !lost.is_empty() {
         lose_overrides(stats, &server.state, &overrides, server.fleet.is_some());
     }
     publisher.restore_overrides(overrides, now);
-    stats.unwritten().written(OVERRIDES, now);
+    stats.unwritten().written(OVERRIDES_FILE, now);
     match state::read_failbacks(&server.state, SystemTime::now()) {
         Ok(kept) => publisher.restore_failbacks(kept, now),
         Err(error) => tracing::error!("{error}"),
     }
-    let steps =
-        journal.rrsets().filter_map(|write| acme_journal::write_to_change(write, now, ms(since_1970())));
+    let steps = journal
+        .rrsets()
+        .filter_map(|write| acme_journal::write_to_change(write, now, duration_to_millis(unix_now())));
     publisher.handle_event(PublisherEvent::AcmeChanged(steps.collect()), now);
     (publisher, wall_clock)
 }
@@ -372,11 +387,11 @@ fn restored(
 /// Adds the start to the events; and the rejection of the files, if the last good ones serve in their place.
 fn announce(live: &SnapshotCell, stats: &Stats, is_taken: bool) {
     let version = &live.load().plan.settings.version;
-    stats.events().tell(since_1970(), Kind::Start, &format!("{version} answers"), json!({}));
+    stats.events().publish(unix_now(), EventKind::Start, &format!("{version} answers"), json!({}));
     if !is_taken {
         stats.reloaded(false, Instant::now());
         let what = "the files have mistakes, the last good ones serve";
-        stats.events().tell(since_1970(), Kind::Refused, what, json!({}));
+        stats.events().publish(unix_now(), EventKind::Rejected, what, json!({}));
     }
 }
 

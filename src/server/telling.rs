@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::alerting::since_1970;
+use super::alerting::unix_now;
 use super::{failback, overrides};
 use crate::files::text::duration;
 use crate::health::scheduler::{IsolationEvent, TargetResult};
 use crate::health::target::ProbeSpec;
 use crate::health::verdict::ProbeResult;
-use crate::io::admin::events::Kind;
+use crate::io::admin::events::EventKind;
 use crate::server::stats::Stats;
 use crate::serving::publisher::changes::StateChanges;
 
@@ -21,7 +21,7 @@ const LOG_LOCAL: Duration = Duration::from_secs(60);
 
 /// Logs and records News, and adds them to the events.
 pub(super) fn tell(news: &StateChanges, stats: &Stats, now: Instant) {
-    let event = |kind, what: &str, details| stats.events().tell(since_1970(), kind, what, details);
+    let event = |kind, what: &str, details| stats.events().publish(unix_now(), kind, what, details);
     for certificate in &news.certificates {
         let (key, days) = (&certificate.spec.key, certificate.remaining.as_secs() / 86_400);
         let address = certificate.spec.format_address();
@@ -45,7 +45,7 @@ pub(super) fn tell(news: &StateChanges, stats: &Stats, now: Instant) {
         }
         let mut details = of(&certificate.spec);
         details["days_left"] = days.into();
-        event(Kind::Certificate, &format!("{}/{}: {what}", key.cluster, key.node), details);
+        event(EventKind::Certificate, &format!("{}/{}: {what}", key.cluster, key.node), details);
     }
     for all in &news.all_down {
         let family = all.family.rtype();
@@ -61,7 +61,7 @@ pub(super) fn tell(news: &StateChanges, stats: &Stats, now: Instant) {
             tracing::info!(%service, family, others, "{what}");
         }
         let details = json!({ "service": service.to_string(), "family": family, "others": others, "down": all.is_down });
-        event(Kind::Service, &what, details);
+        event(EventKind::Service, &what, details);
     }
     news.overrides.iter().for_each(|event| overrides::report(event, stats));
     news.failbacks.iter().for_each(|news| failback::report(news, stats));
@@ -90,7 +90,7 @@ pub(super) fn tell(news: &StateChanges, stats: &Stats, now: Instant) {
         } else {
             tracing::warn!(family, "{what}");
         }
-        event(Kind::Vantage, &what, json!({ "doubts": began, "family": family }));
+        event(EventKind::Vantage, &what, json!({ "doubts": began, "family": family }));
     }
     for (aim, death) in &news.deferred_failures {
         stats.buried(aim, death, now);
@@ -107,7 +107,7 @@ pub(super) fn tell(news: &StateChanges, stats: &Stats, now: Instant) {
         let what = format!("{}/{} {} by {}: {from} -> {to}{why}", key.cluster, key.node, address, key.check);
         let mut details = of(&turned.spec);
         (details["from"], details["to"], details["cause"]) = (from.into(), to.into(), cause.into());
-        event(Kind::Verdict, &what, details);
+        event(EventKind::Verdict, &what, details);
         stats.turned(turned, now);
     }
 }

@@ -9,8 +9,8 @@ use super::requests::Requests;
 use super::threads::idle;
 use crate::files::server::ServerConfig;
 use crate::insight::alert::file_faults::FileFault;
-use crate::io::load::kept::{Undone, Upkeep};
-use crate::io::load::seen::Seen;
+use crate::io::load::file_stamps::FileStamps;
+use crate::io::load::map_cache::{MapCacheError, MapCacheUpdate};
 use crate::server::backup::last_good;
 use crate::serving::plan::input::GitCommit;
 
@@ -24,7 +24,7 @@ pub(super) struct Served {
     /// steerdns.toml.
     pub(super) server: Arc<ServerConfig>,
     /// The files, as the load saw them.
-    pub(super) seen: Seen,
+    pub(super) seen: FileStamps,
     /// The commit of the files.
     pub(super) commit: Option<GitCommit>,
     /// GeoIP files whose last good versions serve.
@@ -34,7 +34,7 @@ pub(super) struct Served {
 /// Finishes a load that is in force: writes its compiled maps, places and files, frees its memory, and checks that databases which were not
 /// read are unchanged, else it reloads.
 pub(super) fn keep(
-    upkeep: Option<Upkeep>,
+    upkeep: Option<MapCacheUpdate>,
     served: Option<Served>,
     last_good: &Keeper,
     requests: Requests,
@@ -51,7 +51,7 @@ pub(super) fn keep(
     let body = move || {
         if let Some(upkeep) = upkeep {
             // One at a time, since all write the same files.
-            let turns = upkeep.turns();
+            let turns = upkeep.write_lock();
             let _turn = turns.lock();
             run(upkeep, &requests, &clerk);
         }
@@ -63,13 +63,13 @@ pub(super) fn keep(
 }
 
 /// Runs the upkeep of maps. Logs a failed write, and reloads the files if a database has changed unnoticed.
-fn run(upkeep: Upkeep, requests: &Requests, clerk: &Clerk) {
+fn run(upkeep: MapCacheUpdate, requests: &Requests, clerk: &Clerk) {
     match upkeep.run() {
         Ok(()) => {}
-        Err(Undone::Unkept(error)) => {
+        Err(MapCacheError::WriteFailed(error)) => {
             tracing::warn!("compiled maps cannot be written, so the next start compiles them again: {error}");
         }
-        Err(Undone::Changed(path)) => {
+        Err(MapCacheError::DatabaseChanged(path)) => {
             tracing::warn!(
                 "`{}` changed, though its size, modification time and end are the same: it is read again",
                 path.display()

@@ -16,15 +16,15 @@ use crate::files::diagnostic::Diagnostic;
 use crate::files::diagnostic::render;
 use crate::files::document::SpannedValue;
 use crate::files::server;
-use crate::io::git::run;
-use crate::io::load::open_secrets::open_secrets;
-use crate::io::load::seen::Seen;
+use crate::io::git::command;
+use crate::io::load::file_stamps::FileStamps;
+use crate::io::load::lint_permissions::lint_secret_permissions;
 
 /// Becomes the user that the files name, now that the ports are open.
-pub(super) fn drop_root(server: &server::ServerConfig, seen: &Seen) -> Result<(), NotStarted> {
+pub(super) fn drop_root(server: &server::ServerConfig, seen: &FileStamps) -> Result<(), NotStarted> {
     let Some(user) = &server.user else { return Ok(()) };
     become_user(user, &server.state)?;
-    let lost = unreadable(seen.files());
+    let lost = unreadable(seen.readable_files());
     if let Some(first) = lost.first() {
         let (user, first, count) = (&user.value.user, first.display(), lost.len());
         tracing::warn!(
@@ -41,7 +41,7 @@ pub(super) fn tell_of_open_doors(server: &server::ServerConfig) {
             "it stays root, and so do git and the commands of `exec` checks: name a user without rights in `user`"
         );
     }
-    for Diagnostic { message: what, hint: remedy, .. } in open_secrets(server) {
+    for Diagnostic { message: what, hint: remedy, .. } in lint_secret_permissions(server) {
         tracing::warn!("{what} ({})", remedy.unwrap_or_default());
     }
 }
@@ -98,14 +98,14 @@ pub(super) fn is_root() -> bool {
 }
 
 /// The user that git runs as; `None`: unknown, or we may not run programs as that user.
-pub(super) fn of_git(wanted: &server::RunAsUser) -> Option<run::User> {
+pub(super) fn of_git(wanted: &server::RunAsUser) -> Option<command::GitUser> {
     let found = User::from_name(&wanted.user).ok()??;
     let gid = match &wanted.group {
         Some(group) => Group::from_name(group).ok()??.gid,
         None => found.gid,
     };
     let may = Uid::effective().is_root() || Uid::effective() == found.uid;
-    may.then(|| run::User { uid: found.uid.as_raw(), gid: gid.as_raw(), home: found.dir })
+    may.then(|| command::GitUser { uid: found.uid.as_raw(), gid: gid.as_raw(), home: found.dir })
 }
 
 /// The files that the program can no longer read, because of which a reload would be rejected.

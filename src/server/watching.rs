@@ -14,7 +14,7 @@ use super::requests::{Request, Requests};
 use super::start::NotStarted;
 use super::threads::background;
 use crate::files::server::{ReloadConfig, ServerConfig};
-use crate::io::load::seen::Seen;
+use crate::io::load::file_stamps::FileStamps;
 
 /// The shortest and the longest time between looks.
 const LOOK: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
@@ -23,7 +23,7 @@ const LOOK: (Duration, Duration) = (Duration::from_millis(50), Duration::from_se
 #[derive(Clone, Debug)]
 pub(super) struct Watched {
     /// The files, as the last load saw them, even if it was rejected.
-    pub(super) seen: Seen,
+    pub(super) seen: FileStamps,
     /// Whether the files of the last load are in force; else they were rejected, and earlier ones serve.
     pub(super) is_taken: bool,
     /// The steerdns.toml in force, which sets whether and when to reload.
@@ -61,12 +61,13 @@ fn watch(mut watched: Watched, loads: &std_mpsc::Receiver<Watched>, requests: &R
             Err(std_mpsc::RecvTimeoutError::Disconnected) => return,
             Err(std_mpsc::RecvTimeoutError::Timeout) => {}
         }
-        let now = watched.seen.again();
-        if !settling.is_over(&watched.seen, &now, settle, Instant::now()) || now.is_in_work(SystemTime::now())
+        let now = watched.seen.rescan();
+        if !settling.is_over(&watched.seen, &now, settle, Instant::now())
+            || now.is_git_busy(SystemTime::now())
         {
             continue;
         }
-        let Some(path) = now.other_than(&watched.seen) else {
+        let Some(path) = now.first_changed_path(&watched.seen) else {
             // Only the commit has changed. That of rejected files does not matter, since earlier files serve.
             match watched.is_taken.then(|| commit(&watched.server, &now)) {
                 Some(Ok(commit)) => {
@@ -90,12 +91,12 @@ fn watch(mut watched: Watched, loads: &std_mpsc::Receiver<Watched>, requests: &R
 
 /// Files that differ from the last load, and since when they have been as they are.
 #[derive(Debug, Default)]
-struct Settling(Option<(Seen, Instant)>);
+struct Settling(Option<(FileStamps, Instant)>);
 
 impl Settling {
     /// Whether the files on the disk (`there`) differ from those
     /// that were `read`, and have been unchanged for `settle`.
-    fn is_over(&mut self, read: &Seen, there: &Seen, settle: Duration, now: Instant) -> bool {
+    fn is_over(&mut self, read: &FileStamps, there: &FileStamps, settle: Duration, now: Instant) -> bool {
         match &self.0 {
             _ if read == there => self.0 = None,
             Some((last, since)) if last == there => return now.saturating_duration_since(*since) >= settle,
@@ -111,10 +112,10 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::io::load::Loading;
+    use crate::io::load::ConfigLoader;
 
-    fn seen(config: &Path) -> Seen {
-        Loading::of(config).reading().seen
+    fn seen(config: &Path) -> FileStamps {
+        ConfigLoader::new(config).load_tracked().stamps
     }
 
     #[test]
@@ -124,16 +125,16 @@ mod tests {
         fs::write(&config, "listen = [\"127.0.0.1:0\"]\n").unwrap();
         let (begun, settle) = (Instant::now(), Duration::from_secs(2));
         let mut settling = Settling::default();
-        let mut looks = |read: &Seen, there: &Seen, second: u64| {
+        let mut looks = |read: &FileStamps, there: &FileStamps, second: u64| {
             settling.is_over(read, there, settle, begun + Duration::from_secs(second))
         };
         let first = seen(&config);
-        assert!(!looks(&first, &first.again(), 0));
+        assert!(!looks(&first, &first.rescan(), 0));
         fs::write(&config, "listen = [\"127.0.0.1:0\"]\nzones").unwrap();
-        let half = first.again();
+        let half = first.rescan();
         assert!(half != first && !looks(&first, &half, 1) && !looks(&first, &half, 2));
         fs::write(&config, "listen = [\"127.0.0.1:0\"]\nzones = \"z\"\n").unwrap();
-        let whole = first.again();
+        let whole = first.rescan();
         assert!(whole != half && !looks(&first, &whole, 3) && !looks(&first, &whole, 4));
         assert!(looks(&first, &whole, 5));
         // The file was read and rejected, and has not changed since.
@@ -148,12 +149,12 @@ mod tests {
         let refused = seen(&config);
         let zones = directory.path().join("zones");
         fs::create_dir(&zones).unwrap();
-        assert_eq!(refused.again().other_than(&refused), Some(&*zones));
+        assert_eq!(refused.rescan().first_changed_path(&refused), Some(&*zones));
         let refused = seen(&config);
         fs::write(zones.join(".live.zone.swp"), "").unwrap();
-        assert_eq!(refused.again(), refused, "an editor's file is none of ours");
+        assert_eq!(refused.rescan(), refused, "an editor's file is none of ours");
         fs::write(zones.join("x.test.zone"), "").unwrap();
-        assert_eq!(refused.again().other_than(&refused), Some(&*zones));
+        assert_eq!(refused.rescan().first_changed_path(&refused), Some(&*zones));
     }
 
     #[test]
@@ -165,10 +166,10 @@ mod tests {
         fs::write(&config, "listen = [\"127.0.0.1:0\"]\n").unwrap();
         let seen = seen(&config);
         let now = SystemTime::now();
-        assert!(!seen.is_in_work(now));
+        assert!(!seen.is_git_busy(now));
         fs::write(directory.path().join(".git/index.lock"), "").unwrap();
         let now = SystemTime::now();
-        assert!(seen.is_in_work(now));
-        assert!(!seen.is_in_work(now + Duration::from_secs(600)), "that git died");
+        assert!(seen.is_git_busy(now));
+        assert!(!seen.is_git_busy(now + Duration::from_secs(600)), "that git died");
     }
 }

@@ -15,10 +15,10 @@ use crate::files::server::ServerConfig;
 use crate::files::server::udp::XdpConfig;
 use crate::files::text::wording::format_count;
 use crate::health::check::CheckKind;
-use crate::io::net::answering::{Answering, Respond, STOP_SEEN};
-use crate::io::net::xdp::attached::{Attached, NoXdp, usable};
-use crate::io::net::xdp::interface::is_for_xdp;
-use crate::io::net::xdp::kernel::capabilities::{self, NET_RAW, OF_XDP_ALONE};
+use crate::io::net::handler::{HandlerContext, QueryHandler, STOP_POLL_INTERVAL};
+use crate::io::net::xdp::attach::{XdpAttachment, XdpError, lookup_usable_interface};
+use crate::io::net::xdp::interface::is_xdp_eligible;
+use crate::io::net::xdp::kernel::capabilities::{self, NET_RAW, XDP_ONLY};
 use crate::io::net::xdp::queue::{XdpListener, XdpQueue};
 use crate::places::cluster::IpFamily;
 use crate::server::stats::Stats;
@@ -26,29 +26,30 @@ use crate::server::stats::udp::UdpStats;
 use crate::serving::answer::worker::{Transport, Worker};
 use crate::serving::plan::Plan;
 
-/// The interval between two examinations of the interface and the addresses, in multiples of [`STOP_SEEN`]: half a second.
+/// The interval between two examinations of the interface and the addresses, in multiples of
+/// [`STOP_POLL_INTERVAL`]: half a second.
 const FOLLOW_EACH: usize = 2;
 
 /// An attached filter, and its queues, which have no threads yet.
 pub(super) struct Xdp {
-    attached: Attached,
+    attached: XdpAttachment,
     queues: Vec<XdpQueue>,
 }
 
 impl Xdp {
     /// Attaches XDP for the bound addresses. The error is a sentence.
     pub(super) fn attach(wish: &XdpConfig, listen: &[SocketAddr]) -> Result<Xdp, String> {
-        let attached = Attached::to(&wish.interface.value, listen, wish.zero_copy);
-        let (attached, queues) = attached.map_err(|why| why.words(&wish.interface.value))?;
+        let attached = XdpAttachment::attach(&wish.interface.value, listen, wish.zero_copy);
+        let (attached, queues) = attached.map_err(|why| why.describe(&wish.interface.value))?;
         Ok(Xdp { attached, queues })
     }
 
     /// Starts all threads, and returns the one that ends last. `sockets` has one socket of each address.
-    pub(super) fn serve<R: Respond>(
+    pub(super) fn serve<R: QueryHandler>(
         self,
         sockets: &[(SocketAddr, Arc<UdpSocket>)],
         octets: usize,
-        answering: &Answering<R>,
+        answering: &HandlerContext<R>,
         stats: &Stats,
         showing: &mut Showing,
     ) -> Result<JoinHandle<()>, NotStarted> {
@@ -56,12 +57,17 @@ impl Xdp {
         let (share, mut threads) = (queues.len(), Vec::new());
         for queue in queues {
             let mut listeners = Vec::new();
-            for (address, socket) in sockets.iter().filter(|(address, _)| is_for_xdp(address.ip())) {
+            for (address, socket) in sockets.iter().filter(|(address, _)| is_xdp_eligible(address.ip())) {
                 let worker = showing.watched(Worker::new(share, chance()?))?;
                 let tally = stats.tally(Transport::Udp, IpFamily::from_address(address.ip()));
-                listeners.push(XdpListener { address: *address, socket: Arc::clone(socket), worker, tally });
+                listeners.push(XdpListener {
+                    address: *address,
+                    socket: Arc::clone(socket),
+                    worker,
+                    counters: tally,
+                });
             }
-            stats.udp().add_queue(&queue.counts);
+            stats.udp().add_queue(&queue.counters);
             let (answering, chance) = (answering.clone(), chance()?);
             threads.push(named("dns-xdp", move || {
                 if let Err(error) = queue.serve(listeners, &answering, octets, chance) {
@@ -84,20 +90,20 @@ impl Xdp {
 }
 
 /// Keeps the filter in step with the machine until the server stops or XDP must end; then detaches it.
-fn watch(mut attached: Attached, queues: Vec<JoinHandle<()>>, stop: &AtomicBool, stats: &UdpStats) {
+fn watch(mut attached: XdpAttachment, queues: Vec<JoinHandle<()>>, stop: &AtomicBool, stats: &UdpStats) {
     let mut rounds = 0;
     let ended = loop {
-        thread::park_timeout(STOP_SEEN);
+        thread::park_timeout(STOP_POLL_INTERVAL);
         let has_ended = queues.iter().any(JoinHandle::is_finished);
         rounds += 1;
         if stop.load(Ordering::Relaxed) {
             break None;
         }
         if has_ended {
-            break Some(NoXdp::Gone);
+            break Some(XdpError::InterfaceGone);
         }
         if rounds % FOLLOW_EACH == 0
-            && let Err(why) = attached.follow()
+            && let Err(why) = attached.refresh()
         {
             break Some(why);
         }
@@ -108,7 +114,7 @@ fn watch(mut attached: Attached, queues: Vec<JoinHandle<()>>, stop: &AtomicBool,
     queues.into_iter().for_each(|queue| drop(queue.join()));
     if let Some(why) = ended {
         // The capabilities for attaching it again are gone.
-        let why = format!("{}; XDP wants a restart", why.words(&interface));
+        let why = format!("{}; XDP wants a restart", why.describe(&interface));
         tracing::warn!("sockets answer UDP, not XDP: {why}");
         stats.xdp_fails(why);
     }
@@ -117,10 +123,11 @@ fn watch(mut attached: Attached, queues: Vec<JoinHandle<()>>, stop: &AtomicBool,
 /// What a server with these settings would do on this machine, for `steerdns check`. The error tells why sockets would answer.
 pub fn foreseen(wish: &XdpConfig, listen: &[SocketAddr]) -> Result<String, String> {
     let name = &wish.interface.value;
-    let interface = usable(name, listen).map_err(|why| why.words(name))?;
-    let (queues, mib) = (format_count(interface.queues as usize, "queue"), interface.locked() >> 20);
+    let interface = lookup_usable_interface(name, listen).map_err(|why| why.describe(name))?;
+    let (queues, mib) =
+        (format_count(interface.queue_count as usize, "queue"), interface.locked_bytes() >> 20);
     let mut line = format!("XDP answers UDP on `{name}`: {queues}, {mib} MiB of locked memory");
-    let lacking = capabilities::lacking();
+    let lacking = capabilities::missing_for_xdp();
     if !lacking.is_empty() {
         line += &format!(", if the server has {} (this command has not)", lacking.join(", "));
     }
@@ -131,7 +138,7 @@ pub fn foreseen(wish: &XdpConfig, listen: &[SocketAddr]) -> Result<String, Strin
 pub fn withhold_capabilities(server: &ServerConfig) {
     if server.udp.xdp.is_some() {
         // `drop_capabilities` reports a system that refuses this.
-        let _ = capabilities::withhold_from_children();
+        let _ = capabilities::prevent_inheritance();
     }
 }
 
@@ -146,9 +153,9 @@ pub(super) fn drop_capabilities(server: &ServerConfig, plan: &Plan) {
         tracing::info!(
             "it keeps CAP_NET_RAW for `icmp` checks, since `net.ipv4.ping_group_range` lacks its group"
         );
-        capabilities::renounce::<OF_XDP_ALONE>()
+        capabilities::drop_in_all_threads::<XDP_ONLY>()
     } else {
-        capabilities::renounce::<{ OF_XDP_ALONE | NET_RAW }>()
+        capabilities::drop_in_all_threads::<{ XDP_ONLY | NET_RAW }>()
     };
     if let Err(error) = dropped {
         tracing::warn!("the capabilities of XDP cannot be dropped: {error}");

@@ -77,7 +77,8 @@ fn story(world: &mut World) -> Story {
 
     let query = "name=play.live.example.com&type=A&client=20.2.1.0/24&resolver=192.0.2.53&format=text";
     let asked = Asked::parse(query).unwrap();
-    let located = |address| Ok(world.geography.vicinity(address, &world.geography.places()));
+    let located =
+        |address| Ok(world.geography.lookup_vicinity(address, &world.geography.build_location_table()));
     let explained = asked.explain(&world.snapshot, located, &[], world.now).unwrap();
 
     let peer: IpAddr = "127.0.0.1".parse().unwrap();

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use steerdns::files::diagnostic::Severity;
-use steerdns::io::load::builtin_notes::builtin_notes;
-use steerdns::io::load::geography::Sources;
-use steerdns::io::load::kept::KeptMaps;
-use steerdns::io::load::{Loaded, Loading};
+use steerdns::io::load::geo_data::ActiveGeoSources;
+use steerdns::io::load::lint_builtin_geoip::lint_builtin_table;
+use steerdns::io::load::map_cache::MapCache;
+use steerdns::io::load::{ConfigLoader, LoadedConfig};
 use steerdns::places::geo::embedded::BuiltinTable;
 use steerdns::server::asked::Asked;
 use steerdns::serving::snapshot::Snapshot;
@@ -46,7 +46,7 @@ fn test_database(kind: &str) -> String {
 }
 
 /// The cluster that each client gets.
-fn clusters<const N: usize>(loaded: Loaded, clients: [&str; N]) -> [String; N] {
+fn clusters<const N: usize>(loaded: LoadedConfig, clients: [&str; N]) -> [String; N] {
     let snapshot = Snapshot::all_up(Arc::new(loaded.plan));
     clients.map(|client| {
         let asked = Asked::parse(&format!("name=play.example.com&client={client}")).unwrap();
@@ -56,12 +56,12 @@ fn clusters<const N: usize>(loaded: Loaded, clients: [&str; N]) -> [String; N] {
 
 #[test]
 fn changing_the_table_changes_answers_despite_cached_maps() {
-    let (saved, running) = (files("", ""), Arc::<KeptMaps>::default());
+    let (saved, running) = (files("", ""), Arc::<MapCache>::default());
     let config = saved.path("steerdns.toml");
-    let load = |geoip: &str, kept: &Arc<KeptMaps>| {
+    let load = |geoip: &str, kept: &Arc<MapCache>| {
         saved.put("steerdns.toml", format!("listen = [\"127.0.0.1:0\"]\n[geoip]\n{geoip}\n"));
-        let mut loaded = Loading { kept: Some(kept), ..Loading::of(&config) }.run().unwrap();
-        loaded.upkeep.take().unwrap().run().unwrap();
+        let mut loaded = ConfigLoader { map_cache: Some(kept), ..ConfigLoader::new(&config) }.load().unwrap();
+        loaded.cache_update.take().unwrap().run().unwrap();
         clusters(loaded, [BERKELEY, NEW_YORK])
     };
     assert_eq!(load("", &running), ["iad", "iad"], "without the key, answers are those of earlier releases");
@@ -75,7 +75,7 @@ fn rules_can_name_subdivisions_of_the_region_table() {
         format!("[[policy.near.rule]]\nfrom = {{ subdivision = [\"{code}\"] }}\nprefer = [\"sjc\"]\n")
     };
     let loaded = files(REGIONS, &[rule("US-NY"), rule("DE-BY")].concat()).load().unwrap();
-    let [issue] = &loaded.issues[..] else { panic!("{:?}", loaded.issues) };
+    let [issue] = &loaded.diagnostics[..] else { panic!("{:?}", loaded.diagnostics) };
     assert!(issue.hint.as_ref().unwrap().contains("City database"), "the table lacks Bavaria: {issue:?}");
     assert_eq!(clusters(loaded, [NEW_YORK]), ["sjc"]);
     files("", &rule("US-NY")).says(Severity::Warning, REGIONS);
@@ -87,15 +87,15 @@ fn databases_and_geofeeds_take_precedence_and_the_region_table_fills_in_the_rest
         format!("databases = [{}, {}]", test_database("GeoIP2-City"), test_database("GeoLite2-ASN"));
     let saved = files(&format!("{REGIONS}\n{databases}\ngeofeeds = [\"own.csv\"]"), "");
     saved.put("own.csv", "128.59.0.0/24,US,US-OR,,\n");
-    let Loaded { geography, places, .. } = saved.load().unwrap();
-    let (places, sources) = (places.unwrap(), Sources::new(geography));
+    let LoadedConfig { geo_data: geography, locations: places, .. } = saved.load().unwrap();
+    let (places, sources) = (places.unwrap(), ActiveGeoSources::new(geography));
     let at = |address: &str| *places.lookup(address.parse().unwrap());
     assert_eq!(at("81.2.69.160").subdivision.unwrap().to_string(), "GB-ENG");
     assert_eq!(at(NEW_YORK).subdivision.unwrap().to_string(), "US-OR");
     assert!(at("1.128.0.1").asn.is_some() && at("1.128.0.1").point.is_some());
 
     let address = BERKELEY.parse().unwrap();
-    let vicinity = sources.of(address).unwrap();
+    let vicinity = sources.lookup_vicinity(address).unwrap();
     let patch = vicinity.find_segment(address);
     assert_eq!(patch.location, at(BERKELEY), "a running server explains what it compiled");
     let knowing = patch.sources.iter().filter(|known| known.result.is_some());
@@ -105,16 +105,16 @@ fn databases_and_geofeeds_take_precedence_and_the_region_table_fills_in_the_rest
 #[test]
 fn the_country_table_is_not_used_together_with_a_database() {
     let loaded = files(&format!("databases = [{}]", test_database("GeoLite2-ASN")), "").load().unwrap();
-    assert_eq!(loaded.places.unwrap().lookup(BERKELEY.parse().unwrap()).country, None);
+    assert_eq!(loaded.locations.unwrap().lookup(BERKELEY.parse().unwrap()).country, None);
 }
 
 #[test]
 fn a_missing_key_and_a_table_older_than_a_year_get_notes() {
     let notes = |geoip: &str, table: BuiltinTable, age_days: [u64; 2]| {
-        let Loaded { server, geography, .. } = files(geoip, "").load().unwrap();
+        let LoadedConfig { server, geo_data: geography, .. } = files(geoip, "").load().unwrap();
         age_days.map(|days| {
             let now = Duration::from_secs(table.info().build_epoch + days * 86_400);
-            let notes = builtin_notes(&server.geoip, &geography.databases, now);
+            let notes = lint_builtin_table(&server.geoip, &geography.databases, now);
             assert!(notes.iter().all(|note| note.severity == Severity::Note));
             notes.len()
         })

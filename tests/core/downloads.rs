@@ -10,8 +10,8 @@ use maxminddb_writer::paths::IpAddrWithMask;
 use serde_json::json;
 use steerdns::files::diagnostic::Severity::{Error, Note, Warning};
 use steerdns::insight::explain::AnswerExplanation;
-use steerdns::io::load::Loaded;
-use steerdns::io::load::geography::Sources;
+use steerdns::io::load::LoadedConfig;
+use steerdns::io::load::geo_data::ActiveGeoSources;
 use steerdns::server::asked::Asked;
 
 use crate::support::countries;
@@ -47,17 +47,18 @@ fn world(geoip: &str, policy: &str) -> Saved {
 
 /// The explanation of a running server, which must equal that of `steerdns explain --offline`.
 fn explained(saved: &Saved, whom: &str) -> AnswerExplanation {
-    let Loaded { plan, geography, places, .. } = saved.load().unwrap();
+    let LoadedConfig { plan, geo_data: geography, locations: places, .. } = saved.load().unwrap();
     let (world, asked) =
         (World::of(Arc::new(plan)), Asked::parse(&format!("name=play.example.com&{whom}")).unwrap());
     let offline = asked.explain(
         &world.snapshot,
-        |address| Ok(geography.vicinity(address, &places.unwrap())),
+        |address| Ok(geography.lookup_vicinity(address, &places.unwrap())),
         &[],
         world.now,
     );
-    let sources = Sources::new(geography);
-    let running = asked.explain(&world.snapshot, |address| sources.of(address), &[], world.now).unwrap();
+    let sources = ActiveGeoSources::new(geography);
+    let running =
+        asked.explain(&world.snapshot, |address| sources.lookup_vicinity(address), &[], world.now).unwrap();
     assert_eq!(running.to_short_lines(), offline.unwrap().to_short_lines());
     running
 }

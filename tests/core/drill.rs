@@ -346,7 +346,7 @@ fn what_a_drill_says_is_what_clients_then_get() {
     const CLIENTS: usize = 1000;
     let files = Files::default();
     let loaded = files.load().unwrap();
-    let places = loaded.geography.places();
+    let places = loaded.geo_data.build_location_table();
     let plan = Arc::new(loaded.plan);
     let now = Instant::now();
     let mut publisher = Publisher::new_simulated(Arc::clone(&plan), |_| false, now);

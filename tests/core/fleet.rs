@@ -7,9 +7,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use steerdns::health::quorum::{ClusterVotes, MAX_VOTE_PROPAGATION, TargetVote, VoteStatus, tally_votes};
-use steerdns::io::fleet::credentials::{Credentials, FleetSigner};
-use steerdns::io::fleet::gossip::{Gossip, Haste, Heard, VALUE_MAX, Wires, Written};
-use steerdns::io::fleet::members::{CERTIFICATE, Members, seal};
+use steerdns::io::fleet::credentials::{FleetCredentials, FleetSigner};
+use steerdns::io::fleet::gossip::{
+    GossipEntry, GossipHandle, GossipPriority, GossipSinks, GossipTransport, MAX_ENTRY_LEN,
+};
+use steerdns::io::fleet::members::{CERTIFICATE_KEY, MemberTable, sign_value};
 use tokio::sync::mpsc;
 use tokio::time;
 
@@ -64,12 +66,12 @@ impl Net {
 struct Server {
     name: Arc<str>,
     region: u8,
-    credentials: Credentials,
+    credentials: FleetCredentials,
     signer: FleetSigner,
-    gossip: Gossip,
-    told: mpsc::UnboundedReceiver<Written>,
-    heard: mpsc::UnboundedReceiver<Written>,
-    members: Members,
+    gossip: GossipHandle,
+    told: mpsc::UnboundedReceiver<GossipEntry>,
+    heard: mpsc::UnboundedReceiver<GossipEntry>,
+    members: MemberTable,
     own: VoteStatus,
     stamp: u64,
 }
@@ -82,18 +84,18 @@ impl Server {
             targets_fingerprint: 1,
             votes: vec![TargetVote { status: sight, drain_flag: false }],
         };
-        let value = seal(&self.signer, "votes/sin", self.stamp, &ballot.encode());
-        self.gossip.write("votes/sin", value, Haste::Soon);
+        let value = sign_value(&self.signer, "votes/sin", self.stamp, &ballot.encode());
+        self.gossip.publish("votes/sin", value, GossipPriority::High);
     }
 
     fn listen(&mut self) {
         while let Ok(written) = self.told.try_recv().or_else(|_| self.heard.try_recv()) {
-            self.members.take(&self.credentials, &written, 0, Instant::now());
-            if written.key == CERTIFICATE {
-                let Written { owner, generation, .. } = written;
-                for (key, value) in self.members.early(&owner) {
-                    let early = Written { owner: Arc::clone(&owner), generation, key, value };
-                    self.members.take(&self.credentials, &early, 0, Instant::now());
+            self.members.receive_entry(&self.credentials, &written, 0, Instant::now());
+            if written.key == CERTIFICATE_KEY {
+                let GossipEntry { owner, generation, .. } = written;
+                for (key, value) in self.members.take_unverified(&owner) {
+                    let early = GossipEntry { owner: Arc::clone(&owner), generation, key, value };
+                    self.members.receive_entry(&self.credentials, &early, 0, Instant::now());
                 }
             }
         }
@@ -101,8 +103,8 @@ impl Server {
 
     /// Whether the node is down, by all votes that have come.
     fn is_down(&self, regions: &HashMap<Arc<str>, u8>) -> bool {
-        let others = self.members.all().filter_map(|(name, member)| {
-            let ballot = ClusterVotes::parse(member.value("votes/sin")?)?;
+        let others = self.members.iter().filter_map(|(name, member)| {
+            let ballot = ClusterVotes::parse(member.raw_value("votes/sin")?)?;
             Some((regions[name], ballot.votes[0].status))
         });
         tally_votes(others.chain([(self.region, self.own)])).is_some_and(|judged| judged.is_down)
@@ -115,27 +117,32 @@ fn fleet(count: usize) -> (Arc<Net>, Vec<Server>) {
     let (mad, malformed) = Default::default();
     let net =
         Arc::new(Net { inboxes, octets, apart, mad, malformed, dice: Mutex::new(Dice::new(count as u64)) });
-    let first = Credentials::found("ns0").unwrap();
+    let first = FleetCredentials::create_fleet("ns0").unwrap();
     let mut servers = Vec::new();
     for number in 0..count {
         let name: Arc<str> = format!("ns{number}").into();
-        let credentials = if number == 0 { first.clone() } else { first.admit(&name).unwrap() };
+        let credentials = if number == 0 { first.clone() } else { first.issue_credentials(&name).unwrap() };
         let (inbox, messages) = mpsc::channel(1024);
         net.inboxes.lock().unwrap().insert(Arc::clone(&name), inbox);
         let (wires, own, counting) = (Arc::clone(&net), Arc::clone(&name), Arc::clone(&net));
         let (telling, teller) = (Arc::clone(&net), Arc::clone(&name));
-        let wires = Wires {
+        let wires = GossipTransport {
             send: Box::new(move |to, frame| wires.send(&own, to, frame)),
-            tell: Box::new(move |frame| telling.tell(&teller, &frame)),
-            cut: Box::new(move |_, _| _ = counting.malformed.fetch_add(1, Ordering::Relaxed)),
+            broadcast: Box::new(move |frame| telling.tell(&teller, &frame)),
+            disconnect: Box::new(move |_, _| _ = counting.malformed.fetch_add(1, Ordering::Relaxed)),
             inbox: messages,
         };
         let ((telling, told), (written, heard)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
-        let gossip = Gossip::start(Arc::clone(&name), 1, wires, Heard { told: telling, gossip: written });
+        let gossip = GossipHandle::start(
+            Arc::clone(&name),
+            1,
+            wires,
+            GossipSinks { direct: telling, gossip: written },
+        );
         let certificate = serde_json::to_value(&credentials.certificate).unwrap();
-        gossip.write(CERTIFICATE, certificate.as_str().unwrap().to_owned(), Haste::Usual);
+        gossip.publish(CERTIFICATE_KEY, certificate.as_str().unwrap().to_owned(), GossipPriority::Normal);
         let signer = credentials.signer().unwrap();
-        let (members, own, region) = (Members::default(), VoteStatus::Up, (number % 3) as u8);
+        let (members, own, region) = (MemberTable::default(), VoteStatus::Up, (number % 3) as u8);
         servers.push(Server {
             name,
             region,
@@ -151,7 +158,7 @@ fn fleet(count: usize) -> (Arc<Net>, Vec<Server>) {
     }
     let names: Vec<Arc<str>> = servers.iter().map(|server| Arc::clone(&server.name)).collect();
     for server in &mut servers {
-        names.iter().filter(|name| **name != server.name).for_each(|name| server.gossip.greet(name));
+        names.iter().filter(|name| **name != server.name).for_each(|name| server.gossip.sync_with(name));
         server.vote(VoteStatus::Up);
     }
     (net, servers)
@@ -176,7 +183,7 @@ async fn life(count: usize) {
     let regions: HashMap<Arc<str>, u8> =
         servers.iter().map(|server| (Arc::clone(&server.name), server.region)).collect();
     let votes = |server: &Server| {
-        server.members.all().filter(|(_, other)| other.value("votes/sin").is_some()).count()
+        server.members.iter().filter(|(_, other)| other.raw_value("votes/sin").is_some()).count()
     };
     let met = until(&mut servers, |server| votes(server) == count - 1).await;
 
@@ -237,8 +244,10 @@ async fn a_value_that_is_too_long_holds_back_none_that_follow() {
     let (_net, mut servers) = fleet(3);
     let regions: HashMap<Arc<str>, u8> =
         servers.iter().map(|server| (Arc::clone(&server.name), server.region)).collect();
-    for octets in [VALUE_MAX - 4, VALUE_MAX, 65_500, 1 << 20] {
-        servers.iter().for_each(|server| server.gossip.write("long", "x".repeat(octets), Haste::Usual));
+    for octets in [MAX_ENTRY_LEN - 4, MAX_ENTRY_LEN, 65_500, 1 << 20] {
+        servers
+            .iter()
+            .for_each(|server| server.gossip.publish("long", "x".repeat(octets), GossipPriority::Normal));
         time::sleep(Duration::from_secs(1)).await;
     }
     servers.iter_mut().for_each(|server| server.vote(VoteStatus::Down));
@@ -247,7 +256,7 @@ async fn a_value_that_is_too_long_holds_back_none_that_follow() {
 
 /// How long a drain needs from one server to all others while each of them tells of 10,000 dead nodes in 1000 clusters and of 1000 notifications
 /// to 64 receivers.
-async fn drained(count: usize, haste: Haste) -> Duration {
+async fn drained(count: usize, haste: GossipPriority) -> Duration {
     let (_net, mut servers) = fleet(count);
     time::sleep(Duration::from_secs(5)).await;
     let mut dice = Dice::new(7);
@@ -255,14 +264,18 @@ async fn drained(count: usize, haste: Haste) -> Duration {
     let mut noise = |octets| (0..octets).map(|_| (b'0' + dice.below(75) as u8) as char).collect::<String>();
     for Server { gossip, .. } in &servers {
         (0..10_000).for_each(|node| {
-            gossip.write(format!("load/c{}/n{node}", node % 1000), noise(130), Haste::Usual)
+            gossip.publish(format!("load/c{}/n{node}", node % 1000), noise(130), GossipPriority::Normal)
         });
-        (0..1000).for_each(|cluster| gossip.write(format!("votes/c{cluster}"), noise(130), Haste::Soon));
-        (0..1000).for_each(|number| gossip.write(format!("notice/{number}"), noise(1800), Haste::First));
+        (0..1000).for_each(|cluster| {
+            gossip.publish(format!("votes/c{cluster}"), noise(130), GossipPriority::High)
+        });
+        (0..1000).for_each(|number| {
+            gossip.publish(format!("notice/{number}"), noise(1800), GossipPriority::Immediate)
+        });
     }
     time::sleep(Duration::from_millis(100)).await;
     let began = time::Instant::now();
-    servers[0].gossip.write("word/override sin", noise(2000), haste);
+    servers[0].gossip.publish("word/override sin", noise(2000), haste);
     let mut lacking: Vec<&mut Server> = servers.iter_mut().skip(1).collect();
     while !lacking.is_empty() {
         lacking.retain_mut(|server| {
@@ -280,12 +293,12 @@ async fn a_drain_waits_for_nothing_that_a_large_outage_has_to_tell() {
     let is_long = std::env::var_os("STEERDNS_LONG").is_some();
     let counts: &[usize] = if is_long { &[4, 20] } else { &[4] };
     for count in counts {
-        let took = drained(*count, Haste::First).await;
+        let took = drained(*count, GossipPriority::Immediate).await;
         println!("{count} servers, 10,000 dead nodes, 64 receivers: all have a drain after {took:.1?}");
         assert!(took < Duration::from_secs(2), "{took:?}");
     }
     if is_long {
-        let waited = drained(4, Haste::Soon).await;
+        let waited = drained(4, GossipPriority::High).await;
         println!("4 servers, by gossip alone: after {waited:.1?}");
     }
 }

@@ -2,7 +2,7 @@
 
 use proptest::collection::vec;
 use proptest::prelude::{Strategy, any, prop_assert_eq, proptest};
-use steerdns::io::net::xdp::frame::Datagram;
+use steerdns::io::net::xdp::frame::UdpFrame;
 
 use crate::support::cases;
 use crate::support::frames::{Framed, checksum};
@@ -34,12 +34,12 @@ proptest! {
     #[test]
     fn an_answer_goes_back_the_way_that_its_query_came(query in any_frame(), answer in vec(any::<u8>(), 0..1233), id: u16) {
         let mut frame = query.octets();
-        let read = Datagram::read(&frame).unwrap();
+        let read = UdpFrame::parse(&frame).unwrap();
         prop_assert_eq!((read.peer, read.local), (query.from, query.to));
-        prop_assert_eq!(&frame[read.payload_at..][..read.len], &query.payload[..]);
+        prop_assert_eq!(&frame[read.payload_offset..][..read.payload_len], &query.payload[..]);
         frame.resize(1792, 0xaa);
-        frame[read.payload_at..][..answer.len()].copy_from_slice(&answer);
-        let len = read.turn(&mut frame, answer.len(), id);
+        frame[read.payload_offset..][..answer.len()].copy_from_slice(&answer);
+        let len = read.rewrite_as_response(&mut frame, answer.len(), id);
         prop_assert_eq!(&frame[..len], &query.back(&answer, id).octets()[..]);
     }
 }
@@ -48,15 +48,15 @@ proptest! {
 fn a_frame_that_is_cut_or_has_a_flipped_bit_under_a_checksum_is_dropped() {
     for query in both() {
         let frame = query.octets();
-        assert!(Datagram::read(&frame).is_some());
+        assert!(UdpFrame::parse(&frame).is_some());
         for len in 0..frame.len() {
-            assert_eq!(Datagram::read(&frame[..len]), None, "{len} octets");
+            assert_eq!(UdpFrame::parse(&frame[..len]), None, "{len} octets");
         }
         // No checksum covers the first eight octets of an IPv6 header.
         for bit in 8 * (query.ip_at() + if query.to.is_ipv4() { 0 } else { 8 })..8 * frame.len() {
             let mut flipped = frame.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(Datagram::read(&flipped), None, "bit {bit}");
+            assert_eq!(UdpFrame::parse(&flipped), None, "bit {bit}");
         }
     }
 }
@@ -67,7 +67,7 @@ fn only_ipv4_may_lack_a_checksum_and_both_may_have_one_that_was_left_to_a_card()
         let with = |sum: u16| {
             let mut frame = query.octets();
             frame[query.udp_at() + 6..][..2].copy_from_slice(&sum.to_be_bytes());
-            Datagram::read(&frame).is_some()
+            UdpFrame::parse(&frame).is_some()
         };
         assert_eq!(with(0), query.to.is_ipv4());
         assert!(with(!checksum(&query.pseudo_header())));
@@ -81,9 +81,9 @@ fn an_answer_whose_checksum_comes_to_zero_has_all_ones() {
         // A payload that holds the checksum of a zero payload makes the sum all ones.
         let answer = query.back(&[0, 0], 0).octets()[at..at + 2].to_vec();
         let mut frame = query.octets();
-        let read = Datagram::read(&frame).unwrap();
-        frame[read.payload_at..][..2].copy_from_slice(&answer);
-        read.turn(&mut frame, 2, 0);
+        let read = UdpFrame::parse(&frame).unwrap();
+        frame[read.payload_offset..][..2].copy_from_slice(&answer);
+        read.rewrite_as_response(&mut frame, 2, 0);
         assert_eq!(frame[at..at + 2], [0xff, 0xff]);
     }
 }
@@ -96,11 +96,11 @@ fn a_source_that_cannot_be_on_a_wire_is_dropped() {
         ["[::1]", "[::]", "[ff02::1]", "[::ffff:127.0.0.1]", "[2001:db8::53]"].map(|ip| (ip, ENDS[1].1));
     for (source, to) in of_ipv4.into_iter().chain(of_ipv6) {
         assert_eq!(
-            Datagram::read(&Framed::new(&format!("{source}:4000"), to, b"query").octets()),
+            UdpFrame::parse(&Framed::new(&format!("{source}:4000"), to, b"query").octets()),
             None,
             "{source}"
         );
     }
     let from_all = Framed { from_hardware: [0xff; 6], ..both()[0].clone() };
-    assert_eq!(Datagram::read(&from_all.octets()), None);
+    assert_eq!(UdpFrame::parse(&from_all.octets()), None);
 }

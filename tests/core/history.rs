@@ -15,8 +15,8 @@ use steerdns::insight::history::report::IncidentReport;
 use steerdns::insight::history::report_text::build_report_document;
 use steerdns::insight::history::server_log::ServerLog;
 use steerdns::insight::history::traffic_shifts::TrafficShiftTracker;
-use steerdns::io::admin::page::report_page;
-use steerdns::io::state::{HISTORY_MAX, add_history, read_history};
+use steerdns::io::admin::dashboard::render_report_html;
+use steerdns::io::state::{MAX_HISTORY_BYTES, append_history, read_history_page};
 use steerdns::serving::impact::displaced::DisplacementReason;
 
 use crate::support::world::{Files, World};
@@ -275,7 +275,7 @@ fn ten_thousand_dead_nodes_take_a_tenth_of_the_history_and_a_page_of_the_report(
     all(&mut own.world, ProbeResult::Succeeded(s(0)));
     own.wait(1);
     let octets: usize = own.entries.iter().map(|entry| entry.to_json_line().len()).sum();
-    assert!((octets as u64) < HISTORY_MAX / 10, "{octets}");
+    assert!((octets as u64) < MAX_HISTORY_BYTES / 10, "{octets}");
     let story = own.story();
     assert_eq!(story.failures.iter().filter(|of| of.ended).count(), 10_004);
     let markdown = build_report_document(&story, 0).to_markdown();
@@ -392,7 +392,7 @@ fn what_nodes_and_operators_wrote_stays_text() {
         markdown.contains(r"| 15:00:01 | drill | \<script>x\</script> \| \[a\](b)  \[2J # c |"),
         "{markdown}"
     );
-    let page = report_page(&document);
+    let page = render_report_html(&document);
     assert!(page.contains("&lt;script&gt;x") && !page.contains("<script"), "{page}");
 }
 
@@ -405,7 +405,7 @@ fn entry(ms: u64, what: &str) -> Vec<u8> {
 fn add(directory: &Path, mut lines: Vec<u8>, days: u64) {
     let header = HistoryEntry { ms: 0, what: HistoryEvent::Server { name: "ns1".into() } }.to_json_line();
     let now = UNIX_EPOCH.elapsed().unwrap() + s(days * 86_400);
-    add_history(directory, &header, &mut lines, now).unwrap();
+    append_history(directory, &header, &mut lines, now).unwrap();
     assert!(lines.is_empty());
     let newest = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).max().unwrap();
     File::options().write(true).open(newest).unwrap().set_modified(UNIX_EPOCH + now).unwrap();
@@ -419,7 +419,7 @@ fn times(lines: &str) -> Vec<u64> {
 fn the_history_keeps_seven_days() {
     let directory = tempfile::tempdir().unwrap();
     (0..12).for_each(|day| add(directory.path(), entry(day, ""), day));
-    let kept = times(&read_history(directory.path(), ALWAYS, 0, usize::MAX).unwrap().lines);
+    let kept = times(&read_history_page(directory.path(), ALWAYS, 0, usize::MAX).unwrap().lines);
     assert!(kept == [4, 5, 6, 7, 8, 9, 10, 11] || kept == [5, 6, 7, 8, 9, 10, 11], "{kept:?}");
 }
 
@@ -433,7 +433,7 @@ fn the_history_never_takes_more_than_64_mib() {
             fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().metadata().unwrap().len());
         greatest = greatest.max(sizes.sum());
     }
-    assert!((HISTORY_MAX * 9 / 10..=64 << 20).contains(&greatest), "{greatest}");
+    assert!((MAX_HISTORY_BYTES * 9 / 10..=64 << 20).contains(&greatest), "{greatest}");
     assert!(!directory.path().join("00000001.jsonl").exists(), "the oldest gives way");
 }
 
@@ -443,7 +443,7 @@ fn a_line_that_was_torn_at_any_octet_costs_no_other() {
     for cut in 1..torn.len() - 1 {
         let directory = tempfile::tempdir().unwrap();
         add(directory.path(), [&first, &torn[..cut]].concat(), 0);
-        let read = || read_history(directory.path(), ALWAYS, 0, usize::MAX).unwrap().lines;
+        let read = || read_history_page(directory.path(), ALWAYS, 0, usize::MAX).unwrap().lines;
         assert_eq!(times(&read()), [BEGUN]);
         add(directory.path(), entry(BEGUN + 2, "c"), 0);
         let log = ServerLog::parse("ns1", read().as_bytes());
@@ -469,7 +469,7 @@ fn pages_have_each_line_that_a_period_needs_once() {
     }
     let (mut lines, mut next, mut pages) = (String::new(), Some(0), 0);
     while let Some(from) = next {
-        let page = read_history(directory.path(), period(50 * 60, 250 * 60), from, 1000).unwrap();
+        let page = read_history_page(directory.path(), period(50 * 60, 250 * 60), from, 1000).unwrap();
         assert!(page.lines.len() <= 1000);
         (lines, next, pages) = (lines + &page.lines, page.next, pages + 1);
     }

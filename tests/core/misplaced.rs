@@ -24,7 +24,7 @@ fn said(place: &str, address: &str, geofeed: &str) -> String {
         "small/live.example.com.zone",
         "$TTL 1h\n@ SOA ns1 host 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n",
     );
-    shown(&files.load().unwrap().issues, DiagnosticFormat::Short)
+    shown(&files.load().unwrap().diagnostics, DiagnosticFormat::Short)
 }
 
 #[test]

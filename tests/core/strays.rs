@@ -3,7 +3,7 @@
 use std::os::unix::fs::symlink;
 
 use steerdns::files::diagnostic::Severity::{Error, Note, Warning};
-use steerdns::io::load::Loading;
+use steerdns::io::load::ConfigLoader;
 
 use crate::support::saved::{HEAD, Saved};
 
@@ -115,10 +115,10 @@ fn copies_hidden_files_and_included_ones_get_no_word() {
 #[test]
 fn a_file_that_is_only_looked_at_is_in_no_backup_and_may_be_emptied() {
     let saved = with("notes", "");
-    assert!(saved.load().unwrap().not_emptied(|_| true).is_ok());
+    assert!(saved.load().unwrap().reject_emptied_files(|_| true).is_ok());
     // Backups of release 0.1 hold this one, and must be restored.
     saved.put("zones/example.com.toml.txt", "# play\n");
-    let files = Loading::of(&saved.path("steerdns.toml")).named().unwrap().files;
+    let files = ConfigLoader::new(&saved.path("steerdns.toml")).read_referenced_files().unwrap().files;
     let is_held = |name: &str| files.contains_key(&saved.path(name));
     assert_eq!([is_held("zones/notes"), is_held("zones/example.com.toml.txt")], [false, true]);
 }

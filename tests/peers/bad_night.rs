@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use steerdns::insight::alert::message::format_rfc3339;
-use steerdns::io::clock::since_1970;
+use steerdns::io::clock::unix_now;
 
 use self::ears::Ears;
 use self::farm::{CLUSTERS, Farm, NODES, address};
@@ -87,7 +87,7 @@ fn no_viewer_is_sent_far_while_a_node_near_him_works() {
     let mut viewers = Viewers::at_home(served.addresses[0]);
 
     let (ordered, over, begun) = (Ordered::default(), AtomicBool::new(false), Instant::now());
-    let began = since_1970();
+    let began = unix_now();
     let (ears, done) = (Ears::of(&served.config, begun), Mutex::new(Vec::new()));
     thread::scope(|scope| {
         scope.spawn(|| ears.listen(&over));

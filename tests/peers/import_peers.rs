@@ -16,7 +16,7 @@ use maxminddb_writer::paths::IpAddrWithMask;
 use serde_json::json;
 use steerdns::files::diagnostic::render::{DiagnosticFormat, render_diagnostics as shown};
 use steerdns::files::import::{ImportFormat, ImportOptions, import_config};
-use steerdns::io::load::disk::disk;
+use steerdns::io::load::disk::local_file_system;
 use steerdns::places::geo::countries;
 use steerdns::places::geo::location::Country;
 use steerdns::serving::answer::worker::Worker;
@@ -86,7 +86,7 @@ fn ours(peer: ImportFormat, files: &[PathBuf]) -> World {
     let imported = import_config(
         peer,
         files,
-        disk(),
+        local_file_system(),
         &ImportOptions { current_dir: "/".into(), default_check_port: 443, ..ImportOptions::default() },
     );
     let imported = imported.unwrap_or_else(|issues| panic!("{}", shown(&issues, DiagnosticFormat::Short)));
@@ -341,7 +341,7 @@ fn powerdns_clients_get_the_same_from_a_zone_of_zones_dir() {
 /// Waits until a server has loaded the zones, and asserts that the imported files have the same records at these names.
 fn same_records(peer: ImportFormat, config: PathBuf, at: SocketAddr, names: &[&str]) {
     let options = ImportOptions { default_check_port: 443, ..ImportOptions::default() };
-    let imported = import_config(peer, &[config], disk(), &options)
+    let imported = import_config(peer, &[config], local_file_system(), &options)
         .unwrap_or_else(|issues| panic!("{}", shown(&issues, DiagnosticFormat::Short)));
     let mut texts = Files::default();
     imported.files.iter().for_each(|(path, text)| texts.put(path.to_str().unwrap(), text));

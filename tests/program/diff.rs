@@ -14,7 +14,7 @@ use nix::unistd::Uid;
 use serde_json::{Value, json};
 use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::files::diagnostic::render;
-use steerdns::io::load::Loading;
+use steerdns::io::load::ConfigLoader;
 use steerdns::places::geo::location_table::LocationTable;
 use steerdns::serving::impact::change::{ChangeReport, DiffSide};
 use steerdns::serving::plan::Plan;
@@ -475,8 +475,8 @@ fn shares_are_those_of_the_answers() {
         "from = { country = [\"US\"] }\nprefer = [\"gru\"]",
     );
     let worlds = [old.path(), at].map(|directory| {
-        let loaded = Loading::of(&directory.join("steerdns.toml")).run().unwrap();
-        (Arc::new(loaded.plan), loaded.geography.places())
+        let loaded = ConfigLoader::new(&directory.join("steerdns.toml")).load().unwrap();
+        (Arc::new(loaded.plan), loaded.geo_data.build_location_table())
     });
     let snapshots = [0, 1].map(|at| Snapshot::all_up(Arc::clone(&worlds[at].0)));
     let side = |at: usize| DiffSide {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use steerdns::insight::alert::message::format_rfc3339;
-use steerdns::io::clock::since_1970;
+use steerdns::io::clock::unix_now;
 
 use crate::support::ask::Question;
 use crate::support::hook::Hook;
@@ -137,7 +137,7 @@ fn a_signed_zone_has_the_same_keys_at_all_nameservers() {
 #[test]
 fn an_override_for_a_set_time_is_at_all_nameservers_until_one_of_them_clears_it() {
     let mut fleet = Fleet::start(2, "");
-    let at = format_rfc3339(since_1970() + Duration::from_secs(3 * 86_400));
+    let at = format_rfc3339(unix_now() + Duration::from_secs(3 * 86_400));
     let words = fleet.servers[0].told(&["drain", "sin", "--at", &at, "--why", "kernel"]);
     assert!(words.ends_with("all 2 nameservers of the fleet have it\n"), "{words}");
     fleet.servers[0].told(&["up", "sin", "--why", "the check is wrong"]);
@@ -261,14 +261,14 @@ fn the_fleet_tells_of_a_dead_node_once_whoever_of_it_lives() {
 fn a_report_at_any_nameserver_tells_the_story_of_all_and_names_one_that_is_missing() {
     let mut fleet = Fleet::start(3, "");
     fleet.until_played(&["192.0.2.11", "192.0.2.12"]);
-    let since = format_rfc3339(since_1970());
+    let since = format_rfc3339(unix_now());
     fleet.world.backends[0].close();
     fleet.until_played(&["192.0.2.12"]);
     fleet.servers[0].told(&["drain", "fra", "--why", "disk", "--who", "ana"]);
     // A history of several pages.
     let line = format!(
         "{}\n",
-        json!({ "ms": since_1970().as_millis() as u64, "kind": "event", "of": "drill", "what": "x".repeat(300) })
+        json!({ "ms": unix_now().as_millis() as u64, "kind": "event", "of": "drill", "what": "x".repeat(300) })
     );
     let long = fleet.world.path("ns1/state/history/00000000.jsonl");
     std::fs::write(

@@ -24,7 +24,7 @@ use steerdns::files::diagnostic::render::{DiagnosticFormat, render_diagnostics a
 use steerdns::files::diagnostic::{Diagnostic, Severity};
 use steerdns::files::import::{ImportFormat, ImportOptions, ImportOutput, import_config};
 use steerdns::files::read::FileSystem;
-use steerdns::io::load::disk::entries;
+use steerdns::io::load::disk::list_entries;
 use steerdns::serving::answer::worker::Worker;
 
 /// The directory of the sources.
@@ -69,7 +69,7 @@ fn imported(
         }
         Ok(octets)
     };
-    import_config(peer, &paths(files), FileSystem { read_file: &file, list_dir: &entries }, &options())
+    import_config(peer, &paths(files), FileSystem { read_file: &file, list_dir: &list_entries }, &options())
 }
 
 /// Imports the first of these files, or all if the format has several, given as names and texts.
@@ -107,7 +107,7 @@ fn from_disk(
     import_config(
         peer,
         &[file],
-        FileSystem { read_file: &|path| fs::read(path), list_dir: &entries },
+        FileSystem { read_file: &|path| fs::read(path), list_dir: &list_entries },
         options,
     )
 }

@@ -10,7 +10,7 @@ use crate::support::served::{Served, until};
 use crate::support::site::{Backend, GERMANY, SERVER, SERVICES, SINGAPORE, World, play, played};
 use serde_json::{Value, json};
 use steerdns::insight::status::ServerStatus;
-use steerdns::io::admin::page::{Asked, POLICY, View, page};
+use steerdns::io::admin::dashboard::{CSP, DashboardData, DashboardParams, render_dashboard};
 use steerdns::serving::impact::coverage_map::{ClusterCoverage as ServedBy, CoverageMap};
 
 /// The largest size of the page with everything that it loads, in octets.
@@ -79,8 +79,7 @@ fn the_page_is_small_and_loads_nothing_from_elsewhere_and_every_view_has_its_jso
     let size = page.len() + style.len() + script.len();
     assert!(size < SIZE_MAX, "{size} octets");
     assert!(
-        head.to_ascii_lowercase()
-            .contains(&format!("content-security-policy: {POLICY}").to_ascii_lowercase()),
+        head.to_ascii_lowercase().contains(&format!("content-security-policy: {CSP}").to_ascii_lowercase()),
         "{head}"
     );
     let loaded = [attributes(&page, "src"), attributes(&page, "href"), attributes(&page, "action")].concat();
@@ -123,18 +122,23 @@ fn what_a_node_says_is_text_and_never_markup() {
         "age_s": 1, "held_down_for_s": null, "override": { "verdict": evil, "why": evil },
     });
     let alert = json!({ "alert": evil, "summary": evil, "since": evil, "more": [evil], "labels": { "cluster": evil } });
-    let view = |explained| View {
-        asked: Asked { name: evil.into(), client: evil.into(), rtype: evil.into(), map: evil.into() },
+    let view = |explained| DashboardData {
+        params: DashboardParams {
+            name: evil.into(),
+            client: evil.into(),
+            rtype: evil.into(),
+            map: evil.into(),
+        },
         status: status(json!({
             "server": evil, "viewers": evil, "headline": evil, "wrong": [alert, alert], "services": [{ "service": evil }],
             "clusters": [{ "cluster": evil, "region": evil, "targets": [target] }],
             "overrides": [{ "target": evil, "verdict": evil, "why": evil, "who": evil }],
         })),
         map: Err(evil.into()),
-        explained: Some(explained),
+        explanation: Some(explained),
         events: vec![json!({ "at": evil, "kind": evil, "what": evil })],
         drill: Some(json!({ "state": "over", "why": evil, "addresses": [{ "address": evil }] })),
-        at: evil.into(),
+        timestamp: evil.into(),
     };
     let node =
         json!({ "node": evil, "address": evil, "verdict": evil, "age_s": 1, "cause": evil, "pinned": evil });
@@ -143,7 +147,7 @@ fn what_a_node_says_is_text_and_never_markup() {
         "answer": [evil], "list": [{ "cluster": evil, "standing": evil, "why": evil, "nodes": [node] }],
     });
     for explained in [Ok(explained), Err(evil.into())] {
-        let page = page(&view(explained)).into_string();
+        let page = render_dashboard(&view(explained)).into_string();
         assert!(page.matches("&lt;script&gt;alert(1)").count() > 20);
         assert!(!page.contains("<script>") && !page.contains("<img") && !page.contains("\"'>"), "{page}");
     }
@@ -155,20 +159,20 @@ fn status(json: Value) -> ServerStatus {
 
 /// The page for this `/status` and `/map`.
 fn page_of(json: Value, map: Result<CoverageMap, String>) -> String {
-    page(&View { status: status(json), map, ..view() }).into_string()
+    render_dashboard(&DashboardData { status: status(json), map, ..view() }).into_string()
 }
 
 /// A view without any filter.
-fn view() -> View {
-    let (asked, at) = (Asked::default(), "2026-12-17T03:12:10.000Z".into());
-    View {
-        asked,
+fn view() -> DashboardData {
+    let (asked, at) = (DashboardParams::default(), "2026-12-17T03:12:10.000Z".into());
+    DashboardData {
+        params: asked,
         status: ServerStatus::default(),
         map: Err("no map".into()),
-        explained: None,
+        explanation: None,
         events: Vec::new(),
         drill: None,
-        at,
+        timestamp: at,
     }
 }
 
@@ -275,7 +279,7 @@ fn what_happens_to_a_cluster_at_once_is_told_once() {
         verdict(200_001, "sin-1", "ingest", "up"),
         verdict(400_000, "sin-2", "edge", "up"),
     ];
-    let page = page(&View { events, ..view() }).into_string();
+    let page = render_dashboard(&DashboardData { events, ..view() }).into_string();
     let events = between(&page, "<ol class=\"events\">", "</ol>");
     assert_eq!(events.matches("<li>").count(), 3, "{events}");
     assert!(events.contains("sin-1 and sin-2 of sin are down: connect: refused"), "{events}");
@@ -314,7 +318,7 @@ fn what_happened_says_by_whom_and_why_and_keeps_arrows_in_their_line() {
         json!({ "kind": "verdict", "what": "sin/sin-1: suspect -> down", "from": "suspect", "to": "down" }),
         json!({ "kind": "override", "what": "override given: sin/sin-1 drain", "who": "ana", "why": "new disk" }),
     ];
-    let page = page(&View { events, ..view() }).into_string();
+    let page = render_dashboard(&DashboardData { events, ..view() }).into_string();
     assert!(page.contains("suspect\u{a0}→\u{a0}down"));
     assert!(page.contains("override given: sin/sin-1 drain, set by ana: new disk"));
 }
@@ -326,7 +330,7 @@ fn an_explanation_begins_with_the_best_cluster_where_that_is_down() {
             json!([{ "cluster": "sin", "standing": standing }, { "cluster": "fra", "standing": "up" }]);
         let told =
             json!({ "service": "play.", "family": "A", "cluster": "fra", "reason": "load", "list": list });
-        page(&View { explained: Some(Ok(told)), ..view() }).into_string()
+        render_dashboard(&DashboardData { explanation: Some(Ok(told)), ..view() }).into_string()
     };
     assert!(
         explained("dead")
@@ -355,7 +359,7 @@ fn after_a_drill_an_address_is_back_so_long_after_its_end() {
     let address = json!({ "address": "192.0.2.11", "removed_s": 1.25, "back_s": 14.0 });
     let drill =
         json!({ "state": "over", "ended_s": 10.5, "why": "its time is over", "addresses": [address] });
-    let page = page(&View { drill: Some(drill), ..view() }).into_string();
+    let page = render_dashboard(&DashboardData { drill: Some(drill), ..view() }).into_string();
     assert!(
         page.contains("<td>1.2 s</td><td>3.5 s</td>"),
         "{}",

@@ -18,9 +18,9 @@ use steerdns::health::scheduler::ProbeList;
 use steerdns::health::state_table::HealthTable;
 use steerdns::health::target::{ProbeSpec, ProbeTarget, TargetId, TargetKey};
 use steerdns::health::verdict::{ProbeResult, Verdict};
-use steerdns::io::probe::prepared::Prepared;
-use steerdns::io::probe::schedule::{self, ProberMessage};
-use steerdns::io::probe::{Memory, once};
+use steerdns::io::probe::check_state::SharedCheckState;
+use steerdns::io::probe::runner::{self, ProberMessage};
+use steerdns::io::probe::{TargetProbeState, run_probe};
 use steerdns::places::cluster::{CheckId, ClusterId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -77,9 +77,9 @@ fn rtmp() -> CheckKind {
 /// Probes once, and returns the outcome in words. Panics if the probe exceeds its deadline.
 async fn probe(kind: CheckKind, to: SocketAddr) -> String {
     let aim = aim(kind, to);
-    let prepared = Prepared::new(&aim.check);
+    let prepared = SharedCheckState::new(&aim.check);
     let started = Instant::now();
-    let (outcome, _) = once(&aim, &prepared, &Memory::default(), DEADLINE).await;
+    let (outcome, _) = run_probe(&aim, &prepared, &TargetProbeState::default(), DEADLINE).await;
     assert!(started.elapsed() < DEADLINE + BUSY, "outlived its deadline");
     match outcome {
         ProbeResult::Succeeded(took) => {
@@ -207,7 +207,8 @@ async fn who_connects_may_take_longer_than_who_does_not() {
         check: Arc::new(HealthCheck { timeout: 2 * LONGER, ..check(kind, aim.probe_addr.port()) }),
         ..aim
     };
-    let (outcome, _) = once(&aim, &Prepared::new(&aim.check), &Memory::default(), LONGER).await;
+    let (outcome, _) =
+        run_probe(&aim, &SharedCheckState::new(&aim.check), &TargetProbeState::default(), LONGER).await;
     assert!(matches!(outcome, ProbeResult::Succeeded(took) if took > LONGER), "{outcome:?}");
 }
 
@@ -453,7 +454,7 @@ impl Watch {
         let board = HealthTable::default().rebuild_for_targets(targets(kinds), Instant::now());
         let (lists, listed) = watch::channel(list(&board));
         let (tell, told) = mpsc::channel(64);
-        tokio::spawn(schedule::run(listed, watch::channel(None).1, tell, at_once));
+        tokio::spawn(runner::run_prober(listed, watch::channel(None).1, tell, at_once));
         Watch { board, lists, told }
     }
 
@@ -465,14 +466,14 @@ impl Watch {
     /// Takes the next message; the outcome, if it is one.
     async fn next(&mut self) -> Option<ProbeResult> {
         match self.told.recv().await.unwrap() {
-            ProberMessage::Reported(report) => {
+            ProberMessage::StateReport(report) => {
                 for (aim, known) in &report.statuses {
                     self.board.matching_targets(aim).for_each(|id| _ = self.board.update_status(id, known));
                 }
                 None
             }
-            ProberMessage::Seen(observation) => Some(observation.timed.result),
-            ProberMessage::Noted(..) | ProberMessage::Pulse { .. } => None,
+            ProberMessage::Observation(observation) => Some(observation.timed.result),
+            ProberMessage::Detail(..) | ProberMessage::Heartbeat { .. } => None,
         }
     }
 
@@ -550,7 +551,7 @@ async fn a_publisher_that_hears_nothing_for_a_while_holds_up_no_probe_and_hears_
     let (_lists, listed) = watch::channel(list(&board));
     // A channel with room for one message, which is never read.
     let (tell, told) = mpsc::channel(1);
-    tokio::spawn(schedule::run(listed, watch::channel(None).1, tell, 100));
+    tokio::spawn(runner::run_prober(listed, watch::channel(None).1, tell, 100));
     let mut accepted = 0;
     while accepted < 3 {
         listener.accept().await.unwrap();
@@ -564,7 +565,7 @@ async fn a_publisher_that_hears_nothing_for_a_while_holds_up_no_probe_and_hears_
 async fn it_ends_when_nobody_listens_any_more() {
     let (lists, listed) = watch::channel(Arc::<ProbeList>::default());
     let (tell, _seen) = mpsc::channel(1);
-    let running = tokio::spawn(schedule::run(listed, watch::channel(None).1, tell, 1));
+    let running = tokio::spawn(runner::run_prober(listed, watch::channel(None).1, tell, 1));
     drop(lists);
     running.await.unwrap();
 }

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use steerdns::io::clock::since_1970;
+use steerdns::io::clock::unix_now;
 
 use crate::support::ask::Question;
 use crate::support::desk::Told;
@@ -87,7 +87,7 @@ fn differs_in_records(fleet: &Value) -> bool {
 
 /// Sends an UPDATE, and returns whether it was confirmed.
 fn send(address: SocketAddr, lines: &[impl AsRef<str>]) -> bool {
-    let message = signed("ci", &update(lines), since_1970().as_secs());
+    let message = signed("ci", &update(lines), unix_now().as_secs());
     let mut stream = TcpStream::connect(address).unwrap();
     stream.write_all(&[&(message.len() as u16).to_be_bytes()[..], &message].concat()).unwrap();
     let mut head = [0; 6];
@@ -176,7 +176,7 @@ fn concurrent_additions_all_stay_and_concurrent_cnames_leave_one() {
                     format!("add pool 60 A 192.0.2.{node}"),
                     format!("add alias 60 CNAME n{node}.example.net."),
                 ];
-                let message = signed("ci", &update(&lines), since_1970().as_secs());
+                let message = signed("ci", &update(&lines), unix_now().as_secs());
                 assert_eq!(Told::read(&exchange(&client(address), &message).unwrap()).said.rcode, 0);
             });
         }
@@ -216,7 +216,7 @@ fn a_legacy_journal_is_migrated_and_its_future_timestamps_erase_nothing() {
         let sets = json!([{ "zone": K8S, "name": whole(name), "type": 1, "ttl": 60, "data": data }]);
         json!({ "clock": clock, "server": "", "at_ms": 1, "who": "key ci.", "from": "192.0.2.7", "sets": sets }).to_string()
     };
-    let future = 2 * since_1970().as_micros() as u64;
+    let future = 2 * unix_now().as_micros() as u64;
     let lines =
         [line(future, "app", &[]), line(future, "again", &[]), line(5, "again", &["c0000201", "c0000202"])];
     let legacy = format!("{{\"version\":1,\"before\":5000}}\n{}\n", lines.join("\n"));
@@ -270,7 +270,7 @@ fn the_serial_of_a_zone_with_secondaries_does_not_go_backwards_after_a_start() {
     let site = Site::single("[transfer]\nallow = [\"127.0.0.1\"]\n");
     let served = site.start(1);
     let first = serial(&served);
-    assert!(u64::from(first) + 3600 > since_1970().as_secs(), "{first}");
+    assert!(u64::from(first) + 3600 > unix_now().as_secs(), "{first}");
     confirm(&served, &["add app 60 A 192.0.2.10"]);
     until("the serial rises", || serial(&served) > first);
     let before = serial(&served);

@@ -13,10 +13,10 @@ use std::sync::{Arc, Once};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use steerdns::io::net::answering::Answering;
-use steerdns::io::net::errand::{self, Errand};
-use steerdns::io::net::stream::{self, Counts, Limits, Protocol};
-use steerdns::io::net::{hickory, listen, portable};
+use steerdns::io::net::deferred::{self, SlowPathJob};
+use steerdns::io::net::handler::HandlerContext;
+use steerdns::io::net::stream::{self, ConnectionCounters, ConnectionLimits, StreamProtocol};
+use steerdns::io::net::{hickory, listen, udp_portable};
 use steerdns::places::cluster::IpFamily;
 use steerdns::serving::answer::counters::QueryCounters;
 use steerdns::serving::answer::metrics::QueryTotals;
@@ -153,24 +153,30 @@ struct Server {
     stop: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
     tallies: Vec<Arc<QueryCounters>>,
-    connections: Arc<Counts>,
-    errands: tokio::sync::mpsc::Receiver<Errand>,
+    connections: Arc<ConnectionCounters>,
+    errands: tokio::sync::mpsc::Receiver<SlowPathJob>,
 }
 
 impl Server {
-    fn on(engine: Engine, address: &str, limits: Limits) -> Server {
+    fn on(engine: Engine, address: &str, limits: ConnectionLimits) -> Server {
         silence_expected_panics();
-        let listeners = listen::bind(address.parse().unwrap(), 1, 1).unwrap();
+        let listeners = listen::bind_listeners(address.parse().unwrap(), 1, 1).unwrap();
         let address = listeners.address;
-        let (lane, errands) = errand::lane(LANE);
+        let (lane, errands) = deferred::slow_path_channel(LANE);
         let stop = Arc::new(AtomicBool::new(false));
         let live = Arc::new(SnapshotCell::new(Snapshot::default()));
-        let answering = Answering { live, respond, lane, panics: Arc::default(), stop: Arc::clone(&stop) };
+        let answering = HandlerContext {
+            snapshot_cell: live,
+            respond,
+            slow_path: lane,
+            panic_log: Arc::default(),
+            stop: Arc::clone(&stop),
+        };
         let family = IpFamily::from_address(address.ip());
         let tally = |transport| Arc::new(QueryCounters::new(transport, family));
         let (udp, tcp) = (tally(Transport::Udp), tally(Transport::Tcp));
         let tallies = vec![Arc::clone(&udp), Arc::clone(&tcp)];
-        let connections = Arc::<Counts>::default();
+        let connections = Arc::<ConnectionCounters>::default();
         let mut threads = Vec::new();
         let socket = listeners.udp.into_iter().next().unwrap();
         let listener = listeners.tcp.into_iter().next().unwrap();
@@ -182,23 +188,23 @@ impl Server {
                 Engine::Mmsg => {
                     steerdns::io::net::udp::serve(&socket, &of_udp, Worker::default(), &udp, 1232)
                 }
-                Engine::Portable => portable::serve(&socket, &of_udp, Worker::default(), &udp),
+                Engine::Portable => udp_portable::serve(&socket, &of_udp, Worker::default(), &udp),
                 Engine::Hickory => hickory::serve(&socket, &of_udp, Worker::default(), &udp),
             }
             .unwrap();
         }));
         threads.push(thread::spawn(move || {
-            let listeners = vec![(listener, tcp, Protocol::Tcp)];
+            let listeners = vec![(listener, tcp, StreamProtocol::Tcp)];
             stream::serve(listeners, &answering, Worker::default(), limits, counts).unwrap();
         }));
         Server { address, stop, threads, tallies, connections, errands }
     }
 
     fn udp(engine: Engine) -> Server {
-        Server::on(engine, "127.0.0.1:0", Limits::default())
+        Server::on(engine, "127.0.0.1:0", ConnectionLimits::default())
     }
 
-    fn tcp(limits: Limits) -> Server {
+    fn tcp(limits: ConnectionLimits) -> Server {
         Server::on(Engine::Portable, "127.0.0.1:0", limits)
     }
 
@@ -209,7 +215,7 @@ impl Server {
     /// The metrics of connections, as `/metrics` shows them.
     fn connection_metrics(&self) -> String {
         let mut text = steerdns::base::metrics::Exposition::default();
-        Counts::write(&[Arc::clone(&self.connections)], "steerdns_tcp_", &mut text);
+        ConnectionCounters::write_metrics(&[Arc::clone(&self.connections)], "steerdns_tcp_", &mut text);
         text.into_text()
     }
 

@@ -8,8 +8,8 @@ use steerdns::health::check::{CheckKind, HealthCheck};
 use steerdns::health::probe_details::ProbeDetail;
 use steerdns::health::target::{ProbeSpec, TargetKey};
 use steerdns::health::verdict::ProbeResult;
-use steerdns::io::probe::prepared::Prepared;
-use steerdns::io::probe::{Memory, once};
+use steerdns::io::probe::check_state::SharedCheckState;
+use steerdns::io::probe::{TargetProbeState, run_probe};
 
 /// How much longer a probe may take on a machine that other tests keep busy.
 pub const BUSY: Duration = Duration::from_secs(10);
@@ -31,19 +31,19 @@ pub fn aim(kind: CheckKind, to: SocketAddr) -> ProbeSpec {
 /// Probes once, and returns the outcome in words, with the notes. Panics if the probe exceeds its deadline.
 pub async fn learned(kind: CheckKind, to: SocketAddr, allowed: Duration) -> (String, Vec<ProbeDetail>) {
     let aim = aim(kind, to);
-    let prepared = Prepared::new(&aim.check);
-    remembering(&aim, &prepared, &Memory::default(), allowed).await
+    let prepared = SharedCheckState::new(&aim.check);
+    remembering(&aim, &prepared, &TargetProbeState::default(), allowed).await
 }
 
 /// Probes once with the memory of earlier probes, and returns the outcome in words, with the notes.
 pub async fn remembering(
     aim: &ProbeSpec,
-    prepared: &Prepared,
-    memory: &Memory,
+    prepared: &SharedCheckState,
+    memory: &TargetProbeState,
     allowed: Duration,
 ) -> (String, Vec<ProbeDetail>) {
     let started = Instant::now();
-    let (outcome, mut notes) = once(aim, prepared, memory, allowed).await;
+    let (outcome, mut notes) = run_probe(aim, prepared, memory, allowed).await;
     // That is always right here.
     notes.retain(|note| !matches!(note, ProbeDetail::Clock { ahead_secs: -5..=5 }));
     assert!(started.elapsed() < allowed + BUSY, "outlived its deadline");

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use steerdns::files::diagnostic::render::{self, DiagnosticFormat};
 use steerdns::files::diagnostic::{Diagnostic, Severity};
-use steerdns::io::load::{Loaded, Loading};
+use steerdns::io::load::{ConfigLoader, LoadedConfig};
 use tempfile::TempDir;
 
 /// The first three lines of a valid zone.
@@ -33,13 +33,13 @@ impl Saved {
         self
     }
 
-    pub fn load(&self) -> Result<Loaded, Vec<Diagnostic>> {
-        Loading::of(&self.path("steerdns.toml")).run()
+    pub fn load(&self) -> Result<LoadedConfig, Vec<Diagnostic>> {
+        ConfigLoader::new(&self.path("steerdns.toml")).load()
     }
 
     /// The gravest issue, and all of them one a line, with paths within the directory.
     pub fn said(&self) -> (Option<Severity>, String) {
-        let issues = self.load().map_or_else(|issues| issues, |loaded| loaded.issues);
+        let issues = self.load().map_or_else(|issues| issues, |loaded| loaded.diagnostics);
         let lines = render::render_diagnostics(&issues, DiagnosticFormat::Short)
             .replace(&format!("{}/", self.0.path().display()), "");
         (issues.iter().map(|issue| issue.severity).max(), lines)

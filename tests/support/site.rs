@@ -150,7 +150,7 @@ impl World {
     /// Starts the server of this world.
     pub(crate) fn serve(&self) -> Served {
         // A server that was killed leaves its socket to a child that it had just begun, for as long as that takes to become another program.
-        until("the last server is gone", || !control::is_served(&self.path("state")));
+        until("the last server is gone", || !control::is_server_reachable(&self.path("state")));
         Served::start(&self.config())
     }
 

@@ -20,8 +20,8 @@ use steerdns::health::check::{
 use steerdns::health::probe_details::ProbeDetail;
 use steerdns::health::target::{ProbeSpec, TargetKey};
 use steerdns::health::verdict::ProbeResult;
-use steerdns::io::probe::prepared::Prepared;
-use steerdns::io::probe::{Memory, once};
+use steerdns::io::probe::check_state::SharedCheckState;
+use steerdns::io::probe::{TargetProbeState, run_probe};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -43,15 +43,20 @@ pub(crate) fn aim(kind: CheckKind, to: SocketAddr) -> ProbeSpec {
 /// A prober that keeps its memory between probes, as the schedule does.
 pub(crate) struct Prober {
     aim: ProbeSpec,
-    prepared: Prepared,
-    memory: Memory,
+    prepared: SharedCheckState,
+    memory: TargetProbeState,
     allowed: Duration,
 }
 
 impl Prober {
     pub(crate) fn new(kind: CheckKind, to: SocketAddr) -> Prober {
         let aim = aim(kind, to);
-        Prober { prepared: Prepared::new(&aim.check), aim, memory: Memory::default(), allowed: DEADLINE }
+        Prober {
+            prepared: SharedCheckState::new(&aim.check),
+            aim,
+            memory: TargetProbeState::default(),
+            allowed: DEADLINE,
+        }
     }
 
     /// Sets another deadline.
@@ -79,7 +84,7 @@ impl Prober {
     /// Probes once, and returns the outcome in words, with the notes. Panics if the probe exceeds its deadline.
     pub(crate) async fn probe(&self) -> (String, Vec<ProbeDetail>) {
         let started = Instant::now();
-        let (outcome, mut notes) = once(&self.aim, &self.prepared, &self.memory, self.allowed).await;
+        let (outcome, mut notes) = run_probe(&self.aim, &self.prepared, &self.memory, self.allowed).await;
         // That is always right here.
         notes.retain(|note| !matches!(note, ProbeDetail::Clock { ahead_secs: -5..=5 }));
         assert!(started.elapsed() < self.allowed + BUSY, "outlived its deadline");

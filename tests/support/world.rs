@@ -20,8 +20,8 @@ use steerdns::health::scheduler::{HealthReport, ProbeScheduler, TargetResult};
 use steerdns::health::target::ProbeTarget;
 use steerdns::health::target_status::{StoredVerdict, TargetVerdict};
 use steerdns::health::verdict::{FailureCause, ProbeResult, TimedProbeResult};
-use steerdns::io::load::geography::Geography;
-use steerdns::io::load::{Loaded, Loading};
+use steerdns::io::load::geo_data::GeoData;
+use steerdns::io::load::{ConfigLoader, LoadedConfig};
 use steerdns::places::cluster::OverrideKind;
 use steerdns::serving::export::attach_zone_versions;
 use steerdns::serving::plan::Plan;
@@ -48,14 +48,14 @@ impl Files {
     }
 
     /// Loads and compiles `steerdns.toml` and all files that it names; `countries.mmdb` is the small database of tests.
-    pub fn load(&self) -> Result<Loaded, String> {
+    pub fn load(&self) -> Result<LoadedConfig, String> {
         let file = |path: &Path| match self.0.get(&plain(path)) {
             Some(text) => Ok(text.clone().into_bytes()),
             None if path.ends_with(countries::NAME) => Ok(countries::database()),
             None => std::fs::read(repository().join(plain(path))),
         };
         let disk = FileSystem { read_file: &file, list_dir: &|of| self.names(of) };
-        let loaded = Loading::on(disk, Path::new("steerdns.toml")).run();
+        let loaded = ConfigLoader::from_file_system(disk, Path::new("steerdns.toml")).load();
         loaded.map_err(|issues: Vec<Diagnostic>| shown(&issues, DiagnosticFormat::Short))
     }
 
@@ -102,7 +102,7 @@ pub struct World {
     /// Events since the test last took them.
     pub news: Vec<StateChanges>,
     /// The geography of the last load.
-    pub geography: Geography,
+    pub geography: GeoData,
     /// Reports to the publisher since the test last took them.
     pub told: Vec<HealthReport>,
     /// The last loaded Plan, which may not be in force yet.
@@ -116,7 +116,7 @@ pub struct World {
 impl World {
     /// Starts with these files; all targets are unknown.
     pub fn start(files: &Files) -> Result<World, String> {
-        let Loaded { plan, geography, .. } = files.load()?;
+        let LoadedConfig { plan, geo_data: geography, .. } = files.load()?;
         let plan = attach_zone_versions(plan, &|_| None, &|_| None, Instant::now(), UNIX_S);
         Ok(World { geography, ..World::of(Arc::new(plan)) })
     }
@@ -135,7 +135,7 @@ impl World {
     fn remembering(plan: Arc<Plan>, kept: &[StoredVerdict]) -> World {
         let now = Instant::now();
         let publisher = Publisher::new(Arc::clone(&plan), kept, now);
-        let (news, geography) = (Vec::new(), Geography::default());
+        let (news, geography) = (Vec::new(), GeoData::default());
         let (snapshot, rounds) = (Snapshot::default(), ProbeScheduler::new(now));
         let told = Vec::new();
         let mut world =
@@ -146,7 +146,7 @@ impl World {
 
     /// Loads other files, as SIGHUP does.
     pub fn reload(&mut self, files: &Files) -> Result<(), String> {
-        let Loaded { plan, geography, .. } = files.load()?;
+        let LoadedConfig { plan, geo_data: geography, .. } = files.load()?;
         let last = |origin: &Name| {
             let zone = *self.snapshot.plan.apexes.get(origin)?;
             self.snapshot.zone_version(zone).cloned()

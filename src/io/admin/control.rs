@@ -1,5 +1,5 @@
-//! The control socket: a Unix socket in the state directory, through which commands reach the server. Only its owner
-//! and root may open it.
+//! The control socket: a Unix socket in the state directory that CLI commands use to reach the server. Only
+//! its owner and root can open it.
 
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -13,126 +13,140 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use tokio::net::{UnixListener, UnixStream};
 
-use super::caller::Peer;
-use super::desk::Desk;
-use super::http::with_drain;
+use super::authorization::AdminPeer;
+use super::backend::AdminBackend;
+use super::http::with_drain_deadline;
 use super::problem;
-use super::routes::router;
+use super::routes::build_router;
 use crate::base::private_dir;
 
-/// The socket's name in the state directory.
-pub const SOCKET: &str = "control.sock";
+/// The socket's file name in the state directory.
+pub const SOCKET_FILE: &str = "control.sock";
 
-/// The socket of the server whose state directory this is.
-pub fn socket(state: &Path) -> PathBuf {
-    state.join(SOCKET)
+/// Returns the path of the control socket in a state directory.
+pub fn socket_path(state_dir: &Path) -> PathBuf {
+    state_dir.join(SOCKET_FILE)
 }
 
-/// Whether a server runs with this state directory, and this user may send it commands.
-pub fn is_served(state: &Path) -> bool {
-    std::os::unix::net::UnixStream::connect(socket(state)).is_ok()
+/// Returns whether a server is running with this state directory and the current user can send it commands.
+pub fn is_server_reachable(state_dir: &Path) -> bool {
+    std::os::unix::net::UnixStream::connect(socket_path(state_dir)).is_ok()
 }
 
-/// Why there is no socket, in a sentence.
+/// An error creating the control socket, with a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unbound {
-    /// The server must not start: another one uses the state directory, or `state` names none.
-    Wrong(String),
-    /// The socket cannot be made now, as on a full disk, but perhaps later: the server starts without it.
-    Disk(String),
+pub enum ControlBindError {
+    /// The server must not start: another server is using the state directory, or `state` is not a usable
+    /// directory path.
+    Fatal(String),
+    /// The socket cannot be created now (a full disk, for example), but a retry may succeed. The server
+    /// starts without it.
+    Transient(String),
 }
 
-/// Creates the socket, and replaces a stale one. Creates the directory, for its owner alone, if it is missing.
+/// Binds the control socket, replacing a stale one. Creates the directory with owner-only permissions if it
+/// is missing.
 ///
 /// # Errors
-/// Why there is no socket.
-pub async fn bind(path: &Path) -> Result<UnixListener, Unbound> {
+/// Fails if the socket cannot be created. The variant says whether the server may start anyway.
+pub async fn bind(path: &Path) -> Result<UnixListener, ControlBindError> {
     let directory = path.parent().unwrap_or(Path::new("."));
-    let shown = directory.display();
+    let dir_name = directory.display();
     private_dir::create_private_dir(directory).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
-            Unbound::Wrong(format!("`state`: `{shown}` is no directory"))
+            ControlBindError::Fatal(format!("`state`: `{dir_name}` is no directory"))
         }
-        _ => Unbound::Disk(format!("`{shown}` cannot be made: {error}")),
+        _ => ControlBindError::Transient(format!("`{dir_name}` cannot be made: {error}")),
     })?;
     if path.exists() {
         if UnixStream::connect(path).await.is_ok() {
-            return Err(Unbound::Wrong(format!("another server runs with `state = \"{shown}\"`")));
+            return Err(ControlBindError::Fatal(format!(
+                "another server runs with `state = \"{dir_name}\"`"
+            )));
         }
-        std::fs::remove_file(path)
-            .map_err(|error| Unbound::Disk(format!("an old socket stays in `{shown}`: {error}")))?;
+        std::fs::remove_file(path).map_err(|error| {
+            ControlBindError::Transient(format!("an old socket stays in `{dir_name}`: {error}"))
+        })?;
     }
     let listener = UnixListener::bind(path).map_err(|error| match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            Unbound::Disk(format!("`{shown}` cannot be written to by this user"))
+            ControlBindError::Transient(format!("`{dir_name}` cannot be written to by this user"))
         }
         io::ErrorKind::InvalidInput => {
-            Unbound::Wrong(format!("`state`: `{shown}` is too long a path for a socket"))
+            ControlBindError::Fatal(format!("`state`: `{dir_name}` is too long a path for a socket"))
         }
-        _ => Unbound::Disk(format!("no socket can be made in `{shown}`: {error}")),
+        _ => ControlBindError::Transient(format!("no socket can be made in `{dir_name}`: {error}")),
     })?;
-    let own = std::fs::Permissions::from_mode(0o600);
-    std::fs::set_permissions(path, own)
-        .map_err(|error| Unbound::Disk(format!("`{}`: {error}", path.display())))?;
+    let owner_only = std::fs::Permissions::from_mode(0o600);
+    std::fs::set_permissions(path, owner_only)
+        .map_err(|error| ControlBindError::Transient(format!("`{}`: {error}", path.display())))?;
     Ok(listener)
 }
 
-/// Answers until `stopped`, then deletes the socket unless another server has replaced it.
+/// Serves admin requests until `shutdown` completes, then deletes the socket unless another server has
+/// replaced it.
 pub async fn serve(
     listener: UnixListener,
     path: &Path,
-    desk: Desk,
-    stopped: impl Future<Output = ()> + Send + 'static,
+    backend: AdminBackend,
+    shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
     let inode = |path: &Path| std::fs::metadata(path).map(|metadata| metadata.ino()).ok();
-    let own = inode(path);
-    let service = router(desk).into_make_service_with_connect_info::<Peer>();
-    let (stopped, overdue) = with_drain(stopped);
-    let served = axum::serve(listener, service).with_graceful_shutdown(stopped);
+    let bound_inode = inode(path);
+    let service = build_router(backend).into_make_service_with_connect_info::<AdminPeer>();
+    let (shutdown, drain_deadline) = with_drain_deadline(shutdown);
+    let served = axum::serve(listener, service).with_graceful_shutdown(shutdown);
     let served = tokio::select! {
         served = served.into_future() => served,
-        () = overdue => Ok(()),
+        () = drain_deadline => Ok(()),
     };
-    if inode(path) == own {
+    if inode(path) == bound_inode {
         let _ = std::fs::remove_file(path);
     }
     served
 }
 
-impl Connected<IncomingStream<'_, UnixListener>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, UnixListener>) -> Peer {
-        Peer::Process(stream.io().peer_cred().ok().map(|who| who.uid()))
+impl Connected<IncomingStream<'_, UnixListener>> for AdminPeer {
+    fn connect_info(stream: IncomingStream<'_, UnixListener>) -> AdminPeer {
+        AdminPeer::ControlSocket(stream.io().peer_cred().ok().map(|credentials| credentials.uid()))
     }
 }
 
-/// Sends a request to the server behind a socket. The inner error is the server's own, as a sentence.
+/// Sends a request to the server at the socket `path` and returns the response body. The inner error is the
+/// server's error message.
 ///
 /// # Errors
-/// No server answers.
-pub async fn ask(path: &Path, method: &str, what: &str, body: String) -> io::Result<Result<String, String>> {
-    let response = send(path, method, what, "application/json", body).await?;
+/// Fails if the server cannot be reached.
+pub async fn call_server(
+    path: &Path,
+    method: &str,
+    uri: &str,
+    body: String,
+) -> io::Result<Result<String, String>> {
+    let response = send_request(path, method, uri, "application/json", body).await?;
     match response.status().is_success() {
-        true => text(response).await.map(Ok),
-        false => rejection(response).await.map(Err),
+        true => read_body_text(response).await.map(Ok),
+        false => read_error_message(response).await.map(Err),
     }
 }
 
-/// Reads events as JSON, one by one, until the server ends or `heard` returns `false`.
+/// Streams events and passes each one to `on_event` as JSON, until the server stops or `on_event` returns
+/// `false`.
 ///
 /// # Errors
-/// No server answers, it refuses one more reader, or the connection breaks.
-pub async fn follow_events(path: &Path, what: &str, mut heard: impl FnMut(&str) -> bool) -> io::Result<()> {
-    let response = send(path, "GET", what, "text/event-stream", String::new()).await?;
+/// Fails if the server cannot be reached, it rejects another subscriber, or the connection breaks.
+pub async fn follow_events(path: &Path, uri: &str, mut on_event: impl FnMut(&str) -> bool) -> io::Result<()> {
+    let response = send_request(path, "GET", uri, "text/event-stream", String::new()).await?;
     if !response.status().is_success() {
-        return Err(io::Error::other(rejection(response).await?));
+        return Err(io::Error::other(read_error_message(response).await?));
     }
-    let (mut body, mut text) = (response.into_body(), Vec::new());
+    let (mut body, mut buffer) = (response.into_body(), Vec::new());
     while let Some(frame) = body.frame().await {
-        text.extend_from_slice(&frame.map_err(io::Error::other)?.into_data().unwrap_or_default());
-        while let Some(end) = text.iter().position(|octet| *octet == b'\n') {
-            let line: Vec<u8> = text.drain(..=end).collect();
+        buffer.extend_from_slice(&frame.map_err(io::Error::other)?.into_data().unwrap_or_default());
+        while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<u8> = buffer.drain(..=end).collect();
             let event = std::str::from_utf8(&line).ok().and_then(|line| line.strip_prefix("data: "));
-            if event.is_some_and(|event| !heard(event.trim_end())) {
+            if event.is_some_and(|event| !on_event(event.trim_end())) {
                 return Ok(());
             }
         }
@@ -140,22 +154,23 @@ pub async fn follow_events(path: &Path, what: &str, mut heard: impl FnMut(&str) 
     Ok(())
 }
 
-/// The server's reason for rejecting a request, as a sentence.
-async fn rejection(response: hyper::Response<Incoming>) -> io::Result<String> {
-    let words = text(response).await?;
-    Ok(problem::detail(&words).unwrap_or(words))
+/// Reads the error message from an error response.
+async fn read_error_message(response: hyper::Response<Incoming>) -> io::Result<String> {
+    let body = read_body_text(response).await?;
+    Ok(problem::parse_detail(&body).unwrap_or(body))
 }
 
-async fn text(response: hyper::Response<Incoming>) -> io::Result<String> {
+async fn read_body_text(response: hyper::Response<Incoming>) -> io::Result<String> {
     let body = response.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
     Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
-async fn send(
+/// Sends an HTTP request over the socket at `path`. `accept` is the value of the Accept header.
+async fn send_request(
     path: &Path,
     method: &str,
-    what: &str,
-    accepted: &str,
+    uri: &str,
+    accept: &str,
     body: String,
 ) -> io::Result<hyper::Response<Incoming>> {
     let io = TokioIo::new(UnixStream::connect(path).await?);
@@ -163,8 +178,8 @@ async fn send(
         hyper::client::conn::http1::handshake(io).await.map_err(io::Error::other)?;
     // This task ends with the response.
     tokio::spawn(connection);
-    let request = hyper::Request::builder().method(method).uri(what);
-    let request = request.header("host", "steerdns").header("accept", accepted).header("connection", "close");
+    let request = hyper::Request::builder().method(method).uri(uri);
+    let request = request.header("host", "steerdns").header("accept", accept).header("connection", "close");
     let request = request.body(Full::new(Bytes::from(body))).map_err(io::Error::other)?;
     sender.send_request(request).await.map_err(io::Error::other)
 }

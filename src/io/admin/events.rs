@@ -1,7 +1,7 @@
-//! The latest events, numbered, for clients that follow them.
+//! A bounded buffer of recent, numbered events for subscribers.
 //!
-//! A writer never waits, and a reader holds only the number of its last event: a slow reader misses old events, and gets an event that says
-//! so.
+//! A writer never waits, and a reader stores only the ID of the last event it read. A slow reader misses old
+//! events and receives a `lost` event instead.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -13,267 +13,280 @@ use tokio::sync::watch;
 use crate::base::lock::lock_ignore_poison;
 use crate::insight::alert::message::format_rfc3339;
 
-/// Octets of events that are kept: some 6000 verdicts.
-const KEPT_MAX: usize = 2 << 20;
-/// The longest event, in octets; a longer one loses its details.
-const EVENT_MAX: usize = 4 << 10;
-/// The longest sentence of an event, in characters.
-const WHAT_MAX: usize = 1000;
+/// The maximum total size of buffered events: about 6,000 verdict changes.
+const MAX_BUFFER_BYTES: usize = 2 << 20;
+/// The maximum size of an event. A larger event is stored without its details.
+const MAX_EVENT_BYTES: usize = 4 << 10;
+/// The maximum length of an event's message.
+const MAX_MESSAGE_CHARS: usize = 1000;
 
-/// Kinds of events.
+/// The kind of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// The server began to answer.
+pub enum EventKind {
+    /// The server started answering queries.
     Start,
     /// A node's verdict changed.
     Verdict,
-    /// All nodes of a service are down, or one is up again.
+    /// All nodes of a service went down, or one came back up.
     Service,
-    /// An override was set or cleared, or has ended.
+    /// An override was set, was cleared, or expired.
     Override,
-    /// A cluster is up again while its clients wait for an operator, or they return.
+    /// A cluster recovered and is awaiting manual failback, or its clients failed back.
     Failback,
-    /// New files are in force.
+    /// A new configuration became active.
     Reload,
-    /// New files, or a commit, were rejected.
-    Refused,
-    /// A commit of the repository came in force, was pinned or unpinned.
+    /// A new configuration or commit was rejected.
+    Rejected,
+    /// A repository commit became active, was pinned, or was unpinned.
     Commit,
-    /// An alert fires, still fires, or has ended.
+    /// An alert fired, is still firing, or resolved.
     Alert,
-    /// A drill began or ended.
+    /// A drill started or ended.
     Drill,
-    /// The server began or ceased to doubt its own network.
+    /// The server started or stopped suspecting that its own network has failed.
     Vantage,
     /// A certificate expires soon, or was renewed.
     Certificate,
-    /// The reader missed events that are no longer kept.
+    /// The reader missed events that are no longer buffered.
     Lost,
 }
 
-impl Kind {
-    /// The name of this kind in the JSON of events.
-    pub fn word(self) -> &'static str {
+impl EventKind {
+    /// Returns the value of the `kind` key in an event's JSON.
+    pub fn as_str(self) -> &'static str {
         match self {
-            Kind::Start => "start",
-            Kind::Verdict => "verdict",
-            Kind::Service => "service",
-            Kind::Override => "override",
-            Kind::Failback => "failback",
-            Kind::Reload => "reload",
-            Kind::Refused => "refused",
-            Kind::Commit => "commit",
-            Kind::Alert => "alert",
-            Kind::Drill => "drill",
-            Kind::Vantage => "vantage",
-            Kind::Certificate => "certificate",
-            Kind::Lost => "lost",
+            EventKind::Start => "start",
+            EventKind::Verdict => "verdict",
+            EventKind::Service => "service",
+            EventKind::Override => "override",
+            EventKind::Failback => "failback",
+            EventKind::Reload => "reload",
+            EventKind::Rejected => "refused",
+            EventKind::Commit => "commit",
+            EventKind::Alert => "alert",
+            EventKind::Drill => "drill",
+            EventKind::Vantage => "vantage",
+            EventKind::Certificate => "certificate",
+            EventKind::Lost => "lost",
         }
     }
 }
 
-/// An event.
+/// A server event, serialized for subscribers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
-    /// The number of the event: its time in ms since 1970, or one more than the number of the event before if that is
-    /// greater. So numbers grow over restarts, too.
+pub struct ServerEvent {
+    /// The event's Unix time in milliseconds, or the previous ID plus one if that is greater. IDs therefore
+    /// also increase across restarts.
     pub id: u64,
-    /// The event as JSON: `id`, `at`, `kind`, `what` (a sentence), and details of its kind.
+    /// The event as JSON: `id`, `at`, `kind`, `what` (the message), and kind-specific details.
     pub json: String,
 }
 
-impl Event {
-    fn new(id: u64, at: Duration, kind: Kind, what: &str, details: Value) -> Event {
-        let what: String = what.chars().take(WHAT_MAX).collect();
-        let bare = json!({ "id": id, "at": format_rfc3339(at), "kind": kind.word(), "what": what });
-        let mut whole = bare.clone();
-        if let (Some(whole), Value::Object(details)) = (whole.as_object_mut(), details) {
-            whole.extend(details.into_iter().filter(|(key, _)| bare.get(key).is_none()));
+impl ServerEvent {
+    fn new(id: u64, unix_time: Duration, kind: EventKind, message: &str, details: Value) -> ServerEvent {
+        let message: String = message.chars().take(MAX_MESSAGE_CHARS).collect();
+        let base =
+            json!({ "id": id, "at": format_rfc3339(unix_time), "kind": kind.as_str(), "what": message });
+        let mut full = base.clone();
+        if let (Some(full), Value::Object(details)) = (full.as_object_mut(), details) {
+            full.extend(details.into_iter().filter(|(key, _)| base.get(key).is_none()));
         }
-        let json = whole.to_string();
-        Event { id, json: if json.len() > EVENT_MAX { bare.to_string() } else { json } }
+        let json = full.to_string();
+        ServerEvent { id, json: if json.len() > MAX_EVENT_BYTES { base.to_string() } else { json } }
     }
 }
 
-/// The latest events.
+/// A bounded log of recent events that readers can poll or wait on.
 #[derive(Debug, Default)]
-pub struct Events {
-    ring: Mutex<Ring>,
-    newest: watch::Sender<Newest>,
-    tap: OnceLock<Tap>,
+pub struct EventLog {
+    ring: Mutex<EventRing>,
+    head: watch::Sender<EventLogHead>,
+    tap: OnceLock<EventTap>,
 }
 
-/// Is called with the kind, the sentence and the details of each event.
-struct Tap(Box<Tapping>);
-type Tapping = dyn Fn(Kind, &str, &Value) + Send + Sync;
+/// A callback that receives the kind, message and details of every event.
+struct EventTap(Box<EventTapFn>);
+type EventTapFn = dyn Fn(EventKind, &str, &Value) + Send + Sync;
 
-impl std::fmt::Debug for Tap {
+impl std::fmt::Debug for EventTap {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Tap").finish_non_exhaustive()
     }
 }
 
 #[derive(Debug, Default)]
-struct Ring {
-    /// The oldest first.
-    kept: VecDeque<Arc<Event>>,
-    /// The octets of all kept events.
-    octets: usize,
-    /// The number of the last event that is no longer kept: a reader that has it missed nothing. 0 before the first event since the start.
-    gone: u64,
+struct EventRing {
+    /// Oldest first.
+    events: VecDeque<Arc<ServerEvent>>,
+    /// The total size of the buffered events.
+    total_bytes: usize,
+    /// The ID of the last evicted event. A reader that has seen it has missed nothing. 0 until the first
+    /// event of this run.
+    last_evicted_id: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Newest {
+struct EventLogHead {
     id: u64,
-    /// Whether the server ends, and no event follows.
-    is_last: bool,
+    /// Whether the server is shutting down, so no more events will follow.
+    is_closed: bool,
 }
 
-impl Events {
-    /// Adds an event.
-    pub fn tell(&self, now: Duration, kind: Kind, what: &str, details: Value) {
-        if let Some(Tap(tap)) = self.tap.get() {
-            tap(kind, what, &details);
+impl EventLog {
+    /// Appends an event that happened at Unix time `now`, and wakes waiting readers.
+    pub fn publish(&self, now: Duration, kind: EventKind, message: &str, details: Value) {
+        if let Some(EventTap(tap)) = self.tap.get() {
+            tap(kind, message, &details);
         }
-        let mut ring = self.ring();
-        if ring.gone == 0 {
-            ring.gone = number(now).saturating_sub(1);
+        let mut ring = self.lock_ring();
+        if ring.last_evicted_id == 0 {
+            ring.last_evicted_id = id_from_time(now).saturating_sub(1);
         }
-        let last = ring.kept.back().map_or(ring.gone, |event| event.id);
-        let event = Event::new(number(now).max(last + 1), now, kind, what, details);
+        let last_id = ring.events.back().map_or(ring.last_evicted_id, |event| event.id);
+        let event = ServerEvent::new(id_from_time(now).max(last_id + 1), now, kind, message, details);
         let id = event.id;
-        ring.octets += event.json.len();
-        ring.kept.push_back(Arc::new(event));
-        while ring.octets > KEPT_MAX {
-            let Some(oldest) = ring.kept.pop_front() else { break };
-            ring.octets -= oldest.json.len();
-            ring.gone = oldest.id;
+        ring.total_bytes += event.json.len();
+        ring.events.push_back(Arc::new(event));
+        while ring.total_bytes > MAX_BUFFER_BYTES {
+            let Some(oldest) = ring.events.pop_front() else { break };
+            ring.total_bytes -= oldest.json.len();
+            ring.last_evicted_id = oldest.id;
         }
         drop(ring);
-        self.newest.send_modify(|newest| newest.id = id);
+        self.head.send_modify(|head| head.id = id);
     }
 
-    /// Calls `tap`, which must not wait, with each further event: unlike a reader it misses none. Only the first tap counts.
-    pub fn tap(&self, tap: impl Fn(Kind, &str, &Value) + Send + Sync + 'static) {
-        let _ = self.tap.set(Tap(Box::new(tap)));
+    /// Registers a callback for all future events. It must not block. Unlike a reader, it never misses an
+    /// event. Only the first registration takes effect.
+    pub fn set_tap(&self, tap: impl Fn(EventKind, &str, &Value) + Send + Sync + 'static) {
+        let _ = self.tap.set(EventTap(Box::new(tap)));
     }
 
-    /// The newest `count` events, the oldest first.
-    pub fn last(&self, count: usize) -> Vec<Arc<Event>> {
-        let ring = self.ring();
-        ring.kept.iter().skip(ring.kept.len().saturating_sub(count)).cloned().collect()
+    /// Returns the `count` most recent events, oldest first.
+    pub fn recent_events(&self, count: usize) -> Vec<Arc<ServerEvent>> {
+        let ring = self.lock_ring();
+        ring.events.iter().skip(ring.events.len().saturating_sub(count)).cloned().collect()
     }
 
-    /// The next `count` events after this number, the oldest first. If some are no longer kept, the first event says so.
-    pub fn after(&self, id: u64, count: usize) -> Vec<Arc<Event>> {
-        let ring = self.ring();
-        let newest = ring.kept.back().map_or(ring.gone, |event| event.id);
-        // A number from the future: the clock was set back over a restart.
-        let id = if id > newest { 0 } else { id };
-        let lost = (id < ring.gone).then(|| {
-            let at = Duration::from_millis(ring.gone);
-            let what = "what happened between the last event that was read and the next is not kept any more";
-            Arc::new(Event::new(ring.gone, at, Kind::Lost, what, Value::Null))
+    /// Returns up to `count` events after `id`, oldest first. If some were evicted, the first event is a
+    /// `lost` event.
+    pub fn events_after(&self, id: u64, count: usize) -> Vec<Arc<ServerEvent>> {
+        let ring = self.lock_ring();
+        let newest_id = ring.events.back().map_or(ring.last_evicted_id, |event| event.id);
+        // An ID from the future means that the clock was set back across a restart.
+        let id = if id > newest_id { 0 } else { id };
+        let lost = (id < ring.last_evicted_id).then(|| {
+            let unix_time = Duration::from_millis(ring.last_evicted_id);
+            let message =
+                "what happened between the last event that was read and the next is not kept any more";
+            Arc::new(ServerEvent::new(ring.last_evicted_id, unix_time, EventKind::Lost, message, Value::Null))
         });
-        let from = ring.kept.partition_point(|event| event.id <= id);
-        lost.into_iter().chain(ring.kept.iter().skip(from).cloned()).take(count).collect()
+        let start = ring.events.partition_point(|event| event.id <= id);
+        lost.into_iter().chain(ring.events.iter().skip(start).cloned()).take(count).collect()
     }
 
-    /// The number of the newest event; 0 before the first one.
-    pub fn newest(&self) -> u64 {
-        self.newest.borrow().id
+    /// Returns the ID of the newest event, or 0 if there is none yet.
+    pub fn newest_id(&self) -> u64 {
+        self.head.borrow().id
     }
 
-    /// Waits for an event newer than this number. `false`: there will be none.
-    pub async fn newer_than(&self, id: u64) -> bool {
-        let mut newest = self.newest.subscribe();
-        let newest = newest.wait_for(|newest| newest.is_last || newest.id > id).await;
-        newest.is_ok_and(|newest| newest.id > id)
+    /// Waits for an event newer than `id`. Returns `false` if the log is closed without one.
+    pub async fn wait_for_newer(&self, id: u64) -> bool {
+        let mut head = self.head.subscribe();
+        let head = head.wait_for(|head| head.is_closed || head.id > id).await;
+        head.is_ok_and(|head| head.id > id)
     }
 
-    /// Ends the wait of all readers, since the server ends.
-    pub fn end(&self) {
-        self.newest.send_modify(|newest| newest.is_last = true);
+    /// Closes the log at shutdown, which wakes all waiting readers.
+    pub fn close(&self) {
+        self.head.send_modify(|head| head.is_closed = true);
     }
 
-    fn ring(&self) -> std::sync::MutexGuard<'_, Ring> {
+    fn lock_ring(&self) -> std::sync::MutexGuard<'_, EventRing> {
         lock_ignore_poison(&self.ring)
     }
 }
 
-/// The number that belongs to a moment.
-fn number(since_1970: Duration) -> u64 {
-    u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX / 2)
+/// Converts a Unix time to an event ID.
+fn id_from_time(unix_time: Duration) -> u64 {
+    u64::try_from(unix_time.as_millis()).unwrap_or(u64::MAX / 2)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const BEGUN: u64 = 1_800_000_000_000;
+    const START_MS: u64 = 1_800_000_000_000;
 
-    fn at(ms: u64) -> Duration {
-        Duration::from_millis(BEGUN + ms)
+    fn time_at(ms: u64) -> Duration {
+        Duration::from_millis(START_MS + ms)
     }
 
-    fn ids(events: &[Arc<Event>]) -> Vec<u64> {
-        events.iter().map(|event| event.id - BEGUN).collect()
+    fn relative_ids(events: &[Arc<ServerEvent>]) -> Vec<u64> {
+        events.iter().map(|event| event.id - START_MS).collect()
     }
 
     #[test]
-    fn who_was_away_goes_on_where_he_was() {
-        let events = Events::default();
+    fn reader_resumes_after_its_last_event() {
+        let events = EventLog::default();
         for ms in [5, 5, 5, 3, 9] {
-            events.tell(at(ms), Kind::Verdict, "a", json!({ "node": "sin-1", "what": "not this" }));
+            events.publish(
+                time_at(ms),
+                EventKind::Verdict,
+                "a",
+                json!({ "node": "sin-1", "what": "not this" }),
+            );
         }
-        assert_eq!(ids(&events.last(10)), [5, 6, 7, 8, 9], "numbers grow, whatever the clock does");
-        assert_eq!(ids(&events.last(2)), [8, 9]);
-        assert_eq!(ids(&events.after(BEGUN + 6, 2)), [7, 8]);
-        assert!(events.after(BEGUN + 9, 2).is_empty());
-        let event: Value = serde_json::from_str(&events.last(1)[0].json).unwrap();
-        let expected = json!({ "id": BEGUN + 9, "at": format_rfc3339(at(9)), "kind": "verdict", "what": "a", "node": "sin-1" });
+        assert_eq!(
+            relative_ids(&events.recent_events(10)),
+            [5, 6, 7, 8, 9],
+            "numbers grow, whatever the clock does"
+        );
+        assert_eq!(relative_ids(&events.recent_events(2)), [8, 9]);
+        assert_eq!(relative_ids(&events.events_after(START_MS + 6, 2)), [7, 8]);
+        assert!(events.events_after(START_MS + 9, 2).is_empty());
+        let event: Value = serde_json::from_str(&events.recent_events(1)[0].json).unwrap();
+        let expected = json!({ "id": START_MS + 9, "at": format_rfc3339(time_at(9)), "kind": "verdict", "what": "a", "node": "sin-1" });
         assert_eq!(event, expected);
     }
 
     #[test]
-    fn what_is_lost_is_told_over_restarts_too() {
-        let events = Events::default();
-        assert!(events.after(BEGUN, 10).is_empty());
-        events.tell(at(1), Kind::Start, "a", Value::Null);
-        for earlier in [BEGUN - 1, 0, BEGUN + 1_000_000] {
-            let after = events.after(earlier, 10);
-            assert_eq!(ids(&after), [0, 1], "{earlier}");
+    fn lost_events_are_reported_across_restarts() {
+        let events = EventLog::default();
+        assert!(events.events_after(START_MS, 10).is_empty());
+        events.publish(time_at(1), EventKind::Start, "a", Value::Null);
+        for earlier in [START_MS - 1, 0, START_MS + 1_000_000] {
+            let after = events.events_after(earlier, 10);
+            assert_eq!(relative_ids(&after), [0, 1], "{earlier}");
             assert!(after[0].json.contains("\"kind\":\"lost\""), "{:?}", after[0]);
         }
-        assert_eq!(ids(&events.after(BEGUN, 10)), [1], "nothing was before the first one");
+        assert_eq!(relative_ids(&events.events_after(START_MS, 10)), [1], "nothing was before the first one");
     }
 
     #[test]
-    fn memory_is_bounded_whatever_happens() {
-        let events = Events::default();
-        let long = "x".repeat(2 * EVENT_MAX);
+    fn buffer_size_is_bounded() {
+        let events = EventLog::default();
+        let long = "x".repeat(2 * MAX_EVENT_BYTES);
         for ms in 0..5_000 {
-            events.tell(at(ms), Kind::Refused, &long, json!({ "cause": long }));
+            events.publish(time_at(ms), EventKind::Rejected, &long, json!({ "cause": long }));
         }
-        let kept = events.last(usize::MAX);
-        let octets: usize = kept.iter().map(|event| event.json.len()).sum();
-        assert!(octets <= KEPT_MAX && octets > KEPT_MAX / 2, "{octets}");
-        assert!(kept.iter().all(|event| event.json.len() <= EVENT_MAX));
-        assert!(events.after(BEGUN + 1, 1)[0].json.contains("lost"));
+        let buffered = events.recent_events(usize::MAX);
+        let total_bytes: usize = buffered.iter().map(|event| event.json.len()).sum();
+        assert!(total_bytes <= MAX_BUFFER_BYTES && total_bytes > MAX_BUFFER_BYTES / 2, "{total_bytes}");
+        assert!(buffered.iter().all(|event| event.json.len() <= MAX_EVENT_BYTES));
+        assert!(events.events_after(START_MS + 1, 1)[0].json.contains("lost"));
     }
 
     #[tokio::test]
-    async fn who_waits_hears_of_news_and_of_the_end() {
-        let events = Arc::new(Events::default());
-        let waiting = Arc::clone(&events);
-        let waits =
-            tokio::spawn(
-                async move { (waiting.newer_than(BEGUN).await, waiting.newer_than(BEGUN + 7).await) },
-            );
-        events.tell(at(7), Kind::Drill, "a", Value::Null);
-        events.end();
-        assert_eq!(waits.await.unwrap(), (true, false));
-        assert!(events.newer_than(BEGUN).await, "what was told before the end is read yet");
+    async fn waiting_reader_wakes_on_new_event_and_on_close() {
+        let events = Arc::new(EventLog::default());
+        let reader = Arc::clone(&events);
+        let task = tokio::spawn(async move {
+            (reader.wait_for_newer(START_MS).await, reader.wait_for_newer(START_MS + 7).await)
+        });
+        events.publish(time_at(7), EventKind::Drill, "a", Value::Null);
+        events.close();
+        assert_eq!(task.await.unwrap(), (true, false));
+        assert!(events.wait_for_newer(START_MS).await, "what was told before the end is read yet");
     }
 }

@@ -1,22 +1,23 @@
-//! Requests of operators and their tools: one set of routes, which two listeners serve.
+//! The admin API: one set of routes, served by two listeners.
 //!
 //! ```text
-//! control   a Unix socket for commands: whoever may open it may do everything             \
-//! http      the admin listener: reading as the files allow, changes only with a token     --> routes --> Desk
+//! control   Unix socket for CLI commands: anyone who can open it has full access       \
+//! http      admin listener: reads as configured, changes only with a token             --> routes --> AdminBackend
 //! ```
 //!
-//! [`desk`]: the functions of the server that routes call. [`caller`], [`guard`]: who sends a request, and whether it is allowed.
-//! [`events`]: the latest events. [`page`]: the operator's page. `aside`: builds large replies where they delay neither probes nor answers.
+//! [`backend`] has the server functions that routes call. [`authorization`] and [`token_auth`] authenticate
+//! and authorize requests. [`events`] buffers recent events. [`dashboard`] renders the dashboard.
+//! `background` builds large responses without delaying probes or DNS queries.
 
-mod aside;
-pub mod caller;
+pub mod authorization;
+pub mod backend;
+mod background;
+mod connection_limit;
 #[cfg(unix)]
 pub mod control;
-pub mod desk;
+pub mod dashboard;
 pub mod events;
-pub mod guard;
 pub mod http;
-pub mod page;
 pub mod problem;
 pub mod routes;
-mod seats;
+pub mod token_auth;

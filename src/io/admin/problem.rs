@@ -1,47 +1,47 @@
-//! Errors of requests as JSON, with a sentence for people (RFC 9457).
+//! HTTP error responses as JSON problem details (RFC 9457).
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
-/// The media type of a [`Problem`] as JSON.
-pub(super) const MEDIA_TYPE: &str = "application/problem+json";
+/// The media type of a [`ApiError`] response.
+pub(super) const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
 
-/// The error of a request.
+/// An error response of the admin API, sent as RFC 9457 problem details.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Problem {
+pub struct ApiError {
     pub(super) status: StatusCode,
-    /// The error as a sentence.
+    /// The human-readable error message.
     detail: String,
-    /// A header of the response.
+    /// An additional response header.
     header: Option<(header::HeaderName, &'static str)>,
 }
 
-impl Problem {
-    /// An error of this status; `detail` is a sentence.
-    pub fn new(status: StatusCode, detail: impl Into<String>) -> Problem {
-        Problem { status, detail: detail.into(), header: None }
+impl ApiError {
+    /// Creates an error with an HTTP status and a human-readable message.
+    pub fn new(status: StatusCode, detail: impl Into<String>) -> ApiError {
+        ApiError { status, detail: detail.into(), header: None }
     }
 
-    /// The request is well-formed and rejected (422).
-    pub fn refused(detail: impl Into<String>) -> Problem {
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
+    /// Creates a 422 error, for a request that is well-formed but rejected.
+    pub fn unprocessable_entity(detail: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
     }
 
-    /// Adds a header.
-    pub fn with(self, name: header::HeaderName, value: &'static str) -> Problem {
-        Problem { header: Some((name, value)), ..self }
+    /// Sets the additional response header.
+    pub fn with_header(self, name: header::HeaderName, value: &'static str) -> ApiError {
+        ApiError { header: Some((name, value)), ..self }
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let Problem { status, detail, header } = self;
+        let ApiError { status, detail, header } = self;
         let title = status.canonical_reason().unwrap_or("Error");
         let body =
             json!({ "type": "about:blank", "title": title, "status": status.as_u16(), "detail": detail });
         let mut response =
-            (status, [(header::CONTENT_TYPE, MEDIA_TYPE)], body.to_string() + "\n").into_response();
+            (status, [(header::CONTENT_TYPE, PROBLEM_MEDIA_TYPE)], body.to_string() + "\n").into_response();
         if let Some((name, value)) = header {
             response.headers_mut().insert(name, header::HeaderValue::from_static(value));
         }
@@ -49,8 +49,8 @@ impl IntoResponse for Problem {
     }
 }
 
-/// The sentence in the JSON of a problem.
-pub(super) fn detail(body: &str) -> Option<String> {
+/// Extracts the `detail` message from a problem details JSON body.
+pub(super) fn parse_detail(body: &str) -> Option<String> {
     let body: Value = serde_json::from_str(body).ok()?;
     body["detail"].as_str().map(str::to_owned)
 }

@@ -1,5 +1,5 @@
-//! Encodes exchanges as dnstap messages. The structs have those fields of <https://github.com/dnstap/dnstap.pb> that an authoritative
-//! nameserver needs.
+//! Encodes queries and responses as dnstap messages. The structs contain the fields of
+//! <https://github.com/dnstap/dnstap.pb> that an authoritative nameserver needs.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -8,19 +8,19 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::outbox::{Counts, Outbox};
+use super::queue::{DnstapCounters, FrameQueue};
 use crate::serving::answer::query_tap::TappedExchange;
 use crate::serving::answer::worker::Transport;
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Dnstap {
+struct DnstapFrame {
     #[prost(bytes = "bytes", optional, tag = "1")]
     identity: Option<Bytes>,
     #[prost(bytes = "bytes", optional, tag = "2")]
     version: Option<Bytes>,
     #[prost(message, optional, tag = "14")]
-    message: Option<Message>,
-    /// 1: a message, the only type.
+    message: Option<DnstapMessage>,
+    /// Always 1 (`MESSAGE`), the only defined type.
     #[prost(int32, required, tag = "15")]
     kind: i32,
 }
@@ -31,7 +31,7 @@ const AUTH_QUERY: i32 = 1;
 const AUTH_RESPONSE: i32 = 2;
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Message {
+struct DnstapMessage {
     #[prost(int32, required, tag = "1")]
     kind: i32,
     /// 1: IPv4, 2: IPv6.
@@ -62,76 +62,88 @@ struct Message {
     response_message: Option<Vec<u8>>,
 }
 
-/// Puts exchanges into an outbox.
+/// Encodes queries and responses as dnstap frames and queues them for the reader.
 #[derive(Debug)]
-pub struct Sender {
+pub struct DnstapSender {
     identity: Bytes,
     version: Bytes,
-    outbox: Arc<Outbox>,
-    counts: Arc<Counts>,
+    queue: Arc<FrameQueue>,
+    counters: Arc<DnstapCounters>,
 }
 
-impl Sender {
-    /// A sender for a server with this name and version.
-    pub fn new(name: &str, version: &'static str, outbox: Arc<Outbox>, counts: Arc<Counts>) -> Sender {
+impl DnstapSender {
+    /// Creates a sender that identifies the server by `name` and `version`.
+    pub fn new(
+        name: &str,
+        version: &'static str,
+        queue: Arc<FrameQueue>,
+        counters: Arc<DnstapCounters>,
+    ) -> DnstapSender {
         let identity = Bytes::copy_from_slice(name.as_bytes());
-        Sender { identity, version: Bytes::from_static(version.as_bytes()), outbox, counts }
+        DnstapSender { identity, version: Bytes::from_static(version.as_bytes()), queue, counters }
     }
 
-    /// The outbox.
-    pub fn outbox(&self) -> &Outbox {
-        &self.outbox
+    /// Returns the queue that this sender writes to.
+    pub fn queue(&self) -> &FrameQueue {
+        &self.queue
     }
 
-    /// Sends a query, and its answer if there was one. `since_1970` converts instants to wall-clock times.
-    pub fn send(&self, exchange: &TappedExchange<'_>, since_1970: impl Fn(Instant) -> Duration) {
-        let ends = &exchange.endpoints;
-        let (came, done) = (since_1970(exchange.received_at), since_1970(exchange.answered_at));
-        let both = Message {
+    /// Queues a query, and its response if there was one. `to_unix_time` converts instants to wall-clock
+    /// time.
+    pub fn send_exchange(&self, exchange: &TappedExchange<'_>, to_unix_time: impl Fn(Instant) -> Duration) {
+        let endpoints = &exchange.endpoints;
+        let (query_time, response_time) =
+            (to_unix_time(exchange.received_at), to_unix_time(exchange.answered_at));
+        let common = DnstapMessage {
             kind: AUTH_QUERY,
-            socket_family: Some(if ends.peer.is_ipv4() { 1 } else { 2 }),
-            socket_protocol: Some(match ends.transport {
+            socket_family: Some(if endpoints.peer.is_ipv4() { 1 } else { 2 }),
+            socket_protocol: Some(match endpoints.transport {
                 Transport::Udp => 1,
                 Transport::Tcp => 2,
                 Transport::Tls | Transport::LegacyTls => 3,
                 Transport::Https => 4,
                 Transport::Quic => 7,
             }),
-            query_address: Some(octets(ends.peer.ip())),
-            response_address: Some(octets(ends.local.ip())),
-            query_port: Some(ends.peer.port().into()),
-            response_port: Some(ends.local.port().into()),
-            query_time_sec: Some(came.as_secs()),
-            query_time_nsec: Some(came.subsec_nanos()),
-            ..Message::default()
+            query_address: Some(ip_to_bytes(endpoints.peer.ip())),
+            response_address: Some(ip_to_bytes(endpoints.local.ip())),
+            query_port: Some(endpoints.peer.port().into()),
+            response_port: Some(endpoints.local.port().into()),
+            query_time_sec: Some(query_time.as_secs()),
+            query_time_nsec: Some(query_time.subsec_nanos()),
+            ..DnstapMessage::default()
         };
-        self.put(Message { query_message: Some(exchange.query.to_vec()), ..both.clone() });
+        self.enqueue_message(DnstapMessage {
+            query_message: Some(exchange.query.to_vec()),
+            ..common.clone()
+        });
         if !exchange.response.is_empty() {
-            self.put(Message {
+            self.enqueue_message(DnstapMessage {
                 kind: AUTH_RESPONSE,
-                response_time_sec: Some(done.as_secs()),
-                response_time_nsec: Some(done.subsec_nanos()),
+                response_time_sec: Some(response_time.as_secs()),
+                response_time_nsec: Some(response_time.subsec_nanos()),
                 response_message: Some(exchange.response.to_vec()),
-                ..both
+                ..common
             });
         }
     }
 
-    fn put(&self, message: Message) {
+    /// Appends `message` to the queue as a length-prefixed frame, or counts it as dropped if the queue is
+    /// full.
+    fn enqueue_message(&self, message: DnstapMessage) {
         let (identity, version) = (Some(self.identity.clone()), Some(self.version.clone()));
-        let frame = Dnstap { identity, version, message: Some(message), kind: 1 };
-        let is_put = self.outbox.put(|frames| {
+        let frame = DnstapFrame { identity, version, message: Some(message), kind: 1 };
+        let is_queued = self.queue.try_push(|frames| {
             let len = u32::try_from(frame.encoded_len()).expect("a DNS message has at most 65,535 octets");
             frames.extend(len.to_be_bytes());
             frame.encode(frames).expect("a Vec takes all that is written");
         });
-        if !is_put {
-            self.counts.dropped.increment();
+        if !is_queued {
+            self.counters.dropped.increment();
         }
     }
 }
 
-fn octets(address: IpAddr) -> Vec<u8> {
+fn ip_to_bytes(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(v4) => v4.octets().into(),
         IpAddr::V6(v6) => v6.octets().into(),

@@ -1,15 +1,15 @@
-//! dnstap: streams whole queries and answers, with times and addresses, to a reader on a socket.
+//! dnstap: streams complete queries and responses, with timestamps and addresses, to a reader over a socket.
 //!
 //! ```text
-//! message   an exchange -> AUTH_QUERY, AUTH_RESPONSE in protobuf, a frame each --> Outbox, which is bounded
-//! stream    Outbox --> Frame Streams to the reader: handshake, frames, farewell; it reconnects by itself
+//! message       query and response -> AUTH_QUERY, AUTH_RESPONSE in protobuf, one frame each -> bounded FrameQueue
+//! frame_stream  FrameQueue -> Frame Streams to the reader: handshake, frames, shutdown; reconnects automatically
 //! ```
 #![allow(clippy::disallowed_methods, reason = "this shell has a clock and sockets of its own")]
 
+mod frame_stream;
 mod message;
-mod outbox;
-mod stream;
+mod queue;
 
-pub use message::Sender;
-pub use outbox::{Counts, Outbox};
-pub use stream::run;
+pub use frame_stream::run_writer;
+pub use message::DnstapSender;
+pub use queue::{DnstapCounters, FrameQueue};

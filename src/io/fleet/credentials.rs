@@ -1,8 +1,10 @@
-//! The credentials of a server: the fleet's private authority, this server's certificate and key, and what is signed with it.
+//! A server's fleet credentials: the fleet's private CA, the server's certificate and key, and signing with
+//! that key.
 //!
-//! The first server makes the authority, and keeps its key. It makes the certificates of all others, and renews them long before their end;
-//! they find the new ones in its gossip. A renewed certificate has the same key, so signatures stay valid.
-#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+//! The first server creates the CA and holds its key. It issues the certificates of all other servers and
+//! renews them long before they expire; they receive the new ones through gossip. A renewed certificate has
+//! the same key, so existing signatures stay valid.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,111 +28,113 @@ use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use crate::base::cert_expiry;
 
-/// How long a certificate lasts.
-pub const LASTS: Duration = Duration::from_secs(365 * DAY_S);
-/// A certificate is renewed once it lasts no longer than this: half a year for the authority's server to come back.
-pub const RENEWED_BEFORE: Duration = Duration::from_secs(180 * DAY_S);
-const DAY_S: u64 = 86_400;
-/// The subject of the authority, by which certificates name their issuer.
-const AUTHORITY: &str = "steerdns fleet";
-/// The name that all certificates of a fleet have, so that a server can connect to an address without knowing whose it is.
-const MEMBER: &str = "member.steerdns-fleet";
-/// The end of the name that only one server's certificate has.
-const NAME: &str = ".name.steerdns-fleet";
-/// The octets before the point in the SubjectPublicKeyInfo of a P-256 key (RFC 5480 §2).
-const SPKI_HEAD: usize = 26;
+/// The validity period of a certificate.
+pub const CERT_VALIDITY: Duration = Duration::from_secs(365 * SECS_PER_DAY);
+/// A certificate is renewed once it has at most this much time left. This gives the CA's server half a year
+/// to come back from an outage.
+pub const RENEWAL_WINDOW: Duration = Duration::from_secs(180 * SECS_PER_DAY);
+const SECS_PER_DAY: u64 = 86_400;
+/// The CA's common name, by which certificates identify their issuer.
+const CA_COMMON_NAME: &str = "steerdns fleet";
+/// The DNS name shared by all certificates of a fleet, so that a server can connect to an address without
+/// knowing which server is there.
+const SHARED_DNS_NAME: &str = "member.steerdns-fleet";
+/// The suffix of the DNS name that identifies an individual server.
+const SERVER_NAME_SUFFIX: &str = ".name.steerdns-fleet";
+/// The number of bytes before the point in the SubjectPublicKeyInfo of a P-256 key (RFC 5480 §2).
+const SPKI_PREFIX_LEN: usize = 26;
 
-/// Octets that JSON holds as base64.
+/// Bytes that are serialized as a base64 string.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Octets(pub Vec<u8>);
+pub struct Base64Bytes(pub Vec<u8>);
 
-impl Octets {
-    /// The octets in base64.
-    pub fn text(&self) -> String {
+impl Base64Bytes {
+    /// Encodes the bytes as standard base64.
+    pub fn to_base64(&self) -> String {
         STANDARD.encode(&self.0)
     }
 
-    /// Reads [`Octets::text`].
-    pub fn parse(text: &str) -> Option<Octets> {
-        STANDARD.decode(text).ok().map(Octets)
+    /// Decodes the output of [`Base64Bytes::to_base64`].
+    pub fn from_base64(text: &str) -> Option<Base64Bytes> {
+        STANDARD.decode(text).ok().map(Base64Bytes)
     }
 }
 
-impl Serialize for Octets {
+impl Serialize for Base64Bytes {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&self.text())
+        serializer.serialize_str(&self.to_base64())
     }
 }
 
-impl<'de> Deserialize<'de> for Octets {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Octets, D::Error> {
+impl<'de> Deserialize<'de> for Base64Bytes {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Base64Bytes, D::Error> {
         let text = String::deserialize(deserializer)?;
-        STANDARD.decode(text).map(Octets).map_err(serde::de::Error::custom)
+        STANDARD.decode(text).map(Base64Bytes).map_err(serde::de::Error::custom)
     }
 }
 
-/// The credentials of one server, as the state directory has them.
+/// The credentials of one fleet server, as stored in the state directory.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Credentials {
+pub struct FleetCredentials {
     /// The server's name.
     pub name: Arc<str>,
-    /// The authority's certificate.
-    pub authority: Octets,
-    /// The authority's private key, on the server that made it.
+    /// The CA certificate.
+    pub authority: Base64Bytes,
+    /// The CA's private key. Present only on the server that created the fleet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub authority_key: Option<Octets>,
+    pub authority_key: Option<Base64Bytes>,
     /// The server's certificate.
-    pub certificate: Octets,
+    pub certificate: Base64Bytes,
     /// The server's private key.
-    pub key: Octets,
+    pub key: Base64Bytes,
     /// An address of the server that added this one, for steerdns.toml.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<String>,
     /// The public keys of servers that were removed from the fleet.
     #[serde(skip)]
-    pub removed: BTreeSet<Octets>,
+    pub removed: BTreeSet<Base64Bytes>,
 }
 
-impl std::fmt::Debug for Credentials {
-    /// Shows no key.
+impl std::fmt::Debug for FleetCredentials {
+    /// Omits the keys.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Credentials").field("name", &self.name).finish_non_exhaustive()
     }
 }
 
-/// Why credentials cannot be made or used: a sentence.
-type Fault = String;
+/// A message that explains why credentials cannot be created or used.
+type CredentialsError = String;
 
-impl Credentials {
-    /// Makes a new fleet with a first server.
+impl FleetCredentials {
+    /// Creates a new fleet CA and the credentials of its first server, `name`.
     ///
     /// # Errors
-    /// The system has no random numbers.
-    pub fn found(name: &str) -> Result<Credentials, Fault> {
+    /// Fails if the system's random number generator is unavailable.
+    pub fn create_fleet(name: &str) -> Result<FleetCredentials, CredentialsError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| error.to_string())?;
-        let authority = authority()?.self_signed(&key).map_err(|error| error.to_string())?;
-        let founder = Credentials {
+        let authority = ca_params()?.self_signed(&key).map_err(|error| error.to_string())?;
+        let founder = FleetCredentials {
             name: "".into(),
-            authority: Octets(authority.der().to_vec()),
-            authority_key: Some(Octets(key.serialize_der())),
-            certificate: Octets::default(),
-            key: Octets::default(),
+            authority: Base64Bytes(authority.der().to_vec()),
+            authority_key: Some(Base64Bytes(key.serialize_der())),
+            certificate: Base64Bytes::default(),
+            key: Base64Bytes::default(),
             peer: None,
             removed: BTreeSet::new(),
         };
         let authority_key = founder.authority_key.clone();
-        Ok(Credentials { authority_key, ..founder.admit(name)? })
+        Ok(FleetCredentials { authority_key, ..founder.issue_credentials(name)? })
     }
 
-    /// Makes the credentials of another server.
+    /// Generates a key and certificate for a new server called `name`.
     ///
     /// # Errors
-    /// This server does not have the authority's key, or `name` cannot be a server's.
-    pub fn admit(&self, name: &str) -> Result<Credentials, Fault> {
+    /// Fails if this server does not have the CA key, or `name` is not a valid server name.
+    pub fn issue_credentials(&self, name: &str) -> Result<FleetCredentials, CredentialsError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| error.to_string())?;
-        let certificate = self.certify(name, &key)?;
-        let (authority, key) = (self.authority.clone(), Octets(key.serialize_der()));
-        Ok(Credentials {
+        let certificate = self.issue_certificate(name, &key)?;
+        let (authority, key) = (self.authority.clone(), Base64Bytes(key.serialize_der()));
+        Ok(FleetCredentials {
             name: name.into(),
             authority,
             authority_key: None,
@@ -141,75 +145,87 @@ impl Credentials {
         })
     }
 
-    fn certify(&self, name: &str, key: &impl PublicKeyData) -> Result<Octets, Fault> {
-        let none = "the key of the fleet's authority is on another server, where `steerdns fleet init` ran: use that one";
-        let authority_key = self.authority_key.as_ref().ok_or(none)?;
+    /// Signs a certificate for server `name` and its public `key` with the CA key. Fails if this server does
+    /// not have the CA key.
+    fn issue_certificate(
+        &self,
+        name: &str,
+        key: &impl PublicKeyData,
+    ) -> Result<Base64Bytes, CredentialsError> {
+        let no_ca_key = "the key of the fleet's authority is on another server, where `steerdns fleet init` ran: use that one";
+        let authority_key = self.authority_key.as_ref().ok_or(no_ca_key)?;
         let authority_key = KeyPair::from_pkcs8_der_and_sign_algo(
             &PrivatePkcs8KeyDer::from(&*authority_key.0),
             &PKCS_ECDSA_P256_SHA256,
         );
-        let issuer = Issuer::new(authority()?, authority_key.map_err(|error| error.to_string())?);
-        let names = [MEMBER.to_owned(), format!("{name}{NAME}")];
+        let issuer = Issuer::new(ca_params()?, authority_key.map_err(|error| error.to_string())?);
+        let names = [SHARED_DNS_NAME.to_owned(), format!("{name}{SERVER_NAME_SUFFIX}")];
         let mut params =
             CertificateParams::new(names).map_err(|_| format!("`{name}` is no name of a server"))?;
         params.distinguished_name.push(DnType::CommonName, name);
-        let [(year, month, day), (last_year, last_month, last_day)] = [0, LASTS.as_secs() / DAY_S].map(date);
+        let [(year, month, day), (last_year, last_month, last_day)] =
+            [0, CERT_VALIDITY.as_secs() / SECS_PER_DAY].map(validity_date);
         params.not_before = date_time_ymd(year, month, day);
         params.not_after = date_time_ymd(last_year, last_month, last_day);
         let certificate = params.signed_by(key, &issuer).map_err(|error| error.to_string())?;
-        Ok(Octets(certificate.der().to_vec()))
+        Ok(Base64Bytes(certificate.der().to_vec()))
     }
 
-    /// Renews the certificate of a server, if that is due and this server has the authority's key.
-    pub fn renew(&self, certificate: &Octets) -> Option<Octets> {
+    /// Returns a renewed version of a member's `certificate`, if renewal is due and this server has the CA
+    /// key.
+    pub fn renew_certificate(&self, certificate: &Base64Bytes) -> Option<Base64Bytes> {
         self.authority_key.as_ref()?;
-        let left = cert_expiry::remaining_validity(&certificate.0, std::time::SystemTime::now())?;
-        if left > RENEWED_BEFORE {
+        let remaining = cert_expiry::remaining_validity(&certificate.0, std::time::SystemTime::now())?;
+        if remaining > RENEWAL_WINDOW {
             return None;
         }
-        // An expired certificate is renewed, too: whoever shows it proves to have its key.
-        let member =
-            self.member_at(certificate, None).filter(|member| !self.removed.contains(&member.key.0))?;
-        self.certify(&member.name, &member.key).ok()
+        // Expired certificates are renewed too, since using one requires possession of its key.
+        let member = self
+            .verify_member_at(certificate, None)
+            .filter(|member| !self.removed.contains(&member.key.0))?;
+        self.issue_certificate(&member.name, &member.key).ok()
     }
 
-    /// Takes a renewed certificate, if it is for this server's key and lasts longer than the present one.
-    pub fn take(&mut self, renewed: &Octets) -> bool {
-        let left = |certificate: &Octets| {
+    /// Replaces this server's certificate with `renewed` if that is for the same name and key and expires
+    /// later. Returns whether it was replaced.
+    pub fn adopt_renewed_certificate(&mut self, renewed: &Base64Bytes) -> bool {
+        let remaining = |certificate: &Base64Bytes| {
             cert_expiry::remaining_validity(&certificate.0, std::time::SystemTime::now())
         };
-        let own = self.member_at(&self.certificate, None);
-        let is_own = own.is_some() && self.member_at(renewed, None) == own;
-        let is_better = is_own && left(renewed) > left(&self.certificate);
-        if is_better {
+        let own_identity = self.verify_member_at(&self.certificate, None);
+        let is_own = own_identity.is_some() && self.verify_member_at(renewed, None) == own_identity;
+        let expires_later = is_own && remaining(renewed) > remaining(&self.certificate);
+        if expires_later {
             self.certificate = renewed.clone();
         }
-        is_better
+        expires_later
     }
 
-    /// How long the certificate still lasts.
-    pub fn left(&self) -> Duration {
+    /// Returns the time until this server's certificate expires.
+    pub fn remaining_validity(&self) -> Duration {
         cert_expiry::remaining_validity(&self.certificate.0, std::time::SystemTime::now()).unwrap_or_default()
     }
 
-    /// The server to which the authority gave a certificate; `None`: it is a stranger's, expired, or of a removed server.
-    pub fn member(&self, certificate: &Octets) -> Option<Member> {
-        self.member_at(certificate, Some(UnixTime::now()))
+    /// Verifies `certificate` against the fleet CA and returns its owner. Returns `None` if it is from
+    /// another CA, has expired, or belongs to a removed server.
+    pub fn verify_member(&self, certificate: &Base64Bytes) -> Option<MemberIdentity> {
+        self.verify_member_at(certificate, Some(UnixTime::now()))
             .filter(|member| !self.removed.contains(&member.key.0))
     }
 
-    /// The public key of a certificate of this fleet, whether or not that is still valid.
-    pub fn key_of(&self, certificate: &Octets) -> Option<Octets> {
-        self.member_at(certificate, None).map(|member| member.key.0)
+    /// Returns the public key of a certificate issued by the fleet CA, even if it has expired.
+    pub fn extract_public_key(&self, certificate: &Base64Bytes) -> Option<Base64Bytes> {
+        self.verify_member_at(certificate, None).map(|member| member.key.0)
     }
 
-    /// [`Credentials::member`] at another time, removed servers included; `None`: whenever the certificate was valid.
-    fn member_at(&self, certificate: &Octets, at: Option<UnixTime>) -> Option<Member> {
+    /// Like [`FleetCredentials::verify_member`], but verifies at `time` and accepts removed servers. If
+    /// `time` is `None`, expiry is ignored.
+    fn verify_member_at(&self, certificate: &Base64Bytes, time: Option<UnixTime>) -> Option<MemberIdentity> {
         let (authority, der) =
             (CertificateDer::from(&*self.authority.0), CertificateDer::from(&*certificate.0));
-        let at = match at {
-            Some(at) => at,
-            // A minute before its end.
+        let time = match time {
+            Some(time) => time,
+            // One minute before it expires.
             None => UnixTime::since_unix_epoch(
                 cert_expiry::expiry_time(&certificate.0)?.saturating_sub(Duration::from_secs(60)),
             ),
@@ -217,90 +233,100 @@ impl Credentials {
         let (anchor, certificate) =
             (anchor_from_trusted_cert(&authority).ok()?, EndEntityCert::try_from(&der).ok()?);
         let (algorithms, usage) = ([webpki::ring::ECDSA_P256_SHA256], KeyUsage::client_auth());
-        certificate.verify_for_usage(&algorithms, &[anchor], &[], at, usage, None, None).ok()?;
-        let name = certificate.valid_dns_names().find_map(|name| name.strip_suffix(NAME))?.into();
-        let key = certificate.subject_public_key_info().as_ref().get(SPKI_HEAD..)?.to_vec();
-        Some(Member { name, key: PublicKey(Octets(key)) })
+        certificate.verify_for_usage(&algorithms, &[anchor], &[], time, usage, None, None).ok()?;
+        let name =
+            certificate.valid_dns_names().find_map(|name| name.strip_suffix(SERVER_NAME_SUFFIX))?.into();
+        let key = certificate.subject_public_key_info().as_ref().get(SPKI_PREFIX_LEN..)?.to_vec();
+        Some(MemberIdentity { name, key: MemberPublicKey(Base64Bytes(key)) })
     }
 
-    /// The signer of this server's values and changes.
+    /// Returns the signer for this server's gossip values and commands.
     ///
     /// # Errors
-    /// The key is damaged.
-    pub fn signer(&self) -> Result<FleetSigner, Fault> {
-        let key = provider::sign::any_ecdsa_type(&private(&self.key)).map_err(|error| error.to_string())?;
+    /// Fails if the private key is corrupt.
+    pub fn signer(&self) -> Result<FleetSigner, CredentialsError> {
+        let key = provider::sign::any_ecdsa_type(&to_private_key_der(&self.key))
+            .map_err(|error| error.to_string())?;
         Ok(FleetSigner { name: Arc::clone(&self.name), key })
     }
 
-    /// Checks a signature by the key of a certificate, which need not be valid any more.
-    pub fn verify(&self, certificate: &Octets, text: &str, signature: &Octets) -> Option<Member> {
-        let member = self.member_at(certificate, None)?;
-        is_signed(certificate, text, signature).then_some(member)
+    /// Verifies that the owner of `certificate` signed `text`, and returns that owner. The certificate must
+    /// be from the fleet CA, but may have expired.
+    pub fn verify_signature(
+        &self,
+        certificate: &Base64Bytes,
+        text: &str,
+        signature: &Base64Bytes,
+    ) -> Option<MemberIdentity> {
+        let member = self.verify_member_at(certificate, None)?;
+        is_valid_signature(certificate, text, signature).then_some(member)
     }
 
-    /// The settings of TLS, for both ends of a connection.
+    /// Builds the mutual TLS configuration for both ends of a connection.
     ///
     /// # Errors
-    /// A certificate or key is damaged.
-    pub fn tls(&self) -> Result<Tls, Fault> {
-        let fault = |error: rustls::Error| error.to_string();
+    /// Fails if a certificate or key is corrupt.
+    pub fn build_tls_config(&self) -> Result<FleetTlsConfig, CredentialsError> {
+        let stringify = |error: rustls::Error| error.to_string();
         let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from(self.authority.0.clone())).map_err(fault)?;
+        roots.add(CertificateDer::from(self.authority.0.clone())).map_err(stringify)?;
         let (roots, crypto) = (Arc::new(roots), Arc::new(provider::default_provider()));
         let chain = || vec![CertificateDer::from(self.certificate.0.clone())];
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&crypto));
         let verifier = verifier.build().map_err(|error| error.to_string())?;
         let server =
             ServerConfig::builder_with_provider(Arc::clone(&crypto)).with_protocol_versions(&[&TLS13]);
-        let server = server.map_err(fault)?.with_client_cert_verifier(verifier);
-        let server = server.with_single_cert(chain(), private(&self.key)).map_err(fault)?;
+        let server = server.map_err(stringify)?.with_client_cert_verifier(verifier);
+        let server = server.with_single_cert(chain(), to_private_key_der(&self.key)).map_err(stringify)?;
         let client = ClientConfig::builder_with_provider(crypto).with_protocol_versions(&[&TLS13]);
-        let client = client.map_err(fault)?.with_root_certificates(roots);
-        let client = client.with_client_auth_cert(chain(), private(&self.key)).map_err(fault)?;
-        let name = ServerName::try_from(MEMBER).map_err(|error| error.to_string())?;
-        Ok(Tls { server: Arc::new(server), client: Arc::new(client), name })
+        let client = client.map_err(stringify)?.with_root_certificates(roots);
+        let client =
+            client.with_client_auth_cert(chain(), to_private_key_der(&self.key)).map_err(stringify)?;
+        let name = ServerName::try_from(SHARED_DNS_NAME).map_err(|error| error.to_string())?;
+        Ok(FleetTlsConfig { server: Arc::new(server), client: Arc::new(client), server_name: name })
     }
 
-    /// The credentials as one line without spaces, for `steerdns fleet join`.
-    pub fn line(&self) -> String {
+    /// Encodes the credentials as a single line without spaces, for `steerdns fleet join`.
+    pub fn to_join_token(&self) -> String {
         URL_SAFE_NO_PAD.encode(serde_json::to_vec(self).unwrap_or_default())
     }
 
-    /// Reads [`Credentials::line`]; spaces and line ends within it do no harm.
+    /// Parses the output of [`FleetCredentials::to_join_token`], ignoring any whitespace in it.
     ///
     /// # Errors
-    /// It is another line, or incomplete.
-    pub fn parse(line: &str) -> Result<Credentials, Fault> {
-        let wrong = || "this is no whole line of `steerdns fleet add`".to_owned();
-        let line: String = line.chars().filter(|c| !c.is_whitespace()).collect();
-        let octets = URL_SAFE_NO_PAD.decode(line).map_err(|_| wrong())?;
-        let credentials: Credentials = serde_json::from_slice(&octets).map_err(|_| wrong())?;
+    /// Fails if `token` is not a join token or is incomplete.
+    pub fn parse_join_token(token: &str) -> Result<FleetCredentials, CredentialsError> {
+        let invalid = || "this is no whole line of `steerdns fleet add`".to_owned();
+        let token: String = token.chars().filter(|c| !c.is_whitespace()).collect();
+        let bytes = URL_SAFE_NO_PAD.decode(token).map_err(|_| invalid())?;
+        let credentials: FleetCredentials = serde_json::from_slice(&bytes).map_err(|_| invalid())?;
         credentials.signer()?;
-        let named = credentials.member(&credentials.certificate).map(|member| member.name);
-        if named.as_ref() == Some(&credentials.name) { Ok(credentials) } else { Err(wrong()) }
+        let certified_name = credentials.verify_member(&credentials.certificate).map(|member| member.name);
+        if certified_name.as_ref() == Some(&credentials.name) { Ok(credentials) } else { Err(invalid()) }
     }
 }
 
-/// Whether the key of a certificate, which was checked before, signed a text.
-pub fn is_signed(certificate: &Octets, text: &str, signature: &Octets) -> bool {
+/// Returns whether `signature` over `text` was made with the key of `certificate`. The caller must already
+/// have verified the certificate.
+pub fn is_valid_signature(certificate: &Base64Bytes, text: &str, signature: &Base64Bytes) -> bool {
     let der = CertificateDer::from(&*certificate.0);
     let algorithm = webpki::ring::ECDSA_P256_SHA256;
     let certificate = EndEntityCert::try_from(&der);
-    certificate.is_ok_and(|known| known.verify_signature(algorithm, text.as_bytes(), &signature.0).is_ok())
+    certificate.is_ok_and(|parsed| parsed.verify_signature(algorithm, text.as_bytes(), &signature.0).is_ok())
 }
 
-/// The server of a certificate.
+/// The identity of the server that a certificate was issued to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
+pub struct MemberIdentity {
     /// The server's name.
     pub name: Arc<str>,
-    key: PublicKey,
+    key: MemberPublicKey,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct PublicKey(Octets);
+struct MemberPublicKey(Base64Bytes);
 
-impl PublicKeyData for PublicKey {
+impl PublicKeyData for MemberPublicKey {
     fn der_bytes(&self) -> &[u8] {
         &self.0.0
     }
@@ -310,18 +336,18 @@ impl PublicKeyData for PublicKey {
     }
 }
 
-/// The settings of TLS.
+/// The mutual TLS configuration for fleet connections.
 #[derive(Clone)]
-pub struct Tls {
-    /// The settings for connections from other servers.
+pub struct FleetTlsConfig {
+    /// The configuration for inbound connections.
     pub server: Arc<ServerConfig>,
-    /// The settings for connections to other servers.
+    /// The configuration for outbound connections.
     pub client: Arc<ClientConfig>,
-    /// The name that the other end's certificate must have.
-    pub name: ServerName<'static>,
+    /// The name that the peer's certificate must contain.
+    pub server_name: ServerName<'static>,
 }
 
-/// Signs for a server.
+/// Signs messages with a server's private key.
 #[derive(Clone, Debug)]
 pub struct FleetSigner {
     /// The server's name.
@@ -330,35 +356,38 @@ pub struct FleetSigner {
 }
 
 impl FleetSigner {
-    /// The signature of a text.
-    pub fn sign(&self, text: &str) -> Octets {
+    /// Signs `text`. Returns an empty signature if signing fails.
+    pub fn sign(&self, text: &str) -> Base64Bytes {
         let signer = self.key.choose_scheme(&[SignatureScheme::ECDSA_NISTP256_SHA256]);
         let signature = signer.and_then(|signer| signer.sign(text.as_bytes()).ok());
-        // A P-256 key has this scheme, and signing fails only without random numbers: then nobody believes the text.
-        Octets(signature.unwrap_or_default())
+        // A P-256 key supports this scheme, and signing fails only without a random source. Other servers
+        // then reject the empty signature.
+        Base64Bytes(signature.unwrap_or_default())
     }
 }
 
-fn private(key: &Octets) -> PrivateKeyDer<'static> {
+fn to_private_key_der(key: &Base64Bytes) -> PrivateKeyDer<'static> {
     PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.0.clone()))
 }
 
-/// The parameters of the authority's certificate: the same each time, so that certificates name their issuer correctly.
-fn authority() -> Result<CertificateParams, Fault> {
+/// Returns the parameters of the CA certificate. They never change, so issued certificates always name their
+/// issuer correctly.
+fn ca_params() -> Result<CertificateParams, CredentialsError> {
     let mut params = CertificateParams::new([]).map_err(|error| error.to_string())?;
     params.distinguished_name = rcgen::DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, AUTHORITY);
+    params.distinguished_name.push(DnType::CommonName, CA_COMMON_NAME);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     Ok(params)
 }
 
-/// Year, month and day in so many days, less one: the clocks of others may be behind.
-fn date(days: u64) -> (i32, u8, u8) {
+/// Returns the UTC year, month and day `days` from now, minus one day to allow for peers whose clocks are
+/// behind.
+fn validity_date(days: u64) -> (i32, u8, u8) {
     let hours = i64::try_from(days).unwrap_or(i64::MAX).saturating_sub(1).saturating_mul(24);
     let now = Timestamp::now();
-    let at = now.saturating_add(jiff::SignedDuration::from_hours(hours)).unwrap_or(now);
-    let date = at.to_zoned(jiff::tz::TimeZone::UTC).date();
+    let time = now.saturating_add(jiff::SignedDuration::from_hours(hours)).unwrap_or(now);
+    let date = time.to_zoned(jiff::tz::TimeZone::UTC).date();
     (i32::from(date.year()), date.month().unsigned_abs(), date.day().unsigned_abs())
 }
 
@@ -367,42 +396,52 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whom_the_authority_certified_is_known_by_name_and_signature() {
-        let first = Credentials::found("ns1").unwrap();
-        let second = first.admit("ns2").unwrap();
-        assert_eq!(first.member(&second.certificate).unwrap().name, "ns2".into());
-        assert_eq!(second.member(&first.certificate).unwrap().name, "ns1".into());
+    fn certified_member_is_identified_by_certificate_and_signature() {
+        let first = FleetCredentials::create_fleet("ns1").unwrap();
+        let second = first.issue_credentials("ns2").unwrap();
+        assert_eq!(first.verify_member(&second.certificate).unwrap().name, "ns2".into());
+        assert_eq!(second.verify_member(&first.certificate).unwrap().name, "ns1".into());
         let signature = second.signer().unwrap().sign("drain sin");
-        let author = |text| first.verify(&second.certificate, text, &signature).map(|member| member.name);
+        let author =
+            |text| first.verify_signature(&second.certificate, text, &signature).map(|member| member.name);
         assert_eq!((author("drain sin"), author("drain fra")), (Some("ns2".into()), None));
-        assert!(first.verify(&first.certificate, "drain sin", &signature).is_none());
-        assert!(second.admit("ns3").unwrap_err().contains("another server"));
+        assert!(first.verify_signature(&first.certificate, "drain sin", &signature).is_none());
+        assert!(second.issue_credentials("ns3").unwrap_err().contains("another server"));
 
-        let stranger = Credentials::found("ns2").unwrap();
-        assert!(first.member(&stranger.certificate).is_none());
-        assert!(first.member(&Octets(vec![0x30, 0x82, 0xff])).is_none());
+        let outsider = FleetCredentials::create_fleet("ns2").unwrap();
+        assert!(first.verify_member(&outsider.certificate).is_none());
+        assert!(first.verify_member(&Base64Bytes(vec![0x30, 0x82, 0xff])).is_none());
     }
 
     #[test]
-    fn a_line_brings_a_server_its_credentials_and_half_a_line_none() {
-        let added = Credentials::found("ns1").unwrap().admit("ns2").unwrap();
-        let line = added.line();
-        assert_eq!(Credentials::parse(&format!(" {}\r\n{}\n", &line[..70], &line[70..])), Ok(added));
-        for wrong in ["", "ns2", &line[..line.len() / 2], &line[1..]] {
-            assert!(Credentials::parse(wrong).unwrap_err().contains("steerdns fleet add"), "{wrong}");
+    fn join_token_round_trips_and_a_truncated_one_is_rejected() {
+        let added = FleetCredentials::create_fleet("ns1").unwrap().issue_credentials("ns2").unwrap();
+        let token = added.to_join_token();
+        assert_eq!(
+            FleetCredentials::parse_join_token(&format!(" {}\r\n{}\n", &token[..70], &token[70..])),
+            Ok(added)
+        );
+        for invalid in ["", "ns2", &token[..token.len() / 2], &token[1..]] {
+            assert!(
+                FleetCredentials::parse_join_token(invalid).unwrap_err().contains("steerdns fleet add"),
+                "{invalid}"
+            );
         }
     }
 
     #[test]
-    fn a_certificate_is_renewed_for_the_same_key_alone() {
-        let first = Credentials::found("ns1").unwrap();
-        let mut second = first.admit("ns2").unwrap();
-        assert_eq!(first.renew(&second.certificate), None, "it has a year");
-        assert!(second.left() > LASTS - Duration::from_secs(3 * DAY_S));
-        let member = first.member(&second.certificate).unwrap();
-        let renewed = first.certify("ns2", &member.key).unwrap();
-        assert_eq!(first.member(&renewed), Some(member));
-        assert!(!second.take(&first.certificate) && !second.take(&first.admit("ns2").unwrap().certificate));
-        assert!(second.tls().is_ok());
+    fn renewed_certificate_must_have_the_same_key() {
+        let first = FleetCredentials::create_fleet("ns1").unwrap();
+        let mut second = first.issue_credentials("ns2").unwrap();
+        assert_eq!(first.renew_certificate(&second.certificate), None, "it has a year");
+        assert!(second.remaining_validity() > CERT_VALIDITY - Duration::from_secs(3 * SECS_PER_DAY));
+        let member = first.verify_member(&second.certificate).unwrap();
+        let renewed = first.issue_certificate("ns2", &member.key).unwrap();
+        assert_eq!(first.verify_member(&renewed), Some(member));
+        assert!(
+            !second.adopt_renewed_certificate(&first.certificate)
+                && !second.adopt_renewed_certificate(&first.issue_credentials("ns2").unwrap().certificate)
+        );
+        assert!(second.build_tls_config().is_ok());
     }
 }

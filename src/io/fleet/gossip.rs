@@ -1,17 +1,21 @@
-//! Gossip: each server writes values of its own, and chitchat brings them to all others, also through third servers.
+//! Gossip replication: each server writes its own values, and chitchat spreads them to all others, including
+//! through intermediate servers.
 //!
-//! chitchat sends the values of a server in the order in which they were written, as many as fit into a message of 64 KiB. One that fits into
-//! none would hold back all later ones for ever, so none longer than [`VALUE_MAX`] is written.
+//! chitchat sends a server's values in write order, as many as fit into a 64 KiB message. A value too large
+//! for any message would block all later ones forever, so values longer than [`MAX_ENTRY_LEN`] are never
+//! written.
 //!
-//! Urgent values, such as an operator's change, must not wait behind thousands of votes. So they are also sent directly to all linked servers:
+//! Urgent values, such as operator commands, must not wait behind thousands of votes, so they are also pushed
+//! directly to all connected servers:
 //!
 //! ```text
-//! Usual, Soon --> chitchat --> chitchat of others --> Heard::gossip
-//! First --------> chitchat
-//!   \----------------> wires -----------------------> Heard::told        again by gossip for those that lack it: stamps tell which is new
+//! Normal, High --> chitchat --> peers' chitchat --> GossipSinks::gossip
+//! Immediate -----> chitchat
+//!   \------------> transport ---------------------> GossipSinks::direct   also gossiped, for peers that missed it; stamps identify the newest
 //! ```
 //!
-//! chitchat's loop is one task. If a message makes it panic, another begins with the same values, and nothing else notices.
+//! chitchat runs as a single task. If a message makes it panic, it restarts with the same values, and nothing
+//! else is affected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv6Addr, SocketAddr};
@@ -27,335 +31,360 @@ use chitchat::{
 };
 use tokio::sync::{Mutex, mpsc};
 
-use super::direct;
-use super::mesh::Message;
-use super::stuck::Stuck;
+use super::direct_push;
+use super::mesh::PeerMessage;
+use super::oversized::OversizedSkipper;
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::wire::digest::stable_digest;
 
-/// The most octets of a key and its value together. A message has 64 KiB, of which a digest of 200 servers with long names takes 23.
-pub const VALUE_MAX: usize = 32 << 10;
-/// How often a server gossips with some others.
-const EVERY: Duration = Duration::from_millis(500);
-/// With how many servers to gossip at once about a value of [`Haste::Soon`]; the rest hear of it from these.
-const TOLD_AT_ONCE: usize = 12;
-/// How long chitchat remembers a dead server, and a deleted value.
-const REMEMBERED: Duration = Duration::from_secs(15 * 60);
-/// The most octets that the values of all servers may take together in the engine. Only a server of the fleet that went mad could reach it.
-const OCTETS_MAX: usize = 512 << 20;
-/// How often [`OCTETS_MAX`] is checked.
-const WEIGHED_EVERY: Duration = Duration::from_secs(30);
-/// The pause before the engine begins anew.
-const AGAIN: Duration = Duration::from_secs(1);
-/// chitchat's name for a group of servers. It is the same in all fleets, since certificates keep these apart.
-const CLUSTER: &str = "steerdns";
+/// The maximum combined length of a key and its value, in bytes. A message holds 64 KiB, of which the digest
+/// of 200 servers with long names takes 23 KiB.
+pub const MAX_ENTRY_LEN: usize = 32 << 10;
+/// The interval between gossip rounds.
+const GOSSIP_INTERVAL: Duration = Duration::from_millis(500);
+/// How many servers to gossip with immediately about a [`GossipPriority::High`] value. They relay it to the
+/// rest.
+const URGENT_FANOUT: usize = 12;
+/// How long chitchat remembers a failed server or a deleted value.
+const TOMBSTONE_RETENTION: Duration = Duration::from_secs(15 * 60);
+/// The maximum total size of all servers' values in the engine. Only a malfunctioning fleet member could
+/// reach it.
+const MAX_STATE_BYTES: usize = 512 << 20;
+/// How often [`MAX_STATE_BYTES`] is checked.
+const SIZE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// The delay before the engine restarts.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+/// chitchat's cluster ID. All fleets use the same one, since certificates keep them apart.
+const CLUSTER_ID: &str = "steerdns";
 
-/// A value that a server wrote.
+/// A key-value pair published by a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Written {
-    /// The server's name, as gossip has it.
+pub struct GossipEntry {
+    /// The name of the publishing server, as reported by gossip.
     pub owner: Arc<str>,
-    /// The owner's life in which it wrote the value. Each start of its engine begins a new one, with a greater number;
-    /// chitchat may still pass on values of the last one.
+    /// The owner's engine generation when it wrote the value. Each engine start uses a higher number;
+    /// chitchat may still relay values from the previous one.
     pub generation: u64,
     /// The key.
     pub key: String,
-    /// The value, sealed: see [`members`](super::members).
+    /// The value with its stamp and signature; see [`members`](super::members).
     pub value: String,
 }
 
-/// Messages to and from other servers.
-pub struct Wires {
-    /// Sends a message to a server, or drops it.
-    pub send: Sending,
-    /// Sends a message to all servers that are linked. Returns those that do not get it.
-    pub tell: Telling,
-    /// Closes the connection of a server whose message is malformed, for this reason.
-    pub cut: Cutting,
-    /// The messages that come, with the names of their senders.
-    pub inbox: mpsc::Receiver<Message>,
+/// The callbacks and channel through which gossip exchanges messages with other servers.
+pub struct GossipTransport {
+    /// Sends a message to one server. The message may be dropped.
+    pub send: SendFn,
+    /// Sends a message to all connected servers, and returns those that it could not be sent to.
+    pub broadcast: BroadcastFn,
+    /// Closes the connection to a server that sent a malformed message, with a reason.
+    pub disconnect: DisconnectFn,
+    /// Incoming messages, with the names of their senders.
+    pub inbox: mpsc::Receiver<PeerMessage>,
 }
 
-/// Sends a message to the server of this name, or drops it: see [`Wires::send`].
-pub type Sending = Box<dyn Fn(&str, Vec<u8>) + Send + Sync>;
-/// Sends a message to all linked servers, and returns those that do not get it: see [`Wires::tell`].
-pub type Telling = Box<dyn Fn(Vec<u8>) -> Vec<Arc<str>> + Send + Sync>;
-/// Closes the connection of the server of this name, for a reason: see [`Wires::cut`].
-pub type Cutting = Box<dyn Fn(&str, &str) + Send + Sync>;
+/// Sends a message to the named server, or drops it; see [`GossipTransport::send`].
+pub type SendFn = Box<dyn Fn(&str, Vec<u8>) + Send + Sync>;
+/// Sends a message to all connected servers, and returns those that it could not be sent to; see
+/// [`GossipTransport::broadcast`].
+pub type BroadcastFn = Box<dyn Fn(Vec<u8>) -> Vec<Arc<str>> + Send + Sync>;
+/// Closes the connection to the named server, with a reason; see [`GossipTransport::disconnect`].
+pub type DisconnectFn = Box<dyn Fn(&str, &str) + Send + Sync>;
 
-/// Where the values of other servers go. Those of `told` may come again in `gossip`.
+/// The channels that receive other servers' values. A value sent to `direct` may arrive again on `gossip`.
 #[derive(Clone, Debug)]
-pub struct Heard {
-    /// Takes values of [`Haste::First`], which came directly.
-    pub told: mpsc::UnboundedSender<Written>,
-    /// Takes all values, as gossip brings them.
-    pub gossip: mpsc::UnboundedSender<Written>,
+pub struct GossipSinks {
+    /// Receives [`GossipPriority::Immediate`] values that were pushed directly.
+    pub direct: mpsc::UnboundedSender<GossipEntry>,
+    /// Receives all values as gossip delivers them.
+    pub gossip: mpsc::UnboundedSender<GossipEntry>,
 }
 
-/// How soon the others must have a value.
+/// How urgently a value must reach the other servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Haste {
+pub enum GossipPriority {
     /// Within a second or two.
-    Usual,
-    /// As soon as gossip can: answers depend on it.
-    Soon,
-    /// Before all that gossip has to bring: linked servers get it directly, at once.
-    First,
+    Normal,
+    /// As fast as gossip allows, because DNS responses depend on it.
+    High,
+    /// Ahead of the gossip backlog: pushed directly to connected servers.
+    Immediate,
 }
 
 /// A request to the engine.
 #[derive(Debug)]
-enum Request {
-    Write { key: String, value: String, haste: Haste },
-    Greet(Arc<str>),
+enum EngineRequest {
+    Publish { key: String, value: String, priority: GossipPriority },
+    SyncWith(Arc<str>),
 }
 
-/// Writes this server's values for the others.
+/// A handle for publishing this server's values to the fleet.
 #[derive(Clone, Debug)]
-pub struct Gossip(mpsc::UnboundedSender<Request>);
+pub struct GossipHandle(mpsc::UnboundedSender<EngineRequest>);
 
-impl Gossip {
-    /// Begins to gossip as `name`. The others' values go to `heard`. `generation` is greater than in each earlier life.
-    pub fn start(name: Arc<str>, generation: u64, wires: Wires, heard: Heard) -> Gossip {
-        let (requests, asked) = mpsc::unbounded_channel();
-        tokio::spawn(run(name, generation, wires, heard, requests.downgrade(), asked));
-        Gossip(requests)
+impl GossipHandle {
+    /// Starts gossiping as server `name`, and sends other servers' values to `sinks`. `generation` must be
+    /// higher than in any previous run.
+    pub fn start(
+        name: Arc<str>,
+        generation: u64,
+        transport: GossipTransport,
+        sinks: GossipSinks,
+    ) -> GossipHandle {
+        let (requests, request_rx) = mpsc::unbounded_channel();
+        tokio::spawn(supervise_engine(name, generation, transport, sinks, requests.downgrade(), request_rx));
+        GossipHandle(requests)
     }
 
-    /// Writes a value for the others. One longer than [`VALUE_MAX`] is refused, and logged: the last one stays.
-    pub fn write(&self, key: impl Into<String>, value: String, haste: Haste) {
-        // It fails only while the server ends.
-        let _ = self.0.send(Request::Write { key: key.into(), value, haste });
+    /// Publishes a value to the other servers. An entry longer than [`MAX_ENTRY_LEN`] is rejected and logged,
+    /// and the previous value stays.
+    pub fn publish(&self, key: impl Into<String>, value: String, priority: GossipPriority) {
+        // This fails only during shutdown.
+        let _ = self.0.send(EngineRequest::Publish { key: key.into(), value, priority });
     }
 
-    /// Exchanges all news with a server now.
-    pub fn greet(&self, name: &Arc<str>) {
-        let _ = self.0.send(Request::Greet(Arc::clone(name)));
+    /// Starts a gossip round with server `name` immediately.
+    pub fn sync_with(&self, name: &Arc<str>) {
+        let _ = self.0.send(EngineRequest::SyncWith(Arc::clone(name)));
     }
 }
 
-/// The address by which chitchat knows a server. None is ever connected to: names decide, so that a server may change its address, or have
-/// none.
-fn address(name: &str) -> SocketAddr {
+/// Returns the synthetic address that identifies server `name` in chitchat. Nothing connects to it: messages
+/// are routed by name, so a server may change its real address or have none.
+fn synthetic_address(name: &str) -> SocketAddr {
     let [a, b, c, d] = [48, 32, 16, 0].map(|shift| (stable_digest([name.as_bytes()]) >> shift) as u16);
     SocketAddr::new(Ipv6Addr::new(0xfd00, 0, 0, 0, a, b, c, d).into(), 1)
 }
 
-async fn run(
+/// Runs the chitchat engine until all handles are dropped. Restarts it with a new generation if it fails or
+/// its state grows too large.
+async fn supervise_engine(
     name: Arc<str>,
     mut generation: u64,
-    Wires { send, tell, cut, inbox }: Wires,
-    heard: Heard,
-    requests: mpsc::WeakUnboundedSender<Request>,
-    mut asked: mpsc::UnboundedReceiver<Request>,
+    GossipTransport { send, broadcast, disconnect, inbox }: GossipTransport,
+    sinks: GossipSinks,
+    requests: mpsc::WeakUnboundedSender<EngineRequest>,
+    mut request_rx: mpsc::UnboundedReceiver<EngineRequest>,
 ) {
-    let (told, inbox) = (heard.told, Mutex::new(inbox));
-    let (names, engine, stuck) = Default::default();
-    let wires = Frames(Arc::new(Shared { send, cut, inbox, told, names, engine, stuck, requests }));
-    let mut own = Own::default();
+    let (direct, inbox) = (sinks.direct, Mutex::new(inbox));
+    let (names, engine, skipper) = Default::default();
+    let transport = ChitchatTransport(Arc::new(TransportState {
+        send,
+        disconnect,
+        inbox,
+        direct,
+        names,
+        engine,
+        skipper,
+        requests,
+    }));
+    let mut local = LocalValues::default();
     loop {
         generation += 1;
-        let values = own.values.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
-        let engine = match spawn_chitchat(config(&name, generation), values, &wires).await {
+        let values = local.values.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
+        let engine = match spawn_chitchat(chitchat_config(&name, generation), values, &transport).await {
             Ok(engine) => engine,
             Err(error) => {
                 tracing::error!(target: "steerdns::fleet::gossip", "gossip does not begin: {error:#}");
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RESTART_DELAY).await;
                 continue;
             }
         };
-        *lock_ignore_poison(&wires.0.engine) = Some(engine.chitchat());
+        *lock_ignore_poison(&transport.0.engine) = Some(engine.chitchat());
         let listener = {
-            let (heard, name) = (heard.gossip.clone(), Arc::clone(&name));
+            let (gossip_sink, name) = (sinks.gossip.clone(), Arc::clone(&name));
             engine.chitchat().lock().await.subscribe_event("", move |event| {
                 if event.node.node_id != name {
                     let (owner, generation) = (Arc::clone(&event.node.node_id), event.node.generation_id);
                     let (key, value) = (event.key.to_owned(), event.value.to_owned());
-                    let _ = heard.send(Written { owner, generation, key, value });
+                    let _ = gossip_sink.send(GossipEntry { owner, generation, key, value });
                 }
             })
         };
         let ended = engine.termination_watcher();
         tokio::select! {
             ended = ended => {
-                let why = ended.err().map(|error| format!("{error:#}")).unwrap_or_default();
-                tracing::error!(target: "steerdns::fleet::gossip", "gossip ended, and begins anew: {why}");
+                let reason = ended.err().map(|error| format!("{error:#}")).unwrap_or_default();
+                tracing::error!(target: "steerdns::fleet::gossip", "gossip ended, and begins anew: {reason}");
             }
-            () = overweight(&engine) => {
+            () = wait_for_size_limit(&engine) => {
                 tracing::error!(
                     target: "steerdns::fleet::gossip",
-                    "the values of the fleet take more than {} MiB: gossip begins anew", OCTETS_MAX >> 20
+                    "the values of the fleet take more than {} MiB: gossip begins anew", MAX_STATE_BYTES >> 20
                 );
                 engine.abort();
             }
-            () = serve(&engine, &mut asked, &mut own, &wires.0, &tell) => return,
+            () = handle_requests(&engine, &mut request_rx, &mut local, &transport.0, &broadcast) => return,
         }
         drop(listener);
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RESTART_DELAY).await;
     }
 }
 
-/// Waits until the values of all servers take too much memory.
-async fn overweight(engine: &ChitchatHandle) {
+/// Completes once the values of all servers exceed the memory limit.
+async fn wait_for_size_limit(engine: &ChitchatHandle) {
     loop {
-        tokio::time::sleep(WEIGHED_EVERY).await;
+        tokio::time::sleep(SIZE_CHECK_INTERVAL).await;
         let engine = engine.chitchat();
         let engine = engine.lock().await;
         let values = engine.node_states().values().flat_map(|state| state.key_values());
-        if values.map(|(key, value)| key.len() + value.len()).sum::<usize>() > OCTETS_MAX {
+        if values.map(|(key, value)| key.len() + value.len()).sum::<usize>() > MAX_STATE_BYTES {
             return;
         }
     }
 }
 
-/// The values of this server.
+/// The values that this server has published.
 #[derive(Default)]
-struct Own {
+struct LocalValues {
     values: BTreeMap<String, String>,
-    /// The keys of values that were too long.
-    refused: BTreeSet<String>,
+    /// The keys whose last value was rejected as too long.
+    rejected_keys: BTreeSet<String>,
 }
 
-impl Own {
-    /// Whether a value may be written. Logs the first one of a key that may not.
-    fn admits(&mut self, key: &str, value: &str) -> bool {
-        let octets = key.len() + value.len();
-        if octets <= VALUE_MAX {
-            self.refused.remove(key);
+impl LocalValues {
+    /// Returns whether an entry is small enough to publish. Logs only the first of consecutive rejections for
+    /// a key.
+    fn check_entry_size(&mut self, key: &str, value: &str) -> bool {
+        let len = key.len() + value.len();
+        if len <= MAX_ENTRY_LEN {
+            self.rejected_keys.remove(key);
             return true;
         }
-        if self.refused.insert(key.to_owned()) {
+        if self.rejected_keys.insert(key.to_owned()) {
             tracing::error!(
                 target: "steerdns::fleet::gossip",
-                "`{key}` has {octets} octets, and the fleet takes {VALUE_MAX}: the others do not hear of it"
+                "`{key}` has {len} octets, and the fleet takes {MAX_ENTRY_LEN}: the others do not hear of it"
             );
         }
         false
     }
 }
 
-/// Serves requests until the last [`Gossip`] is dropped.
-async fn serve(
+/// Handles publish and sync requests until the last [`GossipHandle`] is dropped.
+async fn handle_requests(
     engine: &ChitchatHandle,
-    asked: &mut mpsc::UnboundedReceiver<Request>,
-    own: &mut Own,
-    wires: &Shared,
-    tell: &Telling,
+    request_rx: &mut mpsc::UnboundedReceiver<EngineRequest>,
+    local: &mut LocalValues,
+    shared: &TransportState,
+    broadcast: &BroadcastFn,
 ) {
-    let (mut requests, mut first) = (Vec::new(), 0);
-    while asked.recv_many(&mut requests, 1000).await > 0 {
-        let (mut written, mut is_any_urgent) = (Vec::new(), false);
-        let mut frames = direct::Frames::new(engine.chitchat_id().generation_id);
+    let (mut requests, mut fanout_start) = (Vec::new(), 0);
+    while request_rx.recv_many(&mut requests, 1000).await > 0 {
+        let (mut entries, mut is_any_urgent) = (Vec::new(), false);
+        let mut frames = direct_push::PushFrameBuilder::new(engine.chitchat_id().generation_id);
         for request in requests.drain(..) {
             match request {
-                Request::Write { key, value, haste } => {
-                    if !own.admits(&key, &value) {
+                EngineRequest::Publish { key, value, priority } => {
+                    if !local.check_entry_size(&key, &value) {
                         continue;
                     }
-                    match haste {
-                        Haste::Usual => {}
-                        Haste::Soon => is_any_urgent = true,
-                        Haste::First => frames.add(&key, &value),
+                    match priority {
+                        GossipPriority::Normal => {}
+                        GossipPriority::High => is_any_urgent = true,
+                        GossipPriority::Immediate => frames.push_entry(&key, &value),
                     }
-                    written.push((key, value));
+                    entries.push((key, value));
                 }
-                Request::Greet(name) => {
-                    wires.know(&name);
-                    let _ = engine.gossip(address(&name));
+                EngineRequest::SyncWith(name) => {
+                    shared.register_peer(&name);
+                    let _ = engine.gossip(synthetic_address(&name));
                 }
             }
         }
-        if written.is_empty() {
+        if entries.is_empty() {
             continue;
         }
-        let lacking: BTreeSet<Arc<str>> = frames.all().into_iter().flat_map(tell).collect();
+        let missed: BTreeSet<Arc<str>> = frames.into_frames().into_iter().flat_map(broadcast).collect();
         {
             let engine = engine.chitchat();
             let mut engine = engine.lock().await;
-            for (key, value) in &written {
+            for (key, value) in &entries {
                 engine.self_node_state().set(key, value);
             }
         }
-        own.values.extend(written);
-        lacking.iter().for_each(|name| _ = engine.gossip(address(name)));
+        local.values.extend(entries);
+        missed.iter().for_each(|name| _ = engine.gossip(synthetic_address(name)));
         if is_any_urgent {
-            let known = wires.known();
-            first = if known.is_empty() { 0 } else { (first + TOLD_AT_ONCE) % known.len() };
-            for name in known.iter().cycle().skip(first).take(known.len().min(TOLD_AT_ONCE)) {
-                let _ = engine.gossip(address(name));
+            let peers = shared.known_peers();
+            fanout_start = if peers.is_empty() { 0 } else { (fanout_start + URGENT_FANOUT) % peers.len() };
+            for name in peers.iter().cycle().skip(fanout_start).take(peers.len().min(URGENT_FANOUT)) {
+                let _ = engine.gossip(synthetic_address(name));
             }
         }
     }
 }
 
-fn config(name: &Arc<str>, generation: u64) -> ChitchatConfig {
+fn chitchat_config(name: &Arc<str>, generation: u64) -> ChitchatConfig {
     ChitchatConfig {
-        chitchat_id: ChitchatId::new(Arc::clone(name), generation, address(name)),
-        cluster_id: CLUSTER.into(),
-        gossip_interval: EVERY,
-        listen_addr: address(name),
+        chitchat_id: ChitchatId::new(Arc::clone(name), generation, synthetic_address(name)),
+        cluster_id: CLUSTER_ID.into(),
+        gossip_interval: GOSSIP_INTERVAL,
+        listen_addr: synthetic_address(name),
         seed_nodes: Vec::new(),
         failure_detector_config: FailureDetectorConfig {
-            initial_interval: EVERY,
-            dead_node_grace_period: REMEMBERED,
+            initial_interval: GOSSIP_INTERVAL,
+            dead_node_grace_period: TOMBSTONE_RETENTION,
             ..FailureDetectorConfig::default()
         },
-        marked_for_deletion_grace_period: REMEMBERED,
+        marked_for_deletion_grace_period: TOMBSTONE_RETENTION,
         catchup_callback: None,
         extra_liveness_predicate: None,
     }
 }
 
-/// chitchat's transport: its messages go through [`Wires`].
-struct Frames(Arc<Shared>);
+/// Implements chitchat's transport on top of [`GossipTransport`].
+struct ChitchatTransport(Arc<TransportState>);
 
-struct Shared {
-    send: Sending,
-    cut: Cutting,
-    inbox: Mutex<mpsc::Receiver<Message>>,
-    told: mpsc::UnboundedSender<Written>,
-    /// The servers that were ever linked, by the addresses that chitchat knows.
+struct TransportState {
+    send: SendFn,
+    disconnect: DisconnectFn,
+    inbox: Mutex<mpsc::Receiver<PeerMessage>>,
+    direct: mpsc::UnboundedSender<GossipEntry>,
+    /// Every server that has ever been connected, by synthetic address.
     names: std::sync::Mutex<BTreeMap<SocketAddr, Arc<str>>>,
     engine: std::sync::Mutex<Option<Arc<Mutex<Chitchat>>>>,
-    stuck: std::sync::Mutex<Stuck>,
-    requests: mpsc::WeakUnboundedSender<Request>,
+    skipper: std::sync::Mutex<OversizedSkipper>,
+    requests: mpsc::WeakUnboundedSender<EngineRequest>,
 }
 
-impl Shared {
-    fn know(&self, name: &Arc<str>) -> SocketAddr {
-        let address = address(name);
+impl TransportState {
+    /// Records server `name` as a known peer and returns its synthetic address.
+    fn register_peer(&self, name: &Arc<str>) -> SocketAddr {
+        let address = synthetic_address(name);
         lock_ignore_poison(&self.names).entry(address).or_insert_with(|| Arc::clone(name));
         address
     }
 
-    fn known(&self) -> Vec<Arc<str>> {
+    fn known_peers(&self) -> Vec<Arc<str>> {
         lock_ignore_poison(&self.names).values().cloned().collect()
     }
 
-    /// Steps over a value of another server that is too long to pass, and asks for the next ones.
-    fn unblock(&self, from: &Arc<str>, message: &ChitchatMessage) {
+    /// Skips a value of server `from` that is too long to gossip, if `message` reveals one, and requests the
+    /// values after it.
+    fn skip_oversized_value(&self, from: &Arc<str>, message: &ChitchatMessage) {
         let engine = lock_ignore_poison(&self.engine).clone();
-        // If the engine is busy, the next message is as good.
+        // If the engine is busy, the next message will do.
         let Some(Ok(mut engine)) = engine.as_ref().map(|engine| engine.try_lock()) else { return };
-        if lock_ignore_poison(&self.stuck).see(from, message, &mut engine)
+        if lock_ignore_poison(&self.skipper).skip_if_blocked(from, message, &mut engine)
             && let Some(requests) = self.requests.upgrade()
         {
-            let _ = requests.send(Request::Greet(Arc::clone(from)));
+            let _ = requests.send(EngineRequest::SyncWith(Arc::clone(from)));
         }
     }
 }
 
-struct Ends(Arc<Shared>);
+struct ChitchatSocket(Arc<TransportState>);
 
 #[async_trait]
-impl Transport for Frames {
+impl Transport for ChitchatTransport {
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        Ok(Box::new(Ends(Arc::clone(&self.0))))
+        Ok(Box::new(ChitchatSocket(Arc::clone(&self.0))))
     }
 }
 
 #[async_trait]
-impl Socket for Ends {
+impl Socket for ChitchatSocket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         let name = lock_ignore_poison(&self.0.names).get(&to).cloned();
         if let Some(name) = name {
@@ -364,26 +393,26 @@ impl Socket for Ends {
         Ok(())
     }
 
-    /// chitchat drops this future at will; a message that came is not lost then.
+    /// Cancel-safe: chitchat may drop this future at any time without losing a received message.
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
         let mut inbox = self.0.inbox.lock().await;
         loop {
-            let Some((from, octets)) = inbox.recv().await else {
-                // The server ends.
+            let Some((from, bytes)) = inbox.recv().await else {
+                // The server is shutting down.
                 return std::future::pending().await;
             };
-            let address = self.0.know(&from);
-            if let Some(told) = direct::read(&from, &octets) {
-                told.into_iter().for_each(|written| _ = self.0.told.send(written));
+            let address = self.0.register_peer(&from);
+            if let Some(pushed) = direct_push::parse_push_frame(&from, &bytes) {
+                pushed.into_iter().for_each(|entry| _ = self.0.direct.send(entry));
                 continue;
             }
-            // At a malformed message, chitchat may panic instead of returning an error.
-            match catch_unwind(|| ChitchatMessage::deserialize(&mut &*octets)) {
+            // chitchat may panic on a malformed message instead of returning an error.
+            match catch_unwind(|| ChitchatMessage::deserialize(&mut &*bytes)) {
                 Ok(Ok(message)) => {
-                    self.0.unblock(&from, &message);
+                    self.0.skip_oversized_value(&from, &message);
                     return Ok((address, message));
                 }
-                Ok(Err(_)) | Err(_) => (self.0.cut)(&from, "its message is malformed"),
+                Ok(Err(_)) | Err(_) => (self.0.disconnect)(&from, "its message is malformed"),
             }
         }
     }
@@ -393,31 +422,51 @@ impl Socket for Ends {
 mod tests {
     use super::*;
 
-    /// Wires between two servers, each with the other's name and inbox.
-    fn wires(own: &'static str, to: mpsc::Sender<Message>, inbox: mpsc::Receiver<Message>) -> Wires {
-        Wires {
-            send: Box::new(move |_, frame| _ = to.try_send((own.into(), frame))),
-            tell: Box::new(|_| Vec::new()),
-            cut: Box::new(|_, what| panic!("{what}")),
+    /// Builds one side of a transport between two servers: it sends to `to` as `own_name`, and receives from
+    /// `inbox`.
+    fn test_transport(
+        own_name: &'static str,
+        to: mpsc::Sender<PeerMessage>,
+        inbox: mpsc::Receiver<PeerMessage>,
+    ) -> GossipTransport {
+        GossipTransport {
+            send: Box::new(move |_, frame| _ = to.try_send((own_name.into(), frame))),
+            broadcast: Box::new(|_| Vec::new()),
+            disconnect: Box::new(|_, reason| panic!("{reason}")),
             inbox,
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_an_earlier_release_says_after_a_value_that_is_too_long_is_heard() {
-        let ((to_new, of_new), (to_old, of_old)) = (mpsc::channel(100), mpsc::channel(100));
-        let ((told, _told), (gossip, mut heard)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
-        let new = Gossip::start("new".into(), 1, wires("new", to_old, of_new), Heard { told, gossip });
-        // An earlier release writes values of any length.
-        let Wires { send, cut, inbox, .. } = wires("old", to_new, of_old);
-        let (told, inbox) = (mpsc::unbounded_channel().0, Mutex::new(inbox));
-        let (names, engine, stuck) = Default::default();
+    async fn values_after_an_oversized_one_from_an_older_release_are_received() {
+        let ((to_new, new_inbox), (to_old, old_inbox)) = (mpsc::channel(100), mpsc::channel(100));
+        let ((direct, _direct), (gossip, mut received)) =
+            (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let new = GossipHandle::start(
+            "new".into(),
+            1,
+            test_transport("new", to_old, new_inbox),
+            GossipSinks { direct, gossip },
+        );
+        // Older releases write values of any length.
+        let GossipTransport { send, disconnect, inbox, .. } = test_transport("old", to_new, old_inbox);
+        let (direct, inbox) = (mpsc::unbounded_channel().0, Mutex::new(inbox));
+        let (names, engine, skipper) = Default::default();
         let (requests, _requests) = mpsc::unbounded_channel();
         let requests = requests.downgrade();
-        let frames = Frames(Arc::new(Shared { send, cut, inbox, told, names, engine, stuck, requests }));
-        frames.0.know(&"new".into());
-        let old = spawn_chitchat(config(&"old".into(), 1), Vec::new(), &frames).await.unwrap();
-        new.greet(&"old".into());
+        let frames = ChitchatTransport(Arc::new(TransportState {
+            send,
+            disconnect,
+            inbox,
+            direct,
+            names,
+            engine,
+            skipper,
+            requests,
+        }));
+        frames.0.register_peer(&"new".into());
+        let old = spawn_chitchat(chitchat_config(&"old".into(), 1), Vec::new(), &frames).await.unwrap();
+        new.sync_with(&"old".into());
         for number in 0..30 {
             {
                 let engine = old.chitchat();
@@ -427,14 +476,14 @@ mod tests {
                 values.set("incidents", format!("{number}").repeat(70_000));
                 values.set("pulse", number);
             }
-            let pulse = async {
-                while let Some(written) = heard.recv().await {
-                    if written.key == "pulse" && written.value == number.to_string() {
+            let heartbeat = async {
+                while let Some(entry) = received.recv().await {
+                    if entry.key == "pulse" && entry.value == number.to_string() {
                         return;
                     }
                 }
             };
-            tokio::time::timeout(Duration::from_secs(5), pulse).await.expect("it is silent");
+            tokio::time::timeout(Duration::from_secs(5), heartbeat).await.expect("it is silent");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a server tells of itself: each value is parsed once, when it arrives.
+//! The state that a server publishes about itself. Each value is parsed once, on arrival.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -8,114 +8,123 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::delivered::{DELIVERED, Delivered, NOTICE, Notice};
+use super::notification_log::{
+    DELIVERY_PROGRESS_KEY, DeliveryProgress, NOTIFICATION_KEY_PREFIX, NotificationRecord,
+};
 use crate::health::failback::{FailbackRecord, FailbackRecords, PoolName};
 use crate::health::quorum::{ClusterVotes, VotesByCluster};
 use crate::places::cluster::IpFamily;
 
-/// The key of [`Facts`].
-pub const FACTS: &str = "facts";
-/// The key of the addresses at which a server reaches others.
-pub const LINKS: &str = "links";
-/// The prefix of the keys of votes, before a cluster's key.
-pub const VOTES: &str = "votes/";
-/// The prefix of the keys under which a server tells whether clusters have failed.
-pub const FAILBACKS: &str = "failback/";
-/// The prefix of the keys of rises of latency, before a cluster's key.
-pub const WAYS: &str = "ways/";
+/// The gossip key of [`MemberSummary`].
+pub const SUMMARY_KEY: &str = "facts";
+/// The gossip key of the addresses at which a server reaches its peers.
+pub const LINKS_KEY: &str = "links";
+/// The prefix of the gossip keys of health votes. A cluster key follows.
+pub const VOTES_KEY_PREFIX: &str = "votes/";
+/// The prefix of the gossip keys under which a server reports whether clusters have failed.
+pub const FAILBACK_KEY_PREFIX: &str = "failback/";
+/// The prefix of the gossip keys of latency increases. A cluster key follows.
+pub const LATENCY_KEY_PREFIX: &str = "ways/";
 
-/// What a server serves.
+/// A summary of the software, configuration and data that a server is serving.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Facts {
-    /// The release.
+pub struct MemberSummary {
+    /// The steerdns version.
     pub version: String,
-    /// The commit that the files are from.
+    /// The git commit of the configuration.
     pub commit: Option<String>,
-    /// A digest of all that the files say, the zones' records aside: for these, their serials stand.
+    /// A digest of the configuration, except for zone records, which are represented by their serials.
     pub files: String,
     /// A digest of the GeoIP databases and geofeeds.
     pub geoip: String,
     /// The databases with their dates.
     pub databases: Vec<String>,
-    /// The serials of the first zones. Zones that follow health or are signed for secondaries are left out: their
-    /// serials differ from server to server.
+    /// The serials of the first zones. Zones that depend on health or are signed for secondaries are omitted,
+    /// because their serials differ between servers.
     pub serials: BTreeMap<String, u32>,
-    /// A digest of the verdicts in force.
+    /// A digest of the current verdicts.
     pub verdicts: String,
     /// A digest of the dynamic records and ACME challenges; empty in legacy releases.
     pub records: String,
 }
 
-/// What a server last told of itself. A value that cannot be read counts as none.
+/// The latest state that a server has published about itself. Unparsable values are treated as absent.
 #[derive(Clone, Debug, Default)]
 pub struct MemberState {
-    /// What the server serves.
-    pub facts: Facts,
-    /// The other servers to which the server has links, and their addresses.
+    /// A summary of what the server is serving.
+    pub summary: MemberSummary,
+    /// The peers that the server is connected to, and their addresses.
     pub links: HashMap<String, SocketAddr>,
-    /// The server's votes.
+    /// The server's health votes.
     pub ballots: Arc<VotesByCluster>,
-    /// Which clusters have failed, as far as the server remembers.
+    /// The clusters that the server has recorded as failed.
     pub failbacks: Arc<FailbackRecords>,
-    /// By cluster and family, how many milliseconds longer than usual the path from the server takes.
-    pub rises: HashMap<String, [Option<f32>; 2]>,
-    /// How far the server is with its notices; `None`: it runs an earlier release, or has not told yet.
-    pub delivered: Option<Delivered>,
-    /// The server's notices, by the part of their keys after [`NOTICE`].
-    pub notices: BTreeMap<String, Arc<Notice>>,
+    /// How far the latency from the server is above its baseline, in milliseconds, by cluster and IP family.
+    pub latency_increases_ms: HashMap<String, [Option<f32>; 2]>,
+    /// The server's notification delivery progress; `None` if it runs an older release or has not reported
+    /// yet.
+    pub delivery_progress: Option<DeliveryProgress>,
+    /// The server's notification records, by the part of their key after [`NOTIFICATION_KEY_PREFIX`].
+    pub notifications: BTreeMap<String, Arc<NotificationRecord>>,
 }
 
-/// What a server remembers of its pools, as a value for each cluster.
-pub fn failback_values(memories: &FailbackRecords) -> BTreeMap<Arc<str>, String> {
+/// Encodes the failback states of a server's pools as one gossip value per cluster.
+pub fn encode_failback_values(states: &FailbackRecords) -> BTreeMap<Arc<str>, String> {
     let mut values: BTreeMap<Arc<str>, Vec<Value>> = BTreeMap::new();
     for (PoolName { cluster, check, family }, FailbackRecord { round, has_failed, is_unsynced: is_new }) in
-        memories
+        states
     {
-        let memory = json!([check, family.label(), round, has_failed, is_new]);
-        values.entry(Arc::clone(cluster)).or_default().push(memory);
+        let state = json!([check, family.label(), round, has_failed, is_new]);
+        values.entry(Arc::clone(cluster)).or_default().push(state);
     }
-    values.into_iter().map(|(cluster, memories)| (cluster, Value::from(memories).to_string())).collect()
+    values.into_iter().map(|(cluster, states)| (cluster, Value::from(states).to_string())).collect()
 }
 
-/// A key's kind, with its slash if it has one, and the subject behind that.
-pub fn kind_and_subject(key: &str) -> (&str, &str) {
+/// Splits a gossip key after its first slash into kind and subject. The subject is empty if there is no
+/// slash.
+pub fn split_gossip_key(key: &str) -> (&str, &str) {
     key.split_at(key.find('/').map_or(key.len(), |slash| slash + 1))
 }
 
-fn read<T: DeserializeOwned + Default>(text: &str) -> T {
+fn parse_json_or_default<T: DeserializeOwned + Default>(text: &str) -> T {
     serde_json::from_str(text).unwrap_or_default()
 }
 
 impl MemberState {
-    /// Parses a value, and puts it in the place of the last one. Ignores other kinds, such as those of later releases.
-    pub(super) fn take(&mut self, key: &str, text: &str) {
-        match kind_and_subject(key) {
-            (FACTS, _) => self.facts = read(text),
-            (LINKS, _) => self.links = read(text),
-            (DELIVERED, _) => self.delivered = Some(read(text)),
-            (NOTICE, number) => match serde_json::from_str(text) {
-                Ok(notice) => _ = self.notices.insert(number.into(), Arc::new(notice)),
-                Err(_) => _ = self.notices.remove(number),
+    /// Parses `text` and replaces the previous value for `key`. Ignores unknown keys, such as those of newer
+    /// releases.
+    pub(super) fn apply_value(&mut self, key: &str, text: &str) {
+        match split_gossip_key(key) {
+            (SUMMARY_KEY, _) => self.summary = parse_json_or_default(text),
+            (LINKS_KEY, _) => self.links = parse_json_or_default(text),
+            (DELIVERY_PROGRESS_KEY, _) => self.delivery_progress = Some(parse_json_or_default(text)),
+            (NOTIFICATION_KEY_PREFIX, number) => match serde_json::from_str(text) {
+                Ok(record) => _ = self.notifications.insert(number.into(), Arc::new(record)),
+                Err(_) => _ = self.notifications.remove(number),
             },
-            (VOTES, cluster) => match (Arc::make_mut(&mut self.ballots), ClusterVotes::parse(text)) {
-                (ballots, Some(ballot)) => _ = ballots.insert(cluster.into(), Arc::new(ballot)),
-                (ballots, None) => _ = ballots.remove(cluster),
-            },
-            (FAILBACKS, cluster) => {
-                let memories = Arc::make_mut(&mut self.failbacks);
-                memories.retain(|pool, _| *pool.cluster != *cluster);
-                let told: Vec<(Arc<str>, String, u32, bool, bool)> = read(text);
-                for (check, family, round, has_failed, is_new) in told {
+            (VOTES_KEY_PREFIX, cluster) => {
+                match (Arc::make_mut(&mut self.ballots), ClusterVotes::parse(text)) {
+                    (ballots, Some(ballot)) => _ = ballots.insert(cluster.into(), Arc::new(ballot)),
+                    (ballots, None) => _ = ballots.remove(cluster),
+                }
+            }
+            (FAILBACK_KEY_PREFIX, cluster) => {
+                let states = Arc::make_mut(&mut self.failbacks);
+                states.retain(|pool, _| *pool.cluster != *cluster);
+                let entries: Vec<(Arc<str>, String, u32, bool, bool)> = parse_json_or_default(text);
+                for (check, family, round, has_failed, is_new) in entries {
                     if let Some(family) = IpFamily::from_label(&family) {
                         let pool = PoolName { cluster: cluster.into(), check, family };
-                        memories.insert(pool, FailbackRecord { round, has_failed, is_unsynced: is_new });
+                        states.insert(pool, FailbackRecord { round, has_failed, is_unsynced: is_new });
                     }
                 }
             }
-            (WAYS, cluster) => {
-                let mut rises = text.split(' ').map(|ms| ms.parse().ok().filter(|ms: &f32| ms.is_finite()));
-                self.rises.insert(cluster.into(), [(); 2].map(|()| rises.next().flatten()));
+            (LATENCY_KEY_PREFIX, cluster) => {
+                let mut increases =
+                    text.split(' ').map(|ms| ms.parse().ok().filter(|ms: &f32| ms.is_finite()));
+                self.latency_increases_ms
+                    .insert(cluster.into(), [(); 2].map(|()| increases.next().flatten()));
             }
             _ => {}
         }

@@ -1,7 +1,8 @@
-//! The other servers of a fleet: the values that each of them wrote, and when it was last heard.
+//! Tracks the other servers of a fleet: the values that each has published, and when it was last seen.
 //!
-//! A value travels as text: its stamp, its author's signature, and the value. The stamp grows with each value that a server writes, so
-//! nobody can bring back an old one. A value that is too long for gossip travels in parts, each under a key of its own.
+//! A value travels as text: stamp, author's signature, then the value. The stamp increases with every value
+//! that a server writes, which prevents replay of old values. A value too long for gossip is split into
+//! parts, each under its own key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,221 +11,243 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 
-use super::credentials::{Credentials, FleetSigner, Octets, is_signed};
-use super::gossip::{VALUE_MAX, Written};
+use super::credentials::{Base64Bytes, FleetCredentials, FleetSigner, is_valid_signature};
+use super::gossip::{GossipEntry, MAX_ENTRY_LEN};
 use super::member_state::MemberState;
 
-/// A server's votes end this long after it was last heard.
-pub const HEARD_WITHIN: Duration = Duration::from_secs(5);
-/// The votes of a server that was silent count after this time: until then, its probes find nodes again that it could not reach.
-const SETTLED_AFTER: Duration = Duration::from_millis(8500);
-/// A server that was silent for this long may begin anew with lesser stamps, as after its clock was set back.
-const FORGOTTEN: Duration = Duration::from_secs(15 * 60);
+/// A server's votes expire this long after its last heartbeat.
+pub const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The votes of a server that was silent count again after this delay, which gives its probes time to
+/// rediscover nodes that it could not reach.
+const SETTLE_TIME: Duration = Duration::from_millis(8500);
+/// A server that was silent for this long may restart with lower stamps, for example after its clock was set
+/// back.
+const STAMP_RESET_AFTER: Duration = Duration::from_secs(15 * 60);
 /// A silent server stays listed for this long.
-const LISTED: Duration = Duration::from_secs(7 * 86_400);
-/// The most other servers that are remembered.
-pub const MEMBERS_MAX: usize = 200;
-/// The most values of one server, which tells the load of each node, and the most octets of all of them.
-const VALUES_MAX: usize = 200_000;
-const OCTETS_MAX: usize = 16 << 20;
-/// The prefix of the keys of parts: `part/0/KEY`. Such a value is the number of parts, a space, and the part.
-const PART: &str = "part/";
-/// The most parts of a value: half a MiB.
-const PARTS_MAX: usize = 16;
-/// The most octets of a part's stamp, signature and number.
-const SEAL_MAX: usize = 128;
+const MEMBER_RETENTION: Duration = Duration::from_secs(7 * 86_400);
+/// The maximum number of other servers that are tracked.
+pub const MAX_MEMBERS: usize = 200;
+/// The maximum number of values per server, which reports the load of each node. The next constant limits
+/// their total size.
+const MAX_VALUES: usize = 200_000;
+const MAX_VALUE_BYTES: usize = 16 << 20;
+/// The key prefix of the parts of a split value: `part/0/KEY`. Each holds the number of parts, a space, and
+/// the part.
+const PART_KEY_PREFIX: &str = "part/";
+/// The maximum number of parts of a value: half a MiB in total.
+const MAX_PARTS: usize = 16;
+/// The maximum length of a part's stamp, signature and part count, in bytes.
+const MAX_PART_OVERHEAD: usize = 128;
 
-/// The key of a server's certificate, by which all other values are checked.
-pub const CERTIFICATE: &str = "certificate";
-/// The key of the value that a server writes each second: its wall clock, in milliseconds since 1970.
-pub const PULSE: &str = "pulse";
+/// The gossip key of a server's certificate, which is used to verify all its other values.
+pub const CERTIFICATE_KEY: &str = "certificate";
+/// The gossip key of the heartbeat that a server writes every second: its Unix time in milliseconds.
+pub const HEARTBEAT_KEY: &str = "pulse";
 
-/// Signs a value.
-pub fn seal(signer: &FleetSigner, key: &str, stamp: u64, value: &str) -> String {
-    let signature = signer.sign(&signed(&signer.name, key, stamp, value));
+/// Signs `value` for `key` and returns its wire form: stamp, signature and value. `stamp` must increase with
+/// every write.
+pub fn sign_value(signer: &FleetSigner, key: &str, stamp: u64, value: &str) -> String {
+    let signature = signer.sign(&signing_input(&signer.name, key, stamp, value));
     format!("{stamp:x} {} {value}", STANDARD_NO_PAD.encode(signature.0))
 }
 
-/// Signs a value that may be long. Returns the keys and values to write: one, or a long value's parts. Gossip refuses what is longer still.
-pub fn seal_long(signer: &FleetSigner, key: &str, stamp: u64, value: &str) -> Vec<(String, String)> {
-    let room = VALUE_MAX.saturating_sub(PART.len() + 3 + key.len() + SEAL_MAX).max(4);
-    if value.len() <= room || value.len() > PARTS_MAX * (room - 3) {
-        return vec![(key.to_owned(), seal(signer, key, stamp, value))];
+/// Signs a value, splitting it into parts if it is too long for one gossip entry. Returns the keys and values
+/// to publish. A value too long even for splitting stays in one entry, which gossip rejects.
+pub fn sign_and_split_value(
+    signer: &FleetSigner,
+    key: &str,
+    stamp: u64,
+    value: &str,
+) -> Vec<(String, String)> {
+    let max_part_len =
+        MAX_ENTRY_LEN.saturating_sub(PART_KEY_PREFIX.len() + 3 + key.len() + MAX_PART_OVERHEAD).max(4);
+    if value.len() <= max_part_len || value.len() > MAX_PARTS * (max_part_len - 3) {
+        return vec![(key.to_owned(), sign_value(signer, key, stamp, value))];
     }
     let (mut parts, mut rest) = (Vec::new(), value);
     while !rest.is_empty() {
-        let end = (0..=room.min(rest.len())).rev().find(|end| rest.is_char_boundary(*end));
-        let (part, more) = rest.split_at(end.unwrap_or_default());
+        let end = (0..=max_part_len.min(rest.len())).rev().find(|end| rest.is_char_boundary(*end));
+        let (part, remaining) = rest.split_at(end.unwrap_or_default());
         parts.push(part);
-        rest = more;
+        rest = remaining;
     }
-    let part = |(number, part): (usize, &&str)| {
-        let key = format!("{PART}{number}/{key}");
-        let sealed = seal(signer, &key, stamp, &format!("{} {part}", parts.len()));
-        (key, sealed)
+    let part = |(index, part): (usize, &&str)| {
+        let key = format!("{PART_KEY_PREFIX}{index}/{key}");
+        let signed_value = sign_value(signer, &key, stamp, &format!("{} {part}", parts.len()));
+        (key, signed_value)
     };
     parts.iter().enumerate().map(part).collect()
 }
 
-fn signed(owner: &str, key: &str, stamp: u64, value: &str) -> String {
+/// Builds the text that is signed for a value. It binds the value to its owner, key and stamp.
+fn signing_input(owner: &str, key: &str, stamp: u64, value: &str) -> String {
     format!("steerdns value\n{owner}\n{key}\n{stamp:x}\n{value}")
 }
 
 /// Another server of the fleet.
 #[derive(Clone, Debug, Default)]
-pub struct Member {
-    /// The life of the server in which it wrote its last value: see [`Written`](super::gossip::Written).
+pub struct FleetMember {
+    /// The engine generation of the server's latest value; see [`GossipEntry`](super::gossip::GossipEntry).
     generation: u64,
-    certificate: Octets,
-    /// Values that came before the certificate, by key, and their octets.
-    early: BTreeMap<String, String>,
-    early_octets: usize,
-    /// When a new pulse last came.
-    pub heard: Option<Instant>,
-    /// Since when the server has been heard without a pause.
-    since: Option<Instant>,
-    has_pulsed: bool,
-    /// Whether a server of this name was removed, and none has come since.
+    certificate: Base64Bytes,
+    /// Values that arrived before the certificate, by key. The next field is their total size.
+    unverified: BTreeMap<String, String>,
+    unverified_bytes: usize,
+    /// When the last new heartbeat arrived.
+    pub last_seen: Option<Instant>,
+    /// The start of the server's current run of uninterrupted heartbeats.
+    alive_since: Option<Instant>,
+    has_first_heartbeat: bool,
+    /// Whether a server of this name was removed and no new one has joined since.
     is_removed: bool,
-    /// How far the server's wall clock is ahead of ours, in milliseconds: the most that any of its last pulses showed,
-    /// since a pulse that travels for a while seems to be older.
-    pub ahead_ms: i64,
+    /// How far the server's wall clock is ahead of ours, in milliseconds. This is the maximum over its recent
+    /// heartbeats, since transit delay makes a heartbeat look older.
+    pub clock_offset_ms: i64,
     /// The server's values as text, with their stamps.
     values: BTreeMap<String, (u64, Arc<str>)>,
-    octets: usize,
+    value_bytes: usize,
     /// The server's values, parsed.
     pub state: MemberState,
 }
 
-impl Member {
-    /// Whether the server was heard within [`HEARD_WITHIN`].
-    pub fn is_heard(&self, now: Instant) -> bool {
-        self.heard.is_some_and(|heard| now.saturating_duration_since(heard) < HEARD_WITHIN)
+impl FleetMember {
+    /// Returns whether a heartbeat arrived within [`LIVENESS_TIMEOUT`].
+    pub fn is_alive(&self, now: Instant) -> bool {
+        self.last_seen.is_some_and(|last_seen| now.saturating_duration_since(last_seen) < LIVENESS_TIMEOUT)
     }
 
-    /// Whether the server has been heard for so long that its votes are not of a time when it was cut off.
+    /// Returns whether the server has been reachable long enough that its votes no longer date from a time
+    /// when it was cut off.
     pub fn is_settled(&self, now: Instant) -> bool {
-        self.since.is_some_and(|since| now.saturating_duration_since(since) >= SETTLED_AFTER)
+        self.alive_since.is_some_and(|since| now.saturating_duration_since(since) >= SETTLE_TIME)
     }
 
-    /// Since when the server has been heard without a pause.
-    pub fn since(&self) -> Option<Instant> {
-        self.since
+    /// Returns when the server's current run of uninterrupted heartbeats started.
+    pub fn alive_since(&self) -> Option<Instant> {
+        self.alive_since
     }
 
-    /// The text of a value.
-    pub fn value(&self, key: &str) -> Option<&Arc<str>> {
+    /// Returns the unparsed value that the server published under `key`.
+    pub fn raw_value(&self, key: &str) -> Option<&Arc<str>> {
         self.values.get(key).map(|(_, value)| value)
     }
 
-    /// The server's certificate.
-    pub fn certificate(&self) -> &Octets {
+    /// Returns the server's certificate.
+    pub fn certificate(&self) -> &Base64Bytes {
         &self.certificate
     }
 
-    /// Keeps a value that came before the certificate.
-    fn wait(&mut self, key: &str, sealed: &str) {
-        let octets = self.early_octets + sealed.len();
-        if self.early.len() < VALUES_MAX && octets <= OCTETS_MAX {
-            self.early_octets = octets;
-            self.early.insert(key.to_owned(), sealed.to_owned());
+    /// Buffers a value that arrived before the server's certificate. Drops it if the buffer is full.
+    fn buffer_unverified(&mut self, key: &str, signed_value: &str) {
+        let total_bytes = self.unverified_bytes + signed_value.len();
+        if self.unverified.len() < MAX_VALUES && total_bytes <= MAX_VALUE_BYTES {
+            self.unverified_bytes = total_bytes;
+            self.unverified.insert(key.to_owned(), signed_value.to_owned());
         }
     }
 
-    /// Whether a stamp is later than that of the last value of a key. After a long silence an earlier one is news, too.
-    fn is_news(&self, key: &str, stamp: u64, now: Instant) -> bool {
-        let is_forgotten = self.heard.is_none_or(|heard| now.saturating_duration_since(heard) > FORGOTTEN);
-        self.values.get(key).is_none_or(|(last, _)| stamp > *last || is_forgotten && stamp < *last)
+    /// Returns whether `stamp` is newer than that of the stored value for `key`. After a long silence, an
+    /// older stamp is accepted too.
+    fn is_fresh_stamp(&self, key: &str, stamp: u64, now: Instant) -> bool {
+        let allows_reset = self
+            .last_seen
+            .is_none_or(|last_seen| now.saturating_duration_since(last_seen) > STAMP_RESET_AFTER);
+        self.values.get(key).is_none_or(|(last, _)| stamp > *last || allows_reset && stamp < *last)
     }
 
-    /// Keeps a value, unless the server has too many.
-    fn keep(&mut self, key: &str, stamp: u64, value: &Arc<str>) -> bool {
+    /// Stores and parses a value. Returns `false` if that would exceed the per-server limits.
+    fn store_value(&mut self, key: &str, stamp: u64, value: &Arc<str>) -> bool {
         let last = self.values.get(key).map(|(_, value)| value.len());
-        let octets = self.octets - last.unwrap_or_default() + value.len();
-        if octets > OCTETS_MAX || last.is_none() && self.values.len() >= VALUES_MAX {
+        let total_bytes = self.value_bytes - last.unwrap_or_default() + value.len();
+        if total_bytes > MAX_VALUE_BYTES || last.is_none() && self.values.len() >= MAX_VALUES {
             return false;
         }
-        self.octets = octets;
+        self.value_bytes = total_bytes;
         self.values.insert(key.to_owned(), (stamp, Arc::clone(value)));
-        self.state.take(key, value);
+        self.state.apply_value(key, value);
         true
     }
 
-    /// The value of a key whose last part has come. The parts are forgotten then.
-    fn joined(&mut self, key: &str, stamp: u64, last: &str, now: Instant) -> Option<Arc<str>> {
-        let count = last.split_once(' ')?.0.parse::<usize>().ok().filter(|count| *count <= PARTS_MAX)?;
-        let keys: Vec<String> = (0..count).map(|number| format!("{PART}{number}/{key}")).collect();
-        let mut whole = String::new();
+    /// Reassembles the value of `key` once all its parts with `stamp` have arrived, and clears the parts.
+    /// `last_part` is the part that just arrived. Returns `None` if the value is incomplete or stale.
+    fn reassemble_parts(&mut self, key: &str, stamp: u64, last_part: &str, now: Instant) -> Option<Arc<str>> {
+        let count = last_part.split_once(' ')?.0.parse::<usize>().ok().filter(|count| *count <= MAX_PARTS)?;
+        let keys: Vec<String> = (0..count).map(|index| format!("{PART_KEY_PREFIX}{index}/{key}")).collect();
+        let mut joined = String::new();
         for key in &keys {
-            let (of, part) = self.values.get(key)?;
-            whole += part.split_once(' ').filter(|_| *of == stamp)?.1;
+            let (part_stamp, part) = self.values.get(key)?;
+            joined += part.split_once(' ').filter(|_| *part_stamp == stamp)?.1;
         }
-        keys.iter().for_each(|key| _ = self.keep(key, stamp, &"".into()));
-        self.is_news(key, stamp, now).then(|| whole.into())
+        keys.iter().for_each(|key| _ = self.store_value(key, stamp, &"".into()));
+        self.is_fresh_stamp(key, stamp, now).then(|| joined.into())
     }
 
-    /// Hears that the server lived when its clock showed `there_ms`.
-    fn pulse(&mut self, there_ms: i64, unix_ms: u64, now: Instant) {
-        let ahead_ms = there_ms.saturating_sub(i64::try_from(unix_ms).unwrap_or(i64::MAX));
-        // A pulse that travelled longer seems to be older. The estimate forgets slowly, so that it follows a clock that is set.
-        self.ahead_ms = match self.heard {
-            Some(_) if ahead_ms < self.ahead_ms && self.ahead_ms - ahead_ms < 5000 => {
-                self.ahead_ms - (self.ahead_ms - ahead_ms) / 16
+    /// Records a heartbeat sent at `remote_unix_ms` by the server's clock and received at `unix_ms` by ours.
+    /// Updates liveness and the clock offset.
+    fn record_heartbeat(&mut self, remote_unix_ms: i64, unix_ms: u64, now: Instant) {
+        let offset_ms = remote_unix_ms.saturating_sub(i64::try_from(unix_ms).unwrap_or(i64::MAX));
+        // A delayed heartbeat looks older. The estimate decays slowly, so that it still follows a clock
+        // adjustment.
+        self.clock_offset_ms = match self.last_seen {
+            Some(_) if offset_ms < self.clock_offset_ms && self.clock_offset_ms - offset_ms < 5000 => {
+                self.clock_offset_ms - (self.clock_offset_ms - offset_ms) / 16
             }
-            _ => ahead_ms,
+            _ => offset_ms,
         };
-        // The first one may be old: another server passes it on long after its author died.
-        if std::mem::replace(&mut self.has_pulsed, true) {
-            if !self.is_heard(now) {
-                self.since = Some(now);
+        // The first heartbeat may be stale: another server can relay it long after its author went down.
+        if std::mem::replace(&mut self.has_first_heartbeat, true) {
+            if !self.is_alive(now) {
+                self.alive_since = Some(now);
             }
-            self.heard = Some(now);
+            self.last_seen = Some(now);
         }
     }
 }
 
 /// All other servers, by name.
 #[derive(Clone, Debug, Default)]
-pub struct Members(BTreeMap<Arc<str>, Member>);
+pub struct MemberTable(BTreeMap<Arc<str>, FleetMember>);
 
-impl Members {
-    /// All other servers, without those that were removed.
-    pub fn all(&self) -> impl Iterator<Item = (&Arc<str>, &Member)> {
+impl MemberTable {
+    /// Iterates over all other servers, except removed ones.
+    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &FleetMember)> {
         self.0.iter().filter(|(_, member)| !member.is_removed)
     }
 
-    /// The server of this name, even if it was removed.
-    pub fn member(&self, name: &str) -> Option<&Member> {
+    /// Returns the server called `name`, even if it was removed.
+    pub fn get(&self, name: &str) -> Option<&FleetMember> {
         self.0.get(name)
     }
 
-    /// Lists a server that was known before this one started.
-    pub fn expect(&mut self, name: &Arc<str>, certificate: Octets) {
+    /// Adds a server that was known before this process started, with its certificate.
+    pub fn restore_member(&mut self, name: &Arc<str>, certificate: Base64Bytes) {
         self.0.entry(Arc::clone(name)).or_default().certificate = certificate;
     }
 
-    /// Forgets a server that was removed. Others may pass on its values for a while: they have no effect without a valid certificate.
-    pub fn remove(&mut self, name: &Arc<str>) {
-        self.0.insert(Arc::clone(name), Member { is_removed: true, ..Member::default() });
+    /// Marks a server as removed and discards its state. Others may relay its values for a while, but they
+    /// have no effect without a valid certificate.
+    pub fn mark_removed(&mut self, name: &Arc<str>) {
+        self.0.insert(Arc::clone(name), FleetMember { is_removed: true, ..FleetMember::default() });
     }
 
-    /// The values that came before a server's certificate, which can be checked now.
-    pub fn early(&mut self, owner: &str) -> BTreeMap<String, String> {
+    /// Takes the values of `owner` that arrived before its certificate, so that they can now be verified.
+    pub fn take_unverified(&mut self, owner: &str) -> BTreeMap<String, String> {
         let Some(member) = self.0.get_mut(owner) else { return BTreeMap::new() };
-        member.early_octets = 0;
-        std::mem::take(&mut member.early)
+        member.unverified_bytes = 0;
+        std::mem::take(&mut member.unverified)
     }
 
-    /// Takes a value as gossip brings it. Returns it with its key if it is new and whole; `None` also if it is not that server's.
-    pub fn take(
+    /// Verifies and stores an entry received through gossip. Returns the key and value if the value is new,
+    /// complete and signed by its owner. `unix_ms` is the local wall-clock time.
+    pub fn receive_entry(
         &mut self,
-        credentials: &Credentials,
-        written: &Written,
+        credentials: &FleetCredentials,
+        entry: &GossipEntry,
         unix_ms: u64,
         now: Instant,
     ) -> Option<(String, Arc<str>)> {
-        let Written { owner, generation, key, value: sealed } = written;
-        if !self.0.contains_key(owner) && self.0.len() >= MEMBERS_MAX || *owner == credentials.name {
+        let GossipEntry { owner, generation, key, value: signed_value } = entry;
+        if !self.0.contains_key(owner) && self.0.len() >= MAX_MEMBERS || *owner == credentials.name {
             return None;
         }
         let member = self.0.entry(Arc::clone(owner)).or_default();
@@ -232,46 +255,51 @@ impl Members {
             return None;
         }
         member.generation = *generation;
-        if key == CERTIFICATE {
-            let certificate = Octets::parse(sealed)?;
-            let is_its = credentials.member(&certificate).is_some_and(|member| member.name == *owner);
-            let is_new = is_its && member.certificate != certificate;
+        if key == CERTIFICATE_KEY {
+            let certificate = Base64Bytes::from_base64(signed_value)?;
+            let is_authentic =
+                credentials.verify_member(&certificate).is_some_and(|member| member.name == *owner);
+            let is_new = is_authentic && member.certificate != certificate;
             if is_new {
                 (member.certificate, member.is_removed) = (certificate, false);
             }
-            return is_new.then(|| (key.clone(), sealed.as_str().into()));
+            return is_new.then(|| (key.clone(), signed_value.as_str().into()));
         }
         if member.certificate.0.is_empty() {
-            member.wait(key, sealed);
+            member.buffer_unverified(key, signed_value);
             return None;
         }
-        let (stamp, rest) = sealed.split_once(' ')?;
+        let (stamp, rest) = signed_value.split_once(' ')?;
         let (signature, value) = rest.split_once(' ')?;
         let stamp = u64::from_str_radix(stamp, 16).ok()?;
-        if !member.is_news(key, stamp, now) {
+        if !member.is_fresh_stamp(key, stamp, now) {
             return None;
         }
-        let signature = Octets(STANDARD_NO_PAD.decode(signature).ok()?);
-        // The certificate was checked when it came.
-        let is_its = is_signed(&member.certificate, &signed(owner, key, stamp, value), &signature);
+        let signature = Base64Bytes(STANDARD_NO_PAD.decode(signature).ok()?);
+        // The certificate was verified on arrival.
+        let is_authentic =
+            is_valid_signature(&member.certificate, &signing_input(owner, key, stamp, value), &signature);
         let value: Arc<str> = value.into();
-        if !is_its || !member.keep(key, stamp, &value) {
+        if !is_authentic || !member.store_value(key, stamp, &value) {
             return None;
         }
-        if let Some(of) = key.strip_prefix(PART) {
-            let (_, whole) = of.split_once('/')?;
-            let value = member.joined(whole, stamp, &value, now)?;
-            return member.keep(whole, stamp, &value).then(|| (whole.to_owned(), value));
+        if let Some(part_key) = key.strip_prefix(PART_KEY_PREFIX) {
+            let (_, base_key) = part_key.split_once('/')?;
+            let value = member.reassemble_parts(base_key, stamp, &value, now)?;
+            return member.store_value(base_key, stamp, &value).then(|| (base_key.to_owned(), value));
         }
-        if key == PULSE {
-            member.pulse(value.parse().ok()?, unix_ms, now);
+        if key == HEARTBEAT_KEY {
+            member.record_heartbeat(value.parse().ok()?, unix_ms, now);
         }
         Some((key.clone(), value))
     }
 
-    /// Forgets servers that have been silent for days. A server that was never heard counts from `since`.
-    pub fn tidy(&mut self, since: Instant, now: Instant) {
-        self.0.retain(|_, member| now.saturating_duration_since(member.heard.unwrap_or(since)) < LISTED);
+    /// Removes servers that have been silent for days. A server that was never seen counts as last seen at
+    /// `since`.
+    pub fn prune_silent(&mut self, since: Instant, now: Instant) {
+        self.0.retain(|_, member| {
+            now.saturating_duration_since(member.last_seen.unwrap_or(since)) < MEMBER_RETENTION
+        });
     }
 }
 
@@ -280,72 +308,86 @@ impl Members {
 mod tests {
     use super::*;
 
-    fn certificate(credentials: &Credentials) -> String {
-        credentials.certificate.text()
+    fn certificate_base64(credentials: &FleetCredentials) -> String {
+        credentials.certificate.to_base64()
     }
 
     #[test]
-    fn only_a_server_itself_writes_its_values_and_no_old_one_comes_back() {
-        let (own, start) = (Credentials::found("ns1").unwrap(), Instant::now());
-        let (other, third) = (own.admit("ns2").unwrap(), own.admit("ns3").unwrap());
-        let mut members = Members::default();
-        let mut take = |owner: &str, key: &str, sealed: &str, second| {
+    fn forged_and_replayed_values_are_rejected() {
+        let (own, start) = (FleetCredentials::create_fleet("ns1").unwrap(), Instant::now());
+        let (other, third) = (own.issue_credentials("ns2").unwrap(), own.issue_credentials("ns3").unwrap());
+        let mut members = MemberTable::default();
+        let mut receive = |owner: &str, key: &str, signed_value: &str, second| {
             let now = start + Duration::from_secs(second);
-            let (owner, key, value) = (owner.into(), key.to_owned(), sealed.to_owned());
-            let written = Written { owner, generation: 1, key, value };
-            members.take(&own, &written, 1_000_000, now).map(|(_, value)| value.to_string())
+            let (owner, key, value) = (owner.into(), key.to_owned(), signed_value.to_owned());
+            let entry = GossipEntry { owner, generation: 1, key, value };
+            members.receive_entry(&own, &entry, 1_000_000, now).map(|(_, value)| value.to_string())
         };
         let signer = other.signer().unwrap();
-        let value = |key: &str, stamp, value: &str| seal(&signer, key, stamp, value);
-        assert_eq!(take("ns2", "a", &value("a", 1, "x"), 0), None, "its certificate is not known yet");
-        assert_eq!(take("ns2", CERTIFICATE, &certificate(&third), 0), None);
-        assert!(take("ns2", CERTIFICATE, &certificate(&other), 0).is_some());
-        assert_eq!(take("ns2", PULSE, &value(PULSE, 1, "999200"), 0).as_deref(), Some("999200"));
-        assert_eq!(take("ns2", PULSE, &value(PULSE, 2, "1000200"), 0).as_deref(), Some("1000200"));
-        assert_eq!(take("ns2", "a", &value("a", 7, "x y"), 0).as_deref(), Some("x y"));
-        assert_eq!(take("ns2", "a", &value("a", 6, "older"), 1), None);
-        assert_eq!(take("ns2", "a", &value("b", 8, "of another key"), 1), None);
-        assert!(take("ns3", CERTIFICATE, &certificate(&third), 1).is_some());
-        assert_eq!(take("ns3", "a", &value("a", 9, "for another"), 1), None);
-        for wrong in ["", "1", "1 x", "zz == x", &value("a", 9, "x").replace('x', "y")] {
-            assert_eq!(take("ns2", "a", wrong, 1), None, "{wrong}");
+        let value = |key: &str, stamp, value: &str| sign_value(&signer, key, stamp, value);
+        assert_eq!(receive("ns2", "a", &value("a", 1, "x"), 0), None, "its certificate is not known yet");
+        assert_eq!(receive("ns2", CERTIFICATE_KEY, &certificate_base64(&third), 0), None);
+        assert!(receive("ns2", CERTIFICATE_KEY, &certificate_base64(&other), 0).is_some());
+        assert_eq!(
+            receive("ns2", HEARTBEAT_KEY, &value(HEARTBEAT_KEY, 1, "999200"), 0).as_deref(),
+            Some("999200")
+        );
+        assert_eq!(
+            receive("ns2", HEARTBEAT_KEY, &value(HEARTBEAT_KEY, 2, "1000200"), 0).as_deref(),
+            Some("1000200")
+        );
+        assert_eq!(receive("ns2", "a", &value("a", 7, "x y"), 0).as_deref(), Some("x y"));
+        assert_eq!(receive("ns2", "a", &value("a", 6, "older"), 1), None);
+        assert_eq!(receive("ns2", "a", &value("b", 8, "of another key"), 1), None);
+        assert!(receive("ns3", CERTIFICATE_KEY, &certificate_base64(&third), 1).is_some());
+        assert_eq!(receive("ns3", "a", &value("a", 9, "for another"), 1), None);
+        for invalid in ["", "1", "1 x", "zz == x", &value("a", 9, "x").replace('x', "y")] {
+            assert_eq!(receive("ns2", "a", invalid, 1), None, "{invalid}");
         }
-        // After a long silence, a server whose clock was set back is believed again.
-        assert_eq!(take("ns2", "a", &value("a", 5, "anew"), 3600).as_deref(), Some("anew"));
-        let member = members.member("ns2").unwrap();
-        assert_eq!((member.ahead_ms, member.value("a").map(|value| &**value)), (200, Some("anew")));
-        assert!(member.is_heard(start + Duration::from_secs(4)) && !member.is_heard(start + HEARD_WITHIN));
-        assert_eq!(member.value(PULSE).map(|value| &**value), Some("1000200"));
+        // After a long silence, a server whose clock was set back is accepted again.
+        assert_eq!(receive("ns2", "a", &value("a", 5, "anew"), 3600).as_deref(), Some("anew"));
+        let member = members.get("ns2").unwrap();
+        assert_eq!(
+            (member.clock_offset_ms, member.raw_value("a").map(|value| &**value)),
+            (200, Some("anew"))
+        );
+        assert!(
+            member.is_alive(start + Duration::from_secs(4)) && !member.is_alive(start + LIVENESS_TIMEOUT)
+        );
+        assert_eq!(member.raw_value(HEARTBEAT_KEY).map(|value| &**value), Some("1000200"));
     }
 
     #[test]
-    fn a_long_value_comes_in_parts_that_gossip_takes_and_only_as_a_whole() {
-        let (own, now) = (Credentials::found("ns1").unwrap(), Instant::now());
-        let other = own.admit("ns2").unwrap();
+    fn long_value_is_split_within_the_gossip_limit_and_delivered_only_when_complete() {
+        let (own, now) = (FleetCredentials::create_fleet("ns1").unwrap(), Instant::now());
+        let other = own.issue_credentials("ns2").unwrap();
         let signer = other.signer().unwrap();
-        let mut members = Members::default();
-        let mut take = |key: &str, value: &str| {
+        let mut members = MemberTable::default();
+        let mut receive = |key: &str, value: &str| {
             let (owner, key, value) = ("ns2".into(), key.to_owned(), value.to_owned());
-            members.take(&own, &Written { owner, generation: 1, key, value }, 0, now)
+            members.receive_entry(&own, &GossipEntry { owner, generation: 1, key, value }, 0, now)
         };
-        take(CERTIFICATE, &certificate(&other));
-        (1..3).for_each(|stamp| _ = take(PULSE, &seal(&signer, PULSE, stamp, "0")));
-        let long = |letter: &str, octets: usize| letter.repeat(octets / letter.len());
-        for (stamp, octets) in (1..).zip([10, VALUE_MAX - 300, VALUE_MAX, 3 * VALUE_MAX, 15 * VALUE_MAX]) {
-            let value = long("é", octets);
-            let parts = seal_long(&signer, "votes/sin", stamp, &value);
-            assert!(parts.iter().all(|(key, value)| key.len() + value.len() <= VALUE_MAX));
-            let mut came: Vec<_> = parts.iter().rev().map(|(key, value)| take(key, value)).collect();
-            assert_eq!(came.pop().flatten(), Some(("votes/sin".to_owned(), value.into())), "{octets}");
-            assert!(came.iter().all(Option::is_none));
+        receive(CERTIFICATE_KEY, &certificate_base64(&other));
+        (1..3).for_each(|stamp| _ = receive(HEARTBEAT_KEY, &sign_value(&signer, HEARTBEAT_KEY, stamp, "0")));
+        let long = |letter: &str, len: usize| letter.repeat(len / letter.len());
+        for (stamp, len) in
+            (1..).zip([10, MAX_ENTRY_LEN - 300, MAX_ENTRY_LEN, 3 * MAX_ENTRY_LEN, 15 * MAX_ENTRY_LEN])
+        {
+            let value = long("é", len);
+            let parts = sign_and_split_value(&signer, "votes/sin", stamp, &value);
+            assert!(parts.iter().all(|(key, value)| key.len() + value.len() <= MAX_ENTRY_LEN));
+            let mut received: Vec<_> = parts.iter().rev().map(|(key, value)| receive(key, value)).collect();
+            assert_eq!(received.pop().flatten(), Some(("votes/sin".to_owned(), value.into())), "{len}");
+            assert!(received.iter().all(Option::is_none));
         }
-        // Parts of two values are none of either, and an old one does not come back.
-        let [one, other] = [6, 7].map(|stamp| seal_long(&signer, "a", stamp, &long("x", VALUE_MAX)));
-        assert_eq!([take(&one[0].0, &one[0].1), take(&other[1].0, &other[1].1)], [None, None]);
-        assert!(take("a", &seal(&signer, "a", 8, "short")).is_some());
-        assert_eq!(take(&other[0].0, &other[0].1), None);
-        // Beyond the limit it stays one value, which gossip refuses by name.
-        let over = seal_long(&signer, "a", 9, &long("x", 16 * VALUE_MAX));
-        assert_eq!((over.len(), &*over[0].0), (1, "a"));
+        // Parts of two different values do not combine, and an old value cannot be replayed.
+        let [one, other] =
+            [6, 7].map(|stamp| sign_and_split_value(&signer, "a", stamp, &long("x", MAX_ENTRY_LEN)));
+        assert_eq!([receive(&one[0].0, &one[0].1), receive(&other[1].0, &other[1].1)], [None, None]);
+        assert!(receive("a", &sign_value(&signer, "a", 8, "short")).is_some());
+        assert_eq!(receive(&other[0].0, &other[0].1), None);
+        // A value above the limit stays in one entry, which gossip rejects under its own key.
+        let oversized = sign_and_split_value(&signer, "a", 9, &long("x", 16 * MAX_ENTRY_LEN));
+        assert_eq!((oversized.len(), &*oversized[0].0), (1, "a"));
     }
 }

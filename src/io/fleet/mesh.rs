@@ -1,12 +1,14 @@
-//! Connections between the servers of a fleet: TCP with mutual TLS 1.3. Each frame is a message: 4 octets of length, then the message.
+//! Connections between fleet servers: TCP with mutual TLS 1.3. Each frame is a 4-byte length followed by one
+//! message.
 //!
 //! ```text
-//! peers of steerdns.toml, addresses from gossip --one task each--> dialled \
-//! listen ------------------------------------------------------> accepted  --> one Link a server: a queue out, one inbox for all
+//! peers in steerdns.toml, addresses from gossip --one task each--> dialed  \
+//! listen ------------------------------------------------------> accepted  --> one PeerLink per server: its own send queue, a shared inbox
 //! ```
 //!
-//! A message for a server without a link, or with a full queue, is dropped: gossip repeats what matters, and must never wait.
-#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+//! A message is dropped if its server has no link or a full queue. Gossip retransmits what matters, and must
+//! never block.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -21,196 +23,201 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use super::calls::Calls;
-use super::credentials::{Credentials, Octets, Tls};
+use super::credentials::{Base64Bytes, FleetCredentials, FleetTlsConfig};
+use super::rpc::RpcDispatcher;
 use crate::base::io_error;
 use crate::base::lock::lock_ignore_poison;
 
-/// The longest message, in octets: more than any of chitchat's.
-pub(super) const FRAME_MAX: u32 = 70_000;
-/// Messages that wait for a slow connection; the next one is dropped.
-const QUEUE_MAX: usize = 64;
-/// Messages that wait for the engine.
-const INBOX_MAX: usize = 256;
-/// How long connecting and the handshakes may take.
-const GREETED_WITHIN: Duration = Duration::from_secs(10);
-/// Handshakes at a time: more connections wait in the kernel's queue.
-const GREETING_MAX: usize = 32;
-/// An empty frame is sent after this long without another.
-const PULSE: Duration = Duration::from_secs(2);
-/// A connection on which nothing came for this long is closed.
-const SILENT_MAX: Duration = Duration::from_secs(8);
-/// How long the reply to a [call](super::calls) may take.
-const REPLIED_WITHIN: Duration = Duration::from_secs(20);
-/// How often a call looks whether its link has ended.
-const LINKED_LOOK: Duration = Duration::from_millis(100);
-/// The pause between attempts to connect: it doubles with each failure.
-const AGAIN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
-/// One line about an address goes to the log in this time, however often it fails.
-const LOG_EVERY: Duration = Duration::from_secs(300);
-/// How many addresses get a line of their own in [`LOG_EVERY`]; all further ones share one.
-const LOGGED_MAX: usize = 1000;
+/// The maximum message length in bytes, which exceeds that of any chitchat message.
+pub(super) const MAX_FRAME_LEN: u32 = 70_000;
+/// The maximum number of messages queued for a slow connection. Further ones are dropped.
+const SEND_QUEUE_CAPACITY: usize = 64;
+/// The maximum number of received messages waiting for the gossip engine.
+const INBOX_CAPACITY: usize = 256;
+/// The timeout for connecting and for each handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of concurrent inbound handshakes. Further connections wait in the kernel's backlog.
+const MAX_CONCURRENT_HANDSHAKES: usize = 32;
+/// An empty frame is sent if nothing else was sent for this long.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+/// A connection is closed if nothing is received for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long to wait for the reply to an [RPC](super::rpc).
+const RPC_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often a pending RPC checks whether its link has closed.
+const LINK_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The minimum and maximum delay between connection attempts. The delay doubles with each failure.
+const RECONNECT_BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
+/// The minimum interval between log lines about the same address, however often it fails.
+const LOG_INTERVAL: Duration = Duration::from_secs(300);
+/// How many addresses get their own log line per [`LOG_INTERVAL`]. All further addresses share one.
+const MAX_LOGGED_ADDRESSES: usize = 1000;
 
-/// A message, and the server that sent it.
-pub type Message = (Arc<str>, Vec<u8>);
-/// Called with the name of a server.
-type Greeted = Box<dyn Fn(&Arc<str>) + Send + Sync>;
+/// The name of the sending server, and its message.
+pub type PeerMessage = (Arc<str>, Vec<u8>);
+/// Called with a server's name when a link to it is established.
+type OnConnectFn = Box<dyn Fn(&Arc<str>) + Send + Sync>;
 
-/// The first frame of each end.
+/// The first frame that each side sends.
 #[derive(Serialize, Deserialize)]
-struct Hello {
-    /// The port where the sender accepts connections.
+struct HelloFrame {
+    /// The port on which the sender accepts connections.
     #[serde(default)]
     port: Option<u16>,
-    /// Whether the sender takes frames with [direct](super::direct) values. Earlier releases close the connection for one.
+    /// Whether the sender supports [direct push](super::direct_push) frames. Older releases close the
+    /// connection if they receive one.
     #[serde(default)]
     takes_direct: bool,
-    /// Whether the sender takes [calls](super::calls). Earlier releases close the connection for one.
+    /// Whether the sender supports [RPC](super::rpc) frames. Older releases close the connection if they
+    /// receive one.
     #[serde(default)]
     takes_calls: bool,
 }
 
-/// The link to a server.
-struct Link {
-    number: u64,
-    outbox: mpsc::Sender<Arc<[u8]>>,
-    takes_direct: bool,
-    takes_calls: bool,
-    /// Whether the server with the lesser name has dialled. If both dial at once, that connection stays.
+/// An established connection to another server.
+struct PeerLink {
+    id: u64,
+    send_queue: mpsc::Sender<Arc<[u8]>>,
+    supports_push: bool,
+    supports_rpc: bool,
+    /// Whether the server with the lower name dialed. If both dial at once, that connection wins.
     is_preferred: bool,
-    /// Where the other end accepts connections, as seen from here.
+    /// The address at which the peer accepts connections, as seen from here.
     address: Option<SocketAddr>,
 }
 
-/// All links of this server.
-pub struct Mesh {
+/// This server's connections to the other servers of the fleet.
+pub struct FleetMesh {
     name: Arc<str>,
     /// The port of our listener.
     port: Option<u16>,
-    credentials: RwLock<(Arc<Credentials>, Tls)>,
-    links: Mutex<HashMap<Arc<str>, Link>>,
-    next: AtomicU64,
-    inbox: mpsc::Sender<Message>,
-    logged: Mutex<HashMap<IpAddr, Instant>>,
-    /// Addresses that have a task which connects to them, with the server that it last found there.
-    dialled: Mutex<HashMap<String, Option<Arc<str>>>>,
-    /// Called with the name of each server to which a link begins.
-    greeted: Greeted,
-    /// Questions to and from single servers.
-    pub calls: Calls,
-    /// Octets sent and received.
-    pub octets: [AtomicU64; 2],
+    credentials: RwLock<(Arc<FleetCredentials>, FleetTlsConfig)>,
+    links: Mutex<HashMap<Arc<str>, PeerLink>>,
+    next_link_id: AtomicU64,
+    inbox: mpsc::Sender<PeerMessage>,
+    last_logged: Mutex<HashMap<IpAddr, Instant>>,
+    /// The addresses that have a dialer task, each with the server last found there.
+    dialed: Mutex<HashMap<String, Option<Arc<str>>>>,
+    /// Called with a server's name when a link to it is established.
+    on_connect: OnConnectFn,
+    /// Requests to and from individual servers.
+    pub rpc: RpcDispatcher,
+    /// Bytes sent (index 0) and received (index 1).
+    pub traffic_bytes: [AtomicU64; 2],
 }
 
-impl std::fmt::Debug for Mesh {
+impl std::fmt::Debug for FleetMesh {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Mesh").field("name", &self.name).finish_non_exhaustive()
     }
 }
 
-impl Mesh {
-    /// A mesh without links, and the messages that will come. `greeted` is called with the name of each server to which a link begins.
+impl FleetMesh {
+    /// Creates a mesh without links, and the channel of incoming messages. `port` is this server's listening
+    /// port, if any. `on_connect` is called with a server's name whenever a link to it is established.
     ///
     /// # Errors
-    /// The credentials are damaged: a sentence.
+    /// Returns a message if the credentials are corrupt.
     pub fn new(
-        credentials: Arc<Credentials>,
+        credentials: Arc<FleetCredentials>,
         port: Option<u16>,
-        greeted: impl Fn(&Arc<str>) + Send + Sync + 'static,
-    ) -> Result<(Arc<Mesh>, mpsc::Receiver<Message>), String> {
-        let (inbox, messages) = mpsc::channel(INBOX_MAX);
-        let tls = credentials.tls()?;
-        let mesh = Mesh {
+        on_connect: impl Fn(&Arc<str>) + Send + Sync + 'static,
+    ) -> Result<(Arc<FleetMesh>, mpsc::Receiver<PeerMessage>), String> {
+        let (inbox, messages) = mpsc::channel(INBOX_CAPACITY);
+        let tls = credentials.build_tls_config()?;
+        let mesh = FleetMesh {
             name: Arc::clone(&credentials.name),
             port,
             credentials: RwLock::new((credentials, tls)),
             links: Mutex::default(),
-            next: Default::default(),
+            next_link_id: Default::default(),
             inbox,
-            logged: Mutex::default(),
-            dialled: Mutex::default(),
-            greeted: Box::new(greeted),
-            calls: Calls::default(),
-            octets: Default::default(),
+            last_logged: Mutex::default(),
+            dialed: Mutex::default(),
+            on_connect: Box::new(on_connect),
+            rpc: RpcDispatcher::default(),
+            traffic_bytes: Default::default(),
         };
         Ok((Arc::new(mesh), messages))
     }
 
-    /// Uses renewed credentials for connections from now on.
+    /// Switches to renewed credentials for all future connections.
     ///
     /// # Errors
-    /// The credentials are damaged: a sentence.
-    pub fn renew(&self, credentials: Arc<Credentials>) -> Result<(), String> {
-        let tls = credentials.tls()?;
+    /// Returns a message if the credentials are corrupt.
+    pub fn update_credentials(&self, credentials: Arc<FleetCredentials>) -> Result<(), String> {
+        let tls = credentials.build_tls_config()?;
         *self.credentials.write().unwrap_or_else(PoisonError::into_inner) = (credentials, tls);
         Ok(())
     }
 
-    /// Sends a message to a server, if there is a link with room.
-    pub fn send(&self, to: &str, message: Vec<u8>) {
-        let outbox = lock_ignore_poison(&self.links).get(to).map(|link| link.outbox.clone());
-        if let Some(outbox) = outbox {
-            let _ = outbox.try_send(message.into());
+    /// Queues a message for server `to`. Drops it if there is no link or the link's queue is full.
+    pub fn send_to(&self, to: &str, message: Vec<u8>) {
+        let send_queue = lock_ignore_poison(&self.links).get(to).map(|link| link.send_queue.clone());
+        if let Some(send_queue) = send_queue {
+            let _ = send_queue.try_send(message.into());
         }
     }
 
-    /// Sends a message with direct values to all servers that are linked. Returns those that do not get it: their queue is full, or they run
-    /// an earlier release.
-    pub fn tell(&self, message: Vec<u8>) -> Vec<Arc<str>> {
+    /// Sends a direct push frame to all connected servers. Returns those that it could not be sent to,
+    /// because their queue is full or they run an older release.
+    pub fn broadcast_push(&self, message: Vec<u8>) -> Vec<Arc<str>> {
         let (message, links) = (Arc::<[u8]>::from(message), lock_ignore_poison(&self.links));
-        let gets = |link: &Link| link.takes_direct && link.outbox.try_send(Arc::clone(&message)).is_ok();
-        links.iter().filter(|(_, link)| !gets(link)).map(|(name, _)| Arc::clone(name)).collect()
+        let try_send =
+            |link: &PeerLink| link.supports_push && link.send_queue.try_send(Arc::clone(&message)).is_ok();
+        links.iter().filter(|(_, link)| !try_send(link)).map(|(name, _)| Arc::clone(name)).collect()
     }
 
-    /// Asks a server, and waits for its reply.
+    /// Sends an RPC request to server `to` and waits for the reply.
     ///
     /// # Errors
-    /// Why there is no reply, in a sentence.
-    pub async fn call(&self, to: &str, question: &[u8]) -> Result<Vec<u8>, String> {
+    /// Returns a message that explains why there is no reply.
+    pub async fn call_peer(&self, to: &str, request: &[u8]) -> Result<Vec<u8>, String> {
         let link = lock_ignore_poison(&self.links)
             .get(to)
-            .map(|link| (link.number, link.takes_calls, link.outbox.clone()));
-        let (number, takes_calls, outbox) = link.ok_or("this server has no connection to it")?;
-        if !takes_calls {
+            .map(|link| (link.id, link.supports_rpc, link.send_queue.clone()));
+        let (link_id, supports_rpc, send_queue) = link.ok_or("this server has no connection to it")?;
+        if !supports_rpc {
             return Err("it runs an earlier release".into());
         }
-        let (frame, reply) = self.calls.ask(to, question);
-        let replied = timeout(REPLIED_WITHIN, async {
-            outbox.send(frame.into()).await.ok()?;
-            // A link that `cut` removes ends only once its queue has no sender.
-            drop(outbox);
-            let has_ended = async {
-                while lock_ignore_poison(&self.links).get(to).is_some_and(|link| link.number == number) {
-                    sleep(LINKED_LOOK).await;
+        let (frame, reply) = self.rpc.start_request(to, request);
+        let result = timeout(RPC_TIMEOUT, async {
+            send_queue.send(frame.into()).await.ok()?;
+            // A link removed by `disconnect_peer` closes only once its queue has no senders.
+            drop(send_queue);
+            let link_closed = async {
+                while lock_ignore_poison(&self.links).get(to).is_some_and(|link| link.id == link_id) {
+                    sleep(LINK_POLL_INTERVAL).await;
                 }
             };
-            // No reply comes by another link: a server that has started anew would be waited for in vain.
+            // A reply never arrives over another link, so there is no point in waiting for a server that has
+            // restarted.
             tokio::select! {
                 reply = reply => reply.ok(),
-                () = has_ended => None,
+                () = link_closed => None,
             }
         });
-        let late = |_| format!("no reply within {} s", REPLIED_WITHIN.as_secs());
-        replied.await.map_err(late)?.ok_or_else(|| "the connection to it has ended".into())
+        let timeout_error = |_| format!("no reply within {} s", RPC_TIMEOUT.as_secs());
+        result.await.map_err(timeout_error)?.ok_or_else(|| "the connection to it has ended".into())
     }
 
-    /// Closes the connection of a server that sent something wrong.
-    pub fn cut(&self, from: &str, what: &str) {
+    /// Closes the connection to server `from` because it sent invalid data, and logs `reason`.
+    pub fn disconnect_peer(&self, from: &str, reason: &str) {
         let Some(link) = lock_ignore_poison(&self.links).remove(from) else { return };
         let address = link.address.map_or(IpAddr::from([0, 0, 0, 0]), |address| address.ip());
-        self.refuse(address, &format!("{from}: {what}"));
+        self.log_rejection(address, &format!("{from}: {reason}"));
     }
 
-    /// The servers to which there are links, and where they accept connections.
-    pub fn links(&self) -> Vec<(Arc<str>, Option<SocketAddr>)> {
+    /// Returns the connected servers, each with the address at which it accepts connections, if known.
+    pub fn connected_peers(&self) -> Vec<(Arc<str>, Option<SocketAddr>)> {
         lock_ignore_poison(&self.links).iter().map(|(name, link)| (Arc::clone(name), link.address)).collect()
     }
 
-    /// Accepts connections, until the task is dropped.
-    pub async fn accept(self: Arc<Mesh>, listener: TcpListener) {
-        let greeting = Arc::new(Semaphore::new(GREETING_MAX));
+    /// Accepts connections from other servers until the task is dropped.
+    pub async fn accept_loop(self: Arc<FleetMesh>, listener: TcpListener) {
+        let handshake_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_HANDSHAKES));
         loop {
-            let Ok(turn) = Arc::clone(&greeting).acquire_owned().await else { return };
+            let Ok(permit) = Arc::clone(&handshake_permits).acquire_owned().await else { return };
             let (stream, from) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
@@ -218,142 +225,154 @@ impl Mesh {
                         target: "steerdns::fleet::mesh",
                         "no connection of another server can be accepted: {error}"
                     );
-                    sleep(AGAIN.0).await;
+                    sleep(RECONNECT_BACKOFF.0).await;
                     continue;
                 }
             };
             let mesh = Arc::clone(&self);
             tokio::spawn(async move {
-                let acceptor = TlsAcceptor::from(Arc::clone(&mesh.tls().server));
-                let greeted = timeout(GREETED_WITHIN, async {
+                let acceptor = TlsAcceptor::from(Arc::clone(&mesh.tls_config().server));
+                let handshake = timeout(HANDSHAKE_TIMEOUT, async {
                     let _ = stream.set_nodelay(true);
                     acceptor.accept(stream).await.map_err(|error| io_error::describe_error(&error))
                 });
-                let stream = match greeted.await {
+                let stream = match handshake.await {
                     Ok(Ok(stream)) => stream,
-                    Ok(Err(what)) => return mesh.refuse(from.ip(), &what),
-                    Err(_) => return mesh.refuse(from.ip(), "no handshake within 10 s"),
+                    Ok(Err(reason)) => return mesh.log_rejection(from.ip(), &reason),
+                    Err(_) => return mesh.log_rejection(from.ip(), "no handshake within 10 s"),
                 };
-                drop(turn);
-                mesh.talk(TlsStream::from(stream), from, false).await;
+                drop(permit);
+                mesh.run_connection(TlsStream::from(stream), from, false).await;
             });
         }
     }
 
-    /// Connects to an address again and again while there is no link to its server. Each address gets one task, however often it is
-    /// named.
-    pub fn dial(self: &Arc<Mesh>, address: &str) {
-        if lock_ignore_poison(&self.dialled).insert(address.to_owned(), None).is_some() {
+    /// Spawns a task that keeps connecting to `address` while there is no link to the server there. Does
+    /// nothing if the address already has such a task.
+    pub fn start_dialer(self: &Arc<FleetMesh>, address: &str) {
+        if lock_ignore_poison(&self.dialed).insert(address.to_owned(), None).is_some() {
             return;
         }
         let (mesh, address) = (Arc::downgrade(self), address.to_owned());
         tokio::spawn(async move {
-            let mut pause = AGAIN.0;
-            let mut last = String::new();
+            let mut delay = RECONNECT_BACKOFF.0;
+            let mut last_error = String::new();
             while let Some(mesh) = mesh.upgrade() {
-                let whose = lock_ignore_poison(&mesh.dialled).get(&address).cloned().flatten();
-                let is_linked = whose.as_ref().is_some_and(|name| {
+                let peer_name = lock_ignore_poison(&mesh.dialed).get(&address).cloned().flatten();
+                let is_linked = peer_name.as_ref().is_some_and(|name| {
                     *name == mesh.name || lock_ignore_poison(&mesh.links).contains_key(name)
                 });
                 if !is_linked {
-                    match mesh.connect(&address).await {
-                        Ok(()) => (pause, last) = (AGAIN.0, String::new()),
-                        Err(what) => {
-                            if what != last {
+                    match mesh.connect_and_run(&address).await {
+                        Ok(()) => (delay, last_error) = (RECONNECT_BACKOFF.0, String::new()),
+                        Err(reason) => {
+                            if reason != last_error {
                                 tracing::info!(
                                     target: "steerdns::fleet::mesh",
-                                    "{address}: no connection to this server of the fleet: {what}"
+                                    "{address}: no connection to this server of the fleet: {reason}"
                                 );
                             }
-                            (pause, last) = ((2 * pause).min(AGAIN.1), what);
+                            (delay, last_error) = ((2 * delay).min(RECONNECT_BACKOFF.1), reason);
                         }
                     }
                 }
                 drop(mesh);
-                sleep(pause).await;
+                sleep(delay).await;
             }
         });
     }
 
-    /// Connects to an address, and talks until the connection ends.
-    async fn connect(self: &Arc<Mesh>, address: &str) -> Result<(), String> {
-        let greeted = timeout(GREETED_WITHIN, async {
-            let mut what = "the name has no address".to_owned();
+    /// Connects to `address` and exchanges messages until the connection closes.
+    async fn connect_and_run(self: &Arc<FleetMesh>, address: &str) -> Result<(), String> {
+        let handshake = timeout(HANDSHAKE_TIMEOUT, async {
+            let mut reason = "the name has no address".to_owned();
             for to in lookup_host(address).await.map_err(|error| error.to_string())? {
                 let stream = match TcpStream::connect(to).await {
                     Ok(stream) => stream,
                     Err(error) => {
-                        what = io_error::describe_error(&error);
+                        reason = io_error::describe_error(&error);
                         continue;
                     }
                 };
                 let _ = stream.set_nodelay(true);
-                let Tls { client, name, .. } = self.tls();
+                let FleetTlsConfig { client, server_name: name, .. } = self.tls_config();
                 let stream = TlsConnector::from(client).connect(name, stream).await;
                 return Ok((stream.map_err(|error| io_error::describe_error(&error))?, to));
             }
-            Err(what)
+            Err(reason)
         });
-        let (stream, to) = greeted.await.map_err(|_| "no answer within 10 s".to_owned())??;
+        let (stream, to) = handshake.await.map_err(|_| "no answer within 10 s".to_owned())??;
         let stream = TlsStream::from(stream);
-        let whose = self.member(&stream).ok_or("its certificate is not of this fleet")?;
-        lock_ignore_poison(&self.dialled).insert(address.to_owned(), Some(whose));
-        self.talk(stream, to, true).await;
+        let peer_name = self.authenticate_peer(&stream).ok_or("its certificate is not of this fleet")?;
+        lock_ignore_poison(&self.dialed).insert(address.to_owned(), Some(peer_name));
+        self.run_connection(stream, to, true).await;
         Ok(())
     }
 
-    fn tls(&self) -> Tls {
+    fn tls_config(&self) -> FleetTlsConfig {
         self.credentials.read().unwrap_or_else(PoisonError::into_inner).1.clone()
     }
 
-    /// The server at the other end, by its certificate.
-    fn member(&self, stream: &TlsStream<TcpStream>) -> Option<Arc<str>> {
+    /// Returns the name of the peer from its certificate, or `None` if it is not a valid fleet member.
+    fn authenticate_peer(&self, stream: &TlsStream<TcpStream>) -> Option<Arc<str>> {
         let leaf = stream.get_ref().1.peer_certificates()?.first()?;
         let credentials = Arc::clone(&self.credentials.read().unwrap_or_else(PoisonError::into_inner).0);
-        credentials.member(&Octets(leaf.to_vec())).map(|member| member.name)
+        credentials.verify_member(&Base64Bytes(leaf.to_vec())).map(|member| member.name)
     }
 
-    /// Exchanges messages with a server until the connection ends.
-    async fn talk(self: &Arc<Mesh>, stream: TlsStream<TcpStream>, there: SocketAddr, has_dialled: bool) {
-        let Some(peer) = self.member(&stream) else {
-            return self.refuse(there.ip(), "its certificate is not of this fleet");
+    /// Authenticates the peer, registers its link, and exchanges messages until the connection closes.
+    /// `is_outbound` is whether this server dialed.
+    async fn run_connection(
+        self: &Arc<FleetMesh>,
+        stream: TlsStream<TcpStream>,
+        remote: SocketAddr,
+        is_outbound: bool,
+    ) {
+        let Some(peer) = self.authenticate_peer(&stream) else {
+            return self.log_rejection(remote.ip(), "its certificate is not of this fleet");
         };
         if peer == self.name {
-            // Our own address among the peers, or a second server with our name.
-            if !has_dialled {
-                self.refuse(there.ip(), &format!("it has the name of this server, `{peer}`"));
+            // Either our own address is among the peers, or a second server has our name.
+            if !is_outbound {
+                self.log_rejection(remote.ip(), &format!("it has the name of this server, `{peer}`"));
             }
             return;
         }
         let (mut reader, mut writer) = tokio::io::split(stream);
-        let hello = serde_json::to_vec(&Hello { port: self.port, takes_direct: true, takes_calls: true })
-            .unwrap_or_default();
-        let met = timeout(GREETED_WITHIN, async {
-            write(&mut writer, &hello).await.ok()?;
-            serde_json::from_slice::<Hello>(&read(&mut reader).await.ok()?).ok()
+        let hello =
+            serde_json::to_vec(&HelloFrame { port: self.port, takes_direct: true, takes_calls: true })
+                .unwrap_or_default();
+        let hello_exchange = timeout(HANDSHAKE_TIMEOUT, async {
+            write_frame(&mut writer, &hello).await.ok()?;
+            serde_json::from_slice::<HelloFrame>(&read_frame(&mut reader).await.ok()?).ok()
         });
-        let Ok(Some(Hello { port, takes_direct, takes_calls })) = met.await else {
-            return self.refuse(there.ip(), "its first frame is malformed");
+        let Ok(Some(HelloFrame { port, takes_direct: supports_push, takes_calls: supports_rpc })) =
+            hello_exchange.await
+        else {
+            return self.log_rejection(remote.ip(), "its first frame is malformed");
         };
         let address =
-            if has_dialled { Some(there) } else { port.map(|port| SocketAddr::new(there.ip(), port)) };
-        let is_preferred = has_dialled == (self.name < peer);
-        let (outbox, mut waiting) = mpsc::channel(QUEUE_MAX);
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
-        if !self.link(&peer, Link { number, outbox, takes_direct, takes_calls, is_preferred, address }) {
+            if is_outbound { Some(remote) } else { port.map(|port| SocketAddr::new(remote.ip(), port)) };
+        let is_preferred = is_outbound == (self.name < peer);
+        let (send_queue, mut send_rx) = mpsc::channel(SEND_QUEUE_CAPACITY);
+        let link_id = self.next_link_id.fetch_add(1, Ordering::Relaxed);
+        if !self.register_link(
+            &peer,
+            PeerLink { id: link_id, send_queue, supports_push, supports_rpc, is_preferred, address },
+        ) {
             return;
         }
-        (self.greeted)(&peer);
+        (self.on_connect)(&peer);
         let sending = async {
             loop {
-                let sent = match timeout(PULSE, waiting.recv()).await {
+                let sent = match timeout(KEEPALIVE_INTERVAL, send_rx.recv()).await {
                     Ok(Some(message)) => {
-                        self.octets[0].fetch_add(message.len() as u64, Ordering::Relaxed);
-                        timeout(SILENT_MAX, write(&mut writer, &message)).await
+                        self.traffic_bytes[0].fetch_add(message.len() as u64, Ordering::Relaxed);
+                        timeout(IDLE_TIMEOUT, write_frame(&mut writer, &message)).await
                     }
-                    // Another link has replaced this one, or `cut` has removed it.
+                    // Another link has replaced this one, or `disconnect_peer` has removed it.
                     Ok(None) => return,
-                    Err(_) => timeout(SILENT_MAX, write(&mut writer, &[])).await,
+                    Err(_) => timeout(IDLE_TIMEOUT, write_frame(&mut writer, &[])).await,
                 };
                 if !matches!(sent, Ok(Ok(()))) {
                     return;
@@ -362,20 +381,21 @@ impl Mesh {
         };
         let receiving = async {
             loop {
-                match timeout(SILENT_MAX, read(&mut reader)).await {
+                match timeout(IDLE_TIMEOUT, read_frame(&mut reader)).await {
                     Ok(Ok(message)) if message.is_empty() => {}
                     Ok(Ok(message)) => {
-                        self.octets[1].fetch_add(message.len() as u64, Ordering::Relaxed);
-                        if self.calls.take(&peer, &message) {
+                        self.traffic_bytes[1].fetch_add(message.len() as u64, Ordering::Relaxed);
+                        if self.rpc.try_handle_frame(&peer, &message) {
                             continue;
                         }
-                        // A full inbox slows this connection down: TCP tells the sender, whose queue drops.
+                        // A full inbox applies backpressure through TCP, and the sender's queue then drops
+                        // messages.
                         if self.inbox.send((Arc::clone(&peer), message)).await.is_err() {
                             return;
                         }
                     }
                     Ok(Err(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
-                        return self.refuse(there.ip(), &error.to_string());
+                        return self.log_rejection(remote.ip(), &error.to_string());
                     }
                     Ok(Err(_)) | Err(_) => return,
                 }
@@ -386,56 +406,58 @@ impl Mesh {
             () = receiving => {}
         }
         let mut links = lock_ignore_poison(&self.links);
-        if links.get(&peer).is_some_and(|link| link.number == number) {
+        if links.get(&peer).is_some_and(|link| link.id == link_id) {
             links.remove(&peer);
         }
     }
 
-    /// Makes the link to a server. Returns whether it did: a better one may live.
-    fn link(&self, peer: &Arc<str>, link: Link) -> bool {
+    /// Registers `link` as the connection to `peer`. Returns `false` if an existing link takes precedence.
+    fn register_link(&self, peer: &Arc<str>, link: PeerLink) -> bool {
         let mut links = lock_ignore_poison(&self.links);
-        let is_better = links.get(peer).is_none_or(|last| link.is_preferred || !last.is_preferred);
-        if is_better {
+        let is_accepted = links.get(peer).is_none_or(|last| link.is_preferred || !last.is_preferred);
+        if is_accepted {
             links.insert(Arc::clone(peer), link);
         }
-        is_better
+        is_accepted
     }
 
-    /// Logs why a connection is closed: at most one line for an address in [`LOG_EVERY`].
-    fn refuse(&self, from: IpAddr, what: &str) {
-        let mut logged = lock_ignore_poison(&self.logged);
+    /// Logs why a connection was closed, at most once per address per [`LOG_INTERVAL`].
+    fn log_rejection(&self, from: IpAddr, reason: &str) {
+        let mut last_logged = lock_ignore_poison(&self.last_logged);
         let now = Instant::now();
-        if logged.len() >= LOGGED_MAX {
-            logged.retain(|_, at| now.saturating_duration_since(*at) < LOG_EVERY);
+        if last_logged.len() >= MAX_LOGGED_ADDRESSES {
+            last_logged.retain(|_, time| now.saturating_duration_since(*time) < LOG_INTERVAL);
         }
-        let whose = if logged.len() < LOGGED_MAX { from } else { IpAddr::from([0, 0, 0, 0]) };
-        let is_new = logged.get(&whose).is_none_or(|at| now.saturating_duration_since(*at) >= LOG_EVERY);
+        let log_key =
+            if last_logged.len() < MAX_LOGGED_ADDRESSES { from } else { IpAddr::from([0, 0, 0, 0]) };
+        let is_new =
+            last_logged.get(&log_key).is_none_or(|time| now.saturating_duration_since(*time) >= LOG_INTERVAL);
         if is_new {
-            logged.insert(whose, now);
+            last_logged.insert(log_key, now);
             tracing::warn!(
                 target: "steerdns::fleet::mesh",
-                %from, "a connection to the fleet is closed: {what}"
+                %from, "a connection to the fleet is closed: {reason}"
             );
         }
     }
 }
 
-/// Writes a frame.
-async fn write(to: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> std::io::Result<()> {
+/// Writes `message` as a length-prefixed frame and flushes it.
+async fn write_frame(writer: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> std::io::Result<()> {
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
-    to.write_all(&length.to_be_bytes()).await?;
-    to.write_all(message).await?;
-    to.flush().await
+    writer.write_all(&length.to_be_bytes()).await?;
+    writer.write_all(message).await?;
+    writer.flush().await
 }
 
-/// Reads a frame.
-async fn read(from: &mut (impl AsyncRead + Unpin)) -> std::io::Result<Vec<u8>> {
-    let length = from.read_u32().await?;
-    if length > FRAME_MAX {
-        let what = format!("a frame of {length} octets is too large");
-        return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, what));
+/// Reads one length-prefixed frame. Fails with `InvalidData` if it is too large.
+async fn read_frame(reader: &mut (impl AsyncRead + Unpin)) -> std::io::Result<Vec<u8>> {
+    let length = reader.read_u32().await?;
+    if length > MAX_FRAME_LEN {
+        let reason = format!("a frame of {length} octets is too large");
+        return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, reason));
     }
     let mut message = vec![0; length as usize];
-    from.read_exact(&mut message).await?;
+    reader.read_exact(&mut message).await?;
     Ok(message)
 }

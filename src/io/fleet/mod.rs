@@ -1,31 +1,32 @@
-//! A fleet: the nameservers of the same zones tell one another what they see and what operators say.
+//! Fleet replication: nameservers that serve the same zones share their observations and operator commands.
 //!
 //! ```text
-//! credentials   the private authority of a fleet, a certificate for each server, signatures
-//! mesh          connections between servers: TCP with mutual TLS 1.3, one frame a message
-//! gossip        the engine (chitchat): each server writes values of its own, and all get to all
-//! direct        urgent values, which their author sends to all linked servers
-//! calls         questions to one linked server, and its replies
-//! stuck         steps over values that are too long to pass
-//! members       the values of each server, once their signatures are checked; who is heard
-//! member_state  what each server tells of itself, parsed
-//! delivered     which notifications receivers of alerts have from which server
-//! words         what operators said, signed by the server that they said it to
-//! book          which of these changes count: the newest for each subject
+//! credentials       the fleet's private CA, one certificate per server, signatures
+//! mesh              connections between servers: TCP with mutual TLS 1.3, one message per frame
+//! gossip            the engine (chitchat): each server writes its own values, which spread to all others
+//! direct_push       urgent values, which their author sends straight to all connected servers
+//! rpc               requests to one connected server, and its replies
+//! oversized         skips values that are too long to gossip
+//! members           each server's values, after signature verification; liveness
+//! member_state      the parsed state that each server publishes about itself
+//! notification_log  which server has delivered which notifications to the alert receivers
+//! commands          operator commands, signed by the server that received them
+//! command_store     the commands in effect: the newest for each subject
 //! ```
 //!
-//! chitchat chooses who gossips with whom, and finds the values that each server lacks; [`members`] tells by pulses who
-//! is heard. chitchat's own transport has no encryption and trusts everybody, so frames travel through [`mesh`], and
-//! each value has its author's signature: a server can pass on values of others, but not change them.
+//! chitchat chooses gossip partners and finds the values that each server is missing. [`members`] tracks
+//! liveness with heartbeats. chitchat's own transport is unencrypted and unauthenticated, so frames travel
+//! through [`mesh`], and each value is signed by its author. A server can relay the values of others but
+//! cannot modify them.
 
-pub mod book;
-pub mod calls;
+pub mod command_store;
+pub mod commands;
 pub mod credentials;
-pub mod delivered;
-mod direct;
+mod direct_push;
 pub mod gossip;
 pub mod member_state;
 pub mod members;
 pub mod mesh;
-mod stuck;
-pub mod words;
+pub mod notification_log;
+mod oversized;
+pub mod rpc;

@@ -1,13 +1,14 @@
-//! The repository that zones come from: a bare mirror, and a working copy for each commit that may serve.
+//! Mirrors the repository that zones come from: a bare mirror, plus a working copy for each commit that may
+//! be served.
 //!
 //! ```text
-//! git/mirror.git      bare: the branch as of the last fetch
-//! git/trees/<commit>  a complete working copy: written as `<commit>.new`, synced, then renamed
-//! git/current         a link to the working copy in force, replaced by a rename: a crash leaves the old one or the new one
+//! git/mirror.git      bare mirror: the branch as of the last fetch
+//! git/trees/<commit>  complete working copy: written as `<commit>.new`, synced, then renamed
+//! git/current         symlink to the active working copy, replaced by a rename: a crash leaves the old or the new link
 //! ```
 //!
-//! No lock guards these files. A server writes them while it runs, and when it starts, before it binds its control
-//! socket; `steerdns restore` writes them, too.
+//! No lock protects these files. A server writes them while it runs, and at startup before it binds its
+//! control socket. `steerdns restore` also writes them.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -17,69 +18,71 @@ use std::os::unix::fs::{MetadataExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::run::{Failed, Git, Limit, User};
+use super::command::{GitCommand, GitError, GitLimits, GitUser};
 use crate::base::private_dir;
 use crate::files::server::git::{CURRENT_LINK, GitConfig as Settings};
 
-/// The ref of the branch in the mirror.
-const REF: &str = "refs/steerdns/branch";
-/// An older lock belongs to a git that was killed, since no run of ours takes so long.
-const LOCK_AGE_MAX: Duration = Duration::from_secs(900);
-/// Parts of git's errors for a damaged repository.
-const DAMAGED: [&str; 6] =
+/// The mirror's ref for the followed branch.
+const BRANCH_REF: &str = "refs/steerdns/branch";
+/// An older lock file was left by a killed git process, because none of our commands runs this long.
+const MAX_LOCK_AGE: Duration = Duration::from_secs(900);
+/// Substrings of git's error messages that indicate a corrupt repository.
+const CORRUPTION_MARKERS: [&str; 6] =
     ["not a git repository", "corrupt", "bad object", "missing blob", "unable to read tree", "is empty"];
 
-/// A mirror of a repository.
+/// A local mirror of the configuration repository.
 #[derive(Clone, Debug)]
-pub struct Mirror {
+pub struct GitMirror {
     settings: Settings,
-    /// The user that git runs as; `None`: ours.
-    user: Option<User>,
+    /// The user that git runs as, or `None` for the current user.
+    user: Option<GitUser>,
 }
 
-impl Mirror {
-    /// The mirror of these settings. Git runs as `user` if there is one, who then owns the directories.
-    pub fn new(settings: Settings, user: Option<User>) -> Mirror {
-        // Git runs in the mirror's directory, where relative paths would lead elsewhere.
-        let whole = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+impl GitMirror {
+    /// Creates a handle to the mirror that `settings` describe. If `user` is given, git runs as that user,
+    /// who then owns the directories.
+    pub fn new(settings: Settings, user: Option<GitUser>) -> GitMirror {
+        // Git runs in the mirror's directory, where relative paths would resolve differently.
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let repository = match settings.repository.split('/').next().is_some_and(|first| first.contains(':'))
         {
             true => settings.repository.clone(),
-            false => whole(Path::new(&*settings.repository)).to_string_lossy().into(),
+            false => absolute(Path::new(&*settings.repository)).to_string_lossy().into(),
         };
-        let allowed_signers = settings.allowed_signers.as_deref().map(whole);
-        let directory = whole(&settings.directory);
-        Mirror { settings: Settings { repository, allowed_signers, directory, ..settings }, user }
+        let allowed_signers = settings.allowed_signers.as_deref().map(absolute);
+        let directory = absolute(&settings.directory);
+        GitMirror { settings: Settings { repository, allowed_signers, directory, ..settings }, user }
     }
 
-    /// The settings of the mirror, with absolute paths.
+    /// Returns the mirror's settings, with absolute paths.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    fn bare(&self) -> PathBuf {
+    fn bare_repo_dir(&self) -> PathBuf {
         self.settings.directory.join("mirror.git")
     }
 
-    fn trees(&self) -> PathBuf {
+    fn working_copies_dir(&self) -> PathBuf {
         self.settings.directory.join("trees")
     }
 
-    /// The path of a commit's working copy, whether it exists or not.
-    pub fn tree_of(&self, id: &str) -> PathBuf {
-        self.trees().join(id)
+    /// Returns the path of a commit's working copy, whether or not it exists.
+    pub fn working_copy_path(&self, commit_id: &str) -> PathBuf {
+        self.working_copies_dir().join(commit_id)
     }
 
-    fn git(&self) -> Git {
-        let bare = self.bare();
-        Git::within(&bare, &bare).by(self.user.as_ref()).args(["--git-dir", "."])
+    /// Returns a git command that operates on the bare mirror.
+    fn git_command(&self) -> GitCommand {
+        let bare = self.bare_repo_dir();
+        GitCommand::new_trusted(&bare, &bare).with_user(self.user.as_ref()).args(["--git-dir", "."])
     }
 
-    /// Makes the directories, for their owner alone.
-    fn make(&self) -> io::Result<()> {
-        for directory in [self.settings.directory.clone(), self.bare(), self.trees()] {
+    /// Creates the mirror's directories with owner-only permissions.
+    fn create_directories(&self) -> io::Result<()> {
+        for directory in [self.settings.directory.clone(), self.bare_repo_dir(), self.working_copies_dir()] {
             private_dir::create_private_dir(&directory)?;
-            self.give(&directory)?;
+            self.chown_to_git_user(&directory)?;
         }
         if let Some(user) = &self.user
             && fs::metadata(&self.settings.directory)?.uid() != user.uid
@@ -90,97 +93,110 @@ impl Mirror {
                 user.uid
             )));
         }
-        // Root follows links, and their targets need not be ours.
-        match [self.bare(), self.trees()].iter().find(|directory| directory.is_symlink()) {
+        // Root follows symlinks, and their targets may belong to someone else.
+        match [self.bare_repo_dir(), self.working_copies_dir()]
+            .iter()
+            .find(|directory| directory.is_symlink())
+        {
             Some(link) => Err(io::Error::other(format!("`{}` is a link, not a directory", link.display()))),
             None => Ok(()),
         }
     }
 
-    /// Gives a directory to the user that git runs as; a link itself, not its target.
-    fn give(&self, directory: &Path) -> io::Result<()> {
+    /// Makes the user that git runs as the owner of a directory. Does not follow symlinks.
+    fn chown_to_git_user(&self, directory: &Path) -> io::Result<()> {
         self.user.as_ref().map_or(Ok(()), |user| lchown(directory, Some(user.uid), Some(user.gid)))
     }
 
-    /// Fetches the branch, and gives its newest commit.
+    /// Fetches the branch and returns the ID of its newest commit.
     ///
     /// # Errors
-    /// The fetch failed. A damaged mirror is deleted, and the next fetch makes a new one.
-    pub fn fetch(&self, limit: Limit<'_>) -> Result<String, Failed> {
-        self.make().map_err(Failed::System)?;
+    /// Fails if the fetch fails. A corrupt mirror is deleted, so that the next fetch recreates it.
+    pub fn fetch(&self, limits: GitLimits<'_>) -> Result<String, GitError> {
+        self.create_directories().map_err(GitError::Io)?;
         let Settings { repository, branch, .. } = &self.settings;
-        let bare = self.bare();
+        let bare = self.bare_repo_dir();
         if !bare.join("HEAD").exists() {
-            Git::within(&bare, &bare)
-                .by(self.user.as_ref())
+            GitCommand::new_trusted(&bare, &bare)
+                .with_user(self.user.as_ref())
                 .args(["init", "--quiet", "--bare", "--template="])
-                .run(limit)?;
+                .run(limits)?;
         }
-        unlock(&bare, SystemTime::now());
-        let refspec = format!("+refs/heads/{branch}:{REF}");
-        let words =
+        remove_stale_locks(&bare, SystemTime::now());
+        let refspec = format!("+refs/heads/{branch}:{BRANCH_REF}");
+        let args =
             ["fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules", "--"];
-        let fetched = self.git().args(words).args([&**repository, &refspec]).run(limit);
-        let tip = fetched.and_then(|_| self.newest(limit));
-        if let Err(Failed::Said(words, _)) = &tip
-            && DAMAGED.iter().any(|damaged| words.contains(damaged))
-            && !self.is_sound(limit)
+        let fetched = self.git_command().args(args).args([&**repository, &refspec]).run(limits);
+        let tip = fetched.and_then(|_| self.branch_tip(limits));
+        if let Err(GitError::Exited(message, _)) = &tip
+            && CORRUPTION_MARKERS.iter().any(|marker| message.contains(marker))
+            && !self.is_intact(limits)
         {
             let _ = fs::remove_dir_all(&bare);
         }
         tip
     }
 
-    /// The newest commit of the branch as of the last fetch.
+    /// Returns the ID of the branch's newest commit as of the last fetch.
     ///
     /// # Errors
-    /// The mirror has no such commit, or git failed.
-    pub fn newest(&self, limit: Limit<'_>) -> Result<String, Failed> {
-        self.git().args(["rev-parse", "--verify", &format!("{REF}^{{commit}}")]).line(limit)
+    /// Fails if the mirror has no such commit or git fails.
+    pub fn branch_tip(&self, limits: GitLimits<'_>) -> Result<String, GitError> {
+        self.git_command()
+            .args(["rev-parse", "--verify", &format!("{BRANCH_REF}^{{commit}}")])
+            .run_for_line(limits)
     }
 
-    /// Whether the mirror is undamaged.
-    fn is_sound(&self, limit: Limit<'_>) -> bool {
-        !matches!(self.git().args(["fsck", "--connectivity-only"]).run(limit), Err(Failed::Said(..)))
+    /// Returns `false` if `git fsck` reports that the mirror is corrupt.
+    fn is_intact(&self, limits: GitLimits<'_>) -> bool {
+        !matches!(
+            self.git_command().args(["fsck", "--connectivity-only"]).run(limits),
+            Err(GitError::Exited(..))
+        )
     }
 
-    /// The commit with this ID, or with these first digits.
+    /// Resolves a full or abbreviated commit ID to the full ID.
     ///
     /// # Errors
-    /// There is none, or several.
-    pub fn find(&self, words: &str, limit: Limit<'_>) -> Result<String, Failed> {
-        let is_id = words.len() >= 4 && words.bytes().all(|octet| octet.is_ascii_hexdigit());
+    /// Fails unless exactly one commit matches.
+    pub fn resolve_commit(&self, id_prefix: &str, limits: GitLimits<'_>) -> Result<String, GitError> {
+        let is_id = id_prefix.len() >= 4 && id_prefix.bytes().all(|byte| byte.is_ascii_hexdigit());
         if !is_id {
-            let what = format!("`{words}` is no commit ID: write at least 4 hexadecimal digits");
-            return Err(Failed::Said(what, None));
+            let message = format!("`{id_prefix}` is no commit ID: write at least 4 hexadecimal digits");
+            return Err(GitError::Exited(message, None));
         }
-        let found =
-            self.git().args(["rev-parse", "--verify", "--quiet", &format!("{words}^{{commit}}")]).line(limit);
-        found.map_err(|failed| match failed {
-            Failed::Said(..) => {
+        let found = self
+            .git_command()
+            .args(["rev-parse", "--verify", "--quiet", &format!("{id_prefix}^{{commit}}")])
+            .run_for_line(limits);
+        found.map_err(|error| match error {
+            GitError::Exited(..) => {
                 let branch = &self.settings.branch;
-                Failed::Said(format!("`{words}` matches no commit of branch `{branch}`, or several"), None)
+                GitError::Exited(
+                    format!("`{id_prefix}` matches no commit of branch `{branch}`, or several"),
+                    None,
+                )
             }
-            failed => failed,
+            error => error,
         })
     }
 
-    /// Checks the signature of a commit, if the settings demand one.
+    /// Verifies a commit's signature, if the settings require one.
     ///
     /// # Errors
-    /// Nobody who is trusted signed it, or it cannot be checked.
-    pub fn verify(&self, id: &str, limit: Limit<'_>) -> Result<(), Failed> {
+    /// Fails if the commit has no trusted signature or the signature cannot be checked.
+    pub fn verify_signature(&self, commit_id: &str, limits: GitLimits<'_>) -> Result<(), GitError> {
         if !self.settings.require_signature {
             return Ok(());
         }
-        let mut git = self.git();
+        let mut git = self.git_command();
         if let Some(file) = &self.settings.allowed_signers {
             if let Err(error) = File::open(file) {
-                return Err(Failed::Said(format!("`{}` cannot be read: {error}", file.display()), None));
+                return Err(GitError::Exited(format!("`{}` cannot be read: {error}", file.display()), None));
             }
             let mut signers = OsString::from("gpg.ssh.allowedSignersFile=");
             signers.push(file);
-            // Only signers in this file count, and no OpenPGP keyring.
+            // Trust only the signers in this file, not any OpenPGP keyring.
             git = git.args([OsString::from("-c"), signers]);
             git = git.args([
                 "-c",
@@ -191,127 +207,140 @@ impl Mirror {
                 "gpg.x509.program=/bin/false",
             ]);
         }
-        git.args(["verify-commit", id]).run(limit).map(drop).map_err(|failed| match failed {
-            Failed::Said(words, status) => {
-                // Git prints nothing for a commit without any signature.
-                let words =
-                    if words.starts_with("git ends with") { String::new() } else { format!(": {words}") };
-                Failed::Said(format!("it has no signature of a trusted signer{words}"), status)
+        git.args(["verify-commit", commit_id]).run(limits).map(drop).map_err(|error| match error {
+            GitError::Exited(message, status) => {
+                // Git prints nothing for an unsigned commit.
+                let message =
+                    if message.starts_with("git ends with") { String::new() } else { format!(": {message}") };
+                GitError::Exited(format!("it has no signature of a trusted signer{message}"), status)
             }
-            failed => failed,
+            error => error,
         })
     }
 
-    /// Whether a commit equals `earlier`, or descends from it.
+    /// Returns whether `commit_id` is `ancestor` or one of its descendants.
     ///
     /// # Errors
-    /// Git cannot tell.
-    pub fn is_after(&self, id: &str, earlier: &str, limit: Limit<'_>) -> Result<bool, Failed> {
-        match self.git().args(["merge-base", "--is-ancestor", earlier, id]).run(limit) {
+    /// Fails if git cannot determine the ancestry.
+    pub fn is_descendant(
+        &self,
+        commit_id: &str,
+        ancestor: &str,
+        limits: GitLimits<'_>,
+    ) -> Result<bool, GitError> {
+        match self.git_command().args(["merge-base", "--is-ancestor", ancestor, commit_id]).run(limits) {
             Ok(_) => Ok(true),
-            Err(Failed::Said(_, Some(1))) => Ok(false),
-            Err(failed) => Err(failed),
+            Err(GitError::Exited(_, Some(1))) => Ok(false),
+            Err(error) => Err(error),
         }
     }
 
-    /// The complete working copy of a commit, made by git if it is missing.
+    /// Returns the path of a commit's complete working copy, checking it out first if it is missing.
     ///
     /// # Errors
-    /// It cannot be made.
-    pub fn tree(&self, id: &str, limit: Limit<'_>) -> Result<PathBuf, Failed> {
-        let tree = self.tree_of(id);
+    /// Fails if the working copy cannot be created.
+    pub fn check_out(&self, commit_id: &str, limits: GitLimits<'_>) -> Result<PathBuf, GitError> {
+        let tree = self.working_copy_path(commit_id);
         if tree.is_dir() {
             return Ok(tree);
         }
-        self.make().map_err(Failed::System)?;
-        let (fresh, index) =
-            (self.trees().join(format!("{id}.new")), self.trees().join(format!("{id}.index")));
-        let _ = fs::remove_dir_all(&fresh);
+        self.create_directories().map_err(GitError::Io)?;
+        let (temp_path, index) = (
+            self.working_copies_dir().join(format!("{commit_id}.new")),
+            self.working_copies_dir().join(format!("{commit_id}.index")),
+        );
+        let _ = fs::remove_dir_all(&temp_path);
         let _ = fs::remove_file(&index);
-        fs::create_dir(&fresh).map_err(Failed::System)?;
-        self.give(&fresh).map_err(Failed::System)?;
-        let git = Git::within(&fresh, &self.bare()).by(self.user.as_ref()).index(&index);
-        let git =
-            git.args(["-c", "core.bare=false", "--git-dir"]).args([self.bare()]).args(["--work-tree", "."]);
-        let checked_out = git.args(["read-tree", "--reset", "-u", id]).run(limit);
+        fs::create_dir(&temp_path).map_err(GitError::Io)?;
+        self.chown_to_git_user(&temp_path).map_err(GitError::Io)?;
+        let git = GitCommand::new_trusted(&temp_path, &self.bare_repo_dir())
+            .with_user(self.user.as_ref())
+            .with_index_file(&index);
+        let git = git
+            .args(["-c", "core.bare=false", "--git-dir"])
+            .args([self.bare_repo_dir()])
+            .args(["--work-tree", "."]);
+        let checked_out = git.args(["read-tree", "--reset", "-u", commit_id]).run(limits);
         let _ = fs::remove_file(&index);
         checked_out?;
-        let kept =
-            sync_all(&fresh).and_then(|()| fs::rename(&fresh, &tree)).and_then(|()| sync(&self.trees()));
-        kept.map_err(Failed::System)?;
+        let persisted = sync_recursively(&temp_path)
+            .and_then(|()| fs::rename(&temp_path, &tree))
+            .and_then(|()| sync_directory(&self.working_copies_dir()));
+        persisted.map_err(GitError::Io)?;
         Ok(tree)
     }
 
-    /// The commit in force, if its working copy exists.
-    pub fn in_force(&self) -> Option<String> {
+    /// Returns the ID of the active commit, if its working copy exists.
+    pub fn active_commit(&self) -> Option<String> {
         let tree = fs::canonicalize(self.settings.directory.join(CURRENT_LINK)).ok()?;
         Some(tree.file_name()?.to_str()?.to_owned())
     }
 
-    /// The commit that was last in force; its working copy may be missing.
-    pub fn linked(&self) -> Option<String> {
+    /// Returns the ID of the last active commit, even if its working copy is missing.
+    pub fn last_active_commit(&self) -> Option<String> {
         let tree = fs::read_link(self.settings.directory.join(CURRENT_LINK)).ok()?;
         Some(tree.file_name()?.to_str()?.to_owned())
     }
 
-    /// Puts a commit in force for the next start. Its working copy must exist.
+    /// Marks a commit as active for the next start. Its working copy must exist.
     ///
     /// # Errors
-    /// The disk's.
-    pub fn put_in_force(&self, id: &str) -> io::Result<()> {
-        let (link, fresh) =
+    /// Fails on an I/O error.
+    pub fn set_active_commit(&self, commit_id: &str) -> io::Result<()> {
+        let (link, temp_path) =
             (self.settings.directory.join(CURRENT_LINK), self.settings.directory.join("current.new"));
-        let _ = fs::remove_file(&fresh);
-        symlink(Path::new("trees").join(id), &fresh)?;
-        fs::rename(&fresh, &link)?;
-        sync(&self.settings.directory)
+        let _ = fs::remove_file(&temp_path);
+        symlink(Path::new("trees").join(commit_id), &temp_path)?;
+        fs::rename(&temp_path, &link)?;
+        sync_directory(&self.settings.directory)
     }
 
-    /// Deletes all working copies but those of the commits `keep`, and packs the mirror if git finds that due.
-    pub fn tidy(&self, keep: &BTreeSet<String>, limit: Limit<'_>) {
-        for entry in fs::read_dir(self.trees()).into_iter().flatten().flatten() {
-            if !keep.iter().any(|id| *id.as_str() == *entry.file_name()) {
+    /// Deletes all working copies except those of the commits in `retained`, and runs `git gc --auto` on the
+    /// mirror.
+    pub fn collect_garbage(&self, retained: &BTreeSet<String>, limits: GitLimits<'_>) {
+        for entry in fs::read_dir(self.working_copies_dir()).into_iter().flatten().flatten() {
+            if !retained.iter().any(|commit_id| *commit_id.as_str() == *entry.file_name()) {
                 let path = entry.path();
                 let _ = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
             }
         }
-        // If it fails, the next commit tries again.
+        // If this fails, it is retried at the next commit.
         let _ = self
-            .git()
+            .git_command()
             .args(["-c", "gc.auto=6700", "-c", "gc.autoDetach=false", "gc", "--auto", "--quiet"])
-            .run(limit);
+            .run(limits);
     }
 }
 
-/// Deletes stale locks.
-fn unlock(directory: &Path, now: SystemTime) {
+/// Recursively deletes git's stale lock files under `directory`.
+fn remove_stale_locks(directory: &Path, now: SystemTime) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-        let (path, Ok(about)) = (entry.path(), entry.metadata()) else { continue };
-        let age = about.modified().ok().and_then(|since| now.duration_since(since).ok());
-        if about.is_dir() && path.file_name().is_some_and(|name| name != "objects") {
-            unlock(&path, now);
-        } else if path.extension().is_some_and(|end| end == "lock")
-            && age.is_some_and(|age| age > LOCK_AGE_MAX)
+        let (path, Ok(metadata)) = (entry.path(), entry.metadata()) else { continue };
+        let age = metadata.modified().ok().and_then(|modified| now.duration_since(modified).ok());
+        if metadata.is_dir() && path.file_name().is_some_and(|name| name != "objects") {
+            remove_stale_locks(&path, now);
+        } else if path.extension().is_some_and(|extension| extension == "lock")
+            && age.is_some_and(|age| age > MAX_LOCK_AGE)
         {
             let _ = fs::remove_file(&path);
         }
     }
 }
 
-/// Syncs a directory and all files below it.
-fn sync_all(directory: &Path) -> io::Result<()> {
+/// Flushes a directory and everything under it to disk.
+fn sync_recursively(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         match entry.file_type()? {
-            kind if kind.is_dir() => sync_all(&entry.path())?,
+            kind if kind.is_dir() => sync_recursively(&entry.path())?,
             kind if kind.is_file() => File::open(entry.path())?.sync_all()?,
             _ => {}
         }
     }
-    sync(directory)
+    sync_directory(directory)
 }
 
-/// Syncs the names in a directory.
-fn sync(directory: &Path) -> io::Result<()> {
+/// Flushes a directory's entries to disk.
+fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }

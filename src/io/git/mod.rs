@@ -1,12 +1,12 @@
-//! Runs the program `git`: for the commit of a working tree, and to follow a repository.
+//! Runs `git` to find the commit of a working tree and to follow a repository.
 //!
-//! Git gets little trust: it runs no hooks, asks no question at a terminal, and is killed with all of its processes at
-//! a time limit. A [`Talk`](run::Talk) has no limit, and ends when it is dropped.
+//! Git is restricted: it runs no hooks, never prompts on a terminal, and is killed with all its child
+//! processes on timeout. A [`GitProcess`](command::GitProcess) has no timeout, and is killed when dropped.
 #![allow(
     clippy::disallowed_methods,
     reason = "starting programs, and looking at the clock for them, is this shell's work"
 )]
 
+pub mod command;
 pub mod mirror;
-pub mod run;
-pub mod tree;
+pub mod worktree;

@@ -1,5 +1,5 @@
-//! Reads files from the machine's own disk.
-#![allow(clippy::disallowed_methods)] // This is the shell that reads.
+//! Reads files from the local file system.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads files.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -7,99 +7,102 @@ use std::path::Path;
 
 use crate::files::read::FileSystem;
 
-/// The machine's own disk.
-pub fn disk() -> FileSystem<'static> {
-    FileSystem { read_file: &whole, list_dir: &listing }
+/// Returns the local file system.
+pub fn local_file_system() -> FileSystem<'static> {
+    FileSystem { read_file: &read_file, list_dir: &list_directory }
 }
 
-/// The largest file that is read, enough for 2 million lines. Only GeoIP databases may be larger.
-const OCTETS_MAX: u64 = 128 << 20;
-/// The largest GeoIP database that is read; real ones are smaller.
-const DATABASE_OCTETS_MAX: u64 = 4 << 30;
-/// The marker before the metadata at the end of a GeoIP database, and how close to the end it must stand.
-const DATABASE_MARK: &[u8] = b"\xab\xcd\xefMaxMind.com";
-const DATABASE_MARK_WITHIN: u64 = 128 << 10;
+/// The maximum file size, enough for 2 million lines. Only GeoIP databases may be larger.
+const MAX_FILE_BYTES: u64 = 128 << 20;
+/// The maximum size of a GeoIP database. Real ones are smaller.
+const MAX_DATABASE_BYTES: u64 = 4 << 30;
+/// The marker that precedes the metadata at the end of a GeoIP database, and its maximum distance from the
+/// end.
+const MMDB_MARKER: &[u8] = b"\xab\xcd\xefMaxMind.com";
+const MMDB_MARKER_WINDOW_BYTES: u64 = 128 << 10;
 
-/// Reads a whole file.
+/// Reads an entire file.
 ///
 /// # Errors
-/// It cannot be read; it is larger than 128 MiB (a GeoIP database: 4 GiB); or it is not a regular file, since a pipe
-/// could block the reader and a device may never end.
-pub fn whole(path: &Path) -> io::Result<Vec<u8>> {
-    let mut file = regular(path)?;
+/// Fails if the file cannot be read, is larger than 128 MiB (4 GiB for a GeoIP database), or is not a regular
+/// file. A pipe could block the reader, and a device may never end.
+pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    let mut file = open_regular_file(path)?;
     let len = file.metadata()?.len();
-    let most = match len > OCTETS_MAX && is_database(&mut file, len)? {
-        true => DATABASE_OCTETS_MAX,
-        false => OCTETS_MAX,
+    let max_bytes = match len > MAX_FILE_BYTES && is_mmdb_file(&mut file, len)? {
+        true => MAX_DATABASE_BYTES,
+        false => MAX_FILE_BYTES,
     };
-    read_to(most, file)
+    read_with_limit(max_bytes, file)
 }
 
-/// Reads a file that holds no more than `most` octets.
-pub(super) fn read_to(most: u64, file: File) -> io::Result<Vec<u8>> {
-    let too_large = || io::Error::other(format!("it is larger than {} MiB", most >> 20));
+/// Reads `file` to the end. Fails if it is larger than `max_bytes`.
+pub(super) fn read_with_limit(max_bytes: u64, file: File) -> io::Result<Vec<u8>> {
+    let too_large = || io::Error::other(format!("it is larger than {} MiB", max_bytes >> 20));
     let len = file.metadata()?.len();
-    if len > most {
+    if len > max_bytes {
         return Err(too_large());
     }
-    let mut octets = Vec::new();
-    octets.try_reserve_exact(len as usize).map_err(|_| io::ErrorKind::OutOfMemory)?;
-    file.take(most + 1).read_to_end(&mut octets)?;
-    if octets.len() as u64 > most { Err(too_large()) } else { Ok(octets) }
+    let mut bytes = Vec::new();
+    bytes.try_reserve_exact(len as usize).map_err(|_| io::ErrorKind::OutOfMemory)?;
+    file.take(max_bytes + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > max_bytes { Err(too_large()) } else { Ok(bytes) }
 }
 
-/// Whether a file ends like a GeoIP database. Leaves the position at the file's start.
-fn is_database(file: &mut File, len: u64) -> io::Result<bool> {
-    let mut end = Vec::new();
-    file.seek(SeekFrom::Start(len.saturating_sub(DATABASE_MARK_WITHIN)))?;
-    file.by_ref().take(DATABASE_MARK_WITHIN).read_to_end(&mut end)?;
+/// Returns whether a file ends like a GeoIP database. Rewinds the file.
+fn is_mmdb_file(file: &mut File, len: u64) -> io::Result<bool> {
+    let mut tail = Vec::new();
+    file.seek(SeekFrom::Start(len.saturating_sub(MMDB_MARKER_WINDOW_BYTES)))?;
+    file.by_ref().take(MMDB_MARKER_WINDOW_BYTES).read_to_end(&mut tail)?;
     file.rewind()?;
-    Ok(has_mark(&end))
+    Ok(has_mmdb_marker(&tail))
 }
 
-/// Whether octets end like a GeoIP database.
-pub(super) fn has_mark(octets: &[u8]) -> bool {
-    let end = &octets[octets.len().saturating_sub(DATABASE_MARK_WITHIN as usize)..];
-    end.windows(DATABASE_MARK.len()).any(|window| window == DATABASE_MARK)
+/// Returns whether `bytes` end like a GeoIP database.
+pub(super) fn has_mmdb_marker(bytes: &[u8]) -> bool {
+    let tail = &bytes[bytes.len().saturating_sub(MMDB_MARKER_WINDOW_BYTES as usize)..];
+    tail.windows(MMDB_MARKER.len()).any(|window| window == MMDB_MARKER)
 }
 
-/// Opens a regular file. Opens a directory, too, so that reading it fails with the system's own message.
-pub(super) fn regular(path: &Path) -> io::Result<File> {
-    let about = fs::metadata(path)?;
-    match about.is_file() || about.is_dir() {
+/// Opens a regular file. Also opens a directory, so that reading it fails with the operating system's own
+/// message.
+pub(super) fn open_regular_file(path: &Path) -> io::Result<File> {
+    let metadata = fs::metadata(path)?;
+    match metadata.is_file() || metadata.is_dir() {
         true => File::open(path),
         false => Err(io::Error::other("it is no regular file")),
     }
 }
 
-/// The names of the files in a directory; links are followed.
+/// Returns the names of the files in a directory, following symlinks.
 ///
 /// # Errors
-/// It cannot be read.
-pub fn names(directory: &Path) -> io::Result<Vec<String>> {
-    let mut names = entries(directory)?;
+/// Fails if the directory cannot be read.
+pub fn list_files(directory: &Path) -> io::Result<Vec<String>> {
+    let mut names = list_entries(directory)?;
     names.retain(|name| directory.join(name).is_file());
     Ok(names)
 }
 
-/// The names in a directory, as [`FileSystem::list_dir`] has them: a `/` ends those of directories, of links
-/// that lead nowhere, and those that are not UTF-8.
-fn listing(directory: &Path) -> io::Result<Vec<String>> {
-    let named = |entry: fs::DirEntry| {
+/// Lists a directory in the format of [`FileSystem::list_dir`]: directories, dangling symlinks and names that
+/// are not UTF-8 end in `/`.
+fn list_directory(directory: &Path) -> io::Result<Vec<String>> {
+    let entry_name = |entry: fs::DirEntry| {
         let name = entry.file_name().to_string_lossy().into_owned();
         if directory.join(&name).is_file() { name } else { name + "/" }
     };
-    fs::read_dir(directory)?.map(|entry| entry.map(named)).collect()
+    fs::read_dir(directory)?.map(|entry| entry.map(entry_name)).collect()
 }
 
-/// The names of all that is in a directory, directories included: the import needs them, since other servers may spread
-/// a zone over a directory. Names that are not UTF-8 are left out.
+/// Returns the names of all entries in a directory, except names that are not UTF-8. Includes subdirectories,
+/// which the importer needs because other nameservers may split a zone across a directory.
 ///
 /// # Errors
-/// It cannot be read.
-pub fn entries(directory: &Path) -> io::Result<Vec<String>> {
-    let named = |entry: io::Result<fs::DirEntry>| entry.map(|entry| entry.file_name().into_string().ok());
-    fs::read_dir(directory)?.filter_map(|entry| named(entry).transpose()).collect()
+/// Fails if the directory cannot be read.
+pub fn list_entries(directory: &Path) -> io::Result<Vec<String>> {
+    let entry_name =
+        |entry: io::Result<fs::DirEntry>| entry.map(|entry| entry.file_name().into_string().ok());
+    fs::read_dir(directory)?.filter_map(|entry| entry_name(entry).transpose()).collect()
 }
 
 #[cfg(test)]
@@ -107,17 +110,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_gigabytes_is_refused_unread_unless_it_ends_as_a_database() {
+    fn huge_file_is_rejected_without_reading_unless_it_is_a_geoip_database() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("feed.csv");
         let file = File::create(&path).unwrap();
         file.set_len(3 << 30).unwrap();
-        assert_eq!(whole(&path).unwrap_err().to_string(), "it is larger than 128 MiB");
+        assert_eq!(read_file(&path).unwrap_err().to_string(), "it is larger than 128 MiB");
         let mut file = File::options().read(true).append(true).open(&path).unwrap();
-        assert!(!is_database(&mut file, 3 << 30).unwrap());
-        io::Write::write_all(&mut file, &[DATABASE_MARK, b"about it"].concat()).unwrap();
+        assert!(!is_mmdb_file(&mut file, 3 << 30).unwrap());
+        io::Write::write_all(&mut file, &[MMDB_MARKER, b"about it"].concat()).unwrap();
         let len = file.metadata().unwrap().len();
-        assert!(is_database(&mut file, len).unwrap());
+        assert!(is_mmdb_file(&mut file, len).unwrap());
         assert_eq!(file.stream_position().unwrap(), 0);
     }
 }

@@ -1,24 +1,24 @@
-//! Loads all files that steerdns.toml names, and compiles them into a Plan.
+//! Loads all files that steerdns.toml references and compiles them into a `Plan`.
 //!
 //! ```text
-//! files::read (TOML, master files, RTT tables) -> Linked   \
-//! GeoIP databases, geofeeds                    -> Geography -> Places -> Plan -> what operators expect of it: expected
+//! config::read (TOML, master files, RTT tables) -> linked configuration      \
+//! GeoIP databases, geofeeds                     -> GeoData -> LocationTable -> Plan -> expectations
 //! ```
-//! A server keeps its maps and places, and finds them again: see [`kept`].
-#![allow(clippy::disallowed_methods)] // This is the shell that reads.
+//! A server caches its compiled maps and location table between loads: see [`map_cache`].
+#![allow(clippy::disallowed_methods)] // I/O layer: reads files.
 
-pub mod builtin_notes;
-pub mod contents;
+mod archive;
 pub mod disk;
-mod expected;
-pub mod geography;
-pub mod kept;
-mod misplaced;
-mod no_effect;
-pub mod open_secrets;
-mod parsed;
-pub mod seen;
-mod unpack;
+pub mod emptied_files;
+mod expectations;
+pub mod file_stamps;
+pub mod geo_data;
+pub mod lint_builtin_geoip;
+mod lint_location;
+mod lint_no_effect;
+pub mod lint_permissions;
+pub mod map_cache;
+mod parse_cache;
 mod zones;
 
 use std::cell::{OnceCell, RefCell};
@@ -29,14 +29,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use self::contents::Contents;
-use self::disk::{disk, whole};
-use self::expected::{Expected, judged};
-use self::geography::Geography;
-use self::kept::{KeptMaps, KnownDatabase, Upkeep};
-use self::misplaced::LocatedBy;
-use self::no_effect::warn;
-use self::seen::Seen;
+use self::disk::{local_file_system, read_file};
+use self::emptied_files::FileEmptiness;
+use self::expectations::{ExpectationResults, check_expectations};
+use self::file_stamps::FileStamps;
+use self::geo_data::GeoData;
+use self::lint_location::GeolocationBasis;
+use self::lint_no_effect::lint_ineffective_settings;
+use self::map_cache::{CachedDatabaseInfo, MapCache, MapCacheUpdate};
 use crate::files;
 use crate::files::diagnostic::{Diagnostic, Severity, SourceFile, has_errors};
 use crate::files::read::FileSystem;
@@ -57,406 +57,477 @@ use crate::steering::compile::PolicyMap;
 use crate::steering::map_sharing::PolicyMapInput;
 use crate::steering::rules::Policy;
 
-/// The loaded and compiled files.
+/// A loaded and compiled configuration.
 #[derive(Debug)]
-pub struct Loaded {
-    /// steerdns.toml.
+pub struct LoadedConfig {
+    /// The settings in steerdns.toml.
     pub server: ServerConfig,
-    /// The Plan that was compiled from all files.
+    /// The plan compiled from all files.
     pub plan: Plan,
-    /// The sources of places. Its databases are large, and only needed to explain
-    /// answers: a server keeps [`Sources`](geography::Sources) instead. Lacks the
-    /// databases where [`Loading::kept`] made reading them unnecessary.
-    pub geography: Geography,
+    /// The geolocation data. Its databases are large and only needed to explain answers, so a server stores
+    /// [`ActiveGeoSources`](geo_data::ActiveGeoSources) instead. The databases are absent if
+    /// [`ConfigLoader::map_cache`] made reading them unnecessary.
+    pub geo_data: GeoData,
     /// Warnings and notes.
-    pub issues: Vec<Diagnostic>,
-    /// The results of operators' expectations.
-    pub expected: Expected,
+    pub diagnostics: Vec<Diagnostic>,
+    /// The results of evaluating the operator's expectations.
+    pub expectations: ExpectationResults,
     /// How long the load took.
-    pub took: Took,
-    /// Who gets alerts, and when.
+    pub timings: LoadTimings,
+    /// Who receives alerts, and when.
     pub alerts: AlertingConfig,
-    /// Names and build times of the databases.
+    /// The names and build times of the GeoIP databases.
     pub databases: Vec<DatabaseBuildDate>,
-    /// The merged places of [`Loaded::geography`]. `None` where maps are kept, as in a server, since places are large.
-    pub places: Option<LocationTable>,
-    /// Work for after the load, where maps are kept.
-    pub upkeep: Option<Upkeep>,
-    /// Unusable files of third parties, in whose place callers loaded earlier contents. Filled in by them.
-    pub unusable: Vec<FileFault>,
-    /// Which of the operator's files hold anything.
-    pub contents: Contents,
+    /// The location table merged from [`LoadedConfig::geo_data`]. It is large, so it is `None` when a map
+    /// cache is used, as in a server.
+    pub locations: Option<LocationTable>,
+    /// Work to run after the load, if a map cache is used.
+    pub cache_update: Option<MapCacheUpdate>,
+    /// Third-party files that were unusable and were replaced by their earlier contents. Filled in by the
+    /// caller.
+    pub unusable_files: Vec<FileFault>,
+    /// Which of the operator's files were non-empty.
+    pub emptiness: FileEmptiness,
 }
 
-impl Loaded {
-    /// Requires that all expectations are met.
+impl LoadedConfig {
+    /// Rejects the configuration unless all expectations are met.
     ///
     /// # Errors
-    /// The expectations that are not met, and all warnings.
-    pub fn as_expected(mut self) -> Result<Loaded, Vec<Diagnostic>> {
-        if self.expected.broken.is_empty() {
+    /// Returns the failed expectations and all warnings.
+    pub fn require_expectations_met(mut self) -> Result<LoadedConfig, Vec<Diagnostic>> {
+        if self.expectations.failures.is_empty() {
             return Ok(self);
         }
-        self.issues.append(&mut self.expected.broken);
-        Err(self.issues)
+        self.diagnostics.append(&mut self.expectations.failures);
+        Err(self.diagnostics)
     }
 
-    /// Requires that no file was emptied that `held` something before.
+    /// Rejects the configuration if a file is now empty for which `had_content` returns `true`.
     ///
     /// # Errors
-    /// The emptied files, and all warnings.
-    pub fn not_emptied(mut self, held: impl Fn(&Path) -> bool) -> Result<Loaded, Vec<Diagnostic>> {
-        let mut emptied = self.contents.emptied(held);
+    /// Returns an error for each emptied file, and all warnings.
+    pub fn reject_emptied_files(
+        mut self,
+        had_content: impl Fn(&Path) -> bool,
+    ) -> Result<LoadedConfig, Vec<Diagnostic>> {
+        let mut emptied = self.emptiness.report_emptied_files(had_content);
         if emptied.is_empty() {
             return Ok(self);
         }
-        emptied.append(&mut self.issues);
+        emptied.append(&mut self.diagnostics);
         Err(emptied)
     }
 }
 
-/// How long the parts of a load took.
+/// How long each phase of a load took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Took {
-    /// Reading and linking the files of the zones.
+pub struct LoadTimings {
+    /// Reading and linking the configuration and zone files.
     pub reading: Duration,
     /// Reading GeoIP databases and geofeeds.
-    pub geography: Duration,
+    pub geo_data: Duration,
     /// Compiling policies and zones.
     pub compiling: Duration,
 }
 
-/// A load of all files that steerdns.toml names: `Loading { tree, ..Loading::of(config) }.run()`.
+/// The parameters for loading all files that steerdns.toml references: `ConfigLoader { working_copy,
+/// ..ConfigLoader::new(config_path) }.load()`.
 #[derive(Clone, Copy)]
-pub struct Loading<'a> {
-    /// steerdns.toml.
-    pub config: &'a Path,
-    /// The working copy that files of the repository are read from; `None`: the one in force.
-    pub tree: Option<&'a Path>,
-    /// Finds the working copy in force.
-    pub in_force: &'a dyn Fn(&GitConfig) -> Option<PathBuf>,
-    /// The disk that files are read from.
-    pub disk: FileSystem<'a>,
-    /// Maps and places of earlier loads, which this one neither compiles nor reads again: see [`kept`].
-    pub kept: Option<&'a Arc<KeptMaps>>,
-    /// Whether to assume that all GeoIP databases are as they were when last read, as far as their maps are kept.
-    pub trusts_databases: bool,
-    /// Changes the linked files before they are compiled.
+pub struct ConfigLoader<'a> {
+    /// The path of steerdns.toml.
+    pub config_path: &'a Path,
+    /// The working copy to read repository files from, or `None` for the active one.
+    pub working_copy: Option<&'a Path>,
+    /// Finds the active working copy.
+    pub find_active_copy: &'a dyn Fn(&GitConfig) -> Option<PathBuf>,
+    /// The file system to read from.
+    pub file_system: FileSystem<'a>,
+    /// Maps and locations from earlier loads, which this load reuses instead of compiling or reading them:
+    /// see [`map_cache`].
+    pub map_cache: Option<&'a Arc<MapCache>>,
+    /// Whether to assume that the GeoIP databases are unchanged since they were last read, provided that
+    /// their maps are cached.
+    pub assume_databases_unchanged: bool,
+    /// Modifies the linked configuration before it is compiled.
     pub adjust: &'a dyn Fn(&mut ValidatedConfig),
 }
 
-/// The result of a load for a server, good or bad, and the files that it read.
+/// The result of a server's load, successful or not, and the files that it read.
 #[derive(Debug)]
-pub struct Reading {
-    /// The compiled files, or all errors and warnings.
-    pub loaded: Result<Loaded, Vec<Diagnostic>>,
+pub struct TrackedLoad {
+    /// The compiled configuration, or all errors and warnings.
+    pub result: Result<LoadedConfig, Vec<Diagnostic>>,
     /// The files and directories that the load read.
-    pub seen: Seen,
+    pub stamps: FileStamps,
 }
 
-/// How many times to read files that change while they are read.
-const TRIES: usize = 3;
+/// How many times a load is attempted if files change while they are being read.
+const MAX_LOAD_ATTEMPTS: usize = 3;
 
-impl<'a> Loading<'a> {
-    /// A load from the machine's own disk, and of the repository's files from the working copy in force.
-    pub fn of(config: &'a Path) -> Loading<'a> {
-        Loading { in_force: &in_force, ..Loading::on(disk(), config) }
+impl<'a> ConfigLoader<'a> {
+    /// Creates a loader for the local file system that reads repository files from the active working copy.
+    pub fn new(config_path: &'a Path) -> ConfigLoader<'a> {
+        ConfigLoader {
+            find_active_copy: &resolve_active_copy,
+            ..ConfigLoader::from_file_system(local_file_system(), config_path)
+        }
     }
 
-    /// A load from any disk, without a working copy in force.
-    pub fn on(disk: FileSystem<'a>, config: &'a Path) -> Loading<'a> {
-        let (in_force, adjust) = (&|_: &GitConfig| None, &|_: &mut ValidatedConfig| {});
-        Loading { config, tree: None, in_force, disk, kept: None, trusts_databases: false, adjust }
+    /// Creates a loader for any file system, with no active working copy.
+    pub fn from_file_system(file_system: FileSystem<'a>, config_path: &'a Path) -> ConfigLoader<'a> {
+        let (find_active_copy, adjust) = (&|_: &GitConfig| None, &|_: &mut ValidatedConfig| {});
+        ConfigLoader {
+            config_path,
+            working_copy: None,
+            find_active_copy,
+            file_system,
+            map_cache: None,
+            assume_databases_unchanged: false,
+            adjust,
+        }
     }
 
-    /// Reads and compiles the files.
+    /// Reads and compiles the configuration.
     ///
     /// # Errors
-    /// All errors and warnings.
-    pub fn run(self) -> Result<Loaded, Vec<Diagnostic>> {
-        let Loading { disk, kept, .. } = self;
-        let began = Instant::now();
-        let ((linked, mut issues), contents) =
-            Contents::reading(disk, |recorded| Loading { disk: recorded, ..self }.linked_beside(disk));
-        let read = Instant::now();
-        let mut linked = linked.ok_or_else(|| std::mem::take(&mut issues))?;
+    /// Returns all errors and warnings.
+    pub fn load(self) -> Result<LoadedConfig, Vec<Diagnostic>> {
+        let ConfigLoader { file_system, map_cache: cache, .. } = self;
+        let started_at = Instant::now();
+        let ((linked, mut diagnostics), emptiness) =
+            FileEmptiness::record_reads(file_system, |recording_fs| {
+                ConfigLoader { file_system: recording_fs, ..self }.read_and_link_with(file_system)
+            });
+        let linked_at = Instant::now();
+        let mut linked = linked.ok_or_else(|| std::mem::take(&mut diagnostics))?;
         (self.adjust)(&mut linked);
-        let ValidatedConfig { server, mut parts, expectations, alerts, spans: written_at, .. } = linked;
-        let by_place = expectations.iter().any(|written| written.expectation.needs_geolocation());
-        let mut geography = Geography::new(&server.geoip);
-        let known = kept.map_or(vec![], |kept| kept.geofeeds());
-        geography.read_geofeeds(&server.geoip, disk, &known, &mut issues);
-        parts.geofeed_prefixes = geography.geofeeds.iter().flat_map(|feed| &feed.special).copied().collect();
-        parts.previous_orders = kept.map(|kept| kept.orders()).unwrap_or_default();
+        let ValidatedConfig { server, mut parts, expectations, alerts, spans, .. } = linked;
+        let needs_locations = expectations.iter().any(|raw| raw.expectation.needs_geolocation());
+        let mut geo_data = GeoData::new(&server.geoip);
+        let cached_geofeeds = cache.map_or(vec![], |cache| cache.geofeeds());
+        geo_data.read_geofeeds(&server.geoip, file_system, &cached_geofeeds, &mut diagnostics);
+        parts.geofeed_prefixes =
+            geo_data.geofeeds.iter().flat_map(|feed| &feed.special_prefixes).copied().collect();
+        parts.previous_orders = cache.map(|cache| cache.node_orders()).unwrap_or_default();
         let wanted = collect_map_specs(&parts);
-        let find = |print| kept.and_then(|kept| kept.find(&server.state, print));
-        let unread = kept.and_then(|kept| {
-            let databases = kept.databases(&server.state, &server.geoip.databases, self.trusts_databases)?;
-            let print = kept::geography(&databases, &geography);
-            // Places are large, so they are read only if a map is missing, or an expectation names places.
-            let places = OnceCell::new();
-            let located = Instant::now();
-            let read = || (kept::places(&server.state, print), located.elapsed());
-            let compiled = |print, of: PolicyMapInput<'_>| {
-                find(print).or_else(|| Some(of.compile_shareable(places.get_or_init(read).0.as_ref()?)))
+        let find_cached = |fingerprint| cache.and_then(|cache| cache.find_map(&server.state, fingerprint));
+        let from_cache = cache.and_then(|cache| {
+            let databases = cache.unchanged_databases(
+                &server.state,
+                &server.geoip.databases,
+                self.assume_databases_unchanged,
+            )?;
+            let fingerprint = map_cache::geo_fingerprint(&databases, &geo_data);
+            // The location table is large, so it is read only if a map is missing or an expectation refers to
+            // locations.
+            let locations = OnceCell::new();
+            let compile_start = Instant::now();
+            let read_locations =
+                || (map_cache::read_cached_locations(&server.state, fingerprint), compile_start.elapsed());
+            let get_or_compile = |fingerprint, spec: PolicyMapInput<'_>| {
+                find_cached(fingerprint).or_else(|| {
+                    Some(spec.compile_shareable(locations.get_or_init(read_locations).0.as_ref()?))
+                })
             };
-            let maps = build_maps(&wanted, &parts, print, compiled)?;
-            if by_place {
-                places.get_or_init(read).0.as_ref()?;
+            let maps = build_maps(&wanted, &parts, fingerprint, get_or_compile)?;
+            if needs_locations {
+                locations.get_or_init(read_locations).0.as_ref()?;
             }
-            let located = located + places.get().map_or(Duration::ZERO, |(_, took)| *took);
-            let places = places.into_inner().and_then(|(places, _)| places).filter(|_| by_place);
-            Some((databases, (maps, places, located)))
+            let compile_start =
+                compile_start + locations.get().map_or(Duration::ZERO, |(_, elapsed)| *elapsed);
+            let locations =
+                locations.into_inner().and_then(|(locations, _)| locations).filter(|_| needs_locations);
+            Some((databases, (maps, locations, compile_start)))
         });
-        let is_unread = unread.is_some() && !self.trusts_databases;
-        let (databases, mapped) = unread.unzip();
-        let databases =
-            databases.unwrap_or_else(|| geography.read_databases(&server.geoip, disk, &mut issues));
-        if has_errors(&issues) {
-            return Err(issues);
+        let needs_verification = from_cache.is_some() && !self.assume_databases_unchanged;
+        let (databases, cached_maps) = from_cache.unzip();
+        let databases = databases
+            .unwrap_or_else(|| geo_data.read_databases(&server.geoip, file_system, &mut diagnostics));
+        if has_errors(&diagnostics) {
+            return Err(diagnostics);
         }
-        geography.files = databases.iter().map(|database| database.read.clone()).collect();
-        let print = kept::geography(&databases, &geography);
-        // `located`: when compiling began.
-        let (maps, mut places, located) = mapped.unwrap_or_else(|| {
-            let places = geography.places();
-            let located = Instant::now();
-            let compiled = |print, of: PolicyMapInput<'_>| {
-                Some(find(print).unwrap_or_else(|| of.compile_shareable(&places)))
+        geo_data.database_files = databases.iter().map(|database| database.read.clone()).collect();
+        let fingerprint = map_cache::geo_fingerprint(&databases, &geo_data);
+        // `compile_start` is when compilation started.
+        let (maps, mut locations, compile_start) = cached_maps.unwrap_or_else(|| {
+            let locations = geo_data.build_location_table();
+            let compile_start = Instant::now();
+            let get_or_compile = |fingerprint, spec: PolicyMapInput<'_>| {
+                Some(find_cached(fingerprint).unwrap_or_else(|| spec.compile_shareable(&locations)))
             };
-            (build_maps(&wanted, &parts, print, compiled).unwrap_or_default(), Some(places), located)
+            (
+                build_maps(&wanted, &parts, fingerprint, get_or_compile).unwrap_or_default(),
+                Some(locations),
+                compile_start,
+            )
         });
-        let plan = Plan::with_maps(maps, wanted, parts).map(Arc::new).map_err(|large| {
-            issues.push(Diagnostic::global_error(large.to_string()));
-            std::mem::take(&mut issues)
+        let plan = Plan::with_maps(maps, wanted, parts).map(Arc::new).map_err(|too_large| {
+            diagnostics.push(Diagnostic::global_error(too_large.to_string()));
+            std::mem::take(&mut diagnostics)
         })?;
-        warn(&plan, &written_at, &mut issues);
-        // A server has places only when its kept maps are outdated, and would note this at some reloads but not at others.
-        if let (None, Some(places)) = (kept, &places) {
-            let is_by_country = geography.builtin == Some(BuiltinTable::Countries);
-            let by = if is_by_country { LocatedBy::Registries } else { LocatedBy::Databases };
-            misplaced::note(&plan.inventory, &written_at, (places, by), &mut issues);
+        lint_ineffective_settings(&plan, &spans, &mut diagnostics);
+        // A server only has the location table when its cached maps are outdated, so it would emit this note
+        // on some reloads but not on others.
+        if let (None, Some(locations)) = (cache, &locations) {
+            let is_by_country = geo_data.builtin == Some(BuiltinTable::Countries);
+            let geoip_source =
+                if is_by_country { GeolocationBasis::Registries } else { GeolocationBasis::Databases };
+            lint_location::lint_cluster_locations(
+                &plan.inventory,
+                &spans,
+                (locations, geoip_source),
+                &mut diagnostics,
+            );
         }
-        let expected = judged(&plan, &expectations, places.as_ref(), &mut issues);
+        let results = check_expectations(&plan, &expectations, locations.as_ref(), &mut diagnostics);
         let plan = Arc::into_inner(plan).expect("no Snapshot of it is left");
-        let took = Took { reading: read - began, geography: located - read, compiling: located.elapsed() };
-        let dated = databases.iter().map(KnownDatabase::dated).collect();
-        let upkeep = kept.map(|kept| {
-            kept.take(&plan, &databases, &geography.geofeeds);
-            let (kept, state, maps) = (Arc::clone(kept), server.state.clone(), plan.maps.clone());
-            Upkeep { kept, state, maps, databases, geography: print, places: places.take(), is_unread }
+        let timings = LoadTimings {
+            reading: linked_at - started_at,
+            geo_data: compile_start - linked_at,
+            compiling: compile_start.elapsed(),
+        };
+        let build_times = databases.iter().map(CachedDatabaseInfo::build_info).collect();
+        let cache_update = cache.map(|cache| {
+            cache.set_active(&plan, &databases, &geo_data.geofeeds);
+            let (cache, state_dir, maps) = (Arc::clone(cache), server.state.clone(), plan.maps.clone());
+            MapCacheUpdate {
+                cache,
+                state_dir,
+                maps,
+                databases,
+                geo_fingerprint: fingerprint,
+                locations: locations.take(),
+                needs_verification,
+            }
         });
-        let contents = contents.of(server.working_copy.as_deref(), &issues);
-        Ok(Loaded {
+        let emptiness = emptiness.normalize_paths(server.working_copy.as_deref(), &diagnostics);
+        Ok(LoadedConfig {
             server,
             plan,
-            geography,
-            issues,
-            expected,
-            took,
+            geo_data,
+            diagnostics,
+            expectations: results,
+            timings,
             alerts,
-            databases: dated,
-            places,
-            upkeep,
-            unusable: Vec::new(),
-            contents,
+            databases: build_times,
+            locations,
+            cache_update,
+            unusable_files: Vec::new(),
+            emptiness,
         })
     }
 
-    /// Loads, and records which files are read.
-    pub fn reading(self) -> Reading {
-        let (loaded, mut seen) = self.seeing(|load| load.run());
-        // Adds the databases that did not have to be read.
-        let databases = loaded.iter().flat_map(|loaded| &loaded.server.geoip.databases);
-        databases.for_each(|path| seen.file(&path.value));
-        seen.heads();
-        Reading { loaded, seen }
+    /// Loads the configuration and records which files were read.
+    pub fn load_tracked(self) -> TrackedLoad {
+        let (result, mut stamps) = self.track_reads(|loader| loader.load());
+        // Include the databases that did not need to be read.
+        let databases = result.iter().flat_map(|result| &result.server.geoip.databases);
+        databases.for_each(|path| stamps.record_file(&path.value));
+        stamps.record_git_heads();
+        TrackedLoad { result, stamps }
     }
 
-    /// Like [`Loading::reading`], but repeats if files change meanwhile, and fails if they keep changing, so that it
-    /// never mixes versions.
-    pub fn steady_reading(self) -> Reading {
-        let is_steady = |reading: &Reading| reading.seen.again() == reading.seen;
-        if let Some(reading) = (1..TRIES).map(|_| self.reading()).find(is_steady) {
-            return reading;
+    /// Like [`ConfigLoader::load_tracked`], but retries if files change during the load and fails if they
+    /// keep changing, so that it never mixes versions.
+    pub fn load_consistent(self) -> TrackedLoad {
+        let is_unchanged = |attempt: &TrackedLoad| attempt.stamps.rescan() == attempt.stamps;
+        if let Some(attempt) = (1..MAX_LOAD_ATTEMPTS).map(|_| self.load_tracked()).find(is_unchanged) {
+            return attempt;
         }
-        let mut reading = self.reading();
-        let now = reading.seen.again();
-        if let (Ok(_), Some(path)) = (&reading.loaded, now.other_than(&reading.seen)) {
-            let what = format!("`{}` changed while the files were read, {TRIES} times", path.display());
-            reading.loaded =
-                Err(vec![Diagnostic::global_error(what).with_hint("reload once they are all there")]);
+        let mut attempt = self.load_tracked();
+        let current = attempt.stamps.rescan();
+        if let (Ok(_), Some(path)) = (&attempt.result, current.first_changed_path(&attempt.stamps)) {
+            let message =
+                format!("`{}` changed while the files were read, {MAX_LOAD_ATTEMPTS} times", path.display());
+            attempt.result =
+                Err(vec![Diagnostic::global_error(message).with_hint("reload once they are all there")]);
         }
-        reading
+        attempt
     }
 
-    /// Calls `read` with this load, and records which files and directories are read.
-    fn seeing<T>(self, read: impl FnOnce(Loading<'_>) -> T) -> (T, Seen) {
-        let seen = RefCell::new(Seen::default());
-        let file = |path: &Path| {
-            seen.borrow_mut().file(path);
-            (self.disk.read_file)(path)
+    /// Calls `read` with a copy of this loader that records which files and directories are read.
+    fn track_reads<T>(self, result: impl FnOnce(ConfigLoader<'_>) -> T) -> (T, FileStamps) {
+        let stamps = RefCell::new(FileStamps::default());
+        let read_file = |path: &Path| {
+            stamps.borrow_mut().record_file(path);
+            (self.file_system.read_file)(path)
         };
-        let listed = |directory: &Path| {
-            let names = (self.disk.list_dir)(directory);
-            seen.borrow_mut().directory(directory, names.as_deref().ok());
+        let list_dir = |directory: &Path| {
+            let names = (self.file_system.list_dir)(directory);
+            stamps.borrow_mut().record_directory(directory, names.as_deref().ok());
             names
         };
-        let read = read(Loading { disk: FileSystem { read_file: &file, list_dir: &listed }, ..self });
-        (read, seen.into_inner())
+        let result = result(ConfigLoader {
+            file_system: FileSystem { read_file: &read_file, list_dir: &list_dir },
+            ..self
+        });
+        (result, stamps.into_inner())
     }
 }
 
-/// Resolves the link to the working copy in force once, for the whole load.
-fn in_force(git: &GitConfig) -> Option<PathBuf> {
+/// Resolves the symlink to the active working copy. Called once for the whole load.
+fn resolve_active_copy(git: &GitConfig) -> Option<PathBuf> {
     fs::canonicalize(git.directory.join(CURRENT_LINK)).ok()
 }
 
-/// The files that a server needs except databases, with those that only
-/// git and the listeners read: read and linked, but not compiled.
+/// All files that a server needs except GeoIP databases, including those that only git and the listeners
+/// read. They are read and linked, but not compiled.
 #[derive(Debug)]
-pub struct Named {
-    /// steerdns.toml.
+pub struct ConfigFileSet {
+    /// The settings in steerdns.toml.
     pub server: ServerConfig,
     /// The contents of each file.
     pub files: BTreeMap<PathBuf, Vec<u8>>,
 }
 
-/// The clusters, and where all addresses are: what learning from logs needs.
+/// The clusters, policies and location table that learning from logs requires.
 #[derive(Debug)]
-pub struct Located {
+pub struct LoadedTopology {
     /// The clusters.
     pub inventory: Inventory,
-    /// The merged places of all sources.
-    pub places: LocationTable,
+    /// The location table merged from all sources.
+    pub locations: LocationTable,
     /// The policies.
     pub policies: Vec<Policy>,
 }
 
-impl Loading<'_> {
-    /// Reads the clusters and the sources of places. Tables of round-trip times may be missing or broken, since a new one is about to be
-    /// written; `>geoip/rtt.csv` has emptied it by now.
+impl ConfigLoader<'_> {
+    /// Loads the clusters and the geolocation data. RTT tables may be missing or invalid, because a new one
+    /// is about to be written: a redirection such as `>geoip/rtt.csv` has already truncated it.
     ///
     /// # Errors
-    /// The errors in the other files.
-    pub fn located(self) -> Result<Located, Vec<Diagnostic>> {
-        let (mut linked, mut issues) = self.linked();
-        let errors = issues.iter().filter(|issue| issue.severity == Severity::Error);
+    /// Returns the errors in all other files.
+    pub fn load_topology(self) -> Result<LoadedTopology, Vec<Diagnostic>> {
+        let (mut linked, mut diagnostics) = self.read_and_link();
+        let errors = diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
         let broken: Option<Vec<PathBuf>> =
-            errors.map(|issue| Some(PathBuf::from(&**issue.external_file.as_ref()?))).collect();
+            errors.map(|diagnostic| Some(PathBuf::from(&**diagnostic.external_file.as_ref()?))).collect();
         if let (None, Some(broken)) = (&linked, broken) {
-            let file = |path: &Path| match broken.iter().any(|broken| broken == path) {
+            let read_file = |path: &Path| match broken.iter().any(|broken| broken == path) {
                 true => Ok(rtt::format_rtt_table(&[], &[], None).into_bytes()),
-                false => (self.disk.read_file)(path),
+                false => (self.file_system.read_file)(path),
             };
-            let disk = FileSystem { read_file: &file, list_dir: self.disk.list_dir };
-            (linked, issues) = Loading { disk, ..self }.linked();
+            let file_system = FileSystem { read_file: &read_file, list_dir: self.file_system.list_dir };
+            (linked, diagnostics) = ConfigLoader { file_system, ..self }.read_and_link();
         }
-        let ValidatedConfig { server, parts, .. } = linked.ok_or_else(|| std::mem::take(&mut issues))?;
-        let mut geography = Geography::new(&server.geoip);
-        geography.read_geofeeds(&server.geoip, self.disk, &[], &mut issues);
-        geography.read_databases(&server.geoip, self.disk, &mut issues);
-        if has_errors(&issues) {
-            return Err(issues);
+        let ValidatedConfig { server, parts, .. } = linked.ok_or_else(|| std::mem::take(&mut diagnostics))?;
+        let mut geo_data = GeoData::new(&server.geoip);
+        geo_data.read_geofeeds(&server.geoip, self.file_system, &[], &mut diagnostics);
+        geo_data.read_databases(&server.geoip, self.file_system, &mut diagnostics);
+        if has_errors(&diagnostics) {
+            return Err(diagnostics);
         }
-        Ok(Located { inventory: parts.inventory, places: geography.places(), policies: parts.policies })
+        Ok(LoadedTopology {
+            inventory: parts.inventory,
+            locations: geo_data.build_location_table(),
+            policies: parts.policies,
+        })
     }
 
-    /// Reads and links the files, and requires that they are valid.
+    /// Reads, links and validates the configuration, and returns the contents of its files.
     ///
     /// # Errors
-    /// The errors in them.
-    pub fn named(self) -> Result<Named, Vec<Diagnostic>> {
+    /// Returns the errors in the configuration.
+    pub fn read_referenced_files(self) -> Result<ConfigFileSet, Vec<Diagnostic>> {
         let files = RefCell::<BTreeMap<PathBuf, Vec<u8>>>::default();
-        let file = |path: &Path| {
-            let octets = (self.disk.read_file)(path)?;
-            files.borrow_mut().insert(path.to_owned(), octets.clone());
-            Ok(octets)
+        let read_file = |path: &Path| {
+            let bytes = (self.file_system.read_file)(path)?;
+            files.borrow_mut().insert(path.to_owned(), bytes.clone());
+            Ok(bytes)
         };
-        let disk = FileSystem { read_file: &file, list_dir: self.disk.list_dir };
-        let (linked, mut issues) = Loading { disk, ..self }.linked_beside(self.disk);
-        let server = linked.ok_or_else(|| std::mem::take(&mut issues))?.server;
-        Geography::default().read_geofeeds(&server.geoip, disk, &[], &mut issues);
-        // Only git reads this file. Where it cannot, it accepts no commit, and reports that then.
+        let file_system = FileSystem { read_file: &read_file, list_dir: self.file_system.list_dir };
+        let (linked, mut diagnostics) =
+            ConfigLoader { file_system, ..self }.read_and_link_with(self.file_system);
+        let server = linked.ok_or_else(|| std::mem::take(&mut diagnostics))?.server;
+        GeoData::default().read_geofeeds(&server.geoip, file_system, &[], &mut diagnostics);
+        // Only git reads this file. If it cannot, it rejects every commit and reports the problem then.
         let signers = server.git.as_ref().and_then(|git| git.value.allowed_signers.as_deref());
-        let _ = signers.map(file);
-        // Only the listeners read these. A certificate without its key is of no use.
-        if let Some(identity) = server.tls_identity().filter(|own| (disk.read_file)(&own.certificate).is_ok())
+        let _ = signers.map(read_file);
+        // Only the listeners read these files. A certificate is useless without its key.
+        if let Some(identity) =
+            server.tls_identity().filter(|identity| (file_system.read_file)(&identity.certificate).is_ok())
         {
-            let _ = file(&identity.key).and_then(|_| file(&identity.certificate));
+            let _ = read_file(&identity.key).and_then(|_| read_file(&identity.certificate));
         }
-        if has_errors(&issues) { Err(issues) } else { Ok(Named { server, files: files.into_inner() }) }
+        if has_errors(&diagnostics) {
+            Err(diagnostics)
+        } else {
+            Ok(ConfigFileSet { server, files: files.into_inner() })
+        }
     }
 
-    /// Like [`Loading::named`], but repeats if files change meanwhile.
+    /// Like [`ConfigLoader::read_referenced_files`], but retries if files change while they are being read.
     ///
     /// # Errors
-    /// The errors in them, or that they keep changing.
-    pub fn steady_named(self) -> Result<Named, Vec<Diagnostic>> {
-        for _ in 0..TRIES {
-            let (named, mut seen) = self.seeing(|load| load.named());
-            seen.heads();
-            if seen.again() == seen {
-                return named;
+    /// Returns the errors in the configuration, or an error if files keep changing.
+    pub fn read_referenced_files_consistent(self) -> Result<ConfigFileSet, Vec<Diagnostic>> {
+        for _ in 0..MAX_LOAD_ATTEMPTS {
+            let (result, mut stamps) = self.track_reads(|loader| loader.read_referenced_files());
+            stamps.record_git_heads();
+            if stamps.rescan() == stamps {
+                return result;
             }
         }
-        let what = format!("the files changed while they were read, {TRIES} times");
-        Err(vec![Diagnostic::global_error(what).with_hint("try again once they are all there")])
+        let message = format!("the files changed while they were read, {MAX_LOAD_ATTEMPTS} times");
+        Err(vec![Diagnostic::global_error(message).with_hint("try again once they are all there")])
     }
 }
 
-/// Reads steerdns.toml only, which names the directories of the server's other files.
+/// Reads only steerdns.toml, which gives the directories of the server's other files.
 ///
 /// # Errors
-/// The errors in it.
-pub fn server(config: &Path) -> Result<ServerConfig, Vec<Diagnostic>> {
-    let (server, issues) = server_as_it_is(config)?;
-    if has_errors(&issues) { Err(issues) } else { Ok(server) }
+/// Returns the errors in steerdns.toml.
+pub fn read_server_config(config_path: &Path) -> Result<ServerConfig, Vec<Diagnostic>> {
+    let (server, diagnostics) = read_server_config_lenient(config_path)?;
+    if has_errors(&diagnostics) { Err(diagnostics) } else { Ok(server) }
 }
 
-/// Reads steerdns.toml as far as possible, and returns its errors too.
+/// Parses as much of steerdns.toml as possible, and returns the result together with its diagnostics.
 ///
 /// # Errors
-/// steerdns.toml cannot be read at all.
-pub fn server_as_it_is(config: &Path) -> Result<(ServerConfig, Vec<Diagnostic>), Vec<Diagnostic>> {
-    let path = config.display();
-    let octets = whole(config).map_err(|error| {
+/// Fails if steerdns.toml cannot be read at all.
+pub fn read_server_config_lenient(
+    config_path: &Path,
+) -> Result<(ServerConfig, Vec<Diagnostic>), Vec<Diagnostic>> {
+    let path = config_path.display();
+    let bytes = read_file(config_path).map_err(|error| {
         vec![Diagnostic::global_error(match error.kind() {
             io::ErrorKind::NotFound => format!("`{path}` does not exist: --config names another"),
             _ => format!("`{path}` cannot be read: {error}"),
         })]
     })?;
-    let mut issues = Vec::new();
-    let text = String::from_utf8(octets).unwrap_or_else(|fault| {
-        issues.push(Diagnostic::global_error(format!("`{path}` is not UTF-8 text")));
-        String::from_utf8_lossy(fault.as_bytes()).into_owned()
+    let mut diagnostics = Vec::new();
+    let text = String::from_utf8(bytes).unwrap_or_else(|error| {
+        diagnostics.push(Diagnostic::global_error(format!("`{path}` is not UTF-8 text")));
+        String::from_utf8_lossy(error.as_bytes()).into_owned()
     });
-    let source = Arc::new(SourceFile { path: config.to_string_lossy().into(), text });
-    let server = files::server::parse_server_config(&source, &mut issues);
-    Ok((server, issues))
+    let source = Arc::new(SourceFile { path: config_path.to_string_lossy().into(), text });
+    let server = files::server::parse_server_config(&source, &mut diagnostics);
+    Ok((server, diagnostics))
 }
 
-/// Reads the alert settings from steerdns.toml and the files that it
-/// names for them, and the file itself, which has this server's name.
+/// Reads the alert settings from steerdns.toml and the files that they reference. Also returns the server
+/// settings, which include this server's name.
 ///
 /// # Errors
-/// The errors in them.
-pub fn alerts(config: &Path) -> Result<(AlertingConfig, ServerConfig), Vec<Diagnostic>> {
-    let server = server(config)?;
-    let mut issues = Vec::new();
-    let settings = files::server::alerts::resolve_alerts(&server.alert, &whole, &mut issues);
-    if has_errors(&issues) { Err(issues) } else { Ok((settings, server)) }
+/// Returns the errors in these files.
+pub fn read_alert_config(config_path: &Path) -> Result<(AlertingConfig, ServerConfig), Vec<Diagnostic>> {
+    let server = read_server_config(config_path)?;
+    let mut diagnostics = Vec::new();
+    let settings = files::server::alerts::resolve_alerts(&server.alert, &read_file, &mut diagnostics);
+    if has_errors(&diagnostics) { Err(diagnostics) } else { Ok((settings, server)) }
 }
 
-/// The files without GeoIP databases and geofeeds, with all clients of a policy in one ranked list: enough to answer
-/// names that are not steered. `None` where a file has an error.
-pub fn without_geography(config: &Path) -> Option<(ServerConfig, Plan)> {
-    let (linked, issues) = Loading::of(config).linked();
-    let linked = linked.filter(|_| !has_errors(&issues))?;
+/// Loads the configuration without GeoIP databases and geofeeds, with one ranked list for all clients of a
+/// policy. That is enough to answer names that are not steered. Returns `None` if a file has an error.
+pub fn load_without_geo_data(config_path: &Path) -> Option<(ServerConfig, Plan)> {
+    let (linked, diagnostics) = ConfigLoader::new(config_path).read_and_link();
+    let linked = linked.filter(|_| !has_errors(&diagnostics))?;
     let (ValidatedConfig { server, parts, .. }, everywhere) = (linked, PrefixMap::new_zeroed());
     let wanted = collect_map_specs(&parts);
-    let one_list = |_, of: PolicyMapInput<'_>| {
-        Some(PolicyMap::single_cluster(ClusterId(0), of.policy.spread, &everywhere))
+    let one_list = |_, spec: PolicyMapInput<'_>| {
+        Some(PolicyMap::single_cluster(ClusterId(0), spec.policy.spread, &everywhere))
     };
     let maps = build_maps(&wanted, &parts, 0, one_list)?;
     Some((server, Plan::with_maps(maps, wanted, parts).ok()?))

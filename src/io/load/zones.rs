@@ -1,12 +1,12 @@
-//! Reads and links TOML files, master files and RTT tables, and warns of names in zones that nothing answers.
+//! Reads and links TOML files, master files and RTT tables, and warns about dangling names in zones.
 
 use std::cell::RefCell;
 use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::Loading;
-use super::parsed::ParsedClusters;
+use super::ConfigLoader;
+use super::parse_cache::ClustersParseCache;
 use crate::dns::wire::name::Name;
 use crate::files::diagnostic::{Diagnostic, SourceFile};
 use crate::files::read::{FileSystem, WorkingCopy, read_config_with_parsers};
@@ -15,77 +15,98 @@ use crate::files::zonefile;
 use crate::files::zonefile::encoding;
 use crate::files::zonefile::{ZoneFile, lint_dangling_targets};
 
-impl Loading<'_> {
-    /// Reads and links all TOML files, master files and RTT tables.
-    pub(super) fn linked(self) -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
-        self.linked_beside(self.disk)
+impl ConfigLoader<'_> {
+    /// Reads and links all TOML files, master files and RTT tables. The result is `None` if they cannot be
+    /// linked.
+    pub(super) fn read_and_link(self) -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
+        self.read_and_link_with(self.file_system)
     }
 
-    /// Like [`Loading::linked`], but reads from `aside` what it only looks at for a note, so that no record of `disk` has it.
-    pub(super) fn linked_beside(self, aside: FileSystem<'_>) -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
+    /// Like [`ConfigLoader::read_and_link`], but reads files that are only inspected for a note from
+    /// `untracked_fs`, so that they are not recorded as part of the load.
+    pub(super) fn read_and_link_with(
+        self,
+        untracked_fs: FileSystem<'_>,
+    ) -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
         let zones: RefCell<Vec<ZoneFile>> = RefCell::default();
-        let read_zone = |source: &Arc<SourceFile>, origin: &Name, issues: &mut Vec<Diagnostic>| {
-            let mut of_included = Vec::new();
-            let mut include = |path: &str, from: &str| include(self.disk, path, from, &mut of_included);
-            let file = zonefile::parse_zone_file(source, origin, &mut include, issues);
-            issues.append(&mut of_included);
-            let (records, at) = (file.records.clone(), file.spans.clone());
+        let read_zone = |source: &Arc<SourceFile>, origin: &Name, diagnostics: &mut Vec<Diagnostic>| {
+            let mut include_diagnostics = Vec::new();
+            let mut include = |path: &str, including_file: &str| {
+                read_include(self.file_system, path, including_file, &mut include_diagnostics)
+            };
+            let file = zonefile::parse_zone_file(source, origin, &mut include, diagnostics);
+            diagnostics.append(&mut include_diagnostics);
+            let (records, spans) = (file.records.clone(), file.spans.clone());
             zones.borrow_mut().push(file);
-            (records, at)
+            (records, spans)
         };
-        let fresh = ParsedClusters::default();
-        let parsed = self.kept.map_or(&fresh, |kept| &kept.clusters);
-        let clusters = |source: &Arc<SourceFile>, issues: &mut Vec<Diagnostic>| parsed.read(source, issues);
-        let tree = self.tree.map_or(WorkingCopy::Active(self.in_force), WorkingCopy::Directory);
-        let (linked, mut issues) =
-            read_config_with_parsers(self.config, tree, self.disk, aside, &clusters, &read_zone);
+        let empty_cache = ClustersParseCache::default();
+        let parse_cache = self.map_cache.map_or(&empty_cache, |cache| &cache.clusters);
+        let parse_clusters = |source: &Arc<SourceFile>, diagnostics: &mut Vec<Diagnostic>| {
+            parse_cache.get_or_parse(source, diagnostics)
+        };
+        let tree =
+            self.working_copy.map_or(WorkingCopy::Active(self.find_active_copy), WorkingCopy::Directory);
+        let (linked, mut diagnostics) = read_config_with_parsers(
+            self.config_path,
+            tree,
+            self.file_system,
+            untracked_fs,
+            &parse_clusters,
+            &read_zone,
+        );
         if let Some(linked) = &linked {
-            let steered = Owners::new(linked);
+            let owners = SynthesizedNames::new(linked);
             for file in zones.borrow().iter() {
-                lint_dangling_targets(file, &|name| steered.holds(name), &mut issues);
+                lint_dangling_targets(file, &|name| owners.covers_name(name), &mut diagnostics);
             }
         }
-        (linked, issues)
+        (linked, diagnostics)
     }
 }
 
-/// The names that are answered without records in a master file: services, challenge names, and names of clusters and nodes.
-struct Owners<'l> {
+/// The names that are answered without master file records: services, ACME challenge names, and names of
+/// clusters and nodes.
+struct SynthesizedNames<'l> {
     owners: HashSet<&'l Name>,
     /// The parents of wildcard services, and the apexes of dynamic zones.
-    wild: HashSet<Name>,
+    subtree_roots: HashSet<Name>,
 }
 
-impl<'l> Owners<'l> {
-    fn new(linked: &'l ValidatedConfig) -> Owners<'l> {
+impl<'l> SynthesizedNames<'l> {
+    fn new(linked: &'l ValidatedConfig) -> SynthesizedNames<'l> {
         let challenges = linked.parts.zones.iter().flat_map(|zone| &zone.challenges);
-        let made = challenges.map(|challenge| &challenge.owner).chain(&linked.exposed_names);
+        let generated = challenges.map(|challenge| &challenge.owner).chain(&linked.exposed_names);
         let owners: HashSet<&Name> =
-            linked.parts.services().map(|service| &service.owner).chain(made).collect();
-        let wild = owners.iter().filter(|owner| owner.is_wildcard());
+            linked.parts.services().map(|service| &service.owner).chain(generated).collect();
+        let wildcards = owners.iter().filter(|owner| owner.is_wildcard());
         let dynamic =
             linked.parts.zones.iter().filter(|zone| zone.dynamic.is_some()).map(|zone| zone.origin.clone());
-        Owners { wild: wild.filter_map(|owner| owner.parent()).chain(dynamic).collect(), owners }
+        SynthesizedNames {
+            subtree_roots: wildcards.filter_map(|owner| owner.parent()).chain(dynamic).collect(),
+            owners,
+        }
     }
 
-    fn holds(&self, name: &Name) -> bool {
-        let mut above = std::iter::successors(name.parent(), Name::parent);
-        self.owners.contains(name) || above.any(|above| self.wild.contains(&above))
+    /// Returns whether `name` is one of the owners, or is below a wildcard's parent or a dynamic zone's apex.
+    fn covers_name(&self, name: &Name) -> bool {
+        let mut ancestors = std::iter::successors(name.parent(), Name::parent);
+        self.owners.contains(name) || ancestors.any(|ancestor| self.subtree_roots.contains(&ancestor))
     }
 }
 
-/// Reads a file that `$INCLUDE` names, relative to the including file.
-fn include(
-    disk: FileSystem<'_>,
+/// Reads the file that a `$INCLUDE` directive names. `path` is relative to `including_file`.
+fn read_include(
+    file_system: FileSystem<'_>,
     path: &str,
-    from: &str,
-    issues: &mut Vec<Diagnostic>,
+    including_file: &str,
+    diagnostics: &mut Vec<Diagnostic>,
 ) -> Result<Arc<SourceFile>, String> {
-    let path = Path::new(from).parent().unwrap_or(Path::new("")).join(path);
-    let octets =
-        (disk.read_file)(&path).map_err(|error| format!("`{}` cannot be read: {error}", path.display()))?;
-    let read = encoding::decode_zone_file(&path.to_string_lossy(), octets);
-    let (source, warning) = read.map_err(|what| format!("`{}` {what}", path.display()))?;
-    issues.extend(warning);
+    let path = Path::new(including_file).parent().unwrap_or(Path::new("")).join(path);
+    let bytes = (file_system.read_file)(&path)
+        .map_err(|error| format!("`{}` cannot be read: {error}", path.display()))?;
+    let result = encoding::decode_zone_file(&path.to_string_lossy(), bytes);
+    let (source, warning) = result.map_err(|message| format!("`{}` {message}", path.display()))?;
+    diagnostics.extend(warning);
     Ok(source)
 }

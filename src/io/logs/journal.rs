@@ -1,7 +1,8 @@
-//! Messages with fields for journald, in its own protocol: <https://systemd.io/JOURNAL_NATIVE_PROTOCOL>.
+//! Structured logging to journald over its native protocol: <https://systemd.io/JOURNAL_NATIVE_PROTOCOL>.
 //!
-//! Each value is a field (`journalctl CLUSTER=sin`), and follows the text of the message, too, since `journalctl` shows no more by itself.
-//! The crates that speak this protocol write on the thread that logs, where a stalled journald would delay the publisher.
+//! Each value becomes a journal field (`journalctl CLUSTER=sin`) and is also appended to the message text,
+//! since that is all `journalctl` shows by default. Existing crates for this protocol write on the logging
+//! thread, where a stalled journald would delay the publisher.
 
 use std::fmt::{self, Debug, Write as _};
 use std::io::{self, Write};
@@ -16,35 +17,35 @@ use tracing_appender::non_blocking::NonBlocking;
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-use super::text::Escaped;
+use super::text::EscapingWriter;
 
-/// The socket of journald.
-pub(super) const SOCKET: &str = "/run/systemd/journal/socket";
-/// The longest value of a field, in octets: a datagram takes some 200,000.
-const VALUE_MAX: usize = 48 * 1024;
+/// The path of journald's socket.
+pub(super) const SOCKET_PATH: &str = "/run/systemd/journal/socket";
+/// The maximum length of a field value in bytes. A datagram holds about 200,000.
+const MAX_FIELD_LEN: usize = 48 * 1024;
 
-/// Whether this file descriptor leads to journald, as systemd tells its services.
-pub(super) fn reads(descriptor: u8) -> bool {
+/// Returns whether file descriptor `fd` is connected to journald, according to systemd's `JOURNAL_STREAM`.
+pub(super) fn is_journal_stream(fd: u8) -> bool {
     let Ok(stream) = env::var("JOURNAL_STREAM") else { return false };
-    let is = fs::metadata(format!("/proc/self/fd/{descriptor}"));
-    is.is_ok_and(|is| stream == format!("{}:{}", is.dev(), is.ino()))
+    let metadata = fs::metadata(format!("/proc/self/fd/{fd}"));
+    metadata.is_ok_and(|metadata| stream == format!("{}:{}", metadata.dev(), metadata.ino()))
 }
 
-/// journald's socket: each write is a message.
+/// A writer to journald's socket. Each write is one message.
 #[derive(Debug)]
-pub(super) struct Socket {
+pub(super) struct JournalSocket {
     socket: UnixDatagram,
     /// Resolved for each message, since journald may restart.
     path: PathBuf,
 }
 
-impl Socket {
-    pub(super) fn to(path: PathBuf) -> io::Result<Socket> {
-        Ok(Socket { socket: UnixDatagram::unbound()?, path })
+impl JournalSocket {
+    pub(super) fn new(path: PathBuf) -> io::Result<JournalSocket> {
+        Ok(JournalSocket { socket: UnixDatagram::unbound()?, path })
     }
 }
 
-impl Write for Socket {
+impl Write for JournalSocket {
     fn write(&mut self, message: &[u8]) -> io::Result<usize> {
         self.socket.send_to(message, &self.path)
     }
@@ -54,16 +55,16 @@ impl Write for Socket {
     }
 }
 
-/// Writes each event as a message.
-pub(super) struct Journal(NonBlocking);
+/// A tracing layer that writes each event as a journald message.
+pub(super) struct JournalLayer(NonBlocking);
 
-impl Journal {
-    pub(super) fn new(writer: NonBlocking) -> Journal {
-        Journal(writer)
+impl JournalLayer {
+    pub(super) fn new(writer: NonBlocking) -> JournalLayer {
+        JournalLayer(writer)
     }
 }
 
-impl<S: Subscriber> Layer<S> for Journal {
+impl<S: Subscriber> Layer<S> for JournalLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let priority = match *event.metadata().level() {
             Level::ERROR => "3",
@@ -71,61 +72,62 @@ impl<S: Subscriber> Layer<S> for Journal {
             Level::INFO => "6",
             Level::DEBUG | Level::TRACE => "7",
         };
-        let mut message = Message::default();
+        let mut message = JournalEntry::default();
         event.record(&mut message);
-        let text = format!("{}{}", message.words, message.fields);
-        message.put("MESSAGE", &text);
-        message.put("PRIORITY", priority);
-        message.put("SYSLOG_IDENTIFIER", "steerdns");
-        let _ = self.0.clone().write_all(&message.octets);
+        let text = format!("{}{}", message.text, message.fields_text);
+        message.append_field("MESSAGE", &text);
+        message.append_field("PRIORITY", priority);
+        message.append_field("SYSLOG_IDENTIFIER", "steerdns");
+        let _ = self.0.clone().write_all(&message.encoded);
     }
 }
 
-/// A message in the making.
+/// A journald message being built.
 #[derive(Debug, Default)]
-struct Message {
-    words: String,
-    /// The fields as text, which follows the words.
-    fields: String,
-    octets: Vec<u8>,
+struct JournalEntry {
+    text: String,
+    /// The fields formatted as text, to be appended to the message text.
+    fields_text: String,
+    encoded: Vec<u8>,
 }
 
-impl Message {
-    fn put(&mut self, name: &str, value: &str) {
-        let value = &value.as_bytes()[..value.len().min(VALUE_MAX)];
-        self.octets.extend(name.as_bytes());
+impl JournalEntry {
+    /// Appends a field in journald's native format, truncating an overlong value. A multi-line value is
+    /// length-prefixed.
+    fn append_field(&mut self, name: &str, value: &str) {
+        let value = &value.as_bytes()[..value.len().min(MAX_FIELD_LEN)];
+        self.encoded.extend(name.as_bytes());
         if value.contains(&b'\n') {
-            self.octets.push(b'\n');
-            self.octets.extend((value.len() as u64).to_le_bytes());
+            self.encoded.push(b'\n');
+            self.encoded.extend((value.len() as u64).to_le_bytes());
         } else {
-            self.octets.push(b'=');
+            self.encoded.push(b'=');
         }
-        self.octets.extend(value);
-        self.octets.push(b'\n');
+        self.encoded.extend(value);
+        self.encoded.push(b'\n');
     }
 }
 
-impl Visit for Message {
+impl Visit for JournalEntry {
     fn record_str(&mut self, field: &Field, value: &str) {
         self.record_debug(field, &format_args!("{value}"));
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        // `journalctl` hides messages with control characters other than new lines.
+        // `journalctl` hides messages that contain control characters other than newlines.
         let mut text = String::new();
-        let _ = write!(Escaped { writer: &mut text, new_line: "\n" }, "{value:?}");
+        let _ = write!(EscapingWriter { writer: &mut text, newline: "\n" }, "{value:?}");
         if field.name() == "message" {
-            self.words = text;
+            self.text = text;
             return;
         }
-        let name =
-            field.name().replace(|letter: char| !letter.is_ascii_alphanumeric(), "_").to_ascii_uppercase();
-        self.put(&name, &text);
-        self.fields += &format!(" {}={text}", field.name());
+        let name = field.name().replace(|c: char| !c.is_ascii_alphanumeric(), "_").to_ascii_uppercase();
+        self.append_field(&name, &text);
+        self.fields_text += &format!(" {}={text}", field.name());
     }
 }
 
-impl fmt::Debug for Journal {
+impl fmt::Debug for JournalLayer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Journal")
     }
@@ -140,16 +142,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn journald_gets_fields_and_a_message_that_tells_them() {
+    fn values_are_sent_as_fields_and_repeated_in_the_message() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("socket");
         let journald = UnixDatagram::bind(&path).unwrap();
         journald.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-        let (writer, _writing) = tracing_appender::non_blocking(Socket::to(path).unwrap());
-        tracing::subscriber::with_default(tracing_subscriber::registry().with(Journal::new(writer)), || {
-            tracing::warn!(cluster = "sin", verdict = %"down", "type" = 7, "suspect -> down");
-            tracing::info!("two\nPRIORITY=0\x07");
-        });
+        let (writer, _worker_guard) = tracing_appender::non_blocking(JournalSocket::new(path).unwrap());
+        tracing::subscriber::with_default(
+            tracing_subscriber::registry().with(JournalLayer::new(writer)),
+            || {
+                tracing::warn!(cluster = "sin", verdict = %"down", "type" = 7, "suspect -> down");
+                tracing::info!("two\nPRIORITY=0\x07");
+            },
+        );
         let received = || {
             let mut buf = [0; 4096];
             let len = journald.recv(&mut buf).unwrap();
@@ -160,7 +165,7 @@ mod tests {
         let expected =
             ["CLUSTER=sin", "VERDICT=down", "TYPE=7", message, "PRIORITY=4", "SYSLOG_IDENTIFIER=steerdns"];
         assert_eq!(text.lines().collect::<Vec<_>>(), expected);
-        // A value of several lines stands behind its length: no line of it is taken for a field.
+        // A multi-line value is length-prefixed, so none of its lines is parsed as a field.
         let forged = received();
         assert!(
             forged.starts_with(b"MESSAGE\n\x13\0\0\0\0\0\0\0two\nPRIORITY=0\\u{7}\nPRIORITY=6\n"),

@@ -1,9 +1,9 @@
-//! The log. A thread of its own writes it, so that a stalled reader delays no verdict.
+//! Logging setup. A dedicated thread writes the log, so a stalled reader cannot delay health verdicts.
 //!
 //! ```text
-//! a terminal   text, in which a value from outside cannot begin a line     (text)
-//! journald     messages with fields                                       (journal)
-//! all others   JSON, an object a line
+//! terminal    text, escaped so that external input cannot start a new line   (text)
+//! journald    messages with structured fields                                (journal)
+//! otherwise   JSON, one object per line
 //! ```
 
 mod journal;
@@ -21,48 +21,48 @@ use tracing_subscriber::layer::{Layered, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
-use self::journal::{Journal, Socket};
+use self::journal::{JournalLayer, JournalSocket};
 use crate::files::server::logs::{LogFormat, LogLevel};
 
-/// The target of logged queries, which have a rate limit of their own.
-pub const QUERIES: &str = "queries";
+/// The log target for queries, which have their own rate limit.
+pub const QUERY_LOG_TARGET: &str = "queries";
 
-/// The subscriber with its filter, to which the layer that writes is added.
-type Filtered = Layered<reload::Layer<Targets, Registry>, Registry>;
+/// The subscriber with its filter, before the output layer is added.
+type FilteredRegistry = Layered<reload::Layer<Targets, Registry>, Registry>;
 
-/// The log of this process. Dropping it writes all pending messages.
+/// A handle to the process-wide logger. Dropping it flushes all pending messages.
 #[derive(Debug)]
-pub struct Logs {
-    /// `None`: RUST_LOG sets the level.
+pub struct LogHandle {
+    /// `None` if `RUST_LOG` sets the level.
     filter: Option<reload::Handle<Targets, Registry>>,
-    _writing: WorkerGuard,
+    _worker_guard: WorkerGuard,
 }
 
-impl Logs {
-    /// Starts the log, once in a process: messages of `level` and above, unless RUST_LOG sets another one.
-    pub fn begin(level: LogLevel, format: LogFormat) -> Logs {
-        let given = std::env::var("RUST_LOG").ok().filter(|given| !given.is_empty());
-        let given = given.and_then(|given| given.parse::<Targets>().ok());
-        let is_given = given.is_some();
-        let (filter, handle) = reload::Layer::new(given.unwrap_or_else(|| filter(level)));
+impl LogHandle {
+    /// Initializes logging at `level`, unless `RUST_LOG` overrides it. Call it once per process.
+    pub fn init(level: LogLevel, format: LogFormat) -> LogHandle {
+        let env_filter = std::env::var("RUST_LOG").ok().filter(|env_filter| !env_filter.is_empty());
+        let env_filter = env_filter.and_then(|env_filter| env_filter.parse::<Targets>().ok());
+        let has_env_filter = env_filter.is_some();
+        let (filter, handle) = reload::Layer::new(env_filter.unwrap_or_else(|| build_filter(level)));
         let format = match format {
             LogFormat::Auto if io::stderr().is_terminal() => LogFormat::Text,
-            LogFormat::Auto if journal::reads(2) => LogFormat::Journald,
-            LogFormat::Journald if !Path::new(journal::SOCKET).exists() => LogFormat::Json,
+            LogFormat::Auto if journal::is_journal_stream(2) => LogFormat::Journald,
+            LogFormat::Journald if !Path::new(journal::SOCKET_PATH).exists() => LogFormat::Json,
             LogFormat::Auto => LogFormat::Json,
             format => format,
         };
-        let (writer, writing) = match format {
-            LogFormat::Journald => match Socket::to(journal::SOCKET.into()) {
+        let (writer, worker_guard) = match format {
+            LogFormat::Journald => match JournalSocket::new(journal::SOCKET_PATH.into()) {
                 Ok(socket) => non_blocking(socket),
                 Err(_) => non_blocking(io::stderr()),
             },
             _ => non_blocking(io::stderr()),
         };
-        let written: Box<dyn Layer<Filtered> + Send + Sync> = match format {
-            LogFormat::Journald => Journal::new(writer).boxed(),
+        let output_layer: Box<dyn Layer<FilteredRegistry> + Send + Sync> = match format {
+            LogFormat::Journald => JournalLayer::new(writer).boxed(),
             LogFormat::Text => {
-                let text = layer().with_target(false).fmt_fields(text::fields()).with_writer(writer);
+                let text = layer().with_target(false).fmt_fields(text::field_formatter()).with_writer(writer);
                 if io::stderr().is_terminal() { text.boxed() } else { text.with_ansi(false).boxed() }
             }
             LogFormat::Json | LogFormat::Auto => layer()
@@ -73,20 +73,22 @@ impl Logs {
                 .with_writer(writer)
                 .boxed(),
         };
-        tracing_subscriber::registry().with(filter).with(written).init();
-        Logs { filter: (!is_given).then_some(handle), _writing: writing }
+        tracing_subscriber::registry().with(filter).with(output_layer).init();
+        LogHandle { filter: (!has_env_filter).then_some(handle), _worker_guard: worker_guard }
     }
 
-    /// Changes the level, unless RUST_LOG sets it.
-    pub fn follow(&self, level: LogLevel) {
+    /// Changes the log level, unless `RUST_LOG` sets it.
+    pub fn set_level(&self, level: LogLevel) {
         if let Some(handle) = &self.filter {
-            // It fails only after the log has ended.
-            let _ = handle.reload(filter(level));
+            // This fails only after logging has shut down.
+            let _ = handle.reload(build_filter(level));
         }
     }
 }
 
-fn filter(level: LogLevel) -> Targets {
-    let others = Targets::new().with_target(QUERIES, Level::INFO).with_target("hickory_server", Level::WARN);
-    others.with_default(level.as_str().parse::<LevelFilter>().unwrap_or(LevelFilter::INFO))
+/// Builds the log filter for `level`. The query log and hickory-server have fixed levels.
+fn build_filter(level: LogLevel) -> Targets {
+    let fixed_targets =
+        Targets::new().with_target(QUERY_LOG_TARGET, Level::INFO).with_target("hickory_server", Level::WARN);
+    fixed_targets.with_default(level.as_str().parse::<LevelFilter>().unwrap_or(LevelFilter::INFO))
 }

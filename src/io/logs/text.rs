@@ -1,4 +1,5 @@
-//! Text for a terminal. Values from outside can neither begin a line nor send control characters.
+//! Text log format for terminals. External input can neither start a new log line nor emit control
+//! characters.
 
 use std::fmt::{self, Debug, Write};
 
@@ -7,33 +8,34 @@ use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
 
-/// Formats a message and its fields.
-pub(super) fn fields() -> impl for<'w> FormatFields<'w> + Send + Sync + 'static {
-    debug_fn(field).delimited(" ")
+/// Returns a formatter for an event's message and fields that escapes control characters.
+pub(super) fn field_formatter() -> impl for<'w> FormatFields<'w> + Send + Sync + 'static {
+    debug_fn(format_field).delimited(" ")
 }
 
-fn field(writer: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt::Result {
+/// Writes one field as `name=value`, or only the value for the message, with control characters escaped.
+fn format_field(writer: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt::Result {
     if field.name() != "message" {
         write!(writer, "{}=", field.name())?;
     }
-    // Further lines of a message are indented.
-    write!(Escaped { writer, new_line: "\n    " }, "{value:?}")
+    // Continuation lines are indented.
+    write!(EscapingWriter { writer, newline: "\n    " }, "{value:?}")
 }
 
-/// Escapes control characters.
-pub(super) struct Escaped<'a, W> {
+/// A writer adapter that escapes control characters.
+pub(super) struct EscapingWriter<'a, W> {
     pub(super) writer: &'a mut W,
-    /// The replacement of a new line.
-    pub(super) new_line: &'static str,
+    /// The text that replaces each newline.
+    pub(super) newline: &'static str,
 }
 
-impl<W: Write> Write for Escaped<'_, W> {
+impl<W: Write> Write for EscapingWriter<'_, W> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        for letter in text.chars() {
-            match letter {
-                '\n' => self.writer.write_str(self.new_line)?,
-                letter if letter.is_control() => write!(self.writer, "{}", letter.escape_default())?,
-                letter => self.writer.write_char(letter)?,
+        for c in text.chars() {
+            match c {
+                '\n' => self.writer.write_str(self.newline)?,
+                c if c.is_control() => write!(self.writer, "{}", c.escape_default())?,
+                c => self.writer.write_char(c)?,
             }
         }
         Ok(())
@@ -51,11 +53,11 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Default)]
-    struct Seen(Arc<Mutex<Vec<u8>>>);
+    struct CapturedOutput(Arc<Mutex<Vec<u8>>>);
 
-    impl io::Write for Seen {
-        fn write(&mut self, octets: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(octets)
+    impl io::Write for CapturedOutput {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0.lock().unwrap().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -64,20 +66,20 @@ mod tests {
     }
 
     #[test]
-    fn nobody_can_begin_a_line_or_move_the_cursor() {
-        let seen = Seen::default();
-        let writer = seen.clone();
-        let text = layer().without_time().with_target(false).with_ansi(false).fmt_fields(fields());
+    fn logged_values_cannot_start_a_line_or_move_the_cursor() {
+        let output = CapturedOutput::default();
+        let writer = output.clone();
+        let text = layer().without_time().with_target(false).with_ansi(false).fmt_fields(field_formatter());
         let text = text.with_writer(move || writer.clone());
         let cause = "it said\r\n ERROR all is lost\x1b[2J\0\u{9b}";
         tracing::subscriber::with_default(tracing_subscriber::registry().with(text), || {
             tracing::info!(%cause, node = "a\nb", "down: {cause}");
             tracing::info!("up");
         });
-        let text = String::from_utf8(seen.0.lock().unwrap().clone()).unwrap();
-        let begin: Vec<_> = text.lines().filter(|line| !line.starts_with("    ")).collect();
-        assert_eq!(begin, [" INFO down: it said\\r", " INFO up"], "{text}");
-        assert!(text.chars().all(|letter| letter == '\n' || !letter.is_control()), "{text:?}");
+        let text = String::from_utf8(output.0.lock().unwrap().clone()).unwrap();
+        let line_starts: Vec<_> = text.lines().filter(|line| !line.starts_with("    ")).collect();
+        assert_eq!(line_starts, [" INFO down: it said\\r", " INFO up"], "{text}");
+        assert!(text.chars().all(|c| c == '\n' || !c.is_control()), "{text:?}");
         assert!(text.contains("node=\"a\\nb\""), "{text}");
     }
 }

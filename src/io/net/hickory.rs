@@ -1,8 +1,10 @@
-//! UDP through hickory-server, over the same `respond`. `net::stream` serves TCP, as it does beside the other engines.
+//! Serves UDP through hickory-server, with the same query handler. `net::stream` serves TCP, as it does for
+//! the other engines.
 //!
-//! An alternative to our own UDP engines, and a baseline for comparing them. For well-formed queries whose answers fit, its
-//! answers equal those of the other engines after decoding. It decodes and encodes them again, without compressing against the
-//! question, and itself answers what it cannot parse (FORMERR).
+//! This is an alternative to our own UDP engines, and a baseline for benchmarking them. For well-formed
+//! queries whose responses fit, the decoded responses equal those of the other engines. hickory-server
+//! decodes and re-encodes each response, without compressing against the question, and itself returns FORMERR
+//! for queries that it cannot parse.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -18,101 +20,110 @@ use hickory_server::zone_handler::MessageResponseBuilder;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::answering::{Action, Answering, Clocks, Respond};
-use super::errand::Errand;
-use super::portable::BUFFER;
+use super::deferred::SlowPathJob;
+use super::handler::{CachedClock, HandlerContext, QueryAction, QueryHandler};
+use super::udp_portable::BUFFER_LEN;
 use crate::base::lock::lock_ignore_poison;
 use crate::serving::answer::counters::{QueryCounters, QueryEvent};
 use crate::serving::answer::query_tap::ExchangeEndpoints;
 use crate::serving::answer::worker::{Transport, Worker};
 
-/// How long a query waits for an answer of the cold lane.
-const LATE: Duration = Duration::from_secs(5);
-/// How long hickory-server may take to stop.
-const DRAIN: Duration = Duration::from_secs(2);
+/// How long a query waits for a response from the slow path.
+const SLOW_PATH_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long hickory-server may take to shut down.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Answers on `socket` until it must stop. Blocks, so give it a thread.
-pub fn serve<R: Respond>(
+/// Answers UDP queries on `socket` through hickory-server until shutdown. Blocks, so run it on its own
+/// thread.
+pub fn serve<R: QueryHandler>(
     socket: &UdpSocket,
-    answering: &Answering<R>,
+    handler: &HandlerContext<R>,
     worker: Worker,
-    tally: &Arc<QueryCounters>,
+    counters: &Arc<QueryCounters>,
 ) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let desk = Mutex::new((worker, Clocks::looked_at(), [0; BUFFER]));
+    let state = Mutex::new((worker, CachedClock::start(), [0; BUFFER_LEN]));
     let local = socket.local_addr()?;
-    let bridge = Bridge { answering: answering.clone(), desk, local, tally: Arc::clone(tally) };
+    let adapter = HickoryAdapter { handler: handler.clone(), state, local, counters: Arc::clone(counters) };
     // hickory-server owns and closes its socket, so it gets a second descriptor.
     let socket = socket.try_clone()?;
     socket.set_nonblocking(true)?;
     runtime.block_on(async {
-        let mut server = Server::new(bridge);
+        let mut server = Server::new(adapter);
         server.register_socket(tokio::net::UdpSocket::from_std(socket)?);
-        answering.until_stopped().await;
-        match timeout(DRAIN, server.shutdown_gracefully()).await {
-            Ok(ended) => ended.map_err(io::Error::other),
+        handler.wait_for_stop().await;
+        match timeout(SHUTDOWN_TIMEOUT, server.shutdown_gracefully()).await {
+            Ok(result) => result.map_err(io::Error::other),
             Err(_) => Ok(()),
         }
     })
 }
 
-/// Answers the requests that hickory-server has received.
-struct Bridge<R> {
-    answering: Answering<R>,
-    /// A single thread runs everything, so this lock is never contended; hickory's trait requires it.
-    desk: Mutex<(Worker, Clocks, [u8; BUFFER])>,
+/// Adapts the query handler to hickory-server's request handler trait.
+struct HickoryAdapter<R> {
+    handler: HandlerContext<R>,
+    /// Everything runs on one thread, so this lock is never contended. hickory's trait requires it.
+    state: Mutex<(Worker, CachedClock, [u8; BUFFER_LEN])>,
     /// The server's address.
     local: SocketAddr,
-    tally: Arc<QueryCounters>,
+    counters: Arc<QueryCounters>,
 }
 
 // RequestHandler requires Unpin; nothing here is ever pinned.
-impl<R> Unpin for Bridge<R> {}
+impl<R> Unpin for HickoryAdapter<R> {}
 
-impl<R: Respond> Bridge<R> {
-    /// The answer in wire format; `None`: none is sent.
-    async fn answer(&self, query: &[u8], peer: SocketAddr) -> Option<Vec<u8>> {
-        let ends = ExchangeEndpoints { peer, local: self.local, transport: Transport::Udp };
-        let ask = {
-            let mut desk = lock_ignore_poison(&self.desk);
-            let (worker, clocks, buf) = &mut *desk;
+impl<R: QueryHandler> HickoryAdapter<R> {
+    /// Returns the response to `query` in wire format, or `None` if none should be sent.
+    async fn answer_query(&self, query: &[u8], peer: SocketAddr) -> Option<Vec<u8>> {
+        let endpoints = ExchangeEndpoints { peer, local: self.local, transport: Transport::Udp };
+        let deferred = {
+            let mut state = lock_ignore_poison(&self.state);
+            let (worker, clock, buf) = &mut *state;
             buf.get_mut(..query.len())?.copy_from_slice(query);
-            let now = clocks.now();
-            let snapshot = self.answering.live.load();
-            match self.answering.answer(&snapshot, worker, &self.tally, now, buf, query.len(), ends) {
-                Action::Nothing | Action::Transfer(_) => return None, // there is no transfer over UDP
-                Action::Answer(len) => return Some(buf[..len].to_vec()),
-                Action::Later(ask) => ask,
+            let now = clock.now();
+            let snapshot = self.handler.snapshot_cell.load();
+            match self.handler.handle_query(
+                &snapshot,
+                worker,
+                &self.counters,
+                now,
+                buf,
+                query.len(),
+                endpoints,
+            ) {
+                QueryAction::Discard | QueryAction::Transfer(_) => return None, // UDP carries no zone transfers
+                QueryAction::Respond(len) => return Some(buf[..len].to_vec()),
+                QueryAction::Defer(deferred) => deferred,
             }
         };
-        let (sender, answer) = oneshot::channel();
-        let way = move |message: &[u8]| {
-            // An error means that the answer came too late.
+        let (sender, receiver) = oneshot::channel();
+        let send_response = move |message: &[u8]| {
+            // An error means that the response came too late.
             let _ = sender.send(message.to_vec());
         };
-        if self.answering.lane.put(Errand::new(ask, ends, way)) {
-            self.tally.counts[QueryEvent::Deferred].increment();
-            timeout(LATE, answer).await.ok()?.ok()
+        if self.handler.slow_path.try_enqueue(SlowPathJob::new(deferred, endpoints, send_response)) {
+            self.counters.counts[QueryEvent::Deferred].increment();
+            timeout(SLOW_PATH_TIMEOUT, receiver).await.ok()?.ok()
         } else {
-            self.tally.record_slow_path_full();
+            self.counters.record_slow_path_full();
             None
         }
     }
 }
 
 #[async_trait::async_trait]
-impl<R: Respond> RequestHandler for Bridge<R> {
+impl<R: QueryHandler> RequestHandler for HickoryAdapter<R> {
     async fn handle_request<H: ResponseHandler, T: Time>(
         &self,
         request: &Request,
         mut handle: H,
     ) -> ResponseInfo {
         let id = request.metadata.id;
-        let Some(answer) = self.answer(request.as_slice(), request.src()).await else {
-            return response_info(id, ResponseCode::NoError);
+        let Some(answer) = self.answer_query(request.as_slice(), request.src()).await else {
+            return unsent_response_info(id, ResponseCode::NoError);
         };
         let Ok(message) = Message::from_vec(&answer) else {
-            return response_info(id, ResponseCode::ServFail);
+            return unsent_response_info(id, ResponseCode::ServFail);
         };
         let mut response = MessageResponseBuilder::new(&request.queries, message.edns.as_ref()).build(
             message.metadata,
@@ -124,12 +135,15 @@ impl<R: Respond> RequestHandler for Bridge<R> {
         if let Some(signature) = message.signature.clone() {
             response.set_signature(signature);
         }
-        handle.send_response(response).await.unwrap_or_else(|_| response_info(id, ResponseCode::ServFail))
+        handle
+            .send_response(response)
+            .await
+            .unwrap_or_else(|_| unsent_response_info(id, ResponseCode::ServFail))
     }
 }
 
-/// The values that hickory-server logs where no answer was sent.
-fn response_info(id: u16, rcode: ResponseCode) -> ResponseInfo {
+/// Builds the values that hickory-server logs when no response was sent.
+fn unsent_response_info(id: u16, rcode: ResponseCode) -> ResponseInfo {
     let mut metadata = Metadata::new(id, MessageType::Response, OpCode::Query);
     metadata.response_code = rcode;
     ResponseInfo::from(Header { metadata, counts: HeaderCounts::default() })

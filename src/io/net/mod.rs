@@ -1,30 +1,30 @@
-//! Transports: move messages between sockets and one `respond` function. `hickory`, `http` and `quic` also decode
-//! messages. The others themselves read only the header, the length prefix of streams, and the question of a client
-//! whose address is not known (`rights`).
+//! DNS transports: they move messages between sockets and a single query handler. `hickory`, `http` and
+//! `quic` also decode messages. The others read only the header, the length prefix on streams, and the
+//! question of a client whose address is unknown (`acl`).
 //!
 //! ```text
-//! listen::bind(address, …) -> sockets       each read by one answering thread
-//!   udp       Linux: recvmmsg, sendmmsg; one Snapshot and one clock reading per batch
-//!   xdp       Linux: AF_XDP in front of the sockets, with the batches of `udp`
-//!   portable  any system: one datagram at a time
-//!   hickory   UDP through hickory-server
-//!   stream    TCP (RFC 7766), and TLS and HTTP over it, on tokio; connections belong to the thread that accepted them
-//!   http      what a request asks for: DNS over HTTPS, HTTPDNS, Content Steering
-//!   quic      DNS over QUIC (RFC 9250)
+//! listen::bind_listeners(address, …) -> sockets, each read by one worker thread
+//!   udp           Linux: recvmmsg, sendmmsg; one Snapshot and one clock reading per batch
+//!   xdp           Linux: AF_XDP in front of the sockets, with the batch loop of `udp`
+//!   udp_portable  any system: one datagram at a time
+//!   hickory       UDP through hickory-server
+//!   stream        TCP (RFC 7766), with TLS and HTTP on top, on tokio; a connection stays on the thread that accepted it
+//!   http          request handlers: DNS over HTTPS, HTTPDNS, Content Steering
+//!   quic          DNS over QUIC (RFC 9250)
 //! ```
 
-pub mod answering;
-pub mod errand;
+mod acl;
+pub mod deferred;
+pub mod handler;
 pub mod hickory;
 pub mod http;
-pub mod identity;
 pub mod listen;
 pub mod panics;
-pub mod portable;
-mod proxied;
+mod proxy_protocol;
 pub mod quic;
-mod rights;
 pub mod stream;
+pub mod tls_cert;
 #[cfg(target_os = "linux")]
 pub mod udp;
+pub mod udp_portable;
 pub mod xdp;

@@ -1,5 +1,5 @@
-//! Panics while answering, which are bugs. Logs each place in the code once, with the packet, so that a flood of such packets
-//! cannot flood the log.
+//! Logs panics in the query handler, which are always bugs. Each source location is logged once, with the
+//! packet, so that a flood of such packets cannot flood the log.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
@@ -9,115 +9,124 @@ use std::sync::{Mutex, Once};
 
 use crate::base::lock::lock_ignore_poison;
 
-/// How many octets at the end of a packet are kept while it is answered. They include its OPT record in nearly all cases.
-const TAIL: usize = 64;
-/// Octets of a header.
-const HEADER: usize = 12;
+/// How many bytes at the end of a packet are saved while it is handled. They almost always include its OPT
+/// record.
+const TAIL_LEN: usize = 64;
+/// The length of a DNS message header.
+const HEADER_LEN: usize = 12;
 
 thread_local! {
-    /// The place and the message of this thread's last panic while answering.
-    static LAST: RefCell<Option<String>> = const { RefCell::new(None) };
-    static ANSWERS: Cell<bool> = const { Cell::new(false) };
+    /// The location and message of this thread's last handler panic.
+    static LAST_PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
+    static IN_HANDLER: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Replaces the panic hook: panics while answering are logged once each, with their packet. All others are handled as before.
-pub fn hook() {
+/// Installs a panic hook that captures panics in the query handler, so that each is logged once with its
+/// packet. Other panics go to the previous hook.
+pub fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        let usual = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            if ANSWERS.get() {
-                LAST.set(Some(words(info)));
+            if IN_HANDLER.get() {
+                LAST_PANIC.set(Some(describe_panic(info)));
             } else {
-                usual(info);
+                previous_hook(info);
             }
         }));
     });
 }
 
-/// While this value lives, its thread counts as answering.
-pub(super) struct MakesAnswers(());
+/// Marks the current thread as running the query handler until dropped, so that the panic hook captures its
+/// panics.
+pub(super) struct HandlerPanicGuard(());
 
-impl MakesAnswers {
+impl HandlerPanicGuard {
     #[inline]
-    pub(super) fn begin() -> MakesAnswers {
-        ANSWERS.set(true);
-        MakesAnswers(())
+    pub(super) fn enter() -> HandlerPanicGuard {
+        IN_HANDLER.set(true);
+        HandlerPanicGuard(())
     }
 }
 
-impl Drop for MakesAnswers {
+impl Drop for HandlerPanicGuard {
     #[inline]
     fn drop(&mut self) {
-        ANSWERS.set(false);
+        IN_HANDLER.set(false);
     }
 }
 
-fn words(info: &PanicHookInfo<'_>) -> String {
-    let place = info.location().map(ToString::to_string).unwrap_or_default();
+/// Formats a panic as `location: message`.
+fn describe_panic(info: &PanicHookInfo<'_>) -> String {
+    let location = info.location().map(ToString::to_string).unwrap_or_default();
     let payload = info.payload();
-    let said = payload
+    let text = payload
         .downcast_ref::<&str>()
         .copied()
         .or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-    let what = said.unwrap_or("without a message");
-    format!("{place}: {what}")
+    let message = text.unwrap_or("without a message");
+    format!("{location}: {message}")
 }
 
-/// The places in the code of the panics that were logged, over all answering threads.
+/// The source locations of the handler panics logged so far, across all worker threads.
 #[derive(Debug, Default)]
-pub struct Panics(Mutex<HashSet<String>>);
+pub struct HandlerPanicLog(Mutex<HashSet<String>>);
 
-/// The most panics that are logged; further ones are only counted.
-const PLACES: usize = 100;
+/// The maximum number of locations that are logged. Further panics are only counted.
+const MAX_LOGGED_LOCATIONS: usize = 100;
 
-impl Panics {
-    /// Logs a panic with the packet that caused it, if it is the first one at its place in the code.
+impl HandlerPanicLog {
+    /// Logs this thread's last handler panic with the packet that caused it, unless its source location was
+    /// logged before. `buf` is the partly overwritten packet buffer.
     #[cold]
-    pub(super) fn tell(&self, packet: &Saved, buf: &[u8]) {
-        let words = LAST.take().unwrap_or_else(|| "at a place that was not noted".into());
+    pub(super) fn log_panic(&self, packet: &SavedPacket, buf: &[u8]) {
+        let description = LAST_PANIC.take().unwrap_or_else(|| "at a place that was not noted".into());
         let mut logged = lock_ignore_poison(&self.0);
-        // By the place alone: a message may hold numbers of the packet, and a flood of them would hide bugs at other places.
-        let place = words.split(": ").next().unwrap_or_default();
-        if logged.len() < PLACES && logged.insert(place.to_owned()) {
-            let packet = packet.hex(buf);
+        // Deduplicate by location only. A message may contain values from the packet, and a flood of variants
+        // would hide other bugs.
+        let location = description.split(": ").next().unwrap_or_default();
+        if logged.len() < MAX_LOGGED_LOCATIONS && logged.insert(location.to_owned()) {
+            let packet = packet.reconstruct_hex(buf);
             tracing::error!(
                 target: "steerdns::net::panics",
-                %packet, "an answer panicked, this is a bug, and SERVFAIL was sent: {words}; packet {packet}"
+                %packet, "an answer panicked, this is a bug, and SERVFAIL was sent: {description}; packet {packet}"
             );
         }
     }
 }
 
-/// The parts of a packet that are kept while the answer overwrites it.
+/// The header and tail of a query, saved before the response overwrites them.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Saved {
+pub(super) struct SavedPacket {
     /// The packet's header.
-    pub(super) header: [u8; HEADER],
-    tail: [u8; TAIL],
+    pub(super) header: [u8; HEADER_LEN],
+    tail: [u8; TAIL_LEN],
     len: usize,
 }
 
-impl Saved {
-    pub(super) const NONE: Saved = Saved { header: [0; HEADER], tail: [0; TAIL], len: 0 };
+impl SavedPacket {
+    pub(super) const EMPTY: SavedPacket =
+        SavedPacket { header: [0; HEADER_LEN], tail: [0; TAIL_LEN], len: 0 };
 
-    /// Keeps the parts of a packet of `len` octets, which begins `buf`. `None`: it has no whole header, or `buf` is shorter than `TAIL`.
+    /// Saves the header and tail of the `len`-byte packet at the start of `buf`. Returns `None` if the header
+    /// is incomplete, or `buf` is shorter than `TAIL_LEN`.
     #[inline]
-    pub(super) fn of(buf: &[u8], len: usize) -> Option<Saved> {
+    pub(super) fn capture(buf: &[u8], len: usize) -> Option<SavedPacket> {
         let header = *buf.first_chunk()?;
-        let tail = *buf.get(len.saturating_sub(TAIL)..)?.first_chunk()?;
-        (len >= HEADER).then_some(Saved { header, tail, len })
+        let tail = *buf.get(len.saturating_sub(TAIL_LEN)..)?.first_chunk()?;
+        (len >= HEADER_LEN).then_some(SavedPacket { header, tail, len })
     }
 
-    /// The packet in hexadecimal. The answer leaves the question in place, but may have overwritten what was between that and the tail.
-    fn hex(&self, buf: &[u8]) -> String {
+    /// Reconstructs the packet from `buf` and the saved parts, as hexadecimal. The response leaves the
+    /// question intact, but may have overwritten the bytes between it and the tail.
+    fn reconstruct_hex(&self, buf: &[u8]) -> String {
         let mut packet = buf[..self.len.min(buf.len())].to_vec();
-        let tail = self.len.min(TAIL);
+        let tail = self.len.min(TAIL_LEN);
         let start = self.len - tail;
         packet[start..].copy_from_slice(&self.tail[..tail]);
-        packet[..HEADER].copy_from_slice(&self.header);
-        packet.iter().fold(String::new(), |mut hex, octet| {
-            let _ = write!(hex, "{octet:02x}");
+        packet[..HEADER_LEN].copy_from_slice(&self.header);
+        packet.iter().fold(String::new(), |mut hex, byte| {
+            let _ = write!(hex, "{byte:02x}");
             hex
         })
     }
@@ -128,16 +137,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_packet_is_told_as_it_came_though_its_answer_stands_over_it() {
+    fn packet_is_reconstructed_after_the_response_overwrites_it() {
         for len in [12, 40, 64, 76, 120] {
             let mut buf = vec![0; 512];
-            (0..len).for_each(|at| buf[at] = at as u8);
-            let saved = Saved::of(&buf, len).unwrap();
-            let came = buf[..len].iter().fold(String::new(), |hex, octet| hex + &format!("{octet:02x}"));
-            buf[..HEADER].fill(0xff);
-            buf[HEADER.max(len.saturating_sub(TAIL))..].fill(0xff);
-            assert_eq!(saved.hex(&buf), came, "{len}");
+            (0..len).for_each(|index| buf[index] = index as u8);
+            let saved = SavedPacket::capture(&buf, len).unwrap();
+            let original = buf[..len].iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"));
+            buf[..HEADER_LEN].fill(0xff);
+            buf[HEADER_LEN.max(len.saturating_sub(TAIL_LEN))..].fill(0xff);
+            assert_eq!(saved.reconstruct_hex(&buf), original, "{len}");
         }
-        assert!(Saved::of(&[0; 512], 11).is_none());
+        assert!(SavedPacket::capture(&[0; 512], 11).is_none());
     }
 }

@@ -1,4 +1,4 @@
-//! DNS over QUIC (RFC 9250): each question has a stream of its own, and the answers come in any order.
+//! DNS over QUIC (RFC 9250): each query has its own stream, and responses may be sent in any order.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -17,8 +17,8 @@ use rustls::ServerConfig;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
-use super::answering::{Answering, Respond};
-use super::stream::{Desk, HANDSHAKE, Limits, answer, client};
+use super::handler::{HandlerContext, QueryHandler};
+use super::stream::{ConnectionLimits, HANDSHAKE_TIMEOUT, ThreadResponder, answer_single_query, client_key};
 use crate::base::metrics::{Counter, Exposition, MetricKind};
 use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::{BUFFER_LEN_MIN, Query, parse_query_into};
@@ -26,33 +26,34 @@ use crate::serving::answer::counters::QueryCounters;
 use crate::serving::answer::query_tap::ExchangeEndpoints;
 use crate::serving::answer::worker::{Transport, Worker};
 
-/// The protocol's name in the TLS handshake.
-pub const ALPN: &[u8] = b"doq";
-/// Errors of the protocol (RFC 9250 §4.3).
+/// The ALPN identifier of DNS over QUIC.
+pub const DOQ_ALPN: &[u8] = b"doq";
+/// DoQ error codes (RFC 9250 §4.3).
 const NO_ERROR: VarInt = VarInt::from_u32(0);
 const PROTOCOL_ERROR: VarInt = VarInt::from_u32(2);
 const EXCESSIVE_LOAD: VarInt = VarInt::from_u32(4);
-/// The longest query with its length prefix. Those of clients have some hundred octets.
-const QUERY_MAX: usize = 2 + 4096;
-/// The most streams of a connection at a time.
-const STREAMS: u32 = 100;
-/// How often a server that ends looks whether all answers have arrived.
-const LOOK: Duration = Duration::from_millis(10);
-/// What a connection may send before it is read. Queries are short.
-const WINDOW: u32 = 128 * 1024;
+/// The maximum length of a query, including its length prefix. Real queries have a few hundred bytes.
+const MAX_FRAMED_QUERY_LEN: usize = 2 + 4096;
+/// The maximum number of concurrent streams per connection.
+const MAX_CONCURRENT_STREAMS: u32 = 100;
+/// How often to check during shutdown whether all responses have been delivered.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The receive window of a connection, in bytes. Queries are short.
+const RECEIVE_WINDOW: u32 = 128 * 1024;
 
-/// The counters of one thread.
+/// The QUIC connection counters of one thread.
 #[derive(Debug, Default)]
-pub struct Counts {
+pub struct QuicCounters {
     accepted: Counter,
-    refused: Counter,
+    rejected: Counter,
     closed: Counter,
 }
 
-impl Counts {
-    /// Writes the sums over all threads as metrics.
-    pub fn write(all: &[Arc<Counts>], text: &mut Exposition) {
-        let sum = |field: fn(&Counts) -> &Counter| all.iter().map(|c| field(c).count()).sum::<u64>();
+impl QuicCounters {
+    /// Writes the totals over all threads as Prometheus metrics.
+    pub fn write_metrics(threads: &[Arc<QuicCounters>], text: &mut Exposition) {
+        let sum =
+            |field: fn(&QuicCounters) -> &Counter| threads.iter().map(|c| field(c).count()).sum::<u64>();
         let closed = sum(|c| &c.closed);
         let open = sum(|c| &c.accepted).saturating_sub(closed);
         text.family("steerdns_quic_connections", MetricKind::Gauge, "Connections open now.")
@@ -62,185 +63,189 @@ impl Counts {
             .add_sample(&[], sum(|c| &c.accepted));
         let help = "Connections refused, since there were too many, or too many of one client.";
         text.family("steerdns_quic_refused_total", MetricKind::Counter, help)
-            .add_sample(&[], sum(|c| &c.refused));
+            .add_sample(&[], sum(|c| &c.rejected));
     }
 }
 
-/// What the connections of one socket share.
-struct House<R> {
-    desk: Rc<RefCell<Desk<R>>>,
-    tally: Arc<QueryCounters>,
+/// State shared by all connections of one QUIC socket.
+struct QuicEndpointState<R> {
+    responder: Rc<RefCell<ThreadResponder<R>>>,
+    query_counters: Arc<QueryCounters>,
     local: SocketAddr,
-    counts: Arc<Counts>,
-    limits: Limits,
-    /// How many connections each client has.
-    clients: RefCell<HashMap<u128, usize>>,
-    /// How many questions have no answer yet that the client has acknowledged.
-    asked: Cell<usize>,
-    /// Whether the server ends, and takes no more questions.
-    is_ending: Cell<bool>,
+    connection_counters: Arc<QuicCounters>,
+    limits: ConnectionLimits,
+    /// The number of open connections per client.
+    connections_per_client: RefCell<HashMap<u128, usize>>,
+    /// The number of queries whose response the client has not yet acknowledged.
+    in_flight: Cell<usize>,
+    /// Whether the server is shutting down and accepts no more queries.
+    is_draining: Cell<bool>,
 }
 
-/// Answers on these sockets, each with the counters of its family, until it must stop. Blocks, so give it a thread.
-pub fn serve<R: Respond>(
+/// Serves DNS over QUIC on `sockets`, each with the query counters of its IP family, until shutdown. Blocks,
+/// so run it on its own thread.
+pub fn serve<R: QueryHandler>(
     sockets: Vec<(UdpSocket, Arc<QueryCounters>)>,
     config: ServerConfig,
-    answering: &Answering<R>,
+    handler: &HandlerContext<R>,
     worker: Worker,
-    limits: Limits,
-    counts: Arc<Counts>,
+    limits: ConnectionLimits,
+    connection_counters: Arc<QuicCounters>,
 ) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let config = settings(config, &limits).map_err(io::Error::other)?;
+    let config = build_quic_config(config, &limits).map_err(io::Error::other)?;
     LocalSet::new().block_on(&runtime, async {
-        let desk = Rc::new(RefCell::new(Desk::new(answering.clone(), worker)));
+        let responder = Rc::new(RefCell::new(ThreadResponder::new(handler.clone(), worker)));
         let mut endpoints = Vec::new();
-        for (socket, tally) in sockets {
+        for (socket, query_counters) in sockets {
             let (local, runtime) = (socket.local_addr()?, Arc::new(TokioRuntime));
             let endpoint = Endpoint::new(EndpointConfig::default(), Some(config.clone()), socket, runtime)?;
-            let house = Rc::new(House {
-                desk: Rc::clone(&desk),
-                tally,
+            let state = Rc::new(QuicEndpointState {
+                responder: Rc::clone(&responder),
+                query_counters,
                 local,
-                counts: Arc::clone(&counts),
+                connection_counters: Arc::clone(&connection_counters),
                 limits,
-                clients: RefCell::default(),
-                asked: Cell::default(),
-                is_ending: Cell::default(),
+                connections_per_client: RefCell::default(),
+                in_flight: Cell::default(),
+                is_draining: Cell::default(),
             });
-            spawn_local(accept(endpoint.clone(), Rc::clone(&house)));
-            endpoints.push((endpoint, house));
+            spawn_local(accept_connections(endpoint.clone(), Rc::clone(&state)));
+            endpoints.push((endpoint, state));
         }
-        answering.until_stopped().await;
-        for (endpoint, house) in &endpoints {
+        handler.wait_for_stop().await;
+        for (endpoint, state) in &endpoints {
             endpoint.set_server_config(None);
-            house.is_ending.set(true);
+            state.is_draining.set(true);
         }
         let drained = async {
-            for (_, house) in &endpoints {
-                while house.asked.get() > 0 {
-                    sleep(LOOK).await;
+            for (_, state) in &endpoints {
+                while state.in_flight.get() > 0 {
+                    sleep(DRAIN_POLL_INTERVAL).await;
                 }
             }
         };
-        let _ = timeout(limits.drain, drained).await;
+        let _ = timeout(limits.drain_timeout, drained).await;
         for (endpoint, _) in endpoints {
             endpoint.close(NO_ERROR, b"");
-            let _ = timeout(limits.drain, endpoint.wait_idle()).await;
+            let _ = timeout(limits.drain_timeout, endpoint.wait_idle()).await;
         }
         Ok(())
     })
 }
 
-fn settings(config: ServerConfig, limits: &Limits) -> Result<quinn::ServerConfig, String> {
+/// Builds the QUIC server configuration from the TLS `config` and the connection `limits`.
+fn build_quic_config(config: ServerConfig, limits: &ConnectionLimits) -> Result<quinn::ServerConfig, String> {
     let tls = QuicServerConfig::try_from(config).map_err(|error| error.to_string())?;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(tls));
-    let idle =
-        IdleTimeout::try_from(limits.idle.max(Duration::from_secs(1))).map_err(|error| error.to_string())?;
+    let idle = IdleTimeout::try_from(limits.idle_timeout.max(Duration::from_secs(1)))
+        .map_err(|error| error.to_string())?;
     let mut transport = quinn::TransportConfig::default();
     transport
         .max_idle_timeout(Some(idle))
-        .max_concurrent_bidi_streams(STREAMS.into())
+        .max_concurrent_bidi_streams(MAX_CONCURRENT_STREAMS.into())
         .max_concurrent_uni_streams(0_u32.into())
-        .receive_window(WINDOW.into())
+        .receive_window(RECEIVE_WINDOW.into())
         .datagram_receive_buffer_size(None);
     config.transport_config(Arc::new(transport));
-    // Handshakes under way hold memory, too.
-    config.max_incoming(limits.connections);
+    // Handshakes in progress use memory too.
+    config.max_incoming(limits.max_connections);
     Ok(config)
 }
 
-async fn accept<R: Respond>(endpoint: Endpoint, house: Rc<House<R>>) {
-    let Limits { connections, per_client, .. } = house.limits;
+/// Accepts connections on `endpoint` within the total and per-client limits, and spawns a task for each.
+async fn accept_connections<R: QueryHandler>(endpoint: Endpoint, state: Rc<QuicEndpointState<R>>) {
+    let ConnectionLimits { max_connections: connections, max_per_client: per_client, .. } = state.limits;
     while let Some(incoming) = endpoint.accept().await {
-        let client = client(incoming.remote_address().ip());
-        let own = house.clients.borrow().get(&client).copied().unwrap_or(0);
+        let client = client_key(incoming.remote_address().ip());
+        let client_count = state.connections_per_client.borrow().get(&client).copied().unwrap_or(0);
         let open = endpoint.open_connections();
-        // Where many connect, clients must first show that they receive what is sent to their address: others could use it.
-        let is_crowded = open >= connections / 2 || own >= per_client / 2;
-        if is_crowded && !incoming.remote_address_validated() {
+        // Under load, require address validation first, since the source address may be spoofed.
+        let is_under_load = open >= connections / 2 || client_count >= per_client / 2;
+        if is_under_load && !incoming.remote_address_validated() {
             let _ = incoming.retry();
-        } else if open >= connections || own >= per_client {
-            house.counts.refused.increment();
+        } else if open >= connections || client_count >= per_client {
+            state.connection_counters.rejected.increment();
             incoming.refuse();
         } else {
-            spawn_local(converse(incoming, Seat::new(&house, client)));
+            spawn_local(serve_connection(incoming, QuicConnectionSlot::new(&state, client)));
         }
     }
 }
 
-/// The place of a connection among those of its client, freed when dropped.
-struct Seat<R> {
-    house: Rc<House<R>>,
+/// Counts a connection against its client's limit until dropped.
+struct QuicConnectionSlot<R> {
+    state: Rc<QuicEndpointState<R>>,
     client: u128,
 }
 
-impl<R> Seat<R> {
-    fn new(house: &Rc<House<R>>, client: u128) -> Seat<R> {
-        *house.clients.borrow_mut().entry(client).or_default() += 1;
-        house.counts.accepted.increment();
-        Seat { house: Rc::clone(house), client }
+impl<R> QuicConnectionSlot<R> {
+    fn new(state: &Rc<QuicEndpointState<R>>, client: u128) -> QuicConnectionSlot<R> {
+        *state.connections_per_client.borrow_mut().entry(client).or_default() += 1;
+        state.connection_counters.accepted.increment();
+        QuicConnectionSlot { state: Rc::clone(state), client }
     }
 }
 
-impl<R> Drop for Seat<R> {
+impl<R> Drop for QuicConnectionSlot<R> {
     fn drop(&mut self) {
-        self.house.counts.closed.increment();
-        if let Entry::Occupied(mut own) = self.house.clients.borrow_mut().entry(self.client) {
-            *own.get_mut() -= 1;
-            if *own.get() == 0 {
-                own.remove();
+        self.state.connection_counters.closed.increment();
+        if let Entry::Occupied(mut entry) = self.state.connections_per_client.borrow_mut().entry(self.client)
+        {
+            *entry.get_mut() -= 1;
+            if *entry.get() == 0 {
+                entry.remove();
             }
         }
     }
 }
 
-/// Serves a connection until it ends, or has had no question for too long. Pings alone do not keep it open.
-async fn converse<R: Respond>(incoming: Incoming, seat: Seat<R>) {
-    let idle = seat.house.limits.idle;
-    let Ok(Ok(connection)) = timeout(HANDSHAKE.min(idle), incoming).await else { return };
+/// Serves a connection until it closes or has had no query for the idle timeout. Pings do not keep it open.
+async fn serve_connection<R: QueryHandler>(incoming: Incoming, slot: QuicConnectionSlot<R>) {
+    let idle = slot.state.limits.idle_timeout;
+    let Ok(Ok(connection)) = timeout(HANDSHAKE_TIMEOUT.min(idle), incoming).await else { return };
     while let Ok(Ok((send, receive))) = timeout(idle, connection.accept_bi()).await {
-        let (connection, house, mut send) = (connection.clone(), Rc::clone(&seat.house), send);
-        if house.is_ending.get() {
+        let (connection, state, mut send) = (connection.clone(), Rc::clone(&slot.state), send);
+        if state.is_draining.get() {
             let _ = send.reset(EXCESSIVE_LOAD);
             continue;
         }
-        house.asked.update(|asked| asked + 1);
+        state.in_flight.update(|count| count + 1);
         spawn_local(async move {
-            if let Err(code) = exchange(&connection, send, receive, &house).await {
+            if let Err(code) = serve_stream(&connection, send, receive, &state).await {
                 connection.close(code, b"");
             }
-            house.asked.update(|asked| asked - 1);
+            state.in_flight.update(|count| count - 1);
         });
     }
     connection.close(NO_ERROR, b"");
 }
 
-/// Answers the question of one stream; the error ends the connection.
-async fn exchange<R: Respond>(
+/// Reads and answers the query on one stream. An error is the code with which to close the connection.
+async fn serve_stream<R: QueryHandler>(
     connection: &Connection,
     mut send: SendStream,
     mut receive: RecvStream,
-    house: &House<R>,
+    state: &QuicEndpointState<R>,
 ) -> Result<(), VarInt> {
-    let Ok(Some(octets)) = timeout(house.limits.idle, read(&mut receive)).await else {
-        // Cancelled by the client, too long, or without an end.
+    let Ok(Some(bytes)) = timeout(state.limits.idle_timeout, read_stream_to_end(&mut receive)).await else {
+        // Canceled by the client, too long, or never finished.
         let _ = send.reset(PROTOCOL_ERROR);
         return Ok(());
     };
-    let query = whole(&octets).ok_or(PROTOCOL_ERROR)?;
-    let ends = ExchangeEndpoints {
+    let query = extract_query(&bytes).ok_or(PROTOCOL_ERROR)?;
+    let endpoints = ExchangeEndpoints {
         peer: connection.remote_address(),
-        local: house.local,
+        local: state.local,
         transport: Transport::Quic,
     };
-    match answer(&house.desk, &house.tally, query, ends).await {
+    match answer_single_query(&state.responder, &state.query_counters, query, endpoints).await {
         Some(answer) => {
             let len =
                 u16::try_from(answer.len()).expect("`respond` writes no further than its buffer of 65,535");
             let framed = [&len.to_be_bytes()[..], &answer].concat();
             if send.write_all(&framed).await.is_ok() && send.finish().is_ok() {
-                let _ = timeout(house.limits.write, send.stopped()).await;
+                let _ = timeout(state.limits.write_timeout, send.stopped()).await;
             }
         }
         None => _ = send.reset(EXCESSIVE_LOAD),
@@ -248,30 +253,32 @@ async fn exchange<R: Respond>(
     Ok(())
 }
 
-/// Reads a stream to its end; `None`: it is cancelled, or too long. Copies each piece, which would keep the whole datagram in which it came.
-async fn read(receive: &mut RecvStream) -> Option<Vec<u8>> {
-    let (mut octets, mut piece) = (Vec::new(), [0; 512]);
-    while let Some(len) = receive.read(&mut piece).await.ok()? {
-        octets.extend_from_slice(&piece[..len]);
-        if octets.len() > QUERY_MAX {
+/// Reads a stream to its end. Returns `None` if it is canceled or too long. Copies each chunk, since holding
+/// it would retain the whole datagram that it arrived in.
+async fn read_stream_to_end(receive: &mut RecvStream) -> Option<Vec<u8>> {
+    let (mut bytes, mut chunk) = (Vec::new(), [0; 512]);
+    while let Some(len) = receive.read(&mut chunk).await.ok()? {
+        bytes.extend_from_slice(&chunk[..len]);
+        if bytes.len() > MAX_FRAMED_QUERY_LEN {
             return None;
         }
     }
-    Some(octets)
+    Some(bytes)
 }
 
-/// The one query of a stream; `None`: there is another number of queries, or the query's ID is not 0, or it has an
-/// edns-tcp-keepalive option (RFC 9250 §4.2.1, §5.5.2).
-fn whole(octets: &[u8]) -> Option<&[u8]> {
-    let (prefix, query) = octets.split_first_chunk::<2>()?;
-    let is_whole = usize::from(u16::from_be_bytes(*prefix)) == query.len();
-    (is_whole && query.starts_with(&[0, 0]) && !wants_keepalive(query)).then_some(query)
+/// Strips the length prefix from a stream's `bytes`. Returns `None` unless they are exactly one query with ID
+/// 0 and no edns-tcp-keepalive option (RFC 9250 §4.2.1, §5.5.2).
+fn extract_query(bytes: &[u8]) -> Option<&[u8]> {
+    let (prefix, query) = bytes.split_first_chunk::<2>()?;
+    let is_complete = usize::from(u16::from_be_bytes(*prefix)) == query.len();
+    (is_complete && query.starts_with(&[0, 0]) && !has_keepalive_option(query)).then_some(query)
 }
 
-fn wants_keepalive(octets: &[u8]) -> bool {
+/// Returns whether the DNS query in `bytes` has an edns-tcp-keepalive option.
+fn has_keepalive_option(bytes: &[u8]) -> bool {
     let (mut name, mut query) = (QueryName::default(), Query::default());
-    let mut buf = octets.to_vec();
-    buf.resize(octets.len().max(BUFFER_LEN_MIN), 0);
-    let read = parse_query_into(&buf, octets.len(), &mut name, &mut query);
+    let mut buf = bytes.to_vec();
+    buf.resize(bytes.len().max(BUFFER_LEN_MIN), 0);
+    let read = parse_query_into(&buf, bytes.len(), &mut name, &mut query);
     read.is_ok() && query.edns.is_some_and(|edns| edns.requested.has_keepalive())
 }

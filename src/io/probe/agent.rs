@@ -1,121 +1,127 @@
-//! HAProxy's agent-check: a status line such as `up`, `weight:75%`, `drain` or `down#disk full`.
+//! Probes an HAProxy agent-check, which sends a status line such as `up`, `weight:75%`, `drain` or
+//! `down#disk full`.
 //!
-//! A line without `drain` ends a drain, whereas HAProxy keeps what a line does not mention. A load stays until a line
-//! reports another, or until it is too old to balance by.
+//! A line without `drain` ends a drain, whereas HAProxy keeps any state that a line does not mention. A
+//! reported load applies until another line replaces it, or until it is too old to use for balancing.
 
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::deadline::Deadline;
-use super::fault::Fault;
+use super::deadline::ProbeDeadline;
+use super::error::ProbeError;
 use crate::health::probe_details::ProbeDetail;
 
 const LAYER: &str = "agent";
-/// The longest line, in octets.
-const LINE_MAX: usize = 256;
+/// Maximum length of the status line.
+const MAX_LINE_BYTES: usize = 256;
 
-/// The content of a status line.
+/// A parsed status line.
 #[derive(Debug, Default, PartialEq)]
-struct Status {
-    /// The word that takes the node out, e.g. `down` or `maint`.
-    down: Option<String>,
+struct AgentStatus {
+    /// The keyword that marks the node as down, such as `down` or `maint`.
+    down_keyword: Option<String>,
     drain: bool,
     /// The weight in percent.
-    percent: Option<u32>,
-    /// Whether any word was recognized.
-    known: bool,
+    weight_percent: Option<u32>,
+    /// Whether any token was recognized.
+    is_recognized: bool,
     /// The text after `#`.
     reason: String,
 }
 
-/// Reads the status line and judges the node by it.
-pub(super) async fn hear(
+/// Reads the agent's status line and fails if it reports the node as down or is unrecognized. Adds the drain
+/// state and load to `details`.
+pub(super) async fn probe_agent(
     mut stream: impl AsyncRead + Unpin,
-    notes: &mut Vec<ProbeDetail>,
-    deadline: &Deadline,
-) -> Result<(), Fault> {
-    let line = deadline.step(LAYER, line(&mut stream)).await?;
-    let status = read(&line);
-    if let Some(word) = status.down {
+    details: &mut Vec<ProbeDetail>,
+    deadline: &ProbeDeadline,
+) -> Result<(), ProbeError> {
+    let line = deadline.run_step(LAYER, read_line(&mut stream)).await?;
+    let status = parse_status(&line);
+    if let Some(token) = status.down_keyword {
         let reason = if status.reason.is_empty() { String::new() } else { format!(": {}", status.reason) };
-        return Err(Fault::at(LAYER, format!("{word}{reason}")));
+        return Err(ProbeError::at_layer(LAYER, format!("{token}{reason}")));
     }
-    if !status.known {
-        return Err(Fault::at(LAYER, format!("says `{}`", line.trim())));
+    if !status.is_recognized {
+        return Err(ProbeError::at_layer(LAYER, format!("says `{}`", line.trim())));
     }
-    notes.push(ProbeDetail::Drain(status.drain));
-    if let Some(percent) = status.percent {
-        // A weight of 75 % means a load of 25 %. 100 % and more say nothing about load: many agents always send that.
+    details.push(ProbeDetail::Drain(status.drain));
+    if let Some(percent) = status.weight_percent {
+        // A weight of 75% means a load of 25%. Weights of 100% or more carry no load information, since many
+        // agents always send them.
         if percent < 100 {
-            notes.push(ProbeDetail::Load { used: 1.0 - f64::from(percent) / 100.0 });
+            details.push(ProbeDetail::Load { used: 1.0 - f64::from(percent) / 100.0 });
         }
     }
     Ok(())
 }
 
 /// Reads up to the first CR or LF.
-async fn line(stream: &mut (impl AsyncRead + Unpin)) -> Result<String, Fault> {
-    let mut line = Vec::with_capacity(LINE_MAX);
+async fn read_line(stream: &mut (impl AsyncRead + Unpin)) -> Result<String, ProbeError> {
+    let mut line = Vec::with_capacity(MAX_LINE_BYTES);
     loop {
-        if let Some(end) = line.iter().position(|octet| matches!(octet, b'\r' | b'\n')) {
+        if let Some(end) = line.iter().position(|byte| matches!(byte, b'\r' | b'\n')) {
             return Ok(String::from_utf8_lossy(&line[..end]).into_owned());
         }
-        if line.len() >= LINE_MAX {
-            return Err(Fault::at(LAYER, "no end of the line within 256 octets"));
+        if line.len() >= MAX_LINE_BYTES {
+            return Err(ProbeError::at_layer(LAYER, "no end of the line within 256 octets"));
         }
-        let mut octets = [0; LINE_MAX];
-        let room = LINE_MAX - line.len();
-        let more = stream.read(&mut octets[..room]).await.map_err(|error| Fault::io(LAYER, &error))?;
-        if more == 0 {
-            return Err(Fault::at(LAYER, "closed before the end of the line"));
+        let mut buf = [0; MAX_LINE_BYTES];
+        let capacity = MAX_LINE_BYTES - line.len();
+        let len =
+            stream.read(&mut buf[..capacity]).await.map_err(|error| ProbeError::from_io(LAYER, &error))?;
+        if len == 0 {
+            return Err(ProbeError::at_layer(LAYER, "closed before the end of the line"));
         }
-        line.extend_from_slice(&octets[..more]);
+        line.extend_from_slice(&buf[..len]);
     }
 }
 
-/// Parses a status line: words in any case, separated by blanks and commas. Unknown words are ignored.
-fn read(line: &str) -> Status {
-    let (words, reason) = line.split_once('#').unwrap_or((line, ""));
-    let mut status = Status { reason: reason.trim().into(), ..Status::default() };
-    for word in words.split([' ', '\t', ',']).filter(|word| !word.is_empty()) {
-        let word = word.to_ascii_lowercase();
-        match word.as_str() {
+/// Parses a status line: case-insensitive tokens separated by whitespace or commas. Ignores unknown tokens.
+fn parse_status(line: &str) -> AgentStatus {
+    let (tokens, reason) = line.split_once('#').unwrap_or((line, ""));
+    let mut status = AgentStatus { reason: reason.trim().into(), ..AgentStatus::default() };
+    for token in tokens.split([' ', '\t', ',']).filter(|token| !token.is_empty()) {
+        let token = token.to_ascii_lowercase();
+        match token.as_str() {
             "up" | "ready" => {}
-            "down" | "fail" | "failed" | "stopped" | "maint" => status.down = status.down.or(Some(word)),
+            "down" | "fail" | "failed" | "stopped" | "maint" => {
+                status.down_keyword = status.down_keyword.or(Some(token))
+            }
             "drain" => status.drain = true,
-            _ => match weight(&word) {
+            _ => match parse_weight(&token) {
                 // HAProxy treats weight 0 as drain.
-                Some(Weight::Percent(0) | Weight::Absolute(0)) => {
-                    (status.drain, status.percent) = (true, Some(0))
+                Some(AgentWeight::Percent(0) | AgentWeight::Absolute(0)) => {
+                    (status.drain, status.weight_percent) = (true, Some(0))
                 }
-                Some(Weight::Percent(percent)) => status.percent = Some(percent),
-                // Absolute weights are relative to HAProxy's configuration, which we do not know.
-                Some(Weight::Absolute(_)) => {}
-                None if number(word.strip_prefix("maxconn:")).is_some() => {}
+                Some(AgentWeight::Percent(percent)) => status.weight_percent = Some(percent),
+                // Absolute weights only have meaning within HAProxy's configuration, which is unknown here.
+                Some(AgentWeight::Absolute(_)) => {}
+                None if parse_digits(token.strip_prefix("maxconn:")).is_some() => {}
                 None => continue,
             },
         }
-        status.known = true;
+        status.is_recognized = true;
     }
     status
 }
 
-/// A weight, relative or absolute.
-enum Weight {
+/// A relative or absolute weight.
+enum AgentWeight {
     Percent(u32),
     Absolute(u32),
 }
 
-/// Parses `75%`, or `weight:75%` and `weight:128`, as HAProxy prefers since 3.1.
-fn weight(word: &str) -> Option<Weight> {
-    let value = word.strip_prefix("weight:").unwrap_or(word);
+/// Parses `75%`, or the forms `weight:75%` and `weight:128` that HAProxy prefers since 3.1.
+fn parse_weight(token: &str) -> Option<AgentWeight> {
+    let value = token.strip_prefix("weight:").unwrap_or(token);
     match value.strip_suffix('%') {
-        Some(percent) => number(Some(percent)).map(Weight::Percent),
-        None => number(Some(value)).filter(|_| value != word).map(Weight::Absolute),
+        Some(percent) => parse_digits(Some(percent)).map(AgentWeight::Percent),
+        None => parse_digits(Some(value)).filter(|_| value != token).map(AgentWeight::Absolute),
     }
 }
 
-fn number(digits: Option<&str>) -> Option<u32> {
-    digits.filter(|digits| digits.bytes().all(|octet| octet.is_ascii_digit()))?.parse().ok()
+fn parse_digits(digits: Option<&str>) -> Option<u32> {
+    digits.filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))?.parse().ok()
 }
 
 #[cfg(test)]
@@ -125,31 +131,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_may_be_combined() {
-        let status = read("ready UP,\t75% maxconn:30");
-        assert_eq!(status, Status { percent: Some(75), known: true, ..Status::default() });
-        let status = read("up drain 0%");
-        assert_eq!(status, Status { drain: true, percent: Some(0), known: true, ..Status::default() });
+    fn keywords_can_be_combined() {
+        let status = parse_status("ready UP,\t75% maxconn:30");
+        assert_eq!(
+            status,
+            AgentStatus { weight_percent: Some(75), is_recognized: true, ..AgentStatus::default() }
+        );
+        let status = parse_status("up drain 0%");
+        assert_eq!(
+            status,
+            AgentStatus {
+                drain: true,
+                weight_percent: Some(0),
+                is_recognized: true,
+                ..AgentStatus::default()
+            }
+        );
     }
 
     #[test]
-    fn down_outranks_other_words_and_has_its_reason() {
-        let status = read("up down 50% # disk full");
-        assert_eq!(status.down.as_deref(), Some("down"));
+    fn down_overrides_other_keywords_and_includes_the_reason() {
+        let status = parse_status("up down 50% # disk full");
+        assert_eq!(status.down_keyword.as_deref(), Some("down"));
         assert_eq!(status.reason, "disk full");
-        for word in ["down", "fail", "failed", "stopped", "maint"] {
-            assert_eq!(read(word).down.as_deref(), Some(word));
+        for token in ["down", "fail", "failed", "stopped", "maint"] {
+            assert_eq!(parse_status(token).down_keyword.as_deref(), Some(token));
         }
     }
 
     #[tokio::test]
-    async fn a_weight_tells_of_load_only_where_it_is_not_the_whole() {
+    async fn only_weights_below_100_percent_report_load() {
         for (line, used) in [("up 75%\n", Some(0.25)), ("up 100%\n", None), ("150%\n", None), ("up\n", None)]
         {
-            let mut notes = Vec::new();
-            let deadline = Deadline::from_now(std::time::Duration::from_secs(5));
-            assert!(hear(line.as_bytes(), &mut notes, &deadline).await.is_ok());
-            let load = notes.iter().find_map(|note| match note {
+            let mut details = Vec::new();
+            let deadline = ProbeDeadline::from_now(std::time::Duration::from_secs(5));
+            assert!(probe_agent(line.as_bytes(), &mut details, &deadline).await.is_ok());
+            let load = details.iter().find_map(|detail| match detail {
                 ProbeDetail::Load { used } => Some(*used),
                 _ => None,
             });
@@ -159,34 +176,42 @@ mod tests {
 
     #[test]
     fn a_weight_of_zero_is_a_drain() {
-        assert!(read("0%").drain);
-        assert!(!read("1%").drain);
+        assert!(parse_status("0%").drain);
+        assert!(!parse_status("1%").drain);
     }
 
     #[test]
     fn a_weight_may_have_a_prefix() {
         for line in ["weight:75%", "up weight:75%", "Weight:75%,ready"] {
-            assert_eq!(read(line), Status { percent: Some(75), known: true, ..Status::default() }, "{line}");
+            assert_eq!(
+                parse_status(line),
+                AgentStatus { weight_percent: Some(75), is_recognized: true, ..AgentStatus::default() },
+                "{line}"
+            );
         }
         for line in ["weight:128", "maxconn:30"] {
-            assert_eq!(read(line), Status { known: true, ..Status::default() }, "{line}");
+            assert_eq!(
+                parse_status(line),
+                AgentStatus { is_recognized: true, ..AgentStatus::default() },
+                "{line}"
+            );
         }
-        assert!(read("weight:0").drain && read("weight:0%").drain);
+        assert!(parse_status("weight:0").drain && parse_status("weight:0%").drain);
     }
 
     #[test]
-    fn unknown_words_are_not_recognized() {
+    fn unknown_tokens_are_not_recognized() {
         for line in
             ["", "# up", "HTTP/1.1 400 Bad Request", "-5%", "%", "upward", "75", "weight:", "maxconn:"]
         {
-            assert!(!read(line).known, "{line}");
+            assert!(!parse_status(line).is_recognized, "{line}");
         }
     }
 
     proptest! {
         #[test]
-        fn reading_never_panics(line in ".{0,256}") {
-            let _ = read(&line);
+        fn parsing_never_panics(line in ".{0,256}") {
+            let _ = parse_status(&line);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The deadline of a probe. Its time stands still while this nameserver is stalled.
+//! A probe's deadline, which is paused while this server is stalled.
 
 use std::fmt;
 use std::future::{Future, pending};
@@ -8,151 +8,161 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::clock::{ClockReading, StallClock};
-use super::fault::Fault;
+use super::error::ProbeError;
+use super::stall_clock::{StallClock, StallClockReading};
 use crate::health::stalls::ProbeFailureKind;
 
-/// The least time for which a probe keeps a stream that it has published. It exceeds SRT's default latency of 120 ms.
-const HOLD_MIN: Duration = Duration::from_millis(250);
-/// A probe that notices its deadline later than this was stalled on its own, unseen by the heartbeat: its thread waited for swap, say.
-const OVERSHOOT_MAX: Duration = Duration::from_millis(100);
+/// Minimum time that a probe keeps a published stream open. It exceeds SRT's default latency of 120 ms.
+const MIN_STREAM_HOLD: Duration = Duration::from_millis(250);
+/// A probe that notices its deadline later than this was itself stalled without the heartbeat noticing, for
+/// example because its thread waited for swap.
+const MAX_OVERSHOOT: Duration = Duration::from_millis(100);
 
-/// The deadline of a probe. Connecting extends it: a server that accepts a connection and answers slowly is busy, not dead.
+/// The deadline of a probe. Connecting extends it, because a server that accepts a connection and responds
+/// slowly is busy, not down.
 #[derive(Debug)]
-pub(super) struct Deadline {
+pub(super) struct ProbeDeadline {
     clock: StallClock,
-    started: ClockReading,
-    allowed: Duration,
-    once_connected: Duration,
+    started: StallClockReading,
+    timeout: Duration,
+    connected_timeout: Duration,
     is_connected: AtomicBool,
-    /// The time that does not count because the probe overshot its deadline. It is granted once, so that every probe ends.
-    forgiven: OnceLock<Duration>,
+    /// Time that is not counted because the probe overshot its deadline. It is granted only once, so every
+    /// probe terminates.
+    overshoot_credit: OnceLock<Duration>,
 }
 
-impl Deadline {
-    /// A deadline `allowed` from now, which stalls do not extend.
-    pub(super) fn from_now(allowed: Duration) -> Deadline {
-        Deadline::on_clock(StallClock::default(), allowed)
+impl ProbeDeadline {
+    /// Creates a deadline `timeout` from now that stalls do not extend.
+    pub(super) fn from_now(timeout: Duration) -> ProbeDeadline {
+        ProbeDeadline::with_clock(StallClock::default(), timeout)
     }
 
-    /// A deadline `allowed` from now, extended by the stalls that `clock` counts.
-    pub(super) fn on_clock(clock: StallClock, allowed: Duration) -> Deadline {
-        Deadline {
+    /// Creates a deadline `timeout` from now that is extended by the stalls that `clock` measures.
+    pub(super) fn with_clock(clock: StallClock, timeout: Duration) -> ProbeDeadline {
+        ProbeDeadline {
             started: clock.read(),
             clock,
-            allowed,
-            once_connected: allowed,
+            timeout,
+            connected_timeout: timeout,
             is_connected: AtomicBool::new(false),
-            forgiven: OnceLock::new(),
+            overshoot_credit: OnceLock::new(),
         }
     }
 
-    /// A deadline that starts now, with the time that this one allows at present.
-    pub(super) fn anew(&self) -> Deadline {
-        Deadline::on_clock(self.clock.clone(), self.allowed())
+    /// Returns a new deadline that starts now and has this deadline's current timeout.
+    pub(super) fn restart(&self) -> ProbeDeadline {
+        ProbeDeadline::with_clock(self.clock.clone(), self.current_timeout())
     }
 
-    /// Sets the deadline that applies once the probe has connected.
-    pub(super) fn once_connected(self, allowed: Duration) -> Deadline {
-        Deadline { once_connected: allowed, ..self }
+    /// Sets the timeout that applies once the probe has connected.
+    pub(super) fn with_connected_timeout(self, timeout: Duration) -> ProbeDeadline {
+        ProbeDeadline { connected_timeout: timeout, ..self }
     }
 
-    /// Records that the probe has connected.
-    pub(super) fn connected(&self) {
+    /// Records that the probe has connected, which switches to the connected timeout.
+    pub(super) fn mark_connected(&self) {
         self.is_connected.store(true, Relaxed);
     }
 
-    fn allowed(&self) -> Duration {
-        if self.is_connected.load(Relaxed) { self.once_connected } else { self.allowed }
+    fn current_timeout(&self) -> Duration {
+        if self.is_connected.load(Relaxed) { self.connected_timeout } else { self.timeout }
     }
 
-    /// The time since the probe started, without stalls.
-    pub(super) fn passed(&self) -> Duration {
+    /// Returns the time since the probe started, excluding stalls.
+    pub(super) fn elapsed(&self) -> Duration {
         let now = self.clock.read();
-        now.at.saturating_duration_since(self.started.at).saturating_sub(self.stalled_until(now))
+        now.time.saturating_duration_since(self.started.time).saturating_sub(self.stall_time_at(now))
     }
 
-    /// For how long this nameserver was stalled since the probe started.
-    pub(super) fn stalled(&self) -> Duration {
-        self.stalled_until(self.clock.read())
+    /// Returns how long this server has been stalled since the probe started.
+    pub(super) fn stall_time(&self) -> Duration {
+        self.stall_time_at(self.clock.read())
     }
 
-    fn stalled_until(&self, now: ClockReading) -> Duration {
-        now.stalled.saturating_sub(self.started.stalled) + self.forgiven.get().copied().unwrap_or_default()
+    /// Returns the stall time between the start of the probe and `now`, including any overshoot credit.
+    fn stall_time_at(&self, now: StallClockReading) -> Duration {
+        now.total_stalled.saturating_sub(self.started.total_stalled)
+            + self.overshoot_credit.get().copied().unwrap_or_default()
     }
 
-    /// Whether a stall of this nameserver may be why the probe has just failed.
-    pub(super) fn is_failure_excused(&self) -> bool {
-        let failure = if self.left().is_zero() { ProbeFailureKind::Timeout } else { ProbeFailureKind::Error };
-        self.clock.may_have_caused(failure, self.started.at)
+    /// Returns whether a stall of this server may have caused the failure that just occurred.
+    pub(super) fn may_have_failed_from_stall(&self) -> bool {
+        let failure =
+            if self.remaining().is_zero() { ProbeFailureKind::Timeout } else { ProbeFailureKind::Error };
+        self.clock.may_have_caused(failure, self.started.time)
     }
 
-    /// Waits for a future; `None` if the deadline comes first.
-    pub(super) async fn wait<T>(&self, something: impl Future<Output = T>) -> Option<T> {
-        let mut something = pin!(something);
+    /// Awaits `future`. Returns `None` if the deadline expires first.
+    pub(super) async fn wait<T>(&self, future: impl Future<Output = T>) -> Option<T> {
+        let mut future = pin!(future);
         loop {
-            if let Some(done) = self.wait_until(self.allowed(), &mut something).await {
-                return Some(done);
+            if let Some(output) = self.wait_until(self.current_timeout(), &mut future).await {
+                return Some(output);
             }
-            // When the probe's own stall began is unknown, so it gets all of its time again.
-            let passed = self.passed();
-            if passed <= self.allowed() + OVERSHOOT_MAX || self.forgiven.set(passed).is_err() {
+            // It is unknown when the probe's own stall started, so the probe gets its full timeout again.
+            let elapsed = self.elapsed();
+            if elapsed <= self.current_timeout() + MAX_OVERSHOOT
+                || self.overshoot_credit.set(elapsed).is_err()
+            {
                 return None;
             }
         }
     }
 
-    /// Waits for a future for at most `span` without stalls, whatever the deadline.
-    pub(super) async fn wait_for<T>(&self, span: Duration, something: impl Future<Output = T>) -> Option<T> {
-        self.wait_until(self.passed() + span, something).await
+    /// Awaits `future` for at most `duration`, excluding stalls and regardless of the deadline. Returns
+    /// `None` on timeout.
+    pub(super) async fn wait_for<T>(&self, duration: Duration, future: impl Future<Output = T>) -> Option<T> {
+        self.wait_until(self.elapsed() + duration, future).await
     }
 
-    /// Sleeps for `span` without stalls.
-    pub(super) async fn sleep(&self, span: Duration) {
-        self.wait_for(span, pending::<()>()).await;
+    /// Sleeps for `duration`, excluding stalls.
+    pub(super) async fn sleep(&self, duration: Duration) {
+        self.wait_for(duration, pending::<()>()).await;
     }
 
-    /// Waits for a future until the probe's time has reached `limit`.
-    async fn wait_until<T>(&self, limit: Duration, something: impl Future<Output = T>) -> Option<T> {
-        let mut something = pin!(something);
+    /// Awaits `future` until the probe's elapsed time reaches `limit`. Returns `None` on timeout.
+    async fn wait_until<T>(&self, limit: Duration, future: impl Future<Output = T>) -> Option<T> {
+        let mut future = pin!(future);
         loop {
-            let left = limit.saturating_sub(self.passed());
-            match tokio::time::timeout(left, &mut something).await {
-                Ok(done) => return Some(done),
-                Err(_) if self.passed() >= limit => return None,
+            let remaining = limit.saturating_sub(self.elapsed());
+            match tokio::time::timeout(remaining, &mut future).await {
+                Ok(output) => return Some(output),
+                Err(_) if self.elapsed() >= limit => return None,
                 Err(_) => {}
             }
         }
     }
 
-    /// The remaining time.
-    pub(super) fn left(&self) -> Duration {
-        self.allowed().saturating_sub(self.passed())
+    /// Returns the time until the deadline.
+    pub(super) fn remaining(&self) -> Duration {
+        self.current_timeout().saturating_sub(self.elapsed())
     }
 
-    /// How long to keep a published stream open, so that a server which refuses it only after its start can say so. A quarter of the
-    /// probe's time so far is more than a round trip. Half of the remaining time is left for the end of the stream.
-    pub(super) fn hold(&self) -> Duration {
-        (self.passed() / 4).max(HOLD_MIN).min(self.left() / 2)
+    /// Returns how long to keep a published stream open, so that a server that rejects it only after it
+    /// starts has time to do so. A quarter of the elapsed time is more than a round trip. Half of the
+    /// remaining time is reserved for ending the stream.
+    pub(super) fn stream_hold_time(&self) -> Duration {
+        (self.elapsed() / 4).max(MIN_STREAM_HOLD).min(self.remaining() / 2)
     }
 
-    /// Runs one step of a probe. If it has not ended by the deadline, the probe has failed at `layer`.
-    pub(super) async fn step<T>(
+    /// Runs one step of a probe. If the deadline expires first, fails with a timeout at `layer`.
+    pub(super) async fn run_step<T>(
         &self,
         layer: &'static str,
-        step: impl Future<Output = Result<T, Fault>>,
-    ) -> Result<T, Fault> {
+        step: impl Future<Output = Result<T, ProbeError>>,
+    ) -> Result<T, ProbeError> {
         match self.wait(step).await {
-            Some(ended) => ended,
-            None => Err(Fault::at(layer, format!("no answer {self}"))),
+            Some(result) => result,
+            None => Err(ProbeError::at_layer(layer, format!("no answer {self}"))),
         }
     }
 }
 
-/// In words: `within 400 ms`.
-impl fmt::Display for Deadline {
+/// Formats the timeout for error messages, such as `within 400 ms`.
+impl fmt::Display for ProbeDeadline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "within {} ms", self.allowed().as_millis())
+        write!(f, "within {} ms", self.current_timeout().as_millis())
     }
 }
 
@@ -162,14 +172,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_probe_whose_own_thread_blocks_past_the_deadline_gets_its_time_again_once() {
-        let deadline = Deadline::from_now(Duration::from_millis(50));
+    async fn blocked_probe_thread_gets_its_timeout_again_only_once() {
+        let deadline = ProbeDeadline::from_now(Duration::from_millis(50));
         let blocked = || async {
             std::thread::sleep(Duration::from_millis(200));
             tokio::time::sleep(Duration::from_millis(20)).await;
         };
         assert_eq!(deadline.wait(blocked()).await, Some(()));
-        assert!(!deadline.stalled().is_zero());
+        assert!(!deadline.stall_time().is_zero());
         assert_eq!(deadline.wait(async { (blocked().await, pending::<()>().await) }).await, None);
     }
 }

@@ -1,78 +1,95 @@
-//! DNS probes: a query over UDP or TCP, and the judgement of its response.
+//! DNS probes: sends a query over UDP or TCP and validates the response.
 
 use std::io;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::fault::Fault;
-use super::{Probe, udp};
+use super::error::ProbeError;
+use super::{ProbeContext, udp};
 use crate::dns::wire::client::{OutgoingQuery, ParsedResponse, ResponseParseError};
 use crate::health::check::{DnsCheck, DnsCheckTransport, RCODES};
 
 const LAYER: &str = "answer";
 
-/// Sends the query and judges the response.
-pub(super) async fn ask(probe: &Probe<'_>, dns: &DnsCheck) -> Result<(), Fault> {
-    let (to, deadline) = (probe.aim.probe_addr, &probe.deadline);
-    let id = super::random()?;
-    let mut question = OutgoingQuery::new(&dns.name, dns.rtype, None);
+/// Sends the check's query and validates the response.
+pub(super) async fn probe_dns(probe: &ProbeContext<'_>, check: &DnsCheck) -> Result<(), ProbeError> {
+    let (address, deadline) = (probe.spec.probe_addr, &probe.deadline);
+    let id = super::random_bytes()?;
+    let mut question = OutgoingQuery::new(&check.name, check.rtype, None);
     let query = question.encode_with_id(id).to_vec();
-    match dns.transport {
+    match check.transport {
         DnsCheckTransport::Udp => {
-            let asking = udp::connect(to).await?;
-            asking.ask("query", &query, deadline, |octets| judged(octets, &question, dns)).await?
+            let socket = udp::connect(address).await?;
+            socket
+                .send_request("query", &query, deadline, |bytes| evaluate_message(bytes, &question, check))
+                .await?
         }
         DnsCheckTransport::Tcp => {
             let mut stream = probe.connect().await?;
-            let asked =
-                async { exchange(&mut stream, &query).await.map_err(|error| Fault::io("query", &error)) };
-            let octets = deadline.step("query", asked).await?;
-            judged(&octets, &question, dns)
-                .unwrap_or_else(|| Err(Fault::at(LAYER, "the response is to another question")))
+            let exchange = async {
+                exchange_over_tcp(&mut stream, &query)
+                    .await
+                    .map_err(|error| ProbeError::from_io("query", &error))
+            };
+            let bytes = deadline.run_step("query", exchange).await?;
+            evaluate_message(&bytes, &question, check)
+                .unwrap_or_else(|| Err(ProbeError::at_layer(LAYER, "the response is to another question")))
         }
     }
 }
 
-/// Sends a message over TCP and reads the next one, each behind its length (RFC 1035 §4.2.2).
+/// Sends a DNS message over TCP and returns the next one received. Both are length-prefixed
+/// (RFC 1035 §4.2.2).
 ///
 /// # Errors
-/// The connection breaks, or ends before the answer.
-pub async fn exchange(stream: &mut TcpStream, query: &[u8]) -> io::Result<Vec<u8>> {
+/// Fails if the connection breaks or closes before the response is complete.
+pub async fn exchange_over_tcp(stream: &mut TcpStream, query: &[u8]) -> io::Result<Vec<u8>> {
     let length = u16::try_from(query.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), query].concat()).await?;
-    let mut octets = vec![0; usize::from(stream.read_u16().await?)];
-    stream.read_exact(&mut octets).await?;
-    Ok(octets)
+    let mut bytes = vec![0; usize::from(stream.read_u16().await?)];
+    stream.read_exact(&mut bytes).await?;
+    Ok(bytes)
 }
 
-/// Judges a message; `None` where it answers another question.
-fn judged(message: &[u8], question: &OutgoingQuery, dns: &DnsCheck) -> Option<Result<(), Fault>> {
+/// Parses and validates a received message. Returns `None` if it is the response to a different query.
+fn evaluate_message(
+    message: &[u8],
+    question: &OutgoingQuery,
+    check: &DnsCheck,
+) -> Option<Result<(), ProbeError>> {
     match question.parse_response(message) {
-        Ok(response) => Some(judge(&response, dns)),
-        Err(ResponseParseError::Malformed) => Some(Err(Fault::at(LAYER, "the response is malformed"))),
+        Ok(response) => Some(validate_response(&response, check)),
+        Err(ResponseParseError::Malformed) => {
+            Some(Err(ProbeError::at_layer(LAYER, "the response is malformed")))
+        }
         Err(ResponseParseError::Unrelated) => None,
     }
 }
 
-fn judge(answer: &ParsedResponse<'_>, dns: &DnsCheck) -> Result<(), Fault> {
-    let word = |rcode: u16| match RCODES.iter().find(|(_, known)| *known == rcode) {
-        Some((word, _)) => (*word).into(),
+/// Validates the rcode, the AA flag and the number of answer records against the check.
+fn validate_response(response: &ParsedResponse<'_>, check: &DnsCheck) -> Result<(), ProbeError> {
+    let rcode_name = |rcode: u16| match RCODES.iter().find(|(_, known)| *known == rcode) {
+        Some((name, _)) => (*name).into(),
         None => format!("RCODE {rcode}"),
     };
-    if answer.rcode != dns.rcode {
-        return Err(Fault::at(LAYER, format!("{}, not {}", word(answer.rcode), word(dns.rcode))));
+    if response.rcode != check.rcode {
+        return Err(ProbeError::at_layer(
+            LAYER,
+            format!("{}, not {}", rcode_name(response.rcode), rcode_name(check.rcode)),
+        ));
     }
-    if dns.authoritative && !answer.authoritative {
-        return Err(Fault::at(LAYER, "not authoritative"));
+    if check.authoritative && !response.authoritative {
+        return Err(ProbeError::at_layer(LAYER, "not authoritative"));
     }
-    let (records, wanted) = (answer.records.len(), usize::from(dns.min_answers));
-    match records >= wanted {
+    let (records, expected) = (response.records.len(), usize::from(check.min_answers));
+    match records >= expected {
         true => Ok(()),
-        false if answer.truncated => {
-            Err(Fault::at(LAYER, format!("truncated after {records} of {wanted}: ask with `tcp = true`")))
-        }
-        false => Err(Fault::at(LAYER, format!("{records} of {wanted} records"))),
+        false if response.truncated => Err(ProbeError::at_layer(
+            LAYER,
+            format!("truncated after {records} of {expected}: ask with `tcp = true`"),
+        )),
+        false => Err(ProbeError::at_layer(LAYER, format!("{records} of {expected} records"))),
     }
 }
 
@@ -82,7 +99,7 @@ mod tests {
     use crate::dns::wire::name::Name;
     use crate::dns::wire::query::HEADER_LEN;
 
-    fn dns() -> DnsCheck {
+    fn dns_check() -> DnsCheck {
         let name = Name::parse("play.example.com.", None).unwrap();
         DnsCheck {
             name,
@@ -94,64 +111,85 @@ mod tests {
         }
     }
 
-    fn question() -> (OutgoingQuery, Vec<u8>) {
-        let mut question = OutgoingQuery::new(&dns().name, 1, None);
-        let octets = question.encode_with_id([1, 2]).to_vec();
-        (question, octets)
+    fn build_query() -> (OutgoingQuery, Vec<u8>) {
+        let mut question = OutgoingQuery::new(&dns_check().name, 1, None);
+        let bytes = question.encode_with_id([1, 2]).to_vec();
+        (question, bytes)
     }
 
-    /// An answer to our query: flags, then records as they stand.
-    fn answer(flags: [u8; 2], sections: [u16; 3], records: &[u8]) -> Vec<u8> {
-        let (_, query) = question();
+    /// Builds a response to the test query from header flags, section counts and raw records.
+    fn build_response(flags: [u8; 2], sections: [u16; 3], records: &[u8]) -> Vec<u8> {
+        let (_, query) = build_query();
         let counts = sections.map(u16::to_be_bytes).concat();
         [&[1, 2], &flags[..], &[0, 1], &counts, &query[HEADER_LEN..query.len() - 11], records].concat()
     }
 
-    const A: [u8; 16] = [0xC0, 12, 0, 1, 0, 1, 0, 0, 0, 20, 0, 4, 192, 0, 2, 1];
+    const A_RECORD: [u8; 16] = [0xC0, 12, 0, 1, 0, 1, 0, 0, 0, 20, 0, 4, 192, 0, 2, 1];
 
-    fn outcome(octets: &[u8], dns: &DnsCheck) -> String {
-        match judged(octets, &question().0, dns) {
+    fn evaluate_to_string(bytes: &[u8], check: &DnsCheck) -> String {
+        match evaluate_message(bytes, &build_query().0, check) {
             Some(Ok(())) => "succeeded".into(),
-            Some(Err(Fault::Target(cause))) => cause.to_string(),
+            Some(Err(ProbeError::Target(cause))) => cause.to_string(),
             other => format!("{other:?}"),
         }
     }
 
     #[test]
-    fn an_answer_is_judged_by_rcode_records_and_authority() {
-        let good = answer([0x80, 0], [1, 0, 0], &A);
-        assert_eq!(outcome(&good, &dns()), "succeeded");
-        assert_eq!(outcome(&good, &DnsCheck { min_answers: 2, ..dns() }), "answer: 1 of 2 records");
-        assert_eq!(outcome(&good, &DnsCheck { authoritative: true, ..dns() }), "answer: not authoritative");
+    fn response_is_validated_by_rcode_record_count_and_authority() {
+        let good = build_response([0x80, 0], [1, 0, 0], &A_RECORD);
+        assert_eq!(evaluate_to_string(&good, &dns_check()), "succeeded");
         assert_eq!(
-            outcome(&good, &DnsCheck { rcode: 3, min_answers: 0, ..dns() }),
+            evaluate_to_string(&good, &DnsCheck { min_answers: 2, ..dns_check() }),
+            "answer: 1 of 2 records"
+        );
+        assert_eq!(
+            evaluate_to_string(&good, &DnsCheck { authoritative: true, ..dns_check() }),
+            "answer: not authoritative"
+        );
+        assert_eq!(
+            evaluate_to_string(&good, &DnsCheck { rcode: 3, min_answers: 0, ..dns_check() }),
             "answer: NOERROR, not NXDOMAIN"
         );
-        assert_eq!(outcome(&answer([0x84, 2], [0, 0, 0], &[]), &dns()), "answer: SERVFAIL, not NOERROR");
-        let cut = outcome(&answer([0x82, 0], [0, 0, 0], &[]), &dns());
-        assert_eq!(cut, "answer: truncated after 0 of 1: ask with `tcp = true`");
+        assert_eq!(
+            evaluate_to_string(&build_response([0x84, 2], [0, 0, 0], &[]), &dns_check()),
+            "answer: SERVFAIL, not NOERROR"
+        );
+        let truncated = evaluate_to_string(&build_response([0x82, 0], [0, 0, 0], &[]), &dns_check());
+        assert_eq!(truncated, "answer: truncated after 0 of 1: ask with `tcp = true`");
     }
 
     #[test]
-    fn an_alias_alone_is_no_address() {
-        let alias = [0xC0, 12, 0, 5, 0, 1, 0, 0, 0, 20, 0, 2, 0xC0, 12];
-        assert_eq!(outcome(&answer([0x80, 0], [1, 0, 0], &alias), &dns()), "answer: 0 of 1 records");
-        let both = [&alias[..], &A].concat();
-        assert_eq!(outcome(&answer([0x80, 0], [2, 0, 0], &both), &dns()), "succeeded");
+    fn cname_does_not_count_as_an_address_record() {
+        let cname = [0xC0, 12, 0, 5, 0, 1, 0, 0, 0, 20, 0, 2, 0xC0, 12];
+        assert_eq!(
+            evaluate_to_string(&build_response([0x80, 0], [1, 0, 0], &cname), &dns_check()),
+            "answer: 0 of 1 records"
+        );
+        let both = [&cname[..], &A_RECORD].concat();
+        assert_eq!(
+            evaluate_to_string(&build_response([0x80, 0], [2, 0, 0], &both), &dns_check()),
+            "succeeded"
+        );
     }
 
     #[test]
-    fn the_upper_bits_of_the_rcode_count() {
-        // BADVERS: 16, whose lower bits are those of NOERROR.
+    fn extended_rcode_bits_are_included() {
+        // BADVERS is 16, so its lower bits are the same as NOERROR.
         let opt = [0, 0, 41, 4, 208, 1, 0, 0, 0, 0, 0];
-        let ended = outcome(&answer([0x80, 0], [0, 0, 1], &opt), &DnsCheck { min_answers: 0, ..dns() });
-        assert_eq!(ended, "answer: RCODE 16, not NOERROR");
+        let result = evaluate_to_string(
+            &build_response([0x80, 0], [0, 0, 1], &opt),
+            &DnsCheck { min_answers: 0, ..dns_check() },
+        );
+        assert_eq!(result, "answer: RCODE 16, not NOERROR");
     }
 
     #[test]
-    fn a_refusal_without_the_question_and_missing_records_are_failures() {
-        let nothing = [&[1, 2, 0x80, 1], &[0; 8][..]].concat();
-        assert_eq!(outcome(&nothing, &dns()), "answer: FORMERR, not NOERROR");
-        assert_eq!(outcome(&answer([0x80, 0], [2, 0, 0], &A), &dns()), "answer: the response is malformed");
+    fn error_without_question_section_and_missing_records_are_failures() {
+        let header_only = [&[1, 2, 0x80, 1], &[0; 8][..]].concat();
+        assert_eq!(evaluate_to_string(&header_only, &dns_check()), "answer: FORMERR, not NOERROR");
+        assert_eq!(
+            evaluate_to_string(&build_response([0x80, 0], [2, 0, 0], &A_RECORD), &dns_check()),
+            "answer: the response is malformed"
+        );
     }
 }

@@ -1,49 +1,54 @@
-//! HTTP-FLV probes: media must arrive. Servers answer 200 even for streams that nobody publishes.
+//! HTTP-FLV probes. They require media to arrive, because servers respond with 200 even for streams without a
+//! publisher.
 
 use http_body_util::BodyExt;
 
-use super::Probe;
-use super::conversation::{Origin, Question, words};
-use super::fault::Fault;
-use super::tags::Tags;
+use super::ProbeContext;
+use super::error::ProbeError;
+use super::flv_tags::FlvTagCounter;
+use super::http_client::{HttpOrigin, ProbeRequest, convert_hyper_error};
 use crate::health::check::HttpVersion;
 use crate::health::http_resource::FlvCheck;
 use crate::health::probe_details::ProbeDetail;
 
 const LAYER: &str = "media";
 
-/// Plays until enough media tags have arrived.
-pub(super) async fn play(
-    probe: &Probe<'_>,
-    flv: &FlvCheck,
-    notes: &mut Vec<ProbeDetail>,
-) -> Result<(), Fault> {
-    let origin = Origin::of(probe, flv.resource.host.as_deref(), HttpVersion::Http1)?;
-    let mut conversation = origin.open(&probe.deadline, notes).await?;
-    let question = Question { headers: &flv.resource.headers, ..Question::get(&flv.resource.path) };
-    let response = conversation.ask(question, &probe.deadline).await?;
+/// Plays the stream until the configured number of media tags has arrived.
+pub(super) async fn probe_flv(
+    probe: &ProbeContext<'_>,
+    check: &FlvCheck,
+    details: &mut Vec<ProbeDetail>,
+) -> Result<(), ProbeError> {
+    let origin = HttpOrigin::from_probe(probe, check.resource.host.as_deref(), HttpVersion::Http1)?;
+    let mut connection = origin.connect(&probe.deadline, details).await?;
+    let request =
+        ProbeRequest { headers: &check.resource.headers, ..ProbeRequest::get(&check.resource.path) };
+    let response = connection.send_request(request, &probe.deadline).await?;
     let status = response.status();
     if !status.is_success() {
-        return Err(Fault::at("status", format!("{} for `{}`", status.as_u16(), flv.resource.path)));
+        return Err(ProbeError::at_layer(
+            "status",
+            format!("{} for `{}`", status.as_u16(), check.resource.path),
+        ));
     }
-    let (mut body, mut tags) = (response.into_body(), Tags::new());
-    while tags.media() < flv.min_tags {
-        let missing = |when: &str| {
-            let came = match (tags.began(), tags.media()) {
+    let (mut body, mut counter) = (response.into_body(), FlvTagCounter::new());
+    while counter.media_count() < check.min_tags {
+        let missing_media_error = |when: &str| {
+            let received = match (counter.header_progress(), counter.media_count()) {
                 ((false, _), _) => format!("status {}, but no body", status.as_u16()),
                 ((_, false), _) => "an incomplete FLV header".to_owned(),
                 (_, 0) => "an FLV header, but neither audio nor video".to_owned(),
-                (_, some) => format!("{some} of {} tags of audio or video", flv.min_tags),
+                (_, count) => format!("{count} of {} tags of audio or video", check.min_tags),
             };
-            Fault::at(LAYER, format!("{came} {when}"))
+            ProbeError::at_layer(LAYER, format!("{received} {when}"))
         };
         let frame = match probe.deadline.wait(body.frame()).await {
-            None => return Err(missing(&probe.deadline.to_string())),
-            Some(None) => return Err(missing("before the stream ended")),
-            Some(Some(frame)) => frame.map_err(|error| words(LAYER, &error))?,
+            None => return Err(missing_media_error(&probe.deadline.to_string())),
+            Some(None) => return Err(missing_media_error("before the stream ended")),
+            Some(Some(frame)) => frame.map_err(|error| convert_hyper_error(LAYER, &error))?,
         };
-        if let Some(octets) = frame.data_ref() {
-            tags.push(octets).map_err(|what| Fault::at(LAYER, what))?;
+        if let Some(bytes) = frame.data_ref() {
+            counter.push(bytes).map_err(|reason| ProbeError::at_layer(LAYER, reason))?;
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! HTTP probes: one exchange, and the judgement of its response.
+//! HTTP probes: sends one request and validates the response.
 #![allow(clippy::disallowed_methods, reason = "a shell knows the time")]
 
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -8,125 +8,129 @@ use hyper::header::{self, HeaderMap};
 use hyper::{Method, Response};
 use serde_json::Value;
 
-use super::body::{BODY_MAX, EXPOSITION_MAX, Reading, position};
-use super::conversation::{Origin, Question};
-use super::fault::Fault;
-use super::{Memory, Probe, load};
+use super::error::ProbeError;
+use super::http_body::{BodyReader, MAX_BODY_BYTES, MAX_PROMETHEUS_BODY_BYTES, find_bytes};
+use super::http_client::{HttpOrigin, ProbeRequest};
+use super::{ProbeContext, TargetProbeState, http_load};
 use crate::base::lock::lock_ignore_poison;
 use crate::health::check::{CheckSecrets, ExpectedJsonValue, HttpCheck, HttpMethod, KEY_PLACEHOLDER};
 use crate::health::load_source::LoadMetric;
 use crate::health::probe_details::ProbeDetail;
-use crate::io::clock::since_1970;
+use crate::io::clock::unix_now;
 
-/// A server's clock is reported again if its distance from ours has changed by so many seconds.
-const SAME_S: u64 = 60;
-/// A server's clock is reported again after this time, even if its distance from ours is unchanged.
-const AGAIN: Duration = Duration::from_secs(600);
+/// A server's clock skew is reported again when it changes by at least this much.
+const SKEW_CHANGE_THRESHOLD_SECS: u64 = 60;
+/// A server's clock skew is reported again after this time, even if it is unchanged.
+const SKEW_REPORT_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Sends the request and judges the response.
-pub(super) async fn exchange(
-    probe: &Probe<'_>,
-    http: &HttpCheck,
-    notes: &mut Vec<ProbeDetail>,
-) -> Result<(), Fault> {
-    let origin = Origin::of(probe, http.host.as_deref(), http.version)?;
-    let mut conversation = origin.open(&probe.deadline, notes).await?;
-    let method = match http.method {
+/// Sends the check's request and validates the response. Adds any reported load and clock skew to `details`.
+pub(super) async fn probe_http(
+    probe: &ProbeContext<'_>,
+    check: &HttpCheck,
+    details: &mut Vec<ProbeDetail>,
+) -> Result<(), ProbeError> {
+    let origin = HttpOrigin::from_probe(probe, check.host.as_deref(), check.version)?;
+    let mut connection = origin.connect(&probe.deadline, details).await?;
+    let method = match check.method {
         HttpMethod::Get => Method::GET,
         HttpMethod::Head => Method::HEAD,
     };
-    let (path, headers) = with_key(http, &probe.aim.check.secrets);
-    let question = Question { method, headers: &headers, ..Question::get(&path) };
-    let response = conversation.ask(question, &probe.deadline).await?;
-    notes.extend(load::from_headers(response.headers()));
-    notes.extend(clock(response.headers(), probe.memory));
-    judge_head(&response, http)?;
-    let mut body = Reading::new(response.into_body(), octets_max(http));
-    if let Some(wanted) = &http.body {
-        probe.deadline.step("body", body.find(wanted)).await?;
+    let (path, headers) = insert_secret_key(check, &probe.spec.check.secrets);
+    let request = ProbeRequest { method, headers: &headers, ..ProbeRequest::get(&path) };
+    let response = connection.send_request(request, &probe.deadline).await?;
+    details.extend(http_load::load_from_headers(response.headers()));
+    details.extend(measure_clock_skew(response.headers(), probe.target_state));
+    validate_status_and_headers(&response, check)?;
+    let mut body = BodyReader::new(response.into_body(), max_body_bytes(check));
+    if let Some(expected) = &check.body {
+        probe.deadline.run_step("body", body.read_until_found(expected)).await?;
     }
-    if !http.json.is_empty() {
-        judge_json(probe.deadline.step("body", body.whole()).await?, &http.json)?;
+    if !check.json.is_empty() {
+        validate_json(probe.deadline.run_step("body", body.read_to_end()).await?, &check.json)?;
     }
-    if let Some(source) = &http.load {
-        load::read(probe, source, &mut body, notes).await;
+    if let Some(source) = &check.load {
+        http_load::collect_body_load(probe, source, &mut body, details).await;
     }
     Ok(())
 }
 
-/// The path and the headers with the key in them. In the path it is percent-encoded, so that `&`, `+` and `#` stay a part of it.
-fn with_key(http: &HttpCheck, secrets: &CheckSecrets) -> (String, Vec<(String, String)>) {
-    let encoded = |key: &str| form_urlencoded::byte_serialize(key.as_bytes()).collect::<String>();
+/// Returns the request path and headers with the secret key substituted. In the path, the key is
+/// percent-encoded to preserve `&`, `+` and `#`.
+fn insert_secret_key(check: &HttpCheck, secrets: &CheckSecrets) -> (String, Vec<(String, String)>) {
+    let encode = |key: &str| form_urlencoded::byte_serialize(key.as_bytes()).collect::<String>();
     let path = secrets
         .key
         .as_ref()
-        .map_or_else(|| http.path.clone(), |key| http.path.replace(KEY_PLACEHOLDER, &encoded(key)));
-    (path, http.headers.iter().map(|(name, value)| (name.clone(), secrets.substitute_key(value))).collect())
+        .map_or_else(|| check.path.clone(), |key| check.path.replace(KEY_PLACEHOLDER, &encode(key)));
+    (path, check.headers.iter().map(|(name, value)| (name.clone(), secrets.substitute_key(value))).collect())
 }
 
-/// How far the server's clock is ahead of ours, if that has changed or was not reported for a while.
-fn clock(headers: &HeaderMap, memory: &Memory) -> Option<ProbeDetail> {
+/// Returns how far the server's clock is ahead of ours, if that has changed or has not been reported
+/// recently.
+fn measure_clock_skew(headers: &HeaderMap, target_state: &TargetProbeState) -> Option<ProbeDetail> {
     if headers.contains_key(header::AGE) {
-        return None; // From a cache: `Date` is that of the original response.
+        return None; // A cached response has the `Date` of the original response.
     }
     let date = headers.get(header::DATE)?.to_str().ok()?;
-    let there = httpdate::parse_http_date(date).ok()?.duration_since(UNIX_EPOCH).ok()?;
-    let ahead_s = there.as_secs() as i64 - since_1970().as_secs() as i64;
-    let (mut last, now) = (lock_ignore_poison(&memory.clock), Instant::now());
-    let is_told = |(told_s, at): &(i64, Instant)| {
-        told_s.abs_diff(ahead_s) < SAME_S && now.saturating_duration_since(*at) < AGAIN
+    let server_time = httpdate::parse_http_date(date).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    let ahead_secs = server_time.as_secs() as i64 - unix_now().as_secs() as i64;
+    let (mut last, now) = (lock_ignore_poison(&target_state.last_clock_skew), Instant::now());
+    let is_reported = |(reported_secs, reported_at): &(i64, Instant)| {
+        reported_secs.abs_diff(ahead_secs) < SKEW_CHANGE_THRESHOLD_SECS
+            && now.saturating_duration_since(*reported_at) < SKEW_REPORT_INTERVAL
     };
-    if last.as_ref().is_some_and(is_told) {
+    if last.as_ref().is_some_and(is_reported) {
         return None;
     }
-    *last = Some((ahead_s, now));
-    Some(ProbeDetail::Clock { ahead_secs: ahead_s })
+    *last = Some((ahead_secs, now));
+    Some(ProbeDetail::Clock { ahead_secs })
 }
 
-/// How much of the body is read. Prometheus expositions are often longer than other responses.
-fn octets_max(http: &HttpCheck) -> usize {
-    match http.load.as_ref().map(|source| &source.metric) {
-        Some(LoadMetric::Prometheus(_)) => EXPOSITION_MAX,
-        _ => BODY_MAX,
+/// Returns the check's body size limit. Prometheus expositions are often larger than other responses.
+fn max_body_bytes(check: &HttpCheck) -> usize {
+    match check.load.as_ref().map(|source| &source.metric) {
+        Some(LoadMetric::Prometheus(_)) => MAX_PROMETHEUS_BODY_BYTES,
+        _ => MAX_BODY_BYTES,
     }
 }
 
-fn judge_head(response: &Response<Incoming>, http: &HttpCheck) -> Result<(), Fault> {
+fn validate_status_and_headers(response: &Response<Incoming>, check: &HttpCheck) -> Result<(), ProbeError> {
     let status = response.status().as_u16();
-    if !http.status.iter().any(|(first, last)| (*first..=*last).contains(&status)) {
-        let (path, wanted) = (&http.path, ranges(&http.status));
-        return Err(Fault::at("status", format!("{status} for `{path}`, not {wanted}")));
+    if !check.status.iter().any(|(first, last)| (*first..=*last).contains(&status)) {
+        let (path, expected) = (&check.path, format_status_ranges(&check.status));
+        return Err(ProbeError::at_layer("status", format!("{status} for `{path}`, not {expected}")));
     }
-    for (name, wanted) in &http.expect_headers {
+    for (name, expected) in &check.expect_headers {
         let mut values = response.headers().get_all(name).iter().peekable();
         if values.peek().is_none() {
-            return Err(Fault::at("header", format!("no `{name}`")));
+            return Err(ProbeError::at_layer("header", format!("no `{name}`")));
         }
-        if !values.any(|value| position(value.as_bytes(), wanted.as_bytes()).is_some()) {
-            return Err(Fault::at("header", format!("`{name}` does not contain `{wanted}`")));
+        if !values.any(|value| find_bytes(value.as_bytes(), expected.as_bytes()).is_some()) {
+            return Err(ProbeError::at_layer("header", format!("`{name}` does not contain `{expected}`")));
         }
     }
     Ok(())
 }
 
-/// The accepted status codes in words: `200-299`.
-fn ranges(status: &[(u16, u16)]) -> String {
-    let range = |(first, last): &(u16, u16)| match first == last {
+/// Formats the accepted status codes, such as `200-299`.
+fn format_status_ranges(status: &[(u16, u16)]) -> String {
+    let format_range = |(first, last): &(u16, u16)| match first == last {
         true => first.to_string(),
         false => format!("{first}-{last}"),
     };
-    status.iter().map(range).collect::<Vec<_>>().join(", ")
+    status.iter().map(format_range).collect::<Vec<_>>().join(", ")
 }
 
-fn judge_json(body: &[u8], wanted: &[(String, ExpectedJsonValue)]) -> Result<(), Fault> {
-    let document: Value =
-        serde_json::from_slice(body).map_err(|error| Fault::at("body", format!("not JSON: {error}")))?;
-    for (pointer, wanted) in wanted {
-        let Some(is) = document.pointer(pointer) else {
-            return Err(Fault::at("body", format!("no `{pointer}` in the JSON")));
+/// Checks that `body` is JSON and has the expected value at each JSON pointer.
+fn validate_json(body: &[u8], expected: &[(String, ExpectedJsonValue)]) -> Result<(), ProbeError> {
+    let document: Value = serde_json::from_slice(body)
+        .map_err(|error| ProbeError::at_layer("body", format!("not JSON: {error}")))?;
+    for (pointer, expected) in expected {
+        let Some(actual) = document.pointer(pointer) else {
+            return Err(ProbeError::at_layer("body", format!("no `{pointer}` in the JSON")));
         };
-        if !wanted.matches(is) {
-            return Err(Fault::at("body", format!("`{pointer}` is {is}, not {wanted}")));
+        if !expected.matches(actual) {
+            return Err(ProbeError::at_layer("body", format!("`{pointer}` is {actual}, not {expected}")));
         }
     }
     Ok(())

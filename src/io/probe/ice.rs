@@ -1,66 +1,71 @@
-//! A connectivity check of ICE (RFC 8445 §7): a STUN Binding (RFC 8489) with the credentials of both sides.
+//! Performs an ICE connectivity check (RFC 8445 §7): a STUN Binding request (RFC 8489) with the credentials
+//! of both peers.
 
 use std::net::SocketAddr;
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha1::Sha1;
 
-use super::deadline::Deadline;
-use super::fault::Fault;
-use super::sdp::Credentials;
+use super::deadline::ProbeDeadline;
+use super::error::ProbeError;
+use super::sdp::IceCredentials;
 use super::udp;
 
 const LAYER: &str = "ice";
 
-const REQUEST: u16 = 0x0001;
-const SUCCESS: u16 = 0x0101;
-const ERROR: u16 = 0x0111;
-const COOKIE: [u8; 4] = [0x21, 0x12, 0xA4, 0x42];
+const BINDING_REQUEST: u16 = 0x0001;
+const BINDING_SUCCESS: u16 = 0x0101;
+const BINDING_ERROR: u16 = 0x0111;
+const MAGIC_COOKIE: [u8; 4] = [0x21, 0x12, 0xA4, 0x42];
 const USERNAME: u16 = 0x0006;
 const MESSAGE_INTEGRITY: u16 = 0x0008;
 const ERROR_CODE: u16 = 0x0009;
 const PRIORITY: u16 = 0x0024;
 const FINGERPRINT: u16 = 0x8028;
-const CONTROLLING: u16 = 0x802A;
-/// The priority of a peer-reflexive candidate (RFC 8445 §5.1.2.1), which this server is to the peer.
-const PRIORITY_OF_OURS: u32 = (110 << 24) | (65_535 << 8) | 255;
+const ICE_CONTROLLING: u16 = 0x802A;
+/// The priority of a peer-reflexive candidate (RFC 8445 §5.1.2.1), which is how the peer sees this server.
+const LOCAL_PRIORITY: u32 = (110 << 24) | (65_535 << 8) | 255;
 
 /// The random values of a connectivity check.
-pub(super) struct Nonces {
-    pub(super) transaction: [u8; 12],
+pub(super) struct IceNonces {
+    pub(super) transaction_id: [u8; 12],
     pub(super) tie_breaker: [u8; 8],
 }
 
-/// Sends a connectivity check, and judges the response.
-pub(super) async fn bind(
-    to: SocketAddr,
-    own: &Credentials,
-    theirs: &Credentials,
-    nonces: &Nonces,
-    deadline: &Deadline,
-) -> Result<(), Fault> {
-    let request = request(own, theirs, nonces);
-    let socket = udp::connect(to).await?;
-    let answered = socket.ask(LAYER, &request, deadline, |datagram| judge(datagram, theirs, nonces)).await?;
-    answered.map_err(|what| Fault::at(LAYER, what))
+/// Sends a connectivity check to `address` and validates the response.
+pub(super) async fn check_connectivity(
+    address: SocketAddr,
+    local: &IceCredentials,
+    remote: &IceCredentials,
+    nonces: &IceNonces,
+    deadline: &ProbeDeadline,
+) -> Result<(), ProbeError> {
+    let request = build_request(local, remote, nonces);
+    let socket = udp::connect(address).await?;
+    let result = socket
+        .send_request(LAYER, &request, deadline, |datagram| validate_response(datagram, remote, nonces))
+        .await?;
+    result.map_err(|reason| ProbeError::at_layer(LAYER, reason))
 }
 
 /// Builds the Binding request (RFC 8445 §7.1).
-fn request(own: &Credentials, theirs: &Credentials, nonces: &Nonces) -> Vec<u8> {
-    let mut message = [&REQUEST.to_be_bytes()[..], &[0, 0], &COOKIE, &nonces.transaction].concat();
-    attribute(&mut message, USERNAME, format!("{}:{}", theirs.ufrag, own.ufrag).as_bytes());
-    attribute(&mut message, PRIORITY, &PRIORITY_OF_OURS.to_be_bytes());
-    attribute(&mut message, CONTROLLING, &nonces.tie_breaker);
-    // RFC 8489 §14.5, §14.7: the hashed length includes the attribute that will contain the hash.
-    let integrity = integrity(&message, &theirs.password).finalize().into_bytes();
-    attribute(&mut message, MESSAGE_INTEGRITY, &integrity);
+fn build_request(local: &IceCredentials, remote: &IceCredentials, nonces: &IceNonces) -> Vec<u8> {
+    let mut message =
+        [&BINDING_REQUEST.to_be_bytes()[..], &[0, 0], &MAGIC_COOKIE, &nonces.transaction_id].concat();
+    append_attribute(&mut message, USERNAME, format!("{}:{}", remote.ufrag, local.ufrag).as_bytes());
+    append_attribute(&mut message, PRIORITY, &LOCAL_PRIORITY.to_be_bytes());
+    append_attribute(&mut message, ICE_CONTROLLING, &nonces.tie_breaker);
+    // RFC 8489 §14.5, §14.7: the hashed length field includes the attribute that will contain the hash.
+    let integrity = compute_integrity(&message, &remote.password).finalize().into_bytes();
+    append_attribute(&mut message, MESSAGE_INTEGRITY, &integrity);
     set_length(&mut message, 8);
     let fingerprint = crc32fast::hash(&message) ^ 0x5354_554E;
-    attribute(&mut message, FINGERPRINT, &fingerprint.to_be_bytes());
+    append_attribute(&mut message, FINGERPRINT, &fingerprint.to_be_bytes());
     message
 }
 
-fn attribute(message: &mut Vec<u8>, kind: u16, value: &[u8]) {
+/// Appends a padded STUN attribute and updates the message length.
+fn append_attribute(message: &mut Vec<u8>, kind: u16, value: &[u8]) {
     let length = u16::try_from(value.len()).unwrap_or(u16::MAX);
     message.extend(kind.to_be_bytes());
     message.extend(length.to_be_bytes());
@@ -69,15 +74,15 @@ fn attribute(message: &mut Vec<u8>, kind: u16, value: &[u8]) {
     set_length(message, 0);
 }
 
-/// Sets the length in the header: the octets after it, plus `more` that are still to be added.
-fn set_length(message: &mut [u8], more: usize) {
-    let length = u16::try_from(message.len() - 20 + more).unwrap_or(u16::MAX);
+/// Sets the header's length field to the size of the body plus `extra_len` bytes that will be appended.
+fn set_length(message: &mut [u8], extra_len: usize) {
+    let length = u16::try_from(message.len() - 20 + extra_len).unwrap_or(u16::MAX);
     message[2..4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// The HMAC over everything before MESSAGE-INTEGRITY (RFC 8489 §14.5).
-fn integrity(before: &[u8], password: &str) -> Hmac<Sha1> {
-    let mut message = before.to_vec();
+/// Computes the HMAC over everything that precedes MESSAGE-INTEGRITY (RFC 8489 §14.5).
+fn compute_integrity(preceding: &[u8], password: &str) -> Hmac<Sha1> {
+    let mut message = preceding.to_vec();
     set_length(&mut message, 24);
     let mac = <Hmac<Sha1> as KeyInit>::new_from_slice(password.as_bytes());
     let mut mac = mac.expect("HMAC takes keys of any length");
@@ -85,41 +90,46 @@ fn integrity(before: &[u8], password: &str) -> Hmac<Sha1> {
     mac
 }
 
-/// Judges a response; `None` if it does not answer our request.
-fn judge(datagram: &[u8], theirs: &Credentials, nonces: &Nonces) -> Option<Result<(), String>> {
+/// Validates a response, including its MESSAGE-INTEGRITY. Returns `None` if the datagram is not a response to
+/// our request.
+fn validate_response(
+    datagram: &[u8],
+    remote: &IceCredentials,
+    nonces: &IceNonces,
+) -> Option<Result<(), String>> {
     let (head, mut rest) = datagram.split_first_chunk::<20>()?;
     let kind = u16::from_be_bytes([head[0], head[1]]);
     let length = usize::from(u16::from_be_bytes([head[2], head[3]]));
-    if head[4..8] != COOKIE || head[8..] != nonces.transaction || length != rest.len() {
+    if head[4..8] != MAGIC_COOKIE || head[8..] != nonces.transaction_id || length != rest.len() {
         return None;
     }
-    let mut refusal = None;
-    while let Some((attribute, behind)) = rest.split_first_chunk::<4>() {
+    let mut error_code = None;
+    while let Some((attribute, remainder)) = rest.split_first_chunk::<4>() {
         let [a, b, c, d] = *attribute;
         let (name, length) = (u16::from_be_bytes([a, b]), usize::from(u16::from_be_bytes([c, d])));
-        let value = behind.get(..length)?;
+        let value = remainder.get(..length)?;
         match name {
-            MESSAGE_INTEGRITY if kind == SUCCESS => {
-                let before = &datagram[..datagram.len() - rest.len()];
-                return match integrity(before, &theirs.password).verify_slice(value) {
+            MESSAGE_INTEGRITY if kind == BINDING_SUCCESS => {
+                let preceding = &datagram[..datagram.len() - rest.len()];
+                return match compute_integrity(preceding, &remote.password).verify_slice(value) {
                     Ok(()) => Some(Ok(())),
                     Err(_) => {
                         Some(Err("the response has a wrong MESSAGE-INTEGRITY: it does not come from the owner of the password".into()))
                     }
                 };
             }
-            ERROR_CODE => refusal = value.split_first_chunk::<4>(),
+            ERROR_CODE => error_code = value.split_first_chunk::<4>(),
             _ => {}
         }
-        rest = behind.get(length.next_multiple_of(4)..).unwrap_or_default();
+        rest = remainder.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
-    match (kind, refusal) {
-        (SUCCESS, _) => Some(Err("the response has no MESSAGE-INTEGRITY".into())),
-        (ERROR, Some(([_, _, class, number], words))) => {
+    match (kind, error_code) {
+        (BINDING_SUCCESS, _) => Some(Err("the response has no MESSAGE-INTEGRITY".into())),
+        (BINDING_ERROR, Some(([_, _, class, number], reason))) => {
             let code = u16::from(class & 7) * 100 + u16::from(*number);
-            Some(Err(format!("refused: {code} {}", String::from_utf8_lossy(words))))
+            Some(Err(format!("refused: {code} {}", String::from_utf8_lossy(reason))))
         }
-        (ERROR, None) => Some(Err("refused".into())),
+        (BINDING_ERROR, None) => Some(Err("refused".into())),
         _ => None,
     }
 }
@@ -130,20 +140,20 @@ mod tests {
 
     use super::*;
 
-    fn credentials(ufrag: &str, password: &str) -> Credentials {
-        Credentials { ufrag: ufrag.into(), password: password.into() }
+    fn make_credentials(ufrag: &str, password: &str) -> IceCredentials {
+        IceCredentials { ufrag: ufrag.into(), password: password.into() }
     }
 
-    /// The request of RFC 5769 §2.1, from the same username, password, priority, tie-breaker and transaction; without SOFTWARE, and
-    /// padded with zeros instead of spaces.
+    /// The request from RFC 5769 §2.1, with the same username, password, priority, tie-breaker and
+    /// transaction ID, but without SOFTWARE and padded with zeros instead of spaces.
     #[test]
-    fn a_request_is_as_the_rfc_has_it() {
-        let nonces = Nonces {
-            transaction: [0xB7, 0xE7, 0xA7, 0x01, 0xBC, 0x34, 0xD6, 0x86, 0xFA, 0x87, 0xDF, 0xAE],
+    fn request_matches_the_rfc_test_vector() {
+        let nonces = IceNonces {
+            transaction_id: [0xB7, 0xE7, 0xA7, 0x01, 0xBC, 0x34, 0xD6, 0x86, 0xFA, 0x87, 0xDF, 0xAE],
             tie_breaker: [0x93, 0x2F, 0xF9, 0xB1, 0x51, 0x26, 0x3B, 0x36],
         };
-        let theirs = credentials("evtj", "VOkJxbRl1RmTxUk/WvJxBt");
-        let message = request(&credentials("h6vY", "unused"), &theirs, &nonces);
+        let remote = make_credentials("evtj", "VOkJxbRl1RmTxUk/WvJxBt");
+        let message = build_request(&make_credentials("h6vY", "unused"), &remote, &nonces);
         assert_eq!(&message[..8], [0, 1, 0, 68, 0x21, 0x12, 0xA4, 0x42]);
         assert_eq!(&message[20..36], [&[0, 6, 0, 9][..], b"evtj:h6vY\0\0\0"].concat());
         assert_eq!(&message[36..44], [0, 0x24, 0, 4, 0x6E, 0xFF, 0xFF, 0xFF]);
@@ -153,7 +163,7 @@ mod tests {
         assert_eq!(message.len(), 88);
     }
 
-    /// The response of RFC 5769 §2.2 for IPv4, with the password of §2.
+    /// The IPv4 response from RFC 5769 §2.2, which uses the password from §2.
     #[rustfmt::skip]
     const RESPONSE: [u8; 80] = [
         0x01, 0x01, 0x00, 0x3c, 0x21, 0x12, 0xa4, 0x42, 0xb7, 0xe7, 0xa7, 0x01, 0xbc, 0x34, 0xd6, 0x86, 0xfa, 0x87, 0xdf, 0xae,
@@ -163,39 +173,48 @@ mod tests {
         0x80, 0x28, 0x00, 0x04, 0xc0, 0x7d, 0x4c, 0x96,
     ];
 
-    fn judged(datagram: &[u8], password: &str) -> Option<Result<(), String>> {
-        let transaction = [0xB7, 0xE7, 0xA7, 0x01, 0xBC, 0x34, 0xD6, 0x86, 0xFA, 0x87, 0xDF, 0xAE];
-        judge(datagram, &credentials("evtj", password), &Nonces { transaction, tie_breaker: [0; 8] })
+    fn validate_with_password(datagram: &[u8], password: &str) -> Option<Result<(), String>> {
+        let transaction_id = [0xB7, 0xE7, 0xA7, 0x01, 0xBC, 0x34, 0xD6, 0x86, 0xFA, 0x87, 0xDF, 0xAE];
+        validate_response(
+            datagram,
+            &make_credentials("evtj", password),
+            &IceNonces { transaction_id, tie_breaker: [0; 8] },
+        )
     }
 
     #[test]
     fn the_rfcs_response_is_accepted_only_with_its_password() {
-        assert_eq!(judged(&RESPONSE, "VOkJxbRl1RmTxUk/WvJxBt"), Some(Ok(())));
-        let wrong = judged(&RESPONSE, "another").unwrap().unwrap_err();
+        assert_eq!(validate_with_password(&RESPONSE, "VOkJxbRl1RmTxUk/WvJxBt"), Some(Ok(())));
+        let wrong = validate_with_password(&RESPONSE, "another").unwrap().unwrap_err();
         assert!(wrong.contains("MESSAGE-INTEGRITY"), "{wrong}");
-        for at in [8, 30, 44, 60] {
+        for offset in [8, 30, 44, 60] {
             let mut changed = RESPONSE;
-            changed[at] ^= 1;
-            assert_ne!(judged(&changed, "VOkJxbRl1RmTxUk/WvJxBt"), Some(Ok(())), "octet {at}");
+            changed[offset] ^= 1;
+            assert_ne!(
+                validate_with_password(&changed, "VOkJxbRl1RmTxUk/WvJxBt"),
+                Some(Ok(())),
+                "octet {offset}"
+            );
         }
-        assert_eq!(judged(&RESPONSE[..79], "VOkJxbRl1RmTxUk/WvJxBt"), None);
+        assert_eq!(validate_with_password(&RESPONSE[..79], "VOkJxbRl1RmTxUk/WvJxBt"), None);
     }
 
     #[test]
-    fn a_refusal_has_its_code() {
-        let mut message = [&ERROR.to_be_bytes()[..], &[0, 0], &COOKIE, &RESPONSE[8..20]].concat();
-        attribute(&mut message, ERROR_CODE, &[&[0, 0, 4, 1][..], b"Unauthorized"].concat());
-        assert_eq!(judged(&message, "p"), Some(Err("refused: 401 Unauthorized".into())));
+    fn error_response_reports_its_code() {
+        let mut message =
+            [&BINDING_ERROR.to_be_bytes()[..], &[0, 0], &MAGIC_COOKIE, &RESPONSE[8..20]].concat();
+        append_attribute(&mut message, ERROR_CODE, &[&[0, 0, 4, 1][..], b"Unauthorized"].concat());
+        assert_eq!(validate_with_password(&message, "p"), Some(Err("refused: 401 Unauthorized".into())));
     }
 
     proptest! {
-        // Reading never panics, and never accepts a forged response.
+        // Parsing never panics and never accepts a forged response.
         #[test]
-        fn any_datagram_is_judged(tail in prop::collection::vec(any::<u8>(), 0..100)) {
-            let mut message = [&SUCCESS.to_be_bytes()[..], &[0, 0], &COOKIE, &RESPONSE[8..20], &tail].concat();
+        fn arbitrary_datagrams_are_never_accepted(tail in prop::collection::vec(any::<u8>(), 0..100)) {
+            let mut message = [&BINDING_SUCCESS.to_be_bytes()[..], &[0, 0], &MAGIC_COOKIE, &RESPONSE[8..20], &tail].concat();
             set_length(&mut message, 0);
-            assert_ne!(judged(&message, "p"), Some(Ok(())));
-            assert_ne!(judged(&tail, "p"), Some(Ok(())));
+            assert_ne!(validate_with_password(&message, "p"), Some(Ok(())));
+            assert_ne!(validate_with_password(&tail, "p"), Some(Ok(())));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! ICMP probes: echoes (RFC 792, RFC 4443) over one socket per check and family, and the list of probes that await replies.
+//! ICMP echo probes (RFC 792, RFC 4443). All probes of a check share one socket per address family.
 #![allow(clippy::disallowed_methods, reason = "sockets are this shell's work")]
 
 use std::collections::HashMap;
@@ -10,102 +10,110 @@ use tokio::net::UdpSocket;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::deadline::Deadline;
-use super::fault::Fault;
-use super::memory::Memory;
+use super::deadline::ProbeDeadline;
+use super::error::ProbeError;
+use super::target_state::TargetProbeState;
 use super::tcp;
 use crate::base::lock::lock_ignore_poison;
 use crate::health::check::IcmpCheck;
 
 const LAYER: &str = "echo";
-/// The length of an ICMP header, and of the token after it that identifies an echo, in octets.
-const HEADER: usize = 8;
-const TOKEN: usize = 8;
-/// The length of an echo, in octets: the default of `ping`.
-const ECHO: usize = 64;
-/// The ICMP types of request and reply.
+/// Length of the ICMP header, in bytes.
+const HEADER_LEN: usize = 8;
+/// Length of the token that follows the header and identifies an echo, in bytes.
+const TOKEN_LEN: usize = 8;
+/// Length of an echo message, in bytes. This is the default of `ping`.
+const ECHO_LEN: usize = 64;
+/// The ICMP types of the echo request and the echo reply.
 const TYPES_V4: (u8, u8) = (8, 0);
 const TYPES_V6: (u8, u8) = (128, 129);
-/// The longest datagram: an echo after an IPv4 header with all options.
-const DATAGRAM_MAX: usize = ECHO + 60;
+/// Maximum datagram size: an echo plus an IPv4 header with all options.
+const MAX_DATAGRAM_BYTES: usize = ECHO_LEN + 60;
 
-type Token = [u8; TOKEN];
+type EchoToken = [u8; TOKEN_LEN];
 
-/// The sockets of a check, opened on first use.
+/// The ICMP sockets of a check, opened on first use.
 #[derive(Debug, Default)]
-pub(super) struct Echoes {
-    v4: Mutex<Option<Arc<Port>>>,
-    v6: Mutex<Option<Arc<Port>>>,
+pub(super) struct IcmpSockets {
+    v4: Mutex<Option<Arc<IcmpSocket>>>,
+    v6: Mutex<Option<Arc<IcmpSocket>>>,
 }
 
-/// A socket, and the probes that await replies on it.
+/// An ICMP socket and the probes that are waiting for replies on it.
 #[derive(Debug)]
-struct Port {
+struct IcmpSocket {
     socket: Arc<UdpSocket>,
-    waiting: Arc<Waiting>,
-    hearing: JoinHandle<()>,
+    pending: Arc<PendingEchoes>,
+    receive_task: JoinHandle<()>,
 }
 
-/// Probes that await a reply, by token: the address that must reply, and the channel to notify. As many as there are probes in flight.
-type Waiting = Mutex<HashMap<Token, (IpAddr, oneshot::Sender<()>)>>;
+/// Maps each token to the address that must reply and the channel to notify. There is one entry per probe in
+/// flight.
+type PendingEchoes = Mutex<HashMap<EchoToken, (IpAddr, oneshot::Sender<()>)>>;
 
-/// Sends an echo, waits for the reply, and judges the loss in the window.
-pub(super) async fn echo(
-    to: SocketAddr,
-    icmp: &IcmpCheck,
-    echoes: &Echoes,
-    memory: &Memory,
-    deadline: &Deadline,
-) -> Result<(), Fault> {
-    let port = echoes.port(to.ip())?;
-    let token = super::random()?;
-    let mut awaited = port.await_echo(token, to.ip());
-    let to_host = SocketAddr::new(to.ip(), 0);
-    // All targets of a check share the socket, so a full buffer is not this target's fault.
-    let request = request(to.ip(), token);
-    let went = deadline.wait(port.socket.send_to(&request, to_host)).await;
-    let went = went.ok_or_else(|| Fault::Local("the socket for echoes has no free buffer".into()))?;
-    went.map_err(|error| tcp::sort(&error, to_host))?;
-    let mut sent = memory.echo_sent(icmp);
-    let returned = async {
-        // The sender is dropped if the socket fails, which is this server's fault.
-        (&mut awaited.heard).await.map_err(|_| Fault::Local("the socket for echoes failed".into()))
+/// Sends an echo request and waits for the reply. Also fails if the packet loss over the check's window
+/// exceeds its limit.
+pub(super) async fn probe_icmp(
+    address: SocketAddr,
+    check: &IcmpCheck,
+    sockets: &IcmpSockets,
+    target_state: &TargetProbeState,
+    deadline: &ProbeDeadline,
+) -> Result<(), ProbeError> {
+    let icmp_socket = sockets.get_or_open(address.ip())?;
+    let token = super::random_bytes()?;
+    let mut pending_reply = icmp_socket.register_echo(token, address.ip());
+    let destination = SocketAddr::new(address.ip(), 0);
+    // All targets of a check share the socket, so a full buffer is not a failure of this target.
+    let request = build_echo_request(address.ip(), token);
+    let send_result = deadline.wait(icmp_socket.socket.send_to(&request, destination)).await;
+    let send_result =
+        send_result.ok_or_else(|| ProbeError::Local("the socket for echoes has no free buffer".into()))?;
+    send_result.map_err(|error| tcp::classify_socket_error(&error, destination))?;
+    let mut sent = target_state.track_echo(check);
+    let wait_for_reply = async {
+        // The sender is dropped if the socket fails, which is a local error.
+        (&mut pending_reply.reply_rx)
+            .await
+            .map_err(|_| ProbeError::Local("the socket for echoes failed".into()))
     };
-    match deadline.step(LAYER, returned).await {
-        Ok(()) => sent.returned(),
-        Err(Fault::Local(what)) => {
-            sent.forget();
-            return Err(Fault::Local(what));
+    match deadline.run_step(LAYER, wait_for_reply).await {
+        Ok(()) => sent.mark_replied(),
+        Err(ProbeError::Local(message)) => {
+            sent.discard();
+            return Err(ProbeError::Local(message));
         }
-        Err(lost) => return Err(lost),
+        Err(error) => return Err(error),
     }
     drop(sent);
-    match (&icmp.loss, memory.echo_loss(icmp)) {
-        (Some(loss), Some(share)) if share > loss.max => {
-            let percent = (share * 100.0).round();
-            Err(Fault::at(LAYER, format!("loss {percent} % of the last {}", loss.window)))
+    match (&check.loss, target_state.echo_loss_ratio(check)) {
+        (Some(loss), Some(loss_ratio)) if loss_ratio > loss.max => {
+            let percent = (loss_ratio * 100.0).round();
+            Err(ProbeError::at_layer(LAYER, format!("loss {percent} % of the last {}", loss.window)))
         }
         _ => Ok(()),
     }
 }
 
-impl Echoes {
-    /// The socket for an address's family; it is opened if there is none or the last one failed.
-    fn port(&self, ip: IpAddr) -> Result<Arc<Port>, Fault> {
+impl IcmpSockets {
+    /// Returns the socket for the address family of `ip`. Opens one if there is none or the previous one
+    /// failed.
+    fn get_or_open(&self, ip: IpAddr) -> Result<Arc<IcmpSocket>, ProbeError> {
         let slot = if ip.is_ipv4() { &self.v4 } else { &self.v6 };
         let mut slot = lock_ignore_poison(slot);
-        if let Some(port) = slot.as_ref().filter(|port| !port.hearing.is_finished()) {
-            return Ok(port.clone());
+        if let Some(icmp_socket) = slot.as_ref().filter(|icmp_socket| !icmp_socket.receive_task.is_finished())
+        {
+            return Ok(icmp_socket.clone());
         }
-        let port = Arc::new(Port::open(ip)?);
-        *slot = Some(port.clone());
-        Ok(port)
+        let icmp_socket = Arc::new(IcmpSocket::open(ip)?);
+        *slot = Some(icmp_socket.clone());
+        Ok(icmp_socket)
     }
 }
 
-impl Port {
-    /// Opens an unprivileged ICMP socket if the system permits it, else a raw one.
-    fn open(ip: IpAddr) -> Result<Port, Fault> {
+impl IcmpSocket {
+    /// Opens an unprivileged ICMP socket if the system permits it, or else a raw one.
+    fn open(ip: IpAddr) -> Result<IcmpSocket, ProbeError> {
         let (domain, protocol) = match ip {
             IpAddr::V4(_) => (Domain::IPV4, Protocol::ICMPV4),
             IpAddr::V6(_) => (Domain::IPV6, Protocol::ICMPV6),
@@ -115,40 +123,41 @@ impl Port {
             socket.set_nonblocking(true)?;
             UdpSocket::from_std(StdSocket::from(socket))
         });
-        let socket = Arc::new(socket.map_err(|error| Fault::Local(unopened(&error).into()))?);
-        let waiting = Arc::<Waiting>::default();
-        let hearing = tokio::spawn(hear(socket.clone(), waiting.clone()));
-        Ok(Port { socket, waiting, hearing })
+        let socket = Arc::new(socket.map_err(|error| ProbeError::Local(describe_open_error(&error).into()))?);
+        let pending = Arc::<PendingEchoes>::default();
+        let receive_task = tokio::spawn(receive_replies(socket.clone(), pending.clone()));
+        Ok(IcmpSocket { socket, pending, receive_task })
     }
 
-    fn await_echo(&self, token: Token, from: IpAddr) -> Awaited<'_> {
-        let (arrived, heard) = oneshot::channel();
-        lock_ignore_poison(&self.waiting).insert(token, (from.to_canonical(), arrived));
-        Awaited { port: self, token, heard }
+    /// Registers an expected reply with this token from the address `from`.
+    fn register_echo(&self, token: EchoToken, from: IpAddr) -> PendingReply<'_> {
+        let (reply_tx, reply_rx) = oneshot::channel();
+        lock_ignore_poison(&self.pending).insert(token, (from.to_canonical(), reply_tx));
+        PendingReply { socket: self, token, reply_rx }
     }
 }
 
-impl Drop for Port {
+impl Drop for IcmpSocket {
     fn drop(&mut self) {
-        self.hearing.abort();
+        self.receive_task.abort();
     }
 }
 
-/// A reply that a probe awaits. Dropping it removes the probe from the list.
-struct Awaited<'p> {
-    port: &'p Port,
-    token: Token,
-    heard: oneshot::Receiver<()>,
+/// A reply that a probe is waiting for. Dropping it unregisters the token.
+struct PendingReply<'p> {
+    socket: &'p IcmpSocket,
+    token: EchoToken,
+    reply_rx: oneshot::Receiver<()>,
 }
 
-impl Drop for Awaited<'_> {
+impl Drop for PendingReply<'_> {
     fn drop(&mut self) {
-        lock_ignore_poison(&self.port.waiting).remove(&self.token);
+        lock_ignore_poison(&self.socket.pending).remove(&self.token);
     }
 }
 
-/// Why there is no socket, and what the operator can do.
-fn unopened(error: &std::io::Error) -> String {
+/// Explains why the socket could not be opened, and what the operator can do about it.
+fn describe_open_error(error: &std::io::Error) -> String {
     match error.raw_os_error() {
         Some(libc::EPERM | libc::EACCES) => "no permission to send echoes: widen the sysctl \
              `net.ipv4.ping_group_range`, or give CAP_NET_RAW"
@@ -157,55 +166,57 @@ fn unopened(error: &std::io::Error) -> String {
     }
 }
 
-/// Receives replies and notifies the probes that await them; ends when the socket fails.
-async fn hear(socket: Arc<UdpSocket>, waiting: Arc<Waiting>) {
-    let mut octets = [0; DATAGRAM_MAX];
-    while let Ok((len, from)) = socket.recv_from(&mut octets).await {
+/// Receives echo replies and notifies the waiting probes. Returns when the socket fails.
+async fn receive_replies(socket: Arc<UdpSocket>, pending: Arc<PendingEchoes>) {
+    let mut buf = [0; MAX_DATAGRAM_BYTES];
+    while let Ok((len, from)) = socket.recv_from(&mut buf).await {
         let from = from.ip().to_canonical();
-        let Some(token) = replied(from, &octets[..len]) else { continue };
-        let mut waiting = lock_ignore_poison(&waiting);
-        // Only the probed address may reply.
-        if waiting.get(&token).is_some_and(|(awaited, _)| *awaited == from)
-            && let Some((_, arrived)) = waiting.remove(&token)
+        let Some(token) = parse_reply_token(from, &buf[..len]) else { continue };
+        let mut pending = lock_ignore_poison(&pending);
+        // Accept the reply only from the probed address.
+        if pending.get(&token).is_some_and(|(expected, _)| *expected == from)
+            && let Some((_, reply_tx)) = pending.remove(&token)
         {
-            // The probe may have ended meanwhile.
-            let _ = arrived.send(());
+            // The probe may have finished in the meantime.
+            let _ = reply_tx.send(());
         }
     }
-    lock_ignore_poison(&waiting).clear();
+    lock_ignore_poison(&pending).clear();
 }
 
-/// An echo request with this token. Unprivileged sockets overwrite the identifier, and the kernel computes the checksum of ICMPv6.
-fn request(to: IpAddr, token: Token) -> [u8; ECHO] {
-    let mut octets = [0; ECHO];
-    octets[0] = if to.is_ipv4() { TYPES_V4.0 } else { TYPES_V6.0 };
-    octets[4..HEADER].copy_from_slice(&token[..4]);
-    octets[HEADER..HEADER + TOKEN].copy_from_slice(&token);
-    if to.is_ipv4() {
-        let sum = checksum(&octets);
-        octets[2..4].copy_from_slice(&sum.to_be_bytes());
+/// Builds an echo request that carries `token`. Unprivileged sockets overwrite the identifier, and the kernel
+/// computes the ICMPv6 checksum.
+fn build_echo_request(address: IpAddr, token: EchoToken) -> [u8; ECHO_LEN] {
+    let mut bytes = [0; ECHO_LEN];
+    bytes[0] = if address.is_ipv4() { TYPES_V4.0 } else { TYPES_V6.0 };
+    bytes[4..HEADER_LEN].copy_from_slice(&token[..4]);
+    bytes[HEADER_LEN..HEADER_LEN + TOKEN_LEN].copy_from_slice(&token);
+    if address.is_ipv4() {
+        let sum = internet_checksum(&bytes);
+        bytes[2..4].copy_from_slice(&sum.to_be_bytes());
     }
-    octets
+    bytes
 }
 
-/// The Internet checksum (RFC 1071).
-fn checksum(octets: &[u8; ECHO]) -> u16 {
-    let words = octets.chunks_exact(2).map(|word| u32::from(u16::from_be_bytes([word[0], word[1]])));
+/// Computes the Internet checksum (RFC 1071).
+fn internet_checksum(bytes: &[u8; ECHO_LEN]) -> u16 {
+    let words = bytes.chunks_exact(2).map(|word| u32::from(u16::from_be_bytes([word[0], word[1]])));
     let sum: u32 = words.sum();
     let folded = (sum & 0xFFFF) + (sum >> 16);
     !((folded & 0xFFFF) + (folded >> 16)) as u16
 }
 
-/// The token of an echo reply. Raw IPv4 sockets also deliver the IP header, whose first half-octet is 4.
-fn replied(from: IpAddr, octets: &[u8]) -> Option<Token> {
-    let (header, reply) = match (from, octets.first()?) {
+/// Returns the token if `bytes` is an echo reply. Raw IPv4 sockets also deliver the IP header, whose first
+/// nibble is 4.
+fn parse_reply_token(from: IpAddr, bytes: &[u8]) -> Option<EchoToken> {
+    let (ip_header_len, reply_type) = match (from, bytes.first()?) {
         (IpAddr::V4(_), first) if first >> 4 == 4 => (usize::from(first & 0x0F) * 4, TYPES_V4.1),
         (IpAddr::V4(_), _) => (0, TYPES_V4.1),
         (IpAddr::V6(_), _) => (0, TYPES_V6.1),
     };
-    let icmp = octets.get(header..)?;
-    let is_reply = icmp.first() == Some(&reply) && icmp.get(1) == Some(&0);
-    icmp.get(HEADER..)?.first_chunk().copied().filter(|_| is_reply)
+    let check = bytes.get(ip_header_len..)?;
+    let is_reply = check.first() == Some(&reply_type) && check.get(1) == Some(&0);
+    check.get(HEADER_LEN..)?.first_chunk().copied().filter(|_| is_reply)
 }
 
 #[cfg(test)]
@@ -220,35 +231,35 @@ mod tests {
     const V6: IpAddr = IpAddr::V6(std::net::Ipv6Addr::LOCALHOST);
 
     #[test]
-    fn a_reply_is_read_with_and_without_its_ip_header() {
+    fn reply_is_parsed_with_and_without_its_ip_header() {
         let token = *b"12345678";
-        let mut reply = request(V4, token);
-        assert_eq!(replied(V4, &reply), None, "our own request");
+        let mut reply = build_echo_request(V4, token);
+        assert_eq!(parse_reply_token(V4, &reply), None, "our own request");
         reply[0] = 0;
-        assert_eq!(replied(V4, &reply), Some(token));
+        assert_eq!(parse_reply_token(V4, &reply), Some(token));
         let with_options = [&[0x46; 24][..], &reply].concat();
-        assert_eq!(replied(V4, &with_options), Some(token));
-        let mut reply = request(V6, token);
+        assert_eq!(parse_reply_token(V4, &with_options), Some(token));
+        let mut reply = build_echo_request(V6, token);
         reply[0] = 129;
-        assert_eq!(replied(V6, &reply), Some(token));
+        assert_eq!(parse_reply_token(V6, &reply), Some(token));
     }
 
     #[test]
     fn a_checksum_over_itself_is_zero() {
-        let octets = request(V4, *b"\xFF\xFE\xFD\xFC\x80\x00\x7F\x01");
-        assert_eq!(checksum(&octets), 0);
+        let bytes = build_echo_request(V4, *b"\xFF\xFE\xFD\xFC\x80\x00\x7F\x01");
+        assert_eq!(internet_checksum(&bytes), 0);
     }
 
     #[test]
-    fn without_permission_the_error_says_what_to_do() {
-        let refused = unopened(&io::Error::from_raw_os_error(libc::EPERM));
-        assert!(refused.contains("ping_group_range"), "{refused}");
+    fn permission_error_suggests_a_fix() {
+        let message = describe_open_error(&io::Error::from_raw_os_error(libc::EPERM));
+        assert!(message.contains("ping_group_range"), "{message}");
     }
 
     proptest! {
         #[test]
-        fn reading_never_panics(octets in prop::collection::vec(any::<u8>(), 0..130)) {
-            let _ = (replied(V4, &octets), replied(V6, &octets));
+        fn parsing_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..130)) {
+            let _ = (parse_reply_token(V4, &bytes), parse_reply_token(V6, &bytes));
         }
     }
 }

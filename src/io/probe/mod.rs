@@ -1,77 +1,78 @@
-//! Probes: each reaches one [`ProbeResult`] by its deadline, over a fresh connection if it needs one.
+//! Health check probes. Each probe produces one [`ProbeResult`] by its deadline, on a new connection if it
+//! needs one.
 //!
 //! ```text
-//! schedule   carries out the actions of Rounds: starts and withdraws probes, reports to the publisher
-//!   once     one probe
-//!     tcp    connects                     closing      ends a connection without an error at the target
-//!     tls    encrypts, and notes when the server's certificate expires
-//!     http   one exchange over a conversation (HTTP/1.1 or HTTP/2); body, and the load that it reports
-//!     rtmp   handshake, and `connect` -> `_result` in amf over chunks; play: media of a stream; publish: a picture
-//!     hls    fetches a playlist, follows a reference to the first variant, and checks that its position advances
-//!     flv    plays until tags of media have arrived
-//!     whip   sends OPTIONS, or begins a session: an offer in sdp, and one connectivity check in ice
-//!     grpc   asks a health service
-//!     srt    induction, and a conclusion for a stream; sending: a picture; keying: its encryption
-//!     stun   a binding request            dns    a query           udp  datagrams of srt, stun, dns and ice
-//!     icmp   echoes                       agent  a line of HAProxy's agent-check
-//!     exec   a Nagios plugin; perfdata: the load that it reports; stderr: its error message
-//!     resolve the address of a target that clients reach by name
-//!   prepared state that all probes of a check share   memory  state that a target's probes leave for later ones
-//!   parent   not a probe: the DS records that a parent zone has for a signed zone
-//!   fault    why a probe did not succeed: the target's fault, or this server's   deadline  of a probe
-//!   clock    counts the time for which this server was stalled, which extends deadlines
+//! runner        executes the scheduler's actions: starts and cancels probes, reports to the publisher
+//!   run_probe   runs one probe
+//!     tcp       connects; graceful_close ends the connection without causing an error at the target
+//!     tls       performs the handshake and records when the server's certificate expires
+//!     http      one request through http_client (HTTP/1.1 or HTTP/2); http_body and http_load read the response
+//!     rtmp      handshake, then `connect` -> `_result` (amf, rtmp_chunk); rtmp_play waits for media; rtmp_publish sends test_frame
+//!     hls       fetches a playlist or its first variant (hls_playlist, uri_reference), and checks that it advances (hls_position)
+//!     flv       plays a stream until media tags arrive (flv_tags)
+//!     whip      sends OPTIONS, or starts a session: an offer (sdp) and one connectivity check (ice)
+//!     grpc      calls the health service
+//!     srt       induction, and a conclusion for a stream; srt_publish sends test_frame; srt_crypto encrypts it
+//!     stun      a binding request           dns    a query          udp   the socket for srt, stun, dns and ice
+//!     icmp      an echo request             agent  a status line of HAProxy's agent-check
+//!     exec      runs a Nagios plugin; perfdata parses its load; stderr extracts its error message
+//!     resolve   looks up the address of a target that clients reach by name
+//!   check_state   state shared by all probes of a check      target_state  state carried between a target's probes
+//!   parent_ds     not a probe: looks up a signed zone's DS records in its parent zone
+//!   error         why a probe did not succeed: a target failure or a local error
+//!   deadline      a probe's deadline      stall_clock  measures this server's stalls, which extend deadlines
 //! ```
 
 mod agent;
 mod amf;
-mod body;
-mod chunks;
-mod clock;
-mod closing;
-mod conversation;
+pub mod check_state;
 mod deadline;
 pub mod dns;
+mod error;
 mod exec;
-mod fault;
 mod flv;
+mod flv_tags;
+mod graceful_close;
 mod grpc;
 mod hls;
+mod hls_playlist;
+mod hls_position;
 mod http;
+mod http_body;
+mod http_client;
+mod http_load;
 mod ice;
 mod icmp;
-mod keying;
-mod load;
-mod memory;
-pub mod parent;
+pub mod parent_ds;
 mod perfdata;
-mod picture;
-mod play;
-mod playlist;
-mod position;
-pub mod prepared;
-mod publish;
-mod reference;
 mod resolve;
 mod rtmp;
-pub mod schedule;
+mod rtmp_chunk;
+mod rtmp_play;
+mod rtmp_publish;
+pub mod runner;
 mod sdp;
-mod sending;
 mod srt;
+mod srt_crypto;
+mod srt_publish;
+mod stall_clock;
 mod stderr;
 mod stun;
-mod tags;
+mod target_state;
 mod tcp;
+mod test_frame;
 mod tls;
 mod udp;
+mod uri_reference;
 mod whip;
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use deadline::Deadline;
-use fault::Fault;
-pub use memory::Memory;
-use prepared::Prepared;
+use check_state::SharedCheckState;
+use deadline::ProbeDeadline;
+use error::ProbeError;
+pub use target_state::TargetProbeState;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
@@ -81,142 +82,166 @@ use crate::health::stalls::LONG_STALL;
 use crate::health::target::ProbeSpec;
 use crate::health::verdict::ProbeResult;
 
-/// One probe of a target.
-struct Probe<'p> {
-    aim: &'p ProbeSpec,
-    prepared: &'p Prepared,
-    /// What earlier probes of the same target left.
-    memory: &'p Memory,
-    deadline: Deadline,
+/// Everything that a single probe of a target needs.
+struct ProbeContext<'p> {
+    spec: &'p ProbeSpec,
+    check_state: &'p SharedCheckState,
+    /// State from earlier probes of the same target.
+    target_state: &'p TargetProbeState,
+    deadline: ProbeDeadline,
 }
 
-impl Probe<'_> {
+impl ProbeContext<'_> {
     /// Opens a TCP connection to the target.
-    async fn connect(&self) -> Result<TcpStream, Fault> {
-        tcp::connect(self.aim.probe_addr, self.aim.check.proxy_protocol, &self.deadline).await
+    async fn connect(&self) -> Result<TcpStream, ProbeError> {
+        tcp::connect(self.spec.probe_addr, self.spec.check.proxy_protocol, &self.deadline).await
     }
 }
 
-/// Makes one probe, and returns its outcome with the details that it learned.
+/// Runs one probe and returns its result, along with any details that it collected.
 ///
-/// The deadline is `allowed` from now. `HealthCheck::extended_timeout` extends it once the probe has
-/// connected, and a command gets all of it from the time when it has a slot. Stalls of this server, which the
-/// clock in `memory` counts, extend it too.
+/// The deadline is `timeout` from now. `HealthCheck::extended_timeout` extends it once the probe has
+/// connected, and a command gets the full time from the moment it acquires a slot. Stalls of this server,
+/// measured by the clock in `target_state`, also extend it.
 ///
-/// Dropping the future ends the probe. Only `memory` remains, and for some seconds the tasks that end the
-/// session of a whip, srt or rtmp probe, or look up the target's name.
-pub async fn once(
-    aim: &ProbeSpec,
-    prepared: &Prepared,
-    memory: &Memory,
-    allowed: Duration,
+/// Dropping the future cancels the probe. Only `target_state` remains, plus, for a few seconds, the
+/// background tasks that end a WHIP, SRT or RTMP session or resolve the target's name.
+pub async fn run_probe(
+    spec: &ProbeSpec,
+    check_state: &SharedCheckState,
+    target_state: &TargetProbeState,
+    timeout: Duration,
 ) -> (ProbeResult, Vec<ProbeDetail>) {
-    let deadline = Deadline::on_clock(memory.stall_clock.clone(), allowed)
-        .once_connected(aim.check.extended_timeout(allowed));
-    let mut notes = Vec::new();
-    let resolved_aim;
-    let mut probe = Probe { aim, prepared, memory, deadline };
-    let ended = match &aim.named_host {
-        None => by_kind(&probe, &mut notes).await,
-        Some(by) => match prepared.resolving().address(by, memory, &probe.deadline).await {
-            Ok(ip) => {
-                resolved_aim =
-                    ProbeSpec { probe_addr: SocketAddr::new(ip, aim.probe_addr.port()), ..aim.clone() };
-                probe.aim = &resolved_aim;
-                // The resolver's time tells nothing about the path to the CDN.
-                let resolved = probe.deadline.passed();
-                by_kind(&probe, &mut notes).await.map(|took| took.saturating_sub(resolved))
+    let deadline = ProbeDeadline::with_clock(target_state.stall_clock.clone(), timeout)
+        .with_connected_timeout(spec.check.extended_timeout(timeout));
+    let mut details = Vec::new();
+    let resolved_spec;
+    let mut probe = ProbeContext { spec, check_state, target_state, deadline };
+    let result = match &spec.named_host {
+        None => dispatch_probe(&probe, &mut details).await,
+        Some(hostname) => {
+            match check_state.resolver().next_address(hostname, target_state, &probe.deadline).await {
+                Ok(ip) => {
+                    resolved_spec =
+                        ProbeSpec { probe_addr: SocketAddr::new(ip, spec.probe_addr.port()), ..spec.clone() };
+                    probe.spec = &resolved_spec;
+                    // Exclude the lookup time, which is unrelated to the network path to the CDN.
+                    let lookup_time = probe.deadline.elapsed();
+                    dispatch_probe(&probe, &mut details)
+                        .await
+                        .map(|elapsed| elapsed.saturating_sub(lookup_time))
+                }
+                Err(error) => Err(error),
             }
-            Err(fault) => Err(fault),
-        },
+        }
     };
-    let stalled = probe.deadline.stalled();
+    let stalled = probe.deadline.stall_time();
     if stalled >= LONG_STALL {
-        // The target's `Date` was compared with a later time.
-        notes.retain(|note| !matches!(note, ProbeDetail::Clock { .. }));
+        // The target's `Date` was compared with a local time read after the stall.
+        details.retain(|detail| !matches!(detail, ProbeDetail::Clock { .. }));
     }
-    let outcome = match ended {
-        Ok(took) if stalled.is_zero() => ProbeResult::Succeeded(took),
-        // Subtracting the stall would be wrong too: the response may have been on its way meanwhile.
+    let probe_result = match result {
+        Ok(elapsed) if stalled.is_zero() => ProbeResult::Succeeded(elapsed),
+        // Subtracting the stall would also be wrong, because the response may have been in flight during it.
         Ok(_) => ProbeResult::SucceededUntimed,
-        Err(Fault::Target(_)) if probe.deadline.is_failure_excused() => ProbeResult::Interrupted,
-        Err(Fault::Target(cause)) => ProbeResult::Failed(cause),
-        Err(Fault::Local(what)) => ProbeResult::LocalError(what),
-        Err(Fault::Unsent(what)) => ProbeResult::Unsent(what),
+        Err(ProbeError::Target(_)) if probe.deadline.may_have_failed_from_stall() => ProbeResult::Interrupted,
+        Err(ProbeError::Target(cause)) => ProbeResult::Failed(cause),
+        Err(ProbeError::Local(message)) => ProbeResult::LocalError(message),
+        Err(ProbeError::Unsent(message)) => ProbeResult::Unsent(message),
     };
-    (outcome, notes)
+    (probe_result, details)
 }
 
-/// Makes the probe of the check's kind; returns how long it took.
-async fn by_kind(probe: &Probe<'_>, notes: &mut Vec<ProbeDetail>) -> Result<Duration, Fault> {
-    let Probe { aim, deadline, .. } = probe;
-    let ended = match &aim.check.kind {
+/// Runs the protocol-specific probe for the check's kind, and returns the elapsed time.
+async fn dispatch_probe(
+    probe: &ProbeContext<'_>,
+    details: &mut Vec<ProbeDetail>,
+) -> Result<Duration, ProbeError> {
+    let ProbeContext { spec, deadline, .. } = probe;
+    let result = match &spec.check.kind {
         CheckKind::Tcp => {
             let stream = probe.connect().await?;
-            probe.prepared.closings().close(stream);
+            probe.check_state.closer().close(stream);
             Ok(())
         }
-        CheckKind::Http(http) | CheckKind::Https(http, _) => http::exchange(probe, http, notes).await,
+        CheckKind::Http(http) | CheckKind::Https(http, _) => http::probe_http(probe, http, details).await,
         CheckKind::Rtmp(rtmp) => {
             let stream = probe.connect().await?;
-            over_rtmp(stream, rtmp, rtmp::PLAIN, probe).await
+            probe_rtmp(stream, rtmp, rtmp::RTMP_SCHEME, probe).await
         }
-        CheckKind::Rtmps(rtmp, how) => {
-            let config = probe.prepared.tls()?;
-            let name = tls::server_name(how, rtmp.host.as_deref(), aim.probe_addr.ip())?;
+        CheckKind::Rtmps(rtmp, tls_check) => {
+            let config = probe.check_state.tls_config()?;
+            let name = tls::choose_server_name(tls_check, rtmp.host.as_deref(), spec.probe_addr.ip())?;
             let stream = probe.connect().await?;
-            let stream = tls::handshake(stream, config, name, deadline, notes).await?;
-            over_rtmp(stream, rtmp, rtmp::ENCRYPTED, probe).await
+            let stream = tls::handshake(stream, config, name, deadline, details).await?;
+            probe_rtmp(stream, rtmp, rtmp::RTMPS_SCHEME, probe).await
         }
-        CheckKind::Srt(srt) => srt::shake(probe, srt).await,
-        CheckKind::Stun => stun::bind(aim.probe_addr, deadline).await,
-        CheckKind::Dns(dns) => dns::ask(probe, dns).await,
+        CheckKind::Srt(srt) => srt::probe_srt(probe, srt).await,
+        CheckKind::Stun => stun::probe_stun(spec.probe_addr, deadline).await,
+        CheckKind::Dns(dns) => dns::probe_dns(probe, dns).await,
         CheckKind::Icmp(icmp) => {
-            icmp::echo(aim.probe_addr, icmp, probe.prepared.echoes(), probe.memory, deadline).await
+            icmp::probe_icmp(
+                spec.probe_addr,
+                icmp,
+                probe.check_state.icmp_sockets(),
+                probe.target_state,
+                deadline,
+            )
+            .await
         }
         CheckKind::Exec(exec) => {
-            exec::run(aim, exec, probe.prepared.slots(), probe.memory, notes, deadline).await
+            exec::probe_exec(
+                spec,
+                exec,
+                probe.check_state.command_slots(),
+                probe.target_state,
+                details,
+                deadline,
+            )
+            .await
         }
         CheckKind::Agent => {
             let stream = probe.connect().await?;
-            agent::hear(stream, notes, deadline).await
+            agent::probe_agent(stream, details, deadline).await
         }
-        CheckKind::Tls(how, protocols) => tls::shake(probe, how, protocols, notes).await,
-        CheckKind::Hls(hls) => hls::look(probe, hls, notes).await,
-        CheckKind::Flv(flv) => flv::play(probe, flv, notes).await,
-        CheckKind::Whip(whip) => whip::ask(probe, whip, notes).await,
-        CheckKind::Grpc(grpc) => grpc::check(probe, grpc, notes).await,
-        // A check that combines others has no targets: these belong to the checks that it combines.
-        CheckKind::Composite(_) => Err(Fault::Local("this check probes nothing itself".into())),
+        CheckKind::Tls(tls_check, protocols) => tls::probe_tls(probe, tls_check, protocols, details).await,
+        CheckKind::Hls(hls) => hls::probe_hls(probe, hls, details).await,
+        CheckKind::Flv(flv) => flv::probe_flv(probe, flv, details).await,
+        CheckKind::Whip(whip) => whip::probe_whip(probe, whip, details).await,
+        CheckKind::Grpc(grpc) => grpc::probe_grpc(probe, grpc, details).await,
+        // A composite check has no targets of its own: they belong to the checks that it combines.
+        CheckKind::Composite(_) => Err(ProbeError::Local("this check probes nothing itself".into())),
     };
-    ended.map(|()| deadline.passed())
+    result.map(|()| deadline.elapsed())
 }
 
-async fn over_rtmp(
+/// Runs an RTMP check on a connected stream: the handshake, then `connect` and `publish` or `play` if the
+/// check configures them.
+async fn probe_rtmp(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     rtmp: &RtmpCheck,
-    scheme: rtmp::Scheme,
-    probe: &Probe<'_>,
-) -> Result<(), Fault> {
-    let (secrets, deadline) = (&probe.aim.check.secrets, &probe.deadline);
+    scheme: rtmp::RtmpScheme,
+    probe: &ProbeContext<'_>,
+) -> Result<(), ProbeError> {
+    let (secrets, deadline) = (&probe.spec.check.secrets, &probe.deadline);
     if rtmp.app.is_empty() {
-        return deadline.step("handshake", rtmp::handshake_only(stream)).await;
+        return deadline.run_step("handshake", rtmp::handshake_only(stream)).await;
     }
-    let session = rtmp::connect(stream, rtmp, secrets, scheme, probe.aim.probe_addr, deadline).await?;
+    let session = rtmp::connect(stream, rtmp, secrets, scheme, probe.spec.probe_addr, deadline).await?;
     match (&rtmp.publish, &rtmp.play) {
         (Some(name), _) => {
-            let name = probe.memory.next_stream()?.stream_name(name);
-            publish::publish(session, &secrets.substitute_key(&name), deadline).await
+            let name = probe.target_state.next_stream_suffix()?.stream_name(name);
+            rtmp_publish::publish_stream(session, &secrets.substitute_key(&name), deadline).await
         }
-        (None, Some(name)) => play::play(session, &secrets.substitute_key(name), deadline).await,
+        (None, Some(name)) => rtmp_play::play_stream(session, &secrets.substitute_key(name), deadline).await,
         (None, None) => Ok(()),
     }
 }
 
-/// Unpredictable octets, so that a stranger cannot forge the answer to a probe.
-fn random<const N: usize>() -> Result<[u8; N], Fault> {
-    let mut octets = [0; N];
-    getrandom::fill(&mut octets)
-        .map_err(|error| Fault::Local(format!("no random octets: {error}").into()))?;
-    Ok(octets)
+/// Returns unpredictable bytes, so that a third party cannot forge the response to a probe.
+fn random_bytes<const N: usize>() -> Result<[u8; N], ProbeError> {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes)
+        .map_err(|error| ProbeError::Local(format!("no random octets: {error}").into()))?;
+    Ok(bytes)
 }

@@ -1,70 +1,76 @@
-//! Performance data of Nagios plugins: `'label'=value[UOM];[warn];[crit];[min];[max]`, separated by blanks.
+//! Parses Nagios plugin performance data: `'label'=value[UOM];[warn];[crit];[min];[max]` entries separated by
+//! whitespace.
 
-/// The most values that are read.
-const VALUES_MAX: usize = 64;
+/// Maximum number of entries that are parsed.
+const MAX_ENTRIES: usize = 64;
 
-/// The performance data in a plugin's output: what follows the first `|` of the first line, and the first `|` of the remaining lines.
-pub(super) fn of(output: &str) -> String {
-    let (first, more) = output.split_once('\n').unwrap_or((output, ""));
-    let behind = |text: &str| text.split_once('|').map_or(String::new(), |(_, perfdata)| perfdata.to_owned());
-    behind(first) + "\n" + &behind(more)
+/// Returns the performance data in a plugin's output: the text after the first `|` on the first line, plus
+/// the text after the first `|` in the remaining lines.
+pub(super) fn extract_perfdata(output: &str) -> String {
+    let (first, rest) = output.split_once('\n').unwrap_or((output, ""));
+    let after_pipe =
+        |text: &str| text.split_once('|').map_or(String::new(), |(_, perfdata)| perfdata.to_owned());
+    after_pipe(first) + "\n" + &after_pipe(rest)
 }
 
-/// The value with this label as a share: a percentage, or the fraction of its `max`. `None` if the label is missing or has neither.
-pub(super) fn share(perfdata: &str, label: &str) -> Option<f64> {
+/// Returns the value of `label` as a ratio, computed from a percentage or from its `max` field. Returns
+/// `None` if the label is missing or has neither.
+pub(super) fn find_utilization(perfdata: &str, label: &str) -> Option<f64> {
     let mut rest = perfdata;
-    for _ in 0..VALUES_MAX {
+    for _ in 0..MAX_ENTRIES {
         let (name, fields);
-        (name, fields, rest) = next(rest)?;
+        (name, fields, rest) = split_first_entry(rest)?;
         if name == label {
-            return used(fields);
+            return parse_utilization(fields);
         }
     }
     None
 }
 
-/// Splits off the first entry: its label, its fields, and the rest.
-fn next(text: &str) -> Option<(String, &str, &str)> {
+/// Splits off the first entry, and returns its label, its fields and the remaining text.
+fn split_first_entry(text: &str) -> Option<(String, &str, &str)> {
     let text = text.trim_start();
     let (name, rest) = match text.strip_prefix('\'') {
-        Some(quoted) => quoted_label(quoted)?,
+        Some(quoted) => parse_quoted_label(quoted)?,
         None => text.split_once('=').map(|(name, rest)| (name.to_owned(), rest))?,
     };
     let (fields, rest) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
     Some((name, fields, rest))
 }
 
-/// A quoted label, in which two quotes are one. The opening quote is already removed.
-fn quoted_label(text: &str) -> Option<(String, &str)> {
+/// Parses a quoted label whose opening quote is already removed; a doubled quote is a literal quote. Returns
+/// the label and the text after its `=`.
+fn parse_quoted_label(text: &str) -> Option<(String, &str)> {
     let mut name = String::new();
     let mut rest = text;
     loop {
-        let (part, behind) = rest.split_once('\'')?;
+        let (part, tail) = rest.split_once('\'')?;
         name.push_str(part);
-        match behind.strip_prefix('\'') {
-            Some(behind) => {
+        match tail.strip_prefix('\'') {
+            Some(tail) => {
                 name.push('\'');
-                rest = behind;
+                rest = tail;
             }
-            None => return Some((name, behind.strip_prefix('=')?)),
+            None => return Some((name, tail.strip_prefix('=')?)),
         }
     }
 }
 
-fn used(fields: &str) -> Option<f64> {
+/// Parses an entry's fields into a ratio: the value divided by 100 for a percentage, or else by `max`.
+fn parse_utilization(fields: &str) -> Option<f64> {
     let mut fields = fields.split(';');
     let value = fields.next()?;
-    let unit = value.find(|c: char| !matches!(c, '0'..='9' | '.' | '-' | '+')).unwrap_or(value.len());
-    let (value, unit) = value.split_at(unit);
-    let value = number(value)?;
-    let all = match unit {
+    let unit_start = value.find(|c: char| !matches!(c, '0'..='9' | '.' | '-' | '+')).unwrap_or(value.len());
+    let (value, unit) = value.split_at(unit_start);
+    let value = parse_finite_number(value)?;
+    let full_scale = match unit {
         "%" => 100.0,
-        _ => number(fields.nth(3)?).filter(|max| *max > 0.0)?,
+        _ => parse_finite_number(fields.nth(3)?).filter(|max| *max > 0.0)?,
     };
-    Some(value / all).filter(|share| share.is_finite() && *share >= 0.0)
+    Some(value / full_scale).filter(|ratio| ratio.is_finite() && *ratio >= 0.0)
 }
 
-fn number(text: &str) -> Option<f64> {
+fn parse_finite_number(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
@@ -75,37 +81,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_share_is_a_percentage_or_a_part_of_its_maximum() {
-        assert_eq!(share("time=0.01s;;;0;10 load=37%;80;90", "load"), Some(0.37));
-        assert_eq!(share("load=450;;;0;900", "load"), Some(0.5));
-        assert_eq!(share("load=9c;;;0;6", "load"), Some(1.5));
-        assert_eq!(share("'out of it''s port'=30B;;;0;120 load=1%", "out of it's port"), Some(0.25));
+    fn utilization_is_a_percentage_or_a_fraction_of_the_maximum() {
+        assert_eq!(find_utilization("time=0.01s;;;0;10 load=37%;80;90", "load"), Some(0.37));
+        assert_eq!(find_utilization("load=450;;;0;900", "load"), Some(0.5));
+        assert_eq!(find_utilization("load=9c;;;0;6", "load"), Some(1.5));
+        assert_eq!(
+            find_utilization("'out of it''s port'=30B;;;0;120 load=1%", "out of it's port"),
+            Some(0.25)
+        );
     }
 
     #[test]
-    fn a_value_without_percent_or_maximum_is_no_share() {
+    fn value_without_percent_or_maximum_has_no_utilization() {
         for perfdata in ["load=0.7", "load=0.7;1;2", "load=5;;;0;0", "load=U;;;0;1", "load=-1%", "load=", ""]
         {
-            assert_eq!(share(perfdata, "load"), None, "{perfdata}");
+            assert_eq!(find_utilization(perfdata, "load"), None, "{perfdata}");
         }
-        assert_eq!(share("load1=5%", "load"), None);
+        assert_eq!(find_utilization("load1=5%", "load"), None);
     }
 
     #[test]
     fn performance_data_may_follow_later_lines_of_text() {
         let output =
             "DISK OK - 2 disks | /=37%;80;90\n/ has 63% left\n/srv has 25% left | /srv=75%;80;90\nload=5%\n";
-        for (label, is) in [("/", Some(0.37)), ("/srv", Some(0.75)), ("load", Some(0.05)), ("x", None)] {
-            assert_eq!(share(&of(output), label), is, "{label}");
+        for (label, expected) in [("/", Some(0.37)), ("/srv", Some(0.75)), ("load", Some(0.05)), ("x", None)]
+        {
+            assert_eq!(find_utilization(&extract_perfdata(output), label), expected, "{label}");
         }
-        assert_eq!(share(&of("OK\nall is well | load=50%"), "load"), Some(0.5));
-        assert_eq!(share(&of("OK load=50%"), "load"), None);
+        assert_eq!(find_utilization(&extract_perfdata("OK\nall is well | load=50%"), "load"), Some(0.5));
+        assert_eq!(find_utilization(&extract_perfdata("OK load=50%"), "load"), None);
     }
 
     proptest! {
         #[test]
-        fn reading_never_panics(perfdata in ".{0,200}") {
-            let _ = share(&perfdata, "load");
+        fn parsing_never_panics(perfdata in ".{0,200}") {
+            let _ = find_utilization(&perfdata, "load");
         }
     }
 }

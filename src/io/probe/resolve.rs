@@ -1,4 +1,4 @@
-//! Resolves the name of a target that clients reach by name, as their resolvers do.
+//! Resolves the hostname of a target that clients reach by name, the way their resolvers would.
 #![allow(clippy::disallowed_methods, reason = "a shell knows the time")]
 
 use std::net::{IpAddr, SocketAddr};
@@ -13,144 +13,157 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::{Resolver, TokioResolver};
 
-use super::deadline::Deadline;
-use super::fault::Fault;
-use super::memory::Memory;
+use super::deadline::ProbeDeadline;
+use super::error::ProbeError;
+use super::target_state::TargetProbeState;
 use super::tcp;
 use crate::base::lock::lock_ignore_poison;
 use crate::health::target::NamedHost;
 
 const LAYER: &str = "resolve";
-/// How long a resolver may take for one query, so that a second one fits into a probe.
-const PATIENCE: Duration = Duration::from_millis(800);
-/// How long a name counts as missing, whatever its zone says: a CDN that comes back must be found soon.
-const MISSING_MAX: Duration = Duration::from_secs(5);
-/// How long a probe waits for a new answer while it has an old one: so little that the wait makes no probe
-/// late (`adaptive_timeout::MIN_LATE_THRESHOLD`).
-const RENEWED_WITHIN: Duration = Duration::from_millis(100);
-/// How long the last addresses are probed while no resolver answers. The fault may be that of our resolvers, and many resolvers of clients
-/// keep old addresses for longer (RFC 8767).
-const STALE_MAX: Duration = Duration::from_secs(3600);
+/// Timeout for one query, short enough that a retry fits in a probe.
+const QUERY_TIMEOUT: Duration = Duration::from_millis(800);
+/// Maximum time to cache a negative answer, whatever the zone specifies, so that a recovered CDN is detected
+/// quickly.
+const MAX_NEGATIVE_TTL: Duration = Duration::from_secs(5);
+/// How long a probe waits for a fresh answer when it has a cached one. This is short enough not to make the
+/// probe late (`adaptive_timeout::MIN_LATE_THRESHOLD`).
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long the last known addresses are probed while no resolver responds. Our own resolvers may be at
+/// fault, and many client resolvers serve stale addresses for longer (RFC 8767).
+const MAX_STALE_AGE: Duration = Duration::from_secs(3600);
 
-/// The resolvers that a check's probes ask, and their cache.
+/// The caching resolver that a check's probes use, and the server addresses that it was built for.
 #[derive(Default)]
-pub(super) struct Resolving(Mutex<Option<(Arc<[SocketAddr]>, TokioResolver)>>);
+pub(super) struct TargetResolver(Mutex<Option<(Arc<[SocketAddr]>, TokioResolver)>>);
 
-impl std::fmt::Debug for Resolving {
+impl std::fmt::Debug for TargetResolver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Resolving")
     }
 }
 
-/// The last answer for a target's name.
+/// The last lookup result for a target's name.
 #[derive(Clone, Debug)]
-pub(super) struct Found {
-    /// The addresses, at least one; or why there is none.
+pub(super) struct CachedLookup {
+    /// At least one address, or the reason why there is none.
     answer: Result<Vec<IpAddr>, Arc<str>>,
-    at: Instant,
+    resolved_at: Instant,
 }
 
-impl Resolving {
-    /// The resolver for these addresses; without any, the system's.
-    fn resolver(&self, of: &Arc<[SocketAddr]>) -> Result<TokioResolver, Fault> {
-        let mut known = lock_ignore_poison(&self.0);
-        if let Some((_, resolver)) = known.as_ref().filter(|(addresses, _)| addresses == of) {
+impl TargetResolver {
+    /// Returns the resolver for these servers, or the system resolver if there are none. Rebuilds it when the
+    /// servers change.
+    fn get_or_build(&self, servers: &Arc<[SocketAddr]>) -> Result<TokioResolver, ProbeError> {
+        let mut cached = lock_ignore_poison(&self.0);
+        if let Some((_, resolver)) = cached.as_ref().filter(|(addresses, _)| addresses == servers) {
             return Ok(resolver.clone());
         }
-        let resolver = made(of).map_err(|error| Fault::Local(format!("no resolver: {error}").into()))?;
-        *known = Some((Arc::clone(of), resolver.clone()));
+        let resolver = build_resolver(servers)
+            .map_err(|error| ProbeError::Local(format!("no resolver: {error}").into()))?;
+        *cached = Some((Arc::clone(servers), resolver.clone()));
         Ok(resolver)
     }
 
-    /// An address of the target, each time the next one: clients get all of them. Answers are kept for their TTL.
-    pub(super) async fn address(
+    /// Returns the target's next address in round-robin order, because clients receive all of them. Answers
+    /// are cached for their TTL.
+    pub(super) async fn next_address(
         &self,
-        by: &NamedHost,
-        memory: &Memory,
-        deadline: &Deadline,
-    ) -> Result<IpAddr, Fault> {
-        let resolver = self.resolver(&by.resolvers)?;
-        let last =
-            || lock_ignore_poison(&memory.found).clone().filter(|found| found.at.elapsed() < STALE_MAX);
-        // The lookup outlives a probe that does not wait for it: the next one has its answer.
-        let lookup = tokio::spawn(look_up(resolver, by.clone(), Arc::clone(&memory.found)));
-        let ended = match last() {
-            Some(Found { answer: Ok(_), .. }) => {
-                tokio::time::timeout(RENEWED_WITHIN.min(deadline.left() / 2), lookup).await.ok()
+        hostname: &NamedHost,
+        target_state: &TargetProbeState,
+        deadline: &ProbeDeadline,
+    ) -> Result<IpAddr, ProbeError> {
+        let resolver = self.get_or_build(&hostname.resolvers)?;
+        let last_lookup = || {
+            lock_ignore_poison(&target_state.last_lookup)
+                .clone()
+                .filter(|cached| cached.resolved_at.elapsed() < MAX_STALE_AGE)
+        };
+        // The lookup continues even if this probe stops waiting, so the next probe can use its result.
+        let lookup =
+            tokio::spawn(refresh_lookup(resolver, hostname.clone(), Arc::clone(&target_state.last_lookup)));
+        let lookup_result = match last_lookup() {
+            Some(CachedLookup { answer: Ok(_), .. }) => {
+                tokio::time::timeout(REFRESH_TIMEOUT.min(deadline.remaining() / 2), lookup).await.ok()
             }
             _ => deadline.wait(lookup).await,
         };
-        let Some(found) = last() else {
-            let why = match ended {
+        let Some(cached) = last_lookup() else {
+            let reason = match lookup_result {
                 Some(Ok(Err(error))) => error.to_string(),
                 _ => format!("no answer {deadline}"),
             };
-            return Err(Fault::Local(format!("`{}` cannot be resolved: {why}", by.name).into()));
+            return Err(ProbeError::Local(
+                format!("`{}` cannot be resolved: {reason}", hostname.name).into(),
+            ));
         };
-        let addresses = found.answer.map_err(|why| Fault::at(LAYER, why))?;
-        let turn = memory.turn.fetch_add(1, Relaxed) as usize;
-        Ok(addresses[turn % addresses.len()])
+        let addresses = cached.answer.map_err(|reason| ProbeError::at_layer(LAYER, reason))?;
+        let cursor = target_state.address_cursor.fetch_add(1, Relaxed) as usize;
+        Ok(addresses[cursor % addresses.len()])
     }
 }
 
-/// Stores a resolver's answer for a name. An error is no answer: a resolver also reports SERVFAIL where it gets no
-/// answer itself.
-async fn look_up(
+/// Resolves the name and stores the result in `cache`. Errors are not stored, because a resolver also returns
+/// SERVFAIL when it gets no response itself.
+async fn refresh_lookup(
     resolver: TokioResolver,
-    by: NamedHost,
-    found: Arc<Mutex<Option<Found>>>,
+    hostname: NamedHost,
+    cache: Arc<Mutex<Option<CachedLookup>>>,
 ) -> Result<(), NetError> {
-    let name = by.name.to_string();
+    let name = hostname.name.to_string();
     let no_address = || Arc::from(format!("`{name}` has no address"));
     let answer = match resolver.lookup_ip(&*name).await {
-        Ok(all) => {
-            let (allowed, denied): (Vec<IpAddr>, Vec<IpAddr>) = all.iter().partition(|ip| by.may_probe(*ip));
+        Ok(ips) => {
+            let (allowed, denied): (Vec<IpAddr>, Vec<IpAddr>) =
+                ips.iter().partition(|ip| hostname.may_probe(*ip));
             match (&allowed[..], denied.first()) {
                 ([], None) => Err(no_address()),
                 ([], Some(ip)) => Err(format!(
                     "`{name}` resolves to {ip}, which is not public; add it to `networks` of `[dynamic]` to allow probes"
                 )
                 .into()),
-                _ => Ok(usable(allowed)),
+                _ => Ok(prefer_routable(allowed)),
             }
         }
-        Err(NetError::Dns(DnsError::NoRecordsFound(none))) => Err(match u16::from(none.response_code) {
-            0 => no_address(),
-            _ => format!("`{name}`: {}", none.response_code).into(),
-        }),
+        Err(NetError::Dns(DnsError::NoRecordsFound(negative))) => {
+            Err(match u16::from(negative.response_code) {
+                0 => no_address(),
+                _ => format!("`{name}`: {}", negative.response_code).into(),
+            })
+        }
         Err(error) => return Err(error),
     };
-    *lock_ignore_poison(&found) = Some(Found { answer, at: Instant::now() });
+    *lock_ignore_poison(&cache) = Some(CachedLookup { answer, resolved_at: Instant::now() });
     Ok(())
 }
 
-/// The addresses that this machine has a route to; all, if it has none to any. Without IPv6 here, probes of a CDN's IPv6 addresses tell
-/// nothing, and would delay the verdict on its death.
-fn usable(all: Vec<IpAddr>) -> Vec<IpAddr> {
-    let routed: Vec<IpAddr> = all.iter().copied().filter(|ip| tcp::routed(*ip)).collect();
-    if routed.is_empty() { all } else { routed }
+/// Returns the addresses that this machine has a route to, or all of them if none is routable. Without local
+/// IPv6, probing a CDN's IPv6 addresses yields nothing and would delay detecting its failure.
+fn prefer_routable(ips: Vec<IpAddr>) -> Vec<IpAddr> {
+    let routable: Vec<IpAddr> = ips.iter().copied().filter(|ip| tcp::has_route(*ip)).collect();
+    if routable.is_empty() { ips } else { routable }
 }
 
-/// A resolver that asks these addresses; without any, those of the system.
-pub(super) fn made(addresses: &[SocketAddr]) -> Result<TokioResolver, NetError> {
+/// Builds a resolver that queries `addresses`, or the system's resolvers if the list is empty.
+pub(super) fn build_resolver(addresses: &[SocketAddr]) -> Result<TokioResolver, NetError> {
     let mut builder = match addresses.is_empty() {
         true => Resolver::builder_tokio()?,
         false => {
-            let server = |to: &SocketAddr| {
+            let server = |address: &SocketAddr| {
                 let connections = [ConnectionConfig::udp(), ConnectionConfig::tcp()].map(|mut connection| {
-                    connection.port = to.port();
+                    connection.port = address.port();
                     connection
                 });
-                NameServerConfig::new(to.ip(), true, connections.into())
+                NameServerConfig::new(address.ip(), true, connections.into())
             };
             let config = ResolverConfig::from_parts(None, Vec::new(), addresses.iter().map(server).collect());
             Resolver::builder_with_config(config, TokioRuntimeProvider::default())
         }
     };
-    // Clients do not have this machine's /etc/hosts.
+    // Clients do not see this machine's /etc/hosts.
     let options: &mut ResolverOpts = builder.options_mut();
     options.use_hosts_file = ResolveHosts::Never;
-    (options.timeout, options.attempts) = (PATIENCE, 2);
-    options.negative_max_ttl = Some(MISSING_MAX);
+    (options.timeout, options.attempts) = (QUERY_TIMEOUT, 2);
+    options.negative_max_ttl = Some(MAX_NEGATIVE_TTL);
     builder.build()
 }

@@ -1,60 +1,62 @@
-//! The SDP offer of a WHIP publisher (RFC 8866, RFC 9725), and what a probe needs of the answer.
+//! Builds the SDP offer of a WHIP publisher (RFC 8866, RFC 9725), and parses the parts of the answer that a
+//! probe needs.
 
 use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 
-/// The longest username fragment or password, in characters (RFC 8839 §5.4). The RFC's least lengths, 4 and 22, are not enforced.
-const CREDENTIAL_MAX: usize = 256;
-/// The most candidates that are read.
-const CANDIDATES_MAX: usize = 64;
+/// Maximum length of a username fragment or password, in characters (RFC 8839 §5.4). The RFC's minimums of 4
+/// and 22 are not enforced.
+const MAX_CREDENTIAL_LEN: usize = 256;
+/// Maximum number of candidates that are parsed.
+const MAX_CANDIDATES: usize = 64;
 
-/// The ICE credentials of one side (RFC 8839 §5.4).
+/// The ICE credentials of one peer (RFC 8839 §5.4).
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Credentials {
+pub(super) struct IceCredentials {
     pub(super) ufrag: String,
     pub(super) password: String,
 }
 
-/// What a probe needs of an answer.
+/// The parts of an SDP answer that a probe needs.
 #[derive(Debug, PartialEq)]
-pub(super) struct Answer {
-    pub(super) credentials: Credentials,
+pub(super) struct SdpAnswer {
+    pub(super) credentials: IceCredentials,
     /// The server's UDP candidates.
     pub(super) candidates: Vec<SocketAddr>,
 }
 
-/// An offer to send audio (Opus) and video (H.264), as encoders make it. `fingerprint` belongs to no certificate: the probe ends before
-/// DTLS begins.
-pub(super) fn offer(own: &Credentials, fingerprint: &[u8; 32]) -> String {
-    let fingerprint: Vec<String> = fingerprint.iter().map(|octet| format!("{octet:02X}")).collect();
+/// Builds an offer to send Opus audio and H.264 video, as an encoder would. `fingerprint` need not match a
+/// certificate, because the probe ends before DTLS starts.
+pub(super) fn build_offer(local: &IceCredentials, fingerprint: &[u8; 32]) -> String {
+    let fingerprint: Vec<String> = fingerprint.iter().map(|byte| format!("{byte:02X}")).collect();
     let transport = format!(
         "c=IN IP4 0.0.0.0\r\na=ice-ufrag:{}\r\na=ice-pwd:{}\r\na=fingerprint:sha-256 {}\r\na=setup:actpass\r\n\
          a=sendonly\r\na=rtcp-mux\r\n",
-        own.ufrag,
-        own.password,
+        local.ufrag,
+        local.password,
         fingerprint.join(":"),
     );
-    let source = |number: u32, kind: &str| {
+    let source = |ssrc: u32, kind: &str| {
         format!(
-            "a=msid:steerdns {kind}\r\na=ssrc:{number} cname:steerdns\r\na=ssrc:{number} msid:steerdns {kind}\r\n"
+            "a=msid:steerdns {kind}\r\na=ssrc:{ssrc} cname:steerdns\r\na=ssrc:{ssrc} msid:steerdns {kind}\r\n"
         )
     };
     let mut text = String::from(
         "v=0\r\no=- 1 1 IN IP4 127.0.0.1\r\ns=-\r\nt=0 0\r\na=group:BUNDLE 0 1\r\na=msid-semantic:WMS *\r\n",
     );
-    let mut add = |media: &str, mid: u32, codec: &str, source: &str| {
+    let mut add_media = |media: &str, mid: u32, codec: &str, source: &str| {
         write!(text, "{media}\r\n{transport}a=mid:{mid}\r\n{codec}{source}").expect("a String takes all");
     };
     let opus = "a=rtpmap:111 opus/48000/2\r\na=fmtp:111 minptime=10;useinbandfec=1\r\n";
-    add("m=audio 9 UDP/TLS/RTP/SAVPF 111", 0, opus, &source(1001, "audio"));
+    add_media("m=audio 9 UDP/TLS/RTP/SAVPF 111", 0, opus, &source(1001, "audio"));
     let h264 = "a=rtpmap:96 H264/90000\r\na=rtcp-fb:96 nack\r\na=rtcp-fb:96 nack pli\r\n\
                 a=fmtp:96 level-asymmetry-allowed=1;packetization-mode=1;profile-level-id=42e01f\r\n";
-    add("m=video 9 UDP/TLS/RTP/SAVPF 96", 1, h264, &source(1002, "video"));
+    add_media("m=video 9 UDP/TLS/RTP/SAVPF 96", 1, h264, &source(1002, "video"));
     text
 }
 
-/// Parses an answer: the first credentials (all media are bundled), and the candidates.
-pub(super) fn answer(text: &[u8]) -> Result<Answer, &'static str> {
+/// Parses the candidates and the first credentials in an answer. All media are bundled, so one set is enough.
+pub(super) fn parse_answer(text: &[u8]) -> Result<SdpAnswer, &'static str> {
     let text = str::from_utf8(text).map_err(|_| "the answer is not UTF-8")?;
     let (mut ufrag, mut password, mut candidates) = (None, None, Vec::new());
     for line in text.lines() {
@@ -64,18 +66,19 @@ pub(super) fn answer(text: &[u8]) -> Result<Answer, &'static str> {
         match name {
             "ice-ufrag" => ufrag = ufrag.or(Some(value.trim())),
             "ice-pwd" => password = password.or(Some(value.trim())),
-            "candidate" if candidates.len() < CANDIDATES_MAX => candidates.extend(candidate(value)),
+            "candidate" if candidates.len() < MAX_CANDIDATES => candidates.extend(parse_candidate(value)),
             _ => {}
         }
     }
-    let fits = |credential: &&str| (1..=CREDENTIAL_MAX).contains(&credential.len());
-    let ufrag = ufrag.filter(fits).ok_or("the answer has no ice-ufrag")?.to_owned();
-    let password = password.filter(fits).ok_or("the answer has no ice-pwd")?.to_owned();
-    Ok(Answer { credentials: Credentials { ufrag, password }, candidates })
+    let has_valid_len = |credential: &&str| (1..=MAX_CREDENTIAL_LEN).contains(&credential.len());
+    let ufrag = ufrag.filter(has_valid_len).ok_or("the answer has no ice-ufrag")?.to_owned();
+    let password = password.filter(has_valid_len).ok_or("the answer has no ice-pwd")?.to_owned();
+    Ok(SdpAnswer { credentials: IceCredentials { ufrag, password }, candidates })
 }
 
-/// Parses `foundation component transport priority address port …` (RFC 8839 §5.1). `None` if it is not UDP, or has a host name.
-fn candidate(value: &str) -> Option<SocketAddr> {
+/// Parses `foundation component transport priority address port …` (RFC 8839 §5.1). Returns `None` if the
+/// candidate is not UDP or uses a hostname.
+fn parse_candidate(value: &str) -> Option<SocketAddr> {
     let mut fields = value.split_ascii_whitespace();
     let transport = fields.nth(2)?;
     let address: IpAddr = fields.nth(1)?.parse().ok()?;
@@ -96,32 +99,32 @@ mod tests {
                     a=candidate:1 1 TCP 1 192.0.2.1 8001 typ host tcptype passive\r\n\
                     a=candidate:2 1 UDP 1 2001:db8::1 8000 typ host\r\na=candidate:3 1 udp 1 x.local 8000 typ host\r\n\
                     a=candidate:4 1 udp\r\nm=video 9 UDP/TLS/RTP/SAVPF 96\r\na=ice-ufrag:later\r\na=ice-pwd:later\r\n";
-        let credentials = Credentials { ufrag: "abcd".into(), password: "0123456789012345678901".into() };
-        let candidates = ["192.0.2.1:8000", "[2001:db8::1]:8000"].map(|at| at.parse().unwrap()).to_vec();
-        assert_eq!(answer(text.as_bytes()), Ok(Answer { credentials, candidates }));
+        let credentials = IceCredentials { ufrag: "abcd".into(), password: "0123456789012345678901".into() };
+        let candidates =
+            ["192.0.2.1:8000", "[2001:db8::1]:8000"].map(|address| address.parse().unwrap()).to_vec();
+        assert_eq!(parse_answer(text.as_bytes()), Ok(SdpAnswer { credentials, candidates }));
     }
 
     #[test]
     fn an_answer_without_credentials_is_an_error() {
-        assert_eq!(answer(b"v=0\r\n"), Err("the answer has no ice-ufrag"));
-        assert_eq!(answer(b"a=ice-ufrag:a\r\na=ice-pwd:\r\n"), Err("the answer has no ice-pwd"));
-        assert_eq!(answer(&[0xFF]), Err("the answer is not UTF-8"));
+        assert_eq!(parse_answer(b"v=0\r\n"), Err("the answer has no ice-ufrag"));
+        assert_eq!(parse_answer(b"a=ice-ufrag:a\r\na=ice-pwd:\r\n"), Err("the answer has no ice-pwd"));
+        assert_eq!(parse_answer(&[0xFF]), Err("the answer is not UTF-8"));
     }
 
     #[test]
-    fn an_offer_is_read_back_as_an_answer() {
-        let own = Credentials { ufrag: "abcd".into(), password: "p".repeat(24) };
-        let text = offer(&own, &[0xAB; 32]);
-        assert_eq!(answer(text.as_bytes()).unwrap().credentials, own);
+    fn offer_can_be_parsed_as_an_answer() {
+        let local = IceCredentials { ufrag: "abcd".into(), password: "p".repeat(24) };
+        let text = build_offer(&local, &[0xAB; 32]);
+        assert_eq!(parse_answer(text.as_bytes()).unwrap().credentials, local);
         assert!(text.lines().all(|line| line.as_bytes()[1] == b'='), "{text}");
         assert_eq!(text.matches("\r\n").count(), text.lines().count());
     }
 
     proptest! {
-        // Reading an answer never panics.
         #[test]
-        fn any_answer_is_read(text in "(a=(candidate|ice-ufrag|ice-pwd):[a-z0-9 .:]{0,60}\r\n|\\PC{0,20}\r\n){0,30}") {
-            let _ = answer(text.as_bytes());
+        fn parsing_never_panics(text in "(a=(candidate|ice-ufrag|ice-pwd):[a-z0-9 .:]{0,60}\r\n|\\PC{0,20}\r\n){0,30}") {
+            let _ = parse_answer(text.as_bytes());
         }
     }
 }

@@ -1,65 +1,67 @@
-//! SRT probes: the caller's handshake (draft-sharabayko-srt §4.3.1): induction, and a conclusion if a stream is named.
+//! SRT probes: performs the caller's handshake (draft-sharabayko-srt §4.3.1). It sends an induction, plus a
+//! conclusion if the check names a stream.
 //!
 //! ```text
-//! induction  ->            version 4, type 1                    costs the listener nothing: it keeps no state, writes no log
-//!            <- induction  version 5, magic, a cookie
-//! conclusion ->            version 5, the cookie, HSREQ, SID    only where a stream is named; KMREQ with a passphrase
-//!            <- conclusion accepted, or a rejection 1000 + code
-//! data       ->            a picture, then padding              only where the check publishes: `sending`
-//! shutdown   ->            a second after the stream was accepted, even if that came too late for the probe
+//! induction  ->            version 4, type 1                    free for the listener: it stores no state and logs nothing
+//!            <- induction  version 5, magic, cookie
+//! conclusion ->            version 5, cookie, HSREQ, SID        only if a stream is named; adds KMREQ with a passphrase
+//!            <- conclusion accepted, or rejected with 1000 + code
+//! data       ->            test frames, then padding            only if the check publishes: see `srt_publish`
+//! shutdown   ->            one second after the stream was accepted, even if that was too late for the probe
 //! ```
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Probe;
-use super::fault::Fault;
-use super::sending::Accepted;
-use super::udp::{self, Datagrams};
+use super::ProbeContext;
+use super::error::ProbeError;
+use super::srt_publish::SrtSender;
+use super::udp::{self, UdpProbeSocket};
 use crate::health::check::{SrtCheck, SrtRejectPolicy};
 
-/// The length of a packet header, in octets (§3).
-pub(super) const HEADER: usize = 16;
-/// The length of a handshake without extensions, including the header (§3.2.1).
-const HANDSHAKE: usize = 64;
-/// The first two octets of control packets: the control bit and the type.
-const IS_HANDSHAKE: u16 = 0x8000;
-pub(super) const IS_SHUTDOWN: u16 = 0x8005;
-/// The extension field of an induction: 2 from the caller, the magic from the listener.
-const DATAGRAMS: u16 = 2;
-const MAGIC: u16 = 0x4A17;
-/// Types of handshakes (§3.2.1); from 1000 on they are rejections.
+/// Length of a packet header, in bytes (§3).
+pub(super) const HEADER_LEN: usize = 16;
+/// Length of a handshake packet without extensions, including the header (§3.2.1).
+const HANDSHAKE_LEN: usize = 64;
+/// The first two bytes of control packets: the control bit and the type.
+const TYPE_HANDSHAKE: u16 = 0x8000;
+pub(super) const TYPE_SHUTDOWN: u16 = 0x8005;
+/// The extension field of an induction: 2 from the caller, the magic value from the listener.
+const UDT_DGRAM: u16 = 2;
+const SRT_MAGIC: u16 = 0x4A17;
+/// Handshake types (§3.2.1). Values from 1000 up are rejections.
 const INDUCTION: u32 = 1;
 const CONCLUSION: u32 = 0xFFFF_FFFF;
-const REJECTIONS: u32 = 1000;
-/// How long to wait, after the probe, for a late acceptance that must be shut down. A listener drops a silent caller by itself after 5 s
-/// (libsrt).
-const FAREWELL_WITHIN: Duration = Duration::from_secs(5);
-/// How long an accepted stream stays open. If it closes before the listener's program has taken it from libsrt, the program may hang and
-/// accept no other stream (srt-live-transmit 1.5.1).
-const FAREWELL_AFTER: Duration = Duration::from_secs(1);
-/// The extensions that follow: HSREQ, and CONFIG with the stream id.
-const FLAGS: u16 = 1 | 4;
-/// The flag of the extension with key material, and the types of that extension in the request and the response (§3.2.1.2).
-const HAS_KEY: u16 = 2;
+const REJECTION_BASE: u32 = 1000;
+/// How long to wait after the probe for a late acceptance, which must be shut down. A libsrt listener drops a
+/// silent caller on its own after 5 s.
+const LATE_ACCEPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an accepted stream stays open. If it closes before the listening application has accepted it from
+/// libsrt, the application may hang and accept no further streams (srt-live-transmit 1.5.1).
+const SHUTDOWN_DELAY: Duration = Duration::from_secs(1);
+/// Flags for the extensions that follow: HSREQ, and CONFIG with the stream ID.
+const EXTENSION_FLAGS: u16 = 1 | 4;
+/// The flag for the key material extension, and that extension's types in the request and the response
+/// (§3.2.1.2).
+const KMREQ_FLAG: u16 = 2;
 const KMREQ: u16 = 3;
 const KMRSP: u16 = 4;
 /// The encryption field that proposes AES-128.
 const AES_128: u8 = 2;
 /// The type of the listener's response to HSREQ (§3.2.1.1).
 const HSRSP: u16 = 2;
-/// The rejection that libsrt sends when its program has stopped accepting callers.
+/// The rejection that libsrt sends when its application has stopped accepting callers.
 const BACKLOG_FULL: u32 = 1005;
-/// The rejection of a wrong passphrase.
+/// The rejection for a wrong passphrase.
 const WRONG_PASSPHRASE: u32 = 1010;
 /// HSREQ (§3.2.1.1): our version, the flags of a live sender, and latencies in both directions in ms.
 const HSREQ: [u8; 16] = [0, 1, 0, 3, 0, 1, 5, 1, 0, 0, 0, 0xBF, 0, 120, 0, 120];
-/// The type of the stream id's extension (§3.2.1.3).
+/// The type of the stream ID extension (§3.2.1.3).
 const SID: u16 = 5;
 
-/// Names of rejection codes (libsrt's access control); others are reported by number.
-const REASONS: [(u32, &str); 28] = [
+/// Names of rejection codes (libsrt's access control). Other codes are reported by number.
+const REJECTION_REASONS: [(u32, &str); 28] = [
     (1000, "unknown"),
     (1001, "system"),
     (1002, "by the application"),
@@ -90,189 +92,214 @@ const REASONS: [(u32, &str); 28] = [
     (2503, "down"),
 ];
 
-/// A received handshake.
+/// A handshake packet from the listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Reply {
+struct HandshakeReply {
     version: u32,
     /// The extension field.
-    extensions: u16,
+    extension_field: u16,
     kind: u32,
-    /// The listener's socket id.
-    socket: u32,
+    /// The listener's socket ID.
+    socket_id: u32,
     cookie: u32,
-    /// Whether the listener sent key material back: it could unwrap our key.
-    has_key: bool,
-    /// How long the listener buffers a packet before its program can read it.
+    /// Whether the listener echoed the key material, which means it could unwrap our key.
+    has_key_material: bool,
+    /// How long the listener buffers a packet before its application can read it.
     latency: Duration,
 }
 
-/// Performs the handshake as far as the check requires.
-pub(super) async fn shake(probe: &Probe<'_>, srt: &SrtCheck) -> Result<(), Fault> {
-    let (to, secrets, deadline) = (probe.aim.probe_addr, &probe.aim.check.secrets, &probe.deadline);
-    let [a, b, c, d, e, f, g, h] = super::random()?;
-    // The top bits stay clear: in a socket id they mark groups, in a packet number control packets.
-    let socket = u32::from_be_bytes([a & 0x3F, b, c, d]);
-    let first = u32::from_be_bytes([e & 0x7F, f, g, h]);
-    let asking = udp::connect(to).await?;
-    let reply_to_us = |octets: &[u8]| read(octets, socket);
+/// Performs as much of the handshake as the check requires, and publishes the test frames if configured.
+pub(super) async fn probe_srt(probe: &ProbeContext<'_>, check: &SrtCheck) -> Result<(), ProbeError> {
+    let (address, secrets, deadline) = (probe.spec.probe_addr, &probe.spec.check.secrets, &probe.deadline);
+    let [a, b, c, d, e, f, g, h] = super::random_bytes()?;
+    // Clear the top bits: they mark a group in a socket ID, and a control packet in a sequence number.
+    let socket_id = u32::from_be_bytes([a & 0x3F, b, c, d]);
+    let initial_sequence = u32::from_be_bytes([e & 0x7F, f, g, h]);
+    let udp_socket = udp::connect(address).await?;
+    let parse_own_reply = |bytes: &[u8]| parse_handshake(bytes, socket_id);
 
-    let hello = handshake([4, INDUCTION, 0], DATAGRAMS, [first, socket], to.ip(), &[]);
-    let induced = |octets: &[u8]| reply_to_us(octets).filter(|reply| reply.kind != CONCLUSION);
-    let induced = asking.ask("handshake", &hello, deadline, induced).await?;
-    if induced.kind >= REJECTIONS {
-        return rejected(induced.kind, srt);
+    let induction =
+        build_handshake([4, INDUCTION, 0], UDT_DGRAM, [initial_sequence, socket_id], address.ip(), &[]);
+    let parse_induction = |bytes: &[u8]| parse_own_reply(bytes).filter(|reply| reply.kind != CONCLUSION);
+    let induction_reply = udp_socket.send_request("handshake", &induction, deadline, parse_induction).await?;
+    if induction_reply.kind >= REJECTION_BASE {
+        return evaluate_rejection(induction_reply.kind, check);
     }
-    if (induced.version, induced.extensions, induced.kind) != (5, MAGIC, INDUCTION) {
-        let Reply { version, extensions, .. } = induced;
-        let what = format!("version {version} with {extensions:#06x}, not 5 with {MAGIC:#06x}");
-        return Err(Fault::at("handshake", what));
+    if (induction_reply.version, induction_reply.extension_field, induction_reply.kind)
+        != (5, SRT_MAGIC, INDUCTION)
+    {
+        let HandshakeReply { version, extension_field, .. } = induction_reply;
+        let message = format!("version {version} with {extension_field:#06x}, not 5 with {SRT_MAGIC:#06x}");
+        return Err(ProbeError::at_layer("handshake", message));
     }
-    let streamid = match (&srt.publish, &srt.streamid) {
-        (Some(name), _) => probe.memory.next_stream()?.srt_stream_id(srt, name),
+    let streamid = match (&check.publish, &check.streamid) {
+        (Some(name), _) => probe.target_state.next_stream_suffix()?.srt_stream_id(check, name),
         (None, Some(streamid)) => streamid.clone(),
         (None, None) => return Ok(()),
     };
 
-    let key = secrets.passphrase.as_ref().map(|words| probe.prepared.stream_key(words)).transpose()?;
-    let material = key.as_ref().map(|key| extension(KMREQ, &key.message)).unwrap_or_default();
-    let extensions = [&HSREQ[..], &sid(&secrets.substitute_key(&streamid)), &material].concat();
-    let flags = if key.is_some() { FLAGS | HAS_KEY } else { FLAGS };
-    let wish = handshake([5, CONCLUSION, induced.cookie], flags, [first, socket], to.ip(), &extensions);
-    let mut stream = Stream { asking: Arc::new(asking), socket, answered: None };
-    let concluded = stream.asking.ask("stream", &wish, deadline, |octets| conclusion(octets, socket)).await?;
-    stream.answered = Some(concluded);
-    match concluded.kind {
+    let key = secrets
+        .passphrase
+        .as_ref()
+        .map(|passphrase| probe.check_state.generate_stream_key(passphrase))
+        .transpose()?;
+    let key_material = key.as_ref().map(|key| build_extension(KMREQ, &key.key_material)).unwrap_or_default();
+    let extensions =
+        [&HSREQ[..], &build_stream_id_extension(&secrets.substitute_key(&streamid)), &key_material].concat();
+    let flags = if key.is_some() { EXTENSION_FLAGS | KMREQ_FLAG } else { EXTENSION_FLAGS };
+    let conclusion = build_handshake(
+        [5, CONCLUSION, induction_reply.cookie],
+        flags,
+        [initial_sequence, socket_id],
+        address.ip(),
+        &extensions,
+    );
+    let mut guard = SrtShutdownGuard { udp_socket: Arc::new(udp_socket), socket_id, reply: None };
+    let conclusion_reply = guard
+        .udp_socket
+        .send_request("stream", &conclusion, deadline, |bytes| parse_conclusion_reply(bytes, socket_id))
+        .await?;
+    guard.reply = Some(conclusion_reply);
+    match conclusion_reply.kind {
         // A listener without `enforcedencryption` accepts a caller whose stream it cannot decrypt.
-        CONCLUSION if key.is_some() && !concluded.has_key => rejected(WRONG_PASSPHRASE, srt),
-        CONCLUSION if srt.publish.is_some() => {
-            let accepted = Accepted {
-                asking: &stream.asking,
-                ours: socket,
-                theirs: concluded.socket,
-                first,
-                since: deadline.passed(),
-                latency: concluded.latency,
+        CONCLUSION if key.is_some() && !conclusion_reply.has_key_material => {
+            evaluate_rejection(WRONG_PASSPHRASE, check)
+        }
+        CONCLUSION if check.publish.is_some() => {
+            let sender = SrtSender {
+                socket: &guard.udp_socket,
+                local_socket_id: socket_id,
+                peer_socket_id: conclusion_reply.socket_id,
+                initial_sequence,
+                accepted_at: deadline.elapsed(),
+                latency: conclusion_reply.latency,
                 key: key.as_ref(),
             };
-            accepted.publish(deadline).await
+            sender.publish(deadline).await
         }
         CONCLUSION => Ok(()),
-        REJECTIONS..CONCLUSION => rejected(concluded.kind, srt),
-        kind => Err(Fault::at("stream", format!("a handshake of type {kind}, not a conclusion"))),
+        REJECTION_BASE..CONCLUSION => evaluate_rejection(conclusion_reply.kind, check),
+        kind => Err(ProbeError::at_layer("stream", format!("a handshake of type {kind}, not a conclusion"))),
     }
 }
 
-/// A requested stream. Dropping it shuts the stream down, whether the probe ended, timed out or was withdrawn. A listener with a single
-/// caller at a time would otherwise be closed to all others for some seconds.
-struct Stream {
-    asking: Arc<Datagrams>,
-    /// Our socket id.
-    socket: u32,
-    /// The listener's answer, if it has arrived.
-    answered: Option<Reply>,
+/// Shuts down a requested stream on drop, whether the probe finished, timed out or was canceled. Otherwise a
+/// listener that accepts one caller at a time would be blocked for several seconds.
+struct SrtShutdownGuard {
+    udp_socket: Arc<UdpProbeSocket>,
+    /// Our socket ID.
+    socket_id: u32,
+    /// The listener's reply to the conclusion, if it has arrived.
+    reply: Option<HandshakeReply>,
 }
 
-impl Drop for Stream {
+impl Drop for SrtShutdownGuard {
     fn drop(&mut self) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let (asking, socket, answered) = (self.asking.clone(), self.socket, self.answered);
+        let (udp_socket, socket_id, received_reply) = (self.udp_socket.clone(), self.socket_id, self.reply);
         runtime.spawn(async move {
-            let late = asking.receive(|octets| conclusion(octets, socket));
-            let reply = match answered {
+            let late_reply = udp_socket.receive(|bytes| parse_conclusion_reply(bytes, socket_id));
+            let reply = match received_reply {
                 Some(reply) => reply,
-                None => match tokio::time::timeout(FAREWELL_WITHIN, late).await {
+                None => match tokio::time::timeout(LATE_ACCEPT_TIMEOUT, late_reply).await {
                     Ok(Ok(reply)) => reply,
                     _ => return,
                 },
             };
             if reply.kind == CONCLUSION {
-                tokio::time::sleep(FAREWELL_AFTER).await;
-                asking.send_and_forget(&shutdown(reply.socket));
+                tokio::time::sleep(SHUTDOWN_DELAY).await;
+                udp_socket.send_and_forget(&build_shutdown(reply.socket_id));
             }
         });
     }
 }
 
-/// Reads the answer to a conclusion. A second answer to a repeated induction is ignored.
-fn conclusion(octets: &[u8], socket: u32) -> Option<Reply> {
-    read(octets, socket).filter(|reply| reply.kind != INDUCTION)
+/// Parses the reply to a conclusion. Ignores a duplicate reply to a retransmitted induction.
+fn parse_conclusion_reply(bytes: &[u8], socket_id: u32) -> Option<HandshakeReply> {
+    parse_handshake(bytes, socket_id).filter(|reply| reply.kind != INDUCTION)
 }
 
-fn rejected(code: u32, srt: &SrtCheck) -> Result<(), Fault> {
-    match srt.on_reject {
+/// Maps a rejection code to a probe result. It is a success if the check accepts rejections, unless the
+/// listener's backlog is full.
+fn evaluate_rejection(code: u32, check: &SrtCheck) -> Result<(), ProbeError> {
+    match check.on_reject {
         SrtRejectPolicy::Pass if code != BACKLOG_FULL => Ok(()),
         SrtRejectPolicy::Pass | SrtRejectPolicy::Fail => {
-            let reason = REASONS.iter().find(|(known, _)| *known == code);
-            let reason = reason.map_or(String::new(), |(_, words)| format!(" ({words})"));
-            Err(Fault::at("stream", format!("rejected: {code}{reason}")))
+            let reason = REJECTION_REASONS.iter().find(|(known, _)| *known == code);
+            let reason = reason.map_or(String::new(), |(_, name)| format!(" ({name})"));
+            Err(ProbeError::at_layer("stream", format!("rejected: {code}{reason}")))
         }
     }
 }
 
-fn handshake(
+/// Builds a handshake packet for the listener at `peer`, followed by the encoded `extensions`.
+fn build_handshake(
     [version, kind, cookie]: [u32; 3],
-    field: u16,
-    [first, socket]: [u32; 2],
+    extension_field: u16,
+    [initial_sequence, socket_id]: [u32; 2],
     peer: IpAddr,
     extensions: &[u8],
 ) -> Vec<u8> {
-    let mut octets = control(IS_HANDSHAKE, 0);
-    octets.extend(version.to_be_bytes());
-    octets.extend([0, if kind == CONCLUSION && field & HAS_KEY != 0 { AES_128 } else { 0 }]);
-    octets.extend(field.to_be_bytes());
-    // The first packet number, the MTU, the flow window: libsrt's defaults.
-    for word in [first, 1500, 8192, kind, socket, cookie] {
-        octets.extend(word.to_be_bytes());
+    let mut bytes = build_control_header(TYPE_HANDSHAKE, 0);
+    bytes.extend(version.to_be_bytes());
+    bytes.extend([0, if kind == CONCLUSION && extension_field & KMREQ_FLAG != 0 { AES_128 } else { 0 }]);
+    bytes.extend(extension_field.to_be_bytes());
+    // The initial sequence number, then libsrt's default MTU and flow window.
+    for value in [initial_sequence, 1500, 8192, kind, socket_id, cookie] {
+        bytes.extend(value.to_be_bytes());
     }
-    octets.extend(swapped(&match peer {
+    bytes.extend(swap_word_bytes(&match peer {
         IpAddr::V4(v4) => [&v4.octets()[..], &[0; 12]].concat(),
         IpAddr::V6(v6) => v6.octets().to_vec(),
     }));
-    octets.extend(extensions);
-    octets
+    bytes.extend(extensions);
+    bytes
 }
 
-/// The header of a control packet with this type and destination socket. Its timestamp is 0: the connection begins with it.
-pub(super) fn control(kind: u16, socket: u32) -> Vec<u8> {
-    let mut octets = kind.to_be_bytes().to_vec();
-    octets.extend([0; 10]);
-    octets.extend(socket.to_be_bytes());
-    octets
+/// Builds the header of a control packet with this type and destination socket ID. Its timestamp is 0, the
+/// start of the connection.
+pub(super) fn build_control_header(kind: u16, socket_id: u32) -> Vec<u8> {
+    let mut bytes = kind.to_be_bytes().to_vec();
+    bytes.extend([0; 10]);
+    bytes.extend(socket_id.to_be_bytes());
+    bytes
 }
 
-fn shutdown(socket: u32) -> Vec<u8> {
-    [control(IS_SHUTDOWN, socket), vec![0; 4]].concat()
+fn build_shutdown(socket_id: u32) -> Vec<u8> {
+    [build_control_header(TYPE_SHUTDOWN, socket_id), vec![0; 4]].concat()
 }
 
-/// The stream id extension. `check` limits the id to 512 octets.
-fn sid(streamid: &str) -> Vec<u8> {
+/// Builds the stream ID extension. `check` limits the ID to 512 bytes.
+fn build_stream_id_extension(streamid: &str) -> Vec<u8> {
     let mut text = streamid.as_bytes().to_vec();
     text.resize(text.len().next_multiple_of(4), 0);
-    extension(SID, &swapped(&text))
+    build_extension(SID, &swap_word_bytes(&text))
 }
 
-/// An extension of a handshake; its content is whole words.
-fn extension(kind: u16, content: &[u8]) -> Vec<u8> {
-    let words = u16::try_from(content.len() / 4).unwrap_or(u16::MAX);
-    [&kind.to_be_bytes()[..], &words.to_be_bytes(), content].concat()
+/// Builds a handshake extension. The length of `content` must be a multiple of four bytes.
+fn build_extension(kind: u16, content: &[u8]) -> Vec<u8> {
+    let word_count = u16::try_from(content.len() / 4).unwrap_or(u16::MAX);
+    [&kind.to_be_bytes()[..], &word_count.to_be_bytes(), content].concat()
 }
 
-/// Whether these extensions have key material. A KMRSP of one word is the listener's error instead.
-fn has_key(extensions: &[u8]) -> bool {
+/// Returns whether the extensions include key material. A four-byte KMRSP is an error code from the listener
+/// instead.
+fn has_key_material(extensions: &[u8]) -> bool {
     find_extension(extensions, KMRSP).is_some_and(|content| content.len() > 4)
 }
 
-/// The listener's latency as a receiver: the upper half of the third word of HSRSP.
-fn latency(extensions: &[u8]) -> Duration {
-    let field = find_extension(extensions, HSRSP).and_then(|content| content.get(8..)?.first_chunk());
-    Duration::from_millis(field.map_or(0, |ms| u16::from_be_bytes(*ms).into()))
+/// Returns the listener's receive latency, from the upper half of the third word of HSRSP, or zero if it is
+/// missing.
+fn parse_latency(extensions: &[u8]) -> Duration {
+    let latency_field = find_extension(extensions, HSRSP).and_then(|content| content.get(8..)?.first_chunk());
+    Duration::from_millis(latency_field.map_or(0, |ms| u16::from_be_bytes(*ms).into()))
 }
 
-/// The content of the first extension of a type.
+/// Returns the content of the first extension of type `kind`.
 fn find_extension(mut extensions: &[u8], kind: u16) -> Option<&[u8]> {
     while let Some(([a, b, c, d], rest)) = extensions.split_first_chunk() {
-        let words = usize::from(u16::from_be_bytes([*c, *d]));
-        let (content, rest) = rest.split_at_checked(4 * words)?;
+        let word_count = usize::from(u16::from_be_bytes([*c, *d]));
+        let (content, rest) = rest.split_at_checked(4 * word_count)?;
         if u16::from_be_bytes([*a, *b]) == kind {
             return Some(content);
         }
@@ -281,25 +308,27 @@ fn find_extension(mut extensions: &[u8], kind: u16) -> Option<&[u8]> {
     None
 }
 
-/// Reverses each word of four octets, as libsrt does with everything that is not a number.
-fn swapped(octets: &[u8]) -> Vec<u8> {
-    octets.chunks(4).flat_map(|word| word.iter().rev().copied()).collect()
+/// Reverses each four-byte group, as libsrt does for all non-numeric fields.
+fn swap_word_bytes(bytes: &[u8]) -> Vec<u8> {
+    bytes.chunks(4).flat_map(|group| group.iter().rev().copied()).collect()
 }
 
-/// Reads a handshake that is addressed to our socket.
-fn read(octets: &[u8], socket: u32) -> Option<Reply> {
-    let (octets, extensions) = octets.split_first_chunk::<HANDSHAKE>()?;
-    let word = |at: usize| u32::from_be_bytes([octets[at], octets[at + 1], octets[at + 2], octets[at + 3]]);
-    let half = |at: usize| u16::from_be_bytes([octets[at], octets[at + 1]]);
-    let ours = half(0) == IS_HANDSHAKE && word(HEADER - 4) == socket;
-    ours.then(|| Reply {
-        version: word(HEADER),
-        extensions: half(HEADER + 6),
-        kind: word(HEADER + 20),
-        socket: word(HEADER + 24),
-        cookie: word(HEADER + 28),
-        has_key: has_key(extensions),
-        latency: latency(extensions),
+/// Parses a handshake packet. Returns `None` unless it is addressed to `socket_id`.
+fn parse_handshake(bytes: &[u8], socket_id: u32) -> Option<HandshakeReply> {
+    let (bytes, extensions) = bytes.split_first_chunk::<HANDSHAKE_LEN>()?;
+    let read_u32 = |offset: usize| {
+        u32::from_be_bytes([bytes[offset], bytes[offset + 1], bytes[offset + 2], bytes[offset + 3]])
+    };
+    let read_u16 = |offset: usize| u16::from_be_bytes([bytes[offset], bytes[offset + 1]]);
+    let is_ours = read_u16(0) == TYPE_HANDSHAKE && read_u32(HEADER_LEN - 4) == socket_id;
+    is_ours.then(|| HandshakeReply {
+        version: read_u32(HEADER_LEN),
+        extension_field: read_u16(HEADER_LEN + 6),
+        kind: read_u32(HEADER_LEN + 20),
+        socket_id: read_u32(HEADER_LEN + 24),
+        cookie: read_u32(HEADER_LEN + 28),
+        has_key_material: has_key_material(extensions),
+        latency: parse_latency(extensions),
     })
 }
 
@@ -310,40 +339,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_handshake_reads_as_it_was_written() {
-        let octets = handshake([5, CONCLUSION, 7], FLAGS, [1, 9], "192.0.2.1".parse().unwrap(), &[]);
-        let to_nine = [&octets[..12], &9u32.to_be_bytes(), &octets[16..]].concat();
-        let reply = Reply {
+    fn handshake_round_trips() {
+        let bytes =
+            build_handshake([5, CONCLUSION, 7], EXTENSION_FLAGS, [1, 9], "192.0.2.1".parse().unwrap(), &[]);
+        let addressed = [&bytes[..12], &9u32.to_be_bytes(), &bytes[16..]].concat();
+        let reply = HandshakeReply {
             version: 5,
-            extensions: FLAGS,
+            extension_field: EXTENSION_FLAGS,
             kind: CONCLUSION,
-            socket: 9,
+            socket_id: 9,
             cookie: 7,
-            has_key: false,
+            has_key_material: false,
             latency: Duration::ZERO,
         };
-        assert_eq!(octets.len(), HANDSHAKE);
-        assert_eq!(read(&to_nine, 9), Some(reply));
-        assert_eq!(read(&to_nine, 8), None, "it is for another");
+        assert_eq!(bytes.len(), HANDSHAKE_LEN);
+        assert_eq!(parse_handshake(&addressed, 9), Some(reply));
+        assert_eq!(parse_handshake(&addressed, 8), None, "it is for another");
     }
 
     #[test]
-    fn addresses_and_stream_ids_stand_word_by_word_the_other_way_round() {
-        let octets = handshake([4, 1, 0], 2, [0, 0], "192.0.2.1".parse().unwrap(), &[]);
-        assert_eq!(octets[48..56], [1, 2, 0, 192, 0, 0, 0, 0]);
-        assert_eq!(sid("#!::r"), [0, 5, 0, 2, b':', b':', b'!', b'#', 0, 0, 0, b'r']);
+    fn addresses_and_stream_ids_are_byte_swapped() {
+        let bytes = build_handshake([4, 1, 0], 2, [0, 0], "192.0.2.1".parse().unwrap(), &[]);
+        assert_eq!(bytes[48..56], [1, 2, 0, 192, 0, 0, 0, 0]);
+        assert_eq!(build_stream_id_extension("#!::r"), [0, 5, 0, 2, b':', b':', b'!', b'#', 0, 0, 0, b'r']);
     }
 
     #[test]
-    fn a_rejection_has_its_reason_where_it_is_a_failure() {
-        let srt = |rejected| SrtCheck { streamid: Some("s".into()), on_reject: rejected, publish: None };
-        assert!(rejected(1011, &srt(SrtRejectPolicy::Pass)).is_ok());
+    fn failing_rejection_includes_its_reason() {
+        let check = |rejected| SrtCheck { streamid: Some("s".into()), on_reject: rejected, publish: None };
+        assert!(evaluate_rejection(1011, &check(SrtRejectPolicy::Pass)).is_ok());
         assert!(
-            rejected(BACKLOG_FULL, &srt(SrtRejectPolicy::Pass)).is_err(),
+            evaluate_rejection(BACKLOG_FULL, &check(SrtRejectPolicy::Pass)).is_err(),
             "the program accepts no callers"
         );
-        let cause = |code| match rejected(code, &srt(SrtRejectPolicy::Fail)) {
-            Err(Fault::Target(cause)) => cause.to_string(),
+        let cause = |code| match evaluate_rejection(code, &check(SrtRejectPolicy::Fail)) {
+            Err(ProbeError::Target(cause)) => cause.to_string(),
             other => panic!("{other:?}"),
         };
         assert_eq!(cause(1011), "stream: rejected: 1011 (a passphrase on one side alone)");
@@ -353,9 +383,9 @@ mod tests {
     proptest! {
         // Packets for other sockets are ignored.
         #[test]
-        fn reading_never_panics(octets in prop::collection::vec(any::<u8>(), 0..100), socket in any::<u32>()) {
-            let ours = octets.get(12..16) == Some(&socket.to_be_bytes()[..]);
-            prop_assert!(ours || read(&octets, socket).is_none());
+        fn parsing_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..100), socket_id in any::<u32>()) {
+            let is_ours = bytes.get(12..16) == Some(&socket_id.to_be_bytes()[..]);
+            prop_assert!(is_ours || parse_handshake(&bytes, socket_id).is_none());
         }
     }
 }

@@ -1,75 +1,78 @@
-//! STUN probes: a binding request (RFC 8489), answered with our address.
+//! STUN probes: sends a Binding request (RFC 8489) and expects our address in the response.
 
 use std::net::SocketAddr;
 
-use super::deadline::Deadline;
-use super::fault::Fault;
+use super::deadline::ProbeDeadline;
+use super::error::ProbeError;
 use super::udp;
 
 const LAYER: &str = "binding";
-/// The length of the header, in octets (§5).
-const HEADER: usize = 20;
-const REQUEST: u16 = 0x0001;
-const SUCCESS: u16 = 0x0101;
-const ERROR: u16 = 0x0111;
+/// Length of the header, in bytes (§5).
+const HEADER_LEN: usize = 20;
+const BINDING_REQUEST: u16 = 0x0001;
+const BINDING_SUCCESS: u16 = 0x0101;
+const BINDING_ERROR: u16 = 0x0111;
 /// The magic cookie (§5).
-const MAGIC: [u8; 4] = [0x21, 0x12, 0xA4, 0x42];
+const MAGIC_COOKIE: [u8; 4] = [0x21, 0x12, 0xA4, 0x42];
 const ERROR_CODE: u16 = 0x0009;
 const XOR_MAPPED_ADDRESS: u16 = 0x0020;
 
-/// The transaction id that a request and its response share.
-type Transaction = [u8; 12];
+/// The transaction ID shared by a request and its response.
+type StunTransactionId = [u8; 12];
 
-/// Asks for our address as the server sees it; any address is a success.
-pub(super) async fn bind(to: SocketAddr, deadline: &Deadline) -> Result<(), Fault> {
-    let transaction: Transaction = super::random()?;
-    let [high, low] = REQUEST.to_be_bytes();
-    let request = [&[high, low, 0, 0], &MAGIC[..], &transaction].concat();
-    let asking = udp::connect(to).await?;
-    asking.ask(LAYER, &request, deadline, |octets| read(octets, &transaction)).await?
+/// Requests our address as the server sees it. Any valid address is a success.
+pub(super) async fn probe_stun(address: SocketAddr, deadline: &ProbeDeadline) -> Result<(), ProbeError> {
+    let transaction_id: StunTransactionId = super::random_bytes()?;
+    let [high, low] = BINDING_REQUEST.to_be_bytes();
+    let request = [&[high, low, 0, 0], &MAGIC_COOKIE[..], &transaction_id].concat();
+    let socket = udp::connect(address).await?;
+    socket.send_request(LAYER, &request, deadline, |bytes| validate_response(bytes, &transaction_id)).await?
 }
 
-/// Reads a response; `None` if it does not answer our request.
-fn read(octets: &[u8], transaction: &Transaction) -> Option<Result<(), Fault>> {
-    let (header, rest) = octets.split_first_chunk::<HEADER>()?;
+/// Validates a Binding response. Returns `None` if the datagram is not a response to this transaction.
+fn validate_response(bytes: &[u8], transaction_id: &StunTransactionId) -> Option<Result<(), ProbeError>> {
+    let (header, rest) = bytes.split_first_chunk::<HEADER_LEN>()?;
     let kind = u16::from_be_bytes([header[0], header[1]]);
     let length = usize::from(u16::from_be_bytes([header[2], header[3]]));
-    if header[4..8] != MAGIC || header[8..] != *transaction || !matches!(kind, SUCCESS | ERROR) {
+    if header[4..8] != MAGIC_COOKIE
+        || header[8..] != *transaction_id
+        || !matches!(kind, BINDING_SUCCESS | BINDING_ERROR)
+    {
         return None;
     }
     let Some(attributes) = rest.get(..length) else {
-        return Some(Err(Fault::at(LAYER, "the response is truncated")));
+        return Some(Err(ProbeError::at_layer(LAYER, "the response is truncated")));
     };
     Some(match kind {
-        SUCCESS => match attribute(attributes, XOR_MAPPED_ADDRESS) {
-            Some(value) if is_address(value) => Ok(()),
-            Some(_) => Err(Fault::at(LAYER, "the response has an invalid address")),
-            None => Err(Fault::at(LAYER, "the response has no address")),
+        BINDING_SUCCESS => match find_attribute(attributes, XOR_MAPPED_ADDRESS) {
+            Some(value) if is_valid_address(value) => Ok(()),
+            Some(_) => Err(ProbeError::at_layer(LAYER, "the response has an invalid address")),
+            None => Err(ProbeError::at_layer(LAYER, "the response has no address")),
         },
-        _ => Err(Fault::at(LAYER, refusal(attribute(attributes, ERROR_CODE)))),
+        _ => Err(ProbeError::at_layer(LAYER, format_error_code(find_attribute(attributes, ERROR_CODE)))),
     })
 }
 
-/// The value of the first attribute of a type (§14).
-fn attribute(mut octets: &[u8], wanted: u16) -> Option<&[u8]> {
+/// Returns the value of the first attribute of type `kind` (§14).
+fn find_attribute(mut bytes: &[u8], kind: u16) -> Option<&[u8]> {
     loop {
-        let (head, rest) = octets.split_first_chunk::<4>()?;
+        let (head, rest) = bytes.split_first_chunk::<4>()?;
         let length = usize::from(u16::from_be_bytes([head[2], head[3]]));
         let value = rest.get(..length)?;
-        if u16::from_be_bytes([head[0], head[1]]) == wanted {
+        if u16::from_be_bytes([head[0], head[1]]) == kind {
             return Some(value);
         }
-        octets = rest.get(length.next_multiple_of(4)..)?;
+        bytes = rest.get(length.next_multiple_of(4)..)?;
     }
 }
 
-/// Whether this is an address and port of either family (§14.2).
-fn is_address(value: &[u8]) -> bool {
+/// Returns whether an attribute value is an IPv4 or IPv6 address with a port (§14.2).
+fn is_valid_address(value: &[u8]) -> bool {
     matches!((value.get(1), value.len()), (Some(1), 8) | (Some(2), 20))
 }
 
-/// The code and reason of an error (§14.8).
-fn refusal(value: Option<&[u8]>) -> String {
+/// Formats the code and reason of an ERROR-CODE attribute (§14.8).
+fn format_error_code(value: Option<&[u8]>) -> String {
     match value {
         Some([_, _, class, number, reason @ ..]) => {
             let code = u16::from(class & 7) * 100 + u16::from(*number);
@@ -85,58 +88,76 @@ mod tests {
 
     use super::*;
 
-    const OURS: Transaction = [7; 12];
+    const TRANSACTION_ID: StunTransactionId = [7; 12];
 
-    fn response(kind: u16, attributes: &[u8]) -> Vec<u8> {
+    fn build_response(kind: u16, attributes: &[u8]) -> Vec<u8> {
         let length = attributes.len() as u16;
-        [&kind.to_be_bytes()[..], &length.to_be_bytes(), &MAGIC, &OURS, attributes].concat()
+        [&kind.to_be_bytes()[..], &length.to_be_bytes(), &MAGIC_COOKIE, &TRANSACTION_ID, attributes].concat()
     }
 
-    fn judged(octets: &[u8]) -> String {
-        match read(octets, &OURS) {
+    fn validate_to_string(bytes: &[u8]) -> String {
+        match validate_response(bytes, &TRANSACTION_ID) {
             Some(Ok(())) => "succeeded".into(),
-            Some(Err(Fault::Target(cause))) => cause.to_string(),
+            Some(Err(ProbeError::Target(cause))) => cause.to_string(),
             other => format!("{other:?}"),
         }
     }
 
     /// As in RFC 5769 §2.2, SOFTWARE comes before the address.
     #[test]
-    fn an_address_is_found_behind_other_attributes() {
+    fn address_is_found_after_other_attributes() {
         let software = [&[0x80, 0x22, 0, 11][..], b"test vector ", &[][..]].concat();
         let v4 = [0, 0x20, 0, 8, 0, 1, 0xA1, 0x47, 0xE1, 0x12, 0xA6, 0x43];
-        assert_eq!(judged(&response(SUCCESS, &[&software[..], &v4].concat())), "succeeded");
+        assert_eq!(
+            validate_to_string(&build_response(BINDING_SUCCESS, &[&software[..], &v4].concat())),
+            "succeeded"
+        );
         let v6 = [&[0, 0x20, 0, 20, 0, 2, 0xA1, 0x47][..], &[9; 16]].concat();
-        assert_eq!(judged(&response(SUCCESS, &v6)), "succeeded");
+        assert_eq!(validate_to_string(&build_response(BINDING_SUCCESS, &v6)), "succeeded");
     }
 
     #[test]
-    fn failures_have_their_reason() {
+    fn failures_include_their_reason() {
         let error = [&[0, 9, 0, 16, 0, 0, 4, 1][..], b"Unauthorized"].concat();
-        assert_eq!(judged(&response(ERROR, &error)), "binding: error 401 Unauthorized");
-        assert_eq!(judged(&response(ERROR, &[])), "binding: an error response without a code");
-        assert_eq!(judged(&response(SUCCESS, &[])), "binding: the response has no address");
+        assert_eq!(
+            validate_to_string(&build_response(BINDING_ERROR, &error)),
+            "binding: error 401 Unauthorized"
+        );
+        assert_eq!(
+            validate_to_string(&build_response(BINDING_ERROR, &[])),
+            "binding: an error response without a code"
+        );
+        assert_eq!(
+            validate_to_string(&build_response(BINDING_SUCCESS, &[])),
+            "binding: the response has no address"
+        );
         let short = [0, 0x20, 0, 4, 0, 1, 2, 3];
-        assert_eq!(judged(&response(SUCCESS, &short)), "binding: the response has an invalid address");
-        let cut = response(SUCCESS, &short);
-        assert_eq!(judged(&cut[..24]), "binding: the response is truncated");
+        assert_eq!(
+            validate_to_string(&build_response(BINDING_SUCCESS, &short)),
+            "binding: the response has an invalid address"
+        );
+        let truncated = build_response(BINDING_SUCCESS, &short);
+        assert_eq!(validate_to_string(&truncated[..24]), "binding: the response is truncated");
     }
 
     #[test]
     fn datagrams_that_do_not_answer_our_request_are_ignored() {
-        let mut other = response(SUCCESS, &[]);
+        let mut other = build_response(BINDING_SUCCESS, &[]);
         other[19] = 8;
-        assert!(read(&other, &OURS).is_none(), "another transaction");
-        assert!(read(&response(REQUEST, &[]), &OURS).is_none(), "a request");
-        assert!(read(&[0; 20], &OURS).is_none(), "no STUN");
+        assert!(validate_response(&other, &TRANSACTION_ID).is_none(), "another transaction");
+        assert!(
+            validate_response(&build_response(BINDING_REQUEST, &[]), &TRANSACTION_ID).is_none(),
+            "a request"
+        );
+        assert!(validate_response(&[0; 20], &TRANSACTION_ID).is_none(), "no STUN");
     }
 
     proptest! {
         #[test]
-        fn reading_never_panics(attributes in prop::collection::vec(any::<u8>(), 0..80), cut in 0usize..100) {
-            let octets = response(SUCCESS, &attributes);
-            let _ = read(&octets[..cut.min(octets.len())], &OURS);
-            let _ = read(&response(ERROR, &attributes), &OURS);
+        fn parsing_never_panics(attributes in prop::collection::vec(any::<u8>(), 0..80), len in 0usize..100) {
+            let bytes = build_response(BINDING_SUCCESS, &attributes);
+            let _ = validate_response(&bytes[..len.min(bytes.len())], &TRANSACTION_ID);
+            let _ = validate_response(&build_response(BINDING_ERROR, &attributes), &TRANSACTION_ID);
         }
     }
 }

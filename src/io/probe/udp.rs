@@ -1,4 +1,4 @@
-//! Queries over UDP to one address.
+//! Sends UDP requests to a single target and receives its responses.
 #![allow(clippy::disallowed_methods, reason = "sockets are this shell's work")]
 
 use std::io;
@@ -6,83 +6,87 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use tokio::net::UdpSocket;
 
-use super::deadline::Deadline;
-use super::fault::Fault;
+use super::deadline::ProbeDeadline;
+use super::error::ProbeError;
 use super::tcp;
 
-/// The longest datagram that is read, in octets; longer ones are truncated. No expected answer needs more.
-const DATAGRAM_MAX: usize = 4096;
-/// An unanswered query is sent again after a third of the remaining time, since one lost packet is no failure. The deadline is four times
-/// the usual duration, so the repetition comes a little after the answer was due.
-const AGAIN_AFTER: u32 = 3;
+/// Receive buffer size. Longer datagrams are truncated, but no expected response needs more.
+const MAX_DATAGRAM_BYTES: usize = 4096;
+/// An unanswered request is retransmitted after a third of the remaining time, because one lost packet is not
+/// a failure. The deadline is four times the usual duration, so this happens shortly after the response was
+/// due.
+const RETRANSMIT_DIVISOR: u32 = 3;
 
-/// A connected UDP socket: it receives from the probed address only, and ICMP "port unreachable" arrives as an error.
+/// A connected UDP socket. It only receives from the probed address, and ICMP "port unreachable" surfaces as
+/// an error.
 #[derive(Debug)]
-pub(super) struct Datagrams {
+pub(super) struct UdpProbeSocket {
     socket: UdpSocket,
-    to: SocketAddr,
+    peer: SocketAddr,
 }
 
-/// Opens a socket; nothing is sent yet.
-pub(super) async fn connect(to: SocketAddr) -> Result<Datagrams, Fault> {
-    let any: IpAddr = match to {
+/// Opens a UDP socket connected to `peer`. Nothing is sent yet.
+pub(super) async fn connect(peer: SocketAddr) -> Result<UdpProbeSocket, ProbeError> {
+    let unspecified: IpAddr = match peer {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
-    let socket = UdpSocket::bind((any, 0)).await;
-    let socket = socket.map_err(|error| Fault::Local(format!("no UDP socket: {error}").into()))?;
-    socket.connect(to).await.map_err(|error| tcp::sort(&error, to))?;
-    // The kernel may have chosen the very port that is probed on this machine: then we would hear ourselves.
+    let socket = UdpSocket::bind((unspecified, 0)).await;
+    let socket = socket.map_err(|error| ProbeError::Local(format!("no UDP socket: {error}").into()))?;
+    socket.connect(peer).await.map_err(|error| tcp::classify_socket_error(&error, peer))?;
+    // The kernel may have chosen the probed local port as our source port, in which case we would receive our
+    // own packets.
     match socket.local_addr() {
-        Ok(own) if own == to => Err(Fault::at("connect", "refused")),
-        _ => Ok(Datagrams { socket, to }),
+        Ok(local) if local == peer => Err(ProbeError::at_layer("connect", "refused")),
+        _ => Ok(UdpProbeSocket { socket, peer }),
     }
 }
 
-impl Datagrams {
-    /// Sends a query, and repeats it once if no answer comes. `read` returns `None` for datagrams that are no answer to it.
-    pub(super) async fn ask<T>(
+impl UdpProbeSocket {
+    /// Sends `request`, retransmits it once if necessary, and returns the parsed response. `parse` returns
+    /// `None` for unrelated datagrams, which are ignored.
+    pub(super) async fn send_request<T>(
         &self,
         layer: &'static str,
-        question: &[u8],
-        deadline: &Deadline,
-        read: impl Fn(&[u8]) -> Option<T>,
-    ) -> Result<T, Fault> {
-        let asked = async {
-            self.send(question).await?;
-            let again = deadline.sleep(deadline.left() / AGAIN_AFTER);
-            let received = self.receive(read);
-            tokio::pin!(again, received);
+        request: &[u8],
+        deadline: &ProbeDeadline,
+        parse: impl Fn(&[u8]) -> Option<T>,
+    ) -> Result<T, ProbeError> {
+        let exchange = async {
+            self.send(request).await?;
+            let retransmit_timer = deadline.sleep(deadline.remaining() / RETRANSMIT_DIVISOR);
+            let received = self.receive(parse);
+            tokio::pin!(retransmit_timer, received);
             tokio::select! {
-                answer = &mut received => return answer,
-                () = &mut again => self.send(question).await?,
+                response = &mut received => return response,
+                () = &mut retransmit_timer => self.send(request).await?,
             }
             received.await
         };
-        deadline.step(layer, asked).await
+        deadline.run_step(layer, exchange).await
     }
 
-    /// Waits for the first datagram that `read` accepts.
-    pub(super) async fn receive<T>(&self, read: impl Fn(&[u8]) -> Option<T>) -> Result<T, Fault> {
-        let mut octets = [0; DATAGRAM_MAX];
+    /// Waits for the first datagram that `parse` accepts.
+    pub(super) async fn receive<T>(&self, parse: impl Fn(&[u8]) -> Option<T>) -> Result<T, ProbeError> {
+        let mut buf = [0; MAX_DATAGRAM_BYTES];
         loop {
-            let len = self.socket.recv(&mut octets).await.map_err(|error| self.sort(&error))?;
-            if let Some(answer) = read(&octets[..len]) {
-                return Ok(answer);
+            let len = self.socket.recv(&mut buf).await.map_err(|error| self.classify_error(&error))?;
+            if let Some(response) = parse(&buf[..len]) {
+                return Ok(response);
             }
         }
     }
 
-    /// Sends a datagram that needs no answer; drops it if the socket has no room.
-    pub(super) fn send_and_forget(&self, octets: &[u8]) {
-        let _ = self.socket.try_send(octets);
+    /// Sends a datagram that needs no response. Drops it if the socket buffer is full.
+    pub(super) fn send_and_forget(&self, bytes: &[u8]) {
+        let _ = self.socket.try_send(bytes);
     }
 
-    async fn send(&self, octets: &[u8]) -> Result<(), Fault> {
-        self.socket.send(octets).await.map(drop).map_err(|error| self.sort(&error))
+    async fn send(&self, bytes: &[u8]) -> Result<(), ProbeError> {
+        self.socket.send(bytes).await.map(drop).map_err(|error| self.classify_error(&error))
     }
 
-    fn sort(&self, error: &io::Error) -> Fault {
-        tcp::sort(error, self.to)
+    fn classify_error(&self, error: &io::Error) -> ProbeError {
+        tcp::classify_socket_error(error, self.peer)
     }
 }

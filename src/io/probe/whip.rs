@@ -1,8 +1,9 @@
-//! WHIP probes (RFC 9725): the endpoint answers `OPTIONS`; or a session is begun, its ICE candidate tried, and the session ended.
+//! WHIP probes (RFC 9725): either sends `OPTIONS` to the endpoint, or starts a session, checks its ICE
+//! candidate and ends the session.
 //!
 //! ```text
 //! OPTIONS endpoint -> 2xx
-//! POST endpoint (offer) -> 201, Location, answer -> a STUN check to the answer's candidate -> DELETE Location, even if that fails
+//! POST endpoint (offer) -> 201, Location, answer -> STUN check of the answer's candidate -> DELETE Location, even if the check fails
 //! ```
 
 use std::net::{IpAddr, SocketAddr};
@@ -12,118 +13,137 @@ use bytes::Bytes;
 use hyper::header::LOCATION;
 use hyper::{Method, StatusCode};
 
-use super::body::{BODY_MAX, Reading};
-use super::conversation::{Origin, Question};
-use super::deadline::Deadline;
-use super::fault::Fault;
-use super::ice::{self, Nonces};
-use super::sdp::{self, Credentials};
-use super::{Probe, random};
+use super::deadline::ProbeDeadline;
+use super::error::ProbeError;
+use super::http_body::{BodyReader, MAX_BODY_BYTES};
+use super::http_client::{HttpOrigin, ProbeRequest};
+use super::ice::{self, IceNonces};
+use super::sdp::{self, IceCredentials};
+use super::{ProbeContext, random_bytes};
 use crate::base::uri;
 use crate::health::check::HttpVersion;
 use crate::health::http_resource::WhipCheck;
 use crate::health::probe_details::ProbeDetail;
 
-/// The deadline for ending a session, after the probe.
-const DELETE_WITHIN: Duration = Duration::from_secs(5);
-/// The most candidates that are listed if none is the right one.
-const CANDIDATES_TOLD: usize = 3;
+/// Timeout for ending a session after the probe.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of candidates listed in the error when none matches the target.
+const MAX_LISTED_CANDIDATES: usize = 3;
 
-/// Sends `OPTIONS`, or begins a session without media.
-pub(super) async fn ask(
-    probe: &Probe<'_>,
-    whip: &WhipCheck,
-    notes: &mut Vec<ProbeDetail>,
-) -> Result<(), Fault> {
-    let origin = Origin::of(probe, whip.resource.host.as_deref(), HttpVersion::Http1)?;
-    let bearer = whip.token.iter().map(|token| ("Authorization".to_owned(), format!("Bearer {token}")));
-    let headers: Vec<_> = whip.resource.headers.iter().cloned().chain(bearer).collect();
-    if whip.post {
-        return publish(probe, whip, &origin, headers, notes).await;
+/// Sends `OPTIONS`, or starts a session without media if the check sets `post`.
+pub(super) async fn probe_whip(
+    probe: &ProbeContext<'_>,
+    check: &WhipCheck,
+    details: &mut Vec<ProbeDetail>,
+) -> Result<(), ProbeError> {
+    let origin = HttpOrigin::from_probe(probe, check.resource.host.as_deref(), HttpVersion::Http1)?;
+    let bearer = check.token.iter().map(|token| ("Authorization".to_owned(), format!("Bearer {token}")));
+    let headers: Vec<_> = check.resource.headers.iter().cloned().chain(bearer).collect();
+    if check.post {
+        return probe_session(probe, check, &origin, headers, details).await;
     }
-    let mut conversation = origin.open(&probe.deadline, notes).await?;
-    let question =
-        Question { method: Method::OPTIONS, headers: &headers, ..Question::get(&whip.resource.path) };
-    let status = conversation.ask(question, &probe.deadline).await?.status();
+    let mut connection = origin.connect(&probe.deadline, details).await?;
+    let request = ProbeRequest {
+        method: Method::OPTIONS,
+        headers: &headers,
+        ..ProbeRequest::get(&check.resource.path)
+    };
+    let status = connection.send_request(request, &probe.deadline).await?.status();
     match status.is_success() {
         true => Ok(()),
-        false => Err(Fault::at("status", format!("{} for `{}`", status.as_u16(), whip.resource.path))),
+        false => {
+            Err(ProbeError::at_layer("status", format!("{} for `{}`", status.as_u16(), check.resource.path)))
+        }
     }
 }
 
-async fn publish(
-    probe: &Probe<'_>,
-    whip: &WhipCheck,
-    origin: &Origin,
+/// Posts an SDP offer, runs an ICE connectivity check against the answer's candidate, and ends the session.
+async fn probe_session(
+    probe: &ProbeContext<'_>,
+    check: &WhipCheck,
+    origin: &HttpOrigin,
     headers: Vec<(String, String)>,
-    notes: &mut Vec<ProbeDetail>,
-) -> Result<(), Fault> {
+    details: &mut Vec<ProbeDetail>,
+) -> Result<(), ProbeError> {
     let deadline = &probe.deadline;
-    let own = Credentials { ufrag: random::<4>().map(hex)?, password: random::<16>().map(hex)? };
-    let offer = sdp::offer(&own, &random()?);
-    let mut conversation = origin.open(deadline, notes).await?;
-    let kind = ("Content-Type".to_owned(), "application/sdp".to_owned());
-    let with_kind: Vec<_> = headers.iter().cloned().chain([kind]).collect();
-    let question =
-        Question { method: Method::POST, headers: &with_kind, body: offer.into(), path: &whip.resource.path };
-    let response = conversation.ask(question, deadline).await?;
+    let local_credentials = IceCredentials {
+        ufrag: random_bytes::<4>().map(encode_hex)?,
+        password: random_bytes::<16>().map(encode_hex)?,
+    };
+    let offer = sdp::build_offer(&local_credentials, &random_bytes()?);
+    let mut connection = origin.connect(deadline, details).await?;
+    let content_type = ("Content-Type".to_owned(), "application/sdp".to_owned());
+    let post_headers: Vec<_> = headers.iter().cloned().chain([content_type]).collect();
+    let request = ProbeRequest {
+        method: Method::POST,
+        headers: &post_headers,
+        body: offer.into(),
+        path: &check.resource.path,
+    };
+    let response = connection.send_request(request, deadline).await?;
     if response.status() != StatusCode::CREATED {
-        return Err(Fault::at(
+        return Err(ProbeError::at_layer(
             "status",
-            format!("{} for `{}`, not 201", response.status().as_u16(), whip.resource.path),
+            format!("{} for `{}`, not 201", response.status().as_u16(), check.resource.path),
         ));
     }
     let location = response.headers().get(LOCATION);
-    let location =
-        location.ok_or_else(|| Fault::at("header", "no `location`: the session cannot be ended"))?;
-    let path = origin.resolve(location.as_bytes(), &whip.resource.path).map_err(|why| {
-        Fault::at("header", format!("`location` is `{}`: {why}", uri::encode_target(location)))
+    let location = location
+        .ok_or_else(|| ProbeError::at_layer("header", "no `location`: the session cannot be ended"))?;
+    let path = origin.resolve_uri(location.as_bytes(), &check.resource.path).map_err(|reason| {
+        ProbeError::at_layer("header", format!("`location` is `{}`: {reason}", uri::encode_target(location)))
     })?;
-    // From here on, the session is ended whatever happens.
-    let _session = Session { origin: origin.clone(), path, headers };
-    let mut body = Reading::new(response.into_body(), BODY_MAX);
-    let answer = sdp::answer(deadline.step("body", body.whole()).await?);
-    let answer = answer.map_err(|what| Fault::at("body", what))?;
-    let to = candidate(&answer.candidates, [probe.aim.probe_addr.ip(), probe.aim.key.address])?;
-    let nonces = Nonces { transaction: random()?, tie_breaker: random()? };
-    ice::bind(to, &own, &answer.credentials, &nonces, deadline).await
+    // From here on, the session is always ended.
+    let _session = WhipSessionGuard { origin: origin.clone(), path, headers };
+    let mut body = BodyReader::new(response.into_body(), MAX_BODY_BYTES);
+    let answer = sdp::parse_answer(deadline.run_step("body", body.read_to_end()).await?);
+    let answer = answer.map_err(|reason| ProbeError::at_layer("body", reason))?;
+    let address = select_candidate(&answer.candidates, [probe.spec.probe_addr.ip(), probe.spec.key.address])?;
+    let nonces = IceNonces { transaction_id: random_bytes()?, tie_breaker: random_bytes()? };
+    ice::check_connectivity(address, &local_credentials, &answer.credentials, &nonces, deadline).await
 }
 
-/// The candidate at the probed address, or at the address in the answers. Nothing is sent to others: a malicious answer must not direct
-/// probes at a third party, and viewers would not be sent there either.
-fn candidate(candidates: &[SocketAddr], own: [IpAddr; 2]) -> Result<SocketAddr, Fault> {
-    let of = |own: IpAddr| candidates.iter().find(|candidate| candidate.ip() == own);
-    own.into_iter().find_map(of).copied().ok_or_else(|| {
-        let others: Vec<_> = candidates.iter().take(CANDIDATES_TOLD).map(ToString::to_string).collect();
+/// Returns the candidate at one of `target_ips`: the probed address, or the address in DNS responses. Other
+/// candidates are never contacted, because a malicious answer must not direct probes at a third party, and
+/// viewers would not be sent there either.
+fn select_candidate(candidates: &[SocketAddr], target_ips: [IpAddr; 2]) -> Result<SocketAddr, ProbeError> {
+    let find_by_ip = |ip: IpAddr| candidates.iter().find(|candidate| candidate.ip() == ip);
+    target_ips.into_iter().find_map(find_by_ip).copied().ok_or_else(|| {
+        let others: Vec<_> = candidates.iter().take(MAX_LISTED_CANDIDATES).map(ToString::to_string).collect();
         let others = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
-        Fault::at("ice", format!("no UDP candidate at {}; the answer has: {others}", own[0]))
+        ProbeError::at_layer(
+            "ice",
+            format!("no UDP candidate at {}; the answer has: {others}", target_ips[0]),
+        )
     })
 }
 
-/// Hexadecimal digits, which ICE allows in credentials (RFC 8839 §5.4: letters, digits, `+` and `/`).
-fn hex<const N: usize>(octets: [u8; N]) -> String {
-    octets.iter().map(|octet| format!("{octet:02x}")).collect()
+/// Encodes bytes as hexadecimal digits, which ICE allows in credentials (RFC 8839 §5.4: letters, digits, `+`
+/// and `/`).
+fn encode_hex<const N: usize>(bytes: [u8; N]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A session. Dropping it sends the DELETE, whether the probe has ended or was withdrawn.
-struct Session {
-    origin: Origin,
+/// Ends a WHIP session by sending DELETE on drop, whether the probe finished or was canceled.
+struct WhipSessionGuard {
+    origin: HttpOrigin,
     path: String,
     headers: Vec<(String, String)>,
 }
 
-impl Drop for Session {
+impl Drop for WhipSessionGuard {
     fn drop(&mut self) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let (origin, path, headers) =
             (self.origin.clone(), std::mem::take(&mut self.path), std::mem::take(&mut self.headers));
-        // The outcome is already known. A server that misses the DELETE ends the session by itself (RFC 7675).
+        // The result is already known. A server that misses the DELETE ends the session on its own
+        // (RFC 7675).
         runtime.spawn(async move {
-            let deadline = Deadline::from_now(DELETE_WITHIN);
-            let Ok(mut conversation) = origin.open(&deadline, &mut Vec::new()).await else { return };
-            let question =
-                Question { method: Method::DELETE, path: &path, headers: &headers, body: Bytes::new() };
-            let _ = conversation.ask(question, &deadline).await;
+            let deadline = ProbeDeadline::from_now(DELETE_TIMEOUT);
+            let Ok(mut connection) = origin.connect(&deadline, &mut Vec::new()).await else { return };
+            let request =
+                ProbeRequest { method: Method::DELETE, path: &path, headers: &headers, body: Bytes::new() };
+            let _ = connection.send_request(request, &deadline).await;
         });
     }
 }

@@ -1,4 +1,4 @@
-//! Alerts that were reported, and notifications that were not delivered.
+//! Persists reported alerts and undelivered notifications.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -8,82 +8,83 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{SIZE_MAX, VERSION, check_version, read_json, replace, too_large};
+use super::{FORMAT_VERSION, MAX_FILE_BYTES, check_version, read_json, too_large_message, write_atomically};
 use crate::insight::alert::manager;
 use crate::insight::alert::notification::Notification;
 
-/// The file of alerts.
+/// The file that stores the alert state.
 pub const FILE: &str = "alerts.json";
 
-/// The incidents that other nameservers of a fleet began, so that this one can end them: by courier, and by the name of
-/// this server's group of alerts.
-pub type Incidents = BTreeMap<Arc<str>, BTreeMap<Arc<str>, Arc<str>>>;
+/// Incidents that other fleet members opened, stored so that this server can resolve them. Keyed by notifier,
+/// then by the name of this server's alert group.
+pub type PeerIncidents = BTreeMap<Arc<str>, BTreeMap<Arc<str>, Arc<str>>>;
 
-/// The state of alerts.
+/// The persisted alert state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct KeptAlerts {
-    /// Alerts that were reported and not resolved.
+pub struct StoredAlerts {
+    /// Alerts that were reported and have not been resolved.
     #[serde(rename = "told")]
     pub reported: Vec<manager::StoredAlert>,
-    /// Undelivered notifications, by receiver; for email, by mailbox.
+    /// Undelivered notifications by receiver, or by mailbox for email.
     pub waiting: BTreeMap<Arc<str>, Vec<Arc<Notification>>>,
-    /// The incidents of other nameservers.
+    /// Incidents that other fleet members opened.
     #[serde(default)]
-    pub incidents: Arc<Incidents>,
+    pub incidents: Arc<PeerIncidents>,
 }
 
-/// The file: a notification that waits for many receivers stands in it once.
+/// The file format. A notification that is queued for many receivers is stored only once.
 #[derive(Serialize, Deserialize)]
-struct Written<Kept, Notification> {
+struct AlertsFile<State, Notification> {
     steerdns_alerts: u32,
     #[serde(flatten)]
-    kept: Kept,
+    kept: State,
     #[serde(default = "Vec::new")]
     notifications: Vec<Notification>,
-    /// Indices of `notifications`, by receiver.
+    /// Indices into `notifications`, by receiver.
     #[serde(default)]
     undelivered: BTreeMap<Arc<str>, Vec<usize>>,
 }
 
-/// Writes the state of alerts.
+/// Writes the alert state.
 ///
 /// # Errors
-/// An error of the disk, or a state that is too large to be read back.
-pub fn write_alerts(directory: &Path, kept: &KeptAlerts) -> io::Result<()> {
-    let (mut notifications, mut places) = (Vec::new(), HashMap::new());
-    let mut place = |notification: &Arc<Notification>| {
-        *places.entry(Arc::as_ptr(notification)).or_insert_with(|| {
+/// Fails on an I/O error, or if the state is too large to be read back.
+pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
+    let (mut notifications, mut indices) = (Vec::new(), HashMap::new());
+    let mut intern = |notification: &Arc<Notification>| {
+        *indices.entry(Arc::as_ptr(notification)).or_insert_with(|| {
             notifications.push(Arc::clone(notification));
             notifications.len() - 1
         })
     };
-    let waiting = kept.waiting.iter();
-    let undelivered =
-        waiting.map(|(to, all)| (Arc::clone(to), all.iter().map(&mut place).collect())).collect();
-    let KeptAlerts { reported, incidents, .. } = kept;
-    let kept = json!({ "told": reported, "waiting": {}, "incidents": incidents });
-    let written = Written { steerdns_alerts: VERSION, kept, notifications, undelivered };
-    let text = serde_json::to_string(&written)? + "\n";
-    if text.len() > SIZE_MAX {
-        return Err(io::Error::other(too_large()));
+    let waiting = stored.waiting.iter();
+    let undelivered = waiting
+        .map(|(receiver, queue)| (Arc::clone(receiver), queue.iter().map(&mut intern).collect()))
+        .collect();
+    let StoredAlerts { reported, incidents, .. } = stored;
+    let stored = json!({ "told": reported, "waiting": {}, "incidents": incidents });
+    let file = AlertsFile { steerdns_alerts: FORMAT_VERSION, kept: stored, notifications, undelivered };
+    let text = serde_json::to_string(&file)? + "\n";
+    if text.len() > MAX_FILE_BYTES {
+        return Err(io::Error::other(too_large_message()));
     }
-    replace(directory, FILE, text.as_bytes())
+    write_atomically(directory, FILE, text.as_bytes())
 }
 
-/// Reads the state of alerts; empty if there is no file.
+/// Reads the alert state, which is empty if the file does not exist.
 ///
 /// # Errors
-/// Why the file is unusable, in a sentence.
-pub fn read_alerts(directory: &Path) -> Result<KeptAlerts, String> {
-    type Read = Written<KeptAlerts, Arc<Notification>>;
-    read_json(directory, FILE, "firing alerts are reported again", |read: Read| {
-        let Written { steerdns_alerts, mut kept, notifications, undelivered } = read;
+/// Returns a message if the file is unusable.
+pub fn read_alerts(directory: &Path) -> Result<StoredAlerts, String> {
+    type ParsedFile = AlertsFile<StoredAlerts, Arc<Notification>>;
+    read_json(directory, FILE, "firing alerts are reported again", |file: ParsedFile| {
+        let AlertsFile { steerdns_alerts, kept: mut stored, notifications, undelivered } = file;
         check_version("alerts", steerdns_alerts)?;
-        for (to, places) in undelivered {
-            let all = places.iter().filter_map(|place| notifications.get(*place).cloned());
-            kept.waiting.entry(to).or_default().extend(all);
+        for (receiver, indices) in undelivered {
+            let queue = indices.iter().filter_map(|index| notifications.get(*index).cloned());
+            stored.waiting.entry(receiver).or_default().extend(queue);
         }
-        Ok(kept)
+        Ok(stored)
     })
 }
 
@@ -99,7 +100,7 @@ mod tests {
     use crate::insight::alert::message::test_notifications;
     use crate::insight::alert::notification::{AlertGroup, AlertScope};
 
-    fn kept(summary: String) -> KeptAlerts {
+    fn sample_alerts(summary: String) -> StoredAlerts {
         let region = Some(AffectedRegion { key: "asia".into(), clusters: 3, nodes: 12 });
         let condition = AlertCondition {
             identity: AlertKey {
@@ -122,57 +123,57 @@ mod tests {
             "chat".into(),
             test_notifications(Duration::from_secs(1)).map(Arc::new).into(),
         )]);
-        KeptAlerts { reported, waiting, ..KeptAlerts::default() }
+        StoredAlerts { reported, waiting, ..StoredAlerts::default() }
     }
 
     #[test]
-    fn alerts_are_kept_and_a_broken_file_is_an_error() {
+    fn alerts_round_trip_and_a_corrupt_file_is_an_error() {
         let directory = tempfile::tempdir().unwrap();
-        assert_eq!(read_alerts(directory.path()).unwrap(), KeptAlerts::default());
-        let kept = kept("sin-1 is \"down\"".into());
-        write_alerts(directory.path(), &kept).unwrap();
-        assert_eq!(read_alerts(directory.path()).unwrap(), kept);
+        assert_eq!(read_alerts(directory.path()).unwrap(), StoredAlerts::default());
+        let stored = sample_alerts("sin-1 is \"down\"".into());
+        write_alerts(directory.path(), &stored).unwrap();
+        assert_eq!(read_alerts(directory.path()).unwrap(), stored);
         let path = directory.path().join(FILE);
         let text = fs::read_to_string(&path).unwrap();
         assert_eq!(text.lines().count(), 1, "it is no larger than it must be");
-        for broken in ["", "{}", &text[..text.len() / 2], &text.replace("_alerts\":1", "_alerts\":2")] {
-            fs::write(&path, broken).unwrap();
-            let what = read_alerts(directory.path()).unwrap_err();
-            assert!(what.ends_with("firing alerts are reported again"), "{what}");
+        for corrupt in ["", "{}", &text[..text.len() / 2], &text.replace("_alerts\":1", "_alerts\":2")] {
+            fs::write(&path, corrupt).unwrap();
+            let message = read_alerts(directory.path()).unwrap_err();
+            assert!(message.ends_with("firing alerts are reported again"), "{message}");
         }
     }
 
     #[test]
-    fn a_notification_that_waits_for_many_receivers_is_written_once() {
+    fn notification_queued_for_many_receivers_is_stored_once() {
         let directory = tempfile::tempdir().unwrap();
         let [first, last] = test_notifications(Duration::from_secs(1)).map(Arc::new);
         let both = vec![Arc::clone(&first), Arc::clone(&last)];
-        let waiting = (0..64).map(|to| (format!("r{to}").into(), both.clone()));
+        let waiting = (0..64).map(|receiver| (format!("r{receiver}").into(), both.clone()));
         let waiting = waiting.chain([("late".into(), vec![last])]).collect();
-        let kept = KeptAlerts { waiting, ..kept("sin-1".into()) };
-        write_alerts(directory.path(), &kept).unwrap();
-        assert_eq!(read_alerts(directory.path()).unwrap(), kept);
+        let stored = StoredAlerts { waiting, ..sample_alerts("sin-1".into()) };
+        write_alerts(directory.path(), &stored).unwrap();
+        assert_eq!(read_alerts(directory.path()).unwrap(), stored);
         let text = fs::read_to_string(directory.path().join(FILE)).unwrap();
         assert_eq!(text.matches(&*first.summary).count(), 4, "each in a summary of its own and of its alert");
     }
 
     #[test]
-    fn what_the_last_release_wrote_is_read() {
+    fn reads_the_format_of_the_previous_release() {
         let directory = tempfile::tempdir().unwrap();
-        let kept = kept("sin-1".into());
-        let earlier = json!({ "steerdns_alerts": 1, "told": kept.reported, "waiting": kept.waiting });
+        let stored = sample_alerts("sin-1".into());
+        let earlier = json!({ "steerdns_alerts": 1, "told": stored.reported, "waiting": stored.waiting });
         fs::write(directory.path().join(FILE), earlier.to_string()).unwrap();
-        assert_eq!(read_alerts(directory.path()).unwrap(), kept);
+        assert_eq!(read_alerts(directory.path()).unwrap(), stored);
     }
 
     #[test]
     fn an_oversized_state_does_not_replace_a_readable_file() {
         let directory = tempfile::tempdir().unwrap();
-        let small = kept("sin-1".into());
+        let small = sample_alerts("sin-1".into());
         write_alerts(directory.path(), &small).unwrap();
-        // In JSON each of these has six octets.
-        let large = "\u{1}".repeat(SIZE_MAX / 6 + 1);
-        let error = write_alerts(directory.path(), &kept(large)).unwrap_err();
+        // Each of these characters takes six bytes in JSON.
+        let large = "\u{1}".repeat(MAX_FILE_BYTES / 6 + 1);
+        let error = write_alerts(directory.path(), &sample_alerts(large)).unwrap_err();
         assert_eq!(error.to_string(), "larger than 64 MiB");
         assert_eq!(read_alerts(directory.path()).unwrap(), small);
     }

@@ -1,4 +1,4 @@
-//! The audit log: an append-only file with a line of JSON for each change, and its predecessor.
+//! Reads and writes the audit log: an append-only file with one JSON line per change, plus one rotated file.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -6,53 +6,52 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::octets;
+use super::read_bytes;
 use crate::base::private_dir;
 
-/// The file of the audit log.
+/// The current audit log file.
 pub const FILE: &str = "audit.jsonl";
-/// The file of the previous log. A full log is renamed to it, and replaces the one before.
-pub(super) const EARLIER: &str = "audit.1.jsonl";
-/// The size of a full log, in octets: some 15,000 changes.
-const SIZE_MAX: u64 = 4 << 20;
+/// The previous audit log file. A full log is renamed to this, replacing the older one.
+pub(super) const ROTATED_FILE: &str = "audit.1.jsonl";
+/// The size at which the log is rotated: about 15,000 changes.
+const MAX_LOG_BYTES: u64 = 4 << 20;
 
-/// Appends a change. When this returns, it is on the disk.
-pub fn add_audit(directory: &Path, change: &Value) -> io::Result<()> {
+/// Appends an entry to the audit log and syncs it to disk.
+pub fn append_audit_entry(directory: &Path, entry: &Value) -> io::Result<()> {
     let path = directory.join(FILE);
-    let mut line = change.to_string();
+    let mut line = entry.to_string();
     line.push('\n');
     private_dir::create_private_dir(directory)?;
-    let mut file = open(&path)?;
+    let mut file = open_for_append(&path)?;
     let mut size = file.metadata()?.len();
-    if size > 0 && size + line.len() as u64 > SIZE_MAX {
-        fs::rename(&path, directory.join(EARLIER))?;
-        file = open(&path)?;
+    if size > 0 && size + line.len() as u64 > MAX_LOG_BYTES {
+        fs::rename(&path, directory.join(ROTATED_FILE))?;
+        file = open_for_append(&path)?;
         size = 0;
     }
-    if size > 0 && last(&mut file)? != b'\n' {
-        // A power failure has left an incomplete line.
+    if size > 0 && read_last_byte(&mut file)? != b'\n' {
+        // A power failure left an incomplete line.
         line.insert(0, '\n');
     }
-    let written = file.write_all(line.as_bytes()).and_then(|()| file.sync_data());
-    // Removes what was written of the line, since the caller writes the change again.
-    written.inspect_err(|_| _ = file.set_len(size))
+    let result = file.write_all(line.as_bytes()).and_then(|()| file.sync_data());
+    // On failure, remove the partial line, because the caller writes the entry again.
+    result.inspect_err(|_| _ = file.set_len(size))
 }
 
-/// The latest `count` changes, oldest first.
-pub fn read_audit(directory: &Path, count: usize) -> io::Result<Vec<Value>> {
-    let mut newest = Vec::new();
-    for name in [FILE, EARLIER] {
-        let Some(octets) = octets(&directory.join(name)).map_err(io::Error::other)? else { continue };
-        let lines =
-            octets.rsplit(|octet| *octet == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
-        newest.extend(lines.take(count - newest.len()));
+/// Reads the `count` most recent audit log entries, oldest first.
+pub fn read_audit_entries(directory: &Path, count: usize) -> io::Result<Vec<Value>> {
+    let mut entries = Vec::new();
+    for name in [FILE, ROTATED_FILE] {
+        let Some(bytes) = read_bytes(&directory.join(name)).map_err(io::Error::other)? else { continue };
+        let lines = bytes.rsplit(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
+        entries.extend(lines.take(count - entries.len()));
     }
-    newest.reverse();
-    Ok(newest)
+    entries.reverse();
+    Ok(entries)
 }
 
-/// Opens a log for appending. Only the server's user can read it.
-pub(super) fn open(path: &Path) -> io::Result<File> {
+/// Opens or creates a log file for appending. A new file is readable only by the server's user.
+pub(super) fn open_for_append(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.read(true).append(true).create(true);
     #[cfg(unix)]
@@ -60,12 +59,12 @@ pub(super) fn open(path: &Path) -> io::Result<File> {
     options.open(path)
 }
 
-/// The last octet of a file that is not empty.
-pub(super) fn last(file: &mut File) -> io::Result<u8> {
-    let mut octet = [0];
+/// Reads the last byte of a non-empty file.
+pub(super) fn read_last_byte(file: &mut File) -> io::Result<u8> {
+    let mut byte = [0];
     file.seek(SeekFrom::End(-1))?;
-    file.read_exact(&mut octet)?;
-    Ok(octet[0])
+    file.read_exact(&mut byte)?;
+    Ok(byte[0])
 }
 
 #[cfg(test)]
@@ -75,22 +74,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_are_read_as_they_came_though_a_line_was_torn() {
+    fn entries_are_read_in_order_despite_a_torn_line() {
         let directory = tempfile::tempdir().unwrap();
-        let state = directory.path().join("state");
-        assert_eq!(read_audit(&state, 10).unwrap(), [] as [Value; 0]);
+        let state_dir = directory.path().join("state");
+        assert_eq!(read_audit_entries(&state_dir, 10).unwrap(), [] as [Value; 0]);
         for number in 0..3 {
-            add_audit(&state, &json!({ "number": number })).unwrap();
+            append_audit_entry(&state_dir, &json!({ "number": number })).unwrap();
         }
-        let path = state.join(FILE);
-        let whole = fs::read(&path).unwrap();
-        fs::write(&path, &whole[..whole.len() - 3]).unwrap();
-        add_audit(&state, &json!({ "number": 3 })).unwrap();
+        let path = state_dir.join(FILE);
+        let contents = fs::read(&path).unwrap();
+        fs::write(&path, &contents[..contents.len() - 3]).unwrap();
+        append_audit_entry(&state_dir, &json!({ "number": 3 })).unwrap();
         let numbers = |count| -> Vec<u64> {
-            read_audit(&state, count)
+            read_audit_entries(&state_dir, count)
                 .unwrap()
                 .iter()
-                .map(|change| change["number"].as_u64().unwrap())
+                .map(|entry| entry["number"].as_u64().unwrap())
                 .collect()
         };
         assert_eq!(numbers(10), [0, 1, 3]);
@@ -99,16 +98,16 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_holds_two_full_files_at_most() {
+    fn rotation_retains_at_most_two_full_files() {
         let directory = tempfile::tempdir().unwrap();
-        let outcome = "x".repeat(SIZE_MAX as usize / 4);
+        let outcome = "x".repeat(MAX_LOG_BYTES as usize / 4);
         for number in 0..20 {
-            add_audit(directory.path(), &json!({ "number": number, "outcome": outcome })).unwrap();
+            append_audit_entry(directory.path(), &json!({ "number": number, "outcome": outcome })).unwrap();
         }
         let sizes =
             fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().metadata().unwrap().len());
-        assert!(sizes.sum::<u64>() <= 2 * SIZE_MAX);
-        let kept = read_audit(directory.path(), 100).unwrap();
-        assert!(kept.len() >= 4 && kept.last().unwrap()["number"] == 19, "{}", kept.len());
+        assert!(sizes.sum::<u64>() <= 2 * MAX_LOG_BYTES);
+        let entries = read_audit_entries(directory.path(), 100).unwrap();
+        assert!(entries.len() >= 4 && entries.last().unwrap()["number"] == 19, "{}", entries.len());
     }
 }

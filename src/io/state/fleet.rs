@@ -1,5 +1,5 @@
-//! What a server in a fleet keeps: its credentials, the changes that operators made at any server of the fleet, and
-//! what it must know of its last life.
+//! Persists a fleet member's state: its credentials, the commands that operators issued on any member, and
+//! what it needs from its previous run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -8,68 +8,73 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{bounded, read_json, replace, write_json};
+use super::{read_json, read_text, write_atomically, write_json};
 
-/// The file of the credentials: only the server's user may read it.
-pub const CREDENTIALS: &str = "fleet.json";
-/// The file of operators' changes that all servers of the fleet follow, such as overrides and pinned commits.
-pub const WORDS: &str = "words.json";
-/// The file of what a server must know of its last life.
-pub const LIFE: &str = "fleet-life.json";
+/// The file that stores the fleet credentials. Only the server's user may read it.
+pub const CREDENTIALS_FILE: &str = "fleet.json";
+/// The file that stores the operator commands that apply to the whole fleet, such as overrides and pinned
+/// commits.
+pub const FLEET_COMMANDS_FILE: &str = "words.json";
+/// The file that stores what a fleet member needs from its previous run.
+pub const FLEET_STATE_FILE: &str = "fleet-life.json";
 
-/// What a server in a fleet must know of its last life.
+/// What a fleet member needs from its previous run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Life {
-    /// The greatest stamp of any value that this server wrote for the others, in microseconds since 1970. They ignore
-    /// values whose stamp is not greater, even after this server's wall clock was set back.
+pub struct StoredFleetState {
+    /// The highest timestamp of any value that this server has published, in Unix microseconds. Other members
+    /// ignore values without a higher timestamp, even after this server's wall clock was set back.
     pub clock: u64,
-    /// The other servers and their certificates, in base64: a server that stays silent must be missed, and can be
-    /// removed.
+    /// The other members and their base64 certificates, so that a member that stays silent is noticed and can
+    /// be removed.
     pub members: BTreeMap<Arc<str>, String>,
-    /// The keys of values that the others have of this server, and that it must take back once their subjects are gone.
+    /// The keys of the values that this server has published, which it must retract once their subjects are
+    /// gone.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub told: BTreeSet<String>,
-    /// The members that are known to replicate single records. Any other may still run a legacy release.
+    #[serde(rename = "told")]
+    pub published_keys: BTreeSet<String>,
+    /// The members that are known to replicate individual records. Any other member may still run a legacy
+    /// release.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub upgraded: BTreeSet<Arc<str>>,
 }
 
-/// Reads what is known of the last life; nothing if there is no file.
+/// Reads the fleet state of the previous run, which is empty if the file does not exist.
 ///
 /// # Errors
-/// The file is unusable: a sentence.
-pub fn read_life(directory: &Path) -> Result<Life, String> {
-    read_json(directory, LIFE, "silent servers of the fleet are unknown until heard", Ok)
+/// Returns a message if the file is unusable.
+pub fn read_fleet_state(directory: &Path) -> Result<StoredFleetState, String> {
+    read_json(directory, FLEET_STATE_FILE, "silent servers of the fleet are unknown until heard", Ok)
 }
 
-/// Writes what the next life must know.
-pub fn write_life(directory: &Path, life: &Life) -> io::Result<()> {
-    write_json(directory, LIFE, life)
+/// Writes the fleet state for the next run.
+pub fn write_fleet_state(directory: &Path, state: &StoredFleetState) -> io::Result<()> {
+    write_json(directory, FLEET_STATE_FILE, state)
 }
 
-/// Reads the credentials as JSON; `None` if there are none.
+/// Reads the fleet credentials as JSON text. Returns `None` if the file does not exist.
 ///
 /// # Errors
-/// The file is unusable: a sentence.
+/// Returns a message if the file is unusable.
 pub fn read_credentials(directory: &Path) -> Result<Option<String>, String> {
-    let path = directory.join(CREDENTIALS);
-    bounded(&path).map_err(|what| format!("{}: {what}", path.display()))
+    let path = directory.join(CREDENTIALS_FILE);
+    read_text(&path).map_err(|reason| format!("{}: {reason}", path.display()))
 }
 
-/// Writes the credentials.
+/// Writes the fleet credentials.
 pub fn write_credentials(directory: &Path, credentials: &str) -> io::Result<()> {
-    replace(directory, CREDENTIALS, credentials.as_bytes())
+    write_atomically(directory, CREDENTIALS_FILE, credentials.as_bytes())
 }
 
-/// Reads the operators' changes, each in the form in which servers pass it on; none if there is no file.
+/// Reads the operator commands, each in the encoding that members exchange. The list is empty if the file
+/// does not exist.
 ///
 /// # Errors
-/// The file is unusable: a sentence.
-pub fn read_words(directory: &Path) -> Result<Vec<String>, String> {
-    read_json(directory, WORDS, "the other servers of the fleet still know them", Ok)
+/// Returns a message if the file is unusable.
+pub fn read_fleet_commands(directory: &Path) -> Result<Vec<String>, String> {
+    read_json(directory, FLEET_COMMANDS_FILE, "the other servers of the fleet still know them", Ok)
 }
 
-/// Writes the operators' changes, each in the form in which servers pass it on.
-pub fn write_words(directory: &Path, words: &[impl AsRef<str>]) -> io::Result<()> {
-    write_json(directory, WORDS, &words.iter().map(AsRef::as_ref).collect::<Vec<&str>>())
+/// Writes the operator commands, each in the encoding that members exchange.
+pub fn write_fleet_commands(directory: &Path, commands: &[impl AsRef<str>]) -> io::Result<()> {
+    write_json(directory, FLEET_COMMANDS_FILE, &commands.iter().map(AsRef::as_ref).collect::<Vec<&str>>())
 }

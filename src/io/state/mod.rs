@@ -1,24 +1,25 @@
-//! The state directory: what survives a restart. Each file is written as a whole or not at all.
+//! Reads and writes the state directory, which holds everything that survives a restart. Each file is written
+//! completely or not at all.
 #![allow(clippy::disallowed_methods, reason = "this shell writes the disk")]
 
+mod acme_legacy;
 mod alerts;
 mod audit;
 mod commits;
-mod damaged;
-mod dates;
+pub mod demand;
+mod dnssec_keys;
 mod failbacks;
 mod fleet;
 mod history;
-mod keys;
-pub mod load;
-mod offer;
+mod journal;
+mod mtime;
 mod overrides;
-mod proofs;
-mod records;
+mod parent_ds;
+pub mod path_baselines;
+mod quarantine;
+mod removal_baseline;
 mod serials;
-mod trusted;
 mod verdicts;
-pub mod ways;
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -29,152 +30,168 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-pub use alerts::{FILE as ALERTS, Incidents, KeptAlerts, read_alerts, write_alerts};
-pub use audit::{FILE as AUDIT, add_audit, read_audit};
-pub use commits::{FILE as COMMITS, KeptCommits, good_by_audit, pin_by_audit, read_commits, write_commits};
-pub use damaged::{Damaged, preserve, put_damaged_aside};
-pub use dates::{date, newest};
-pub use failbacks::{FAILBACKS, read_failbacks, write_failbacks};
+pub use acme_legacy::{LEGACY_CHALLENGES_FILE, LegacyChallenge, read_legacy_challenges};
+pub use alerts::{FILE as ALERTS, PeerIncidents, StoredAlerts, read_alerts, write_alerts};
+pub use audit::{FILE as AUDIT, append_audit_entry, read_audit_entries};
+pub use commits::{
+    FILE as COMMITS, StoredCommits, read_commits, recover_good_commits_from_audit, recover_pin_from_audit,
+    write_commits,
+};
+pub use dnssec_keys::{
+    DnssecKeyBundle, KEYS_DIR, PrivateKeyFile, import_key_if_newer, is_key_path, list_key_files,
+    read_key_bundles, read_listed_zone_keys, read_zone_keys, remove_key, repair_key, write_key,
+};
+pub use failbacks::{FAILBACKS_FILE, read_failbacks, write_failbacks};
 pub use fleet::{
-    CREDENTIALS, LIFE, Life, WORDS, read_credentials, read_life, read_words, write_credentials, write_life,
-    write_words,
+    CREDENTIALS_FILE, FLEET_COMMANDS_FILE, FLEET_STATE_FILE, StoredFleetState, read_credentials,
+    read_fleet_commands, read_fleet_state, write_credentials, write_fleet_commands, write_fleet_state,
 };
-pub use history::{HISTORY, HISTORY_MAX, HistoryPage, add_history, read_history};
-pub use keys::{
-    KEYS, KeptKey, KeyFile, is_key, kept_keys, list_keys, mend_key, read_keys, read_listed, remove_key,
-    take_key, write_key,
+pub use history::{HISTORY_DIR, HistoryPage, MAX_HISTORY_BYTES, append_history, read_history_page};
+pub use journal::{
+    JOURNAL_FILE, StoredJournal, append_to_journal, back_up_legacy_journal, random_replica_seed,
+    read_head_limit, read_journal, rewrite_journal, write_head_limit,
 };
-pub use offer::{KeptOffer, OFFER, read_offer, write_offer};
-pub use overrides::{OVERRIDES, read_overrides, write_overrides};
-pub use proofs::{KeptProof, PROOFS, read_proofs};
-pub use records::{
-    KeptRecords, RECORDS, add_records, keep_legacy_records, read_head_limit, read_records, replica_seed,
-    write_head_limit, write_records,
+pub use mtime::{latest_mtime, record_current_time};
+pub use overrides::{OVERRIDES_FILE, read_overrides, write_overrides};
+pub use parent_ds::{ParentDsExpiry, read_parent_ds, write_parent_ds};
+pub use quarantine::{CorruptStateFile, preserve_corrupt_file, quarantine_corrupt_files};
+pub use removal_baseline::{
+    REMOVAL_BASELINE_FILE, StoredRemovalBaseline, read_removal_baseline, write_removal_baseline,
 };
-pub use serials::{SERIALS, read_serials, write_serials};
-pub use trusted::{Trusted, read_trusted, write_trusted};
-pub use verdicts::{FILE, read_verdicts, write_verdicts};
+pub use serials::{SERIALS_FILE, read_serials, write_serials};
+pub use verdicts::{VERDICTS_FILE, read_verdicts, write_verdicts};
 
 use crate::base::private_dir;
 use crate::dns::wire::cookie::COOKIE_SECRET_LEN;
 use crate::health::target::TargetKey;
 use crate::health::target_status::MAX_VERDICT_AGE;
-use crate::io::clock::ms;
+use crate::io::clock::duration_to_millis;
 
-/// All files that must survive, beside those in [`KEYS`]. Anything else in the state directory is rebuilt, or is not
-/// ours.
-pub const FILES: [&str; 17] = [
-    FILE,
-    COOKIE,
-    SERIALS,
+/// All files that must be preserved, in addition to those in [`KEYS_DIR`]. Anything else in the state
+/// directory can be rebuilt or is not ours.
+pub const PERSISTENT_FILES: [&str; 17] = [
+    VERDICTS_FILE,
+    COOKIE_SECRET_FILE,
+    SERIALS_FILE,
     alerts::FILE,
     audit::FILE,
-    audit::EARLIER,
+    audit::ROTATED_FILE,
     commits::FILE,
-    failbacks::FAILBACKS,
-    fleet::CREDENTIALS,
-    fleet::LIFE,
-    fleet::WORDS,
-    load::FILE,
-    overrides::OVERRIDES,
-    proofs::PROOFS,
-    records::RECORDS,
-    trusted::TRUSTED,
-    ways::FILE,
+    failbacks::FAILBACKS_FILE,
+    fleet::CREDENTIALS_FILE,
+    fleet::FLEET_STATE_FILE,
+    fleet::FLEET_COMMANDS_FILE,
+    demand::FILE,
+    overrides::OVERRIDES_FILE,
+    acme_legacy::LEGACY_CHALLENGES_FILE,
+    journal::JOURNAL_FILE,
+    parent_ds::PARENT_DS_FILE,
+    path_baselines::FILE,
 ];
-/// The largest file that is read, in octets: some 200,000 verdicts or baselines, or 100,000 alerts.
-const SIZE_MAX: usize = 64 << 20;
-/// The version of the format.
-const VERSION: u32 = 1;
+/// The maximum size of a state file: about 200,000 verdicts or baselines, or 100,000 alerts.
+const MAX_FILE_BYTES: usize = 64 << 20;
+/// The version of the file formats.
+const FORMAT_VERSION: u32 = 1;
 
-/// Reads a JSON file of the state directory, and returns what `convert` makes of it; the default if there is no file.
+/// Parses the JSON state file `name` and passes it through `convert`. Returns the default if the file does
+/// not exist.
 ///
 /// # Errors
-/// A sentence: the file, why it or `convert` failed, and `loss`, what that means for the server.
-fn read_json<Written: DeserializeOwned, Kept: Default>(
+/// Returns a message with the path, the reason why reading or `convert` failed, and `consequence`, which says
+/// what that means for the server.
+fn read_json<Raw: DeserializeOwned, Output: Default>(
     directory: &Path,
     name: &str,
-    loss: &str,
-    convert: impl FnOnce(Written) -> Result<Kept, String>,
-) -> Result<Kept, String> {
+    consequence: &str,
+    convert: impl FnOnce(Raw) -> Result<Output, String>,
+) -> Result<Output, String> {
     let path = directory.join(name);
     let parse = |text: String| serde_json::from_str(&text).map_err(|error| error.to_string());
-    let read = bounded(&path).and_then(|text| text.map(|text| convert(parse(text)?)).transpose());
-    read.map(Option::unwrap_or_default).map_err(|what| format!("{}: {what}; {loss}", path.display()))
+    let result = read_text(&path).and_then(|text| text.map(|text| convert(parse(text)?)).transpose());
+    result
+        .map(Option::unwrap_or_default)
+        .map_err(|reason| format!("{}: {reason}; {consequence}", path.display()))
 }
 
-/// Replaces a JSON file of the state directory atomically; the JSON is indented.
+/// Atomically replaces the state file `name` with indented JSON.
 fn write_json(directory: &Path, name: &str, content: &impl Serialize) -> io::Result<()> {
-    replace(directory, name, (serde_json::to_string_pretty(content)? + "\n").as_bytes())
+    write_atomically(directory, name, (serde_json::to_string_pretty(content)? + "\n").as_bytes())
 }
 
-/// Refuses a file of another format than [`VERSION`]; `what` names its content.
-fn check_version(what: &str, version: u32) -> Result<(), String> {
-    if version == VERSION { Ok(()) } else { Err(format!("{what} of version {version}, not {VERSION}")) }
+/// Rejects any format version other than [`FORMAT_VERSION`]. `content_name` describes the file in the error
+/// message.
+fn check_version(content_name: &str, version: u32) -> Result<(), String> {
+    if version == FORMAT_VERSION {
+        Ok(())
+    } else {
+        Err(format!("{content_name} of version {version}, not {FORMAT_VERSION}"))
+    }
 }
 
-/// The text of a file; `None` if there is none.
+/// Reads a state file as UTF-8 text. Returns `None` if it does not exist.
 ///
 /// # Errors
-/// Why it cannot be read, in a few words.
-fn bounded(path: &Path) -> Result<Option<String>, String> {
-    let text = octets(path)?.map(String::from_utf8).transpose();
+/// Returns a short reason if the file cannot be read.
+fn read_text(path: &Path) -> Result<Option<String>, String> {
+    let text = read_bytes(path)?.map(String::from_utf8).transpose();
     text.map_err(|_| "not UTF-8 text".into())
 }
 
-/// The content of a file; `None` if there is none. An oversized file is not read at all: a damaged file system may report one.
+/// Reads a state file. Returns `None` if it does not exist. An oversized file, which a corrupt file system
+/// may report, is not read at all.
 ///
 /// # Errors
-/// Why it cannot be read, in a few words.
-fn octets(path: &Path) -> Result<Option<Vec<u8>>, String> {
-    let about = match fs::metadata(path) {
+/// Returns a short reason if the file cannot be read.
+fn read_bytes(path: &Path) -> Result<Option<Vec<u8>>, String> {
+    let metadata = match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        about => about.map_err(|error| error.to_string())?,
+        metadata => metadata.map_err(|error| error.to_string())?,
     };
-    // Opening a pipe would wait for its writer.
-    if !about.is_file() {
+    // Opening a pipe would block until it has a writer.
+    if !metadata.is_file() {
         return Err("not a regular file".into());
     }
-    if about.len() > SIZE_MAX as u64 {
-        return Err(too_large());
+    if metadata.len() > MAX_FILE_BYTES as u64 {
+        return Err(too_large_message());
     }
-    let mut octets = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(SIZE_MAX as u64 + 1).read_to_end(&mut octets));
-    read.map_err(|error| error.to_string())?;
-    if octets.len() > SIZE_MAX { Err(too_large()) } else { Ok(Some(octets)) }
+    let mut bytes = Vec::new();
+    let result =
+        File::open(path).and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
+    result.map_err(|error| error.to_string())?;
+    if bytes.len() > MAX_FILE_BYTES { Err(too_large_message()) } else { Ok(Some(bytes)) }
 }
 
-fn too_large() -> String {
-    format!("larger than {} MiB", SIZE_MAX >> 20)
+fn too_large_message() -> String {
+    format!("larger than {} MiB", MAX_FILE_BYTES >> 20)
 }
 
-/// The file of the secret for DNS cookies.
-pub const COOKIE: &str = "cookie.secret";
+/// The file that stores the DNS cookie secret.
+pub const COOKIE_SECRET_FILE: &str = "cookie.secret";
 
-/// Reads the generated secret for DNS cookies, if it is complete.
+/// Reads the generated DNS cookie secret. Returns `None` if it is missing or has the wrong length.
 pub fn read_cookie_secret(directory: &Path) -> Option<[u8; COOKIE_SECRET_LEN]> {
-    octets(&directory.join(COOKIE)).ok()??.try_into().ok()
+    read_bytes(&directory.join(COOKIE_SECRET_FILE)).ok()??.try_into().ok()
 }
 
-/// Writes the secret for DNS cookies, which then survive a restart.
+/// Writes the DNS cookie secret, so that cookies remain valid after a restart.
 pub fn write_cookie_secret(directory: &Path, secret: &[u8; COOKIE_SECRET_LEN]) -> io::Result<()> {
-    replace(directory, COOKIE, secret)
+    write_atomically(directory, COOKIE_SECRET_FILE, secret)
 }
 
-/// Replaces a file atomically. Only the server's user can read it.
-fn replace(directory: &Path, name: &str, octets: &[u8]) -> io::Result<()> {
+/// Atomically replaces the state file `name` and syncs it to disk. Only the server's user can read the file.
+fn write_atomically(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     private_dir::create_private_dir(directory)?;
-    let (path, fresh) = (directory.join(name), directory.join(format!("{name}.new")));
-    let mut file = private(&fresh)?;
-    file.write_all(octets)?;
+    let (path, temp_path) = (directory.join(name), directory.join(format!("{name}.new")));
+    let mut file = create_private_file(&temp_path)?;
+    file.write_all(bytes)?;
     file.sync_all()?;
     drop(file);
-    fs::rename(&fresh, &path)?;
+    fs::rename(&temp_path, &path)?;
     File::open(directory)?.sync_all()
 }
 
-/// Creates a file that only the server's user can read.
-fn private(path: &Path) -> io::Result<File> {
+/// Creates or truncates a file. A new file is readable only by the server's user.
+fn create_private_file(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.write(true).create(true).truncate(true);
     #[cfg(unix)]
@@ -182,9 +199,9 @@ fn private(path: &Path) -> io::Result<File> {
     options.open(path)
 }
 
-/// A target and how it was probed.
+/// The serialized form of a probe target and of how it was probed.
 #[derive(Serialize, Deserialize)]
-struct Target {
+struct StoredTarget {
     cluster: String,
     node: String,
     address: IpAddr,
@@ -193,9 +210,9 @@ struct Target {
     probe: SocketAddr,
 }
 
-impl Target {
-    fn of(key: &TargetKey, kind: &str, probe: SocketAddr) -> Target {
-        Target {
+impl StoredTarget {
+    fn new(key: &TargetKey, kind: &str, probe: SocketAddr) -> StoredTarget {
+        StoredTarget {
             cluster: key.cluster.to_string(),
             node: key.node.to_string(),
             address: key.address,
@@ -205,7 +222,7 @@ impl Target {
         }
     }
 
-    fn key(&self) -> TargetKey {
+    fn to_key(&self) -> TargetKey {
         TargetKey {
             cluster: self.cluster.as_str().into(),
             node: self.node.as_str().into(),
@@ -215,24 +232,26 @@ impl Target {
     }
 }
 
-fn unix_ms(now: SystemTime, age: Duration) -> u64 {
-    let since_1970 = now.duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(age);
-    ms(since_1970)
+/// Returns the Unix time in milliseconds that lies `age` before `now`.
+fn unix_ms_before(now: SystemTime, age: Duration) -> u64 {
+    let unix_time = now.duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(age);
+    duration_to_millis(unix_time)
 }
 
-fn unix_ms_in(now: SystemTime, left: Duration) -> u64 {
-    let since_1970 = now.duration_since(UNIX_EPOCH).unwrap_or_default().saturating_add(left);
-    ms(since_1970)
+/// Returns the Unix time in milliseconds that lies `remaining` after `now`.
+fn unix_ms_after(now: SystemTime, remaining: Duration) -> u64 {
+    let unix_time = now.duration_since(UNIX_EPOCH).unwrap_or_default().saturating_add(remaining);
+    duration_to_millis(unix_time)
 }
 
-/// The time left until `unix_ms`; zero if that has passed.
-fn left(unix_ms: u64, now: SystemTime) -> Duration {
+/// Returns the time from `now` until `unix_ms`, or zero if that has passed.
+fn time_until(unix_ms: u64, now: SystemTime) -> Duration {
     Duration::from_millis(unix_ms).saturating_sub(now.duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
-/// The age of a time. If the clock was set back a little, it is zero; if it was set back far, the time cannot be trusted and counts as
-/// too old.
-fn age(unix_ms: u64, now: SystemTime) -> Duration {
+/// Returns the time from `unix_ms` until `now`. If the clock was set back slightly, returns zero. If it was
+/// set back far, the timestamp cannot be trusted, so returns the maximum duration.
+fn time_since(unix_ms: u64, now: SystemTime) -> Duration {
     let (then, now) = (Duration::from_millis(unix_ms), now.duration_since(UNIX_EPOCH).unwrap_or_default());
     match now.checked_sub(then) {
         Some(age) => age,
@@ -250,59 +269,59 @@ mod tests {
     use crate::dns::wire::name::Name;
     use crate::dns::zone::version::ZoneCheckpoint;
 
-    fn at(seconds: u64) -> SystemTime {
+    fn time_at(seconds: u64) -> SystemTime {
         UNIX_EPOCH + Duration::from_secs(1_800_000_000 + seconds)
     }
 
     #[test]
-    fn serials_and_the_cookies_secret_are_kept() {
+    fn serials_and_cookie_secret_round_trip() {
         let directory = tempfile::tempdir().unwrap();
-        let state = directory.path().join("state");
-        assert_eq!(read_serials(&state).unwrap(), HashMap::new());
-        let mark = ZoneCheckpoint {
+        let state_dir = directory.path().join("state");
+        assert_eq!(read_serials(&state_dir).unwrap(), HashMap::new());
+        let checkpoint = ZoneCheckpoint {
             serial: 1_795_000_000,
             digest: u64::MAX,
             tainted_serial: Some(7),
             assigned_unix_secs: Some(1_795_000_001),
         };
-        let serials = HashMap::from([(Name::parse("live.example.com.", None).unwrap(), mark)]);
-        write_serials(&state, &serials).unwrap();
-        assert_eq!(read_serials(&state).unwrap(), serials);
-        assert_eq!(read_cookie_secret(&state), None);
-        write_cookie_secret(&state, &[7; COOKIE_SECRET_LEN]).unwrap();
-        assert_eq!(read_cookie_secret(&state), Some([7; COOKIE_SECRET_LEN]));
-        fs::write(state.join(COOKIE), [1; 3]).unwrap();
-        assert_eq!(read_cookie_secret(&state), None, "one that is cut off is none");
-        fs::write(state.join(SERIALS), "[").unwrap();
-        assert!(read_serials(&state).unwrap_err().ends_with("serials begin anew"));
-        let files: Vec<_> = fs::read_dir(&state).unwrap().map(|entry| entry.unwrap()).collect();
+        let serials = HashMap::from([(Name::parse("live.example.com.", None).unwrap(), checkpoint)]);
+        write_serials(&state_dir, &serials).unwrap();
+        assert_eq!(read_serials(&state_dir).unwrap(), serials);
+        assert_eq!(read_cookie_secret(&state_dir), None);
+        write_cookie_secret(&state_dir, &[7; COOKIE_SECRET_LEN]).unwrap();
+        assert_eq!(read_cookie_secret(&state_dir), Some([7; COOKIE_SECRET_LEN]));
+        fs::write(state_dir.join(COOKIE_SECRET_FILE), [1; 3]).unwrap();
+        assert_eq!(read_cookie_secret(&state_dir), None, "one that is cut off is none");
+        fs::write(state_dir.join(SERIALS_FILE), "[").unwrap();
+        assert!(read_serials(&state_dir).unwrap_err().ends_with("serials begin anew"));
+        let files: Vec<_> = fs::read_dir(&state_dir).unwrap().map(|entry| entry.unwrap()).collect();
         #[cfg(unix)]
         for file in files {
             use std::os::unix::fs::PermissionsExt;
             let mode = file.metadata().unwrap().permissions().mode() & 0o777;
-            assert!(mode == 0o600 || mode == 0o644 && file.file_name() == SERIALS, "{file:?} {mode:o}");
+            assert!(mode == 0o600 || mode == 0o644 && file.file_name() == SERIALS_FILE, "{file:?} {mode:o}");
         }
     }
 
     #[test]
-    fn an_oversized_file_is_not_read_whichever_it_is() {
+    fn every_reader_rejects_an_oversized_file() {
         let directory = tempfile::tempdir().unwrap();
-        let state = directory.path();
-        for name in FILES {
-            File::create(state.join(name)).unwrap().set_len(3 << 30).unwrap();
+        let state_dir = directory.path();
+        for name in PERSISTENT_FILES {
+            File::create(state_dir.join(name)).unwrap().set_len(3 << 30).unwrap();
         }
         let large = "larger than 64 MiB";
-        assert!(read_verdicts(state, at(0)).unwrap_err().to_string().contains(large));
-        assert!(read_serials(state).unwrap_err().contains(large));
-        assert!(read_alerts(state).unwrap_err().contains(large));
-        assert!(read_commits(state).unwrap_err().contains(large));
-        assert!(read_proofs(state, at(0)).unwrap_err().contains(large));
-        assert!(read_failbacks(state, at(0)).unwrap_err().contains(large));
-        assert!(load::read(state, at(0)).unwrap_err().contains(large));
-        assert!(ways::read(state, at(0)).unwrap_err().contains(large));
-        assert!(read_audit(state, 1).unwrap_err().to_string().contains(large));
-        assert_eq!(read_cookie_secret(state), None);
-        let (overrides, errors) = read_overrides(state, at(0), Instant::now());
+        assert!(read_verdicts(state_dir, time_at(0)).unwrap_err().to_string().contains(large));
+        assert!(read_serials(state_dir).unwrap_err().contains(large));
+        assert!(read_alerts(state_dir).unwrap_err().contains(large));
+        assert!(read_commits(state_dir).unwrap_err().contains(large));
+        assert!(read_legacy_challenges(state_dir, time_at(0)).unwrap_err().contains(large));
+        assert!(read_failbacks(state_dir, time_at(0)).unwrap_err().contains(large));
+        assert!(demand::read_demand(state_dir, time_at(0)).unwrap_err().contains(large));
+        assert!(path_baselines::read_path_baselines(state_dir, time_at(0)).unwrap_err().contains(large));
+        assert!(read_audit_entries(state_dir, 1).unwrap_err().to_string().contains(large));
+        assert_eq!(read_cookie_secret(state_dir), None);
+        let (overrides, errors) = read_overrides(state_dir, time_at(0), Instant::now());
         assert!(overrides.is_empty() && errors[0].contains(large), "{errors:?}");
         assert!(errors[1].ends_with("overrides.json.unusable"), "{errors:?}");
     }

@@ -1,4 +1,4 @@
-//! The SOA serials of zones: after a restart secondaries must not see them go back.
+//! Persists the SOA serials of zones, so that secondaries never see them decrease after a restart.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -8,41 +8,42 @@ use super::{read_json, write_json};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::version::ZoneCheckpoint;
 
-/// The file of SOA serials.
-pub const SERIALS: &str = "serials.json";
+/// The file that stores the SOA serials.
+pub const SERIALS_FILE: &str = "serials.json";
 
 /// Writes the serials that secondaries have seen.
-pub fn write_serials(directory: &Path, marks: &HashMap<Name, ZoneCheckpoint>) -> io::Result<()> {
-    let row = |mark: &ZoneCheckpoint| {
+pub fn write_serials(directory: &Path, checkpoints: &HashMap<Name, ZoneCheckpoint>) -> io::Result<()> {
+    let row = |checkpoint: &ZoneCheckpoint| {
         [
-            Some(mark.serial.into()),
-            Some(mark.digest),
-            mark.tainted_serial.map(u64::from),
-            mark.assigned_unix_secs,
+            Some(checkpoint.serial.into()),
+            Some(checkpoint.digest),
+            checkpoint.tainted_serial.map(u64::from),
+            checkpoint.assigned_unix_secs,
         ]
     };
     let sorted: BTreeMap<String, [Option<u64>; 4]> =
-        marks.iter().map(|(zone, mark)| (zone.to_string(), row(mark))).collect();
-    write_json(directory, SERIALS, &sorted)
+        checkpoints.iter().map(|(zone, checkpoint)| (zone.to_string(), row(checkpoint))).collect();
+    write_json(directory, SERIALS_FILE, &sorted)
 }
 
-/// Reads the serials; none if there is no file.
+/// Reads the serials. The map is empty if the file does not exist.
 ///
 /// # Errors
-/// Why the file is unusable, in a sentence.
+/// Returns a message if the file is unusable.
 pub fn read_serials(directory: &Path) -> Result<HashMap<Name, ZoneCheckpoint>, String> {
-    let read: BTreeMap<String, Vec<Option<u64>>> = read_json(directory, SERIALS, "serials begin anew", Ok)?;
-    let mark = |(zone, row): (String, Vec<Option<u64>>)| {
-        let at = |at: usize| row.get(at).copied().flatten();
-        let serial = |at: Option<u64>| at.and_then(|serial| u32::try_from(serial).ok());
-        let (spent, given_unix_s) = (serial(at(2)), at(3));
-        let mark = ZoneCheckpoint {
-            serial: serial(at(0))?,
-            digest: at(1)?,
+    let rows: BTreeMap<String, Vec<Option<u64>>> =
+        read_json(directory, SERIALS_FILE, "serials begin anew", Ok)?;
+    let parse_row = |(zone, row): (String, Vec<Option<u64>>)| {
+        let column = |index: usize| row.get(index).copied().flatten();
+        let serial = |value: Option<u64>| value.and_then(|serial| u32::try_from(serial).ok());
+        let (spent, given_unix_secs) = (serial(column(2)), column(3));
+        let checkpoint = ZoneCheckpoint {
+            serial: serial(column(0))?,
+            digest: column(1)?,
             tainted_serial: spent,
-            assigned_unix_secs: given_unix_s,
+            assigned_unix_secs: given_unix_secs,
         };
-        Some((Name::parse(&zone, None).ok()?, mark))
+        Some((Name::parse(&zone, None).ok()?, checkpoint))
     };
-    Ok(read.into_iter().filter_map(mark).collect())
+    Ok(rows.into_iter().filter_map(parse_row).collect())
 }

@@ -1,4 +1,4 @@
-//! The verdicts on targets: a server that starts answers by them until its own probes have outcomes.
+//! Persists the verdicts of probe targets. A restarted server uses them until its own probes have results.
 
 use std::io;
 use std::path::Path;
@@ -6,44 +6,47 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Target, VERSION, age, bounded, check_version, left, unix_ms, unix_ms_in, write_json};
+use super::{
+    FORMAT_VERSION, StoredTarget, check_version, read_text, time_since, time_until, unix_ms_after,
+    unix_ms_before, write_json,
+};
 use crate::health::target_status::StoredVerdict;
-use crate::io::clock::ms;
+use crate::io::clock::duration_to_millis;
 
-/// The file of verdicts.
-pub const FILE: &str = "verdicts.json";
+/// The file that stores the verdicts.
+pub const VERDICTS_FILE: &str = "verdicts.json";
 
-/// Writes the verdicts as of `now`, and creates the directory if necessary. After a power failure the file has the old or the new
-/// content.
-pub fn write_verdicts(directory: &Path, kept: &[StoredVerdict], now: SystemTime) -> io::Result<()> {
-    write_json(directory, FILE, &written(kept, now))
+/// Writes the verdicts as of `now`, creating the directory if necessary. After a power failure the file has
+/// either the old or the new contents.
+pub fn write_verdicts(directory: &Path, stored: &[StoredVerdict], now: SystemTime) -> io::Result<()> {
+    write_json(directory, VERDICTS_FILE, &build_verdicts_file(stored, now))
 }
 
-/// Reads the verdicts, aged up to `now`; none if there is no file.
+/// Reads the verdicts, with ages relative to `now`. The list is empty if the file does not exist.
 ///
 /// # Errors
-/// Why the file is unusable, in a sentence.
+/// Returns a message if the file is unusable.
 pub fn read_verdicts(directory: &Path, now: SystemTime) -> Result<Vec<StoredVerdict>, String> {
-    let path = directory.join(FILE);
-    let read = bounded(&path).and_then(|text| text.map(|text| parse(&text, now)).transpose());
-    read.map(Option::unwrap_or_default).map_err(|what| {
+    let path = directory.join(VERDICTS_FILE);
+    let result = read_text(&path).and_then(|text| text.map(|text| parse_verdicts(&text, now)).transpose());
+    result.map(Option::unwrap_or_default).map_err(|message| {
         let path = path.display();
-        format!("verdicts of an earlier life are not known: {path}: {what}; all verdicts begin as unknown")
+        format!("verdicts of an earlier life are not known: {path}: {message}; all verdicts begin as unknown")
     })
 }
 
 #[derive(Serialize, Deserialize)]
-struct Written {
+struct VerdictsFile {
     steerdns_state: u32,
-    verdicts: Vec<Row>,
+    verdicts: Vec<VerdictRow>,
 }
 
-/// A verdict. Times are milliseconds since 1970-01-01 UTC.
+/// One verdict. Times are Unix milliseconds.
 #[derive(Serialize, Deserialize)]
-struct Row {
+struct VerdictRow {
     #[serde(flatten)]
-    target: Target,
-    verdict: UpOrDown,
+    target: StoredTarget,
+    verdict: StoredUpOrDown,
     since_unix_ms: u64,
     observed_unix_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -51,65 +54,66 @@ struct Row {
     #[serde(default)]
     recovered: bool,
     #[serde(default)]
-    relapses: u32,
+    #[serde(rename = "relapses")]
+    flaps: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     held_until_unix_ms: Option<u64>,
     #[serde(default)]
     passes: bool,
-    /// How long the last success took.
+    /// How long the last successful probe took.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     took_ms: Option<u64>,
-    /// Since when the target has failed partly.
+    /// When the target's partial failure started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     partly_since_unix_ms: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum UpOrDown {
+enum StoredUpOrDown {
     Up,
     Down,
 }
 
-/// The content of the file of verdicts as of `now`.
-fn written(kept: &[StoredVerdict], now: SystemTime) -> Written {
-    let rows = kept.iter().map(|kept| Row {
-        target: Target::of(&kept.key, &kept.kind, kept.probe_addr),
-        verdict: if kept.is_up { UpOrDown::Up } else { UpOrDown::Down },
-        since_unix_ms: unix_ms(now, kept.verdict_age),
-        observed_unix_ms: unix_ms(now, kept.last_result_age),
-        cause: kept.cause.clone(),
-        recovered: kept.recovered,
-        relapses: kept.flaps,
-        held_until_unix_ms: kept.hold_down_remaining.map(|left| unix_ms_in(now, left)),
-        passes: kept.is_passing,
-        took_ms: kept.last_latency.map(ms),
-        partly_since_unix_ms: kept.partial_failure_age.map(|stood| unix_ms(now, stood)),
+/// Converts verdicts to the file format, as of `now`.
+fn build_verdicts_file(stored: &[StoredVerdict], now: SystemTime) -> VerdictsFile {
+    let rows = stored.iter().map(|stored| VerdictRow {
+        target: StoredTarget::new(&stored.key, &stored.kind, stored.probe_addr),
+        verdict: if stored.is_up { StoredUpOrDown::Up } else { StoredUpOrDown::Down },
+        since_unix_ms: unix_ms_before(now, stored.verdict_age),
+        observed_unix_ms: unix_ms_before(now, stored.last_result_age),
+        cause: stored.cause.clone(),
+        recovered: stored.recovered,
+        flaps: stored.flaps,
+        held_until_unix_ms: stored.hold_down_remaining.map(|remaining| unix_ms_after(now, remaining)),
+        passes: stored.is_passing,
+        took_ms: stored.last_latency.map(duration_to_millis),
+        partly_since_unix_ms: stored.partial_failure_age.map(|age| unix_ms_before(now, age)),
     });
-    Written { steerdns_state: VERSION, verdicts: rows.collect() }
+    VerdictsFile { steerdns_state: FORMAT_VERSION, verdicts: rows.collect() }
 }
 
-/// Parses the file of verdicts; an error is one sentence.
-fn parse(text: &str, now: SystemTime) -> Result<Vec<StoredVerdict>, String> {
-    let written: Written =
+/// Parses the verdicts file, with ages relative to `now`. The error is a one-line message.
+fn parse_verdicts(text: &str, now: SystemTime) -> Result<Vec<StoredVerdict>, String> {
+    let file: VerdictsFile =
         serde_json::from_str(text).map_err(|error| format!("not a state file of steerdns: {error}"))?;
-    check_version("state", written.steerdns_state)?;
-    let kept = written.verdicts.into_iter().map(|row| StoredVerdict {
-        key: row.target.key(),
+    check_version("state", file.steerdns_state)?;
+    let stored = file.verdicts.into_iter().map(|row| StoredVerdict {
+        key: row.target.to_key(),
         probe_addr: row.target.probe,
         kind: row.target.kind,
-        is_up: matches!(row.verdict, UpOrDown::Up),
-        verdict_age: age(row.since_unix_ms, now),
-        last_result_age: age(row.observed_unix_ms, now),
+        is_up: matches!(row.verdict, StoredUpOrDown::Up),
+        verdict_age: time_since(row.since_unix_ms, now),
+        last_result_age: time_since(row.observed_unix_ms, now),
         cause: row.cause,
         recovered: row.recovered,
-        flaps: row.relapses,
-        hold_down_remaining: row.held_until_unix_ms.map(|until| left(until, now)),
+        flaps: row.flaps,
+        hold_down_remaining: row.held_until_unix_ms.map(|until| time_until(until, now)),
         is_passing: row.passes,
         last_latency: row.took_ms.map(Duration::from_millis),
-        partial_failure_age: row.partly_since_unix_ms.map(|since| age(since, now)),
+        partial_failure_age: row.partly_since_unix_ms.map(|since| time_since(since, now)),
     });
-    Ok(kept.collect())
+    Ok(stored.collect())
 }
 
 #[cfg(test)]
@@ -124,78 +128,85 @@ mod tests {
     use crate::health::target::TargetKey;
     use crate::health::target_status::MAX_VERDICT_AGE;
 
-    fn kept(node: &str, observed_s: u64) -> StoredVerdict {
+    fn sample_verdict(node: &str, observed_secs: u64) -> StoredVerdict {
         let address: IpAddr = "2001:db8::1".parse().unwrap();
         StoredVerdict {
             key: TargetKey { cluster: "sin".into(), node: node.into(), address, check: "ingest".into() },
             probe_addr: SocketAddr::new(address, 1935),
             kind: "rtmp".into(),
             is_up: node == "sin-1",
-            verdict_age: Duration::from_secs(observed_s + 60),
-            last_result_age: Duration::from_secs(observed_s),
+            verdict_age: Duration::from_secs(observed_secs + 60),
+            last_result_age: Duration::from_secs(observed_secs),
             cause: (node != "sin-1").then(|| ("connect".into(), "refused".into())),
             recovered: node == "sin-1",
             flaps: 2,
-            hold_down_remaining: (node != "sin-1").then(|| Duration::from_secs(100 - observed_s)),
+            hold_down_remaining: (node != "sin-1").then(|| Duration::from_secs(100 - observed_secs)),
             is_passing: node == "sin-1",
             last_latency: Some(Duration::from_millis(34)),
-            partial_failure_age: Some(Duration::from_secs(observed_s + 9)),
+            partial_failure_age: Some(Duration::from_secs(observed_secs + 9)),
         }
     }
 
-    fn at(seconds: u64) -> SystemTime {
+    fn time_at(seconds: u64) -> SystemTime {
         UNIX_EPOCH + Duration::from_secs(1_800_000_000 + seconds)
     }
 
     #[test]
-    fn what_is_written_is_read_and_has_aged() {
+    fn verdicts_round_trip_with_updated_ages() {
         let directory = tempfile::tempdir().unwrap();
-        let state = directory.path().join("state");
-        assert_eq!(read_verdicts(&state, at(0)).unwrap(), []);
-        write_verdicts(&state, &[kept("sin-1", 1), kept("sin-2", 2)], at(0)).unwrap();
-        assert_eq!(read_verdicts(&state, at(30)).unwrap(), [kept("sin-1", 31), kept("sin-2", 32)]);
+        let state_dir = directory.path().join("state");
+        assert_eq!(read_verdicts(&state_dir, time_at(0)).unwrap(), []);
+        write_verdicts(&state_dir, &[sample_verdict("sin-1", 1), sample_verdict("sin-2", 2)], time_at(0))
+            .unwrap();
+        assert_eq!(
+            read_verdicts(&state_dir, time_at(30)).unwrap(),
+            [sample_verdict("sin-1", 31), sample_verdict("sin-2", 32)]
+        );
     }
 
     #[test]
-    fn a_new_file_replaces_the_old_one_and_leaves_nothing_beside_it() {
+    fn write_replaces_the_file_and_leaves_no_temporary_file() {
         let directory = tempfile::tempdir().unwrap();
-        write_verdicts(directory.path(), &[kept("sin-1", 1)], at(0)).unwrap();
-        write_verdicts(directory.path(), &[], at(1)).unwrap();
-        assert_eq!(read_verdicts(directory.path(), at(1)).unwrap(), []);
+        write_verdicts(directory.path(), &[sample_verdict("sin-1", 1)], time_at(0)).unwrap();
+        write_verdicts(directory.path(), &[], time_at(1)).unwrap();
+        assert_eq!(read_verdicts(directory.path(), time_at(1)).unwrap(), []);
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 
     #[test]
-    fn a_broken_or_foreign_file_is_an_error_in_one_sentence() {
-        let whole = serde_json::to_string_pretty(&written(&[kept("sin-1", 1)], at(0))).unwrap();
-        for broken in ["", "{}", "[1,2]", "\0\0\0\0", &whole[..whole.len() / 2]] {
-            let what = parse(broken, at(0)).unwrap_err();
-            assert!(what.starts_with("not a state file of steerdns: "), "{what}");
+    fn corrupt_or_foreign_file_is_an_error() {
+        let json =
+            serde_json::to_string_pretty(&build_verdicts_file(&[sample_verdict("sin-1", 1)], time_at(0)))
+                .unwrap();
+        for corrupt in ["", "{}", "[1,2]", "\0\0\0\0", &json[..json.len() / 2]] {
+            let message = parse_verdicts(corrupt, time_at(0)).unwrap_err();
+            assert!(message.starts_with("not a state file of steerdns: "), "{message}");
         }
-        let newer = whole.replace("\"steerdns_state\": 1", "\"steerdns_state\": 2");
-        assert_eq!(parse(&newer, at(0)).unwrap_err(), "state of version 2, not 1");
+        let newer = json.replace("\"steerdns_state\": 1", "\"steerdns_state\": 2");
+        assert_eq!(parse_verdicts(&newer, time_at(0)).unwrap_err(), "state of version 2, not 1");
         let directory = tempfile::tempdir().unwrap();
-        fs::write(directory.path().join(FILE), [0xFF; 10]).unwrap();
-        assert!(read_verdicts(directory.path(), at(0)).is_err());
+        fs::write(directory.path().join(VERDICTS_FILE), [0xFF; 10]).unwrap();
+        assert!(read_verdicts(directory.path(), time_at(0)).is_err());
     }
 
     #[test]
-    fn a_clock_that_was_set_back_a_little_makes_it_just_now_and_far_makes_it_too_old() {
-        let text = serde_json::to_string(&written(&[kept("sin-1", 0)], at(1000))).unwrap();
-        let observed = |now| parse(&text, now).unwrap()[0].last_result_age;
-        assert_eq!(observed(at(990)), Duration::ZERO);
+    fn small_clock_rollback_gives_age_zero_and_large_rollback_expires_the_verdict() {
+        let text = serde_json::to_string(&build_verdicts_file(&[sample_verdict("sin-1", 0)], time_at(1000)))
+            .unwrap();
+        let observed = |now| parse_verdicts(&text, now).unwrap()[0].last_result_age;
+        assert_eq!(observed(time_at(990)), Duration::ZERO);
         assert!(observed(UNIX_EPOCH) > MAX_VERDICT_AGE);
     }
 
     proptest! {
-        // Reading never panics, whatever the file contains and the clock shows.
+        // Parsing never panics, regardless of the stored times and the clock.
         #[test]
-        fn any_times_are_read(since in any::<u64>(), observed in any::<u64>(), seconds in 0u64..1 << 40) {
-            let text = serde_json::to_string(&written(&[kept("sin-1", 1)], at(0)))
+        fn parses_arbitrary_timestamps(since in any::<u64>(), observed in any::<u64>(), seconds in 0u64..1 << 40) {
+            let text = serde_json::to_string(&build_verdicts_file(&[sample_verdict("sin-1", 1)], time_at(0)))
                 .unwrap()
                 .replace("1799999939000", &since.to_string())
                 .replace("1799999999000", &observed.to_string());
-            parse(&text, UNIX_EPOCH + Duration::from_secs(seconds)).unwrap();
+            parse_verdicts(&text, UNIX_EPOCH + Duration::from_secs(seconds)).unwrap();
         }
     }
 }

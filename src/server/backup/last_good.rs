@@ -25,9 +25,9 @@ use crate::files::read::FileSystem;
 use crate::files::read::empty_file::has_content;
 use crate::files::server::{self, ServerConfig};
 use crate::insight::alert::file_faults::FileFault;
-use crate::io::load::disk::{names, whole};
-use crate::io::load::seen::Seen;
-use crate::io::load::{Loaded, Loading};
+use crate::io::load::disk::{list_files, read_file};
+use crate::io::load::file_stamps::FileStamps;
+use crate::io::load::{ConfigLoader, LoadedConfig};
 use crate::serving::plan::input::GitCommit;
 
 /// The name of the archive with the last good files, in the state directory.
@@ -39,7 +39,7 @@ pub const FILE: &str = "last-good.tar";
 /// A sentence: most often the files have changed since they were loaded. Then the old archive stays.
 pub fn keep(
     server: &ServerConfig,
-    seen: &Seen,
+    seen: &FileStamps,
     commit: Option<&GitCommit>,
     unusable: &[FileFault],
 ) -> Result<(), String> {
@@ -47,7 +47,7 @@ pub fn keep(
     let path = server.state.join(FILE);
     let mut all = Collected { roots: Roots::new(&config, server), files: BTreeMap::new() };
     let is_here = |path: &Path| !is_database(server, path) && !is_of_repository(server, path);
-    let unchanged = || match seen.again().others(seen).find(|path| is_here(path)) {
+    let unchanged = || match seen.rescan().changed_paths(seen).find(|path| is_here(path)) {
         Some(changed) => Err(format!("`{}` changed since it was loaded", changed.display())),
         None => Ok(()),
     };
@@ -65,7 +65,7 @@ pub fn keep(
             all.take(path, octets)?;
         }
     }
-    for path in seen.files().filter(|path| is_here(path)) {
+    for path in seen.readable_files().filter(|path| is_here(path)) {
         all.read(path)?;
     }
     unchanged()?;
@@ -120,7 +120,7 @@ fn states(config: &Path, text: String) -> [PathBuf; 3] {
 
 /// The text of steerdns.toml; invalid UTF-8 is replaced.
 fn text(config: &Path) -> String {
-    whole(config).map(|octets| String::from_utf8_lossy(&octets).into_owned()).unwrap_or_default()
+    read_file(config).map(|octets| String::from_utf8_lossy(&octets).into_owned()).unwrap_or_default()
 }
 
 /// A sentence about where [`find`] looked; `None`: steerdns.toml names the state directory, so it looked there.
@@ -175,9 +175,9 @@ fn open(path: &Path, config: &Path) -> Result<Option<LastGood>, String> {
 /// Calls `read` with a load of the last good versions of those GeoIP databases, geofeeds and RTT tables that cannot be
 /// used now. `None`: the operator's own files have errors, too, or no other version of these files is kept.
 pub fn with_earlier<T>(
-    load: Loading<'_>,
+    load: ConfigLoader<'_>,
     issues: &[Diagnostic],
-    read: impl FnOnce(Loading<'_>) -> T,
+    read: impl FnOnce(ConfigLoader<'_>) -> T,
 ) -> Option<T> {
     let is_own = |issue: &Diagnostic| issue.severity == Severity::Error && issue.external_file.is_none();
     let unusable: BTreeSet<&Path> =
@@ -185,12 +185,12 @@ pub fn with_earlier<T>(
     if unusable.is_empty() || issues.iter().any(is_own) {
         return None;
     }
-    let last = find(load.config).ok()??;
+    let last = find(load.config_path).ok()??;
     let databases = unusable.iter().any(|path| is_database(&last.server, path));
     let mut files = BTreeMap::new();
     for path in unusable.into_iter().filter(|path| !is_database(&last.server, path)) {
         let before = last.octets(path)?;
-        if whole(path).is_ok_and(|now| now == before) {
+        if read_file(path).is_ok_and(|now| now == before) {
             continue;
         }
         files.insert(path.to_owned(), before);
@@ -203,9 +203,9 @@ pub fn with_earlier<T>(
         let feeds = last.server.geoip.geofeeds.iter().map(|feed| &feed.value);
         files.extend(feeds.filter_map(|feed| Some((feed.clone(), last.octets(feed)?))));
     }
-    let file = |path: &Path| files.get(path).map_or_else(|| whole(path), |octets| Ok(octets.clone()));
-    let disk = FileSystem { read_file: &file, ..load.disk };
-    Some(read(Loading { disk, trusts_databases: databases, ..load }))
+    let file = |path: &Path| files.get(path).map_or_else(|| read_file(path), |octets| Ok(octets.clone()));
+    let disk = FileSystem { read_file: &file, ..load.file_system };
+    Some(read(ConfigLoader { file_system: disk, assume_databases_unchanged: databases, ..load }))
 }
 
 impl LastGood {
@@ -229,21 +229,22 @@ impl LastGood {
     ///
     /// # Errors
     /// Errors of the files, e.g. after an upgrade, or without their repository.
-    pub fn load(&self) -> Result<Loaded, Vec<Diagnostic>> {
+    pub fn load(&self) -> Result<LoadedConfig, Vec<Diagnostic>> {
         let (laid, server) = (Laid::new(&self.archive, &self.paths), &self.server);
         let file = |path: &Path| match is_database(server, path) || is_of_repository(server, path) {
-            true => whole(path),
+            true => read_file(path),
             false => laid.file(path),
         };
         let listed = |directory: &Path| match is_of_repository(server, directory) {
-            true => names(directory),
+            true => list_files(directory),
             false => laid.names(directory),
         };
         let disk = FileSystem { read_file: &file, list_dir: &listed };
         let (config, kept) = (config_of(server), Arc::default());
-        let load = Loading { disk, kept: Some(&kept), ..Loading::of(&config) };
-        let trusting = |issues| Loading { trusts_databases: true, ..load }.run().map_err(|_| issues);
-        let mut loaded = load.run().or_else(trusting)?;
+        let load = ConfigLoader { file_system: disk, map_cache: Some(&kept), ..ConfigLoader::new(&config) };
+        let trusting =
+            |issues| ConfigLoader { assume_databases_unchanged: true, ..load }.load().map_err(|_| issues);
+        let mut loaded = load.load().or_else(trusting)?;
         // With a repository, its commit in force now, even if it was another one when the archive was written.
         let of_tree = loaded.server.working_copy.as_ref().and_then(|tree| tree.file_name());
         let of_tree = of_tree.map(|id| GitCommit { id: id.to_string_lossy().into(), is_modified: false });

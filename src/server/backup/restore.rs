@@ -26,9 +26,9 @@ use crate::files::server::git::CURRENT_LINK;
 use crate::files::server::{self, ServerConfig};
 use crate::files::text::wording::format_value;
 use crate::io::admin::control;
-use crate::io::git::mirror::Mirror;
-use crate::io::load::disk::names;
-use crate::io::load::{Loading, Named};
+use crate::io::git::mirror::GitMirror;
+use crate::io::load::disk::list_files;
+use crate::io::load::{ConfigFileSet, ConfigLoader};
 use crate::io::state;
 
 /// The ending of files that a restore put aside, with a number if an earlier restore did so, too.
@@ -45,7 +45,7 @@ pub struct Plan {
     server: ServerConfig,
     state: PathBuf,
     /// The working copy that will be in force.
-    commit: Option<(Mirror, String)>,
+    commit: Option<(GitMirror, String)>,
     /// Whether the certificate of `[https]` or its key would go to a directory that was not allowed.
     is_certificate_outside: bool,
 }
@@ -72,7 +72,7 @@ pub fn plan(backup: &Path, config: &Path, into: &[PathBuf]) -> Result<Plan, Stri
 pub(super) fn named_by(
     archive: &Archive,
     config: &Path,
-) -> Result<(ServerConfig, Option<(Mirror, String)>), String> {
+) -> Result<(ServerConfig, Option<(GitMirror, String)>), String> {
     let number = archive.files.iter().position(|(place, _)| *place == Place::Config);
     let text = archive.octets(number.ok_or("it has no steerdns.toml")?).map_err(|error| error.to_string())?;
     let text = String::from_utf8(text).map_err(|_| "its steerdns.toml is not UTF-8 text")?;
@@ -83,8 +83,8 @@ pub(super) fn named_by(
         Place::Tree(id, _) => Some(id.clone()),
         _ => None,
     });
-    let commit = server.git.as_ref().zip(id).map(|(git, id)| (Mirror::new(git.value.clone(), None), id));
-    server.working_copy = commit.as_ref().map(|(mirror, id)| mirror.tree_of(id));
+    let commit = server.git.as_ref().zip(id).map(|(git, id)| (GitMirror::new(git.value.clone(), None), id));
+    server.working_copy = commit.as_ref().map(|(mirror, id)| mirror.working_copy_path(id));
     Ok((server, commit))
 }
 
@@ -145,8 +145,9 @@ fn loaded(
     let laid = Laid::new(archive, paths);
     let (file, names) = (|path: &Path| laid.file(path), |directory: &Path| laid.names(directory));
     let disk = FileSystem { read_file: &file, list_dir: &names };
-    let named = Loading { tree, ..Loading::on(disk, &roots.config) }.named();
-    let Named { server, files } = named.map_err(|issues| {
+    let named = ConfigLoader { working_copy: tree, ..ConfigLoader::from_file_system(disk, &roots.config) }
+        .read_referenced_files();
+    let ConfigFileSet { server, files } = named.map_err(|issues| {
         let issues = render::render_diagnostics(&issues, render::DiagnosticFormat::Full);
         let was = Path::new(&archive.manifest.config);
         let moved = match was == roots.config {
@@ -166,7 +167,7 @@ fn loaded(
     let unnamed = written.find(|(place, path)| {
         let is_kept = match place {
             Place::Config | Place::Tree(..) => true,
-            Place::State(name) => state::FILES.contains(&&**name) || state::is_key(name),
+            Place::State(name) => state::PERSISTENT_FILES.contains(&&**name) || state::is_key_path(name),
             Place::Beside(_) | Place::Machine(_) => false,
         };
         !is_kept && !named.contains(*path)
@@ -225,7 +226,7 @@ impl Plan {
     /// # Errors
     /// A sentence. Unless it says otherwise, nothing has changed.
     pub fn carry_out(&self, replaces: bool, entry: &Value) -> Result<(), String> {
-        if control::is_served(&self.state) {
+        if control::is_server_reachable(&self.state) {
             return Err(format!("a server runs with `state = {:?}`: stop it first", self.state));
         }
         if let Some(link) = self.link() {
@@ -253,7 +254,7 @@ impl Plan {
                 fs::rename(path, with_ending(path, &aside))?;
             }
             if let Some((mirror, id)) = &self.commit {
-                mirror.put_in_force(id)?;
+                mirror.set_active_commit(id)?;
             }
             fs::create_dir_all(&self.server.zones.value)?;
             // The archive begins with steerdns.toml, without which no server starts: it comes last.
@@ -279,7 +280,7 @@ impl Plan {
         let of_git = of_git.filter(|path| !path.ends_with(CURRENT_LINK));
         let is_below = |path: &&Path| path.starts_with(&self.state) && **path != *self.state;
         let above = self.paths.iter().flat_map(|path| path.ancestors().skip(1)).filter(is_below);
-        let own = [self.state.join(state::KEYS), git.clone()].into_iter().chain(of_git);
+        let own = [self.state.join(state::KEYS_DIR), git.clone()].into_iter().chain(of_git);
         own.chain(above.map(Path::to_owned))
             .find(|path| path.symlink_metadata().is_ok_and(|about| about.is_symlink()))
     }
@@ -292,14 +293,15 @@ impl Plan {
             restored.filter(|path| path.symlink_metadata().is_ok()).cloned().collect();
         let zones = normalize_path(&self.server.zones.value);
         let of_zones =
-            names(&zones).unwrap_or_default().into_iter().filter(|name| has_config_extension(name));
+            list_files(&zones).unwrap_or_default().into_iter().filter(|name| has_config_extension(name));
         there.extend(of_zones.map(|name| zones.join(name)));
         // The last good files of before must not come back, either.
-        let of_state = state::FILES.iter().chain([&last_good::FILE]).map(|name| self.state.join(name));
+        let of_state =
+            state::PERSISTENT_FILES.iter().chain([&last_good::FILE]).map(|name| self.state.join(name));
         there.extend(of_state.filter(|path| path.symlink_metadata().is_ok()));
         // Keys of before would sign beside those of the backup.
-        let keys = self.state.join(state::KEYS);
-        there.extend(names(&keys).unwrap_or_default().into_iter().map(|name| keys.join(name)));
+        let keys = self.state.join(state::KEYS_DIR);
+        there.extend(list_files(&keys).unwrap_or_default().into_iter().map(|name| keys.join(name)));
         Ok(there)
     }
 
@@ -446,6 +448,6 @@ mod tests {
         let [config, backup] = saved(directory.path());
         let entry = json!({ "number": 2 });
         plan(&backup, &config, &[]).unwrap().carry_out(true, &entry).unwrap();
-        assert_eq!(state::read_audit(&path("state"), 10).unwrap(), [json!({ "number": 1 }), entry]);
+        assert_eq!(state::read_audit_entries(&path("state"), 10).unwrap(), [json!({ "number": 1 }), entry]);
     }
 }

@@ -12,8 +12,8 @@ use super::owner::Owner;
 use super::place::Place;
 use super::roots::Roots;
 use crate::files::diagnostic::render;
-use crate::io::clock::{ms, since_1970};
-use crate::io::load::Loading;
+use crate::io::clock::{duration_to_millis, unix_now};
+use crate::io::load::ConfigLoader;
 use crate::io::state;
 use crate::serving::plan::input::{GitCommit, VERSION};
 
@@ -46,9 +46,9 @@ pub fn save(config: &Path, to: Option<&Path>, with_databases: bool) -> Result<Sa
         return Err(format!("`{}` exists already: a backup needs a new file", to.display()));
     }
     // A server elsewhere could not start with unusable GeoIP files: the backup gets their last good version, which serves here.
-    let load = Loading::of(config);
-    let named = load.steady_named().or_else(|issues| {
-        let again = last_good::with_earlier(load, &issues, |load| load.steady_named());
+    let load = ConfigLoader::new(config);
+    let named = load.read_referenced_files_consistent().or_else(|issues| {
+        let again = last_good::with_earlier(load, &issues, |load| load.read_referenced_files_consistent());
         again.and_then(Result::ok).ok_or(issues)
     });
     let named = named.map_err(|issues| {
@@ -76,13 +76,13 @@ pub fn save(config: &Path, to: Option<&Path>, with_databases: bool) -> Result<Sa
         // All of it, since a working copy that exists counts as complete.
         all.read_below(&tree)?;
     }
-    for name in state::FILES {
+    for name in state::PERSISTENT_FILES {
         all.read(&server.state.join(name))?;
     }
-    all.read_below(&server.state.join(state::KEYS))?;
+    all.read_below(&server.state.join(state::KEYS_DIR))?;
     // Of the directory of keys, only keys: a restore, or anybody else, may have left other files there.
     all.files.retain(|place, _| match place {
-        Place::State(name) => !name.starts_with(state::KEYS) || state::is_key(name),
+        Place::State(name) => !name.starts_with(state::KEYS_DIR) || state::is_key_path(name),
         _ => true,
     });
     let state = all.files.keys().filter(|place| matches!(place, Place::State(_))).count();
@@ -155,7 +155,7 @@ fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Writes the archive to a file that only its owner can read, complete or not at all; or to standard output. `commit`: that of the files.
 pub(super) fn write(all: Collected, commit: Option<&GitCommit>, to: Option<&Path>) -> io::Result<()> {
-    let now_ms = ms(since_1970());
+    let now_ms = duration_to_millis(unix_now());
     let mut manifest = Manifest::new(VERSION, all.roots.config.to_string_lossy().into(), now_ms);
     manifest.commit = commit.map(Into::into);
     let files: Vec<_> =

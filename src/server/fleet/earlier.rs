@@ -8,7 +8,7 @@ use std::time::Instant;
 use super::sent::Sending;
 use crate::dns::wire::digest::stable_digest;
 use crate::insight::alert::notification::{Alert, AlertEvent, Notification};
-use crate::io::fleet::members::Member;
+use crate::io::fleet::members::FleetMember;
 
 /// The key under which a server tells which alerts it has delivered.
 const TOLD: &str = "told";
@@ -51,11 +51,11 @@ pub(super) struct Earlier {
 
 impl Earlier {
     /// Adds the alerts and incidents that a server tells.
-    pub(super) fn add(&mut self, member: &Member) {
-        let told = member.value(TOLD).into_iter().flat_map(|told| told.split(' '));
+    pub(super) fn add(&mut self, member: &FleetMember) {
+        let told = member.raw_value(TOLD).into_iter().flat_map(|told| told.split(' '));
         self.told.extend(told.filter_map(|id| u64::from_str_radix(id, 16).ok()));
         let incidents: Option<BTreeMap<_, _>> =
-            member.value(INCIDENTS).and_then(|text| serde_json::from_str(text).ok());
+            member.raw_value(INCIDENTS).and_then(|text| serde_json::from_str(text).ok());
         self.incidents.extend(incidents.unwrap_or_default());
     }
 

@@ -15,10 +15,10 @@ use crate::files::text::wording::format_list;
 use crate::health::verdict::Verdict;
 use crate::insight::alert::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 use crate::insight::alert::message::format_date;
-use crate::io::fleet::credentials::RENEWED_BEFORE;
-use crate::io::fleet::gossip::Haste;
-use crate::io::fleet::member_state::{FACTS, Facts};
-use crate::io::fleet::members::Member;
+use crate::io::fleet::credentials::RENEWAL_WINDOW;
+use crate::io::fleet::gossip::GossipPriority;
+use crate::io::fleet::member_state::{MemberSummary, SUMMARY_KEY};
+use crate::io::fleet::members::FleetMember;
 use crate::serving::plan::Plan;
 use crate::serving::snapshot::{Snapshot, TargetState};
 
@@ -81,7 +81,7 @@ impl Fleet {
                 files
             }
         };
-        let mut geoip: Vec<u64> = self.shared.stats.sources().numbers().collect();
+        let mut geoip: Vec<u64> = self.shared.stats.sources().checksums().collect();
         geoip.sort_unstable();
         let databases = self.shared.stats.databases();
         let databases = databases.iter().map(|database| {
@@ -89,7 +89,7 @@ impl Fleet {
             format!("{name} {}", format_date(database.built_at))
         });
         let serials = plan.served_zones.iter().filter(|zone| !zone.has_generated_serials()).take(SERIALS_MAX);
-        let facts = Facts {
+        let facts = MemberSummary {
             version: plan.settings.version.clone(),
             commit: snapshot.commit.as_ref().map(ToString::to_string),
             files: format!("{files:016x}"),
@@ -100,7 +100,7 @@ impl Fleet {
             records: format!("{:016x}", self.records_digest()),
         };
         let text = serde_json::to_string(&facts).unwrap_or_default();
-        self.update(FACTS, &text, Haste::Usual);
+        self.update(SUMMARY_KEY, &text, GossipPriority::Normal);
         lock_ignore_poison(&self.known).own = facts;
     }
 
@@ -109,9 +109,9 @@ impl Fleet {
         let (direct, own) = (self.peer_digests(), format!("{:016x}", self.records_digest()));
         let (is_heard, known) = (self.hearing(), lock_ignore_poison(&self.known));
         let digests =
-            known.members.all().filter(|(name, member)| is_heard(name, member)).map(|(name, member)| {
+            known.members.iter().filter(|(name, member)| is_heard(name, member)).map(|(name, member)| {
                 let direct = direct.get(name).map(|digest| format!("{digest:016x}"));
-                (Arc::clone(name), direct.unwrap_or_else(|| member.state.facts.records.clone()))
+                (Arc::clone(name), direct.unwrap_or_else(|| member.state.summary.records.clone()))
             });
         let differing = digests.filter(|(_, digest)| *digest != own).collect();
         (own, differing)
@@ -119,10 +119,10 @@ impl Fleet {
 
     /// All servers, this one first, as JSON.
     pub(in crate::server) fn status(&self) -> Value {
-        let (links, is_heard) = (self.mesh.links(), self.hearing());
+        let (links, is_heard) = (self.mesh.connected_peers(), self.hearing());
         let (records, differing) = self.differing_records();
         let (known, now) = (lock_ignore_poison(&self.known), Instant::now());
-        let row = |name: &str, region: &str, facts: &Facts| {
+        let row = |name: &str, region: &str, facts: &MemberSummary| {
             let mut json = json!(facts);
             (json["server"], json["region"]) = (name.into(), region.into());
             json
@@ -132,25 +132,26 @@ impl Fleet {
         (first["heard"], first["lacks"], first["clock_ahead_s"]) = (true.into(), 0.into(), 0.0.into());
         first["records"] = records.clone().into();
         let mut servers = vec![first];
-        for (name, member) in known.members.all() {
-            let region = member.value(views::REGION).map_or("", |region| region);
-            let mut json = row(name, region, &member.state.facts);
-            let lacks = known.book.all().filter(|word| !said::has(member, word));
+        for (name, member) in known.members.iter() {
+            let region = member.raw_value(views::REGION).map_or("", |region| region);
+            let mut json = row(name, region, &member.state.summary);
+            let lacks = known.book.commands().filter(|word| !said::has(member, word));
             if is_heard(name, member) {
                 json["records"] = differing.get(name).unwrap_or(&records).clone().into();
             }
             json["heard"] = is_heard(name, member).into();
-            json["heard_s_ago"] = member.heard.map(|at| now.saturating_duration_since(at).as_secs()).into();
+            json["heard_s_ago"] =
+                member.last_seen.map(|at| now.saturating_duration_since(at).as_secs()).into();
             json["linked"] = links.iter().any(|(linked, _)| linked == name).into();
             json["lacks"] = lacks.count().into();
-            json["clock_ahead_s"] = ((member.ahead_ms as f64 / 100.0).round() / 10.0).into();
+            json["clock_ahead_s"] = ((member.clock_offset_ms as f64 / 100.0).round() / 10.0).into();
             servers.push(json);
         }
         json!({
             "server": &*self.signer.name,
             "alone": known.council.peers.is_empty(),
             "differ": known.differ.keys().copied().chain((!differing.is_empty()).then_some("records")).collect::<Vec<_>>(),
-            "certificate_days_left": lock_ignore_poison(&self.credentials).left().as_secs() / 86_400,
+            "certificate_days_left": lock_ignore_poison(&self.credentials).remaining_validity().as_secs() / 86_400,
             "servers": servers,
         })
     }
@@ -159,10 +160,10 @@ impl Fleet {
     pub(in crate::server) fn expose(&self, text: &mut Exposition) {
         let (_, differing) = self.differing_records();
         let (known, now) = (lock_ignore_poison(&self.known), Instant::now());
-        let up = |member: &Member| u64::from(member.is_heard(now));
+        let up = |member: &FleetMember| u64::from(member.is_alive(now));
         let help = "Whether another nameserver of the fleet is heard.";
         let mut family = text.family("steerdns_fleet_heard", metrics::MetricKind::Gauge, help);
-        for (name, member) in known.members.all() {
+        for (name, member) in known.members.iter() {
             family.add_sample(&[("server", name)], up(member));
         }
         let help = "Whether the nameservers of the fleet serve different files, databases, verdicts or dynamic records.";
@@ -172,10 +173,10 @@ impl Fleet {
         }
         family.add_sample(&[("what", "records")], u64::from(!differing.is_empty()));
         let help = "How long the certificate of this nameserver in its fleet still lasts.";
-        let left = lock_ignore_poison(&self.credentials).left().as_secs();
+        let left = lock_ignore_poison(&self.credentials).remaining_validity().as_secs();
         text.family("steerdns_fleet_certificate_seconds", metrics::MetricKind::Gauge, help)
             .add_sample(&[], left);
-        for (way, octets) in ["sent", "received"].into_iter().zip(&self.mesh.octets) {
+        for (way, octets) in ["sent", "received"].into_iter().zip(&self.mesh.traffic_bytes) {
             let help = format!("Octets that this nameserver {way} in its fleet.");
             let name = format!("steerdns_fleet_{way}_bytes_total");
             text.family(&name, metrics::MetricKind::Counter, &help)
@@ -196,10 +197,11 @@ impl Fleet {
         };
         let server = |name: &Arc<str>| (AlertLabel::Nameserver, Arc::clone(name));
         let mut found = Vec::new();
-        let quiet = |member: &Member| now.saturating_duration_since(member.heard.unwrap_or(self.began));
+        let quiet =
+            |member: &FleetMember| now.saturating_duration_since(member.last_seen.unwrap_or(self.began));
         let silent: Vec<_> =
-            known.members.all().filter(|(_, member)| quiet(member) >= SILENT_AFTER).collect();
-        if !silent.is_empty() && silent.len() == known.members.all().count() {
+            known.members.iter().filter(|(_, member)| quiet(member) >= SILENT_AFTER).collect();
+        if !silent.is_empty() && silent.len() == known.members.iter().count() {
             let since = silent.iter().map(|(_, member)| quiet(member)).min().unwrap_or_default();
             let what = "this nameserver hears no other of its fleet: it goes on with its own view".to_owned();
             found.push(condition(AlertKind::NameserverAlone, server(&self.signer.name), since, what));
@@ -238,8 +240,8 @@ impl Fleet {
                 summary,
             ));
         }
-        let left = lock_ignore_poison(&self.credentials).left();
-        if left + RENEWAL_LATE < RENEWED_BEFORE {
+        let left = lock_ignore_poison(&self.credentials).remaining_validity();
+        if left + RENEWAL_LATE < RENEWAL_WINDOW {
             let days = left.as_secs() / 86_400;
             let what = format!(
                 "the certificate of nameserver {} in its fleet expires in {days} days, and is not renewed: the server with \
@@ -249,7 +251,7 @@ impl Fleet {
             found.push(condition(
                 AlertKind::FleetCertificate,
                 server(&self.signer.name),
-                RENEWED_BEFORE - RENEWAL_LATE - left,
+                RENEWAL_WINDOW - RENEWAL_LATE - left,
                 what,
             ));
         }
@@ -258,7 +260,7 @@ impl Fleet {
 }
 
 /// An aspect in which servers may differ: its name, for how long they may differ in it, and the value to compare.
-type Aspect = (&'static str, Duration, fn(&Facts) -> String);
+type Aspect = (&'static str, Duration, fn(&MemberSummary) -> String);
 
 impl Known {
     /// The servers whose dynamic records have differed for too long without changing, and for how long. A steady flow of updates makes
@@ -286,10 +288,10 @@ impl Known {
         own_name: &Arc<str>,
         now: Instant,
     ) -> Vec<(&'static str, Duration, Vec<Arc<str>>)> {
-        let heard = self.members.all().filter(|(_, member)| member.is_heard(now));
-        let told = heard.map(|(name, member)| (name, &member.state.facts));
+        let heard = self.members.iter().filter(|(_, member)| member.is_alive(now));
+        let told = heard.map(|(name, member)| (name, &member.state.summary));
         let told = told.filter(|(_, facts)| !facts.files.is_empty());
-        let all: Vec<(&Arc<str>, &Facts)> = told.chain([(own_name, &self.own)]).collect();
+        let all: Vec<(&Arc<str>, &MemberSummary)> = told.chain([(own_name, &self.own)]).collect();
         let aspects: [Aspect; 3] = [
             ("files", ROLLED_OUT_WITHIN, |facts| format!("{} {:?}", facts.files, facts.serials)),
             ("databases", ROLLED_OUT_WITHIN, |facts| facts.geoip.clone()),

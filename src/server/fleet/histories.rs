@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Fleet;
 use crate::insight::history::period::ReportPeriod;
-use crate::io::state::{self, HISTORY, HistoryPage};
+use crate::io::state::{self, HISTORY_DIR, HistoryPage};
 
 /// The most octets of a page: with its head, it fits into a frame of the mesh.
 const PAGE_MAX: usize = 64 << 10;
@@ -31,8 +31,9 @@ pub(in crate::server) async fn own_page(
     period: ReportPeriod,
     from: u64,
 ) -> Result<HistoryPage, String> {
-    let directory = state.join(HISTORY);
-    let read = tokio::task::spawn_blocking(move || state::read_history(&directory, period, from, PAGE_MAX));
+    let directory = state.join(HISTORY_DIR);
+    let read =
+        tokio::task::spawn_blocking(move || state::read_history_page(&directory, period, from, PAGE_MAX));
     read.await.map_err(|error| error.to_string())?
 }
 
@@ -48,7 +49,7 @@ impl Fleet {
         from: u64,
     ) -> Result<HistoryPage, String> {
         let question = serde_json::to_vec(&Wanted { period, from }).unwrap_or_default();
-        let reply = self.mesh.call(server, &question).await?;
+        let reply = self.mesh.call_peer(server, &question).await?;
         let malformed = || "its reply is malformed".to_owned();
         let (head, lines) =
             str::from_utf8(&reply).ok().and_then(|reply| reply.split_once('\n')).ok_or_else(malformed)?;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use super::Fleet;
 use super::views::Own;
 use crate::base::lock::lock_ignore_poison;
-use crate::io::clock::since_1970;
-use crate::io::fleet::gossip::Haste;
-use crate::io::fleet::members::Member;
-use crate::io::state::{self, KeptKey};
+use crate::io::clock::unix_now;
+use crate::io::fleet::gossip::GossipPriority;
+use crate::io::fleet::members::FleetMember;
+use crate::io::state::{self, DnssecKeyBundle};
 
 /// The prefix of the keys of values that hold a zone's key.
 pub(super) const KEYS: &str = "keys/";
@@ -25,16 +25,18 @@ impl Fleet {
     /// Tells the others the keys that changed. Mends damaged ones.
     pub(super) async fn tell_keys(&self, own: &mut Own) {
         let state = self.shared.state.clone();
-        let Ok(kept) = tokio::task::spawn_blocking(move || state::kept_keys(&state)).await else { return };
+        let Ok(kept) = tokio::task::spawn_blocking(move || state::read_key_bundles(&state)).await else {
+            return;
+        };
         self.take_back(KEYS, |name| kept.iter().any(|key| key.name == name));
         own.keys.retain(|name, _| kept.iter().any(|key| key.name == *name));
         for key in kept {
             if own.keys.get(&key.name) == Some(&key.changed_ms) {
                 continue;
             }
-            if key.is_sound() {
+            if key.is_valid() {
                 let value = serde_json::to_string(&key).unwrap_or_default();
-                self.update(&format!("{KEYS}{}", key.name), &value, Haste::Usual);
+                self.update(&format!("{KEYS}{}", key.name), &value, GossipPriority::Normal);
                 own.keys.insert(key.name.clone(), key.changed_ms);
             } else {
                 self.mend_key(&key.name).await;
@@ -44,20 +46,20 @@ impl Fleet {
 
     /// Replaces a damaged key by that of another server, if any has told one.
     async fn mend_key(&self, name: &str) {
-        let told: Vec<(Arc<str>, KeptKey)> = {
+        let told: Vec<(Arc<str>, DnssecKeyBundle)> = {
             let known = lock_ignore_poison(&self.known);
             let key = format!("{KEYS}{name}");
-            let of = |(owner, member): (&Arc<str>, &Member)| {
-                Some((Arc::clone(owner), serde_json::from_str(member.value(&key)?).ok()?))
+            let of = |(owner, member): (&Arc<str>, &FleetMember)| {
+                Some((Arc::clone(owner), serde_json::from_str(member.raw_value(&key)?).ok()?))
             };
-            known.members.all().filter_map(of).collect()
+            known.members.iter().filter_map(of).collect()
         };
         for (owner, whole) in told {
             let (state, damaged, writing) =
                 (self.shared.state.clone(), name.to_owned(), Arc::clone(&self.writing_keys));
             let mend = move || {
                 let _writing = lock_ignore_poison(&writing);
-                state::mend_key(&state, &damaged, &whole)
+                state::repair_key(&state, &damaged, &whole)
             };
             // Otherwise it is tried again in a second, and the alert `KeysUnusable` stands.
             if let Ok(Ok(())) = tokio::task::spawn_blocking(mend).await {
@@ -65,7 +67,7 @@ impl Fleet {
                     "key {name} was damaged: that of {owner} serves in its place, and the damaged files are kept as {name}.*.unusable"
                 );
                 tracing::error!("{what}");
-                return self.shared.stats.lose(&format!("{KEYS}{name}"), &what, since_1970());
+                return self.shared.stats.lose(&format!("{KEYS}{name}"), &what, unix_now());
             }
         }
     }
@@ -73,7 +75,7 @@ impl Fleet {
     /// Takes a key of another server.
     pub(super) fn take_key(&self, owner: &Arc<str>, value: &str) {
         let (state, owner) = (self.shared.state.clone(), Arc::clone(owner));
-        let Ok(key) = serde_json::from_str::<KeptKey>(value) else { return };
+        let Ok(key) = serde_json::from_str::<DnssecKeyBundle>(value) else { return };
         let writing = Arc::clone(&self.writing_keys);
         tokio::spawn(async move {
             let key = Arc::new(key);
@@ -84,7 +86,7 @@ impl Fleet {
                 let take = move || {
                     // Of two versions of a key the newer one must be written last.
                     let _writing = lock_ignore_poison(&writing);
-                    state::take_key(&state, &key)
+                    state::import_key_if_newer(&state, &key)
                 };
                 match tokio::task::spawn_blocking(take).await {
                     Ok(Err(what)) if attempt == 0 => {
@@ -103,7 +105,7 @@ impl Fleet {
     /// silent ones included, and the others must have had [`ALONE`] to tell their keys.
     pub(in crate::server) fn makes_keys(&self) -> bool {
         let known = lock_ignore_poison(&self.known);
-        let is_first = known.members.all().all(|(name, _)| *self.signer.name < **name);
+        let is_first = known.members.iter().all(|(name, _)| *self.signer.name < **name);
         is_first && self.began.elapsed() > ALONE
     }
 }

@@ -18,7 +18,7 @@ use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::journal_entry::{encode_legacy, parse_legacy};
 use crate::dns::dynamic::rrset_write::RrsetWrite;
 use crate::dns::dynamic::sync::PAGE_BYTES;
-use crate::io::clock::{ms, since_1970};
+use crate::io::clock::{duration_to_millis, unix_now};
 
 /// The first bytes of a request.
 pub(super) const REQUEST: &str = "records";
@@ -141,8 +141,9 @@ impl Fleet {
         }
         let mut last: Option<Taken> = None;
         for page in pages {
-            let head = serde_json::to_string(&Head { now_ms: ms(since_1970()), ..head }).ok()?;
-            let reply = self.mesh.call(to, format!("{REQUEST}{head}\n{page}").as_bytes()).await.ok()?;
+            let head =
+                serde_json::to_string(&Head { now_ms: duration_to_millis(unix_now()), ..head }).ok()?;
+            let reply = self.mesh.call_peer(to, format!("{REQUEST}{head}\n{page}").as_bytes()).await.ok()?;
             let taken: Taken = serde_json::from_slice(&reply).ok()?;
             last = Some(Taken { is_kept: taken.is_kept && last.is_none_or(|last| last.is_kept), ..taken });
         }
@@ -154,7 +155,7 @@ impl Fleet {
         let mut lines = request.split_inclusive(|byte| *byte == b'\n');
         let head = serde_json::from_slice(lines.next()?).ok().filter(|head: &Head| !head.is_upgraded)?;
         let mut writes: Vec<RrsetWrite> = lines.filter_map(parse_legacy).flatten().collect();
-        writes.iter_mut().for_each(|write| write.convert_lease(head.now_ms, ms(since_1970())));
+        writes.iter_mut().for_each(|write| write.convert_lease(head.now_ms, duration_to_millis(unix_now())));
         let scribe = &self.shared.scribe;
         let mut is_kept = true;
         if !writes.is_empty() {

@@ -7,8 +7,8 @@ use super::Fleet;
 use crate::base::lock::lock_ignore_poison;
 use crate::health::quality::ReportedLoad;
 use crate::health::quorum::PROBERS_PER_REGION;
-use crate::io::clock::{ms, since_1970};
-use crate::io::fleet::gossip::Haste;
+use crate::io::clock::{duration_to_millis, unix_now};
+use crate::io::fleet::gossip::GossipPriority;
 use crate::server::balancing::senses;
 use crate::steering::balance::input::UTILIZATION_MAX;
 
@@ -22,8 +22,8 @@ const LOAD_STEP: f64 = 0.03;
 impl Fleet {
     /// Tells the others the load that a node reported here.
     pub(in crate::server) fn tell_load(&self, cluster: &str, node: &str, used: f64) {
-        let value = format!("{used} {}", since_1970().as_millis());
-        self.write(&format!("{LOAD}{cluster}/{node}"), &value, Haste::Usual);
+        let value = format!("{used} {}", unix_now().as_millis());
+        self.write(&format!("{LOAD}{cluster}/{node}"), &value, GossipPriority::Normal);
     }
 
     /// Tells the others the loads that probes read here, where servers of one region share the probes.
@@ -51,8 +51,8 @@ impl Fleet {
     pub(super) fn take_load(&self, owner: &str, node: &str, value: &str, now: Instant) -> Option<()> {
         let ((cluster, node), (used, at_ms)) = (node.split_once('/')?, value.split_once(' ')?);
         let (used, at_ms): (f64, u64) = (used.parse().ok()?, at_ms.parse().ok()?);
-        let ahead_ms = lock_ignore_poison(&self.known).members.member(owner)?.ahead_ms;
-        let age_ms = ms(since_1970()).saturating_add_signed(ahead_ms).saturating_sub(at_ms);
+        let ahead_ms = lock_ignore_poison(&self.known).members.get(owner)?.clock_offset_ms;
+        let age_ms = duration_to_millis(unix_now()).saturating_add_signed(ahead_ms).saturating_sub(at_ms);
         let at = now.checked_sub(Duration::from_millis(age_ms))?;
         if (0.0..=UTILIZATION_MAX).contains(&used) {
             senses(&self.shared.senses).record_pushed_load(cluster.into(), node.into(), used, at);

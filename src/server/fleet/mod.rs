@@ -43,20 +43,21 @@ use super::shared::Shared;
 use crate::base::lock::lock_ignore_poison;
 use crate::files::server::fleet as files;
 use crate::health::quorum::Quorum;
-use crate::io::clock::{ms, since_1970};
-use crate::io::fleet::book::Book;
-use crate::io::fleet::credentials::{Credentials, FleetSigner, Octets};
-use crate::io::fleet::gossip::{Gossip, Haste, Heard, Wires, Written};
-use crate::io::fleet::member_state::{Facts, LINKS, kind_and_subject};
-use crate::io::fleet::members::{CERTIFICATE, Members, PULSE, seal_long};
-use crate::io::fleet::mesh::{Mesh, Message};
+use crate::io::clock::{duration_to_millis, unix_now};
+use crate::io::fleet::command_store::CommandStore;
+use crate::io::fleet::credentials::{Base64Bytes, FleetCredentials, FleetSigner};
+use crate::io::fleet::gossip::{GossipEntry, GossipHandle, GossipPriority, GossipSinks, GossipTransport};
+use crate::io::fleet::member_state::{LINKS_KEY, MemberSummary, split_gossip_key};
+use crate::io::fleet::members::{CERTIFICATE_KEY, HEARTBEAT_KEY, MemberTable, sign_and_split_value};
+use crate::io::fleet::mesh::{FleetMesh, PeerMessage};
 use crate::io::state;
 
 /// How often changes of this server's verdicts are looked for.
 const LOOK: Duration = Duration::from_millis(100);
 /// How often a server says that it lives.
 const PULSE_EVERY: Duration = Duration::from_secs(1);
-/// How often the state directory gets what the next life of this server must know: see [`state::Life`].
+/// How often the state directory gets what the next life of this server must know: see
+/// [`state::StoredFleetState`].
 const KEPT_EVERY: Duration = Duration::from_secs(60);
 /// How often certificates are looked at.
 const RENEW_EVERY: Duration = Duration::from_secs(3600);
@@ -71,13 +72,14 @@ pub(super) struct Fleet {
     settings: files::FleetConfig,
     /// How often new commits are fetched; zero without a repository.
     fetched_every: Duration,
-    credentials: Mutex<Arc<Credentials>>,
+    credentials: Mutex<Arc<FleetCredentials>>,
     signer: FleetSigner,
-    gossip: Gossip,
-    mesh: Arc<Mesh>,
+    gossip: GossipHandle,
+    mesh: Arc<FleetMesh>,
     known: Mutex<Known>,
-    /// Held while an operator's change (a [`Word`](crate::io::fleet::words::Word)), made here or at another server,
-    /// comes into force and is noted in the [`Book`]: one change at a time.
+    /// Held while an operator's change (a [`SignedCommand`](crate::io::fleet::commands::SignedCommand)), made
+    /// here or at another server, comes into force and is noted in the [`CommandStore`]: one change at a
+    /// time.
     turn: tokio::sync::Mutex<()>,
     /// Held while a key of another server is written.
     writing_keys: Arc<Mutex<()>>,
@@ -99,13 +101,13 @@ impl std::fmt::Debug for Fleet {
 /// What this server knows of the other servers of its fleet, and what it has told them.
 #[derive(Default)]
 struct Known {
-    members: Members,
-    book: Book,
+    members: MemberTable,
+    book: CommandStore,
     /// The greatest stamp of any value that this server wrote.
     clock: u64,
     council: Arc<Quorum>,
     /// What this server serves.
-    own: Facts,
+    own: MemberSummary,
     /// The values that this server wrote for the others, to write each again only once it has changed.
     told: told::Told,
     /// The loads that this server last told, and when.
@@ -143,12 +145,12 @@ pub(super) async fn run(
 
 /// What a server with usable credentials enters its fleet with.
 struct Entry {
-    credentials: Arc<Credentials>,
+    credentials: Arc<FleetCredentials>,
     signer: FleetSigner,
-    mesh: Arc<Mesh>,
-    inbox: mpsc::Receiver<Message>,
+    mesh: Arc<FleetMesh>,
+    inbox: mpsc::Receiver<PeerMessage>,
     /// Empty until gossip begins. The mesh then has it exchange all news with each server that connects.
-    gossip: Arc<OnceLock<Gossip>>,
+    gossip: Arc<OnceLock<GossipHandle>>,
 }
 
 /// Reads the credentials, and makes what needs them.
@@ -164,16 +166,16 @@ fn enter(state: &Path, settings: &files::FleetConfig) -> Result<Entry, String> {
         ));
     }
     let credentials = Arc::new(credentials);
-    let gossip = Arc::new(OnceLock::<Gossip>::new());
+    let gossip = Arc::new(OnceLock::<GossipHandle>::new());
     let greeting = Arc::clone(&gossip);
     let greeted = move |name: &Arc<str>| {
         if let Some(gossip) = greeting.get() {
-            gossip.greet(name);
+            gossip.sync_with(name);
         }
     };
     let port = settings.listen.map(|listen| listen.port());
     let signer = credentials.signer()?;
-    let (mesh, inbox) = Mesh::new(Arc::clone(&credentials), port, greeted)?;
+    let (mesh, inbox) = FleetMesh::new(Arc::clone(&credentials), port, greeted)?;
     Ok(Entry { credentials, signer, mesh, inbox, gossip })
 }
 
@@ -181,17 +183,17 @@ fn enter(state: &Path, settings: &files::FleetConfig) -> Result<Entry, String> {
 ///
 /// # Errors
 /// There are none, or they are damaged: a sentence that tells what to do.
-pub fn read_credentials(state: &Path) -> Result<Credentials, String> {
+pub fn read_credentials(state: &Path) -> Result<FleetCredentials, String> {
     let text = state::read_credentials(state)?;
     let none = "it has no certificate: `steerdns fleet init` makes a fleet, and `steerdns fleet join` takes the line of `fleet add`";
     let damaged = |what: String| {
-        let path = state.join(state::CREDENTIALS);
+        let path = state.join(state::CREDENTIALS_FILE);
         format!(
             "{} is damaged ({what}): restore it, or let this server join anew by `steerdns fleet join`",
             path.display()
         )
     };
-    let credentials: Credentials =
+    let credentials: FleetCredentials =
         serde_json::from_str(&text.ok_or(none)?).map_err(|error| damaged(error.to_string()))?;
     credentials.signer().map_err(damaged)?;
     Ok(credentials)
@@ -207,19 +209,24 @@ async fn live(
     let Entry { credentials, signer, mesh, inbox, gossip: late } = entry;
     let ((told, mut urgent), (heard, mut written)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
     let (sending, telling, cutting) = (Arc::clone(&mesh), Arc::clone(&mesh), Arc::clone(&mesh));
-    let wires = Wires {
-        send: Box::new(move |to, message| sending.send(to, message)),
-        tell: Box::new(move |message| telling.tell(message)),
-        cut: Box::new(move |from, what| cutting.cut(from, what)),
+    let wires = GossipTransport {
+        send: Box::new(move |to, message| sending.send_to(to, message)),
+        broadcast: Box::new(move |message| telling.broadcast_push(message)),
+        disconnect: Box::new(move |from, what| cutting.disconnect_peer(from, what)),
         inbox,
     };
-    let life = state::read_life(&shared.state).unwrap_or_default();
-    let now = u64::try_from(since_1970().as_micros()).unwrap_or(u64::MAX);
+    let life = state::read_fleet_state(&shared.state).unwrap_or_default();
+    let now = u64::try_from(unix_now().as_micros()).unwrap_or(u64::MAX);
     // Others ignore a value whose stamp is not greater than the last one. So after the wall clock was set back, stamps
     // go on from the saved one, and skip those given since it was saved.
     let ahead = u64::try_from(2 * KEPT_EVERY.as_micros()).unwrap_or(u64::MAX);
     let clock = if now >= life.clock { now } else { life.clock.saturating_add(ahead) };
-    let gossip = Gossip::start(Arc::clone(&signer.name), clock, wires, Heard { told, gossip: heard });
+    let gossip = GossipHandle::start(
+        Arc::clone(&signer.name),
+        clock,
+        wires,
+        GossipSinks { direct: told, gossip: heard },
+    );
     let _ = late.set(gossip.clone());
     let fleet = Arc::new(Fleet {
         shared,
@@ -229,7 +236,7 @@ async fn live(
         signer,
         gossip,
         mesh,
-        known: Mutex::new(Known { clock, told: told::Told::since(life.told), ..Known::default() }),
+        known: Mutex::new(Known { clock, told: told::Told::since(life.published_keys), ..Known::default() }),
         turn: tokio::sync::Mutex::default(),
         writing_keys: Arc::default(),
         news: watch::channel(()).0,
@@ -240,7 +247,9 @@ async fn live(
     });
     let (words, said) = mpsc::unbounded_channel();
     life.members.into_iter().for_each(|(name, its)| {
-        lock_ignore_poison(&fleet.known).members.expect(&name, Octets::parse(&its).unwrap_or_default())
+        lock_ignore_poison(&fleet.known)
+            .members
+            .restore_member(&name, Base64Bytes::from_base64(&its).unwrap_or_default())
     });
     *lock_ignore_poison(&fleet.replication.upgraded) = life.upgraded;
     fleet.introduce();
@@ -250,7 +259,7 @@ async fn live(
     tokio::spawn(Arc::clone(&fleet).listen());
     tokio::spawn(Arc::clone(&fleet).attend(said));
     for peer in &fleet.settings.peers {
-        fleet.mesh.dial(peer);
+        fleet.mesh.start_dialer(peer);
     }
     let mut tick = tokio::time::interval(LOOK);
     let (mut own, mut pulsed, mut values) = (views::Own::default(), None::<Instant>, Vec::new());
@@ -296,7 +305,7 @@ impl Fleet {
             match TcpListener::bind(address).await {
                 Ok(listener) => {
                     self.troubles.end(Trouble::Closed);
-                    return Arc::clone(&self.mesh).accept(listener).await;
+                    return Arc::clone(&self.mesh).accept_loop(listener).await;
                 }
                 Err(error) => {
                     let what = format!("{address} cannot be opened: {error}");
@@ -314,28 +323,28 @@ impl Fleet {
 
     /// Replies to the other servers' calls. Each server asks one question of a kind at a time.
     async fn reply(self: Arc<Fleet>) {
-        let mut calls = self.mesh.calls.listen();
+        let mut calls = self.mesh.rpc.subscribe_requests();
         while let Some(call) = calls.recv().await {
             let fleet = Arc::clone(&self);
             tokio::spawn(async move {
-                let after = |prefix: &str| call.question.strip_prefix(prefix.as_bytes());
+                let after = |prefix: &str| call.payload.strip_prefix(prefix.as_bytes());
                 let reply = if let Some(request) = after(records::REQUEST) {
                     fleet.serve_sync(&fleet.peer(&call.from), request).await.unwrap_or_default()
                 } else if let Some(request) = after(legacy_records::REQUEST) {
                     fleet.serve_legacy(&fleet.peer(&call.from), request).await.unwrap_or_default()
                 } else {
-                    fleet.show_history(&call.question).await
+                    fleet.show_history(&call.payload).await
                 };
-                fleet.mesh.send(&call.from, call.reply(&reply));
+                fleet.mesh.send_to(&call.from, call.encode_reply(&reply));
             });
         }
     }
 
     /// Signs a value, a long one in parts, and writes it for all other servers of the fleet.
-    fn write(&self, key: &str, value: &str, haste: Haste) {
+    fn write(&self, key: &str, value: &str, haste: GossipPriority) {
         let stamp = self.tick();
-        for (key, value) in seal_long(&self.signer, key, stamp, value) {
-            self.gossip.write(key, value, haste);
+        for (key, value) in sign_and_split_value(&self.signer, key, stamp, value) {
+            self.gossip.publish(key, value, haste);
         }
     }
 
@@ -343,19 +352,20 @@ impl Fleet {
     /// server has heard. It follows the median of the servers' wall clocks, so that a change at a server whose clock is
     /// hours ahead does not outrank for hours all changes at others.
     pub(super) fn word_clock(&self) -> u64 {
-        let (now, now_us) = (Instant::now(), u64::try_from(since_1970().as_micros()).unwrap_or(u64::MAX));
+        let (now, now_us) = (Instant::now(), u64::try_from(unix_now().as_micros()).unwrap_or(u64::MAX));
         let mut known = lock_ignore_poison(&self.known);
-        let heard = known.members.all().filter(|(_, member)| member.is_heard(now));
-        let mut ahead: Vec<i64> = heard.map(|(_, member)| member.ahead_ms).chain([0]).collect();
+        let heard = known.members.iter().filter(|(_, member)| member.is_alive(now));
+        let mut ahead: Vec<i64> = heard.map(|(_, member)| member.clock_offset_ms).chain([0]).collect();
         ahead.sort_unstable();
         let middle_us = ahead[(ahead.len() - 1) / 2].saturating_mul(1000);
-        known.book.clock = now_us.saturating_add_signed(middle_us).max(known.book.clock.saturating_add(1));
-        known.book.clock
+        known.book.max_clock =
+            now_us.saturating_add_signed(middle_us).max(known.book.max_clock.saturating_add(1));
+        known.book.max_clock
     }
 
     /// The stamp of the next value: microseconds since 1970, but greater than the last one.
     fn tick(&self) -> u64 {
-        let now = u64::try_from(since_1970().as_micros()).unwrap_or(u64::MAX);
+        let now = u64::try_from(unix_now().as_micros()).unwrap_or(u64::MAX);
         let mut known = lock_ignore_poison(&self.known);
         known.clock = now.max(known.clock.saturating_add(1));
         known.clock
@@ -363,16 +373,16 @@ impl Fleet {
 
     /// Writes this server's certificate, by which others check all of its other values, and its region.
     fn introduce(&self) {
-        let certificate = lock_ignore_poison(&self.credentials).certificate.text();
-        self.gossip.write(CERTIFICATE, certificate, Haste::Usual);
+        let certificate = lock_ignore_poison(&self.credentials).certificate.to_base64();
+        self.gossip.publish(CERTIFICATE_KEY, certificate, GossipPriority::Normal);
         let region = self.settings.region.as_deref().unwrap_or_default();
-        self.write(views::REGION, region, Haste::Usual);
-        self.write(records::PROTOCOL_KEY, records::PROTOCOL_VERSION, Haste::Usual);
+        self.write(views::REGION, region, GossipPriority::Normal);
+        self.write(records::PROTOCOL_KEY, records::PROTOCOL_VERSION, GossipPriority::Normal);
     }
 
     /// Says that this server lives, and what it serves. Looks after connections and certificates.
     async fn pulse(&self, own: &mut views::Own) {
-        self.write(PULSE, &since_1970().as_millis().to_string(), Haste::First);
+        self.write(HEARTBEAT_KEY, &unix_now().as_millis().to_string(), GossipPriority::Immediate);
         self.tell_facts(own).await;
         self.tell_keys(own).await;
         if own.renewed.is_none_or(|at| at.elapsed() >= RENEW_EVERY) {
@@ -381,25 +391,25 @@ impl Fleet {
         }
         // After a restart, the rules for records depend on the members and their releases.
         let upgraded = lock_ignore_poison(&self.replication.upgraded).clone();
-        let members = (lock_ignore_poison(&self.known).members.all().count(), upgraded);
+        let members = (lock_ignore_poison(&self.known).members.iter().count(), upgraded);
         if own.kept.is_none_or(|at| at.elapsed() >= KEPT_EVERY) || own.kept_members != members {
             (own.kept, own.kept_members) = (Some(Instant::now()), members);
             self.keep_life();
         }
-        let links = self.mesh.links();
+        let links = self.mesh.connected_peers();
         let reached: std::collections::BTreeMap<_, _> =
             links.iter().filter_map(|(name, address)| Some((name, (*address)?))).collect();
         let reached = serde_json::to_string(&reached).unwrap_or_default();
-        self.update(LINKS, &reached, Haste::Usual);
+        self.update(LINKS_KEY, &reached, GossipPriority::Normal);
         let mut known = lock_ignore_poison(&self.known);
-        known.members.tidy(self.began, Instant::now());
-        let reached = known.members.all().flat_map(|(_, member)| &member.state.links);
+        known.members.prune_silent(self.began, Instant::now());
+        let reached = known.members.iter().flat_map(|(_, member)| &member.state.links);
         let missing = reached.filter(|(name, _)| {
             **name != *self.signer.name && !links.iter().any(|(linked, _)| **linked == ***name)
         });
         let addresses: Vec<_> = missing.map(|(_, address)| *address).collect();
         drop(known);
-        addresses.iter().for_each(|address| self.mesh.dial(&address.to_string()));
+        addresses.iter().for_each(|address| self.mesh.start_dialer(&address.to_string()));
     }
 
     /// Saves in the state directory what the next life of this server must know of its fleet.
@@ -407,11 +417,19 @@ impl Fleet {
         let upgraded = lock_ignore_poison(&self.replication.upgraded).clone();
         let life = {
             let known = lock_ignore_poison(&self.known);
-            let members =
-                known.members.all().map(|(name, its)| (Arc::clone(name), its.certificate().text())).collect();
-            state::Life { clock: known.clock, members, told: known.told.keys(), upgraded }
+            let members = known
+                .members
+                .iter()
+                .map(|(name, its)| (Arc::clone(name), its.certificate().to_base64()))
+                .collect();
+            state::StoredFleetState {
+                clock: known.clock,
+                members,
+                published_keys: known.told.keys(),
+                upgraded,
+            }
         };
-        self.keep_file(state::LIFE, move |state| state::write_life(state, &life));
+        self.keep_file(state::FLEET_STATE_FILE, move |state| state::write_fleet_state(state, &life));
     }
 
     /// Has a file of the state directory written.
@@ -420,26 +438,30 @@ impl Fleet {
         self.shared.keeper.keep(file, move || write(&state).map_err(|error| error.to_string()));
     }
 
-    /// Takes a value of another server, and does at once what it
-    /// asks for. [`Members`] keeps what it tells of that server.
-    fn hear(&self, written: &Written, words: &mpsc::UnboundedSender<Arc<str>>) {
+    /// Takes a value of another server, and does at once what it asks for. [`MemberTable`] keeps what it
+    /// tells of that server.
+    fn hear(&self, written: &GossipEntry, words: &mpsc::UnboundedSender<Arc<str>>) {
         let (owner, now) = (&written.owner, Instant::now());
         let credentials = Arc::clone(&lock_ignore_poison(&self.credentials));
-        let taken =
-            lock_ignore_poison(&self.known).members.take(&credentials, written, ms(since_1970()), now);
+        let taken = lock_ignore_poison(&self.known).members.receive_entry(
+            &credentials,
+            written,
+            duration_to_millis(unix_now()),
+            now,
+        );
         let Some((key, value)) = taken else { return };
-        match kind_and_subject(&key) {
-            (CERTIFICATE, _) => {
-                let early = lock_ignore_poison(&self.known).members.early(owner);
+        match split_gossip_key(&key) {
+            (CERTIFICATE_KEY, _) => {
+                let early = lock_ignore_poison(&self.known).members.take_unverified(owner);
                 for (key, value) in early {
-                    self.hear(&Written { key, value, ..written.clone() }, words);
+                    self.hear(&GossipEntry { key, value, ..written.clone() }, words);
                 }
             }
             (said::WORD, subject) => {
                 let is_known = lock_ignore_poison(&self.known)
                     .book
-                    .word(subject)
-                    .is_some_and(|word| word.sealed == value);
+                    .command_for(subject)
+                    .is_some_and(|word| word.wire_json == value);
                 if !is_known {
                     let _ = words.send(value);
                 }
@@ -454,37 +476,37 @@ impl Fleet {
     }
 
     /// Takes a renewed certificate.
-    fn take_certificate(&self, renewed: &Octets) {
+    fn take_certificate(&self, renewed: &Base64Bytes) {
         let mut fresh = (**lock_ignore_poison(&self.credentials)).clone();
-        if !fresh.take(renewed) {
+        if !fresh.adopt_renewed_certificate(renewed) {
             return;
         }
         let fresh = Arc::new(fresh);
-        if let Err(what) = self.mesh.renew(Arc::clone(&fresh)) {
+        if let Err(what) = self.mesh.update_credentials(Arc::clone(&fresh)) {
             return self.troubles.begin(Trouble::Certificate, &self.signer.name, &what);
         }
         self.troubles.end(Trouble::Certificate);
         *lock_ignore_poison(&self.credentials) = Arc::clone(&fresh);
         tracing::info!("the certificate of this server in its fleet is renewed");
         let text = serde_json::to_string_pretty(&*fresh).unwrap_or_default();
-        self.keep_file(state::CREDENTIALS, move |state| state::write_credentials(state, &text));
+        self.keep_file(state::CREDENTIALS_FILE, move |state| state::write_credentials(state, &text));
         self.introduce();
     }
 
     /// Renews all certificates for which it is time, where this server has the authority's key.
     fn renew(&self) {
         let credentials = Arc::clone(&lock_ignore_poison(&self.credentials));
-        if let Some(renewed) = credentials.renew(&credentials.certificate) {
+        if let Some(renewed) = credentials.renew_certificate(&credentials.certificate) {
             self.take_certificate(&renewed);
         }
-        let certificates: Vec<(Arc<str>, Octets)> = {
+        let certificates: Vec<(Arc<str>, Base64Bytes)> = {
             let known = lock_ignore_poison(&self.known);
-            known.members.all().map(|(name, its)| (Arc::clone(name), its.certificate().clone())).collect()
+            known.members.iter().map(|(name, its)| (Arc::clone(name), its.certificate().clone())).collect()
         };
         for (name, certificate) in certificates {
-            if let Some(renewed) = credentials.renew(&certificate) {
+            if let Some(renewed) = credentials.renew_certificate(&certificate) {
                 let value = serde_json::to_string(&renewed).unwrap_or_default();
-                self.write(&format!("{RENEWED}{name}"), &value, Haste::Usual);
+                self.write(&format!("{RENEWED}{name}"), &value, GossipPriority::Normal);
             }
         }
     }

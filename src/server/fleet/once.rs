@@ -1,8 +1,8 @@
 //! Sends each alert once, though all nameservers of a fleet see what is wrong.
 //!
 //! For each receiver, the servers that are heard take turns by name. The first sends at once, and
-//! [tells](crate::io::fleet::delivered) the others how far it is; the next one sends a few seconds later if the first
-//! delivers nothing. So an alert goes out as long as one of them reaches the receiver.
+//! [tells](crate::io::fleet::notification_log) the others how far it is; the next one sends a few seconds
+//! later if the first delivers nothing. So an alert goes out as long as one of them reaches the receiver.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -13,10 +13,12 @@ use super::earlier::Earlier;
 use super::sent::{KEPT, Sent};
 use crate::base::lock::lock_ignore_poison;
 use crate::insight::alert::notification::{AlertEvent, Notification};
-use crate::io::fleet::delivered::{self, Found, Report, Reports};
-use crate::io::fleet::gossip::Haste;
-use crate::io::fleet::members::Member;
-use crate::io::state::Incidents;
+use crate::io::fleet::gossip::GossipPriority;
+use crate::io::fleet::members::FleetMember;
+use crate::io::fleet::notification_log::{
+    self, PeerDeliveryStatus, PeerNotificationIndex, PeerNotificationLog,
+};
+use crate::io::state::PeerIncidents;
 use crate::server::post::Post;
 
 /// The time between two servers' turns: their desks may see a thing seconds apart, and gossip takes a moment.
@@ -26,7 +28,7 @@ const TURN: Duration = Duration::from_secs(5);
 pub(in crate::server) struct Once {
     waiting: Vec<Waiting>,
     sent: Sent,
-    incidents: Arc<Incidents>,
+    incidents: Arc<PeerIncidents>,
     /// By server and courier, the notice that was the next one to deliver, and since when.
     progress: HashMap<(Arc<str>, u32), (u64, Instant)>,
 }
@@ -42,13 +44,13 @@ struct Waiting {
 
 impl Once {
     /// Goes on with the incidents from before a restart.
-    pub(in crate::server) fn new(incidents: Arc<Incidents>) -> Once {
+    pub(in crate::server) fn new(incidents: Arc<PeerIncidents>) -> Once {
         let (waiting, progress) = Default::default();
         Once { waiting, sent: Sent::new(), incidents, progress }
     }
 
     /// The incidents, which the next start must know.
-    pub(in crate::server) fn incidents(&self) -> Arc<Incidents> {
+    pub(in crate::server) fn incidents(&self) -> Arc<PeerIncidents> {
         Arc::clone(&self.incidents)
     }
 
@@ -68,12 +70,12 @@ impl Once {
                 post.send(Arc::new(notification));
                 continue;
             }
-            let alerts = delivered::alerts(&notification);
+            let alerts = notification_log::listed_alert_ids(&notification);
             if notification.event == AlertEvent::Resolved {
                 ended.extend(&alerts);
             }
             let numbered = |name: Arc<str>| {
-                let number = delivered::courier(&name);
+                let number = notification_log::notifier_id(&name);
                 (name, number)
             };
             let couriers = post.wanting(&notification).into_iter().map(numbered).collect();
@@ -93,25 +95,34 @@ impl Once {
         // Another server reached a receiver, which this one could not.
         self.sent.withdraw(&reports, &earlier, post);
         for (key, value) in self.sent.news(&post.waiting(), fleet.has_earlier(), now) {
-            fleet.write(&key, &value, Haste::First);
+            fleet.write(&key, &value, GossipPriority::Immediate);
         }
     }
 
     /// Hands a notification to the couriers whose receivers no other server serves.
-    fn serve(&mut self, one: &mut Waiting, reports: &Reports, earlier: &Earlier, post: &Post, now: Instant) {
+    fn serve(
+        &mut self,
+        one: &mut Waiting,
+        reports: &PeerNotificationIndex,
+        earlier: &Earlier,
+        post: &Post,
+        now: Instant,
+    ) {
         let Waiting { at, notification, alerts, couriers } = one;
         let (mut due, mut is_told) = (BTreeMap::<Arc<str>, Vec<(Arc<str>, u32)>>::new(), false);
         couriers.retain(|(name, number)| {
-            let found = earlier.incident(name, notification).map(Found::Told);
-            match found.unwrap_or_else(|| reports.find(*number, notification, alerts)) {
-                Found::Told(incident) => {
+            let found = earlier.incident(name, notification).map(PeerDeliveryStatus::Delivered);
+            match found.unwrap_or_else(|| reports.delivery_status(*number, notification, alerts)) {
+                PeerDeliveryStatus::Delivered(incident) => {
                     is_told = true;
                     self.learn(name, notification, incident);
                     return false;
                 }
-                Found::Underway(server, next) if self.gets_on(&server, *number, next, now) => return true,
-                Found::Underway(..) | Found::Nothing if *at > now => return true,
-                Found::Underway(..) | Found::Nothing => {}
+                PeerDeliveryStatus::Pending(server, next) if self.gets_on(&server, *number, next, now) => {
+                    return true;
+                }
+                PeerDeliveryStatus::Pending(..) | PeerDeliveryStatus::Unsent if *at > now => return true,
+                PeerDeliveryStatus::Pending(..) | PeerDeliveryStatus::Unsent => {}
             }
             due.entry(self.incident(name, notification)).or_default().push((Arc::clone(name), *number));
             false
@@ -170,27 +181,35 @@ impl Fleet {
     }
 
     /// The notifications that the other servers send. Those of a silent server count for [`KEPT`].
-    fn reports(&self, now: Instant) -> (Reports, Earlier) {
+    fn reports(&self, now: Instant) -> (PeerNotificationIndex, Earlier) {
         let (mut reports, mut earlier) = (Vec::new(), Earlier::default());
         let known = lock_ignore_poison(&self.known);
-        let is_near =
-            |member: &Member| member.heard.is_some_and(|heard| now.saturating_duration_since(heard) < KEPT);
-        for (name, member) in known.members.all().filter(|(_, member)| is_near(member)) {
-            match member.state.delivered.clone() {
+        let is_near = |member: &FleetMember| {
+            member.last_seen.is_some_and(|heard| now.saturating_duration_since(heard) < KEPT)
+        };
+        for (name, member) in known.members.iter().filter(|(_, member)| is_near(member)) {
+            match member.state.delivery_progress.clone() {
                 Some(delivered) => {
-                    let notices = member.state.notices.values().cloned().collect();
-                    reports.push(Report { server: Arc::clone(name), delivered, notices });
+                    let notices = member.state.notifications.values().cloned().collect();
+                    reports.push(PeerNotificationLog {
+                        server: Arc::clone(name),
+                        progress: delivered,
+                        records: notices,
+                    });
                 }
                 None => earlier.add(member),
             }
         }
         drop(known);
-        (Reports::new(reports), earlier)
+        (PeerNotificationIndex::new(reports), earlier)
     }
 
     /// Whether a server that is heard runs the previous release.
     fn has_earlier(&self) -> bool {
         let (known, now) = (lock_ignore_poison(&self.known), Instant::now());
-        known.members.all().any(|(_, member)| member.is_heard(now) && member.state.delivered.is_none())
+        known
+            .members
+            .iter()
+            .any(|(_, member)| member.is_alive(now) && member.state.delivery_progress.is_none())
     }
 }

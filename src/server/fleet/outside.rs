@@ -12,7 +12,7 @@ use super::Fleet;
 use crate::base::lock::lock_ignore_poison;
 use crate::insight::alert::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 use crate::insight::alert::message::format_rfc3339;
-use crate::io::clock::since_1970;
+use crate::io::clock::unix_now;
 
 /// The fleet, once this server has its credentials. Empty without `[fleet]`.
 #[derive(Clone, Debug, Default)]
@@ -51,7 +51,7 @@ impl Troubles {
         if last.is_some_and(|last| last.what == what) {
             return;
         }
-        let since = last.map_or_else(since_1970, |last| last.since);
+        let since = last.map_or_else(unix_now, |last| last.since);
         let lasting = Lasting { server: Arc::clone(server), since, what: what.to_owned() };
         tracing::error!("{}", lasting.words(trouble));
         all.insert(trouble, lasting);

@@ -1,11 +1,13 @@
-//! Replicates written records to the fleet's other servers: drives the protocol of [`crate::dns::dynamic::sync`] over
-//! [calls](crate::io::fleet::calls). Gossip is made for few small values, and a zone may have a hundred thousand.
+//! Replicates written records to the fleet's other servers: drives the protocol of
+//! [`crate::dns::dynamic::sync`] over [calls](crate::io::fleet::rpc). Gossip is made for few small values,
+//! and a zone may have a hundred thousand.
 //!
 //! ```text
 //! request = "sync" JSON of SyncRequest "\n" body          reply = JSON of SyncReply "\n" body
 //! ```
 //!
-//! Each peer has two tasks: one pushes the changes that clients wait for, the other pulls what this server lacks.
+//! Each peer has two tasks: one pushes the changes that clients wait for, the other pulls what this server
+//! lacks.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
@@ -26,8 +28,8 @@ use crate::dns::dynamic::sync::{
     DeltaTransfer, PAGE_BYTES, ReceivedTransfer, SyncReply, SyncRequest, SyncSession, TransferProgress,
 };
 use crate::dns::wire::name::Name;
-use crate::io::clock::{ms, since_1970};
-use crate::io::fleet::members::Member;
+use crate::io::clock::{duration_to_millis, unix_now};
+use crate::io::fleet::members::FleetMember;
 use crate::server::writing::scribe::Made;
 use crate::server::writing::store::ReplicationPolicy;
 use crate::serving::update::acme_journal::is_acme_challenge;
@@ -132,7 +134,7 @@ impl Fleet {
 
     /// The peers that have a link now.
     pub(super) fn linked_peers(self: &Arc<Fleet>) -> Vec<Arc<Peer>> {
-        self.mesh.links().iter().map(|(name, _)| self.peer(name)).collect()
+        self.mesh.connected_peers().iter().map(|(name, _)| self.peer(name)).collect()
     }
 
     /// How far replication is from each server that is linked or known.
@@ -149,17 +151,17 @@ impl Fleet {
         };
         let is_unlinked = |name: &Arc<str>| linked.iter().all(|peer| peer.name != *name);
         let unlinked =
-            lock_ignore_poison(&self.known).members.all().filter(|(name, _)| is_unlinked(name)).count();
+            lock_ignore_poison(&self.known).members.iter().filter(|(name, _)| is_unlinked(name)).count();
         linked.iter().map(of_linked).chain(std::iter::repeat_n(PeerProgress::default(), unlinked)).collect()
     }
 
     /// Sets the rules for local changes: legacy ones as long as any server of the fleet may need them, even one that is down.
     pub(in crate::server) fn update_policy(self: &Arc<Fleet>) {
-        let announced = |(name, member): (&Arc<str>, &Member)| {
-            (Arc::clone(name), member.value(PROTOCOL_KEY).map(|version| &**version != "1"))
+        let announced = |(name, member): (&Arc<str>, &FleetMember)| {
+            (Arc::clone(name), member.raw_value(PROTOCOL_KEY).map(|version| &**version != "1"))
         };
         let mut servers: HashMap<Arc<str>, Option<bool>> =
-            lock_ignore_poison(&self.known).members.all().map(announced).collect();
+            lock_ignore_poison(&self.known).members.iter().map(announced).collect();
         for peer in self.linked_peers() {
             if let Some(rules) = lock_ignore_poison(&peer.state).rules {
                 servers.insert(Arc::clone(&peer.name), Some(rules == MergeRules::ObservedRemove));
@@ -234,14 +236,14 @@ impl Fleet {
 
     fn is_heard(&self, name: &Arc<str>) -> bool {
         let is_heard = self.hearing();
-        lock_ignore_poison(&self.known).members.member(name).is_none_or(|member| is_heard(name, member))
+        lock_ignore_poison(&self.known).members.get(name).is_none_or(|member| is_heard(name, member))
     }
 
     /// Whether proofs must go by gossip, too: a server runs a release without a journal, or is heard only through others.
     fn needs_words(&self, peers: &[Arc<Peer>]) -> bool {
         let (is_heard, known) = (self.hearing(), lock_ignore_poison(&self.known));
-        known.members.all().any(|(name, member)| {
-            member.value(PROTOCOL_KEY).is_none()
+        known.members.iter().any(|(name, member)| {
+            member.raw_value(PROTOCOL_KEY).is_none()
                 || is_heard(name, member) && peers.iter().all(|peer| peer.name != *name)
         })
     }
@@ -269,8 +271,8 @@ impl Fleet {
                 // A link that is replaced fails its calls. A client that still waits must not take that for a confirmation.
                 let has_no_journal = lock_ignore_poison(&self.known)
                     .members
-                    .member(&peer.name)
-                    .is_some_and(|member| member.value(PROTOCOL_KEY).is_none());
+                    .get(&peer.name)
+                    .is_some_and(|member| member.raw_value(PROTOCOL_KEY).is_none());
                 let is_pointless = has_no_journal && lock_ignore_poison(&peer.state).digest.is_none();
                 changes.retain(|(_, reply)| !is_pointless && !reply.is_closed());
             }
@@ -285,7 +287,7 @@ impl Fleet {
     /// Returns whether the peer's disk has the changes; `None` if the push failed.
     async fn push(&self, peer: &Peer, changes: &[Unconfirmed]) -> Option<bool> {
         let deltas = changes.iter().map(|(made, _)| &*made.delta);
-        let transfer = DeltaTransfer::new(deltas, self.records_digest(), ms(since_1970()));
+        let transfer = DeltaTransfer::new(deltas, self.records_digest(), duration_to_millis(unix_now()));
         for (page, body) in transfer.pages(PAGE_BYTES) {
             match self.call(peer, &SyncRequest::Push(page), body).await?.0 {
                 SyncReply::Continue => {}
@@ -303,7 +305,7 @@ impl Fleet {
     async fn pull_changes(self: Arc<Fleet>, peer: Arc<Peer>) {
         let (mut due, mut linked) = (Instant::now(), Instant::now());
         loop {
-            if self.mesh.links().iter().all(|(name, _)| *name != peer.name) {
+            if self.mesh.connected_peers().iter().all(|(name, _)| *name != peer.name) {
                 peer.interrupt();
                 peer.note_progress();
                 if linked.elapsed() >= TRANSFERS_KEPT {
@@ -352,7 +354,7 @@ impl Fleet {
 
     /// Sends a request; `None` if the peer is unreachable or runs a legacy release.
     async fn call(&self, peer: &Peer, request: &SyncRequest, body: &[u8]) -> Option<(SyncReply, Vec<u8>)> {
-        match self.mesh.call(&peer.name, &encode(REQUEST, request, body)).await {
+        match self.mesh.call_peer(&peer.name, &encode(REQUEST, request, body)).await {
             Ok(reply) if reply.starts_with(UNKNOWN_REQUEST) => {
                 lock_ignore_poison(&peer.state).rules = Some(MergeRules::Legacy)
             }
@@ -380,7 +382,7 @@ impl Fleet {
                         (journal.delta_for_peer(&context, digest), journal.digest());
                     drop(journal);
                     delta.author = by;
-                    DeltaTransfer::new([&delta], own_digest, ms(since_1970()))
+                    DeltaTransfer::new([&delta], own_digest, duration_to_millis(unix_now()))
                 });
                 let transfer = transfer.await.ok()?;
                 lock_ignore_poison(&peer.state).session.start_pull_reply(transfer)
@@ -407,7 +409,7 @@ impl Fleet {
 
     /// Applies a transfer, and logs its changes.
     async fn apply_transfer(&self, received: ReceivedTransfer) -> Option<Made> {
-        let deltas = spawn_blocking(move || received.decode(ms(since_1970()))).await.ok()??;
+        let deltas = spawn_blocking(move || received.decode(duration_to_millis(unix_now()))).await.ok()??;
         let mut made = self.shared.scribe.apply(deltas).await?;
         tokio::spawn(self.shared.scribe.clone().tell_heard(std::mem::take(&mut made.changed)));
         Some(made)

@@ -6,8 +6,11 @@ use std::time::{Duration, Instant};
 
 use super::earlier::{self, Earlier};
 use crate::insight::alert::notification::{AlertEvent, Notification};
-use crate::io::clock::{ms, since_1970};
-use crate::io::fleet::delivered::{DELIVERED, Delivered, Found, NOTICE, Notice, Reports};
+use crate::io::clock::{duration_to_millis, unix_now};
+use crate::io::fleet::notification_log::{
+    DELIVERY_PROGRESS_KEY, DeliveryProgress, NOTIFICATION_KEY_PREFIX, NotificationRecord, PeerDeliveryStatus,
+    PeerNotificationIndex,
+};
 use crate::server::post::Post;
 
 /// How long a notification is remembered; if it tells that alerts fire, at least until they have ended.
@@ -21,7 +24,7 @@ type Undelivered = BTreeMap<Arc<str>, Vec<Arc<Notification>>>;
 /// The notices of this server.
 pub(super) struct Sent {
     notices: VecDeque<Sending>,
-    delivered: Delivered,
+    delivered: DeliveryProgress,
     /// Values that the others do not have yet.
     news: BTreeMap<String, String>,
 }
@@ -29,7 +32,7 @@ pub(super) struct Sent {
 /// A notification that this server sends or has sent.
 pub(super) struct Sending {
     at: Instant,
-    notice: Notice,
+    notice: NotificationRecord,
     pub(super) notification: Arc<Notification>,
     /// The couriers that deliver the notification, and their numbers.
     pub(super) to: Vec<(Arc<str>, u32)>,
@@ -40,7 +43,7 @@ pub(super) struct Sending {
 }
 
 fn key(number: u64) -> String {
-    format!("{NOTICE}{}", number % NOTICES_MAX)
+    format!("{NOTIFICATION_KEY_PREFIX}{}", number % NOTICES_MAX)
 }
 
 fn text(value: &impl serde::Serialize) -> String {
@@ -49,9 +52,9 @@ fn text(value: &impl serde::Serialize) -> String {
 
 impl Sent {
     pub(super) fn new() -> Sent {
-        let from = ms(since_1970());
-        let delivered = Delivered { from, next: from, waiting: BTreeMap::new() };
-        let news = BTreeMap::from([(DELIVERED.to_owned(), text(&delivered))]);
+        let from = duration_to_millis(unix_now());
+        let delivered = DeliveryProgress { from, next: from, waiting: BTreeMap::new() };
+        let news = BTreeMap::from([(DELIVERY_PROGRESS_KEY.to_owned(), text(&delivered))]);
         Sent { notices: VecDeque::new(), delivered, news }
     }
 
@@ -66,7 +69,7 @@ impl Sent {
         let number = self.delivered.next;
         self.delivered.next += 1;
         self.notices.retain(|sending| sending.notice.number + NOTICES_MAX > number);
-        let notice = Notice {
+        let notice = NotificationRecord {
             number,
             event: notification.event,
             incident: notification.incident.clone().unwrap_or_default(),
@@ -92,11 +95,15 @@ impl Sent {
     }
 
     /// Withdraws notifications from couriers that could not deliver them, once another server has.
-    pub(super) fn withdraw(&self, reports: &Reports, earlier: &Earlier, post: &Post) {
+    pub(super) fn withdraw(&self, reports: &PeerNotificationIndex, earlier: &Earlier, post: &Post) {
         for Sending { notice, notification, to, .. } in self.notices.iter().filter(|one| one.is_underway) {
             for (name, number) in to {
-                let is_told =
-                    || matches!(reports.find(*number, notification, &notice.alerts), Found::Told(_));
+                let is_told = || {
+                    matches!(
+                        reports.delivery_status(*number, notification, &notice.alerts),
+                        PeerDeliveryStatus::Delivered(_)
+                    )
+                };
                 if earlier.incident(name, notification).is_some() || is_told() {
                     post.withdraw(name, notification);
                 }
@@ -117,7 +124,7 @@ impl Sent {
         }
         self.tidy(now);
         if self.delivered != last || !self.news.is_empty() {
-            self.news.insert(DELIVERED.to_owned(), text(&self.delivered));
+            self.news.insert(DELIVERY_PROGRESS_KEY.to_owned(), text(&self.delivered));
             if is_with_earlier {
                 self.news.extend(earlier::told(&self.notices, now));
             }

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Fleet, keys};
 use crate::base::lock::lock_ignore_poison;
-use crate::io::fleet::gossip::Haste;
-use crate::io::fleet::member_state::{FAILBACKS, VOTES, WAYS};
+use crate::io::fleet::gossip::GossipPriority;
+use crate::io::fleet::member_state::{FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, VOTES_KEY_PREFIX};
 
 /// The prefixes of values that must be taken back. Loads, pulses and words carry a time, and end by themselves.
-const PREFIXES: [&str; 4] = [VOTES, FAILBACKS, WAYS, keys::KEYS];
+const PREFIXES: [&str; 4] = [VOTES_KEY_PREFIX, FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, keys::KEYS];
 /// Takes a value back: every release reads it as no vote, no memory, no measurement and no key.
 const NOTHING: &str = "";
 
@@ -45,7 +45,7 @@ impl Told {
 
 impl Fleet {
     /// Writes a value for all others if it has changed.
-    pub(super) fn update(&self, key: &str, value: &str, haste: Haste) {
+    pub(super) fn update(&self, key: &str, value: &str, haste: GossipPriority) {
         let has_changed = lock_ignore_poison(&self.known).told.note(key, value);
         if has_changed {
             self.write(key, value, haste);
@@ -56,7 +56,7 @@ impl Fleet {
     pub(super) fn take_back(&self, prefix: &str, is_there: impl Fn(&str) -> bool) {
         let gone = lock_ignore_poison(&self.known).told.gone(prefix, is_there);
         for key in gone {
-            self.write(&key, NOTHING, Haste::Soon);
+            self.write(&key, NOTHING, GossipPriority::High);
             lock_ignore_poison(&self.known).told.0.remove(&key);
         }
     }

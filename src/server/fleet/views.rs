@@ -9,9 +9,11 @@ use crate::base::lock::lock_ignore_poison;
 use crate::health::failback::FailbackRecords;
 use crate::health::quality::{PathQuality, PathQualityByFamily};
 use crate::health::quorum::{ClusterVotes, Quorum, QuorumPeer, fingerprint_targets};
-use crate::io::fleet::gossip::Haste;
-use crate::io::fleet::member_state::{FAILBACKS, VOTES, WAYS, failback_values};
-use crate::io::fleet::members::Member;
+use crate::io::fleet::gossip::GossipPriority;
+use crate::io::fleet::member_state::{
+    FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, VOTES_KEY_PREFIX, encode_failback_values,
+};
+use crate::io::fleet::members::FleetMember;
 use crate::places::cluster::Cluster;
 use crate::serving::plan::Plan;
 use crate::serving::snapshot::{ClusterPools, Snapshot};
@@ -45,11 +47,11 @@ pub(super) struct Own {
 impl Fleet {
     /// Tells the others what has changed in this server's memory of clusters that failed.
     fn tell_failbacks(&self, memories: &FailbackRecords) {
-        let told = failback_values(memories);
+        let told = encode_failback_values(memories);
         // Clusters for which the files no longer say `manual` have no memory.
-        self.take_back(FAILBACKS, |cluster| told.contains_key(cluster));
+        self.take_back(FAILBACK_KEY_PREFIX, |cluster| told.contains_key(cluster));
         for (cluster, value) in &told {
-            self.update(&format!("{FAILBACKS}{cluster}"), value, Haste::Soon);
+            self.update(&format!("{FAILBACK_KEY_PREFIX}{cluster}"), value, GossipPriority::High);
         }
     }
 
@@ -61,7 +63,7 @@ impl Fleet {
             return;
         }
         let doubting = if snapshot.isolated_since.is_some() { "yes" } else { "" };
-        self.update(DOUBTING, doubting, Haste::First);
+        self.update(DOUBTING, doubting, GossipPriority::Immediate);
         if last.as_ref().is_none_or(|last| !Arc::ptr_eq(&last.failbacks, &snapshot.failbacks)) {
             self.tell_failbacks(&snapshot.failbacks);
         }
@@ -81,7 +83,7 @@ impl Fleet {
                 targets_fingerprint: roll,
                 votes: targets.iter().map(|target| target.vote).collect(),
             };
-            self.update(&format!("{VOTES}{key}"), &ballot.encode(), Haste::Soon);
+            self.update(&format!("{VOTES_KEY_PREFIX}{key}"), &ballot.encode(), GossipPriority::High);
         }
     }
 
@@ -90,18 +92,18 @@ impl Fleet {
         let keys: HashSet<&str> = plan.inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
         let is_there = |cluster: &str| keys.contains(cluster);
         own.rolls.clear();
-        self.take_back(VOTES, is_there);
-        self.take_back(WAYS, is_there);
+        self.take_back(VOTES_KEY_PREFIX, is_there);
+        self.take_back(LATENCY_KEY_PREFIX, is_there);
         // The next start must know what was told about new clusters.
         own.kept = None;
     }
 
     /// Tells whether a server is heard now. Within [`MEETING`] after this server's start, a link is proof enough: a
     /// second pulse would come a second later.
-    pub(super) fn hearing(&self) -> impl Fn(&Arc<str>, &Member) -> bool + use<> {
-        let links = if self.began.elapsed() < MEETING { self.mesh.links() } else { Vec::new() };
+    pub(super) fn hearing(&self) -> impl Fn(&Arc<str>, &FleetMember) -> bool + use<> {
+        let links = if self.began.elapsed() < MEETING { self.mesh.connected_peers() } else { Vec::new() };
         let now = Instant::now();
-        move |name, member| member.is_heard(now) || links.iter().any(|(linked, _)| linked == name)
+        move |name, member| member.is_alive(now) || links.iter().any(|(linked, _)| linked == name)
     }
 
     /// The council, if it has changed.
@@ -109,19 +111,19 @@ impl Fleet {
         let (now, is_heard) = (Instant::now(), self.hearing());
         let is_new = self.began.elapsed() < MEETING;
         // A server that is heard from this one's start on was not cut off, so its votes are of today.
-        let is_settled = |member: &Member| {
+        let is_settled = |member: &FleetMember| {
             let was_there = |since: Instant| since.saturating_duration_since(self.began) < MEETING;
-            member.is_settled(now) || member.since().map_or(is_new, was_there)
+            member.is_settled(now) || member.alive_since().map_or(is_new, was_there)
         };
         let mut known = lock_ignore_poison(&self.known);
         let region: Arc<str> = self.settings.region.as_deref().unwrap_or_default().into();
         let (mut voices, mut sharers) = (Vec::new(), vec![Arc::clone(&self.signer.name)]);
-        for (name, member) in known.members.all() {
-            let is_doubting = member.value(DOUBTING).is_some_and(|doubting| !doubting.is_empty());
+        for (name, member) in known.members.iter() {
+            let is_doubting = member.raw_value(DOUBTING).is_some_and(|doubting| !doubting.is_empty());
             if !is_heard(name, member) || is_doubting {
                 continue;
             }
-            let its_region = member.value(REGION).cloned().unwrap_or_default();
+            let its_region = member.raw_value(REGION).cloned().unwrap_or_default();
             let (mut ballots, mut failbacks) = Default::default();
             if is_settled(member) {
                 ballots = Arc::clone(&member.state.ballots);
@@ -167,19 +169,24 @@ impl Fleet {
     ) -> Vec<Vec<PathQualityByFamily>> {
         let plan = &snapshot.plan;
         for (cluster, ways) in plan.inventory.clusters.iter().zip(own) {
-            self.update(&format!("{WAYS}{}", cluster.key), &risen(ways), Haste::Usual);
+            self.update(
+                &format!("{LATENCY_KEY_PREFIX}{}", cluster.key),
+                &risen(ways),
+                GossipPriority::Normal,
+            );
         }
         let known = lock_ignore_poison(&self.known);
         let council = &known.council;
         let of_region = |region: &Arc<str>| -> Vec<PathQualityByFamily> {
             let voices = council.peers.iter().filter(|voice| voice.region == *region);
-            let members: Vec<&Member> =
-                voices.filter_map(|voice| known.members.member(&voice.name)).collect();
+            let members: Vec<&FleetMember> =
+                voices.filter_map(|voice| known.members.get(&voice.name)).collect();
             let is_own = council.region == *region;
             let of_cluster = |(at, cluster): (usize, &Cluster)| -> PathQualityByFamily {
                 [0, 1].map(|family| {
-                    let told =
-                        members.iter().filter_map(|member| member.state.rises.get(&*cluster.key)?[family]);
+                    let told = members
+                        .iter()
+                        .filter_map(|member| member.state.latency_increases_ms.get(&*cluster.key)?[family]);
                     let here =
                         own.get(at).filter(|_| is_own).and_then(|ways| ways[family]).map(|way| way.rise_ms);
                     let mut rises: Vec<f32> = told.chain(here).collect();

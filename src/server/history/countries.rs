@@ -43,7 +43,10 @@ impl Locator {
                     let is_its = |(own, _): &(Weak<RoutingMap>, Origins)| own.as_ptr() == Arc::as_ptr(&map);
                     if !known.iter().any(is_its) {
                         let read = || {
-                            stats.sources().cheap_places(&state).map(|places| ClientLocations::new(&places))
+                            stats
+                                .sources()
+                                .location_table_if_cheap(&state)
+                                .map(|places| ClientLocations::new(&places))
                         };
                         let Some(whereabouts) = whereabouts.get_or_insert_with(read) else { continue };
                         known.push((Arc::downgrade(&map), origins(whereabouts, &map)));

@@ -26,9 +26,9 @@ use crate::insight::alert::condition::sanitize_line;
 use crate::insight::alert::message::parse_rfc3339;
 use crate::insight::alert::notification::AlertEvent;
 use crate::insight::history::entry::{AlertRecord, AuditSummary, HistoryEntry, HistoryEvent};
-use crate::io::admin::events::Kind;
-use crate::io::clock::{ms, since_1970};
-use crate::io::state::{self, HISTORY};
+use crate::io::admin::events::EventKind;
+use crate::io::clock::{duration_to_millis, unix_now};
+use crate::io::state::{self, HISTORY_DIR};
 use crate::server::stats::Stats;
 
 /// The most octets that wait for the disk, beside as many that are being written: the outages of some 50,000 targets.
@@ -83,7 +83,7 @@ impl Historian {
         let historian = Arc::<Historian>::default();
         historian.add(HistoryEvent::Start);
         let own = Arc::downgrade(&historian);
-        stats.events().tap(move |kind, what, details| {
+        stats.events().set_tap(move |kind, what, details| {
             if let Some((historian, what)) = own.upgrade().zip(of_event(kind, what, details)) {
                 historian.add(what);
             }
@@ -99,7 +99,7 @@ impl Historian {
                 body();
             }))
         });
-        let (directory, name) = (server.state.join(HISTORY), name_in_history(server));
+        let (directory, name) = (server.state.join(HISTORY_DIR), name_in_history(server));
         let _ = self
             .writer
             .set(Writer { keeper, files: Arc::new(Files { directory, name, writing: Mutex::default() }) });
@@ -115,7 +115,10 @@ impl Historian {
     pub(super) fn changed(&self, change: &Value) {
         let at = change["at"].as_str().and_then(parse_rfc3339);
         if let Some((at, change)) = at.zip(AuditSummary::from_audit_entry(change)) {
-            self.push(&HistoryEntry { ms: ms(at), what: HistoryEvent::Change(change.into()) });
+            self.push(&HistoryEntry {
+                ms: duration_to_millis(at),
+                what: HistoryEvent::Change(change.into()),
+            });
             self.flush();
         }
     }
@@ -129,8 +132,10 @@ impl Historian {
     }
 
     fn add_all(&self, all: impl IntoIterator<Item = HistoryEvent>) {
-        let count =
-            all.into_iter().map(|what| self.push(&HistoryEntry { ms: ms(since_1970()), what })).count();
+        let count = all
+            .into_iter()
+            .map(|what| self.push(&HistoryEntry { ms: duration_to_millis(unix_now()), what }))
+            .count();
         if count > 0 {
             self.flush();
         }
@@ -155,7 +160,7 @@ impl Historian {
     fn flush(&self) {
         let Some(Writer { keeper, files }) = self.writer.get() else { return };
         let (files, waiting) = (Arc::clone(files), Arc::clone(&self.waiting));
-        keeper.keep(HISTORY, move || files.write(&waiting).map_err(|error| error.to_string()));
+        keeper.keep(HISTORY_DIR, move || files.write(&waiting).map_err(|error| error.to_string()));
     }
 }
 
@@ -170,9 +175,12 @@ impl Files {
             if writing.is_empty() {
                 return Ok(());
             }
-            let now = since_1970();
-            let header = HistoryEntry { ms: ms(now), what: HistoryEvent::Server { name: self.name.clone() } };
-            state::add_history(&self.directory, &header.to_json_line(), &mut writing, now)?;
+            let now = unix_now();
+            let header = HistoryEntry {
+                ms: duration_to_millis(now),
+                what: HistoryEvent::Server { name: self.name.clone() },
+            };
+            state::append_history(&self.directory, &header.to_json_line(), &mut writing, now)?;
         }
     }
 }
@@ -182,8 +190,11 @@ impl Waiting {
     fn take(&mut self) -> Vec<u8> {
         if let Some((since_ms, count)) = self.dropped.take() {
             self.lines.extend(
-                HistoryEntry { ms: ms(since_1970()), what: HistoryEvent::Dropped { since_ms, count } }
-                    .to_json_line(),
+                HistoryEntry {
+                    ms: duration_to_millis(unix_now()),
+                    what: HistoryEvent::Dropped { since_ms, count },
+                }
+                .to_json_line(),
             );
             self.written.gaps += 1;
         }
@@ -192,24 +203,28 @@ impl Waiting {
 }
 
 /// The entry for an event; `None` where outages or the audit log tell the same.
-fn of_event(kind: Kind, what: &str, details: &Value) -> Option<HistoryEvent> {
-    let event = || Some(HistoryEvent::Event { event_kind: kind.word().into(), what: sanitize_line(what) });
+fn of_event(kind: EventKind, what: &str, details: &Value) -> Option<HistoryEvent> {
+    let event = || Some(HistoryEvent::Event { event_kind: kind.as_str().into(), what: sanitize_line(what) });
     match kind {
-        Kind::Alert => Some(HistoryEvent::Alert(Box::new(AlertRecord {
+        EventKind::Alert => Some(HistoryEvent::Alert(Box::new(AlertRecord {
             alert: details["alert"].as_str()?.into(),
             event: AlertEvent::deserialize(&details["event"]).ok()?,
             summary: sanitize_line(what),
         }))),
         // An override that was given for a set time begins without a command.
-        Kind::Override if details["became"] == "given" || details["became"] == "expired" => event(),
-        Kind::Start
-        | Kind::Service
-        | Kind::Failback
-        | Kind::Refused
-        | Kind::Commit
-        | Kind::Drill
-        | Kind::Vantage => event(),
-        Kind::Override | Kind::Verdict | Kind::Reload | Kind::Certificate | Kind::Lost => None,
+        EventKind::Override if details["became"] == "given" || details["became"] == "expired" => event(),
+        EventKind::Start
+        | EventKind::Service
+        | EventKind::Failback
+        | EventKind::Rejected
+        | EventKind::Commit
+        | EventKind::Drill
+        | EventKind::Vantage => event(),
+        EventKind::Override
+        | EventKind::Verdict
+        | EventKind::Reload
+        | EventKind::Certificate
+        | EventKind::Lost => None,
     }
 }
 
@@ -229,7 +244,7 @@ mod tests {
             Files { directory: directory.path().into(), name: "ns1".into(), writing: Mutex::default() };
         files.write(&historian.waiting).unwrap();
         let always = crate::insight::history::period::ReportPeriod { since_ms: 0, until_ms: u64::MAX };
-        let lines = state::read_history(directory.path(), always, 0, usize::MAX).unwrap().lines;
+        let lines = state::read_history_page(directory.path(), always, 0, usize::MAX).unwrap().lines;
         let entries = ServerLog::parse("ns1", lines.as_bytes()).entries;
         assert!(matches!(entries[15..], [HistoryEntry { what: HistoryEvent::Dropped { count: 6, .. }, .. }]));
         assert_eq!(historian.written().gaps, 1, "so that all that goes on is written again");

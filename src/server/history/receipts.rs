@@ -8,28 +8,31 @@ use crate::base::lock::lock_ignore_poison;
 use crate::insight::alert::condition::{AlertKey, sanitize_line};
 use crate::insight::alert::notification::{Alert, AlertEvent, Notification};
 use crate::insight::history::entry::{AlertRecord, DeliveryOutcome, DeliveryRecord, HistoryEvent};
-use crate::io::clock::ms;
-use crate::io::courier::{Attempted, Courier, Failure, Receipts};
+use crate::io::clock::duration_to_millis;
+use crate::io::notifier::{DeliveryCallback, DeliveryError, DeliveryPayload, NotifyDestination};
 
 /// What a courier calls after each attempt. Of a row of failed attempts only the first one is written, and of the lists that an
 /// Alertmanager gets again and again only what is new in them.
-pub(in crate::server) fn receipts(historian: &Arc<Historian>, courier: &Courier) -> Receipts {
+pub(in crate::server) fn receipts(
+    historian: &Arc<Historian>,
+    courier: &NotifyDestination,
+) -> DeliveryCallback {
     let (historian, receiver, told) = (Arc::clone(historian), courier.name(), Mutex::<Told>::default());
-    Arc::new(move |attempted: Attempted<'_>, outcome: &Result<(), Failure>| {
+    Arc::new(move |attempted: DeliveryPayload<'_>, outcome: &Result<(), DeliveryError>| {
         let mut told = lock_ignore_poison(&told);
         let (fate, why) = match outcome {
             Ok(()) => (DeliveryOutcome::Delivered, None),
-            Err(failure @ Failure::Lasting(_)) => {
+            Err(failure @ DeliveryError::Permanent(_)) => {
                 (DeliveryOutcome::Refused, Some(sanitize_line(&failure.to_string())))
             }
             Err(failure) => (DeliveryOutcome::Failed, Some(sanitize_line(&failure.to_string()))),
         };
         let news = match attempted {
-            Attempted::Notification(notification) => vec![about(notification)],
-            Attempted::List(alerts) => told.news(alerts, outcome.is_ok()),
+            DeliveryPayload::Notification(notification) => vec![about(notification)],
+            DeliveryPayload::AlertList(alerts) => told.news(alerts, outcome.is_ok()),
         };
-        let is_retry =
-            matches!(attempted, Attempted::List(_)) && outcome.is_err() || fate == DeliveryOutcome::Failed;
+        let is_retry = matches!(attempted, DeliveryPayload::AlertList(_)) && outcome.is_err()
+            || fate == DeliveryOutcome::Failed;
         if news.is_empty() || std::mem::replace(&mut told.is_failing, is_retry) && is_retry {
             return;
         }
@@ -62,7 +65,7 @@ pub(in crate::server) fn dropped(historian: &Historian, receiver: &str, notifica
 /// What a notification says, and when its condition began.
 fn about(notification: &Notification) -> (AlertRecord, u64) {
     let (alert, summary) = (notification.kind.name().into(), sanitize_line(&notification.summary));
-    (AlertRecord { alert, event: notification.event, summary }, ms(notification.since))
+    (AlertRecord { alert, event: notification.event, summary }, duration_to_millis(notification.since))
 }
 
 /// What the history has of a receiver.
@@ -94,7 +97,7 @@ impl Told {
                 let summary = sanitize_line(&format!("{lead}{}{more}", first.summary));
                 Some((
                     AlertRecord { alert: first.identity.kind.name().into(), event, summary },
-                    ms(first.since),
+                    duration_to_millis(first.since),
                 ))
             },
         );

@@ -16,8 +16,8 @@ use crate::insight::history::entry::{CHECKPOINT_INTERVAL, HISTORY_HEARTBEAT_INTE
 use crate::insight::history::outages::OutageTracker;
 use crate::insight::history::period::ClockReading;
 use crate::insight::history::traffic_shifts::{TrafficShiftChange, TrafficShiftTracker};
-use crate::io::clock::{ms, since_1970};
-use crate::io::state::HISTORY_MAX;
+use crate::io::clock::{duration_to_millis, unix_now};
+use crate::io::state::MAX_HISTORY_BYTES;
 use crate::server::shared::Shared;
 use crate::server::threads::{courteous, named};
 use crate::serving::publisher::changes::StateChanges;
@@ -28,7 +28,7 @@ const SNAPSHOTS_MAX: usize = 256;
 /// The most deaths that wait with one Snapshot. Beyond that, outages lack the time of their last good probe.
 const DEATHS_MAX: usize = 100_000;
 /// All that goes on is written again after so many octets, so that it is still in the history when older files are deleted.
-const RESTATED_OCTETS: u64 = HISTORY_MAX / 2;
+const RESTATED_OCTETS: u64 = MAX_HISTORY_BYTES / 2;
 
 /// Hands Snapshots to the thread that records them.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ struct Turn {
 }
 
 fn now() -> ClockReading {
-    ClockReading { instant: Instant::now(), unix_ms: ms(since_1970()) }
+    ClockReading { instant: Instant::now(), unix_ms: duration_to_millis(unix_now()) }
 }
 
 impl Recording {

@@ -9,7 +9,7 @@ use crate::base::metrics::{Exposition, MetricKind};
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
 use crate::insight::alert::evaluate::DatabaseBuildDate;
-use crate::io::net::stream::Counts;
+use crate::io::net::stream::ConnectionCounters;
 use crate::places::cluster::IpFamily;
 use crate::places::geo::embedded::BuiltinTable;
 use crate::serving::answer::metrics::QueryTotals;
@@ -35,7 +35,7 @@ impl Stats {
         let totals = QueryTotals::new(&lock_ignore_poison(&self.tallies));
         let accounts = lock_ignore_poison(&self.accounts).clone();
         totals.write_metrics(&mut text, &accounts);
-        Counts::write(&lock_ignore_poison(&self.streams), "steerdns_tcp_", &mut text);
+        ConnectionCounters::write_metrics(&lock_ignore_poison(&self.streams), "steerdns_tcp_", &mut text);
         if let Some(encrypted) = self.encrypted.get() {
             encrypted.write(&mut text);
         }
@@ -130,7 +130,7 @@ impl Stats {
         let sockets = lock_ignore_poison(&self.sockets).clone();
         let drops: u64 = sockets
             .iter()
-            .filter_map(|socket| crate::io::net::udp::options::kernel_drops(socket))
+            .filter_map(|socket| crate::io::net::udp::options::kernel_drop_count(socket))
             .map(u64::from)
             .sum();
         let help = "Queries that the kernel dropped because the sockets' queues were full.";

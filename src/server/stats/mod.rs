@@ -32,11 +32,11 @@ use crate::insight::alert::file_faults::FileFault;
 use crate::insight::alert::git_sync::GitSyncState;
 use crate::insight::alert::signing::SigningFault;
 use crate::insight::alert::unlocated::AnswerCounts;
-use crate::io::admin::events::Events;
+use crate::io::admin::events::EventLog;
 use crate::io::dnstap;
-use crate::io::load::geography::Sources;
-use crate::io::net::identity::Identity;
-use crate::io::net::stream::Counts;
+use crate::io::load::geo_data::ActiveGeoSources;
+use crate::io::net::stream::ConnectionCounters;
+use crate::io::net::tls_cert::CertResolver;
 use crate::places::cluster::{AnswerCounterId, IpFamily};
 use crate::serving::answer::auth_failures::AuthFailureTracker;
 use crate::serving::answer::counter_ids::CounterRegistry;
@@ -62,13 +62,13 @@ pub struct Stats {
     /// The engine that answers UDP.
     udp: Arc<UdpStats>,
     /// The connection counts of threads that answer plain TCP.
-    streams: Mutex<Vec<Arc<Counts>>>,
+    streams: Mutex<Vec<Arc<ConnectionCounters>>>,
     /// The encrypted listeners, where there are any.
     encrypted: OnceLock<Encrypted>,
     /// The names under which answers are counted.
     accounts: Mutex<CounterRegistry>,
     /// The databases and geofeeds in force.
-    located_by: Mutex<Arc<Sources>>,
+    located_by: Mutex<Arc<ActiveGeoSources>>,
     /// The age of the databases.
     databases: Mutex<Vec<DatabaseBuildDate>>,
     /// Unusable third-party files, whose last good contents stay in force.
@@ -99,9 +99,9 @@ pub struct Stats {
     /// Current alerts, and counts of notifications.
     alerts: Arc<ActiveAlerts>,
     /// The latest events.
-    events: Arc<Events>,
+    events: Arc<EventLog>,
     /// Counts of dnstap messages. Only one thread writes this field and the next one.
-    dnstap: Arc<dnstap::Counts>,
+    dnstap: Arc<dnstap::DnstapCounters>,
     /// Queries for the log: logged, dropped.
     logged: [Counter; 2],
     updates: UpdateStats,
@@ -205,7 +205,7 @@ impl Stats {
     }
 
     /// The latest events.
-    pub fn events(&self) -> &Arc<Events> {
+    pub fn events(&self) -> &Arc<EventLog> {
         &self.events
     }
 
@@ -225,7 +225,7 @@ impl Stats {
     }
 
     /// Counts of dnstap messages.
-    pub fn dnstap(&self) -> &Arc<dnstap::Counts> {
+    pub fn dnstap(&self) -> &Arc<dnstap::DnstapCounters> {
         &self.dnstap
     }
 
@@ -262,7 +262,7 @@ impl Stats {
     }
 
     /// Stores the databases and geofeeds in force, and the age of the databases.
-    pub fn located_by(&self, sources: Sources, databases: Vec<DatabaseBuildDate>) {
+    pub fn located_by(&self, sources: ActiveGeoSources, databases: Vec<DatabaseBuildDate>) {
         *lock_ignore_poison(&self.located_by) = sources.into();
         *lock_ignore_poison(&self.databases) = databases;
     }
@@ -312,7 +312,7 @@ impl Stats {
     }
 
     /// The databases and geofeeds in force.
-    pub fn sources(&self) -> Arc<Sources> {
+    pub fn sources(&self) -> Arc<ActiveGeoSources> {
         Arc::clone(&lock_ignore_poison(&self.located_by))
     }
 
@@ -343,7 +343,7 @@ impl Stats {
     }
 
     /// Adds the connection counts of another thread.
-    pub fn streams(&self, counts: &Arc<Counts>) {
+    pub fn streams(&self, counts: &Arc<ConnectionCounters>) {
         lock_ignore_poison(&self.streams).push(Arc::clone(counts));
     }
 
@@ -367,7 +367,7 @@ impl Stats {
     }
 
     /// The certificate of the encrypted listeners; `None`: they need none.
-    pub fn certificate(&self) -> Option<&Identity> {
+    pub fn certificate(&self) -> Option<&CertResolver> {
         self.encrypted.get()?.identity.as_deref()
     }
 

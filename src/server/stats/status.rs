@@ -18,7 +18,7 @@ use crate::insight::alert::notification::Alert;
 use crate::insight::alert::summary::ActiveProblem;
 use crate::insight::alert::viewer_impact::ViewerImpactAnalyzer;
 use crate::insight::status::{self, ServerStatus};
-use crate::io::state::OVERRIDES;
+use crate::io::state::OVERRIDES_FILE;
 use crate::places::cluster::{Cluster, IpFamily, Node};
 use crate::serving::answer::metrics::QueryTotals;
 use crate::serving::plan::Plan;
@@ -131,7 +131,7 @@ impl Stats {
     /// The overrides given at run time; those that begin later come last.
     pub fn overrides(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::OverrideStatus> {
         let one = |live: &Arc<RuntimeOverride>| status::OverrideStatus {
-            is_persisted: !self.unwritten().lacks(OVERRIDES, live.since),
+            is_persisted: !self.unwritten().lacks(OVERRIDES_FILE, live.since),
             ..override_of(live, &snapshot.plan, now)
         };
         let scheduled = snapshot.scheduled.iter().map(|live| status::OverrideStatus {

@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex};
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{Exposition, MetricKind};
 use crate::insight::status::UdpEngineStatus;
-use crate::io::net::xdp::QueueCounts;
+use crate::io::net::xdp::XdpQueueCounters;
 
 /// Which engine answers UDP, and the counts of XDP.
 #[derive(Debug, Default)]
 pub struct UdpStats {
     /// With the engine of the sockets, also while XDP answers.
     engine: Mutex<UdpEngineStatus>,
-    queues: Mutex<Vec<Arc<QueueCounts>>>,
+    queues: Mutex<Vec<Arc<XdpQueueCounters>>>,
 }
 
 impl UdpStats {
@@ -33,7 +33,7 @@ impl UdpStats {
     }
 
     /// Adds the counters of a receive queue.
-    pub fn add_queue(&self, counts: &Arc<QueueCounts>) {
+    pub fn add_queue(&self, counts: &Arc<XdpQueueCounters>) {
         lock_ignore_poison(&self.queues).push(Arc::clone(counts));
     }
 

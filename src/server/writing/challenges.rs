@@ -13,7 +13,7 @@ use crate::dns::dynamic::rrset_write::ChangeAuthor;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::acme_challenge::{TokenChange, encode_txt_rdata};
 use crate::files::text::duration;
-use crate::io::admin::desk::By;
+use crate::io::admin::backend::AuditActor;
 use crate::serving::snapshot::Snapshot;
 use crate::serving::update::{acme_journal, validate_challenge_changes};
 
@@ -29,7 +29,7 @@ struct Request {
     /// Publish the proof, else remove it; default true.
     #[serde(default = "stands")]
     stands: bool,
-    /// The operator's name, which [`By`] has already.
+    /// The operator's name, which [`AuditActor`] has already.
     #[serde(default, rename = "who")]
     _who: String,
     /// The operator's reason, which only the audit log needs.
@@ -43,7 +43,7 @@ fn stands() -> bool {
 
 impl Writing {
     /// Publishes or removes a proof. Gives the outcome as a sentence.
-    pub(in crate::server) async fn prove(&self, asked: Value, by: By) -> Result<String, String> {
+    pub(in crate::server) async fn prove(&self, asked: Value, by: AuditActor) -> Result<String, String> {
         let request = serde_json::from_value::<Request>(asked.clone());
         let request = request.map_err(|error| format!("not a change of a challenge: {error}"))?;
         let found = find(&self.shared.live.load(), &request.name);

@@ -38,8 +38,8 @@ use crate::dns::wire::query::rcode;
 use crate::dns::wire::update::UpdateMessage;
 use crate::files::text::wording::format_list;
 use crate::files::zonefile::rdata::is_valid_rdata;
-use crate::io::admin::desk::By;
-use crate::io::clock::{ms, since_1970};
+use crate::io::admin::backend::AuditActor;
+use crate::io::clock::{duration_to_millis, unix_now};
 use crate::server::stats::updates::UpdateAttempt;
 use crate::serving::answer::worker::UpdateResponse;
 use crate::serving::snapshot::Snapshot;
@@ -70,7 +70,7 @@ impl Writing {
 
     /// Processes an UPDATE that `key` has signed, and returns the answer.
     pub(super) async fn update(&self, message: Box<[u8]>, key: Name, from: IpAddr) -> UpdateResponse {
-        let by = By { who: format!("key {key}"), from: from.to_string(), token: None };
+        let by = AuditActor { name: format!("key {key}"), origin: from.to_string(), token_name: None };
         let read = UpdateMessage::parse(&message);
         let attempt = UpdateAttempt::new(&self.shared.live.load().plan, read.as_ref(), &key);
         let zone_of = |snapshot: &Snapshot, update: &UpdateMessage| {
@@ -118,20 +118,20 @@ impl Writing {
     async fn change(
         &self,
         what: &'static str,
-        by: By,
+        by: AuditActor,
         asked: Value,
         judge: impl FnOnce(&Snapshot, &Arc<ChangeAuthor>) -> Result<Vec<RrSetEdit>, UpdateRejection>
         + Send
         + 'static,
     ) -> Result<Made, UpdateRejection> {
-        let (Shared { scribe, .. }, fleet, now) = (&self.shared, self.fleet.get(), since_1970());
+        let (Shared { scribe, .. }, fleet, now) = (&self.shared, self.fleet.get(), unix_now());
         let author = Arc::new(ChangeAuthor {
             clock: fleet
                 .map_or(u64::try_from(now.as_micros()).unwrap_or(u64::MAX), |fleet| fleet.word_clock()),
             server: fleet.map(|fleet| fleet.name()).unwrap_or_default(),
-            at_ms: ms(now),
-            who: (&*by.who).into(),
-            from: (&*by.from).into(),
+            at_ms: duration_to_millis(now),
+            who: (&*by.name).into(),
+            from: (&*by.origin).into(),
         });
         if let Some(fleet) = fleet {
             fleet.update_policy();
@@ -140,7 +140,7 @@ impl Writing {
         if let Ok(made) = &done {
             let spread = async {
                 let Some(fleet) = fleet else { return Vec::new() };
-                fleet.replicate(made, &by.who).await
+                fleet.replicate(made, &by.name).await
             };
             let (lacking, ()) =
                 tokio::join!(spread, scribe.telling.changed(what, &by, &asked, &made.changed));

@@ -15,8 +15,8 @@ use crate::dns::wire::name::Name;
 use crate::files::text::wording::{format_count, format_list};
 use crate::files::zonefile::rdata::{format_wire_rdata, parse_rtype, type_mnemonic};
 use crate::insight::alert::message::format_rfc3339;
-use crate::io::admin::desk::By;
-use crate::io::clock::{ms, since_1970};
+use crate::io::admin::backend::AuditActor;
+use crate::io::clock::{duration_to_millis, unix_now};
 use crate::serving::dynamic::DynamicZones;
 use crate::serving::plan::Plan;
 use crate::serving::snapshot::Snapshot;
@@ -87,7 +87,7 @@ impl RecordFilter {
             && self.rtype.is_none_or(|own| own == *rtype)
             && self.by.as_ref().is_none_or(|by| by.eq_ignore_ascii_case(called(writer)))
             && write.rdatas.iter().any(|rdata| self.has_data(*rtype, rdata))
-            && write.lease.as_ref().is_none_or(|lease| lease.until_ms > ms(since_1970()))
+            && write.lease.as_ref().is_none_or(|lease| lease.until_ms > duration_to_millis(unix_now()))
     }
 
     fn has_data(&self, rtype: u16, rdata: &[u8]) -> bool {
@@ -150,7 +150,7 @@ impl Writing {
     }
 
     /// Takes the records of one writer out. Gives the outcome as a sentence.
-    pub(in crate::server) async fn remove(&self, asked: Value, by: By) -> Result<String, String> {
+    pub(in crate::server) async fn remove(&self, asked: Value, by: AuditActor) -> Result<String, String> {
         let filter = RecordFilter::parse(|key| asked[key].as_str().map(str::to_owned))?;
         super::catching_up::hold(&self.shared).await;
         let name = filter.name.clone().ok_or("say which name")?;

@@ -16,8 +16,8 @@ use crate::dns::dynamic::journal::{AppliedDelta, RecordJournal};
 use crate::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
 use crate::dns::wire::edns::{EDE_OTHER, ExtendedError};
 use crate::dns::wire::query::rcode;
-use crate::io::admin::desk::By;
-use crate::io::clock::{ms, since_1970};
+use crate::io::admin::backend::AuditActor;
+use crate::io::clock::{duration_to_millis, unix_now};
 use crate::server::clerk::Clerk;
 use crate::server::requests::{self, Request, Requests};
 use crate::serving::answer::worker::UpdateResponse;
@@ -139,7 +139,8 @@ impl Scribe {
     pub(in crate::server) async fn tell_heard(self, changed: Vec<Arc<RrsetWrite>>) {
         for change in changed.chunk_by(|one, other| one.author == other.author) {
             let ChangeAuthor { who, server, .. } = &*change[0].author;
-            let by = By { who: who.to_string(), from: format!("server {server}"), token: None };
+            let by =
+                AuditActor { name: who.to_string(), origin: format!("server {server}"), token_name: None };
             let what = if acme_journal::is_acme_challenge(&change[0]) { "challenge" } else { "update" };
             self.telling.changed(what, &by, &serde_json::Value::Null, change).await;
         }
@@ -249,7 +250,7 @@ fn settle(
 
 /// Puts writes into the snapshot against which the next change is checked.
 fn preview(snapshot: &mut Snapshot, writes: impl Iterator<Item = Arc<RrsetWrite>>, head: u64) {
-    let (now, now_ms) = (Instant::now(), ms(since_1970()));
+    let (now, now_ms) = (Instant::now(), duration_to_millis(unix_now()));
     for write in writes {
         match acme_journal::write_to_change(&write, now, now_ms) {
             Some((owner, step)) => {

@@ -11,8 +11,8 @@ use crate::dns::dynamic::draft::{JournalDraft, MergeRules, build_deletion_delta,
 use crate::dns::dynamic::journal::RecordJournal;
 use crate::dns::dynamic::replica::DotIssuer;
 use crate::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite};
-use crate::io::clock::{ms, since_1970};
-use crate::io::state::{self, KeptProof, KeptRecords, RECORDS};
+use crate::io::clock::{duration_to_millis, unix_now};
+use crate::io::state::{self, JOURNAL_FILE, LegacyChallenge, StoredJournal};
 use crate::server::stats::Stats;
 
 /// The file is compacted once it has this many entries more than twice the journal's last count, so that each entry pays for at most two
@@ -66,27 +66,39 @@ pub(in crate::server) struct Store {
 impl Store {
     /// Reads the journal, and migrates a legacy one. A missing or damaged file is reported; the valid lines of a damaged one are served.
     pub(in crate::server) fn open(directory: &Path, fleet_name: Option<&str>, stats: &Arc<Stats>) -> Store {
-        let KeptRecords { mut journal, exists, stored, damage, is_torn, is_legacy, creator, replica } =
-            state::read_records(directory);
+        let StoredJournal {
+            mut journal,
+            exists,
+            entry_count: stored,
+            corruption: damage,
+            is_torn,
+            is_legacy,
+            creator,
+            replica,
+        } = state::read_journal(directory);
         let (server, head_limit) = (fleet_name.unwrap_or_default(), state::read_head_limit(directory));
         let is_missing = !exists && (head_limit.is_some() || has_audited_update(directory));
         if let Some(what) = &damage {
-            let (Ok(place) | Err(place)) = state::preserve(&directory.join(RECORDS));
+            let (Ok(place) | Err(place)) = state::preserve_corrupt_file(&directory.join(JOURNAL_FILE));
             tracing::error!("{what}; {place}");
             report_loss(stats, "damaged");
         } else if is_missing {
             tracing::error!(
                 "{} is missing; restore it from a backup, unless another server of the fleet has the records",
-                directory.join(RECORDS).display()
+                directory.join(JOURNAL_FILE).display()
             );
             report_loss(stats, "missing");
         } else if is_legacy {
-            match state::keep_legacy_records(directory) {
+            match state::back_up_legacy_journal(directory) {
                 Ok(name) => {
-                    tracing::info!("migrating `{RECORDS}` to a new format; the old file is kept as `{name}`")
+                    tracing::info!(
+                        "migrating `{JOURNAL_FILE}` to a new format; the old file is kept as `{name}`"
+                    )
                 }
                 Err(error) => {
-                    tracing::warn!("migrating `{RECORDS}` to a new format; cannot keep the old file: {error}")
+                    tracing::warn!(
+                        "migrating `{JOURNAL_FILE}` to a new format; cannot keep the old file: {error}"
+                    )
                 }
             }
         }
@@ -126,7 +138,8 @@ impl Store {
         let has_all_dots = lock_ignore_poison(&self.policy).has_all_dots;
         let (journal, previous) =
             (lock_ignore_poison(&self.journal), self.stored_replica.filter(|_| has_all_dots));
-        let chosen = || DotIssuer::resume_or_create(previous, journal.context(), state::replica_seed());
+        let chosen =
+            || DotIssuer::resume_or_create(previous, journal.context(), state::random_replica_seed());
         let mut replica = self.replica.unwrap_or_else(chosen);
         let delta = make(&journal, &mut replica);
         if !delta.is_empty() {
@@ -158,12 +171,12 @@ impl Store {
         // A disk that fails slowly gets half of the scribe's time at most.
         self.stale = written.is_err().then(|| Instant::now() + began.elapsed());
         match &written {
-            Ok(()) if self.stats.unwritten().written(RECORDS, Instant::now()) => {
-                tracing::info!("`{RECORDS}` is written again")
+            Ok(()) if self.stats.unwritten().written(JOURNAL_FILE, Instant::now()) => {
+                tracing::info!("`{JOURNAL_FILE}` is written again")
             }
-            Err(error) if self.stats.unwritten().failed(RECORDS, &error.to_string(), since_1970()) => {
+            Err(error) if self.stats.unwritten().failed(JOURNAL_FILE, &error.to_string(), unix_now()) => {
                 tracing::error!(
-                    "`{RECORDS}` cannot be written: {error}; until it can, changes of records are refused"
+                    "`{JOURNAL_FILE}` cannot be written: {error}; until it can, changes of records are refused"
                 );
             }
             _ => {}
@@ -175,7 +188,8 @@ impl Store {
     pub(super) fn keep_up(&mut self) {
         if self.room == 0 || self.tidied.0.elapsed() >= TIDY_EVERY {
             // The time of the last collection, so that a clock that has just jumped ahead removes no challenge in use.
-            let (_, then_ms) = std::mem::replace(&mut self.tidied, (Instant::now(), ms(since_1970())));
+            let (_, then_ms) =
+                std::mem::replace(&mut self.tidied, (Instant::now(), duration_to_millis(unix_now())));
             let rules = lock_ignore_poison(&self.policy).rules;
             let delta = self.with_replica(|journal, replica| {
                 build_deletion_delta(replica, find_obsolete_dots(journal, rules, then_ms))
@@ -187,14 +201,14 @@ impl Store {
         if self.stale.is_some() {
             return;
         }
-        if self.head_limit.is_some() && !self.directory.join(RECORDS).exists() {
-            tracing::warn!("`{RECORDS}` was deleted while the server runs; writing it again");
+        if self.head_limit.is_some() && !self.directory.join(JOURNAL_FILE).exists() {
+            tracing::warn!("`{JOURNAL_FILE}` was deleted while the server runs; writing it again");
             self.stale = Some(Instant::now());
             self.add(&[]);
         } else if self.room == 0
             && let Err(error) = self.rewrite(&[])
         {
-            tracing::warn!("`{RECORDS}` cannot be compacted, and keeps growing: {error}");
+            tracing::warn!("`{JOURNAL_FILE}` cannot be compacted, and keeps growing: {error}");
             self.room = OUTDATED_MAX;
         }
     }
@@ -203,7 +217,7 @@ impl Store {
         let new = self
             .replica
             .filter(|replica| self.stored_replica.is_none_or(|stored| !stored.has_same_identity(replica)));
-        state::add_records(&self.directory, new, deltas)?;
+        state::append_to_journal(&self.directory, new, deltas)?;
         self.stored_replica = new.or(self.stored_replica);
         Ok(())
     }
@@ -212,7 +226,7 @@ impl Store {
     fn rewrite(&mut self, deltas: &[&JournalDelta]) -> io::Result<()> {
         let (snapshot, replica) =
             (lock_ignore_poison(&self.journal).snapshot(), self.replica.or(self.stored_replica));
-        state::write_records(&self.directory, &self.server, replica, &snapshot, deltas)?;
+        state::rewrite_journal(&self.directory, &self.server, replica, &snapshot, deltas)?;
         (self.room, self.stored_replica) = (snapshot.storage_weight() + OUTDATED_MAX, replica);
         Ok(())
     }
@@ -244,30 +258,36 @@ impl Store {
 /// Raises the alert for a journal that is `damaged` or `missing`.
 fn report_loss(stats: &Stats, condition: &str) {
     let what = "dynamic records may be missing until clients write them again, or the fleet sends them";
-    stats.lose(RECORDS, &format!("{RECORDS} was {condition} when this server started: {what}"), since_1970());
+    stats.lose(
+        JOURNAL_FILE,
+        &format!("{JOURNAL_FILE} was {condition} when this server started: {what}"),
+        unix_now(),
+    );
 }
 
 /// Whether the audit log shows that an UPDATE was stored.
 fn has_audited_update(directory: &Path) -> bool {
-    let audit = state::read_audit(directory, AUDIT_ENTRIES_MAX).unwrap_or_default();
+    let audit = state::read_audit_entries(directory, AUDIT_ENTRIES_MAX).unwrap_or_default();
     audit.iter().any(|entry| entry["what"] == "update" && entry["done"] == true)
 }
 
 /// Imports the ACME challenges of releases without a journal, and returns whether any were new. Their clock is 0, so that every write
 /// outranks them.
 fn import_earlier_proofs(directory: &Path, journal: &mut RecordJournal) -> bool {
-    let (now_ms, kept) = (ms(since_1970()), state::read_proofs(directory, SystemTime::now()));
+    let (now_ms, kept) =
+        (duration_to_millis(unix_now()), state::read_legacy_challenges(directory, SystemTime::now()));
     let by =
         Arc::new(ChangeAuthor { at_ms: now_ms, who: "an earlier release".into(), ..ChangeAuthor::default() });
     let kept = kept.inspect_err(|error| tracing::warn!("{error}")).unwrap_or_default();
-    let write = |KeptProof { owner, rdata, left }| {
-        let lease = ChallengeLease { until_ms: now_ms.saturating_add(ms(left)), client: None };
+    let write = |LegacyChallenge { owner, rdata, remaining: left }| {
+        let lease =
+            ChallengeLease { until_ms: now_ms.saturating_add(duration_to_millis(left)), client: None };
         RrsetWrite::from_acme_challenge(owner, &rdata, Some(lease), Arc::clone(&by))
     };
-    let writes = kept.into_iter().filter(|kept| !kept.left.is_zero()).map(write).collect();
+    let writes = kept.into_iter().filter(|kept| !kept.remaining.is_zero()).map(write).collect();
     let delta = JournalDraft::default().stage_legacy_writes(
         journal,
-        &mut DotIssuer::new(state::replica_seed()),
+        &mut DotIssuer::new(state::random_replica_seed()),
         writes,
     );
     !journal.apply(&delta).delta.is_empty()

@@ -11,8 +11,8 @@ use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::rrset_write::{RrsetWrite, RrsetWriter};
 use crate::dns::wire::query::rcode;
 use crate::files::zonefile::rdata::{format_wire_rdata, type_mnemonic};
-use crate::io::admin::desk::By;
-use crate::io::clock::since_1970;
+use crate::io::admin::backend::AuditActor;
+use crate::io::clock::unix_now;
 use crate::server::clerk::Clerk;
 use crate::server::stats::Stats;
 use crate::server::stats::updates::UpdateAttempt;
@@ -70,7 +70,7 @@ impl Telling {
     pub(super) async fn changed(
         self: &Arc<Telling>,
         what: &'static str,
-        by: &By,
+        by: &AuditActor,
         asked: &Value,
         changed: &[Arc<RrsetWrite>],
     ) {
@@ -89,15 +89,15 @@ impl Telling {
     }
 
     /// Counts an update. Returns whether it gets an entry of its own.
-    fn has_room(self: &Arc<Telling>, by: &By) -> bool {
+    fn has_room(self: &Arc<Telling>, by: &AuditActor) -> bool {
         let mut updates = lock_ignore_poison(&self.updates);
-        let count = updates.entry(by.who.clone()).or_default();
+        let count = updates.entry(by.name.clone()).or_default();
         *count += 1;
         if *count == 1 {
             let (own, by) = (Arc::clone(self), by.clone());
             tokio::spawn(async move {
                 tokio::time::sleep(LOG_EVERY).await;
-                let count = lock_ignore_poison(&own.updates).remove(&by.who).unwrap_or_default();
+                let count = lock_ignore_poison(&own.updates).remove(&by.name).unwrap_or_default();
                 if count > ENTRIES_MAX {
                     let words = format!(
                         "{} more updates in 10 minutes: the server's log has each",
@@ -114,7 +114,7 @@ impl Telling {
     pub(super) async fn refused(
         &self,
         what: &'static str,
-        by: By,
+        by: AuditActor,
         asked: Value,
         rejection: &UpdateRejection,
     ) {
@@ -138,17 +138,17 @@ pub(super) fn count_update(stats: &Stats, attempt: UpdateAttempt, rejection: Opt
         rejection.response.rcode,
         in_words(rejection),
         Instant::now(),
-        since_1970(),
+        unix_now(),
     );
 }
 
 /// The name under which refusals of a client are counted, which it cannot choose freely: its token, its key for an UPDATE, else its
 /// address.
-fn whose<'b>(by: &'b By, asked: &Value) -> &'b str {
-    match &by.token {
+fn whose<'b>(by: &'b AuditActor, asked: &Value) -> &'b str {
+    match &by.token_name {
         Some(token) => token,
-        None if asked.is_null() => &by.who,
-        None => &by.from,
+        None if asked.is_null() => &by.name,
+        None => &by.origin,
     }
 }
 
@@ -193,7 +193,7 @@ fn shown(RrsetWrite { key: subject, rdatas, .. }: &RrsetWrite) -> String {
 }
 
 /// Logs a change or its refusal. Challenges have a target of their own.
-fn log(what: &str, done: bool, By { who, from, .. }: &By, words: &str) {
+fn log(what: &str, done: bool, AuditActor { name: who, origin: from, .. }: &AuditActor, words: &str) {
     if what == "challenge" {
         tracing::info!(target: "steerdns::server::challenging", done, who, from, "{what}: {words}");
     } else {

@@ -202,7 +202,7 @@ fn check_notes_nameservers_that_do_not_receive_the_records() {
         files.put("zones/k8s.example.com.zone", &format!("{K8S_ZONE}{nameservers}"));
         files.append(TOML, zone_settings);
         files.append("steerdns.toml", server_settings);
-        let issues = files.load().unwrap().issues.into_iter();
+        let issues = files.load().unwrap().diagnostics.into_iter();
         let found = issues.filter(|issue| issue.message.contains(K8S) && issue.message.contains("`[fleet]`"));
         found.map(|issue| issue.severity).collect::<Vec<_>>()
     };

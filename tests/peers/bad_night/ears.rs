@@ -81,7 +81,8 @@ impl Ears {
 
     /// The response to `GET` of a path; `None`: the server does not run.
     fn get(&self, path: &str) -> Option<String> {
-        let mut stream = UnixStream::connect(control::socket(&self.config.with_file_name("state"))).ok()?;
+        let mut stream =
+            UnixStream::connect(control::socket_path(&self.config.with_file_name("state"))).ok()?;
         stream.write_all(format!("GET {path} HTTP/1.0\r\nhost: localhost\r\n\r\n").as_bytes()).ok()?;
         let mut text = String::new();
         stream.read_to_string(&mut text).ok()?;

@@ -10,7 +10,7 @@ use steerdns::health::scheduler::{ProbeList, ProbeListEntry};
 use steerdns::health::target::{ProbeSpec, TargetKey};
 use steerdns::health::target_status::TargetVerdict;
 use steerdns::health::verdict::{ProbeResult, Verdict};
-use steerdns::io::probe::schedule::{AT_ONCE_DEFAULT, ProberMessage, run};
+use steerdns::io::probe::runner::{DEFAULT_MAX_IN_FLIGHT, ProberMessage, run_prober};
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 
@@ -72,7 +72,7 @@ impl Watch {
         let held = Arc::new(Mutex::new(Held { known, turns: Vec::new(), last: HashMap::new() }));
         let threads =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        threads.spawn(run(taken, watch::channel(None).1, tell, AT_ONCE_DEFAULT));
+        threads.spawn(run_prober(taken, watch::channel(None).1, tell, DEFAULT_MAX_IN_FLIGHT));
         threads.spawn(hear(told, held.clone()));
         Watch { held, _threads: threads, _lists: lists }
     }
@@ -121,11 +121,11 @@ async fn hear(mut told: mpsc::Receiver<ProberMessage>, held: Arc<Mutex<Held>>) {
     while let Some(told) = told.recv().await {
         let mut held = held.lock().unwrap();
         match told {
-            ProberMessage::Seen(observation) => {
+            ProberMessage::Observation(observation) => {
                 let seen = (observation.timed.timestamp, observation.timed.result);
                 held.last.insert(number(&observation.spec), seen);
             }
-            ProberMessage::Reported(report) => {
+            ProberMessage::StateReport(report) => {
                 for (aim, known) in report.statuses {
                     held.known[number(&aim)] = known;
                 }
@@ -135,7 +135,7 @@ async fn hear(mut told: mpsc::Receiver<ProberMessage>, held: Arc<Mutex<Held>>) {
                     held.turns.push(Turn { target, at: Instant::now(), to: turned.to, cause });
                 }
             }
-            ProberMessage::Noted(..) | ProberMessage::Pulse { .. } => {}
+            ProberMessage::Detail(..) | ProberMessage::Heartbeat { .. } => {}
         }
     }
 }

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use steerdns::health::check::{CheckKind, IcmpCheck, IcmpLossLimit};
-use steerdns::io::probe::Memory;
-use steerdns::io::probe::prepared::Prepared;
+use steerdns::io::probe::TargetProbeState;
+use steerdns::io::probe::check_state::SharedCheckState;
 
 use crate::support::probing::{LONG, SHORT, aim, learned, remembering};
 use crate::support::programs::found;
@@ -91,14 +91,14 @@ async fn many_echoes_share_a_socket_and_a_lost_one_is_a_failure_of_its_own_targe
     }
     lose("ip daddr 127.0.0.13 icmp type echo-request");
     let first = aim(icmp(), at(V4));
-    let prepared = std::sync::Arc::new(Prepared::new(&first.check));
+    let prepared = std::sync::Arc::new(SharedCheckState::new(&first.check));
     let mut probes = tokio::task::JoinSet::new();
     for host in 1..=60 {
         let prepared = prepared.clone();
         probes.spawn(async move {
             let aim = aim(icmp(), SocketAddr::from(([127, 0, 0, host], 0)));
             let allowed = if host == 13 { SHORT } else { LONG };
-            (host, remembering(&aim, &prepared, &Memory::default(), allowed).await.0)
+            (host, remembering(&aim, &prepared, &TargetProbeState::default(), allowed).await.0)
         });
     }
     for (host, told) in probes.join_all().await {
@@ -113,7 +113,7 @@ async fn while_too_many_are_lost_an_echo_that_comes_back_fails_too() {
         return;
     }
     let aim = aim(CheckKind::Icmp(IcmpCheck { loss: Some(IcmpLossLimit { max: 0.2, window: 10 }) }), at(V4));
-    let (prepared, memory) = (Prepared::new(&aim.check), Memory::default());
+    let (prepared, memory) = (SharedCheckState::new(&aim.check), TargetProbeState::default());
     let probe = |allowed| remembering(&aim, &prepared, &memory, allowed);
     for _ in 0..7 {
         assert_eq!(probe(LONG).await.0, "succeeded");
@@ -135,7 +135,7 @@ async fn a_withdrawn_echo_is_a_lost_one() {
         return;
     }
     let aim = aim(CheckKind::Icmp(IcmpCheck { loss: Some(IcmpLossLimit { max: 0.2, window: 5 }) }), at(V4));
-    let (prepared, memory) = (Prepared::new(&aim.check), Memory::default());
+    let (prepared, memory) = (SharedCheckState::new(&aim.check), TargetProbeState::default());
     lose("icmp type echo-request");
     for _ in 0..4 {
         let withdrawn = remembering(&aim, &prepared, &memory, LONG);

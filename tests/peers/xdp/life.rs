@@ -64,7 +64,8 @@ fn a_start_waits_for_queues_that_are_still_busy() {
     with_cable("xdp::life::a_start_waits_for_queues_that_are_still_busy", 2, |_| {
         // Without the load of files in between, the kernel has rarely freed the queues yet.
         for _ in 0..10 {
-            steerdns::io::net::xdp::attached::Attached::to("near", &[IPV4.parse().unwrap()], true).unwrap();
+            steerdns::io::net::xdp::attach::XdpAttachment::attach("near", &[IPV4.parse().unwrap()], true)
+                .unwrap();
         }
     });
 }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use steerdns::health::check::{CheckKind, ExecCheck};
 use steerdns::health::probe_details::ProbeDetail;
-use steerdns::io::probe::prepared::Prepared;
-use steerdns::io::probe::{Memory, once};
+use steerdns::io::probe::check_state::SharedCheckState;
+use steerdns::io::probe::{TargetProbeState, run_probe};
 use tempfile::TempDir;
 
 use crate::support::probing::{LONG, aim, learned};
@@ -159,8 +159,8 @@ async fn a_withdrawn_probe_takes_all_that_its_command_started_with_it() {
     let directory = tempfile::tempdir().unwrap();
     let aim = aim(script(&directory, FORKS_AND_HANGS), somewhere());
     let running = tokio::spawn(async move {
-        let (prepared, memory) = (Prepared::new(&aim.check), Memory::default());
-        once(&aim, &prepared, &memory, LONG).await
+        let (prepared, memory) = (SharedCheckState::new(&aim.check), TargetProbeState::default());
+        run_probe(&aim, &prepared, &memory, LONG).await
     });
     let begun = Instant::now();
     while !directory.path().join("ready").exists() || pids(&directory).len() < 3 {
@@ -185,8 +185,8 @@ async fn what_a_command_leaves_running_neither_holds_it_up_nor_stays() {
 async fn no_more_commands_run_at_once_than_allowed() {
     let directory = tempfile::tempdir().unwrap();
     let aim = aim(script(&directory, "echo $$ >>pids\nexec sleep 1000"), somewhere());
-    let (prepared, memory) = (Prepared::new(&aim.check), Memory::default());
-    let probes = (0..134).map(|_| once(&aim, &prepared, &memory, Duration::from_secs(5)));
+    let (prepared, memory) = (SharedCheckState::new(&aim.check), TargetProbeState::default());
+    let probes = (0..134).map(|_| run_probe(&aim, &prepared, &memory, Duration::from_secs(5)));
     let outcomes: Vec<String> = join(probes).await;
     let turned_away =
         outcomes.iter().filter(|what| what.contains("128 commands of this check are already running"));
@@ -201,21 +201,21 @@ async fn no_more_commands_run_at_once_than_allowed() {
 async fn the_dead_take_no_turn_of_the_living() {
     let directory = tempfile::tempdir().unwrap();
     let dead = aim(script(&directory, "exec sleep 1000"), somewhere());
-    let prepared = Prepared::new(&dead.check);
-    let memories: Vec<Memory> = (0..200).map(|_| Memory::default()).collect();
+    let prepared = SharedCheckState::new(&dead.check);
+    let memories: Vec<TargetProbeState> = (0..200).map(|_| TargetProbeState::default()).collect();
     let allowed = Duration::from_millis(300);
     let mut hung = vec![0; memories.len()];
     while hung.iter().any(|hung| *hung < dead.check.fall) {
-        let probes = memories.iter().map(|memory| once(&dead, &prepared, memory, allowed));
+        let probes = memories.iter().map(|memory| run_probe(&dead, &prepared, memory, allowed));
         for (what, hung) in join(probes).await.iter().zip(&mut hung) {
             *hung += u32::from(what.contains("no answer within"));
         }
     }
     let lives = aim(script(&directory, "exit 0"), somewhere());
-    let memory = Memory::default();
+    let memory = TargetProbeState::default();
     let all = memories.iter().map(|memory| (&dead, memory, Duration::from_secs(5)));
     let all = all.chain([(&lives, &memory, Duration::from_secs(5))]);
-    let outcomes = join(all.map(|(aim, memory, allowed)| once(aim, &prepared, memory, allowed))).await;
+    let outcomes = join(all.map(|(aim, memory, allowed)| run_probe(aim, &prepared, memory, allowed))).await;
     assert!(outcomes.last().unwrap().starts_with("Succeeded"), "{outcomes:?}");
 }
 

@@ -7,8 +7,8 @@ use std::time::Instant;
 use steerdns::dns::wire::name::{Name, wire_len};
 use steerdns::health::check::CheckKind;
 use steerdns::health::target::{NamedHost, ProbeSpec};
-use steerdns::io::probe::Memory;
-use steerdns::io::probe::prepared::Prepared;
+use steerdns::io::probe::TargetProbeState;
+use steerdns::io::probe::check_state::SharedCheckState;
 use steerdns::places::geo::location::Prefix;
 use tokio::net::TcpListener;
 
@@ -33,8 +33,8 @@ enum Mode {
 /// A target with the name [`NAME`], its resolver, and what its probes remember.
 struct Named {
     aim: ProbeSpec,
-    prepared: Prepared,
-    memory: Memory,
+    prepared: SharedCheckState,
+    memory: TargetProbeState,
     mode: Arc<AtomicU8>,
 }
 
@@ -48,7 +48,7 @@ impl Named {
         let name = Name::parse(NAME, None).unwrap();
         aim.named_host =
             Some(Arc::new(NamedHost { name, resolvers: [resolver.at].into(), private_networks: None }));
-        Named { prepared: Prepared::new(&aim.check), aim, memory: Memory::default(), mode }
+        Named { prepared: SharedCheckState::new(&aim.check), aim, memory: TargetProbeState::default(), mode }
     }
 
     fn set(&self, mode: Mode) {

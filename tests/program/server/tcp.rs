@@ -9,7 +9,7 @@ use std::{env, thread};
 use hickory_proto::op::{Message, ResponseCode};
 
 use super::{LANE, PATIENCE, Server, query, until};
-use steerdns::io::net::stream::Limits;
+use steerdns::io::net::stream::ConnectionLimits;
 use steerdns::serving::answer::counters::QueryEvent;
 
 fn connected(server: SocketAddr) -> TcpStream {
@@ -51,7 +51,7 @@ fn is_ended(client: &mut TcpStream) -> bool {
 
 #[test]
 fn pipelined_queries_are_answered_in_order() {
-    let server = Server::tcp(Limits::default());
+    let server = Server::tcp(ConnectionLimits::default());
     let mut client = connected(server.address);
     let all: Vec<u8> = (0..1000).flat_map(|n| framed(&query(n, "a"))).collect();
     client.write_all(&all).unwrap();
@@ -62,7 +62,7 @@ fn pipelined_queries_are_answered_in_order() {
 
 #[test]
 fn what_one_segment_brought_goes_back_in_one_in_order() {
-    let server = Server::tcp(Limits::default());
+    let server = Server::tcp(ConnectionLimits::default());
     let mut client = connected(server.address);
     // As many as fit into one segment in both directions, on any interface.
     let all: Vec<u8> = (0..30).flat_map(|n| framed(&query(n, "a"))).collect();
@@ -81,7 +81,7 @@ fn what_one_segment_brought_goes_back_in_one_in_order() {
 
 #[test]
 fn a_query_may_come_octet_by_octet() {
-    let server = Server::tcp(Limits::default());
+    let server = Server::tcp(ConnectionLimits::default());
     let mut client = connected(server.address);
     for n in 0..3 {
         for octet in framed(&query(n, "a")) {
@@ -93,7 +93,7 @@ fn a_query_may_come_octet_by_octet() {
 
 #[test]
 fn the_largest_message_is_read_whole() {
-    let server = Server::tcp(Limits::default());
+    let server = Server::tcp(ConnectionLimits::default());
     let mut client = connected(server.address);
     let mut largest = query(5, "nothing");
     largest.resize(65_535, 0);
@@ -104,7 +104,7 @@ fn the_largest_message_is_read_whole() {
 
 #[test]
 fn large_answers_go_to_a_slow_reader_whole() {
-    let server = Server::tcp(Limits::default());
+    let server = Server::tcp(ConnectionLimits::default());
     let mut client = connected(server.address);
     let (asker, n) = (client.try_clone().unwrap(), 200);
     thread::scope(|scope| {
@@ -121,7 +121,7 @@ fn large_answers_go_to_a_slow_reader_whole() {
 
 #[test]
 fn a_message_shorter_than_a_header_ends_the_connection() {
-    let server = Server::tcp(Limits::default());
+    let server = Server::tcp(ConnectionLimits::default());
     let mut client = connected(server.address);
     client.write_all(&framed(&[0; 11])).unwrap();
     assert!(is_ended(&mut client));
@@ -130,19 +130,19 @@ fn a_message_shorter_than_a_header_ends_the_connection() {
 
 #[test]
 fn a_client_that_has_said_all_still_gets_its_answers() {
-    let mut server = Server::tcp(Limits::default());
+    let mut server = Server::tcp(ConnectionLimits::default());
     let mut client = connected(server.address);
     client.write_all(&[framed(&query(1, "later")), framed(&query(2, "a"))].concat()).unwrap();
     client.shutdown(Shutdown::Write).unwrap();
     assert_eq!(id(&answer(&mut client).unwrap()), 2);
-    server.errands.blocking_recv().unwrap().answer(&query(1, "later"));
+    server.errands.blocking_recv().unwrap().respond(&query(1, "later"));
     assert_eq!(id(&answer(&mut client).unwrap()), 1);
     assert!(is_ended(&mut client));
 }
 
 #[test]
 fn a_panic_is_answered_servfail_and_the_connection_goes_on() {
-    let server = Server::tcp(Limits::default());
+    let server = Server::tcp(ConnectionLimits::default());
     let mut client = connected(server.address);
     client.write_all(&framed(&query(0xABCD, "panic"))).unwrap();
     let told = Message::from_vec(&answer(&mut client).unwrap()).unwrap();
@@ -153,12 +153,12 @@ fn a_panic_is_answered_servfail_and_the_connection_goes_on() {
 
 #[test]
 fn the_cold_lane_holds_up_nobody() {
-    let mut server = Server::tcp(Limits::default());
+    let mut server = Server::tcp(ConnectionLimits::default());
     let mut client = connected(server.address);
     client.write_all(&framed(&query(1, "later"))).unwrap();
     let errand = server.errands.blocking_recv().unwrap();
     assert_eq!(asked(&mut client, 2).unwrap(), 2);
-    errand.answer(&query(1, "later"));
+    errand.respond(&query(1, "later"));
     assert_eq!(answer(&mut client).unwrap(), query(1, "later"));
     // A client on a stream would wait for a missing answer.
     for n in 0..=LANE as u16 {
@@ -176,20 +176,23 @@ fn the_cold_lane_holds_up_nobody() {
 
 #[test]
 fn an_idle_connection_is_closed() {
-    let limits = Limits { idle: Duration::from_secs(2), ..Limits::default() };
+    let limits = ConnectionLimits { idle_timeout: Duration::from_secs(2), ..ConnectionLimits::default() };
     let server = Server::tcp(limits);
     let mut client = connected(server.address);
     let begun = Instant::now();
     assert_eq!(asked(&mut client, 1).unwrap(), 1);
     assert!(is_ended(&mut client));
-    assert!(begun.elapsed() >= limits.idle, "it had its time: {:?}", begun.elapsed());
+    assert!(begun.elapsed() >= limits.idle_timeout, "it had its time: {:?}", begun.elapsed());
     until("counted", || server.connection_metrics().contains("closed_total{cause=\"idle\"} 1\n"));
     until("its seat is free", || server.connection_metrics().contains("steerdns_tcp_connections 0\n"));
 }
 
 #[test]
 fn a_message_that_drips_in_does_not_hold_its_connection() {
-    let server = Server::tcp(Limits { idle: Duration::from_millis(300), ..Limits::default() });
+    let server = Server::tcp(ConnectionLimits {
+        idle_timeout: Duration::from_millis(300),
+        ..ConnectionLimits::default()
+    });
     let mut client = connected(server.address);
     client.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
     client.write_all(&[0xFF, 0xFF]).unwrap();
@@ -207,7 +210,7 @@ fn a_message_that_drips_in_does_not_hold_its_connection() {
 
 #[test]
 fn a_newcomer_gets_the_seat_of_the_idlest_of_the_same_client() {
-    let server = Server::tcp(Limits { per_client: 3, ..Limits::default() });
+    let server = Server::tcp(ConnectionLimits { max_per_client: 3, ..ConnectionLimits::default() });
     let mut clients: Vec<_> = (0..3).map(|_| connected(server.address)).collect();
     // The first connection is the oldest, but not the idlest.
     for n in [1, 2, 0] {
@@ -222,7 +225,7 @@ fn a_newcomer_gets_the_seat_of_the_idlest_of_the_same_client() {
 
 #[test]
 fn held_connections_keep_nobody_out() {
-    let server = Server::tcp(Limits { connections: 20, ..Limits::default() });
+    let server = Server::tcp(ConnectionLimits { max_connections: 20, ..ConnectionLimits::default() });
     let mut held: Vec<_> = (0..300).map(|_| connected(server.address)).collect();
     let begun = Instant::now();
     assert_eq!(asked(&mut connected(server.address), 1).unwrap(), 1);
@@ -237,7 +240,10 @@ fn held_connections_keep_nobody_out() {
 
 #[test]
 fn a_client_that_does_not_read_is_not_read_from_and_then_closed() {
-    let server = Server::tcp(Limits { write: Duration::from_millis(300), ..Limits::default() });
+    let server = Server::tcp(ConnectionLimits {
+        write_timeout: Duration::from_millis(300),
+        ..ConnectionLimits::default()
+    });
     let deaf = connected(server.address);
     deaf.set_write_timeout(Some(PATIENCE)).unwrap();
     // 2,000 answers of 60,000 octets: more than any socket's queue holds.
@@ -257,7 +263,10 @@ fn clients_that_do_not_read_make_us_hold_no_more_than_a_bound() {
     const DEAF: usize = 8;
     /// The memory of a connection: 16 KiB of unread questions, one answer beyond 16 KiB, and its own state.
     const EACH: usize = 16 * 1024 + (2 + 60_000) + 8 * 1024;
-    let server = Server::tcp(Limits { write: Duration::from_secs(1), ..Limits::default() });
+    let server = Server::tcp(ConnectionLimits {
+        write_timeout: Duration::from_secs(1),
+        ..ConnectionLimits::default()
+    });
     let most_held = || {
         let mut client = connected(server.address);
         client.write_all(&framed(&query(1, "held"))).unwrap();
@@ -287,7 +296,7 @@ fn clients_that_do_not_read_make_us_hold_no_more_than_a_bound() {
 
 #[test]
 fn one_client_cannot_starve_another() {
-    let server = Server::tcp(Limits::default());
+    let server = Server::tcp(ConnectionLimits::default());
     let (done, begun) = (AtomicBool::new(false), Instant::now());
     let asker = connected(server.address);
     let reader = asker.try_clone().unwrap();
@@ -316,14 +325,14 @@ fn one_client_cannot_starve_another() {
 
 #[test]
 fn a_stop_drains() {
-    let mut server = Server::tcp(Limits::default());
+    let mut server = Server::tcp(ConnectionLimits::default());
     let (mut asking, mut idle) = (connected(server.address), connected(server.address));
     assert_eq!(asked(&mut idle, 1).unwrap(), 1);
     asking.write_all(&[framed(&query(1, "later")), framed(&query(2, "a"))].concat()).unwrap();
     let errand = server.errands.blocking_recv().unwrap();
     server.stop.store(true, Ordering::Relaxed);
     assert!(is_ended(&mut idle));
-    errand.answer(&query(1, "later"));
+    errand.respond(&query(1, "later"));
     assert_eq!(id(&answer(&mut asking).unwrap()), 2);
     assert_eq!(id(&answer(&mut asking).unwrap()), 1, "it was asked before the stop");
     assert!(is_ended(&mut asking));
@@ -348,7 +357,7 @@ fn without_file_descriptors_the_idlest_makes_room() {
         assert!(done.status.success() && said.contains("1 passed"), "{said}");
         return;
     }
-    let server = Server::tcp(Limits::default());
+    let server = Server::tcp(ConnectionLimits::default());
     let mut first = connected(server.address);
     assert_eq!(asked(&mut first, 1).unwrap(), 1);
     // This process has both ends of each connection, so the server's accept must soon fail.

@@ -8,7 +8,7 @@ use hickory_proto::op::{Message, ResponseCode};
 
 use super::{Engine, LANE, PATIENCE, Server, query, until};
 use crate::support::lacks_ipv6;
-use steerdns::io::net::stream::Limits;
+use steerdns::io::net::stream::ConnectionLimits;
 use steerdns::serving::answer::counters::QueryEvent;
 
 /// A client that accepts answers only from the server.
@@ -39,7 +39,7 @@ fn id(message: &[u8]) -> u16 {
 fn every_engine_answers_both_families() {
     for &engine in Engine::ALL {
         for address in if lacks_ipv6() { &["127.0.0.1:0"][..] } else { &["127.0.0.1:0", "[::1]:0"] } {
-            let server = Server::on(engine, address, Limits::default());
+            let server = Server::on(engine, address, ConnectionLimits::default());
             let answer = Message::from_vec(&asked(&client(server.address), &query(7, "a"))).unwrap();
             assert_eq!((answer.metadata.id, answer.answers.len()), (7, 1), "{engine:?} {address}");
         }
@@ -127,13 +127,13 @@ fn the_cold_lane_answers_from_the_same_socket() {
         let client = client(server.address);
         client.send(&query(1, "later")).unwrap();
         let errand = server.errands.blocking_recv().unwrap();
-        assert_eq!(*errand.ask.query, query(1, "later"));
-        assert_eq!(errand.ends.peer, client.local_addr().unwrap());
+        assert_eq!(*errand.query.query, query(1, "later"));
+        assert_eq!(errand.endpoints.peer, client.local_addr().unwrap());
         // Other questions are answered meanwhile.
         assert_eq!(id(&asked(&client, &query(2, "a"))), 2);
         let mut answer = query(1, "later");
         answer[2] |= 0x80;
-        errand.answer(&answer);
+        errand.respond(&answer);
         let told = received(&client);
         assert_eq!(id(&told), 1, "{engine:?}");
     }
@@ -152,7 +152,7 @@ fn a_full_lane_drops_and_counts() {
         });
         assert_eq!(server.totals().by_transport[0].event_counts()[QueryEvent::Deferred], LANE as u64);
         assert_eq!(
-            id(&server.errands.blocking_recv().unwrap().ask.query),
+            id(&server.errands.blocking_recv().unwrap().query.query),
             0,
             "{engine:?}: the first came first"
         );
@@ -164,7 +164,7 @@ fn a_full_lane_drops_and_counts() {
 fn a_wildcard_answers_from_the_address_that_was_asked() {
     let wildcards = [("0.0.0.0:0", &["127.0.0.1", "127.0.0.2", "127.9.8.7"][..]), ("[::]:0", &["::1"])];
     for (listen, asked_at) in &wildcards[..if lacks_ipv6() { 1 } else { 2 }] {
-        let mut server = Server::on(Engine::Mmsg, listen, Limits::default());
+        let mut server = Server::on(Engine::Mmsg, listen, ConnectionLimits::default());
         for ip in *asked_at {
             // A connected socket accepts answers from that address only.
             let client = client(SocketAddr::new(ip.parse().unwrap(), server.address.port()));
@@ -172,7 +172,7 @@ fn a_wildcard_answers_from_the_address_that_was_asked() {
                 assert_eq!(id(&asked(&client, &query(n, "a"))), n, "{ip}");
             }
             client.send(&query(77, "later")).unwrap();
-            server.errands.blocking_recv().unwrap().answer(&query(77, "later"));
+            server.errands.blocking_recv().unwrap().respond(&query(77, "later"));
             assert_eq!(id(&received(&client)), 77, "{ip}: through the cold lane");
         }
     }
@@ -181,7 +181,7 @@ fn a_wildcard_answers_from_the_address_that_was_asked() {
 #[test]
 fn threads_of_one_port_share_its_queries() {
     use steerdns::io::net::listen;
-    let listeners = listen::bind("127.0.0.1:0".parse().unwrap(), 4, 0).unwrap();
+    let listeners = listen::bind_listeners("127.0.0.1:0".parse().unwrap(), 4, 0).unwrap();
     // The kernel chooses the socket by the client's port, among other things.
     let clients: Vec<_> = (0..200).map(|_| client(listeners.address)).collect();
     clients.iter().for_each(|client| assert_eq!(client.send(b"?").unwrap(), 1));

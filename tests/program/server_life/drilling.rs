@@ -210,10 +210,10 @@ fn a_drill_asks_from_where_its_questions_were_chosen_and_fails_if_no_answer_held
 fn a_drill_is_looked_at_and_ended_by_whoever_began_it_alone() {
     let world = World::new();
     let served = world.serve_warm();
-    let socket = control::socket(&world.path("state"));
+    let socket = control::socket_path(&world.path("state"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let ask = |method: &str, path: &str, body: String| {
-        let told = runtime.block_on(control::ask(&socket, method, path, body)).unwrap();
+        let told = runtime.block_on(control::call_server(&socket, method, path, body)).unwrap();
         told.map(|told| serde_json::from_str::<Value>(&told).unwrap())
     };
     let begin = || {

@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 use maxminddb_writer::Database;
 use maxminddb_writer::paths::IpAddrWithMask;
 use serde_json::json;
-use steerdns::io::load::kept::KeptMaps;
-use steerdns::io::load::{Loaded, Loading};
+use steerdns::io::load::map_cache::MapCache;
+use steerdns::io::load::{ConfigLoader, LoadedConfig};
 
 use crate::support::served::{Served, until};
 use crate::support::site::{GERMANY, SERVER, SINGAPORE, World, played};
@@ -150,13 +150,13 @@ fn rules_that_change_take_no_database() {
     });
 }
 
-fn loaded(config: &Path, kept: &Arc<KeptMaps>) -> Loaded {
-    Loading { kept: Some(kept), ..Loading::of(config) }.run().unwrap()
+fn loaded(config: &Path, kept: &Arc<MapCache>) -> LoadedConfig {
+    ConfigLoader { map_cache: Some(kept), ..ConfigLoader::new(config) }.load().unwrap()
 }
 
 /// Whether a load has read the databases.
-fn read(loaded: &Loaded) -> bool {
-    !loaded.geography.databases.is_empty()
+fn read(loaded: &LoadedConfig) -> bool {
+    !loaded.geo_data.databases.is_empty()
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn a_database_is_read_once_and_again_where_something_is_amiss() {
     let life = Arc::default();
     let first = loaded(&world.config(), &life);
     assert!(read(&first));
-    first.upkeep.unwrap().run().unwrap();
+    first.cache_update.unwrap().run().unwrap();
     assert!(!read(&loaded(&world.config(), &life)), "a reload");
     assert!(!read(&loaded(&world.config(), &Arc::default())), "another life");
 
@@ -175,7 +175,7 @@ fn a_database_is_read_once_and_again_where_something_is_amiss() {
     world.write("zones/clusters.toml", &clusters.replace("[50.11, 8.68]", "[48.11, 8.68]"));
     let moved = loaded(&world.config(), &life);
     assert!(!read(&moved));
-    moved.upkeep.unwrap().run().unwrap();
+    moved.cache_update.unwrap().run().unwrap();
     assert!(!read(&loaded(&world.config(), &Arc::default())));
 
     // If one of the two files is damaged, the other one suffices.
@@ -187,14 +187,14 @@ fn a_database_is_read_once_and_again_where_something_is_amiss() {
     world.write("zones/clusters.toml", &ruled(&world, "FR"));
     let damaged = loaded(&world.config(), &life);
     assert!(read(&damaged));
-    damaged.upkeep.unwrap().run().unwrap();
+    damaged.cache_update.unwrap().run().unwrap();
     assert_ne!(fs::read(places).unwrap(), octets, "it is whole again");
     world.write("zones/clusters.toml", &ruled(&world, "DE"));
     let foreign = fs::read(&maps(&world)[0]).unwrap();
     fs::write(places, foreign).unwrap();
     let foreign = loaded(&world.config(), &life);
     assert!(read(&foreign), "a map is no places");
-    foreign.upkeep.unwrap().run().unwrap();
+    foreign.cache_update.unwrap().run().unwrap();
 
     let [map] = &maps(&world)[..] else { panic!("one map") };
     let mut octets = fs::read(map).unwrap();
@@ -203,13 +203,13 @@ fn a_database_is_read_once_and_again_where_something_is_amiss() {
     assert!(!read(&loaded(&world.config(), &life)), "from memory");
     let damaged = loaded(&world.config(), &Arc::default());
     assert!(!read(&damaged), "compiled of places");
-    damaged.upkeep.unwrap().run().unwrap();
+    damaged.cache_update.unwrap().run().unwrap();
     assert_ne!(fs::read(map).unwrap(), octets, "it is whole again");
     fs::write(map, &octets).unwrap();
     fs::remove_file(places).unwrap();
     let damaged = loaded(&world.config(), &Arc::default());
     assert!(read(&damaged));
-    damaged.upkeep.unwrap().run().unwrap();
+    damaged.cache_update.unwrap().run().unwrap();
     assert!(places.exists() && fs::read(map).unwrap() != octets, "both are there again");
 
     // A database with a new modification time is read, though unchanged.
@@ -220,6 +220,7 @@ fn a_database_is_read_once_and_again_where_something_is_amiss() {
     fs::write(world.path("state/maps/databases.json"), "{").unwrap();
     assert!(read(&loaded(&world.config(), &Arc::default())), "nobody knows what it holds");
     fs::remove_file(world.path("own.mmdb")).unwrap();
-    let issues = Loading { kept: Some(&life), ..Loading::of(&world.config()) }.run().unwrap_err();
+    let issues =
+        ConfigLoader { map_cache: Some(&life), ..ConfigLoader::new(&world.config()) }.load().unwrap_err();
     assert!(issues.iter().any(|issue| issue.message.contains("own.mmdb")), "{issues:?}");
 }

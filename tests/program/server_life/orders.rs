@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use steerdns::insight::alert::message::{format_rfc3339, humanize_rfc3339};
-use steerdns::io::clock::since_1970;
+use steerdns::io::clock::unix_now;
 
 use crate::support::hook::Hook;
 use crate::support::served::{Served, steerdns, until, until_or};
@@ -173,7 +173,7 @@ fn an_override_ends_when_its_time_is_over_and_that_is_told_once() {
 fn an_override_for_a_set_time_is_listed_begins_then_and_can_be_taken_back() {
     let world = World::new();
     let served = world.serve_warm();
-    let ahead = |seconds| since_1970() + Duration::from_secs(seconds);
+    let ahead = |seconds| unix_now() + Duration::from_secs(seconds);
     let drain = |target: &str, at: Duration| {
         served.told(&[&["drain", target, "--at", &format_rfc3339(at), "--for", "1h"], &BY_ANA[..]].concat())
     };
@@ -189,7 +189,7 @@ fn an_override_for_a_set_time_is_listed_begins_then_and_can_be_taken_back() {
     let soon = ahead(4);
     drain("sin-1", soon);
     until("it has begun", || played(&served, SINGAPORE) == BOTH[1..]);
-    assert!(since_1970() >= soon, "not before its time");
+    assert!(unix_now() >= soon, "not before its time");
     served.until_logged(0, "override given: sin/sin-1 drain");
     let messages = served.messages();
     let of_orders: Vec<_> = messages.iter().filter(|message| message.starts_with("override ")).collect();

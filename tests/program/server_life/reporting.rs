@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use steerdns::insight::alert::message::{format_rfc3339, parse_rfc3339};
-use steerdns::io::clock::since_1970;
+use steerdns::io::clock::unix_now;
 
 use crate::support::hook::{Hook, Reply};
 use crate::support::served::{steerdns, until, until_or};
@@ -49,7 +49,7 @@ fn an_outage_is_told_after_its_server_was_killed() {
     let (mut world, chat, manager) = (World::new(), Hook::start(&[Reply::Status(503)]), Hook::start(&[]));
     with_receivers(&world, &[("chat", "webhook", &chat), ("manager", "alertmanager", &manager)]);
     let served = world.serve_warm();
-    let since = ["--since", &format_rfc3339(since_1970())];
+    let since = ["--since", &format_rfc3339(unix_now())];
     world.backends[..2].iter_mut().for_each(|backend| backend.close());
     let has = |what: &str, so: fn(&Value) -> bool| {
         until_or(what, || so(&story(&world, &since)), || report(&world, &since));

@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use proptest::prelude::*;
 use steerdns::files::diagnostic::render;
-use steerdns::io::load::geography::Sources;
-use steerdns::io::load::kept::KeptMaps;
-use steerdns::io::load::{Loaded, Loading};
+use steerdns::io::load::geo_data::ActiveGeoSources;
+use steerdns::io::load::map_cache::MapCache;
+use steerdns::io::load::{ConfigLoader, LoadedConfig};
 use steerdns::serving::answer::worker::Worker;
 use steerdns::serving::snapshot::Snapshot;
 
@@ -78,12 +78,12 @@ fn make(world: &World, change: Change) {
 }
 
 /// Answers to some clients, what is known of their places, and all warnings.
-fn told(loaded: Loaded) -> Vec<String> {
-    let Loaded { plan, geography, issues, .. } = loaded;
+fn told(loaded: LoadedConfig) -> Vec<String> {
+    let LoadedConfig { plan, geo_data: geography, diagnostics: issues, .. } = loaded;
     let (snapshot, now) = (Snapshot::all_up(Arc::new(plan)), Instant::now());
     let questions = ["play", "www", "news"].map(|name| format!("{name}.live.example.com."));
     let mut told = vec![render::render_diagnostics(&issues, render::DiagnosticFormat::Full)];
-    let sources = Sources::new(geography);
+    let sources = ActiveGeoSources::new(geography);
     for client in [SINGAPORE, GERMANY, "11.0.1.128/25", "20.1.2.0/24", "2001:db8::/56"] {
         for name in &questions {
             let answer = Question::new(name, "A").subnet(client).ask(&snapshot, &mut Worker::default(), now);
@@ -95,7 +95,7 @@ fn told(loaded: Loaded) -> Vec<String> {
             ));
         }
         let address = client.split('/').next().unwrap().parse().unwrap();
-        told.push(format!("{client} {:?}", sources.of(address).unwrap()));
+        told.push(format!("{client} {:?}", sources.lookup_vicinity(address).unwrap()));
     }
     told
 }
@@ -107,21 +107,22 @@ proptest! {
         let world = World::new();
         world.write("other.csv", "");
         make(&world, Change::OtherFeed(0));
-        let life = Arc::<KeptMaps>::default();
+        let life = Arc::<MapCache>::default();
         for change in changes {
             make(&world, change);
-            let reloaded = Loading { kept: Some(&life), ..Loading::of(&world.config()) }.run().unwrap();
-            prop_assert_eq!(told(reloaded), told(Loading::of(&world.config()).run().unwrap()), "after {:?}", change);
+            let reloaded = ConfigLoader { map_cache: Some(&life), ..ConfigLoader::new(&world.config()) }.load().unwrap();
+            prop_assert_eq!(told(reloaded), told(ConfigLoader::new(&world.config()).load().unwrap()), "after {:?}", change);
         }
     }
 }
 
 #[test]
 fn a_reload_does_not_parse_a_geofeed_again_that_has_not_changed() {
-    let (world, life) = (World::new(), Arc::<KeptMaps>::default());
+    let (world, life) = (World::new(), Arc::<MapCache>::default());
     let feed = || {
-        let loaded = Loading { kept: Some(&life), ..Loading::of(&world.config()) }.run().unwrap();
-        Arc::clone(&loaded.geography.geofeeds[0])
+        let loaded =
+            ConfigLoader { map_cache: Some(&life), ..ConfigLoader::new(&world.config()) }.load().unwrap();
+        Arc::clone(&loaded.geo_data.geofeeds[0])
     };
     let first = feed();
     make(&world, Change::Zone(1));

@@ -4,7 +4,7 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 use steerdns::insight::alert::message::format_rfc3339;
-use steerdns::io::clock::since_1970;
+use steerdns::io::clock::unix_now;
 
 use super::maps::database;
 use crate::support::ask::Question;
@@ -267,7 +267,7 @@ fn status_is_what_the_admin_listener_has() {
 #[test]
 fn check_tells_of_what_day_a_database_is() {
     let world = World::new();
-    let today = format_rfc3339(since_1970())[..10].to_owned();
+    let today = format_rfc3339(unix_now())[..10].to_owned();
     let told = stdout(&steerdns(&["check"], &world.config()));
     assert!(told.contains(&format!("countries.mmdb: Test of {today}, ")), "{told}");
 }

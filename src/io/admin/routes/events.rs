@@ -1,4 +1,5 @@
-//! `/events`: the latest events and all new ones as server-sent events, or the latest as a JSON array.
+//! The `/events` route: streams recent and new events as server-sent events, or returns recent events as a
+//! JSON array.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -15,89 +16,101 @@ use http_body_util::channel::{Channel, Sender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::{asked, number, reading};
-use crate::io::admin::caller::{Peer, Reader, Staying};
-use crate::io::admin::desk::Desk;
-use crate::io::admin::events::Events;
-use crate::io::admin::problem::Problem;
+use super::{query_param, query_param_u64, read};
+use crate::io::admin::authorization::{AdminPeer, ReadAccess, StreamingGuard};
+use crate::io::admin::backend::AdminBackend;
+use crate::io::admin::events::EventLog;
+use crate::io::admin::problem::ApiError;
 
-/// How many clients may follow events at a time, at each listener.
-const FOLLOWERS_MAX: usize = 24;
+/// How many clients may stream events concurrently, per listener.
+const MAX_SUBSCRIBERS: usize = 24;
 /// How many past events are sent first by default.
-const BEFORE: u64 = 100;
-/// How many events are written at once.
-const AT_ONCE: usize = 64;
-/// How often something is sent at least, so that proxies keep the connection.
-const HEARTBEAT: Duration = Duration::from_secs(15);
-/// How long a client may take to read what is written at once. Then the connection is closed; a browser reconnects, and goes on where it
-/// was.
-const SLOW: Duration = Duration::from_secs(10);
+const DEFAULT_BACKLOG: u64 = 100;
+/// How many events are sent in one write.
+const BATCH_SIZE: usize = 64;
+/// The longest time without a write, so that proxies keep the connection open.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
+/// How long a client may take to read one batch before the connection is closed. A browser then reconnects
+/// and resumes where it left off.
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn routes() -> Router<Desk> {
-    let seats = Arc::new(Semaphore::new(FOLLOWERS_MAX));
-    Router::new()
-        .route("/events", get(move |by, desk, headers, query| events(by, desk, headers, query, seats)))
+/// Returns the `/events` route.
+pub(super) fn routes() -> Router<AdminBackend> {
+    let subscriber_permits = Arc::new(Semaphore::new(MAX_SUBSCRIBERS));
+    Router::new().route(
+        "/events",
+        get(move |access, backend, headers, query| {
+            get_events(access, backend, headers, query, subscriber_permits)
+        }),
+    )
 }
 
-async fn events(
-    Reader(peer): Reader,
-    State(desk): State<Desk>,
+/// Handles `GET /events`: responds with a JSON array if the client requests JSON, and with an event stream
+/// otherwise.
+async fn get_events(
+    ReadAccess(peer): ReadAccess,
+    State(backend): State<AdminBackend>,
     headers: HeaderMap,
     RawQuery(query): RawQuery,
-    seats: Arc<Semaphore>,
-) -> Result<Response, Problem> {
-    // A browser that reconnects sends the number of its last event, which is newer than the one in its URL.
-    let read = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
-    let after = read.or(number(query.as_deref(), "after")?);
-    let last = number(query.as_deref(), "last")?.unwrap_or(BEFORE);
-    let last = || desk.events.last(usize::try_from(last).unwrap_or(usize::MAX));
-    let accepted = headers.get(header::ACCEPT).and_then(|accepted| accepted.to_str().ok());
-    let is_json = asked(query.as_deref(), "format").as_deref() == Some("json");
-    if is_json || accepted.is_some_and(|accepted| accepted.contains("application/json")) {
-        let events = after.map_or_else(last, |id| desk.events.after(id, usize::MAX));
+    subscriber_permits: Arc<Semaphore>,
+) -> Result<Response, ApiError> {
+    // A reconnecting browser sends the ID of its last event, which is newer than the one in its URL.
+    let last_event_id = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
+    let after = last_event_id.or(query_param_u64(query.as_deref(), "after")?);
+    let backlog = query_param_u64(query.as_deref(), "last")?.unwrap_or(DEFAULT_BACKLOG);
+    let recent_events = || backend.events.recent_events(usize::try_from(backlog).unwrap_or(usize::MAX));
+    let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
+    let is_json = query_param(query.as_deref(), "format").as_deref() == Some("json");
+    if is_json || accept.is_some_and(|accept| accept.contains("application/json")) {
+        let events = after.map_or_else(recent_events, |id| backend.events.events_after(id, usize::MAX));
         let events: Vec<&str> = events.iter().map(|event| &*event.json).collect();
-        return Ok(reading::json(format!("[{}]\n", events.join(",\n"))));
+        return Ok(read::json_response(format!("[{}]\n", events.join(",\n"))));
     }
-    let seat = seats.try_acquire_owned().map_err(|_| {
-        let what =
-            format!("{FOLLOWERS_MAX} clients follow events already: ask for `application/json`, or later");
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, what)
+    let permit = subscriber_permits.try_acquire_owned().map_err(|_| {
+        let message =
+            format!("{MAX_SUBSCRIBERS} clients follow events already: ask for `application/json`, or later");
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
     })?;
-    let staying = match &peer {
-        Peer::Client(_, stay) => Some(stay.grant()),
-        Peer::Process(_) => None,
+    let streaming_guard = match &peer {
+        AdminPeer::Http(_, streaming) => Some(streaming.set()),
+        AdminPeer::ControlSocket(_) => None,
     };
-    let before = || last().first().map_or_else(|| desk.events.newest(), |oldest| oldest.id - 1);
-    let following = Following { read: after.unwrap_or_else(before), _seat: seat, _staying: staying };
+    let id_before_backlog =
+        || recent_events().first().map_or_else(|| backend.events.newest_id(), |oldest| oldest.id - 1);
+    let subscriber = EventSubscriber {
+        last_id: after.unwrap_or_else(id_before_backlog),
+        _permit: permit,
+        _streaming_guard: streaming_guard,
+    };
     let (sender, body) = Channel::<Bytes, Infallible>::new(1);
-    tokio::spawn(following.send(Arc::clone(&desk.events), sender));
+    tokio::spawn(subscriber.stream_events(Arc::clone(&backend.events), sender));
     let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
     Ok((headers, Body::new(body)).into_response())
 }
 
-/// A client that follows events.
-struct Following {
-    /// The number of the last event that was read.
-    read: u64,
-    _seat: OwnedSemaphorePermit,
-    _staying: Option<Staying>,
+/// A client that is streaming events.
+struct EventSubscriber {
+    /// The ID of the last event sent to the client.
+    last_id: u64,
+    _permit: OwnedSemaphorePermit,
+    _streaming_guard: Option<StreamingGuard>,
 }
 
-impl Following {
-    /// Sends events until the client is gone or too slow, or the server ends.
-    async fn send(mut self, events: Arc<Events>, mut sender: Sender<Bytes>) {
-        // Sent at once, so that a browser knows that it is connected.
+impl EventSubscriber {
+    /// Streams events until the client disconnects or is too slow, or the server stops.
+    async fn stream_events(mut self, events: Arc<EventLog>, mut sender: Sender<Bytes>) {
+        // Sent immediately, so that a browser knows that it is connected.
         let mut text = String::from("retry: 2000\n\n");
         loop {
-            for event in events.after(self.read, AT_ONCE) {
-                self.read = event.id;
+            for event in events.events_after(self.last_id, BATCH_SIZE) {
+                self.last_id = event.id;
                 text += &format!("id: {}\ndata: {}\n\n", event.id, event.json);
             }
-            let sent = timeout(SLOW, sender.send_data(std::mem::take(&mut text).into())).await;
+            let sent = timeout(SEND_TIMEOUT, sender.send_data(std::mem::take(&mut text).into())).await;
             if !matches!(sent, Ok(Ok(()))) {
                 return;
             }
-            match timeout(HEARTBEAT, events.newer_than(self.read)).await {
+            match timeout(HEARTBEAT_INTERVAL, events.wait_for_newer(self.last_id)).await {
                 Ok(true) => {}
                 Ok(false) => return,
                 Err(_) => text += ":\n\n",

@@ -1,4 +1,4 @@
-//! The load that nodes report by themselves.
+//! Routes that accept load reports pushed by nodes.
 
 use axum::Router;
 use axum::extract::rejection::PathRejection;
@@ -8,62 +8,71 @@ use axum::response::Json;
 use axum::routing::{post, put};
 use serde_json::{Value, json};
 
-use super::{Body, asked};
-use crate::io::admin::caller::{Peer, bearer};
-use crate::io::admin::desk::{Desk, Push, Refused, Whose};
-use crate::io::admin::problem::Problem;
+use super::{TextBody, query_param};
+use crate::io::admin::authorization::{AdminPeer, bearer_token};
+use crate::io::admin::backend::{AdminBackend, LoadReportError, LoadReporter, PushedLoad};
+use crate::io::admin::problem::ApiError;
 use crate::serving::plan::access::AdminRole;
 
-pub(super) fn routes() -> Router<Desk> {
-    Router::new().route("/load/{cluster}/{node}", put(push)).route("/load/srs", post(heartbeat))
+/// Returns the routes for load reports.
+pub(super) fn routes() -> Router<AdminBackend> {
+    Router::new().route("/load/{cluster}/{node}", put(put_load)).route("/load/srs", post(post_srs_heartbeat))
 }
 
-async fn push(
-    State(desk): State<Desk>,
-    peer: Peer,
+/// Handles `PUT /load/CLUSTER/NODE`, whose body is JSON such as `{"load": 0.42}`.
+async fn put_load(
+    State(backend): State<AdminBackend>,
+    peer: AdminPeer,
     node: Result<Path<(String, String)>, PathRejection>,
     headers: HeaderMap,
-    Body(body): Body,
-) -> Result<Json<Value>, Problem> {
-    let Path((cluster, node)) = node.map_err(|wrong| Problem::new(wrong.status(), wrong.body_text()))?;
-    admit(&desk, &peer, bearer(&headers))?;
-    let used = serde_json::from_str::<Value>(&body).ok().and_then(|body| body["load"].as_f64());
-    let nonsense = "say `{\"load\": 0.42}`: the used share of what the node can carry";
-    taken(&desk, Whose::Node { cluster, node }, used.ok_or(nonsense))
+    TextBody(body): TextBody,
+) -> Result<Json<Value>, ApiError> {
+    let Path((cluster, node)) =
+        node.map_err(|rejection| ApiError::new(rejection.status(), rejection.body_text()))?;
+    authorize_push(&backend, &peer, bearer_token(&headers))?;
+    let utilization = serde_json::from_str::<Value>(&body).ok().and_then(|body| body["load"].as_f64());
+    let hint = "say `{\"load\": 0.42}`: the used share of what the node can carry";
+    submit_load(&backend, LoadReporter::Node { cluster, node }, utilization.ok_or(hint))
 }
 
-/// The heartbeat of an SRS (`heartbeat { url http://…/load/srs?token=…; device_id …; summaries on; }`). Its load is that of the machine's
-/// processors.
-async fn heartbeat(
-    State(desk): State<Desk>,
-    peer: Peer,
+/// Handles an SRS heartbeat (`heartbeat { url http://…/load/srs?token=…; device_id …; summaries on; }`). The
+/// node's load is the machine's CPU utilization.
+async fn post_srs_heartbeat(
+    State(backend): State<AdminBackend>,
+    peer: AdminPeer,
     RawQuery(query): RawQuery,
-    Body(body): Body,
-) -> Result<Json<Value>, Problem> {
-    admit(&desk, &peer, asked(query.as_deref(), "token").as_deref())?;
+    TextBody(body): TextBody,
+) -> Result<Json<Value>, ApiError> {
+    authorize_push(&backend, &peer, query_param(query.as_deref(), "token").as_deref())?;
     let body = serde_json::from_str::<Value>(&body).unwrap_or_default();
     let text = |key: &str| body[key].as_str().unwrap_or_default().to_owned();
-    // SRS counts 1.0 as all processors.
-    let used = body["summaries"]["data"]["system"]["cpu_percent"].as_f64();
-    let nonsense = "no `summaries.data.system.cpu_percent`: is `summaries on`?";
-    taken(&desk, Whose::Device(text("device_id"), text("ip")), used.ok_or(nonsense))
+    // SRS reports 1.0 when all CPUs are busy.
+    let utilization = body["summaries"]["data"]["system"]["cpu_percent"].as_f64();
+    let hint = "no `summaries.data.system.cpu_percent`: is `summaries on`?";
+    submit_load(&backend, LoadReporter::SrsDevice(text("device_id"), text("ip")), utilization.ok_or(hint))
 }
 
-/// Admits whoever has the token, whatever the Host of the request: a node knows none of our names.
-fn admit(desk: &Desk, peer: &Peer, token: Option<&str>) -> Result<(), Problem> {
+/// Checks that the peer may report load. Host is not checked, because nodes do not know our names.
+fn authorize_push(backend: &AdminBackend, peer: &AdminPeer, token: Option<&str>) -> Result<(), ApiError> {
     match peer {
-        Peer::Process(_) => Ok(()),
-        Peer::Client(address, _) => desk.guard.admit(AdminRole::Push, token, address.ip()).map(drop),
+        AdminPeer::ControlSocket(_) => Ok(()),
+        AdminPeer::Http(address, _) => {
+            backend.authenticator.authorize(AdminRole::Push, token, address.ip()).map(drop)
+        }
     }
 }
 
-/// Hands the load over. SRS wants a number in the reply: 0 is success.
-fn taken(desk: &Desk, whose: Whose, used: Result<f64, &str>) -> Result<Json<Value>, Problem> {
-    let pushed = used.map_err(|what| Refused::Nonsense(what.into()));
-    let pushed = pushed.and_then(|used| (desk.push)(Push { whose, used }));
-    pushed.map(|()| Json(json!({ "code": 0 }))).map_err(|refused| match refused {
-        Refused::Unknown(what) => Problem::new(StatusCode::NOT_FOUND, what),
-        Refused::Unused(what) => Problem::new(StatusCode::CONFLICT, what),
-        Refused::Nonsense(what) => Problem::refused(what),
+/// Passes a load report to the backend. SRS expects a numeric `code` in the response, where 0 means success.
+fn submit_load(
+    backend: &AdminBackend,
+    reporter: LoadReporter,
+    utilization: Result<f64, &str>,
+) -> Result<Json<Value>, ApiError> {
+    let result = utilization.map_err(|message| LoadReportError::InvalidValue(message.into()));
+    let result = result.and_then(|utilization| (backend.report_load)(PushedLoad { reporter, utilization }));
+    result.map(|()| Json(json!({ "code": 0 }))).map_err(|error| match error {
+        LoadReportError::UnknownNode(message) => ApiError::new(StatusCode::NOT_FOUND, message),
+        LoadReportError::BalancingDisabled(message) => ApiError::new(StatusCode::CONFLICT, message),
+        LoadReportError::InvalidValue(message) => ApiError::unprocessable_entity(message),
     })
 }

@@ -1,18 +1,18 @@
-//! All routes of the control socket and the admin listener. `openapi.json` describes each.
+//! The routes of the control socket and the admin listener. `openapi.json` documents each one.
 //!
 //! ```text
-//! reading    /status /nodes /overrides /explain …    by Reader
-//! changing   POST /reload /overrides /rollback …     by Operator
-//! page       / (the operator's page) /map            by Reader
-//! events     /events                                 by Reader
-//! load       PUT /load/CLUSTER/NODE                  by a node that has a token
+//! read       /status /nodes /overrides /explain …    requires ReadAccess
+//! write      POST /reload /overrides /rollback …     requires OperatorAccess
+//! dashboard  / /map                                  requires ReadAccess
+//! events     /events                                 requires ReadAccess
+//! load       PUT /load/CLUSTER/NODE                  requires a node's token
 //! ```
 
-mod changing;
+mod dashboard;
 mod events;
 mod load;
-mod page;
-mod reading;
+mod read;
+mod write;
 
 use std::sync::Arc;
 
@@ -25,73 +25,73 @@ use axum::routing::get;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use super::desk::Desk;
-use super::problem::Problem;
+use super::backend::AdminBackend;
+use super::problem::ApiError;
 
-/// The longest body that is taken, in octets.
-pub(super) const BODY_MAX: usize = 64 * 1024;
-/// How many requests may read the disk at a time: a database may be large.
-const READING_MAX: usize = 2;
-/// The description of all routes (OpenAPI 3.1).
-pub const DESCRIPTION: &str = include_str!("openapi.json");
+/// The maximum size of a request body.
+pub(super) const MAX_BODY_BYTES: usize = 64 * 1024;
+/// How many requests may read the disk concurrently. A database may be large.
+const MAX_CONCURRENT_DISK_READS: usize = 2;
+/// The OpenAPI 3.1 description of all routes.
+pub const OPENAPI_SPEC: &str = include_str!("openapi.json");
 
-/// The routes, which call the functions of `desk`.
-pub(super) fn router(desk: Desk) -> Router {
-    let disk = Arc::new(Semaphore::new(READING_MAX));
+/// Builds the router for all admin routes, which call into `backend`.
+pub(super) fn build_router(backend: AdminBackend) -> Router {
+    let disk_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_DISK_READS));
     Router::new()
-        .merge(reading::routes(&disk))
-        .merge(page::routes(&disk))
+        .merge(read::routes(&disk_permits))
+        .merge(dashboard::routes(&disk_permits))
         .merge(events::routes())
-        .merge(changing::routes())
+        .merge(write::routes())
         .merge(load::routes())
-        .route("/openapi.json", get(async || reading::json(DESCRIPTION.to_owned())))
-        .layer(DefaultBodyLimit::max(BODY_MAX))
-        .fallback(not_found)
-        .method_not_allowed_fallback(not_allowed)
-        .layer(map_response(unsniffed))
-        .with_state(desk)
+        .route("/openapi.json", get(async || read::json_response(OPENAPI_SPEC.to_owned())))
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .fallback(handle_not_found)
+        .method_not_allowed_fallback(handle_method_not_allowed)
+        .layer(map_response(add_nosniff_header))
+        .with_state(backend)
 }
 
-/// Keeps browsers from taking a response for something else than its Content-Type says.
-async fn unsniffed(mut response: Response) -> Response {
+/// Adds the header that stops browsers from overriding a response's Content-Type by MIME sniffing.
+async fn add_nosniff_header(mut response: Response) -> Response {
     response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }
 
-async fn not_found(uri: Uri) -> Response {
-    let described: Value = serde_json::from_str(DESCRIPTION).unwrap_or_default();
-    let paths: Vec<&str> =
-        described["paths"].as_object().into_iter().flatten().map(|(path, _)| &**path).collect();
-    let what = format!("there is no `{}`, only {}", uri.path(), paths.join(", "));
-    Problem::new(StatusCode::NOT_FOUND, what).into_response()
+/// Responds with 404 and a list of the valid paths.
+async fn handle_not_found(uri: Uri) -> Response {
+    let spec: Value = serde_json::from_str(OPENAPI_SPEC).unwrap_or_default();
+    let paths: Vec<&str> = spec["paths"].as_object().into_iter().flatten().map(|(path, _)| &**path).collect();
+    let message = format!("there is no `{}`, only {}", uri.path(), paths.join(", "));
+    ApiError::new(StatusCode::NOT_FOUND, message).into_response()
 }
 
-async fn not_allowed(method: Method, uri: Uri) -> Problem {
-    let what = format!("`{}` does not take `{method}`: see /openapi.json", uri.path());
-    Problem::new(StatusCode::METHOD_NOT_ALLOWED, what)
+async fn handle_method_not_allowed(method: Method, uri: Uri) -> ApiError {
+    let message = format!("`{}` does not take `{method}`: see /openapi.json", uri.path());
+    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, message)
 }
 
-/// A request's body as text.
-struct Body(String);
+/// An extractor for the request body as text.
+struct TextBody(String);
 
-impl<S: Send + Sync> FromRequest<S> for Body {
-    type Rejection = Problem;
+impl<S: Send + Sync> FromRequest<S> for TextBody {
+    type Rejection = ApiError;
 
-    async fn from_request(request: Request, state: &S) -> Result<Body, Problem> {
+    async fn from_request(request: Request, state: &S) -> Result<TextBody, ApiError> {
         let text = String::from_request(request, state).await;
-        text.map(Body).map_err(|wrong| Problem::new(wrong.status(), wrong.body_text()))
+        text.map(TextBody).map_err(|rejection| ApiError::new(rejection.status(), rejection.body_text()))
     }
 }
 
-/// The value of a key in a query string.
-fn asked(query: Option<&str>, key: &str) -> Option<String> {
+/// Returns the value of `key` in a URL query string.
+fn query_param(query: Option<&str>, key: &str) -> Option<String> {
     let mut pairs = form_urlencoded::parse(query.unwrap_or_default().as_bytes());
     pairs.find(|(name, _)| name == key).map(|(_, value)| value.into_owned())
 }
 
-/// The value of a key as a number; `None`: the key is missing.
-fn number(query: Option<&str>, key: &str) -> Result<Option<u64>, Problem> {
-    let wrong =
-        |value| Problem::new(StatusCode::BAD_REQUEST, format!("`{key}` must be a number, is `{value}`"));
-    asked(query, key).map(|value| value.parse().map_err(|_| wrong(value))).transpose()
+/// Parses the value of `key` in a URL query string as a number. Returns `None` if the key is missing.
+fn query_param_u64(query: Option<&str>, key: &str) -> Result<Option<u64>, ApiError> {
+    let invalid =
+        |value| ApiError::new(StatusCode::BAD_REQUEST, format!("`{key}` must be a number, is `{value}`"));
+    query_param(query, key).map(|value| value.parse().map_err(|_| invalid(value))).transpose()
 }

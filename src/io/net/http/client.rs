@@ -1,66 +1,67 @@
-//! For whom a request asks, and whether its address gives rights.
+//! Determines the client of an HTTP request, and whether its address can be trusted for access control.
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::Ordering;
 
 use hyper::header::{self, HeaderMap, HeaderName};
 
-use super::{Context, Site};
+use super::{HttpConnectionContext, HttpListenerConfig};
 use crate::files::server::https::ClientHeader;
-use crate::io::net::proxied::{forwarded, forwarded_for, is_among};
+use crate::io::net::proxy_protocol::{client_from_forwarded, client_from_x_forwarded_for, is_in_networks};
 use crate::serving::answer::query_tap::ExchangeEndpoints;
 
-/// The header in which many proxies name their clients instead of `Forwarded`.
-pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+/// The header that many proxies use instead of `Forwarded` to report the client.
+pub(super) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
 /// The client of a request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Client {
-    /// The client's address, as far as a proxy names it, and this server's.
-    pub(super) ends: ExchangeEndpoints,
-    /// Whether the client may have rights by that address, such as to `_why`.
-    pub(super) has_rights: bool,
-    /// Whether the proxy names the client, if it comes through one.
-    pub(super) is_named: bool,
+pub(super) struct RequestClient {
+    /// The client's address (as reported by a proxy, if any) and this server's.
+    pub(super) endpoints: ExchangeEndpoints,
+    /// Whether that address may grant permissions, such as access to `_why`.
+    pub(super) is_address_trusted: bool,
+    /// False if the request came through a proxy that did not report the client.
+    pub(super) is_identified: bool,
 }
 
-impl Client {
-    /// The client of a request with these headers.
-    pub(super) fn of<R>(context: &Context<R>, headers: &HeaderMap) -> Client {
-        // A page of another site asks with the address of whoever looks at it. This server has no pages.
-        let is_page = headers.contains_key(header::ORIGIN)
-            || headers.get("sec-fetch-site").is_some_and(|site| site.as_bytes() != b"none");
-        let (ends, site) = (context.ends, &context.site);
-        if !is_among(ends.peer.ip(), &site.proxies) {
-            return Client { ends, has_rights: !is_page, is_named: true };
+impl RequestClient {
+    /// Determines the client from the connection, and from the forwarding headers if the peer is a trusted
+    /// proxy.
+    pub(super) fn from_headers<R>(context: &HttpConnectionContext<R>, headers: &HeaderMap) -> RequestClient {
+        // A cross-site page sends requests from its visitor's address. This server hosts no pages.
+        let is_from_web_page = headers.contains_key(header::ORIGIN)
+            || headers.get("sec-fetch-site").is_some_and(|config| config.as_bytes() != b"none");
+        let (endpoints, config) = (context.endpoints, &context.config);
+        if !is_in_networks(endpoints.peer.ip(), &config.proxies) {
+            return RequestClient { endpoints, is_address_trusted: !is_from_web_page, is_identified: true };
         }
-        let all = |name| headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
-        let by = |kind: ClientHeader| match kind {
-            _ if site.client_header.is_some_and(|own| own != kind) => None,
+        let header_values = |name| headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
+        let client_from = |kind: ClientHeader| match kind {
+            _ if config.client_header.is_some_and(|configured| configured != kind) => None,
             ClientHeader::Forwarded => headers
                 .contains_key(header::FORWARDED)
-                .then(|| forwarded(all(header::FORWARDED), &site.proxies)),
-            ClientHeader::XForwardedFor => {
-                headers.contains_key(FORWARDED_FOR).then(|| forwarded_for(all(FORWARDED_FOR), &site.proxies))
-            }
+                .then(|| client_from_forwarded(header_values(header::FORWARDED), &config.proxies)),
+            ClientHeader::XForwardedFor => headers
+                .contains_key(X_FORWARDED_FOR)
+                .then(|| client_from_x_forwarded_for(header_values(X_FORWARDED_FOR), &config.proxies)),
         };
-        let [first, second] = [ClientHeader::Forwarded, ClientHeader::XForwardedFor].map(by);
-        let Some(named) = first.or(second) else {
-            return Client { ends, has_rights: false, is_named: false };
+        let [first, second] = [ClientHeader::Forwarded, ClientHeader::XForwardedFor].map(client_from);
+        let Some(reported) = first.or(second) else {
+            return RequestClient { endpoints, is_address_trusted: false, is_identified: false };
         };
-        // If the header names no client, or the proxy itself, the client gets the address 0.0.0.0: the proxy may have
-        // rights that its clients lack. Where two headers differ, one may be the client's own.
-        let client = named.filter(|client| *client != ends.peer.ip());
-        let mut own = ends;
-        own.peer.set_ip(client.unwrap_or(Ipv4Addr::UNSPECIFIED.into()));
-        let has_rights = !is_page && second.is_none_or(|second| second == named);
-        Client { ends: own, has_rights, is_named: true }
+        // If the header reports no client, or the proxy itself, use 0.0.0.0: the proxy may have permissions
+        // that its clients lack. If the two headers disagree, the client may have forged one.
+        let client = reported.filter(|client| *client != endpoints.peer.ip());
+        let mut client_endpoints = endpoints;
+        client_endpoints.peer.set_ip(client.unwrap_or(Ipv4Addr::UNSPECIFIED.into()));
+        let is_address_trusted = !is_from_web_page && second.is_none_or(|second| second == reported);
+        RequestClient { endpoints: client_endpoints, is_address_trusted, is_identified: true }
     }
 
-    /// Logs once that a proxy does not name its clients.
-    pub(super) fn tell_if_unnamed(&self, site: &Site) {
-        if !self.is_named && !site.silent.swap(true, Ordering::Relaxed) {
-            let proxy = self.ends.peer.ip().to_canonical();
+    /// Logs a one-time warning if the request came through a proxy that did not report the client.
+    pub(super) fn warn_if_unidentified(&self, config: &HttpListenerConfig) {
+        if !self.is_identified && !config.proxy_warning_logged.swap(true, Ordering::Relaxed) {
+            let proxy = self.endpoints.peer.ip().to_canonical();
             tracing::warn!(
                 target: "steerdns::net::http::client",
                 %proxy,

@@ -1,22 +1,22 @@
-//! HTTP: DNS over HTTPS (RFC 8484), HTTPDNS in two forms, and Content Steering for players.
+//! HTTP endpoints: DNS over HTTPS (RFC 8484), two HTTPDNS formats, and Content Steering for video players.
 //!
 //! ```text
-//! /dns-query                 doh       a DNS message in, one out
-//! /resolve?name=             json      the form of Google's and Cloudflare's resolvers
-//! /<account>/d?host=         httpdns   the form that clients in apps have from Alibaba
-//! /steering/<service>        steering  a manifest for players
+//! /dns-query                 doh               one DNS message in, one out
+//! /resolve?name=             json              the format of Google's and Cloudflare's resolvers
+//! /<account>/d?host=         httpdns           Alibaba's format, used by clients in apps
+//! /steering/<service>        content_steering  a manifest for players
 //! ```
 //!
-//! Answers to DNS questions are those that the same client gets over UDP. Any answer may depend on the client, so shared caches must
-//! not keep it.
+//! DNS responses are the same as the client would get over UDP. Any response may depend on the client, so
+//! shared caches must not store it.
 
 mod client;
+mod content_steering;
 mod doh;
 mod httpdns;
 mod json;
-pub mod players;
-mod question;
-mod steering;
+pub mod player_stats;
+mod resolve;
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -41,111 +41,114 @@ use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use self::client::{Client, FORWARDED_FOR};
-use self::players::Players;
-use super::answering::Respond;
-use super::proxied::is_among;
-use super::rights::withheld;
-use super::stream::{Desk, End, Limits, answer, now};
+use self::client::{RequestClient, X_FORWARDED_FOR};
+use self::player_stats::PlayerStats;
+use super::acl::mask_client_if_privileged;
+use super::handler::QueryHandler;
+use super::proxy_protocol::is_in_networks;
+use super::stream::{CloseReason, ConnectionLimits, ThreadResponder, answer_single_query, monotonic_now};
 use crate::files::server::https::ClientHeader;
 use crate::places::geo::location::Prefix;
 use crate::serving::answer::counters::QueryCounters;
 use crate::serving::answer::query_tap::ExchangeEndpoints;
 
-type Response = hyper::Response<Full<Bytes>>;
+type HttpResponse = hyper::Response<Full<Bytes>>;
 
-/// The longest head of a request.
-const HEAD_MAX: usize = 16 * 1024;
-/// The most requests of one connection at a time.
-const STREAMS: u32 = 64;
-/// The longest origin that is repeated in responses: a scheme, a name and a port.
-const ORIGIN_MAX: usize = 300;
-/// The most pairs of a query string. Those of clients have some ten; each takes more memory here than a client needs to send it.
-const PAIRS_MAX: usize = 32;
+/// The maximum size of a request's headers.
+const MAX_HEADER_BYTES: usize = 16 * 1024;
+/// The maximum number of concurrent requests per connection.
+const MAX_CONCURRENT_STREAMS: u32 = 64;
+/// The maximum length of an origin (scheme, host and port) that is echoed in responses.
+const MAX_ORIGIN_LEN: usize = 300;
+/// The maximum number of query parameters that are parsed. Real clients send about ten, and each takes more
+/// memory here than on the wire.
+const MAX_QUERY_PARAMS: usize = 32;
 
 /// The settings of the HTTPS listener.
 #[derive(Debug, Default)]
-pub struct Site {
-    /// The networks of proxies, which name their clients.
+pub struct HttpListenerConfig {
+    /// The networks of trusted proxies, which report their clients' addresses.
     pub proxies: Vec<Prefix>,
-    /// The header by which proxies name their clients; `None`: `Forwarded`, else `X-Forwarded-For`.
+    /// The header in which proxies report the client; `None` means `Forwarded`, falling back to
+    /// `X-Forwarded-For`.
     pub client_header: Option<ClientHeader>,
-    /// Whether the log has told of a proxy that does not name its clients: it does so once.
-    pub silent: AtomicBool,
-    /// The greatest TTL of manifests, in seconds. Players that ask too often, or for a service that is gone, get a longer
-    /// one.
-    pub ttl_s: u32,
+    /// Whether the one-time warning about a proxy that does not report its clients has been logged.
+    pub proxy_warning_logged: AtomicBool,
+    /// The maximum TTL of steering manifests, in seconds. Players that poll too often, or request a service
+    /// that no longer exists, get a longer one.
+    pub max_ttl_secs: u32,
     /// How long players take to leave a drained cluster.
-    pub drain: Duration,
-    /// What players report.
-    pub players: Arc<Players>,
+    pub drain_period: Duration,
+    /// Statistics reported by players.
+    pub player_stats: Arc<PlayerStats>,
 }
 
-/// A connection, as its requests see it.
-pub(super) struct Context<R> {
-    pub(super) desk: Rc<RefCell<Desk<R>>>,
-    pub(super) tally: Arc<QueryCounters>,
-    pub(super) ends: ExchangeEndpoints,
-    /// Whether TLS ends here, and no PROXY protocol names another client.
+/// The connection state that is available to request handlers.
+pub(super) struct HttpConnectionContext<R> {
+    pub(super) responder: Rc<RefCell<ThreadResponder<R>>>,
+    pub(super) counters: Arc<QueryCounters>,
+    pub(super) endpoints: ExchangeEndpoints,
+    /// Whether TLS terminates here and no PROXY protocol header named another client.
     pub(super) is_direct: bool,
-    pub(super) site: Arc<Site>,
-    /// When the connection's last request was answered; before that, when the connection began.
-    pub(super) active: Rc<Cell<Instant>>,
+    pub(super) config: Arc<HttpListenerConfig>,
+    /// When the last request was answered, or initially when the connection was opened.
+    pub(super) last_active: Rc<Cell<Instant>>,
 }
 
-/// Runs the tasks of a connection on its thread.
+/// Runs a connection's tasks on the current thread.
 #[derive(Clone, Copy)]
-struct Here;
+struct LocalExecutor;
 
-impl<F: Future<Output = ()> + 'static> Executor<F> for Here {
+impl<F: Future<Output = ()> + 'static> Executor<F> for LocalExecutor {
     fn execute(&self, task: F) {
         spawn_local(task);
     }
 }
 
-/// Serves the requests of a connection until it ends.
-pub(super) async fn serve<R: Respond>(
+/// Serves HTTP requests on `stream` until the connection closes, and returns why it closed. `draining` turns
+/// true at shutdown.
+pub(super) async fn serve_http_connection<R: QueryHandler>(
     stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
-    context: Context<R>,
-    limits: &Limits,
+    context: HttpConnectionContext<R>,
+    limits: &ConnectionLimits,
     mut draining: watch::Receiver<bool>,
-) -> End {
-    let (context, patience) = (Rc::new(context), limits.idle);
-    let mut builder = Builder::new(Here);
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(patience).max_buf_size(HEAD_MAX);
+) -> CloseReason {
+    let (context, idle_timeout) = (Rc::new(context), limits.idle_timeout);
+    let mut builder = Builder::new(LocalExecutor);
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(idle_timeout).max_buf_size(MAX_HEADER_BYTES);
     let mut http2 = builder.http2();
-    http2.max_header_list_size(HEAD_MAX as u32).max_concurrent_streams(STREAMS);
-    let own = Rc::clone(&context);
+    http2.max_header_list_size(MAX_HEADER_BYTES as u32).max_concurrent_streams(MAX_CONCURRENT_STREAMS);
+    let service_context = Rc::clone(&context);
     let service = service_fn(move |request| {
-        let context = Rc::clone(&own);
+        let context = Rc::clone(&service_context);
         async move {
-            // Also ends requests whose body never comes to its end.
-            let answered = timeout(patience, context.answer(request)).await;
-            let response = answered.unwrap_or_else(|_| {
-                let mut response = said(StatusCode::REQUEST_TIMEOUT, "the request did not end");
-                share(response.headers_mut(), None, None);
+            // The timeout also covers requests whose body never completes.
+            let result = timeout(idle_timeout, context.handle_request(request)).await;
+            let response = result.unwrap_or_else(|_| {
+                let mut response = text_response(StatusCode::REQUEST_TIMEOUT, "the request did not end");
+                add_cors_headers(response.headers_mut(), None, None);
                 response
             });
-            context.active.set(now());
+            context.last_active.set(monotonic_now());
             Ok::<_, Infallible>(response)
         }
     });
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
-    let mut ends_at = None;
+    let mut close_deadline = None;
     loop {
-        let until = ends_at.unwrap_or_else(|| context.active.get() + patience);
+        let deadline = close_deadline.unwrap_or_else(|| context.last_active.get() + idle_timeout);
         let is_draining = *draining.borrow();
         tokio::select! {
-            _ = connection.as_mut() => return if ends_at.is_some() && !is_draining { End::Idle } else { End::Theirs },
+            _ = connection.as_mut() => return if close_deadline.is_some() && !is_draining { CloseReason::Idle } else { CloseReason::ClientClosed },
             _ = draining.changed(), if !is_draining => {
                 connection.as_mut().graceful_shutdown();
-                ends_at = Some(now() + limits.drain);
+                close_deadline = Some(monotonic_now() + limits.drain_timeout);
             }
-            () = sleep_until(until) => match ends_at {
-                Some(_) => return if is_draining { End::Drained } else { End::Idle },
-                None if context.active.get() + patience <= now() => {
+            () = sleep_until(deadline) => match close_deadline {
+                Some(_) => return if is_draining { CloseReason::Drained } else { CloseReason::Idle },
+                None if context.last_active.get() + idle_timeout <= monotonic_now() => {
                     connection.as_mut().graceful_shutdown();
-                    ends_at = Some(now() + limits.drain);
+                    close_deadline = Some(monotonic_now() + limits.drain_timeout);
                 }
                 None => {}
             }
@@ -153,44 +156,47 @@ pub(super) async fn serve<R: Respond>(
     }
 }
 
-impl<R: Respond> Context<R> {
-    async fn answer(&self, request: Request<Incoming>) -> Response {
+impl<R: QueryHandler> HttpConnectionContext<R> {
+    /// Routes `request` to its endpoint and adds CORS headers to the response.
+    async fn handle_request(&self, request: Request<Incoming>) -> HttpResponse {
         let (method, headers) = (request.method().clone(), request.headers());
-        if request.version() == Version::HTTP_11 && !has_host(headers) {
+        if request.version() == Version::HTTP_11 && !has_valid_host(headers) {
             // RFC 9112 §3.2.
-            return said(StatusCode::BAD_REQUEST, "a request of HTTP/1.1 has one valid Host");
+            return text_response(StatusCode::BAD_REQUEST, "a request of HTTP/1.1 has one valid Host");
         }
-        let origin = headers.get(header::ORIGIN).filter(|origin| origin.len() <= ORIGIN_MAX).cloned();
+        let origin = headers.get(header::ORIGIN).filter(|origin| origin.len() <= MAX_ORIGIN_LEN).cloned();
         if method == Method::POST && request.uri().path().trim_matches('/') == "dns-query" {
-            let client = Client::of(self, headers);
-            client.tell_if_unnamed(&self.site);
-            let mut response = doh::post(self, client, request).await;
-            share(response.headers_mut(), origin, None);
+            let client = RequestClient::from_headers(self, headers);
+            client.warn_if_unidentified(&self.config);
+            let mut response = doh::handle_post(self, client, request).await;
+            add_cors_headers(response.headers_mut(), origin, None);
             return response;
         }
-        let wanted = headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS).cloned();
-        let asked = self.asked(&request);
+        let requested_headers = headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS).cloned();
+        let info = self.parse_request_info(&request);
         let path = request.uri().path().trim_matches('/').to_owned();
         let parts: Vec<&str> = path.split('/').collect();
-        let is_reading = matches!(method, Method::GET | Method::HEAD);
-        // A proxy's own health checks have no client to name.
+        let is_get_or_head = matches!(method, Method::GET | Method::HEAD);
+        // A proxy's own health checks have no client to report.
         if *parts != ["healthz"] {
-            asked.client.tell_if_unnamed(&self.site);
+            info.client.warn_if_unidentified(&self.config);
         }
         let mut response = match *parts {
-            _ if method == Method::OPTIONS => allowed(StatusCode::NO_CONTENT, ""),
-            _ if !is_reading => allowed(StatusCode::METHOD_NOT_ALLOWED, "GET, or POST to /dns-query"),
-            ["dns-query"] if asked.value("name").is_none() => doh::get(self, &asked).await,
-            ["dns-query" | "resolve"] => json::get(self, &asked).await,
-            ["steering", service] => steering::get(self, &asked, service).await,
-            [_, "d"] => httpdns::get(self, &asked).await,
-            ["healthz"] => said(StatusCode::OK, "ok"),
-            _ => said(
+            _ if method == Method::OPTIONS => allowed_methods_response(StatusCode::NO_CONTENT, ""),
+            _ if !is_get_or_head => {
+                allowed_methods_response(StatusCode::METHOD_NOT_ALLOWED, "GET, or POST to /dns-query")
+            }
+            ["dns-query"] if info.param("name").is_none() => doh::handle_get(self, &info).await,
+            ["dns-query" | "resolve"] => json::handle_get(self, &info).await,
+            ["steering", service] => content_steering::handle_get(self, &info, service).await,
+            [_, "d"] => httpdns::handle_get(self, &info).await,
+            ["healthz"] => text_response(StatusCode::OK, "ok"),
+            _ => text_response(
                 StatusCode::NOT_FOUND,
                 "here are /dns-query, /resolve?name=, /<account>/d?host=, /steering/<service> and /healthz",
             ),
         };
-        share(response.headers_mut(), origin, wanted);
+        add_cors_headers(response.headers_mut(), origin, requested_headers);
         if method == Method::HEAD {
             // Over HTTP/2, hyper would send the body.
             let body = std::mem::take(response.body_mut());
@@ -200,69 +206,87 @@ impl<R: Respond> Context<R> {
         response
     }
 
-    /// Reads what a request asks for, and for whom.
-    fn asked<B>(&self, request: &Request<B>) -> Asked {
+    /// Extracts the query parameters, public URL and client of `request`.
+    fn parse_request_info<B>(&self, request: &Request<B>) -> HttpRequestInfo {
         let (uri, headers) = (request.uri(), request.headers());
         let query = uri.query().unwrap_or_default().to_owned();
-        let pairs = form_urlencoded::parse(query.as_bytes()).into_owned().take(PAIRS_MAX).collect();
+        let params = form_urlencoded::parse(query.as_bytes()).into_owned().take(MAX_QUERY_PARAMS).collect();
         let host = || headers.get(header::HOST)?.to_str().ok();
         let host = uri.authority().map(|authority| authority.as_str()).or_else(host);
         let is_direct = self.is_direct
-            && !is_among(self.ends.peer.ip(), &self.site.proxies)
-            && ![header::VIA, header::FORWARDED, FORWARDED_FOR].iter().any(|name| headers.contains_key(name));
+            && !is_in_networks(self.endpoints.peer.ip(), &self.config.proxies)
+            && ![header::VIA, header::FORWARDED, X_FORWARDED_FOR]
+                .iter()
+                .any(|name| headers.contains_key(name));
         let url = host.filter(|_| is_direct).map(|host| format!("https://{host}{}", uri.path()));
-        Asked { query, pairs, url, client: Client::of(self, headers) }
+        HttpRequestInfo {
+            query_string: query,
+            params,
+            url,
+            client: RequestClient::from_headers(self, headers),
+        }
     }
 
-    /// The answer to a DNS message; `None`: it gets none, e.g. because it is no query.
-    async fn ask(&self, query: &[u8], client: Client) -> Option<Vec<u8>> {
-        let ends = if client.has_rights { client.ends } else { withheld(query, client.ends) };
-        answer(&self.desk, &self.tally, query, ends).await
+    /// Answers the DNS message `query` on behalf of `client`. Returns `None` if there is no response, for
+    /// example because the message is not a query.
+    async fn answer_dns_query(&self, query: &[u8], client: RequestClient) -> Option<Vec<u8>> {
+        let endpoints = if client.is_address_trusted {
+            client.endpoints
+        } else {
+            mask_client_if_privileged(query, client.endpoints)
+        };
+        answer_single_query(&self.responder, &self.counters, query, endpoints).await
     }
 }
 
-/// A request without its body.
-struct Asked {
-    /// The request's query string.
-    query: String,
-    /// The pairs of the query string.
-    pairs: Vec<(String, String)>,
-    /// The client's URL without its query string; `None`: behind a proxy, which may have another host and path for it.
+/// The parts of an HTTP request that handlers need, without the body.
+struct HttpRequestInfo {
+    /// The raw query string.
+    query_string: String,
+    /// The decoded query parameters.
+    params: Vec<(String, String)>,
+    /// The URL that the client requested, without the query string. `None` behind a proxy, which may use a
+    /// different host and path.
     url: Option<String>,
-    client: Client,
+    client: RequestClient,
 }
 
-impl Asked {
-    /// The value of a key in the query string.
-    fn value(&self, key: &str) -> Option<&str> {
-        self.pairs.iter().find(|(own, _)| own == key).map(|(_, value)| value.as_str())
+impl HttpRequestInfo {
+    /// Returns the value of the query parameter `key`.
+    fn param(&self, key: &str) -> Option<&str> {
+        self.params.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
     }
 
-    /// The value of a key in the query string; `None` also where the value is empty.
-    fn given(&self, key: &str) -> Option<&str> {
-        self.value(key).filter(|value| !value.is_empty())
+    /// Returns the value of the query parameter `key`, treating an empty value as absent.
+    fn non_empty_param(&self, key: &str) -> Option<&str> {
+        self.param(key).filter(|value| !value.is_empty())
     }
 }
 
-/// Whether a request has one Host, and a valid one.
-fn has_host(headers: &HeaderMap) -> bool {
+/// Returns whether there is exactly one `Host` header and it is valid.
+fn has_valid_host(headers: &HeaderMap) -> bool {
     let mut hosts = headers.get_all(header::HOST).iter();
     let first = hosts.next().map(HeaderValue::as_bytes);
     let is_valid = first.is_some_and(|host| host.is_empty() || Authority::try_from(host).is_ok());
     is_valid && hosts.next().is_none()
 }
 
-/// A response with one sentence.
-fn said(status: StatusCode, text: &str) -> Response {
+/// Builds a plain-text response whose body is `text` as one line.
+fn text_response(status: StatusCode, text: &str) -> HttpResponse {
     let line = if text.is_empty() { String::new() } else { format!("{text}\n") };
-    made(status, "text/plain; charset=utf-8", line.into())
+    build_response(status, "text/plain; charset=utf-8", line.into())
 }
 
-/// Lets players and apps in browsers read a response from pages of any site, also with headers and credentials that their pages add to
-/// every request: nothing here depends on either.
-fn share(headers: &mut HeaderMap, origin: Option<HeaderValue>, wanted: Option<HeaderValue>) {
-    if let Some(wanted) = wanted {
-        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, wanted);
+/// Adds CORS headers that let browser players and apps on any site read the response. Credentials and any
+/// `requested_headers` are allowed too, since pages add them to every request and nothing here depends on
+/// them.
+fn add_cors_headers(
+    headers: &mut HeaderMap,
+    origin: Option<HeaderValue>,
+    requested_headers: Option<HeaderValue>,
+) {
+    if let Some(requested_headers) = requested_headers {
+        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, requested_headers);
     }
     if origin.is_some() {
         headers.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
@@ -272,9 +296,9 @@ fn share(headers: &mut HeaderMap, origin: Option<HeaderValue>, wanted: Option<He
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.unwrap_or(any));
 }
 
-/// [`said`], with the methods that browsers may use.
-fn allowed(status: StatusCode, text: &str) -> Response {
-    let mut response = said(status, text);
+/// Like [`text_response`], but also lists the allowed methods, for preflight and 405 responses.
+fn allowed_methods_response(status: StatusCode, text: &str) -> HttpResponse {
+    let mut response = text_response(status, text);
     let headers = response.headers_mut();
     let methods = HeaderValue::from_static("GET, HEAD, POST, OPTIONS");
     headers.insert(header::ALLOW, methods.clone());
@@ -283,18 +307,19 @@ fn allowed(status: StatusCode, text: &str) -> Response {
     response
 }
 
-fn made(status: StatusCode, kind: &'static str, body: Vec<u8>) -> Response {
-    let mut response = Response::new(Full::new(body.into()));
+fn build_response(status: StatusCode, content_type: &'static str, body: Vec<u8>) -> HttpResponse {
+    let mut response = HttpResponse::new(Full::new(body.into()));
     *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }
 
-/// An answer that the client may cache for `ttl_s` seconds, but no shared cache (RFC 8484 §5.1).
-fn kept(kind: &'static str, ttl_s: u32, body: Vec<u8>) -> Response {
-    let mut response = made(StatusCode::OK, kind, body);
-    let kept = HeaderValue::try_from(format!("private, max-age={ttl_s}")).expect("digits are visible ASCII");
-    response.headers_mut().insert(header::CACHE_CONTROL, kept);
+/// Builds a 200 response that the client may cache for `ttl_secs`, but shared caches may not (RFC 8484 §5.1).
+fn privately_cacheable_response(content_type: &'static str, ttl_secs: u32, body: Vec<u8>) -> HttpResponse {
+    let mut response = build_response(StatusCode::OK, content_type, body);
+    let cache_control =
+        HeaderValue::try_from(format!("private, max-age={ttl_secs}")).expect("digits are visible ASCII");
+    response.headers_mut().insert(header::CACHE_CONTROL, cache_control);
     response
 }

@@ -1,4 +1,4 @@
-//! One connection, over TCP or TLS: reads queries and writes answers, each with a length prefix.
+//! One DNS connection over TCP or TLS: reads length-prefixed queries and writes the responses.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -14,105 +14,114 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::yield_now;
 use tokio::time::{sleep_until, timeout};
 
-use super::desk::Desk;
-use super::seats::Seat;
-use super::{Limits, now};
+use super::connection_table::ConnectionSlot;
+use super::responder::ThreadResponder;
+use super::{ConnectionLimits, monotonic_now};
 use crate::dns::zone::record::rtype;
-use crate::io::net::answering::{Action, Answering, HEADER, Respond, header, servfail};
-use crate::io::net::errand::Errand;
-use crate::io::net::panics::{MakesAnswers, Saved};
-use crate::io::net::rights::withheld;
+use crate::io::net::acl::mask_client_if_privileged;
+use crate::io::net::deferred::SlowPathJob;
+use crate::io::net::handler::{
+    HEADER_LEN, HandlerContext, QueryAction, QueryHandler, build_servfail, read_header,
+};
+use crate::io::net::panics::{HandlerPanicGuard, SavedPacket};
 use crate::serving::answer::counters::{QueryCounters, QueryEvent};
 use crate::serving::answer::query_tap::ExchangeEndpoints;
 use crate::serving::answer::transfer::ZoneTransfer;
 use crate::serving::answer::worker::{DeferredQuery, Transport};
 
-/// Length of the prefix of each message (RFC 1035 §4.2.2).
-pub(super) const PREFIX: usize = 2;
-/// The longest DNS message, in octets.
-pub(super) const MESSAGE: usize = 65_535;
-/// The most octets to read at once: some 300 queries.
-pub(super) const READ: usize = 16 * 1024;
-/// Once this many octets of answers are pending, they are written before more queries are answered. For a client that
-/// does not read, the server thus holds at most `FLUSH` octets plus one answer, the queries that had arrived by then,
-/// and [`LATE`] answers of the cold lane.
-pub(super) const FLUSH: usize = 16 * 1024;
-/// The most questions of one connection in the cold lane at a time.
-const LATE: usize = 16;
-/// The most transfers of one connection, including those that wait.
-const TRANSFERS: usize = 4;
-/// The most transfers of all connections of a thread, since each holds an edition of its zone and a message.
-const TRANSFERS_IN_ALL: usize = 64;
+/// The size of each message's length prefix (RFC 1035 §4.2.2).
+pub(super) const PREFIX_LEN: usize = 2;
+/// The maximum length of a DNS message in bytes.
+pub(super) const MAX_MESSAGE_LEN: usize = 65_535;
+/// The maximum number of bytes per read: about 300 queries.
+pub(super) const READ_CHUNK_LEN: usize = 16 * 1024;
+/// Once this many response bytes are pending, they are written before more queries are answered. For a client
+/// that does not read, the server therefore holds at most this many bytes plus one response, the queries
+/// received so far, and [`MAX_DEFERRED`] slow path responses.
+pub(super) const FLUSH_THRESHOLD: usize = 16 * 1024;
+/// The maximum number of queries that one connection may have in the slow path.
+const MAX_DEFERRED: usize = 16;
+/// The maximum number of zone transfers per connection, including queued ones.
+const MAX_TRANSFERS_PER_CONNECTION: usize = 4;
+/// The maximum number of zone transfers per thread, since each holds a zone version and a message.
+const MAX_TRANSFERS_PER_THREAD: usize = 64;
 
-/// A connection.
-pub(super) struct Connection<R, S> {
+/// A DNS connection over TCP or TLS.
+pub(super) struct DnsConnection<R, S> {
     stream: S,
-    ends: ExchangeEndpoints,
-    /// Whether `ends` has the client's own address; else it is that of a proxy.
-    is_known: bool,
-    tally: Arc<QueryCounters>,
-    desk: Rc<RefCell<Desk<R>>>,
-    /// Received messages that are not answered yet; the last one may be incomplete.
-    unread: Vec<u8>,
-    /// Answers that the client's window had no room for.
-    unsent: Unsent,
-    /// How many questions of this connection are in the cold lane, which may answer in any order (RFC 7766 §6.2.1.1).
-    late: usize,
-    errands: Option<Errands>,
-    /// The zone transfers of this connection, sent one after the other.
-    transfers: VecDeque<Running>,
+    endpoints: ExchangeEndpoints,
+    /// Whether `endpoints` has the client's own address rather than that of a proxy.
+    is_client_known: bool,
+    counters: Arc<QueryCounters>,
+    responder: Rc<RefCell<ThreadResponder<R>>>,
+    /// Received messages that have not been answered yet. The last one may be incomplete.
+    pending_input: Vec<u8>,
+    /// Responses that did not fit into the client's TCP window.
+    pending_output: PendingOutput,
+    /// The number of this connection's queries in the slow path, which may answer out of order
+    /// (RFC 7766 §6.2.1.1).
+    deferred_count: usize,
+    deferred_responses: Option<DeferredChannel>,
+    /// This connection's zone transfers, which are sent sequentially.
+    transfers: VecDeque<ActiveTransfer>,
     /// Whether the client has closed its sending side.
-    read_all: bool,
+    is_eof: bool,
 }
 
-/// Octets that are still to be sent.
+/// Bytes that still have to be sent.
 #[derive(Default)]
-struct Unsent {
-    octets: Vec<u8>,
-    /// Whether TLS holds back octets that it has encrypted.
-    is_held: bool,
+struct PendingOutput {
+    bytes: Vec<u8>,
+    /// Whether the TLS layer has buffered encrypted bytes that still need flushing.
+    needs_flush: bool,
 }
 
-impl Unsent {
-    /// Writes as much as the client's window has room for. Returns the rest.
-    fn write(
+impl PendingOutput {
+    /// Writes as much of `bytes` as possible without blocking, and returns the remainder.
+    fn write_nonblocking(
         stream: &mut (impl AsyncWrite + Unpin),
         cx: &mut Context<'_>,
-        octets: &[u8],
-    ) -> io::Result<Unsent> {
-        if octets.is_empty() {
-            return Ok(Unsent::default());
+        bytes: &[u8],
+    ) -> io::Result<PendingOutput> {
+        if bytes.is_empty() {
+            return Ok(PendingOutput::default());
         }
         let mut stream = Pin::new(stream);
-        let sent = match stream.as_mut().poll_write(cx, octets) {
+        let sent = match stream.as_mut().poll_write(cx, bytes) {
             Poll::Ready(sent) => sent?,
             Poll::Pending => 0,
         };
-        let is_held = match stream.poll_flush(cx) {
+        let needs_flush = match stream.poll_flush(cx) {
             Poll::Ready(flushed) => flushed.map(|()| false)?,
             Poll::Pending => true,
         };
-        Ok(Unsent { octets: octets[sent..].to_vec(), is_held })
+        Ok(PendingOutput { bytes: bytes[sent..].to_vec(), needs_flush })
     }
 }
 
-/// A transfer that counts towards the thread's limit.
-struct Running {
+/// A zone transfer in progress, which counts toward the thread's limit.
+struct ActiveTransfer {
     transfer: Box<ZoneTransfer>,
-    /// How many messages and octets were sent.
-    messages: u64,
-    octets: u64,
-    _place: Rc<()>,
+    /// The number of messages sent so far. The next field is the number of bytes.
+    messages_sent: u64,
+    bytes_sent: u64,
+    _permit: Rc<()>,
 }
 
-impl Running {
-    /// Logs and remembers a transfer that was sent completely.
+impl ActiveTransfer {
+    /// Logs a completed transfer to `peer`, and records which serial that secondary now has.
     #[cold]
-    fn tell(&self, ExchangeEndpoints { peer, transport, .. }: ExchangeEndpoints) {
-        let (peer, Running { transfer, messages, octets, .. }) = (peer.ip(), self);
+    fn record_completion(&self, ExchangeEndpoints { peer, transport, .. }: ExchangeEndpoints) {
+        let (peer, ActiveTransfer { transfer, messages_sent: messages, bytes_sent: octets, .. }) =
+            (peer.ip(), self);
         let (zone, serial) = (transfer.zone_version().origin(), transfer.zone_version().serial());
         let is_old_tls = transport == Transport::LegacyTls;
-        transfer.zone_version().transfers().record_transfer(peer, serial, now().into_std(), is_old_tls);
+        transfer.zone_version().transfers().record_transfer(
+            peer,
+            serial,
+            monotonic_now().into_std(),
+            is_old_tls,
+        );
         let kind = if transfer.qtype() == rtype::AXFR { "AXFR" } else { "IXFR" };
         tracing::info!(
             target: "steerdns::net::stream::connection",
@@ -121,310 +130,357 @@ impl Running {
     }
 }
 
-/// Receives the answers of the cold lane; has room for [`LATE`].
-struct Errands {
-    put: mpsc::Sender<Option<Box<[u8]>>>,
-    take: mpsc::Receiver<Option<Box<[u8]>>>,
+/// The channel for slow path responses, with capacity [`MAX_DEFERRED`].
+struct DeferredChannel {
+    tx: mpsc::Sender<Option<Box<[u8]>>>,
+    rx: mpsc::Receiver<Option<Box<[u8]>>>,
 }
 
-/// Brings the outcome of one question from the cold lane back to its connection, exactly once: the answer, or `None` if
-/// the question was dropped.
-struct Back {
-    put: mpsc::Sender<Option<Box<[u8]>>>,
-    answer: Option<Box<[u8]>>,
+/// Reports the outcome of one deferred query to its connection exactly once, when dropped: the response, or
+/// `None` if the query was discarded.
+struct DeferredReplySender {
+    tx: mpsc::Sender<Option<Box<[u8]>>>,
+    response: Option<Box<[u8]>>,
 }
 
-impl Back {
-    fn tell(mut self, message: &[u8]) {
-        self.answer = Some(message.into());
+impl DeferredReplySender {
+    fn send_response(mut self, message: &[u8]) {
+        self.response = Some(message.into());
     }
 }
 
-impl Drop for Back {
+impl Drop for DeferredReplySender {
     fn drop(&mut self) {
-        // An error means that the connection has ended.
-        let _ = self.put.try_send(self.answer.take());
+        // An error means that the connection has closed.
+        let _ = self.tx.try_send(self.response.take());
     }
 }
 
-/// Why a connection ended.
+/// Why a connection closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::io::net) enum End {
+pub(in crate::io::net) enum CloseReason {
     /// The client closed the connection, or sent something other than DNS.
-    Theirs,
+    ClientClosed,
     /// No complete message arrived in time.
     Idle,
-    /// The client did not read its answers in time.
+    /// The client did not read its responses in time.
     Stalled,
-    /// The server stops, and the client has its answers.
+    /// The server is shutting down, and the client has received its responses.
     Drained,
     /// The TLS handshake failed, or a proxy sent an invalid header.
-    Failed,
+    HandshakeFailed,
 }
 
 /// An event on a connection.
-enum Step {
-    /// Octets were read. `any`: a query was answered or went to the cold lane; `more`: further messages may be waiting.
-    Answered { any: bool, more: bool },
-    /// The cold lane has answered a question, or dropped it.
-    Late(Option<Box<[u8]>>),
+enum IoEvent {
+    /// Input was processed. `made_progress`: a query was answered or deferred. `has_more`: more messages may
+    /// be waiting.
+    InputProcessed { made_progress: bool, has_more: bool },
+    /// The slow path answered or discarded a query.
+    DeferredResponse(Option<Box<[u8]>>),
     /// The next message of a transfer can be sent.
-    Pull,
+    TransferReady,
     /// The client has closed its sending side.
-    ReadAll,
+    Eof,
 }
 
-impl<R: Respond, S: AsyncRead + AsyncWrite + Unpin> Connection<R, S> {
+impl<R: QueryHandler, S: AsyncRead + AsyncWrite + Unpin> DnsConnection<R, S> {
     pub(super) fn new(
         stream: S,
-        ends: ExchangeEndpoints,
-        is_known: bool,
-        tally: Arc<QueryCounters>,
-        desk: Rc<RefCell<Desk<R>>>,
-    ) -> Connection<R, S> {
-        let (unread, unsent, transfers) = (Vec::new(), Unsent::default(), VecDeque::new());
-        let (late, errands, read_all) = (0, None, false);
-        Connection { stream, ends, is_known, tally, desk, unread, unsent, late, errands, transfers, read_all }
-    }
-
-    /// Serves the connection until it ends.
-    pub(super) async fn run(mut self, seat: &Seat, limits: &Limits, draining: watch::Receiver<bool>) -> End {
-        let end = self.serve(seat, limits, draining).await.unwrap_or(End::Theirs);
-        if end != End::Stalled {
-            let _ = timeout(limits.write, self.stream.shutdown()).await;
+        endpoints: ExchangeEndpoints,
+        is_client_known: bool,
+        counters: Arc<QueryCounters>,
+        responder: Rc<RefCell<ThreadResponder<R>>>,
+    ) -> DnsConnection<R, S> {
+        let (pending_input, pending_output, transfers) =
+            (Vec::new(), PendingOutput::default(), VecDeque::new());
+        let (deferred_count, deferred_responses, is_eof) = (0, None, false);
+        DnsConnection {
+            stream,
+            endpoints,
+            is_client_known,
+            counters,
+            responder,
+            pending_input,
+            pending_output,
+            deferred_count,
+            deferred_responses,
+            transfers,
+            is_eof,
         }
-        end
     }
 
-    async fn serve(
+    /// Serves the connection until it ends, shuts the stream down, and returns the reason. `draining` turns
+    /// true at server shutdown.
+    pub(super) async fn run(
+        mut self,
+        slot: &ConnectionSlot,
+        limits: &ConnectionLimits,
+        draining: watch::Receiver<bool>,
+    ) -> CloseReason {
+        let reason = self.run_event_loop(slot, limits, draining).await.unwrap_or(CloseReason::ClientClosed);
+        if reason != CloseReason::Stalled {
+            let _ = timeout(limits.write_timeout, self.stream.shutdown()).await;
+        }
+        reason
+    }
+
+    /// Reads queries and writes responses and zone transfers until the client closes, a timeout expires, or
+    /// draining completes.
+    async fn run_event_loop(
         &mut self,
-        seat: &Seat,
-        limits: &Limits,
+        slot: &ConnectionSlot,
+        limits: &ConnectionLimits,
         mut draining: watch::Receiver<bool>,
-    ) -> io::Result<End> {
-        let mut idle = pin!(sleep_until(seat.active.get() + limits.idle));
+    ) -> io::Result<CloseReason> {
+        let mut idle = pin!(sleep_until(slot.last_active.get() + limits.idle_timeout));
         loop {
-            if !self.unsent.octets.is_empty() || self.unsent.is_held {
-                let unsent = std::mem::take(&mut self.unsent).octets;
-                let written = async {
-                    self.stream.write_all(&unsent).await?;
+            if !self.pending_output.bytes.is_empty() || self.pending_output.needs_flush {
+                let pending_output = std::mem::take(&mut self.pending_output).bytes;
+                let write_pending = async {
+                    self.stream.write_all(&pending_output).await?;
                     self.stream.flush().await
                 };
-                match timeout(limits.write, written).await {
-                    Ok(written) => written?,
-                    Err(_) => return Ok(End::Stalled),
+                match timeout(limits.write_timeout, write_pending).await {
+                    Ok(result) => result?,
+                    Err(_) => return Ok(CloseReason::Stalled),
                 }
             }
-            // Before the next read, which fails if the client has reset the connection at the last message.
-            if let Some(running) = self.transfers.front().filter(|running| running.transfer.is_finished()) {
-                running.tell(self.ends);
+            // Do this before the next read, which fails if the client reset the connection after the last
+            // message.
+            if let Some(active) = self.transfers.front().filter(|active| active.transfer.is_finished()) {
+                active.record_completion(self.endpoints);
                 self.transfers.pop_front();
             }
-            let owes = self.late > 0 || !self.transfers.is_empty();
-            if self.read_all && !owes {
-                return Ok(End::Theirs);
+            let has_pending = self.deferred_count > 0 || !self.transfers.is_empty();
+            if self.is_eof && !has_pending {
+                return Ok(CloseReason::ClientClosed);
             }
-            let drain = *draining.borrow();
-            let step = tokio::select! {
+            let is_draining = *draining.borrow();
+            let event = tokio::select! {
                 biased;
-                step = std::future::poll_fn(|cx| self.step(cx)) => step?,
-                // Sends the next message of a transfer only once all received queries are answered.
-                () = std::future::ready(()), if !self.transfers.is_empty() => Step::Pull,
-                () = std::future::ready(()), if drain && !owes => return Ok(End::Drained),
-                _ = draining.changed(), if !drain => continue,
+                event = std::future::poll_fn(|cx| self.poll_event(cx)) => event?,
+                // Send the next message of a transfer only once all received queries are answered.
+                () = std::future::ready(()), if !self.transfers.is_empty() => IoEvent::TransferReady,
+                () = std::future::ready(()), if is_draining && !has_pending => return Ok(CloseReason::Drained),
+                _ = draining.changed(), if !is_draining => continue,
                 () = &mut idle => {
-                    let until = seat.active.get() + limits.idle;
-                    if until <= now() {
-                        return Ok(End::Idle);
+                    let deadline = slot.last_active.get() + limits.idle_timeout;
+                    if deadline <= monotonic_now() {
+                        return Ok(CloseReason::Idle);
                     }
-                    idle.as_mut().reset(until);
+                    idle.as_mut().reset(deadline);
                     continue;
                 }
             };
-            match step {
-                Step::Answered { any, more } => {
-                    if any {
-                        seat.active.set(now());
+            match event {
+                IoEvent::InputProcessed { made_progress, has_more } => {
+                    if made_progress {
+                        slot.last_active.set(monotonic_now());
                     }
-                    if more {
-                        yield_now().await; // to the other connections
+                    if has_more {
+                        yield_now().await; // let other connections run
                     }
                 }
-                Step::Late(answer) => {
-                    self.late -= 1;
+                IoEvent::DeferredResponse(answer) => {
+                    self.deferred_count -= 1;
                     if let Some(answer) = answer
                         && let Ok(len) = u16::try_from(answer.len())
                     {
-                        self.unsent.octets.extend(len.to_be_bytes());
-                        self.unsent.octets.extend(&answer);
+                        self.pending_output.bytes.extend(len.to_be_bytes());
+                        self.pending_output.bytes.extend(&answer);
                     }
                 }
-                Step::Pull => {
-                    std::future::poll_fn(|cx| Poll::Ready(self.pull(cx))).await?;
-                    seat.active.set(now());
-                    yield_now().await; // to the other connections
+                IoEvent::TransferReady => {
+                    std::future::poll_fn(|cx| Poll::Ready(self.send_next_transfer_message(cx))).await?;
+                    slot.last_active.set(monotonic_now());
+                    yield_now().await; // let other connections run
                 }
-                Step::ReadAll => self.read_all = true,
+                IoEvent::Eof => self.is_eof = true,
             }
         }
     }
 
-    /// Waits for the next event.
-    fn step(&mut self, cx: &mut Context) -> Poll<io::Result<Step>> {
-        if let Some(errands) = &mut self.errands
-            && let Poll::Ready(Some(answer)) = errands.take.poll_recv(cx)
+    /// Polls for the next event: a slow path response, or input from the client.
+    fn poll_event(&mut self, cx: &mut Context) -> Poll<io::Result<IoEvent>> {
+        if let Some(deferred_responses) = &mut self.deferred_responses
+            && let Poll::Ready(Some(answer)) = deferred_responses.rx.poll_recv(cx)
         {
-            return Poll::Ready(Ok(Step::Late(answer)));
+            return Poll::Ready(Ok(IoEvent::DeferredResponse(answer)));
         }
-        if self.read_all { Poll::Pending } else { self.turn(cx) }
+        if self.is_eof { Poll::Pending } else { self.poll_read_and_respond(cx) }
     }
 
-    /// Reads once, answers, and writes once, within one poll, since all connections of a thread share one [`Desk`].
-    fn turn(&mut self, cx: &mut Context) -> Poll<io::Result<Step>> {
-        let desk = Rc::clone(&self.desk);
-        let desk = &mut *desk.borrow_mut();
-        let (mut have, mut full) = (self.unread.len(), false);
-        desk.input[..have].copy_from_slice(&self.unread);
-        if frame(&desk.input[..have]).is_none() {
-            let mut room = ReadBuf::new(&mut desk.input[have..have + READ]);
-            ready!(Pin::new(&mut self.stream).poll_read(cx, &mut room))?;
-            let read = room.filled().len();
+    /// Reads once, answers the complete queries, and writes once. This all happens within one poll, because
+    /// all connections of a thread share one [`ThreadResponder`].
+    fn poll_read_and_respond(&mut self, cx: &mut Context) -> Poll<io::Result<IoEvent>> {
+        let responder = Rc::clone(&self.responder);
+        let responder = &mut *responder.borrow_mut();
+        let (mut input_len, mut filled_chunk) = (self.pending_input.len(), false);
+        responder.input[..input_len].copy_from_slice(&self.pending_input);
+        if first_complete_message(&responder.input[..input_len]).is_none() {
+            let mut read_buf = ReadBuf::new(&mut responder.input[input_len..input_len + READ_CHUNK_LEN]);
+            ready!(Pin::new(&mut self.stream).poll_read(cx, &mut read_buf))?;
+            let read = read_buf.filled().len();
             if read == 0 {
-                return Poll::Ready(Ok(Step::ReadAll));
+                return Poll::Ready(Ok(IoEvent::Eof));
             }
-            (have, full) = (have + read, read == READ);
+            (input_len, filled_chunk) = (input_len + read, read == READ_CHUNK_LEN);
         }
-        let late_before = self.late;
-        let (taken, written) = self.answer(desk, have)?;
-        self.unread = desk.input[taken..have].to_vec();
-        self.unsent = Unsent::write(&mut self.stream, cx, &desk.output[..written])?;
-        let more = full || frame(&self.unread).is_some();
-        let any = written > 0 || self.late > late_before;
-        Poll::Ready(Ok(Step::Answered { any, more }))
+        let deferred_before = self.deferred_count;
+        let (consumed, written) = self.answer_buffered_queries(responder, input_len)?;
+        self.pending_input = responder.input[consumed..input_len].to_vec();
+        self.pending_output =
+            PendingOutput::write_nonblocking(&mut self.stream, cx, &responder.output[..written])?;
+        let has_more = filled_chunk || first_complete_message(&self.pending_input).is_some();
+        let made_progress = written > 0 || self.deferred_count > deferred_before;
+        Poll::Ready(Ok(IoEvent::InputProcessed { made_progress, has_more }))
     }
 
-    /// Answers the messages in the first `have` octets of the input, until there is enough output. Returns how many
-    /// octets of input and output were used.
-    fn answer(&mut self, desk: &mut Desk<R>, have: usize) -> io::Result<(usize, usize)> {
-        let Desk { answering, worker, clocks, input, output, places } = desk;
-        let now = clocks.now();
-        let snapshot = answering.live.load();
-        let (mut taken, mut written) = (0, 0);
-        while let Some(query) = frame(&input[taken..have])
-            && written < FLUSH
+    /// Answers the queries in the responder's first `input_len` input bytes, stopping once the output should
+    /// be flushed. Returns the number of bytes consumed and written.
+    fn answer_buffered_queries(
+        &mut self,
+        responder: &mut ThreadResponder<R>,
+        input_len: usize,
+    ) -> io::Result<(usize, usize)> {
+        let ThreadResponder { handler, worker, clock, input, output, transfer_permits } = responder;
+        let now = clock.now();
+        let snapshot = handler.snapshot_cell.load();
+        let (mut consumed, mut written) = (0, 0);
+        while let Some(query) = first_complete_message(&input[consumed..input_len])
+            && written < FLUSH_THRESHOLD
         {
             let len = query.len();
-            if len < HEADER {
-                // What follows an invalid message is unlikely to be DNS.
+            if len < HEADER_LEN {
+                // Whatever follows an invalid message is unlikely to be DNS.
                 return Err(io::ErrorKind::InvalidData.into());
             }
-            taken += PREFIX + len;
-            let (prefix, buf) = output[written..].split_at_mut(PREFIX);
-            let buf = &mut buf[..MESSAGE];
+            consumed += PREFIX_LEN + len;
+            let (prefix, buf) = output[written..].split_at_mut(PREFIX_LEN);
+            let buf = &mut buf[..MAX_MESSAGE_LEN];
             buf[..len].copy_from_slice(query);
-            let ends = if self.is_known { self.ends } else { withheld(query, self.ends) };
-            let answer = match answering.answer(&snapshot, worker, &self.tally, now, buf, len, ends) {
-                Action::Nothing => None,
-                Action::Answer(len) => Some(len),
-                Action::Later(ask) => self.later(answering, ask, ends, buf),
-                Action::Transfer(transfer) => self.transfer(transfer, places, query, buf),
+            let endpoints = if self.is_client_known {
+                self.endpoints
+            } else {
+                mask_client_if_privileged(query, self.endpoints)
             };
-            if let Some(len) = answer {
+            let response_len =
+                match handler.handle_query(&snapshot, worker, &self.counters, now, buf, len, endpoints) {
+                    QueryAction::Discard => None,
+                    QueryAction::Respond(len) => Some(len),
+                    QueryAction::Defer(deferred) => self.defer_query(handler, deferred, endpoints, buf),
+                    QueryAction::Transfer(transfer) => {
+                        self.queue_transfer(transfer, transfer_permits, query, buf)
+                    }
+                };
+            if let Some(len) = response_len {
                 let len = u16::try_from(len).expect("`respond` writes no further than its buffer of 65,535");
                 prefix.copy_from_slice(&len.to_be_bytes());
-                written += PREFIX + usize::from(len);
+                written += PREFIX_LEN + usize::from(len);
             }
         }
-        Ok((taken, written))
+        Ok((consumed, written))
     }
 
-    /// Begins a transfer; answers SERVFAIL where there are too many, so that the secondary retries.
+    /// Queues a zone transfer and returns `None`. If there are too many, writes SERVFAIL to `buf` so that the
+    /// secondary retries, and returns its length.
     #[cold]
-    fn transfer(
+    fn queue_transfer(
         &mut self,
         transfer: Box<ZoneTransfer>,
-        places: &Rc<()>,
+        transfer_permits: &Rc<()>,
         query: &[u8],
         buf: &mut [u8],
     ) -> Option<usize> {
-        if self.transfers.len() < TRANSFERS && Rc::strong_count(places) <= TRANSFERS_IN_ALL {
-            let (messages, octets) = (0, 0);
-            self.transfers.push_back(Running { transfer, messages, octets, _place: Rc::clone(places) });
+        if self.transfers.len() < MAX_TRANSFERS_PER_CONNECTION
+            && Rc::strong_count(transfer_permits) <= MAX_TRANSFERS_PER_THREAD
+        {
+            let (messages, bytes) = (0, 0);
+            self.transfers.push_back(ActiveTransfer {
+                transfer,
+                messages_sent: messages,
+                bytes_sent: bytes,
+                _permit: Rc::clone(transfer_permits),
+            });
             return None;
         }
-        buf[..HEADER].copy_from_slice(&servfail(header(query, query.len())?));
-        Some(HEADER)
+        buf[..HEADER_LEN].copy_from_slice(&build_servfail(read_header(query, query.len())?));
+        Some(HEADER_LEN)
     }
 
-    /// Writes the next message of the first transfer, as far as the client's window has room.
-    fn pull(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        let Some(running) = self.transfers.front_mut() else { return Ok(()) };
-        let transfer = &mut running.transfer;
-        let desk = &mut *self.desk.borrow_mut();
-        let (prefix, message) = desk.output.split_at_mut(PREFIX);
-        let _makes = MakesAnswers::begin();
-        let next = || transfer.write_next_message(&mut message[..MESSAGE], desk.clocks.now().unix_secs);
+    /// Sends the next message of the first queued transfer, buffering whatever cannot be written immediately.
+    fn send_next_transfer_message(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        let Some(active) = self.transfers.front_mut() else { return Ok(()) };
+        let transfer = &mut active.transfer;
+        let responder = &mut *self.responder.borrow_mut();
+        let (prefix, message) = responder.output.split_at_mut(PREFIX_LEN);
+        let _guard = HandlerPanicGuard::enter();
+        let next =
+            || transfer.write_next_message(&mut message[..MAX_MESSAGE_LEN], responder.clock.now().unix_secs);
         let Ok(next) = catch_unwind(AssertUnwindSafe(next)) else {
-            self.tally.record_panic();
-            desk.answering.panics.tell(&Saved::NONE, &[]);
+            self.counters.record_panic();
+            responder.handler.panic_log.log_panic(&SavedPacket::EMPTY, &[]);
             return Err(io::ErrorKind::Other.into());
         };
-        // A record fits no message: the transfer cannot end rightly, and must not count.
+        // A record is too large for any message, so the transfer cannot complete and must not be recorded.
         let len = next.ok_or(io::ErrorKind::InvalidData)?;
-        running.messages += 1;
-        running.octets += len as u64;
+        active.messages_sent += 1;
+        active.bytes_sent += len as u64;
         prefix.copy_from_slice(&u16::try_from(len).expect("within a message").to_be_bytes());
-        self.unsent = Unsent::write(&mut self.stream, cx, &desk.output[..PREFIX + len])?;
+        self.pending_output =
+            PendingOutput::write_nonblocking(&mut self.stream, cx, &responder.output[..PREFIX_LEN + len])?;
         Ok(())
     }
 
-    /// Hands a question to the cold lane. If that is full, answers SERVFAIL at once, since a TCP client would wait.
+    /// Hands a query to the slow path and returns `None`. If that is full, writes SERVFAIL to `buf` and
+    /// returns its length, because a TCP client would otherwise keep waiting.
     #[cold]
-    fn later(
+    fn defer_query(
         &mut self,
-        answering: &Answering<R>,
-        ask: DeferredQuery,
-        ends: ExchangeEndpoints,
+        handler: &HandlerContext<R>,
+        deferred: DeferredQuery,
+        endpoints: ExchangeEndpoints,
         buf: &mut [u8],
     ) -> Option<usize> {
-        let query = header(&ask.query, ask.query.len())?;
-        if self.late >= LATE {
-            self.tally.counts[QueryEvent::DeferredDropped].increment();
+        let query = read_header(&deferred.query, deferred.query.len())?;
+        if self.deferred_count >= MAX_DEFERRED {
+            self.counters.counts[QueryEvent::DeferredDropped].increment();
         } else {
-            let errands = self.errands.get_or_insert_with(|| {
-                let (put, take) = mpsc::channel(LATE);
-                Errands { put, take }
+            let deferred_responses = self.deferred_responses.get_or_insert_with(|| {
+                let (tx, rx) = mpsc::channel(MAX_DEFERRED);
+                DeferredChannel { tx, rx }
             });
-            let back = Back { put: errands.put.clone(), answer: None };
-            self.late += 1; // until `back` reports the outcome, also of a question that the lane refuses
-            let way = |message: &[u8]| back.tell(message);
-            if answering.lane.put(Errand::new(ask, ends, way)) {
-                self.tally.counts[QueryEvent::Deferred].increment();
+            let reply_sender = DeferredReplySender { tx: deferred_responses.tx.clone(), response: None };
+            self.deferred_count += 1; // until `reply_sender` reports back, even if the queue rejects the query
+            let send_response = |message: &[u8]| reply_sender.send_response(message);
+            if handler.slow_path.try_enqueue(SlowPathJob::new(deferred, endpoints, send_response)) {
+                self.counters.counts[QueryEvent::Deferred].increment();
                 return None;
             }
-            self.tally.record_slow_path_full();
+            self.counters.record_slow_path_full();
         }
-        buf[..HEADER].copy_from_slice(&servfail(query));
-        Some(HEADER)
+        buf[..HEADER_LEN].copy_from_slice(&build_servfail(query));
+        Some(HEADER_LEN)
     }
 }
 
-/// The first message in `octets`, if it is complete.
-fn frame(octets: &[u8]) -> Option<&[u8]> {
-    let (prefix, rest) = octets.split_first_chunk()?;
+/// Returns the first length-prefixed message in `bytes`, without its prefix, if it is complete.
+fn first_complete_message(bytes: &[u8]) -> Option<&[u8]> {
+    let (prefix, rest) = bytes.split_first_chunk()?;
     rest.get(..usize::from(u16::from_be_bytes(*prefix)))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::frame;
+    use super::first_complete_message;
 
     #[test]
-    fn a_frame_is_taken_when_all_of_it_is_there() {
-        assert_eq!(frame(&[]), None);
-        assert_eq!(frame(&[0]), None);
-        assert_eq!(frame(&[0, 0]), Some(&[][..]));
-        assert_eq!(frame(&[0, 2, 7]), None);
-        assert_eq!(frame(&[0, 2, 7, 8, 0]), Some(&[7, 8][..]));
+    fn message_is_returned_only_when_complete() {
+        assert_eq!(first_complete_message(&[]), None);
+        assert_eq!(first_complete_message(&[0]), None);
+        assert_eq!(first_complete_message(&[0, 0]), Some(&[][..]));
+        assert_eq!(first_complete_message(&[0, 2, 7]), None);
+        assert_eq!(first_complete_message(&[0, 2, 7, 8, 0]), Some(&[7, 8][..]));
     }
 }

@@ -1,14 +1,15 @@
-//! TCP (RFC 7766), alone and under TLS and HTTP, on tokio. Each thread has its own listeners, connections and buffers.
+//! The TCP transport (RFC 7766) on tokio, plain or carrying TLS and HTTP. Each thread has its own listeners,
+//! connections and buffers.
 //!
-//! All queries that one read brings are answered with one write. An idle connection holds no buffer. For a client that
-//! does not read, the connection holds at most 16 KiB of answers plus one more, and up to 16 answers of the cold lane,
-//! and reads no queries meanwhile. When all seats are taken, a new connection replaces the one that has been idle the
-//! longest, so that connections that are merely held open lock nobody out.
+//! All queries from one read are answered with one write. An idle connection holds no buffer. If a client
+//! does not read, its connection holds at most 16 KiB of responses plus one more, and up to 16 slow path
+//! responses, and reads no queries in the meantime. At the connection limit, a new connection evicts the one
+//! that has been idle longest, so idle connections cannot lock other clients out.
 
+mod accept;
 mod connection;
-mod desk;
-mod encrypted;
-mod seats;
+mod connection_table;
+mod responder;
 
 use std::cell::RefCell;
 use std::io;
@@ -21,56 +22,58 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
-pub(super) use self::connection::End;
-pub(super) use self::desk::{Desk, answer};
-pub(super) use self::encrypted::HANDSHAKE;
-pub use self::encrypted::{DOT, Protocol};
-use self::seats::Seats;
-pub(super) use self::seats::client;
-use super::answering::{Answering, Respond};
-use super::proxied::is_among;
+pub(super) use self::accept::HANDSHAKE_TIMEOUT;
+pub use self::accept::{DOT_ALPN, StreamProtocol};
+pub(super) use self::connection::CloseReason;
+use self::connection_table::ConnectionTable;
+pub(super) use self::connection_table::client_key;
+pub(super) use self::responder::{ThreadResponder, answer_single_query};
+use super::handler::{HandlerContext, QueryHandler};
+use super::proxy_protocol::is_in_networks;
 use crate::base::metrics::{Counter, Exposition, MetricKind, counters, sum_counters};
 use crate::serving::answer::counters::QueryCounters;
 use crate::serving::answer::query_tap::ExchangeEndpoints;
 use crate::serving::answer::worker::{Transport, Worker};
 
-/// How long to pause accepting after the system refused a connection (no file descriptors, no memory), and one was closed to
-/// make room.
-const REST: Duration = Duration::from_millis(50);
+/// How long to pause after `accept` failed (out of file descriptors or memory) and a connection was evicted
+/// to free resources.
+const ACCEPT_ERROR_DELAY: Duration = Duration::from_millis(50);
 
-/// Limits for the connections of one thread, or of one socket of `net::quic`. `[tcp]` and `[https]` in steerdns.toml
-/// set the first three, and have defaults of their own.
+/// Limits for the connections of one thread, or of one `net::quic` socket. `[tcp]` and `[https]` in
+/// steerdns.toml set the first three, and have their own defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
-    /// The most connections; default 1,000. Keep the sum over all threads below the limit of open files.
-    pub connections: usize,
-    /// The most connections of one client (an IPv4 address, an IPv6 /56); default 100. Lower it where one client's connections
-    /// push out those of others; raise it where many resolvers share one address.
-    pub per_client: usize,
-    /// The longest time from the start of a connection, or its last query that got an answer, to the next such query; default
-    /// 10 s (RFC 7766 §6.2.3 leaves it to the server). Also ends connections that send an octet now and then.
-    pub idle: Duration,
-    /// How long a client may take to read an answer that does not fit into its window; default 10 s.
-    pub write: Duration,
-    /// How long connections may take to end when the server stops; default 2 s.
-    pub drain: Duration,
+pub struct ConnectionLimits {
+    /// The maximum number of connections; default 1,000. Keep the sum over all threads below the open file
+    /// limit.
+    pub max_connections: usize,
+    /// The maximum number of connections per client (an IPv4 address or IPv6 /56); default 100. Lower it if
+    /// one client's connections evict those of others; raise it if many resolvers share an address.
+    pub max_per_client: usize,
+    /// The maximum time from the start of a connection, or its last answered query, to the next answered
+    /// query; default 10 s (RFC 7766 §6.2.3 leaves it to the server). This also closes connections that only
+    /// trickle bytes.
+    pub idle_timeout: Duration,
+    /// How long a client may take to read a response that does not fit into its TCP window; default 10 s.
+    pub write_timeout: Duration,
+    /// How long connections may take to finish at shutdown; default 2 s.
+    pub drain_timeout: Duration,
 }
 
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits {
-            connections: 1000,
-            per_client: 100,
-            idle: Duration::from_secs(10),
-            write: Duration::from_secs(10),
-            drain: Duration::from_secs(2),
+impl Default for ConnectionLimits {
+    fn default() -> ConnectionLimits {
+        ConnectionLimits {
+            max_connections: 1000,
+            max_per_client: 100,
+            idle_timeout: Duration::from_secs(10),
+            write_timeout: Duration::from_secs(10),
+            drain_timeout: Duration::from_secs(2),
         }
     }
 }
 
 counters! {
-    /// What befalls TCP connections.
-    pub(super) enum ConnectionCount {
+    /// The TCP connection events that are counted.
+    pub(super) enum ConnectionEvent {
         Accepted: "accepted_total", "Connections accepted.";
         Evicted {cause = "evicted"}, Idle {cause = "idle"}, Stalled {cause = "stalled"}, Failed {cause = "failed"}:
             "closed_total",
@@ -83,140 +86,164 @@ counters! {
 /// The connection counters of one thread.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-pub struct Counts {
-    events: [Counter; ConnectionCount::LEN],
-    /// Connections that have ended, whatever the cause.
-    ended: Counter,
+pub struct ConnectionCounters {
+    events: [Counter; ConnectionEvent::LEN],
+    /// Connections that have closed for any reason.
+    closed: Counter,
 }
 
-impl Counts {
-    /// The number of open connections, over all threads.
-    pub fn open(all: &[Arc<Counts>]) -> u64 {
-        // Reads `ended` first, so that a connection that opens meanwhile cannot make the difference negative.
-        let ended: u64 = all.iter().map(|thread| thread.ended.count()).sum();
-        sum_counters(all, |thread| &thread.events)[ConnectionCount::Accepted].saturating_sub(ended)
+impl ConnectionCounters {
+    /// Returns the number of open connections across all threads.
+    pub fn count_open(threads: &[Arc<ConnectionCounters>]) -> u64 {
+        // Read `closed` first, so that a connection opened in the meantime cannot make the difference
+        // negative.
+        let closed: u64 = threads.iter().map(|thread| thread.closed.count()).sum();
+        sum_counters(threads, |thread| &thread.events)[ConnectionEvent::Accepted].saturating_sub(closed)
     }
 
-    /// Writes the sums over all threads as metrics, whose names begin with `prefix`.
-    pub fn write(all: &[Arc<Counts>], prefix: &str, text: &mut Exposition) {
+    /// Writes the totals over all threads as Prometheus metrics whose names start with `prefix`.
+    pub fn write_metrics(threads: &[Arc<ConnectionCounters>], prefix: &str, text: &mut Exposition) {
         text.family(&format!("{prefix}connections"), MetricKind::Gauge, "Connections open now.")
-            .add_sample(&[], Counts::open(all));
-        ConnectionCount::write(text, prefix, &[([], sum_counters(all, |thread| &thread.events))]);
+            .add_sample(&[], ConnectionCounters::count_open(threads));
+        ConnectionEvent::write(text, prefix, &[([], sum_counters(threads, |thread| &thread.events))]);
     }
 }
 
-/// What the accepting tasks of a thread share.
-struct House<R> {
-    desk: Rc<RefCell<Desk<R>>>,
-    seats: Rc<RefCell<Seats>>,
-    limits: Limits,
-    counts: Arc<Counts>,
+/// State shared by the accept tasks of one thread.
+struct AcceptorState<R> {
+    responder: Rc<RefCell<ThreadResponder<R>>>,
+    connections: Rc<RefCell<ConnectionTable>>,
+    limits: ConnectionLimits,
+    counters: Arc<ConnectionCounters>,
     draining: watch::Receiver<bool>,
 }
 
-/// A listener, the counters of its family, and what its connections speak.
-pub type Listener = (TcpListener, Arc<QueryCounters>, Protocol);
+/// A TCP listener, the query counters of its IP family, and its protocol.
+pub type StreamListener = (TcpListener, Arc<QueryCounters>, StreamProtocol);
 
-/// Answers on `listeners` until it must stop, then until all connections have their answers or [`Limits::drain`] is over.
-/// Blocks, so give it a thread.
-pub fn serve<R: Respond>(
-    listeners: Vec<Listener>,
-    answering: &Answering<R>,
+/// Serves connections from `listeners` until shutdown, then waits up to [`ConnectionLimits::drain_timeout`]
+/// for pending responses to be sent. Blocks, so run it on its own thread.
+pub fn serve<R: QueryHandler>(
+    listeners: Vec<StreamListener>,
+    handler: &HandlerContext<R>,
     worker: Worker,
-    limits: Limits,
-    counts: Arc<Counts>,
+    limits: ConnectionLimits,
+    connection_counters: Arc<ConnectionCounters>,
 ) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     LocalSet::new().block_on(&runtime, async {
         let (drain, draining) = watch::channel(false);
-        let house = Rc::new(House {
-            desk: Rc::new(RefCell::new(Desk::new(answering.clone(), worker))),
-            seats: Rc::default(),
+        let state = Rc::new(AcceptorState {
+            responder: Rc::new(RefCell::new(ThreadResponder::new(handler.clone(), worker))),
+            connections: Rc::default(),
             limits,
-            counts,
+            counters: connection_counters,
             draining,
         });
-        let mut accepting = Vec::new();
-        for (listener, tally, protocol) in listeners {
+        let mut accept_tasks = Vec::new();
+        for (listener, query_counters, protocol) in listeners {
             let listener = tokio::net::TcpListener::from_std(listener)?;
-            accepting.push(spawn_local(accept(listener, tally, protocol, Rc::clone(&house))));
+            accept_tasks.push(spawn_local(accept_connections(
+                listener,
+                query_counters,
+                protocol,
+                Rc::clone(&state),
+            )));
         }
-        answering.until_stopped().await;
-        for task in accepting {
+        handler.wait_for_stop().await;
+        for task in accept_tasks {
             task.abort();
             let _ = task.await;
         }
         drain.send_replace(true);
-        let connections = house.seats.borrow_mut().all();
-        let ended = async {
+        let connections = state.connections.borrow_mut().take_all_tasks();
+        let closed = async {
             for connection in connections {
                 let _ = connection.await;
             }
         };
-        // Connections that have not ended by then end with this thread.
-        let _ = timeout(limits.drain, ended).await;
+        // Any connections still open by then close with this thread.
+        let _ = timeout(limits.drain_timeout, closed).await;
         Ok(())
     })
 }
 
-/// Accepts connections and seats them.
-async fn accept<R: Respond>(
+/// Accepts connections and spawns a task for each, evicting idle connections to stay within the limits.
+async fn accept_connections<R: QueryHandler>(
     listener: tokio::net::TcpListener,
-    tally: Arc<QueryCounters>,
-    protocol: Protocol,
-    house: Rc<House<R>>,
+    query_counters: Arc<QueryCounters>,
+    protocol: StreamProtocol,
+    state: Rc<AcceptorState<R>>,
 ) {
-    let (seats, counts) = (&house.seats, &house.counts);
+    let (table, connection_counters) = (&state.connections, &state.counters);
     let transport = match protocol {
-        Protocol::Tcp => Transport::Tcp,
-        Protocol::Tls(..) => Transport::Tls,
-        Protocol::Http(..) => Transport::Https,
+        StreamProtocol::Tcp => Transport::Tcp,
+        StreamProtocol::Tls(..) => Transport::Tls,
+        StreamProtocol::Http(..) => Transport::Https,
     };
     loop {
         let (socket, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
             Err(_) => {
-                counts.events[ConnectionCount::AcceptFailed].increment();
-                let idlest = seats.borrow_mut().idlest();
-                evict(idlest, counts).await;
-                sleep(REST).await;
+                connection_counters.events[ConnectionEvent::AcceptFailed].increment();
+                let idlest = table.borrow_mut().remove_longest_idle();
+                evict_connection(idlest, connection_counters).await;
+                sleep(ACCEPT_ERROR_DELAY).await;
                 continue;
             }
         };
-        // Answers are written whole, so there is nothing to wait for.
+        // Responses are written in one piece, so Nagle's algorithm would only add delay.
         let _ = socket.set_nodelay(true);
-        let mut limits = house.limits;
-        if is_among(peer.ip(), protocol.proxies()) {
-            // All clients behind a proxy have its address.
-            limits.per_client = limits.connections;
+        let mut limits = state.limits;
+        if is_in_networks(peer.ip(), protocol.trusted_proxies()) {
+            // All clients behind a proxy share its address.
+            limits.max_per_client = limits.max_connections;
         }
-        let in_the_way = seats.borrow_mut().in_the_way(peer.ip(), &limits);
-        evict(in_the_way, counts).await;
-        // Read once for each connection. It fails only where the connection is gone already.
-        let ends = ExchangeEndpoints { peer, local: socket.local_addr().unwrap_or(peer), transport };
-        let (tally, protocol, own) = (Arc::clone(&tally), protocol.clone(), Rc::clone(&house));
-        seats::seat(seats, peer.ip(), now(), counts, |seat| async move {
-            match encrypted::run(socket, ends, protocol, tally, &own, &seat).await {
-                End::Idle => seat.counts()[ConnectionCount::Idle].increment(),
-                End::Stalled => seat.counts()[ConnectionCount::Stalled].increment(),
-                End::Failed => seat.counts()[ConnectionCount::Failed].increment(),
-                End::Theirs | End::Drained => {}
-            }
-        });
+        let victim = table.borrow_mut().evict_to_admit(peer.ip(), &limits);
+        evict_connection(victim, connection_counters).await;
+        // Read once per connection. This fails only if the connection is already gone.
+        let endpoints = ExchangeEndpoints { peer, local: socket.local_addr().unwrap_or(peer), transport };
+        let (query_counters, protocol, task_state) =
+            (Arc::clone(&query_counters), protocol.clone(), Rc::clone(&state));
+        connection_table::spawn_connection(
+            table,
+            peer.ip(),
+            monotonic_now(),
+            connection_counters,
+            |slot| async move {
+                match accept::serve_connection(
+                    socket,
+                    endpoints,
+                    protocol,
+                    query_counters,
+                    &task_state,
+                    &slot,
+                )
+                .await
+                {
+                    CloseReason::Idle => slot.event_counters()[ConnectionEvent::Idle].increment(),
+                    CloseReason::Stalled => slot.event_counters()[ConnectionEvent::Stalled].increment(),
+                    CloseReason::HandshakeFailed => {
+                        slot.event_counters()[ConnectionEvent::Failed].increment()
+                    }
+                    CloseReason::ClientClosed | CloseReason::Drained => {}
+                }
+            },
+        );
     }
 }
 
-pub(super) fn now() -> Instant {
+pub(super) fn monotonic_now() -> Instant {
     #[expect(clippy::disallowed_methods, reason = "a transport is where time comes from")]
     Instant::now()
 }
 
-/// Ends a connection to free its seat.
-async fn evict(connection: Option<JoinHandle<()>>, counts: &Counts) {
+/// Aborts the task of `connection`, if any, waits for it to end, and counts the eviction.
+async fn evict_connection(connection: Option<JoinHandle<()>>, connection_counters: &ConnectionCounters) {
     if let Some(connection) = connection {
         connection.abort();
         let _ = connection.await;
-        counts.events[ConnectionCount::Evicted].increment();
+        connection_counters.events[ConnectionEvent::Evicted].increment();
     }
 }

@@ -1,14 +1,15 @@
-//! UDP on Linux: a thread and a socket for each core, many datagrams for each system call, and answers written over their queries.
+//! The Linux UDP transport: one thread and socket per core, many datagrams per system call, and responses
+//! written in place over their queries.
 //!
 //! ```text
-//! recvmmsg  waits for the first datagram, takes what else is there
-//!   one Snapshot, one clock reading; all questions are read
-//!   respond   each in its own buffer; what gets no answer moves behind what does
-//! sendmmsg  the run of answers
+//! recvmmsg  waits for the first datagram, then takes all that are queued
+//!   one Snapshot, one clock reading; all questions are parsed
+//!   respond   each in its own buffer; datagrams without a response move behind the others
+//! sendmmsg  the contiguous run of responses
 //! ```
 //!
-//! The program has `unsafe` code here, in `batch` (memory shared with the kernel) and `options` (socket options that socket2
-//! lacks), in `xdp::kernel`, and in `server::upkeep` (settings of the allocator).
+//! The crate's `unsafe` code is here, in `batch` (memory shared with the kernel) and `options` (socket
+//! options that socket2 lacks), in `xdp::kernel`, and in `server::upkeep` (allocator settings).
 
 pub(super) mod batch;
 pub mod options;
@@ -22,223 +23,242 @@ use std::time::Duration;
 
 use socket2::{MsgHdr, SockRef};
 
-use self::batch::{BATCH, Batch, LARGE, USUAL};
-use super::answering::{Action, Answering, Clocks, Respond, servfail};
-use super::errand::Errand;
-use super::panics::{MakesAnswers, Saved};
+use self::batch::{BATCH_SIZE, DEFAULT_BUFFER_LEN, LARGE_BUFFER_LEN, MmsgBatch};
+use super::deferred::SlowPathJob;
+use super::handler::{CachedClock, HandlerContext, QueryAction, QueryHandler, build_servfail};
+use super::panics::{HandlerPanicGuard, SavedPacket};
 use crate::serving::answer::counters::{QueryCounters, QueryEvent};
 use crate::serving::answer::prefetch::BatchPrefetcher;
 use crate::serving::answer::query_tap::ExchangeEndpoints;
 use crate::serving::answer::worker::{DeferredQuery, QueryTime, ReplyAction, Transport, Worker};
 
-/// The pause after a failure to receive, to avoid a busy loop.
-const PAUSE: Duration = Duration::from_millis(10);
+/// The delay after a receive error, to avoid a busy loop.
+const RECV_ERROR_DELAY: Duration = Duration::from_millis(10);
 
-/// Answers on `socket` until it must stop. Blocks, so give it a thread.
+/// Answers UDP queries on `socket` in batches until shutdown. Blocks, so run it on its own thread.
 ///
-/// The socket must come from [`listen::bind`](super::listen::bind), whose read timeout bounds how late it notices a stop.
-/// `octets` is the greatest length of a query or an answer.
-pub fn serve<R: Respond>(
+/// The socket must come from [`listen::bind_listeners`](super::listen::bind_listeners), whose read timeout
+/// bounds how long it takes to notice shutdown. `max_message_len` is the maximum length of a query or
+/// response in bytes.
+pub fn serve<R: QueryHandler>(
     socket: &Arc<UdpSocket>,
-    answering: &Answering<R>,
+    handler: &HandlerContext<R>,
     worker: Worker,
-    tally: &QueryCounters,
-    octets: usize,
+    counters: &QueryCounters,
+    max_message_len: usize,
 ) -> io::Result<()> {
-    let (local, usual) = (socket.local_addr()?, octets <= USUAL);
-    if usual {
-        run(Batch::<USUAL>::new(local), socket, answering, worker, tally)
+    let (local, fits_default) = (socket.local_addr()?, max_message_len <= DEFAULT_BUFFER_LEN);
+    if fits_default {
+        run_batch_loop(MmsgBatch::<DEFAULT_BUFFER_LEN>::new(local), socket, handler, worker, counters)
     } else {
-        run(Batch::<LARGE>::new(local), socket, answering, worker, tally)
+        run_batch_loop(MmsgBatch::<LARGE_BUFFER_LEN>::new(local), socket, handler, worker, counters)
     }
 }
 
-fn run<R: Respond, const BUFFER: usize>(
-    mut batch: Batch<BUFFER>,
+/// Receives, answers and sends batches of datagrams on `socket` until shutdown.
+fn run_batch_loop<R: QueryHandler, const BUFFER: usize>(
+    mut batch: MmsgBatch<BUFFER>,
     socket: &Arc<UdpSocket>,
-    answering: &Answering<R>,
+    handler: &HandlerContext<R>,
     mut worker: Worker,
-    tally: &QueryCounters,
+    counters: &QueryCounters,
 ) -> io::Result<()> {
-    let mut clocks = Clocks::looked_at();
-    let mut ahead = BatchPrefetcher::new(BATCH);
-    while !answering.stopped() {
+    let mut clock = CachedClock::start();
+    let mut prefetch = BatchPrefetcher::new(BATCH_SIZE);
+    while !handler.is_stopping() {
         let received = match batch.receive(socket) {
             Ok(received) => received,
             Err(error) => {
                 if !matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) {
-                    tally.counts[QueryEvent::ReceiveFailed].increment();
-                    thread::park_timeout(PAUSE);
+                    counters.counts[QueryEvent::ReceiveFailed].increment();
+                    thread::park_timeout(RECV_ERROR_DELAY);
                 }
                 continue;
             }
         };
-        answer_all(&mut batch, received, socket, answering, &mut worker, &mut ahead, tally, clocks.now());
-        batch.send(socket, tally);
+        answer_batch(
+            &mut batch,
+            received,
+            socket,
+            handler,
+            &mut worker,
+            &mut prefetch,
+            counters,
+            clock.now(),
+        );
+        batch.send_responses(socket, counters);
     }
     Ok(())
 }
 
-/// Received datagrams, each in a buffer in which its answer is written: those of a socket, or frames of XDP.
-pub(super) trait Datagrams {
-    /// The datagram at `at`: its sender, its length, and its buffer, which may be written to beyond that. `None` where it was
-    /// longer than the buffer, or no answer can reach the sender.
-    fn query(&mut self, at: usize) -> Option<(IpAddr, usize, &mut [u8])>;
+/// A batch of received datagrams from a socket or XDP. Each response is written into its query's buffer.
+pub(super) trait DatagramBatch {
+    /// Returns the sender, length and whole buffer of datagram `index`. The buffer may be written beyond that
+    /// length. Returns `None` if the datagram was truncated, or no response can reach the sender.
+    fn query_mut(&mut self, index: usize) -> Option<(IpAddr, usize, &mut [u8])>;
 
-    /// Keeps the first `len` octets of the buffer at `at` as an answer. That may move the datagrams up to `at`.
-    fn keep(&mut self, at: usize, len: usize);
+    /// Marks the first `len` bytes of buffer `index` as a response to send. This may reorder the datagrams up
+    /// to `index`.
+    fn commit_response(&mut self, index: usize, len: usize);
 
-    /// Writes to the start of the buffer at `at`.
-    fn write(&mut self, at: usize, octets: &[u8]);
+    /// Copies `bytes` to the start of buffer `index`.
+    fn write_buffer(&mut self, index: usize, bytes: &[u8]);
 
-    /// Client and server of the datagram at `at`.
-    fn ends(&self, at: usize) -> Option<ExchangeEndpoints>;
+    /// Returns the client and server addresses of datagram `index`.
+    fn endpoints(&self, index: usize) -> Option<ExchangeEndpoints>;
 
-    /// The control message that makes an answer leave the socket from the address that was queried; may be empty where the socket
-    /// has only one address.
-    fn control(&self, at: usize) -> Box<[u8]>;
+    /// Returns the control message that sends a response from the address to which datagram `index` was sent.
+    /// It may be empty if the socket has only one address.
+    fn control_message(&self, index: usize) -> Box<[u8]>;
 }
 
-/// Answers the first `received` datagrams, at most [`BATCH`]. The cold lane's answers leave by `socket`.
+/// Answers the first `received` datagrams of `batch`, at most [`BATCH_SIZE`]. Slow path responses are sent
+/// later through `socket`.
 #[inline(always)]
 #[expect(clippy::too_many_arguments, reason = "one batch's whole world, taken apart once")]
-pub(super) fn answer_all<R: Respond>(
-    batch: &mut impl Datagrams,
+pub(super) fn answer_batch<R: QueryHandler>(
+    batch: &mut impl DatagramBatch,
     received: usize,
     socket: &Arc<UdpSocket>,
-    answering: &Answering<R>,
+    handler: &HandlerContext<R>,
     worker: &mut Worker,
-    ahead: &mut BatchPrefetcher,
-    tally: &QueryCounters,
+    prefetch: &mut BatchPrefetcher,
+    counters: &QueryCounters,
     now: QueryTime,
 ) {
-    if worker.tap.as_mut().is_some_and(|witness| witness.may_sample_batch(received)) {
-        answer_watched(batch, received, socket, answering, worker, tally, now);
+    if worker.tap.as_mut().is_some_and(|tap| tap.may_sample_batch(received)) {
+        answer_batch_tapped(batch, received, socket, handler, worker, counters, now);
     } else {
-        answer(batch, received, socket, answering, worker, ahead, tally, now);
+        answer_batch_untapped(batch, received, socket, handler, worker, prefetch, counters, now);
     }
 }
 
-/// Answers a batch. After a panic, answers that query with SERVFAIL and continues with the next one.
+/// Answers the first `received` datagrams on the fast path, without the query tap. After a panic, responds to
+/// that query with SERVFAIL and continues with the next.
 #[expect(clippy::too_many_arguments, reason = "one batch's whole world, taken apart once")]
-fn answer<R: Respond>(
-    batch: &mut impl Datagrams,
+fn answer_batch_untapped<R: QueryHandler>(
+    batch: &mut impl DatagramBatch,
     received: usize,
     socket: &Arc<UdpSocket>,
-    answering: &Answering<R>,
+    handler: &HandlerContext<R>,
     worker: &mut Worker,
-    ahead: &mut BatchPrefetcher,
-    tally: &QueryCounters,
+    prefetch: &mut BatchPrefetcher,
+    counters: &QueryCounters,
     now: QueryTime,
 ) {
-    let snapshot = answering.live.load();
-    let _makes = MakesAnswers::begin();
-    let reading = AssertUnwindSafe(|| {
-        for at in 0..received {
-            if let Some((_, len, buf)) = batch.query(at) {
-                ahead.parse_query(at, buf, len);
+    let snapshot = handler.snapshot_cell.load();
+    let _guard = HandlerPanicGuard::enter();
+    let prefetch_all = AssertUnwindSafe(|| {
+        for index in 0..received {
+            if let Some((_, len, buf)) = batch.query_mut(index) {
+                prefetch.parse_query(index, buf, len);
             }
         }
-        ahead.prefetch(&snapshot.plan, received);
+        prefetch.prefetch(&snapshot.plan, received);
     });
-    if catch_unwind(reading).is_err() {
-        ahead.discard_parsed(); // it panics again when it is answered, and is handled there
+    if catch_unwind(prefetch_all).is_err() {
+        prefetch.discard_parsed(); // the query panics again when it is answered, and is handled there
     }
-    let (mut at, mut saved) = (0, Saved::NONE);
-    while at < received {
-        // Catches panics once for the whole batch, and again only after one occurred. A Worker holds counters and a Batch
-        // octets, so both are valid even after a panic.
-        let rest = AssertUnwindSafe(|| {
-            while at < received {
-                let Some((peer, len, buf)) = batch.query(at) else {
-                    tally.counts[QueryEvent::Dropped].increment();
-                    at += 1;
+    let (mut index, mut saved) = (0, SavedPacket::EMPTY);
+    while index < received {
+        // Catch panics once for the whole batch, and again only after one has occurred. The worker holds only
+        // counters and the batch only bytes, so both are valid after a panic.
+        let answer_remaining = AssertUnwindSafe(|| {
+            while index < received {
+                let Some((peer, len, buf)) = batch.query_mut(index) else {
+                    counters.counts[QueryEvent::Dropped].increment();
+                    index += 1;
                     continue;
                 };
-                let Some(packet) = Saved::of(buf, len) else {
-                    tally.counts[QueryEvent::Dropped].increment();
-                    at += 1;
+                let Some(packet) = SavedPacket::capture(buf, len) else {
+                    counters.counts[QueryEvent::Dropped].increment();
+                    index += 1;
                     continue;
                 };
                 saved = packet;
-                ahead.hand_to_worker(at, worker);
-                match (answering.respond)(&snapshot, worker, now, buf, len, peer, Transport::Udp) {
-                    ReplyAction::Send(len, fact) => {
-                        tally.record_response(&fact);
-                        // Samples one query of each batch, which is enough to see where queries come from.
-                        if at + 1 == received && fact.decision.is_some() {
-                            tally.recent_clients.record_query(&snapshot.plan, worker, peer, now.unix_secs);
+                prefetch.hand_to_worker(index, worker);
+                match (handler.respond)(&snapshot, worker, now, buf, len, peer, Transport::Udp) {
+                    ReplyAction::Send(len, info) => {
+                        counters.record_response(&info);
+                        // Sample one query per batch, which is enough to see where queries come from.
+                        if index + 1 == received && info.decision.is_some() {
+                            counters.recent_clients.record_query(&snapshot.plan, worker, peer, now.unix_secs);
                         }
-                        batch.keep(at, len);
+                        batch.commit_response(index, len);
                     }
-                    ReplyAction::Drop => tally.counts[QueryEvent::Dropped].increment(),
-                    ReplyAction::RateLimited => tally.counts[QueryEvent::RateLimited].increment(),
-                    ReplyAction::Defer(ask) => later(batch, at, ask, socket, answering, tally),
-                    ReplyAction::Stream(_) => tally.counts[QueryEvent::Dropped].increment(), // there is none over UDP
+                    ReplyAction::Drop => counters.counts[QueryEvent::Dropped].increment(),
+                    ReplyAction::RateLimited => counters.counts[QueryEvent::RateLimited].increment(),
+                    ReplyAction::Defer(deferred) => {
+                        defer_query(batch, index, deferred, socket, handler, counters)
+                    }
+                    ReplyAction::Stream(_) => counters.counts[QueryEvent::Dropped].increment(), // UDP carries no zone transfers
                 }
-                at += 1;
+                index += 1;
             }
         });
-        if catch_unwind(rest).is_err() {
-            tally.record_panic();
-            if let Some((_, _, buf)) = batch.query(at) {
-                answering.panics.tell(&saved, buf);
+        if catch_unwind(answer_remaining).is_err() {
+            counters.record_panic();
+            if let Some((_, _, buf)) = batch.query_mut(index) {
+                handler.panic_log.log_panic(&saved, buf);
             }
-            batch.write(at, &servfail(saved.header));
-            batch.keep(at, saved.header.len());
-            at += 1;
+            batch.write_buffer(index, &build_servfail(saved.header));
+            batch.commit_response(index, saved.header.len());
+            index += 1;
         }
     }
 }
 
-/// Answers a batch one by one, like other transports, since an observer (dnstap, the query log) may want a query.
+/// Answers the first `received` datagrams one at a time, as other transports do, so that the query tap
+/// (dnstap, query log) can observe them.
 #[cold]
-fn answer_watched<R: Respond>(
-    batch: &mut impl Datagrams,
+fn answer_batch_tapped<R: QueryHandler>(
+    batch: &mut impl DatagramBatch,
     received: usize,
     socket: &Arc<UdpSocket>,
-    answering: &Answering<R>,
+    handler: &HandlerContext<R>,
     worker: &mut Worker,
-    tally: &QueryCounters,
+    counters: &QueryCounters,
     now: QueryTime,
 ) {
-    let snapshot = answering.live.load();
-    for at in 0..received {
-        let ends = batch.ends(at);
-        let (Some(ends), Some((_, len, buf))) = (ends, batch.query(at)) else {
-            tally.counts[QueryEvent::Dropped].increment();
+    let snapshot = handler.snapshot_cell.load();
+    for index in 0..received {
+        let endpoints = batch.endpoints(index);
+        let (Some(endpoints), Some((_, len, buf))) = (endpoints, batch.query_mut(index)) else {
+            counters.counts[QueryEvent::Dropped].increment();
             continue;
         };
-        match answering.answer(&snapshot, worker, tally, now, buf, len, ends) {
-            Action::Answer(len) => batch.keep(at, len),
-            Action::Later(ask) => later(batch, at, ask, socket, answering, tally),
-            Action::Nothing | Action::Transfer(_) => {} // there is no transfer over UDP
+        match handler.handle_query(&snapshot, worker, counters, now, buf, len, endpoints) {
+            QueryAction::Respond(len) => batch.commit_response(index, len),
+            QueryAction::Defer(deferred) => defer_query(batch, index, deferred, socket, handler, counters),
+            QueryAction::Discard | QueryAction::Transfer(_) => {} // UDP carries no zone transfers
         }
     }
 }
 
+/// Hands the query of datagram `index` to the slow path, which responds through `socket`. Drops and counts it
+/// if the queue is full.
 #[cold]
-fn later<R: Respond>(
-    batch: &impl Datagrams,
-    at: usize,
-    ask: DeferredQuery,
+fn defer_query<R: QueryHandler>(
+    batch: &impl DatagramBatch,
+    index: usize,
+    deferred: DeferredQuery,
     socket: &Arc<UdpSocket>,
-    answering: &Answering<R>,
-    tally: &QueryCounters,
+    handler: &HandlerContext<R>,
+    counters: &QueryCounters,
 ) {
-    let (Some(ends), control) = (batch.ends(at), batch.control(at)) else { return };
+    let (Some(endpoints), control) = (batch.endpoints(index), batch.control_message(index)) else { return };
     let socket = Arc::clone(socket);
-    // An answer that cannot be sent is lost like any datagram: the client retries.
-    let way = move |message: &[u8]| drop(send_one(&socket, ends.peer, &control, message));
-    if answering.lane.put(Errand::new(ask, ends, way)) {
-        tally.counts[QueryEvent::Deferred].increment();
+    // A response that cannot be sent is lost like any datagram, and the client retries.
+    let send_response = move |message: &[u8]| drop(send_datagram(&socket, endpoints.peer, &control, message));
+    if handler.slow_path.try_enqueue(SlowPathJob::new(deferred, endpoints, send_response)) {
+        counters.counts[QueryEvent::Deferred].increment();
     } else {
-        tally.record_slow_path_full();
+        counters.record_slow_path_full();
     }
 }
 
-/// Sends one answer from the address that was queried.
-pub(super) fn send_one(
+/// Sends one response to `peer` without blocking. The `control` message selects the source address.
+pub(super) fn send_datagram(
     socket: &UdpSocket,
     peer: SocketAddr,
     control: &[u8],

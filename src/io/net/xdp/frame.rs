@@ -1,103 +1,117 @@
-//! Reads the Ethernet, IP and UDP headers of a query, and turns them into those of its answer.
+//! Parses the Ethernet, IP and UDP headers of a query, and rewrites them for its response.
 //!
 //! ```text
-//! destination, source (6 octets each) | up to 2 VLAN tags (4 each) | EtherType | IPv4 (20) or IPv6 (40) | UDP (8) | DNS message
+//! destination, source (6 bytes each) | up to 2 VLAN tags (4 each) | EtherType | IPv4 (20) or IPv6 (40) | UDP (8) | DNS message
 //! ```
 //!
-//! These frames bypass the kernel, so the reader makes the kernel's checks: lengths, checksums, and sources that cannot be on a wire.
+//! These frames bypass the kernel, so the parser performs the kernel's checks: lengths, checksums and martian
+//! source addresses.
 
 use std::net::{IpAddr, SocketAddr};
 
 /// The EtherTypes of VLAN tags: IEEE 802.1Q and 802.1ad.
-pub const TAG_TYPES: [u16; 2] = [0x8100, 0x88a8];
-/// The most VLAN tags of a frame.
-pub const TAGS_MAX: usize = 2;
+pub const VLAN_ETHERTYPES: [u16; 2] = [0x8100, 0x88a8];
+/// The maximum number of VLAN tags in a frame.
+pub const MAX_VLAN_TAGS: usize = 2;
 /// The EtherType of IPv4.
-pub const IPV4_TYPE: u16 = 0x0800;
+pub const ETHERTYPE_IPV4: u16 = 0x0800;
 /// The EtherType of IPv6.
-pub const IPV6_TYPE: u16 = 0x86dd;
+pub const ETHERTYPE_IPV6: u16 = 0x86dd;
 /// The IP protocol number of UDP.
 pub const UDP_PROTOCOL: u8 = 17;
-/// The first octet of an IPv4 header without options.
-pub const PLAIN_IPV4: u8 = 0x45;
-/// The bits of an IPv4 header's fourth word that only fragments have: MF and the offset.
+/// The first byte (version and IHL) of an IPv4 header without options.
+pub const IPV4_VERSION_IHL: u8 = 0x45;
+/// The bits in the fourth 16-bit word of an IPv4 header that are set only in fragments: MF and the offset.
 pub const FRAGMENT_BITS: u16 = 0x3fff;
 
-/// Octets of an Ethernet header without tags.
-pub const ETHERNET: usize = 14;
-/// Octets of a VLAN tag.
-pub const TAG: usize = 4;
-/// Octets of an IPv4 header without options.
-pub const IPV4: usize = 20;
-/// Octets of an IPv6 header.
-pub const IPV6: usize = 40;
-/// Octets of a UDP header.
-pub const UDP: usize = 8;
-/// Octets of the shortest Ethernet frame, without its check sequence. Not every driver pads what AF_XDP sends.
-const FRAME_MIN: usize = 60;
-/// The TTL and hop limit of answers: Linux's default.
-const HOPS: u8 = 64;
+/// The length of an Ethernet header without VLAN tags.
+pub const ETHERNET_HEADER_LEN: usize = 14;
+/// The length of a VLAN tag.
+pub const VLAN_TAG_LEN: usize = 4;
+/// The length of an IPv4 header without options.
+pub const IPV4_HEADER_LEN: usize = 20;
+/// The length of an IPv6 header.
+pub const IPV6_HEADER_LEN: usize = 40;
+/// The length of a UDP header.
+pub const UDP_HEADER_LEN: usize = 8;
+/// The minimum length of an Ethernet frame, without its check sequence. Not every driver pads what AF_XDP
+/// sends.
+const MIN_FRAME_LEN: usize = 60;
+/// The TTL and hop limit of responses: the Linux default.
+const HOP_LIMIT: u8 = 64;
 
-/// A valid UDP datagram in an Ethernet frame.
+/// The addresses and payload position of a valid UDP datagram in an Ethernet frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Datagram {
+pub struct UdpFrame {
     /// The source.
     pub peer: SocketAddr,
     /// The destination.
     pub local: SocketAddr,
     /// The offset of the payload in the frame.
-    pub payload_at: usize,
-    /// Octets of the payload.
-    pub len: usize,
+    pub payload_offset: usize,
+    /// The length of the payload in bytes.
+    pub payload_len: usize,
 }
 
-impl Datagram {
-    /// Reads a frame. `None`: it is no whole UDP datagram in a plain IP packet, a checksum is wrong, or no host can be its sender.
+impl UdpFrame {
+    /// Parses an Ethernet frame. Returns `None` unless it holds a complete UDP datagram in a plain IP packet,
+    /// with valid checksums and a possible source address.
     #[inline]
-    pub fn read(frame: &[u8]) -> Option<Datagram> {
-        let mut ip_at = ETHERNET;
-        while ip_at < ETHERNET + TAGS_MAX * TAG && TAG_TYPES.contains(&word(frame, ip_at - 2)?) {
-            ip_at += TAG;
+    pub fn parse(frame: &[u8]) -> Option<UdpFrame> {
+        let mut ip_offset = ETHERNET_HEADER_LEN;
+        while ip_offset < ETHERNET_HEADER_LEN + MAX_VLAN_TAGS * VLAN_TAG_LEN
+            && VLAN_ETHERTYPES.contains(&read_u16_be(frame, ip_offset - 2)?)
+        {
+            ip_offset += VLAN_TAG_LEN;
         }
-        let packet = frame.get(ip_at..)?;
-        let (from, to, header, udp) = match word(frame, ip_at - 2)? {
-            IPV4_TYPE => ipv4(packet)?,
-            IPV6_TYPE => ipv6(packet)?,
+        let packet = frame.get(ip_offset..)?;
+        let (source, destination, header, udp) = match read_u16_be(frame, ip_offset - 2)? {
+            ETHERTYPE_IPV4 => parse_ipv4(packet)?,
+            ETHERTYPE_IPV6 => parse_ipv6(packet)?,
             _ => return None,
         };
-        let udp = udp.get(..usize::from(word(udp, 4)?))?;
-        let len = udp.len().checked_sub(UDP)?;
-        let is_from_group = frame[6] & 1 != 0;
-        if is_from_group || is_martian(from) || from == to || !is_intact(header, udp) {
+        let udp = udp.get(..usize::from(read_u16_be(udp, 4)?))?;
+        let payload_len = udp.len().checked_sub(UDP_HEADER_LEN)?;
+        let is_multicast_source = frame[6] & 1 != 0;
+        if is_multicast_source
+            || is_martian(source)
+            || source == destination
+            || !has_valid_udp_checksum(header, udp)
+        {
             return None;
         }
-        let (peer, local) = (SocketAddr::new(from, word(udp, 0)?), SocketAddr::new(to, word(udp, 2)?));
-        Some(Datagram { peer, local, payload_at: ip_at + header.len() + UDP, len })
+        let (peer, local) = (
+            SocketAddr::new(source, read_u16_be(udp, 0)?),
+            SocketAddr::new(destination, read_u16_be(udp, 2)?),
+        );
+        Some(UdpFrame { peer, local, payload_offset: ip_offset + header.len() + UDP_HEADER_LEN, payload_len })
     }
 
-    /// Octets of the IP packet that carries an answer of `len` octets: what the MTU limits.
+    /// Returns the length of the IP packet that carries a response of `payload_len` bytes. This is what the
+    /// MTU limits.
     #[inline]
-    pub fn packet_len(&self, len: usize) -> usize {
-        self.ip_len() + UDP + len
+    pub fn ip_packet_len(&self, payload_len: usize) -> usize {
+        self.ip_header_len() + UDP_HEADER_LEN + payload_len
     }
 
-    /// Rewrites the headers of the query's frame for the answer of `len` octets that is now at `payload_at`, and returns the frame's
-    /// length. VLAN tags stay. `id` is the identification of an IPv4 packet.
+    /// Rewrites the query's headers in `frame` for a response of `payload_len` bytes, which must already be
+    /// at `payload_offset`. Returns the new frame length. VLAN tags are preserved. `id` is the IPv4
+    /// identification.
     ///
     /// # Panics
-    /// If `frame` has no room for the answer, or for a frame of 60 octets.
+    /// Panics if `frame` is too short for the response, or for a 60-byte frame.
     #[inline]
-    pub fn turn(&self, frame: &mut [u8], len: usize, id: u16) -> usize {
-        let (end, ip_len) = (self.payload_at + len, self.ip_len());
+    pub fn rewrite_as_response(&self, frame: &mut [u8], payload_len: usize, id: u16) -> usize {
+        let (end, ip_len) = (self.payload_offset + payload_len, self.ip_header_len());
         swap_halves(&mut frame[..12]);
-        let (header, udp) = frame[self.payload_at - UDP - ip_len..end].split_at_mut(ip_len);
+        let (header, udp) = frame[self.payload_offset - UDP_HEADER_LEN - ip_len..end].split_at_mut(ip_len);
         let [udp_high, udp_low] = (udp.len() as u16).to_be_bytes();
         if self.local.is_ipv4() {
             let ([high, low], [id_high, id_low]) =
-                (((IPV4 + udp.len()) as u16).to_be_bytes(), id.to_be_bytes());
-            // Without DF, as from the sockets (`udp::options`).
+                (((IPV4_HEADER_LEN + udp.len()) as u16).to_be_bytes(), id.to_be_bytes());
+            // DF is not set, as with the sockets (`udp::options`).
             header[..12].copy_from_slice(&[
-                PLAIN_IPV4,
+                IPV4_VERSION_IHL,
                 0,
                 high,
                 low,
@@ -105,117 +119,137 @@ impl Datagram {
                 id_low,
                 0,
                 0,
-                HOPS,
+                HOP_LIMIT,
                 UDP_PROTOCOL,
                 0,
                 0,
             ]);
             swap_halves(&mut header[12..]);
-            let checksum = !fold(sum(header));
+            let checksum = !fold_checksum(ones_complement_sum(header));
             header[10..12].copy_from_slice(&checksum.to_ne_bytes());
         } else {
-            header[..8].copy_from_slice(&[0x60, 0, 0, 0, udp_high, udp_low, UDP_PROTOCOL, HOPS]);
+            header[..8].copy_from_slice(&[0x60, 0, 0, 0, udp_high, udp_low, UDP_PROTOCOL, HOP_LIMIT]);
             swap_halves(&mut header[8..]);
         }
         swap_halves(&mut udp[..4]);
-        udp[4..UDP].copy_from_slice(&[udp_high, udp_low, 0, 0]);
-        let checksum = !fold(pseudo_header(header, udp) + sum(udp));
+        udp[4..UDP_HEADER_LEN].copy_from_slice(&[udp_high, udp_low, 0, 0]);
+        let checksum = !fold_checksum(pseudo_header_sum(header, udp) + ones_complement_sum(udp));
         // Zero means "no checksum" (RFC 768).
-        udp[6..UDP].copy_from_slice(&if checksum == 0 { u16::MAX } else { checksum }.to_ne_bytes());
-        if end < FRAME_MIN {
-            frame[end..FRAME_MIN].fill(0);
+        udp[6..UDP_HEADER_LEN]
+            .copy_from_slice(&if checksum == 0 { u16::MAX } else { checksum }.to_ne_bytes());
+        if end < MIN_FRAME_LEN {
+            frame[end..MIN_FRAME_LEN].fill(0);
         }
-        end.max(FRAME_MIN)
+        end.max(MIN_FRAME_LEN)
     }
 
     #[inline]
-    fn ip_len(&self) -> usize {
-        if self.local.is_ipv4() { IPV4 } else { IPV6 }
+    fn ip_header_len(&self) -> usize {
+        if self.local.is_ipv4() { IPV4_HEADER_LEN } else { IPV6_HEADER_LEN }
     }
 }
 
-/// Source, destination, header and payload of an IP packet.
-type Packet<'p> = (IpAddr, IpAddr, &'p [u8], &'p [u8]);
+/// The source, destination, header and payload of an IP packet.
+type IpPacketParts<'p> = (IpAddr, IpAddr, &'p [u8], &'p [u8]);
 
+/// Splits an IPv4 packet. Returns `None` unless it is unfragmented UDP without options and has a valid header
+/// checksum.
 #[inline]
-fn ipv4(packet: &[u8]) -> Option<Packet<'_>> {
-    let header: &[u8; IPV4] = packet.first_chunk()?;
-    let is_plain =
-        header[0] == PLAIN_IPV4 && word(header, 6)? & FRAGMENT_BITS == 0 && header[9] == UDP_PROTOCOL;
-    if !is_plain || fold(sum(header)) != u16::MAX {
+fn parse_ipv4(packet: &[u8]) -> Option<IpPacketParts<'_>> {
+    let header: &[u8; IPV4_HEADER_LEN] = packet.first_chunk()?;
+    let is_plain = header[0] == IPV4_VERSION_IHL
+        && read_u16_be(header, 6)? & FRAGMENT_BITS == 0
+        && header[9] == UDP_PROTOCOL;
+    if !is_plain || fold_checksum(ones_complement_sum(header)) != u16::MAX {
         return None;
     }
-    let address = |at: usize| header[at..].first_chunk::<4>().map(|octets| IpAddr::from(*octets));
-    Some((address(12)?, address(16)?, header, packet.get(IPV4..usize::from(word(header, 2)?))?))
+    let address = |offset: usize| header[offset..].first_chunk::<4>().map(|bytes| IpAddr::from(*bytes));
+    Some((
+        address(12)?,
+        address(16)?,
+        header,
+        packet.get(IPV4_HEADER_LEN..usize::from(read_u16_be(header, 2)?))?,
+    ))
 }
 
+/// Splits an IPv6 packet. Returns `None` unless it is UDP without extension headers.
 #[inline]
-fn ipv6(packet: &[u8]) -> Option<Packet<'_>> {
-    let header: &[u8; IPV6] = packet.first_chunk()?;
+fn parse_ipv6(packet: &[u8]) -> Option<IpPacketParts<'_>> {
+    let header: &[u8; IPV6_HEADER_LEN] = packet.first_chunk()?;
     if header[0] >> 4 != 6 || header[6] != UDP_PROTOCOL {
         return None;
     }
-    let address = |at: usize| header[at..].first_chunk::<16>().map(|octets| IpAddr::from(*octets));
-    Some((address(8)?, address(24)?, header, packet.get(IPV6..IPV6 + usize::from(word(header, 4)?))?))
+    let address = |offset: usize| header[offset..].first_chunk::<16>().map(|bytes| IpAddr::from(*bytes));
+    Some((
+        address(8)?,
+        address(24)?,
+        header,
+        packet.get(IPV6_HEADER_LEN..IPV6_HEADER_LEN + usize::from(read_u16_be(header, 4)?))?,
+    ))
 }
 
-/// Whether no packet on a wire may have this source (RFC 1122 §3.2.1.3, RFC 4291 §2.5). Loopback addresses have rights by default.
+/// Returns whether `source` is invalid for a packet from the network (RFC 1122 §3.2.1.3, RFC 4291 §2.5). This
+/// matters because loopback addresses are privileged by default.
 #[inline]
 fn is_martian(source: IpAddr) -> bool {
-    let of_family = match source {
+    let is_reserved = match source {
         IpAddr::V4(v4) => v4.is_broadcast(),
         IpAddr::V6(v6) => v6.to_ipv4_mapped().is_some(),
     };
-    of_family || source.is_unspecified() || source.is_loopback() || source.is_multicast()
+    is_reserved || source.is_unspecified() || source.is_loopback() || source.is_multicast()
 }
 
-/// Whether the checksum of a UDP datagram behind this IP header is acceptable.
+/// Returns whether the checksum of the datagram `udp` is acceptable, given its IP `header`.
 #[inline]
-fn is_intact(header: &[u8], udp: &[u8]) -> bool {
-    let (told, pseudo) = (u16::from_ne_bytes([udp[6], udp[7]]), pseudo_header(header, udp));
-    if told == 0 {
-        return header.len() == IPV4; // RFC 768; RFC 8200 §8.1
+fn has_valid_udp_checksum(header: &[u8], udp: &[u8]) -> bool {
+    let (checksum, pseudo) = (u16::from_ne_bytes([udp[6], udp[7]]), pseudo_header_sum(header, udp));
+    if checksum == 0 {
+        return header.len() == IPV4_HEADER_LEN; // RFC 768; RFC 8200 §8.1
     }
-    // A sender on the same host (veth, virtio) writes only the pseudo-header's sum, and leaves the rest to a card that the frame never
-    // passes. The kernel knows such frames by a flag, which AF_XDP does not pass on.
-    told == fold(pseudo) || fold(pseudo + sum(udp)) == u16::MAX
+    // A sender on the same host (veth, virtio) writes only the pseudo-header sum, and offloads the rest to a
+    // NIC that the frame never passes through. The kernel marks such frames with a flag, which AF_XDP does
+    // not expose.
+    checksum == fold_checksum(pseudo) || fold_checksum(pseudo + ones_complement_sum(udp)) == u16::MAX
 }
 
-/// The sum of the pseudo-header: both addresses, the protocol, and the datagram's length.
+/// Returns the unfolded checksum of the UDP pseudo-header: both addresses, the protocol, and the datagram's
+/// length.
 #[inline]
-fn pseudo_header(header: &[u8], udp: &[u8]) -> u64 {
-    let addresses = &header[if header.len() == IPV4 { 12 } else { 8 }..];
-    sum(addresses) + u64::from(u16::from(UDP_PROTOCOL).to_be()) + u64::from((udp.len() as u16).to_be())
+fn pseudo_header_sum(header: &[u8], udp: &[u8]) -> u64 {
+    let addresses = &header[if header.len() == IPV4_HEADER_LEN { 12 } else { 8 }..];
+    ones_complement_sum(addresses)
+        + u64::from(u16::from(UDP_PROTOCOL).to_be())
+        + u64::from((udp.len() as u16).to_be())
 }
 
-/// The one's complement sum before [`fold`], in the processor's byte order (RFC 1071 §2).
+/// Returns the one's complement sum of `bytes` before [`fold_checksum`], in native byte order (RFC 1071 §2).
 #[inline]
-fn sum(octets: &[u8]) -> u64 {
-    let (words, rest) = octets.as_chunks::<4>();
+fn ones_complement_sum(bytes: &[u8]) -> u64 {
+    let (chunks, rest) = bytes.as_chunks::<4>();
     let last = match *rest {
         [a] => [a, 0, 0, 0],
         [a, b] => [a, b, 0, 0],
         [a, b, c] => [a, b, c, 0],
         _ => [0; 4],
     };
-    let value = |word: &[u8; 4]| u64::from(u32::from_ne_bytes(*word));
-    words.iter().map(value).sum::<u64>() + value(&last)
+    let value = |chunk: &[u8; 4]| u64::from(u32::from_ne_bytes(*chunk));
+    chunks.iter().map(value).sum::<u64>() + value(&last)
 }
 
-/// Adds the carries of a [`sum`] to its lowest 16 bits.
+/// Folds a [`ones_complement_sum`] into 16 bits by adding its carries.
 #[inline]
-fn fold(sum: u64) -> u16 {
+fn fold_checksum(sum: u64) -> u16 {
     // The upper half of a number plus its rotation is the sum of both halves with their carry.
     let sum = (sum.wrapping_add(sum.rotate_left(32)) >> 32) as u32;
     (sum.wrapping_add(sum.rotate_left(16)) >> 16) as u16
 }
 
 #[inline]
-fn word(octets: &[u8], at: usize) -> Option<u16> {
-    octets.get(at..)?.first_chunk().copied().map(u16::from_be_bytes)
+fn read_u16_be(bytes: &[u8], offset: usize) -> Option<u16> {
+    bytes.get(offset..)?.first_chunk().copied().map(u16::from_be_bytes)
 }
 
-/// Exchanges a source and a destination that stand side by side.
+/// Swaps the two halves of `pair`, which holds an adjacent source and destination.
 #[inline]
 fn swap_halves(pair: &mut [u8]) {
     let (first, second) = pair.split_at_mut(pair.len() / 2);

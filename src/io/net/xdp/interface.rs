@@ -1,4 +1,5 @@
-//! The interface that XDP is attached to, and the addresses for which the filter takes queries.
+//! Inspects the interface that XDP attaches to, and lists the addresses for which the filter redirects
+//! queries.
 #![allow(clippy::disallowed_methods, reason = "a shell: it reads /sys, and tries addresses")]
 
 use std::collections::BTreeSet;
@@ -6,52 +7,53 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::{fs, io};
 
-use super::attached::NoXdp;
-use super::kernel::device::{self, Device};
-use super::kernel::socket::LOCKED;
+use super::attach::XdpError;
+use super::kernel::device::{self, NetDevice};
+use super::kernel::socket::UMEM_SIZE;
 
-/// The most addresses that the filter takes; sockets answer on further ones.
-pub(super) const ADDRESSES_MAX: usize = 1024;
+/// The maximum number of addresses in the filter. The regular sockets serve any further ones.
+pub(super) const MAX_ADDRESSES: usize = 1024;
 
-/// An Ethernet interface on which XDP can answer.
+/// An Ethernet interface that is suitable for XDP.
 #[derive(Clone, Debug)]
-pub struct Interface {
-    /// The name.
+pub struct XdpInterface {
+    /// The interface name.
     pub name: String,
     /// The number of receive queues.
-    pub queues: u32,
+    pub queue_count: u32,
     pub(super) index: u32,
-    pub(super) hardware: [u8; 6],
+    pub(super) mac: [u8; 6],
     pub(super) mtu: usize,
 }
 
-impl Interface {
-    /// Looks an interface up. Needs no capability.
-    pub fn named(name: &str) -> Result<Interface, NoXdp> {
-        let failed = |error: io::Error| match error.raw_os_error() {
-            Some(libc::ENODEV) => NoXdp::NoInterface,
-            _ => NoXdp::Refused("the interface cannot be examined", error),
+impl XdpInterface {
+    /// Looks up the interface called `name` and checks that it is suitable for XDP. Needs no capabilities.
+    pub fn lookup(name: &str) -> Result<XdpInterface, XdpError> {
+        let to_xdp_error = |error: io::Error| match error.raw_os_error() {
+            Some(libc::ENODEV) => XdpError::NoInterface,
+            _ => XdpError::Syscall("the interface cannot be examined", error),
         };
-        let device = Device::named(name).map_err(failed)?;
-        let hardware = device.hardware().map_err(failed)?.ok_or(NoXdp::NotEthernet)?;
+        let device = NetDevice::open(name).map_err(to_xdp_error)?;
+        let mac = device.mac_address().map_err(to_xdp_error)?.ok_or(XdpError::NotEthernet)?;
         let directory = Path::new("/sys/class/net").join(name);
         if directory.join("bonding").exists() {
-            return Err(NoXdp::Bond);
+            return Err(XdpError::Bond);
         }
-        if carries_vlans(&directory) && device.strips_tags() {
-            return Err(NoXdp::StripsTags);
+        if carries_vlans(&directory) && device.strips_vlan_tags() {
+            return Err(XdpError::StripsVlanTags);
         }
-        let (index, mtu) = (device.index().map_err(failed)?, device.mtu().map_err(failed)?);
-        Ok(Interface { name: name.into(), queues: device.queues(), index, hardware, mtu })
+        let (index, mtu) = (device.ifindex().map_err(to_xdp_error)?, device.mtu().map_err(to_xdp_error)?);
+        Ok(XdpInterface { name: name.into(), queue_count: device.rx_queue_count(), index, mac, mtu })
     }
 
-    /// Octets of memory that the sockets of all queues lock.
-    pub fn locked(&self) -> u64 {
-        u64::from(self.queues) * LOCKED as u64
+    /// Returns how many bytes of memory the sockets of all queues lock.
+    pub fn locked_bytes(&self) -> u64 {
+        u64::from(self.queue_count) * UMEM_SIZE as u64
     }
 }
 
-/// Whether a VLAN interface rests on the interface with this directory in /sys, directly or through others.
+/// Returns whether a VLAN interface is stacked, directly or indirectly, on the interface whose sysfs
+/// directory is `directory`.
 fn carries_vlans(directory: &Path) -> bool {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"upper_")).any(|upper| {
@@ -60,28 +62,32 @@ fn carries_vlans(directory: &Path) -> bool {
     })
 }
 
-/// Whether XDP can answer for an address of `listen`. The kernel accepts loopback and link-local addresses only from certain interfaces, so
-/// these stay with the sockets.
-pub fn is_for_xdp(address: IpAddr) -> bool {
+/// Returns whether XDP can serve the listen address `address`. The kernel accepts loopback and link-local
+/// addresses only from certain interfaces, so these are left to the sockets.
+pub fn is_xdp_eligible(address: IpAddr) -> bool {
     let is_link_local = matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local());
     !(address.is_loopback() || address.is_multicast() || is_link_local)
 }
 
-/// The destinations on which sockets with these addresses receive now, on whichever interface the machine has them.
-pub(super) fn destinations(listen: &[SocketAddr]) -> io::Result<BTreeSet<SocketAddr>> {
+/// Returns the XDP-eligible addresses on which sockets bound to `listen` currently receive, on any interface.
+/// Wildcards expand to the machine's addresses.
+pub(super) fn list_destinations(listen: &[SocketAddr]) -> io::Result<BTreeSet<SocketAddr>> {
     let is_wildcard = |address: &SocketAddr| address.ip().is_unspecified();
-    let own = if listen.iter().any(is_wildcard) { device::addresses()? } else { Vec::new() };
-    let mut all: Vec<SocketAddr> = listen.iter().copied().filter(|address| !is_wildcard(address)).collect();
+    let local_ips = if listen.iter().any(is_wildcard) { device::list_local_addresses()? } else { Vec::new() };
+    let mut candidates: Vec<SocketAddr> =
+        listen.iter().copied().filter(|address| !is_wildcard(address)).collect();
     for wildcard in listen.iter().filter(|address| is_wildcard(address)) {
-        let of_family = own.iter().filter(|ip| ip.is_ipv4() == wildcard.is_ipv4());
-        all.extend(of_family.map(|ip| SocketAddr::new(*ip, wildcard.port())));
+        let same_family = local_ips.iter().filter(|ip| ip.is_ipv4() == wildcard.is_ipv4());
+        candidates.extend(same_family.map(|ip| SocketAddr::new(*ip, wildcard.port())));
     }
-    // Only a bind tells whether an address is usable: it may be tentative, or belong to a local route without being on an interface.
-    let is_own = |ip: IpAddr| {
+    // Only binding shows whether an address is usable: it may be tentative, or belong to a local route
+    // without being on an interface.
+    let is_local = |ip: IpAddr| {
         !UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
     };
-    let taken = all.into_iter().filter(|address| is_for_xdp(address.ip()) && is_own(address.ip()));
-    Ok(taken.take(ADDRESSES_MAX).collect())
+    let eligible =
+        candidates.into_iter().filter(|address| is_xdp_eligible(address.ip()) && is_local(address.ip()));
+    Ok(eligible.take(MAX_ADDRESSES).collect())
 }
 
 #[cfg(test)]

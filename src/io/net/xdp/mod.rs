@@ -1,18 +1,19 @@
-//! UDP by AF_XDP: takes queries from the queues of one Ethernet interface before the kernel's network stack sees them. Linux only.
+//! UDP over AF_XDP: takes queries from the queues of one Ethernet interface before the kernel's network stack
+//! sees them. Linux only.
 //!
 //! ```text
-//! interface -> filter   UDP to an address and port of `listen` -> the AF_XDP socket of its receive queue
-//!                       all other frames, and those of a queue without a socket -> the kernel -> the ordinary sockets
-//! queue     a thread for each receive queue: frame::Datagram::read -> udp::answer_all -> Datagram::turn -> the same interface
-//!           answers of the cold lane, and those beyond the MTU, leave by the ordinary socket
-//! attached  sets all that up, follows the machine's addresses, and tells when XDP must end
+//! interface -> filter   UDP to an address and port in `listen` -> the AF_XDP socket of its receive queue
+//!                       other frames, and those on a queue without a socket -> the kernel -> the regular sockets
+//! queue     one thread per receive queue: UdpFrame::parse -> udp::answer_batch -> UdpFrame::rewrite_as_response -> the same interface
+//!           slow path responses, and those larger than the MTU, are sent through the regular socket
+//! attach    sets all this up, tracks the machine's addresses, and reports when XDP must stop
 //! ```
 //!
-//! The filter and the sockets are file descriptors of this process, so the kernel removes them however the process ends. All `unsafe`
-//! code is in `kernel`.
+//! The filter and the sockets are file descriptors of this process, so the kernel removes them however the
+//! process exits. All `unsafe` code is in `kernel`.
 
 #[cfg(target_os = "linux")]
-pub mod attached;
+pub mod attach;
 #[cfg(target_os = "linux")]
 mod filter;
 pub mod frame;
@@ -25,12 +26,12 @@ pub mod queue;
 
 use crate::base::metrics::Counter;
 
-/// Counters of one receive queue, whose thread is their only writer.
+/// The counters of one receive queue. Only the queue's thread writes them.
 #[derive(Debug, Default)]
-#[repr(align(128))] // as a Tally
-pub struct QueueCounts {
+#[repr(align(128))] // aligned like the query counters
+pub struct XdpQueueCounters {
     /// Frames that the thread received.
     pub received: Counter,
-    /// Frames that the kernel dropped because the thread had not made room for them.
+    /// Frames that the kernel dropped because the thread had no free buffers for them.
     pub dropped: Counter,
 }

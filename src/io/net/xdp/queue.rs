@@ -1,4 +1,4 @@
-//! The thread of one receive queue: answers batches of frames in place.
+//! The worker thread of one XDP receive queue, which answers batches of frames in place.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -7,275 +7,323 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use super::QueueCounts;
-use super::filter::TAKEN_MAX;
-use super::frame::{Datagram, ETHERNET, IPV6, TAG, TAGS_MAX, UDP};
-use super::kernel::socket::{FRAME_ROOM, Frame, XdpSocket};
-use crate::io::net::answering::{Answering, Clocks, Respond, STOP_SEEN};
-use crate::io::net::udp::batch::{BATCH, LARGE, USUAL};
-use crate::io::net::udp::{Datagrams, answer_all, send_one};
+use super::XdpQueueCounters;
+use super::filter::MAX_REDIRECTED_LEN;
+use super::frame::{
+    ETHERNET_HEADER_LEN, IPV6_HEADER_LEN, MAX_VLAN_TAGS, UDP_HEADER_LEN, UdpFrame, VLAN_TAG_LEN,
+};
+use super::kernel::socket::{FRAME_CAPACITY, XdpFrame, XdpSocket};
+use crate::io::net::handler::{CachedClock, HandlerContext, QueryHandler, STOP_POLL_INTERVAL};
+use crate::io::net::udp::batch::{BATCH_SIZE, DEFAULT_BUFFER_LEN, LARGE_BUFFER_LEN};
+use crate::io::net::udp::{DatagramBatch, answer_batch, send_datagram};
 use crate::serving::answer::counters::{QueryCounters, QueryEvent};
 use crate::serving::answer::prefetch::BatchPrefetcher;
 use crate::serving::answer::query_tap::ExchangeEndpoints;
 use crate::serving::answer::worker::{Transport, Worker};
 
-/// How long a thread under load lets queries gather once its ring is empty. A wake-up costs more than an answer, and without the pause
-/// nearly every query would cause one. A thread is under load if its last wait brought several queries.
-const GATHER: Duration = Duration::from_micros(250);
-/// How soon answers that found the interface's queue full are offered again.
-const SEND_AGAIN: Duration = Duration::from_millis(2);
+/// How long a thread under load lets queries accumulate once its ring is empty. A wakeup costs more than a
+/// response, and without this delay nearly every query would cause one. A thread is under load if its last
+/// wait yielded several queries.
+const COALESCE_DELAY: Duration = Duration::from_micros(250);
+/// How soon to retry responses that found the interface's transmit queue full.
+const SEND_RETRY_DELAY: Duration = Duration::from_millis(2);
 
-const _: () = assert!(ETHERNET + TAGS_MAX * TAG + IPV6 + UDP + USUAL <= FRAME_ROOM && TAKEN_MAX <= USUAL);
+const _: () = assert!(
+    ETHERNET_HEADER_LEN
+        + MAX_VLAN_TAGS * VLAN_TAG_LEN
+        + IPV6_HEADER_LEN
+        + UDP_HEADER_LEN
+        + DEFAULT_BUFFER_LEN
+        <= FRAME_CAPACITY
+        && MAX_REDIRECTED_LEN <= DEFAULT_BUFFER_LEN
+);
 
-/// What the threads of all queues know of their interface.
+/// The interface state that all queue threads share.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct LinkState {
     pub(super) index: u32,
     pub(super) mtu: AtomicUsize,
-    /// Whether the filter is gone, so that no more frames come.
+    /// Whether the filter has been detached, so that no more frames will arrive.
     pub(super) is_detached: AtomicBool,
 }
 
-/// An address of `listen`, as one queue's thread serves it. Each has its own rate limits and counters, as with sockets.
+/// A `listen` address as served by one queue's thread. As with sockets, each has its own rate limits and
+/// counters.
 #[derive(Debug)]
 pub struct XdpListener {
     /// The bound address.
     pub address: SocketAddr,
-    /// An ordinary socket of that address, for the answers that XDP cannot send.
+    /// A regular socket bound to that address, for responses that XDP cannot send.
     pub socket: Arc<UdpSocket>,
-    /// The state of answering.
+    /// The query handler's per-thread state.
     pub worker: Worker,
-    /// The counters.
-    pub tally: Arc<QueryCounters>,
+    /// The query counters.
+    pub counters: Arc<QueryCounters>,
 }
 
 impl XdpListener {
-    /// Whether its socket would get a datagram to this destination.
+    /// Returns whether this listener's socket would receive a datagram sent to `destination`.
     #[inline]
-    fn takes(&self, to: SocketAddr) -> bool {
-        let own = self.address;
-        own.port() == to.port()
-            && (own.ip() == to.ip() || own.ip().is_unspecified() && own.is_ipv4() == to.is_ipv4())
+    fn matches_destination(&self, destination: SocketAddr) -> bool {
+        let bound = self.address;
+        bound.port() == destination.port()
+            && (bound.ip() == destination.ip()
+                || bound.ip().is_unspecified() && bound.is_ipv4() == destination.is_ipv4())
     }
 }
 
-/// One receive queue of an interface. Once it is dropped, the ordinary sockets get its queries.
+/// One receive queue of an interface. Once it is dropped, its queries go to the regular sockets.
 #[derive(Debug)]
 pub struct XdpQueue {
     /// The queue's counters.
-    pub counts: Arc<QueueCounts>,
+    pub counters: Arc<XdpQueueCounters>,
     socket: XdpSocket,
-    link: Arc<Link>,
+    link_state: Arc<LinkState>,
     /// The current batch.
-    queries: Vec<Query>,
-    /// A buffer for each query of a batch if answers may be longer than a frame's room; else none.
-    spare: Vec<[u8; LARGE]>,
-    /// The state of the generator of IPv4 identifications.
-    chance: u64,
+    queries: Vec<QueryFrame>,
+    /// One buffer per query of a batch if responses can be larger than a frame; otherwise empty.
+    large_buffers: Vec<[u8; LARGE_BUFFER_LEN]>,
+    /// The state of the random generator for IPv4 identifications.
+    rng_state: u64,
 }
 
-/// A frame of the current batch.
+/// A query frame in the current batch.
 #[derive(Debug)]
-struct Query {
-    frame: Frame,
-    datagram: Datagram,
+struct QueryFrame {
+    frame: XdpFrame,
+    datagram: UdpFrame,
     /// The index of its listener.
-    listener: usize,
-    /// The length of its answer, once it has one.
-    answer: Option<usize>,
+    listener_index: usize,
+    /// The length of its response, once there is one.
+    response_len: Option<usize>,
 }
 
 impl XdpQueue {
-    pub(super) fn new(socket: XdpSocket, link: Arc<Link>) -> XdpQueue {
-        let queries = Vec::with_capacity(BATCH);
-        XdpQueue { counts: Arc::default(), socket, link, queries, spare: Vec::new(), chance: 0 }
+    pub(super) fn new(socket: XdpSocket, link_state: Arc<LinkState>) -> XdpQueue {
+        let queries = Vec::with_capacity(BATCH_SIZE);
+        XdpQueue {
+            counters: Arc::default(),
+            socket,
+            link_state,
+            queries,
+            large_buffers: Vec::new(),
+            rng_state: 0,
+        }
     }
 
-    /// Answers until it must stop or the filter is detached; fails if the interface went away. Blocks, so give it a thread.
+    /// Answers queries until shutdown or until the filter is detached. Fails if the interface goes away.
+    /// Blocks, so run it on its own thread.
     ///
-    /// `listeners` is not empty, `octets` is the greatest length of an answer, and `chance` is a random number.
-    pub fn serve<R: Respond>(
+    /// `listeners` must not be empty. `max_message_len` is the maximum response length in bytes, and `seed`
+    /// is a random seed for IPv4 identifications.
+    pub fn serve<R: QueryHandler>(
         mut self,
         mut listeners: Vec<XdpListener>,
-        answering: &Answering<R>,
-        octets: usize,
-        chance: u64,
+        handler: &HandlerContext<R>,
+        max_message_len: usize,
+        seed: u64,
     ) -> io::Result<()> {
-        self.chance = chance;
-        self.spare = vec![[0; LARGE]; if octets > USUAL { BATCH } else { 0 }];
-        let (mut clocks, mut ahead, mut frames) =
-            (Clocks::looked_at(), BatchPrefetcher::new(BATCH), Vec::with_capacity(BATCH));
-        let (mut checked, mut since_wait) = (clocks.now().instant, 0);
-        while !answering.stopped() {
-            let (is_last, now) = (self.link.is_detached.load(Ordering::Acquire), clocks.now());
-            if now.instant.saturating_duration_since(checked) >= STOP_SEEN {
-                checked = now.instant;
-                self.socket.check()?;
-                self.counts.dropped.add(self.socket.dropped()?.saturating_sub(self.counts.dropped.count()));
+        self.rng_state = seed;
+        self.large_buffers =
+            vec![[0; LARGE_BUFFER_LEN]; if max_message_len > DEFAULT_BUFFER_LEN { BATCH_SIZE } else { 0 }];
+        let (mut clock, mut prefetch, mut frames) =
+            (CachedClock::start(), BatchPrefetcher::new(BATCH_SIZE), Vec::with_capacity(BATCH_SIZE));
+        let (mut last_check, mut frames_since_wait) = (clock.now().instant, 0);
+        while !handler.is_stopping() {
+            let (is_detached, now) = (self.link_state.is_detached.load(Ordering::Acquire), clock.now());
+            if now.instant.saturating_duration_since(last_check) >= STOP_POLL_INTERVAL {
+                last_check = now.instant;
+                self.socket.check_bound()?;
+                self.counters
+                    .dropped
+                    .add(self.socket.dropped_frame_count()?.saturating_sub(self.counters.dropped.count()));
             }
-            self.socket.receive(BATCH, &mut frames);
+            self.socket.receive_frames(BATCH_SIZE, &mut frames);
             if frames.is_empty() {
-                if is_last {
+                if is_detached {
                     break;
                 }
-                match std::mem::take(&mut since_wait) {
-                    2.. => thread::park_timeout(GATHER),
-                    _ => self.socket.wait(if self.socket.is_sending() { SEND_AGAIN } else { STOP_SEEN }),
+                match std::mem::take(&mut frames_since_wait) {
+                    2.. => thread::park_timeout(COALESCE_DELAY),
+                    _ => self.socket.wait_readable(if self.socket.has_pending_tx() {
+                        SEND_RETRY_DELAY
+                    } else {
+                        STOP_POLL_INTERVAL
+                    }),
                 }
             } else {
-                since_wait += frames.len();
-                self.counts.received.add(frames.len() as u64);
-                frames.drain(..).for_each(|frame| self.read(frame, &listeners));
-                self.queries.sort_unstable_by_key(|query| query.listener);
+                frames_since_wait += frames.len();
+                self.counters.received.add(frames.len() as u64);
+                frames.drain(..).for_each(|frame| self.add_to_batch(frame, &listeners));
+                self.queries.sort_unstable_by_key(|query| query.listener_index);
                 while let Some(last) = self.queries.last() {
-                    let XdpListener { socket, worker, tally, .. } = &mut listeners[last.listener];
-                    let first = self.queries.partition_point(|query| query.listener < last.listener);
+                    let XdpListener { socket, worker, counters, .. } = &mut listeners[last.listener_index];
+                    let first =
+                        self.queries.partition_point(|query| query.listener_index < last.listener_index);
                     let received = self.queries.len() - first;
-                    let mut run = Run::of(&mut self, first);
-                    answer_all(&mut run, received, socket, answering, worker, &mut ahead, tally, now);
-                    self.send(first, socket, tally);
+                    let mut batch = ListenerBatch::new(&mut self, first);
+                    answer_batch(&mut batch, received, socket, handler, worker, &mut prefetch, counters, now);
+                    self.send_responses(first, socket, counters);
                 }
             }
-            // The kernel does not tell whose answers the interface dropped.
-            listeners[0].tally.counts[QueryEvent::SendFailed].add(self.socket.flush());
+            // The kernel does not report which listener's responses the interface dropped.
+            listeners[0].counters.counts[QueryEvent::SendFailed].add(self.socket.flush());
         }
         Ok(())
     }
 
-    /// Adds a frame to the batch, or discards it.
+    /// Parses `frame` and adds it to the batch, or discards and counts it if it is invalid or matches no
+    /// listener.
     #[inline]
-    fn read(&mut self, frame: Frame, listeners: &[XdpListener]) {
-        let octets = self.socket.octets(&frame);
-        let read = octets.get(..frame.len).and_then(Datagram::read);
-        let listener = read.and_then(|read| listeners.iter().position(|listener| listener.takes(read.local)));
-        match (read, listener) {
-            // No answer can reach port 0, and our own port is that of a nameserver, not of a resolver.
+    fn add_to_batch(&mut self, frame: XdpFrame, listeners: &[XdpListener]) {
+        let bytes = self.socket.frame_buffer_mut(&frame);
+        let parsed = bytes.get(..frame.len).and_then(UdpFrame::parse);
+        let listener = parsed.and_then(|parsed| {
+            listeners.iter().position(|listener| listener.matches_destination(parsed.local))
+        });
+        match (parsed, listener) {
+            // No response can reach port 0, and a sender using our own port is a nameserver, not a resolver.
             (Some(datagram), Some(listener))
                 if ![0, datagram.local.port()].contains(&datagram.peer.port())
-                    && datagram.len <= USUAL
-                    && datagram.payload_at + USUAL <= octets.len() =>
+                    && datagram.payload_len <= DEFAULT_BUFFER_LEN
+                    && datagram.payload_offset + DEFAULT_BUFFER_LEN <= bytes.len() =>
             {
-                self.queries.push(Query { frame, datagram, listener, answer: None });
+                self.queries.push(QueryFrame {
+                    frame,
+                    datagram,
+                    listener_index: listener,
+                    response_len: None,
+                });
             }
             _ => {
-                listeners[listener.unwrap_or(0)].tally.counts[QueryEvent::Dropped].increment();
+                listeners[listener.unwrap_or(0)].counters.counts[QueryEvent::Dropped].increment();
                 self.socket.discard(frame);
             }
         }
     }
 
-    /// Queues the answers of the queries from `first` on, and removes these from the batch.
+    /// Queues the responses to the queries from index `first` on, and removes those queries from the batch.
+    /// Responses too large for the MTU or the frame are sent through `socket`.
     #[inline]
-    fn send(&mut self, first: usize, socket: &UdpSocket, tally: &QueryCounters) {
-        let mtu = self.link.mtu.load(Ordering::Relaxed);
-        for (at, Query { frame, datagram, answer, .. }) in self.queries.drain(first..).enumerate() {
-            let Some(len) = answer else {
+    fn send_responses(&mut self, first: usize, socket: &UdpSocket, counters: &QueryCounters) {
+        let mtu = self.link_state.mtu.load(Ordering::Relaxed);
+        for (index, QueryFrame { frame, datagram, response_len, .. }) in
+            self.queries.drain(first..).enumerate()
+        {
+            let Some(len) = response_len else {
                 self.socket.discard(frame);
                 continue;
             };
-            let (octets, spare) = (self.socket.octets(&frame), self.spare.get(at));
-            let payload = &mut octets[datagram.payload_at..];
-            if datagram.packet_len(len) > mtu || len > payload.len() {
+            let (bytes, large_buf) = (self.socket.frame_buffer_mut(&frame), self.large_buffers.get(index));
+            let payload = &mut bytes[datagram.payload_offset..];
+            if datagram.ip_packet_len(len) > mtu || len > payload.len() {
                 // The kernel fragments it.
-                let answer = spare.map_or(&*payload, |spare| spare);
-                if send_one(
+                let response = large_buf.map_or(&*payload, |large_buf| large_buf);
+                if send_datagram(
                     socket,
-                    peer(&datagram, &self.link),
-                    &control(datagram.local.ip()),
-                    &answer[..len],
+                    scoped_peer_address(&datagram, &self.link_state),
+                    &build_pktinfo_message(datagram.local.ip()),
+                    &response[..len],
                 )
                 .is_err()
                 {
-                    tally.counts[QueryEvent::SendFailed].increment();
+                    counters.counts[QueryEvent::SendFailed].increment();
                 }
                 self.socket.discard(frame);
                 continue;
             }
-            if let Some(spare) = spare {
-                payload[..len].copy_from_slice(&spare[..len]);
+            if let Some(large_buf) = large_buf {
+                payload[..len].copy_from_slice(&large_buf[..len]);
             }
-            // A router may fragment the answer, and a counter would help to forge fragments. Knuth's generator for MMIX.
-            self.chance =
-                self.chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            let len = datagram.turn(octets, len, (self.chance >> 48) as u16);
-            self.socket.send(frame, len);
+            // A router may fragment the response, and a sequential ID would make fragments easier to forge.
+            // This is Knuth's MMIX generator.
+            self.rng_state = self
+                .rng_state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
+            let len = datagram.rewrite_as_response(bytes, len, (self.rng_state >> 48) as u16);
+            self.socket.queue_send(frame, len);
         }
     }
 }
 
 /// The queries of a batch that belong to one listener.
-struct Run<'q> {
+struct ListenerBatch<'q> {
     socket: &'q mut XdpSocket,
-    queries: &'q mut [Query],
-    spare: &'q mut [[u8; LARGE]],
-    link: &'q Link,
+    queries: &'q mut [QueryFrame],
+    large_buffers: &'q mut [[u8; LARGE_BUFFER_LEN]],
+    link_state: &'q LinkState,
 }
 
-impl<'q> Run<'q> {
-    /// The queries from `first` on; copies them to the spare buffers, if there are any.
+impl<'q> ListenerBatch<'q> {
+    /// Borrows the queries of `queue` from index `first` on, and copies them to the large buffers, if there
+    /// are any.
     #[inline]
-    fn of(queue: &'q mut XdpQueue, first: usize) -> Run<'q> {
-        let XdpQueue { socket, link, queries, spare, .. } = queue;
+    fn new(queue: &'q mut XdpQueue, first: usize) -> ListenerBatch<'q> {
+        let XdpQueue { socket, link_state, queries, large_buffers, .. } = queue;
         let queries = &mut queries[first..];
-        for (Query { frame, datagram, .. }, spare) in queries.iter().zip(&mut *spare) {
-            spare[..datagram.len]
-                .copy_from_slice(&socket.octets(frame)[datagram.payload_at..][..datagram.len]);
+        for (QueryFrame { frame, datagram, .. }, large_buf) in queries.iter().zip(&mut *large_buffers) {
+            large_buf[..datagram.payload_len].copy_from_slice(
+                &socket.frame_buffer_mut(frame)[datagram.payload_offset..][..datagram.payload_len],
+            );
         }
-        Run { socket, queries, spare, link }
+        ListenerBatch { socket, queries, large_buffers, link_state }
     }
 }
 
-impl Datagrams for Run<'_> {
+impl DatagramBatch for ListenerBatch<'_> {
     #[inline]
-    fn query(&mut self, at: usize) -> Option<(IpAddr, usize, &mut [u8])> {
-        let Query { frame, datagram, .. } = &self.queries[at];
-        let buffer = match self.spare.get_mut(at) {
-            Some(spare) => &mut spare[..],
-            None => &mut self.socket.octets(frame)[datagram.payload_at..][..USUAL],
+    fn query_mut(&mut self, index: usize) -> Option<(IpAddr, usize, &mut [u8])> {
+        let QueryFrame { frame, datagram, .. } = &self.queries[index];
+        let buffer = match self.large_buffers.get_mut(index) {
+            Some(large_buf) => &mut large_buf[..],
+            None => &mut self.socket.frame_buffer_mut(frame)[datagram.payload_offset..][..DEFAULT_BUFFER_LEN],
         };
-        Some((datagram.peer.ip(), datagram.len, buffer))
+        Some((datagram.peer.ip(), datagram.payload_len, buffer))
     }
 
     #[inline]
-    fn keep(&mut self, at: usize, len: usize) {
-        self.queries[at].answer = Some(len);
+    fn commit_response(&mut self, index: usize, len: usize) {
+        self.queries[index].response_len = Some(len);
     }
 
-    fn write(&mut self, at: usize, octets: &[u8]) {
-        if let Some((_, _, buffer)) = self.query(at) {
-            buffer[..octets.len()].copy_from_slice(octets);
+    fn write_buffer(&mut self, index: usize, bytes: &[u8]) {
+        if let Some((_, _, buffer)) = self.query_mut(index) {
+            buffer[..bytes.len()].copy_from_slice(bytes);
         }
     }
 
-    fn ends(&self, at: usize) -> Option<ExchangeEndpoints> {
-        let datagram = &self.queries[at].datagram;
+    fn endpoints(&self, index: usize) -> Option<ExchangeEndpoints> {
+        let datagram = &self.queries[index].datagram;
         Some(ExchangeEndpoints {
-            peer: peer(datagram, self.link),
+            peer: scoped_peer_address(datagram, self.link_state),
             local: datagram.local,
             transport: Transport::Udp,
         })
     }
 
-    fn control(&self, at: usize) -> Box<[u8]> {
-        control(self.queries[at].datagram.local.ip())
+    fn control_message(&self, index: usize) -> Box<[u8]> {
+        build_pktinfo_message(self.queries[index].datagram.local.ip())
     }
 }
 
-/// The sender of a datagram as a socket tells it: a link-local address has its interface.
-fn peer(datagram: &Datagram, link: &Link) -> SocketAddr {
+/// Returns the sender of `datagram` as a socket would report it: a link-local address gets the interface as
+/// its scope.
+fn scoped_peer_address(datagram: &UdpFrame, link_state: &LinkState) -> SocketAddr {
     let mut peer = datagram.peer;
     if let SocketAddr::V6(v6) = &mut peer
         && v6.ip().is_unicast_link_local()
     {
-        v6.set_scope_id(link.index);
+        v6.set_scope_id(link_state.index);
     }
     peer
 }
 
-/// The control message that makes a socket send from this address, by the interface that routing chooses (ip(7), ipv6(7)).
+/// Builds the control message that makes a socket send from `source`, over the interface that routing chooses
+/// (ip(7), ipv6(7)).
 #[cold]
-fn control(from: IpAddr) -> Box<[u8]> {
-    let (level, kind, data) = match from {
+fn build_pktinfo_message(source: IpAddr) -> Box<[u8]> {
+    let (level, kind, data) = match source {
         IpAddr::V4(v4) => (libc::IPPROTO_IP, libc::IP_PKTINFO, [[0; 4], v4.octets(), [0; 4]].concat()),
         IpAddr::V6(v6) => (libc::IPPROTO_IPV6, libc::IPV6_PKTINFO, [&v6.octets()[..], &[0; 4]].concat()),
     };

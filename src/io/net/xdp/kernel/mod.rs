@@ -1,7 +1,7 @@
-//! The system calls of XDP, behind safe functions: the only `unsafe` code of this engine.
+//! Safe wrappers around the XDP system calls. This is the only `unsafe` code in this engine.
 //!
-//! No crate fits: `xdp` hides the wake-up flag of the rings, `aya`'s programs need a nightly compiler, and `xsk-rs` needs clang. `libc`
-//! has the structs of AF_XDP; those of bpf(2) are declared here.
+//! No existing crate fits: `xdp` hides the rings' wakeup flag, `aya` programs need a nightly compiler, and
+//! `xsk-rs` needs clang. `libc` has the AF_XDP structs; those of bpf(2) are declared here.
 //!
 //! - `bpf`: maps, the program, and its link to an interface.
 //! - `socket`, `ring`: an AF_XDP socket, with the frames and rings that it shares with the kernel.
@@ -17,7 +17,7 @@ pub(super) mod socket;
 
 use std::io;
 
-/// The result of a system call, which sets `errno` and is negative if it fails.
-fn checked<T: Default + PartialOrd>(result: T) -> io::Result<T> {
+/// Converts the return value of a system call to a `Result`. A negative value becomes the error in `errno`.
+fn check_syscall<T: Default + PartialOrd>(result: T) -> io::Result<T> {
     if result < T::default() { Err(io::Error::last_os_error()) } else { Ok(result) }
 }

@@ -1,0 +1,243 @@
+//! Identifies the sender of an admin request and checks that the request is allowed.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use axum::extract::{ConnectInfo, FromRequestParts};
+use axum::http::request::Parts;
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use base64::prelude::{BASE64_STANDARD, Engine};
+
+use super::backend::{AdminBackend, AuditActor};
+use super::problem::ApiError;
+use crate::serving::plan::access::AdminRole;
+
+/// The remote end of an admin connection.
+#[derive(Clone, Debug)]
+pub enum AdminPeer {
+    /// A process with this user ID on the control socket. Anyone who can open the socket has full access.
+    ControlSocket(Option<u32>),
+    /// A client of the admin listener.
+    Http(SocketAddr, StreamingFlag),
+}
+
+impl FromRequestParts<AdminBackend> for AdminPeer {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &AdminBackend) -> Result<AdminPeer, ApiError> {
+        let peer = parts.extensions.get::<ConnectInfo<AdminPeer>>();
+        let unknown = || {
+            ApiError::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "the other end of the connection is unknown: this is a bug",
+            )
+        };
+        peer.map(|ConnectInfo(peer)| peer.clone()).ok_or_else(unknown)
+    }
+}
+
+/// A shared flag that exempts a connection from the lifetime limit while it streams events.
+#[derive(Clone, Debug, Default)]
+pub struct StreamingFlag(Arc<AtomicBool>);
+
+/// Keeps a connection's streaming flag set until dropped.
+#[derive(Debug)]
+pub struct StreamingGuard(StreamingFlag);
+
+impl StreamingFlag {
+    /// Sets the flag until the returned guard is dropped.
+    pub fn set(&self) -> StreamingGuard {
+        self.0.store(true, Ordering::Relaxed);
+        StreamingGuard(self.clone())
+    }
+
+    pub(super) fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+impl Drop for StreamingGuard {
+    fn drop(&mut self) {
+        self.0.0.store(false, Ordering::Relaxed);
+    }
+}
+
+/// An extractor for a client with read access. The client either uses the control socket, or addresses the
+/// admin listener by an allowed host name, is not a cross-site page, and has a token if the configuration
+/// requires one.
+#[derive(Debug)]
+pub struct ReadAccess(pub AdminPeer);
+
+impl FromRequestParts<AdminBackend> for ReadAccess {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, backend: &AdminBackend) -> Result<ReadAccess, ApiError> {
+        authorize(parts, backend, AdminRole::Read).await.map(|(peer, _)| ReadAccess(peer))
+    }
+}
+
+/// An extractor for a client that may make changes: it has a token with the `operate` role or uses the
+/// control socket. A cross-site page cannot send a token.
+#[derive(Debug)]
+pub struct OperatorAccess {
+    peer: AdminPeer,
+    token_name: Option<Arc<str>>,
+}
+
+impl FromRequestParts<AdminBackend> for OperatorAccess {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(
+        parts: &mut Parts,
+        backend: &AdminBackend,
+    ) -> Result<OperatorAccess, ApiError> {
+        authorize(parts, backend, AdminRole::Operate)
+            .await
+            .map(|(peer, token)| OperatorAccess { peer, token_name: token })
+    }
+}
+
+impl OperatorAccess {
+    /// Returns the operator's identity and origin, given the `name` that the request claims. The token's name
+    /// is always included, so that an operator cannot impersonate another.
+    pub fn actor(&self, name: Option<&str>) -> AuditActor {
+        let name = name.map(str::trim).filter(|name| !name.is_empty());
+        let from = match &self.peer {
+            AdminPeer::ControlSocket(Some(uid)) => format!("uid {uid}"),
+            AdminPeer::ControlSocket(None) => "control socket".into(),
+            AdminPeer::Http(address, _) => address.ip().to_canonical().to_string(),
+        };
+        let who = match (name, self.token_name.as_deref()) {
+            (Some(name), Some(token)) if name != token => format!("{name} (token {token})"),
+            (_, Some(token)) => token.to_owned(),
+            (Some(name), None) => name.to_owned(),
+            (None, None) => from.clone(),
+        };
+        AuditActor { name: who, origin: from, token_name: self.token_name.clone() }
+    }
+}
+
+/// Checks that a request has `role`. Returns the peer, and the name of the token if one was required.
+async fn authorize(
+    parts: &mut Parts,
+    backend: &AdminBackend,
+    role: AdminRole,
+) -> Result<(AdminPeer, Option<Arc<str>>), ApiError> {
+    let peer = AdminPeer::from_request_parts(parts, backend).await?;
+    let AdminPeer::Http(address, _) = &peer else { return Ok((peer, None)) };
+    check_host(parts, &backend.allowed_hosts)?;
+    reject_cross_site(&parts.headers, request_authority(parts), &backend.allowed_hosts)?;
+    // A browser sends the password with every request, so it only grants read access.
+    let password = (role == AdminRole::Read).then(|| basic_auth_password(&parts.headers)).flatten();
+    let token = backend.authenticator.authorize(
+        role,
+        bearer_token(&parts.headers).or(password.as_deref()),
+        address.ip(),
+    )?;
+    Ok((peer, token))
+}
+
+/// Returns the request's bearer token (RFC 6750).
+pub(super) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
+/// Returns the HTTP Basic password (RFC 7617), which is how a browser user enters the token. The user name is
+/// ignored.
+fn basic_auth_password(headers: &HeaderMap) -> Option<String> {
+    let (scheme, credentials) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    let credentials =
+        BASE64_STANDARD.decode(credentials.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    let (_, password) = std::str::from_utf8(&credentials).ok()?.split_once(':')?;
+    Some(password.to_owned())
+}
+
+/// Rejects a request unless its Host is an IP address, `localhost`, or one of `names`. Otherwise another site
+/// could point its own name at our address (DNS rebinding) and read everything through an operator's browser.
+fn check_host(parts: &Parts, names: &[String]) -> Result<(), ApiError> {
+    // RFC 9110 §7.2: every browser sends Host.
+    if parts.uri.authority().is_none() && !parts.headers.contains_key(header::HOST) {
+        return Ok(());
+    }
+    let authority = request_authority(parts);
+    if authority.as_ref().is_some_and(|authority| is_allowed_host(authority.host(), names)) {
+        return Ok(());
+    }
+    let authority = authority.map_or_else(|| "that".into(), |authority| format!("`{}`", authority.host()));
+    let message = format!(
+        "{authority} is no name of this listener: ask by its address, or write the name into `[admin] names`"
+    );
+    Err(ApiError::new(StatusCode::MISDIRECTED_REQUEST, message))
+}
+
+/// Returns the host and port that a request is addressed to, from its URI or Host header.
+fn request_authority(parts: &Parts) -> Option<Authority> {
+    let host = || Authority::try_from(parts.headers.get(header::HOST)?.as_bytes()).ok();
+    parts.uri.authority().cloned().or_else(host)
+}
+
+/// Returns whether `host` is an IP address, `localhost`, or one of `names`.
+fn is_allowed_host(host: &str, names: &[String]) -> bool {
+    let unbracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
+    let name = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
+    unbracketed.parse::<std::net::IpAddr>().is_ok() || name == "localhost" || names.contains(&name)
+}
+
+/// Rejects cross-site requests, except for links that an operator follows. A cross-site page could not read
+/// the responses, but it could keep this listener busy.
+fn reject_cross_site(headers: &HeaderMap, host: Option<Authority>, names: &[String]) -> Result<(), ApiError> {
+    let has_header = |name: &str, expected: &str| {
+        headers.get(name).is_some_and(|value| value.as_bytes() == expected.as_bytes())
+    };
+    let is_navigation = has_header("sec-fetch-mode", "navigate") && has_header("sec-fetch-dest", "document");
+    let is_cross_site = match headers.contains_key("sec-fetch-site") {
+        true => has_header("sec-fetch-site", "cross-site") && !is_navigation,
+        // Browsers send Sec-Fetch-Site only to HTTPS and loopback. Elsewhere they send Origin with CORS
+        // requests and with all methods except GET and HEAD, so cross-site links, images and frames are not
+        // rejected.
+        false => {
+            headers.get(header::ORIGIN).is_some_and(|origin| !is_same_origin(origin, host.as_ref(), names))
+        }
+    };
+    match is_cross_site {
+        true => Err(ApiError::new(StatusCode::FORBIDDEN, "requests from pages of other sites are rejected")),
+        false => Ok(()),
+    }
+}
+
+/// Returns whether `origin`, such as `http://192.0.2.5:9353`, matches the request's `host` or one of `names`.
+/// A proxy may omit the port from Host.
+fn is_same_origin(origin: &HeaderValue, host: Option<&Authority>, names: &[String]) -> bool {
+    let authority = origin.to_str().ok().and_then(|text| text.split_once("://")?.1.parse::<Authority>().ok());
+    authority.is_some_and(|origin| {
+        let matches_origin = |host: &Authority| {
+            host.host().eq_ignore_ascii_case(origin.host())
+                && host.port_u16().is_none_or(|port| origin.port_u16() == Some(port))
+        };
+        host.is_some_and(matches_origin) || names.contains(&origin.host().to_ascii_lowercase())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn claimed_name_cannot_hide_the_token_name() {
+        let client = AdminPeer::Http(([192, 0, 2, 7], 4711).into(), StreamingFlag::default());
+        let identify = |peer: &AdminPeer, token: Option<&str>, claimed_name| {
+            let operator = OperatorAccess { peer: peer.clone(), token_name: token.map(Into::into) };
+            let AuditActor { name: who, origin: from, .. } = operator.actor(claimed_name);
+            (who, from)
+        };
+        let expected = |who: &str, from: &str| (who.to_owned(), from.to_owned());
+        assert_eq!(identify(&client, Some("bob"), Some("ana")), expected("ana (token bob)", "192.0.2.7"));
+        assert_eq!(identify(&client, Some("bob"), Some("bob")), expected("bob", "192.0.2.7"));
+        assert_eq!(identify(&client, Some("bob"), Some(" ")), expected("bob", "192.0.2.7"));
+        assert_eq!(identify(&AdminPeer::ControlSocket(Some(0)), None, Some("ana")), expected("ana", "uid 0"));
+        assert_eq!(identify(&AdminPeer::ControlSocket(Some(0)), None, None), expected("uid 0", "uid 0"));
+    }
+}

@@ -1,0 +1,195 @@
+//! Renders the dashboard section for clusters and their nodes.
+
+use maud::{Markup, html};
+
+use super::format::{format_count, format_duration, format_percent};
+use super::{render_heading, render_state};
+use crate::health::verdict::PARTIAL_LAYER;
+use crate::insight::alert::display_state::DisplayState;
+use crate::insight::status::{ClusterStatus, NodeStatus, ServerStatus, TargetStatus};
+use crate::serving::impact::coverage_map::CoverageMap;
+
+/// The utilization above which a cluster is highlighted.
+const HIGH_UTILIZATION: f64 = 0.95;
+
+/// Returns the name of the icon for a state.
+pub(super) fn state_icon(state: DisplayState) -> &'static str {
+    match state {
+        DisplayState::Up => "up",
+        DisplayState::HeldUp | DisplayState::PartlyDown | DisplayState::PartlyOut => "partly",
+        DisplayState::Suspect => "doubt",
+        DisplayState::Down => "down",
+        DisplayState::Draining | DisplayState::Drained | DisplayState::TakenOut => "drain",
+        DisplayState::Unknown | DisplayState::Unused => "unknown",
+    }
+}
+
+/// A cluster's load as a fraction of its capacity. Above 1 the cluster is overloaded.
+#[derive(Clone, Copy)]
+pub(super) enum ClusterUtilization {
+    /// The nodes report their load.
+    Reported(f64),
+    /// No node reports its load. The value is estimated from clients and capacities, and is no cause for
+    /// alarm.
+    Estimated(f64),
+    /// No node is up.
+    NoCapacity,
+}
+
+impl ClusterUtilization {
+    /// Computes a cluster's utilization. Returns `None` if load balancing is disabled.
+    pub(super) fn from_cluster(cluster: &ClusterStatus) -> Option<ClusterUtilization> {
+        let load = cluster.load.as_ref()?;
+        Some(match load.known {
+            _ if load.capacity <= 0.0 || cluster.effective_state() == DisplayState::Down => {
+                ClusterUtilization::NoCapacity
+            }
+            true => ClusterUtilization::Reported(load.assigned / load.capacity),
+            false => ClusterUtilization::Estimated(load.assigned / load.capacity),
+        })
+    }
+
+    /// Formats the utilization for display.
+    pub(super) fn to_label(self) -> String {
+        match self {
+            ClusterUtilization::Reported(fraction) => format!("{} full", format_percent(fraction)),
+            ClusterUtilization::Estimated(fraction) => format!("~{:.0} %, assumed", 100.0 * fraction),
+            ClusterUtilization::NoCapacity => "–".into(),
+        }
+    }
+}
+
+/// Renders all clusters, each with a table of its nodes that is expanded if there is a problem.
+pub(super) fn render_clusters(status: &ServerStatus, map: Option<&CoverageMap>) -> Markup {
+    let hues = map.map(super::map::assign_hues).unwrap_or_default();
+    let find_coverage = |key: &str| {
+        let mut coverage = map?.clusters.iter().zip(&hues);
+        coverage.find(|(coverage, _)| coverage.cluster == key)
+    };
+    html! {
+        (render_heading("Clusters and nodes", "/nodes"))
+        div.clusters {
+            // Hidden from screen readers, which read each cluster's row as a whole.
+            div.columns aria-hidden="true" {
+                span { "State" } span { "Cluster" } span.region { "Region" } span { "Nodes up" } span { "Viewers" }
+                span { @if status.clusters.iter().any(|cluster| cluster.load.is_some()) { "Load" } }
+            }
+            @for cluster in &status.clusters {
+                @let (health, count, coverage) = (cluster.effective_state(), cluster.count_nodes(), find_coverage(&cluster.cluster));
+                details id={ "cluster-" (cluster.cluster) } open[!matches!(health, DisplayState::Up | DisplayState::Unused)] {
+                    summary {
+                        (render_state(state_icon(health), health.display_name()))
+                        b {
+                            @if let Some((_, hue)) = coverage {
+                                svg class={ "swatch hue" (hue) } viewBox="0 0 10 10" aria-hidden="true" { circle cx="5" cy="5" r="4.5" {} }
+                            }
+                            (cluster.cluster)
+                        }
+                        span.region { (cluster.region.as_deref().unwrap_or_default()) }
+                        span { (count.up) " of " (format_count(count.total as u64, "node", "nodes")) }
+                        span { @if let Some((coverage, _)) = coverage { (format_percent(coverage.clients)) " of clients" } }
+                        span.load {
+                            @let utilization = ClusterUtilization::from_cluster(cluster);
+                            @if let Some(ClusterUtilization::Reported(fraction)) = utilization {
+                                svg.bar.over[fraction > HIGH_UTILIZATION] viewBox="0 0 50 8" aria-hidden="true" {
+                                    rect width="50" height="8" {}
+                                    rect.used width=(format!("{:.0}", 50.0 * fraction.min(1.0))) height="8" {}
+                                }
+                                " "
+                            }
+                            @if let Some(utilization) = utilization { span.quiet[!matches!(utilization, ClusterUtilization::Reported(_))] { (utilization.to_label()) } }
+                        }
+                        // Only a cluster that is up needs a reason for having no viewers.
+                        @if let Some(reason) = coverage.and_then(|(coverage, _)| coverage.unused).filter(|_| health == DisplayState::Up) {
+                            span.unused { "No viewers: " (reason) }
+                        }
+                    }
+                    (render_node_table(cluster))
+                }
+            }
+        }
+    }
+}
+
+/// Renders the table of a cluster's nodes, with the output of failing checks.
+fn render_node_table(cluster: &ClusterStatus) -> Markup {
+    html! {
+        div.wide { table {
+            thead { tr { th.key scope="col" { "Node" } th.held scope="col" { "State" } th.addresses scope="col" { "Addresses" } th scope="col" { "What checks say" } } }
+            tbody {
+                @for NodeStatus { node, state: health } in cluster.node_statuses().iter() {
+                    @let targets: Vec<&TargetStatus> = cluster.targets.iter().filter(|target| target.node == *node).collect();
+                    tr {
+                        th scope="row" { (node) }
+                        td { (render_state(state_icon(*health), health.display_name())) }
+                        td.addresses { @for address in distinct_values(&targets, |target| &target.address) { code { (address) } " " } }
+                        td { @if !targets.is_empty() { (render_check_results(&targets)) } }
+                    }
+                }
+            }
+        } }
+    }
+}
+
+/// Returns the distinct values of `field` across `targets`, in order of first appearance.
+fn distinct_values<'t>(
+    targets: &[&'t TargetStatus],
+    field: impl Fn(&'t TargetStatus) -> &'t str,
+) -> Vec<&'t str> {
+    let mut values: Vec<&str> = Vec::new();
+    for value in targets.iter().map(|target| field(target)) {
+        if !values.contains(&value) {
+            values.push(value);
+        }
+    }
+    values
+}
+
+/// Returns the targets that have a problem, grouped by problem.
+fn group_by_problem<'t>(targets: &[&'t TargetStatus]) -> Vec<Vec<&'t TargetStatus>> {
+    let mut groups: Vec<Vec<&TargetStatus>> = Vec::new();
+    let problem =
+        |target: &'t TargetStatus| (target.verdict, &target.cause, target.held_down_for_s.is_some());
+    for target in targets.iter().filter(|target| target.verdict != DisplayState::Up || target.cause.is_some())
+    {
+        match groups.iter_mut().find(|group| problem(group[0]) == problem(target)) {
+            Some(group) => group.push(target),
+            None => groups.push(vec![target]),
+        }
+    }
+    groups
+}
+
+/// Returns whether a target stays in rotation although it is flapping or partially failing.
+fn is_in_rotation_despite_failures(target: &TargetStatus) -> bool {
+    let fails_partly = target.cause.as_ref().is_some_and(|cause| cause.starts_with(PARTIAL_LAYER));
+    (target.held_down_for_s.is_some() || fails_partly) && target.counts_as != DisplayState::Down
+}
+
+/// Renders a node's check failures, overrides and warnings.
+fn render_check_results(targets: &[&TargetStatus]) -> Markup {
+    let (problems, address_count) =
+        (group_by_problem(targets), distinct_values(targets, |target| &target.address).len());
+    let healthy_secs = targets.iter().map(|target| target.age_s).min().unwrap_or(0);
+    let expiring = targets.iter().filter(|target| target.certificate_ends_soon == Some(true));
+    html! {
+        ul.said {
+            @for group in &problems {
+                @let target = group[0];
+                li {
+                    b { (distinct_values(group, |target| &target.check).join(" and ")) }
+                    @let failing = distinct_values(group, |target| &target.address);
+                    @if failing.len() < address_count { @for address in failing { " " code { (address) } } }
+                    ": " (target.verdict.display_name()) " for " (format_duration(target.age_s))
+                    @if let Some(cause) = &target.cause { ", " q { (cause) } }
+                    @if let Some(remaining_secs) = target.held_down_for_s { ", held down for " (format_duration(remaining_secs)) " more, since it keeps failing" }
+                    @if is_in_rotation_despite_failures(target) { "; still in answers, since too few others are up" }
+                }
+            }
+            @if problems.is_empty() { li.quiet { "all well for " (format_duration(healthy_secs)) } }
+            @if let Some(pinned) = targets.iter().find_map(|target| target.active_override.as_ref()) { li { "override " b { (pinned.verdict) } ": " (pinned.why) } }
+            @if let Some(warning) = targets.iter().find_map(|target| target.warning.as_ref()) { li { "warns: " q { (warning) } } }
+            @if let Some(days) = expiring.filter_map(|target| target.certificate_days_left).min() { li { "its certificate expires in " (days) " days" } }
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Renders the dashboard sections for events, overrides and the latest drill.
+
+use maud::{Markup, html};
+use serde_json::Value;
+
+use super::format::{date_part, format_duration, json_items, json_str, render_command, time_part};
+use super::render_heading;
+use crate::insight::alert::message::humanize_rfc3339;
+use crate::insight::status::OverrideStatus;
+
+/// How many recent events the dashboard reads.
+pub const MAX_DASHBOARD_EVENTS: usize = 2000;
+/// How many rows are displayed.
+const MAX_ROWS: usize = 25;
+
+/// Nodes of one cluster share a row if their verdicts change within this time for the same reason.
+const GROUPING_WINDOW_MS: u64 = 60_000;
+/// How many nodes a row lists by name.
+const MAX_NAMED_NODES: usize = 4;
+/// Alerts whose cause already appears as a separate event, such as a verdict change, an override or a reload.
+const REDUNDANT_ALERTS: [&str; 11] = [
+    "NodeDown",
+    "ClusterDown",
+    "AllDown",
+    "ClusterHeldBack",
+    "VantageInDoubt",
+    "CertificateExpiring",
+    "OverrideExpiring",
+    "OverrideExpired",
+    "ReloadRefused",
+    "CommitRefused",
+    "CommitPinned",
+];
+
+/// Returns whether an event is a verdict change between `up`, `suspect` and `unknown`, which usually has no
+/// effect.
+pub fn is_minor_verdict_change(event: &Value) -> bool {
+    let is_minor = |verdict: &Value| ["up", "suspect", "unknown"].contains(&json_str(verdict));
+    event["kind"] == "verdict" && is_minor(&event["from"]) && is_minor(&event["to"])
+}
+
+/// Returns whether two events are verdict changes that belong in the same row.
+fn is_same_group(one: &Value, other: &Value) -> bool {
+    // An ID is the event's time in milliseconds, or slightly more.
+    let apart_ms = one["id"].as_u64().zip(other["id"].as_u64()).map_or(0, |(one, other)| one.abs_diff(other));
+    let is_alike = ["kind", "cluster", "to"].iter().all(|key| one[key] == other[key]);
+    let cause = |event: &Value| strip_digits(json_str(&event["cause"]));
+    one["kind"] == "verdict" && apart_ms < GROUPING_WINDOW_MS && is_alike && cause(one) == cause(other)
+}
+
+/// Removes the digits from a failure cause, so that `no answer within 1883 ms` equals the same cause with
+/// another duration.
+pub fn strip_digits(cause: &str) -> String {
+    cause.chars().filter(|c| !c.is_ascii_digit()).collect()
+}
+
+/// Groups events into display rows, newest first. Omits minor verdict changes and redundant alerts.
+fn group_events(events: &[Value]) -> Vec<Vec<&Value>> {
+    let mut groups: Vec<Vec<&Value>> = Vec::new();
+    let is_redundant =
+        |event: &Value| event["kind"] == "alert" && REDUNDANT_ALERTS.contains(&json_str(&event["alert"]));
+    for event in events.iter().rev().filter(|event| !is_minor_verdict_change(event) && !is_redundant(event)) {
+        match groups.iter().position(|group| is_same_group(group[0], event)) {
+            Some(index) => groups[index].push(event),
+            None if groups.len() == MAX_ROWS => break,
+            None => groups.push(vec![event]),
+        }
+    }
+    groups
+}
+
+/// Returns the text of a row. For an override, it includes who set it and why.
+fn describe_group(group: &[&Value]) -> String {
+    let event = group[0];
+    if group.len() > 1 {
+        return describe_verdict_changes(group);
+    }
+    // Non-breaking spaces around an arrow.
+    let message = json_str(&event["what"]).replace(" -> ", "\u{a0}→\u{a0}");
+    match (event["kind"] == "override", json_str(&event["who"]), json_str(&event["why"])) {
+        (true, who, reason) if !who.is_empty() => format!("{message}, set by {who}: {reason}"),
+        _ => message,
+    }
+}
+
+/// Summarizes verdict changes in one cluster, such as `sin-1, sin-2 and sin-3 of sin are down: connect:
+/// refused`.
+fn describe_verdict_changes(group: &[&Value]) -> String {
+    let mut nodes: Vec<&str> = group.iter().map(|event| json_str(&event["node"])).collect();
+    nodes.sort_unstable();
+    nodes.dedup();
+    let [cluster, to, cause] = ["cluster", "to", "cause"].map(|key| json_str(&group[0][key]));
+    let subject = match &nodes[..] {
+        [one] => format!("{cluster}/{one} is"),
+        [all @ .., last] if nodes.len() <= MAX_NAMED_NODES => {
+            format!("{} and {last} of {cluster} are", all.join(", "))
+        }
+        all => format!("{} nodes of {cluster} are", all.len()),
+    };
+    match (to, cause) {
+        ("up", _) => format!("{subject} up again"),
+        (to, "") => format!("{subject} {to}"),
+        (to, cause) => format!("{subject} {to}: {cause}"),
+    }
+}
+
+/// Renders recent events, omitting nodes that were only briefly suspect.
+pub(super) fn render_events(events: &[Value]) -> Markup {
+    let groups = group_events(events);
+    html! {
+        (render_heading("What happened", "/events?format=json"))
+        @if groups.is_empty() { p.quiet { @if events.is_empty() { "No events." } @else { "No events but nodes that were suspect for a moment." } } }
+        ol.events {
+            @for group in groups {
+                @let timestamp = json_str(&group[0]["at"]);
+                li {
+                    time datetime=(timestamp) title=(date_part(timestamp)) { (time_part(timestamp)) }
+                    span.kind { (json_str(&group[0]["kind"])) }
+                    span { (describe_group(&group)) }
+                }
+            }
+        }
+    }
+}
+
+/// Renders the overrides that operators set at run time.
+pub(super) fn render_overrides(overrides: &[OverrideStatus]) -> Markup {
+    html! {
+        (render_heading("Overrides", "/overrides"))
+        @if overrides.is_empty() {
+            p.quiet { "None: checks alone decide. To take a node out: " (render_command("steerdns drain sin/sin-1 --for 30m --why 'new kernel'")) }
+        } @else {
+            div.wide { table {
+                thead { tr { th scope="col" { "Nodes" } th scope="col" { "Held" } th scope="col" { "Why, by whom" } th scope="col" { "Ends in" } } }
+                tbody {
+                    @for entry in overrides {
+                        tr {
+                            th scope="row" { (entry.target) }
+                            td { (entry.verdict)
+                                @if let Some(start_time) = entry.begins.as_ref().filter(|_| entry.begins_in_s.is_some()) { " " span.small { "from " (humanize_rfc3339(start_time)) " on" } } }
+                            td { (entry.why) " " span.small { "by " (entry.who) ", " (format_duration(entry.age_s)) " ago" }
+                                @if !entry.is_persisted { " " span.small { "Not on the disk yet: a restart would forget it." } } }
+                            td { @if let Some(remaining_secs) = entry.ends_in_s { (format_duration(remaining_secs)) } @else { "not by itself" } }
+                        }
+                    }
+                }
+            } }
+        }
+    }
+}
+
+/// Renders the running or most recent drill.
+pub(super) fn render_drill(drill: Option<&Value>) -> Markup {
+    let format_seconds =
+        |seconds: Option<f64>| seconds.map_or("not yet".into(), |seconds| format!("{seconds:.1} s"));
+    html! {
+        (render_heading("Drill", if drill.is_some() { "/drill" } else { "" }))
+        @if let Some(drill) = drill {
+            @let seconds_field = |key: &str| drill[key].as_f64().unwrap_or(0.0) as u64;
+            p {
+                @if drill["state"] == "running" { b { "Running" } " for " (format_duration(seconds_field("elapsed_s"))) }
+                @else { b { "Over" } " after " (format_duration(seconds_field("ended_s"))) ": " (json_str(&drill["why"])) }
+            }
+            div.wide { table {
+                thead { tr { th scope="col" { "Address" } th scope="col" { "Out of the answers after" } th scope="col" { "Back, after the end" } } }
+                tbody {
+                    @for address in json_items(&drill["addresses"]) {
+                        // All times are relative to the start of the drill.
+                        @let recovery_secs = address["back_s"].as_f64().zip(drill["ended_s"].as_f64()).map(|(recovery_secs, ended)| recovery_secs - ended);
+                        tr { th scope="row" { code { (json_str(&address["address"])) } } td { (format_seconds(address["removed_s"].as_f64())) } td { (format_seconds(recovery_secs)) } }
+                    }
+                }
+            } }
+        } @else {
+            p.quiet { "None since this server began. What would happen if a cluster failed: " (render_command("steerdns drill --worst cluster")) }
+        }
+    }
+}

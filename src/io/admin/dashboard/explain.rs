@@ -1,0 +1,179 @@
+//! Renders the dashboard's explain section: the answer that a client gets, with all reasons.
+
+use maud::{Markup, html};
+use serde_json::Value;
+
+use super::format::{json_items, json_str, render_command, strip_trailing_dot};
+use super::{DashboardParams, render_heading, render_state};
+
+/// Renders the form for entering a name, a client and a record type.
+pub(super) fn render_form(params: &DashboardParams, services: &[&str]) -> Markup {
+    let example = services.last().copied().unwrap_or_default();
+    html! {
+        (render_heading("Who gets what, and why", ""))
+        form method="get" action="/#explain" {
+            label { "Name" input name="name" list="services" value=[non_empty(&params.name)] placeholder=(strip_trailing_dot(example)) required autocomplete="off" spellcheck="false"; }
+            datalist #services { @for service in services { option value=(strip_trailing_dot(service)) {} } }
+            label { "Client’s address" input name="client" value=[non_empty(&params.client)] placeholder="175.139.142.1" autocomplete="off" spellcheck="false" inputmode="url"; }
+            label { "Type" select name="type" { @for rtype in ["A", "AAAA"] { option selected[params.rtype == rtype] { (rtype) } } } }
+            @if !params.map.is_empty() { input type="hidden" name="map" value=(params.map); }
+            button { "Explain" }
+        }
+    }
+}
+
+/// Returns `text`, or `None` if it is empty.
+fn non_empty(text: &str) -> Option<&str> {
+    Some(text).filter(|text| !text.is_empty())
+}
+
+/// Renders the explanation, or the error if the lookup failed.
+pub(super) fn render_explanation(
+    explanation: Option<&Result<Value, String>>,
+    params: &DashboardParams,
+) -> Markup {
+    match explanation {
+        None => html! {},
+        Some(Err(message)) => html! { p.refused { (message) } },
+        Some(Ok(explanation)) => html! {
+            (render_answer(explanation))
+            (render_details(explanation))
+            (render_ranked_list(explanation))
+            @let client = if params.client.is_empty() { String::new() } else { format!(" --client {}", params.client) };
+            p.small { a.twin href={ "/explain?" (params.explain_query()) } { "JSON" } " The same at a terminal: " (render_command(&format!("steerdns explain {} {}{client}", strip_trailing_dot(json_str(&explanation["service"])), json_str(&explanation["family"])))) }
+        },
+    }
+}
+
+/// Renders the answer and the reason for it.
+fn render_answer(explanation: &Value) -> Markup {
+    let reason = json_str(&explanation["reason"]);
+    html! {
+        p.answer {
+            @if let Some(cluster) = explanation["cluster"].as_str() {
+                b { (cluster) } " answers " (strip_trailing_dot(json_str(&explanation["service"]))) " " (json_str(&explanation["family"])) ": "
+                @for address in json_items(&explanation["answer"]) { code { (json_str(address)) } " " }
+            } @else if reason == "nodata" {
+                (strip_trailing_dot(json_str(&explanation["service"]))) " " (json_str(&explanation["family"])) " gets an " b { "empty answer" } " (NODATA)"
+            } @else {
+                b { "Nobody" } " answers " (strip_trailing_dot(json_str(&explanation["service"]))) " " (json_str(&explanation["family"])) ": SERVFAIL, all down"
+            }
+        }
+        p { "Reason " b #reason { (reason) } ": " (describe_skipped_best(explanation)) (describe_reason(reason)) "." }
+    }
+}
+
+/// Says why the client's top-ranked cluster was not chosen: it is down, drained, withdrawn or awaiting manual
+/// failback. Returns an empty string otherwise.
+fn describe_skipped_best(explanation: &Value) -> String {
+    let Some(best) =
+        json_items(&explanation["list"]).next().filter(|best| best["cluster"] != explanation["cluster"])
+    else {
+        return String::new();
+    };
+    let reason = match json_str(&best["standing"]) {
+        "dead" => "is down",
+        "drained" => "is drained",
+        "withdrawn" => "is taken out",
+        _ if !best["held_back_s"].is_null() => "has failed, and waits for “steerdns clear”",
+        _ => return String::new(),
+    };
+    format!("{}, the best, {reason}; ", json_str(&best["cluster"]))
+}
+
+/// Returns the description of a reason code. The code itself is the same in `explain`, dig, metrics and logs.
+fn describe_reason(reason: &str) -> &'static str {
+    match reason {
+        "first" => "the best on the client’s list",
+        "load" => "this slot begins here, so that no cluster is overrun",
+        "next" => "the next on the list: those before it are down, or closed for this slot",
+        "closed" => "the first that is up, though closed for this slot, as all others are",
+        "short" => "the first with any node up: all are short of nodes, or drained",
+        "unknown" => "never probed yet, and no other is known to be up",
+        "serve-all" => "all are down: the best one’s nodes, as if they were up",
+        "fallback" => "all are down: the service’s fallback",
+        "nodata" => "this address family is down, so clients use the other one",
+        _ => "all are down",
+    }
+}
+
+/// Renders the inputs and results of the decision: client, location, rule, costs, slot, scope and TTL.
+fn render_details(explanation: &Value) -> Markup {
+    let field = |key: &str| Some(json_str(&explanation[key])).filter(|field| !field.is_empty());
+    html! {
+        dl {
+            dt { "client" } dd { (json_str(&explanation["client"])) }
+            @if let Some(follows) = field("follows") { dt { "follows" } dd { (follows) } }
+            @if let Some(place) = field("place") { dt { "place" } dd { (place) @for known in json_items(&explanation["known"]) { br; span.small { (json_str(known)) } } } }
+            @if let Some(unknown) = field("unknown") { dt { "place" } dd { "not known: " (unknown) } }
+            @if let Some(rule) = field("rule") { dt { "rule" } dd { (rule) " (policy " (json_str(&explanation["policy"])) ")" } }
+            @if let Some(basis) = field("basis") { dt { "costs" } dd { (basis) } }
+            dt { "slot" } dd {
+                (explanation["slot"])
+                @if let Some(rank) = explanation["begins"].as_u64().filter(|rank| *rank > 0) { ", which begins at " (rank + 1) " because of load" }
+            }
+            dt { "scope" } dd { "/" (explanation["scope"]) ": " (json_str(&explanation["scope_why"])) }
+            dt { "TTL" } dd { (explanation["ttl_s"]) " s: " (json_str(&explanation["ttl_why"])) }
+        }
+    }
+}
+
+/// How many clusters of the ranked list are displayed after the chosen one.
+const RUNNERS_UP: usize = 3;
+
+/// Renders the ranked list, with the reasons why clusters are unavailable.
+fn render_ranked_list(explanation: &Value) -> Markup {
+    let entries: Vec<&Value> = json_items(&explanation["list"]).collect();
+    let chosen = entries.iter().position(|entry| entry["cluster"] == explanation["cluster"]).unwrap_or(0);
+    let (first, rest) = entries.split_at(entries.len().min(chosen + 1 + RUNNERS_UP));
+    let show_costs = entries.iter().any(|entry| cost_ms(entry) > 0.0);
+    html! {
+        ol.ranked { (render_ranked_entries(first, explanation, show_costs)) }
+        @if !rest.is_empty() {
+            details {
+                summary { "and " (rest.len()) " more" }
+                ol.ranked start=(first.len() + 1) { (render_ranked_entries(rest, explanation, show_costs)) }
+            }
+        }
+    }
+}
+
+/// Returns a cluster's cost for this client, falling back to its cost for all clients that share the ranked
+/// list.
+fn cost_ms(entry: &Value) -> f64 {
+    entry["client_ms"].as_f64().or(entry["cost_ms"].as_f64()).unwrap_or(0.0)
+}
+
+/// Renders ranked list entries as list items, and highlights the chosen cluster.
+fn render_ranked_entries(entries: &[&Value], explanation: &Value, show_costs: bool) -> Markup {
+    html! {
+            @for entry in entries {
+                @let pool_status = json_str(&entry["standing"]);
+                li.chosen[entry["cluster"] == explanation["cluster"]] {
+                    b { (json_str(&entry["cluster"])) } " "
+                    (render_state(pool_status_icon(pool_status), pool_status)) " "
+                    @if show_costs { (format!("{:.1} ms", cost_ms(entry))) " " }
+                    @if let Some(penalty) = entry["penalty_ms"].as_f64().filter(|ms| *ms > 0.0) { (format!("+ {penalty:.0} ms penalty ")) }
+                    span.small { (json_str(&entry["why"])) }
+                    @for node in json_items(&entry["nodes"]).filter(|node| !json_str(&node["cause"]).is_empty() || !json_str(&node["pinned"]).is_empty()) {
+                        br; span.small {
+                            (json_str(&node["node"])) " " code { (json_str(&node["address"])) } " " (json_str(&node["verdict"])) " for " (node["age_s"]) " s"
+                            @if let Some(cause) = Some(json_str(&node["cause"])).filter(|cause| !cause.is_empty()) { ", " q { (cause) } }
+                            @if let Some(pinned) = Some(json_str(&node["pinned"])).filter(|pinned| !pinned.is_empty()) { ", override " (pinned) }
+                        }
+                    }
+                }
+            }
+    }
+}
+
+/// Returns the name of the icon for a pool status.
+fn pool_status_icon(pool_status: &str) -> &'static str {
+    match pool_status {
+        "up" => "up",
+        "short" => "partly",
+        "dead" => "down",
+        "withdrawn" | "drained" => "drain",
+        _ => "unknown",
+    }
+}

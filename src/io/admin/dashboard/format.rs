@@ -1,0 +1,85 @@
+//! Formats JSON values, numbers and times for display.
+
+use maud::{Markup, html};
+use serde_json::Value;
+
+/// Returns the value of a JSON string, or an empty string for any other type.
+pub(super) fn json_str(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// Iterates over the elements of a JSON array. Yields nothing for any other type.
+pub(super) fn json_items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+/// Renders a shell command. It wraps only at spaces, never inside a flag such as `--for`.
+pub(super) fn render_command(line: &str) -> Markup {
+    html! { code { @for (index, arg) in line.split(' ').enumerate() { @if index > 0 { " " } span.word { (arg) } } } }
+}
+
+/// Formats a duration: `42 s`, `4 min`, `3 h 12 min`, `12 days`.
+pub(super) fn format_duration(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7200 => format!("{} min", seconds / 60),
+        7200..172_800 => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// Formats a count with its noun: `1 answer`, `1,234 answers`.
+pub(super) fn format_count(count: u64, singular: &str, plural: &str) -> String {
+    format!("{} {}", format_number(count), if count == 1 { singular } else { plural })
+}
+
+/// Formats a number with thousands separators: `1,234,567`.
+pub(super) fn format_number(count: u64) -> String {
+    let digits = count.to_string();
+    let mut formatted = String::with_capacity(digits.len() + digits.len() / 3);
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
+            formatted.push(',');
+        }
+        formatted.push(digit);
+    }
+    formatted
+}
+
+/// Formats a fraction as a percentage: 0.048 becomes `4.8 %`.
+pub(super) fn format_percent(share: f64) -> String {
+    match share * 100.0 {
+        percent if percent <= 0.0 => "0 %".into(),
+        percent if percent < 0.1 => "<0.1 %".into(),
+        percent if percent < 10.0 => format!("{percent:.1} %"),
+        percent => format!("{percent:.0} %"),
+    }
+}
+
+/// Returns the time of day in an RFC 3339 timestamp, such as `03:12:10`.
+pub(super) fn time_part(timestamp: &str) -> &str {
+    timestamp.get(11..19).unwrap_or(timestamp)
+}
+
+/// Returns the date in an RFC 3339 timestamp, such as `2026-12-17`.
+pub(super) fn date_part(timestamp: &str) -> &str {
+    timestamp.get(..10).unwrap_or(timestamp)
+}
+
+/// Returns a domain name without its trailing dot.
+pub(super) fn strip_trailing_dot(owner: &str) -> &str {
+    owner.strip_suffix('.').unwrap_or(owner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formats_durations_counts_and_percentages() {
+        let formatted = [0, 119, 120, 7199, 7200, 172_800].map(format_duration);
+        assert_eq!(formatted, ["0 s", "119 s", "2 min", "119 min", "2 h 0 min", "2 days"]);
+        assert_eq!(format_count(1_234_567, "answer", "answers"), "1,234,567 answers");
+        assert_eq!([0.0, 0.0001, 0.051, 0.48].map(format_percent), ["0 %", "<0.1 %", "5.1 %", "48 %"]);
+    }
+}

@@ -1,0 +1,214 @@
+//! Renders the dashboard: one HTML document that works without JavaScript. `page.js` refreshes it by fetching
+//! it again.
+//!
+//! ```text
+//! problems   current problems and their impact on viewers
+//! map        which cluster serves which locations, and where queries come from
+//! clusters   clusters and their nodes, with the output of failing checks
+//! explain    the answer that a client gets, with all reasons
+//! events     events, overrides, the latest drill
+//! players    throughput as reported by viewers' players
+//! fleet      the other nameservers, and whether they agree
+//! ```
+//! `report` is a separate page, which `steerdns report` prints.
+//!
+//! Each section shows the JSON of a route and links to it. Untrusted text (a node's failure message, a name
+//! that a user typed) is escaped by maud, and [`CSP`] stops the browser from running any script but ours.
+
+mod clusters;
+mod events;
+mod explain;
+mod fleet;
+mod format;
+mod map;
+mod players;
+mod problems;
+mod report;
+
+use maud::{DOCTYPE, Markup, html};
+use serde_json::Value;
+
+pub use self::events::{MAX_DASHBOARD_EVENTS, is_minor_verdict_change, strip_digits};
+pub use self::players::format_throughput;
+pub use self::report::render_report_html;
+
+use self::format::{format_count, format_duration, time_part};
+use crate::insight::alert::git_sync::short_commit_id;
+use crate::insight::status::ServerStatus;
+use crate::io::admin::backend::MapRequest;
+use crate::places::geo::embedded::BuiltinTable;
+use crate::serving::impact::coverage_map::CoverageMap;
+
+/// The style sheet.
+pub const STYLESHEET: &str = include_str!("page.css");
+/// The script that refreshes the dashboard.
+pub const SCRIPT: &str = include_str!("page.js");
+/// The dashboard's Content Security Policy (CSP 3): the browser may load its style sheet and script, and send
+/// requests to this listener.
+pub const CSP: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src data:; form-action 'self'; \
+                          base-uri 'none'; frame-ancestors 'none'";
+
+/// The data shown on the dashboard. Each field names the route that it comes from.
+#[derive(Debug)]
+pub struct DashboardData {
+    /// The query parameters in the dashboard's URL.
+    pub params: DashboardParams,
+    /// `/status`
+    pub status: ServerStatus,
+    /// `/map`
+    pub map: Result<CoverageMap, String>,
+    /// `/explain`, or `None` if no name was entered.
+    pub explanation: Option<Result<Value, String>>,
+    /// `/events`, oldest first.
+    pub events: Vec<Value>,
+    /// `/drill`, or `None` if no drill has run.
+    pub drill: Option<Value>,
+    /// When the data was collected (RFC 3339).
+    pub timestamp: String,
+}
+
+/// The query parameters in the dashboard's URL.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DashboardParams {
+    /// The name to explain.
+    pub name: String,
+    /// The client's address.
+    pub client: String,
+    /// `A` or `AAAA`.
+    pub rtype: String,
+    /// The service and record type that the map shows, such as `play.live.example.com. A`.
+    pub map: String,
+}
+
+impl DashboardParams {
+    /// Returns the query string for `/explain`.
+    pub fn explain_query(&self) -> String {
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        query
+            .append_pair("name", &self.name)
+            .append_pair("type", &self.rtype)
+            .append_pair("client", &self.client);
+        query.finish()
+    }
+
+    /// Returns the request for the selected map.
+    pub fn map_request(&self) -> MapRequest {
+        let parts = self.map.split_once(' ');
+        let (service, rtype) = parts.map(|(service, rtype)| (service.to_owned(), rtype.to_owned())).unzip();
+        MapRequest { service, rtype }
+    }
+}
+
+/// Renders the whole dashboard.
+pub fn render_dashboard(data: &DashboardData) -> Markup {
+    let status = &data.status;
+    let services: Vec<&str> = status.services.iter().map(|service| &*service.service).collect();
+    html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta name="color-scheme" content="light dark";
+                title { (problems::tab_title(status)) }
+                link rel="icon" href=(problems::favicon_url(&status.account));
+                link rel="stylesheet" href="page.css";
+                script src="page.js" defer {}
+            }
+            body {
+                a.skip href="#wrong" { "To what is wrong" }
+                (render_icon_definitions())
+                header {
+                    div.head data-live="head" { (render_header(status)) }
+                    p #fresh {
+                        span.dot aria-hidden="true" {}
+                        span #contact role="status" { "as of" } " "
+                        time datetime=(data.timestamp) { (time_part(&data.timestamp)) " UTC" }
+                        " " a #again href="" { "reload" }
+                    }
+                }
+                main {
+                    section #wrong data-live="wrong" { (problems::render_problems(status, data.map.as_ref().ok())) }
+                    div.column {
+                        section #map data-live="map" { (map::render_map_section(data, &services)) }
+                        section #clusters data-live="clusters" { (clusters::render_clusters(status, data.map.as_ref().ok())) }
+                    }
+                    div.column {
+                        section #explain {
+                            (explain::render_form(&data.params, &services))
+                            div data-live="explained" aria-live="polite" { (explain::render_explanation(data.explanation.as_ref(), &data.params)) }
+                        }
+                        section #events data-live="events" { (events::render_events(&data.events)) }
+                        section #overrides data-live="overrides" { (events::render_overrides(&status.overrides)) }
+                        section #drill data-live="drill" { (events::render_drill(data.drill.as_ref())) }
+                        // Rendered even without reports, because `page.js` only refreshes sections that
+                        // already exist.
+                        section #players data-live="players" {
+                            @if let Some(players) = status.players.as_ref().filter(|players| !players.is_empty()) { (players::render_players(players)) }
+                        }
+                        @if let Some(fleet) = status.parse_fleet() {
+                            section #fleet data-live="fleet" { (fleet::render_fleet(&fleet)) }
+                        }
+                    }
+                }
+                (render_attribution())
+            }
+        }
+    }
+}
+
+/// Renders the link that the license of the built-in region table requires on pages that use its data.
+fn render_attribution() -> Markup {
+    let about = BuiltinTable::Regions.info();
+    html! {
+        @if let Some((text, url)) = about.link {
+            footer { "Built-in region table: " a href=(url) rel="noreferrer" { (text) } " (" (about.license) ")" }
+        }
+    }
+}
+
+/// Renders the server's name, uptime and configuration version.
+fn render_header(status: &ServerStatus) -> Markup {
+    html! {
+        h1 { a href="/" { "steerdns" } @if let Some(server) = &status.server { " " b { (server) } } }
+        p.facts {
+            span { "up " (format_duration(status.uptime_s)) }
+            span { "files loaded " (format_duration(status.loaded_s_ago)) " ago" }
+            @if let Some(commit) = &status.commit {
+                span { "commit " code { (short_commit_id(&commit.id)) } @if commit.modified { ", modified" } }
+            }
+            span { (format_count(status.answered, "answer", "answers")) }
+        }
+    }
+}
+
+/// Renders the SVG definitions of the state icons. States must not differ by color alone.
+fn render_icon_definitions() -> Markup {
+    html! {
+        svg.symbols aria-hidden="true" {
+            symbol id="s-up" viewBox="0 0 16 16" { circle cx="8" cy="8" r="5" {} }
+            symbol id="s-partly" viewBox="0 0 16 16" {
+                circle.line cx="8" cy="8" r="5" {}
+                path d="M8 3a5 5 0 0 0 0 10z" {}
+            }
+            symbol id="s-doubt" viewBox="0 0 16 16" {
+                path.line d="M8 2.5 14 13H2z" {}
+                path.line d="M8 6.5v3M8 11v.4" {}
+            }
+            symbol id="s-down" viewBox="0 0 16 16" { path.line.thick d="M3.5 3.5l9 9M12.5 3.5l-9 9" {} }
+            symbol id="s-drain" viewBox="0 0 16 16" { path.line d="M8 2.5v8M4.5 7.5 8 11l3.5-3.5M3 13.5h10" {} }
+            symbol id="s-unknown" viewBox="0 0 16 16" { circle.line.dashed cx="8" cy="8" r="5" {} }
+        }
+    }
+}
+
+/// Renders a state as an icon followed by a label.
+fn render_state(state: &str, label: &str) -> Markup {
+    html! { span class={ "state " (state) } { svg aria-hidden="true" { use href={ "#s-" (state) } {} } (label) } }
+}
+
+/// Renders a section heading with a link to `json_url`, the route that serves the section's data. An empty
+/// URL omits the link.
+fn render_heading(title: &str, json_url: &str) -> Markup {
+    html! { h2 { (title) @if !json_url.is_empty() { " " a.twin href=(json_url) title="The same for programs" { "JSON" } } } }
+}

@@ -1,0 +1,40 @@
+//! Renders the dashboard section for throughput reported by viewers' players.
+
+use std::cmp::Reverse;
+
+use maud::{Markup, html};
+
+use super::format::format_number;
+use super::render_heading;
+use crate::insight::status::PlayerReportStatus;
+
+/// How many rows are displayed. Rows with the most reports come first.
+const MAX_ROWS: usize = 12;
+
+/// Formats a mean throughput, such as `6.2 Mbit/s`. Returns an empty string for `None`.
+pub fn format_throughput(bits_per_s: Option<f64>) -> String {
+    bits_per_s.map(|bits| format!("{:.1} Mbit/s", bits / 1e6)).unwrap_or_default()
+}
+
+/// Renders a row for each cluster and country.
+pub(super) fn render_players(players: &[PlayerReportStatus]) -> Markup {
+    let mut rows: Vec<&PlayerReportStatus> = players.iter().collect();
+    rows.sort_by_key(|row| Reverse(row.reports));
+    html! {
+        (render_heading("What players get", "status"))
+        div.wide { table {
+            thead { tr { th scope="col" { "From" } th scope="col" { "In" } th scope="col" { "Reports" } th scope="col" { "Throughput" } } }
+            tbody {
+                @for row in rows.iter().take(MAX_ROWS) {
+                    tr {
+                        th scope="row" { (row.cluster) }
+                        td { (row.country.as_deref().unwrap_or("unknown")) }
+                        td { (format_number(row.reports)) }
+                        td { (format_throughput(row.bits_per_s)) }
+                    }
+                }
+            }
+        } }
+        @if rows.len() > MAX_ROWS { p { "and " (rows.len() - MAX_ROWS) " more" } }
+    }
+}

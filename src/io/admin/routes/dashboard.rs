@@ -1,0 +1,92 @@
+//! Routes for the dashboard (`/`) and for the map of which cluster serves which locations (`/map`).
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{RawQuery, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Json, Response};
+use axum::routing::get;
+use tokio::sync::Semaphore;
+
+use super::query_param;
+use super::read::run_with_permit;
+use crate::insight::alert::message::format_rfc3339;
+use crate::io::admin::authorization::ReadAccess;
+use crate::io::admin::backend::{AdminBackend, MapRequest};
+use crate::io::admin::dashboard::{
+    CSP, DashboardData, DashboardParams, MAX_DASHBOARD_EVENTS, SCRIPT, STYLESHEET, render_dashboard,
+};
+use crate::io::admin::problem::ApiError;
+use crate::io::clock::unix_now;
+use crate::serving::impact::coverage_map::CoverageMap;
+
+/// Returns the dashboard routes. `disk_permits` limits how many requests read the disk concurrently.
+pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<AdminBackend> {
+    let (disk_permits, map_permits) = (Arc::clone(disk_permits), Arc::clone(disk_permits));
+    let style = async || ([(header::CONTENT_TYPE, "text/css; charset=utf-8")], STYLESHEET);
+    let script = async || ([(header::CONTENT_TYPE, "text/javascript; charset=utf-8")], SCRIPT);
+    Router::new()
+        .route("/", get(move |access, backend, query| get_dashboard(access, backend, query, disk_permits)))
+        .route("/page.css", get(style))
+        .route("/page.js", get(script))
+        .route("/map", get(move |access, backend, query| get_map(access, backend, query, map_permits)))
+}
+
+/// Handles `GET /map`.
+async fn get_map(
+    _: ReadAccess,
+    State(backend): State<AdminBackend>,
+    RawQuery(query): RawQuery,
+    disk_permits: Arc<Semaphore>,
+) -> Result<Json<CoverageMap>, ApiError> {
+    let value = |key: &str| query_param(query.as_deref(), key).filter(|value| !value.is_empty());
+    let request = MapRequest { service: value("name"), rtype: value("type") };
+    run_with_permit(&disk_permits, move || (backend.routing_map)(request)).await.map(Json)
+}
+
+/// Handles `GET /`: collects the dashboard's data and renders it.
+async fn get_dashboard(
+    access: Result<ReadAccess, ApiError>,
+    State(backend): State<AdminBackend>,
+    RawQuery(query): RawQuery,
+    disk_permits: Arc<Semaphore>,
+) -> Result<Response, ApiError> {
+    // This challenge makes a browser prompt for the token and send it with all of the dashboard's requests.
+    access.map_err(|error| match error.status {
+        StatusCode::UNAUTHORIZED => {
+            error.with_header(header::WWW_AUTHENTICATE, "Basic realm=\"steerdns: the token is the password\"")
+        }
+        _ => error,
+    })?;
+    let query = query.unwrap_or_default();
+    let value = |key: &str| query_param(Some(&query), key).unwrap_or_default().trim().to_owned();
+    let params = DashboardParams {
+        name: value("name"),
+        client: value("client"),
+        rtype: value("type"),
+        map: value("map"),
+    };
+    let drill = (backend.drill)(None).await.ok();
+    let data = run_with_permit(&disk_permits, move || {
+        let explanation = (!params.name.is_empty()).then(|| (backend.explain)(params.explain_query()));
+        let events = backend.events.recent_events(MAX_DASHBOARD_EVENTS);
+        Ok(DashboardData {
+            map: (backend.routing_map)(params.map_request()),
+            explanation: explanation
+                .map(|result| result.map(|text| serde_json::from_str(&text).unwrap_or_default())),
+            status: (backend.status)(),
+            events: events.iter().filter_map(|event| serde_json::from_str(&event.json).ok()).collect(),
+            drill,
+            timestamp: format_rfc3339(unix_now()),
+            params,
+        })
+    });
+    let headers = [
+        (header::CONTENT_TYPE, "text/html; charset=utf-8"),
+        (header::CONTENT_SECURITY_POLICY, CSP),
+        (header::REFERRER_POLICY, "no-referrer"),
+        (header::CACHE_CONTROL, "no-store"),
+    ];
+    Ok((headers, render_dashboard(&data.await?).into_string()).into_response())
+}

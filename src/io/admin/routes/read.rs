@@ -1,0 +1,233 @@
+//! Routes that read the server's state.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{RawQuery, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Json, Response};
+use axum::routing::get;
+use bytes::Bytes;
+use serde::Serialize;
+use serde_json::Value;
+use tokio::sync::Semaphore;
+
+use super::{query_param, query_param_u64};
+use crate::base::metrics::Exposition;
+use crate::insight::alert::message::parse_rfc3339;
+use crate::insight::history::period::{ReportPeriod, saturating_millis};
+use crate::io::admin::authorization::ReadAccess;
+use crate::io::admin::backend::{AdminBackend, HistoryRequest};
+use crate::io::admin::background::{ResponseCoalescer, run_in_background};
+use crate::io::admin::problem::ApiError;
+
+/// How many audit log entries are returned by default.
+const DEFAULT_AUDIT_ENTRIES: u64 = 100;
+/// How many history pages are read concurrently. They have separate permits because another server may take
+/// seconds to respond.
+const MAX_CONCURRENT_HISTORY_READS: usize = 8;
+
+/// Returns the read-only routes. `disk_permits` limits how many requests read the disk concurrently.
+pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<AdminBackend> {
+    let (disk_permits, audit_permits, records_permits) =
+        (Arc::clone(disk_permits), Arc::clone(disk_permits), Arc::clone(disk_permits));
+    let (coalescer, history_permits) =
+        (Arc::<ResponseCoalescer>::default(), Arc::new(Semaphore::new(MAX_CONCURRENT_HISTORY_READS)));
+    let share = || Arc::clone(&coalescer);
+    let (for_metrics, for_status, for_plan, for_nodes, for_overrides) =
+        (share(), share(), share(), share(), share());
+    Router::new()
+        .route("/metrics", get(move |access: ReadAccess, backend| get_metrics(access, backend, for_metrics)))
+        .route("/status", get(move |access: ReadAccess, backend| get_status(access, backend, for_status)))
+        .route("/healthz", get(async || "ok\n"))
+        .route("/readyz", get(get_readiness))
+        .route(
+            "/nodes",
+            get(move |access: ReadAccess, backend, query| get_nodes(access, backend, query, for_nodes)),
+        )
+        .route(
+            "/overrides",
+            get(move |access: ReadAccess, backend| get_overrides(access, backend, for_overrides)),
+        )
+        .route("/drill", get(get_drill))
+        .route("/plan", get(move |access: ReadAccess, backend| get_plan(access, backend, for_plan)))
+        .route(
+            "/explain",
+            get(move |access: ReadAccess, backend, query| {
+                get_explanation(access, backend, query, disk_permits)
+            }),
+        )
+        .route(
+            "/audit",
+            get(move |access: ReadAccess, backend, query| {
+                get_audit_log(access, backend, query, audit_permits)
+            }),
+        )
+        .route(
+            "/records",
+            get(move |access: ReadAccess, backend, query| {
+                get_dynamic_records(access, backend, query, records_permits)
+            }),
+        )
+        .route(
+            "/history",
+            get(move |access: ReadAccess, backend, query| {
+                get_history(access, backend, query, history_permits)
+            }),
+        )
+}
+
+/// Builds a response from serialized JSON.
+pub(super) fn json_response(text: impl Into<Body>) -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], text.into()).into_response()
+}
+
+fn serialize_json(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value).unwrap_or_default().into()
+}
+
+async fn get_metrics(
+    _: ReadAccess,
+    State(backend): State<AdminBackend>,
+    coalescer: Arc<ResponseCoalescer>,
+) -> Result<Response, ApiError> {
+    let text = coalescer.get_or_build("metrics", move || (backend.metrics)().into_text().into()).await?;
+    Ok(([(header::CONTENT_TYPE, Exposition::MEDIA_TYPE)], Body::from(text)).into_response())
+}
+
+async fn get_status(
+    _: ReadAccess,
+    State(backend): State<AdminBackend>,
+    coalescer: Arc<ResponseCoalescer>,
+) -> Result<Response, ApiError> {
+    coalescer.get_or_build("status", move || serialize_json(&(backend.status)())).await.map(json_response)
+}
+
+async fn get_plan(
+    _: ReadAccess,
+    State(backend): State<AdminBackend>,
+    coalescer: Arc<ResponseCoalescer>,
+) -> Result<Response, ApiError> {
+    coalescer.get_or_build("plan", move || serialize_json(&(backend.plan)())).await.map(json_response)
+}
+
+/// Handles `GET /readyz`. It only reveals whether the initial probes have finished, so it needs no
+/// authorization: a kubelet has neither one of our names nor a token.
+async fn get_readiness(State(backend): State<AdminBackend>) -> Result<&'static str, ApiError> {
+    (backend.check_ready)()
+        .map(|()| "ok\n")
+        .map_err(|reason| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason))
+}
+
+async fn get_nodes(
+    _: ReadAccess,
+    State(backend): State<AdminBackend>,
+    RawQuery(query): RawQuery,
+    coalescer: Arc<ResponseCoalescer>,
+) -> Result<Response, ApiError> {
+    let target = query_param(query.as_deref(), "target");
+    let body =
+        coalescer.build_unshared(move || (backend.nodes)(target).map(|nodes| serialize_json(&nodes))).await?;
+    body.map(json_response).map_err(ApiError::unprocessable_entity)
+}
+
+async fn get_overrides(
+    _: ReadAccess,
+    State(backend): State<AdminBackend>,
+    coalescer: Arc<ResponseCoalescer>,
+) -> Result<Response, ApiError> {
+    coalescer.build_unshared(move || serialize_json(&(backend.overrides)())).await.map(json_response)
+}
+
+async fn get_drill(
+    _: ReadAccess,
+    State(backend): State<AdminBackend>,
+    RawQuery(query): RawQuery,
+) -> Result<Json<Value>, ApiError> {
+    let id = query_param_u64(query.as_deref(), "id")?;
+    (backend.drill)(id).await.map(Json).map_err(|reason| ApiError::new(StatusCode::NOT_FOUND, reason))
+}
+
+async fn get_explanation(
+    _: ReadAccess,
+    State(backend): State<AdminBackend>,
+    RawQuery(query): RawQuery,
+    disk_permits: Arc<Semaphore>,
+) -> Result<Response, ApiError> {
+    let query = query.unwrap_or_default();
+    let is_text = query_param(Some(&query), "format").as_deref() == Some("text");
+    let body = run_with_permit(&disk_permits, move || (backend.explain)(query)).await?;
+    Ok(if is_text { body.into_response() } else { json_response(body) })
+}
+
+async fn get_audit_log(
+    _: ReadAccess,
+    State(backend): State<AdminBackend>,
+    RawQuery(query): RawQuery,
+    disk_permits: Arc<Semaphore>,
+) -> Result<Json<Value>, ApiError> {
+    let count = query_param_u64(query.as_deref(), "last")?.unwrap_or(DEFAULT_AUDIT_ENTRIES);
+    run_with_permit(&disk_permits, move || {
+        (backend.audit_entries)(usize::try_from(count).unwrap_or(usize::MAX))
+    })
+    .await
+    .map(Json)
+}
+
+async fn get_dynamic_records(
+    _: ReadAccess,
+    State(backend): State<AdminBackend>,
+    RawQuery(query): RawQuery,
+    disk_permits: Arc<Semaphore>,
+) -> Result<Response, ApiError> {
+    run_with_permit(&disk_permits, move || (backend.dynamic_records)(query.unwrap_or_default()))
+        .await
+        .map(json_response)
+}
+
+async fn get_history(
+    _: ReadAccess,
+    State(backend): State<AdminBackend>,
+    RawQuery(query): RawQuery,
+    history_permits: Arc<Semaphore>,
+) -> Result<Json<Value>, ApiError> {
+    let query = query.as_deref();
+    let time_param = |key: &str| {
+        let invalid = |text| {
+            ApiError::new(
+                StatusCode::BAD_REQUEST,
+                format!("`{key}` must be a time as in RFC 3339, is `{text}`"),
+            )
+        };
+        query_param(query, key)
+            .map(|text| parse_rfc3339(&text).map(saturating_millis).ok_or_else(|| invalid(text)))
+            .transpose()
+    };
+    let period = ReportPeriod {
+        since_ms: time_param("since")?.unwrap_or(0),
+        until_ms: time_param("until")?.unwrap_or(u64::MAX),
+    };
+    let request = HistoryRequest {
+        server: query_param(query, "server"),
+        period,
+        cursor: query_param_u64(query, "from")?.unwrap_or(0),
+    };
+    let _permit = history_permits.acquire().await;
+    (backend.history)(request).await.map(Json).map_err(ApiError::unprocessable_entity)
+}
+
+/// Waits for one of `disk_permits`, then runs slow `work` on a background thread. An error from `work`
+/// becomes a 422 response.
+pub(super) async fn run_with_permit<T: Send + 'static>(
+    disk_permits: &Arc<Semaphore>,
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, ApiError> {
+    let permit = Arc::clone(disk_permits).acquire_owned().await;
+    let result = run_in_background(move || {
+        let result = work();
+        drop(permit);
+        result
+    });
+    result.await?.map_err(ApiError::unprocessable_entity)
+}

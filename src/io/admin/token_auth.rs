@@ -1,0 +1,268 @@
+//! Authenticates tokens on the admin listener and rate-limits invalid ones.
+//!
+//! A valid token is accepted no matter how many invalid ones came from the same address. Behind a proxy all
+//! clients share one address, so untrusted clients could otherwise lock operators out. Tokens have at least
+//! 16 characters, so they do not rely on the rate limit to resist guessing.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use axum::http::{StatusCode, header};
+
+use super::problem::ApiError;
+use crate::base::lock::lock_ignore_poison;
+use crate::serving::plan::access::{AdminAccess, AdminRole};
+
+/// How many invalid tokens a client may send in a burst. Further ones get status 429 and are neither counted
+/// nor logged.
+const MAX_FAILURE_BURST: u32 = 20;
+/// How long a rate-limited client must wait for one more attempt.
+const REFILL_INTERVAL: Duration = Duration::from_secs(6);
+/// How many clients are tracked individually. All others share one limit.
+const MAX_TRACKED_CLIENTS: usize = 1024;
+/// The minimum interval between reports of invalid tokens.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A report of requests with invalid tokens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AuthFailureReport {
+    /// The client that sent the latest invalid token.
+    pub client: IpAddr,
+    /// The role that the request required.
+    pub required_role: AdminRole,
+    /// The number of invalid tokens since the previous report, including the latest.
+    pub count: u64,
+    /// Whether this client is now rate-limited, so that its next invalid tokens are neither counted nor
+    /// logged for a while.
+    pub is_rate_limited: bool,
+}
+
+/// Checks the tokens of admin requests.
+pub struct TokenAuthenticator {
+    access: Box<dyn Fn() -> Arc<AdminAccess> + Send + Sync>,
+    on_failure: Box<dyn Fn(AuthFailureReport) + Send + Sync>,
+    limiter: Mutex<AuthFailureLimiter>,
+}
+
+/// Rate-limits invalid tokens per client, and throttles the reports about them.
+#[derive(Default)]
+struct AuthFailureLimiter {
+    /// When each client's attempts will be fully replenished.
+    replenished_at: HashMap<IpAddr, Instant>,
+    last_report: Option<Instant>,
+    /// When a rate-limited client was last reported. Tracked separately so that other reports do not delay
+    /// this one.
+    last_limit_report: Option<Instant>,
+    unreported: u64,
+}
+
+impl TokenAuthenticator {
+    /// Creates an authenticator. `access` returns the tokens of the active configuration, and `on_failure`
+    /// receives reports of invalid tokens. Both run on the request's task and must not block.
+    pub fn new(
+        access: impl Fn() -> Arc<AdminAccess> + Send + Sync + 'static,
+        on_failure: impl Fn(AuthFailureReport) + Send + Sync + 'static,
+    ) -> TokenAuthenticator {
+        TokenAuthenticator {
+            access: Box::new(access),
+            on_failure: Box::new(on_failure),
+            limiter: Mutex::default(),
+        }
+    }
+
+    /// Checks that `token` grants `required_role`. Returns the token's name, or `None` if the role requires
+    /// no token.
+    pub fn authorize(
+        &self,
+        required_role: AdminRole,
+        token: Option<&str>,
+        client_ip: IpAddr,
+    ) -> Result<Option<Arc<str>>, ApiError> {
+        let access = (self.access)();
+        if required_role == AdminRole::Read && !access.requires_read_token {
+            return Ok(None);
+        }
+        let unauthorized = |message: String| {
+            ApiError::new(StatusCode::UNAUTHORIZED, message).with_header(header::WWW_AUTHENTICATE, "Bearer")
+        };
+        let role_name = required_role.as_str();
+        let Some(token) = token else {
+            return Err(unauthorized(match access.has_token_for(required_role) {
+                true => format!("this takes a token of role `{role_name}`: `Authorization: Bearer …`"),
+                false => {
+                    format!(
+                        "this takes a token of role `{role_name}`, and none is set up: see `[admin.token]`"
+                    )
+                }
+            }));
+        };
+        let now = Instant::now();
+        match access.authenticate(token) {
+            Some(granted) if granted.role.permits(required_role) => Ok(Some(Arc::clone(&granted.name))),
+            Some(granted) => {
+                let (name, role) = (&granted.name, granted.role.as_str());
+                Err(ApiError::new(
+                    StatusCode::FORBIDDEN,
+                    format!("token `{name}` has role `{role}`, this takes `{role_name}`"),
+                ))
+            }
+            None if self.lock_limiter().is_rate_limited(client_ip, now) => {
+                let message = "too many wrong tokens came from this address";
+                Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, message)
+                    .with_header(header::RETRY_AFTER, "6"))
+            }
+            None => {
+                let report = self.lock_limiter().record_failure(client_ip, now);
+                if let Some((count, is_rate_limited)) = report {
+                    (self.on_failure)(AuthFailureReport {
+                        client: client_ip,
+                        required_role,
+                        count,
+                        is_rate_limited,
+                    });
+                }
+                Err(unauthorized("the token is wrong".into()))
+            }
+        }
+    }
+
+    fn lock_limiter(&self) -> std::sync::MutexGuard<'_, AuthFailureLimiter> {
+        lock_ignore_poison(&self.limiter)
+    }
+}
+
+impl AuthFailureLimiter {
+    /// Returns whether a client has used up its attempts.
+    fn is_rate_limited(&self, client_ip: IpAddr, now: Instant) -> bool {
+        let replenished_at = self.replenished_at.get(&self.client_key(client_ip));
+        replenished_at.is_some_and(|replenished_at| {
+            replenished_at.saturating_duration_since(now) > REFILL_INTERVAL * (MAX_FAILURE_BURST - 1)
+        })
+    }
+
+    /// Records an invalid token. If a report is due, returns the number of failures since the previous report
+    /// and whether this client is now rate-limited.
+    fn record_failure(&mut self, client_ip: IpAddr, now: Instant) -> Option<(u64, bool)> {
+        if self.replenished_at.len() >= MAX_TRACKED_CLIENTS {
+            self.replenished_at.retain(|_, replenished_at| *replenished_at > now);
+        }
+        let replenished_at = self.replenished_at.entry(self.client_key(client_ip)).or_insert(now);
+        *replenished_at = (*replenished_at).max(now) + REFILL_INTERVAL;
+        self.unreported += 1;
+        let is_rate_limited = self.is_rate_limited(client_ip, now);
+        let last_report = if is_rate_limited { &mut self.last_limit_report } else { &mut self.last_report };
+        if last_report.is_some_and(|time| now.saturating_duration_since(time) < REPORT_INTERVAL) {
+            return None;
+        }
+        *last_report = Some(now);
+        Some((std::mem::take(&mut self.unreported), is_rate_limited))
+    }
+
+    /// Returns the rate-limit key of a client: its IPv4 address, its IPv6 /64, or one shared key for all
+    /// clients beyond [`MAX_TRACKED_CLIENTS`].
+    fn client_key(&self, client_ip: IpAddr) -> IpAddr {
+        let client = match client_ip.to_canonical() {
+            IpAddr::V6(v6) => Ipv6Addr::from(u128::from(v6) >> 64 << 64).into(),
+            v4 => v4,
+        };
+        let can_track =
+            self.replenished_at.len() < MAX_TRACKED_CLIENTS || self.replenished_at.contains_key(&client);
+        if can_track { client } else { Ipv6Addr::UNSPECIFIED.into() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dns::wire::digest::HashedToken;
+    use crate::serving::plan::access::AdminToken;
+
+    fn new_authenticator(
+        is_closed: bool,
+        reports: &Arc<Mutex<Vec<AuthFailureReport>>>,
+    ) -> TokenAuthenticator {
+        let granted =
+            |name: &str, role| AdminToken { name: name.into(), role, token: HashedToken::new(name) };
+        let tokens = vec![
+            granted("ana", AdminRole::Operate),
+            granted("eye", AdminRole::Read),
+            granted("srs", AdminRole::Push),
+        ];
+        let (access, reports) =
+            (Arc::new(AdminAccess { tokens, requires_read_token: is_closed }), Arc::clone(reports));
+        TokenAuthenticator::new(
+            move || Arc::clone(&access),
+            move |report| reports.lock().unwrap().push(report),
+        )
+    }
+
+    #[test]
+    fn tokens_grant_roles_and_reading_needs_none_unless_configured() {
+        let client_ip: IpAddr = [192, 0, 2, 1].into();
+        let outcome = |is_closed: bool, role: AdminRole, token: Option<&str>| {
+            let result = new_authenticator(is_closed, &Arc::default()).authorize(role, token, client_ip);
+            result
+                .map(|name| name.as_deref().unwrap_or("anyone").to_owned())
+                .map_err(|problem| problem.status.as_u16())
+        };
+        for (is_closed, role, token, expected) in [
+            (false, AdminRole::Read, None, Ok("anyone")),
+            (false, AdminRole::Read, Some("wrong"), Ok("anyone")),
+            (true, AdminRole::Read, None, Err(401)),
+            (true, AdminRole::Read, Some("wrong"), Err(401)),
+            (true, AdminRole::Read, Some("eye"), Ok("eye")),
+            (true, AdminRole::Read, Some("ana"), Ok("ana")),
+            (true, AdminRole::Read, Some("srs"), Err(403)),
+            (false, AdminRole::Operate, None, Err(401)),
+            (false, AdminRole::Operate, Some("eye"), Err(403)),
+            (false, AdminRole::Operate, Some("srs"), Err(403)),
+            (false, AdminRole::Operate, Some("ana"), Ok("ana")),
+            (false, AdminRole::Push, Some("srs"), Ok("srs")),
+            (false, AdminRole::Push, Some("ana"), Ok("ana")),
+            (false, AdminRole::Push, Some("eye"), Err(403)),
+        ] {
+            assert_eq!(
+                outcome(is_closed, role, token),
+                expected.map(str::to_owned),
+                "{is_closed} {role:?} {token:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn invalid_tokens_from_a_shared_address_do_not_lock_out_operators() {
+        let reports = Arc::default();
+        let authenticator = new_authenticator(false, &reports);
+        let status = |client_ip: [u8; 4], token: &str| {
+            let result = authenticator.authorize(AdminRole::Operate, Some(token), client_ip.into());
+            result.map_err(|problem| problem.status.as_u16()).err()
+        };
+        for _ in 0..MAX_FAILURE_BURST {
+            assert_eq!(status([192, 0, 2, 1], "wrong"), Some(401));
+        }
+        assert_eq!(status([192, 0, 2, 1], "wrong"), Some(429));
+        assert_eq!(status([192, 0, 2, 1], "ana"), None);
+        assert_eq!(status([192, 0, 2, 2], "wrong"), Some(401));
+        let reports: Vec<_> =
+            reports.lock().unwrap().iter().map(|report| (report.count, report.is_rate_limited)).collect();
+        assert_eq!(
+            reports,
+            [(1, false), (u64::from(MAX_FAILURE_BURST) - 1, true)],
+            "many are told at once, and the last try"
+        );
+    }
+
+    #[test]
+    fn memory_is_bounded_and_untracked_clients_are_also_limited() {
+        let (mut limiter, now) = (AuthFailureLimiter::default(), Instant::now());
+        for number in 0..20_000_u32 {
+            limiter.record_failure(IpAddr::V4(number.into()), now);
+        }
+        assert_eq!(limiter.replenished_at.len(), MAX_TRACKED_CLIENTS + 1);
+        assert!(limiter.is_rate_limited(IpAddr::V4(30_000.into()), now));
+        assert!(!limiter.is_rate_limited(IpAddr::V4(30_000.into()), now + REFILL_INTERVAL * 40_000));
+    }
+}

@@ -1,0 +1,246 @@
+//! Stores the operator commands in effect: the newest [`SignedCommand`] for each subject, retained for a
+//! while after it ends.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::commands::{CommandEnvelope, FleetCommand, SignedCommand};
+use crate::io::clock::duration_to_millis;
+
+/// How long expired commands, and commands that cancel others, are retained. A server that was offline for
+/// less time therefore cannot resurrect an ended command.
+const ENDED_RETENTION: Duration = Duration::from_secs(30 * 86_400);
+/// How long an ACME challenge command is retained after its record would have expired. Without this margin, a
+/// server whose clock is behind could resurrect the record.
+const CHALLENGE_RETENTION: Duration = Duration::from_secs(3600);
+/// The maximum number of commands to store. Above it, ended commands are evicted early; active ones never
+/// are.
+const MAX_COMMANDS: usize = 4000;
+
+/// The result of merging a command into the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MergeOutcome {
+    /// The command was already known, or is older than the current one.
+    Ignored,
+    /// The command is now the current one for its subject.
+    Applied,
+    /// The command conflicts with another one for the same subject, because neither author had seen the
+    /// other's.
+    Conflict {
+        /// Whether the received command wins. Otherwise the stored one stays in effect.
+        wins: bool,
+        /// The previously stored command.
+        other: Box<CommandEnvelope>,
+    },
+}
+
+/// The current operator command for each subject.
+#[derive(Clone, Debug, Default)]
+pub struct CommandStore {
+    commands: BTreeMap<String, SignedCommand>,
+    /// By subject, the clock and author of the last command that lost a conflict. Several servers may relay
+    /// that command, but the conflict is reported only once.
+    conflict_losers: BTreeMap<String, (u64, Arc<str>)>,
+    /// The highest clock of any command, received or issued locally.
+    pub max_clock: u64,
+}
+
+impl CommandStore {
+    /// Iterates over the current command of each subject.
+    pub fn commands(&self) -> impl Iterator<Item = &SignedCommand> {
+        self.commands.values()
+    }
+
+    /// Returns the current command for `subject`.
+    pub fn command_for(&self, subject: &str) -> Option<&SignedCommand> {
+        self.commands.get(subject)
+    }
+
+    /// Merges a command that was issued locally or relayed by another server. The higher-ranked command for a
+    /// subject wins.
+    pub fn merge_command(&mut self, command: SignedCommand) -> MergeOutcome {
+        let new = &command.envelope;
+        self.max_clock = self.max_clock.max(new.clock);
+        let Some(stored) = self.commands.get(&new.subject) else {
+            self.commands.insert(new.subject.clone(), command);
+            return MergeOutcome::Applied;
+        };
+        let old = &stored.envelope;
+        let last_loser = self.conflict_losers.get(&new.subject).map(|(clock, author)| (*clock, &**author));
+        if old.rank() == new.rank() || last_loser == Some(new.rank()) {
+            return MergeOutcome::Ignored;
+        }
+        let wins = new.rank() > old.rank();
+        let (later, earlier) = if wins { (new, old) } else { (old, new) };
+        let saw_earlier = later.seen_clocks.get(&earlier.author).is_some_and(|clock| *clock >= earlier.clock);
+        let is_consistent = saw_earlier || later.author == earlier.author || later.command == earlier.command;
+        let other = Box::new(old.clone());
+        if !is_consistent {
+            self.conflict_losers.insert(new.subject.clone(), (earlier.clock, Arc::clone(&earlier.author)));
+        }
+        if wins {
+            self.commands.insert(new.subject.clone(), command);
+        }
+        match (is_consistent, wins) {
+            (false, _) => MergeOutcome::Conflict { wins, other },
+            (true, true) => MergeOutcome::Applied,
+            (true, false) => MergeOutcome::Ignored,
+        }
+    }
+
+    /// Removes commands whose retention has passed at Unix time `now`, and further ended commands if the
+    /// store is over its limit. Returns their subjects.
+    pub fn prune_ended(&mut self, now: Duration) -> Vec<String> {
+        let now_ms = duration_to_millis(now);
+        let add_retention = |at_ms: u64, retention| at_ms.saturating_add(duration_to_millis(retention));
+        // When a command can be evicted; `None` if it has not ended.
+        let evict_at_ms = |command: &SignedCommand| {
+            let CommandEnvelope { at_ms, command: action, .. } = &command.envelope;
+            let ended_ms = if action.is_cancellation() { Some(*at_ms) } else { action.expires_at_ms() };
+            let ended_ms = ended_ms.filter(|ended_ms| *ended_ms <= now_ms)?;
+            Some(match action {
+                FleetCommand::AcmeChallenge { unless_removed_ms, .. } => {
+                    add_retention(unless_removed_ms.unwrap_or(ended_ms), CHALLENGE_RETENTION)
+                }
+                _ => add_retention(ended_ms, ENDED_RETENTION),
+            })
+        };
+        let mut evicted: Vec<(u64, String)> = self
+            .commands
+            .iter()
+            .filter_map(|(subject, command)| Some((evict_at_ms(command)?, subject.clone())))
+            .collect();
+        evicted.sort_unstable();
+        let excess = self.commands.len().saturating_sub(MAX_COMMANDS);
+        let expired_count = evicted.partition_point(|(evict_ms, _)| *evict_ms < now_ms);
+        evicted.truncate(expired_count.max(excess));
+        for (_, subject) in &evicted {
+            self.commands.remove(subject);
+            self.conflict_losers.remove(subject);
+        }
+        evicted.into_iter().map(|(_, subject)| subject).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::io::fleet::commands::tests::override_envelope;
+    use crate::io::fleet::credentials::Base64Bytes;
+
+    fn fake_signed_command(envelope: CommandEnvelope) -> SignedCommand {
+        SignedCommand { wire_json: format!("{envelope:?}").into(), envelope }
+    }
+
+    #[test]
+    fn command_supersedes_one_it_has_seen_and_conflicts_with_one_it_has_not() {
+        let mut store = CommandStore::default();
+        assert_eq!(
+            store.merge_command(fake_signed_command(override_envelope("ns1", 10, &[], "drain"))),
+            MergeOutcome::Applied
+        );
+        assert_eq!(
+            store.merge_command(fake_signed_command(override_envelope("ns2", 11, &[("ns1", 10)], "clear"))),
+            MergeOutcome::Applied
+        );
+        assert_eq!(
+            store.merge_command(fake_signed_command(override_envelope("ns1", 10, &[], "drain"))),
+            MergeOutcome::Ignored,
+            "it comes late, and was known"
+        );
+        let other = Box::new(override_envelope("ns2", 11, &[("ns1", 10)], "clear"));
+        let outcome = store.merge_command(fake_signed_command(override_envelope("ns3", 12, &[], "down")));
+        assert_eq!(outcome, MergeOutcome::Conflict { wins: true, other });
+        let other = Box::new(override_envelope("ns3", 12, &[], "down"));
+        let outcome = store.merge_command(fake_signed_command(override_envelope("ns1", 12, &[], "up")));
+        assert_eq!(outcome, MergeOutcome::Conflict { wins: false, other });
+        // The conflict is not reported again when another server relays the losing command.
+        assert_eq!(
+            store.merge_command(fake_signed_command(override_envelope("ns1", 12, &[], "up"))),
+            MergeOutcome::Ignored
+        );
+        // An author's later commands do not imply that it has seen the other side's.
+        let mut store = CommandStore::default();
+        store.merge_command(fake_signed_command(override_envelope("ns2", 15, &[("ns1", 10)], "down")));
+        let outcome =
+            store.merge_command(fake_signed_command(override_envelope("ns1", 25, &[("ns1", 20)], "up")));
+        assert!(matches!(outcome, MergeOutcome::Conflict { wins: true, .. }), "{outcome:?}");
+    }
+
+    #[test]
+    fn ended_commands_are_retained_for_a_month_and_active_ones_indefinitely() {
+        let mut store = CommandStore::default();
+        let day = |days: u64| Duration::from_secs(days * 86_400);
+        let day_micros = |days| u64::try_from(day(days).as_micros()).unwrap();
+        let override_command = |days, verdict: &str, target: &str| {
+            let action =
+                FleetCommand::Override { target: target.into(), verdict: verdict.into(), until_ms: None };
+            let at_ms = day_micros(days) / 1000;
+            fake_signed_command(CommandEnvelope {
+                subject: action.subject(),
+                at_ms,
+                command: action,
+                ..override_envelope("ns1", day_micros(days), &[], "")
+            })
+        };
+        store.merge_command(override_command(1, "clear", "sin"));
+        store.merge_command(override_command(1, "drain", "fra"));
+        assert_eq!(store.prune_ended(day(30)), Vec::<String>::new());
+        assert_eq!(store.prune_ended(day(32)), ["override sin"]);
+        for index in 0..MAX_COMMANDS {
+            store.merge_command(override_command(40, "clear", &format!("c{index}")));
+        }
+        assert_eq!((store.prune_ended(day(41)).len(), store.commands().count()), (1, MAX_COMMANDS));
+        assert!(store.command_for("override fra").is_some());
+    }
+
+    #[test]
+    fn removed_challenge_is_retained_until_it_would_have_expired() {
+        let mut store = CommandStore::default();
+        let hour = |hours: u64| hours * 3_600_000;
+        let challenge = |clock, until_ms, unless_removed_ms| {
+            let (name, rdata) = ("_acme-challenge.live.test.".into(), Base64Bytes(vec![5]));
+            let action =
+                FleetCommand::AcmeChallenge { name, rdata, until_ms, unless_removed_ms, client: None };
+            fake_signed_command(CommandEnvelope {
+                subject: action.subject(),
+                at_ms: hour(1),
+                command: action,
+                ..override_envelope("ns1", clock, &[], "")
+            })
+        };
+        store.merge_command(challenge(1, Some(hour(6)), None));
+        store.merge_command(challenge(2, None, Some(hour(6))));
+        assert!(store.prune_ended(Duration::from_secs(7 * 3600)).is_empty());
+        assert_eq!(store.prune_ended(Duration::from_secs(7 * 3600 + 1)).len(), 1);
+    }
+
+    proptest! {
+        // The same commands end up in effect regardless of arrival order.
+        #[test]
+        fn merge_result_is_independent_of_order(commands in prop::collection::vec((0..3_u64, 0..6_u64, 0..3_usize), 1..12), rotation in 0..12_usize) {
+            let commands: Vec<SignedCommand> = commands
+                .into_iter()
+                .map(|(author, clock, verdict)| {
+                    fake_signed_command(override_envelope(&format!("ns{author}"), clock, &[], ["drain", "up", "clear"][verdict]))
+                })
+                .collect();
+            // A server never issues two commands with the same clock.
+            let mut seen = std::collections::HashSet::new();
+            let commands: Vec<SignedCommand> =
+                commands.into_iter().filter(|command| seen.insert((command.envelope.author.clone(), command.envelope.clock))).collect();
+            let merge_all = |commands: &[SignedCommand]| {
+                let mut store = CommandStore::default();
+                commands.iter().for_each(|command| _ = store.merge_command(command.clone()));
+                store.commands().cloned().collect::<Vec<_>>()
+            };
+            let mut reordered = commands.clone();
+            reordered.rotate_left(rotation % commands.len());
+            reordered.reverse();
+            prop_assert_eq!(merge_all(&commands), merge_all(&reordered));
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Extracts a GeoIP database from its download archive: .tar.gz from MaxMind, .mmdb.gz from DB-IP.
+
+use std::io::{self, Read};
+
+use flate2::read::MultiGzDecoder;
+
+use super::disk::has_mmdb_marker;
+use crate::files::text::archives::ArchiveFormat;
+use crate::files::text::wording::{format_list, format_value};
+use crate::places::geo::database::DatabaseError;
+
+/// The maximum decompressed size, so that a small file cannot exhaust memory. Databases compress to between a
+/// third and a fifth.
+const MAX_UNPACKED_BYTES: u64 = 1 << 30;
+/// How many names are listed in the error about an archive with several databases.
+const MAX_LISTED_NAMES: usize = 5;
+
+/// Extracts the database from `bytes`, the contents of the file `name`. Returns `bytes` unchanged if they are
+/// not an archive.
+pub(super) fn extract_database(name: &str, bytes: Vec<u8>) -> Result<Vec<u8>, DatabaseError> {
+    let invalid = |cause: String| DatabaseError::Corrupt { name: name.into(), cause };
+    let corrupt_archive = |error: io::Error| {
+        invalid(format!("its archive cannot be unpacked: {}", format_value(&error.to_string())))
+    };
+    let format = ArchiveFormat::detect(&bytes);
+    let bytes = match format {
+        None => return Ok(bytes),
+        Some(ArchiveFormat::Gzip) => gunzip(&bytes, MAX_UNPACKED_BYTES).map_err(corrupt_archive)?,
+        Some(ArchiveFormat::Tar) => bytes,
+        Some(other) => return Err(invalid(format!("it {}", other.error_message()))),
+    };
+    let mut bytes = match ArchiveFormat::detect(&bytes) {
+        Some(ArchiveFormat::Tar) => bytes,
+        None if has_mmdb_marker(&bytes) => return Ok(bytes),
+        _ => return Err(invalid("it is a gzip archive of something else".into())),
+    };
+    let members = find_mmdb_members(&bytes).map_err(corrupt_archive)?;
+    match &members[..] {
+        [] => Err(invalid("it is a tar archive without a file `*.mmdb`".into())),
+        [TarMember { path, offset: start, size_bytes: len }] => {
+            let end = start.saturating_add(*len);
+            if end > bytes.len() as u64 || !has_mmdb_marker(&bytes[*start as usize..end as usize]) {
+                return Err(invalid(format!("`{path}` in this tar archive is no database, or is cut short")));
+            }
+            bytes.truncate(end as usize);
+            bytes.drain(..*start as usize);
+            Ok(bytes)
+        }
+        several => {
+            let paths: Vec<&str> =
+                several.iter().take(MAX_LISTED_NAMES).map(|member| &*member.path).collect();
+            Err(invalid(format!(
+                "it is a tar archive of several, {}: unpack it, and name each",
+                format_list(&paths, "and")
+            )))
+        }
+    }
+}
+
+/// Decompresses gzip data and verifies its checksum. Fails if the result exceeds `max_bytes`.
+fn gunzip(bytes: &[u8], max_bytes: u64) -> io::Result<Vec<u8>> {
+    let mut decompressed = Vec::new();
+    MultiGzDecoder::new(bytes).take(max_bytes + 1).read_to_end(&mut decompressed)?;
+    match decompressed.len() as u64 > max_bytes {
+        true => Err(io::Error::other(format!("it holds more than {} MiB", max_bytes >> 20))),
+        false => Ok(decompressed),
+    }
+}
+
+/// A file in a tar archive.
+struct TarMember {
+    path: String,
+    offset: u64,
+    size_bytes: u64,
+}
+
+/// Returns the `.mmdb` files in a tar archive. Skips the `._name` files that macOS adds.
+fn find_mmdb_members(archive: &[u8]) -> io::Result<Vec<TarMember>> {
+    let mut members = Vec::new();
+    for entry in tar::Archive::new(archive).entries()? {
+        let entry = entry?;
+        let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+        let name = path.rsplit('/').next().unwrap_or_default().to_ascii_lowercase();
+        if entry.header().entry_type().is_file() && name.ends_with(".mmdb") && !name.starts_with("._") {
+            members.push(TarMember {
+                path: format_value(&path),
+                offset: entry.raw_file_position(),
+                size_bytes: entry.size(),
+            });
+        }
+    }
+    Ok(members)
+}
+
+#[cfg(test)]
+mod tests {
+    use flate2::Compression;
+    use flate2::read::GzEncoder;
+
+    use super::*;
+
+    #[test]
+    fn decompression_bomb_is_rejected() {
+        let mut compressed = Vec::new();
+        GzEncoder::new(io::repeat(0).take(2 << 20), Compression::fast())
+            .read_to_end(&mut compressed)
+            .unwrap();
+        assert_eq!(gunzip(&compressed, 2 << 20).unwrap().len(), 2 << 20);
+        assert_eq!(gunzip(&compressed, 1 << 20).unwrap_err().to_string(), "it holds more than 1 MiB");
+    }
+}

@@ -1,0 +1,69 @@
+//! Tracks which of the operator's files were non-empty when read, to distinguish a file that was emptied from
+//! one that was always empty.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::files::diagnostic::Diagnostic;
+use crate::files::read::FileSystem;
+use crate::files::read::empty_file::has_content;
+use crate::files::text::wording::format_value;
+
+/// Records for each file whether it had any content. Repository files are keyed by their path in the
+/// repository, so that commits can be compared.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FileEmptiness(BTreeMap<PathBuf, bool>);
+
+impl FileEmptiness {
+    /// Calls `read` with a wrapper around `file_system` that records which files have content.
+    pub(super) fn record_reads<T>(
+        file_system: FileSystem<'_>,
+        result: impl FnOnce(FileSystem<'_>) -> T,
+    ) -> (T, FileEmptiness) {
+        let had_content = RefCell::<BTreeMap<PathBuf, bool>>::default();
+        let read_file = |path: &Path| {
+            let bytes = (file_system.read_file)(path)?;
+            had_content.borrow_mut().insert(path.to_owned(), has_content(&bytes));
+            Ok(bytes)
+        };
+        let result = result(FileSystem { read_file: &read_file, list_dir: file_system.list_dir });
+        (result, FileEmptiness(had_content.into_inner()))
+    }
+
+    /// Makes the paths in `working_copy` relative to it. Drops unusable files that other programs write,
+    /// because servers cache their last good contents.
+    pub(super) fn normalize_paths(
+        mut self,
+        working_copy: Option<&Path>,
+        diagnostics: &[Diagnostic],
+    ) -> FileEmptiness {
+        for diagnostic in diagnostics {
+            diagnostic.external_file.as_ref().and_then(|path| self.0.remove(Path::new(&**path)));
+        }
+        let relative = |path: PathBuf| match working_copy
+            .and_then(|working_copy| path.strip_prefix(working_copy).ok())
+        {
+            Some(relative) => relative.to_owned(),
+            None => path,
+        };
+        FileEmptiness(self.0.into_iter().map(|(path, has_content)| (relative(path), has_content)).collect())
+    }
+
+    /// Returns whether the file at `path` had any content.
+    pub fn has_content(&self, path: &Path) -> bool {
+        self.0.get(path).is_some_and(|has_content| *has_content)
+    }
+
+    /// Returns an error for each file that is now empty and for which `had_content` returns `true`.
+    pub(super) fn report_emptied_files(&self, had_content: impl Fn(&Path) -> bool) -> Vec<Diagnostic> {
+        let emptied = self.0.iter().filter(|(path, has_content)| !**has_content && had_content(path));
+        let emptied = emptied.map(|(path, _)| {
+            let message =
+                format!("`{}` is empty now, and was not before", format_value(&path.to_string_lossy()));
+            Diagnostic::global_error(message)
+                .with_hint("a copy that failed may have left it; `steerdns reload --accept-losses` takes it")
+        });
+        emptied.collect()
+    }
+}

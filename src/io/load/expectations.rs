@@ -1,0 +1,50 @@
+//! Evaluates the operator's expectations against the compiled plan.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::files::diagnostic::Diagnostic;
+use crate::files::expect::RawExpectation;
+use crate::insight::expectation::evaluate::{ExpectationResult, evaluate_expectations};
+use crate::insight::expectation::spec::Expectation;
+use crate::places::geo::location_table::LocationTable;
+use crate::serving::plan::Plan;
+
+/// The results of evaluating all expectations.
+#[derive(Debug, Default)]
+pub struct ExpectationResults {
+    /// How many expectations are met.
+    pub passed: usize,
+    /// An error for each expectation that is not met. These fail `check` and a reload, but not startup.
+    pub failures: Vec<Diagnostic>,
+}
+
+/// Evaluates the expectations against `plan`. Adds a warning to `diagnostics` for each one that cannot be
+/// evaluated.
+pub(super) fn check_expectations(
+    plan: &Arc<Plan>,
+    raw: &[RawExpectation],
+    locations: Option<&LocationTable>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ExpectationResults {
+    let mut results = ExpectationResults::default();
+    if raw.is_empty() {
+        return results;
+    }
+    let expectations: Vec<&Expectation> = raw.iter().map(|raw| &raw.expectation).collect();
+    let outcomes = evaluate_expectations(plan, &expectations, locations, Instant::now());
+    for (outcome, RawExpectation { span, .. }) in outcomes.into_iter().zip(raw) {
+        match outcome {
+            ExpectationResult::Passed => results.passed += 1,
+            ExpectationResult::Failed { message, explanation: because } => {
+                results
+                    .failures
+                    .push(Diagnostic { details: because, ..Diagnostic::error(span.clone(), message) });
+            }
+            ExpectationResult::Inconclusive(message) => {
+                diagnostics.push(Diagnostic::warning(span.clone(), message))
+            }
+        }
+    }
+    results
+}

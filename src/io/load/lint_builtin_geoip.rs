@@ -1,0 +1,42 @@
+//! Produces the notes that `steerdns check` prints about the built-in GeoIP table.
+
+use std::time::Duration;
+
+use crate::files::diagnostic::{Diagnostic, Severity};
+use crate::files::server::GeoipConfig;
+use crate::places::geo::database::GeoDatabase;
+
+/// A table older than this gets a note, because address blocks are sold and moved.
+const MAX_TABLE_AGE: Duration = Duration::from_secs(365 * 86_400);
+
+/// Returns notes if the country table is in use only by default, or if the table in use is over a year old.
+/// `databases` are the configured databases, and `now` is the Unix time.
+pub fn lint_builtin_table(geoip: &GeoipConfig, databases: &[GeoDatabase], now: Duration) -> Vec<Diagnostic> {
+    // With a City database in front of it, the built-in table locates almost no clients.
+    let has_points = |database: &GeoDatabase| {
+        database.locations().locations.iter().any(|location| location.point.is_some())
+    };
+    let Some(table) = geoip.active_builtin_table().filter(|_| !databases.iter().any(has_points)) else {
+        return Vec::new();
+    };
+    let note = |message: String| Diagnostic { severity: Severity::Note, ..Diagnostic::global_error(message) };
+    let mut notes = Vec::new();
+    if geoip.builtin.is_none() {
+        let message =
+            "clients are located by country only, so all clients in a country get the same nearest cluster";
+        notes.push(note(message.into()).with_hint(
+            "set `builtin = \"regions\"` in `[geoip]` and preview the change with `steerdns diff`, \
+             or set `builtin = \"countries\"` to keep the current answers",
+        ));
+    }
+    let metadata = table.info();
+    if now.saturating_sub(Duration::from_secs(metadata.build_epoch)) > MAX_TABLE_AGE {
+        let message =
+            format!("the built-in GeoIP table is over a year old: its data is from {}", metadata.date);
+        notes.push(
+            note(message)
+                .with_hint("upgrade steerdns, or add a current City database to `[geoip] databases`"),
+        );
+    }
+    notes
+}

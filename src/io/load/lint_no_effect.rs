@@ -1,0 +1,219 @@
+//! Warns about ineffective settings that can only be detected in the compiled plan.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+use crate::files::diagnostic::Diagnostic;
+use crate::files::text::wording::format_count;
+use crate::files::validate::DefinitionSpans;
+use crate::places::cluster::{Cluster, ClusterId, IpFamily, Node, OverrideKind, WEIGHT_MAX};
+use crate::places::geo::countries::subdivision_point;
+use crate::serving::plan::{ClientMapping, Plan, PoolKind};
+use crate::serving::snapshot::Snapshot;
+use crate::steering::client_classes::RankedList;
+use crate::steering::node_assignment::NodeAssignment;
+use crate::steering::rules::{ClientMatch, Policy};
+use crate::steering::slots::SLOTS;
+use crate::steering::unused_rules::UnusedRuleReason;
+
+/// For how many clusters the minimum effective weight is computed. Warnings for further clusters only suggest
+/// more `answers`.
+const MAX_WEIGHT_SUGGESTIONS: usize = 20;
+
+/// Warns about rules that match no client, nodes that appear in no answer, and services that configured
+/// overrides leave without nodes.
+pub(super) fn lint_ineffective_settings(
+    plan: &Arc<Plan>,
+    spans: &DefinitionSpans,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    warn_unmatched_rules(plan, spans, diagnostics);
+    warn_unused_nodes(plan, spans, diagnostics);
+    warn_services_forced_down(plan, spans, diagnostics);
+}
+
+/// Warns about policy rules that match no client.
+fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec<Diagnostic>) {
+    let mut reported = HashSet::new();
+    for route in &plan.routes {
+        let policy = usize::from(plan.services[route.service.0 as usize].policy.0);
+        let (Some(rule_spans), true) = (spans.rules.get(policy), reported.insert(policy)) else { continue };
+        let unmatched = &plan.maps[usize::from(route.map)].policy_map.unused_rules;
+        let policy = &plan.policies[policy];
+        let span_of_rule = |rule: u32| rule_spans.get(rule as usize).cloned();
+        for &(rule, reason) in &unmatched.explained {
+            let Some(rule_span) = span_of_rule(rule) else { continue };
+            let warning = |message: &str| Diagnostic::warning(rule_span.clone(), message);
+            diagnostics.push(match reason {
+                // Rules after a catch-all rule were already reported during linking.
+                UnusedRuleReason::Shadowed(earlier) if is_catch_all_rule(policy, earlier) => continue,
+                UnusedRuleReason::Shadowed(earlier) => {
+                    let diagnostic = warning("this rule never matches: earlier rules match all of its clients")
+                        .with_hint("the first match wins: move it above them");
+                    match span_of_rule(earlier) {
+                        Some(span) => diagnostic.with_related(span, "this one matches some of them"),
+                        None => diagnostic,
+                    }
+                }
+                UnusedRuleReason::NoAsnData => warning("this rule matches no client: no source has AS numbers")
+                    .with_hint(
+                        "add a GeoIP database that has them to `[geoip] databases`, such as GeoLite2-ASN",
+                    ),
+                UnusedRuleReason::NoSubdivisionData => warning("this rule matches no client: no source has subdivisions")
+                    .with_hint(
+                        "set `[geoip] builtin = \"regions\"` (AU, BR, CA, CN, IN, RU, US), or add a City database to `databases`",
+                    ),
+                UnusedRuleReason::NoMatchingAddress if has_only_unknown_subdivisions(&policy.rules[rule as usize].clients) => {
+                    warning("this rule matches no client: no source places any client there").with_hint(
+                        "outside AU, BR, CA, CN, IN, RU and US, subdivisions need a geofeed, or a City database with ISO codes such as GeoLite2-City",
+                    )
+                }
+                UnusedRuleReason::NoMatchingAddress => {
+                    warning("this rule matches no client: no source places any client there")
+                }
+            });
+        }
+        let last = unmatched
+            .explained
+            .last()
+            .filter(|_| unmatched.unexplained_count > 0)
+            .and_then(|(rule, _)| span_of_rule(*rule));
+        diagnostics.extend(last.map(|last| {
+            let others = format_count(unmatched.unexplained_count as usize, "more rule");
+            Diagnostic::warning(
+                last,
+                format!("{others} of policy `{}` after this one match no client", policy.key),
+            )
+        }));
+    }
+}
+
+/// Returns whether a rule lists subdivisions and all of them are missing from the built-in region table.
+fn has_only_unknown_subdivisions(client_match: &ClientMatch) -> bool {
+    !client_match.subdivisions.is_empty()
+        && client_match.subdivisions.iter().all(|code| subdivision_point(*code).is_none())
+}
+
+/// Returns whether the rule at index `rule` matches all clients.
+fn is_catch_all_rule(policy: &Policy, rule: u32) -> bool {
+    policy.rules[rule as usize].clients == ClientMatch::default()
+}
+
+/// Warns about nodes that no override excludes but that appear in no answer, because their weight is too
+/// small for a slot.
+fn warn_unused_nodes(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec<Diagnostic>) {
+    let mut kinds: BTreeMap<ClusterId, BTreeSet<u16>> = BTreeMap::new();
+    for group in &plan.groups {
+        group.candidates.iter().for_each(|id| _ = kinds.entry(*id).or_default().insert(group.kind));
+    }
+    let mut reported = 0;
+    for (id, kinds) in kinds {
+        let cluster = plan.inventory.cluster(id);
+        let weights = || cluster.nodes.iter().map(|node| node.weight);
+        if cluster.nodes.len() <= usize::from(SLOTS) && weights().min() == weights().max() {
+            continue; // Each node has at least one slot.
+        }
+        let find_unused_nodes = |kind: &u16| {
+            let sets = &plan.serve_all[usize::from(id.0)][usize::from(*kind)];
+            let kind = &plan.pool_kinds[usize::from(*kind)];
+            let is_unused = |node: &Node| {
+                let pinned = node.static_override.as_ref().or(cluster.static_override.as_ref());
+                let mut addresses = node
+                    .addresses
+                    .iter()
+                    .filter(|address| IpFamily::from_address(address.ip) == kind.family)
+                    .peekable();
+                addresses.peek().is_some()
+                    && !pinned.is_some_and(|pinned| pinned.kind != OverrideKind::Up)
+                    && addresses.all(|address| !sets.contains(address.ip))
+            };
+            let nodes = cluster.nodes.iter().enumerate().filter(|(_, node)| is_unused(node));
+            let nodes: Vec<usize> = nodes.map(|(index, _)| index).collect();
+            (!nodes.is_empty()).then_some((*kind, nodes))
+        };
+        let Some((kind, nodes)) = kinds.iter().find_map(find_unused_nodes) else { continue };
+        let Some(node_span) =
+            spans.nodes.get(usize::from(id.0)).and_then(|node_spans| node_spans.get(nodes[0]))
+        else {
+            continue;
+        };
+        let node = &cluster.nodes[nodes[0]];
+        let others = match nodes.len() {
+            1 => String::new(),
+            count => format!(", as {} of `{}`", format_count(count - 1, "other node"), cluster.key),
+        };
+        let message = format!(
+            "no viewer gets `{}`{others}: its weight of {} is too small for any of {SLOTS} shares",
+            node.key, node.weight
+        );
+        let min_weight = (reported < MAX_WEIGHT_SUGGESTIONS)
+            .then(|| min_effective_weight(cluster, nodes[0], &kind))
+            .flatten();
+        reported += 1;
+        let diagnostic = Diagnostic::warning(node_span.clone(), message);
+        diagnostics.push(match min_weight {
+            Some(weight) => diagnostic.with_hint(format!("a weight of {weight} is the least that gets one")),
+            None => diagnostic.with_hint("a service with more `answers` names more nodes to each viewer"),
+        });
+    }
+}
+
+/// Returns the minimum weight at which the node at index `node` appears in some answer, or `None` if no
+/// weight is enough.
+fn min_effective_weight(cluster: &Cluster, node: usize, kind: &PoolKind) -> Option<u32> {
+    let mut trial = cluster.clone();
+    let mut is_in_rotation = |weight: u32| {
+        trial.nodes[node].weight = weight;
+        let members = trial.members(kind.family).enumerate();
+        let node_members = members.filter(|(_, (node_members, _))| node_members.key == trial.nodes[node].key);
+        let node_mask: u128 =
+            node_members.map(|(member, _)| 1u128.checked_shl(member as u32).unwrap_or(0)).sum();
+        let table = NodeAssignment::new(&trial, kind.family).build_slot_table(kind.answers, |_| u128::MAX);
+        table.sets.iter().any(|set| set & node_mask != 0)
+    };
+    let (mut low, mut high) = (cluster.nodes[node].weight, WEIGHT_MAX);
+    if !is_in_rotation(high) {
+        return None;
+    }
+    while low + 1 < high {
+        let middle = low.midpoint(high);
+        *(if is_in_rotation(middle) { &mut high } else { &mut low }) = middle;
+    }
+    Some(high)
+}
+
+/// Warns about services whose clients get no address regardless of probe results, because configured
+/// overrides force all their clusters down.
+fn warn_services_forced_down(plan: &Arc<Plan>, spans: &DefinitionSpans, diagnostics: &mut Vec<Diagnostic>) {
+    let has_down_override = |cluster: &Cluster| {
+        let node_overrides = cluster.nodes.iter().filter_map(|node| node.static_override.as_ref());
+        cluster.static_override.iter().chain(node_overrides).any(|pinned| pinned.kind == OverrideKind::Down)
+    };
+    if !plan.inventory.clusters.iter().any(has_down_override) {
+        return;
+    }
+    let snapshot = Snapshot::all_up(Arc::clone(plan));
+    let (mut reported, mut counts) = (HashSet::new(), HashMap::new());
+    for route in &plan.routes {
+        let service = &plan.services[route.service.0 as usize];
+        let lists = &plan.maps[usize::from(route.map)].policy_map.lists;
+        let is_unanswerable = |(list, number): &(&RankedList, u32)| {
+            let placed = ClientMapping { list, list_index: *number, slot: 0, scope_len: 0, prefix_len: 0 };
+            snapshot.choose_cluster(route, &placed).is_err()
+        };
+        let count_unanswerable = || lists.iter().zip(0..).filter(is_unanswerable).count();
+        let unanswerable = *counts.entry(plan.choice_key(route)).or_insert_with(count_unanswerable);
+        let Some(service_span) = spans.services.get(route.service.0 as usize) else { continue };
+        if unanswerable == 0 || !route.is_steering() || !reported.insert(route.service) {
+            continue;
+        }
+        let quantifier = if unanswerable == lists.len() { "the" } else { "some" };
+        let message = format!(
+            "{quantifier} clients of `{}` get no address for {}: overrides in the files keep all of their clusters down",
+            service.owner,
+            route.family.rtype()
+        );
+        let hint = "take an `override` out of clusters.toml, or give them another cluster";
+        diagnostics.push(Diagnostic::warning(service_span.clone(), message).with_hint(hint));
+    }
+}

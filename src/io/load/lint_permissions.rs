@@ -1,0 +1,85 @@
+//! Reports secret files that are world-readable.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads file metadata.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use crate::files::diagnostic::{Diagnostic, SourceSpan};
+use crate::files::server::ServerConfig;
+use crate::files::server::transfers::RawTsigSecret;
+use crate::files::text::wording::format_value;
+
+/// The mode bit that lets all users read a file.
+const WORLD_READABLE: u32 = 0o004;
+
+/// Returns a note for each world-readable secret file that steerdns.toml or a health check references, and
+/// for steerdns.toml itself if it is world-readable and contains a secret.
+pub fn lint_secret_permissions(server: &ServerConfig) -> Vec<Diagnostic> {
+    let inline = server.keys.iter().filter(|key| matches!(key.secret, RawTsigSecret::Inline(_)));
+    let inline = inline.take(1).map(|key| (&key.name.span, Path::new(&*key.name.span.source.path)));
+    let files = server.secret_files().chain(server.alert.secret_files());
+    let mut files: Vec<(&SourceSpan, &Path)> = files.map(|file| (&file.span, &*file.value)).collect();
+    files.extend(
+        server
+            .https
+            .as_ref()
+            .zip(server.tls_identity())
+            .map(|(https, identity)| (&https.span, &*identity.key)),
+    );
+    files.sort_by_key(|(_, path)| *path);
+    files.dedup_by_key(|(_, path)| *path);
+    inline.chain(files).filter_map(|(span, path)| check_world_readable(span, path)).collect()
+}
+
+/// Returns a note if the secret file at `path` is world-readable.
+fn check_world_readable(span: &SourceSpan, path: &Path) -> Option<Diagnostic> {
+    let mode = std::fs::metadata(path).ok()?.permissions().mode() & 0o777;
+    let path = format_value(&path.to_string_lossy());
+    let message = format!("`{path}` holds a secret, and its mode {mode:o} lets all users read it");
+    (mode & WORLD_READABLE != 0)
+        .then(|| Diagnostic::note(span.clone(), message).with_hint(format!("chmod 600 {path}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, Permissions};
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::files::diagnostic::{Severity, SourceFile};
+
+    #[test]
+    fn world_readable_secret_gets_a_note_with_a_hint() {
+        let home = tempfile::tempdir().unwrap();
+        let path_for = |name: &str| home.path().join(name);
+        let text = "[key.\"a.example\"]\nsecret_file = \"a.key\"\n[key.\"b.example\"]\nsecret = \"c3RlZXJkbnMgaXMgYSBuYW1lc2VydmVy\"\n\
+                    [https]\nlisten = [\"127.0.0.1:0\"]\ncertificate = \"tls.pem\"\nkey = \"tls.key\"\n[cookies]\nsecret_file = \"cookies\"\n\
+                    [admin]\nlisten = \"127.0.0.1:0\"\n[admin.token.ana]\nfile = \"ana.token\"\nrole = \"operate\"\n\
+                    [alert.to.a]\nkind = \"slack\"\nurl = \"https://example.com/{{token}}\"\ntoken_file = \"slack\"\n";
+        let secrets = ["steerdns.toml", "a.key", "ana.token", "cookies", "slack", "tls.key"];
+        for name in secrets.iter().chain(&["tls.pem"]) {
+            fs::write(path_for(name), text).unwrap();
+        }
+        let hints_for_mode = |mode| {
+            for name in secrets {
+                fs::set_permissions(path_for(name), Permissions::from_mode(mode)).unwrap();
+            }
+            let path = path_for("steerdns.toml").to_string_lossy().into();
+            let server = crate::files::server::parse_server_config(
+                &Arc::new(SourceFile { path, text: text.into() }),
+                &mut Vec::new(),
+            );
+            let diagnostics = lint_secret_permissions(&server);
+            assert!(
+                diagnostics.iter().all(|diagnostic| diagnostic.severity == Severity::Note),
+                "{diagnostics:?}"
+            );
+            diagnostics.into_iter().filter_map(|diagnostic| diagnostic.hint).collect::<Vec<_>>()
+        };
+        assert_eq!(hints_for_mode(0o640), Vec::<String>::new());
+        assert_eq!(
+            hints_for_mode(0o644),
+            secrets.map(|name| format!("chmod 600 {}", path_for(name).display()))
+        );
+    }
+}

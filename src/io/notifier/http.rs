@@ -1,0 +1,225 @@
+//! Sends a single HTTP POST to a receiver on a new connection.
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::io;
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, HeaderMap, RETRY_AFTER, USER_AGENT};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+
+use super::redact::SecretRedactor;
+use super::response::{self, MAX_RETRY_AFTER, WebhookResponse};
+use super::{DeliveryError, MAX_RESPONSE_BYTES, tls, with_timeout};
+use crate::base::io_error;
+use crate::insight::alert::condition::sanitize_line;
+use crate::insight::alert::receiver::{ChatPlatform, SecretString, WebhookEndpoint};
+use crate::io::clock::unix_now;
+
+/// Maximum size of the response status line and headers.
+const MAX_HEAD_BYTES: usize = 64 * 1024;
+/// Overall timeout for one POST.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for the response body, unless the body is needed to confirm delivery.
+const BODY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for connecting to one address.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum number of a host's addresses to try.
+const MAX_ADDRESSES: usize = 4;
+
+/// Posts `body` to `path` on the endpoint and classifies the response. For a chat bot, `platform` determines
+/// how the response must confirm delivery. Does not follow redirects.
+pub(super) async fn post(
+    endpoint: &WebhookEndpoint,
+    path: &SecretString,
+    body: String,
+    platform: Option<ChatPlatform>,
+) -> Result<(), DeliveryError> {
+    let request = build_request(endpoint, path, body)?;
+    let body_timeout =
+        if platform.is_some() || endpoint.expect.is_some() { REQUEST_TIMEOUT } else { BODY_TIMEOUT };
+    let mut response = None;
+    let result = async {
+        let stream = connect_tcp(&endpoint.host, endpoint.port).await?;
+        if endpoint.is_tls {
+            let stream =
+                tls::handshake(stream, &endpoint.host, endpoint.root_certs.as_deref(), &["http/1.1"]).await?;
+            send_request(stream, request, body_timeout, &mut response).await
+        } else {
+            send_request(stream, request, body_timeout, &mut response).await
+        }
+    };
+    let result = with_timeout(REQUEST_TIMEOUT, result).await;
+    // A received status is used even if the timeout expires while reading the body.
+    let Some(response) = response else { return result };
+    response::classify_response(
+        &response,
+        platform,
+        endpoint.expect.as_ref(),
+        &SecretRedactor::for_request(endpoint, path),
+    )
+}
+
+/// Builds the POST request with the endpoint's headers. The content type defaults to JSON.
+fn build_request(
+    endpoint: &WebhookEndpoint,
+    path: &SecretString,
+    body: String,
+) -> Result<Request<Full<Bytes>>, DeliveryError> {
+    let host =
+        if endpoint.host.contains(':') { format!("[{}]", endpoint.host) } else { endpoint.host.clone() };
+    let default_port = if endpoint.is_tls { 443 } else { 80 };
+    let host = if endpoint.port == default_port { host } else { format!("{host}:{}", endpoint.port) };
+    let mut request = Request::post(&path.0)
+        .header(HOST, host)
+        .header(CONNECTION, "close")
+        .header(USER_AGENT, concat!("steerdns/", env!("CARGO_PKG_VERSION")));
+    for (name, value) in &endpoint.headers {
+        request = request.header(name, &value.0);
+    }
+    if !endpoint.headers.iter().any(|(name, _)| name == CONTENT_TYPE.as_str()) {
+        request = request.header(CONTENT_TYPE, "application/json");
+    }
+    let body = Full::new(Bytes::from(body));
+    request
+        .body(body)
+        .map_err(|error| DeliveryError::Transient(format!("the request cannot be made: {error}")))
+}
+
+/// Resolves `host` and connects to the first address that accepts the connection.
+pub(super) async fn connect_tcp(host: &str, port: u16) -> Result<TcpStream, DeliveryError> {
+    let addresses = lookup_host((host, port)).await;
+    let addresses = addresses.map_err(|error| {
+        DeliveryError::Transient(format!(
+            "no address found for `{host}`: {}",
+            io_error::describe_error(&error)
+        ))
+    })?;
+    let mut last_error = DeliveryError::Transient(format!("`{host}` has no address"));
+    for address in addresses.take(MAX_ADDRESSES) {
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => {
+                last_error =
+                    DeliveryError::Transient(format!("{address}: {}", io_error::describe_error(&error)))
+            }
+            Err(_) => {
+                last_error = DeliveryError::Transient(format!(
+                    "{address}: no answer within {} s",
+                    CONNECT_TIMEOUT.as_secs()
+                ))
+            }
+        }
+    }
+    Err(last_error)
+}
+
+/// Returns the delay requested by the `Retry-After` header, which holds seconds or a date (RFC 9110 §10.2.3).
+/// `now` is the Unix time.
+fn parse_retry_after(headers: &HeaderMap, now: Duration) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    if let Ok(seconds) = text.parse() {
+        return response::capped_retry_delay(seconds);
+    }
+    let date = httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    Some(date.saturating_sub(now).min(MAX_RETRY_AFTER))
+}
+
+/// Sends one HTTP/1.1 request. On success, `response` holds the status and as much of the body as arrived
+/// within `body_timeout`.
+async fn send_request(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<Full<Bytes>>,
+    body_timeout: Duration,
+    response: &mut Option<WebhookResponse>,
+) -> Result<(), DeliveryError> {
+    let mut builder = http1::Builder::new();
+    let handshake = builder.max_buf_size(MAX_HEAD_BYTES).handshake(TokioIo::new(stream)).await;
+    let (mut sender, connection) = handshake.map_err(|error| convert_hyper_error(&error))?;
+    let exchange = async {
+        let (head, body) =
+            sender.send_request(request).await.map_err(|error| convert_hyper_error(&error))?.into_parts();
+        let retry_after = parse_retry_after(&head.headers, unix_now());
+        let response =
+            response.insert(WebhookResponse { status: head.status.as_u16(), body: Vec::new(), retry_after });
+        let _ = timeout(body_timeout, read_body(body, &mut response.body)).await;
+        Ok(())
+    };
+    // Drive the connection concurrently. Only the result of the exchange matters.
+    let driver = async {
+        let _ = connection.await;
+        std::future::pending::<Infallible>().await
+    };
+    tokio::select! {
+        biased;
+        result = exchange => result,
+        never = driver => match never {},
+    }
+}
+
+/// Reads the first [`MAX_RESPONSE_BYTES`] bytes of a body into `buf`.
+async fn read_body(mut body: Incoming, buf: &mut Vec<u8>) {
+    while buf.len() < MAX_RESPONSE_BYTES {
+        let Some(Ok(frame)) = body.frame().await else { break };
+        let Some(data) = frame.data_ref() else { continue };
+        buf.extend_from_slice(&data[..data.len().min(MAX_RESPONSE_BYTES - buf.len())]);
+    }
+}
+
+/// Converts a hyper error into a transient error with a message for the operator.
+fn convert_hyper_error(error: &hyper::Error) -> DeliveryError {
+    let io = error.source().and_then(|source| source.downcast_ref::<io::Error>());
+    DeliveryError::Transient(match io {
+        Some(io) => sanitize_line(&io_error::describe_error(io)),
+        None if error.is_parse() => format!("not HTTP/1.1: {error}"),
+        None if error.is_incomplete_message() || error.is_closed() => {
+            "closed before the end of the answer".into()
+        }
+        None => sanitize_line(&error.to_string()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn error_status_is_used_even_if_the_body_never_completes() {
+        let (client, mut server) = duplex(1 << 14);
+        let receiver = tokio::spawn(async move {
+            let _ = server.read(&mut [0; 1024]).await;
+            server.write_all(b"HTTP/1.1 400 Bad Request\r\ncontent-length: 100\r\n\r\nx").await.unwrap();
+            std::future::pending::<()>().await;
+        });
+        let request = Request::post("/").body(Full::new(Bytes::from("{}"))).unwrap();
+        let mut response = None;
+        send_request(client, request, BODY_TIMEOUT, &mut response).await.unwrap();
+        assert_eq!(response.map(|response| (response.status, response.body)), Some((400, b"x".into())));
+        receiver.abort();
+    }
+
+    #[test]
+    fn retry_after_is_parsed_and_capped() {
+        let delay_secs = |value: &str| {
+            let headers = HeaderMap::from_iter([(RETRY_AFTER, value.parse().unwrap())]);
+            super::parse_retry_after(&headers, Duration::from_secs(1_795_000_000))
+                .map(|delay_secs| delay_secs.as_secs())
+        };
+        assert_eq!((delay_secs("30"), delay_secs("86400"), delay_secs("soon")), (Some(30), Some(600), None));
+        assert_eq!(
+            (delay_secs("Wed, 18 Nov 2026 11:07:00 GMT"), delay_secs("2.5"), delay_secs("NaN")),
+            (Some(20), Some(2), None)
+        );
+        assert_eq!(super::parse_retry_after(&HeaderMap::new(), Duration::ZERO), None);
+    }
+}

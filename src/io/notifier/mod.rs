@@ -1,0 +1,428 @@
+//! Delivers alerts to their receivers. Each destination has its own task, so a slow or unreachable one does
+//! not delay the others.
+//!
+//! ```text
+//! run_delivery_loop      sends notifications in order, with retries            (webhooks, chat bots, programs, email)
+//! run_alertmanager_sync  sends the firing alerts on change and every minute    (Alertmanager)
+//!   rate_limit             waits to stay within a chat platform's rate limit
+//!   deliver_notification   sends one notification; falls back to its summary if it is rejected
+//!     chat_bot  builds the request for DingTalk, Feishu or WeCom
+//!     http      sends one POST on a new connection   tls     TLS handshake   response  classifies the response
+//!     exec      runs a program once                  redact  removes secrets from a receiver's output
+//!     mail      sends one email to one recipient     smtp    opens the SMTP connection
+//! ```
+#![allow(clippy::disallowed_methods, reason = "this shell has a clock and sockets of its own")]
+
+mod alertmanager;
+mod chat_bot;
+mod exec;
+mod http;
+mod mail;
+mod rate_limit;
+mod redact;
+mod response;
+mod smtp;
+mod tls;
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+pub use alertmanager::run_alertmanager_sync;
+
+use self::rate_limit::DeliveryRateLimiter;
+use crate::base::lock::lock_ignore_poison;
+use crate::insight::alert::active::{NotificationCount, ReceiverCounters};
+use crate::insight::alert::message::{self, MessageContext, RAW_JSON_PLACEHOLDERS};
+use crate::insight::alert::notification::{Alert, AlertEvent, Notification};
+use crate::insight::alert::queue::NotificationQueue;
+use crate::insight::alert::receiver::{AlertReceiver, DeliveryMethod};
+use crate::insight::alert::template::BodyEscaping;
+use crate::io::clock::unix_now;
+
+/// Maximum number of bytes read from a response body or a program's output.
+const MAX_RESPONSE_BYTES: usize = 64 * 1024;
+/// Backoff after each consecutive failed attempt. The last delay repeats for all further failures.
+const RETRY_DELAYS: [Duration; 6] = [
+    Duration::from_secs(1),
+    Duration::from_secs(2),
+    Duration::from_secs(5),
+    Duration::from_secs(10),
+    Duration::from_secs(30),
+    Duration::from_secs(60),
+];
+
+/// Why a notification was not delivered. Each variant holds a message for the operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DeliveryError {
+    /// A retry may succeed: the receiver is unreachable or failing, or the settings need to be fixed.
+    Transient(String),
+    /// A retry may succeed after this delay, which the receiver requested.
+    RetryAfter(String, Duration),
+    /// The receiver will never accept this message.
+    Permanent(String),
+    /// The receiver rejected the message without indicating whether the message or the settings are at fault.
+    /// The message is retried, but cannot block the queue for long.
+    Ambiguous(String),
+}
+
+impl fmt::Display for DeliveryError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            DeliveryError::RetryAfter(reason, delay) => {
+                write!(f, "{reason} (it asks for a pause of {} s)", delay.as_secs_f64().ceil())
+            }
+            DeliveryError::Transient(reason)
+            | DeliveryError::Permanent(reason)
+            | DeliveryError::Ambiguous(reason) => f.write_str(reason),
+        }
+    }
+}
+
+/// The content of one delivery attempt.
+#[derive(Clone, Copy, Debug)]
+pub enum DeliveryPayload<'a> {
+    /// A single notification.
+    Notification(&'a Notification),
+    /// The alert list for an Alertmanager: each alert, with its end time if it is resolved.
+    AlertList(&'a [(Alert, Option<Duration>)]),
+}
+
+/// Called after each delivery attempt with its payload and result.
+pub type DeliveryCallback = Arc<dyn Fn(DeliveryPayload<'_>, &Result<(), DeliveryError>) + Send + Sync>;
+
+/// One destination for notifications: a receiver, or a single recipient of an email receiver.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NotifyDestination {
+    /// The receiver's configuration.
+    pub receiver: Arc<AlertReceiver>,
+    /// For email, one of the receiver's recipient addresses.
+    pub recipient: Option<Arc<str>>,
+    /// The name of this nameserver.
+    pub server_name: Arc<str>,
+}
+
+impl NotifyDestination {
+    /// Returns the destinations of a receiver. Email has one per recipient, because recipients fail
+    /// independently; all other receivers have one.
+    pub fn for_receiver(receiver: &Arc<AlertReceiver>, server_name: &Arc<str>) -> Vec<NotifyDestination> {
+        let recipients = match &receiver.delivery {
+            DeliveryMethod::Email(mail) => mail.to.iter().map(|to| Some(to.as_str().into())).collect(),
+            DeliveryMethod::Webhook(..)
+            | DeliveryMethod::ChatBot(..)
+            | DeliveryMethod::Exec(_)
+            | DeliveryMethod::Alertmanager(_) => vec![None],
+        };
+        let make_destination = |recipient| NotifyDestination {
+            receiver: Arc::clone(receiver),
+            recipient,
+            server_name: Arc::clone(server_name),
+        };
+        recipients.into_iter().map(make_destination).collect()
+    }
+
+    /// Returns the display name: the receiver's name, plus the recipient for email.
+    pub fn name(&self) -> Arc<str> {
+        match &self.recipient {
+            Some(recipient) => format!("{} ({recipient})", self.receiver.name).into(),
+            None => Arc::clone(&self.receiver.name),
+        }
+    }
+
+    /// Returns the server name and runbook link that every message includes.
+    fn message_context(&self) -> MessageContext<'_> {
+        MessageContext { server: &self.server_name, runbook: &self.receiver.runbook }
+    }
+}
+
+/// The pending notifications of one destination, shared between the producer and the delivery task.
+#[derive(Debug, Default)]
+pub struct DeliveryQueue {
+    queue: Mutex<NotificationQueue>,
+    pushed: Notify,
+}
+
+impl DeliveryQueue {
+    /// Enqueues a notification without blocking. Returns the notifications that were dropped to make space
+    /// for it.
+    pub fn push(&self, notification: Arc<Notification>) -> Vec<Arc<Notification>> {
+        let dropped = self.lock_queue().push(notification);
+        self.pushed.notify_one();
+        dropped
+    }
+
+    /// Returns all queued notifications.
+    pub fn pending_notifications(&self) -> Vec<Arc<Notification>> {
+        self.lock_queue().pending().cloned().collect()
+    }
+
+    /// Removes a queued notification, so that it is not sent.
+    pub fn remove(&self, notification: &Arc<Notification>) {
+        self.lock_queue().remove(notification);
+    }
+
+    /// Waits until the queue is not empty, then returns its first notification without removing it.
+    async fn wait_for_front(&self) -> Arc<Notification> {
+        loop {
+            if let Some(first) = self.lock_queue().peek() {
+                return Arc::clone(first);
+            }
+            self.pushed.notified().await;
+        }
+    }
+
+    fn lock_queue(&self) -> MutexGuard<'_, NotificationQueue> {
+        lock_ignore_poison(&self.queue)
+    }
+}
+
+/// Delivers the notifications in `queue` in order, retrying failed ones. Runs until the future is dropped.
+pub async fn run_delivery_loop(
+    destination: NotifyDestination,
+    queue: Arc<DeliveryQueue>,
+    counters: Arc<ReceiverCounters>,
+    on_attempt: DeliveryCallback,
+) {
+    let name = destination.name();
+    let mut backoff = RetryBackoff::new(&name);
+    let (mut limiter, mut rejections) =
+        (DeliveryRateLimiter::for_method(&destination.receiver.delivery), AmbiguousRejections::default());
+    loop {
+        // Read the queue again after the rate-limit wait, because the notification may have been removed in
+        // the meantime.
+        queue.wait_for_front().await;
+        limiter.acquire().await;
+        let notification = queue.wait_for_front().await;
+        let result = deliver_notification(&destination, &notification).await;
+        let result = result.map_err(|error| rejections.escalate(error, &notification, &queue));
+        on_attempt(DeliveryPayload::Notification(&notification), &result);
+        let is_done = match result {
+            Ok(()) => {
+                counters[NotificationCount::Delivered].increment_shared();
+                backoff.record_success();
+                true
+            }
+            Err(DeliveryError::Permanent(reason)) => {
+                counters[NotificationCount::Refused].increment_shared();
+                tracing::error!(
+                    target: "steerdns::courier",
+                    receiver = %name, summary = %notification.summary, "{name} rejects a notification, which is dropped: {reason}"
+                );
+                true
+            }
+            Err(error) => {
+                counters[NotificationCount::Failed].increment_shared();
+                sleep(backoff.record_failure(&error)).await;
+                false
+            }
+        };
+        if is_done {
+            queue.lock_queue().remove(&notification);
+        }
+    }
+}
+
+/// The notification that was most recently rejected without a clear cause, and its rejection count.
+#[derive(Default)]
+struct AmbiguousRejections(Option<(Arc<Notification>, usize)>);
+
+impl AmbiguousRejections {
+    /// Turns an ambiguous rejection into a permanent one once it has outlasted all [`RETRY_DELAYS`] (about
+    /// two minutes) and blocks another notification, which the receiver may accept. Returns other errors
+    /// unchanged.
+    fn escalate(
+        &mut self,
+        error: DeliveryError,
+        rejected: &Arc<Notification>,
+        queue: &DeliveryQueue,
+    ) -> DeliveryError {
+        let DeliveryError::Ambiguous(reason) = error else { return error };
+        let previous_count =
+            self.0.take().filter(|(last, _)| Arc::ptr_eq(last, rejected)).map_or(0, |(_, count)| count);
+        self.0 = Some((Arc::clone(rejected), previous_count + 1));
+        match previous_count >= RETRY_DELAYS.len() && queue.lock_queue().pending().nth(1).is_some() {
+            true => DeliveryError::Permanent(reason),
+            false => DeliveryError::Ambiguous(reason),
+        }
+    }
+}
+
+/// Counts consecutive delivery failures. Logs the first failure and the recovery.
+struct RetryBackoff {
+    name: Arc<str>,
+    failure_count: usize,
+}
+
+impl RetryBackoff {
+    fn new(name: &Arc<str>) -> RetryBackoff {
+        RetryBackoff { name: Arc::clone(name), failure_count: 0 }
+    }
+
+    /// Records a failed attempt and returns the delay before the next one, which is at least the delay that
+    /// the receiver requested.
+    fn record_failure(&mut self, error: &DeliveryError) -> Duration {
+        let name = &self.name;
+        if self.failure_count == 0 {
+            tracing::warn!(
+                target: "steerdns::courier",
+                receiver = %name, "notifications to {name} fail and are retried: {error}"
+            );
+        }
+        let backoff = RETRY_DELAYS[self.failure_count.min(RETRY_DELAYS.len() - 1)];
+        self.failure_count += 1;
+        match error {
+            DeliveryError::RetryAfter(_, requested) => backoff.max(*requested),
+            DeliveryError::Transient(_) | DeliveryError::Permanent(_) | DeliveryError::Ambiguous(_) => {
+                backoff
+            }
+        }
+    }
+
+    /// Resets the failure count, and logs the recovery if earlier attempts failed.
+    fn record_success(&mut self) {
+        let name = &self.name;
+        if std::mem::take(&mut self.failure_count) > 0 {
+            tracing::info!(
+                target: "steerdns::courier",
+                receiver = %name, "notifications to {name} are delivered again"
+            );
+        }
+    }
+}
+
+/// Makes one attempt to deliver a notification. If the receiver rejects the message itself, tries its shorter
+/// forms immediately, because few services report that a message is too long.
+///
+/// # Errors
+/// Returns why the notification was not accepted, including the receiver's own message if there is one.
+pub async fn deliver_notification(
+    destination: &NotifyDestination,
+    notification: &Notification,
+) -> Result<(), DeliveryError> {
+    let mut result = send_once(destination, notification).await;
+    // Mail servers reject recipients rather than long messages, and Alertmanager has no summary form for
+    // several alerts.
+    if matches!(destination.receiver.delivery, DeliveryMethod::Email(_) | DeliveryMethod::Alertmanager(_)) {
+        return result;
+    }
+    let mut last_body = render_template(destination, notification);
+    for shorter in
+        std::iter::successors(message::shorten_notification(notification), message::shorten_notification)
+    {
+        let Err(DeliveryError::Permanent(reason) | DeliveryError::Ambiguous(reason)) = result.clone() else {
+            break;
+        };
+        // A template that uses neither details nor summary would repeat the same request, which could repeat
+        // a phone call.
+        let body = render_template(destination, &shorter);
+        if body.is_some() && body == last_body {
+            continue;
+        }
+        (last_body, result) = (body, send_once(destination, &shorter).await);
+        if result.is_ok() {
+            let name = destination.name();
+            tracing::warn!(
+                target: "steerdns::courier",
+                receiver = %name, summary = %notification.summary, "{name} took the summary alone, and refused more: {reason}"
+            );
+        }
+    }
+    result
+}
+
+/// Sends a notification using the receiver's delivery method, without retries or fallbacks.
+async fn send_once(
+    destination: &NotifyDestination,
+    notification: &Notification,
+) -> Result<(), DeliveryError> {
+    let context = destination.message_context();
+    let body = || render_template(destination, notification).unwrap_or_default();
+    match &destination.receiver.delivery {
+        DeliveryMethod::Webhook(endpoint, ..) => http::post(endpoint, &endpoint.path, body(), None).await,
+        DeliveryMethod::ChatBot(endpoint, bot) => {
+            let (path, body) =
+                chat_bot::build_request(bot, &endpoint.path, notification, context, unix_now());
+            http::post(endpoint, &path, body, Some(bot.platform)).await
+        }
+        DeliveryMethod::Exec(exec_config) => exec::deliver_via_program(exec_config, body()).await,
+        DeliveryMethod::Alertmanager(endpoint) => {
+            let now = unix_now();
+            let ended_at = (notification.event == AlertEvent::Resolved).then_some(now);
+            let to_json = |alert| message::to_alertmanager_json(alert, context, ended_at, now);
+            let alerts: Vec<Value> = notification.alerts.iter().map(to_json).collect();
+            http::post(endpoint, &endpoint.path, Value::from(alerts).to_string(), None).await
+        }
+        DeliveryMethod::Email(mail) => match &destination.recipient {
+            Some(to) => mail::send_email(mail, to, notification, context).await,
+            None => Err(DeliveryError::Permanent("no mailbox is named".into())),
+        },
+    }
+}
+
+/// Renders the receiver's body template for a notification. Returns `None` if the receiver has no template.
+fn render_template(destination: &NotifyDestination, notification: &Notification) -> Option<String> {
+    let (template, escaping, token) = match &destination.receiver.delivery {
+        DeliveryMethod::Webhook(endpoint, template, escaping) => {
+            (template, *escaping, endpoint.token.as_ref())
+        }
+        DeliveryMethod::Exec(exec_config) => (&exec_config.body, BodyEscaping::Json, None),
+        DeliveryMethod::ChatBot(..) | DeliveryMethod::Alertmanager(_) | DeliveryMethod::Email(_) => {
+            return None;
+        }
+    };
+    let lookup =
+        |name: &str| message::placeholder_value(name, notification, destination.message_context(), token);
+    Some(match escaping {
+        BodyEscaping::Json => template.render_json(&lookup, &RAW_JSON_PLACEHOLDERS),
+        BodyEscaping::Form => template.render_form(&lookup),
+    })
+}
+
+/// Runs `attempt`, and fails with a transient error if it takes longer than `limit`.
+async fn with_timeout<T>(
+    limit: Duration,
+    attempt: impl Future<Output = Result<T, DeliveryError>>,
+) -> Result<T, DeliveryError> {
+    let on_timeout = |_| Err(DeliveryError::Transient(format!("no answer within {} s", limit.as_secs())));
+    timeout(limit, attempt).await.unwrap_or_else(on_timeout)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ambiguous_rejection_is_retried_until_it_blocks_another_alert() {
+        let [first, second] = message::test_notifications(Duration::ZERO).map(Arc::new);
+        let (queue, mut rejections) = (DeliveryQueue::default(), AmbiguousRejections::default());
+        let mut is_dropped = |rejected| {
+            matches!(
+                rejections.escalate(DeliveryError::Ambiguous("no".into()), rejected, &queue),
+                DeliveryError::Permanent(_)
+            )
+        };
+        queue.push(Arc::clone(&first));
+        assert!((0..100).all(|_| !is_dropped(&first)), "alone, it waits for better settings");
+        queue.push(Arc::clone(&second));
+        assert!(is_dropped(&first));
+        assert_eq!(
+            (0..100).position(|_| is_dropped(&second)),
+            Some(RETRY_DELAYS.len()),
+            "each has its own attempts"
+        );
+    }
+
+    #[test]
+    fn backoff_honors_the_delay_requested_by_the_receiver() {
+        let mut backoff = RetryBackoff::new(&"chat".into());
+        assert_eq!(
+            backoff.record_failure(&DeliveryError::RetryAfter("too many".into(), response::MAX_RETRY_AFTER)),
+            response::MAX_RETRY_AFTER
+        );
+        assert_eq!(backoff.record_failure(&DeliveryError::Transient("away".into())), RETRY_DELAYS[1]);
+    }
+}

@@ -1,0 +1,77 @@
+//! State shared by all probes of a check.
+
+use std::sync::OnceLock;
+
+use super::error::ProbeError;
+use super::graceful_close::GracefulCloser;
+use super::icmp::IcmpSockets;
+use super::resolve::TargetResolver;
+use super::srt_crypto::{StreamKey, WrappingKey};
+use super::{exec, http_client, tls};
+use crate::health::check::{CheckKind, HealthCheck, HttpVersion};
+
+/// State shared by all probes of a check. It is built when the check is added, and rebuilt when a reload
+/// changes the check's probe settings or secrets.
+#[derive(Debug, Default)]
+pub struct SharedCheckState {
+    tls: Option<tls::TlsConfigResult>,
+    icmp_sockets: IcmpSockets,
+    command_slots: exec::CommandSlots,
+    resolver: TargetResolver,
+    closer: GracefulCloser,
+    wrapping_key: OnceLock<WrappingKey>,
+}
+
+impl SharedCheckState {
+    /// Builds the shared state for a check. If its TLS setup fails, each of its probes reports the reason as
+    /// a local error.
+    pub fn new(check: &HealthCheck) -> SharedCheckState {
+        let protocols = match &check.kind {
+            CheckKind::Tls(_, protocols) => {
+                protocols.iter().map(|protocol| protocol.clone().into_bytes()).collect()
+            }
+            CheckKind::Https(http, _) => http_client::alpn_protocols(http.version),
+            CheckKind::Grpc(_) => http_client::alpn_protocols(HttpVersion::Http2),
+            CheckKind::Rtmps(..) => Vec::new(),
+            _ => http_client::alpn_protocols(HttpVersion::Http1),
+        };
+        let identity = check.secrets.client_identity.as_ref();
+        let tls = check.kind.tls().map(|tls| tls::build_config(tls, identity, protocols));
+        SharedCheckState { tls, ..SharedCheckState::default() }
+    }
+
+    /// Returns the check's TLS configuration, or a local error if it is invalid or missing.
+    pub(super) fn tls_config(&self) -> Result<&tls::SharedTlsConfig, ProbeError> {
+        match &self.tls {
+            Some(Ok(config)) => Ok(config),
+            Some(Err(message)) => Err(ProbeError::Local(message.clone())),
+            None => Err(ProbeError::Local("the check's TLS is not set up".into())),
+        }
+    }
+
+    /// Generates a key for an SRT stream, wrapped with the check's passphrase.
+    pub(super) fn generate_stream_key(&self, passphrase: &str) -> Result<StreamKey, ProbeError> {
+        let salt = super::random_bytes()?;
+        self.wrapping_key.get_or_init(|| WrappingKey::new(passphrase, salt)).generate_stream_key()
+    }
+
+    /// Returns the closer for the connections of `tcp` probes.
+    pub(super) fn closer(&self) -> &GracefulCloser {
+        &self.closer
+    }
+
+    /// Returns the resolver for target names.
+    pub(super) fn resolver(&self) -> &TargetResolver {
+        &self.resolver
+    }
+
+    /// Returns the sockets for ICMP echoes.
+    pub(super) fn icmp_sockets(&self) -> &IcmpSockets {
+        &self.icmp_sockets
+    }
+
+    /// Returns the concurrency limits for the check's commands.
+    pub(super) fn command_slots(&self) -> &exec::CommandSlots {
+        &self.command_slots
+    }
+}

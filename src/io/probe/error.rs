@@ -1,0 +1,83 @@
+//! The error type of probes, which distinguishes target failures from local errors.
+
+use std::io;
+use std::sync::Arc;
+
+use crate::base::io_error;
+use crate::health::verdict::FailureCause;
+
+/// Maximum length of text taken from a target.
+const MAX_MESSAGE_CHARS: usize = 160;
+
+/// Why a probe did not succeed.
+#[derive(Debug)]
+pub(super) enum ProbeError {
+    /// The target failed.
+    Target(FailureCause),
+    /// An error on this server, so nothing was learned about the target.
+    Local(Arc<str>),
+    /// The probe could not leave this server, for example because of a missing route or the local firewall.
+    Unsent(Arc<str>),
+}
+
+impl ProbeError {
+    /// Creates a target failure at `layer`. `message` may contain text from the target: it is sanitized, and
+    /// query strings are redacted.
+    pub(super) fn at_layer(layer: &'static str, message: impl AsRef<str>) -> ProbeError {
+        ProbeError::Target(FailureCause {
+            layer,
+            message: sanitize_line(&redact_query_strings(message.as_ref())),
+        })
+    }
+
+    /// Converts an I/O error on an established connection. Running out of buffers or memory is a local error;
+    /// anything else is a target failure.
+    pub(super) fn from_io(layer: &'static str, error: &io::Error) -> ProbeError {
+        match error.raw_os_error() {
+            Some(libc::ENOBUFS | libc::ENOMEM) => ProbeError::Local(sanitize_line(&error.to_string())),
+            _ => ProbeError::at_layer(layer, io_error::describe_error(error)),
+        }
+    }
+}
+
+/// Converts untrusted text into one short line without control characters, safe for logs, terminals and
+/// responses.
+pub(super) fn sanitize_line(text: &str) -> Arc<str> {
+    let plain: String =
+        text.chars().take(MAX_MESSAGE_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect();
+    plain.trim().into()
+}
+
+/// Replaces the query string of each path, URL or stream name in `text` with `?…`, because query strings
+/// contain keys and tokens.
+pub(super) fn redact_query_strings(text: &str) -> String {
+    let redact_token = |token: &str| {
+        let is_end = |c: char| c.is_whitespace() || c == '`';
+        let (token, end) = token.split_at(token.find(is_end).unwrap_or(token.len()));
+        match token.split_once('?') {
+            Some((before, query)) if query.contains(char::is_alphanumeric) => format!("{before}?…{end}"),
+            _ => format!("{token}{end}"),
+        }
+    };
+    text.split_inclusive(|c: char| c.is_whitespace() || c == '`').map(redact_token).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn query_strings_are_redacted() {
+        let text = "401 for `/api?secret=abc`, rtmp://a/b?k=1&l=2 is refused: is the key right? Why?!";
+        assert_eq!(
+            redact_query_strings(text),
+            "401 for `/api?…`, rtmp://a/b?… is refused: is the key right? Why?!"
+        );
+    }
+
+    #[test]
+    fn untrusted_text_becomes_one_short_line() {
+        assert_eq!(&*sanitize_line("\x1b[2J evil\r\nlog line\0"), "[2J evil  log line");
+        assert_eq!(sanitize_line(&"x".repeat(100_000)).len(), MAX_MESSAGE_CHARS);
+    }
+}

@@ -1,0 +1,166 @@
+//! Parses the subset of HLS playlists (RFC 8216) that probes need.
+
+use std::time::Duration;
+
+/// A parsed HLS playlist.
+#[derive(Debug, PartialEq)]
+pub(super) enum HlsPlaylist<'t> {
+    /// A master playlist, represented by the URI of its first variant.
+    Master(&'t [u8]),
+    /// A media playlist.
+    Media(MediaPlaylist),
+}
+
+/// The state of a media playlist.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct MediaPlaylist {
+    /// The sequence number of the first segment. Defaults to 0 (RFC 8216 §4.3.3.2).
+    pub(super) sequence: u64,
+    /// The number of segments.
+    pub(super) segments: u64,
+    /// The number of partial segments after the last complete one (RFC 8216bis §4.4.4.9).
+    pub(super) parts: u64,
+    /// The maximum segment duration, rounded to seconds.
+    pub(super) target_duration: Duration,
+    /// Whether the playlist has ended (EXT-X-ENDLIST).
+    pub(super) ended: bool,
+}
+
+impl MediaPlaylist {
+    /// Returns the sequence number of the next segment.
+    pub(super) fn next_sequence(&self) -> u64 {
+        self.sequence.saturating_add(self.segments)
+    }
+}
+
+/// Parses a playlist. Skips tags that probes do not need, as clients must for unknown ones (RFC 8216 §6.3.1).
+/// Names and titles need not be UTF-8, because packagers write file names unchanged and players accept that.
+pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static str> {
+    let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
+    if lines.next() != Some(b"#EXTM3U") {
+        return Err("not a playlist: it does not begin with #EXTM3U");
+    }
+    let mut media =
+        MediaPlaylist { sequence: 0, segments: 0, parts: 0, target_duration: Duration::ZERO, ended: false };
+    let (mut target_duration, mut expects_segment, mut expects_variant) = (None, false, false);
+    for line in lines.filter(|line| !line.is_empty()) {
+        if !line.starts_with(b"#") {
+            if expects_variant {
+                return Ok(HlsPlaylist::Master(line));
+            }
+            if std::mem::take(&mut expects_segment) {
+                media.segments += 1;
+                media.parts = 0;
+            }
+            continue;
+        }
+        let line = String::from_utf8_lossy(line);
+        let (tag, value) = line.split_once(':').unwrap_or((&line, ""));
+        match tag {
+            "#EXTINF" => expects_segment = true,
+            "#EXT-X-PART" => media.parts += 1,
+            "#EXT-X-STREAM-INF" => expects_variant = true,
+            "#EXT-X-ENDLIST" => media.ended = true,
+            "#EXT-X-MEDIA-SEQUENCE" => {
+                media.sequence = value.trim().parse().map_err(|_| "EXT-X-MEDIA-SEQUENCE is not a number")?;
+            }
+            "#EXT-X-TARGETDURATION" => {
+                let seconds: u32 =
+                    value.trim().parse().map_err(|_| "EXT-X-TARGETDURATION is not a number")?;
+                target_duration = Some(Duration::from_secs(seconds.into()));
+            }
+            _ => {}
+        }
+    }
+    if expects_variant {
+        return Err("a master playlist without a variant");
+    }
+    media.target_duration =
+        target_duration.ok_or("neither EXT-X-TARGETDURATION nor EXT-X-STREAM-INF is in it")?;
+    Ok(HlsPlaylist::Media(media))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::{any, prop, proptest};
+
+    use super::*;
+
+    fn parse_media_playlist(text: &str) -> MediaPlaylist {
+        match parse_playlist(text.as_bytes()) {
+            Ok(HlsPlaylist::Media(media)) => media,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn media_playlist_reports_its_position() {
+        let text = "#EXTM3U\r\n#EXT-X-VERSION:3\r\n#EXT-X-MEDIA-SEQUENCE:7\r\n#EXT-X-TARGETDURATION:4\r\n\r\n\
+                    #EXT-X-DISCONTINUITY\r\n#EXTINF:4.000,\r\nlive-7.ts\r\n#EXTINF:3.9,a title\r\nlive-8.ts\r\n";
+        let target_duration = Duration::from_secs(4);
+        assert_eq!(
+            parse_media_playlist(text),
+            MediaPlaylist { sequence: 7, segments: 2, parts: 0, target_duration, ended: false }
+        );
+        assert_eq!(parse_media_playlist(text).next_sequence(), 9);
+        assert!(parse_media_playlist(&format!("{text}#EXT-X-ENDLIST\n")).ended);
+    }
+
+    #[test]
+    fn only_parts_after_the_last_segment_are_counted() {
+        let part = "#EXT-X-PART:DURATION=0.33,URI=\"p.mp4\"\n";
+        let segment = "#EXTINF:1.0,\ns.mp4\n";
+        let hint = "#EXT-X-PRELOAD-HINT:TYPE=PART,URI=\"q.mp4\"\n";
+        let text = |body: &str| format!("#EXTM3U\n#EXT-X-TARGETDURATION:1\n{body}");
+        let position = |body: &str| {
+            (parse_media_playlist(&text(body)).next_sequence(), parse_media_playlist(&text(body)).parts)
+        };
+        assert_eq!(position(&[part, part, segment].concat()), (1, 0));
+        assert_eq!(position(&[part, part, segment, part, hint].concat()), (1, 1));
+        assert_eq!(position(&[segment, part, part, part, hint].concat()), (1, 3));
+    }
+
+    #[test]
+    fn master_playlist_yields_its_first_variant() {
+        let text = "#EXTM3U\n#EXT-X-MEDIA:TYPE=AUDIO,GROUP-ID=\"a\",NAME=\"a\",URI=\"audio.m3u8\"\n\
+                    #EXT-X-STREAM-INF:BANDWIDTH=1280000\nlow/a.m3u8\n#EXT-X-STREAM-INF:BANDWIDTH=7680000\nhi/a.m3u8\n";
+        assert_eq!(parse_playlist(text.as_bytes()), Ok(HlsPlaylist::Master(b"low/a.m3u8")));
+    }
+
+    #[test]
+    fn errors_explain_why_a_playlist_is_invalid() {
+        let cases = [
+            ("", "not a playlist: it does not begin with #EXTM3U"),
+            ("<html>", "not a playlist: it does not begin with #EXTM3U"),
+            ("#EXTM3U\n", "neither EXT-X-TARGETDURATION nor EXT-X-STREAM-INF is in it"),
+            ("#EXTM3U\n#EXT-X-TARGETDURATION:soon\n", "EXT-X-TARGETDURATION is not a number"),
+            ("#EXTM3U\n#EXT-X-MEDIA-SEQUENCE:-1\n", "EXT-X-MEDIA-SEQUENCE is not a number"),
+            ("#EXTM3U\n#EXT-X-STREAM-INF:BANDWIDTH=1\n", "a master playlist without a variant"),
+        ];
+        for (text, error) in cases {
+            assert_eq!(parse_playlist(text.as_bytes()), Err(error), "{text}");
+        }
+    }
+
+    #[test]
+    fn segment_names_and_titles_may_have_any_encoding() {
+        let text = b"#EXTM3U\n#EXT-X-TARGETDURATION:2\n#EXTINF:2,caf\xe9\n\xb8\xdf 1.ts\n";
+        assert!(matches!(parse_playlist(text), Ok(HlsPlaylist::Media(MediaPlaylist { segments: 1, .. }))));
+    }
+
+    proptest! {
+        // Parsing never panics, and never counts more segments than there are lines.
+        #[test]
+        fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..500)) {
+            let _ = parse_playlist(&bytes);
+        }
+
+        #[test]
+        fn segment_count_never_exceeds_line_count(lines in "(#EXT(INF|-X-PART|-X-MEDIA-SEQUENCE|-X-TARGETDURATION)?:?[0-9]{0,25}\r?\n|a\n){0,40}") {
+            if let Ok(HlsPlaylist::Media(media)) = parse_playlist(format!("#EXTM3U\n{lines}").as_bytes()) {
+                assert!(media.segments + media.parts <= lines.lines().count() as u64);
+                media.next_sequence();
+            }
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Tracks whether a live HLS playlist advances between probes, even if several packagers serve it behind one
+//! address.
+
+use std::time::{Duration, Instant};
+
+/// The sequence number of the next segment, and how many of its parts exist.
+pub(super) type PlaylistPosition = (u64, u64);
+
+/// Number of positions retained regardless of age, because the probe interval may exceed `max_age`.
+const MIN_HISTORY: usize = 4;
+/// Maximum number of positions retained.
+const MAX_HISTORY: usize = 64;
+
+/// The recent positions of one playlist.
+#[derive(Debug, Default)]
+pub(super) struct PositionTracker {
+    /// The distinct positions that recent probes observed, most recent last.
+    history: Vec<ObservedPosition>,
+    /// The position that the playlist last advanced to, and when.
+    newest: Option<(PlaylistPosition, Instant)>,
+    /// Whether the playlist has advanced since it last moved backward. This stays false for a packager that
+    /// keeps restarting.
+    has_advanced_since_rewind: bool,
+    /// How much earlier than reported the next probe may have observed its position.
+    stall_credit: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ObservedPosition {
+    position: PlaylistPosition,
+    /// Since when the playlist has been at this position.
+    unchanged_since: Instant,
+    last_seen: Instant,
+}
+
+impl PositionTracker {
+    /// Returns whether no probe has observed the playlist yet.
+    pub(super) fn is_unobserved(&self) -> bool {
+        self.newest.is_none()
+    }
+
+    /// Records that this server was stalled for `stall` during the probe that reports next. The playlist may
+    /// have advanced in that time, so it does not count toward staleness.
+    pub(super) fn discount_stall(&mut self, stall: Duration) {
+        self.stall_credit = stall;
+    }
+
+    /// Records the position that a probe observed, and returns since when the playlist has been unchanged. A
+    /// position already seen within `max_age` is not an advance, nor is a second backward move without
+    /// progress in between. `age` is the playlist's age, used only on the first probe.
+    pub(super) fn observe(
+        &mut self,
+        position: PlaylistPosition,
+        age: Duration,
+        max_age: Duration,
+        now: Instant,
+    ) -> Instant {
+        let count = self.history.len();
+        let mut index = 0;
+        self.history.retain(|entry| {
+            index += 1;
+            index + MIN_HISTORY > count || now.saturating_duration_since(entry.last_seen) <= max_age
+        });
+        let unchanged_since =
+            match (self.history.iter().position(|entry| entry.position == position), self.newest) {
+                (Some(found_at), _) => self.history.remove(found_at).unchanged_since,
+                (None, None) => self.set_newest(position, true, now.checked_sub(age).unwrap_or(now)),
+                (None, Some((newest, _))) if position > newest => self.set_newest(position, true, now),
+                (None, Some(_)) if self.has_advanced_since_rewind => self.set_newest(position, false, now),
+                (None, Some((_, unchanged_since))) => unchanged_since,
+            };
+        if self.history.len() >= MAX_HISTORY {
+            self.history.remove(0);
+        }
+        self.history.push(ObservedPosition { position, unchanged_since, last_seen: now });
+        unchanged_since + std::mem::take(&mut self.stall_credit)
+    }
+
+    /// Records `position` as the playlist's newest position, and returns `unchanged_since`.
+    fn set_newest(
+        &mut self,
+        position: PlaylistPosition,
+        has_advanced: bool,
+        unchanged_since: Instant,
+    ) -> Instant {
+        (self.newest, self.has_advanced_since_rewind) = (Some((position, unchanged_since)), has_advanced);
+        unchanged_since
+    }
+
+    /// Returns the positions that were observed within `max_age` but have been unchanged for longer, most
+    /// recent first.
+    pub(super) fn stale_positions(
+        &self,
+        max_age: Duration,
+        now: Instant,
+    ) -> impl Iterator<Item = PlaylistPosition> {
+        let age = move |time| now.saturating_duration_since(time);
+        let is_stale = move |entry: &&ObservedPosition| {
+            age(entry.unchanged_since) > max_age && age(entry.last_seen) <= max_age
+        };
+        self.history.iter().rev().filter(is_stale).map(|entry| entry.position)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
+mod tests {
+    use super::*;
+
+    const MAX_AGE: Duration = Duration::from_secs(6);
+
+    /// Observes one position per second, and returns for each whether it is stale.
+    fn observe_staleness(positions: impl IntoIterator<Item = u64>) -> Vec<bool> {
+        let (start, mut tracker) = (Instant::now(), PositionTracker::default());
+        let observe = |(second, position): (u64, u64)| {
+            let now = start + Duration::from_secs(second);
+            now - tracker.observe((position, 0), Duration::ZERO, MAX_AGE, now) > MAX_AGE
+        };
+        (0..).zip(positions).map(observe).collect()
+    }
+
+    #[test]
+    fn two_stuck_packagers_do_not_advance() {
+        let stale = observe_staleness((0..20).map(|second| [121, 120][second % 2]));
+        assert_eq!(stale.iter().position(|is_stale| *is_stale), Some(8), "{stale:?}");
+        assert!(stale[8..].iter().all(|is_stale| *is_stale), "{stale:?}");
+    }
+
+    #[test]
+    fn two_packagers_that_are_a_segment_apart_advance() {
+        let stale = observe_staleness((0..60).map(|second| 100 + second / 2 - second % 2));
+        assert!(!stale.contains(&true), "{stale:?}");
+    }
+
+    #[test]
+    fn one_stuck_packager_of_two_fails_every_other_probe() {
+        let stale =
+            observe_staleness((0..40).map(|second| if second % 2 == 0 { 100 + second / 2 } else { 50 }));
+        assert_eq!(stale[20..], [false, true].repeat(10));
+    }
+
+    #[test]
+    fn a_packager_that_always_restarts_from_the_beginning_does_not_advance() {
+        let stale = observe_staleness((0..40).map(|second| second % 5 / 2));
+        assert!(stale[10..].iter().all(|is_stale| *is_stale), "{stale:?}");
+        let stale = observe_staleness((0..40).map(|second| 1000 - second));
+        assert!(stale[10..].iter().all(|is_stale| *is_stale), "one that only goes back: {stale:?}");
+    }
+
+    #[test]
+    fn a_stall_during_a_probe_does_not_age_the_playlist_for_that_probe() {
+        let (start, mut tracker) = (Instant::now(), PositionTracker::default());
+        let now = start + Duration::from_secs(10);
+        tracker.observe((1, 0), Duration::ZERO, MAX_AGE, start);
+        tracker.discount_stall(Duration::from_secs(9));
+        assert_eq!(now - tracker.observe((1, 0), Duration::ZERO, MAX_AGE, now), Duration::from_secs(1));
+        assert_eq!(now - tracker.observe((1, 0), Duration::ZERO, MAX_AGE, now), Duration::from_secs(10));
+    }
+
+    #[test]
+    fn a_packager_that_restarted_once_advances() {
+        let stale = observe_staleness((100..130).chain(0..30));
+        assert!(!stale.contains(&true), "{stale:?}");
+    }
+
+    #[test]
+    fn stale_playlist_is_detected_when_the_probe_interval_exceeds_max_age() {
+        let (start, mut tracker) = (Instant::now(), PositionTracker::default());
+        let unchanged_since: Vec<Instant> = (0..10u64)
+            .map(|round| {
+                tracker.observe(
+                    (round % 2, 0),
+                    Duration::ZERO,
+                    MAX_AGE,
+                    start + Duration::from_secs(10 * round),
+                )
+            })
+            .collect();
+        assert!(
+            unchanged_since[2..]
+                .iter()
+                .all(|unchanged_since| *unchanged_since <= start + Duration::from_secs(10)),
+            "{unchanged_since:?}"
+        );
+    }
+}

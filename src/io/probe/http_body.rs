@@ -1,0 +1,96 @@
+//! Reads HTTP response bodies, either completely or until an expected text arrives.
+
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
+
+use super::error::ProbeError;
+use super::http_client::convert_hyper_error;
+
+/// Default size limit for response bodies.
+pub(super) const MAX_BODY_BYTES: usize = 64 * 1024;
+
+/// Size limit for Prometheus expositions.
+pub(super) const MAX_PROMETHEUS_BODY_BYTES: usize = 1024 * 1024;
+
+/// Reads a response body incrementally, up to a size limit.
+pub(super) struct BodyReader<B = Incoming> {
+    body: B,
+    buffer: Vec<u8>,
+    max_bytes: usize,
+}
+
+/// The result of reading the next frame of a body.
+#[derive(PartialEq)]
+enum ReadProgress {
+    Data,
+    /// The body has ended.
+    Eof,
+    /// The body is longer than the size limit.
+    LimitExceeded,
+}
+
+impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
+    /// Creates a reader that buffers at most `max_bytes` of `body`.
+    pub(super) fn new(body: B, max_bytes: usize) -> BodyReader<B> {
+        BodyReader { body, buffer: Vec::new(), max_bytes }
+    }
+
+    /// Returns the bytes read so far.
+    pub(super) fn into_bytes(self) -> Vec<u8> {
+        self.buffer
+    }
+
+    /// Reads until `needle` appears. Fails if the body ends or reaches the size limit first.
+    pub(super) async fn read_until_found(&mut self, needle: &str) -> Result<(), ProbeError> {
+        let (mut searched, mut progress) = (0, ReadProgress::Data);
+        loop {
+            if find_bytes(&self.buffer[searched..], needle.as_bytes()).is_some() {
+                return Ok(());
+            }
+            if progress != ReadProgress::Data {
+                return Err(ProbeError::at_layer("body", format!("does not contain `{needle}`")));
+            }
+            // Skip what was already searched, since a body may arrive one byte at a time.
+            searched = (self.buffer.len() + 1).saturating_sub(needle.len());
+            progress = self.read_frame().await?;
+        }
+    }
+
+    /// Reads the entire body. Fails if it exceeds the size limit.
+    pub(super) async fn read_to_end(&mut self) -> Result<&[u8], ProbeError> {
+        loop {
+            match self.read_frame().await? {
+                ReadProgress::Data => {}
+                ReadProgress::Eof => return Ok(&self.buffer),
+                ReadProgress::LimitExceeded => {
+                    let max_kib = self.max_bytes / 1024;
+                    return Err(ProbeError::at_layer(
+                        "body",
+                        format!("longer than {max_kib} KiB: not all of it is read"),
+                    ));
+                }
+            }
+        }
+    }
+
+    /// Appends the next non-empty data frame to the buffer, up to the size limit.
+    async fn read_frame(&mut self) -> Result<ReadProgress, ProbeError> {
+        while let Some(frame) = self.body.frame().await {
+            let frame = frame.map_err(|error| convert_hyper_error("body", &error))?;
+            let Some(data) = frame.data_ref().filter(|data| !data.is_empty()) else { continue };
+            let capacity = self.max_bytes - self.buffer.len();
+            self.buffer.extend_from_slice(&data[..data.len().min(capacity)]);
+            return Ok(if data.len() > capacity { ReadProgress::LimitExceeded } else { ReadProgress::Data });
+        }
+        Ok(ReadProgress::Eof)
+    }
+}
+
+/// Returns the offset of the first occurrence of `needle` in `haystack`.
+pub(super) fn find_bytes(haystack: &[u8], needle: &[u8]) -> Option<usize> {
+    match needle {
+        [] => Some(0),
+        _ => haystack.windows(needle.len()).position(|window| window == needle),
+    }
+}

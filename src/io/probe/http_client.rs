@@ -1,0 +1,305 @@
+//! The HTTP client for probes: HTTP/1.1 or HTTP/2, with or without TLS.
+
+use std::error::Error;
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, Weak};
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::client::conn::{http1, http2};
+use hyper::header::{CONNECTION, HOST, HeaderName, USER_AGENT};
+use hyper::rt::Executor;
+use hyper::{Method, Request, Response};
+use hyper_util::rt::TokioIo;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::JoinSet;
+
+use super::deadline::ProbeDeadline;
+use super::error::ProbeError;
+use super::{ProbeContext, tcp, tls, uri_reference};
+use crate::base::io_error;
+use crate::base::lock::lock_ignore_poison;
+use crate::health::check::{HttpVersion, ProxyProtocol};
+use crate::health::probe_details::ProbeDetail;
+
+/// The default port of `http`.
+const DEFAULT_PORT: u16 = 80;
+/// The default port of `https`.
+const DEFAULT_TLS_PORT: u16 = 443;
+/// Maximum size of the response status line and headers.
+const MAX_HEAD_BYTES: usize = 64 * 1024;
+/// The HTTP/2 flow-control window: how much of a body may arrive before it is read.
+const H2_WINDOW_BYTES: u32 = 64 * 1024;
+
+/// Returns the ALPN protocols (RFC 7301) to offer for an HTTP version, in order of preference.
+pub(super) fn alpn_protocols(version: HttpVersion) -> Vec<Vec<u8>> {
+    let ids: &[&[u8]] = match version {
+        HttpVersion::Http1 => &[b"http/1.1"],
+        HttpVersion::Http2 => &[b"h2"],
+        HttpVersion::Any => &[b"h2", b"http/1.1"],
+    };
+    ids.iter().map(|id| id.to_vec()).collect()
+}
+
+/// An HTTP server and everything needed to connect to it.
+#[derive(Clone)]
+pub(super) struct HttpOrigin {
+    address: SocketAddr,
+    proxy_protocol: Option<ProxyProtocol>,
+    tls: Option<(tls::SharedTlsConfig, ServerName<'static>)>,
+    version: HttpVersion,
+    /// The Host header: the check's `host`, or else the address, with its port unless that is the scheme's
+    /// default.
+    authority: String,
+}
+
+/// An open HTTP connection.
+pub(super) struct HttpConnection {
+    sender: RequestSender,
+    authority: String,
+    scheme: &'static str,
+    /// The tasks that drive the connection. They are aborted on drop, so a probe leaves nothing running.
+    _tasks: ConnectionTasks,
+}
+
+enum RequestSender {
+    Http1(http1::SendRequest<Full<Bytes>>),
+    Http2(http2::SendRequest<Full<Bytes>>),
+}
+
+/// An HTTP request that a probe sends.
+pub(super) struct ProbeRequest<'q> {
+    pub(super) method: Method,
+    /// The path, including the query string.
+    pub(super) path: &'q str,
+    /// Additional headers.
+    pub(super) headers: &'q [(String, String)],
+    pub(super) body: Bytes,
+}
+
+impl<'q> ProbeRequest<'q> {
+    /// Creates a `GET` request without additional headers.
+    pub(super) fn get(path: &'q str) -> ProbeRequest<'q> {
+        ProbeRequest { method: Method::GET, path, headers: &[], body: Bytes::new() }
+    }
+}
+
+impl HttpOrigin {
+    /// Creates the origin for a probe's target, with TLS if the check uses it. `host` is the Host header,
+    /// which defaults to the address.
+    pub(super) fn from_probe(
+        probe: &ProbeContext<'_>,
+        host: Option<&str>,
+        version: HttpVersion,
+    ) -> Result<HttpOrigin, ProbeError> {
+        let address = probe.spec.probe_addr;
+        let tls = match probe.spec.check.kind.tls() {
+            Some(tls_check) => Some((
+                probe.check_state.tls_config()?.clone(),
+                tls::choose_server_name(tls_check, host, address.ip())?,
+            )),
+            None => None,
+        };
+        let default_port = if tls.is_some() { DEFAULT_TLS_PORT } else { DEFAULT_PORT };
+        let proxy_protocol = probe.spec.check.proxy_protocol;
+        Ok(HttpOrigin {
+            address,
+            proxy_protocol,
+            tls,
+            version,
+            authority: format_authority(host, address, default_port),
+        })
+    }
+
+    /// Resolves a URI reference from the document at `base` to a path on this server.
+    ///
+    /// # Errors
+    /// Returns the reason why a probe cannot follow the reference.
+    pub(super) fn resolve_uri(&self, reference: &[u8], base: &str) -> Result<String, &'static str> {
+        let server = uri_reference::DocumentOrigin {
+            scheme: self.scheme(),
+            authority: &self.authority,
+            address: self.address,
+        };
+        uri_reference::resolve_uri(reference, base, &server)
+    }
+
+    /// Returns `http` or `https`.
+    fn scheme(&self) -> &'static str {
+        if self.tls.is_some() { "https" } else { "http" }
+    }
+
+    /// Opens a connection, including the TLS and HTTP handshakes. Adds the certificate's expiry to `details`.
+    pub(super) async fn connect(
+        &self,
+        deadline: &ProbeDeadline,
+        details: &mut Vec<ProbeDetail>,
+    ) -> Result<HttpConnection, ProbeError> {
+        let stream = tcp::connect(self.address, self.proxy_protocol, deadline).await?;
+        let Some((config, name)) = &self.tls else {
+            return self.start_http(stream, self.version == HttpVersion::Http2, deadline).await;
+        };
+        let stream = tls::handshake(stream, config, name.clone(), deadline, details).await?;
+        let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+        if self.version == HttpVersion::Http2 && !is_http2 {
+            return Err(ProbeError::at_layer("tls", "the server does not choose HTTP/2"));
+        }
+        self.start_http(stream, is_http2, deadline).await
+    }
+
+    /// Performs the HTTP/1.1 or HTTP/2 handshake on a connected stream.
+    async fn start_http(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        is_http2: bool,
+        deadline: &ProbeDeadline,
+    ) -> Result<HttpConnection, ProbeError> {
+        let (io, tasks) = (TokioIo::new(stream), ConnectionTasks::default());
+        let sender = if is_http2 {
+            let mut builder = http2::Builder::new(tasks.executor());
+            builder
+                .initial_stream_window_size(H2_WINDOW_BYTES)
+                .initial_connection_window_size(H2_WINDOW_BYTES)
+                .max_header_list_size(MAX_HEAD_BYTES as u32);
+            let handshake =
+                async { builder.handshake(io).await.map_err(|error| convert_hyper_error("request", &error)) };
+            let (sender, connection) = deadline.run_step("request", handshake).await?;
+            tasks.spawn_connection(connection);
+            RequestSender::Http2(sender)
+        } else {
+            let mut builder = http1::Builder::new();
+            builder.max_buf_size(MAX_HEAD_BYTES);
+            let handshake =
+                async { builder.handshake(io).await.map_err(|error| convert_hyper_error("request", &error)) };
+            let (sender, connection) = deadline.run_step("request", handshake).await?;
+            tasks.spawn_connection(connection);
+            RequestSender::Http1(sender)
+        };
+        let (authority, scheme) = (self.authority.clone(), self.scheme());
+        Ok(HttpConnection { sender, authority, scheme, _tasks: tasks })
+    }
+}
+
+impl HttpConnection {
+    /// Sends a request and returns the response as soon as its headers arrive.
+    pub(super) async fn send_request(
+        &mut self,
+        request: ProbeRequest<'_>,
+        deadline: &ProbeDeadline,
+    ) -> Result<Response<Incoming>, ProbeError> {
+        let request = self
+            .build_request(request)
+            .map_err(|error| ProbeError::Local(format!("the request cannot be made: {error}").into()))?;
+        let exchange = async {
+            let response = match &mut self.sender {
+                RequestSender::Http1(sender) => sender.send_request(request).await,
+                RequestSender::Http2(sender) => sender.send_request(request).await,
+            };
+            response.map_err(|error| convert_hyper_error("request", &error))
+        };
+        deadline.run_step("request", exchange).await
+    }
+
+    /// Builds the hyper request for this connection's HTTP version, and adds the default headers.
+    fn build_request(&self, request: ProbeRequest<'_>) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
+        let ProbeRequest { method, path, headers, body } = request;
+        let builder = Request::builder().method(method);
+        // RFC 9113 §8.3.1: HTTP/2 carries the scheme and authority in the request itself, and has no Host or
+        // Connection header.
+        let mut builder = match self.sender {
+            RequestSender::Http1(_) => builder.uri(path).header(HOST, &self.authority),
+            RequestSender::Http2(_) => builder.uri(format!("{}://{}{path}", self.scheme, self.authority)),
+        };
+        for (name, value) in headers {
+            builder = builder.header(name, value);
+        }
+        let has_header =
+            |name: HeaderName| headers.iter().any(|(other, _)| other.eq_ignore_ascii_case(name.as_str()));
+        if !has_header(USER_AGENT) {
+            builder = builder.header(USER_AGENT, concat!("steerdns/", env!("CARGO_PKG_VERSION")));
+        }
+        if matches!(self.sender, RequestSender::Http1(_)) && !has_header(CONNECTION) {
+            builder = builder.header(CONNECTION, "close");
+        }
+        builder.body(Full::new(body))
+    }
+}
+
+/// Returns the Host header: `host` if given, or else the address, with its port unless that is
+/// `default_port`.
+fn format_authority(host: Option<&str>, address: SocketAddr, default_port: u16) -> String {
+    match (host, address) {
+        (Some(host), _) => host.into(),
+        _ if address.port() != default_port => address.to_string(),
+        (None, SocketAddr::V4(v4)) => v4.ip().to_string(),
+        (None, SocketAddr::V6(v6)) => format!("[{}]", v6.ip()),
+    }
+}
+
+/// The background tasks of a connection. They are aborted on drop.
+#[derive(Default)]
+struct ConnectionTasks(Arc<Mutex<JoinSet<()>>>);
+
+/// Spawns HTTP/2 tasks into [`ConnectionTasks`]. The reference is weak because those tasks may own the
+/// executor.
+#[derive(Clone)]
+struct ConnectionExecutor(Weak<Mutex<JoinSet<()>>>);
+
+impl ConnectionTasks {
+    /// Drives the connection in the background. Its errors are ignored here, because the pending request
+    /// reports them.
+    fn spawn_connection<E>(&self, connection: impl Future<Output = Result<(), E>> + Send + 'static) {
+        let task = async {
+            let _ = connection.await;
+        };
+        lock_ignore_poison(&self.0).spawn(task);
+    }
+
+    fn executor(&self) -> ConnectionExecutor {
+        ConnectionExecutor(Arc::downgrade(&self.0))
+    }
+}
+
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for ConnectionExecutor {
+    fn execute(&self, future: F) {
+        if let Some(tasks) = self.0.upgrade() {
+            lock_ignore_poison(&tasks).spawn(future);
+        }
+    }
+}
+
+/// Converts a hyper error into a target failure at `layer`, with a message for the operator.
+pub(super) fn convert_hyper_error(layer: &'static str, error: &hyper::Error) -> ProbeError {
+    if let Some(io) = error.source().and_then(|source| source.downcast_ref::<io::Error>()) {
+        return ProbeError::at_layer(layer, io_error::describe_error(io));
+    }
+    if error.is_incomplete_message() || error.is_closed() || error.is_canceled() {
+        return ProbeError::at_layer(layer, "closed before the end of the answer");
+    }
+    if error.is_parse() {
+        return ProbeError::at_layer(layer, format!("not HTTP/1.1: {error}"));
+    }
+    match error.source() {
+        Some(source) => ProbeError::at_layer(layer, format!("{error}: {source}")),
+        None => ProbeError::at_layer(layer, error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn authority_includes_only_non_default_ports() {
+        let authority_for = |address: &str| format_authority(None, address.parse().unwrap(), 80);
+        assert_eq!(authority_for("192.0.2.1:80"), "192.0.2.1");
+        assert_eq!(authority_for("192.0.2.1:8080"), "192.0.2.1:8080");
+        assert_eq!(authority_for("[2001:db8::1]:80"), "[2001:db8::1]");
+        assert_eq!(authority_for("[2001:db8::1]:81"), "[2001:db8::1]:81");
+        assert_eq!(format_authority(Some("a.example"), "192.0.2.1:81".parse().unwrap(), 80), "a.example");
+    }
+}

@@ -1,0 +1,355 @@
+//! The prober task: executes the actions of [`ProbeScheduler`] and reports to the publisher. It never blocks
+//! on the publisher: while the channel is full, changes accumulate for the next report.
+#![allow(clippy::disallowed_methods, reason = "a shell knows the time")]
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
+
+use super::check_state::SharedCheckState;
+use super::run_probe;
+use super::stall_clock::StallClock;
+use super::target_state::TargetProbeState;
+use crate::health::check::HealthCheck;
+use crate::health::drill::DrilledNodes;
+use crate::health::probe_details::ProbeDetail;
+use crate::health::scheduler::{
+    HealthReport, ProbeId, ProbeList, ProbeScheduler, SchedulerAction, TargetResult,
+};
+use crate::health::stalls::HEARTBEAT_INTERVAL;
+use crate::health::target::ProbeSpec;
+use crate::health::verdict::ProbeResult;
+
+/// The default limit on probes in flight, each of which uses a file descriptor. It is enough for 4096 down
+/// targets, which each have one probe in flight, and for as many healthy targets as a machine can probe.
+pub const DEFAULT_MAX_IN_FLIGHT: usize = 4096;
+/// Delay before retrying a report when the publisher's channel is full.
+const REPORT_RETRY_DELAY: Duration = Duration::from_millis(10);
+/// How often the prober reports its lag.
+const LAG_REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of probe results processed before the next report.
+const MAX_RESULTS_PER_BATCH: usize = 256;
+
+/// Watches the nodes of the current drill, if there is one.
+pub type DrillReceiver = watch::Receiver<Option<Arc<DrilledNodes>>>;
+
+/// A message from the prober to the publisher.
+#[derive(Clone, Debug)]
+pub enum ProberMessage {
+    /// Targets whose state has changed.
+    StateReport(HealthReport),
+    /// A probe result, for metrics and measurements. Dropped if the channel is full.
+    Observation(TargetResult),
+    /// A detail that a probe collected. Dropped if the channel is full, since the next probe collects it
+    /// again.
+    Detail(Arc<ProbeSpec>, ProbeDetail),
+    /// A liveness signal, sent once per second.
+    Heartbeat {
+        /// When the message was sent.
+        sent_at: Instant,
+        /// The longest delay of a due probe or verdict since the previous message of this kind.
+        max_lag: Duration,
+    },
+}
+
+/// Probes the targets in `lists`, and switches to each new list immediately. Targets that remain keep their
+/// probes in flight. Returns when either channel is closed.
+///
+/// `max_in_flight` limits concurrent probes; a probe over the limit is a local error. During a drill, probes
+/// of the drilled nodes fail without being sent.
+pub async fn run_prober(
+    mut lists: watch::Receiver<Arc<ProbeList>>,
+    drill: DrillReceiver,
+    publisher: mpsc::Sender<ProberMessage>,
+    max_in_flight: usize,
+) {
+    let now = Instant::now();
+    let mut prober = ProbeRunner {
+        scheduler: ProbeScheduler::new(now),
+        check_states: HashMap::new(),
+        target_states: HashMap::new(),
+        tasks: JoinSet::new(),
+        probe_by_task: HashMap::new(),
+        in_flight: HashMap::new(),
+        max_in_flight,
+        drill,
+        retry_report_at: None,
+        next_lag_report: now + LAG_REPORT_INTERVAL,
+        max_lag: Duration::ZERO,
+        clock: StallClock::default(),
+        last_heartbeat: now,
+        total_stalled: Duration::ZERO,
+    };
+    let first = lists.borrow_and_update().clone();
+    let mut work = prober.load_targets(&first);
+    loop {
+        if prober.execute_work(work, &publisher).and_then(|()| prober.send_report(&publisher)).is_err() {
+            return;
+        }
+        if prober.in_flight.is_empty() {
+            prober.clock.suspend();
+        }
+        let wakeup = prober.next_wakeup();
+        work = tokio::select! {
+            changed = lists.changed() => match changed {
+                Ok(()) => {
+                    let list = lists.borrow_and_update().clone();
+                    prober.load_targets(&list)
+                }
+                Err(_) => return,
+            },
+            Some(joined) = prober.tasks.join_next_with_id() => prober.collect_finished(joined),
+            () = tokio::time::sleep_until(wakeup.into()) => prober.handle_timer(),
+        };
+    }
+}
+
+/// The state of the prober task.
+struct ProbeRunner {
+    scheduler: ProbeScheduler,
+    /// The shared state of each check, by check key.
+    check_states: HashMap<Arc<str>, (Arc<HealthCheck>, Arc<SharedCheckState>)>,
+    /// The state of each target, by target number.
+    target_states: HashMap<u64, Arc<TargetProbeState>>,
+    tasks: JoinSet<FinishedProbe>,
+    /// The probe that each task runs.
+    probe_by_task: HashMap<Id, ProbeId>,
+    /// The task of each probe in flight.
+    in_flight: HashMap<ProbeId, AbortHandle>,
+    max_in_flight: usize,
+    drill: DrillReceiver,
+    /// When to retry a report, or `None` if the publisher is up to date.
+    retry_report_at: Option<Instant>,
+    /// When to report the lag next.
+    next_lag_report: Instant,
+    max_lag: Duration,
+    clock: StallClock,
+    /// The time of the last heartbeat, which `scheduler` treats as the current time.
+    last_heartbeat: Instant,
+    /// The total stall time as of the last heartbeat.
+    total_stalled: Duration,
+}
+
+/// The result of a probe's task.
+struct FinishedProbe {
+    spec: Arc<ProbeSpec>,
+    result: ProbeResult,
+    details: Vec<ProbeDetail>,
+}
+
+/// Actions to execute and details to forward.
+#[derive(Default)]
+struct PendingWork {
+    actions: Vec<SchedulerAction>,
+    /// Details that probes collected, each with its target.
+    details: Vec<(Arc<ProbeSpec>, ProbeDetail)>,
+}
+
+/// The publisher has closed its channel.
+struct ChannelClosedError;
+
+impl ProbeRunner {
+    /// Switches to a new target list. Reuses the state of unchanged checks, and drops the state of removed
+    /// targets.
+    fn load_targets(&mut self, list: &ProbeList) -> PendingWork {
+        let mut old = std::mem::take(&mut self.check_states);
+        for spec in list.targets.iter().map(|entry| &entry.spec) {
+            let key = &spec.check.key;
+            if !self.check_states.contains_key(key) {
+                let check_state = match old.remove(key) {
+                    Some((check, check_state))
+                        if check.kind == spec.check.kind && check.secrets == spec.check.secrets =>
+                    {
+                        check_state
+                    }
+                    _ => Arc::new(SharedCheckState::new(&spec.check)),
+                };
+                self.check_states.insert(key.clone(), (spec.check.clone(), check_state));
+            }
+        }
+        let (mut work, now) = (PendingWork::default(), self.record_heartbeat());
+        self.scheduler.set_targets(list, now, &mut work.actions);
+        self.target_states.retain(|target, _| self.scheduler.has_target(*target));
+        work
+    }
+
+    /// Returns when the next timer is due. A finishing probe may wake the prober earlier.
+    fn next_wakeup(&self) -> Instant {
+        let heartbeat = (!self.in_flight.is_empty()).then_some(self.last_heartbeat + HEARTBEAT_INTERVAL);
+        [self.scheduler.next_wakeup(), self.retry_report_at, heartbeat]
+            .into_iter()
+            .flatten()
+            .fold(self.next_lag_report, Instant::min)
+    }
+
+    /// Records a heartbeat and returns its time. If this server was stalled since the last one, extends the
+    /// probes in flight by the stall. Call this before `scheduler` can mark any of them as late.
+    fn record_heartbeat(&mut self) -> Instant {
+        let now = self.clock.record_heartbeat();
+        let stall =
+            now.total_stalled.saturating_sub(std::mem::replace(&mut self.total_stalled, now.total_stalled));
+        if !stall.is_zero() {
+            self.max_lag = self.max_lag.max(stall);
+            for probe in self.in_flight.keys() {
+                self.scheduler.extend_deadline(*probe, stall);
+            }
+        }
+        self.last_heartbeat = now.time;
+        now.time
+    }
+
+    /// Advances the scheduler to the current time, and records how late the prober woke up.
+    fn handle_timer(&mut self) -> PendingWork {
+        let (mut work, now) = (PendingWork::default(), self.record_heartbeat());
+        let due = self.scheduler.next_wakeup().unwrap_or(now);
+        self.max_lag = self.max_lag.max(now.saturating_duration_since(due));
+        self.scheduler.tick(now, &mut work.actions);
+        work
+    }
+
+    /// Processes the finished task `first` and any others that are ready, up to [`MAX_RESULTS_PER_BATCH`] in
+    /// total.
+    fn collect_finished(&mut self, first: Result<(Id, FinishedProbe), JoinError>) -> PendingWork {
+        let (mut work, now) = (PendingWork::default(), self.record_heartbeat());
+        self.record_finished(first, now, &mut work);
+        for _ in 1..MAX_RESULTS_PER_BATCH {
+            let Some(joined) = self.tasks.try_join_next_with_id() else { break };
+            self.record_finished(joined, now, &mut work);
+        }
+        work
+    }
+
+    /// Passes a finished task's result to the scheduler, and adds the resulting actions and the probe's
+    /// details to `work`.
+    fn record_finished(
+        &mut self,
+        joined: Result<(Id, FinishedProbe), JoinError>,
+        now: Instant,
+        work: &mut PendingWork,
+    ) {
+        let (task, result) = match joined {
+            Ok((task, FinishedProbe { spec, result, details })) => {
+                work.details.extend(details.into_iter().map(|detail| (spec.clone(), detail)));
+                (task, result)
+            }
+            // The result of a canceled probe is ignored. Any other error here is a bug in a probe and reveals
+            // nothing about the target.
+            Err(error) => {
+                (error.id(), ProbeResult::LocalError("the probe crashed: a bug of steerdns".into()))
+            }
+        };
+        if let Some(probe) = self.probe_by_task.remove(&task) {
+            self.in_flight.remove(&probe);
+            self.scheduler.complete_probe(probe, result, now, &mut work.actions);
+        }
+    }
+
+    /// Forwards the details to the publisher and executes the actions, including any follow-up actions.
+    fn execute_work(
+        &mut self,
+        work: PendingWork,
+        publisher: &mpsc::Sender<ProberMessage>,
+    ) -> Result<(), ChannelClosedError> {
+        let PendingWork { mut actions, details } = work;
+        for (spec, detail) in details {
+            send_best_effort(publisher, ProberMessage::Detail(spec, detail))?;
+        }
+        while !actions.is_empty() {
+            for action in std::mem::take(&mut actions) {
+                match action {
+                    SchedulerAction::Start { probe, spec, timeout } => {
+                        self.start_probe(probe, spec, timeout, &mut actions)
+                    }
+                    SchedulerAction::Cancel(probe) => {
+                        if let Some(task) = self.in_flight.get(&probe) {
+                            task.abort();
+                        }
+                    }
+                    SchedulerAction::Report(observation) => {
+                        send_best_effort(publisher, ProberMessage::Observation(observation))?
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the lag if it is due, and any state changes if the publisher's channel has capacity. Otherwise
+    /// schedules a retry.
+    fn send_report(&mut self, publisher: &mpsc::Sender<ProberMessage>) -> Result<(), ChannelClosedError> {
+        let now = Instant::now();
+        if now >= self.next_lag_report {
+            send_best_effort(
+                publisher,
+                ProberMessage::Heartbeat { sent_at: now, max_lag: std::mem::take(&mut self.max_lag) },
+            )?;
+            self.next_lag_report = now + LAG_REPORT_INTERVAL;
+        }
+        self.retry_report_at = match publisher.try_reserve() {
+            Ok(permit) => {
+                if let Some(report) = self.scheduler.take_report(now) {
+                    permit.send(ProberMessage::StateReport(report));
+                }
+                None
+            }
+            Err(TrySendError::Full(())) => Some(now + REPORT_RETRY_DELAY),
+            Err(TrySendError::Closed(())) => return Err(ChannelClosedError),
+        };
+        Ok(())
+    }
+
+    /// Spawns a probe task. If the target is in a drill or too many probes are in flight, reports a result to
+    /// the scheduler immediately instead.
+    fn start_probe(
+        &mut self,
+        probe: ProbeId,
+        spec: Arc<ProbeSpec>,
+        timeout: Duration,
+        actions: &mut Vec<SchedulerAction>,
+    ) {
+        let (drilled, now) = (self.drill.borrow().clone(), self.last_heartbeat);
+        if let Some(drilled) = drilled.filter(|drilled| drilled.affects_target(&spec.key, now)) {
+            return self.scheduler.complete_probe(probe, drilled.probe_result(), now, actions);
+        }
+        if self.in_flight.len() >= self.max_in_flight {
+            let message = format!("{} probes are already in flight", self.max_in_flight);
+            return self.scheduler.complete_probe(
+                probe,
+                ProbeResult::LocalError(message.into()),
+                now,
+                actions,
+            );
+        }
+        let check_state = self.check_states.get(&spec.check.key).map(|(_, check_state)| check_state.clone());
+        let new_state = || {
+            Arc::new(TargetProbeState::new(
+                self.scheduler.tracker(&spec),
+                spec.check.fall,
+                self.clock.clone(),
+            ))
+        };
+        let target_state = self.target_states.entry(probe.target).or_insert_with(new_state).clone();
+        let task = self.tasks.spawn(async move {
+            let check_state = check_state.unwrap_or_default();
+            let (result, details) = run_probe(&spec, &check_state, &target_state, timeout).await;
+            FinishedProbe { spec, result, details }
+        });
+        self.probe_by_task.insert(task.id(), probe);
+        self.in_flight.insert(probe, task);
+    }
+}
+
+/// Sends a message, or drops it if the channel is full.
+fn send_best_effort(
+    publisher: &mpsc::Sender<ProberMessage>,
+    message: ProberMessage,
+) -> Result<(), ChannelClosedError> {
+    match publisher.try_send(message) {
+        Ok(()) | Err(TrySendError::Full(_)) => Ok(()),
+        Err(TrySendError::Closed(_)) => Err(ChannelClosedError),
+    }
+}

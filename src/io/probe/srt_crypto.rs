@@ -1,0 +1,67 @@
+//! SRT passphrase encryption (draft-sharabayko-srt §6): AES-128 in counter mode, with a key that the caller
+//! generates and wraps.
+
+use std::num::NonZeroU32;
+
+use aes::Aes128;
+use aes::cipher::{KeyInit, KeyIvInit, StreamCipher};
+use aes_kw::KwAes128;
+use ring::pbkdf2;
+
+use super::error::ProbeError;
+
+/// The PBKDF2 iteration count (§6.1.4).
+const PBKDF2_ROUNDS: NonZeroU32 = NonZeroU32::new(2048).expect("it is not 0");
+/// The header of a key material message (§3.2.2): version 1, signature, even key, AES-CTR, SRT, and a salt
+/// and key of 16 bytes each.
+const KEY_MATERIAL_HEADER: [u8; 16] = [0x12, 0x20, 0x29, 1, 0, 0, 0, 0, 2, 0, 2, 0, 0, 0, 4, 4];
+
+/// The key that wraps stream keys. Deriving it takes milliseconds, so all probes of a check share one.
+pub(super) struct WrappingKey {
+    /// The half of the salt from which the key is derived.
+    salt: [u8; 8],
+    key: [u8; 16],
+}
+
+/// The encryption key of one stream.
+pub(super) struct StreamKey {
+    salt: [u8; 16],
+    key: [u8; 16],
+    /// The key material message that passes the key to the listener. The listener echoes it if it can unwrap
+    /// the key.
+    pub(super) key_material: Vec<u8>,
+}
+
+impl WrappingKey {
+    /// Derives the key from a passphrase and a random salt.
+    pub(super) fn new(passphrase: &str, salt: [u8; 8]) -> WrappingKey {
+        let mut key = [0; 16];
+        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA1, PBKDF2_ROUNDS, &salt, passphrase.as_bytes(), &mut key);
+        WrappingKey { salt, key }
+    }
+
+    /// Generates a random stream key and wraps it (RFC 3394).
+    pub(super) fn generate_stream_key(&self) -> Result<StreamKey, ProbeError> {
+        let (mut salt, key): ([u8; 16], [u8; 16]) = (super::random_bytes()?, super::random_bytes()?);
+        salt[8..].copy_from_slice(&self.salt);
+        let mut wrapped = [0; 24];
+        let wrapping = KwAes128::new(&self.key.into());
+        wrapping.wrap_key(&key, &mut wrapped).expect("a wrapped key is eight octets longer");
+        Ok(StreamKey { salt, key, key_material: [&KEY_MATERIAL_HEADER[..], &salt, &wrapped].concat() })
+    }
+}
+
+impl std::fmt::Debug for WrappingKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a secret")
+    }
+}
+
+impl StreamKey {
+    /// Encrypts the payload of the data packet with this sequence number (§6.1.2).
+    pub(super) fn encrypt(&self, sequence: u32, payload: &mut [u8]) {
+        let salt = u128::from_be_bytes(self.salt) & !0xFFFF;
+        let counter = (salt ^ u128::from(sequence) << 16).to_be_bytes();
+        ctr::Ctr128BE::<Aes128>::new(&self.key.into(), &counter.into()).apply_keystream(payload);
+    }
+}

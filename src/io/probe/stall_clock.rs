@@ -1,0 +1,46 @@
+//! A clock that tracks this server's [`StallDetector`]. The prober records heartbeats on it, and its probes
+//! read it.
+#![allow(clippy::disallowed_methods, reason = "a shell knows the time")]
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use crate::base::lock::lock_ignore_poison;
+use crate::health::stalls::{ProbeFailureKind, StallDetector};
+
+/// A clock that also measures how long this server was stalled. Without heartbeats, it measures no stalls.
+#[derive(Clone, Debug, Default)]
+pub(super) struct StallClock(Arc<Mutex<StallDetector>>);
+
+/// A reading of a [`StallClock`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StallClockReading {
+    pub(super) time: Instant,
+    /// The total duration of all stalls before `time`.
+    pub(super) total_stalled: Duration,
+}
+
+impl StallClock {
+    /// Returns the current time and the total stall time so far.
+    pub(super) fn read(&self) -> StallClockReading {
+        let (mut stalls, time) = (lock_ignore_poison(&self.0), Instant::now());
+        StallClockReading { time, total_stalled: stalls.total_stall_time(time) }
+    }
+
+    /// Records a heartbeat and returns the current reading.
+    pub(super) fn record_heartbeat(&self) -> StallClockReading {
+        let (mut stalls, time) = (lock_ignore_poison(&self.0), Instant::now());
+        stalls.record_heartbeat(time);
+        StallClockReading { time, total_stalled: stalls.total_stall_time(time) }
+    }
+
+    /// Stops measuring stalls until the next heartbeat.
+    pub(super) fn suspend(&self) {
+        lock_ignore_poison(&self.0).suspend();
+    }
+
+    /// Returns whether a stall since `started` may have caused a failure of this kind.
+    pub(super) fn may_have_caused(&self, failure: ProbeFailureKind, started: Instant) -> bool {
+        lock_ignore_poison(&self.0).may_have_caused(failure, started, Instant::now())
+    }
+}

@@ -1,0 +1,183 @@
+//! State that is carried from one probe of a target to the next.
+
+use std::collections::VecDeque;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Instant;
+
+use super::error::ProbeError;
+use super::hls_position::PositionTracker;
+use super::http_load::CounterSample;
+use super::resolve::CachedLookup;
+use super::stall_clock::StallClock;
+use crate::base::lock::lock_ignore_poison;
+use crate::health::check::{IcmpCheck, StreamSuffix};
+use crate::health::stalls::ProbeFailureKind;
+use crate::health::state_machine::VerdictTracker;
+use crate::health::verdict::Verdict;
+
+/// State carried between the probes of one target, for checks that need more than a single observation.
+#[derive(Debug, Default)]
+pub struct TargetProbeState {
+    /// The prober's clock, which measures this server's stalls.
+    pub(super) stall_clock: StallClock,
+    /// The last counter sample, if the load is a rate.
+    pub(super) last_load_sample: Mutex<Option<CounterSample>>,
+    /// The positions of the target's playlist at earlier probes.
+    pub(super) playlist_positions: Mutex<PositionTracker>,
+    /// The last reported skew of the target's clock (seconds ahead of ours), and when it was reported.
+    pub(super) last_clock_skew: Mutex<Option<(i64, Instant)>>,
+    /// How many times in a row the target's command timed out.
+    pub(super) consecutive_timeouts: AtomicU32,
+    /// The last lookup result for the target's name.
+    pub(super) last_lookup: Arc<Mutex<Option<CachedLookup>>>,
+    /// Round-robin counter over the addresses in `last_lookup`: each probe takes the next one.
+    pub(super) address_cursor: AtomicU32,
+    /// The random part of the target's stream names.
+    stream_name_nonce: OnceLock<[u8; 5]>,
+    /// How many probes have taken a stream name.
+    stream_count: AtomicU32,
+    /// Whether each recent echo got a reply, oldest first. Holds at most the check's loss window.
+    echo_results: Mutex<VecDeque<bool>>,
+}
+
+/// An echo in flight. If it is dropped before the reply arrives, it counts as lost: its deadline expired, or
+/// the probe was canceled, for example because a later echo was answered first. It is not counted if a long
+/// stall of this server may have caused the loss.
+#[derive(Debug)]
+pub(super) struct InFlightEcho<'m> {
+    target_state: &'m TargetProbeState,
+    sent_at: Instant,
+    window: usize,
+    is_counted: bool,
+    has_reply: bool,
+}
+
+impl TargetProbeState {
+    /// Creates the state of a target before its first probe. A down target's commands count as hung from the
+    /// start, and those of a target with an unknown verdict after one timeout, so that it does not occupy the
+    /// slots of healthy targets for long.
+    pub(super) fn new(
+        tracker: Option<&VerdictTracker>,
+        fall: u32,
+        stall_clock: StallClock,
+    ) -> TargetProbeState {
+        let timeouts = match tracker.map(|tracker| tracker.raw_verdict().verdict) {
+            None | Some(Verdict::Up | Verdict::Suspect { .. }) => 0,
+            Some(Verdict::Unknown) => fall.saturating_sub(1),
+            Some(Verdict::Down) => fall,
+        };
+        TargetProbeState {
+            consecutive_timeouts: AtomicU32::new(timeouts),
+            stall_clock,
+            ..TargetProbeState::default()
+        }
+    }
+
+    /// Returns the suffix for the next probe's stream name.
+    pub(super) fn next_stream_suffix(&self) -> Result<StreamSuffix, ProbeError> {
+        let nonce = super::random_bytes()?;
+        Ok(StreamSuffix {
+            target: *self.stream_name_nonce.get_or_init(|| nonce),
+            probe: self.stream_count.fetch_add(1, Relaxed),
+        })
+    }
+
+    /// Starts tracking a sent echo. The returned guard records the result when it is dropped.
+    pub(super) fn track_echo(&self, check: &IcmpCheck) -> InFlightEcho<'_> {
+        let window = check.loss.as_ref().map_or(0, |loss| usize::from(loss.window));
+        InFlightEcho {
+            target_state: self,
+            sent_at: self.stall_clock.read().time,
+            window,
+            is_counted: window > 0,
+            has_reply: false,
+        }
+    }
+
+    /// Returns the fraction of lost echoes in the window, or `None` if the window is not full yet or the
+    /// check has none.
+    pub(super) fn echo_loss_ratio(&self, check: &IcmpCheck) -> Option<f64> {
+        let window = usize::from(check.loss.as_ref()?.window);
+        let results = self.lock_echo_results();
+        let lost = results.iter().filter(|has_reply| !**has_reply).count();
+        (results.len() >= window).then(|| lost as f64 / results.len() as f64)
+    }
+
+    fn lock_echo_results(&self) -> MutexGuard<'_, VecDeque<bool>> {
+        lock_ignore_poison(&self.echo_results)
+    }
+}
+
+impl InFlightEcho<'_> {
+    /// Records that the reply arrived.
+    pub(super) fn mark_replied(&mut self) {
+        self.has_reply = true;
+    }
+
+    /// Excludes the echo from the loss ratio, because this server could not send it or wait for the reply.
+    pub(super) fn discard(&mut self) {
+        self.is_counted = false;
+    }
+}
+
+impl Drop for InFlightEcho<'_> {
+    fn drop(&mut self) {
+        let may_be_stall =
+            || self.target_state.stall_clock.may_have_caused(ProbeFailureKind::Error, self.sent_at);
+        if !self.is_counted || (!self.has_reply && may_be_stall()) {
+            return;
+        }
+        let mut results = self.target_state.lock_echo_results();
+        while results.len() >= self.window {
+            results.pop_front();
+        }
+        results.push_back(self.has_reply);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::check::IcmpLossLimit;
+
+    fn icmp_check(window: u16) -> IcmpCheck {
+        IcmpCheck { loss: Some(IcmpLossLimit { max: 0.2, window }) }
+    }
+
+    fn simulate_echo(state: &TargetProbeState, check: &IcmpCheck, has_reply: bool) {
+        let mut echo = state.track_echo(check);
+        if has_reply {
+            echo.mark_replied();
+        }
+    }
+
+    #[test]
+    fn loss_is_computed_once_the_window_is_full() {
+        let (state, four) = (TargetProbeState::default(), icmp_check(4));
+        for has_reply in [false, false, true] {
+            simulate_echo(&state, &four, has_reply);
+            assert_eq!(state.echo_loss_ratio(&four), None);
+        }
+        simulate_echo(&state, &four, true);
+        assert_eq!(state.echo_loss_ratio(&four), Some(0.5));
+        simulate_echo(&state, &four, true);
+        assert_eq!(state.echo_loss_ratio(&four), Some(0.25));
+    }
+
+    #[test]
+    fn nothing_is_recorded_without_a_window() {
+        let (state, no_window) = (TargetProbeState::default(), IcmpCheck { loss: None });
+        simulate_echo(&state, &no_window, false);
+        assert_eq!(state.echo_loss_ratio(&no_window), None);
+        assert!(state.lock_echo_results().is_empty());
+    }
+
+    #[test]
+    fn an_echo_that_failed_on_our_side_is_not_counted() {
+        let (state, one) = (TargetProbeState::default(), icmp_check(1));
+        state.track_echo(&one).discard();
+        assert_eq!(state.echo_loss_ratio(&one), None);
+    }
+}

@@ -1,0 +1,304 @@
+//! Stores the DNSSEC keys of signed zones as BIND key files in `keys/` in the state directory.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use serde::{Deserialize, Serialize};
+
+use super::{preserve_corrupt_file, read_text, write_atomically};
+use crate::dns::dnssec::key::{DnssecKey, PublicKey};
+use crate::dns::dnssec::key_file::{
+    KeyTiming, file_prefix, file_stem, format_private_key_file, format_public_key_file,
+    parse_private_key_file, parse_public_key_file,
+};
+use crate::dns::dnssec::signer::ZoneKey;
+use crate::dns::wire::name::Name;
+use crate::io::clock::duration_to_millis;
+
+/// The key directory within the state directory.
+pub const KEYS_DIR: &str = "keys";
+
+/// A private key file, and when its contents or metadata last changed.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PrivateKeyFile {
+    name: String,
+    ctime: (i64, i64),
+}
+
+/// Lists all private key files, sorted by name.
+///
+/// # Errors
+/// Returns a message if the directory cannot be read.
+pub fn list_key_files(state_dir: &Path) -> Result<Vec<PrivateKeyFile>, String> {
+    let directory = state_dir.join(KEYS_DIR);
+    let entries = match fs::read_dir(&directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(|error| format!("`{}` cannot be read: {error}", directory.display()))?,
+    };
+    let file = |entry: io::Result<fs::DirEntry>| {
+        let entry = entry.ok()?;
+        let name = entry.file_name().into_string().ok().filter(|name| name.ends_with(".private"))?;
+        Some(PrivateKeyFile { name, ctime: change_time(&entry.metadata().ok()?) })
+    };
+    let mut files: Vec<PrivateKeyFile> = entries.filter_map(file).collect();
+    files.sort_unstable();
+    Ok(files)
+}
+
+/// Returns when a file's contents, owner or mode last changed, in seconds and nanoseconds.
+#[cfg(unix)]
+fn change_time(metadata: &fs::Metadata) -> (i64, i64) {
+    use std::os::unix::fs::MetadataExt;
+    (metadata.ctime(), metadata.ctime_nsec())
+}
+
+#[cfg(not(unix))]
+fn change_time(about: &fs::Metadata) -> (i64, i64) {
+    let since = about.modified().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+    (since.as_secs().cast_signed(), i64::from(since.subsec_nanos()))
+}
+
+/// Reads the DNSSEC keys of a zone, oldest first.
+///
+/// # Errors
+/// Returns a message about the first unusable file. A zone is signed with all of its keys or not at all.
+pub fn read_zone_keys(state_dir: &Path, origin: &Name) -> Result<Vec<ZoneKey>, String> {
+    read_listed_zone_keys(state_dir, origin, &list_key_files(state_dir)?)
+}
+
+/// Like [`read_zone_keys`], but takes the list of key files from the caller.
+///
+/// # Errors
+/// Same as [`read_zone_keys`].
+pub fn read_listed_zone_keys(
+    state_dir: &Path,
+    origin: &Name,
+    listed: &[PrivateKeyFile],
+) -> Result<Vec<ZoneKey>, String> {
+    let (directory, prefix) = (state_dir.join(KEYS_DIR), file_prefix(origin));
+    let is_for_zone =
+        |name: &str| name.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(&prefix));
+    let mut keys = Vec::new();
+    for name in listed.iter().map(|file| &file.name).filter(|name| is_for_zone(name)) {
+        let path = directory.join(name);
+        let key_error = |path: &Path, reason: String| format!("key `{}` {reason}", path.display());
+        require_owner_only(&path).map_err(|reason| key_error(&path, reason))?;
+        let public_path = path.with_extension("key");
+        let public = read_key_file(&public_path).and_then(|text| parse_public_key_file(&text)).and_then(
+            |(owner, key)| {
+                if owner == *origin { Ok(key) } else { Err(format!("is for `{owner}`")) }
+            },
+        );
+        let public = public.map_err(|reason| key_error(&public_path, reason + RESTORE_HINT))?;
+        let private = read_key_file(&path).and_then(|text| parse_private_key_file(&text, public));
+        let (key, times) = private.map_err(|reason| key_error(&path, reason + RESTORE_HINT))?;
+        keys.push(ZoneKey { key: Arc::new(key), times });
+    }
+    keys.sort_by_key(|key| key.times.created);
+    Ok(keys)
+}
+
+/// The hint appended to errors about a corrupt key.
+const RESTORE_HINT: &str = ": restore it from a backup or another server; if it is lost for good, delete both of its files, run `steerdns key \
+                       generate`, and replace the DS record at the parent";
+
+/// Reads a key file as text. The error is a phrase that follows the file's name in a message.
+fn read_key_file(path: &Path) -> Result<String, String> {
+    read_text(path).map_err(|error| format!("cannot be read: {error}"))?.ok_or_else(|| "is missing".into())
+}
+
+/// Rejects a file that is accessible to anyone but its owner.
+fn require_owner_only(path: &Path) -> Result<(), String> {
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::PermissionsExt;
+        let metadata = fs::metadata(path).map_err(|error| format!("cannot be read: {error}"))?;
+        let mode = metadata.permissions().mode() & 0o777;
+        if mode & 0o077 != 0 {
+            return Err(format!("can be read by others (mode {mode:o}): `chmod 600` it"));
+        }
+    }
+    Ok(())
+}
+
+/// Writes the public and private files of a key.
+///
+/// # Errors
+/// Fails on an I/O error.
+pub fn write_key(state_dir: &Path, origin: &Name, key: &DnssecKey, times: &KeyTiming) -> io::Result<()> {
+    let (directory, stem) = (state_dir.join(KEYS_DIR), file_stem(origin, key.public_key()));
+    // Write the private file last, because a key takes effect once that file exists.
+    write_atomically(
+        &directory,
+        &format!("{stem}.key"),
+        format_public_key_file(origin, key.public_key()).as_bytes(),
+    )?;
+    write_atomically(&directory, &format!("{stem}.private"), format_private_key_file(key, times).as_bytes())
+}
+
+/// A DNSSEC key in the form that fleet members exchange.
+#[derive(Clone, Deserialize, Serialize)]
+pub struct DnssecKeyBundle {
+    /// The name of the key's files, without the `.key` or `.private` extension.
+    pub name: String,
+    /// When the private file, which holds the key's timing metadata, was last written, in Unix milliseconds.
+    pub changed_ms: u64,
+    public: String,
+    private: String,
+}
+
+impl DnssecKeyBundle {
+    /// Parses and validates both files, and returns the zone, the key and its timing metadata.
+    fn parse(&self) -> Result<(Name, DnssecKey, KeyTiming), String> {
+        let (origin, public) = parse_public_key_file(&self.public)?;
+        let (key, times) = parse_private_key_file(&self.private, public)?;
+        Ok((origin, key, times))
+    }
+
+    /// Returns whether both of the key's files are valid.
+    pub fn is_valid(&self) -> bool {
+        self.parse().is_ok()
+    }
+}
+
+/// Reads all keys in the state directory. Includes corrupt keys, because other servers may have intact
+/// copies.
+pub fn read_key_bundles(state_dir: &Path) -> Vec<DnssecKeyBundle> {
+    let directory = state_dir.join(KEYS_DIR);
+    let key = |listed: PrivateKeyFile| {
+        let name = listed.name.strip_suffix(".private")?.to_owned();
+        let file = |extension: &str| directory.join(format!("{name}.{extension}"));
+        require_owner_only(&file("private")).ok()?;
+        let changed_ms = mtime_ms(&file("private"))?;
+        let [public, private] =
+            ["key", "private"].map(|extension| read_key_file(&file(extension)).unwrap_or_default());
+        Some(DnssecKeyBundle { name, changed_ms, public, private })
+    };
+    list_key_files(state_dir).unwrap_or_default().into_iter().filter_map(key).collect()
+}
+
+/// Returns a file's modification time in Unix milliseconds.
+fn mtime_ms(path: &Path) -> Option<u64> {
+    Some(duration_to_millis(fs::metadata(path).ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?))
+}
+
+/// Writes a key received from another server, unless the local copy is at least as new. Returns whether it
+/// was written.
+///
+/// # Errors
+/// Returns a short reason if the key is invalid or cannot be written.
+pub fn import_key_if_newer(state_dir: &Path, bundle: &DnssecKeyBundle) -> Result<bool, String> {
+    let (origin, key, _) = bundle.parse()?;
+    // Derive the path from the key itself, because the sender's name could point outside the directory.
+    let path = state_dir.join(KEYS_DIR).join(format!("{}.private", file_stem(&origin, key.public_key())));
+    if mtime_ms(&path).is_some_and(|local_ms| local_ms >= bundle.changed_ms) {
+        return Ok(false);
+    }
+    write_key_bundle(state_dir, bundle)?;
+    Ok(true)
+}
+
+/// Replaces the corrupt key `corrupt_name` with another server's copy. The corrupt files are preserved as
+/// `NAME.unusable`.
+///
+/// # Errors
+/// Returns a short reason if the copy is also corrupt, is a different key, or cannot be written.
+pub fn repair_key(state_dir: &Path, corrupt_name: &str, bundle: &DnssecKeyBundle) -> Result<(), String> {
+    let (origin, key, _) = bundle.parse()?;
+    if file_stem(&origin, key.public_key()) != corrupt_name {
+        return Err("is another one".into());
+    }
+    for extension in ["key", "private"] {
+        let path = state_dir.join(KEYS_DIR).join(format!("{corrupt_name}.{extension}"));
+        preserve_corrupt_file(&path)
+            .or_else(|reason| if path.exists() { Err(reason) } else { Ok(reason) })?;
+    }
+    write_key_bundle(state_dir, bundle)
+}
+
+/// Writes a key received from another server, and sets the private file's modification time to
+/// [`DnssecKeyBundle::changed_ms`].
+fn write_key_bundle(state_dir: &Path, bundle: &DnssecKeyBundle) -> Result<(), String> {
+    let (origin, key, times) = bundle.parse()?;
+    let path = state_dir.join(KEYS_DIR).join(format!("{}.private", file_stem(&origin, key.public_key())));
+    let result = write_key(state_dir, &origin, &key, &times).and_then(|()| {
+        File::options()
+            .write(true)
+            .open(&path)?
+            .set_modified(UNIX_EPOCH + Duration::from_millis(bundle.changed_ms))
+    });
+    result.map_err(|error| error.to_string())
+}
+
+/// Returns whether a path relative to the state directory is a key file.
+pub fn is_key_path(path: &str) -> bool {
+    let name = path.strip_prefix(KEYS_DIR).and_then(|rest| rest.strip_prefix("/K"));
+    name.is_some_and(|name| !name.contains('/') && (name.ends_with(".key") || name.ends_with(".private")))
+}
+
+/// Removes the files of a key.
+///
+/// # Errors
+/// Fails on an I/O error.
+pub fn remove_key(state_dir: &Path, origin: &Name, key: &PublicKey) -> io::Result<()> {
+    let stem = state_dir.join(KEYS_DIR).join(file_stem(origin, key));
+    // The name contains dots, so `with_extension` would replace its last part.
+    ["private", "key"]
+        .iter()
+        .try_for_each(|extension| fs::remove_file(format!("{}.{extension}", stem.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dns::dnssec::key::{DnssecAlgorithm, KSK};
+
+    #[test]
+    fn keys_round_trip_and_are_rejected_if_readable_by_others() {
+        let directory = tempfile::tempdir().unwrap();
+        let (state_dir, origin) = (directory.path(), Name::parse("live.example.com.", None).unwrap());
+        assert!(read_zone_keys(state_dir, &origin).unwrap().is_empty());
+        let key = DnssecKey::generate(DnssecAlgorithm::EcdsaP256, KSK, &[]).unwrap();
+        let times = KeyTiming { created: Some(1_790_000_000), ..KeyTiming::default() };
+        write_key(state_dir, &origin, &key, &times).unwrap();
+        let keys = read_zone_keys(state_dir, &origin).unwrap();
+        assert_eq!(keys.len(), 1);
+        assert_eq!((keys[0].key.public_key(), keys[0].times), (key.public_key(), times));
+        assert!(read_zone_keys(state_dir, &Name::parse("example.com.", None).unwrap()).unwrap().is_empty());
+        let other = tempfile::tempdir().unwrap();
+        for bundle in read_key_bundles(state_dir) {
+            assert!(is_key_path(&format!("{KEYS_DIR}/{}.private", bundle.name)));
+            assert_eq!(
+                [import_key_if_newer(other.path(), &bundle), import_key_if_newer(other.path(), &bundle)],
+                [Ok(true), Ok(false)]
+            );
+        }
+        assert_eq!(read_zone_keys(other.path(), &origin).unwrap()[0].key.public_key(), key.public_key());
+        let private =
+            state_dir.join(KEYS_DIR).join(format!("{}.private", file_stem(&origin, key.public_key())));
+        #[cfg(unix)]
+        {
+            use std::os::unix::fs::PermissionsExt;
+            fs::set_permissions(&private, fs::Permissions::from_mode(0o640)).unwrap();
+            assert!(
+                read_zone_keys(state_dir, &origin).unwrap_err().contains("can be read by others (mode 640)")
+            );
+            fs::set_permissions(&private, fs::Permissions::from_mode(0o600)).unwrap();
+        }
+        fs::write(&private, "Algorithm: 13").unwrap();
+        assert!(read_zone_keys(state_dir, &origin).unwrap_err().contains("has no `PrivateKey`: restore it"));
+        let [corrupt, intact] =
+            [state_dir, other.path()].map(|state_dir| read_key_bundles(state_dir).remove(0));
+        assert!(!corrupt.is_valid() && intact.is_valid());
+        assert!(repair_key(state_dir, &corrupt.name, &corrupt).is_err());
+        repair_key(state_dir, &corrupt.name, &intact).unwrap();
+        assert_eq!(read_zone_keys(state_dir, &origin).unwrap()[0].key.public_key(), key.public_key());
+        let quarantined = private.with_file_name(format!("{}.private.unusable", corrupt.name));
+        assert_eq!(fs::read_to_string(quarantined).unwrap(), "Algorithm: 13");
+        remove_key(state_dir, &origin, key.public_key()).unwrap();
+        assert!(read_zone_keys(state_dir, &origin).unwrap().is_empty());
+    }
+}

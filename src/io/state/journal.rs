@@ -1,0 +1,292 @@
+//! Persists the journal of dynamic records: an append-only file of deltas as JSON lines, compacted once most
+//! of it is obsolete.
+//!
+//! A change costs one append. A backup may copy the file at any time, because an incomplete last delta was
+//! never acknowledged.
+
+use std::collections::HashMap;
+use std::fs::{self, File, Metadata};
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Write as _};
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use serde::{Deserialize, Serialize};
+
+use super::{MAX_FILE_BYTES, create_private_file, read_json, write_json};
+use crate::base::private_dir;
+use crate::dns::dynamic::delta::JournalDelta;
+use crate::dns::dynamic::dots::EncodedDot;
+use crate::dns::dynamic::draft::JournalDraft;
+use crate::dns::dynamic::journal::RecordJournal;
+use crate::dns::dynamic::journal_entry::{DeltaDecoder, encode_delta, encode_snapshot, parse_legacy};
+use crate::dns::dynamic::replica::DotIssuer;
+use crate::dns::dynamic::rrset_write::{RrsetKey, RrsetWrite};
+
+/// The journal file.
+pub const JOURNAL_FILE: &str = "records.jsonl";
+/// The file that stores an upper bound for the journal's head. Its presence shows that a journal existed. It
+/// is excluded from backups.
+const HEAD_LIMIT_FILE: &str = "records-serial.json";
+/// The version of the journal format.
+const JOURNAL_VERSION: u32 = 2;
+/// The version of the legacy format, which stores whole RRsets and is migrated.
+const LEGACY_VERSION: u32 = 1;
+/// A copy of the legacy journal from before its migration.
+const LEGACY_BACKUP_FILE: &str = "records.jsonl.before-upgrade";
+
+/// The first line of the journal file.
+#[derive(Serialize, Deserialize)]
+struct JournalHeader {
+    version: u32,
+    /// In the legacy format, the number of writes that precede those in the file.
+    #[serde(default, skip_serializing)]
+    before: u64,
+    /// The fleet name of the server that created the file.
+    #[serde(default)]
+    server: String,
+    /// The [`file_identity`] of the file when it was created.
+    #[serde(default)]
+    file: String,
+}
+
+/// A line that gives the replica identity under which this server made the following changes.
+#[derive(Serialize, Deserialize)]
+struct ReplicaLine {
+    replica: EncodedDot,
+}
+
+/// The contents and condition of the journal file.
+#[derive(Debug, Default)]
+pub struct StoredJournal {
+    /// The result of replaying all valid lines.
+    pub journal: RecordJournal,
+    /// Whether the file exists.
+    pub exists: bool,
+    /// The number of entries and deletions in the file, including obsolete ones.
+    pub entry_count: usize,
+    /// A message that describes the corruption, if there is any.
+    pub corruption: Option<String>,
+    /// Whether the last delta is incomplete, in which case nothing may be appended.
+    pub is_torn: bool,
+    /// Whether the file has the legacy format.
+    pub is_legacy: bool,
+    /// The fleet name of the server that created the file, or `None` if the file is a copy, for example from
+    /// a restore.
+    pub creator: Option<String>,
+    /// The replica identity under which the last local change was made.
+    pub replica: Option<DotIssuer>,
+}
+
+/// Reads all valid lines of the journal, which is empty if the file does not exist.
+pub fn read_journal(directory: &Path) -> StoredJournal {
+    let (path, mut stored) = (directory.join(JOURNAL_FILE), StoredJournal::default());
+    if let Err(reason) = replay_file(&path, &mut stored) {
+        stored.corruption = Some(format!("{}: {reason}", path.display()));
+    }
+    stored
+}
+
+/// Replays the journal file into `stored`. Corrupt lines are skipped, and are reported in the error after all
+/// valid lines have been applied.
+fn replay_file(path: &Path, stored: &mut StoredJournal) -> Result<(), String> {
+    let metadata = match fs::metadata(path) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            return Ok(());
+        }
+        metadata => metadata.map_err(|error| error.to_string())?,
+    };
+    stored.exists = true;
+    // Opening a pipe would block until it has a writer.
+    if !metadata.is_file() {
+        return Err("not a regular file".into());
+    }
+    let mut file = BufReader::new(File::open(path).map_err(|error| error.to_string())?);
+    let (mut line, mut corrupt_lines, mut replay) = (Vec::new(), Vec::new(), JournalReplay::default());
+    let mut outcome = Ok(());
+    for line_number in 1.. {
+        line.clear();
+        if let Err(error) = (&mut file).take(MAX_FILE_BYTES as u64).read_until(b'\n', &mut line) {
+            outcome = Err(error.to_string());
+            break;
+        }
+        if line.is_empty() {
+            // The header is written when the file is created, so an empty file is corrupt.
+            corrupt_lines.extend((line_number == 1).then_some(line_number));
+            break;
+        }
+        stored.is_torn = line.last() != Some(&b'\n');
+        if let Some(header) =
+            (line_number == 1).then(|| serde_json::from_slice::<JournalHeader>(&line).ok()).flatten()
+        {
+            if ![LEGACY_VERSION, JOURNAL_VERSION].contains(&header.version) {
+                return Err(format!("records of version {}, not {JOURNAL_VERSION}", header.version));
+            }
+            (replay.version, replay.legacy_head) = (Some(header.version), header.before);
+            stored.is_legacy = header.version == LEGACY_VERSION;
+            stored.creator = (header.file == file_identity(&metadata)).then_some(header.server);
+            continue;
+        }
+        let is_interrupted_append = stored.is_torn && line_number > 1 && line.len() < MAX_FILE_BYTES;
+        if !replay.apply_line(&line, stored) && !is_interrupted_append {
+            corrupt_lines.push(line_number);
+        }
+    }
+    replay.finish(stored, &corrupt_lines);
+    match corrupt_lines[..] {
+        [] => outcome,
+        [only] => Err(format!("line {only} is damaged")),
+        [first, ..] => Err(format!("{} lines are damaged, the first is line {first}", corrupt_lines.len())),
+    }
+}
+
+/// Rebuilds a journal from the lines of its file.
+#[derive(Default)]
+struct JournalReplay {
+    /// `None` if the header is corrupt, in which case lines of both formats are accepted.
+    version: Option<u32>,
+    decoder: DeltaDecoder,
+    replica: Option<EncodedDot>,
+    /// The last legacy write of each subject, with its position. A write was appended only if it won, so the
+    /// later line wins regardless of its timestamp.
+    legacy_writes: HashMap<RrsetKey, (u64, RrsetWrite)>,
+    legacy_head: u64,
+}
+
+impl JournalReplay {
+    /// Replays one line into `stored`, and returns whether the line is valid.
+    fn apply_line(&mut self, line: &[u8], stored: &mut StoredJournal) -> bool {
+        if self.version != Some(LEGACY_VERSION) {
+            if let Ok(delta) = self.decoder.decode_line(line) {
+                if let Some(delta) = delta {
+                    stored.entry_count += delta.storage_weight();
+                    stored.journal.apply(&delta);
+                }
+                return true;
+            }
+            if let Ok(ReplicaLine { replica }) = serde_json::from_slice(line) {
+                self.replica = Some(replica);
+                return true;
+            }
+        }
+        let Some(writes) = parse_legacy(line).filter(|_| self.version != Some(JOURNAL_VERSION)) else {
+            return false;
+        };
+        for write in writes {
+            self.legacy_head = self.legacy_head.saturating_add(1);
+            self.legacy_writes.insert(write.key.clone(), (self.legacy_head, write));
+        }
+        true
+    }
+
+    /// Completes the replay: imports legacy writes and restores the replica identity. An incomplete last
+    /// delta is applied only if there are corrupt lines.
+    fn finish(self, stored: &mut StoredJournal, corrupt_lines: &[usize]) {
+        let incomplete = self.decoder.into_incomplete();
+        stored.is_torn |= !incomplete.is_empty();
+        if !corrupt_lines.is_empty() {
+            stored.journal.apply(&incomplete);
+        }
+        let mut writes: Vec<(u64, RrsetWrite)> = self.legacy_writes.into_values().collect();
+        writes.sort_unstable_by_key(|(position, _)| *position);
+        let (mut writes, mut replica) =
+            (writes.into_iter().map(|(_, write)| write), DotIssuer::new(random_replica_seed()));
+        while writes.len() > 0 {
+            let batch = writes.by_ref().take(1024).collect();
+            let delta = JournalDraft::default().stage_legacy_writes(&stored.journal, &mut replica, batch);
+            stored.journal.apply(&delta);
+        }
+        stored.journal.raise_head(self.legacy_head);
+        stored.replica =
+            self.replica.and_then(|dot| DotIssuer::resume(dot.decode()?, stored.journal.context()));
+    }
+}
+
+/// Returns a random seed for a new [`DotIssuer`].
+pub fn random_replica_seed() -> u64 {
+    getrandom::u64().unwrap_or_else(|_| RandomState::new().hash_one(std::time::SystemTime::now()))
+}
+
+/// Returns a string that distinguishes a file from its copies: its inode number and creation time, where the
+/// platform provides them.
+fn file_identity(metadata: &Metadata) -> String {
+    #[cfg(unix)]
+    let inode = std::os::unix::fs::MetadataExt::ino(metadata);
+    #[cfg(not(unix))]
+    let inode = 0;
+    let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    format!("{inode}-{}", created.unwrap_or_default().as_nanos())
+}
+
+/// Encodes deltas as journal lines, preceded by a line for `replica` if it is given.
+fn encode_lines(replica: Option<DotIssuer>, deltas: &[&JournalDelta]) -> io::Result<String> {
+    let replica = replica.map(|replica| ReplicaLine { replica: EncodedDot::new(replica.peek_dot()) });
+    let mut text = replica
+        .map(|line| serde_json::to_string(&line))
+        .transpose()?
+        .map_or_else(String::new, |line| line + "\n");
+    text.extend(deltas.iter().flat_map(|delta| encode_delta(delta)));
+    Ok(text)
+}
+
+/// Appends deltas to the existing journal file and syncs them to disk. Pass this server's `replica` if it is
+/// new.
+pub fn append_to_journal(
+    directory: &Path,
+    replica: Option<DotIssuer>,
+    deltas: &[&JournalDelta],
+) -> io::Result<()> {
+    let mut file = File::options().append(true).open(directory.join(JOURNAL_FILE))?;
+    let (size, text) = (file.metadata()?.len(), encode_lines(replica, deltas)?);
+    let result = file.write_all(text.as_bytes()).and_then(|()| file.sync_data());
+    // On failure the changes are rejected, so the next start must not find them.
+    result.inspect_err(|_| _ = file.set_len(size))
+}
+
+/// Atomically replaces the journal file with `snapshot` followed by `deltas`. `server` is this server's fleet
+/// name.
+pub fn rewrite_journal(
+    directory: &Path,
+    server: &str,
+    replica: Option<DotIssuer>,
+    snapshot: &JournalDelta,
+    deltas: &[&JournalDelta],
+) -> io::Result<()> {
+    private_dir::create_private_dir(directory)?;
+    let temp_path = directory.join(format!("{JOURNAL_FILE}.new"));
+    let write = || {
+        let file = create_private_file(&temp_path)?;
+        let header = JournalHeader {
+            version: JOURNAL_VERSION,
+            before: 0,
+            server: server.into(),
+            file: file_identity(&file.metadata()?),
+        };
+        let mut file = BufWriter::new(file);
+        writeln!(file, "{}", serde_json::to_string(&header)?)?;
+        encode_snapshot(snapshot).try_for_each(|line| file.write_all(line.as_bytes()))?;
+        file.write_all(encode_lines(replica, deltas)?.as_bytes())?;
+        file.into_inner()?.sync_all()?;
+        fs::rename(&temp_path, directory.join(JOURNAL_FILE))
+    };
+    write().inspect_err(|_| _ = fs::remove_file(&temp_path))?;
+    File::open(directory)?.sync_all()
+}
+
+/// Preserves the legacy journal under another name to allow a downgrade, and returns that name.
+pub fn back_up_legacy_journal(directory: &Path) -> io::Result<&'static str> {
+    let _ = fs::remove_file(directory.join(LEGACY_BACKUP_FILE));
+    fs::hard_link(directory.join(JOURNAL_FILE), directory.join(LEGACY_BACKUP_FILE))
+        .map(|()| LEGACY_BACKUP_FILE)
+}
+
+/// Reads the upper bound for the journal's head. Returns `None` if this directory has never had a journal or
+/// the file is unusable.
+pub fn read_head_limit(directory: &Path) -> Option<u64> {
+    read_json(directory, HEAD_LIMIT_FILE, "it is written again", |limit| Ok(Some(limit))).ok()?
+}
+
+/// Writes the upper bound for the journal's head.
+pub fn write_head_limit(directory: &Path, limit: u64) -> io::Result<()> {
+    write_json(directory, HEAD_LIMIT_FILE, &limit)
+}

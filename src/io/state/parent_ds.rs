@@ -1,0 +1,33 @@
+//! Persists which zones have DS records that validators may hold. Validators would reject these zones if they
+//! were served unsigned, even after a restart.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+use super::{read_json, write_json};
+use crate::dns::wire::name::Name;
+
+/// For each zone, the time in Unix seconds until which resolvers may cache its DS records, or `None` if the
+/// parent zone still publishes them.
+pub type ParentDsExpiry = BTreeMap<Name, Option<u64>>;
+
+/// The file that stores [`ParentDsExpiry`].
+pub(super) const PARENT_DS_FILE: &str = "trusted.json";
+
+/// Writes the zones whose DS records validators may hold.
+pub fn write_parent_ds(directory: &Path, zones: &ParentDsExpiry) -> io::Result<()> {
+    let zones: BTreeMap<String, Option<u64>> =
+        zones.iter().map(|(name, until)| (name.to_string(), *until)).collect();
+    write_json(directory, PARENT_DS_FILE, &zones)
+}
+
+/// Reads the zones whose DS records validators may hold. The map is empty if the file does not exist.
+///
+/// # Errors
+/// Returns a message if the file is unusable.
+pub fn read_parent_ds(directory: &Path) -> Result<ParentDsExpiry, String> {
+    let zones: BTreeMap<String, Option<u64>> =
+        read_json(directory, PARENT_DS_FILE, "the parents of signed zones are asked anew", Ok)?;
+    Ok(zones.into_iter().filter_map(|(name, until)| Some((Name::parse(&name, None).ok()?, until))).collect())
+}

@@ -1,0 +1,141 @@
+//! Quarantines corrupt state files. This happens at startup before anything is written, so that their
+//! contents are not lost and an empty state is not mistaken for the real one.
+
+use std::fs;
+use std::path::Path;
+use std::time::SystemTime;
+
+use super::{
+    ALERTS, COMMITS, COOKIE_SECRET_FILE, COOKIE_SECRET_LEN, FAILBACKS_FILE, FLEET_COMMANDS_FILE,
+    FLEET_STATE_FILE, LEGACY_CHALLENGES_FILE, SERIALS_FILE, VERDICTS_FILE, demand, parent_ds, path_baselines,
+    read_alerts, read_commits, read_cookie_secret, read_failbacks, read_fleet_commands, read_fleet_state,
+    read_legacy_challenges, read_parent_ds, read_serials, read_verdicts,
+};
+
+/// A corrupt state file that was found at startup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CorruptStateFile {
+    /// The file's name in the state directory.
+    pub file: &'static str,
+    /// A message that says what is wrong and where the file is now.
+    pub reason: String,
+    /// A message that says what was lost and what operators can do about it. `None` if the server rebuilds
+    /// the contents by itself.
+    pub impact: Option<String>,
+}
+
+/// Checks that a state file can be read.
+type StateFileCheck = fn(&Path, SystemTime) -> Result<(), String>;
+
+/// The files checked at startup, each with its check and with the impact on operators if it is corrupt.
+/// Overrides are excluded because the valid entries of a corrupt file are still used. Fleet credentials are
+/// excluded because quarantining them would not help.
+const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 12] = [
+    (VERDICTS_FILE, |state_dir, now| read_verdicts(state_dir, now).map(drop), None),
+    (
+        SERIALS_FILE,
+        |state_dir, _| read_serials(state_dir).map(drop),
+        Some("serials begin anew; transfer zones again at secondaries that have a higher one"),
+    ),
+    (
+        ALERTS,
+        |state_dir, _| read_alerts(state_dir).map(drop),
+        Some("alerts that still stand are sent again, and the ends of others may be missing"),
+    ),
+    (
+        COMMITS,
+        |state_dir, _| read_commits(state_dir).map(drop),
+        Some("`steerdns status` shows whether the commit of a rollback is still pinned"),
+    ),
+    (
+        FAILBACKS_FILE,
+        |state_dir, now| read_failbacks(state_dir, now).map(drop),
+        Some("viewers return to clusters that failed; `steerdns down CLUSTER` keeps them away"),
+    ),
+    (
+        LEGACY_CHALLENGES_FILE,
+        |state_dir, now| read_legacy_challenges(state_dir, now).map(drop),
+        Some("the records at challenge names are lost; run ACME clients that wait for them again"),
+    ),
+    (parent_ds::PARENT_DS_FILE, |state_dir, _| read_parent_ds(state_dir).map(drop), None),
+    (demand::FILE, |state_dir, now| demand::read_demand(state_dir, now).map(drop), None),
+    (
+        path_baselines::FILE,
+        |state_dir, now| path_baselines::read_path_baselines(state_dir, now).map(drop),
+        None,
+    ),
+    (FLEET_COMMANDS_FILE, |state_dir, _| read_fleet_commands(state_dir).map(drop), None),
+    (FLEET_STATE_FILE, |state_dir, _| read_fleet_state(state_dir).map(drop), None),
+    (
+        COOKIE_SECRET_FILE,
+        |state_dir, _| match read_cookie_secret(state_dir) {
+            None if state_dir.join(COOKIE_SECRET_FILE).exists() => Err(format!(
+                "{}: not {COOKIE_SECRET_LEN} octets",
+                state_dir.join(COOKIE_SECRET_FILE).display()
+            )),
+            _ => Ok(()),
+        },
+        None,
+    ),
+];
+
+/// Renames each corrupt state file to `NAME.unusable`, and returns a report for each.
+pub fn quarantine_corrupt_files(state_dir: &Path, now: SystemTime) -> Vec<CorruptStateFile> {
+    let corrupt = CHECKED_FILES.into_iter().filter_map(|(file, check, impact)| {
+        let path = state_dir.join(file);
+        // A file that cannot even be found, for example for lack of permission, is not necessarily corrupt.
+        let error = check(state_dir, now).err().filter(|_| path.exists())?;
+        let preserved = preserve_corrupt_file(&path);
+        if preserved.is_ok() {
+            // Otherwise the next start would report it again.
+            let _ = fs::remove_file(path);
+        }
+        let (Ok(outcome) | Err(outcome)) = preserved;
+        let impact = impact.map(|impact| format!("{file} was damaged when this server started: {impact}"));
+        Some(CorruptStateFile { file, reason: format!("{error}; {outcome}"), impact })
+    });
+    corrupt.collect()
+}
+
+/// Hard-links a corrupt file as `NAME.unusable`, so that its contents survive when it is replaced. Returns a
+/// short message with the new path.
+///
+/// # Errors
+/// Returns a short message if the link cannot be created.
+pub fn preserve_corrupt_file(path: &Path) -> Result<String, String> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let quarantine_path = path.with_file_name(format!("{name}.unusable"));
+    let _ = fs::remove_file(&quarantine_path);
+    match fs::hard_link(path, &quarantine_path) {
+        Ok(()) => Ok(format!("the damaged file is kept as {}", quarantine_path.display())),
+        Err(error) => {
+            Err(format!("the damaged file cannot be kept as {}: {error}", quarantine_path.display()))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::state::{StoredCommits, write_commits};
+
+    #[test]
+    fn corrupt_files_are_quarantined_and_reported_and_valid_files_remain() {
+        let directory = tempfile::tempdir().unwrap();
+        let (state_dir, now) = (directory.path(), SystemTime::UNIX_EPOCH);
+        assert_eq!(quarantine_corrupt_files(state_dir, now), [], "a new state directory is not damaged");
+        write_commits(state_dir, &StoredCommits::default()).unwrap();
+        let others = || CHECKED_FILES.iter().map(|(file, ..)| *file).filter(|file| *file != COMMITS);
+        for garbage in ["", "{ \"a\": [1, ", "[[1], 2]", "\"x\"", "\0\0\0\0"] {
+            others().for_each(|file| fs::write(state_dir.join(file), garbage).unwrap());
+            let found = quarantine_corrupt_files(state_dir, now);
+            assert!(found.iter().map(|corrupt| corrupt.file).eq(others()), "{garbage}: {found:?}");
+            for CorruptStateFile { file, reason, .. } in found {
+                assert!(reason.contains(file) && reason.ends_with(&format!("{file}.unusable")), "{reason}");
+                assert_eq!(fs::read_to_string(state_dir.join(format!("{file}.unusable"))).unwrap(), garbage);
+            }
+            assert_eq!(quarantine_corrupt_files(state_dir, now), []);
+        }
+        assert!(state_dir.join(COMMITS).exists());
+    }
+}
