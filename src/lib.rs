@@ -28,7 +28,7 @@
 //! `respond`, message by message. Only the manifests for players come from [`serving::content_steering`].
 //!
 //! Copies of queries and answers go to dnstap and the log: [`serving::answer::query_tap`] --bounded queue-->
-//! `server::showing` --> [`io::dnstap`], the log.
+//! `server::listeners::query_log` --> [`io::dnstap`], the log.
 //!
 //! # How a probe's outcome flows
 //!
@@ -39,12 +39,12 @@
 //!     --Snapshot--> Live --> the next batch of queries          --News--> log, stats, state directory
 //! ```
 //!
-//! Alerts follow from the current state, not from events: `server::alerting` reads the Snapshot in force,
+//! Alerts follow from the current state, not from events: `server::alerts` reads the Snapshot in force,
 //! [`insight::alert::manager`] decides when an alert fires, and [`io::notifier`] sends it.
 //!
 //! Operators and their tools send requests to [`io::admin::routes`]: commands through a Unix socket, browsers
 //! and programs through the admin listener. [`server::stats`] keeps the latest events for clients that follow
-//! them, and `server::clerk` writes each change to the audit log.
+//! them, and `server::admin::audit_log` writes each change to the audit log.
 //!
 //! `server::history` compares each Snapshot with the one before on a thread of its own
 //! ([`insight::history::outages`], [`insight::history::traffic_shifts`]), and appends what changed to the
@@ -54,23 +54,23 @@
 //! With `failback = "manual"`, [`health::failback`] remembers that a cluster has failed: its pools are up,
 //! but closed to all slots, until an operator clears it.
 //!
-//! Once a second, apart from that flow, `server::balancing` reads the latency and the load that probes
-//! measured ([`health::quality`]), [`serving::rerank`] derives the current order of the ranked lists, and
-//! `PublisherEvent::Reranked` puts it in force.
+//! Once a second, apart from that flow, `server::traffic::balancer` reads the latency and the load that
+//! probes measured ([`health::quality`]), [`serving::rerank`] derives the current order of the ranked lists,
+//! and `PublisherEvent::Reranked` puts it in force.
 //!
-//! SIGHUP, a command, changed files (`server::watching`) and a new commit of the repository
-//! (`server::following`, [`io::git`]) all cause a reload in the same way (`server::reloading`): the files are
-//! read beside what serves, and come in force as a whole or not at all. `server::offering` compares the
-//! services and clusters that they offer with those of before: what takes much away is told, or waits for an
-//! operator's word.
+//! SIGHUP, a command, changed files (`server::config::file_watcher`) and a new commit of the repository
+//! (`server::config::git_sync`, [`io::git`]) all cause a reload in the same way (`server::config::reload`):
+//! the files are read beside what serves, and come in force as a whole or not at all.
+//! `server::config::removal_guard` compares the services and clusters that they offer with those of before:
+//! what takes much away is told, or waits for an operator's word.
 //!
 //! In a fleet, `server::fleet` writes this server's verdicts and operators' changes for the other nameservers
 //! ([`io::fleet`]), and hears theirs: `PublisherEvent::QuorumChanged` has their votes, and [`health::quorum`]
 //! makes one verdict of all.
 //!
-//! An UPDATE goes from the cold lane to [`server::writing`]: [`serving::update`] judges it, the journal in
-//! the state directory keeps its writes, `PublisherEvent::DynamicUpdate` applies them, and `server::fleet`
-//! pushes them to the other nameservers before the client gets its answer.
+//! An UPDATE goes from the cold lane to [`server::dynamic_update`]: [`serving::update`] judges it, the
+//! journal in the state directory keeps its writes, `PublisherEvent::DynamicUpdate` applies them, and
+//! `server::fleet` pushes them to the other nameservers before the client gets its answer.
 //!
 //! Reloads, overrides by command (`PublisherEvent::Override`), and what probes learn beside their outcome
 //! (`PublisherEvent::ProbeDetail`) are events for the Publisher, too. So a server's life can be replayed as a
@@ -133,9 +133,9 @@
 //!     writes the state directory: verdicts, overrides, written records, keys, the history. [`io::git`] runs
 //!     that program.
 //! - [`server`]: starts and connects everything. [`server::stats`]: counts and measurements of a running
-//!   server. [`server::asked`]: requests to explain an answer. [`server::backup`]: a server's files and state
-//!   in one archive, and their restore; a copy of the last good files, for a start that finds files with
-//!   errors.
+//!   server. [`server::admin::explain_request`]: requests to explain an answer. [`server::backup`]: a
+//!   server's files and state in one archive, and their restore; a copy of the last good files, for a start
+//!   that finds files with errors.
 //! - [`cli`]: the commands.
 //!
 //! # Common additions

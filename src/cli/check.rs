@@ -17,7 +17,7 @@ use crate::io::load::lint_builtin_geoip::lint_builtin_table;
 use crate::io::load::lint_permissions::lint_secret_permissions;
 use crate::io::load::{ConfigLoader, LoadedConfig};
 use crate::io::net::tls_cert::CertResolver;
-use crate::server::xdp::foreseen;
+use crate::server::listeners::xdp::check_xdp_support;
 
 /// Reads and compiles all files as `serve` does, and prints their errors, warnings and notes. The exit status is 1 if there is an error.
 #[derive(Debug, clap::Args)]
@@ -129,7 +129,7 @@ fn uncertified(server: &ServerConfig) -> Option<Diagnostic> {
 /// Why sockets would answer in place of XDP. Only a note, since the files may be meant for another machine.
 fn without_xdp(server: &ServerConfig) -> Option<Diagnostic> {
     let wish = server.udp.xdp.as_ref()?;
-    let why = foreseen(wish, &server.listen).err()?;
+    let why = check_xdp_support(wish, &server.listen).err()?;
     Some(Diagnostic::note(wish.interface.span.clone(), format!("sockets answer UDP here, not XDP: {why}")))
 }
 
@@ -207,7 +207,9 @@ fn summary(loaded: &LoadedConfig) -> String {
         let verb = if loaded.expectations.passed == 1 { "holds" } else { "hold" };
         lines.push(format!("{} {verb}", format_count(loaded.expectations.passed, "expectation")));
     }
-    lines.extend(loaded.server.udp.xdp.as_ref().and_then(|wish| foreseen(wish, &loaded.server.listen).ok()));
+    lines.extend(
+        loaded.server.udp.xdp.as_ref().and_then(|wish| check_xdp_support(wish, &loaded.server.listen).ok()),
+    );
     let took = loaded.timings;
     lines.push(format!(
         "read in {:.2} s, located in {:.2} s, compiled in {:.2} s",

@@ -26,8 +26,8 @@ use crate::io::load::ConfigLoader;
 use crate::io::load::disk::local_file_system;
 use crate::io::logs::LogHandle;
 use crate::places::cluster::Cluster;
-use crate::server::first::First;
-use crate::server::{Loader, NotStarted, Server, start};
+use crate::server::config::initial_config::InitialConfig;
+use crate::server::{ConfigLoadFn, Server, StartError, start_server};
 
 /// How long `kill`, `freeze` and `revive` wait for the answers to change.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
@@ -60,8 +60,12 @@ impl Demo {
                 let player = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).ok();
                 greet(&server, &home, is_first, player.as_ref());
                 server.block_on(async {
-                    if let (Some(player), Some(steering)) = (player, server.https().first()) {
-                        tokio::spawn(demo_player::serve(player, Arc::clone(server.live()), *steering));
+                    if let (Some(player), Some(steering)) = (player, server.https_addresses().first()) {
+                        tokio::spawn(demo_player::serve(
+                            player,
+                            Arc::clone(server.snapshot_cell()),
+                            *steering,
+                        ));
                     }
                     converse(&server, &nodes, &home).await;
                 });
@@ -73,16 +77,16 @@ impl Demo {
     }
 
     /// Starts the servers of all nodes, and the nameserver that probes them. A reload reads the demo's files again.
-    fn start(self, config: PathBuf) -> Result<(Server, Arc<Nodes>), NotStarted> {
+    fn start(self, config: PathBuf) -> Result<(Server, Arc<Nodes>), StartError> {
         let has_ipv6 = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
         if !has_ipv6 {
             print("This machine has no IPv6: the demo does without.\n");
         }
         let cannot = |error: io::Error| format!("the demo's nodes do not start: {error}");
-        let nodes = Nodes::new(has_ipv6).map_err(|error| NotStarted(cannot(error)))?;
+        let nodes = Nodes::new(has_ipv6).map_err(|error| StartError(cannot(error)))?;
         let nodes = Arc::new(nodes);
         let own = Arc::clone(&nodes);
-        let loader: Loader = Arc::new(move |_| {
+        let loader: ConfigLoadFn = Arc::new(move |_| {
             let placed = Cell::new(Ok(()));
             let adjust = |linked: &mut ValidatedConfig| {
                 placed.set(own.place(&mut linked.parts.inventory));
@@ -105,7 +109,7 @@ impl Demo {
             }
             reading
         });
-        Ok((start(First::of(loader(None))?, &loader)?, nodes))
+        Ok((start_server(InitialConfig::from_load(loader(None))?, &loader)?, nodes))
     }
 }
 
@@ -114,7 +118,7 @@ fn greet(server: &Server, home: &Home, is_first: bool, player: Option<&TcpListen
     let address = server.addresses().first().copied();
     let (host, port) = address.map_or(("127.0.0.1".into(), 5300), |at| (at.ip().to_string(), at.port()));
     let dig = format!("dig @{host} -p {port} +noall +answer");
-    let inventory = &server.live().load().plan.inventory;
+    let inventory = &server.snapshot_cell().load().plan.inventory;
     let nodes: usize = inventory.clusters.iter().map(|cluster| cluster.nodes.len()).sum();
     print(format_args!(
         "steerdns demo: {nodes} nodes in {} clusters, answering on {}\n\n\
@@ -156,7 +160,7 @@ fn greet(server: &Server, home: &Home, is_first: bool, player: Option<&TcpListen
     if let Some(player) = player.and_then(|player| player.local_addr().ok()) {
         print(format_args!("See a player change over while it plays: http://{player}/\n"));
     }
-    if let Some(admin) = server.admin() {
+    if let Some(admin) = server.admin_address() {
         print(format_args!("Watch it in a browser: http://{admin}/   (metrics: http://{admin}/metrics)\n"));
     }
     print("\n");
@@ -262,7 +266,7 @@ async fn turn(server: &Server, nodes: &Nodes, target: &str, life: Life) {
 
 /// The nodes that match a target.
 fn matching(server: &Server, target: &str) -> Result<Vec<Key>, String> {
-    let snapshot = server.live().load();
+    let snapshot = server.snapshot_cell().load();
     let inventory = &snapshot.plan.inventory;
     let target =
         resolve_selector(&NodeSelector::parse(target)?, inventory).map_err(|unclear| unclear.to_string())?;
@@ -275,7 +279,7 @@ fn matching(server: &Server, target: &str) -> Result<Vec<Key>, String> {
 
 /// Whether answers may hold an address of the node now.
 fn is_answered(server: &Server, (cluster, node): &Key) -> bool {
-    let snapshot = server.live().load();
+    let snapshot = server.snapshot_cell().load();
     let mut clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
     let Some((cluster, pools)) = clusters.find(|(own, _)| own.key == *cluster) else { return false };
     let addresses = cluster.nodes.iter().filter(|own| own.key == *node).flat_map(|node| &node.addresses);
@@ -284,7 +288,7 @@ fn is_answered(server: &Server, (cluster, node): &Key) -> bool {
 }
 
 fn list(server: &Server) {
-    let snapshot = server.live().load();
+    let snapshot = server.snapshot_cell().load();
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
         for held in &pools.targets {
             let key = &held.target.spec.key;

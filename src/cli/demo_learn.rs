@@ -12,7 +12,7 @@ use tokio::process::Command;
 use super::demo::{LOOK, PATIENCE};
 use super::print;
 use crate::server::Server;
-use crate::server::asked::Asked;
+use crate::server::admin::explain_request::ExplainRequest;
 
 /// The carrier's networks, as a geofeed has them. They are public ones, since `diff` counts no clients in others.
 pub(super) const CARRIER: &str = "\
@@ -90,9 +90,9 @@ async fn run(words: &[&str]) -> Result<(), String> {
 
 /// The cluster that the carrier's viewers get, in a network that sent no samples.
 fn cluster(server: &Server) -> Result<String, String> {
-    let asked = Asked::parse("name=play.live.example.com&client=1.129.9.0/24")?;
+    let asked = ExplainRequest::from_query_string("name=play.live.example.com&client=1.129.9.0/24")?;
     let unknown = |_| Err(String::new());
-    let explanation = asked.explain(&server.live().load(), unknown, &[], Instant::now())?;
+    let explanation = asked.explain(&server.snapshot_cell().load(), unknown, &[], Instant::now())?;
     explanation.cluster.ok_or_else(|| "no cluster is up".into())
 }
 

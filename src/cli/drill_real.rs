@@ -17,7 +17,7 @@ use super::drill_report::{Asking, INTERRUPTED, RECOVERY_MAX, Report};
 use super::print;
 use super::running::{Running, json_from};
 use crate::health::overrides::NodeSelector;
-use crate::server::drill_requests::{DrillRequest, LOOK_EVERY};
+use crate::server::traffic::drill_requests::{DRILL_POLL_INTERVAL, DrillRequest};
 use crate::steering::slots::SLOTS;
 
 /// The error of a drill that the operator called off before it began.
@@ -103,7 +103,7 @@ impl Real {
         watching.began = Instant::now();
         let id = told["id"].as_u64().ok_or("the server's reply has no `id`")?;
         let path = format!("/drill?{}", super::query([("id", &*id.to_string()), ("who", &who)]));
-        let mut tick = tokio::time::interval(LOOK_EVERY);
+        let mut tick = tokio::time::interval(DRILL_POLL_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut look, mut interrupted) = (Value::Null, false);
         loop {

@@ -20,7 +20,7 @@ use crate::health::target::ProbeTarget;
 use crate::io::load::{ConfigLoader, LoadedConfig};
 use crate::io::state;
 use crate::places::geo::location_table::LocationTable;
-use crate::server::asked::Asked;
+use crate::server::admin::explain_request::ExplainRequest;
 use crate::serving::dynamic::DynamicZones;
 use crate::serving::publisher::simulate_balance::{is_load_known, predict_snapshot};
 use crate::serving::snapshot::Snapshot;
@@ -64,7 +64,7 @@ impl Explain {
         let words =
             [("name", &*self.name), ("type", &self.qtype), ("resolver", &resolver), ("format", format)];
         let client = self.client.iter().map(|client| ("client", &**client));
-        let asked = match Asked::parse(&query(words.into_iter().chain(client))) {
+        let asked = match ExplainRequest::from_query_string(&query(words.into_iter().chain(client))) {
             Ok(asked) => asked,
             Err(what) => return failed(what),
         };
@@ -74,9 +74,9 @@ impl Explain {
         }
     }
 
-    fn explained(&self, asked: &Asked) -> Result<String, String> {
+    fn explained(&self, asked: &ExplainRequest) -> Result<String, String> {
         if self.down.is_empty() && !self.offline {
-            match self.server.ask(&format!("/explain?{}", asked.query())) {
+            match self.server.ask(&format!("/explain?{}", asked.to_query_string())) {
                 Ok(reply) => return reply,
                 // A server may run that this user may not ask. Its answer may differ from one by the files.
                 Err(Unreached { what, is_barred: true }) => {
@@ -130,7 +130,7 @@ impl Explain {
             Snapshot { dynamic: Arc::new(dynamic), ..predict_snapshot(&plan, dead, &places, PEAK, now) };
         let located = |address| Ok(geography.lookup_vicinity(address, &places));
         let explanation = asked.explain(&snapshot, located, &[], now)?;
-        Ok(asked.shown(&explanation))
+        Ok(asked.format_explanation(&explanation))
     }
 
     /// The targets that are out of the running server's answers, by probes or by an operator: cluster, node, address and check. Empty

@@ -18,7 +18,7 @@ use crate::io::clock::unix_now;
 use crate::io::load::load_without_geo_data;
 use crate::io::probe::parent_ds::lookup_parent_ds;
 use crate::io::state::{KEYS_DIR, read_zone_keys, write_key};
-use crate::server::signing::make_keys;
+use crate::server::dnssec::key_manager::generate_zone_keys;
 use crate::serving::plan::Plan;
 use crate::serving::plan::zones::ServedZone;
 
@@ -246,7 +246,7 @@ fn generate(zone: &Zone) -> Result<String, String> {
     if !read_zone_keys(&state, &zone.origin)?.is_empty() {
         return Err(format!("{} has keys already: `steerdns key roll` replaces one", zone.origin));
     }
-    let keys = make_keys(&state, &zone.origin, &zone.policy, unix_now().as_secs())?;
+    let keys = generate_zone_keys(&state, &zone.origin, &zone.policy, unix_now().as_secs())?;
     let entry = keys.iter().map(|held| held.key.public_key()).find(|key| key.is_ksk());
     let ds = entry.map(|key| format_ds_record(&zone.origin, key, DsDigest::Sha256)).unwrap_or_default();
     Ok(format!(

@@ -285,7 +285,7 @@ fn wait<T>(future: impl Future<Output = T>) -> Result<T, String> {
 /// can read the new files.
 fn keeper(server: &ServerConfig) -> Result<PathBuf, String> {
     #[cfg(unix)]
-    return crate::server::user::become_keeper(server);
+    return crate::server::process::privileges::switch_to_state_owner(server);
     #[cfg(not(unix))]
     Ok(server.state.clone())
 }

@@ -13,7 +13,7 @@ use super::table::age;
 use super::{failed, print, query};
 use crate::files::text::duration;
 use crate::insight::alert::message::humanize_rfc3339;
-use crate::server::overrides::{OverrideRequest, UNSURE, wait};
+use crate::server::traffic::overrides::{CONFIRMATION_HINT, OverrideRequest, format_time_remaining};
 
 /// Sets an override.
 #[derive(Debug, clap::Args)]
@@ -59,7 +59,7 @@ impl Set {
         };
         let mut outcome = send(&request);
         if let Ok(Err(what)) = &outcome
-            && what.trim_end().ends_with(UNSURE)
+            && what.trim_end().ends_with(CONFIRMATION_HINT)
             && confirmed(what)
         {
             request.yes = true;
@@ -148,8 +148,9 @@ pub(super) fn line(standing: &Value) -> String {
         (None, Some(seconds)) => format!("for {} more", age(seconds)),
         (_, None) => "until it is cleared".into(),
     };
-    let begins = scheduled(standing)
-        .map_or_else(String::new, |(left, at)| format!("at {at}, in {}, ", wait(Duration::from_secs(left))));
+    let begins = scheduled(standing).map_or_else(String::new, |(left, at)| {
+        format!("at {at}, in {}, ", format_time_remaining(Duration::from_secs(left)))
+    });
     let nodes = match standing["nodes"].as_array().map_or(0, Vec::len) {
         1 => "1 node".into(),
         count => format!("{count} nodes"),

@@ -10,7 +10,7 @@ use super::table::{is_coloured, lines};
 use super::{failed, print, query};
 use crate::io::load;
 use crate::io::state;
-use crate::server::writing::records::{ListedRecord, RecordFilter};
+use crate::server::dynamic_update::records::{ListedRecord, RecordFilter};
 use crate::serving::dynamic::DynamicZones;
 
 /// Lists the records that machines wrote into dynamic zones, and the proofs of ACME clients, with who wrote them and when. With --remove,
@@ -81,7 +81,7 @@ impl Records {
                     self.meant().into_iter().find(|(name, _)| *name == key).map(|(_, value)| value.into())
                 };
                 let writes: Vec<_> = kept.journal.rrsets().map(Arc::clone).collect();
-                Ok(RecordFilter::parse(value)?.list(
+                Ok(RecordFilter::parse(value)?.matching_records(
                     &writes,
                     &DynamicZones::from_journal(&kept.journal, &plan),
                     &plan,

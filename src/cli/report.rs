@@ -27,7 +27,7 @@ use crate::io::admin::dashboard::render_report_html;
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::io::load;
 use crate::io::state::{self, HISTORY_DIR, HistoryPage, MAX_HISTORY_BYTES};
-use crate::server::history::name_in_history;
+use crate::server::history::history_server_name;
 
 /// The most octets of a file of --with: the full histories of sixteen servers.
 const FILE_MAX: u64 = 16 * MAX_HISTORY_BYTES;
@@ -141,7 +141,7 @@ impl Histories {
     /// Adds the history in the state directory of this server.
     pub(super) fn add_own(&mut self, server: &ServerConfig) -> Result<(), String> {
         let page = state::read_history_page(&server.state.join(HISTORY_DIR), self.period, 0, usize::MAX)?;
-        let mut log = ServerLog::parse(&name_in_history(server), page.lines.as_bytes());
+        let mut log = ServerLog::parse(&history_server_name(server), page.lines.as_bytes());
         if control::is_server_reachable(&server.state) {
             runs(&mut log);
         }

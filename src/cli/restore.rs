@@ -53,9 +53,10 @@ impl Restore {
 
     fn restore(self) -> Result<String, String> {
         let config = self.config.file();
-        let plan = backup::plan(&self.from, &config, &self.into)?;
-        let files = plan.files(self.replace || self.check);
-        let left: Vec<PathBuf> = plan.left(self.replace || self.check).into_iter().map(Into::into).collect();
+        let plan = backup::plan_restore(&self.from, &config, &self.into)?;
+        let files = plan.file_count(self.replace || self.check);
+        let left: Vec<PathBuf> =
+            plan.skipped_tls_files(self.replace || self.check).into_iter().map(Into::into).collect();
         if !self.check {
             let by = AuditActor {
                 name: self.who.unwrap_or_else(logged_in),
@@ -65,23 +66,23 @@ impl Restore {
             let done = format!(
                 "{} are restored, saved at {}",
                 format_count(files, "file"),
-                format_rfc3339(plan.made())
+                format_rfc3339(plan.created_at())
             );
             let asked = json!({ "backup": self.from, "why": self.why, "replace": self.replace });
-            plan.carry_out(self.replace, &by.audit_entry(unix_now(), "restore", &asked, &Ok(done)))?;
+            plan.execute(self.replace, &by.audit_entry(unix_now(), "restore", &asked, &Ok(done)))?;
         }
         if self.format == Form::Json {
             return Ok(format!(
                 "{}\n",
                 json!({
-                    "restored": !self.check, "files": files, "made_by": plan.made_by(),
-                    "made": format_rfc3339(plan.made()), "missing": plan.missing(), "stranger": plan.unknown_user(),
+                    "restored": !self.check, "files": files, "made_by": plan.created_by(),
+                    "made": format_rfc3339(plan.created_at()), "missing": plan.missing_databases(), "stranger": plan.unknown_user(),
                     "left": left,
                 })
             ));
         }
         let (files, by, made) =
-            (format_count(files, "file"), format_value(plan.made_by()), format_rfc3339(plan.made()));
+            (format_count(files, "file"), format_value(plan.created_by()), format_rfc3339(plan.created_at()));
         let mut words = match self.check {
             true => format!("{} is sound: {files}, saved by {by} at {made}\n", self.from.display()),
             false => {
@@ -94,7 +95,7 @@ impl Restore {
                 "`{path}` is not restored: certificates that exist stay unless you add `--replace`, and those of other directories need `--into {directory}`\n"
             );
         }
-        for path in plan.missing() {
+        for path in plan.missing_databases() {
             words += &format!(
                 "the database `{}` is neither here nor in the backup: copy it here before the start\n",
                 path.display()

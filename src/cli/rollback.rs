@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use super::change::Change;
-use crate::server::rollback::RollbackRequest;
+use crate::server::config::rollback::RollbackRequest;
 
 /// Puts an earlier commit of the repository in force and pins it: new commits of the branch wait until --resume.
 #[derive(Debug, clap::Args)]

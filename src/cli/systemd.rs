@@ -48,8 +48,8 @@ pub(super) async fn watch(server: &Server) {
     let mut last = String::new();
     loop {
         tokio::time::sleep(every).await;
-        server.lives().await;
-        let words = server.in_short();
+        server.wait_for_heartbeat().await;
+        let words = server.status_line();
         match words == last {
             true => send(&[NotifyState::Watchdog]),
             false => send(&[NotifyState::Watchdog, NotifyState::Status(&words)]),

@@ -1,4 +1,4 @@
-//! Starts a server: sockets, threads and tasks, in order.
+//! Server startup: creates the sockets, threads and tasks in order.
 #![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
 
 use std::collections::VecDeque;
@@ -14,47 +14,49 @@ use tokio::runtime::Runtime;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
-use super::alerting::{Facts, show_told, unix_now, watch_over};
-use super::balancing;
-use super::clerk::Clerk;
-use super::cold_lane;
-use super::cookies::OwnSecret;
-use super::dating;
-use super::desks::{Behind, admin, control_socket};
-use super::drilling::Drilling;
-use super::exporting::{self, Ledger, Noticing, edit};
-use super::first::First;
-use super::fleet::{self, Joined};
-use super::following::{Asking, Follower};
-use super::front::{Answerers, Door, Front};
-use super::handle::Handle;
-use super::history::Historian;
-use super::history::recording::Recording;
-use super::keeping::Keeper;
-use super::listening::Listening;
-use super::lost::lose_overrides;
-use super::mapping::Mapper;
-use super::offering::{Offering, Weighed};
-use super::probing::Probing;
-use super::process::raise_open_files;
-use super::publishing::Publishing;
-use super::reloading::{Reloading, Stage};
-use super::requests::{Requests, Word};
-use super::running::Server;
-use super::secondaries;
-use super::shared::Shared;
-use super::signing::{self, KeyHolder};
-use super::signing_ahead;
-use super::threads::{alone, background, idle, named, runtime};
-use super::upkeep::{Served, keep};
+use super::admin::audit_log::AuditLog;
+use super::admin::world_map::WorldMapBuilder;
+use super::admin::{AdminContext, start_admin_listener, start_control_socket};
+use super::alerts::{AlertInputs, restore_alert_status, supervise_alerting, unix_now};
+use super::config::file_watcher::{self, WatchedFiles};
+use super::config::git_sync::{GitSync, GitSyncHandle};
+use super::config::initial_config::InitialConfig;
+use super::config::post_load::{LastGoodSource, spawn_post_load_work};
+use super::config::reload::{ConfigReloader, ReloadStage};
+use super::config::removal_guard::{RemovalCheck, RemovalGuard};
+use super::context::ServerContext;
+use super::dnssec::key_manager::{self, KeyManager};
+use super::dnssec::presign;
+use super::dynamic_update::UpdateService;
+use super::dynamic_update::committer::UpdateCommitter;
+use super::dynamic_update::initial_sync;
+use super::dynamic_update::store::JournalStore;
+use super::fleet::{self, FleetHandle};
+use super::history::HistoryWriter;
+use super::history::recorder::RecorderHandle;
+use super::lifecycle::Server;
+use super::listeners::BoundListeners;
+use super::listeners::cookie_secret::LocalCookieSecret;
+use super::listeners::early_serve::{DnsThreads, EarlyServer, ListenerState};
+use super::listeners::slow_path;
+use super::listeners::xdp::drop_capabilities;
+use super::process::clock_check;
 #[cfg(unix)]
-use super::user::{drop_root, tell_of_open_doors};
-use super::watching::{self, Watched};
-use super::writing::Writing;
-use super::writing::catching_up;
-use super::writing::scribe::Scribe;
-use super::writing::store::Store;
-use super::xdp::drop_capabilities;
+use super::process::privileges::{drop_privileges, log_security_warnings};
+use super::process::raise_open_file_limit;
+use super::process::threads::{
+    build_runtime, spawn_background, spawn_dedicated_task, spawn_idle, spawn_named,
+};
+use super::publishing::PublishingTask;
+use super::publishing::handle::ServerHandle;
+use super::publishing::requests::{OperatorConfirmation, PublisherSender};
+use super::state_writer::StateWriter;
+use super::traffic::balancer;
+use super::traffic::drill::DrillRunner;
+use super::traffic::lost_overrides::report_lost_overrides;
+use super::traffic::prober::ProberHandle;
+use super::transfers::secondary_monitor;
+use super::transfers::zone_export::{self, NotifySender, SerialStore, build_zone_versions};
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::journal::RecordJournal;
 use crate::files::diagnostic::render;
@@ -68,269 +70,339 @@ use crate::io::load::geo_data::ActiveGeoSources;
 use crate::io::load::{LoadedConfig, TrackedLoad};
 use crate::io::net::panics;
 use crate::io::state::{self, CorruptStateFile, OVERRIDES_FILE};
-use crate::server::stats::Stats;
+use crate::server::stats::ServerStats;
 use crate::serving::plan::Plan;
 use crate::serving::publisher::{Publisher, PublisherEvent};
 use crate::serving::snapshot::SnapshotCell;
 use crate::serving::update::acme_journal;
 
-/// Reads all files; those of a repository from the given working copy,
-/// else from the one in force. `demo` has a loader of its own.
-pub type Loader = Arc<dyn Fn(Option<&Path>) -> TrackedLoad + Send + Sync>;
+/// Loads the entire configuration. Repository files come from the given working copy, or else from the active
+/// one. `demo` supplies its own loader.
+pub type ConfigLoadFn = Arc<dyn Fn(Option<&Path>) -> TrackedLoad + Send + Sync>;
 
-/// Why the server did not start: a sentence.
+/// A message that explains why the server failed to start.
 #[derive(Debug)]
-pub struct NotStarted(pub String);
+pub struct StartError(pub String);
 
-impl fmt::Display for NotStarted {
+impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-/// Binds the sockets, and serves `first`; `loader` reads the files of each reload.
-pub fn start(first: First, loader: &Loader) -> Result<Server, NotStarted> {
-    start_behind(None, first, loader)
+/// Binds the sockets and starts serving `initial`. `loader` loads the configuration for each reload.
+pub fn start_server(initial: InitialConfig, loader: &ConfigLoadFn) -> Result<Server, StartError> {
+    start_with_early_server(None, initial, loader)
 }
 
-/// Starts a server like [`start`], but takes over the sockets and answering threads of a [`Front`], if one was opened.
-pub fn start_behind(front: Option<Front>, first: First, loader: &Loader) -> Result<Server, NotStarted> {
-    let First { mut loaded, seen, refused, held } = first;
-    let is_as_expected = warn(&loaded);
+/// Like [`start_server`], but takes over the sockets and DNS threads of a [`EarlyServer`], if one was
+/// started.
+pub fn start_with_early_server(
+    early_server: Option<EarlyServer>,
+    initial: InitialConfig,
+    loader: &ConfigLoadFn,
+) -> Result<Server, StartError> {
+    let InitialConfig { mut loaded, file_versions, rejection_errors, pending_removals } = initial;
+    let meets_expectations = log_load_diagnostics(&loaded);
     let sources = ActiveGeoSources::new(std::mem::take(&mut loaded.geo_data));
-    raise_open_files(&loaded.server);
+    raise_open_file_limit(&loaded.server);
     panics::install_panic_hook();
-    let (live, stats, door) = match front.and_then(|front| front.fit_for(&loaded.server)) {
-        Some(Front { live, stats, answerers, .. }) => (live, stats, Door::Open(Box::new(answerers))),
-        None => {
-            let stats = Stats::new(Instant::now()).dated(unix_now());
-            (Arc::default(), Arc::new(stats), Door::Bound(Listening::bind(&loaded.server)?))
-        }
-    };
+    let (snapshot_cell, stats, listener_state) =
+        match early_server.and_then(|early_server| early_server.reuse_or_stop(&loaded.server)) {
+            Some(EarlyServer { snapshot_cell, stats, dns_threads, .. }) => {
+                (snapshot_cell, stats, ListenerState::Serving(Box::new(dns_threads)))
+            }
+            None => {
+                let stats = ServerStats::new(Instant::now()).with_start_time(unix_now());
+                (Arc::default(), Arc::new(stats), ListenerState::Bound(BoundListeners::bind(&loaded.server)?))
+            }
+        };
     #[cfg(unix)]
-    drop_root(&loaded.server, &seen)?;
+    drop_privileges(&loaded.server, &file_versions)?;
     drop_capabilities(&loaded.server, &loaded.plan);
-    let (keeper, last_good) = open_state(&loaded.server.state, &stats);
-    let (keys, ledger, cookie_secret) = complete(&mut loaded, &keeper, &stats);
-    let (offering, facts) = offered(&loaded, held, &refused, &keeper);
-    // Files that take much away must not replace the copy of the last good files.
-    let is_whole = facts.removed.is_none();
+    let (state_writer, last_good_writer) = open_state_dir(&loaded.server.state, &stats);
+    let (key_manager, serial_store, cookie_secret) = apply_stored_state(&mut loaded, &state_writer, &stats);
+    let (removal_guard, alert_inputs) =
+        init_removal_guard(&loaded, pending_removals, &rejection_errors, &state_writer);
+    // A destructive configuration must not replace the last good copy.
+    let is_non_destructive = alert_inputs.applied_removals.is_none();
     let LoadedConfig {
-        server,
+        server: config,
         mut plan,
-        cache_update: upkeep,
+        cache_update: post_load_work,
         databases,
         unusable_files: unusable,
-        emptiness: contents,
+        emptiness: non_empty_files,
         ..
     } = loaded;
-    stats.count(&mut plan);
-    stats.located_by(sources, databases);
-    stats.unusable(unusable.clone());
-    let server = Arc::new(server);
-    let fleet_name = server.fleet.as_ref().map(|fleet| &*fleet.value.name);
-    let store = Store::open(&server.state, fleet_name, &stats);
-    let (mut publisher, wall_clock) = restored(plan, &lock_ignore_poison(&store.journal), &server, &stats);
+    stats.register_plan(&mut plan);
+    stats.set_geo_sources(sources, databases);
+    stats.set_unusable_files(unusable.clone());
+    let config = Arc::new(config);
+    let fleet_name = config.fleet.as_ref().map(|fleet| &*fleet.value.name);
+    let store = JournalStore::open(&config.state, fleet_name, &stats);
+    let (mut publisher, wall_clock) =
+        restore_publisher(plan, &lock_ignore_poison(&store.journal), &config, &stats);
     let now = Instant::now();
-    let (snapshot, news) = publisher.publish(now);
-    live.replace(Arc::new(snapshot.unwrap_or_default()));
-    let historian = Historian::new(&stats);
-    announce(&live, &stats, refused.is_empty());
+    let (snapshot, changes) = publisher.publish(now);
+    snapshot_cell.replace(Arc::new(snapshot.unwrap_or_default()));
+    let history_writer = HistoryWriter::new(&stats);
+    emit_start_events(&snapshot_cell, &stats, rejection_errors.is_empty());
 
-    let (control, probes) = (runtime("control")?, runtime("probes")?);
-    let (ending, ended) = watch::channel(false);
-    let (requests, received) = Requests::channel();
-    let clerk = Arc::new(Clerk::new(server.state.clone(), Arc::clone(&keeper), Arc::clone(&historian)));
-    let follower = Follower::new(&server, requests.clone(), &stats, &keeper, &clerk);
-    let (follower, followed) = follow(follower)?;
-    let (state, senses) = (server.state.clone(), balancing::remembered(&server.state, publisher.plan(), now));
-    let scribe = Scribe::start(&control, store, &live, &requests, &clerk);
-    let shared =
-        Shared { live, stats, senses, requests, clerk, scribe, historian, follower, state, keeper, ended };
-    let Shared { live, stats, requests, clerk, state, ended, .. } = &shared;
-    let fleet = Joined::default();
-    let writing = Writing::new(&shared, fleet.clone());
-    let handle = Handle { shared: shared.clone(), fleet, writing: writing.clone() };
-    let mapper = Arc::new(Mapper::new(live, stats));
-    control.spawn(Arc::clone(&mapper).forget());
-    let addresses = door.addresses().to_vec();
-    let desk = Behind { shared: shared.clone(), handle: handle.clone(), mapper, addresses }.desk(&server);
-    show_told(state, stats);
-    let (admin, admin_served) = admin(&control, &server, &desk, ended)?.unzip();
-    let control_served = control_socket(&control, &server, &desk, stats, ended)?;
+    let (control, probe_runtime) = (build_runtime("control")?, build_runtime("probes")?);
+    let (shutdown_tx, shutdown) = watch::channel(false);
+    let (requests, request_rx) = PublisherSender::channel();
+    let audit_log =
+        Arc::new(AuditLog::new(config.state.clone(), Arc::clone(&state_writer), Arc::clone(&history_writer)));
+    let git_sync = GitSync::new(&config, requests.clone(), &stats, &state_writer, &audit_log);
+    let (git_sync, git_sync_done) = start_git_sync(git_sync)?;
+    let (state_dir, quality) =
+        (config.state.clone(), balancer::restore_quality(&config.state, publisher.plan(), now));
+    let committer = UpdateCommitter::start(&control, store, &snapshot_cell, &requests, &audit_log);
+    let context = ServerContext {
+        snapshot_cell,
+        stats,
+        quality,
+        requests,
+        audit_log,
+        committer,
+        history_writer,
+        git_sync,
+        state_dir,
+        state_writer,
+        shutdown,
+    };
+    let ServerContext { snapshot_cell, stats, requests, audit_log, state_dir, shutdown, .. } = &context;
+    let fleet = FleetHandle::default();
+    let updates = UpdateService::new(&context, fleet.clone());
+    let handle = ServerHandle { context: context.clone(), fleet, updates: updates.clone() };
+    let world_map = Arc::new(WorldMapBuilder::new(snapshot_cell, stats));
+    control.spawn(Arc::clone(&world_map).evict_idle_cache());
+    let addresses = listener_state.addresses().to_vec();
+    let backend = AdminContext { context: context.clone(), handle: handle.clone(), world_map, addresses }
+        .into_backend(&config);
+    restore_alert_status(state_dir, stats);
+    let (admin_address, admin_task) = start_admin_listener(&control, &config, &backend, shutdown)?.unzip();
+    let control_task = start_control_socket(&control, &config, &backend, stats, shutdown)?;
     #[cfg(unix)]
-    tell_of_open_doors(&server);
+    log_security_warnings(&config);
 
-    let Answerers { addresses, threads, stop, errands, showing, late: late_worker } =
-        door.open(&server, live, stats)?;
-    let settings = watch::Sender::new(Arc::clone(&server));
-    let shower = showing.start(settings.subscribe(), Arc::clone(stats))?;
-    control.spawn(cold_lane::serve(errands, Arc::clone(live), Arc::clone(stats), writing, late_worker));
+    let DnsThreads { addresses, threads, stop, slow_path_queue, taps, slow_path_worker } =
+        listener_state.ensure_serving(&config, snapshot_cell, stats)?;
+    let config_tx = watch::Sender::new(Arc::clone(&config));
+    let query_logger = taps.start_logger(config_tx.subscribe(), Arc::clone(stats))?;
+    control.spawn(slow_path::run_slow_path(
+        slow_path_queue,
+        Arc::clone(snapshot_cell),
+        Arc::clone(stats),
+        updates,
+        slow_path_worker,
+    ));
 
-    // If the last good files serve, `seen` lists the rejected ones, which must not replace the copy of the good ones.
-    let is_taken = refused.is_empty();
-    let served = (is_taken && is_as_expected && is_whole).then(|| Served {
-        server: Arc::clone(&server),
-        seen: seen.clone(),
-        commit: live.load().plan.settings.commit.clone(),
-        unusable,
-    });
-    let watched = watching::start(Watched { seen, is_taken, server: Arc::clone(&server) }, requests, clerk)?;
-    keep(upkeep.filter(|_| is_taken), served, &last_good, requests.clone(), Arc::clone(clerk));
-    let reloading = Reloading {
-        shared: shared.clone(),
+    // If the last good configuration is in use, `file_versions` lists the rejected files, which must not
+    // replace the good copy.
+    let is_accepted = rejection_errors.is_empty();
+    let last_good_source =
+        (is_accepted && meets_expectations && is_non_destructive).then(|| LastGoodSource {
+            config: Arc::clone(&config),
+            file_versions: file_versions.clone(),
+            commit: snapshot_cell.load().plan.settings.commit.clone(),
+            unusable_sources: unusable,
+        });
+    let watcher_tx = file_watcher::start_file_watcher(
+        WatchedFiles { file_versions, is_accepted, config: Arc::clone(&config) },
+        requests,
+        audit_log,
+    )?;
+    spawn_post_load_work(
+        post_load_work.filter(|_| is_accepted),
+        last_good_source,
+        &last_good_writer,
+        requests.clone(),
+        Arc::clone(audit_log),
+    );
+    let reloader = ConfigReloader {
+        context: context.clone(),
         loader: Arc::clone(loader),
         cookie_secret,
-        keys,
-        ledger,
-        last_good: Arc::clone(&last_good),
-        watched,
-        facts: watch::Sender::new(Arc::new(facts)),
-        settings,
-        started: Arc::clone(&server),
-        in_force: server,
-        offering,
-        contents: Arc::new(contents),
-        stage: Stage::Idle,
+        key_manager,
+        serial_store,
+        last_good_writer: Arc::clone(&last_good_writer),
+        watcher_tx,
+        alert_inputs: watch::Sender::new(Arc::new(alert_inputs)),
+        config_tx,
+        startup_config: Arc::clone(&config),
+        active_config: config,
+        removal_guard,
+        non_empty_files: Arc::new(non_empty_files),
+        stage: ReloadStage::Idle,
         queue: VecDeque::new(),
     };
-    let (settings, changed) = (reloading.settings.subscribe(), Arc::default());
-    let [alerting, balancing] = spawn(&control, &handle, &reloading, &changed, &addresses);
-    let (drilling, drill) = Drilling::new(Arc::clone(stats));
-    let recording = Arc::new(Recording::start(&shared, &reloading.started));
-    let (living, alive) = watch::channel(());
-    let publishing = Publishing {
-        living,
-        probing: Probing::start(probes.handle().clone(), publisher.build_probe_list(), drill),
+    let (config_rx, export_trigger) = (reloader.config_tx.subscribe(), Arc::default());
+    let [alerting_task, balancer_task] =
+        spawn_background_tasks(&control, &handle, &reloader, &export_trigger, &addresses);
+    let (drill_runner, drill) = DrillRunner::new(Arc::clone(stats));
+    let recorder = Arc::new(RecorderHandle::start(&context, &reloader.startup_config));
+    let (heartbeat_tx, heartbeat_rx) = watch::channel(());
+    let publishing_task = PublishingTask {
+        heartbeat: heartbeat_tx,
+        prober: ProberHandle::start(probe_runtime.handle().clone(), publisher.build_probe_list(), drill),
         publisher,
-        requests: received,
-        reloading,
-        drilling,
-        recording: Arc::clone(&recording),
+        requests: request_rx,
+        reloader,
+        drill_runner,
+        recorder: Arc::clone(&recorder),
         wall_clock,
-        changed,
-        signing: signing_ahead::start(live, stats)?,
-        noticing: Noticing::new(&addresses, control.handle().clone(), Arc::clone(stats)),
-        shared: shared.clone(),
+        export_trigger,
+        presign_trigger: presign::start_presigner(snapshot_cell, stats)?,
+        notify_sender: NotifySender::new(&addresses, control.handle().clone(), Arc::clone(stats)),
+        context: context.clone(),
     };
-    let publishing = alone("publisher", publishing.run(news))?;
+    let publisher_thread = spawn_dedicated_task("publisher", publishing_task.run(changes))?;
     Ok(Server {
         addresses,
-        admin,
+        admin_address,
         handle,
         stop,
-        ending,
+        shutdown_tx,
         threads,
         runtime: control,
-        probes,
-        publishing,
-        tasks: [alerting, balancing, control_served].into_iter().chain(admin_served).collect(),
-        followed,
-        alive,
-        settings,
-        shower,
-        recording,
-        keepers: [shared.keeper, last_good],
+        probe_runtime,
+        publisher_thread,
+        tasks: [alerting_task, balancer_task, control_task].into_iter().chain(admin_task).collect(),
+        git_sync_done,
+        heartbeat: heartbeat_rx,
+        config_rx,
+        query_logger,
+        recorder,
+        state_writers: [context.state_writer, last_good_writer],
     })
 }
 
-/// Compares this machine's clock with the state directory, puts its damaged files aside, and starts the two threads
-/// that write it. The second one copies the last good files: that may take a while, and overrides must not wait for it.
-fn open_state(state: &Path, stats: &Arc<Stats>) -> (Arc<Keeper>, Arc<Keeper>) {
-    dating::begin(state, stats);
-    for CorruptStateFile { file, reason: why, impact: lost } in
-        state::quarantine_corrupt_files(state, SystemTime::now())
+/// Checks the system clock against the state directory, moves damaged files aside, and starts two writer
+/// threads.
+///
+/// Returns the state writer and the writer of the last good configuration. They are separate because copying
+/// the configuration can be slow, and overrides must not wait for it.
+fn open_state_dir(state_dir: &Path, stats: &Arc<ServerStats>) -> (Arc<StateWriter>, Arc<StateWriter>) {
+    clock_check::check_clock_at_startup(state_dir, stats);
+    for CorruptStateFile { file, reason, impact: lost } in
+        state::quarantine_corrupt_files(state_dir, SystemTime::now())
     {
-        tracing::error!("{why}");
-        if let Some(what) = lost {
-            stats.lose(file, &what, unix_now());
+        tracing::error!("{reason}");
+        if let Some(message) = lost {
+            stats.record_corrupt_file(file, &message, unix_now());
         }
     }
-    let keeper = Keeper::start(stats, |body| Some(named("state", body)));
-    let last_good = Keeper::start(stats, |body| {
-        if let Err(error) = idle("last good", body) {
+    let state_writer = StateWriter::start(stats, |body| Some(spawn_named("state", body)));
+    let last_good_writer = StateWriter::start(stats, |body| {
+        if let Err(error) = spawn_idle("last good", body) {
             tracing::error!("the last good files are not kept: no thread for it: {error}");
         }
         None
     });
-    (Arc::new(keeper), Arc::new(last_good))
+    (Arc::new(state_writer), Arc::new(last_good_writer))
 }
 
-/// Adds to loaded files what the state directory has for them: the keys of signed zones, the serials that secondaries
-/// have seen, the secret of DNS cookies.
-fn complete(
+/// Adds stored state to a loaded configuration: DNSSEC keys, the serials that secondaries have seen, and the
+/// DNS cookie secret.
+fn apply_stored_state(
     loaded: &mut LoadedConfig,
-    keeper: &Arc<Keeper>,
-    stats: &Stats,
-) -> (KeyHolder, Arc<Ledger>, OwnSecret) {
-    let keys = KeyHolder::new(&loaded.server);
-    keys.look_at_clock(stats);
-    if let Err(wrong) = keys.add_to(&mut loaded.plan, None) {
-        wrong.iter().for_each(|what| tracing::error!("{what}"));
+    state_writer: &Arc<StateWriter>,
+    stats: &ServerStats,
+) -> (KeyManager, Arc<SerialStore>, LocalCookieSecret) {
+    let key_manager = KeyManager::new(&loaded.server);
+    key_manager.update_clock_skew(stats);
+    if let Err(errors) = key_manager.attach_signers(&mut loaded.plan, None) {
+        errors.iter().for_each(|message| tracing::error!("{message}"));
     }
-    let ledger = Arc::new(Ledger::open(loaded.server.state.clone(), Arc::clone(keeper)));
-    for words in edit(loaded, None, &ledger) {
-        tracing::warn!("{words}");
+    let serial_store = Arc::new(SerialStore::load(loaded.server.state.clone(), Arc::clone(state_writer)));
+    for warning in build_zone_versions(loaded, None, &serial_store) {
+        tracing::warn!("{warning}");
     }
-    let cookie_secret = OwnSecret::new(&loaded.server, keeper);
-    cookie_secret.add_to(loaded);
-    (keys, ledger, cookie_secret)
+    let cookie_secret = LocalCookieSecret::load_or_generate(&loaded.server, state_writer);
+    cookie_secret.apply_to(loaded);
+    (key_manager, serial_store, cookie_secret)
 }
 
-/// Starts the tasks that work in the background until the server ends. Returns alerting and balancing, which then write
-/// their state.
-fn spawn(
+/// Spawns the background tasks that run until shutdown. Returns the alerting and balancing tasks, which must
+/// be awaited because they persist their state on exit.
+fn spawn_background_tasks(
     control: &Runtime,
-    Handle { shared, fleet, .. }: &Handle,
-    reloading: &Reloading,
-    changed: &Arc<Notify>,
+    ServerHandle { context, fleet, .. }: &ServerHandle,
+    reloader: &ConfigReloader,
+    export_trigger: &Arc<Notify>,
     addresses: &[SocketAddr],
 ) -> [JoinHandle<()>; 2] {
-    let (Shared { live, stats, requests, state, .. }, server) = (shared, &reloading.started);
-    control.spawn(dating::run(state.clone(), Arc::clone(stats)));
-    control.spawn(signing::run(reloading.keys.clone(), shared.clone(), fleet.clone()));
-    let (changed, ledger) = (Arc::clone(changed), Arc::clone(&reloading.ledger));
-    control.spawn(exporting::run(Arc::clone(live), changed, requests.clone(), ledger));
-    if let Some(settings) = &server.fleet {
-        let fetched_every = server.git.as_ref().map_or(Duration::ZERO, |git| git.value.interval);
-        control.spawn(fleet::run(shared.clone(), fleet.clone(), settings.value.clone(), fetched_every));
-        control.spawn(catching_up::run(shared.clone(), fleet.clone(), settings.value.peers.len()));
+    let (ServerContext { snapshot_cell, stats, requests, state_dir, .. }, config) =
+        (context, &reloader.startup_config);
+    control.spawn(clock_check::record_time_periodically(state_dir.clone(), Arc::clone(stats)));
+    control.spawn(key_manager::run_key_maintenance(
+        reloader.key_manager.clone(),
+        context.clone(),
+        fleet.clone(),
+    ));
+    let (export_trigger, serial_store) = (Arc::clone(export_trigger), Arc::clone(&reloader.serial_store));
+    control.spawn(zone_export::run_zone_export(
+        Arc::clone(snapshot_cell),
+        export_trigger,
+        requests.clone(),
+        serial_store,
+    ));
+    if let Some(settings) = &config.fleet {
+        let git_interval = config.git.as_ref().map_or(Duration::ZERO, |git| git.value.interval);
+        control.spawn(fleet::run_fleet(context.clone(), fleet.clone(), settings.value.clone(), git_interval));
+        control.spawn(initial_sync::monitor_sync(context.clone(), fleet.clone(), settings.value.peers.len()));
     }
-    let sources = exporting::sources(addresses);
-    control.spawn(secondaries::run(Arc::clone(live), Arc::clone(stats), sources, server.fleet.is_some()));
-    let alerting = watch_over(shared.clone(), fleet.clone(), reloading.facts.subscribe());
-    [control.spawn(alerting), control.spawn(balancing::run(shared.clone(), fleet.clone()))]
+    let sources = zone_export::source_addresses(addresses);
+    control.spawn(secondary_monitor::monitor_secondaries(
+        Arc::clone(snapshot_cell),
+        Arc::clone(stats),
+        sources,
+        config.fleet.is_some(),
+    ));
+    let alerting = supervise_alerting(context.clone(), fleet.clone(), reloader.alert_inputs.subscribe());
+    [control.spawn(alerting), control.spawn(balancer::run_balancer(context.clone(), fleet.clone()))]
 }
 
-/// What the files offer viewers; and the facts for alerts, with what the files take away since an earlier life, if
-/// that is much. If the last good files serve, `held` is what those on the disk would take away, or `refused` has their
-/// errors.
-fn offered(
+/// Creates the removal guard and the initial alert inputs, including any destructive change since the
+/// previous run.
+///
+/// If the last good configuration is in use, `pending_removals` is what the files on disk would remove, or
+/// `rejection_errors` holds their errors.
+fn init_removal_guard(
     loaded: &LoadedConfig,
-    held: Option<LargeRemoval>,
-    refused: &[Diagnostic],
-    keeper: &Arc<Keeper>,
-) -> (Offering, Facts) {
-    let mut offering = Offering::new(&loaded.server.state, keeper);
-    let weighed = Weighed::at_start(&offering.kept, loaded);
-    let word = if held.is_some() { Word::LastGood } else { Word::Unsaid };
-    let removed = offering.settle(weighed, word, &loaded.server, unix_now());
-    if let Some(loss) = &removed {
-        tracing::warn!("{}", loss.format_warning());
-    }
-    let facts = Facts { removed, ..Facts::of(loaded) };
-    let facts = match held {
-        Some(loss) => facts.waiting(loss),
-        None if !refused.is_empty() => facts.refused(refused, unix_now()),
-        None => facts,
+    pending_removals: Option<LargeRemoval>,
+    rejection_errors: &[Diagnostic],
+    state_writer: &Arc<StateWriter>,
+) -> (RemovalGuard, AlertInputs) {
+    let mut removal_guard = RemovalGuard::new(&loaded.server.state, state_writer);
+    let check = RemovalCheck::evaluate_at_startup(&removal_guard.baseline, loaded);
+    let confirmation = if pending_removals.is_some() {
+        OperatorConfirmation::LastGood
+    } else {
+        OperatorConfirmation::Unconfirmed
     };
-    (offering, facts)
+    let removed = removal_guard.update_baseline(check, confirmation, &loaded.server, unix_now());
+    if let Some(removals) = &removed {
+        tracing::warn!("{}", removals.format_warning());
+    }
+    let alert_inputs = AlertInputs { applied_removals: removed, ..AlertInputs::from_config(loaded) };
+    let alert_inputs = match pending_removals {
+        Some(removals) => alert_inputs.with_pending_removals(removals),
+        None if !rejection_errors.is_empty() => {
+            alert_inputs.with_rejected_reload(rejection_errors, unix_now())
+        }
+        None => alert_inputs,
+    };
+    (removal_guard, alert_inputs)
 }
 
-/// Logs the warnings and notes of the files, and the expectations that do not hold. Returns whether all hold.
-fn warn(loaded: &LoadedConfig) -> bool {
+/// Logs the configuration's warnings, notes and failed expectations. Returns whether all expectations are
+/// met.
+fn log_load_diagnostics(loaded: &LoadedConfig) -> bool {
     let (notes, warnings): (Vec<Diagnostic>, Vec<Diagnostic>) =
-        loaded.diagnostics.iter().cloned().partition(|issue| issue.severity == Severity::Note);
+        loaded.diagnostics.iter().cloned().partition(|diagnostic| diagnostic.severity == Severity::Note);
     if !warnings.is_empty() {
         tracing::warn!(
             "{}",
@@ -340,41 +412,42 @@ fn warn(loaded: &LoadedConfig) -> bool {
     if !notes.is_empty() {
         tracing::info!("{}", render::render_diagnostics(&notes, render::DiagnosticFormat::Short).trim_end());
     }
-    let broken = &loaded.expectations.failures;
-    if !broken.is_empty() {
-        let broken = render::render_diagnostics(broken, render::DiagnosticFormat::Short);
-        tracing::error!("it serves, though not as it is expected to:\n{}", broken.trim_end());
+    let failed = &loaded.expectations.failures;
+    if !failed.is_empty() {
+        let failed = render::render_diagnostics(failed, render::DiagnosticFormat::Short);
+        tracing::error!("it serves, though not as it is expected to:\n{}", failed.trim_end());
     }
     loaded.expectations.failures.is_empty()
 }
 
-/// A publisher with the verdicts, overrides, failed clusters and written records of the state directory; and a
-/// `WallClock`, which detects when this machine's clock is set, since restored overrides end by it.
-fn restored(
+/// Creates a publisher with the verdicts, overrides, failed clusters and dynamic records from the state
+/// directory. Also returns a `WallClock` that detects system clock steps, because restored overrides expire
+/// by that clock.
+fn restore_publisher(
     plan: Plan,
     journal: &RecordJournal,
-    server: &ServerConfig,
-    stats: &Stats,
+    config: &ServerConfig,
+    stats: &ServerStats,
 ) -> (Publisher, WallClock) {
-    let kept = state::read_verdicts(&server.state, SystemTime::now()).unwrap_or_else(|error| {
+    let stored = state::read_verdicts(&config.state, SystemTime::now()).unwrap_or_else(|error| {
         tracing::warn!("{error}");
         Vec::new()
     });
     let now = Instant::now();
-    let mut publisher = Publisher::with_journal(&Arc::new(plan), journal, &kept, now);
-    if server.fleet.is_some() && publisher.plan().has_dynamic_zone() {
+    let mut publisher = Publisher::with_journal(&Arc::new(plan), journal, &stored, now);
+    if config.fleet.is_some() && publisher.plan().has_dynamic_zone() {
         publisher.handle_event(PublisherEvent::CatchingUp(true), now);
     }
     let wall_clock = WallClock::new(Instant::now(), unix_now());
-    let (overrides, lost) = state::read_overrides(&server.state, SystemTime::now(), now);
-    lost.iter().for_each(|what| tracing::error!("{what}"));
+    let (overrides, lost) = state::read_overrides(&config.state, SystemTime::now(), now);
+    lost.iter().for_each(|message| tracing::error!("{message}"));
     if !lost.is_empty() {
-        lose_overrides(stats, &server.state, &overrides, server.fleet.is_some());
+        report_lost_overrides(stats, &config.state, &overrides, config.fleet.is_some());
     }
     publisher.restore_overrides(overrides, now);
-    stats.unwritten().written(OVERRIDES_FILE, now);
-    match state::read_failbacks(&server.state, SystemTime::now()) {
-        Ok(kept) => publisher.restore_failbacks(kept, now),
+    stats.write_errors().record_success(OVERRIDES_FILE, now);
+    match state::read_failbacks(&config.state, SystemTime::now()) {
+        Ok(stored) => publisher.restore_failbacks(stored, now),
         Err(error) => tracing::error!("{error}"),
     }
     let steps = journal
@@ -384,27 +457,31 @@ fn restored(
     (publisher, wall_clock)
 }
 
-/// Adds the start to the events; and the rejection of the files, if the last good ones serve in their place.
-fn announce(live: &SnapshotCell, stats: &Stats, is_taken: bool) {
-    let version = &live.load().plan.settings.version;
+/// Emits the start event, and a rejection event if the last good configuration is used instead of the files
+/// on disk.
+fn emit_start_events(snapshot_cell: &SnapshotCell, stats: &ServerStats, is_accepted: bool) {
+    let version = &snapshot_cell.load().plan.settings.version;
     stats.events().publish(unix_now(), EventKind::Start, &format!("{version} answers"), json!({}));
-    if !is_taken {
-        stats.reloaded(false, Instant::now());
-        let what = "the files have mistakes, the last good ones serve";
-        stats.events().publish(unix_now(), EventKind::Rejected, what, json!({}));
+    if !is_accepted {
+        stats.record_reload(false, Instant::now());
+        let message = "the files have mistakes, the last good ones serve";
+        stats.events().publish(unix_now(), EventKind::Rejected, message, json!({}));
     }
 }
 
-/// Starts the thread that follows the repository, if there is one. The receiver is closed once that thread has ended.
-fn follow(follower: Option<Follower>) -> Result<(Option<Asking>, std_mpsc::Receiver<()>), NotStarted> {
-    let (following, followed) = std_mpsc::channel::<()>();
-    let Some(follower) = follower else { return Ok((None, followed)) };
-    let (asking, errands) = follower.asking();
+/// Starts the git sync thread, if a repository is configured. Returns its handle, and a receiver that closes
+/// when the thread exits.
+fn start_git_sync(
+    git_sync: Option<GitSync>,
+) -> Result<(Option<GitSyncHandle>, std_mpsc::Receiver<()>), StartError> {
+    let (done_tx, done_rx) = std_mpsc::channel::<()>();
+    let Some(git_sync) = git_sync else { return Ok((None, done_rx)) };
+    let (handle, commands) = git_sync.command_channel();
     let body = move || {
-        follower.run(&errands);
-        drop(following);
+        git_sync.run(&commands);
+        drop(done_tx);
     };
-    background("git", body)
-        .map_err(|error| NotStarted(format!("no thread that follows the repository: {error}")))?;
-    Ok((Some(asking), followed))
+    spawn_background("git", body)
+        .map_err(|error| StartError(format!("no thread that follows the repository: {error}")))?;
+    Ok((Some(handle), done_rx))
 }

@@ -10,8 +10,8 @@ use steerdns::health::probe_details::ProbeDetail;
 use steerdns::health::scheduler::VerdictChange;
 use steerdns::insight::explain::AnswerExplanation;
 use steerdns::insight::why_txt::answer_why_query;
-use steerdns::server::asked::Asked;
-use steerdns::server::stats::Stats;
+use steerdns::server::admin::explain_request::ExplainRequest;
+use steerdns::server::stats::ServerStats;
 use steerdns::serving::answer::respond::respond;
 use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
 
@@ -76,7 +76,7 @@ fn story(world: &mut World) -> Story {
     let dig = question.ask(&world.snapshot, &mut Worker::default(), world.now);
 
     let query = "name=play.live.example.com&type=A&client=20.2.1.0/24&resolver=192.0.2.53&format=text";
-    let asked = Asked::parse(query).unwrap();
+    let asked = ExplainRequest::from_query_string(query).unwrap();
     let located =
         |address| Ok(world.geography.lookup_vicinity(address, &world.geography.build_location_table()));
     let explained = asked.explain(&world.snapshot, located, &[], world.now).unwrap();
@@ -100,15 +100,15 @@ fn story(world: &mut World) -> Story {
     assert_eq!(why.scope, dig.scope, "the reason is told with the scope of what it explains");
     let why = why.message.answers.iter().map(|record| record.data.to_string()).collect();
 
-    let record = Stats::new(world.now);
+    let record = ServerStats::new(world.now);
     let news = std::mem::take(&mut world.news).into_iter().flat_map(|news| news.verdicts).collect();
-    let shown = asked.shown(&explained);
+    let shown = asked.format_explanation(&explained);
     Story {
         dig,
         shown,
         explained,
         why,
-        status: serde_json::json!(record.status(&world.snapshot, world.now)),
+        status: serde_json::json!(record.build_status(&world.snapshot, world.now)),
         news,
     }
 }

@@ -9,7 +9,7 @@ use steerdns::io::load::lint_builtin_geoip::lint_builtin_table;
 use steerdns::io::load::map_cache::MapCache;
 use steerdns::io::load::{ConfigLoader, LoadedConfig};
 use steerdns::places::geo::embedded::BuiltinTable;
-use steerdns::server::asked::Asked;
+use steerdns::server::admin::explain_request::ExplainRequest;
 use steerdns::serving::snapshot::Snapshot;
 
 use crate::support::countries;
@@ -49,7 +49,8 @@ fn test_database(kind: &str) -> String {
 fn clusters<const N: usize>(loaded: LoadedConfig, clients: [&str; N]) -> [String; N] {
     let snapshot = Snapshot::all_up(Arc::new(loaded.plan));
     clients.map(|client| {
-        let asked = Asked::parse(&format!("name=play.example.com&client={client}")).unwrap();
+        let asked =
+            ExplainRequest::from_query_string(&format!("name=play.example.com&client={client}")).unwrap();
         asked.explain(&snapshot, |_| Err(String::new()), &[], Instant::now()).unwrap().cluster.unwrap()
     })
 }

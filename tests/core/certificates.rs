@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::support::world::{Files, World};
 use serde_json::{Value, json};
 use steerdns::health::probe_details::ProbeDetail;
-use steerdns::server::stats::Stats;
+use steerdns::server::stats::ServerStats;
 use steerdns::serving::publisher::PublisherEvent;
 use steerdns::serving::publisher::changes::CertificateExpiryEvent;
 
@@ -49,10 +49,10 @@ fn shown(world: &mut World, left: Duration) -> Vec<CertificateExpiryEvent> {
 
 /// The certificate in the status and the metrics.
 fn seen(world: &World) -> (Value, Value, Option<String>) {
-    let record = Stats::new(world.now);
-    let status = json!(record.status(&world.snapshot, world.now));
+    let record = ServerStats::new(world.now);
+    let status = json!(record.build_status(&world.snapshot, world.now));
     let target = &status["clusters"][0]["targets"][0];
-    let text = record.exposition(&world.snapshot, world.now).into_text();
+    let text = record.render_metrics(&world.snapshot, world.now).into_text();
     let metric = text.lines().find_map(|line| line.strip_prefix("steerdns_certificate_expiry_seconds{"));
     (
         target["certificate_days_left"].clone(),

@@ -12,7 +12,7 @@ use steerdns::files::diagnostic::Severity::{Error, Note, Warning};
 use steerdns::insight::explain::AnswerExplanation;
 use steerdns::io::load::LoadedConfig;
 use steerdns::io::load::geo_data::ActiveGeoSources;
-use steerdns::server::asked::Asked;
+use steerdns::server::admin::explain_request::ExplainRequest;
 
 use crate::support::countries;
 use crate::support::saved::Saved;
@@ -48,8 +48,10 @@ fn world(geoip: &str, policy: &str) -> Saved {
 /// The explanation of a running server, which must equal that of `steerdns explain --offline`.
 fn explained(saved: &Saved, whom: &str) -> AnswerExplanation {
     let LoadedConfig { plan, geo_data: geography, locations: places, .. } = saved.load().unwrap();
-    let (world, asked) =
-        (World::of(Arc::new(plan)), Asked::parse(&format!("name=play.example.com&{whom}")).unwrap());
+    let (world, asked) = (
+        World::of(Arc::new(plan)),
+        ExplainRequest::from_query_string(&format!("name=play.example.com&{whom}")).unwrap(),
+    );
     let offline = asked.explain(
         &world.snapshot,
         |address| Ok(geography.lookup_vicinity(address, &places.unwrap())),

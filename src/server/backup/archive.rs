@@ -1,5 +1,7 @@
-//! The archive: `manifest.json`, which lists all files with their sizes and SHA-256; `manifest.sha256`, the manifest's own sum as
-//! `sha256sum` writes it; then the files.
+//! Reads and writes the backup archive format.
+//!
+//! An archive contains `manifest.json`, which lists all files with their sizes and SHA-256 digests;
+//! `manifest.sha256`, the manifest's own checksum in `sha256sum` format; and then the files.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -11,76 +13,77 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tar::{Builder, EntryType, Header};
 
-use super::owner::Owner;
-use super::place::Place;
+use super::entry_path::EntryPath;
+use super::owner::FileOwnership;
 use crate::serving::plan::input::GitCommit;
 
-/// The version of the archive's format that is written, and the only one that is read.
-const VERSION: u32 = 1;
+/// The archive format version. No other version is read or written.
+const FORMAT_VERSION: u32 = 1;
 /// The name of the archive's first file, which lists the saved files.
-const MANIFEST: &str = "manifest.json";
-/// The name of the archive's second file: the SHA-256 of the first.
-const SUM: &str = "manifest.sha256";
-/// The largest manifest, in octets: some 200,000 files.
-const MANIFEST_MAX: u64 = 64 << 20;
-/// The largest file, in octets: five times the largest GeoIP databases.
-pub(super) const FILE_MAX: u64 = 1 << 30;
-/// The most octets of all files together.
-const ALL_MAX: u64 = 8 << 30;
+const MANIFEST_FILE: &str = "manifest.json";
+/// The name of the archive's second file, which holds the SHA-256 of the manifest.
+const CHECKSUM_FILE: &str = "manifest.sha256";
+/// The maximum manifest size, enough for about 200,000 files.
+const MAX_MANIFEST_BYTES: u64 = 64 << 20;
+/// The maximum size of one file: five times the size of the largest GeoIP databases.
+pub(super) const MAX_FILE_BYTES: u64 = 1 << 30;
+/// The maximum total size of all files.
+const MAX_TOTAL_BYTES: u64 = 8 << 30;
 
-/// The list of an archive's files.
+/// An archive's metadata and file list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Manifest {
+pub(super) struct BackupManifest {
     steerdns_backup: u32,
-    /// The program and its version, `steerdns 1.2.3`.
+    /// The program and version that created the archive, such as `steerdns 1.2.3`.
     pub(super) made_by: String,
-    /// The former path of steerdns.toml.
+    /// The path of steerdns.toml when the archive was created.
     pub(super) config: String,
-    /// When the archive was made, in milliseconds since 1970-01-01 UTC.
+    /// When the archive was created, in Unix milliseconds.
     pub(super) made_unix_ms: u64,
-    /// The commit of the files, if it was known.
+    /// The git commit of the configuration, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) commit: Option<OfCommit>,
-    /// The saved files, in the order of the archive.
-    pub(super) files: Vec<Listed>,
+    pub(super) commit: Option<ManifestCommit>,
+    /// The saved files, in archive order.
+    pub(super) files: Vec<ManifestEntry>,
 }
 
-/// A commit as the manifest has it.
+/// A git commit as stored in the manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct OfCommit {
+pub(super) struct ManifestCommit {
     id: String,
     modified: bool,
 }
 
-impl From<&GitCommit> for OfCommit {
-    fn from(commit: &GitCommit) -> OfCommit {
-        OfCommit { id: commit.id.to_string(), modified: commit.is_modified }
+impl From<&GitCommit> for ManifestCommit {
+    fn from(commit: &GitCommit) -> ManifestCommit {
+        ManifestCommit { id: commit.id.to_string(), modified: commit.is_modified }
     }
 }
 
-impl From<OfCommit> for GitCommit {
-    fn from(OfCommit { id, modified }: OfCommit) -> GitCommit {
+impl From<ManifestCommit> for GitCommit {
+    fn from(ManifestCommit { id, modified }: ManifestCommit) -> GitCommit {
         GitCommit { id: id.into(), is_modified: modified }
     }
 }
 
-/// A file as the manifest has it.
+/// The manifest's description of one file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Listed {
+pub(super) struct ManifestEntry {
     name: String,
-    /// The file's name in the archive, if the real one is too long for a tar.
+    /// The file's name in the archive, if the real name is too long for tar.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     entry: Option<String>,
-    octets: u64,
+    #[serde(rename = "octets")]
+    size_bytes: u64,
     sha256: String,
     #[serde(flatten)]
-    pub(super) owner: Owner,
+    pub(super) owner: FileOwnership,
 }
 
-impl Manifest {
-    pub(super) fn new(made_by: &str, config: String, made_unix_ms: u64) -> Manifest {
-        Manifest {
-            steerdns_backup: VERSION,
+impl BackupManifest {
+    pub(super) fn new(made_by: &str, config: String, made_unix_ms: u64) -> BackupManifest {
+        BackupManifest {
+            steerdns_backup: FORMAT_VERSION,
             made_by: made_by.into(),
             config,
             made_unix_ms,
@@ -90,176 +93,186 @@ impl Manifest {
     }
 }
 
-/// Writes an archive.
+/// Writes an archive of `files` to `writer`, after filling in the manifest's file list.
 ///
 /// # Errors
-/// `to` cannot be written, or the files are more than an archive may hold.
-pub(super) fn write(
-    mut manifest: Manifest,
-    files: &[(Place, Owner, Vec<u8>)],
-    to: &mut dyn Write,
+/// Writing fails, or the files exceed the archive's size limits.
+pub(super) fn write_archive(
+    mut manifest: BackupManifest,
+    files: &[(EntryPath, FileOwnership, Vec<u8>)],
+    writer: &mut dyn Write,
 ) -> io::Result<()> {
-    let listed = |((place, owner, octets), number): (&(Place, Owner, Vec<u8>), usize)| {
-        let name = place.to_string();
-        Listed {
-            entry: Header::new_ustar().set_path(&name).err().map(|_| numbered(number)),
-            name,
-            octets: octets.len() as u64,
-            sha256: sha256(octets),
-            owner: owner.clone(),
-        }
-    };
-    manifest.files = files.iter().zip(0..).map(listed).collect();
-    let mut text = serde_json::to_string_pretty(&manifest)?;
-    text.push('\n');
-    let all: u64 = manifest.files.iter().map(|listed| listed.octets).sum();
-    if all > ALL_MAX || text.len() as u64 > MANIFEST_MAX {
-        // `check` would reject the archive.
-        let what = format!("{} files with {} MiB are more than a backup holds", files.len(), all >> 20);
-        return Err(io::Error::other(what));
+    let describe_file =
+        |((entry_path, owner, bytes), index): (&(EntryPath, FileOwnership, Vec<u8>), usize)| {
+            let name = entry_path.to_string();
+            ManifestEntry {
+                entry: Header::new_ustar().set_path(&name).err().map(|_| placeholder_name(index)),
+                name,
+                size_bytes: bytes.len() as u64,
+                sha256: sha256_hex(bytes),
+                owner: owner.clone(),
+            }
+        };
+    manifest.files = files.iter().zip(0..).map(describe_file).collect();
+    let mut manifest_json = serde_json::to_string_pretty(&manifest)?;
+    manifest_json.push('\n');
+    let total_bytes: u64 = manifest.files.iter().map(|manifest_entry| manifest_entry.size_bytes).sum();
+    if total_bytes > MAX_TOTAL_BYTES || manifest_json.len() as u64 > MAX_MANIFEST_BYTES {
+        // `verify_archive` would reject the archive.
+        let message =
+            format!("{} files with {} MiB are more than a backup holds", files.len(), total_bytes >> 20);
+        return Err(io::Error::other(message));
     }
-    let mut builder = Builder::new(to);
-    let mut append = |name: &str, mode: u32, octets: &[u8]| {
+    let mut builder = Builder::new(writer);
+    let mut append = |name: &str, mode: u32, bytes: &[u8]| {
         let mut header = Header::new_ustar();
         header.set_path(name)?;
-        header.set_size(octets.len() as u64);
+        header.set_size(bytes.len() as u64);
         header.set_mode(mode);
         header.set_mtime(manifest.made_unix_ms / 1000);
         header.set_cksum();
-        builder.append(&header, octets)
+        builder.append(&header, bytes)
     };
-    append(MANIFEST, 0o600, text.as_bytes())?;
-    append(SUM, 0o600, summed(text.as_bytes()).as_bytes())?;
-    for ((_, owner, octets), listed) in files.iter().zip(&manifest.files) {
-        append(listed.entry.as_ref().unwrap_or(&listed.name), owner.mode, octets)?;
+    append(MANIFEST_FILE, 0o600, manifest_json.as_bytes())?;
+    append(CHECKSUM_FILE, 0o600, checksum_line(manifest_json.as_bytes()).as_bytes())?;
+    for ((_, owner, bytes), manifest_entry) in files.iter().zip(&manifest.files) {
+        append(manifest_entry.entry.as_ref().unwrap_or(&manifest_entry.name), owner.mode, bytes)?;
     }
     builder.into_inner()?.flush()
 }
 
-/// The name in the archive of a file whose real name is too long for the ustar format; the manifest has the real one.
-fn numbered(number: usize) -> String {
-    format!("long/{number}")
+/// Returns the placeholder name for a file whose real name is too long for the ustar format. The manifest has
+/// the real name.
+fn placeholder_name(index: usize) -> String {
+    format!("long/{index}")
 }
 
-/// An archive that matches its manifest octet by octet.
+/// An open archive whose contents have been verified against its manifest.
 #[derive(Debug)]
-pub(super) struct Archive {
+pub(super) struct BackupArchive {
     file: File,
-    pub(super) manifest: Manifest,
-    /// The files, and the offsets of their content.
-    pub(super) files: Vec<(Place, u64)>,
+    pub(super) manifest: BackupManifest,
+    /// Each file's entry path and the byte offset of its content.
+    pub(super) files: Vec<(EntryPath, u64)>,
 }
 
-impl Archive {
-    /// Reads and checks the whole archive, and keeps no file's content in memory.
+impl BackupArchive {
+    /// Opens an archive and verifies all of it, without keeping file contents in memory.
     ///
     /// # Errors
-    /// The file is no backup, or is damaged: words that continue a sentence about the archive.
-    pub(super) fn open(path: &Path) -> Result<Archive, String> {
+    /// The file is not a backup, or is corrupt. The message continues a sentence about the archive.
+    pub(super) fn open(path: &Path) -> Result<BackupArchive, String> {
         let file = File::open(path).map_err(|error| error.to_string())?;
-        let (manifest, files) = check(&file)?;
-        Ok(Archive { file, manifest, files })
+        let (manifest, files) = verify_archive(&file)?;
+        Ok(BackupArchive { file, manifest, files })
     }
 
-    /// The owner of the archive.
-    pub(super) fn owner(&self) -> Result<Uid, String> {
-        self.file.metadata().map(|about| Uid::from_raw(about.uid())).map_err(|error| error.to_string())
+    /// Returns the user who owns the archive file.
+    pub(super) fn owner_uid(&self) -> Result<Uid, String> {
+        self.file.metadata().map(|metadata| Uid::from_raw(metadata.uid())).map_err(|error| error.to_string())
     }
 
-    /// The content of the file with this number in the manifest.
-    pub(super) fn octets(&self, number: usize) -> io::Result<Vec<u8>> {
-        let listed = &self.manifest.files[number];
-        let mut octets = vec![0; usize::try_from(listed.octets).map_err(io::Error::other)?];
-        self.file.read_exact_at(&mut octets, self.files[number].1)?;
-        // Checked again, since the archive may have changed after `open`.
-        let is_same = sha256(&octets) == listed.sha256;
-        is_same.then_some(octets).ok_or_else(|| io::Error::other("the archive changed while it was read"))
+    /// Reads the content of the file at `index` in the manifest.
+    pub(super) fn read_file(&self, index: usize) -> io::Result<Vec<u8>> {
+        let manifest_entry = &self.manifest.files[index];
+        let mut bytes = vec![0; usize::try_from(manifest_entry.size_bytes).map_err(io::Error::other)?];
+        self.file.read_exact_at(&mut bytes, self.files[index].1)?;
+        // Verify again, because the archive may have changed since `open`.
+        let is_intact = sha256_hex(&bytes) == manifest_entry.sha256;
+        is_intact.then_some(bytes).ok_or_else(|| io::Error::other("the archive changed while it was read"))
     }
 }
 
-/// Rejects every archive that [`write`] would not write: with other kinds of entries (links, devices, sparse files), other names, another
-/// order, more files or fewer.
-fn check(file: &File) -> Result<(Manifest, Vec<(Place, u64)>), String> {
+/// Verifies an archive, and returns its manifest and each file's entry path and content offset.
+///
+/// Rejects any archive that [`write_archive`] would not produce: other entry types (links, devices, sparse
+/// files), other names, a different order, or extra or missing files.
+fn verify_archive(file: &File) -> Result<(BackupManifest, Vec<(EntryPath, u64)>), String> {
     let mut archive = tar::Archive::new(file);
-    // Raw: extensions of the format appear as entries, and are rejected.
+    // In raw mode, format extensions appear as entries and are rejected.
     let mut entries = archive.entries().map_err(|error| error.to_string())?.raw(true);
-    let strange = || "it is no backup of steerdns".to_owned();
-    let cut = |error: io::Error| format!("it is damaged: {error}");
-    let mut first = entries.next().ok_or_else(strange)?.map_err(|_| strange())?;
-    if &*first.path_bytes() != MANIFEST.as_bytes() || first.size() > MANIFEST_MAX {
-        return Err(strange());
+    let not_a_backup = || "it is no backup of steerdns".to_owned();
+    let corrupt = |error: io::Error| format!("it is damaged: {error}");
+    let mut first = entries.next().ok_or_else(not_a_backup)?.map_err(|_| not_a_backup())?;
+    if &*first.path_bytes() != MANIFEST_FILE.as_bytes() || first.size() > MAX_MANIFEST_BYTES {
+        return Err(not_a_backup());
     }
-    let mut text = Vec::new();
-    first.read_to_end(&mut text).map_err(cut)?;
-    let mut sum = String::new();
-    let second = entries.next().ok_or_else(strange)?.map_err(cut)?;
-    let is_sum = &*second.path_bytes() == SUM.as_bytes();
-    second.take(MANIFEST_MAX).read_to_string(&mut sum).map_err(cut)?;
-    if !is_sum || sum != summed(&text) {
+    let mut manifest_json = Vec::new();
+    first.read_to_end(&mut manifest_json).map_err(corrupt)?;
+    let mut checksum = String::new();
+    let second = entries.next().ok_or_else(not_a_backup)?.map_err(corrupt)?;
+    let is_checksum = &*second.path_bytes() == CHECKSUM_FILE.as_bytes();
+    second.take(MAX_MANIFEST_BYTES).read_to_string(&mut checksum).map_err(corrupt)?;
+    if !is_checksum || checksum != checksum_line(&manifest_json) {
         return Err("it is damaged: its manifest is not what its sum says".into());
     }
-    let manifest: serde_json::Value = serde_json::from_slice(&text).map_err(|_| strange())?;
+    let manifest: serde_json::Value = serde_json::from_slice(&manifest_json).map_err(|_| not_a_backup())?;
     match manifest["steerdns_backup"].as_u64() {
-        Some(version) if version == u64::from(VERSION) => {}
-        Some(version) => return Err(format!("it is a backup of version {version}, not {VERSION}")),
-        None => return Err(strange()),
+        Some(version) if version == u64::from(FORMAT_VERSION) => {}
+        Some(version) => return Err(format!("it is a backup of version {version}, not {FORMAT_VERSION}")),
+        None => return Err(not_a_backup()),
     }
-    let manifest: Manifest =
+    let manifest: BackupManifest =
         serde_json::from_value(manifest).map_err(|error| format!("it is damaged: {error}"))?;
     let mut files = Vec::new();
-    let mut all = 0;
-    for (listed, number) in manifest.files.iter().zip(0..) {
-        let name = &listed.name;
-        let called = listed.entry.as_ref().map_or_else(|| name.clone(), |_| numbered(number));
-        let place = Place::parse(name).ok_or_else(|| format!("it holds {name:?}, which no backup does"))?;
+    let mut total_bytes = 0;
+    for (manifest_entry, index) in manifest.files.iter().zip(0..) {
+        let name = &manifest_entry.name;
+        let entry_name =
+            manifest_entry.entry.as_ref().map_or_else(|| name.clone(), |_| placeholder_name(index));
+        let entry_path =
+            EntryPath::parse(name).ok_or_else(|| format!("it holds {name:?}, which no backup does"))?;
         let mut entry =
-            entries.next().ok_or_else(|| format!("it is damaged: `{name}` is missing"))?.map_err(cut)?;
-        all = listed.octets.saturating_add(all);
-        if listed.octets > FILE_MAX || all > ALL_MAX {
+            entries.next().ok_or_else(|| format!("it is damaged: `{name}` is missing"))?.map_err(corrupt)?;
+        total_bytes = manifest_entry.size_bytes.saturating_add(total_bytes);
+        if manifest_entry.size_bytes > MAX_FILE_BYTES || total_bytes > MAX_TOTAL_BYTES {
             return Err(format!("`{name}` makes it larger than any backup is"));
         }
-        let is_listed = entry.header().entry_type() == EntryType::Regular
-            && *entry.path_bytes() == *called.as_bytes()
-            && entry.size() == listed.octets;
-        if !is_listed || hashed(&mut entry).map_err(cut)? != (listed.octets, listed.sha256.clone()) {
+        let matches_manifest = entry.header().entry_type() == EntryType::Regular
+            && *entry.path_bytes() == *entry_name.as_bytes()
+            && entry.size() == manifest_entry.size_bytes;
+        if !matches_manifest
+            || hash_stream(&mut entry).map_err(corrupt)?
+                != (manifest_entry.size_bytes, manifest_entry.sha256.clone())
+        {
             return Err(format!("it is damaged: `{name}` is not what the manifest says"));
         }
-        files.push((place, entry.raw_file_position()));
+        files.push((entry_path, entry.raw_file_position()));
     }
     if entries.next().is_some() {
         return Err("it is damaged: it holds more than the manifest says".into());
     }
-    let mut places: Vec<&Place> = files.iter().map(|(place, _)| place).collect();
-    places.sort_unstable();
-    if places.windows(2).any(|pair| pair[0] == pair[1]) {
+    let mut entry_paths: Vec<&EntryPath> = files.iter().map(|(entry_path, _)| entry_path).collect();
+    entry_paths.sort_unstable();
+    if entry_paths.windows(2).any(|pair| pair[0] == pair[1]) {
         return Err("it is damaged: it holds a file twice".into());
     }
     Ok((manifest, files))
 }
 
-/// Reads to the end: the number of octets, and their SHA-256.
-fn hashed(from: &mut impl Read) -> io::Result<(u64, String)> {
-    let (mut hash, mut all, mut part) = (Sha256::new(), 0, vec![0; 64 << 10]);
+/// Reads to the end, and returns the number of bytes and their SHA-256 in hex.
+fn hash_stream(reader: &mut impl Read) -> io::Result<(u64, String)> {
+    let (mut hash, mut total_bytes, mut buffer) = (Sha256::new(), 0, vec![0; 64 << 10]);
     loop {
-        match from.read(&mut part)? {
-            0 => return Ok((all, shown(hash))),
-            octets => {
-                hash.update(&part[..octets]);
-                all += octets as u64;
+        match reader.read(&mut buffer)? {
+            0 => return Ok((total_bytes, finalize_hex(hash))),
+            len => {
+                hash.update(&buffer[..len]);
+                total_bytes += len as u64;
             }
         }
     }
 }
 
-/// The line that `sha256sum --check` reads.
-fn summed(manifest: &[u8]) -> String {
-    format!("{}  {MANIFEST}\n", sha256(manifest))
+/// Returns the manifest's checksum line, in the format that `sha256sum --check` reads.
+fn checksum_line(manifest: &[u8]) -> String {
+    format!("{}  {MANIFEST_FILE}\n", sha256_hex(manifest))
 }
 
-fn sha256(octets: &[u8]) -> String {
-    shown(Sha256::new().chain_update(octets))
+fn sha256_hex(bytes: &[u8]) -> String {
+    finalize_hex(Sha256::new().chain_update(bytes))
 }
 
-fn shown(hash: Sha256) -> String {
-    hash.finalize().iter().map(|octet| format!("{octet:02x}")).collect()
+fn finalize_hex(hash: Sha256) -> String {
+    hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
 }

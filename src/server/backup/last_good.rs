@@ -1,10 +1,12 @@
-//! A copy of the files in force, for a start that finds files with errors: an archive in the state directory.
+//! Archives the last known good configuration in the state directory, as a fallback for a start with an
+//! invalid configuration.
 //!
 //! ```text
-//! files in force -> keep -> last-good.tar -> find, load -> the same answers after a restart, whatever happened to the files
+//! active configuration -> save -> last-good.tar -> find, load -> the same answers after a restart, whatever happened to the files
 //! ```
 //!
-//! The archive holds neither databases nor the working copy of a repository: they are large, and still in their places.
+//! The archive excludes GeoIP databases and the git working copy: they are large, and are read from their
+//! original locations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -14,11 +16,11 @@ use std::time::Duration;
 
 use nix::unistd::Uid;
 
-use super::archive::Archive;
-use super::laid::Laid;
-use super::place::STATE;
-use super::roots::Roots;
-use super::save::{Collected, write};
+use super::archive::BackupArchive;
+use super::archive_fs::ArchiveFs;
+use super::entry_path::PACKAGED_STATE_DIR;
+use super::save::{FileCollector, write_backup};
+use super::server_dirs::ServerDirs;
 use crate::files::diagnostic::{Diagnostic, Severity, SourceFile};
 use crate::files::document::normalize_path;
 use crate::files::read::FileSystem;
@@ -30,121 +32,128 @@ use crate::io::load::file_stamps::FileStamps;
 use crate::io::load::{ConfigLoader, LoadedConfig};
 use crate::serving::plan::input::GitCommit;
 
-/// The name of the archive with the last good files, in the state directory.
-pub const FILE: &str = "last-good.tar";
+/// The name of the last known good archive in the state directory.
+pub const LAST_GOOD_FILE: &str = "last-good.tar";
 
-/// Writes the archive with the files in force.
+/// Archives the active configuration. `seen` describes the files as they were loaded, and `unusable` lists
+/// those whose last good version is being served.
 ///
 /// # Errors
-/// A sentence: most often the files have changed since they were loaded. Then the old archive stays.
-pub fn keep(
+/// Usually, a file has changed since it was loaded. The old archive is then left in place.
+pub fn save_last_good(
     server: &ServerConfig,
     seen: &FileStamps,
     commit: Option<&GitCommit>,
     unusable: &[FileFault],
 ) -> Result<(), String> {
-    let config = config_of(server);
-    let path = server.state.join(FILE);
-    let mut all = Collected { roots: Roots::new(&config, server), files: BTreeMap::new() };
-    let is_here = |path: &Path| !is_database(server, path) && !is_of_repository(server, path);
-    let unchanged = || match seen.rescan().changed_paths(seen).find(|path| is_here(path)) {
+    let config = config_path(server);
+    let path = server.state.join(LAST_GOOD_FILE);
+    let mut collector = FileCollector { dirs: ServerDirs::new(&config, server), files: BTreeMap::new() };
+    let is_archived = |path: &Path| !is_geoip_database(server, path) && !is_in_repository(server, path);
+    let ensure_unchanged = || match seen.rescan().changed_paths(seen).find(|path| is_archived(path)) {
         Some(changed) => Err(format!("`{}` changed since it was loaded", changed.display())),
         None => Ok(()),
     };
-    // Checked before reading, so that a retry does not read everything in vain; and again after it, since files may change meanwhile.
-    unchanged()?;
-    // An unusable file serves in its last good version, which is only in the old archive.
+    // Check before reading, so that a retry does not read everything for nothing. Check again afterward,
+    // because files may change in between.
+    ensure_unchanged()?;
+    // The last good version of an unusable file is being served, and only the old archive has it.
     let unusable = unusable.iter().map(|fault| Path::new(&*fault.file));
-    let mut unusable = unusable.filter(|path| is_here(path)).peekable();
+    let mut unusable = unusable.filter(|path| is_archived(path)).peekable();
     if unusable.peek().is_some() {
-        let earlier = open(&path, &config)?.ok_or("what they held before is gone")?;
+        let previous = open_last_good(&path, &config)?.ok_or("what they held before is gone")?;
         for path in unusable {
-            let octets = earlier
-                .octets(path)
+            let bytes = previous
+                .read_file(path)
                 .ok_or_else(|| format!("what `{}` held before is gone", path.display()))?;
-            all.take(path, octets)?;
+            collector.add_content(path, bytes)?;
         }
     }
-    for path in seen.readable_files().filter(|path| is_here(path)) {
-        all.read(path)?;
+    for path in seen.readable_files().filter(|path| is_archived(path)) {
+        collector.add_file(path)?;
     }
-    unchanged()?;
-    write(all, commit, Some(&path))
+    ensure_unchanged()?;
+    write_backup(collector, commit, Some(&path))
         .map_err(|error| format!("`{}` cannot be written: {error}", path.display()))?;
-    // If the state directory has moved, a start must not find the archive in the old one.
-    let earlier = states(&config, String::new()).map(|state| state.join(FILE));
-    for earlier in earlier.iter().filter(|earlier| normalize_path(earlier) != normalize_path(&path)) {
-        if matches!(open(earlier, &config), Ok(Some(_))) {
-            let _ = fs::remove_file(earlier);
+    // If the state directory has moved, the next start must not find the archive in the old one.
+    let stale = candidate_state_dirs(&config, String::new()).map(|state| state.join(LAST_GOOD_FILE));
+    for stale in stale.iter().filter(|stale| normalize_path(stale) != normalize_path(&path)) {
+        if matches!(open_last_good(stale, &config), Ok(Some(_))) {
+            let _ = fs::remove_file(stale);
         }
     }
     Ok(())
 }
 
-/// The path of steerdns.toml.
-fn config_of(server: &ServerConfig) -> PathBuf {
+/// Returns the path of steerdns.toml.
+fn config_path(server: &ServerConfig) -> PathBuf {
     PathBuf::from(&*server.zones.span.source.path)
 }
 
-fn is_database(server: &ServerConfig, path: &Path) -> bool {
+fn is_geoip_database(server: &ServerConfig, path: &Path) -> bool {
     server.geoip.databases.iter().any(|database| database.value == path)
 }
 
-/// Whether a path is in the directory of the repository. Compares it with the resolved path of that directory, since a
-/// load resolves the links in the path of a working copy.
-fn is_of_repository(server: &ServerConfig, path: &Path) -> bool {
+/// Returns whether `path` is inside the git repository's directory. Compares against the canonical path,
+/// because loading resolves symlinks in the path of a working copy.
+fn is_in_repository(server: &ServerConfig, path: &Path) -> bool {
     let directory = server.git.as_ref().and_then(|git| fs::canonicalize(&git.value.directory).ok());
     directory.is_some_and(|directory| path.starts_with(directory))
 }
 
-/// The last good files of a steerdns.toml, in their archive.
+/// The archived last known good configuration for one steerdns.toml.
 #[derive(Debug)]
-pub struct LastGood {
-    archive: Archive,
-    /// The path of each file on this machine, in the order of the archive.
+pub struct LastGoodConfig {
+    archive: BackupArchive,
+    /// The local path of each file, in archive order.
     paths: Vec<PathBuf>,
     server: ServerConfig,
 }
 
-/// Possible state directories: the one in this text of steerdns.toml, as far as that can be read; the default; that of packages.
-fn states(config: &Path, text: String) -> [PathBuf; 3] {
-    let named = |text: String| {
+/// Returns the possible state directories: the one set in `text` (the content of steerdns.toml, as far as it
+/// parses), the default, and the one that packages use.
+fn candidate_state_dirs(config: &Path, text: String) -> [PathBuf; 3] {
+    let state_dir = |text: String| {
         server::parse_server_config(
             &Arc::new(SourceFile { path: config.to_string_lossy().into(), text }),
             &mut Vec::new(),
         )
         .state
     };
-    [named(text), named(String::new()), STATE.into()]
+    [state_dir(text), state_dir(String::new()), PACKAGED_STATE_DIR.into()]
 }
 
-/// The text of steerdns.toml; invalid UTF-8 is replaced.
-fn text(config: &Path) -> String {
-    read_file(config).map(|octets| String::from_utf8_lossy(&octets).into_owned()).unwrap_or_default()
+/// Reads steerdns.toml, replacing invalid UTF-8. Returns an empty string if the file cannot be read.
+fn read_config_lossy(config: &Path) -> String {
+    read_file(config).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
 }
 
-/// A sentence about where [`find`] looked; `None`: steerdns.toml names the state directory, so it looked there.
-pub fn guessed(config: &Path) -> Option<String> {
-    let source = SourceFile { path: config.to_string_lossy().into(), text: text(config) };
+/// Returns a hint that says where [`find_last_good`] looked, or `None` if steerdns.toml sets the state
+/// directory explicitly.
+pub fn search_hint(config: &Path) -> Option<String> {
+    let source = SourceFile { path: config.to_string_lossy().into(), text: read_config_lossy(config) };
     if server::extract_state_dir(&source).is_some() {
         return None;
     }
-    let [_, beside, packaged] = states(config, String::new());
-    let (beside, packaged) = (beside.display(), packaged.display());
+    let [_, default_dir, packaged] = candidate_state_dirs(config, String::new());
+    let (default_dir, packaged) = (default_dir.display(), packaged.display());
     Some(format!(
-        "the last good files were searched in `{beside}` and `{packaged}`: if the state directory is another one, restore the line `state = …` of \
+        "the last good files were searched in `{default_dir}` and `{packaged}`: if the state directory is another one, restore the line `state = …` of \
          steerdns.toml"
     ))
 }
 
-/// Finds the last good files of this steerdns.toml; `None`: there is no archive.
+/// Finds the last known good configuration for the steerdns.toml at `config`. Returns `None` if there is no
+/// archive.
 ///
 /// # Errors
-/// The archive cannot be used: a sentence.
-pub fn find(config: &Path) -> Result<Option<LastGood>, String> {
-    for path in states(config, text(config)).map(|state| state.join(FILE)) {
-        let found = open(&path, config);
-        let found = found.map_err(|what| format!("`{}` cannot be used: {what}", path.display()))?;
+/// The archive is unusable.
+pub fn find_last_good(config: &Path) -> Result<Option<LastGoodConfig>, String> {
+    for path in
+        candidate_state_dirs(config, read_config_lossy(config)).map(|state| state.join(LAST_GOOD_FILE))
+    {
+        let found = open_last_good(&path, config);
+        let found = found.map_err(|reason| format!("`{}` cannot be used: {reason}", path.display()))?;
         if found.is_some() {
             return Ok(found);
         }
@@ -152,104 +161,119 @@ pub fn find(config: &Path) -> Result<Option<LastGood>, String> {
     Ok(None)
 }
 
-/// Opens an archive. `None`: it does not exist, or belongs to another steerdns.toml.
-fn open(path: &Path, config: &Path) -> Result<Option<LastGood>, String> {
+/// Opens the archive at `path`. Returns `None` if it does not exist or belongs to a steerdns.toml other than
+/// `config`.
+fn open_last_good(path: &Path, config: &Path) -> Result<Option<LastGoodConfig>, String> {
     if !path.exists() {
         return Ok(None);
     }
-    let archive = Archive::open(path)?;
-    // The archived files name commands to run, and the user to run them as. So only root's archive, or our own, is
-    // trusted.
-    if ![Uid::from_raw(0), Uid::effective()].contains(&archive.owner()?) {
+    let archive = BackupArchive::open(path)?;
+    // The archived files specify commands to run and the user to run them as, so trust only an archive owned
+    // by root or by us.
+    if ![Uid::from_raw(0), Uid::effective()].contains(&archive.owner_uid()?) {
         return Err("it belongs to another user than the one who starts this".into());
     }
     if Path::new(&archive.manifest.config) != normalize_path(config) {
         return Ok(None);
     }
-    let (server, _) = super::restore::named_by(&archive, config)?;
-    let roots = Roots::new(config, &server);
-    let paths = archive.files.iter().map(|(place, _)| roots.path(place)).collect::<Option<_>>();
-    Ok(Some(LastGood { paths: paths.ok_or("it holds files of a repository")?, archive, server }))
+    let (server, _) = super::restore::read_server_config(&archive, config)?;
+    let roots = ServerDirs::new(config, &server);
+    let paths =
+        archive.files.iter().map(|(entry_path, _)| roots.local_path(entry_path)).collect::<Option<_>>();
+    Ok(Some(LastGoodConfig { paths: paths.ok_or("it holds files of a repository")?, archive, server }))
 }
 
-/// Calls `read` with a load of the last good versions of those GeoIP databases, geofeeds and RTT tables that cannot be
-/// used now. `None`: the operator's own files have errors, too, or no other version of these files is kept.
-pub fn with_earlier<T>(
-    load: ConfigLoader<'_>,
-    issues: &[Diagnostic],
+/// Calls `read` with a loader that substitutes the last good versions of the GeoIP databases, geofeeds and
+/// RTT tables that `diagnostics` reports as unusable.
+///
+/// Returns `None` if the operator's own files also have errors, or if no different version of the unusable
+/// files is stored.
+pub fn with_last_good_data<T>(
+    loader: ConfigLoader<'_>,
+    diagnostics: &[Diagnostic],
     read: impl FnOnce(ConfigLoader<'_>) -> T,
 ) -> Option<T> {
-    let is_own = |issue: &Diagnostic| issue.severity == Severity::Error && issue.external_file.is_none();
-    let unusable: BTreeSet<&Path> =
-        issues.iter().filter_map(|issue| Some(Path::new(&**issue.external_file.as_ref()?))).collect();
-    if unusable.is_empty() || issues.iter().any(is_own) {
+    let is_operator_error = |diagnostic: &Diagnostic| {
+        diagnostic.severity == Severity::Error && diagnostic.external_file.is_none()
+    };
+    let unusable: BTreeSet<&Path> = diagnostics
+        .iter()
+        .filter_map(|diagnostic| Some(Path::new(&**diagnostic.external_file.as_ref()?)))
+        .collect();
+    if unusable.is_empty() || diagnostics.iter().any(is_operator_error) {
         return None;
     }
-    let last = find(load.config_path).ok()??;
-    let databases = unusable.iter().any(|path| is_database(&last.server, path));
+    let last_good = find_last_good(loader.config_path).ok()??;
+    let has_bad_database = unusable.iter().any(|path| is_geoip_database(&last_good.server, path));
     let mut files = BTreeMap::new();
-    for path in unusable.into_iter().filter(|path| !is_database(&last.server, path)) {
-        let before = last.octets(path)?;
-        if read_file(path).is_ok_and(|now| now == before) {
+    for path in unusable.into_iter().filter(|path| !is_geoip_database(&last_good.server, path)) {
+        let archived = last_good.read_file(path)?;
+        if read_file(path).is_ok_and(|current| current == archived) {
             continue;
         }
-        files.insert(path.to_owned(), before);
+        files.insert(path.to_owned(), archived);
     }
-    if files.is_empty() && !databases {
+    if files.is_empty() && !has_bad_database {
         return None;
     }
-    if databases {
-        // Compiled maps were made of databases and geofeeds together, so the geofeeds must be the old ones, too.
-        let feeds = last.server.geoip.geofeeds.iter().map(|feed| &feed.value);
-        files.extend(feeds.filter_map(|feed| Some((feed.clone(), last.octets(feed)?))));
+    if has_bad_database {
+        // Compiled maps were built from the databases and geofeeds together, so the old geofeeds must be used
+        // too.
+        let feeds = last_good.server.geoip.geofeeds.iter().map(|feed| &feed.value);
+        files.extend(feeds.filter_map(|feed| Some((feed.clone(), last_good.read_file(feed)?))));
     }
-    let file = |path: &Path| files.get(path).map_or_else(|| read_file(path), |octets| Ok(octets.clone()));
-    let disk = FileSystem { read_file: &file, ..load.file_system };
-    Some(read(ConfigLoader { file_system: disk, assume_databases_unchanged: databases, ..load }))
+    let file = |path: &Path| files.get(path).map_or_else(|| read_file(path), |bytes| Ok(bytes.clone()));
+    let disk = FileSystem { read_file: &file, ..loader.file_system };
+    Some(read(ConfigLoader { file_system: disk, assume_databases_unchanged: has_bad_database, ..loader }))
 }
 
-impl LastGood {
-    /// The content of a file.
-    fn octets(&self, path: &Path) -> Option<Vec<u8>> {
-        let number = self.paths.iter().position(|known| *known == normalize_path(path))?;
-        self.archive.octets(number).ok()
+impl LastGoodConfig {
+    /// Returns the archived content of the file whose local path is `path`.
+    fn read_file(&self, path: &Path) -> Option<Vec<u8>> {
+        let index = self.paths.iter().position(|known| *known == normalize_path(path))?;
+        self.archive.read_file(index).ok()
     }
 
-    /// Whether the last good version of a file held anything.
-    pub fn held(&self, path: &Path) -> bool {
-        self.octets(path).is_some_and(|octets| has_content(&octets))
+    /// Returns whether the last good version of a file is non-empty.
+    pub fn has_content(&self, path: &Path) -> bool {
+        self.read_file(path).is_some_and(|bytes| has_content(&bytes))
     }
 
-    /// When the archive was written, since 1970-01-01 UTC.
-    pub fn made(&self) -> Duration {
+    /// Returns when the archive was written, as Unix time.
+    pub fn created_at(&self) -> Duration {
         Duration::from_millis(self.archive.manifest.made_unix_ms)
     }
 
-    /// Reads and compiles the files. The compiled maps of a missing or damaged database still serve.
+    /// Loads and compiles the archived configuration. If a GeoIP database is missing or corrupt, its compiled
+    /// maps are still used.
     ///
     /// # Errors
-    /// Errors of the files, e.g. after an upgrade, or without their repository.
+    /// The configuration is invalid, for example after an upgrade or because its repository is gone.
     pub fn load(&self) -> Result<LoadedConfig, Vec<Diagnostic>> {
-        let (laid, server) = (Laid::new(&self.archive, &self.paths), &self.server);
-        let file = |path: &Path| match is_database(server, path) || is_of_repository(server, path) {
+        let (archive_fs, server) = (ArchiveFs::new(&self.archive, &self.paths), &self.server);
+        let file = |path: &Path| match is_geoip_database(server, path) || is_in_repository(server, path) {
             true => read_file(path),
-            false => laid.file(path),
+            false => archive_fs.read_file(path),
         };
-        let listed = |directory: &Path| match is_of_repository(server, directory) {
+        let list_dir = |directory: &Path| match is_in_repository(server, directory) {
             true => list_files(directory),
-            false => laid.names(directory),
+            false => archive_fs.list_dir(directory),
         };
-        let disk = FileSystem { read_file: &file, list_dir: &listed };
-        let (config, kept) = (config_of(server), Arc::default());
-        let load = ConfigLoader { file_system: disk, map_cache: Some(&kept), ..ConfigLoader::new(&config) };
-        let trusting =
-            |issues| ConfigLoader { assume_databases_unchanged: true, ..load }.load().map_err(|_| issues);
-        let mut loaded = load.load().or_else(trusting)?;
-        // With a repository, its commit in force now, even if it was another one when the archive was written.
-        let of_tree = loaded.server.working_copy.as_ref().and_then(|tree| tree.file_name());
-        let of_tree = of_tree.map(|id| GitCommit { id: id.to_string_lossy().into(), is_modified: false });
-        let kept = || self.archive.manifest.commit.clone().map(Into::into);
-        loaded.plan.settings.commit = of_tree.or_else(kept);
+        let disk = FileSystem { read_file: &file, list_dir: &list_dir };
+        let (config, cache) = (config_path(server), Arc::default());
+        let loader =
+            ConfigLoader { file_system: disk, map_cache: Some(&cache), ..ConfigLoader::new(&config) };
+        let retry_trusting = |diagnostics| {
+            ConfigLoader { assume_databases_unchanged: true, ..loader }.load().map_err(|_| diagnostics)
+        };
+        let mut loaded = loader.load().or_else(retry_trusting)?;
+        // With a repository, report the commit that is active now, even if the archive was written at a
+        // different one.
+        let tree_commit = loaded.server.working_copy.as_ref().and_then(|tree| tree.file_name());
+        let tree_commit =
+            tree_commit.map(|id| GitCommit { id: id.to_string_lossy().into(), is_modified: false });
+        let archived_commit = || self.archive.manifest.commit.clone().map(Into::into);
+        loaded.plan.settings.commit = tree_commit.or_else(archived_commit);
         Ok(loaded)
     }
 }

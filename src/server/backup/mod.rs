@@ -1,28 +1,29 @@
-//! Backups: one archive of a server's files and state, and its restore.
+//! Saves a server's configuration and state to a single archive, and restores them from it.
 //!
 //! ```text
-//! save     the files that a load reads, and the state directory -> manifest.json, then file by file
-//! restore  check every octet -> find each file's place -> load them -> is anything in the way? -> write beside -> rename
+//! backup   configuration files and state directory -> manifest.json, then each file
+//! restore  verify checksums -> resolve paths -> test-load -> look for conflicts -> write temporary files -> rename
 //! ```
 //!
-//! The archive is a tar of plain files: `tar -tvf` lists it. It is not compressed, so that no archive can unpack to more than its size.
-#![allow(clippy::disallowed_methods)] // A shell: it reads and writes the disk, and reads the clock.
+//! The archive is a tar of regular files, so `tar -tvf` lists it. It is not compressed, so it cannot unpack
+//! to more than its own size.
+#![allow(clippy::disallowed_methods)] // I/O layer: accesses the disk and reads the clock.
 
 mod archive;
-mod laid;
+mod archive_fs;
+mod entry_path;
 pub mod last_good;
 mod owner;
-mod place;
 mod restore;
-mod roots;
 mod save;
+mod server_dirs;
 
-pub use restore::{Plan, plan};
-pub use save::{Saved, save};
+pub use restore::{RestorePlan, plan_restore};
+pub use save::{BackupSummary, create_backup};
 
-/// A path with an ending added.
-fn with_ending(path: &std::path::Path, ending: &str) -> std::path::PathBuf {
-    let mut longer = path.as_os_str().to_owned();
-    longer.push(ending);
-    longer.into()
+/// Returns `path` with `suffix` appended to its file name.
+fn append_suffix(path: &std::path::Path, suffix: &str) -> std::path::PathBuf {
+    let mut extended = path.as_os_str().to_owned();
+    extended.push(suffix);
+    extended.into()
 }

@@ -1,4 +1,4 @@
-//! The owner of a file by name, since IDs differ between machines.
+//! Saves and restores file ownership by user and group name, because numeric IDs differ between machines.
 
 use std::fs::{File, Metadata};
 use std::io;
@@ -7,13 +7,13 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use nix::unistd::{Gid, Group, Uid, User};
 use serde::{Deserialize, Serialize};
 
-/// The bits of a mode that are saved: read and write. steerdns runs none of its files.
-const MODE: u32 = 0o666;
+/// The mode bits that are saved: read and write. steerdns never executes any of its files.
+const MODE_MASK: u32 = 0o666;
 
-/// The user and group of a file, and its permissions.
+/// A file's user, group and permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Owner {
-    /// The permissions, as `chmod` has them.
+pub(super) struct FileOwnership {
+    /// The permission bits, as for `chmod`.
     pub(super) mode: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     user: Option<String>,
@@ -21,19 +21,20 @@ pub(super) struct Owner {
     group: Option<String>,
 }
 
-impl Owner {
-    pub(super) fn of(about: &Metadata) -> Owner {
-        let user = User::from_uid(Uid::from_raw(about.uid())).ok().flatten();
-        let group = Group::from_gid(Gid::from_raw(about.gid())).ok().flatten();
-        Owner {
-            mode: about.mode() & MODE,
+impl FileOwnership {
+    pub(super) fn from_metadata(metadata: &Metadata) -> FileOwnership {
+        let user = User::from_uid(Uid::from_raw(metadata.uid())).ok().flatten();
+        let group = Group::from_gid(Gid::from_raw(metadata.gid())).ok().flatten();
+        FileOwnership {
+            mode: metadata.mode() & MODE_MASK,
             user: user.map(|user| user.name),
             group: group.map(|group| group.name),
         }
     }
 
-    /// Gives a file or a directory to this owner, if this machine has the user and the group, and we are root.
-    pub(super) fn give(&self, file: &File) -> io::Result<()> {
+    /// Sets the user and group of a file or directory, if they exist on this machine. Does nothing unless
+    /// running as root.
+    pub(super) fn apply_owner(&self, file: &File) -> io::Result<()> {
         if !Uid::effective().is_root() {
             return Ok(());
         }
@@ -42,12 +43,12 @@ impl Owner {
         fchown(file, user.map(|user| user.uid.as_raw()), group.map(|group| group.gid.as_raw()))
     }
 
-    /// Sets the permissions.
-    pub(super) fn permit(&self, file: &File) -> io::Result<()> {
-        file.set_permissions(PermissionsExt::from_mode(self.mode & MODE))
+    /// Sets the file's permissions to the saved ones.
+    pub(super) fn apply_permissions(&self, file: &File) -> io::Result<()> {
+        file.set_permissions(PermissionsExt::from_mode(self.mode & MODE_MASK))
     }
 
-    /// The user's name, if this machine has no such user.
+    /// Returns the user name if no such user exists on this machine.
     pub(super) fn unknown_user(&self) -> Option<&str> {
         let name = self.user.as_deref()?;
         User::from_name(name).ok().flatten().is_none().then_some(name)

@@ -1,4 +1,4 @@
-//! Restoring a backup: it is read and checked completely before anything is written.
+//! Restores a backup. The archive is fully read and verified before anything is written.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
@@ -11,13 +11,13 @@ use std::time::{Duration, UNIX_EPOCH};
 use nix::fcntl::OFlag;
 use serde_json::Value;
 
-use super::archive::Archive;
-use super::laid::Laid;
+use super::append_suffix;
+use super::archive::BackupArchive;
+use super::archive_fs::ArchiveFs;
+use super::entry_path::{EntryPath, PACKAGED_STATE_DIR};
 use super::last_good;
-use super::owner::Owner;
-use super::place::{Place, STATE};
-use super::roots::Roots;
-use super::with_ending;
+use super::owner::FileOwnership;
+use super::server_dirs::ServerDirs;
 use crate::files::diagnostic::SourceFile;
 use crate::files::diagnostic::render;
 use crate::files::document::normalize_path;
@@ -31,56 +31,61 @@ use crate::io::load::disk::list_files;
 use crate::io::load::{ConfigFileSet, ConfigLoader};
 use crate::io::state;
 
-/// The ending of files that a restore put aside, with a number if an earlier restore did so, too.
-const ASIDE: &str = ".before-restore";
-/// The ending of files that a restore is writing.
-const FRESH: &str = ".restoring";
+/// The suffix of existing files that a restore moves aside. A number is added if an earlier restore already
+/// used it.
+const DISPLACED_SUFFIX: &str = ".before-restore";
+/// The suffix of files that a restore is still writing.
+const TEMP_SUFFIX: &str = ".restoring";
 
-/// A checked backup, and the paths of its files here.
+/// A verified backup, and the local paths to restore its files to.
 #[derive(Debug)]
-pub struct Plan {
-    archive: Archive,
-    /// The path of each file of the archive.
+pub struct RestorePlan {
+    archive: BackupArchive,
+    /// The destination of each file in the archive.
     paths: Vec<PathBuf>,
     server: ServerConfig,
-    state: PathBuf,
-    /// The working copy that will be in force.
+    state_dir: PathBuf,
+    /// The git mirror and commit ID of the working copy to activate.
     commit: Option<(GitMirror, String)>,
-    /// Whether the certificate of `[https]` or its key would go to a directory that was not allowed.
+    /// Whether the `[https]` certificate or key would be written outside the allowed directories.
     is_certificate_outside: bool,
 }
 
-/// Reads and checks a backup, and finds the path of each file. `config` becomes the path of steerdns.toml; the other
-/// files go beside it or where it names them, but only into its directory, `/var/lib/steerdns`, and `into`. Writes
-/// nothing.
+/// Verifies the archive at `backup` and resolves the destination of each file, without writing anything.
+///
+/// steerdns.toml is restored to `config`. The other files go next to it or to the paths that it specifies,
+/// but only inside its directory, `/var/lib/steerdns`, and `allowed_dirs`.
 ///
 /// # Errors
-/// The backup cannot be restored: a sentence.
-pub fn plan(backup: &Path, config: &Path, into: &[PathBuf]) -> Result<Plan, String> {
-    let planned = || {
-        let archive = Archive::open(backup)?;
-        let (server, commit) = named_by(&archive, config)?;
-        let roots = Roots::new(config, &server);
-        let (paths, is_certificate_outside) = paths(&archive, &roots, into, &identity(&server))?;
-        let server = loaded(&archive, &paths, &roots, server.working_copy.as_deref())?;
-        Ok(Plan { state: roots.state, archive, paths, server, commit, is_certificate_outside })
+/// The backup cannot be restored.
+pub fn plan_restore(backup: &Path, config: &Path, allowed_dirs: &[PathBuf]) -> Result<RestorePlan, String> {
+    let try_plan = || {
+        let archive = BackupArchive::open(backup)?;
+        let (server, commit) = read_server_config(&archive, config)?;
+        let roots = ServerDirs::new(config, &server);
+        let (paths, is_certificate_outside) =
+            resolve_destinations(&archive, &roots, allowed_dirs, &tls_file_paths(&server))?;
+        let server = load_and_validate(&archive, &paths, &roots, server.working_copy.as_deref())?;
+        Ok(RestorePlan { state_dir: roots.state_dir, archive, paths, server, commit, is_certificate_outside })
     };
-    planned().map_err(|what: String| format!("`{}` cannot be restored: {what}", backup.display()))
+    try_plan().map_err(|reason: String| format!("`{}` cannot be restored: {reason}", backup.display()))
 }
 
-/// Reads the steerdns.toml of an archive as it will be at `config`; and the mirror and commit of its working copy, if it has one.
-pub(super) fn named_by(
-    archive: &Archive,
+/// Parses the archive's steerdns.toml as if it were at `config`. Also returns the git mirror and commit ID of
+/// the archived working copy, if any.
+pub(super) fn read_server_config(
+    archive: &BackupArchive,
     config: &Path,
 ) -> Result<(ServerConfig, Option<(GitMirror, String)>), String> {
-    let number = archive.files.iter().position(|(place, _)| *place == Place::Config);
-    let text = archive.octets(number.ok_or("it has no steerdns.toml")?).map_err(|error| error.to_string())?;
+    let index = archive.files.iter().position(|(entry_path, _)| *entry_path == EntryPath::Config);
+    let text =
+        archive.read_file(index.ok_or("it has no steerdns.toml")?).map_err(|error| error.to_string())?;
     let text = String::from_utf8(text).map_err(|_| "its steerdns.toml is not UTF-8 text")?;
     let source = SourceFile { path: config.to_string_lossy().into(), text };
-    // Its errors are reported with those of the other files.
+    // Errors in this file are reported later, with those of the other files.
     let mut server = server::parse_server_config(&Arc::new(source), &mut Vec::new());
-    let id = archive.files.iter().find_map(|(place, _)| match place {
-        Place::Tree(id, _) => Some(id.clone()),
+    let id = archive.files.iter().find_map(|(entry_path, _)| match entry_path {
+        EntryPath::WorkingCopy(id, _) => Some(id.clone()),
         _ => None,
     });
     let commit = server.git.as_ref().zip(id).map(|(git, id)| (GitMirror::new(git.value.clone(), None), id));
@@ -88,33 +93,37 @@ pub(super) fn named_by(
     Ok((server, commit))
 }
 
-/// The certificate of `[https]` and its key, if there are any.
-fn identity(server: &ServerConfig) -> Vec<PathBuf> {
+/// Returns the absolute paths of the `[https]` certificate and key, if configured.
+fn tls_file_paths(server: &ServerConfig) -> Vec<PathBuf> {
     server
         .tls_identity()
-        .map_or_else(Vec::new, |own| [&own.certificate, &own.key].map(|path| normalize_path(path)).into())
+        .map_or_else(Vec::new, |tls| [&tls.certificate, &tls.key].map(|path| normalize_path(path)).into())
 }
 
-/// The path of each file; and whether one of `identity` is outside the allowed directories: the restore then leaves
-/// those files out, and is not refused. Hidden files need `into`: the directory may be a home, where `.ssh` and
-/// `.profile` would give an attacker control.
-fn paths(
-    archive: &Archive,
-    roots: &Roots,
-    into: &[PathBuf],
-    identity: &[PathBuf],
+/// Returns the destination of each file, and whether any of `tls_paths` is outside the allowed directories.
+/// In that case the restore skips the TLS files instead of failing.
+///
+/// Hidden files must be inside `allowed_dirs`, because the configuration may be in a home directory, where
+/// `.ssh` or `.profile` would give an attacker control.
+fn resolve_destinations(
+    archive: &BackupArchive,
+    roots: &ServerDirs,
+    allowed_dirs: &[PathBuf],
+    tls_paths: &[PathBuf],
 ) -> Result<(Vec<PathBuf>, bool), String> {
-    let own = [&*roots.beside, Path::new(STATE)];
-    let into: Vec<PathBuf> = into.iter().map(|directory| normalize_path(directory)).collect();
+    let default_dirs = [&*roots.config_dir, Path::new(PACKAGED_STATE_DIR)];
+    let allowed_dirs: Vec<PathBuf> = allowed_dirs.iter().map(|directory| normalize_path(directory)).collect();
     let (mut paths, mut is_certificate_outside) = (Vec::new(), false);
-    for (place, _) in &archive.files {
-        let path = roots.path(place).ok_or_else(|| format!("`{place}` is of no repository that it names"))?;
-        // A working copy may have hidden files, since it is in a directory of its own.
-        let may_hide = matches!(place, Place::Config | Place::Tree(..));
-        let is_own = |below: &Path| may_hide || !is_hidden(below);
-        let is_allowed = own.iter().any(|root| path.strip_prefix(root).is_ok_and(is_own));
-        let is_allowed = is_allowed || into.iter().any(|root| path.starts_with(root));
-        if !is_allowed && identity.contains(&path) {
+    for (entry_path, _) in &archive.files {
+        let path = roots
+            .local_path(entry_path)
+            .ok_or_else(|| format!("`{entry_path}` is of no repository that it names"))?;
+        // A working copy may contain hidden files, because it has its own directory.
+        let allow_hidden = matches!(entry_path, EntryPath::Config | EntryPath::WorkingCopy(..));
+        let is_permitted = |relative: &Path| allow_hidden || !is_hidden(relative);
+        let is_allowed = default_dirs.iter().any(|root| path.strip_prefix(root).is_ok_and(is_permitted));
+        let is_allowed = is_allowed || allowed_dirs.iter().any(|root| path.starts_with(root));
+        if !is_allowed && tls_paths.contains(&path) {
             is_certificate_outside = true;
         } else if !is_allowed {
             let (path, directory) = (path.display(), path.parent().unwrap_or(Path::new("/")).display());
@@ -130,269 +139,307 @@ fn paths(
     Ok((paths, is_certificate_outside))
 }
 
-/// Whether a file, or a directory that it is in, is hidden.
+/// Returns whether any component of `path` starts with a dot.
 fn is_hidden(path: &Path) -> bool {
     path.iter().any(|part| part.as_encoded_bytes().starts_with(b"."))
 }
 
-/// Loads the files from the archive as a server will once they are restored.
-fn loaded(
-    archive: &Archive,
+/// Loads the configuration from the archive the way a server will after the restore.
+///
+/// Fails if the configuration is invalid, or if the archive has a file that is neither referenced by it nor a
+/// known state file.
+fn load_and_validate(
+    archive: &BackupArchive,
     paths: &[PathBuf],
-    roots: &Roots,
+    roots: &ServerDirs,
     tree: Option<&Path>,
 ) -> Result<ServerConfig, String> {
-    let laid = Laid::new(archive, paths);
-    let (file, names) = (|path: &Path| laid.file(path), |directory: &Path| laid.names(directory));
+    let archive_fs = ArchiveFs::new(archive, paths);
+    let (file, names) =
+        (|path: &Path| archive_fs.read_file(path), |directory: &Path| archive_fs.list_dir(directory));
     let disk = FileSystem { read_file: &file, list_dir: &names };
-    let named = ConfigLoader { working_copy: tree, ..ConfigLoader::from_file_system(disk, &roots.config) }
-        .read_referenced_files();
-    let ConfigFileSet { server, files } = named.map_err(|issues| {
-        let issues = render::render_diagnostics(&issues, render::DiagnosticFormat::Full);
-        let was = Path::new(&archive.manifest.config);
-        let moved = match was == roots.config {
+    let referenced =
+        ConfigLoader { working_copy: tree, ..ConfigLoader::from_file_system(disk, &roots.config) }
+            .read_referenced_files();
+    let ConfigFileSet { server, files } = referenced.map_err(|diagnostics| {
+        let diagnostics = render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full);
+        let original_path = Path::new(&archive.manifest.config);
+        let hint = match original_path == roots.config {
             true => String::new(),
             false => {
                 format!(
                     "it was `{}`: does it name files from the root on?",
-                    format_value(&was.to_string_lossy())
+                    format_value(&original_path.to_string_lossy())
                 )
             }
         };
-        format!("no server could start with it:\n{issues}{moved}")
+        format!("no server could start with it:\n{diagnostics}{hint}")
     })?;
     let databases = server.geoip.databases.iter().map(|path| normalize_path(&path.value));
-    let named: BTreeSet<PathBuf> = files.keys().map(|path| normalize_path(path)).chain(databases).collect();
-    let mut written = archive.files.iter().map(|(place, _)| place).zip(paths);
-    let unnamed = written.find(|(place, path)| {
-        let is_kept = match place {
-            Place::Config | Place::Tree(..) => true,
-            Place::State(name) => state::PERSISTENT_FILES.contains(&&**name) || state::is_key_path(name),
-            Place::Beside(_) | Place::Machine(_) => false,
+    let referenced: BTreeSet<PathBuf> =
+        files.keys().map(|path| normalize_path(path)).chain(databases).collect();
+    let mut destinations = archive.files.iter().map(|(entry_path, _)| entry_path).zip(paths);
+    let unreferenced = destinations.find(|(entry_path, path)| {
+        let is_expected = match entry_path {
+            EntryPath::Config | EntryPath::WorkingCopy(..) => true,
+            EntryPath::StateDir(name) => {
+                state::PERSISTENT_FILES.contains(&&**name) || state::is_key_path(name)
+            }
+            EntryPath::ConfigDir(_) | EntryPath::Absolute(_) => false,
         };
-        !is_kept && !named.contains(*path)
+        !is_expected && !referenced.contains(*path)
     });
-    match unnamed {
-        Some((place, _)) => {
-            Err(format!("it holds `{place}`, which its steerdns.toml does not lead to, and no server keeps"))
-        }
+    match unreferenced {
+        Some((entry_path, _)) => Err(format!(
+            "it holds `{entry_path}`, which its steerdns.toml does not lead to, and no server keeps"
+        )),
         None => Ok(server),
     }
 }
 
-impl Plan {
-    /// The number of files that are restored.
-    pub fn files(&self, replaces: bool) -> usize {
-        self.paths.len() - self.left(replaces).len()
+impl RestorePlan {
+    /// Returns the number of files that will be restored.
+    pub fn file_count(&self, replace: bool) -> usize {
+        self.paths.len() - self.skipped_tls_files(replace).len()
     }
 
-    /// The certificate of `[https]` and its key, if the backup has them and the restore leaves both out: their
-    /// directory was not allowed; or one of them exists, since other means manage certificates here, and `replaces` is
-    /// false.
-    pub fn left(&self, replaces: bool) -> Vec<&Path> {
-        let identity = identity(&self.server);
-        let own = || self.paths.iter().filter(|path| identity.contains(path));
-        let stay =
-            self.is_certificate_outside || !replaces && own().any(|path| path.symlink_metadata().is_ok());
-        own().filter(|_| stay).map(|path| &**path).collect()
+    /// Returns the paths of the archived `[https]` certificate and key if the restore will skip them.
+    ///
+    /// Both are skipped if their directory is not allowed, or if either already exists and `replace` is
+    /// false, because certificates are then managed by other means.
+    pub fn skipped_tls_files(&self, replace: bool) -> Vec<&Path> {
+        let tls_paths = tls_file_paths(&self.server);
+        let archived = || self.paths.iter().filter(|path| tls_paths.contains(path));
+        let skip =
+            self.is_certificate_outside || !replace && archived().any(|path| path.symlink_metadata().is_ok());
+        archived().filter(|_| skip).map(|path| &**path).collect()
     }
 
-    /// When the backup was made, since 1970-01-01 UTC.
-    pub fn made(&self) -> Duration {
+    /// Returns when the backup was created, as Unix time.
+    pub fn created_at(&self) -> Duration {
         Duration::from_millis(self.archive.manifest.made_unix_ms)
     }
 
-    /// The version of steerdns that made the backup.
-    pub fn made_by(&self) -> &str {
+    /// Returns the version of steerdns that created the backup.
+    pub fn created_by(&self) -> &str {
         &self.archive.manifest.made_by
     }
 
-    /// GeoIP databases that the backup's steerdns.toml names, and that are neither in the backup nor on this machine.
-    pub fn missing(&self) -> Vec<&Path> {
+    /// Returns the GeoIP databases that the archived steerdns.toml references, but that are neither in the
+    /// backup nor on this machine.
+    pub fn missing_databases(&self) -> Vec<&Path> {
         let databases = self.server.geoip.databases.iter().map(|path| &*path.value);
         databases.filter(|path| !path.exists() && !self.paths.contains(&normalize_path(path))).collect()
     }
 
-    /// A user who owned files of the backup, and is unknown here: these files then belong to whoever restores them.
+    /// Returns a user who owned archived files but does not exist on this machine. Those files will belong to
+    /// the user who restores them.
     pub fn unknown_user(&self) -> Option<&str> {
         self.archive.manifest.files.iter().find_map(|file| file.owner.unknown_user())
     }
 
-    /// Restores all files but [`Plan::left`]: writes each beside its path, and once all are on the disk, renames them,
-    /// steerdns.toml last. With `replaces`, puts aside before that what is in the way: files at these paths, and others
-    /// that a server would read as zones or as state. Adds `entry` to the restored audit log, unless the backup has
-    /// nothing of the state directory.
+    /// Restores all files except [`RestorePlan::skipped_tls_files`].
+    ///
+    /// Writes each to a temporary file, and renames them once all are on disk, steerdns.toml last. With
+    /// `replace`, first moves conflicting files aside: those at the destination paths, and others that a
+    /// server would read as zones or state. Appends `audit_entry` to the restored audit log, unless the
+    /// backup has no state files.
     ///
     /// # Errors
-    /// A sentence. Unless it says otherwise, nothing has changed.
-    pub fn carry_out(&self, replaces: bool, entry: &Value) -> Result<(), String> {
-        if control::is_server_reachable(&self.state) {
-            return Err(format!("a server runs with `state = {:?}`: stop it first", self.state));
+    /// Nothing has changed, unless the message says otherwise.
+    pub fn execute(&self, replace: bool, audit_entry: &Value) -> Result<(), String> {
+        if control::is_server_reachable(&self.state_dir) {
+            return Err(format!("a server runs with `state = {:?}`: stop it first", self.state_dir));
         }
-        if let Some(link) = self.link() {
+        if let Some(link) = self.find_symlinked_dir() {
             let link = link.display();
             return Err(format!("`{link}` is a link, which may lead to files of others: remove it first"));
         }
-        let there =
-            self.there(replaces).map_err(|error| format!("existing files cannot be listed: {error}"))?;
-        if let (Some(first), false) = (there.first(), replaces) {
-            let more =
-                if there.len() > 1 { format!(" (and {} more)", there.len() - 1) } else { String::new() };
+        let conflicts = self
+            .find_conflicts(replace)
+            .map_err(|error| format!("existing files cannot be listed: {error}"))?;
+        if let (Some(first), false) = (conflicts.first(), replace) {
+            let more = if conflicts.len() > 1 {
+                format!(" (and {} more)", conflicts.len() - 1)
+            } else {
+                String::new()
+            };
             let first = first.display();
             return Err(format!(
-                "`{first}` exists already{more}; `--replace` renames existing files to `*{ASIDE}`"
+                "`{first}` exists already{more}; `--replace` renames existing files to `*{DISPLACED_SUFFIX}`"
             ));
         }
-        let mut made = Made::default();
-        if let Err(what) = self.write_all(replaces, entry, &mut made) {
-            made.undo();
-            return Err(format!("{what}; nothing was changed"));
+        let mut created = CreatedPaths::default();
+        if let Err(reason) = self.write_temp_files(replace, audit_entry, &mut created) {
+            created.remove_all();
+            return Err(format!("{reason}; nothing was changed"));
         }
-        let aside = aside(&there);
-        let in_place = || -> io::Result<()> {
-            for path in &there {
-                fs::rename(path, with_ending(path, &aside))?;
+        let displaced_suffix = unused_suffix(&conflicts);
+        let move_into_place = || -> io::Result<()> {
+            for path in &conflicts {
+                fs::rename(path, append_suffix(path, &displaced_suffix))?;
             }
             if let Some((mirror, id)) = &self.commit {
                 mirror.set_active_commit(id)?;
             }
             fs::create_dir_all(&self.server.zones.value)?;
-            // The archive begins with steerdns.toml, without which no server starts: it comes last.
-            for path in made.files.iter().rev() {
-                fs::rename(with_ending(path, FRESH), path)?;
+            // steerdns.toml is first in the archive. Rename it last, because no server starts without it.
+            for path in created.files.iter().rev() {
+                fs::rename(append_suffix(path, TEMP_SUFFIX), path)?;
                 File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()?;
             }
             Ok(())
         };
-        in_place().map_err(|error| {
+        move_into_place().map_err(|error| {
             format!(
-                "it is restored only in part: {error}; the former files are now `*{aside}`; restore it again, with `--replace`"
+                "it is restored only in part: {error}; the former files are now `*{displaced_suffix}`; restore it again, with `--replace`"
             )
         })
     }
 
-    /// A directory below the state directory that is a link. The server's user owns the state directory and may have
-    /// led the link anywhere, and root would follow it. The state directory itself may be a link, as systemd makes it
-    /// for its `DynamicUser`.
-    fn link(&self) -> Option<PathBuf> {
-        let git = self.state.join("git");
-        let of_git = fs::read_dir(&git).into_iter().flatten().flatten().map(|entry| entry.path());
-        let of_git = of_git.filter(|path| !path.ends_with(CURRENT_LINK));
-        let is_below = |path: &&Path| path.starts_with(&self.state) && **path != *self.state;
-        let above = self.paths.iter().flat_map(|path| path.ancestors().skip(1)).filter(is_below);
-        let own = [self.state.join(state::KEYS_DIR), git.clone()].into_iter().chain(of_git);
-        own.chain(above.map(Path::to_owned))
-            .find(|path| path.symlink_metadata().is_ok_and(|about| about.is_symlink()))
+    /// Returns a directory under the state directory that is a symlink, if any.
+    ///
+    /// The server's user owns the state directory and could point the link anywhere, and root would follow
+    /// it. The state directory itself may be a symlink, as with systemd's `DynamicUser`.
+    fn find_symlinked_dir(&self) -> Option<PathBuf> {
+        let git = self.state_dir.join("git");
+        let git_entries =
+            fs::read_dir(&git).into_iter().flatten().flatten().map(|dir_entry| dir_entry.path());
+        let git_entries = git_entries.filter(|path| !path.ends_with(CURRENT_LINK));
+        let is_in_state_dir = |path: &&Path| path.starts_with(&self.state_dir) && **path != *self.state_dir;
+        let ancestors = self.paths.iter().flat_map(|path| path.ancestors().skip(1)).filter(is_in_state_dir);
+        let known_dirs = [self.state_dir.join(state::KEYS_DIR), git.clone()].into_iter().chain(git_entries);
+        known_dirs
+            .chain(ancestors.map(Path::to_owned))
+            .find(|path| path.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink()))
     }
 
-    /// Existing files at the paths of the backup's files, and others that a server would read as zones or as state.
-    fn there(&self, replaces: bool) -> io::Result<BTreeSet<PathBuf>> {
-        let left = self.left(replaces);
-        let restored = self.paths.iter().filter(|path| !left.contains(&&***path));
-        let mut there: BTreeSet<PathBuf> =
+    /// Returns the existing files that conflict with the restore: those at the destination paths, and others
+    /// that a server would read as zones or state.
+    fn find_conflicts(&self, replace: bool) -> io::Result<BTreeSet<PathBuf>> {
+        let skipped = self.skipped_tls_files(replace);
+        let restored = self.paths.iter().filter(|path| !skipped.contains(&&***path));
+        let mut conflicts: BTreeSet<PathBuf> =
             restored.filter(|path| path.symlink_metadata().is_ok()).cloned().collect();
         let zones = normalize_path(&self.server.zones.value);
-        let of_zones =
+        let zone_files =
             list_files(&zones).unwrap_or_default().into_iter().filter(|name| has_config_extension(name));
-        there.extend(of_zones.map(|name| zones.join(name)));
-        // The last good files of before must not come back, either.
-        let of_state =
-            state::PERSISTENT_FILES.iter().chain([&last_good::FILE]).map(|name| self.state.join(name));
-        there.extend(of_state.filter(|path| path.symlink_metadata().is_ok()));
-        // Keys of before would sign beside those of the backup.
-        let keys = self.state.join(state::KEYS_DIR);
-        there.extend(list_files(&keys).unwrap_or_default().into_iter().map(|name| keys.join(name)));
-        Ok(there)
+        conflicts.extend(zone_files.map(|name| zones.join(name)));
+        // The previous last known good configuration must not come back either.
+        let state_files = state::PERSISTENT_FILES
+            .iter()
+            .chain([&last_good::LAST_GOOD_FILE])
+            .map(|name| self.state_dir.join(name));
+        conflicts.extend(state_files.filter(|path| path.symlink_metadata().is_ok()));
+        // Leftover DNSSEC keys would sign alongside those from the backup.
+        let keys = self.state_dir.join(state::KEYS_DIR);
+        conflicts.extend(list_files(&keys).unwrap_or_default().into_iter().map(|name| keys.join(name)));
+        Ok(conflicts)
     }
 
-    /// Writes all files beside their paths, and adds `entry` to the audit log.
-    fn write_all(&self, replaces: bool, entry: &Value, made: &mut Made) -> Result<(), String> {
-        let left = self.left(replaces);
-        let mut write = |number: usize, path: &Path, octets: io::Result<Vec<u8>>| {
-            let owner = &self.archive.manifest.files[number].owner;
-            let written = octets.and_then(|octets| self.write(path, &octets, owner, made));
-            written.map_err(|error| format!("`{}` cannot be written: {error}", path.display()))
+    /// Writes a temporary file next to each destination, and appends `audit_entry` to the audit log.
+    fn write_temp_files(
+        &self,
+        replace: bool,
+        audit_entry: &Value,
+        created: &mut CreatedPaths,
+    ) -> Result<(), String> {
+        let skipped = self.skipped_tls_files(replace);
+        let mut write = |index: usize, path: &Path, bytes: io::Result<Vec<u8>>| {
+            let owner = &self.archive.manifest.files[index].owner;
+            let result = bytes.and_then(|bytes| self.write_temp_file(path, &bytes, owner, created));
+            result.map_err(|error| format!("`{}` cannot be written: {error}", path.display()))
         };
-        let log = self.state.join(state::AUDIT);
-        for (number, path) in self.paths.iter().enumerate().filter(|(_, path)| !left.contains(&&***path)) {
-            let mut octets = self.archive.octets(number);
+        let log = self.state_dir.join(state::AUDIT);
+        for (index, path) in self.paths.iter().enumerate().filter(|(_, path)| !skipped.contains(&&***path)) {
+            let mut bytes = self.archive.read_file(index);
             if *path == log {
-                octets = octets.map(|saved| with_entry(saved, entry));
+                bytes = bytes.map(|saved| append_audit_entry(saved, audit_entry));
             }
-            write(number, path, octets)?;
+            write(index, path, bytes)?;
         }
         if self.paths.contains(&log) {
             return Ok(());
         }
-        // A new log belongs to whoever owns the other state.
-        match self.paths.iter().position(|path| path.starts_with(&self.state)) {
-            Some(number) => write(number, &log, Ok(with_entry(Vec::new(), entry))),
+        // A new audit log gets the owner of the other state files.
+        match self.paths.iter().position(|path| path.starts_with(&self.state_dir)) {
+            Some(index) => write(index, &log, Ok(append_audit_entry(Vec::new(), audit_entry))),
             None => Ok(()),
         }
     }
 
-    /// Writes a file beside its path.
-    fn write(&self, path: &Path, octets: &[u8], owner: &Owner, made: &mut Made) -> io::Result<()> {
+    /// Writes `bytes` to a temporary file next to `path`, creating missing directories. Records what it
+    /// creates in `created`.
+    fn write_temp_file(
+        &self,
+        path: &Path,
+        bytes: &[u8],
+        owner: &FileOwnership,
+        created: &mut CreatedPaths,
+    ) -> io::Result<()> {
         if path.is_dir() {
             return Err(io::ErrorKind::IsADirectory.into());
         }
         let directory = path.parent().unwrap_or(Path::new("/"));
         let missing: Vec<&Path> = directory.ancestors().take_while(|directory| !directory.exists()).collect();
         for directory in missing.into_iter().rev() {
-            let mode = if directory.starts_with(&self.state) { 0o700 } else { 0o755 };
+            let mode = if directory.starts_with(&self.state_dir) { 0o700 } else { 0o755 };
             DirBuilder::new().mode(mode).create(directory)?;
-            made.directories.push(directory.to_owned());
-            // Somebody may have replaced the new directory with a link.
-            let made_now =
+            created.directories.push(directory.to_owned());
+            // Someone may have replaced the new directory with a symlink.
+            let new_dir =
                 File::options().read(true).custom_flags(OFlag::O_NOFOLLOW.bits()).open(directory)?;
-            owner.give(&made_now)?;
+            owner.apply_owner(&new_dir)?;
         }
-        let fresh = with_ending(path, FRESH);
-        let _ = fs::remove_file(&fresh);
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&fresh)?;
-        made.files.push(path.to_owned());
-        file.write_all(octets)?;
-        if path.starts_with(&self.state) {
-            // In a fleet the newest version of a key wins, and others may have gone on with it since. And a start compares this machine's clock with
-            // the newest of these files.
-            file.set_modified(UNIX_EPOCH + self.made())?;
+        let temp_path = append_suffix(path, TEMP_SUFFIX);
+        let _ = fs::remove_file(&temp_path);
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temp_path)?;
+        created.files.push(path.to_owned());
+        file.write_all(bytes)?;
+        if path.starts_with(&self.state_dir) {
+            // Backdate state files. In a fleet the newest version of a key wins, and other servers may have
+            // changed it since the backup. Also, startup compares the system clock with the newest state
+            // file.
+            file.set_modified(UNIX_EPOCH + self.created_at())?;
         }
-        owner.give(&file)?;
-        // Permissions come after the owner, so that no other user can read the file in between.
-        owner.permit(&file)?;
+        owner.apply_owner(&file)?;
+        // Set permissions after the owner, so that no other user can read the file in between.
+        owner.apply_permissions(&file)?;
         file.sync_all()
     }
 }
 
-/// An audit log with one more entry. A power failure may have left the log with an incomplete line: the entry then begins a new one.
-fn with_entry(mut log: Vec<u8>, entry: &Value) -> Vec<u8> {
+/// Returns `log` with `audit_entry` appended. Starts a new line first if a power failure left the last one
+/// incomplete.
+fn append_audit_entry(mut log: Vec<u8>, audit_entry: &Value) -> Vec<u8> {
     if log.last().is_some_and(|last| *last != b'\n') {
         log.push(b'\n');
     }
-    log.extend(format!("{entry}\n").into_bytes());
+    log.extend(format!("{audit_entry}\n").into_bytes());
     log
 }
 
-/// An ending for files to put aside that overwrites none of an earlier restore.
-fn aside(there: &BTreeSet<PathBuf>) -> String {
-    let is_free =
-        |ending: &String| there.iter().all(|path| with_ending(path, ending).symlink_metadata().is_err());
-    let numbered = (2..).map(|number: u32| format!("{ASIDE}-{number}"));
-    std::iter::once(ASIDE.to_owned()).chain(numbered).find(is_free).expect("numbers do not end")
+/// Returns a suffix for moving `conflicts` aside that overwrites no file from an earlier restore.
+fn unused_suffix(conflicts: &BTreeSet<PathBuf>) -> String {
+    let is_free = |suffix: &String| {
+        conflicts.iter().all(|path| append_suffix(path, suffix).symlink_metadata().is_err())
+    };
+    let numbered = (2..).map(|index: u32| format!("{DISPLACED_SUFFIX}-{index}"));
+    std::iter::once(DISPLACED_SUFFIX.to_owned()).chain(numbered).find(is_free).expect("numbers do not end")
 }
 
-/// Files and directories that a restore has made so far.
+/// The files and directories that a restore has created so far.
 #[derive(Default)]
-struct Made {
-    /// The final path of each file. Until all are written, its name ends in [`FRESH`].
+struct CreatedPaths {
+    /// The final path of each file. Until all files are written, its name ends in [`TEMP_SUFFIX`].
     files: Vec<PathBuf>,
     directories: Vec<PathBuf>,
 }
 
-impl Made {
-    /// Deletes these files and directories.
-    fn undo(&self) {
-        self.files.iter().for_each(|path| _ = fs::remove_file(with_ending(path, FRESH)));
+impl CreatedPaths {
+    /// Deletes the temporary files and the new directories.
+    fn remove_all(&self) {
+        self.files.iter().for_each(|path| _ = fs::remove_file(append_suffix(path, TEMP_SUFFIX)));
         self.directories.iter().rev().for_each(|path| _ = fs::remove_dir(path));
     }
 }
@@ -404,10 +451,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::server::backup::save;
+    use crate::server::backup::create_backup;
 
-    /// The files of a server in a directory, and the paths of its steerdns.toml and its backup.
-    fn saved(directory: &Path) -> [PathBuf; 2] {
+    /// Creates a server's files in `directory` and backs them up. Returns the paths of steerdns.toml and the
+    /// backup.
+    fn create_test_backup(directory: &Path) -> [PathBuf; 2] {
         let path = |name: &str| directory.join(name);
         fs::create_dir(path("zones")).unwrap();
         fs::create_dir(path("state")).unwrap();
@@ -416,38 +464,41 @@ mod tests {
         fs::write(path("steerdns.toml"), "listen = [\"127.0.0.1:0\"]\n").unwrap();
         fs::write(path("state/audit.jsonl"), "{\"number\": 1}\n{\"numb").unwrap();
         let (config, backup) = (path("steerdns.toml"), path("backup.tar"));
-        save(&config, Some(&backup), false).unwrap();
+        create_backup(&config, Some(&backup), false).unwrap();
         [config, backup]
     }
 
     #[test]
-    fn a_restore_follows_no_link_below_the_state_directory() {
+    fn restore_does_not_follow_symlinks_in_the_state_directory() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
-        let [config, backup] = saved(directory.path());
+        let [config, backup] = create_test_backup(directory.path());
         fs::create_dir(path("etc")).unwrap();
         fs::write(path("etc/passwd"), "x").unwrap();
-        let restored = || plan(&backup, &config, &[]).unwrap().carry_out(true, &json!({}));
+        let restore = || plan_restore(&backup, &config, &[]).unwrap().execute(true, &json!({}));
         fs::create_dir(path("state/git")).unwrap();
         for name in ["state/keys", "state/git/trees"] {
             symlink(path("etc"), path(name)).unwrap();
-            let told = restored().unwrap_err();
-            assert!(told.contains(name) && told.contains("is a link"), "{told}");
+            let message = restore().unwrap_err();
+            assert!(message.contains(name) && message.contains("is a link"), "{message}");
             assert!(path("etc/passwd").exists());
             fs::remove_file(path(name)).unwrap();
         }
         fs::rename(path("state"), path("elsewhere")).unwrap();
         symlink(path("elsewhere"), path("state")).unwrap();
-        restored().unwrap();
+        restore().unwrap();
     }
 
     #[test]
-    fn a_restore_is_in_the_audit_log_though_the_saved_one_ends_in_half_a_line() {
+    fn restore_is_audited_even_if_the_saved_log_ends_mid_line() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
-        let [config, backup] = saved(directory.path());
-        let entry = json!({ "number": 2 });
-        plan(&backup, &config, &[]).unwrap().carry_out(true, &entry).unwrap();
-        assert_eq!(state::read_audit_entries(&path("state"), 10).unwrap(), [json!({ "number": 1 }), entry]);
+        let [config, backup] = create_test_backup(directory.path());
+        let audit_entry = json!({ "number": 2 });
+        plan_restore(&backup, &config, &[]).unwrap().execute(true, &audit_entry).unwrap();
+        assert_eq!(
+            state::read_audit_entries(&path("state"), 10).unwrap(),
+            [json!({ "number": 1 }), audit_entry]
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Making a backup.
+//! Creates a backup.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -6,136 +6,155 @@ use std::io::{self, Read};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use super::archive::{self, FILE_MAX, Manifest};
+use super::archive::{self, BackupManifest, MAX_FILE_BYTES};
+use super::entry_path::EntryPath;
 use super::last_good;
-use super::owner::Owner;
-use super::place::Place;
-use super::roots::Roots;
+use super::owner::FileOwnership;
+use super::server_dirs::ServerDirs;
 use crate::files::diagnostic::render;
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::io::load::ConfigLoader;
 use crate::io::state;
 use crate::serving::plan::input::{GitCommit, VERSION};
 
-/// Counts of a finished backup.
+/// A summary of a completed backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Saved {
-    /// Files that operators wrote, and GeoIP databases.
-    pub files: usize,
-    /// Files of the state directory.
-    pub state: usize,
-    /// GeoIP databases that steerdns.toml names and the backup lacks.
-    pub databases_left: usize,
-    /// The key of `[https]`, if it or its certificate cannot be read: then the backup lacks both.
-    pub key_left: Option<PathBuf>,
+pub struct BackupSummary {
+    /// The number of configuration files and GeoIP databases.
+    pub config_files: usize,
+    /// The number of files from the state directory.
+    pub state_files: usize,
+    /// The number of GeoIP databases that steerdns.toml references but the backup omits.
+    pub omitted_databases: usize,
+    /// The path of the `[https]` key, if the key or its certificate is unreadable. The backup then omits
+    /// both.
+    pub omitted_tls_key: Option<PathBuf>,
 }
 
-/// The files of a backup that is being made.
-pub(super) struct Collected {
-    pub(super) roots: Roots,
-    pub(super) files: BTreeMap<Place, (Owner, Vec<u8>)>,
+/// Collects the files for a new backup in memory.
+pub(super) struct FileCollector {
+    pub(super) dirs: ServerDirs,
+    pub(super) files: BTreeMap<EntryPath, (FileOwnership, Vec<u8>)>,
 }
 
-/// Saves `config`, the files that it names, and the state directory of its server, which may run meanwhile. The backup is a new file that
-/// only its owner can read, complete or absent; without a path it goes to standard output.
+/// Backs up the steerdns.toml at `config`, the files that it references, and the state directory. The server
+/// may be running.
+///
+/// The backup is written atomically to `output`, a new file that only its owner can read, or to standard
+/// output if `output` is `None`.
 ///
 /// # Errors
-/// A sentence, or all errors of the files: files that no server could start with are not saved.
-pub fn save(config: &Path, to: Option<&Path>, with_databases: bool) -> Result<Saved, String> {
-    if let Some(to) = to.filter(|to| to.symlink_metadata().is_ok()) {
-        return Err(format!("`{}` exists already: a backup needs a new file", to.display()));
+/// A file cannot be read or written, or the configuration is invalid. In that case the message has all
+/// diagnostics.
+pub fn create_backup(
+    config: &Path,
+    output: Option<&Path>,
+    with_databases: bool,
+) -> Result<BackupSummary, String> {
+    if let Some(output) = output.filter(|output| output.symlink_metadata().is_ok()) {
+        return Err(format!("`{}` exists already: a backup needs a new file", output.display()));
     }
-    // A server elsewhere could not start with unusable GeoIP files: the backup gets their last good version, which serves here.
-    let load = ConfigLoader::new(config);
-    let named = load.read_referenced_files_consistent().or_else(|issues| {
-        let again = last_good::with_earlier(load, &issues, |load| load.read_referenced_files_consistent());
-        again.and_then(Result::ok).ok_or(issues)
+    // Another server could not start with unusable GeoIP files, so back up their last good versions, which
+    // this server is using.
+    let loader = ConfigLoader::new(config);
+    let named = loader.read_referenced_files_consistent().or_else(|diagnostics| {
+        let retried = last_good::with_last_good_data(loader, &diagnostics, |loader| {
+            loader.read_referenced_files_consistent()
+        });
+        retried.and_then(Result::ok).ok_or(diagnostics)
     });
-    let named = named.map_err(|issues| {
-        let issues = render::render_diagnostics(&issues, render::DiagnosticFormat::Full);
-        format!("no server could start with these files, so they are not saved:\n{issues}")
+    let named = named.map_err(|diagnostics| {
+        let diagnostics = render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full);
+        format!("no server could start with these files, so they are not saved:\n{diagnostics}")
     })?;
     let server = &named.server;
-    let roots = Roots::new(config, server);
-    let mut all = Collected { roots, files: BTreeMap::new() };
+    let dirs = ServerDirs::new(config, server);
+    let mut collector = FileCollector { dirs, files: BTreeMap::new() };
     let key =
         server.tls_identity().map(|identity| &identity.key).filter(|key| !named.files.contains_key(*key));
-    let key_left = key.cloned();
-    for (path, octets) in named.files {
-        all.take(&path, octets)?;
+    let omitted_tls_key = key.cloned();
+    for (path, bytes) in named.files {
+        collector.add_content(&path, bytes)?;
     }
     let databases = server.geoip.databases.iter().map(|path| &*path.value);
-    let (databases, left) =
+    let (databases, omitted_databases) =
         if with_databases { (databases.collect(), 0) } else { (Vec::new(), databases.count()) };
     for path in databases {
-        if !all.read(path)? {
+        if !collector.add_file(path)? {
             return Err(format!("`{}` is not there", path.display()));
         }
     }
-    if let Some(tree) = all.roots.tree.clone() {
-        // All of it, since a working copy that exists counts as complete.
-        all.read_below(&tree)?;
+    if let Some(tree) = collector.dirs.working_copy.clone() {
+        // Save all of it, because an existing working copy is assumed to be complete.
+        collector.add_directory(&tree)?;
     }
     for name in state::PERSISTENT_FILES {
-        all.read(&server.state.join(name))?;
+        collector.add_file(&server.state.join(name))?;
     }
-    all.read_below(&server.state.join(state::KEYS_DIR))?;
-    // Of the directory of keys, only keys: a restore, or anybody else, may have left other files there.
-    all.files.retain(|place, _| match place {
-        Place::State(name) => !name.starts_with(state::KEYS_DIR) || state::is_key_path(name),
+    collector.add_directory(&server.state.join(state::KEYS_DIR))?;
+    // Save only keys from the key directory. A restore, or anything else, may have left other files there.
+    collector.files.retain(|entry_path, _| match entry_path {
+        EntryPath::StateDir(name) => !name.starts_with(state::KEYS_DIR) || state::is_key_path(name),
         _ => true,
     });
-    let state = all.files.keys().filter(|place| matches!(place, Place::State(_))).count();
-    let saved = Saved { files: all.files.len() - state, state, databases_left: left, key_left };
-    write(all, None, to).map_err(|error| match to {
-        Some(to) => format!("`{}` cannot be written: {error}", to.display()),
+    let state_files =
+        collector.files.keys().filter(|entry_path| matches!(entry_path, EntryPath::StateDir(_))).count();
+    let summary = BackupSummary {
+        config_files: collector.files.len() - state_files,
+        state_files,
+        omitted_databases,
+        omitted_tls_key,
+    };
+    write_backup(collector, None, output).map_err(|error| match output {
+        Some(output) => format!("`{}` cannot be written: {error}", output.display()),
         None => format!("the backup cannot be written: {error}"),
     })?;
-    Ok(saved)
+    Ok(summary)
 }
 
-impl Collected {
-    /// Adds a file with its content.
-    pub(super) fn take(&mut self, path: &Path, octets: Vec<u8>) -> Result<(), String> {
-        let shown = path.display();
-        let place = self.roots.place(path).ok_or_else(|| {
+impl FileCollector {
+    /// Adds the file at `path` with the given content, unless it has already been added.
+    pub(super) fn add_content(&mut self, path: &Path, bytes: Vec<u8>) -> Result<(), String> {
+        let display_path = path.display();
+        let entry_path = self.dirs.entry_path(path).ok_or_else(|| {
             format!(
-                "`{shown}` cannot be saved: a backup holds nothing of git's own, and no control characters"
+                "`{display_path}` cannot be saved: a backup holds nothing of git's own, and no control characters"
             )
         })?;
-        // A file that is gone, and saved in its last good version, gets the owner of steerdns.toml.
-        let about = fs::metadata(path).or_else(|_| fs::metadata(&self.roots.config));
-        let about = about.map_err(|error| format!("`{shown}` cannot be read: {error}"))?;
-        self.files.entry(place).or_insert_with(|| (Owner::of(&about), octets));
+        // A deleted file that is saved in its last good version gets the owner of steerdns.toml.
+        let metadata = fs::metadata(path).or_else(|_| fs::metadata(&self.dirs.config));
+        let metadata = metadata.map_err(|error| format!("`{display_path}` cannot be read: {error}"))?;
+        self.files.entry(entry_path).or_insert_with(|| (FileOwnership::from_metadata(&metadata), bytes));
         Ok(())
     }
 
-    /// Reads and adds a file. `false`: it does not exist.
-    pub(super) fn read(&mut self, path: &Path) -> Result<bool, String> {
-        let mut octets = Vec::new();
-        let read = File::open(path).and_then(|file| file.take(FILE_MAX + 1).read_to_end(&mut octets));
+    /// Reads and adds a file. Returns `false` if it does not exist.
+    pub(super) fn add_file(&mut self, path: &Path) -> Result<bool, String> {
+        let mut bytes = Vec::new();
+        let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
         match read {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(format!("`{}` cannot be read: {error}", path.display())),
-            Ok(read) if read as u64 > FILE_MAX => {
-                Err(format!("`{}` is larger than {} MiB", path.display(), FILE_MAX >> 20))
+            Ok(read) if read as u64 > MAX_FILE_BYTES => {
+                Err(format!("`{}` is larger than {} MiB", path.display(), MAX_FILE_BYTES >> 20))
             }
-            Ok(_) => self.take(path, octets).map(|()| true),
+            Ok(_) => self.add_content(path, bytes).map(|()| true),
         }
     }
 
-    /// Adds all files below a directory.
-    fn read_below(&mut self, directory: &Path) -> Result<(), String> {
-        let found = files_below(directory);
+    /// Adds all files under `directory`, recursively.
+    fn add_directory(&mut self, directory: &Path) -> Result<(), String> {
+        let found = list_files_recursively(directory);
         let found = found.map_err(|error| format!("`{}` cannot be read: {error}", directory.display()))?;
-        found.iter().try_for_each(|path| self.read(path).map(drop))
+        found.iter().try_for_each(|path| self.add_file(path).map(drop))
     }
 }
 
-/// The files below a directory, none if it does not exist. Follows links to files, not to directories.
-fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let (mut found, mut open) = (Vec::new(), vec![directory.to_owned()]);
-    while let Some(directory) = open.pop() {
+/// Lists the files under `directory` recursively, or none if it does not exist. Follows symlinks to files,
+/// but not to directories.
+fn list_files_recursively(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let (mut found, mut pending) = (Vec::new(), vec![directory.to_owned()]);
+    while let Some(directory) = pending.pop() {
         let entries = match fs::read_dir(&directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             entries => entries?,
@@ -144,7 +163,7 @@ fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
             let entry = entry?;
             let path = entry.path();
             if entry.file_type()?.is_dir() {
-                open.push(path);
+                pending.push(path);
             } else if path.is_file() {
                 found.push(path);
             }
@@ -153,19 +172,26 @@ fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Writes the archive to a file that only its owner can read, complete or not at all; or to standard output. `commit`: that of the files.
-pub(super) fn write(all: Collected, commit: Option<&GitCommit>, to: Option<&Path>) -> io::Result<()> {
+/// Writes the archive atomically to `output`, readable only by its owner, or to standard output if `output`
+/// is `None`. `commit` is the git commit of the configuration.
+pub(super) fn write_backup(
+    collector: FileCollector,
+    commit: Option<&GitCommit>,
+    output: Option<&Path>,
+) -> io::Result<()> {
     let now_ms = duration_to_millis(unix_now());
-    let mut manifest = Manifest::new(VERSION, all.roots.config.to_string_lossy().into(), now_ms);
+    let mut manifest = BackupManifest::new(VERSION, collector.dirs.config.to_string_lossy().into(), now_ms);
     manifest.commit = commit.map(Into::into);
     let files: Vec<_> =
-        all.files.into_iter().map(|(place, (owner, octets))| (place, owner, octets)).collect();
-    let Some(to) = to else { return archive::write(manifest, &files, &mut io::stdout().lock()) };
-    let fresh = super::with_ending(to, ".new");
-    let _ = fs::remove_file(&fresh);
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&fresh)?;
-    let written = archive::write(manifest, &files, &mut file)
+        collector.files.into_iter().map(|(entry_path, (owner, bytes))| (entry_path, owner, bytes)).collect();
+    let Some(output) = output else {
+        return archive::write_archive(manifest, &files, &mut io::stdout().lock());
+    };
+    let temp_path = super::append_suffix(output, ".new");
+    let _ = fs::remove_file(&temp_path);
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temp_path)?;
+    let result = archive::write_archive(manifest, &files, &mut file)
         .and_then(|()| file.sync_all())
-        .and_then(|()| fs::rename(&fresh, to));
-    written.inspect_err(|_| _ = fs::remove_file(&fresh))
+        .and_then(|()| fs::rename(&temp_path, output));
+    result.inspect_err(|_| _ = fs::remove_file(&temp_path))
 }

@@ -1,7 +1,7 @@
-//! Reads the histories of the fleet's other servers for a report, page by page, and lets them read this server's.
+//! Fetches peers' histories page by page for a report, and serves this server's history to them.
 //!
 //! ```text
-//! question = JSON of Wanted          reply = JSON of Result<where the next page begins, why there is none> "\n" lines
+//! request = JSON of HistoryPageRequest          reply = JSON of Result<offset of the next page, error message> "\n" lines
 //! ```
 
 use std::path::Path;
@@ -12,59 +12,62 @@ use super::Fleet;
 use crate::insight::history::period::ReportPeriod;
 use crate::io::state::{self, HISTORY_DIR, HistoryPage};
 
-/// The most octets of a page: with its head, it fits into a frame of the mesh.
-const PAGE_MAX: usize = 64 << 10;
+/// The maximum page size. A page and its header fit in one mesh frame.
+const MAX_PAGE_BYTES: usize = 64 << 10;
 
-/// A page of a history that a server asks for.
+/// A peer's request for one page of history.
 #[derive(Serialize, Deserialize)]
-struct Wanted {
+struct HistoryPageRequest {
     period: ReportPeriod,
     from: u64,
 }
 
-/// A page of the history in a state directory.
+/// Reads the page of the local history for `period` that starts at `offset`.
 ///
 /// # Errors
-/// A sentence.
-pub(in crate::server) async fn own_page(
-    state: &Path,
+/// The history cannot be read.
+pub(in crate::server) async fn read_local_page(
+    state_dir: &Path,
     period: ReportPeriod,
-    from: u64,
+    offset: u64,
 ) -> Result<HistoryPage, String> {
-    let directory = state.join(HISTORY_DIR);
-    let read =
-        tokio::task::spawn_blocking(move || state::read_history_page(&directory, period, from, PAGE_MAX));
+    let directory = state_dir.join(HISTORY_DIR);
+    let read = tokio::task::spawn_blocking(move || {
+        state::read_history_page(&directory, period, offset, MAX_PAGE_BYTES)
+    });
     read.await.map_err(|error| error.to_string())?
 }
 
 impl Fleet {
-    /// A page of the history of another server.
+    /// Fetches the page of `server`'s history for `period` that starts at `offset`.
     ///
     /// # Errors
-    /// Why there is none, in a sentence.
-    pub(in crate::server) async fn page_of(
+    /// The call fails, the peer returns an error, or its reply is malformed.
+    pub(in crate::server) async fn fetch_history_page(
         &self,
         server: &str,
         period: ReportPeriod,
-        from: u64,
+        offset: u64,
     ) -> Result<HistoryPage, String> {
-        let question = serde_json::to_vec(&Wanted { period, from }).unwrap_or_default();
-        let reply = self.mesh.call_peer(server, &question).await?;
+        let request = serde_json::to_vec(&HistoryPageRequest { period, from: offset }).unwrap_or_default();
+        let reply = self.mesh.call_peer(server, &request).await?;
         let malformed = || "its reply is malformed".to_owned();
         let (head, lines) =
             str::from_utf8(&reply).ok().and_then(|reply| reply.split_once('\n')).ok_or_else(malformed)?;
         let next = serde_json::from_str::<Result<Option<u64>, String>>(head).map_err(|_| malformed())??;
-        // A reader that goes on from an earlier place would never end.
-        if next.is_some_and(|next| next <= from) {
+        // A next offset that does not advance would make the caller loop forever.
+        if next.is_some_and(|next| next <= offset) {
             return Err(malformed());
         }
         Ok(HistoryPage { lines: lines.into(), next })
     }
 
-    /// The reply to another server's question for a page.
-    pub(super) async fn show_history(&self, question: &[u8]) -> Vec<u8> {
-        let page = match serde_json::from_slice(question) {
-            Ok(Wanted { period, from }) => own_page(&self.shared.state, period, from).await,
+    /// Returns the encoded reply to a peer's request for a history page.
+    pub(super) async fn serve_history(&self, request: &[u8]) -> Vec<u8> {
+        let page = match serde_json::from_slice(request) {
+            Ok(HistoryPageRequest { period, from: offset }) => {
+                read_local_page(&self.shared.state_dir, period, offset).await
+            }
             Err(_) => Err("it does not understand the question".into()),
         };
         let head = serde_json::to_string(&page.as_ref().map(|page| page.next)).unwrap_or_default();

@@ -1,111 +1,122 @@
-//! The keys of signed zones, which all servers of a fleet share, so that a zone has one chain of trust whichever of them answers. They travel
-//! encrypted, as all that servers tell one another.
+//! Shares DNSSEC keys across the fleet, so that a zone has one chain of trust whichever server answers.
+//!
+//! Keys are encrypted in transit, like all fleet traffic.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Fleet;
-use super::views::Own;
+use super::votes::PublishTracker;
 use crate::base::lock::lock_ignore_poison;
 use crate::io::clock::unix_now;
 use crate::io::fleet::gossip::GossipPriority;
 use crate::io::fleet::members::FleetMember;
 use crate::io::state::{self, DnssecKeyBundle};
 
-/// The prefix of the keys of values that hold a zone's key.
-pub(super) const KEYS: &str = "keys/";
-/// How long a server waits for the keys of the others before it makes one.
-const ALONE: Duration = Duration::from_secs(15);
-/// How often a server tries to keep a key of another one: for a day.
-const TRIES: u32 = 1440;
-/// The pause between two tries to keep a key.
-const AGAIN: Duration = Duration::from_secs(60);
+/// The gossip key prefix for DNSSEC keys.
+pub(super) const DNSSEC_KEY_PREFIX: &str = "keys/";
+/// How long a server waits for its peers' keys before it generates one.
+const KEY_GENERATION_DELAY: Duration = Duration::from_secs(15);
+/// How many times a server tries to store a peer's key. This amounts to one day.
+const MAX_STORE_ATTEMPTS: u32 = 1440;
+/// The pause between attempts to store a key.
+const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Fleet {
-    /// Tells the others the keys that changed. Mends damaged ones.
-    pub(super) async fn tell_keys(&self, own: &mut Own) {
-        let state = self.shared.state.clone();
-        let Ok(kept) = tokio::task::spawn_blocking(move || state::read_key_bundles(&state)).await else {
+    /// Publishes the DNSSEC keys that have changed, retracts deleted ones, and repairs corrupt ones.
+    pub(super) async fn publish_dnssec_keys(&self, tracker: &mut PublishTracker) {
+        let state = self.shared.state_dir.clone();
+        let Ok(stored) = tokio::task::spawn_blocking(move || state::read_key_bundles(&state)).await else {
             return;
         };
-        self.take_back(KEYS, |name| kept.iter().any(|key| key.name == name));
-        own.keys.retain(|name, _| kept.iter().any(|key| key.name == *name));
-        for key in kept {
-            if own.keys.get(&key.name) == Some(&key.changed_ms) {
+        self.retract_stale(DNSSEC_KEY_PREFIX, |name| stored.iter().any(|key| key.name == name));
+        tracker.key_versions.retain(|name, _| stored.iter().any(|key| key.name == *name));
+        for key in stored {
+            if tracker.key_versions.get(&key.name) == Some(&key.changed_ms) {
                 continue;
             }
             if key.is_valid() {
                 let value = serde_json::to_string(&key).unwrap_or_default();
-                self.update(&format!("{KEYS}{}", key.name), &value, GossipPriority::Normal);
-                own.keys.insert(key.name.clone(), key.changed_ms);
+                self.publish_if_changed(
+                    &format!("{DNSSEC_KEY_PREFIX}{}", key.name),
+                    &value,
+                    GossipPriority::Normal,
+                );
+                tracker.key_versions.insert(key.name.clone(), key.changed_ms);
             } else {
-                self.mend_key(&key.name).await;
+                self.repair_key(&key.name).await;
             }
         }
     }
 
-    /// Replaces a damaged key by that of another server, if any has told one.
-    async fn mend_key(&self, name: &str) {
-        let told: Vec<(Arc<str>, DnssecKeyBundle)> = {
-            let known = lock_ignore_poison(&self.known);
-            let key = format!("{KEYS}{name}");
-            let of = |(owner, member): (&Arc<str>, &FleetMember)| {
+    /// Replaces a corrupt key with a peer's copy, if any peer has published one.
+    async fn repair_key(&self, name: &str) {
+        let copies: Vec<(Arc<str>, DnssecKeyBundle)> = {
+            let view = lock_ignore_poison(&self.view);
+            let key = format!("{DNSSEC_KEY_PREFIX}{name}");
+            let parse_copy = |(owner, member): (&Arc<str>, &FleetMember)| {
                 Some((Arc::clone(owner), serde_json::from_str(member.raw_value(&key)?).ok()?))
             };
-            known.members.iter().filter_map(of).collect()
+            view.members.iter().filter_map(parse_copy).collect()
         };
-        for (owner, whole) in told {
-            let (state, damaged, writing) =
-                (self.shared.state.clone(), name.to_owned(), Arc::clone(&self.writing_keys));
-            let mend = move || {
-                let _writing = lock_ignore_poison(&writing);
-                state::repair_key(&state, &damaged, &whole)
+        for (owner, copy) in copies {
+            let (state, corrupt_name, write_lock) =
+                (self.shared.state_dir.clone(), name.to_owned(), Arc::clone(&self.key_write_lock));
+            let repair = move || {
+                let _guard = lock_ignore_poison(&write_lock);
+                state::repair_key(&state, &corrupt_name, &copy)
             };
-            // Otherwise it is tried again in a second, and the alert `KeysUnusable` stands.
-            if let Ok(Ok(())) = tokio::task::spawn_blocking(mend).await {
-                let what = format!(
+            // On failure, this is retried in a second, and the `KeysUnusable` alert stays active.
+            if let Ok(Ok(())) = tokio::task::spawn_blocking(repair).await {
+                let message = format!(
                     "key {name} was damaged: that of {owner} serves in its place, and the damaged files are kept as {name}.*.unusable"
                 );
-                tracing::error!("{what}");
-                return self.shared.stats.lose(&format!("{KEYS}{name}"), &what, unix_now());
+                tracing::error!("{message}");
+                return self.shared.stats.record_corrupt_file(
+                    &format!("{DNSSEC_KEY_PREFIX}{name}"),
+                    &message,
+                    unix_now(),
+                );
             }
         }
     }
 
-    /// Takes a key of another server.
-    pub(super) fn take_key(&self, owner: &Arc<str>, value: &str) {
-        let (state, owner) = (self.shared.state.clone(), Arc::clone(owner));
+    /// Stores a DNSSEC key published by the peer `owner`, retrying in the background if the write fails.
+    pub(super) fn store_peer_key(&self, owner: &Arc<str>, value: &str) {
+        let (state, owner) = (self.shared.state_dir.clone(), Arc::clone(owner));
         let Ok(key) = serde_json::from_str::<DnssecKeyBundle>(value) else { return };
-        let writing = Arc::clone(&self.writing_keys);
+        let write_lock = Arc::clone(&self.key_write_lock);
         tokio::spawn(async move {
             let key = Arc::new(key);
-            // The others tell a key once. A disk that was full takes it later; a newer version that came since stays.
-            for attempt in 0..TRIES {
-                let (state, writing, key) = (state.clone(), Arc::clone(&writing), Arc::clone(&key));
+            // Peers publish a key only once, so retry in case the disk was full. A newer version that arrives
+            // in the meantime is preserved.
+            for attempt in 0..MAX_STORE_ATTEMPTS {
+                let (state, write_lock, key) = (state.clone(), Arc::clone(&write_lock), Arc::clone(&key));
                 let (name, owner) = (key.name.clone(), &owner);
-                let take = move || {
-                    // Of two versions of a key the newer one must be written last.
-                    let _writing = lock_ignore_poison(&writing);
+                let store = move || {
+                    // Of two versions of a key, the newer one must be written last.
+                    let _guard = lock_ignore_poison(&write_lock);
                     state::import_key_if_newer(&state, &key)
                 };
-                match tokio::task::spawn_blocking(take).await {
-                    Ok(Err(what)) if attempt == 0 => {
-                        tracing::error!("key {name} of {owner} is not kept: {what}")
+                match tokio::task::spawn_blocking(store).await {
+                    Ok(Err(message)) if attempt == 0 => {
+                        tracing::error!("key {name} of {owner} is not kept: {message}")
                     }
                     Ok(Err(_)) => {}
                     Ok(Ok(true)) => return tracing::info!("key {name} comes from {owner}"),
                     Ok(Ok(false)) | Err(_) => return,
                 }
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(STORE_RETRY_INTERVAL).await;
             }
         });
     }
 
-    /// Whether this server may make the first key of a zone: it must be the first by name of all servers that it knows,
-    /// silent ones included, and the others must have had [`ALONE`] to tell their keys.
-    pub(in crate::server) fn makes_keys(&self) -> bool {
-        let known = lock_ignore_poison(&self.known);
-        let is_first = known.members.iter().all(|(name, _)| *self.signer.name < **name);
-        is_first && self.began.elapsed() > ALONE
+    /// Returns whether this server may generate a zone's first key. Its name must sort first among all known
+    /// servers, including unreachable ones, and peers must have had [`KEY_GENERATION_DELAY`] to publish their
+    /// keys.
+    pub(in crate::server) fn may_generate_keys(&self) -> bool {
+        let view = lock_ignore_poison(&self.view);
+        let is_first = view.members.iter().all(|(name, _)| *self.signer.name < **name);
+        is_first && self.started_at.elapsed() > KEY_GENERATION_DELAY
     }
 }

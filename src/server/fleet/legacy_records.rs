@@ -1,11 +1,14 @@
-//! Exchanges written records with servers that run a legacy release, by their protocol: whole RRsets, where the last writer wins. Once no
-//! fleet has such servers, this file can go.
+//! Replicates dynamic records with servers that run a legacy release, using their protocol: whole RRsets,
+//! last writer wins.
+//!
+//! This file can be deleted once no fleet has such servers.
 //!
 //! ```text
-//! request = "records" JSON of Head "\n" legacy lines          reply = JSON of Taken
+//! request = "records" JSON of LegacyRequestHeader "\n" legacy lines          reply = JSON of LegacyReply
 //! ```
 //!
-//! New writes go at once, since a client waits for them. A server that has restarted, or whose digest stays different, gets all RRsets.
+//! New writes are sent immediately, because a client is waiting. A server that has restarted, or whose digest
+//! stays different, is sent all RRsets.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,7 +16,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::Fleet;
-use super::records::Peer;
+use super::records::ReplicationPeer;
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::journal_entry::{encode_legacy, parse_legacy};
 use crate::dns::dynamic::rrset_write::RrsetWrite;
@@ -21,117 +24,136 @@ use crate::dns::dynamic::sync::PAGE_BYTES;
 use crate::io::clock::{duration_to_millis, unix_now};
 
 /// The first bytes of a request.
-pub(super) const REQUEST: &str = "records";
-/// The most writes that a stream takes from the journal at a time.
-const WRITES_MAX: usize = 256;
-/// How long two journals may differ without a change before one is sent again; twice as long after each attempt, up to the second.
-const MEND_AFTER: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(3600)];
+pub(super) const REQUEST_PREFIX: &str = "records";
+/// The maximum number of writes that a stream reads from the journal at a time.
+const MAX_PAGE_WRITES: usize = 256;
+/// The initial and maximum time that two journals may differ without changing before ours is resent. The
+/// delay doubles after each attempt.
+const RESYNC_BACKOFF: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(3600)];
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
-struct Head {
-    /// The sender's clock, in milliseconds since 1970, by which its proofs expire.
+struct LegacyRequestHeader {
+    /// The sender's clock, in Unix milliseconds. Its ACME challenges expire relative to this.
     now_ms: u64,
     /// The digest of the sender's journal.
     digest: u64,
-    /// The life of the receiver in which it has got all of the sender's journal, if it has.
-    whole_in: Option<u64>,
-    /// Whether the sender knows the current protocol, and has missed that the receiver was upgraded.
+    /// The receiver's run ID, if it has received the sender's entire journal during that run.
+    #[serde(rename = "whole_in")]
+    synced_run_id: Option<u64>,
+    /// Whether the sender supports the current protocol, but has not noticed that the receiver was upgraded.
     #[serde(default)]
     is_upgraded: bool,
 }
 
-/// The reply to writes.
+/// The reply to a batch of writes.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-struct Taken {
-    /// Another number after each start of the server.
-    life: u64,
+struct LegacyReply {
+    /// Changes each time the server starts.
+    #[serde(rename = "life")]
+    run_id: u64,
     /// The digest of the server's journal.
     digest: u64,
     /// Whether the writes are on the server's disk. They are in effect either way.
-    is_kept: bool,
+    #[serde(rename = "is_kept")]
+    is_durable: bool,
 }
 
-/// How much of this server's journal another server has.
+/// How much of this server's journal a legacy peer has.
 #[derive(Debug, Default)]
-struct Progress {
-    /// The other server's life; `None`: it has not replied yet.
-    life: Option<u64>,
-    /// The number of the last write that it has in that life.
-    number: u64,
-    /// The two digests while they differ although all is sent, and since when.
-    apart: Option<([u64; 2], Instant)>,
-    /// How often the journal was sent again since the digests were last the same.
+struct LegacyProgress {
+    /// The peer's run ID, or `None` if it has not replied yet.
+    run_id: Option<u64>,
+    /// The sequence number of the last write that the peer received in that run.
+    last_sequence: u64,
+    /// Both digests, if they differ even though everything was sent, and since when.
+    divergence: Option<([u64; 2], Instant)>,
+    /// How many times the journal has been resent since the digests last matched.
     attempts: u32,
 }
 
-impl Progress {
-    /// Takes the reply to the writes up to the number `sent`, of a journal with this head and digest.
-    fn note(&mut self, taken: &Taken, sent: Option<u64>, (head, digest): (u64, u64), now: Instant) {
-        let is_anew = self.life.replace(taken.life) != Some(taken.life);
-        let digests = [digest, taken.digest];
-        let since = self.apart.take().filter(|(last, _)| *last == digests).map_or(now, |(_, since)| since);
-        let patience = MEND_AFTER[0].saturating_mul(1 << self.attempts.min(16)).min(MEND_AFTER[1]);
+impl LegacyProgress {
+    /// Updates the progress from the peer's `reply` to the writes up to sequence number `sent`. `head` and
+    /// `digest` describe the local journal.
+    fn record_reply(
+        &mut self,
+        reply: &LegacyReply,
+        sent: Option<u64>,
+        (head, digest): (u64, u64),
+        now: Instant,
+    ) {
+        let has_restarted = self.run_id.replace(reply.run_id) != Some(reply.run_id);
+        let digests = [digest, reply.digest];
+        let since =
+            self.divergence.take().filter(|(last, _)| *last == digests).map_or(now, |(_, since)| since);
+        let backoff = RESYNC_BACKOFF[0].saturating_mul(1 << self.attempts.min(16)).min(RESYNC_BACKOFF[1]);
         match sent {
-            _ if taken.digest == digest => (self.number, self.attempts) = (head, 0),
-            _ if is_anew => self.number = 0,
-            Some(sent) => self.number = sent,
-            None if now >= since + patience => (self.number, self.attempts) = (0, self.attempts + 1),
-            None => self.apart = Some((digests, since)),
+            _ if reply.digest == digest => (self.last_sequence, self.attempts) = (head, 0),
+            _ if has_restarted => self.last_sequence = 0,
+            Some(sent) => self.last_sequence = sent,
+            None if now >= since + backoff => (self.last_sequence, self.attempts) = (0, self.attempts + 1),
+            None => self.divergence = Some((digests, since)),
         }
     }
 }
 
-/// The state of the stream to one server.
+/// The state of the replication stream to one legacy peer.
 #[derive(Debug, Default)]
 pub(super) struct LegacyStream {
-    progress: Progress,
-    whole_in: Option<u64>,
+    progress: LegacyProgress,
+    synced_run_id: Option<u64>,
     is_behind: bool,
     /// Whether the next request should follow without a pause.
     pub(super) has_more: bool,
 }
 
 impl Fleet {
-    /// Sends new writes and the next page of the journal. Returns whether the peer's disk has them; `None` if the request failed.
+    /// Sends `new_writes` and the next page of the journal. Returns whether the peer has them on disk, or
+    /// `None` if the request failed.
     pub(super) async fn send_legacy(
         &self,
-        peer: &Peer,
+        peer: &ReplicationPeer,
         stream: &mut LegacyStream,
-        fresh: Vec<Arc<RrsetWrite>>,
+        new_writes: Vec<Arc<RrsetWrite>>,
     ) -> Option<bool> {
         let was_behind = std::mem::take(&mut stream.is_behind);
         stream.has_more = false;
         let (revision, digest, page) = {
-            let mut journal = lock_ignore_poison(&self.shared.scribe.journal);
+            let mut journal = lock_ignore_poison(&self.shared.committer.journal);
             let page = if was_behind {
-                whole_changes(journal.changed_since(stream.progress.number))
+                next_page(journal.changed_since(stream.progress.last_sequence))
             } else {
                 Vec::new()
             };
             (journal.revision(), journal.legacy_digest(), page)
         };
         let writes: Vec<Arc<RrsetWrite>> =
-            page.iter().map(|(_, write)| Arc::clone(write)).chain(fresh).collect();
-        let head = Head { now_ms: 0, digest, whole_in: stream.whole_in, is_upgraded: true };
-        let taken = self.send_writes(&peer.name, head, &writes).await?;
-        peer.note_legacy(taken.digest, taken.digest == digest);
+            page.iter().map(|(_, write)| Arc::clone(write)).chain(new_writes).collect();
+        let header =
+            LegacyRequestHeader { now_ms: 0, digest, synced_run_id: stream.synced_run_id, is_upgraded: true };
+        let reply = self.send_writes(&peer.name, header, &writes).await?;
+        peer.record_legacy_digest(reply.digest, reply.digest == digest);
         let progress = &mut stream.progress;
-        progress.note(&taken, page.last().map(|(last, _)| *last), (revision, digest), Instant::now());
-        let next = lock_ignore_poison(&self.shared.scribe.journal)
-            .changed_since(progress.number)
+        progress.record_reply(&reply, page.last().map(|(last, _)| *last), (revision, digest), Instant::now());
+        let next = lock_ignore_poison(&self.shared.committer.journal)
+            .changed_since(progress.last_sequence)
             .next()
             .map(|(next, _)| next);
         stream.is_behind = next.is_some_and(|next| next <= revision);
-        stream.has_more = stream.is_behind || stream.whole_in != progress.life;
+        stream.has_more = stream.is_behind || stream.synced_run_id != progress.run_id;
         if !stream.is_behind {
-            stream.whole_in = progress.life;
+            stream.synced_run_id = progress.run_id;
         }
-        Some(taken.is_kept)
+        Some(reply.is_durable)
     }
 
-    /// Sends writes to a server in as few requests as they need, and returns its last reply. `None`: it cannot be reached, or runs an
-    /// earlier release.
-    async fn send_writes(&self, to: &str, head: Head, writes: &[Arc<RrsetWrite>]) -> Option<Taken> {
+    /// Sends writes to a peer in as few requests as possible, and returns its last reply. Returns `None` if
+    /// the peer is unreachable or runs an even older release.
+    async fn send_writes(
+        &self,
+        peer_name: &str,
+        header: LegacyRequestHeader,
+        writes: &[Arc<RrsetWrite>],
+    ) -> Option<LegacyReply> {
         let mut pages = vec![String::new()];
         for line in encode_legacy(writes, PAGE_BYTES) {
             match pages.last_mut() {
@@ -139,45 +161,64 @@ impl Fleet {
                 _ => pages.push(line),
             }
         }
-        let mut last: Option<Taken> = None;
+        let mut last: Option<LegacyReply> = None;
         for page in pages {
-            let head =
-                serde_json::to_string(&Head { now_ms: duration_to_millis(unix_now()), ..head }).ok()?;
-            let reply = self.mesh.call_peer(to, format!("{REQUEST}{head}\n{page}").as_bytes()).await.ok()?;
-            let taken: Taken = serde_json::from_slice(&reply).ok()?;
-            last = Some(Taken { is_kept: taken.is_kept && last.is_none_or(|last| last.is_kept), ..taken });
+            let header = serde_json::to_string(&LegacyRequestHeader {
+                now_ms: duration_to_millis(unix_now()),
+                ..header
+            })
+            .ok()?;
+            let reply = self
+                .mesh
+                .call_peer(peer_name, format!("{REQUEST_PREFIX}{header}\n{page}").as_bytes())
+                .await
+                .ok()?;
+            let parsed: LegacyReply = serde_json::from_slice(&reply).ok()?;
+            last = Some(LegacyReply {
+                is_durable: parsed.is_durable && last.is_none_or(|last| last.is_durable),
+                ..parsed
+            });
         }
         last
     }
 
-    /// Imports the writes of a request, and returns the reply; `None` if the request is rejected, or this server is shutting down.
-    pub(super) async fn serve_legacy(&self, peer: &Peer, request: &[u8]) -> Option<Vec<u8>> {
+    /// Imports the writes in a legacy request, and returns the reply. Returns `None` if the request is
+    /// rejected or this server is shutting down.
+    pub(super) async fn serve_legacy(&self, peer: &ReplicationPeer, request: &[u8]) -> Option<Vec<u8>> {
         let mut lines = request.split_inclusive(|byte| *byte == b'\n');
-        let head = serde_json::from_slice(lines.next()?).ok().filter(|head: &Head| !head.is_upgraded)?;
+        let header = serde_json::from_slice(lines.next()?)
+            .ok()
+            .filter(|header: &LegacyRequestHeader| !header.is_upgraded)?;
         let mut writes: Vec<RrsetWrite> = lines.filter_map(parse_legacy).flatten().collect();
-        writes.iter_mut().for_each(|write| write.convert_lease(head.now_ms, duration_to_millis(unix_now())));
-        let scribe = &self.shared.scribe;
-        let mut is_kept = true;
+        writes
+            .iter_mut()
+            .for_each(|write| write.convert_lease(header.now_ms, duration_to_millis(unix_now())));
+        let committer = &self.shared.committer;
+        let mut is_durable = true;
         if !writes.is_empty() {
-            peer.note_progress();
-            let made = scribe.import(writes).await?;
-            is_kept = made.is_kept;
-            tokio::spawn(scribe.clone().tell_heard(made.changed));
+            peer.record_progress();
+            let committed = committer.commit_legacy(writes).await?;
+            is_durable = committed.is_durable;
+            tokio::spawn(committer.clone().audit_remote_changes(committed.changed));
         }
-        let digest = lock_ignore_poison(&scribe.journal).legacy_digest();
-        peer.note_legacy(head.digest, head.digest == digest || head.whole_in == Some(self.life));
-        serde_json::to_vec(&Taken { life: self.life, digest, is_kept }).ok()
+        let digest = lock_ignore_poison(&committer.journal).legacy_digest();
+        peer.record_legacy_digest(
+            header.digest,
+            header.digest == digest || header.synced_run_id == Some(self.run_id),
+        );
+        serde_json::to_vec(&LegacyReply { run_id: self.run_id, digest, is_durable }).ok()
     }
 }
 
-/// The first writes of the journal's rest, up to the end of a change, so that the other server takes each change at once.
-fn whole_changes<'j>(rest: impl Iterator<Item = (u64, &'j Arc<RrsetWrite>)>) -> Vec<(u64, Arc<RrsetWrite>)> {
+/// Returns the next page of `remaining`. The page ends on a change boundary, so that the peer applies each
+/// change atomically.
+fn next_page<'j>(remaining: impl Iterator<Item = (u64, &'j Arc<RrsetWrite>)>) -> Vec<(u64, Arc<RrsetWrite>)> {
     let mut page: Vec<(u64, Arc<RrsetWrite>)> = Vec::new();
-    for (number, write) in rest {
-        if page.len() >= WRITES_MAX && page.last().is_some_and(|(_, last)| last.author != write.author) {
+    for (sequence, write) in remaining {
+        if page.len() >= MAX_PAGE_WRITES && page.last().is_some_and(|(_, last)| last.author != write.author) {
             break;
         }
-        page.push((number, Arc::clone(write)));
+        page.push((sequence, Arc::clone(write)));
     }
     page
 }
@@ -187,17 +228,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_journal_that_stays_another_one_gets_all_again_ever_more_seldom() {
-        let (start, mut progress) = (Instant::now(), Progress::default());
-        let taken = Taken { life: 1, digest: 7, is_kept: true };
-        let mut again = Vec::new();
+    fn diverged_journal_is_resent_with_exponential_backoff() {
+        let (start, mut progress) = (Instant::now(), LegacyProgress::default());
+        let reply = LegacyReply { run_id: 1, digest: 7, is_durable: true };
+        let mut resent_at = Vec::new();
         for second in 0..100 {
-            let sent = (progress.life.is_some() && progress.number == 0).then_some(5);
-            progress.note(&taken, sent, (5, 8), start + Duration::from_secs(second));
-            again.extend((progress.number == 0).then_some(second));
+            let sent = (progress.run_id.is_some() && progress.last_sequence == 0).then_some(5);
+            progress.record_reply(&reply, sent, (5, 8), start + Duration::from_secs(second));
+            resent_at.extend((progress.last_sequence == 0).then_some(second));
         }
-        assert_eq!(again, [0, 12, 34, 76]);
-        progress.note(&Taken { digest: 8, ..taken }, None, (9, 8), start + Duration::from_secs(100));
-        assert_eq!((progress.number, progress.attempts), (9, 0));
+        assert_eq!(resent_at, [0, 12, 34, 76]);
+        progress.record_reply(
+            &LegacyReply { digest: 8, ..reply },
+            None,
+            (9, 8),
+            start + Duration::from_secs(100),
+        );
+        assert_eq!((progress.last_sequence, progress.attempts), (9, 0));
     }
 }

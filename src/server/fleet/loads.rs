@@ -1,4 +1,5 @@
-//! The loads of nodes, which the servers of a fleet tell one another: a node reports to one of them, and probes may be shared.
+//! Shares node loads across the fleet, because a node reports to only one server, and probing may be shared
+//! between servers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,53 +10,60 @@ use crate::health::quality::ReportedLoad;
 use crate::health::quorum::PROBERS_PER_REGION;
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::io::fleet::gossip::GossipPriority;
-use crate::server::balancing::senses;
+use crate::server::traffic::balancer::lock_quality;
 use crate::steering::balance::input::UTILIZATION_MAX;
 
-/// The prefix of the keys of loads.
-pub(super) const LOAD: &str = "load/";
-/// The loads that probes read are told anew after this time, or once they have changed by more than [`LOAD_STEP`].
-const LOAD_EVERY: Duration = Duration::from_secs(10);
-/// A load that changes by more than this is told before [`LOAD_EVERY`] has passed.
-const LOAD_STEP: f64 = 0.03;
+/// The gossip key prefix for node loads.
+pub(super) const LOAD_PREFIX: &str = "load/";
+/// How often a probed load is republished if it has not changed by more than [`LOAD_CHANGE_THRESHOLD`].
+const LOAD_PUBLISH_INTERVAL: Duration = Duration::from_secs(10);
+/// A load that changes by more than this is published before [`LOAD_PUBLISH_INTERVAL`] has passed.
+const LOAD_CHANGE_THRESHOLD: f64 = 0.03;
 
 impl Fleet {
-    /// Tells the others the load that a node reported here.
-    pub(in crate::server) fn tell_load(&self, cluster: &str, node: &str, used: f64) {
+    /// Publishes a node's load. `used` is the fraction of its capacity in use.
+    pub(in crate::server) fn publish_load(&self, cluster: &str, node: &str, used: f64) {
         let value = format!("{used} {}", unix_now().as_millis());
-        self.write(&format!("{LOAD}{cluster}/{node}"), &value, GossipPriority::Normal);
+        self.publish(&format!("{LOAD_PREFIX}{cluster}/{node}"), &value, GossipPriority::Normal);
     }
 
-    /// Tells the others the loads that probes read here, where servers of one region share the probes.
-    pub(in crate::server) fn tell_read(&self, loads: &[ReportedLoad], now: Instant) {
-        let mut fresh = Vec::new();
+    /// Publishes the loads that this server's probes read, if the servers of its region share the probing.
+    pub(in crate::server) fn publish_probed_loads(&self, loads: &[ReportedLoad], now: Instant) {
+        let mut changed = Vec::new();
         {
-            let mut known = lock_ignore_poison(&self.known);
-            if known.council.region_probers.len() <= PROBERS_PER_REGION {
+            let mut view = lock_ignore_poison(&self.view);
+            if view.quorum.region_probers.len() <= PROBERS_PER_REGION {
                 return;
             }
             for load in loads {
                 let key = (Arc::clone(&load.cluster), Arc::clone(&load.node));
-                let (used, at) = known.loads.entry(key).or_insert((f64::INFINITY, now));
-                let age = now.saturating_duration_since(*at);
-                if (load.used - *used).abs() > LOAD_STEP || age >= LOAD_EVERY {
-                    (*used, *at) = (load.used, now);
-                    fresh.push(load);
+                let (used, published_at) = view.published_loads.entry(key).or_insert((f64::INFINITY, now));
+                let age = now.saturating_duration_since(*published_at);
+                if (load.used - *used).abs() > LOAD_CHANGE_THRESHOLD || age >= LOAD_PUBLISH_INTERVAL {
+                    (*used, *published_at) = (load.used, now);
+                    changed.push(load);
                 }
             }
         }
-        fresh.into_iter().for_each(|load| self.tell_load(&load.cluster, &load.node, load.used));
+        changed.into_iter().for_each(|load| self.publish_load(&load.cluster, &load.node, load.used));
     }
 
-    /// Takes the load of a node from another server; `None`: the value is malformed.
-    pub(super) fn take_load(&self, owner: &str, node: &str, value: &str, now: Instant) -> Option<()> {
-        let ((cluster, node), (used, at_ms)) = (node.split_once('/')?, value.split_once(' ')?);
-        let (used, at_ms): (f64, u64) = (used.parse().ok()?, at_ms.parse().ok()?);
-        let ahead_ms = lock_ignore_poison(&self.known).members.get(owner)?.clock_offset_ms;
-        let age_ms = duration_to_millis(unix_now()).saturating_add_signed(ahead_ms).saturating_sub(at_ms);
-        let at = now.checked_sub(Duration::from_millis(age_ms))?;
+    /// Records a node's load as published by the peer `owner`. `node` is `cluster/node`. Returns `None` if
+    /// the value is malformed.
+    pub(super) fn receive_load(&self, owner: &str, node: &str, value: &str, now: Instant) -> Option<()> {
+        let ((cluster, node), (used, reported_ms)) = (node.split_once('/')?, value.split_once(' ')?);
+        let (used, reported_ms): (f64, u64) = (used.parse().ok()?, reported_ms.parse().ok()?);
+        let clock_offset_ms = lock_ignore_poison(&self.view).members.get(owner)?.clock_offset_ms;
+        let age_ms =
+            duration_to_millis(unix_now()).saturating_add_signed(clock_offset_ms).saturating_sub(reported_ms);
+        let reported_at = now.checked_sub(Duration::from_millis(age_ms))?;
         if (0.0..=UTILIZATION_MAX).contains(&used) {
-            senses(&self.shared.senses).record_pushed_load(cluster.into(), node.into(), used, at);
+            lock_quality(&self.shared.quality).record_pushed_load(
+                cluster.into(),
+                node.into(),
+                used,
+                reported_at,
+            );
         }
         Some(())
     }

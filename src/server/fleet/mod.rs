@@ -1,31 +1,37 @@
-//! The fleet: connects this server with the other nameservers of its zones.
+//! Connects this server to the other nameservers of its fleet.
 //!
 //! ```text
-//! Live --votes (views)--> gossip --> the others         gossip --votes--> Council --Request::Council--> publishing
-//! an operator's change, once in force --Word (said)--> gossip --> the others' publishing, disks, audit logs (heard)
-//! facts    what each server serves, for /status, metrics and alerts    once    which server sends an alert
-//! keys     those of signed zones                                       loads   how much of its capacity each node uses
-//! histories   those of the others, fetched for a report                     records what machines wrote, by pushes and pulls
+//! SnapshotCell --votes--> gossip --> peers          gossip --peers' votes--> quorum --request--> publisher
+//! operator command, once applied --outbound--> gossip --inbound--> peers' publishers, disks and audit logs
 //! ```
 //!
-//! Without `[fleet]` none of this runs. Without credentials it waits
-//! until `steerdns fleet init` or `join` has written them.
-#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+//! | module | purpose |
+//! | --- | --- |
+//! | `consistency` | what each server serves, for `/status`, metrics and alerts |
+//! | `dedup` | which server sends an alert |
+//! | `keys` | DNSSEC keys |
+//! | `loads` | how much of its capacity each node uses |
+//! | `histories` | peers' histories, fetched for a report |
+//! | `records` | replication of dynamic records by push and pull |
+//!
+//! None of this runs without `[fleet]`. Without credentials, the server waits until `steerdns fleet init` or
+//! `join` has written them.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
-mod earlier;
-mod facts;
-mod heard;
+mod consistency;
+pub(super) mod dedup;
 pub(super) mod histories;
+mod inbound;
+mod join_state;
 mod keys;
+mod legacy_notifications;
 mod legacy_records;
 mod loads;
-pub(super) mod once;
-mod outside;
+mod notification_log;
+mod outbound;
+mod published_keys;
 mod records;
-mod said;
-mod sent;
-mod told;
-mod views;
+mod votes;
 
 use std::collections::HashMap;
 use std::io;
@@ -36,10 +42,10 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
-pub(super) use self::outside::Joined;
-use self::outside::{Trouble, Troubles};
-use super::requests::Request;
-use super::shared::Shared;
+pub(super) use self::join_state::FleetHandle;
+use self::join_state::{FleetFault, FleetFaults};
+use super::context::ServerContext;
+use super::publishing::requests::PublisherRequest;
 use crate::base::lock::lock_ignore_poison;
 use crate::files::server::fleet as files;
 use crate::health::quorum::Quorum;
@@ -52,44 +58,43 @@ use crate::io::fleet::members::{CERTIFICATE_KEY, HEARTBEAT_KEY, MemberTable, sig
 use crate::io::fleet::mesh::{FleetMesh, PeerMessage};
 use crate::io::state;
 
-/// How often changes of this server's verdicts are looked for.
-const LOOK: Duration = Duration::from_millis(100);
-/// How often a server says that it lives.
-const PULSE_EVERY: Duration = Duration::from_secs(1);
-/// How often the state directory gets what the next life of this server must know: see
-/// [`state::StoredFleetState`].
-const KEPT_EVERY: Duration = Duration::from_secs(60);
-/// How often certificates are looked at.
-const RENEW_EVERY: Duration = Duration::from_secs(3600);
-/// How often missing credentials, or a busy port, are looked at again.
-const AGAIN: Duration = Duration::from_secs(2);
-/// The prefix of keys under which the authority's server writes renewed certificates.
-const RENEWED: &str = "renewed/";
+/// How often to check this server's verdicts for changes.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a server sends a heartbeat.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// How often to persist the fleet state that the next run needs. See [`state::StoredFleetState`].
+const PERSIST_INTERVAL: Duration = Duration::from_secs(60);
+/// How often to check whether certificates need renewal.
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
+/// How often to retry when credentials are missing or the port is in use.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The gossip key prefix under which the server with the CA key publishes renewed certificates.
+const RENEWED_CERT_PREFIX: &str = "renewed/";
 
-/// This server in its fleet.
+/// This server's running membership in its fleet.
 pub(super) struct Fleet {
-    shared: Shared,
+    shared: ServerContext,
     settings: files::FleetConfig,
-    /// How often new commits are fetched; zero without a repository.
-    fetched_every: Duration,
+    /// The git fetch interval, or zero without a repository.
+    fetch_interval: Duration,
     credentials: Mutex<Arc<FleetCredentials>>,
     signer: FleetSigner,
     gossip: GossipHandle,
     mesh: Arc<FleetMesh>,
-    known: Mutex<Known>,
-    /// Held while an operator's change (a [`SignedCommand`](crate::io::fleet::commands::SignedCommand)), made
-    /// here or at another server, comes into force and is noted in the [`CommandStore`]: one change at a
-    /// time.
-    turn: tokio::sync::Mutex<()>,
-    /// Held while a key of another server is written.
-    writing_keys: Arc<Mutex<()>>,
-    /// Signals that values of other servers came, to whoever waits until all of them have an operator's change.
-    news: watch::Sender<()>,
-    troubles: Arc<Troubles>,
-    replication: records::Replication,
-    /// Tells this life of the server from its others.
-    life: u64,
-    began: Instant,
+    view: Mutex<FleetView>,
+    /// Serializes operator commands. Held while a local or remote
+    /// [`SignedCommand`](crate::io::fleet::commands::SignedCommand) is applied and recorded in the
+    /// [`CommandStore`].
+    command_lock: tokio::sync::Mutex<()>,
+    /// Held while a peer's DNSSEC key is written to disk.
+    key_write_lock: Arc<Mutex<()>>,
+    /// Signals that values have arrived from peers. Wakes tasks that wait for a command to propagate.
+    gossip_received: watch::Sender<()>,
+    faults: Arc<FleetFaults>,
+    replication: records::ReplicationState,
+    /// Distinguishes this run of the server from its other runs.
+    run_id: u64,
+    started_at: Instant,
 }
 
 impl std::fmt::Debug for Fleet {
@@ -98,199 +103,212 @@ impl std::fmt::Debug for Fleet {
     }
 }
 
-/// What this server knows of the other servers of its fleet, and what it has told them.
+/// This server's view of its fleet, and what it has published to its peers.
 #[derive(Default)]
-struct Known {
+struct FleetView {
     members: MemberTable,
-    book: CommandStore,
-    /// The greatest stamp of any value that this server wrote.
+    commands: CommandStore,
+    /// The highest timestamp of any value that this server has published.
     clock: u64,
-    council: Arc<Quorum>,
+    quorum: Arc<Quorum>,
     /// What this server serves.
-    own: MemberSummary,
-    /// The values that this server wrote for the others, to write each again only once it has changed.
-    told: told::Told,
-    /// The loads that this server last told, and when.
-    loads: HashMap<(Arc<str>, Arc<str>), (f64, Instant)>,
-    /// Since when the servers of the fleet differ in their `files`, `databases` or `verdicts`.
-    differ: HashMap<&'static str, Instant>,
-    /// The servers whose dynamic records differ from this one's: the digest of theirs, and since when they have had it.
+    local_summary: MemberSummary,
+    /// The values that this server has published, so that each is republished only when it changes.
+    published: published_keys::PublishedValues,
+    /// The load that this server last published for each cluster and node, and when.
+    published_loads: HashMap<(Arc<str>, Arc<str>), (f64, Instant)>,
+    /// Since when the fleet's servers have differed in `files`, `databases` or `verdicts`.
+    diverged_since: HashMap<&'static str, Instant>,
+    /// The peers whose dynamic records differ from ours, each with its digest and the time that digest was
+    /// first seen.
     stale_records: HashMap<Arc<str>, (String, Instant)>,
 }
 
-/// Joins the fleet, and stays in it until the server ends.
-/// `fetched_every` tells how often new commits are fetched; zero without a repository.
-pub(super) async fn run(
-    shared: Shared,
-    joined: Joined,
+/// Joins the fleet, retrying until credentials are available, and participates until the server shuts down.
+/// `fetch_interval` is the git fetch interval, or zero without a repository.
+pub(super) async fn run_fleet(
+    shared: ServerContext,
+    handle: FleetHandle,
     settings: files::FleetConfig,
-    fetched_every: Duration,
+    fetch_interval: Duration,
 ) {
-    let mut ended = shared.ended.clone();
+    let mut shutdown = shared.shutdown.clone();
     let fleet = async {
-        let entry = loop {
-            match enter(&shared.state, &settings) {
-                Ok(entry) => break entry,
-                Err(what) => joined.troubles.begin(Trouble::Outside, &settings.name, &what),
+        let context = loop {
+            match prepare_join(&shared.state_dir, &settings) {
+                Ok(context) => break context,
+                Err(reason) => handle.faults.raise(FleetFault::NotJoined, &settings.name, &reason),
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         };
-        live(shared, settings, fetched_every, entry, &joined).await;
+        run_event_loop(shared, settings, fetch_interval, context, &handle).await;
     };
     tokio::select! {
         () = fleet => {}
-        _ = ended.wait_for(|ended| *ended) => {}
+        _ = shutdown.wait_for(|shutdown| *shutdown) => {}
     }
 }
 
-/// What a server with usable credentials enters its fleet with.
-struct Entry {
+/// What a server needs to join its fleet, built from valid credentials.
+struct JoinContext {
     credentials: Arc<FleetCredentials>,
     signer: FleetSigner,
     mesh: Arc<FleetMesh>,
     inbox: mpsc::Receiver<PeerMessage>,
-    /// Empty until gossip begins. The mesh then has it exchange all news with each server that connects.
+    /// Empty until gossip starts. After that, the mesh triggers a full exchange with each server that
+    /// connects.
     gossip: Arc<OnceLock<GossipHandle>>,
 }
 
-/// Reads the credentials, and makes what needs them.
+/// Reads the credentials, and creates the signer and the mesh from them.
 ///
 /// # Errors
-/// There are none, or they are unusable: a sentence.
-fn enter(state: &Path, settings: &files::FleetConfig) -> Result<Entry, String> {
-    let credentials = read_credentials(state)?;
+/// The credentials are missing or unusable.
+fn prepare_join(state_dir: &Path, settings: &files::FleetConfig) -> Result<JoinContext, String> {
+    let credentials = read_credentials(state_dir)?;
     if credentials.name != settings.name {
-        let (own, its) = (&settings.name, &credentials.name);
+        let (configured_name, certificate_name) = (&settings.name, &credentials.name);
         return Err(format!(
-            "`[fleet]` calls this server `{own}`, its certificate `{its}`: is the state directory that of `{its}`?"
+            "`[fleet]` calls this server `{configured_name}`, its certificate `{certificate_name}`: is the state directory that of `{certificate_name}`?"
         ));
     }
     let credentials = Arc::new(credentials);
     let gossip = Arc::new(OnceLock::<GossipHandle>::new());
-    let greeting = Arc::clone(&gossip);
-    let greeted = move |name: &Arc<str>| {
-        if let Some(gossip) = greeting.get() {
+    let gossip_cell = Arc::clone(&gossip);
+    let on_connect = move |name: &Arc<str>| {
+        if let Some(gossip) = gossip_cell.get() {
             gossip.sync_with(name);
         }
     };
     let port = settings.listen.map(|listen| listen.port());
     let signer = credentials.signer()?;
-    let (mesh, inbox) = FleetMesh::new(Arc::clone(&credentials), port, greeted)?;
-    Ok(Entry { credentials, signer, mesh, inbox, gossip })
+    let (mesh, inbox) = FleetMesh::new(Arc::clone(&credentials), port, on_connect)?;
+    Ok(JoinContext { credentials, signer, mesh, inbox, gossip })
 }
 
-/// The credentials of the state directory.
+/// Reads the fleet credentials from the state directory.
 ///
 /// # Errors
-/// There are none, or they are damaged: a sentence that tells what to do.
-pub fn read_credentials(state: &Path) -> Result<FleetCredentials, String> {
-    let text = state::read_credentials(state)?;
-    let none = "it has no certificate: `steerdns fleet init` makes a fleet, and `steerdns fleet join` takes the line of `fleet add`";
-    let damaged = |what: String| {
-        let path = state.join(state::CREDENTIALS_FILE);
+/// The credentials are missing or corrupt. The message says how to fix that.
+pub fn read_credentials(state_dir: &Path) -> Result<FleetCredentials, String> {
+    let text = state::read_credentials(state_dir)?;
+    let missing = "it has no certificate: `steerdns fleet init` makes a fleet, and `steerdns fleet join` takes the line of `fleet add`";
+    let corrupt = |reason: String| {
+        let path = state_dir.join(state::CREDENTIALS_FILE);
         format!(
-            "{} is damaged ({what}): restore it, or let this server join anew by `steerdns fleet join`",
+            "{} is damaged ({reason}): restore it, or let this server join anew by `steerdns fleet join`",
             path.display()
         )
     };
     let credentials: FleetCredentials =
-        serde_json::from_str(&text.ok_or(none)?).map_err(|error| damaged(error.to_string()))?;
-    credentials.signer().map_err(damaged)?;
+        serde_json::from_str(&text.ok_or(missing)?).map_err(|error| corrupt(error.to_string()))?;
+    credentials.signer().map_err(corrupt)?;
     Ok(credentials)
 }
 
-async fn live(
-    shared: Shared,
+/// Starts gossip and the fleet's background tasks, then runs the main loop, which handles peers' values and
+/// publishes votes and heartbeats.
+async fn run_event_loop(
+    shared: ServerContext,
     settings: files::FleetConfig,
-    fetched_every: Duration,
-    entry: Entry,
-    joined: &Joined,
+    fetch_interval: Duration,
+    context: JoinContext,
+    handle: &FleetHandle,
 ) {
-    let Entry { credentials, signer, mesh, inbox, gossip: late } = entry;
-    let ((told, mut urgent), (heard, mut written)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
-    let (sending, telling, cutting) = (Arc::clone(&mesh), Arc::clone(&mesh), Arc::clone(&mesh));
+    let JoinContext { credentials, signer, mesh, inbox, gossip: gossip_cell } = context;
+    let ((urgent_tx, mut urgent_rx), (gossip_tx, mut gossip_rx)) =
+        (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+    let (send_mesh, broadcast_mesh, disconnect_mesh) =
+        (Arc::clone(&mesh), Arc::clone(&mesh), Arc::clone(&mesh));
     let wires = GossipTransport {
-        send: Box::new(move |to, message| sending.send_to(to, message)),
-        broadcast: Box::new(move |message| telling.broadcast_push(message)),
-        disconnect: Box::new(move |from, what| cutting.disconnect_peer(from, what)),
+        send: Box::new(move |to, message| send_mesh.send_to(to, message)),
+        broadcast: Box::new(move |message| broadcast_mesh.broadcast_push(message)),
+        disconnect: Box::new(move |from, reason| disconnect_mesh.disconnect_peer(from, reason)),
         inbox,
     };
-    let life = state::read_fleet_state(&shared.state).unwrap_or_default();
-    let now = u64::try_from(unix_now().as_micros()).unwrap_or(u64::MAX);
-    // Others ignore a value whose stamp is not greater than the last one. So after the wall clock was set back, stamps
-    // go on from the saved one, and skip those given since it was saved.
-    let ahead = u64::try_from(2 * KEPT_EVERY.as_micros()).unwrap_or(u64::MAX);
-    let clock = if now >= life.clock { now } else { life.clock.saturating_add(ahead) };
+    let saved_state = state::read_fleet_state(&shared.state_dir).unwrap_or_default();
+    let now_us = u64::try_from(unix_now().as_micros()).unwrap_or(u64::MAX);
+    // Peers ignore a value whose timestamp is not greater than the previous one. If the wall clock was set
+    // back, continue from the saved timestamp and skip any that were issued after it was saved.
+    let margin_us = u64::try_from(2 * PERSIST_INTERVAL.as_micros()).unwrap_or(u64::MAX);
+    let clock =
+        if now_us >= saved_state.clock { now_us } else { saved_state.clock.saturating_add(margin_us) };
     let gossip = GossipHandle::start(
         Arc::clone(&signer.name),
         clock,
         wires,
-        GossipSinks { direct: told, gossip: heard },
+        GossipSinks { direct: urgent_tx, gossip: gossip_tx },
     );
-    let _ = late.set(gossip.clone());
+    let _ = gossip_cell.set(gossip.clone());
     let fleet = Arc::new(Fleet {
         shared,
         settings,
-        fetched_every,
+        fetch_interval,
         credentials: Mutex::new(credentials),
         signer,
         gossip,
         mesh,
-        known: Mutex::new(Known { clock, told: told::Told::since(life.published_keys), ..Known::default() }),
-        turn: tokio::sync::Mutex::default(),
-        writing_keys: Arc::default(),
-        news: watch::channel(()).0,
-        troubles: Arc::clone(&joined.troubles),
-        replication: records::Replication::default(),
-        life: clock,
-        began: Instant::now(),
+        view: Mutex::new(FleetView {
+            clock,
+            published: published_keys::PublishedValues::from_previous_run(saved_state.published_keys),
+            ..FleetView::default()
+        }),
+        command_lock: tokio::sync::Mutex::default(),
+        key_write_lock: Arc::default(),
+        gossip_received: watch::channel(()).0,
+        faults: Arc::clone(&handle.faults),
+        replication: records::ReplicationState::default(),
+        run_id: clock,
+        started_at: Instant::now(),
     });
-    let (words, said) = mpsc::unbounded_channel();
-    life.members.into_iter().for_each(|(name, its)| {
-        lock_ignore_poison(&fleet.known)
+    let (command_tx, command_rx) = mpsc::unbounded_channel();
+    saved_state.members.into_iter().for_each(|(name, certificate)| {
+        lock_ignore_poison(&fleet.view)
             .members
-            .restore_member(&name, Base64Bytes::from_base64(&its).unwrap_or_default())
+            .restore_member(&name, Base64Bytes::from_base64(&certificate).unwrap_or_default())
     });
-    *lock_ignore_poison(&fleet.replication.upgraded) = life.upgraded;
-    fleet.introduce();
-    fleet.recall().await;
-    joined.enter(Arc::clone(&fleet));
-    tokio::spawn(Arc::clone(&fleet).reply());
-    tokio::spawn(Arc::clone(&fleet).listen());
-    tokio::spawn(Arc::clone(&fleet).attend(said));
+    *lock_ignore_poison(&fleet.replication.upgraded) = saved_state.upgraded;
+    fleet.publish_identity();
+    fleet.restore_commands().await;
+    handle.set_joined(Arc::clone(&fleet));
+    tokio::spawn(Arc::clone(&fleet).serve_calls());
+    tokio::spawn(Arc::clone(&fleet).accept_peers());
+    tokio::spawn(Arc::clone(&fleet).process_commands(command_rx));
     for peer in &fleet.settings.peers {
         fleet.mesh.start_dialer(peer);
     }
-    let mut tick = tokio::time::interval(LOOK);
-    let (mut own, mut pulsed, mut values) = (views::Own::default(), None::<Instant>, Vec::new());
+    let mut tick = tokio::time::interval(POLL_INTERVAL);
+    let (mut tracker, mut last_heartbeat, mut values) =
+        (votes::PublishTracker::default(), None::<Instant>, Vec::new());
     loop {
         tokio::select! {
-            // Urgent values come first: an outage may bring thousands of others.
+            // Handle urgent values first, because an outage can produce thousands of others.
             biased;
-            Some(written) = urgent.recv() => {
-                fleet.hear(&written, &words);
-                fleet.news.send_replace(());
+            Some(update) = urgent_rx.recv() => {
+                fleet.handle_gossip(&update, &command_tx);
+                fleet.gossip_received.send_replace(());
             }
             _ = tick.tick() => {
-                fleet.vote(&mut own);
-                if pulsed.is_none_or(|at| at.elapsed() >= PULSE_EVERY) {
-                    pulsed = Some(Instant::now());
-                    fleet.update_policy();
-                    fleet.pulse(&mut own).await;
+                fleet.publish_votes(&mut tracker);
+                if last_heartbeat.is_none_or(|time| time.elapsed() >= HEARTBEAT_INTERVAL) {
+                    last_heartbeat = Some(Instant::now());
+                    fleet.update_replication_policy();
+                    fleet.send_heartbeat(&mut tracker).await;
                 }
-                // A pause follows however long that took: a tick that is always due would keep the others' values waiting.
+                // Always pause, however long that took. A tick that is always due would starve the peers'
+                // values.
                 tick.reset();
             }
-            count = written.recv_many(&mut values, 1000) => {
+            count = gossip_rx.recv_many(&mut values, 1000) => {
                 if count == 0 {
                     return;
                 }
-                values.drain(..).for_each(|written| fleet.hear(&written, &words));
-                fleet.news.send_replace(());
+                values.drain(..).for_each(|update| fleet.handle_gossip(&update, &command_tx));
+                fleet.gossip_received.send_replace(());
             }
         }
-        if let Some(council) = fleet.convened()
-            && !fleet.shared.requests.send(Request::Council(council)).await
+        if let Some(quorum) = fleet.update_quorum()
+            && !fleet.shared.requests.send(PublisherRequest::QuorumVotes(quorum)).await
         {
             return;
         }
@@ -298,215 +316,232 @@ async fn live(
 }
 
 impl Fleet {
-    /// Accepts connections of the fleet's other servers, if `[fleet]` has an address to `listen` on.
-    async fn listen(self: Arc<Fleet>) {
+    /// Accepts connections from peers if `[fleet]` has a `listen` address. Retries until the address can be
+    /// bound.
+    async fn accept_peers(self: Arc<Fleet>) {
         let Some(address) = self.settings.listen else { return };
         loop {
             match TcpListener::bind(address).await {
                 Ok(listener) => {
-                    self.troubles.end(Trouble::Closed);
+                    self.faults.clear(FleetFault::NotListening);
                     return Arc::clone(&self.mesh).accept_loop(listener).await;
                 }
                 Err(error) => {
-                    let what = format!("{address} cannot be opened: {error}");
-                    self.troubles.begin(Trouble::Closed, &self.signer.name, &what);
+                    let reason = format!("{address} cannot be opened: {error}");
+                    self.faults.raise(FleetFault::NotListening, &self.signer.name, &reason);
                 }
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    /// This server's name in its fleet.
+    /// Returns this server's name in its fleet.
     pub(super) fn name(&self) -> Arc<str> {
         Arc::clone(&self.signer.name)
     }
 
-    /// Replies to the other servers' calls. Each server asks one question of a kind at a time.
-    async fn reply(self: Arc<Fleet>) {
+    /// Serves RPC calls from peers. Each peer has at most one request of each kind in flight.
+    async fn serve_calls(self: Arc<Fleet>) {
         let mut calls = self.mesh.rpc.subscribe_requests();
         while let Some(call) = calls.recv().await {
             let fleet = Arc::clone(&self);
             tokio::spawn(async move {
-                let after = |prefix: &str| call.payload.strip_prefix(prefix.as_bytes());
-                let reply = if let Some(request) = after(records::REQUEST) {
-                    fleet.serve_sync(&fleet.peer(&call.from), request).await.unwrap_or_default()
-                } else if let Some(request) = after(legacy_records::REQUEST) {
-                    fleet.serve_legacy(&fleet.peer(&call.from), request).await.unwrap_or_default()
+                let strip_prefix = |prefix: &str| call.payload.strip_prefix(prefix.as_bytes());
+                let reply = if let Some(request) = strip_prefix(records::REQUEST_PREFIX) {
+                    fleet.serve_sync(&fleet.get_or_start_peer(&call.from), request).await.unwrap_or_default()
+                } else if let Some(request) = strip_prefix(legacy_records::REQUEST_PREFIX) {
+                    fleet
+                        .serve_legacy(&fleet.get_or_start_peer(&call.from), request)
+                        .await
+                        .unwrap_or_default()
                 } else {
-                    fleet.show_history(&call.payload).await
+                    fleet.serve_history(&call.payload).await
                 };
                 fleet.mesh.send_to(&call.from, call.encode_reply(&reply));
             });
         }
     }
 
-    /// Signs a value, a long one in parts, and writes it for all other servers of the fleet.
-    fn write(&self, key: &str, value: &str, haste: GossipPriority) {
-        let stamp = self.tick();
-        for (key, value) in sign_and_split_value(&self.signer, key, stamp, value) {
-            self.gossip.publish(key, value, haste);
+    /// Signs a value and publishes it to all peers. A long value is split into parts.
+    fn publish(&self, key: &str, value: &str, priority: GossipPriority) {
+        let timestamp = self.next_timestamp();
+        for (key, value) in sign_and_split_value(&self.signer, key, timestamp, value) {
+            self.gossip.publish(key, value, priority);
         }
     }
 
-    /// The clock of the next operator's change: microseconds since 1970, but greater than that of any change that this
-    /// server has heard. It follows the median of the servers' wall clocks, so that a change at a server whose clock is
-    /// hours ahead does not outrank for hours all changes at others.
-    pub(super) fn word_clock(&self) -> u64 {
+    /// Returns the logical clock for the next operator command: Unix microseconds, but greater than that of
+    /// any command seen so far.
+    ///
+    /// It follows the median of the servers' wall clocks. Otherwise, a command from a server whose clock is
+    /// hours ahead would outrank all others for hours.
+    pub(super) fn next_command_clock(&self) -> u64 {
         let (now, now_us) = (Instant::now(), u64::try_from(unix_now().as_micros()).unwrap_or(u64::MAX));
-        let mut known = lock_ignore_poison(&self.known);
-        let heard = known.members.iter().filter(|(_, member)| member.is_alive(now));
-        let mut ahead: Vec<i64> = heard.map(|(_, member)| member.clock_offset_ms).chain([0]).collect();
-        ahead.sort_unstable();
-        let middle_us = ahead[(ahead.len() - 1) / 2].saturating_mul(1000);
-        known.book.max_clock =
-            now_us.saturating_add_signed(middle_us).max(known.book.max_clock.saturating_add(1));
-        known.book.max_clock
+        let mut view = lock_ignore_poison(&self.view);
+        let reachable = view.members.iter().filter(|(_, member)| member.is_alive(now));
+        let mut offsets_ms: Vec<i64> =
+            reachable.map(|(_, member)| member.clock_offset_ms).chain([0]).collect();
+        offsets_ms.sort_unstable();
+        let median_us = offsets_ms[(offsets_ms.len() - 1) / 2].saturating_mul(1000);
+        view.commands.max_clock =
+            now_us.saturating_add_signed(median_us).max(view.commands.max_clock.saturating_add(1));
+        view.commands.max_clock
     }
 
-    /// The stamp of the next value: microseconds since 1970, but greater than the last one.
-    fn tick(&self) -> u64 {
-        let now = u64::try_from(unix_now().as_micros()).unwrap_or(u64::MAX);
-        let mut known = lock_ignore_poison(&self.known);
-        known.clock = now.max(known.clock.saturating_add(1));
-        known.clock
+    /// Returns the timestamp for the next published value: Unix microseconds, but greater than the previous
+    /// one.
+    fn next_timestamp(&self) -> u64 {
+        let now_us = u64::try_from(unix_now().as_micros()).unwrap_or(u64::MAX);
+        let mut view = lock_ignore_poison(&self.view);
+        view.clock = now_us.max(view.clock.saturating_add(1));
+        view.clock
     }
 
-    /// Writes this server's certificate, by which others check all of its other values, and its region.
-    fn introduce(&self) {
+    /// Publishes this server's region, its replication protocol version, and its certificate, which peers use
+    /// to verify all of its other values.
+    fn publish_identity(&self) {
         let certificate = lock_ignore_poison(&self.credentials).certificate.to_base64();
         self.gossip.publish(CERTIFICATE_KEY, certificate, GossipPriority::Normal);
         let region = self.settings.region.as_deref().unwrap_or_default();
-        self.write(views::REGION, region, GossipPriority::Normal);
-        self.write(records::PROTOCOL_KEY, records::PROTOCOL_VERSION, GossipPriority::Normal);
+        self.publish(votes::REGION_KEY, region, GossipPriority::Normal);
+        self.publish(records::PROTOCOL_KEY, records::PROTOCOL_VERSION, GossipPriority::Normal);
     }
 
-    /// Says that this server lives, and what it serves. Looks after connections and certificates.
-    async fn pulse(&self, own: &mut views::Own) {
-        self.write(HEARTBEAT_KEY, &unix_now().as_millis().to_string(), GossipPriority::Immediate);
-        self.tell_facts(own).await;
-        self.tell_keys(own).await;
-        if own.renewed.is_none_or(|at| at.elapsed() >= RENEW_EVERY) {
-            own.renewed = Some(Instant::now());
-            self.renew();
+    /// Publishes a heartbeat and what this server serves. Also renews certificates, persists the fleet state,
+    /// and dials unconnected peers.
+    async fn send_heartbeat(&self, tracker: &mut votes::PublishTracker) {
+        self.publish(HEARTBEAT_KEY, &unix_now().as_millis().to_string(), GossipPriority::Immediate);
+        self.publish_summary(tracker).await;
+        self.publish_dnssec_keys(tracker).await;
+        if tracker.renewal_checked_at.is_none_or(|time| time.elapsed() >= RENEWAL_CHECK_INTERVAL) {
+            tracker.renewal_checked_at = Some(Instant::now());
+            self.renew_certificates();
         }
-        // After a restart, the rules for records depend on the members and their releases.
+        // After a restart, the merge rules for records depend on the members and their versions.
         let upgraded = lock_ignore_poison(&self.replication.upgraded).clone();
-        let members = (lock_ignore_poison(&self.known).members.iter().count(), upgraded);
-        if own.kept.is_none_or(|at| at.elapsed() >= KEPT_EVERY) || own.kept_members != members {
-            (own.kept, own.kept_members) = (Some(Instant::now()), members);
-            self.keep_life();
+        let members = (lock_ignore_poison(&self.view).members.iter().count(), upgraded);
+        if tracker.persisted_at.is_none_or(|time| time.elapsed() >= PERSIST_INTERVAL)
+            || tracker.persisted_members != members
+        {
+            (tracker.persisted_at, tracker.persisted_members) = (Some(Instant::now()), members);
+            self.persist_fleet_state();
         }
         let links = self.mesh.connected_peers();
-        let reached: std::collections::BTreeMap<_, _> =
+        let peer_addresses: std::collections::BTreeMap<_, _> =
             links.iter().filter_map(|(name, address)| Some((name, (*address)?))).collect();
-        let reached = serde_json::to_string(&reached).unwrap_or_default();
-        self.update(LINKS_KEY, &reached, GossipPriority::Normal);
-        let mut known = lock_ignore_poison(&self.known);
-        known.members.prune_silent(self.began, Instant::now());
-        let reached = known.members.iter().flat_map(|(_, member)| &member.state.links);
-        let missing = reached.filter(|(name, _)| {
+        let peer_addresses = serde_json::to_string(&peer_addresses).unwrap_or_default();
+        self.publish_if_changed(LINKS_KEY, &peer_addresses, GossipPriority::Normal);
+        let mut view = lock_ignore_poison(&self.view);
+        view.members.prune_silent(self.started_at, Instant::now());
+        let advertised = view.members.iter().flat_map(|(_, member)| &member.state.links);
+        let missing = advertised.filter(|(name, _)| {
             **name != *self.signer.name && !links.iter().any(|(linked, _)| **linked == ***name)
         });
         let addresses: Vec<_> = missing.map(|(_, address)| *address).collect();
-        drop(known);
+        drop(view);
         addresses.iter().for_each(|address| self.mesh.start_dialer(&address.to_string()));
     }
 
-    /// Saves in the state directory what the next life of this server must know of its fleet.
-    fn keep_life(&self) {
+    /// Persists the fleet state that the next run of this server needs.
+    fn persist_fleet_state(&self) {
         let upgraded = lock_ignore_poison(&self.replication.upgraded).clone();
-        let life = {
-            let known = lock_ignore_poison(&self.known);
-            let members = known
+        let saved_state = {
+            let view = lock_ignore_poison(&self.view);
+            let members = view
                 .members
                 .iter()
-                .map(|(name, its)| (Arc::clone(name), its.certificate().to_base64()))
+                .map(|(name, member)| (Arc::clone(name), member.certificate().to_base64()))
                 .collect();
             state::StoredFleetState {
-                clock: known.clock,
+                clock: view.clock,
                 members,
-                published_keys: known.told.keys(),
+                published_keys: view.published.retractable_keys(),
                 upgraded,
             }
         };
-        self.keep_file(state::FLEET_STATE_FILE, move |state| state::write_fleet_state(state, &life));
+        self.persist_file(state::FLEET_STATE_FILE, move |state| {
+            state::write_fleet_state(state, &saved_state)
+        });
     }
 
-    /// Has a file of the state directory written.
-    fn keep_file(&self, file: &'static str, write: impl Fn(&Path) -> io::Result<()> + Send + 'static) {
-        let state = self.shared.state.clone();
-        self.shared.keeper.keep(file, move || write(&state).map_err(|error| error.to_string()));
+    /// Queues a background write of `file`. `write` is called with the state directory.
+    fn persist_file(&self, file: &'static str, write: impl Fn(&Path) -> io::Result<()> + Send + 'static) {
+        let state = self.shared.state_dir.clone();
+        self.shared.state_writer.enqueue(file, move || write(&state).map_err(|error| error.to_string()));
     }
 
-    /// Takes a value of another server, and does at once what it asks for. [`MemberTable`] keeps what it
-    /// tells of that server.
-    fn hear(&self, written: &GossipEntry, words: &mpsc::UnboundedSender<Arc<str>>) {
-        let (owner, now) = (&written.owner, Instant::now());
+    /// Handles a value published by a peer, and queues any operator command on `commands`. [`MemberTable`]
+    /// stores what the value says about that peer.
+    fn handle_gossip(&self, update: &GossipEntry, commands: &mpsc::UnboundedSender<Arc<str>>) {
+        let (owner, now) = (&update.owner, Instant::now());
         let credentials = Arc::clone(&lock_ignore_poison(&self.credentials));
-        let taken = lock_ignore_poison(&self.known).members.receive_entry(
+        let accepted = lock_ignore_poison(&self.view).members.receive_entry(
             &credentials,
-            written,
+            update,
             duration_to_millis(unix_now()),
             now,
         );
-        let Some((key, value)) = taken else { return };
+        let Some((key, value)) = accepted else { return };
         match split_gossip_key(&key) {
             (CERTIFICATE_KEY, _) => {
-                let early = lock_ignore_poison(&self.known).members.take_unverified(owner);
-                for (key, value) in early {
-                    self.hear(&GossipEntry { key, value, ..written.clone() }, words);
+                let buffered = lock_ignore_poison(&self.view).members.take_unverified(owner);
+                for (key, value) in buffered {
+                    self.handle_gossip(&GossipEntry { key, value, ..update.clone() }, commands);
                 }
             }
-            (said::WORD, subject) => {
-                let is_known = lock_ignore_poison(&self.known)
-                    .book
+            (outbound::COMMAND_PREFIX, subject) => {
+                let is_known = lock_ignore_poison(&self.view)
+                    .commands
                     .command_for(subject)
-                    .is_some_and(|word| word.wire_json == value);
+                    .is_some_and(|command| command.wire_json == value);
                 if !is_known {
-                    let _ = words.send(value);
+                    let _ = commands.send(value);
                 }
             }
-            (keys::KEYS, _) => self.take_key(owner, &value),
-            (RENEWED, name) if *name == *self.signer.name => {
-                serde_json::from_str(&value).iter().for_each(|renewed| self.take_certificate(renewed));
+            (keys::DNSSEC_KEY_PREFIX, _) => self.store_peer_key(owner, &value),
+            (RENEWED_CERT_PREFIX, name) if *name == *self.signer.name => {
+                serde_json::from_str(&value).iter().for_each(|renewed| self.install_certificate(renewed));
             }
-            (loads::LOAD, node) => _ = self.take_load(owner, node, &value, now),
+            (loads::LOAD_PREFIX, node) => _ = self.receive_load(owner, node, &value, now),
             _ => {}
         }
     }
 
-    /// Takes a renewed certificate.
-    fn take_certificate(&self, renewed: &Base64Bytes) {
-        let mut fresh = (**lock_ignore_poison(&self.credentials)).clone();
-        if !fresh.adopt_renewed_certificate(renewed) {
+    /// Installs a renewed certificate for this server, then persists and publishes it.
+    fn install_certificate(&self, renewed: &Base64Bytes) {
+        let mut updated = (**lock_ignore_poison(&self.credentials)).clone();
+        if !updated.adopt_renewed_certificate(renewed) {
             return;
         }
-        let fresh = Arc::new(fresh);
-        if let Err(what) = self.mesh.update_credentials(Arc::clone(&fresh)) {
-            return self.troubles.begin(Trouble::Certificate, &self.signer.name, &what);
+        let updated = Arc::new(updated);
+        if let Err(reason) = self.mesh.update_credentials(Arc::clone(&updated)) {
+            return self.faults.raise(FleetFault::UnusableCertificate, &self.signer.name, &reason);
         }
-        self.troubles.end(Trouble::Certificate);
-        *lock_ignore_poison(&self.credentials) = Arc::clone(&fresh);
+        self.faults.clear(FleetFault::UnusableCertificate);
+        *lock_ignore_poison(&self.credentials) = Arc::clone(&updated);
         tracing::info!("the certificate of this server in its fleet is renewed");
-        let text = serde_json::to_string_pretty(&*fresh).unwrap_or_default();
-        self.keep_file(state::CREDENTIALS_FILE, move |state| state::write_credentials(state, &text));
-        self.introduce();
+        let text = serde_json::to_string_pretty(&*updated).unwrap_or_default();
+        self.persist_file(state::CREDENTIALS_FILE, move |state| state::write_credentials(state, &text));
+        self.publish_identity();
     }
 
-    /// Renews all certificates for which it is time, where this server has the authority's key.
-    fn renew(&self) {
+    /// Renews all certificates that are due, if this server has the CA key.
+    fn renew_certificates(&self) {
         let credentials = Arc::clone(&lock_ignore_poison(&self.credentials));
         if let Some(renewed) = credentials.renew_certificate(&credentials.certificate) {
-            self.take_certificate(&renewed);
+            self.install_certificate(&renewed);
         }
         let certificates: Vec<(Arc<str>, Base64Bytes)> = {
-            let known = lock_ignore_poison(&self.known);
-            known.members.iter().map(|(name, its)| (Arc::clone(name), its.certificate().clone())).collect()
+            let view = lock_ignore_poison(&self.view);
+            view.members
+                .iter()
+                .map(|(name, member)| (Arc::clone(name), member.certificate().clone()))
+                .collect()
         };
         for (name, certificate) in certificates {
             if let Some(renewed) = credentials.renew_certificate(&certificate) {
                 let value = serde_json::to_string(&renewed).unwrap_or_default();
-                self.write(&format!("{RENEWED}{name}"), &value, GossipPriority::Normal);
+                self.publish(&format!("{RENEWED_CERT_PREFIX}{name}"), &value, GossipPriority::Normal);
             }
         }
     }

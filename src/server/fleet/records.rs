@@ -1,13 +1,12 @@
-//! Replicates written records to the fleet's other servers: drives the protocol of
-//! [`crate::dns::dynamic::sync`] over [calls](crate::io::fleet::rpc). Gossip is made for few small values,
-//! and a zone may have a hundred thousand.
+//! Replicates dynamic records across the fleet by running the protocol of [`crate::dns::dynamic::sync`] over
+//! [calls](crate::io::fleet::rpc). Gossip suits a few small values, but a zone can have 100,000 records.
 //!
 //! ```text
 //! request = "sync" JSON of SyncRequest "\n" body          reply = JSON of SyncReply "\n" body
 //! ```
 //!
-//! Each peer has two tasks: one pushes the changes that clients wait for, the other pulls what this server
-//! lacks.
+//! Each peer has two tasks: one pushes the changes that clients are waiting for, and the other pulls what
+//! this server is missing.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
@@ -19,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 
 use super::legacy_records::LegacyStream;
-use super::{Fleet, LOOK};
+use super::{Fleet, POLL_INTERVAL};
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::catch_up::PeerProgress;
 use crate::dns::dynamic::draft::MergeRules;
@@ -30,73 +29,74 @@ use crate::dns::dynamic::sync::{
 use crate::dns::wire::name::Name;
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::io::fleet::members::FleetMember;
-use crate::server::writing::scribe::Made;
-use crate::server::writing::store::ReplicationPolicy;
+use crate::server::dynamic_update::committer::CommittedChange;
+use crate::server::dynamic_update::store::ReplicationPolicy;
 use crate::serving::update::acme_journal::is_acme_challenge;
 
 /// The first bytes of a request.
-pub(super) const REQUEST: &str = "sync";
+pub(super) const REQUEST_PREFIX: &str = "sync";
 /// The gossip key under which a server announces its version of the protocol.
 pub(super) const PROTOCOL_KEY: &str = "records";
 /// This release's version of the protocol.
 pub(super) const PROTOCOL_VERSION: &str = "2";
-/// How the reply of a legacy release to an unknown request begins.
-const UNKNOWN_REQUEST: &[u8] = br#"{"Err""#;
-/// The most changes that share a push.
-const PUSHED_MAX: usize = 256;
-/// How long a client waits for the other servers: a resolver or a CA asks any of them.
-pub(super) const SPREAD_WITHIN: Duration = Duration::from_secs(8);
-/// How often a server pulls from each peer while the journal has anything, or there is a dynamic zone.
-const PULL_EVERY: Duration = Duration::from_secs(1);
-/// How often a server pulls otherwise.
-const IDLE_PULL_EVERY: Duration = Duration::from_secs(5);
-/// How long the transfers of a peer without a link are kept.
-const TRANSFERS_KEPT: Duration = Duration::from_secs(120);
+/// The start of a legacy release's reply to an unknown request.
+const UNKNOWN_REQUEST_REPLY: &[u8] = br#"{"Err""#;
+/// The maximum number of changes in one push.
+const MAX_PUSH_CHANGES: usize = 256;
+/// How long a client waits for a change to reach the peers. A resolver or a CA may query any of them.
+pub(super) const REPLICATION_TIMEOUT: Duration = Duration::from_secs(8);
+/// How often to pull from each peer while the journal is non-empty or there is a dynamic zone.
+const PULL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often to pull otherwise.
+const IDLE_PULL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the transfers of a disconnected peer are retained.
+const TRANSFER_RETENTION: Duration = Duration::from_secs(120);
 
-/// A change that a client waits for, and where to report whether the peer's disk has it.
-type Unconfirmed = (Made, oneshot::Sender<bool>);
+/// A change that a client is waiting for, and a channel to report whether the peer has it on disk.
+type PendingPush = (CommittedChange, oneshot::Sender<bool>);
 
 /// The state of replication with the other servers.
 #[derive(Default)]
-pub(super) struct Replication {
-    peers: Mutex<HashMap<Arc<str>, Arc<Peer>>>,
+pub(super) struct ReplicationState {
+    peers: Mutex<HashMap<Arc<str>, Arc<ReplicationPeer>>>,
     /// The members that were last known to run the current protocol.
     pub(super) upgraded: Mutex<BTreeSet<Arc<str>>>,
 }
 
-/// Another server that has had a link to this one.
-pub(super) struct Peer {
+/// A server that has been connected to this one, and the replication state for it.
+pub(super) struct ReplicationPeer {
     pub(super) name: Arc<str>,
-    pushes: mpsc::UnboundedSender<Unconfirmed>,
-    state: Mutex<PeerState>,
+    pushes: mpsc::UnboundedSender<PendingPush>,
+    state: Mutex<PeerSyncState>,
 }
 
-struct PeerState {
+struct PeerSyncState {
     session: SyncSession,
-    /// The rules of the peer's release; `None` until it has replied on the current link.
+    /// The merge rules of the peer's release, or `None` until it has replied on the current connection.
     rules: Option<MergeRules>,
-    /// The last digest of the peer's journal on the current link, by its rules.
+    /// The last digest of the peer's journal on the current connection, computed by its rules.
     digest: Option<u64>,
     /// Whether this server has all records of a legacy peer.
     has_legacy_records: bool,
-    /// When the peer last sent records, or was last seen without a link.
-    progressed: Instant,
+    /// When the peer last sent records, or was last seen disconnected.
+    last_progress: Instant,
 }
 
-impl Peer {
-    /// Notes that the peer is sending records.
-    pub(super) fn note_progress(&self) {
-        lock_ignore_poison(&self.state).progressed = Instant::now();
+impl ReplicationPeer {
+    /// Records that the peer is sending records.
+    pub(super) fn record_progress(&self) {
+        lock_ignore_poison(&self.state).last_progress = Instant::now();
     }
 
-    /// Notes a message in the legacy protocol.
-    pub(super) fn note_legacy(&self, digest: u64, has_all_records: bool) {
+    /// Records the peer's journal digest from a message in the legacy protocol.
+    pub(super) fn record_legacy_digest(&self, digest: u64, has_all_records: bool) {
         let mut state = lock_ignore_poison(&self.state);
         (state.rules, state.digest) = (Some(MergeRules::Legacy), Some(digest));
         state.has_legacy_records |= has_all_records;
     }
 
-    fn note_digest(&self, digest: u64) {
+    /// Records the peer's journal digest from a message in the current protocol.
+    fn record_digest(&self, digest: u64) {
         let mut state = lock_ignore_poison(&self.state);
         (state.rules, state.digest) = (Some(MergeRules::ObservedRemove), Some(digest));
     }
@@ -105,7 +105,8 @@ impl Peer {
         lock_ignore_poison(&self.state).rules == Some(MergeRules::Legacy)
     }
 
-    fn interrupt(&self) {
+    /// Interrupts the sync session and discards what was learned on the current connection.
+    fn reset_connection(&self) {
         let mut state = lock_ignore_poison(&self.state);
         state.session.mark_interrupted();
         (state.rules, state.digest, state.has_legacy_records) = (None, None, false);
@@ -113,61 +114,67 @@ impl Peer {
 }
 
 impl Fleet {
-    /// The peer with this name. Its tasks start on first use, and run until the server ends.
-    pub(super) fn peer(self: &Arc<Fleet>, name: &Arc<str>) -> Arc<Peer> {
+    /// Returns the peer with this name. On first use, starts its tasks, which run until the server shuts
+    /// down.
+    pub(super) fn get_or_start_peer(self: &Arc<Fleet>, name: &Arc<str>) -> Arc<ReplicationPeer> {
         let mut peers = lock_ignore_poison(&self.replication.peers);
         Arc::clone(peers.entry(Arc::clone(name)).or_insert_with(|| {
-            let (pushes, unconfirmed) = mpsc::unbounded_channel();
-            let state = Mutex::new(PeerState {
+            let (pushes, pending) = mpsc::unbounded_channel();
+            let state = Mutex::new(PeerSyncState {
                 session: SyncSession::new(PAGE_BYTES),
                 rules: None,
                 digest: None,
                 has_legacy_records: false,
-                progressed: Instant::now(),
+                last_progress: Instant::now(),
             });
-            let peer = Arc::new(Peer { name: Arc::clone(name), pushes, state });
-            tokio::spawn(Arc::clone(self).push_changes(Arc::clone(&peer), unconfirmed));
-            tokio::spawn(Arc::clone(self).pull_changes(Arc::clone(&peer)));
+            let peer = Arc::new(ReplicationPeer { name: Arc::clone(name), pushes, state });
+            tokio::spawn(Arc::clone(self).run_push_loop(Arc::clone(&peer), pending));
+            tokio::spawn(Arc::clone(self).run_pull_loop(Arc::clone(&peer)));
             peer
         }))
     }
 
-    /// The peers that have a link now.
-    pub(super) fn linked_peers(self: &Arc<Fleet>) -> Vec<Arc<Peer>> {
-        self.mesh.connected_peers().iter().map(|(name, _)| self.peer(name)).collect()
+    /// Returns the peers that are currently connected.
+    pub(super) fn connected_peers(self: &Arc<Fleet>) -> Vec<Arc<ReplicationPeer>> {
+        self.mesh.connected_peers().iter().map(|(name, _)| self.get_or_start_peer(name)).collect()
     }
 
-    /// How far replication is from each server that is linked or known.
-    pub(in crate::server) fn progress(self: &Arc<Fleet>) -> Vec<PeerProgress> {
-        let linked = self.linked_peers();
-        let of_linked = |peer: &Arc<Peer>| {
+    /// Returns the replication progress of every connected or known peer.
+    pub(in crate::server) fn replication_progress(self: &Arc<Fleet>) -> Vec<PeerProgress> {
+        let connected = self.connected_peers();
+        let peer_progress = |peer: &Arc<ReplicationPeer>| {
             let state = lock_ignore_poison(&peer.state);
             PeerProgress {
                 is_connected: true,
                 is_synced: state.session.is_synced() || state.has_legacy_records,
                 has_backlog: state.session.has_backlog(),
-                idle: state.progressed.elapsed(),
+                idle: state.last_progress.elapsed(),
             }
         };
-        let is_unlinked = |name: &Arc<str>| linked.iter().all(|peer| peer.name != *name);
-        let unlinked =
-            lock_ignore_poison(&self.known).members.iter().filter(|(name, _)| is_unlinked(name)).count();
-        linked.iter().map(of_linked).chain(std::iter::repeat_n(PeerProgress::default(), unlinked)).collect()
+        let is_disconnected = |name: &Arc<str>| connected.iter().all(|peer| peer.name != *name);
+        let disconnected =
+            lock_ignore_poison(&self.view).members.iter().filter(|(name, _)| is_disconnected(name)).count();
+        connected
+            .iter()
+            .map(peer_progress)
+            .chain(std::iter::repeat_n(PeerProgress::default(), disconnected))
+            .collect()
     }
 
-    /// Sets the rules for local changes: legacy ones as long as any server of the fleet may need them, even one that is down.
-    pub(in crate::server) fn update_policy(self: &Arc<Fleet>) {
+    /// Updates the merge rules for local changes. Legacy rules apply as long as any server of the fleet may
+    /// need them, even one that is down.
+    pub(in crate::server) fn update_replication_policy(self: &Arc<Fleet>) {
         let announced = |(name, member): (&Arc<str>, &FleetMember)| {
             (Arc::clone(name), member.raw_value(PROTOCOL_KEY).map(|version| &**version != "1"))
         };
         let mut servers: HashMap<Arc<str>, Option<bool>> =
-            lock_ignore_poison(&self.known).members.iter().map(announced).collect();
-        for peer in self.linked_peers() {
+            lock_ignore_poison(&self.view).members.iter().map(announced).collect();
+        for peer in self.connected_peers() {
             if let Some(rules) = lock_ignore_poison(&peer.state).rules {
                 servers.insert(Arc::clone(&peer.name), Some(rules == MergeRules::ObservedRemove));
             }
         }
-        let progress = self.progress();
+        let progress = self.replication_progress();
         let has_all_dots = !progress.is_empty() && progress.iter().all(|peer| peer.is_synced);
         let mut last = lock_ignore_poison(&self.replication.upgraded);
         let upgraded =
@@ -176,123 +183,134 @@ impl Fleet {
         let rules =
             if upgraded.len() == servers.len() { MergeRules::ObservedRemove } else { MergeRules::Legacy };
         *last = upgraded;
-        *lock_ignore_poison(&self.shared.scribe.policy) = ReplicationPolicy { rules, has_all_dots };
+        *lock_ignore_poison(&self.shared.committer.policy) = ReplicationPolicy { rules, has_all_dots };
     }
 
-    /// The digest of this server's records.
+    /// Returns the digest of this server's dynamic records.
     pub(super) fn records_digest(&self) -> u64 {
-        lock_ignore_poison(&self.shared.scribe.journal).digest()
+        lock_ignore_poison(&self.shared.committer.journal).digest()
     }
 
-    /// The digests of the linked peers' records, comparable to [`Fleet::records_digest`]. They are more recent than those from gossip.
+    /// Returns the digests of the connected peers' records, comparable to [`Fleet::records_digest`]. These
+    /// are more recent than the gossiped ones.
     pub(super) fn peer_digests(&self) -> HashMap<Arc<str>, u64> {
-        let peers: Vec<Arc<Peer>> = lock_ignore_poison(&self.replication.peers).values().cloned().collect();
-        let comparable = |peer: &Arc<Peer>| {
+        let peers: Vec<Arc<ReplicationPeer>> =
+            lock_ignore_poison(&self.replication.peers).values().cloned().collect();
+        let comparable = |peer: &Arc<ReplicationPeer>| {
             let (is_legacy, digest) = (peer.is_legacy(), lock_ignore_poison(&peer.state).digest?);
-            let mut journal = lock_ignore_poison(&self.shared.scribe.journal);
+            let mut journal = lock_ignore_poison(&self.shared.committer.journal);
             let is_same = is_legacy && digest == journal.legacy_digest();
             Some((Arc::clone(&peer.name), if is_same { journal.digest() } else { digest }))
         };
         peers.iter().filter_map(comparable).collect()
     }
 
-    /// Sends a change to the other servers. Returns those that are reachable but did not confirm it.
-    pub(in crate::server) async fn replicate(self: &Arc<Fleet>, made: &Made, who: &str) -> Vec<Arc<str>> {
-        if made.delta.is_empty() {
+    /// Pushes a change to all peers. Returns those that are reachable but did not confirm it.
+    pub(in crate::server) async fn replicate(
+        self: &Arc<Fleet>,
+        committed: &CommittedChange,
+        who: &str,
+    ) -> Vec<Arc<str>> {
+        if committed.delta.is_empty() {
             return Vec::new();
         }
-        let (end, peers) = (Instant::now() + SPREAD_WITHIN, self.linked_peers());
-        let send = |peer: &Arc<Peer>| {
-            let (reply, is_kept) = oneshot::channel();
-            let _ = peer.pushes.send((made.clone(), reply));
-            (Arc::clone(&peer.name), is_kept)
+        let (deadline, peers) = (Instant::now() + REPLICATION_TIMEOUT, self.connected_peers());
+        let send = |peer: &Arc<ReplicationPeer>| {
+            let (reply, is_durable) = oneshot::channel();
+            let _ = peer.pushes.send((committed.clone(), reply));
+            (Arc::clone(&peer.name), is_durable)
         };
         let awaited: Vec<_> = peers.iter().map(send).collect();
-        let proven: BTreeSet<&Name> = made
+        let challenge_names: BTreeSet<&Name> = committed
             .writes
             .iter()
             .filter(|write| is_acme_challenge(write))
             .map(|write| &write.key.owner)
             .collect();
-        let mut lacking = Vec::new();
-        if !proven.is_empty() && self.needs_words(&peers) {
-            lacking = self.turn().await.proven(&proven, who).await;
+        let mut unconfirmed = Vec::new();
+        if !challenge_names.is_empty() && self.needs_challenge_gossip(&peers) {
+            unconfirmed = self.lock_commands().await.propagate_challenges(&challenge_names, who).await;
         }
-        for (name, mut is_kept) in awaited {
-            let lacks = loop {
-                match tokio::time::timeout(LOOK, &mut is_kept).await {
-                    // A proof that is in force serves its purpose: a full disk elsewhere must not cost a certificate.
-                    Ok(is_kept) => break is_kept == Ok(false) && proven.is_empty(),
-                    // A server that has just died keeps its link for longer than it is heard.
-                    Err(_) if !self.is_heard(&name) => break false,
-                    Err(_) if Instant::now() >= end => break true,
+        for (name, mut is_durable) in awaited {
+            let is_unconfirmed = loop {
+                match tokio::time::timeout(POLL_INTERVAL, &mut is_durable).await {
+                    // An ACME challenge only has to be served. A full disk on a peer must not block a
+                    // certificate.
+                    Ok(is_durable) => break is_durable == Ok(false) && challenge_names.is_empty(),
+                    // A server that has just failed stays connected for longer than it counts as reachable.
+                    Err(_) if !self.is_peer_reachable(&name) => break false,
+                    Err(_) if Instant::now() >= deadline => break true,
                     Err(_) => {}
                 }
             };
-            lacking.extend((lacks && !lacking.contains(&name)).then_some(name));
+            unconfirmed.extend((is_unconfirmed && !unconfirmed.contains(&name)).then_some(name));
         }
-        lacking
+        unconfirmed
     }
 
-    fn is_heard(&self, name: &Arc<str>) -> bool {
-        let is_heard = self.hearing();
-        lock_ignore_poison(&self.known).members.get(name).is_none_or(|member| is_heard(name, member))
+    fn is_peer_reachable(&self, name: &Arc<str>) -> bool {
+        let is_reachable = self.reachability_check();
+        lock_ignore_poison(&self.view).members.get(name).is_none_or(|member| is_reachable(name, member))
     }
 
-    /// Whether proofs must go by gossip, too: a server runs a release without a journal, or is heard only through others.
-    fn needs_words(&self, peers: &[Arc<Peer>]) -> bool {
-        let (is_heard, known) = (self.hearing(), lock_ignore_poison(&self.known));
-        known.members.iter().any(|(name, member)| {
+    /// Returns whether ACME challenges must also be gossiped, because a server runs a release without a
+    /// journal or is reachable only through others.
+    fn needs_challenge_gossip(&self, peers: &[Arc<ReplicationPeer>]) -> bool {
+        let (is_reachable, view) = (self.reachability_check(), lock_ignore_poison(&self.view));
+        view.members.iter().any(|(name, member)| {
             member.raw_value(PROTOCOL_KEY).is_none()
-                || is_heard(name, member) && peers.iter().all(|peer| peer.name != *name)
+                || is_reachable(name, member) && peers.iter().all(|peer| peer.name != *name)
         })
     }
 
-    /// Pushes changes to a peer for as long as their clients wait. A legacy peer also gets the journal this way.
-    async fn push_changes(
+    /// Pushes changes to a peer for as long as their clients are waiting. A legacy peer also receives the
+    /// journal this way.
+    async fn run_push_loop(
         self: Arc<Fleet>,
-        peer: Arc<Peer>,
-        mut waiting: mpsc::UnboundedReceiver<Unconfirmed>,
+        peer: Arc<ReplicationPeer>,
+        mut pending: mpsc::UnboundedReceiver<PendingPush>,
     ) {
-        let (mut changes, mut legacy, mut pause) = (Vec::<Unconfirmed>::new(), LegacyStream::default(), LOOK);
+        let (mut changes, mut legacy, mut pause) =
+            (Vec::<PendingPush>::new(), LegacyStream::default(), POLL_INTERVAL);
         loop {
-            let _ = tokio::time::timeout(pause, waiting.recv_many(&mut changes, PUSHED_MAX)).await;
-            let is_kept = if peer.is_legacy() {
-                let writes = changes.iter().flat_map(|(made, _)| &made.writes).cloned().collect();
+            let _ = tokio::time::timeout(pause, pending.recv_many(&mut changes, MAX_PUSH_CHANGES)).await;
+            let is_durable = if peer.is_legacy() {
+                let writes = changes.iter().flat_map(|(committed, _)| &committed.writes).cloned().collect();
                 self.send_legacy(&peer, &mut legacy, writes).await
             } else if changes.is_empty() {
                 Some(true)
             } else {
-                self.push(&peer, &changes).await
+                self.push_batch(&peer, &changes).await
             };
-            if let Some(is_kept) = is_kept {
-                changes.drain(..).for_each(|(_, reply)| _ = reply.send(is_kept));
+            if let Some(is_durable) = is_durable {
+                changes.drain(..).for_each(|(_, reply)| _ = reply.send(is_durable));
             } else {
-                // A link that is replaced fails its calls. A client that still waits must not take that for a confirmation.
-                let has_no_journal = lock_ignore_poison(&self.known)
+                // Replacing a connection fails its calls. A client that is still waiting must not take that
+                // as a confirmation.
+                let has_no_journal = lock_ignore_poison(&self.view)
                     .members
                     .get(&peer.name)
                     .is_some_and(|member| member.raw_value(PROTOCOL_KEY).is_none());
-                let is_pointless = has_no_journal && lock_ignore_poison(&peer.state).digest.is_none();
-                changes.retain(|(_, reply)| !is_pointless && !reply.is_closed());
+                let cannot_confirm = has_no_journal && lock_ignore_poison(&peer.state).digest.is_none();
+                changes.retain(|(_, reply)| !cannot_confirm && !reply.is_closed());
             }
             pause = match (std::mem::take(&mut legacy.has_more), changes.is_empty()) {
                 (true, _) => Duration::ZERO,
-                (false, true) => PULL_EVERY,
-                (false, false) => LOOK,
+                (false, true) => PULL_INTERVAL,
+                (false, false) => POLL_INTERVAL,
             };
         }
     }
 
-    /// Returns whether the peer's disk has the changes; `None` if the push failed.
-    async fn push(&self, peer: &Peer, changes: &[Unconfirmed]) -> Option<bool> {
-        let deltas = changes.iter().map(|(made, _)| &*made.delta);
+    /// Pushes one batch of changes. Returns whether the peer has them on disk, or `None` if the push failed.
+    async fn push_batch(&self, peer: &ReplicationPeer, changes: &[PendingPush]) -> Option<bool> {
+        let deltas = changes.iter().map(|(committed, _)| &*committed.delta);
         let transfer = DeltaTransfer::new(deltas, self.records_digest(), duration_to_millis(unix_now()));
         for (page, body) in transfer.pages(PAGE_BYTES) {
-            match self.call(peer, &SyncRequest::Push(page), body).await?.0 {
+            match self.send_sync_request(peer, &SyncRequest::Push(page), body).await?.0 {
                 SyncReply::Continue => {}
                 SyncReply::Stored { is_durable, digest } => {
-                    peer.note_digest(digest);
+                    peer.record_digest(digest);
                     return Some(is_durable);
                 }
                 SyncReply::Page(_) | SyncReply::Restart => break,
@@ -301,77 +319,85 @@ impl Fleet {
         None
     }
 
-    /// Pulls from a peer regularly. This also detects when a legacy peer is upgraded.
-    async fn pull_changes(self: Arc<Fleet>, peer: Arc<Peer>) {
-        let (mut due, mut linked) = (Instant::now(), Instant::now());
+    /// Pulls from a peer periodically. This also detects when a legacy peer is upgraded.
+    async fn run_pull_loop(self: Arc<Fleet>, peer: Arc<ReplicationPeer>) {
+        let (mut due, mut last_connected) = (Instant::now(), Instant::now());
         loop {
             if self.mesh.connected_peers().iter().all(|(name, _)| *name != peer.name) {
-                peer.interrupt();
-                peer.note_progress();
-                if linked.elapsed() >= TRANSFERS_KEPT {
+                peer.reset_connection();
+                peer.record_progress();
+                if last_connected.elapsed() >= TRANSFER_RETENTION {
                     lock_ignore_poison(&peer.state).session = SyncSession::new(PAGE_BYTES);
                 }
                 due = Instant::now();
             } else if Instant::now() >= due {
-                let pause = self.pull(&peer).await.unwrap_or(PULL_EVERY);
-                (due, linked) = (Instant::now() + pause, Instant::now());
+                let pause = self.pull_once(&peer).await.unwrap_or(PULL_INTERVAL);
+                (due, last_connected) = (Instant::now() + pause, Instant::now());
                 continue;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Makes one request of a pull. Returns the pause before the next one; `None` if it failed.
-    async fn pull(&self, peer: &Peer) -> Option<Duration> {
+    /// Sends one pull request and applies the result. Returns the pause before the next one, or `None` on
+    /// failure.
+    async fn pull_once(&self, peer: &ReplicationPeer) -> Option<Duration> {
         let request = {
-            let journal = lock_ignore_poison(&self.shared.scribe.journal);
+            let journal = lock_ignore_poison(&self.shared.committer.journal);
             lock_ignore_poison(&peer.state).session.next_pull_request(&journal)
         };
-        let (reply, body) = self.call(peer, &request, &[]).await?;
+        let (reply, body) = self.send_sync_request(peer, &request, &[]).await?;
         if let SyncReply::Page(page) = reply {
-            peer.note_digest(page.digest);
-            peer.note_progress();
+            peer.record_digest(page.digest);
+            peer.record_progress();
         }
         let progress = lock_ignore_poison(&peer.state).session.receive_pulled(reply, &body);
         let received = match progress {
             TransferProgress::Incomplete => return Some(Duration::ZERO),
-            TransferProgress::Failed => return Some(LOOK),
+            TransferProgress::Failed => return Some(POLL_INTERVAL),
             TransferProgress::Complete(received) => received,
         };
         let has_changes = !received.is_empty() && !self.apply_transfer(received).await?.writes.is_empty();
-        let is_idle = !self.shared.live.load().plan.has_dynamic_zone()
-            && lock_ignore_poison(&self.shared.scribe.journal).entry_count() == 0;
+        let is_idle = !self.shared.snapshot_cell.load().plan.has_dynamic_zone()
+            && lock_ignore_poison(&self.shared.committer.journal).entry_count() == 0;
         let mut state = lock_ignore_poison(&peer.state);
         state.session.finish_pull();
         Some(match (state.session.is_synced(), has_changes, is_idle) {
             (false, ..) => Duration::ZERO,
-            // The next pull shows the peer that both agree now.
-            (true, true, _) => 2 * LOOK,
-            (true, false, false) => PULL_EVERY,
-            (true, false, true) => IDLE_PULL_EVERY,
+            // The next pull shows the peer that both sides now agree.
+            (true, true, _) => 2 * POLL_INTERVAL,
+            (true, false, false) => PULL_INTERVAL,
+            (true, false, true) => IDLE_PULL_INTERVAL,
         })
     }
 
-    /// Sends a request; `None` if the peer is unreachable or runs a legacy release.
-    async fn call(&self, peer: &Peer, request: &SyncRequest, body: &[u8]) -> Option<(SyncReply, Vec<u8>)> {
-        match self.mesh.call_peer(&peer.name, &encode(REQUEST, request, body)).await {
-            Ok(reply) if reply.starts_with(UNKNOWN_REQUEST) => {
+    /// Sends a sync request, and returns the reply and its body. Returns `None` if the peer is unreachable or
+    /// runs a legacy release.
+    async fn send_sync_request(
+        &self,
+        peer: &ReplicationPeer,
+        request: &SyncRequest,
+        body: &[u8],
+    ) -> Option<(SyncReply, Vec<u8>)> {
+        match self.mesh.call_peer(&peer.name, &encode_message(REQUEST_PREFIX, request, body)).await {
+            Ok(reply) if reply.starts_with(UNKNOWN_REQUEST_REPLY) => {
                 lock_ignore_poison(&peer.state).rules = Some(MergeRules::Legacy)
             }
-            Ok(reply) => return decode(&reply).map(|(reply, body)| (reply, body.to_vec())),
-            Err(_) => peer.interrupt(),
+            Ok(reply) => return decode_message(&reply).map(|(reply, body)| (reply, body.to_vec())),
+            Err(_) => peer.reset_connection(),
         }
         None
     }
 
-    /// The reply to a peer's request; `None` if that is malformed, or this server is shutting down.
-    pub(super) async fn serve_sync(&self, peer: &Peer, request: &[u8]) -> Option<Vec<u8>> {
-        let (request, body) = decode(request)?;
+    /// Returns the encoded reply to a peer's sync request, or `None` if the request is malformed or this
+    /// server is shutting down.
+    pub(super) async fn serve_sync(&self, peer: &ReplicationPeer, request: &[u8]) -> Option<Vec<u8>> {
+        let (request, body) = decode_message(request)?;
         let (reply, body) = match request {
             SyncRequest::Pull { context, digest } => {
-                peer.note_digest(digest);
-                let (context, journal) = (context.decode()?, Arc::clone(&self.shared.scribe.journal));
-                let by = Arc::new(ChangeAuthor {
+                peer.record_digest(digest);
+                let (context, journal) = (context.decode()?, Arc::clone(&self.shared.committer.journal));
+                let authorship = Arc::new(ChangeAuthor {
                     server: self.name(),
                     who: "replication".into(),
                     ..ChangeAuthor::default()
@@ -381,7 +407,7 @@ impl Fleet {
                     let (mut delta, own_digest) =
                         (journal.delta_for_peer(&context, digest), journal.digest());
                     drop(journal);
-                    delta.author = by;
+                    delta.author = authorship;
                     DeltaTransfer::new([&delta], own_digest, duration_to_millis(unix_now()))
                 });
                 let transfer = transfer.await.ok()?;
@@ -391,36 +417,40 @@ impl Fleet {
                 lock_ignore_poison(&peer.state).session.handle_fetch(transfer, offset)
             }
             SyncRequest::Push(page) => {
-                peer.note_digest(page.digest);
+                peer.record_digest(page.digest);
                 let progress = lock_ignore_poison(&peer.state).session.receive_pushed(page, body);
                 let reply = match progress {
                     TransferProgress::Incomplete => SyncReply::Continue,
                     TransferProgress::Failed => SyncReply::Restart,
                     TransferProgress::Complete(received) => {
-                        let is_durable = self.apply_transfer(received).await?.is_kept;
+                        let is_durable = self.apply_transfer(received).await?.is_durable;
                         SyncReply::Stored { is_durable, digest: self.records_digest() }
                     }
                 };
                 (reply, Vec::new())
             }
         };
-        Some(encode("", &reply, &body))
+        Some(encode_message("", &reply, &body))
     }
 
-    /// Applies a transfer, and logs its changes.
-    async fn apply_transfer(&self, received: ReceivedTransfer) -> Option<Made> {
+    /// Applies a completed transfer, and audits its changes.
+    async fn apply_transfer(&self, received: ReceivedTransfer) -> Option<CommittedChange> {
         let deltas = spawn_blocking(move || received.decode(duration_to_millis(unix_now()))).await.ok()??;
-        let mut made = self.shared.scribe.apply(deltas).await?;
-        tokio::spawn(self.shared.scribe.clone().tell_heard(std::mem::take(&mut made.changed)));
-        Some(made)
+        let mut committed = self.shared.committer.commit_remote(deltas).await?;
+        tokio::spawn(
+            self.shared.committer.clone().audit_remote_changes(std::mem::take(&mut committed.changed)),
+        );
+        Some(committed)
     }
 }
 
-fn encode(prefix: &str, head: &impl Serialize, body: &[u8]) -> Vec<u8> {
-    [prefix.as_bytes(), &serde_json::to_vec(head).unwrap_or_default(), b"\n", body].concat()
+/// Encodes a message as `prefix`, the JSON of `header`, a newline, and `body`.
+fn encode_message(prefix: &str, header: &impl Serialize, body: &[u8]) -> Vec<u8> {
+    [prefix.as_bytes(), &serde_json::to_vec(header).unwrap_or_default(), b"\n", body].concat()
 }
 
-fn decode<Head: DeserializeOwned>(message: &[u8]) -> Option<(Head, &[u8])> {
-    let (head, body) = message.split_at(message.iter().position(|byte| *byte == b'\n')? + 1);
-    Some((serde_json::from_slice(head).ok()?, body))
+/// Splits a message into its parsed JSON header and its body.
+fn decode_message<Head: DeserializeOwned>(message: &[u8]) -> Option<(Head, &[u8])> {
+    let (header, body) = message.split_at(message.iter().position(|byte| *byte == b'\n')? + 1);
+    Some((serde_json::from_slice(header).ok()?, body))
 }

@@ -1,98 +1,111 @@
-//! The thread that finds out in which countries the clients of a move live. It reads the places of all addresses at the first move
-//! under a map, which may take seconds, and keeps only the countries of each ranked list.
+//! A background thread that determines which countries the clients of a traffic move are in.
+//!
+//! On the first move under a map, it reads the locations of all addresses, which can take seconds. It caches
+//! only the countries of each ranked list.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak, mpsc};
 
-use super::Historian;
+use super::HistoryWriter;
 use crate::insight::history::entry::{HistoryEvent, TrafficShiftCountries, TrafficShiftState};
 use crate::insight::history::traffic_shifts::ShiftedClients;
 use crate::places::geo::location::Country;
-use crate::server::stats::Stats;
-use crate::server::threads::background;
+use crate::server::process::threads::spawn_background;
+use crate::server::stats::ServerStats;
 use crate::serving::impact::client_locations::ClientLocations;
 use crate::serving::plan::RoutingMap;
 
-/// The most moves that wait; further ones stay without countries.
-const WAITING_MAX: usize = 1024;
-/// The most countries of a move.
-const COUNTRIES_MAX: usize = 4;
-/// A country with a smaller share of a move's clients is left out.
-const SHARE_LEAST: f64 = 0.01;
+/// The maximum number of queued moves. Further moves are recorded without countries.
+const MAX_QUEUED_MOVES: usize = 1024;
+/// The maximum number of countries recorded for a move.
+const MAX_COUNTRIES: usize = 4;
+/// Countries with a smaller share of a move's clients are omitted.
+const MIN_COUNTRY_SHARE: f64 = 0.01;
 
-/// For each ranked list of a map, the share of all clients that it has in each country.
-type Origins = Vec<BTreeMap<Option<Country>, f64>>;
+/// For each ranked list of a map, its share of all clients in each country.
+type CountryShares = Vec<BTreeMap<Option<Country>, f64>>;
 
-/// Hands moves to the thread, which ends with this handle.
-pub(super) struct Locator(mpsc::SyncSender<(TrafficShiftState, ShiftedClients)>);
+/// A handle that sends moves to the thread. Dropping it stops the thread.
+pub(super) struct MoveLocator(mpsc::SyncSender<(TrafficShiftState, ShiftedClients)>);
 
-impl Locator {
-    /// Starts the thread. `state` is the state directory.
-    pub(super) fn start(historian: &Arc<Historian>, stats: &Arc<Stats>, state: PathBuf) -> Locator {
-        let (sender, moves) = mpsc::sync_channel::<(TrafficShiftState, ShiftedClients)>(WAITING_MAX);
-        let (historian, stats) = (Arc::clone(historian), Arc::clone(stats));
-        // Without the thread, moves have no countries.
-        let _ = background("countries", move || {
-            let mut known: Vec<(Weak<RoutingMap>, Origins)> = Vec::new();
+impl MoveLocator {
+    /// Starts the thread.
+    pub(super) fn start(
+        history: &Arc<HistoryWriter>,
+        stats: &Arc<ServerStats>,
+        state_dir: PathBuf,
+    ) -> MoveLocator {
+        let (sender, moves) = mpsc::sync_channel::<(TrafficShiftState, ShiftedClients)>(MAX_QUEUED_MOVES);
+        let (history, stats) = (Arc::clone(history), Arc::clone(stats));
+        // If the thread cannot start, moves are recorded without countries.
+        let _ = spawn_background("countries", move || {
+            let mut cache: Vec<(Weak<RoutingMap>, CountryShares)> = Vec::new();
             while let Ok(first) = moves.recv() {
-                // The places are read at most once for all moves that wait, and dropped after them.
-                let mut whereabouts = None;
-                known.retain(|(map, _)| map.strong_count() > 0);
+                // Read the locations at most once for all queued moves, and drop them afterward.
+                let mut distribution = None;
+                cache.retain(|(map, _)| map.strong_count() > 0);
                 for (moved, ShiftedClients { map, lists }) in [first].into_iter().chain(moves.try_iter()) {
-                    let is_its = |(own, _): &(Weak<RoutingMap>, Origins)| own.as_ptr() == Arc::as_ptr(&map);
-                    if !known.iter().any(is_its) {
+                    let is_same_map = |(cached_map, _): &(Weak<RoutingMap>, CountryShares)| {
+                        cached_map.as_ptr() == Arc::as_ptr(&map)
+                    };
+                    if !cache.iter().any(is_same_map) {
                         let read = || {
                             stats
-                                .sources()
-                                .location_table_if_cheap(&state)
-                                .map(|places| ClientLocations::new(&places))
+                                .geo_sources()
+                                .location_table_if_cheap(&state_dir)
+                                .map(|locations| ClientLocations::new(&locations))
                         };
-                        let Some(whereabouts) = whereabouts.get_or_insert_with(read) else { continue };
-                        known.push((Arc::downgrade(&map), origins(whereabouts, &map)));
+                        let Some(distribution) = distribution.get_or_insert_with(read) else { continue };
+                        cache.push((Arc::downgrade(&map), compute_country_shares(distribution, &map)));
                     }
-                    let Some((_, origins)) = known.iter().find(|own| is_its(own)) else { continue };
+                    let Some((_, by_list)) = cache.iter().find(|cached| is_same_map(cached)) else {
+                        continue;
+                    };
                     let TrafficShiftState { key, since_ms, .. } = moved;
-                    let countries = countries(origins, &lists);
-                    historian.add(HistoryEvent::Countries(
+                    let countries = top_countries(by_list, &lists);
+                    history.record(HistoryEvent::Countries(
                         TrafficShiftCountries { key, since_ms, countries }.into(),
                     ));
                 }
             }
         });
-        Locator(sender)
+        MoveLocator(sender)
     }
 
-    /// Has the countries of a move's clients written to the history.
-    pub(super) fn locate(&self, moved: TrafficShiftState, clients: ShiftedClients) {
+    /// Queues a move so that its clients' countries are added to the history. Drops it if the queue is full.
+    pub(super) fn queue_move(&self, moved: TrafficShiftState, clients: ShiftedClients) {
         let _ = self.0.try_send((moved, clients));
     }
 }
 
-fn origins(whereabouts: &ClientLocations, map: &RoutingMap) -> Origins {
-    let mut origins = vec![BTreeMap::new(); map.policy_map.lists.len()];
-    for residents in whereabouts.compute_populations(&map.policy_map) {
-        let country = whereabouts.areas()[residents.area as usize].country;
-        *origins[residents.list as usize].entry(country).or_default() += residents.share;
+/// Computes the share of all clients that each ranked list of `map` has in each country.
+fn compute_country_shares(distribution: &ClientLocations, map: &RoutingMap) -> CountryShares {
+    let mut by_list = vec![BTreeMap::new(); map.policy_map.lists.len()];
+    for residents in distribution.compute_populations(&map.policy_map) {
+        let country = distribution.areas()[residents.area as usize].country;
+        *by_list[residents.list as usize].entry(country).or_default() += residents.share;
     }
-    origins
+    by_list
 }
 
-/// The countries with most clients of these lists, each with its share of them.
-fn countries(origins: &Origins, lists: &[(u32, f64)]) -> Vec<(String, f64)> {
+/// Returns the countries with the most clients of `lists`, each with its share of those clients. `lists`
+/// pairs each list's index with the fraction that moved.
+fn top_countries(by_list: &CountryShares, lists: &[(u32, f64)]) -> Vec<(String, f64)> {
     let mut shares: BTreeMap<Option<Country>, f64> = BTreeMap::new();
-    for (list, part) in lists {
-        for (country, share) in &origins[*list as usize] {
-            *shares.entry(*country).or_default() += share * part;
+    for (list, fraction) in lists {
+        for (country, share) in &by_list[*list as usize] {
+            *shares.entry(*country).or_default() += share * fraction;
         }
     }
-    let all: f64 = shares.values().sum();
-    let named = shares.into_iter().filter_map(|(country, share)| Some((country?.to_string(), share / all)));
-    let mut named: Vec<_> = named.filter(|(_, share)| *share >= SHARE_LEAST).collect();
-    named.sort_by(|a, b| b.1.total_cmp(&a.1));
-    named
+    let total: f64 = shares.values().sum();
+    let ranked =
+        shares.into_iter().filter_map(|(country, share)| Some((country?.to_string(), share / total)));
+    let mut ranked: Vec<_> = ranked.filter(|(_, share)| *share >= MIN_COUNTRY_SHARE).collect();
+    ranked.sort_by(|a, b| b.1.total_cmp(&a.1));
+    ranked
         .into_iter()
-        .take(COUNTRIES_MAX)
+        .take(MAX_COUNTRIES)
         .map(|(country, share)| (country, (share * 1000.0).round() / 1000.0))
         .collect()
 }

@@ -1,16 +1,17 @@
-//! Writes the history, of which `steerdns report` is made.
+//! Writes the history from which `steerdns report` is generated.
 //!
 //! ```text
-//! publishing --Snapshots, deaths--> recording --outages, moves--> Historian: a bounded queue --> a Keeper of its own --> history/
-//!                                       \--> countries ---------/   ^-- events, the clerk, receipts of couriers
+//! publisher --snapshots, failures--> recorder --outages, moves--> HistoryWriter: bounded queue --> dedicated StateWriter --> history/
+//!                                       \--> countries ---------/   ^-- events, audit log, notification deliveries
 //! ```
 //!
-//! Nobody waits for the history: each queue is bounded, and the history itself tells what a full one lost.
-#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+//! Nothing blocks on the history. Every queue is bounded, and the history itself records what a full queue
+//! dropped.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 mod countries;
-pub(super) mod receipts;
-pub(super) mod recording;
+pub(super) mod deliveries;
+pub(super) mod recorder;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -18,8 +19,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::keeping::Keeper;
-use super::threads::{courteous, named};
+use super::process::threads::{lower_thread_priority, spawn_named};
+use super::state_writer::StateWriter;
 use crate::base::lock::lock_ignore_poison;
 use crate::files::server::ServerConfig;
 use crate::insight::alert::condition::sanitize_line;
@@ -29,165 +30,174 @@ use crate::insight::history::entry::{AlertRecord, AuditSummary, HistoryEntry, Hi
 use crate::io::admin::events::EventKind;
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::io::state::{self, HISTORY_DIR};
-use crate::server::stats::Stats;
+use crate::server::stats::ServerStats;
 
-/// The most octets that wait for the disk, beside as many that are being written: the outages of some 50,000 targets.
-const WAITING_MAX: usize = 16 << 20;
+/// The maximum number of queued bytes, in addition to as many being written. This holds the outages of about
+/// 50,000 targets.
+const MAX_QUEUED_BYTES: usize = 16 << 20;
 
-/// The name of a server in histories and reports: that in its fleet, else its `nsid`.
-pub fn name_in_history(server: &ServerConfig) -> String {
+/// Returns a server's name in histories and reports: its fleet name, or else its `nsid`.
+pub fn history_server_name(server: &ServerConfig) -> String {
     server.fleet.as_ref().map_or_else(|| server.name(), |fleet| Arc::clone(&fleet.value.name)).to_string()
 }
 
-/// Takes the entries of the history, from any thread and without waiting for the disk.
+/// Accepts history entries from any thread without blocking on the disk.
 #[derive(Debug, Default)]
-pub(super) struct Historian {
-    waiting: Arc<Mutex<Waiting>>,
-    /// Empty until the server is sure that the state directory is its own.
-    writer: OnceLock<Writer>,
+pub(crate) struct HistoryWriter {
+    queue: Arc<Mutex<HistoryQueue>>,
+    /// Empty until the server has confirmed that it owns the state directory.
+    sink: OnceLock<HistorySink>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct HistoryQueue {
     lines: Vec<u8>,
-    /// When the first entry was dropped, and how many were. All entries are dropped until the queue is emptied, so that the gap is one.
+    /// When the first entry was dropped, and how many were. All entries are dropped until the queue is
+    /// drained, so that there is a single gap.
     dropped: Option<(u64, u64)>,
-    written: Written,
+    counters: HistoryCounters,
 }
 
-/// What a [`Historian`] has taken since its start.
+/// What a [`HistoryWriter`] has accepted since it started.
 #[derive(Clone, Copy, Debug, Default)]
-struct Written {
-    octets: u64,
+struct HistoryCounters {
+    bytes: u64,
     /// How many gaps of dropped entries have ended.
     gaps: u64,
 }
 
 #[derive(Debug)]
-struct Writer {
-    keeper: Keeper,
-    files: Arc<Files>,
+struct HistorySink {
+    state_writer: StateWriter,
+    files: Arc<HistoryFiles>,
 }
 
 #[derive(Debug)]
-struct Files {
+struct HistoryFiles {
     directory: PathBuf,
-    name: String,
-    /// The lines that are being written. Only the Keeper's thread takes this lock.
-    writing: Mutex<Vec<u8>>,
+    server_name: String,
+    /// The lines being written. Only the state writer's thread takes this lock.
+    buffer: Mutex<Vec<u8>>,
 }
 
-impl Historian {
-    /// Begins the history of this life, and follows the events.
-    pub(super) fn new(stats: &Stats) -> Arc<Historian> {
-        let historian = Arc::<Historian>::default();
-        historian.add(HistoryEvent::Start);
-        let own = Arc::downgrade(&historian);
-        stats.events().set_tap(move |kind, what, details| {
-            if let Some((historian, what)) = own.upgrade().zip(of_event(kind, what, details)) {
-                historian.add(what);
+impl HistoryWriter {
+    /// Starts the history of this run, and subscribes to events.
+    pub(super) fn new(stats: &ServerStats) -> Arc<HistoryWriter> {
+        let history = Arc::<HistoryWriter>::default();
+        history.record(HistoryEvent::Start);
+        let weak = Arc::downgrade(&history);
+        stats.events().set_tap(move |kind, message, details| {
+            if let Some((history, happening)) = weak.upgrade().zip(event_to_entry(kind, message, details)) {
+                history.record(happening);
             }
         });
-        historian
+        history
     }
 
-    /// Starts to write. A second server that is refused the state directory must not have written there.
-    fn open(&self, server: &ServerConfig, stats: &Arc<Stats>) {
-        let keeper = Keeper::start(stats, |body| {
-            Some(named("history", || {
-                courteous();
+    /// Starts writing to disk. This is separate from `new`, because a second server that is denied the state
+    /// directory must not write to it.
+    fn start_writing(&self, server: &ServerConfig, stats: &Arc<ServerStats>) {
+        let state_writer = StateWriter::start(stats, |body| {
+            Some(spawn_named("history", || {
+                lower_thread_priority();
                 body();
             }))
         });
-        let (directory, name) = (server.state.join(HISTORY_DIR), name_in_history(server));
-        let _ = self
-            .writer
-            .set(Writer { keeper, files: Arc::new(Files { directory, name, writing: Mutex::default() }) });
+        let (directory, server_name) = (server.state.join(HISTORY_DIR), history_server_name(server));
+        let _ = self.sink.set(HistorySink {
+            state_writer,
+            files: Arc::new(HistoryFiles { directory, server_name, buffer: Mutex::default() }),
+        });
         self.flush();
     }
 
-    /// Adds an entry of now.
-    fn add(&self, what: HistoryEvent) {
-        self.add_all([what]);
+    /// Adds an entry with the current time.
+    fn record(&self, happening: HistoryEvent) {
+        self.record_all([happening]);
     }
 
-    /// Adds an entry of the audit log, with the time that it has there.
-    pub(super) fn changed(&self, change: &Value) {
-        let at = change["at"].as_str().and_then(parse_rfc3339);
-        if let Some((at, change)) = at.zip(AuditSummary::from_audit_entry(change)) {
-            self.push(&HistoryEntry {
-                ms: duration_to_millis(at),
+    /// Adds an audit log entry, with its original timestamp.
+    pub(super) fn record_audit_entry(&self, change: &Value) {
+        let time = change["at"].as_str().and_then(parse_rfc3339);
+        if let Some((time, change)) = time.zip(AuditSummary::from_audit_entry(change)) {
+            self.enqueue(&HistoryEntry {
+                ms: duration_to_millis(time),
                 what: HistoryEvent::Change(change.into()),
             });
             self.flush();
         }
     }
 
-    /// Writes the last entry and all that wait, and ends the thread.
-    fn end(&self) {
-        self.add(HistoryEvent::Stop);
-        if let Some(writer) = self.writer.get() {
-            writer.keeper.end();
+    /// Records the stop, writes all queued entries, and stops the writer thread.
+    fn shutdown(&self) {
+        self.record(HistoryEvent::Stop);
+        if let Some(sink) = self.sink.get() {
+            sink.state_writer.shutdown();
         }
     }
 
-    fn add_all(&self, all: impl IntoIterator<Item = HistoryEvent>) {
-        let count = all
+    /// Adds entries with the current time.
+    fn record_all(&self, happenings: impl IntoIterator<Item = HistoryEvent>) {
+        let count = happenings
             .into_iter()
-            .map(|what| self.push(&HistoryEntry { ms: duration_to_millis(unix_now()), what }))
+            .map(|happening| {
+                self.enqueue(&HistoryEntry { ms: duration_to_millis(unix_now()), what: happening })
+            })
             .count();
         if count > 0 {
             self.flush();
         }
     }
 
-    fn push(&self, entry: &HistoryEntry) {
+    /// Queues an entry, or counts it as dropped if the queue is full.
+    fn enqueue(&self, entry: &HistoryEntry) {
         let line = entry.to_json_line();
-        let mut waiting = lock_ignore_poison(&self.waiting);
-        if waiting.dropped.is_some() || waiting.lines.len() + line.len() > WAITING_MAX {
-            waiting.dropped.get_or_insert((entry.ms, 0)).1 += 1;
+        let mut queue = lock_ignore_poison(&self.queue);
+        if queue.dropped.is_some() || queue.lines.len() + line.len() > MAX_QUEUED_BYTES {
+            queue.dropped.get_or_insert((entry.ms, 0)).1 += 1;
             return;
         }
-        waiting.written.octets += line.len() as u64;
-        waiting.lines.extend(line);
+        queue.counters.bytes += line.len() as u64;
+        queue.lines.extend(line);
     }
 
-    fn written(&self) -> Written {
-        lock_ignore_poison(&self.waiting).written
+    fn counters(&self) -> HistoryCounters {
+        lock_ignore_poison(&self.queue).counters
     }
 
-    /// Has all entries written that wait.
+    /// Schedules a write of all queued entries.
     fn flush(&self) {
-        let Some(Writer { keeper, files }) = self.writer.get() else { return };
-        let (files, waiting) = (Arc::clone(files), Arc::clone(&self.waiting));
-        keeper.keep(HISTORY_DIR, move || files.write(&waiting).map_err(|error| error.to_string()));
+        let Some(HistorySink { state_writer, files }) = self.sink.get() else { return };
+        let (files, queue) = (Arc::clone(files), Arc::clone(&self.queue));
+        state_writer
+            .enqueue(HISTORY_DIR, move || files.write_queued(&queue).map_err(|error| error.to_string()));
     }
 }
 
-impl Files {
-    /// Writes what an earlier attempt has left, and then all that waits.
-    fn write(&self, waiting: &Mutex<Waiting>) -> std::io::Result<()> {
-        let mut writing = lock_ignore_poison(&self.writing);
+impl HistoryFiles {
+    /// Writes what a failed attempt left over, and then everything in `queue`.
+    fn write_queued(&self, queue: &Mutex<HistoryQueue>) -> std::io::Result<()> {
+        let mut buffer = lock_ignore_poison(&self.buffer);
         loop {
-            if writing.is_empty() {
-                *writing = lock_ignore_poison(waiting).take();
+            if buffer.is_empty() {
+                *buffer = lock_ignore_poison(queue).drain_lines();
             }
-            if writing.is_empty() {
+            if buffer.is_empty() {
                 return Ok(());
             }
             let now = unix_now();
             let header = HistoryEntry {
                 ms: duration_to_millis(now),
-                what: HistoryEvent::Server { name: self.name.clone() },
+                what: HistoryEvent::Server { name: self.server_name.clone() },
             };
-            state::append_history(&self.directory, &header.to_json_line(), &mut writing, now)?;
+            state::append_history(&self.directory, &header.to_json_line(), &mut buffer, now)?;
         }
     }
 }
 
-impl Waiting {
-    /// Empties the queue; the last line tells of dropped entries, if there were any.
-    fn take(&mut self) -> Vec<u8> {
+impl HistoryQueue {
+    /// Drains the queue. If entries were dropped, the last line records that.
+    fn drain_lines(&mut self) -> Vec<u8> {
         if let Some((since_ms, count)) = self.dropped.take() {
             self.lines.extend(
                 HistoryEntry {
@@ -196,22 +206,23 @@ impl Waiting {
                 }
                 .to_json_line(),
             );
-            self.written.gaps += 1;
+            self.counters.gaps += 1;
         }
         std::mem::take(&mut self.lines)
     }
 }
 
-/// The entry for an event; `None` where outages or the audit log tell the same.
-fn of_event(kind: EventKind, what: &str, details: &Value) -> Option<HistoryEvent> {
-    let event = || Some(HistoryEvent::Event { event_kind: kind.as_str().into(), what: sanitize_line(what) });
+/// Converts an event to a history entry. Returns `None` if outages or the audit log already cover it.
+fn event_to_entry(kind: EventKind, message: &str, details: &Value) -> Option<HistoryEvent> {
+    let event =
+        || Some(HistoryEvent::Event { event_kind: kind.as_str().into(), what: sanitize_line(message) });
     match kind {
         EventKind::Alert => Some(HistoryEvent::Alert(Box::new(AlertRecord {
             alert: details["alert"].as_str()?.into(),
             event: AlertEvent::deserialize(&details["event"]).ok()?,
-            summary: sanitize_line(what),
+            summary: sanitize_line(message),
         }))),
-        // An override that was given for a set time begins without a command.
+        // A scheduled override starts without a command.
         EventKind::Override if details["became"] == "given" || details["became"] == "expired" => event(),
         EventKind::Start
         | EventKind::Service
@@ -234,19 +245,22 @@ mod tests {
     use crate::insight::history::server_log::ServerLog;
 
     #[test]
-    fn entries_that_the_disk_does_not_take_are_bounded_and_then_counted() {
-        let historian = Historian::default();
+    fn queue_is_bounded_and_dropped_entries_are_counted() {
+        let history = HistoryWriter::default();
         let long = || HistoryEvent::Event { event_kind: "drill".into(), what: "x".repeat(1 << 20) };
-        historian.add_all((0..20).map(|_| long()).chain([HistoryEvent::Alive]));
-        assert!(lock_ignore_poison(&historian.waiting).lines.len() <= WAITING_MAX);
+        history.record_all((0..20).map(|_| long()).chain([HistoryEvent::Alive]));
+        assert!(lock_ignore_poison(&history.queue).lines.len() <= MAX_QUEUED_BYTES);
         let directory = tempfile::tempdir().unwrap();
-        let files =
-            Files { directory: directory.path().into(), name: "ns1".into(), writing: Mutex::default() };
-        files.write(&historian.waiting).unwrap();
-        let always = crate::insight::history::period::ReportPeriod { since_ms: 0, until_ms: u64::MAX };
-        let lines = state::read_history_page(directory.path(), always, 0, usize::MAX).unwrap().lines;
+        let files = HistoryFiles {
+            directory: directory.path().into(),
+            server_name: "ns1".into(),
+            buffer: Mutex::default(),
+        };
+        files.write_queued(&history.queue).unwrap();
+        let all_time = crate::insight::history::period::ReportPeriod { since_ms: 0, until_ms: u64::MAX };
+        let lines = state::read_history_page(directory.path(), all_time, 0, usize::MAX).unwrap().lines;
         let entries = ServerLog::parse("ns1", lines.as_bytes()).entries;
         assert!(matches!(entries[15..], [HistoryEntry { what: HistoryEvent::Dropped { count: 6, .. }, .. }]));
-        assert_eq!(historian.written().gaps, 1, "so that all that goes on is written again");
+        assert_eq!(history.counters().gaps, 1, "so that all that goes on is written again");
     }
 }

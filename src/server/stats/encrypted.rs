@@ -1,4 +1,4 @@
-//! Counts of the encrypted listeners.
+//! Counters and state of the encrypted listeners.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,48 +10,48 @@ use crate::io::net::http::player_stats::PlayerStats;
 use crate::io::net::tls_cert::CertResolver;
 use crate::io::net::{quic, stream};
 
-/// The counters of the encrypted listeners.
+/// The counters and state of the encrypted listeners.
 #[derive(Debug, Default)]
-pub struct Encrypted {
-    /// The addresses that answer HTTP.
-    pub https: Vec<SocketAddr>,
-    /// Why some addresses of the listeners are closed, a sentence each, and since when (since 1970).
-    pub closed: (Vec<Arc<str>>, Duration),
-    /// The certificate; `None` where a proxy ends TLS.
+pub struct EncryptedStats {
+    /// The addresses that serve HTTP.
+    pub https_addresses: Vec<SocketAddr>,
+    /// One message for each listener address that is closed, and since when in Unix time.
+    pub listener_errors: (Vec<Arc<str>>, Duration),
+    /// The certificate, or `None` if a proxy terminates TLS.
     pub identity: Option<Arc<CertResolver>>,
-    /// Connections over TLS, of each thread.
-    pub streams: Vec<Arc<stream::ConnectionCounters>>,
-    /// Connections over QUIC; empty: there is no listener for them.
-    pub quic: Vec<Arc<quic::QuicCounters>>,
-    /// What players report.
+    /// The TLS connection counters of each thread.
+    pub tls_counters: Vec<Arc<stream::ConnectionCounters>>,
+    /// The QUIC connection counters. Empty if there is no QUIC listener.
+    pub quic_counters: Vec<Arc<quic::QuicCounters>>,
+    /// Reports from video players.
     pub players: Arc<PlayerStats>,
 }
 
-impl Encrypted {
-    /// Writes all metrics.
-    pub(super) fn write(&self, text: &mut Exposition) {
-        stream::ConnectionCounters::write_metrics(&self.streams, "steerdns_tls_", text);
-        if !self.quic.is_empty() {
-            quic::QuicCounters::write_metrics(&self.quic, text);
+impl EncryptedStats {
+    /// Writes the metrics of the encrypted listeners.
+    pub(super) fn write_metrics(&self, text: &mut Exposition) {
+        stream::ConnectionCounters::write_metrics(&self.tls_counters, "steerdns_tls_", text);
+        if !self.quic_counters.is_empty() {
+            quic::QuicCounters::write_metrics(&self.quic_counters, text);
         }
         if let Some(identity) = &self.identity {
             let help = "For how long the certificate of the encrypted listeners is still valid.";
-            let left = identity.remaining_validity().as_secs();
+            let remaining_secs = identity.remaining_validity().as_secs();
             text.family("steerdns_tls_certificate_left_seconds", MetricKind::Gauge, help)
-                .add_sample(&[], left);
+                .add_sample(&[], remaining_secs);
         }
         self.players.write_metrics(text);
     }
 
-    /// The reports of players in the last minutes, for `/status`.
-    pub(super) fn players(&self, unix_s: u64) -> Vec<status::PlayerReportStatus> {
-        let lately = self.players.recent_totals(unix_s).into_iter();
-        let row = lately.map(|(cluster, country, sum)| status::PlayerReportStatus {
+    /// Returns the player reports of the last few minutes, for `/status`. `unix_secs` is the current time.
+    pub(super) fn player_status(&self, unix_secs: u64) -> Vec<status::PlayerReportStatus> {
+        let recent = self.players.recent_totals(unix_secs).into_iter();
+        let rows = recent.map(|(cluster, country, sum)| status::PlayerReportStatus {
             cluster,
             country: country.as_ref().map(|country| country.code().to_owned()),
             reports: sum.reports,
             bits_per_s: sum.mean_bits_per_sec(),
         });
-        row.collect()
+        rows.collect()
     }
 }

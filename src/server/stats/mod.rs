@@ -1,11 +1,11 @@
-//! Counts and measurements of the server, for `/metrics` and `/status`.
+//! Server-wide counters and measurements, for `/metrics` and `/status`.
 
 pub mod encrypted;
-mod exposition;
+mod metrics;
 pub mod status;
 pub mod udp;
-pub mod unwritten;
 pub mod updates;
+pub mod write_errors;
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -13,10 +13,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
-use self::encrypted::Encrypted;
+use self::encrypted::EncryptedStats;
 use self::udp::UdpStats;
-use self::unwritten::Unwritten;
 use self::updates::UpdateStats;
+use self::write_errors::WriteErrorTracker;
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::Counter;
 use crate::health::clock_skew::ClockSkewDetector;
@@ -49,396 +49,414 @@ use crate::serving::snapshot::Snapshot;
 use crate::steering::rerank::RankAdjustments;
 use crate::steering::service::ServiceId;
 
-/// Counts and measurements of the server.
+/// Server-wide counters and measurements.
 #[derive(Debug)]
-pub struct Stats {
+pub struct ServerStats {
     started: Instant,
-    /// The wall clock at `started`, since 1970. It is read only once, so that reported times do not waver.
-    started_at: Duration,
-    /// The tallies of answering threads, which count without this lock.
-    tallies: Mutex<Vec<Arc<QueryCounters>>>,
+    /// The Unix time at `started`. The wall clock is read only once, so that reported times are stable.
+    started_unix: Duration,
+    /// The counters of the query threads, which update them without taking this lock.
+    query_counters: Mutex<Vec<Arc<QueryCounters>>>,
     /// The UDP sockets whose kernel drops are reported.
     sockets: Mutex<Vec<Arc<UdpSocket>>>,
-    /// The engine that answers UDP.
+    /// The engine that serves UDP.
     udp: Arc<UdpStats>,
-    /// The connection counts of threads that answer plain TCP.
-    streams: Mutex<Vec<Arc<ConnectionCounters>>>,
-    /// The encrypted listeners, where there are any.
-    encrypted: OnceLock<Encrypted>,
-    /// The names under which answers are counted.
-    accounts: Mutex<CounterRegistry>,
-    /// The databases and geofeeds in force.
-    located_by: Mutex<Arc<ActiveGeoSources>>,
-    /// The age of the databases.
-    databases: Mutex<Vec<DatabaseBuildDate>>,
-    /// Unusable third-party files, whose last good contents stay in force.
-    sources: Mutex<Vec<FileFault>>,
-    /// State files that were damaged at the start.
-    lost: Mutex<Vec<FileFault>>,
-    /// What nodes and the files of the state directory say of this machine's clock.
-    clocks: Mutex<ClockSkewDetector>,
-    /// What is wrong with signed zones.
+    /// The connection counters of the threads that serve plain TCP.
+    tcp_counters: Mutex<Vec<Arc<ConnectionCounters>>>,
+    /// The encrypted listeners, if any.
+    encrypted: OnceLock<EncryptedStats>,
+    /// The labels under which answers are counted.
+    answer_labels: Mutex<CounterRegistry>,
+    /// The active GeoIP databases and geofeeds.
+    geo_sources: Mutex<Arc<ActiveGeoSources>>,
+    /// The GeoIP databases' build times.
+    database_ages: Mutex<Vec<DatabaseBuildDate>>,
+    /// Unusable third-party files, whose last good contents remain in use.
+    unusable_files: Mutex<Vec<FileFault>>,
+    /// State files that were corrupt at startup.
+    corrupt_state_files: Mutex<Vec<FileFault>>,
+    /// Evidence about the system clock from nodes and state files.
+    clock_monitor: Mutex<ClockSkewDetector>,
+    /// Current problems with signed zones.
     zone_faults: Mutex<Vec<SigningFault>>,
-    /// What secondaries have of each zone.
+    /// The version of each zone that the secondaries have.
     secondaries: Mutex<SecondaryMonitor>,
-    /// The secondaries that are behind.
-    behind: Mutex<Vec<LaggingSecondary>>,
+    /// The secondaries that are out of date.
+    lagging_secondaries: Mutex<Vec<LaggingSecondary>>,
     /// State files that cannot be written.
-    unwritten: Unwritten,
-    /// The current balance of load, and the paths to clusters.
-    today: Mutex<Option<Arc<Today>>>,
-    /// How late probes and verdicts are.
-    lag: Mutex<ProbeLag>,
-    /// Metrics of health. Only the publishing task writes this field and the next one.
+    write_errors: WriteErrorTracker,
+    /// The current load balance and path measurements.
+    balance: Mutex<Option<Arc<BalanceStats>>>,
+    /// How far probes and verdicts are behind schedule.
+    probe_lag: Mutex<ProbeLag>,
+    /// Health metrics. Only the publishing task writes this field and the next one.
     health: HealthStats,
-    reloads: Reloads,
-    /// The state of the followed repository, if there is one.
-    followed: Mutex<Option<Arc<GitSyncState>>>,
-    /// The successful and the failed fetches of the repository.
+    reloads: ReloadStats,
+    /// The state of the tracked git repository, if any.
+    repository: Mutex<Option<Arc<GitSyncState>>>,
+    /// Git fetches: successful, failed.
     fetches: [Counter; 2],
-    /// Current alerts, and counts of notifications.
+    /// Current alerts, and notification counters.
     alerts: Arc<ActiveAlerts>,
     /// The latest events.
     events: Arc<EventLog>,
-    /// Counts of dnstap messages. Only one thread writes this field and the next one.
+    /// dnstap message counters. Only one thread writes this field and the next one.
     dnstap: Arc<dnstap::DnstapCounters>,
-    /// Queries for the log: logged, dropped.
-    logged: [Counter; 2],
+    /// Query log entries: logged, dropped.
+    query_log: [Counter; 2],
     updates: UpdateStats,
     auth_failures: Arc<AuthFailureTracker>,
 }
-/// The balance of load and the paths to clusters, under one Plan.
+/// The load balance and the paths to clusters under one plan.
 #[derive(Debug)]
-struct Today {
+struct BalanceStats {
     plan: Arc<Plan>,
-    bends: Arc<RankAdjustments>,
-    ways: Vec<PathQualityByFamily>,
+    reranking: Arc<RankAdjustments>,
+    paths: Vec<PathQualityByFamily>,
 }
 
-/// Counts of reloads.
+/// Reload counters and the result of the last reload.
 #[derive(Debug)]
-struct Reloads {
-    /// Taken, refused.
+struct ReloadStats {
+    /// Accepted, rejected.
     counts: [Counter; 2],
-    /// Whether the last reload was refused.
-    refused: AtomicBool,
-    loaded: Mutex<Instant>,
+    /// Whether the last reload was rejected.
+    is_rejected: AtomicBool,
+    loaded_at: Mutex<Instant>,
 }
 
-impl Stats {
-    /// The stats of a server that starts `now`: nothing is counted yet.
-    pub fn new(now: Instant) -> Stats {
-        Stats {
+impl ServerStats {
+    /// Creates empty stats for a server that starts at `now`.
+    pub fn new(now: Instant) -> ServerStats {
+        ServerStats {
             started: now,
-            started_at: Duration::ZERO,
-            tallies: Mutex::default(),
+            started_unix: Duration::ZERO,
+            query_counters: Mutex::default(),
             sockets: Mutex::default(),
             udp: Arc::default(),
-            streams: Mutex::default(),
+            tcp_counters: Mutex::default(),
             encrypted: OnceLock::new(),
-            accounts: Mutex::default(),
-            located_by: Mutex::default(),
-            databases: Mutex::default(),
-            sources: Mutex::default(),
-            lost: Mutex::default(),
-            clocks: Mutex::new(ClockSkewDetector::new(now)),
+            answer_labels: Mutex::default(),
+            geo_sources: Mutex::default(),
+            database_ages: Mutex::default(),
+            unusable_files: Mutex::default(),
+            corrupt_state_files: Mutex::default(),
+            clock_monitor: Mutex::new(ClockSkewDetector::new(now)),
             zone_faults: Mutex::default(),
             secondaries: Mutex::default(),
-            behind: Mutex::default(),
-            unwritten: Unwritten::default(),
-            today: Mutex::default(),
-            lag: Mutex::new(ProbeLag::new(now)),
+            lagging_secondaries: Mutex::default(),
+            write_errors: WriteErrorTracker::default(),
+            balance: Mutex::default(),
+            probe_lag: Mutex::new(ProbeLag::new(now)),
             health: HealthStats::default(),
-            reloads: Reloads {
+            reloads: ReloadStats {
                 counts: Default::default(),
-                refused: AtomicBool::new(false),
-                loaded: Mutex::new(now),
+                is_rejected: AtomicBool::new(false),
+                loaded_at: Mutex::new(now),
             },
-            followed: Mutex::default(),
+            repository: Mutex::default(),
             fetches: Default::default(),
             alerts: Arc::default(),
             events: Arc::default(),
             dnstap: Arc::default(),
-            logged: Default::default(),
+            query_log: Default::default(),
             updates: UpdateStats::default(),
             auth_failures: Arc::default(),
         }
     }
 
-    /// What is wrong with signed zones.
+    /// Returns the current problems with signed zones.
     pub fn zone_faults(&self) -> Vec<SigningFault> {
         lock_ignore_poison(&self.zone_faults).clone()
     }
 
-    /// Sets what is wrong with signed zones; what was so before keeps its time.
-    pub fn find_zone_faults(&self, mut faults: Vec<SigningFault>) {
-        let mut known = lock_ignore_poison(&self.zone_faults);
+    /// Replaces the problems with signed zones. An ongoing problem keeps its start time.
+    pub fn set_zone_faults(&self, mut faults: Vec<SigningFault>) {
+        let mut current = lock_ignore_poison(&self.zone_faults);
         for fault in &mut faults {
-            let last = known.iter().find(|last| (&last.zone, last.kind) == (&fault.zone, fault.kind));
+            let last = current.iter().find(|last| (&last.zone, last.kind) == (&fault.zone, fault.kind));
             fault.since = last.map_or(fault.since, |last| last.since);
         }
-        *known = faults;
+        *current = faults;
     }
 
-    /// What secondaries have of each zone.
+    /// Locks and returns the record of which version of each zone the secondaries have.
     pub fn secondaries(&self) -> MutexGuard<'_, SecondaryMonitor> {
         lock_ignore_poison(&self.secondaries)
     }
 
-    /// The secondaries that are behind.
-    pub fn behind_secondaries(&self) -> Vec<LaggingSecondary> {
-        lock_ignore_poison(&self.behind).clone()
+    /// Returns the secondaries that are out of date.
+    pub fn lagging_secondaries(&self) -> Vec<LaggingSecondary> {
+        lock_ignore_poison(&self.lagging_secondaries).clone()
     }
 
-    /// Sets the secondaries that are behind.
-    pub fn find_behind(&self, behind: Vec<LaggingSecondary>) {
-        *lock_ignore_poison(&self.behind) = behind;
+    /// Sets the secondaries that are out of date.
+    pub fn set_lagging_secondaries(&self, lagging: Vec<LaggingSecondary>) {
+        *lock_ignore_poison(&self.lagging_secondaries) = lagging;
     }
 
-    /// How many steered answers each counter has.
-    pub fn steered(&self) -> HashMap<AnswerCounterId, u64> {
+    /// Returns the number of steered answers for each counter ID.
+    pub fn steered_counts(&self) -> HashMap<AnswerCounterId, u64> {
         let mut counts = HashMap::new();
-        for (id, _, count) in QueryTotals::new(&lock_ignore_poison(&self.tallies)).steered_counts() {
+        for (id, _, count) in QueryTotals::new(&lock_ignore_poison(&self.query_counters)).steered_counts() {
             *counts.entry(id).or_default() += count;
         }
         counts
     }
 
-    /// The latest events.
+    /// Returns the log of recent events.
     pub fn events(&self) -> &Arc<EventLog> {
         &self.events
     }
 
-    /// Sets the wall clock at the start.
-    pub fn dated(self, since_1970: Duration) -> Stats {
-        Stats { started_at: since_1970, ..self }
+    /// Sets the Unix time at which the server started.
+    pub fn with_start_time(self, unix_time: Duration) -> ServerStats {
+        ServerStats { started_unix: unix_time, ..self }
     }
 
-    /// An instant as the time since 1970.
-    pub fn unix(&self, at: Instant) -> Duration {
-        self.started_at + at.saturating_duration_since(self.started)
+    /// Converts an instant to Unix time.
+    pub fn to_unix_time(&self, instant: Instant) -> Duration {
+        self.started_unix + instant.saturating_duration_since(self.started)
     }
 
-    /// Current alerts, and counts of notifications.
+    /// Returns the current alerts and notification counters.
     pub fn alerts(&self) -> &Arc<ActiveAlerts> {
         &self.alerts
     }
 
-    /// Counts of dnstap messages.
+    /// Returns the dnstap message counters.
     pub fn dnstap(&self) -> &Arc<dnstap::DnstapCounters> {
         &self.dnstap
     }
 
-    /// The results of authenticated UPDATEs.
+    /// Returns the results of authenticated UPDATEs.
     pub fn updates(&self) -> &UpdateStats {
         &self.updates
     }
 
-    /// The requests that failed authentication.
+    /// Returns the counters of requests that failed authentication.
     pub fn auth_failures(&self) -> &Arc<AuthFailureTracker> {
         &self.auth_failures
     }
 
     /// Counts a logged query.
-    pub fn logged(&self) {
-        self.logged[0].increment();
+    pub fn count_logged_query(&self) {
+        self.query_log[0].increment();
     }
 
-    /// Counts queries that were dropped for lack of room, for dnstap (each with its answer) and for the log.
-    pub fn unseen(&self, [dnstap, log]: [u64; 2]) {
+    /// Counts queries that were dropped because the dnstap or query log queue was full. A dnstap query counts
+    /// twice, to include its response.
+    pub fn count_dropped_queries(&self, [dnstap, log]: [u64; 2]) {
         self.dnstap.dropped.add(2 * dnstap);
-        self.logged[1].add(log);
+        self.query_log[1].add(log);
     }
 
-    /// The cluster whose answers are counted under this id.
-    pub fn key(&self, id: AnswerCounterId) -> Option<Arc<str>> {
-        lock_ignore_poison(&self.accounts).labels(id).map(|account| account.cluster.into())
+    /// Returns the key of the cluster whose answers are counted under `id`.
+    pub fn cluster_key(&self, id: AnswerCounterId) -> Option<Arc<str>> {
+        lock_ignore_poison(&self.answer_labels).labels(id).map(|account| account.cluster.into())
     }
 
-    /// Prepares a Plan: its answers are counted by zone, service and cluster, and deaths are compared with its promises.
-    pub fn count(&self, plan: &mut Plan) {
-        lock_ignore_poison(&self.accounts).assign_counters(plan);
+    /// Assigns a plan's answer counters by zone, service and cluster, and sets the detection bounds that
+    /// failures are compared against.
+    pub fn register_plan(&self, plan: &mut Plan) {
+        lock_ignore_poison(&self.answer_labels).assign_counters(plan);
         self.health.set_detection_deadlines(plan.detection_deadlines());
     }
 
-    /// Stores the databases and geofeeds in force, and the age of the databases.
-    pub fn located_by(&self, sources: ActiveGeoSources, databases: Vec<DatabaseBuildDate>) {
-        *lock_ignore_poison(&self.located_by) = sources.into();
-        *lock_ignore_poison(&self.databases) = databases;
+    /// Stores the active GeoIP databases and geofeeds, and the databases' build times.
+    pub fn set_geo_sources(&self, sources: ActiveGeoSources, databases: Vec<DatabaseBuildDate>) {
+        *lock_ignore_poison(&self.geo_sources) = sources.into();
+        *lock_ignore_poison(&self.database_ages) = databases;
     }
 
-    /// Stores the unusable third-party files of a load, and returns them with the time at which each became unusable.
-    pub fn unusable(&self, mut sources: Vec<FileFault>) -> Vec<FileFault> {
-        let mut last = lock_ignore_poison(&self.sources);
-        for source in &mut sources {
-            let earlier = last.iter().find(|earlier| earlier.file == source.file);
-            source.since = earlier.map_or(source.since, |earlier| earlier.since);
+    /// Stores the unusable third-party files from a configuration load, and returns them with the time at
+    /// which each first became unusable.
+    pub fn set_unusable_files(&self, mut faults: Vec<FileFault>) -> Vec<FileFault> {
+        let mut last = lock_ignore_poison(&self.unusable_files);
+        for fault in &mut faults {
+            let previous = last.iter().find(|previous| previous.file == fault.file);
+            fault.since = previous.map_or(fault.since, |previous| previous.since);
         }
-        last.clone_from(&sources);
-        sources
+        last.clone_from(&faults);
+        faults
     }
 
-    /// The databases in use, with their age.
-    pub fn databases(&self) -> Vec<DatabaseBuildDate> {
-        lock_ignore_poison(&self.databases).clone()
+    /// Returns the GeoIP databases in use, with their build times.
+    pub fn database_ages(&self) -> Vec<DatabaseBuildDate> {
+        lock_ignore_poison(&self.database_ages).clone()
     }
 
-    /// State files that cannot be written.
-    pub fn unwritten(&self) -> &Unwritten {
-        &self.unwritten
+    /// Returns the tracker of state files that cannot be written.
+    pub fn write_errors(&self) -> &WriteErrorTracker {
+        &self.write_errors
     }
 
-    /// State files that were damaged at the start, with what was lost.
-    pub fn lost(&self) -> Vec<FileFault> {
-        lock_ignore_poison(&self.lost).clone()
+    /// Returns the state files that were corrupt at startup, each with a description of what was lost.
+    pub fn corrupt_state_files(&self) -> Vec<FileFault> {
+        lock_ignore_poison(&self.corrupt_state_files).clone()
     }
 
-    /// Adds a state file that was damaged at the start; `what` says which file, and what is lost with it.
-    pub fn lose(&self, file: &str, what: &str, now: Duration) {
-        lock_ignore_poison(&self.lost).push(FileFault { file: file.into(), since: now, reason: what.into() });
+    /// Records a state file that was corrupt at startup. `message` names the file and says what was lost.
+    /// `now` is Unix time.
+    pub fn record_corrupt_file(&self, file: &str, message: &str, now: Duration) {
+        lock_ignore_poison(&self.corrupt_state_files).push(FileFault {
+            file: file.into(),
+            since: now,
+            reason: message.into(),
+        });
     }
 
-    /// Stores the current balance of load, and the paths to clusters.
-    pub fn bent(&self, plan: &Arc<Plan>, bends: &Arc<RankAdjustments>, ways: Vec<PathQualityByFamily>) {
-        let today = Today { plan: Arc::clone(plan), bends: Arc::clone(bends), ways };
-        *lock_ignore_poison(&self.today) = Some(Arc::new(today));
+    /// Stores the current load balance and the paths to clusters.
+    pub fn set_balance(
+        &self,
+        plan: &Arc<Plan>,
+        reranking: &Arc<RankAdjustments>,
+        paths: Vec<PathQualityByFamily>,
+    ) {
+        let balance = BalanceStats { plan: Arc::clone(plan), reranking: Arc::clone(reranking), paths };
+        *lock_ignore_poison(&self.balance) = Some(Arc::new(balance));
     }
 
-    /// The paths to the clusters of a Plan, in order; empty if nothing was measured under it yet.
-    pub fn ways(&self, plan: &Arc<Plan>) -> Vec<PathQualityByFamily> {
-        let today = lock_ignore_poison(&self.today);
-        let today = today.as_ref().filter(|today| Arc::ptr_eq(&today.plan, plan));
-        today.map(|today| today.ways.clone()).unwrap_or_default()
+    /// Returns the paths to the clusters of `plan`, in order. The result is empty if nothing has been
+    /// measured under that plan yet.
+    pub fn cluster_paths(&self, plan: &Arc<Plan>) -> Vec<PathQualityByFamily> {
+        let balance = lock_ignore_poison(&self.balance);
+        let balance = balance.as_ref().filter(|balance| Arc::ptr_eq(&balance.plan, plan));
+        balance.map(|balance| balance.paths.clone()).unwrap_or_default()
     }
 
-    /// The databases and geofeeds in force.
-    pub fn sources(&self) -> Arc<ActiveGeoSources> {
-        Arc::clone(&lock_ignore_poison(&self.located_by))
+    /// Returns the active GeoIP databases and geofeeds.
+    pub fn geo_sources(&self) -> Arc<ActiveGeoSources> {
+        Arc::clone(&lock_ignore_poison(&self.geo_sources))
     }
 
-    /// A tally for another answering thread.
-    pub fn tally(&self, transport: Transport, family: IpFamily) -> Arc<QueryCounters> {
-        let tally = Arc::new(QueryCounters::new(transport, family));
-        lock_ignore_poison(&self.tallies).push(Arc::clone(&tally));
-        tally
+    /// Creates and registers the counters for a new query thread.
+    pub fn register_query_counters(&self, transport: Transport, family: IpFamily) -> Arc<QueryCounters> {
+        let counters = Arc::new(QueryCounters::new(transport, family));
+        lock_ignore_poison(&self.query_counters).push(Arc::clone(&counters));
+        counters
     }
 
-    /// Where steered queries of the last minutes came from: one address of each client's network, as far as threads remember them.
-    pub fn asked_of_late(&self, minutes: u16, unix_s: u64) -> Vec<IpAddr> {
-        let tallies = lock_ignore_poison(&self.tallies).clone();
-        tallies
+    /// Returns one address for each client network that sent steered queries in the last `minutes`, as far as
+    /// the threads still remember. `unix_secs` is the current time.
+    pub fn recent_client_networks(&self, minutes: u16, unix_secs: u64) -> Vec<IpAddr> {
+        let all_counters = lock_ignore_poison(&self.query_counters).clone();
+        all_counters
             .iter()
-            .flat_map(|tally| tally.recent_clients.networks_within(minutes, unix_s).map(|seen| seen.network))
+            .flat_map(|counters| {
+                counters.recent_clients.networks_within(minutes, unix_secs).map(|seen| seen.network)
+            })
             .collect()
     }
 
-    /// Adds a UDP socket whose kernel drops are reported.
-    pub fn socket(&self, socket: &Arc<UdpSocket>) {
+    /// Registers a UDP socket whose kernel drops should be reported.
+    pub fn register_udp_socket(&self, socket: &Arc<UdpSocket>) {
         lock_ignore_poison(&self.sockets).push(Arc::clone(socket));
     }
 
-    /// The engine that answers UDP.
+    /// Returns the stats of the UDP engine.
     pub fn udp(&self) -> &Arc<UdpStats> {
         &self.udp
     }
 
-    /// Adds the connection counts of another thread.
-    pub fn streams(&self, counts: &Arc<ConnectionCounters>) {
-        lock_ignore_poison(&self.streams).push(Arc::clone(counts));
+    /// Registers the TCP connection counters of a thread.
+    pub fn register_tcp_counters(&self, counts: &Arc<ConnectionCounters>) {
+        lock_ignore_poison(&self.tcp_counters).push(Arc::clone(counts));
     }
 
-    /// The numbers of steered answers, and of those without a known location.
+    /// Returns the number of steered answers, and how many were for clients without a known location.
     pub fn answer_counts(&self) -> AnswerCounts {
-        let tallies = lock_ignore_poison(&self.tallies);
-        let [located, unlocated] =
-            [0, 1].map(|at| tallies.iter().map(|tally| tally.by_location[at].count()).sum::<u64>());
+        let all_counters = lock_ignore_poison(&self.query_counters);
+        let [located, unlocated] = [0, 1].map(|index| {
+            all_counters.iter().map(|counters| counters.by_location[index].count()).sum::<u64>()
+        });
         AnswerCounts { steered: located + unlocated, unlocated }
     }
 
-    /// How many questions the cold lane refused.
-    pub fn refused_by_lane(&self) -> u64 {
-        lock_ignore_poison(&self.tallies).iter().map(|tally| tally.slow_path_rejections()).sum()
+    /// Returns how many queries the slow path rejected.
+    pub fn slow_path_rejections(&self) -> u64 {
+        lock_ignore_poison(&self.query_counters).iter().map(|counters| counters.slow_path_rejections()).sum()
     }
 
-    /// Adds the encrypted listeners.
-    pub fn opened(&self, encrypted: Encrypted) {
-        // A server opens them once.
+    /// Registers the encrypted listeners.
+    pub fn set_encrypted_listeners(&self, encrypted: EncryptedStats) {
+        // A server opens them only once.
         let _ = self.encrypted.set(encrypted);
     }
 
-    /// The certificate of the encrypted listeners; `None`: they need none.
+    /// Returns the certificate of the encrypted listeners, or `None` if they need none.
     pub fn certificate(&self) -> Option<&CertResolver> {
         self.encrypted.get()?.identity.as_deref()
     }
 
-    /// What nodes and the files of the state directory say of this machine's clock.
-    pub fn clocks(&self) -> MutexGuard<'_, ClockSkewDetector> {
-        lock_ignore_poison(&self.clocks)
+    /// Locks and returns the evidence about the system clock from nodes and state files.
+    pub fn clock_monitor(&self) -> MutexGuard<'_, ClockSkewDetector> {
+        lock_ignore_poison(&self.clock_monitor)
     }
 
-    /// Why addresses of the encrypted listeners are closed, and since when.
-    pub fn closed(&self) -> Option<&(Vec<Arc<str>>, Duration)> {
-        Some(&self.encrypted.get()?.closed)
+    /// Returns why some encrypted listener addresses are closed, and since when in Unix time.
+    pub fn listener_errors(&self) -> Option<&(Vec<Arc<str>>, Duration)> {
+        Some(&self.encrypted.get()?.listener_errors)
     }
 
-    /// The addresses of the HTTPS listener.
-    pub fn https(&self) -> &[SocketAddr] {
-        self.encrypted.get().map_or(&[], |encrypted| &encrypted.https)
+    /// Returns the addresses of the HTTPS listener.
+    pub fn https_addresses(&self) -> &[SocketAddr] {
+        self.encrypted.get().map_or(&[], |encrypted| &encrypted.https_addresses)
     }
 
-    /// Takes a report of the prober, sent `at`, about the delay of its probes.
-    pub fn pulse(&self, at: Instant, behind: Duration, now: Instant) {
-        lock_ignore_poison(&self.lag).record_report(at, behind, now);
+    /// Records a report, sent by the prober at `sent_at`, that its probes are `lag` behind schedule.
+    pub fn record_probe_lag(&self, sent_at: Instant, lag: Duration, now: Instant) {
+        lock_ignore_poison(&self.probe_lag).record_report(sent_at, lag, now);
     }
 
-    /// How late probes and verdicts are: the worst of the last seconds.
-    pub fn behind(&self, now: Instant) -> Duration {
-        lock_ignore_poison(&self.lag).max_recent_delay(now)
+    /// Returns the worst delay of probes and verdicts in the last few seconds.
+    pub fn probe_lag(&self, now: Instant) -> Duration {
+        lock_ignore_poison(&self.probe_lag).max_recent_delay(now)
     }
 
-    /// Counts an outcome.
-    pub fn observed(&self, observation: &TargetResult) {
-        self.health.record_result(observation);
+    /// Counts a probe result.
+    pub fn record_probe_result(&self, result: &TargetResult) {
+        self.health.record_result(result);
     }
 
-    /// Counts a verdict that changed; `now` is when the answers changed.
-    pub fn turned(&self, turned: &VerdictChange, now: Instant) {
+    /// Counts a verdict change. `now` is when the answers changed.
+    pub fn record_verdict_change(&self, turned: &VerdictChange, now: Instant) {
         self.health.record_verdict_change(&turned.spec, turned.to, turned.failure.as_ref(), now);
     }
 
-    /// Counts the death of a target that leaves the answers late, since the server doubted its own network; `now` is
-    /// when the answers changed.
-    pub fn buried(&self, aim: &ProbeSpec, death: &FailureTimeline, now: Instant) {
-        self.health.record_removal(aim, death, now);
+    /// Counts the failure of a target that is removed from answers late because this server was isolated.
+    /// `now` is when the answers changed.
+    pub fn record_delayed_failure(&self, spec: &ProbeSpec, failure: &FailureTimeline, now: Instant) {
+        self.health.record_removal(spec, failure, now);
     }
 
-    /// Counts a reload, taken or refused.
-    pub fn reloaded(&self, taken: bool, now: Instant) {
-        self.reloads.counts[usize::from(!taken)].increment();
-        self.reloads.refused.store(!taken, Ordering::Relaxed);
-        if taken {
-            *lock_ignore_poison(&self.reloads.loaded) = now;
+    /// Counts an accepted or rejected reload.
+    pub fn record_reload(&self, is_accepted: bool, now: Instant) {
+        self.reloads.counts[usize::from(!is_accepted)].increment();
+        self.reloads.is_rejected.store(!is_accepted, Ordering::Relaxed);
+        if is_accepted {
+            *lock_ignore_poison(&self.reloads.loaded_at) = now;
         }
     }
 
-    /// Stores the state of the followed repository.
-    pub fn follows(&self, followed: GitSyncState) {
-        *lock_ignore_poison(&self.followed) = Some(Arc::new(followed));
+    /// Stores the state of the tracked git repository.
+    pub fn set_repository_state(&self, repository: GitSyncState) {
+        *lock_ignore_poison(&self.repository) = Some(Arc::new(repository));
     }
 
-    /// The followed repository, if any.
-    pub fn followed(&self) -> Option<Arc<GitSyncState>> {
-        lock_ignore_poison(&self.followed).clone()
+    /// Returns the state of the tracked git repository, if any.
+    pub fn repository_state(&self) -> Option<Arc<GitSyncState>> {
+        lock_ignore_poison(&self.repository).clone()
     }
 
-    /// Counts a fetch of the repository.
-    pub fn fetched(&self, is_good: bool) {
-        self.fetches[usize::from(!is_good)].increment();
+    /// Counts a git fetch.
+    pub fn record_fetch(&self, is_success: bool) {
+        self.fetches[usize::from(!is_success)].increment();
     }
 }
 
-/// Services without a node up in one of their families.
-fn all_down(snapshot: &Snapshot) -> BTreeSet<ServiceId> {
+/// Returns the services that have no healthy node in at least one of their address families.
+fn all_down_services(snapshot: &Snapshot) -> BTreeSet<ServiceId> {
     let groups = snapshot.plan.groups.iter().zip(&snapshot.all_down).filter(|(_, down)| **down);
     groups.flat_map(|(group, _)| group.services.iter().copied()).collect()
 }

@@ -1,9 +1,9 @@
-//! Fills the types of `/status`, `/nodes` and `/overrides`.
+//! Builds the responses of `/status`, `/nodes` and `/overrides`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{Stats, all_down};
+use super::{ServerStats, all_down_services};
 use crate::base::lock::lock_ignore_poison;
 use crate::health::certificate::CertificateExpiry;
 use crate::health::overrides::{NodeSelector, RuntimeOverride};
@@ -26,39 +26,41 @@ use crate::serving::plan::input::GitCommit;
 use crate::serving::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::steering::service::ServiceId;
 
-impl Stats {
-    /// `/status`, but for the fleet.
-    pub fn status(&self, snapshot: &Snapshot, now: Instant) -> ServerStatus {
+impl ServerStats {
+    /// Builds the `/status` response, except for its fleet section.
+    pub fn build_status(&self, snapshot: &Snapshot, now: Instant) -> ServerStatus {
         let plan = &snapshot.plan;
-        let totals = QueryTotals::new(&lock_ignore_poison(&self.tallies));
-        let accounts = lock_ignore_poison(&self.accounts).clone();
-        let behind = self.behind(now);
+        let totals = QueryTotals::new(&lock_ignore_poison(&self.query_counters));
+        let answer_labels = lock_ignore_poison(&self.answer_labels).clone();
+        let probe_lag = self.probe_lag(now);
         let served = ViewerImpactAnalyzer::new(snapshot);
         let alert = |(alert, stage): (Alert, AlertStage)| {
             ActiveProblem::from_alert(&alert, stage, served.condition_impact(&alert.identity))
         };
-        let by_cluster = totals.steered_counts_by_cluster(&accounts).into_iter();
+        let by_cluster = totals.steered_counts_by_cluster(&answer_labels).into_iter();
         let commit = |commit: &GitCommit| status::CommitStatus {
             id: Arc::clone(&commit.id),
             modified: commit.is_modified,
         };
-        let account = self.alerts.summarize_problems(snapshot, now, self.unix(now));
+        let overview = self.alerts.summarize_problems(snapshot, now, self.to_unix_time(now));
         ServerStatus {
-            summary: account.one_line_summary(),
+            summary: overview.one_line_summary(),
             server: std::str::from_utf8(&plan.settings.nsid)
                 .ok()
                 .filter(|name| !name.is_empty())
                 .map(Into::into),
             version: plan.settings.version.to_string(),
             uptime_s: now.saturating_duration_since(self.started).as_secs(),
-            loaded_s_ago: now.saturating_duration_since(*lock_ignore_poison(&self.reloads.loaded)).as_secs(),
+            loaded_s_ago: now
+                .saturating_duration_since(*lock_ignore_poison(&self.reloads.loaded_at))
+                .as_secs(),
             commit: snapshot.commit.as_ref().map(commit),
-            repository: self.followed().map(|followed| repository(&followed)),
+            repository: self.repository_state().map(|repository| repository_status(&repository)),
             warming: snapshot.is_warming_up,
             doubting_s: snapshot.isolated_since.map(|since| now.saturating_duration_since(since).as_secs()),
-            probes_behind_s: (behind >= LAG_ALERT_THRESHOLD).then_some(behind.as_secs_f64()),
-            udp: self.udp.engine(),
-            account,
+            probes_behind_s: (probe_lag >= LAG_ALERT_THRESHOLD).then_some(probe_lag.as_secs_f64()),
+            udp: self.udp.active_engine(),
+            account: overview,
             alerts: self.alerts.stages().into_iter().map(alert).collect(),
             answered: totals.answered_count(),
             answers_by_cluster: by_cluster
@@ -68,42 +70,45 @@ impl Stats {
                     answers,
                 })
                 .collect(),
-            players: self.encrypted.get().map(|encrypted| encrypted.players(self.unix(now).as_secs())),
-            zones: zones(snapshot),
-            services: services(snapshot),
-            clusters: self.clusters(snapshot, now),
+            players: self
+                .encrypted
+                .get()
+                .map(|encrypted| encrypted.player_status(self.to_unix_time(now).as_secs())),
+            zones: zone_statuses(snapshot),
+            services: service_statuses(snapshot),
+            clusters: self.cluster_statuses(snapshot, now),
             capacity_short: snapshot.rank_adjustments.shortage,
-            overrides: self.overrides(snapshot, now),
-            unwritten: files(&self.unwritten().faults()),
-            unusable: files(&lock_ignore_poison(&self.sources)),
+            overrides: self.override_statuses(snapshot, now),
+            unwritten: file_fault_statuses(&self.write_errors().faults()),
+            unusable: file_fault_statuses(&lock_ignore_poison(&self.unusable_files)),
             fleet: serde_json::Value::Null,
         }
     }
 
-    fn clusters(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::ClusterStatus> {
-        let today = lock_ignore_poison(&self.today).clone();
-        let today = today.as_ref().filter(|today| Arc::ptr_eq(&today.plan, &snapshot.plan));
+    fn cluster_statuses(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::ClusterStatus> {
+        let balance = lock_ignore_poison(&self.balance).clone();
+        let balance = balance.as_ref().filter(|balance| Arc::ptr_eq(&balance.plan, &snapshot.plan));
         let clusters =
             snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools).zip(collect_node_states(snapshot));
-        let cluster = |(at, ((cluster, pools), nodes)): (
+        let cluster = |(index, ((cluster, pools), nodes)): (
             usize,
             ((&Cluster, &Arc<ClusterPools>), ClusterNodeStates),
         )| {
-            let way = |(family, way): (IpFamily, _)| (family.rtype().into(), way);
+            let path = |(family, path): (IpFamily, _)| (family.rtype().into(), path);
             status::ClusterStatus {
                 cluster: Arc::clone(&cluster.key),
                 region: cluster.region.clone(),
-                place: cluster.location.map(|place| [place.lat(), place.lon()]),
+                place: cluster.location.map(|location| [location.lat(), location.lon()]),
                 target: cluster.target.as_ref().map(ToString::to_string),
                 capacity: cluster.capacity,
                 held_back_s: pools
                     .failback_pending_since()
                     .map(|since| now.saturating_duration_since(since).as_secs()),
-                paths: today
-                    .and_then(|today| today.ways.get(at))
-                    .map(|ways| IpFamily::ALL.into_iter().zip(*ways).map(way).collect()),
-                load: today.and_then(|today| today.bends.cluster_balances.get(at)).map(|share| {
-                    status::ClusterLoadStatus {
+                paths: balance
+                    .and_then(|balance| balance.paths.get(index))
+                    .map(|paths| IpFamily::ALL.into_iter().zip(*paths).map(path).collect()),
+                load: balance.and_then(|balance| balance.reranking.cluster_balances.get(index)).map(
+                    |share| status::ClusterLoadStatus {
                         demand: share.home_demand,
                         assigned: share.assigned,
                         capacity: share.capacity,
@@ -112,8 +117,8 @@ impl Stats {
                         taken_slots: share.taken_slots,
                         known: share.is_load_known,
                         why: share.role.name().into(),
-                    }
-                }),
+                    },
+                ),
                 state: DisplayState::from_node_states(&nodes.states),
                 used: nodes.is_used,
                 nodes: cluster
@@ -122,61 +127,62 @@ impl Stats {
                     .zip(nodes.states)
                     .map(|(node, state)| status::NodeStatus { node: Arc::clone(&node.key), state })
                     .collect(),
-                targets: pools.targets.iter().map(|held| target(held, snapshot, now)).collect(),
+                targets: pools.targets.iter().map(|state| target_status(state, snapshot, now)).collect(),
             }
         };
         clusters.enumerate().map(cluster).collect()
     }
 
-    /// The overrides given at run time; those that begin later come last.
-    pub fn overrides(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::OverrideStatus> {
-        let one = |live: &Arc<RuntimeOverride>| status::OverrideStatus {
-            is_persisted: !self.unwritten().lacks(OVERRIDES_FILE, live.since),
-            ..override_of(live, &snapshot.plan, now)
+    /// Returns the status of all runtime overrides, with scheduled ones last.
+    pub fn override_statuses(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::OverrideStatus> {
+        let to_status = |live_override: &Arc<RuntimeOverride>| status::OverrideStatus {
+            is_persisted: !self.write_errors().is_change_unsaved(OVERRIDES_FILE, live_override.since),
+            ..override_status(live_override, &snapshot.plan, now)
         };
-        let scheduled = snapshot.scheduled.iter().map(|live| status::OverrideStatus {
-            begins_in_s: Some(left_s(live.start_time(), now)),
-            ..one(live)
+        let scheduled = snapshot.scheduled.iter().map(|live_override| status::OverrideStatus {
+            begins_in_s: Some(seconds_until(live_override.start_time(), now)),
+            ..to_status(live_override)
         });
-        snapshot.overrides.iter().map(one).chain(scheduled).collect()
+        snapshot.overrides.iter().map(to_status).chain(scheduled).collect()
     }
 }
 
-/// The targets of the selected nodes, each with its cluster and region; `None`: all nodes.
-pub fn nodes(
+/// Returns the status of each probe target of the selected nodes, with its cluster and region. Selects all
+/// nodes if `selector` is `None`.
+pub fn target_statuses(
     snapshot: &Snapshot,
     selector: Option<&NodeSelector>,
     now: Instant,
 ) -> Vec<status::TargetStatus> {
     let inventory = &snapshot.plan.inventory;
-    let held = snapshot.pools.iter().flat_map(|pools| &pools.targets);
-    let selected = held.filter_map(|held| {
-        let cluster = inventory.cluster(held.target.cluster);
-        let node = &cluster.nodes[usize::from(held.target.node)];
+    let states = snapshot.pools.iter().flat_map(|pools| &pools.targets);
+    let selected = states.filter_map(|state| {
+        let cluster = inventory.cluster(state.target.cluster);
+        let node = &cluster.nodes[usize::from(state.target.node)];
         selector.is_none_or(|selector| selector.matches_node(cluster, node)).then(|| status::TargetStatus {
             cluster: Arc::clone(&cluster.key),
             region: Some(cluster.region.clone()),
-            ..target(held, snapshot, now)
+            ..target_status(state, snapshot, now)
         })
     });
     selected.collect()
 }
 
-fn zones(snapshot: &Snapshot) -> Vec<status::ZoneStatus> {
-    let zones = snapshot.plan.served_zones.iter().zip(0..).map(|(zone, number)| {
+fn zone_statuses(snapshot: &Snapshot) -> Vec<status::ZoneStatus> {
+    let zones = snapshot.plan.served_zones.iter().zip(0..).map(|(zone, index)| {
         let export = if zone.secondaries.follows_health { "health" } else { "plan" };
         status::ZoneStatus {
             zone: zone.origin.to_string(),
-            serial: snapshot.serial(number),
-            export: snapshot.zone_version(number).map(|_| export.into()),
-            signed: snapshot.signing.signer(number).is_some(),
+            serial: snapshot.serial(index),
+            export: snapshot.zone_version(index).map(|_| export.into()),
+            signed: snapshot.signing.signer(index).is_some(),
         }
     });
     zones.collect()
 }
 
-fn services(snapshot: &Snapshot) -> Vec<status::ServiceStatus> {
-    let (plan, down) = (&snapshot.plan, all_down(snapshot));
+fn service_statuses(snapshot: &Snapshot) -> Vec<status::ServiceStatus> {
+    let (plan, down) = (&snapshot.plan, all_down_services(snapshot));
     let services = plan.services.iter().zip(0..).map(|(service, id)| status::ServiceStatus {
         service: service.owner.to_string(),
         policy: Arc::clone(&plan.policies[usize::from(service.policy.0)].key),
@@ -186,42 +192,42 @@ fn services(snapshot: &Snapshot) -> Vec<status::ServiceStatus> {
     services.collect()
 }
 
-/// A target of a cluster.
-fn target(held: &TargetState, snapshot: &Snapshot, now: Instant) -> status::TargetStatus {
-    let id = held.target.cluster;
-    let node = &snapshot.plan.inventory.cluster(id).nodes[usize::from(held.target.node)];
-    let effective = snapshot.pools[usize::from(id.0)].overrides.get(usize::from(held.target.node));
+/// Builds the status of one probe target, leaving its cluster and region empty.
+fn target_status(state: &TargetState, snapshot: &Snapshot, now: Instant) -> status::TargetStatus {
+    let id = state.target.cluster;
+    let node = &snapshot.plan.inventory.cluster(id).nodes[usize::from(state.target.node)];
+    let effective = snapshot.pools[usize::from(id.0)].overrides.get(usize::from(state.target.node));
     status::TargetStatus {
         cluster: Arc::default(),
         region: None,
         node: Arc::clone(&node.key),
-        address: held.target.spec.format_address(),
-        check: Arc::clone(&held.target.spec.key.check),
-        probe: held.target.spec.format_probe_endpoint(),
-        verdict: held.local_verdict.verdict.into(),
-        counts_as: held.effective_verdict.into(),
-        age_s: now.saturating_duration_since(held.local_verdict.since).as_secs(),
-        decided_within_s: match held.local_verdict.verdict {
+        address: state.target.spec.format_address(),
+        check: Arc::clone(&state.target.spec.key.check),
+        probe: state.target.spec.format_probe_endpoint(),
+        verdict: state.local_verdict.verdict.into(),
+        counts_as: state.effective_verdict.into(),
+        age_s: now.saturating_duration_since(state.local_verdict.since).as_secs(),
+        decided_within_s: match state.local_verdict.verdict {
             Verdict::Suspect { until } => Some(until.saturating_duration_since(now).as_secs_f64()),
             _ => None,
         },
-        cause: held.local_verdict.current_cause().map(ToString::to_string),
-        relapses: held.flap_count,
-        held_down_for_s: held.hold_down_until.map(|until| left_s(until, now)),
-        active_override: effective.and_then(Option::as_ref).map(|own| status::NodeOverrideStatus {
-            verdict: own.kind.keyword().into(),
-            why: Arc::clone(&own.reason),
+        cause: state.local_verdict.current_cause().map(ToString::to_string),
+        relapses: state.flap_count,
+        held_down_for_s: state.hold_down_until.map(|until| seconds_until(until, now)),
+        active_override: effective.and_then(Option::as_ref).map(|node_override| status::NodeOverrideStatus {
+            verdict: node_override.kind.keyword().into(),
+            why: Arc::clone(&node_override.reason),
         }),
-        certificate_days_left: held.certificate.map(|certificate| days_left(&certificate, now)),
-        certificate_ends_soon: held.certificate.map(|certificate| certificate.is_expiring_soon()),
-        load: held.self_report.load,
-        drain: held.self_report.drain,
-        warning: held.self_report.warning.as_deref().map(Into::into),
+        certificate_days_left: state.certificate.map(|certificate| days_until_expiry(&certificate, now)),
+        certificate_ends_soon: state.certificate.map(|certificate| certificate.is_expiring_soon()),
+        load: state.self_report.load,
+        drain: state.self_report.drain,
+        warning: state.self_report.warning.as_deref().map(Into::into),
     }
 }
 
-/// The followed repository.
-fn repository(followed: &GitSyncState) -> status::RepositoryStatus {
+/// Builds the status of the tracked git repository.
+fn repository_status(state: &GitSyncState) -> status::RepositoryStatus {
     let GitSyncState {
         branch,
         active_commit: in_force,
@@ -231,7 +237,7 @@ fn repository(followed: &GitSyncState) -> status::RepositoryStatus {
         rejected: refused,
         pin,
         good_commits: good,
-    } = followed.clone();
+    } = state.clone();
     status::RepositoryStatus {
         branch,
         in_force,
@@ -258,8 +264,8 @@ fn repository(followed: &GitSyncState) -> status::RepositoryStatus {
     }
 }
 
-/// Files that cannot be written or used.
-fn files(faults: &[FileFault]) -> Vec<status::FileFaultStatus> {
+/// Converts the faults of files that cannot be written or used to their `/status` form.
+fn file_fault_statuses(faults: &[FileFault]) -> Vec<status::FileFaultStatus> {
     let file = |fault: &FileFault| status::FileFaultStatus {
         file: Arc::clone(&fault.file),
         since: format_rfc3339(fault.since),
@@ -268,38 +274,42 @@ fn files(faults: &[FileFault]) -> Vec<status::FileFaultStatus> {
     faults.iter().map(file).collect()
 }
 
-/// An override given at run time.
-fn override_of(live: &RuntimeOverride, plan: &Plan, now: Instant) -> status::OverrideStatus {
-    let nodes = |wanted: fn(&Node) -> bool| -> Vec<String> {
-        let of = |cluster: &Cluster| -> Vec<String> {
-            let matching =
-                cluster.nodes.iter().filter(|node| live.target.matches_node(cluster, node) && wanted(node));
+/// Builds the status of a runtime override.
+fn override_status(live_override: &RuntimeOverride, plan: &Plan, now: Instant) -> status::OverrideStatus {
+    let nodes = |predicate: fn(&Node) -> bool| -> Vec<String> {
+        let cluster_nodes = |cluster: &Cluster| -> Vec<String> {
+            let matching = cluster
+                .nodes
+                .iter()
+                .filter(|node| live_override.target.matches_node(cluster, node) && predicate(node));
             matching.map(|node| format!("{}/{}", cluster.key, node.key)).collect()
         };
-        plan.inventory.clusters.iter().flat_map(of).collect()
+        plan.inventory.clusters.iter().flat_map(cluster_nodes).collect()
     };
     status::OverrideStatus {
-        target: live.target.to_string(),
-        verdict: live.kind.keyword().into(),
-        why: Arc::clone(&live.reason),
-        who: Arc::clone(&live.operator),
-        age_s: now.saturating_duration_since(live.since).as_secs(),
-        begins: live.scheduled_start.map(|begins| format_rfc3339(Duration::from_millis(begins.unix_ms))),
+        target: live_override.target.to_string(),
+        verdict: live_override.kind.keyword().into(),
+        why: Arc::clone(&live_override.reason),
+        who: Arc::clone(&live_override.operator),
+        age_s: now.saturating_duration_since(live_override.since).as_secs(),
+        begins: live_override
+            .scheduled_start
+            .map(|start| format_rfc3339(Duration::from_millis(start.unix_ms))),
         begins_in_s: None,
-        ends_in_s: live.until.map(|until| left_s(until, now)),
-        fleet: live.stamp.is_some(),
+        ends_in_s: live_override.until.map(|until| seconds_until(until, now)),
+        fleet: live_override.stamp.is_some(),
         nodes: nodes(|_| true),
-        // An override of the whole cluster does not count.
+        // A cluster-wide override does not count.
         in_files: nodes(|node| node.static_override.is_some()),
         is_persisted: true,
     }
 }
 
-fn left_s(until: Instant, now: Instant) -> u64 {
+fn seconds_until(until: Instant, now: Instant) -> u64 {
     until.saturating_duration_since(now).as_secs()
 }
 
-/// Whole days until a certificate expires.
-fn days_left(certificate: &CertificateExpiry, now: Instant) -> u64 {
+/// Returns the number of whole days until a certificate expires.
+fn days_until_expiry(certificate: &CertificateExpiry, now: Instant) -> u64 {
     certificate.expires_at().saturating_duration_since(now).as_secs() / 86_400
 }

@@ -1,4 +1,4 @@
-//! Which engine answers UDP, and the counts of XDP.
+//! Tracks which engine serves UDP, and the XDP counters.
 
 use std::sync::{Arc, Mutex};
 
@@ -7,51 +7,51 @@ use crate::base::metrics::{Exposition, MetricKind};
 use crate::insight::status::UdpEngineStatus;
 use crate::io::net::xdp::XdpQueueCounters;
 
-/// Which engine answers UDP, and the counts of XDP.
+/// Which engine serves UDP, and the XDP counters.
 #[derive(Debug, Default)]
 pub struct UdpStats {
-    /// With the engine of the sockets, also while XDP answers.
+    /// Names the socket engine even while XDP is active.
     engine: Mutex<UdpEngineStatus>,
     queues: Mutex<Vec<Arc<XdpQueueCounters>>>,
 }
 
 impl UdpStats {
     /// Sets the engine that reads the sockets.
-    pub fn sockets_answer(&self, engine: &'static str) {
+    pub fn set_socket_engine(&self, engine: &'static str) {
         lock_ignore_poison(&self.engine).engine = engine.into();
     }
 
-    /// Notes that XDP answers, on which interface and in which mode.
-    pub fn xdp_answers(&self, how: String) {
-        lock_ignore_poison(&self.engine).xdp = Some(how);
+    /// Records that XDP is active. `description` names the interface and the mode.
+    pub fn set_xdp_active(&self, description: String) {
+        lock_ignore_poison(&self.engine).xdp = Some(description);
     }
 
-    /// Notes why XDP does not answer although the files ask for it.
-    pub fn xdp_fails(&self, why: String) {
+    /// Records why XDP is not active even though it is configured.
+    pub fn set_xdp_failed(&self, reason: String) {
         let mut engine = lock_ignore_poison(&self.engine);
-        (engine.xdp, engine.why_not_xdp) = (None, Some(why));
+        (engine.xdp, engine.why_not_xdp) = (None, Some(reason));
     }
 
-    /// Adds the counters of a receive queue.
+    /// Registers the counters of a receive queue.
     pub fn add_queue(&self, counts: &Arc<XdpQueueCounters>) {
         lock_ignore_poison(&self.queues).push(Arc::clone(counts));
     }
 
-    /// The engine, for `/status`.
-    pub(super) fn engine(&self) -> UdpEngineStatus {
+    /// Returns the active engine, for `/status`.
+    pub(super) fn active_engine(&self) -> UdpEngineStatus {
         let engine = lock_ignore_poison(&self.engine).clone();
         if engine.xdp.is_some() { UdpEngineStatus { engine: "xdp".into(), ..engine } } else { engine }
     }
 
-    /// The queries that the kernel dropped because a queue of XDP was full.
+    /// Returns the number of queries that the kernel dropped because an XDP queue was full.
     #[cfg(target_os = "linux")]
-    pub(super) fn dropped(&self) -> u64 {
+    pub(super) fn xdp_drops(&self) -> u64 {
         lock_ignore_poison(&self.queues).iter().map(|queue| queue.dropped.count()).sum()
     }
 
-    /// Writes the metrics of XDP.
-    pub(super) fn write(&self, text: &mut Exposition) {
-        let is_failing = self.engine().why_not_xdp.is_some();
+    /// Writes the XDP metrics.
+    pub(super) fn write_metrics(&self, text: &mut Exposition) {
+        let is_failing = self.active_engine().why_not_xdp.is_some();
         let help = "Whether sockets answer UDP although the files ask for XDP.";
         text.family("steerdns_xdp_fallback", MetricKind::Gauge, help).add_sample(&[], u64::from(is_failing));
         let received: u64 = lock_ignore_poison(&self.queues).iter().map(|queue| queue.received.count()).sum();

@@ -1,4 +1,4 @@
-//! The results of authenticated UPDATEs, for `/metrics` and the alert `UpdatesRejected`.
+//! Counts the results of authenticated UPDATEs, for `/metrics` and the `UpdatesRejected` alert.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -14,7 +14,7 @@ use crate::insight::alert::condition::AlertCondition;
 use crate::insight::alert::rejected::{RejectionMonitor, UpdateSource};
 use crate::serving::plan::Plan;
 
-/// The values of the metric's label `result`, in the order of [`UpdateResult`].
+/// The values of the `result` label, in the order of [`UpdateResult`].
 const RESULT_LABELS: [&str; 4] = ["accepted", "rejected", "prerequisite_failed", "failed"];
 
 #[derive(Clone, Copy)]
@@ -31,13 +31,13 @@ enum UpdateResult {
 #[derive(Debug)]
 pub struct UpdateAttempt {
     source: UpdateSource,
-    /// The metric's label `by`.
+    /// The value of the `by` label.
     writer: Arc<str>,
     names: BTreeSet<Name>,
 }
 
 impl UpdateAttempt {
-    /// Describes an UPDATE that `key` signed; `update` is `None` if it is malformed.
+    /// Describes an UPDATE signed with `key`. `update` is `None` if the message is malformed.
     pub fn new(plan: &Plan, update: Option<&UpdateMessage>, key: &Name) -> UpdateAttempt {
         let served =
             update.and_then(|update| plan.served_zones.get(*plan.apexes.get(&update.zone)? as usize));
@@ -63,7 +63,7 @@ impl UpdateAttempt {
     }
 }
 
-/// The values of the metric's labels `zone` and `by`.
+/// The values of the `zone` and `by` labels.
 type ZoneAndWriter = (Arc<str>, Arc<str>);
 
 /// Counts UPDATEs, and tracks repeated rejections.
@@ -76,18 +76,18 @@ pub struct UpdateStats {
 impl UpdateStats {
     /// Records an UPDATE that was applied.
     pub fn record_success(&self, attempt: &UpdateAttempt) {
-        self.count(attempt, UpdateResult::Accepted);
+        self.count_result(attempt, UpdateResult::Accepted);
         lock_ignore_poison(&self.rejections).record_accepted(&attempt.source, &attempt.names);
     }
 
-    /// Records an UPDATE that got an error code. `now` and `unix` are the same moment.
+    /// Records an UPDATE that failed with the rcode `code`. `now` and `unix_time` are the same moment.
     pub fn record_error(
         &self,
         attempt: UpdateAttempt,
         code: u16,
         reason: String,
         now: Instant,
-        unix: Duration,
+        unix_time: Duration,
     ) {
         let result = match code {
             rcode::NXDOMAIN | rcode::YXDOMAIN | rcode::NXRRSET | rcode::YXRRSET => {
@@ -96,25 +96,25 @@ impl UpdateStats {
             rcode::SERVFAIL => UpdateResult::Failed,
             _ => UpdateResult::Rejected,
         };
-        self.count(&attempt, result);
+        self.count_result(&attempt, result);
         if let UpdateResult::Rejected = result {
             lock_ignore_poison(&self.rejections).record_rejected(
                 attempt.source,
                 attempt.names,
                 reason,
                 now,
-                unix,
+                unix_time,
             );
         }
     }
 
-    /// A condition for each key whose UPDATEs are rejected repeatedly.
-    pub fn conditions(&self, now: Instant) -> Vec<AlertCondition> {
+    /// Returns an alert condition for each key whose UPDATEs are repeatedly rejected.
+    pub fn alert_conditions(&self, now: Instant) -> Vec<AlertCondition> {
         lock_ignore_poison(&self.rejections).conditions(now)
     }
 
-    /// Writes the metric.
-    pub(super) fn write(&self, text: &mut Exposition) {
+    /// Writes the UPDATE counters.
+    pub(super) fn write_metrics(&self, text: &mut Exposition) {
         let help = "Authenticated UPDATEs, by zone, writer and result.";
         let mut family = text.family("steerdns_updates_total", MetricKind::Counter, help);
         for ((zone, writer), counts) in lock_ignore_poison(&self.counts).iter() {
@@ -124,7 +124,7 @@ impl UpdateStats {
         }
     }
 
-    fn count(&self, attempt: &UpdateAttempt, result: UpdateResult) {
+    fn count_result(&self, attempt: &UpdateAttempt, result: UpdateResult) {
         let labels = (Arc::clone(&attempt.source.zone), Arc::clone(&attempt.writer));
         lock_ignore_poison(&self.counts).entry(labels).or_default()[result as usize] += 1;
     }

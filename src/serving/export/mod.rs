@@ -57,8 +57,8 @@ pub fn attach_zone_versions(
     let versions = (0..).zip(&snapshot.plan.served_zones).map(|(zone_index, zone)| {
         let previous = find_previous(&zone.origin);
         if zone.has_generated_serials() {
-            // The server builds the next version from the current Snapshot (`server::exporting`). Until then,
-            // the previous one stays.
+            // The server builds the next version from the current Snapshot
+            // (`server::transfers::zone_export`). Until then, the previous one stays.
             let previous = previous.filter(|_| !zone.records.is_empty());
             let build_initial = || {
                 build_first_version(

@@ -10,7 +10,7 @@ use steerdns::insight::alert::summary::{ActiveProblem, ProblemSummary};
 use steerdns::insight::alert::viewer_impact::ViewerImpact;
 use steerdns::insight::history::period::ClockReading;
 use steerdns::insight::history::traffic_shifts::TrafficShiftTracker;
-use steerdns::server::asked::Asked;
+use steerdns::server::admin::explain_request::ExplainRequest;
 use steerdns::serving::export;
 use steerdns::serving::impact::displaced::DisplacementReason;
 use steerdns::serving::impact::estimate::estimate_failover;
@@ -353,7 +353,9 @@ fn cnames_to_load_balancers_are_probed_and_steered() {
     assert_eq!(cnames(&mut zone, "A"), [&*west; 2]);
     assert_eq!(impacts(&zone), [("ClusterDown".into(), ViewerImpact::Rerouted)]);
     let (snapshot, now) = (&zone.desk.world.snapshot, zone.desk.world.now);
-    let asked = Asked::parse(&format!("name=app.k8s.example.com&client={NEAR_SIN}&type=AAAA")).unwrap();
+    let asked =
+        ExplainRequest::from_query_string(&format!("name=app.k8s.example.com&client={NEAR_SIN}&type=AAAA"))
+            .unwrap();
     let explained = asked.explain(snapshot, |_| Err(String::new()), &[], now).unwrap();
     assert_eq!((explained.family, explained.target.as_deref()), ("CNAME", Some("west.elb.example.net.")));
     assert!(explained.answer.is_empty());

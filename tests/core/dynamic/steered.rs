@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use steerdns::health::target::ProbeTarget;
-use steerdns::server::asked::Asked;
+use steerdns::server::admin::explain_request::ExplainRequest;
 use steerdns::serving::impact::clients::describe_names_losing_answers;
 use steerdns::serving::impact::displaced::{ClientGroup, find_displacements};
 use steerdns::serving::snapshot::PoolSnapshot;
@@ -195,7 +195,9 @@ fn records_that_a_reload_stops_serving_come_back_with_a_revert() {
 fn explain_says_what_is_answered_and_which_cluster_lacks_the_name() {
     let mut zone = written();
     let explained = |zone: &Zone, name: &str, network: &str| {
-        let asked = Asked::parse(&format!("name={name}.k8s.example.com&client={network}")).unwrap();
+        let asked =
+            ExplainRequest::from_query_string(&format!("name={name}.k8s.example.com&client={network}"))
+                .unwrap();
         asked.explain(&zone.desk.world.snapshot, |_| Err(String::new()), &[], zone.desk.world.now)
     };
     let solo = explained(&zone, "solo", NEAR_AMS).unwrap();

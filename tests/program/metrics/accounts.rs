@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use steerdns::places::cluster::AnswerCounterId;
-use steerdns::server::stats::Stats;
+use steerdns::server::stats::ServerStats;
 use steerdns::serving::answer::counter_ids::CounterRegistry;
 use steerdns::serving::plan::Plan;
 use steerdns::serving::plan::zones::ZoneCounterId;
@@ -108,8 +108,8 @@ fn where_names_are_too_many_the_last_are_counted_together_and_none_is_lost() {
 #[test]
 fn a_death_that_is_seen_within_the_ttl_keeps_the_promise_and_a_later_one_breaks_it() {
     let mut plan = Files::default().load().unwrap().plan;
-    let record = Stats::new(Instant::now());
-    record.count(&mut plan);
+    let record = ServerStats::new(Instant::now());
+    record.register_plan(&mut plan);
     let mut world = World::of(Arc::new(plan));
     world.all_up();
     let mut broken_after = |silence: u64, whose: &str| {
@@ -119,8 +119,8 @@ fn a_death_that_is_seen_within_the_ttl_keeps_the_promise_and_a_later_one_breaks_
         world.after(Duration::from_secs(silence));
         world.down(&target);
         let turned = world.news.iter().flat_map(|news| &news.verdicts);
-        turned.for_each(|turned| record.turned(turned, world.now));
-        let text = record.exposition(&world.snapshot, world.now).into_text();
+        turned.for_each(|turned| record.record_verdict_change(turned, world.now));
+        let text = record.render_metrics(&world.snapshot, world.now).into_text();
         let line = text.lines().find_map(|line| line.strip_prefix("steerdns_promises_broken_total "));
         line.unwrap().parse::<u64>().unwrap()
     };

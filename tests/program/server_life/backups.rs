@@ -408,7 +408,8 @@ fn an_archive_that_somebody_made_for_harm_or_that_is_damaged_changes_nothing() {
         changed[at / 512 * 512 + part] ^= 0x40;
         for octets in [&whole[..at], &changed] {
             fs::write(&forged_path, octets).unwrap();
-            let plan = steerdns::server::backup::plan(&forged_path, &target.join("steerdns.toml"), &[]);
+            let plan =
+                steerdns::server::backup::plan_restore(&forged_path, &target.join("steerdns.toml"), &[]);
             // Trailing zeros, times and owners do not affect the contents.
             assert!(plan.is_err() || part > 15, "{part}");
         }

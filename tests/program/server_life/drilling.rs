@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use steerdns::io::admin::control;
-use steerdns::server::drill_requests::DrillRequest;
+use steerdns::server::traffic::drill_requests::DrillRequest;
 
 use crate::support::lacks_ipv6;
 use crate::support::served::{Served, steerdns, until};

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The crate's `unsafe` code is here, in `batch` (memory shared with the kernel) and `options` (socket
-//! options that socket2 lacks), in `xdp::kernel`, and in `server::upkeep` (allocator settings).
+//! options that socket2 lacks), in `xdp::kernel`, and in `server::config::post_load` (allocator settings).
 
 pub(super) mod batch;
 pub mod options;

@@ -1,0 +1,127 @@
+//! The audit log: records who changed what, from where, and with what result.
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use serde_json::Value;
+
+use crate::base::lock::lock_ignore_poison;
+use crate::io::admin::backend::AuditActor;
+use crate::io::admin::token_auth::AuthFailureReport;
+use crate::io::state::{self, AUDIT};
+use crate::server::alerts::unix_now;
+use crate::server::history::HistoryWriter;
+use crate::server::publishing::requests::{OperatorConfirmation, PublisherRequest, PublisherSender};
+use crate::server::state_writer::StateWriter;
+
+/// Maximum number of entries buffered while the disk is unwritable. Beyond that, the oldest are dropped.
+const MAX_PENDING_ENTRIES: usize = 10_000;
+
+/// Writes audit log entries in the order of the changes.
+#[derive(Debug)]
+pub(crate) struct AuditLog {
+    state_dir: PathBuf,
+    state_writer: Arc<StateWriter>,
+    history_writer: Arc<HistoryWriter>,
+    /// Entries that have not been written yet.
+    pending: Arc<Mutex<VecDeque<Value>>>,
+}
+
+impl AuditLog {
+    pub(crate) fn new(
+        state_dir: PathBuf,
+        state_writer: Arc<StateWriter>,
+        history_writer: Arc<HistoryWriter>,
+    ) -> AuditLog {
+        AuditLog { state_dir, state_writer, history_writer, pending: Arc::default() }
+    }
+
+    /// Appends an entry and blocks until the first write attempt completes. A failed write is logged and
+    /// retried.
+    pub(crate) fn record_blocking(
+        &self,
+        action: &str,
+        actor: &AuditActor,
+        request: &Value,
+        result: &Result<String, String>,
+    ) {
+        let entry = actor.audit_entry(unix_now(), action, request, result);
+        self.history_writer.record_audit_entry(&entry);
+        {
+            let mut pending = lock_ignore_poison(&self.pending);
+            pending.push_back(entry.clone());
+            let excess = pending.len().saturating_sub(MAX_PENDING_ENTRIES);
+            pending.drain(..excess);
+        }
+        let (state_dir, pending) = (self.state_dir.clone(), Arc::clone(&self.pending));
+        let write = move || {
+            loop {
+                // Do not hold the lock during disk I/O.
+                let next = lock_ignore_poison(&pending).front().cloned();
+                let Some(next) = next else { return Ok(()) };
+                state::append_audit_entry(&state_dir, &next).map_err(|error| error.to_string())?;
+                lock_ignore_poison(&pending).pop_front();
+            }
+        };
+        if self.state_writer.write_blocking(AUDIT, write).is_err() {
+            tracing::error!(target: "steerdns::server::clerk", "the audit log cannot be written, and lacks a change until then: {entry}");
+        }
+    }
+
+    /// Async version of [`AuditLog::record_blocking`]. Returns `result` unchanged.
+    pub(crate) async fn record(
+        self: &Arc<AuditLog>,
+        action: &'static str,
+        actor: AuditActor,
+        request: Value,
+        result: Result<String, String>,
+    ) -> Result<String, String> {
+        let (audit_log, result_copy) = (Arc::clone(self), result.clone());
+        let _ = tokio::task::spawn_blocking(move || {
+            audit_log.record_blocking(action, &actor, &request, &result_copy)
+        })
+        .await;
+        result
+    }
+
+    /// Reports requests with invalid admin tokens in the log and the audit log.
+    pub(crate) fn record_invalid_tokens(self: &Arc<AuditLog>, misuse: AuthFailureReport) {
+        let AuthFailureReport {
+            client: from,
+            required_role: permission,
+            count: attempts,
+            is_rate_limited: is_throttled,
+        } = misuse;
+        let mut message = match attempts {
+            1 => format!("a wrong token for `{}`", permission.as_str()),
+            _ => format!("{attempts} wrong tokens, the last for `{}`", permission.as_str()),
+        };
+        if is_throttled {
+            message += "; further ones from this address are logged every 6 s at most";
+        }
+        tracing::warn!(target: "steerdns::server::clerk", %from, "{message}");
+        let actor =
+            AuditActor { name: "unknown".into(), origin: from.to_canonical().to_string(), token_name: None };
+        let audit_log = Arc::clone(self);
+        tokio::task::spawn_blocking(move || {
+            audit_log.record_blocking("token", &actor, &Value::Null, &Err(message))
+        });
+    }
+
+    /// Returns the latest `count` entries as a JSON array, oldest first.
+    pub(crate) fn read_recent(&self, count: usize) -> Result<Value, String> {
+        let entries = state::read_audit_entries(&self.state_dir, count);
+        entries.map(Value::Array).map_err(|error| format!("the audit log cannot be read: {error}"))
+    }
+
+    /// Runs a reload initiated by the server itself, waits for the result, and records it with `cause` as its
+    /// origin. Returns `None` if the server is shutting down.
+    pub(crate) fn reload_and_record(&self, requests: &PublisherSender, cause: &str) -> Option<()> {
+        let result = requests.try_call_blocking(|reply| {
+            PublisherRequest::reload_from_disk(OperatorConfirmation::Unconfirmed, reply)
+        })?;
+        self.record_blocking("reload", &AuditActor::system(cause), &Value::Null, &result);
+        Some(())
+    }
+}

@@ -1,0 +1,155 @@
+//! Computes the world map, which shows the cluster that serves each location. Client locations are read from
+//! disk for the first request, and evicted when requests stop.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, TryLockError};
+use std::time::{Duration, Instant};
+
+use crate::base::lock::lock_ignore_poison;
+use crate::dns::wire::name::Name;
+use crate::io::admin::backend::MapRequest;
+use crate::places::cluster::IpFamily;
+use crate::server::alerts::unix_now;
+use crate::server::stats::ServerStats;
+use crate::serving::impact::client_locations::{AreaPopulation, ClientLocations};
+use crate::serving::impact::coverage_map::CoverageMap;
+use crate::serving::plan::{Plan, RouteRole, ServiceRoute};
+use crate::serving::snapshot::{Snapshot, SnapshotCell};
+
+/// How long client locations stay in memory after the last request. With a City database they take tens of
+/// MB.
+const LOCATION_CACHE_TTL: Duration = Duration::from_secs(600);
+/// How many minutes of recent queries the map includes.
+const QUERY_WINDOW_MINUTES: u16 = 15;
+
+/// Computes world maps and caches the client locations that they need.
+pub(crate) struct WorldMapBuilder {
+    snapshot_cell: Arc<SnapshotCell>,
+    stats: Arc<ServerStats>,
+    cache: Mutex<Option<ClientLocationCache>>,
+}
+
+/// Cached client locations for one plan.
+struct ClientLocationCache {
+    plan: Arc<Plan>,
+    /// The locations, or why they could not be read. Errors are cached too, because each attempt may read
+    /// entire databases.
+    locations: Result<Arc<ClientLocations>, String>,
+    /// Whether clients are located only by the built-in country table.
+    is_country_level: bool,
+    /// The client locations for each policy map of the plan, by map index.
+    clients_by_map: HashMap<u16, Arc<[AreaPopulation]>>,
+    last_used: Instant,
+}
+
+/// The locations of a route's clients.
+struct RouteClients {
+    locations: Arc<ClientLocations>,
+    clients: Arc<[AreaPopulation]>,
+    /// Whether clients are located only by the built-in country table.
+    is_country_level: bool,
+}
+
+impl WorldMapBuilder {
+    pub(crate) fn new(snapshot_cell: &Arc<SnapshotCell>, stats: &Arc<ServerStats>) -> WorldMapBuilder {
+        WorldMapBuilder {
+            snapshot_cell: Arc::clone(snapshot_cell),
+            stats: Arc::clone(stats),
+            cache: Mutex::default(),
+        }
+    }
+
+    /// Computes the map of a service. This can be slow and reads from disk.
+    ///
+    /// # Errors
+    /// Fails if the service does not exist, or if the GeoIP files on disk differ from the active ones.
+    pub(crate) fn build_map(&self, request: &MapRequest) -> Result<CoverageMap, String> {
+        let family = match request.rtype.as_deref() {
+            None | Some("A") => IpFamily::V4,
+            Some("AAAA") => IpFamily::V6,
+            Some(other) => return Err(format!("`{other}` is not steered: A and AAAA are")),
+        };
+        let snapshot = arc_swap::Guard::into_inner(self.snapshot_cell.load());
+        let route = find_route(&snapshot, request.service.as_deref(), family)?;
+        let RouteClients { locations, clients, is_country_level } =
+            self.load_route_clients(&snapshot, route)?;
+        let recent_queries = self.stats.recent_client_networks(QUERY_WINDOW_MINUTES, unix_now().as_secs());
+        let map = CoverageMap::new(&snapshot, route, &locations, &clients, recent_queries.into_iter());
+        Ok(if is_country_level { map.with_country_only_hint() } else { map })
+    }
+
+    /// Returns the locations of a route's clients, loading them if they are not cached. Concurrent callers
+    /// wait for the load.
+    fn load_route_clients(&self, snapshot: &Snapshot, route: &ServiceRoute) -> Result<RouteClients, String> {
+        let mut cache = lock_ignore_poison(&self.cache);
+        let plan = &snapshot.plan;
+        if cache.as_ref().is_none_or(|cache| !cache.plan.is_from_same_load(plan)) {
+            *cache = None;
+            let sources = self.stats.geo_sources();
+            let is_country_level = sources.uses_country_table();
+            let locations =
+                sources.build_location_table().map(|table| Arc::new(ClientLocations::new(&table)));
+            let (plan, clients_by_map) = (Arc::clone(plan), HashMap::new());
+            *cache = Some(ClientLocationCache {
+                plan,
+                locations,
+                is_country_level,
+                clients_by_map,
+                last_used: Instant::now(),
+            });
+        }
+        let Some(cache) = cache.as_mut() else { return Err("the map is not known".into()) };
+        // An error does not refresh `last_used`, so it expires and the load is retried even if maps are
+        // requested constantly.
+        let locations = cache.locations.clone()?;
+        cache.last_used = Instant::now();
+        let find = || locations.compute_populations(&plan.maps[usize::from(route.map)].policy_map).into();
+        let clients = Arc::clone(cache.clients_by_map.entry(route.map).or_insert_with(find));
+        Ok(RouteClients { locations, clients, is_country_level: cache.is_country_level })
+    }
+
+    /// Drops the cached locations when no map has been requested for `LOCATION_CACHE_TTL`. Never returns.
+    pub(crate) async fn evict_idle_cache(self: Arc<WorldMapBuilder>) {
+        let mut tick = tokio::time::interval(LOCATION_CACHE_TTL / 10);
+        loop {
+            tick.tick().await;
+            let mut cache = match self.cache.try_lock() {
+                Ok(cache) => cache,
+                Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+                // The locations are being loaded, which can take seconds. Do not block this thread, because
+                // alerting may need it.
+                Err(TryLockError::WouldBlock) => continue,
+            };
+            *cache = cache.take().filter(|cache| cache.last_used.elapsed() < LOCATION_CACHE_TTL);
+        }
+    }
+}
+
+/// Finds the route of a service for `family`. Without a service name, picks the service with the highest
+/// demand, excluding single-cluster names.
+fn find_route<'s>(
+    snapshot: &'s Snapshot,
+    service: Option<&str>,
+    family: IpFamily,
+) -> Result<&'s ServiceRoute, String> {
+    let plan = &*snapshot.plan;
+    let wanted_name = service
+        .map(|name| Name::parse(name, Some(&Name::root())).map_err(|error| format!("`{name}`: {error}")));
+    let wanted_name = wanted_name.transpose()?;
+    let service_for = |route: &ServiceRoute| &plan.services[route.service.0 as usize];
+    let is_match = |route: &&ServiceRoute| {
+        let name_matches =
+            wanted_name.as_ref().map_or(route.is_steering(), |name| *name == service_for(route).owner);
+        (route.family == family || route.role == RouteRole::Alias) && name_matches
+    };
+    let routes = plan.routes.iter().filter(is_match);
+    // For a service that answers with a CNAME, prefer the route that selects its target.
+    let order = |a: &&ServiceRoute, b: &&ServiceRoute| {
+        a.is_steering().cmp(&b.is_steering()).then(service_for(a).demand.total_cmp(&service_for(b).demand))
+    };
+    routes.max_by(order).ok_or_else(|| match service {
+        Some(name) => format!("no service is called `{name}` in this family"),
+        None => "nothing is steered in this family".into(),
+    })
+}

@@ -1,0 +1,387 @@
+//! The alerting task: evaluates the server state twice per second and sends the notifications that the
+//! [`AlertManager`] reports as due.
+//!
+//! ```text
+//! SnapshotCell (current Snapshot) \
+//! watch: AlertInputs (reloads)     --> AlertManager --> one queue per receiver --> notifiers (webhooks, email)
+//!                                           \----> firing alerts --> notifiers (Alertmanager), /status, /metrics, state file
+//! ```
+//!
+//! Alerting reads the current snapshot instead of the publisher's state changes, so the publishing task never
+//! waits for it and no change can be lost in transit.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+pub mod notifiers;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use tokio::sync::watch;
+
+pub(super) use crate::io::clock::unix_now;
+
+use self::notifiers::NotifierSet;
+use super::context::ServerContext;
+use super::fleet::FleetHandle;
+use super::fleet::dedup::AlertDeduplicator;
+use super::state_writer::StateWriter;
+use crate::files::diagnostic::render;
+use crate::files::diagnostic::{Diagnostic, Severity};
+use crate::insight::alert::clock::clock_skew_condition;
+use crate::insight::alert::condition::AlertCondition;
+use crate::insight::alert::evaluate::{
+    ConfigErrorSummary, DatabaseBuildDate, failed_expectation_condition, health_conditions,
+    probe_lag_condition, rejected_reload_condition, stale_database_conditions, stale_measurement_conditions,
+};
+use crate::insight::alert::expiry::expiry_conditions;
+use crate::insight::alert::file_faults::{
+    FileFault, closed_listener_condition, listener_certificate_condition, lost_state_conditions,
+    unusable_source_conditions, unwritable_state_condition,
+};
+use crate::insight::alert::flapping::FlapMonitor;
+use crate::insight::alert::git_sync::repository_conditions;
+use crate::insight::alert::large_removal::{LargeRemoval, removal_conditions};
+use crate::insight::alert::manager::AlertManager;
+use crate::insight::alert::masked::MaskedNameMonitor;
+use crate::insight::alert::notification::{Alert, AlertEvent, Notification};
+use crate::insight::alert::receiver::AlertingConfig;
+use crate::insight::alert::secondaries::{
+    RestoredSecondaryAlerts, lagging_secondary_conditions, old_tls_conditions,
+};
+use crate::insight::alert::signing::signing_conditions;
+use crate::insight::alert::slow_path::SlowPathMonitor;
+use crate::insight::alert::timing::AlertTiming;
+use crate::insight::alert::unlocated::UnlocatedMonitor;
+use crate::io::admin::events::EventKind;
+use crate::io::load::LoadedConfig;
+use crate::io::state::{self, ALERTS, StoredAlerts};
+use crate::server::stats::ServerStats;
+use crate::serving::snapshot::{Snapshot, SnapshotCell};
+
+/// How often alert conditions are evaluated. A problem that ends sooner needs no alert.
+const EVAL_INTERVAL: Duration = Duration::from_millis(500);
+/// Delay before alerting restarts after a panic.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+
+/// The data that alerting needs in addition to the snapshot.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AlertInputs {
+    /// Receivers and timing.
+    pub(super) config: AlertingConfig,
+    /// The configured GeoIP databases, with their build dates.
+    pub(super) databases: Vec<DatabaseBuildDate>,
+    /// The name of this server.
+    pub(super) server_name: Arc<str>,
+    /// The last rejected reload, unless a successful one followed.
+    pub(super) rejected_reload: Option<ConfigErrorSummary>,
+    /// GeoIP databases, geofeeds and RTT tables that are unusable. Their last good versions are used instead.
+    pub(super) unusable_sources: Vec<FileFault>,
+    /// Expectations that the active configuration violates.
+    pub(super) failed_expectations: Option<ConfigErrorSummary>,
+    /// The services and addresses that the active configuration removed, if the change was destructive.
+    pub(super) applied_removals: Option<LargeRemoval>,
+    /// The services and addresses that a configuration awaiting operator confirmation would remove.
+    pub(super) pending_removals: Option<LargeRemoval>,
+}
+
+impl AlertInputs {
+    /// Builds the inputs for a newly activated configuration.
+    pub(super) fn from_config(loaded: &LoadedConfig) -> AlertInputs {
+        AlertInputs {
+            config: loaded.alerts.clone(),
+            databases: loaded.databases.clone(),
+            server_name: loaded.server.name(),
+            rejected_reload: None,
+            unusable_sources: loaded.unusable_files.clone(),
+            failed_expectations: summarize_errors(&loaded.expectations.failures, unix_now()),
+            applied_removals: None,
+            pending_removals: None,
+        }
+    }
+
+    /// Records that a destructive reload is waiting for operator confirmation.
+    pub(super) fn with_pending_removals(self, removals: LargeRemoval) -> AlertInputs {
+        let since = self.pending_removals.as_ref().map_or(removals.since, |previous| previous.since);
+        AlertInputs {
+            pending_removals: Some(LargeRemoval { since, ..removals }),
+            rejected_reload: None,
+            ..self
+        }
+    }
+
+    /// Records a rejected reload. `now` is Unix time.
+    pub(super) fn with_rejected_reload(&self, diagnostics: &[Diagnostic], now: Duration) -> AlertInputs {
+        let since = self.rejected_reload.as_ref().map_or(now, |previous| previous.since);
+        AlertInputs {
+            rejected_reload: summarize_errors(diagnostics, since),
+            pending_removals: None,
+            ..self.clone()
+        }
+    }
+}
+
+/// Returns the first error and the number of other errors, or `None` if there are no errors.
+fn summarize_errors(diagnostics: &[Diagnostic], since: Duration) -> Option<ConfigErrorSummary> {
+    let errors = || diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
+    let first =
+        render::render_diagnostics(std::slice::from_ref(errors().next()?), render::DiagnosticFormat::Short);
+    Some(ConfigErrorSummary {
+        since,
+        first_error: first.trim_end().to_owned(),
+        other_error_count: errors().count() - 1,
+    })
+}
+
+/// Restores the alerts reported before a restart, so that the first `/status` response includes them.
+/// [`supervise_alerting`] restores its own copy.
+pub(super) fn restore_alert_status(state_dir: &Path, stats: &ServerStats) {
+    let stored = state::read_alerts(state_dir).unwrap_or_default();
+    let mut manager = AlertManager::new(AlertTiming::default());
+    manager.restore(stored.reported, unix_now());
+    stats.alerts().set_stages(manager.stages());
+}
+
+/// Runs alerting until shutdown, restarting it after a panic.
+pub(super) async fn supervise_alerting(
+    context: ServerContext,
+    fleet: FleetHandle,
+    inputs: watch::Receiver<Arc<AlertInputs>>,
+) {
+    let shutdown = context.shutdown.clone();
+    restart_on_panic(|| run_alerting(context.clone(), fleet.clone(), inputs.clone()), shutdown).await;
+}
+
+/// Runs a task until shutdown. If it panics, starts a new one, which restores its state from disk.
+async fn restart_on_panic<Task>(mut make_task: impl FnMut() -> Task, mut shutdown: watch::Receiver<bool>)
+where
+    Task: Future<Output = ()> + Send + 'static,
+{
+    while tokio::spawn(make_task()).await.is_err() {
+        tracing::error!(target: "steerdns::server::alerting", "alerting ended, and begins anew: this is a bug");
+        tokio::select! {
+            () = tokio::time::sleep(RESTART_DELAY) => {}
+            _ = shutdown.wait_for(|shutdown| *shutdown) => return,
+        }
+    }
+}
+
+/// Evaluates alert conditions, sends due notifications and persists alert state, until shutdown.
+async fn run_alerting(
+    context: ServerContext,
+    fleet: FleetHandle,
+    mut inputs_rx: watch::Receiver<Arc<AlertInputs>>,
+) {
+    let ServerContext { snapshot_cell, stats, state_dir, state_writer, history_writer, mut shutdown, .. } =
+        context;
+    let inputs = Arc::clone(&inputs_rx.borrow_and_update());
+    let stored = state::read_alerts(&state_dir).unwrap_or_else(|error| {
+        tracing::warn!(target: "steerdns::server::alerting", "{error}");
+        StoredAlerts::default()
+    });
+    let mut persister = AlertStatePersister { state_dir, state_writer, last: Arc::new(stored.clone()) };
+    let mut manager = AlertManager::new(inputs.config.timing);
+    let mut flapping = FlapMonitor::from_stored(&stored.reported, Instant::now());
+    let mut restored_conditions = RestoredSecondaryAlerts::from_stored(&stored.reported, Instant::now());
+    manager.restore(stored.reported, unix_now());
+    let current_alerts = Arc::clone(stats.alerts());
+    let mut notifiers = NotifierSet::new(Arc::clone(&current_alerts), history_writer);
+    notifiers.reconfigure(&inputs);
+    notifiers.requeue_undelivered(stored.waiting);
+    let mut tick = tokio::time::interval(EVAL_INTERVAL);
+    let (mut health_cache, mut dedup, mut slow_path_monitor) = (
+        HealthConditionCache::default(),
+        AlertDeduplicator::new(stored.incidents),
+        SlowPathMonitor::default(),
+    );
+    let mut unlocated = UnlocatedMonitor::default();
+    let mut masked = MaskedNameMonitor::default();
+    loop {
+        tokio::select! {
+            _ = tick.tick() => {}
+            _ = shutdown.wait_for(|shutdown| *shutdown) => break,
+        }
+        // With thousands of alerts and dozens of receivers, one evaluation takes longer than `EVAL_INTERVAL`.
+        // The runtime's sockets and tasks, including the fleet's, must not wait for it, and a pause must
+        // follow it.
+        tokio::task::block_in_place(|| {
+            let inputs = Arc::clone(&inputs_rx.borrow_and_update());
+            let now = unix_now();
+            manager.set_timing(inputs.config.timing);
+            notifiers.reconfigure(&inputs);
+            let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
+            let mut server_wide =
+                collect_server_conditions(&snapshot_cell, &stats, &inputs, &mut slow_path_monitor, now);
+            server_wide.extend(unlocated.update(stats.answer_counts(), Instant::now(), now));
+            server_wide.extend(masked.update(&snapshot, Instant::now(), now));
+            server_wide.extend(fleet.alert_conditions(now));
+            server_wide.extend(restored_conditions.active_conditions(
+                &snapshot,
+                &server_wide,
+                Instant::now(),
+            ));
+            let conditions = health_cache.get_or_compute(&snapshot, now);
+            server_wide.extend(
+                conditions.iter().flat_map(|own| flapping.update(&snapshot, own, Instant::now(), now)),
+            );
+            // `/status` lists these conditions immediately, even though alerts wait for the first probes.
+            current_alerts.set_external_conditions(server_wide.clone());
+            if let Some(conditions) = conditions {
+                let terms = expiry_conditions(&snapshot, Instant::now(), now);
+                manager.update_conditions([conditions, &terms, &server_wide].concat(), now);
+            }
+            let due = manager.tick(now);
+            due.iter().for_each(|notification| log_notification(notification, &stats));
+            dedup.dispatch(due, fleet.get(), &notifiers, Instant::now());
+            let is_in_fleet = fleet.get().is_some();
+            let mark_shared = |alert: Alert| Alert {
+                is_shared: is_in_fleet && !alert.identity.kind.is_server_local(),
+                ..alert
+            };
+            notifiers.set_firing_alerts(manager.firing_alerts().into_iter().map(mark_shared).collect());
+            current_alerts.set_stages(manager.stages());
+            persister.persist_if_changed(StoredAlerts {
+                reported: manager.alerts_to_store(),
+                waiting: notifiers.undelivered(),
+                incidents: dedup.incidents(),
+            });
+        });
+        tick.reset();
+    }
+    persister.persist_if_changed(StoredAlerts {
+        reported: manager.alerts_to_store(),
+        waiting: notifiers.undelivered(),
+        incidents: dedup.incidents(),
+    });
+}
+
+/// Collects the alert conditions of this server itself, which do not depend on node health.
+fn collect_server_conditions(
+    snapshot_cell: &SnapshotCell,
+    stats: &ServerStats,
+    inputs: &AlertInputs,
+    slow_path_monitor: &mut SlowPathMonitor,
+    now: Duration,
+) -> Vec<AlertCondition> {
+    let mut conditions = Vec::new();
+    conditions.extend(probe_lag_condition(stats.probe_lag(Instant::now()), now));
+    conditions.extend(inputs.rejected_reload.as_ref().map(rejected_reload_condition));
+    conditions.extend(inputs.failed_expectations.as_ref().map(failed_expectation_condition));
+    conditions.extend(removal_conditions(inputs.applied_removals.as_ref(), inputs.pending_removals.as_ref()));
+    conditions
+        .extend(stats.repository_state().iter().flat_map(|git_status| repository_conditions(git_status)));
+    conditions.extend(stale_database_conditions(&inputs.databases, inputs.config.max_database_age, now));
+    conditions.extend(stale_measurement_conditions(
+        &snapshot_cell.load().plan,
+        inputs.config.max_measurement_age,
+        now,
+    ));
+    conditions.extend(unusable_source_conditions(&inputs.unusable_sources));
+    conditions.extend(unwritable_state_condition(&stats.write_errors().faults()));
+    conditions.extend(lost_state_conditions(&stats.corrupt_state_files()));
+    conditions.extend(signing_conditions(&stats.zone_faults()));
+    let certificate = stats.certificate();
+    conditions.extend(certificate.and_then(|cert| {
+        listener_certificate_condition(cert.remaining_validity(), cert.validity_period(), now)
+    }));
+    conditions.extend(
+        stats.listener_errors().and_then(|(closed, since)| closed_listener_condition(closed, *since)),
+    );
+    conditions.extend(slow_path_monitor.update(stats.slow_path_rejections(), Instant::now(), now));
+    conditions.extend({
+        let (mut clocks, instant) = (stats.clock_monitor(), Instant::now());
+        clock_skew_condition(clocks.skew_secs(instant), clocks.lag_behind_files(instant, now), now)
+    });
+    conditions.extend(lagging_secondary_conditions(&stats.lagging_secondaries(), Instant::now(), now));
+    conditions.extend(stats.updates().alert_conditions(Instant::now()));
+    conditions.extend(old_tls_conditions(&snapshot_cell.load(), Instant::now(), now));
+    conditions
+}
+
+/// Logs a notification and adds it to the event stream.
+fn log_notification(notification: &Notification, stats: &ServerStats) {
+    let (summary, group, kind) = (&notification.summary, &notification.group.name, notification.kind.name());
+    let details = json!({
+        "alert": kind, "event": notification.event, "severity": notification.kind.severity().name(), "group": &**group,
+        "count": notification.count,
+    });
+    stats.events().publish(unix_now(), EventKind::Alert, summary, details);
+    match notification.event {
+        AlertEvent::Fired => {
+            tracing::warn!(target: "steerdns::server::alerting", alert = kind, %group, "alert: {summary}")
+        }
+        AlertEvent::Repeated => {
+            tracing::warn!(target: "steerdns::server::alerting", alert = kind, %group, "alert, still: {summary}")
+        }
+        AlertEvent::Resolved => {
+            tracing::info!(target: "steerdns::server::alerting", alert = kind, %group, "alert {summary}")
+        }
+    }
+}
+
+/// How long the conditions of an unchanged snapshot are reused. Some conditions arise only because time
+/// passes.
+const CONDITION_CACHE_TTL: Duration = Duration::from_secs(5);
+
+/// Caches the alert conditions of the last snapshot, which is usually still current.
+#[derive(Default)]
+struct HealthConditionCache {
+    /// The snapshot, and the Unix time at which its conditions were computed.
+    computed_for: Option<(Arc<Snapshot>, Duration)>,
+    conditions: Vec<AlertCondition>,
+}
+
+impl HealthConditionCache {
+    /// Returns the alert conditions of `snapshot`, or `None` while the first probes after startup are still
+    /// running.
+    fn get_or_compute(&mut self, snapshot: &Arc<Snapshot>, now: Duration) -> Option<&[AlertCondition]> {
+        let is_fresh = |(last, computed_at): &(Arc<Snapshot>, Duration)| {
+            Arc::ptr_eq(last, snapshot)
+                && now.checked_sub(*computed_at).is_some_and(|age| age < CONDITION_CACHE_TTL)
+        };
+        if !self.computed_for.as_ref().is_some_and(is_fresh) {
+            self.conditions = health_conditions(snapshot, Instant::now(), now)?;
+            self.computed_for = Some((Arc::clone(snapshot), now));
+        }
+        Some(&self.conditions)
+    }
+}
+
+/// Persists alert state when it changes. Writes are asynchronous, because a slow disk must not delay alerts.
+struct AlertStatePersister {
+    state_dir: PathBuf,
+    state_writer: Arc<StateWriter>,
+    last: Arc<StoredAlerts>,
+}
+
+impl AlertStatePersister {
+    fn persist_if_changed(&mut self, current: StoredAlerts) {
+        if current == *self.last {
+            return;
+        }
+        self.last = Arc::new(current);
+        let (state_dir, stored) = (self.state_dir.clone(), Arc::clone(&self.last));
+        self.state_writer.enqueue(ALERTS, move || {
+            state::write_alerts(&state_dir, &stored).map_err(|error| error.to_string())
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn alerting_restarts_after_a_panic() {
+        let (_shutdown_tx, shutdown) = watch::channel(false);
+        let mut count = 0;
+        let task = || {
+            count += 1;
+            let is_last = count == 3;
+            async move { assert!(is_last, "this test has such a bug") }
+        };
+        restart_on_panic(task, shutdown).await;
+        assert_eq!(count, 3);
+    }
+}

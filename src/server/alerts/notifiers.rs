@@ -1,0 +1,174 @@
+//! Manages the notifier tasks that deliver alerts. Each has its own queue, so an unreachable receiver does
+//! not delay the others.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::AlertInputs;
+use crate::insight::alert::active::{ActiveAlerts, NotificationCount};
+use crate::insight::alert::notification::{Alert, Notification};
+use crate::insight::alert::receiver::DeliveryMethod;
+use crate::io::notifier::{self, DeliveryQueue, NotifyDestination};
+use crate::server::history::{HistoryWriter, deliveries};
+
+/// The notifiers of all configured receivers.
+pub(crate) struct NotifierSet {
+    current: Arc<ActiveAlerts>,
+    history_writer: Arc<HistoryWriter>,
+    notifiers: BTreeMap<Arc<str>, RunningNotifier>,
+    firing: watch::Sender<Arc<Vec<Alert>>>,
+}
+
+struct RunningNotifier {
+    notifier: NotifyDestination,
+    queue: Arc<DeliveryQueue>,
+    task: JoinHandle<()>,
+}
+
+impl NotifierSet {
+    pub(crate) fn new(current: Arc<ActiveAlerts>, history_writer: Arc<HistoryWriter>) -> NotifierSet {
+        NotifierSet {
+            current,
+            history_writer,
+            notifiers: BTreeMap::new(),
+            firing: watch::channel(Arc::default()).0,
+        }
+    }
+
+    /// Starts and stops notifiers to match the configured receivers. An unchanged receiver keeps running, and
+    /// a changed one keeps its queue.
+    pub(crate) fn reconfigure(&mut self, inputs: &AlertInputs) {
+        let receivers = inputs.config.receivers.values();
+        let wanted =
+            receivers.flat_map(|receiver| NotifyDestination::for_receiver(receiver, &inputs.server_name));
+        let wanted: BTreeMap<_, _> = wanted.map(|notifier| (notifier.name(), notifier)).collect();
+        self.notifiers.retain(|name, running| {
+            let is_wanted = wanted.contains_key(name);
+            if !is_wanted {
+                running.task.abort();
+            }
+            is_wanted
+        });
+        for (name, notifier) in wanted {
+            let queue = match self.notifiers.get(&name) {
+                Some(running) if running.notifier == notifier && !running.task.is_finished() => continue,
+                Some(running) => {
+                    running.task.abort();
+                    Arc::clone(&running.queue)
+                }
+                None => Arc::default(),
+            };
+            let counters = self.current.receiver_counters(&notifier.receiver.name);
+            let delivery_log = deliveries::delivery_callback(&self.history_writer, &notifier);
+            let task = match &notifier.receiver.delivery {
+                DeliveryMethod::Alertmanager(hook) => {
+                    let firing = self.firing.subscribe();
+                    tokio::spawn(notifier::run_alertmanager_sync(
+                        notifier.clone(),
+                        hook.clone(),
+                        firing,
+                        counters,
+                        delivery_log,
+                    ))
+                }
+                DeliveryMethod::Webhook(..)
+                | DeliveryMethod::ChatBot(..)
+                | DeliveryMethod::Exec(_)
+                | DeliveryMethod::Email(_) => tokio::spawn(notifier::run_delivery_loop(
+                    notifier.clone(),
+                    Arc::clone(&queue),
+                    counters,
+                    delivery_log,
+                )),
+            };
+            self.notifiers.insert(name, RunningNotifier { notifier, queue, task });
+        }
+    }
+
+    /// Requeues the notifications that were still undelivered when the server restarted.
+    pub(crate) fn requeue_undelivered(&self, undelivered: BTreeMap<Arc<str>, Vec<Arc<Notification>>>) {
+        for (name, notifications) in undelivered {
+            if let Some(running) = self.notifiers.get(&name) {
+                let wanted = notifications
+                    .into_iter()
+                    .filter(|notification| running.notifier.receiver.accepts_notification(notification));
+                wanted.for_each(|notification| self.enqueue(running, notification));
+            }
+        }
+    }
+
+    /// Queues a notification for every receiver that subscribes to it.
+    pub(crate) fn broadcast(&self, notification: Arc<Notification>) {
+        for running in self.notifiers.values() {
+            if running.notifier.receiver.accepts_notification(&notification) {
+                self.enqueue(running, Arc::clone(&notification));
+            }
+        }
+    }
+
+    /// Returns the names of the notifiers whose receivers subscribe to `notification`.
+    pub(crate) fn subscribed_notifiers(&self, notification: &Notification) -> Vec<Arc<str>> {
+        let subscribed = self
+            .notifiers
+            .iter()
+            .filter(|(_, running)| running.notifier.receiver.accepts_notification(notification));
+        subscribed.map(|(name, _)| Arc::clone(name)).collect()
+    }
+
+    /// Queues a notification for the named notifier only.
+    pub(crate) fn send_to_notifier(&self, name: &str, notification: Arc<Notification>) {
+        if let Some(running) = self.notifiers.get(name) {
+            self.enqueue(running, notification);
+        }
+    }
+
+    /// Removes a notification that the named notifier has not delivered yet.
+    pub(crate) fn cancel_pending(&self, name: &str, notification: &Arc<Notification>) {
+        if let Some(running) = self.notifiers.get(name) {
+            running.queue.remove(notification);
+        }
+    }
+
+    /// Adds a notification to a notifier's queue, and counts and logs any that are dropped because the queue
+    /// is full.
+    fn enqueue(&self, running: &RunningNotifier, notification: Arc<Notification>) {
+        let notifier = &running.notifier;
+        for dropped in running.queue.push(notification) {
+            let name = notifier.name();
+            self.current.receiver_counters(&notifier.receiver.name)[NotificationCount::Dropped]
+                .increment_shared();
+            deliveries::record_dropped(&self.history_writer, &name, &dropped);
+            tracing::error!(target: "steerdns::server::post", receiver = %name, summary = %dropped.summary, "the mailbox of {name} is full: a notification is lost");
+        }
+    }
+
+    /// Passes the full set of firing alerts, if it has changed, to the notifiers that send it as a whole
+    /// (Alertmanager).
+    pub(crate) fn set_firing_alerts(&self, firing: Vec<Alert>) {
+        self.firing.send_if_modified(|last| {
+            let is_new = **last != firing;
+            if is_new {
+                *last = Arc::new(firing);
+            }
+            is_new
+        });
+    }
+
+    /// Returns the queued notifications by notifier name, omitting empty queues.
+    pub(crate) fn undelivered(&self) -> BTreeMap<Arc<str>, Vec<Arc<Notification>>> {
+        let queued = self
+            .notifiers
+            .iter()
+            .map(|(name, running)| (Arc::clone(name), running.queue.pending_notifications()));
+        queued.filter(|(_, queued)| !queued.is_empty()).collect()
+    }
+}
+
+impl Drop for NotifierSet {
+    fn drop(&mut self) {
+        self.notifiers.values().for_each(|running| running.task.abort());
+    }
+}

@@ -1,0 +1,69 @@
+//! Restores the good commits and the pin of the git repository at startup. If their state file is lost, they
+//! are recovered from the audit log, fleet commands and the mirror, so that a disk failure cannot reactivate
+//! a commit that operators rolled back.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use super::git_sync::INTERACTIVE_GIT_TIMEOUT;
+use crate::insight::alert::git_sync::{CommitPin, short_commit_id};
+use crate::io::fleet::commands::{FleetCommand, SignedCommand};
+use crate::io::git::command::GitLimits;
+use crate::io::git::mirror::GitMirror;
+use crate::io::state::{self, COMMITS, StoredCommits};
+use crate::server::alerts::unix_now;
+use crate::server::fleet::read_credentials;
+
+/// Reads the good commits and the pin from the state directory, or reconstructs them if their file is lost.
+pub(crate) fn restore_commits(state_dir: &Path, mirror: &GitMirror) -> StoredCommits {
+    let read = state::read_commits(state_dir);
+    let is_damaged = read.is_err() || state_dir.join(format!("{COMMITS}.unusable")).exists();
+    match read {
+        Ok(stored) if state_dir.join(COMMITS).exists() => return stored,
+        _ => {}
+    }
+    let audit_entries = state::read_audit_entries(state_dir, usize::MAX).unwrap_or_default();
+    let active = mirror.active_commit().or_else(|| mirror.last_active_commit());
+    let pin = state::recover_pin_from_audit(&audit_entries, active.as_deref())
+        .or_else(|| pin_from_fleet_commands(state_dir))
+        .unwrap_or_else(|| active.filter(|_| is_damaged).and_then(|id| infer_pin_from_mirror(id, mirror)));
+    if let Some(pin) = &pin {
+        tracing::error!(target: "steerdns::server::pinned", commit = %pin.id, "{COMMITS} is lost, but commit {} was pinned, and stays so", short_commit_id(&pin.id));
+    }
+    StoredCommits { known_good: state::recover_good_commits_from_audit(&audit_entries), pin }
+}
+
+/// Returns the pin state from the last pin command sent to any server in the fleet. `None` means that there
+/// was no such command, and `Some(None)` that the pin was removed.
+fn pin_from_fleet_commands(state_dir: &Path) -> Option<Option<CommitPin>> {
+    let (credentials, now) = (read_credentials(state_dir).ok()?, unix_now());
+    let commands = state::read_fleet_commands(state_dir).ok()?;
+    let commands = commands
+        .iter()
+        .filter_map(|signed| SignedCommand::parse_and_verify(signed, &credentials, now))
+        .map(|signed| signed.envelope);
+    commands.into_iter().find_map(|command| match command.command {
+        FleetCommand::Commit { pin } => Some(pin.map(|id| CommitPin {
+            id: id.into(),
+            operator: command.who.into(),
+            reason: command.why.into(),
+            since: std::time::Duration::from_millis(command.at_ms),
+        })),
+        _ => None,
+    })
+}
+
+/// Assumes that the active commit was pinned if the branch has a newer one. If that guess is wrong, the
+/// `CommitPinned` alert notifies operators, who can remove the pin.
+fn infer_pin_from_mirror(active: String, mirror: &GitMirror) -> Option<CommitPin> {
+    let limit = GitLimits { timeout: INTERACTIVE_GIT_TIMEOUT, cancel: &AtomicBool::new(false) };
+    let newest = mirror.branch_tip(limit).ok()?;
+    let reason: Arc<str> = format!("{COMMITS} was damaged, and may have had a pin").into();
+    (newest != active).then(|| CommitPin {
+        id: active.into(),
+        operator: "steerdns".into(),
+        reason,
+        since: unix_now(),
+    })
+}

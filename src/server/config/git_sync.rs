@@ -1,0 +1,467 @@
+//! Syncs zones from a git repository: fetches the branch and activates new commits unless one is pinned.
+//!
+//! ```text
+//! every interval: fetch -> verify signature -> check out -> reload -> active, also after a restart
+//!                                                              \--rejected: an alert fires, and the old commit stays active
+//! ```
+//!
+//! A single thread runs every step with a timeout, so a network outage neither piles up work nor delays
+//! responses.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc as std_mpsc;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use super::git_pin::restore_commits;
+use super::rollback::RollbackRequest;
+use crate::files::server::ServerConfig;
+use crate::insight::alert::git_sync::{FetchFailure, GitSyncState, RejectedCommit, short_commit_id};
+use crate::insight::alert::large_removal::ROLLBACK_HINT;
+use crate::io::admin::backend::AuditActor;
+use crate::io::admin::events::EventKind;
+use crate::io::git::command::{GitError, GitLimits};
+use crate::io::git::mirror::GitMirror;
+use crate::io::state::{self, COMMITS, StoredCommits};
+use crate::server::admin::audit_log::AuditLog;
+use crate::server::alerts::unix_now;
+use crate::server::process::privileges;
+use crate::server::publishing::requests::{
+    ExpectationMode, OperatorConfirmation, PublisherRequest, PublisherSender, ReloadRequest, ReplySender,
+};
+use crate::server::state_writer::StateWriter;
+use crate::server::stats::ServerStats;
+use crate::server::transfers::zone_export::STALE_SERIAL_SUFFIX;
+
+/// Timeout for one git command. It allows for the first fetch of a large repository over a slow link.
+pub(crate) const GIT_TIMEOUT: Duration = Duration::from_secs(300);
+/// Initial fetch timeout. Each failure extends it by the same amount, up to [`GIT_TIMEOUT`], so an
+/// unreachable repository is reported quickly and a slow one eventually succeeds.
+const BASE_FETCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// Fetch timeout when an operator is waiting at a terminal.
+pub(crate) const INTERACTIVE_GIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Number of good commits to remember.
+const MAX_GOOD_COMMITS: usize = 20;
+/// Number of good commits whose working copies are retained, so that a rollback needs no network access.
+const MAX_WORKING_COPIES: usize = 5;
+
+/// A command for the git sync thread.
+#[derive(Debug)]
+pub(crate) enum GitSyncCommand {
+    /// Fetch the repository soon.
+    Poll,
+    /// Fetch the repository, and reply with which commit is active and why. Without an operator confirmation,
+    /// any fetch that started at or after the given time is sufficient.
+    Fetch(Instant, OperatorConfirmation, ReplySender),
+    /// Pin a commit, or resume following the branch.
+    Rollback(RollbackRequest, ReplySender),
+    /// Stop the thread, because the server is shutting down.
+    Shutdown,
+}
+
+/// Returns the local mirror of the configured git repository, if there is one.
+pub(crate) fn configured_mirror(config: &ServerConfig) -> Option<GitMirror> {
+    let user = config.user.as_ref().and_then(|user| privileges::resolve_git_user(&user.value));
+    config.git.as_ref().map(|git| GitMirror::new(git.value.clone(), user))
+}
+
+/// The state of the thread that syncs the configuration from a git repository.
+pub(crate) struct GitSync {
+    pub(crate) mirror: GitMirror,
+    /// The waiting operator's confirmation for a destructive commit.
+    confirmation: OperatorConfirmation,
+    /// A separate line that describes what the active commit removed. Empty if the change was not
+    /// destructive.
+    removal_notice: String,
+    state_dir: PathBuf,
+    pub(crate) status: GitSyncState,
+    requests: PublisherSender,
+    stats: Arc<ServerStats>,
+    state_writer: Arc<StateWriter>,
+    /// Records new commits.
+    audit_log: Arc<AuditLog>,
+    /// Set to interrupt git for a rollback or for shutdown.
+    interrupt: Arc<AtomicBool>,
+    poll_pending: Arc<AtomicBool>,
+}
+
+/// Sends commands to the git sync thread.
+#[derive(Clone, Debug)]
+pub(crate) struct GitSyncHandle {
+    commands: std_mpsc::Sender<GitSyncCommand>,
+    interrupt: Arc<AtomicBool>,
+    /// Whether an [`GitSyncCommand::Poll`] is already queued. A second one would be redundant.
+    poll_pending: Arc<AtomicBool>,
+}
+
+impl GitSyncHandle {
+    /// Sends a command. A rollback or shutdown interrupts a running git process.
+    pub(crate) fn send(&self, command: GitSyncCommand) {
+        match command {
+            GitSyncCommand::Poll if self.poll_pending.swap(true, Ordering::Relaxed) => return,
+            GitSyncCommand::Poll | GitSyncCommand::Fetch(..) => {}
+            GitSyncCommand::Rollback(..) | GitSyncCommand::Shutdown => {
+                self.interrupt.store(true, Ordering::Relaxed)
+            }
+        }
+        // If the thread has exited, the command is dropped along with its reply channel.
+        let _ = self.commands.send(command);
+    }
+}
+
+/// Why a commit was rejected.
+pub(crate) struct CommitError {
+    pub(crate) message: String,
+    pub(crate) other_errors: usize,
+    /// Whether the commit's configuration has errors. Such a commit is retried only after a reload, which may
+    /// have changed the local files.
+    is_config_error: bool,
+}
+
+impl From<GitError> for CommitError {
+    fn from(error: GitError) -> CommitError {
+        CommitError { message: error.to_string(), other_errors: 0, is_config_error: false }
+    }
+}
+
+impl GitSync {
+    /// Creates the sync state, or returns `None` if no repository is configured.
+    pub(crate) fn new(
+        config: &ServerConfig,
+        requests: PublisherSender,
+        stats: &Arc<ServerStats>,
+        state_writer: &Arc<StateWriter>,
+        audit_log: &Arc<AuditLog>,
+    ) -> Option<GitSync> {
+        let mirror = configured_mirror(config)?;
+        let stored = restore_commits(&config.state, &mirror);
+        let status = GitSyncState {
+            branch: mirror.settings().branch.clone(),
+            active_commit: mirror.active_commit().unwrap_or_default().into(),
+            good_commits: stored.known_good,
+            pin: stored.pin,
+            ..GitSyncState::default()
+        };
+        let (state_dir, interrupt, poll_pending) = (config.state.clone(), Arc::default(), Arc::default());
+        let (stats, state_writer, audit_log) =
+            (Arc::clone(stats), Arc::clone(state_writer), Arc::clone(audit_log));
+        let git_sync = GitSync {
+            mirror,
+            confirmation: OperatorConfirmation::Unconfirmed,
+            removal_notice: String::new(),
+            state_dir,
+            status,
+            requests,
+            stats,
+            state_writer,
+            audit_log,
+            interrupt,
+            poll_pending,
+        };
+        git_sync.publish_status();
+        Some(git_sync)
+    }
+
+    /// Creates the handle and the receiver for commands to this thread.
+    pub(crate) fn command_channel(&self) -> (GitSyncHandle, std_mpsc::Receiver<GitSyncCommand>) {
+        let (commands, receiver) = std_mpsc::channel();
+        let (interrupt, poll_pending) = (Arc::clone(&self.interrupt), Arc::clone(&self.poll_pending));
+        (GitSyncHandle { commands, interrupt, poll_pending }, receiver)
+    }
+
+    /// Polls the repository and executes commands until shutdown.
+    pub(crate) fn run(mut self, commands: &std_mpsc::Receiver<GitSyncCommand>) {
+        let GitSyncState { good_commits: good, active_commit: active, pin, .. } = &self.status;
+        if pin.is_none() && !good.contains(active) {
+            // This is the first commit, or the process exited before recording it.
+            self.record_good_commit();
+        } else if !self.state_dir.join(COMMITS).exists() {
+            let _ = self.persist_commits();
+        }
+        let interval = self.mirror.settings().interval;
+        let mut next_poll = Instant::now();
+        // Start time of the last fetch that a reload requested.
+        let mut fetch_started: Option<Instant> = None;
+        loop {
+            let command = commands.recv_timeout(next_poll.saturating_duration_since(Instant::now()));
+            match command {
+                Ok(GitSyncCommand::Rollback(request, reply)) => {
+                    self.interrupt.store(false, Ordering::Relaxed);
+                    self.confirmation = if request.accept_losses {
+                        OperatorConfirmation::Accepted
+                    } else {
+                        OperatorConfirmation::Unconfirmed
+                    };
+                    let result =
+                        if request.resume { self.resume_branch(&request) } else { self.roll_back(&request) };
+                    self.confirmation = OperatorConfirmation::Unconfirmed;
+                    self.publish_status();
+                    let _ = reply.send(result);
+                    continue;
+                }
+                Ok(GitSyncCommand::Poll) => {
+                    self.poll_pending.store(false, Ordering::Relaxed);
+                    fetch_started = Some(Instant::now());
+                    self.poll_repository(true);
+                }
+                Ok(GitSyncCommand::Fetch(requested_at, confirmation, reply)) => {
+                    if confirmation != OperatorConfirmation::Unconfirmed
+                        || fetch_started.is_none_or(|fetch_started| fetch_started < requested_at)
+                    {
+                        fetch_started = Some(Instant::now());
+                        self.confirmation = confirmation;
+                        self.poll_repository(true);
+                        self.confirmation = OperatorConfirmation::Unconfirmed;
+                    }
+                    let _ = reply.send(self.describe_status());
+                }
+                Err(std_mpsc::RecvTimeoutError::Timeout) => self.poll_repository(false),
+                Ok(GitSyncCommand::Shutdown) | Err(std_mpsc::RecvTimeoutError::Disconnected) => return,
+            }
+            self.publish_status();
+            next_poll = Instant::now() + interval;
+        }
+    }
+
+    /// Fetches the branch and applies its newest commit unless one is pinned. A commit with configuration
+    /// errors is retried only if `retry_rejected` is set, because after a reload the local files may provide
+    /// what it was missing.
+    fn poll_repository(&mut self, retry_rejected: bool) {
+        if let Some(pin) = self.status.pin.clone().filter(|pin| pin.id != self.status.active_commit) {
+            // After a restart the active commit may differ from the pinned one, for example if the disk
+            // failed while it was being activated.
+            if let Err(error) = self.apply_commit(&pin.id, ExpectationMode::ReportOnly) {
+                tracing::error!(target: "steerdns::server::following", "commit {} is pinned, and not taken: {}", pin.id, error.message);
+            }
+        }
+        let failures = self.status.fetch_failure.as_ref().map_or(0, |fetch_failure| fetch_failure.count);
+        let timeout = BASE_FETCH_TIMEOUT.saturating_mul(failures.saturating_add(1)).min(GIT_TIMEOUT);
+        let Some(newest) = self.fetch_branch(timeout) else { return };
+        let GitSyncState { active_commit: active, rejected, pin, .. } = &self.status;
+        if pin.is_some() {
+            return;
+        }
+        if newest == *active {
+            self.status.rejected = None;
+            return;
+        }
+        if !retry_rejected
+            && rejected.as_ref().is_some_and(|rejected| rejected.id == newest && rejected.has_config_errors)
+        {
+            return;
+        }
+        let _ = self.advance_to(&newest);
+    }
+
+    /// Describes the result of the last fetch for an operator. Returns `Err` if the newest commit was
+    /// rejected.
+    fn describe_status(&self) -> Result<String, String> {
+        let GitSyncState { active_commit: active, fetch_failure, rejected, pin, .. } = &self.status;
+        let active_id = short_commit_id(active);
+        match (fetch_failure, rejected, pin) {
+            (_, _, Some(_)) => Ok(format!("commit {active_id} is pinned")),
+            // The reload of this machine's files succeeded all the same.
+            (Some(fetch_failure), ..) => {
+                Ok(format!("the repository cannot be fetched: {}", fetch_failure.message))
+            }
+            (_, Some(rejected), _) => Err(format!(
+                "commit {} is refused: {}; {active_id} serves on",
+                short_commit_id(&rejected.id),
+                rejected.first_error
+            )),
+            _ => Ok(format!("commit {active_id} is in force{}", self.removal_notice)),
+        }
+    }
+
+    /// Fetches the branch and returns its newest commit, or `None` if the fetch failed or was interrupted.
+    pub(crate) fn fetch_branch(&mut self, timeout: Duration) -> Option<Arc<str>> {
+        let fetched = self.mirror.fetch(GitLimits { timeout, ..self.git_limit() });
+        if !matches!(fetched, Err(GitError::Canceled)) {
+            self.stats.record_fetch(fetched.is_ok());
+        }
+        match fetched {
+            Ok(newest) => {
+                if self.status.fetch_failure.take().is_some() {
+                    tracing::info!(target: "steerdns::server::following", "the repository is fetched again");
+                }
+                let newest: Arc<str> = newest.into();
+                (self.status.newest_commit, self.status.fetched_at) =
+                    (Some(newest.clone()), Some(unix_now()));
+                Some(newest)
+            }
+            Err(GitError::Canceled) => None,
+            Err(error) => {
+                let message: Arc<str> = error.to_string().into();
+                let previous = self.status.fetch_failure.take();
+                if previous.as_ref().is_none_or(|previous| previous.message != message) {
+                    tracing::warn!(target: "steerdns::server::following", "the repository cannot be fetched: {message}");
+                }
+                self.status.fetch_failure = Some(FetchFailure {
+                    since: previous.as_ref().map_or_else(unix_now, |previous| previous.since),
+                    count: previous.map_or(0, |previous| previous.count).saturating_add(1),
+                    message,
+                });
+                None
+            }
+        }
+    }
+
+    /// Applies the newest commit of the branch, or records and reports why it was rejected.
+    pub(crate) fn advance_to(&mut self, newest: &Arc<str>) -> Result<(), String> {
+        let ancestry_check =
+            check_ancestry(&self.mirror, newest, &self.status.active_commit, self.git_limit());
+        match ancestry_check.and_then(|()| self.apply_commit(newest, ExpectationMode::Enforce)) {
+            Ok(_) => {
+                self.record_good_commit();
+                self.audit_commit(newest, Ok("in force".into()));
+                Ok(())
+            }
+            Err(CommitError { message, .. }) if self.interrupt.load(Ordering::Relaxed) => Err(message),
+            Err(CommitError { message, other_errors, is_config_error }) => {
+                let previous = self.status.rejected.take();
+                if previous
+                    .as_ref()
+                    .is_none_or(|previous| previous.id != *newest || *previous.first_error != *message)
+                {
+                    let (rejected_id, active_id) =
+                        (short_commit_id(newest), short_commit_id(&self.status.active_commit));
+                    let log_line = format!("commit {rejected_id} is refused, {active_id} serves: {message}");
+                    tracing::error!(target: "steerdns::server::following", commit = %newest, "{log_line}");
+                    self.emit_event(EventKind::Rejected, newest, &log_line);
+                    self.audit_commit(newest, Err(message.clone()));
+                }
+                let reply = format!("commit {} is refused: {message}", short_commit_id(newest));
+                self.status.rejected = Some(RejectedCommit {
+                    id: newest.clone(),
+                    since: previous.map_or_else(unix_now, |previous| previous.since),
+                    first_error: message.into(),
+                    other_error_count: other_errors,
+                    has_config_errors: is_config_error,
+                });
+                Err(reply)
+            }
+        }
+    }
+
+    /// Activates a commit, now and for the next start. Returns any warnings about destructive changes and
+    /// about zones whose secondaries will not see the change.
+    pub(crate) fn apply_commit(
+        &mut self,
+        id: &Arc<str>,
+        expectation_mode: ExpectationMode,
+    ) -> Result<String, CommitError> {
+        self.mirror.verify_signature(id, self.git_limit())?;
+        let tree = self.mirror.check_out(id, self.git_limit())?;
+        let shutdown_error = || CommitError::from(GitError::Canceled);
+        let confirmation = self.confirmation;
+        let reload = |reply| {
+            PublisherRequest::Reload(ReloadRequest {
+                working_copy: Some(tree.clone()),
+                expectation_mode,
+                confirmation,
+                reply,
+            })
+        };
+        let result = self.requests.try_call_blocking(reload).ok_or_else(shutdown_error)?;
+        let reload_report = result.map_err(|diagnostics| summarize_rejection(&diagnostics, &tree))?;
+        self.status.active_commit = id.clone();
+        self.status.rejected = None;
+        if let Err(error) = self.mirror.set_active_commit(id) {
+            tracing::error!(target: "steerdns::server::following", "a restart will serve the commit of before: {error}");
+        }
+        let message = format!("commit {} is in force", short_commit_id(id));
+        tracing::info!(target: "steerdns::server::following", commit = %id, "{message}");
+        self.emit_event(EventKind::Commit, id, &message);
+        let lines_containing = |needle: &str| -> String {
+            reload_report
+                .lines()
+                .filter(|line| line.contains(needle))
+                .map(|line| format!("\n{line}"))
+                .collect()
+        };
+        self.removal_notice = lines_containing(ROLLBACK_HINT);
+        Ok(lines_containing(STALE_SERIAL_SUFFIX) + &self.removal_notice)
+    }
+
+    /// Records the active commit as good, and deletes working copies that are no longer needed for rollbacks.
+    pub(crate) fn record_good_commit(&mut self) {
+        let GitSyncState { good_commits: good, active_commit: active, .. } = &mut self.status;
+        if active.is_empty() || good.first() == Some(active) {
+            return;
+        }
+        good.retain(|id| id != active);
+        good.insert(0, active.clone());
+        good.truncate(MAX_GOOD_COMMITS);
+        // If the disk fails, the state writer retries the write and reports the failure.
+        let _ = self.persist_commits();
+        let retained = self.status.good_commits.iter().take(MAX_WORKING_COPIES).map(ToString::to_string);
+        self.mirror.collect_garbage(&retained.collect::<BTreeSet<_>>(), self.git_limit());
+    }
+
+    /// Writes the good commits and the pin to the state directory, and waits for the first attempt.
+    pub(crate) fn persist_commits(&self) -> Result<(), String> {
+        let GitSyncState { good_commits: good, pin, .. } = &self.status;
+        let (state_dir, stored) =
+            (self.state_dir.clone(), StoredCommits { known_good: good.clone(), pin: pin.clone() });
+        self.state_writer.write_blocking(COMMITS, move || {
+            state::write_commits(&state_dir, &stored).map_err(|error| error.to_string())
+        })
+    }
+
+    /// Copies the current sync status into the server stats.
+    fn publish_status(&self) {
+        self.stats.set_repository_state(self.status.clone());
+    }
+
+    /// Adds an event about `commit` to the event stream.
+    pub(crate) fn emit_event(&self, kind: EventKind, commit: &str, message: &str) {
+        self.stats.events().publish(unix_now(), kind, message, json!({ "commit": commit }));
+    }
+
+    /// Records in the audit log a commit that the server applied or rejected automatically.
+    fn audit_commit(&self, commit: &str, result: Result<String, String>) {
+        self.audit_log.record_blocking(
+            "commit",
+            &AuditActor::system("repository"),
+            &json!({ "commit": commit }),
+            &result,
+        );
+    }
+
+    /// Returns the default timeout and the interrupt flag for a git command.
+    pub(crate) fn git_limit(&self) -> GitLimits<'_> {
+        GitLimits { timeout: GIT_TIMEOUT, cancel: &self.interrupt }
+    }
+}
+
+/// Checks that `newest` may replace the `active` commit. If signatures are required, it must descend from the
+/// active commit, which prevents replay of an old signed commit.
+pub(crate) fn check_ancestry(
+    mirror: &GitMirror,
+    newest: &str,
+    active: &str,
+    limit: GitLimits<'_>,
+) -> Result<(), CommitError> {
+    if !mirror.settings().require_signature || mirror.is_descendant(newest, active, limit)? {
+        return Ok(());
+    }
+    let (old, new) = (short_commit_id(active), short_commit_id(newest));
+    let message = format!(
+        "it does not come after {old}, the one in force: if you want it, use `steerdns rollback {new}`"
+    );
+    Err(CommitError { message, other_errors: 0, is_config_error: false })
+}
+
+/// Extracts the first error from formatted diagnostics, with its path relative to the working copy `tree`,
+/// and counts the other errors.
+fn summarize_rejection(diagnostics: &str, tree: &Path) -> CommitError {
+    let prefix = format!("{}/", tree.display());
+    let mut errors = diagnostics.lines().filter(|line| line.contains("error: "));
+    let first = errors.next().or(diagnostics.lines().next()).unwrap_or_default();
+    CommitError { message: first.replace(&prefix, ""), other_errors: errors.count(), is_config_error: true }
+}

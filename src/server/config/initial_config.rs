@@ -1,0 +1,274 @@
+//! Selects the configuration to start with, falling back to the last known good one if the files on disk are
+//! unusable.
+//!
+//! ```text
+//! valid configuration -> serve it
+//! errors, an emptied file, a zone that goes unsigned too early, or unconfirmed removals
+//!     -> the last good configuration, copied to the state directory; the ReloadRefused alert fires
+//!     -> if that does not load either (e.g. after an upgrade): the newest git commit -> earlier good commits
+//! ```
+
+use std::cell::LazyCell;
+use std::fmt::Display;
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+
+use super::git_pin::restore_commits;
+use super::git_sync::{GIT_TIMEOUT, INTERACTIVE_GIT_TIMEOUT, check_ancestry, configured_mirror};
+use super::post_load::tune_allocator;
+use super::removal_guard::{RemovalCheck, check_probe_limits, read_baseline, read_stored_records};
+use crate::files::diagnostic::Diagnostic;
+use crate::files::diagnostic::render;
+use crate::insight::alert::git_sync::{CommitPin, short_commit_id};
+use crate::insight::alert::large_removal::LargeRemoval;
+use crate::insight::alert::message::format_rfc3339;
+use crate::io::git::command::GitLimits;
+use crate::io::git::mirror::GitMirror;
+use crate::io::load::file_stamps::FileStamps;
+use crate::io::load::{self, LoadedConfig, TrackedLoad};
+use crate::io::state::{self, StoredCommits};
+use crate::server::alerts::unix_now;
+use crate::server::backup::last_good;
+use crate::server::dnssec::parent_ds::find_premature_unsigning;
+use crate::server::process::privileges;
+use crate::server::start::{ConfigLoadFn, StartError};
+
+/// The configuration that a server starts with.
+#[derive(Debug)]
+pub struct InitialConfig {
+    pub(crate) loaded: LoadedConfig,
+    /// The state of the files on disk at load time.
+    pub(crate) file_versions: FileStamps,
+    /// The errors in the files on disk, if the last good configuration is used instead.
+    pub(crate) rejection_errors: Vec<Diagnostic>,
+    /// What the files on disk would remove, if they are waiting for operator confirmation.
+    pub(crate) pending_removals: Option<LargeRemoval>,
+}
+
+impl InitialConfig {
+    /// Uses the configuration as loaded from disk, without any fallback.
+    ///
+    /// # Errors
+    /// Returns all errors in the configuration.
+    pub fn from_load(load_result: TrackedLoad) -> Result<InitialConfig, StartError> {
+        let TrackedLoad { result: loaded, stamps: file_versions } = load_result;
+        loaded
+            .map(|loaded| InitialConfig {
+                loaded,
+                file_versions,
+                rejection_errors: Vec::new(),
+                pending_removals: None,
+            })
+            .map_err(|diagnostics| diagnostics_to_error(&diagnostics))
+    }
+}
+
+fn diagnostics_to_error(diagnostics: &[Diagnostic]) -> StartError {
+    StartError(render::render_diagnostics(diagnostics, render::DiagnosticFormat::Full))
+}
+
+/// Loads the startup configuration, or a fallback if it is unusable.
+///
+/// # Errors
+/// If no configuration can be served, returns the errors in the files on disk, or why the repository provided
+/// none.
+pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<InitialConfig, StartError> {
+    tune_allocator();
+    ensure_git_checkout(config_path, loader)?;
+    let mut load_result = loader(None);
+    load_result.result = load_result
+        .result
+        .and_then(|loaded| reject_emptied_files(config_path, loaded))
+        .and_then(check_stored_record_limits);
+    let (rejection_errors, pending_removals, usable) = match load_result.result {
+        Err(rejection_errors) => (rejection_errors, None, None),
+        Ok(loaded) => {
+            let trusted = state::read_parent_ds(&loaded.server.state).unwrap_or_default();
+            let too_early = find_premature_unsigning(&loaded.plan, &trusted, unix_now().as_secs());
+            let unsigned: Vec<Diagnostic> = too_early.into_iter().map(Diagnostic::global_error).collect();
+            match find_unconfirmed_removals(&loaded) {
+                _ if !unsigned.is_empty() => (unsigned, None, Some(loaded)),
+                Some((errors, pending_removals)) => (errors, Some(pending_removals), Some(loaded)),
+                None => return InitialConfig::from_load(TrackedLoad { result: Ok(loaded), ..load_result }),
+            }
+        }
+    };
+    let reason =
+        if pending_removals.is_some() { "the files take much away" } else { "the files have mistakes" };
+    if let Some(loaded) = load_last_good(config_path, reason) {
+        tracing::error!(target: "steerdns::server::first", "of these files none is in force:\n{}", diagnostics_to_error(&rejection_errors).0.trim_end());
+        return Ok(InitialConfig {
+            loaded,
+            file_versions: load_result.stamps,
+            rejection_errors,
+            pending_removals,
+        });
+    }
+    if let Some(loaded) = usable {
+        // Unsigned responses still work for non-validating resolvers, and some responses are better than
+        // none.
+        tracing::error!(target: "steerdns::server::first", "{}", diagnostics_to_error(&rejection_errors).0.trim_end());
+        return InitialConfig::from_load(TrackedLoad { result: Ok(loaded), ..load_result });
+    }
+    match fall_back_to_other_commit(config_path, loader) {
+        true => InitialConfig::from_load(loader(None)),
+        false => {
+            let StartError(message) = diagnostics_to_error(&rejection_errors);
+            // A hint only helps if steerdns.toml is broken, because only then is the state directory unknown.
+            let hint = load::read_server_config(config_path)
+                .is_err()
+                .then(|| last_good::search_hint(config_path))
+                .flatten();
+            Err(StartError(
+                hint.map_or(message.clone(), |guessed| format!("{}\n{guessed}", message.trim_end())),
+            ))
+        }
+    }
+}
+
+/// Returns what the configuration would remove, as diagnostics and as alert data, if that needs operator
+/// confirmation.
+fn find_unconfirmed_removals(loaded: &LoadedConfig) -> Option<(Vec<Diagnostic>, LargeRemoval)> {
+    let baseline = read_baseline(&loaded.server.state);
+    let mut check = RemovalCheck::evaluate_at_startup(&baseline, loaded);
+    let errors = check.require_confirmation(&baseline, &loaded.server, unix_now()).err()?;
+    Some((errors, check.pending_removals?))
+}
+
+/// Rejects the configuration if the stored dynamic records would exceed a cluster's probe limit.
+fn check_stored_record_limits(loaded: LoadedConfig) -> Result<LoadedConfig, Vec<Diagnostic>> {
+    let mut zones = loaded.plan.served_zones.iter().filter_map(|zone| zone.dynamic.as_ref());
+    if !zones.any(|dynamic| dynamic.may_multiply_nodes()) {
+        return Ok(loaded);
+    }
+    let records = read_stored_records(&loaded.server.state);
+    check_probe_limits(loaded, &records)
+}
+
+/// Rejects the configuration if a file has become empty since the last good configuration was saved.
+fn reject_emptied_files(config_path: &Path, loaded: LoadedConfig) -> Result<LoadedConfig, Vec<Diagnostic>> {
+    // Most starts find no empty file and do not need to read the saved copy.
+    let last = LazyCell::new(|| last_good::find_last_good(config_path).ok().flatten());
+    loaded.reject_emptied_files(|path| last.as_ref().is_some_and(|last| last.has_content(path)))
+}
+
+/// Loads the saved copy of the last good configuration, if it exists and is still valid. `reason` is logged
+/// to explain why the files on disk are not used.
+fn load_last_good(config_path: &Path, reason: &str) -> Option<LoadedConfig> {
+    let found = last_good::find_last_good(config_path).unwrap_or_else(|message| {
+        tracing::error!(target: "steerdns::server::first", "{message}");
+        None
+    })?;
+    let saved_at = format_rfc3339(found.created_at());
+    match found.load() {
+        Ok(loaded) => {
+            tracing::error!(target: "steerdns::server::first", "{reason}; those that served at {saved_at} serve in their place");
+            Some(loaded)
+        }
+        Err(diagnostics) => {
+            tracing::error!(target: "steerdns::server::first", "nor do the files load that served at {saved_at}:\n{}", diagnostics_to_error(&diagnostics).0.trim_end());
+            None
+        }
+    }
+}
+
+/// Fetches, validates and activates a commit if a repository is configured and no commit is active yet.
+///
+/// # Errors
+/// Fails if the commit cannot be fetched or has errors, or if ownership of the state directory cannot be
+/// given to the server's user.
+fn ensure_git_checkout(config_path: &Path, loader: &ConfigLoadFn) -> Result<(), StartError> {
+    // The load that follows reports any errors in steerdns.toml.
+    let Ok(server_config) = load::read_server_config(config_path) else { return Ok(()) };
+    let Some(mirror) = configured_mirror(&server_config).filter(|mirror| mirror.active_commit().is_none())
+    else {
+        return Ok(());
+    };
+    // Git already runs as the user that the server will switch to.
+    if let Some(user) = server_config.user.as_ref().and_then(|user| privileges::resolve_git_user(&user.value))
+    {
+        let chown_result =
+            privileges::create_and_chown(&server_config.state, user.uid.into(), user.gid.into());
+        chown_result.map_err(|error| StartError(format!("`{}`: {error}", server_config.state.display())))?;
+    }
+    let limit = GitLimits { timeout: GIT_TIMEOUT, cancel: &AtomicBool::new(false) };
+    if mirror.last_active_commit().is_some_and(|id| mirror.check_out(&id, limit).is_ok()) {
+        return Ok(()); // The commit's working copy was missing and has been recreated from the mirror.
+    }
+    tracing::info!(target: "steerdns::server::first", "no commit of the repository is here yet: it is fetched");
+    let pin = restore_commits(&server_config.state, &mirror).pin;
+    let result = fetch_and_activate(&mirror, pin.as_ref(), None, loader, limit);
+    result.map_err(|message| StartError(format!("no commit of the repository is here yet, and {message}")))
+}
+
+/// Replaces an active commit that no longer loads (for example after an upgrade) with the newest commit, or
+/// else with the most recent good commit that loads. Returns whether it succeeded.
+fn fall_back_to_other_commit(config_path: &Path, loader: &ConfigLoadFn) -> bool {
+    let Ok(server_config) = load::read_server_config(config_path) else { return false };
+    let Some(mirror) = configured_mirror(&server_config) else { return false };
+    let StoredCommits { known_good: good, pin } = restore_commits(&server_config.state, &mirror);
+    if pin.is_some() {
+        return false;
+    }
+    let active = mirror.active_commit();
+    tracing::error!(target: "steerdns::server::first", "the commit in force loads no more: the newest one is tried");
+    let limit = GitLimits { timeout: INTERACTIVE_GIT_TIMEOUT, cancel: &AtomicBool::new(false) };
+    let result = fetch_and_activate(&mirror, None, active.as_deref(), loader, limit);
+    if result.inspect_err(|message| tracing::error!(target: "steerdns::server::first", "{message}")).is_ok() {
+        return true;
+    }
+    // Stale responses are better than none. The running server will retry the newest commit and raise the
+    // alert.
+    let mut earlier = good.iter().filter(|id| active.as_deref() != Some(&***id));
+    earlier.any(|id| {
+        let result = activate_commit(&mirror, id, loader, limit);
+        match &result {
+            Ok(()) => tracing::error!(target: "steerdns::server::first", commit = %id, "commit {} serves: it was good before", short_commit_id(id)),
+            Err(message) => tracing::error!(target: "steerdns::server::first", commit = %id, "{message}"),
+        }
+        result.is_ok()
+    })
+}
+
+/// Fetches the repository and activates the pinned commit, or else the newest one, provided that it may
+/// succeed `active`. See [`check_ancestry`].
+///
+/// # Errors
+/// Returns a message, or all errors in the commit's configuration.
+fn fetch_and_activate(
+    mirror: &GitMirror,
+    pin: Option<&CommitPin>,
+    active: Option<&str>,
+    loader: &ConfigLoadFn,
+    limit: GitLimits<'_>,
+) -> Result<(), String> {
+    let newest = mirror.fetch(limit).map_err(|error| format!("it cannot be fetched: {error}"))?;
+    let id = pin.and_then(|pin| mirror.resolve_commit(&pin.id, limit).ok()).unwrap_or(newest);
+    active
+        .map_or(Ok(()), |active| check_ancestry(mirror, &id, active, limit))
+        .map_err(|error| format!("commit {} cannot be taken: {}", short_commit_id(&id), error.message))?;
+    activate_commit(mirror, &id, loader, limit)
+}
+
+/// Activates a commit if its signature is valid and its configuration loads.
+///
+/// # Errors
+/// Returns a message, or all errors in the commit's configuration.
+fn activate_commit(
+    mirror: &GitMirror,
+    id: &str,
+    loader: &ConfigLoadFn,
+    limit: GitLimits<'_>,
+) -> Result<(), String> {
+    let reject = |message: &dyn Display| format!("commit {} cannot be taken: {message}", short_commit_id(id));
+    mirror.verify_signature(id, limit).map_err(|error| reject(&error))?;
+    let tree = mirror.check_out(id, limit).map_err(|error| reject(&error))?;
+    let loaded = loader(Some(&tree)).result;
+    loaded.map_err(|diagnostics| {
+        reject(&format_args!(
+            "\n{}",
+            render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
+        ))
+    })?;
+    mirror.set_active_commit(id).map_err(|error| reject(&error))
+}

@@ -1,0 +1,109 @@
+//! Loads the server's configuration and determines its git commit.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use crate::files::diagnostic::{Diagnostic, Severity};
+use crate::files::read::parent_directory;
+use crate::files::server::ServerConfig;
+use crate::insight::alert::file_faults::FileFault;
+use crate::io::git::command::GitLimits;
+use crate::io::git::worktree;
+use crate::io::load::file_stamps::FileStamps;
+use crate::io::load::map_cache::MapCache;
+use crate::io::load::{ConfigLoader, TrackedLoad};
+use crate::server::alerts::unix_now;
+use crate::server::backup::last_good;
+use crate::server::process::privileges;
+use crate::server::start::ConfigLoadFn;
+use crate::serving::plan::input::GitCommit;
+
+/// Timeout for looking up the commit. It is short because a load waits for it.
+const COMMIT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns a function that loads the configuration from the steerdns.toml at `config_path`.
+pub fn make_loader(config_path: PathBuf) -> ConfigLoadFn {
+    let map_cache = Arc::<MapCache>::default();
+    Arc::new(move |tree| {
+        let mut load_result = load_with_geoip_fallback(&config_path, tree, &map_cache);
+        if let Ok(loaded) = &mut load_result.result {
+            match find_config_commit(&loaded.server, &load_result.stamps) {
+                Ok(commit) => loaded.plan.settings.commit = commit,
+                Err(message) => {
+                    loaded.diagnostics.push(Diagnostic {
+                        severity: Severity::Warning,
+                        ..Diagnostic::global_error(message)
+                    });
+                }
+            }
+        }
+        load_result
+    })
+}
+
+/// Loads the configuration. Falls back to the last good versions of unusable GeoIP files, so that a vendor's
+/// error does not block an operator's change.
+fn load_with_geoip_fallback(
+    config_path: &Path,
+    tree: Option<&Path>,
+    map_cache: &Arc<MapCache>,
+) -> TrackedLoad {
+    let load =
+        ConfigLoader { working_copy: tree, map_cache: Some(map_cache), ..ConfigLoader::new(config_path) };
+    let load_result = load.load_consistent();
+    let diagnostics =
+        load_result.result.as_ref().map_or_else(|diagnostics| diagnostics, |loaded| &loaded.diagnostics);
+    let retry = last_good::with_last_good_data(load, diagnostics, |load| load.load_consistent());
+    let Some(mut retry) = retry else { return load_result };
+    // If the configuration also fails with the last good versions, report the errors of the first attempt.
+    let Ok(loaded) = &mut retry.result else { return load_result };
+    let faults: Vec<&Diagnostic> =
+        diagnostics.iter().filter(|diagnostic| diagnostic.external_file.is_some()).collect();
+    for diagnostic in faults {
+        let message = format!("{}; its last good version still serves", diagnostic.message);
+        loaded.diagnostics.push(Diagnostic { severity: Severity::Warning, message, ..diagnostic.clone() });
+        let file = diagnostic.external_file.clone().unwrap_or_default();
+        loaded.unusable_files.push(FileFault {
+            file,
+            since: unix_now(),
+            reason: diagnostic.message.as_str().into(),
+        });
+    }
+    retry
+}
+
+/// Returns the commit of the synced repository, or else of the working tree that contains the zones, or else
+/// of the one that contains steerdns.toml.
+pub(crate) fn find_config_commit(
+    config: &ServerConfig,
+    file_versions: &FileStamps,
+) -> Result<Option<GitCommit>, String> {
+    if let Some(tree) = &config.working_copy {
+        let id = tree.file_name().map(|id| id.to_string_lossy());
+        return Ok(id.map(|id| GitCommit { id: id.into(), is_modified: false }));
+    }
+    let user = match &config.user {
+        // A repository's settings can name commands, which must not run as root before the process has
+        // dropped privileges.
+        Some(user) if privileges::is_root() => match privileges::resolve_git_user(&user.value) {
+            // Startup will fail anyway, because this user does not exist.
+            None => return Ok(None),
+            known => known,
+        },
+        _ => None,
+    };
+    let limit = GitLimits { timeout: COMMIT_LOOKUP_TIMEOUT, cancel: &AtomicBool::new(false) };
+    let mut found = None;
+    let config_path = Path::new(&*config.zones.span.source.path);
+    for directory in [&config.zones.value, parent_directory(config_path)] {
+        found = worktree::head_commit(directory, file_versions.readable_files(), user.as_ref(), limit)?;
+        if found.is_some() {
+            break;
+        }
+    }
+    // Files that changed after they were read may belong to another commit.
+    let has_changed = found.is_some() && file_versions.rescan().first_changed_path(file_versions).is_some();
+    Ok(found.map(|commit| GitCommit { is_modified: commit.is_modified || has_changed, ..commit }))
+}

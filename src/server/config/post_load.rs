@@ -1,0 +1,107 @@
+//! Background work after a load, which can take seconds: saves the compiled maps and the last good
+//! configuration, and verifies databases.
+#![allow(unsafe_code)]
+
+use std::sync::Arc;
+
+use crate::files::server::ServerConfig;
+use crate::insight::alert::file_faults::FileFault;
+use crate::io::load::file_stamps::FileStamps;
+use crate::io::load::map_cache::{MapCacheError, MapCacheUpdate};
+use crate::server::admin::audit_log::AuditLog;
+use crate::server::backup::last_good;
+use crate::server::process::threads::spawn_idle;
+use crate::server::publishing::requests::PublisherSender;
+use crate::server::state_writer::StateWriter;
+use crate::serving::plan::input::GitCommit;
+
+/// Allocations of at least this size get their own memory mapping.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+const MMAP_THRESHOLD_BYTES: libc::c_int = 1 << 20;
+
+/// The active configuration, to be saved as a fallback for a start that finds errors.
+#[derive(Debug)]
+pub(crate) struct LastGoodSource {
+    /// steerdns.toml.
+    pub(crate) config: Arc<ServerConfig>,
+    /// The state of the files at load time.
+    pub(crate) file_versions: FileStamps,
+    /// The git commit of the configuration.
+    pub(crate) commit: Option<GitCommit>,
+    /// GeoIP files whose last good versions are in use.
+    pub(crate) unusable_sources: Vec<FileFault>,
+}
+
+/// Starts the background work for a newly activated configuration: saves its compiled maps, locations and
+/// files, and frees memory. Also verifies that databases the load skipped are unchanged, and reloads if they
+/// are not.
+pub(crate) fn spawn_post_load_work(
+    work: Option<MapCacheUpdate>,
+    source: Option<LastGoodSource>,
+    last_good_writer: &StateWriter,
+    requests: PublisherSender,
+    audit_log: Arc<AuditLog>,
+) {
+    // A demo persists neither maps nor state.
+    if let Some(LastGoodSource { config, file_versions, commit, unusable_sources }) =
+        source.filter(|_| work.is_some())
+    {
+        last_good_writer.enqueue(last_good::LAST_GOOD_FILE, move || {
+            let result =
+                last_good::save_last_good(&config, &file_versions, commit.as_ref(), &unusable_sources);
+            release_free_memory();
+            result
+        });
+    }
+    let body = move || {
+        if let Some(work) = work {
+            // Run one at a time, because all runs write the same files.
+            let lock = work.write_lock();
+            let _guard = lock.lock();
+            run_map_maintenance(work, &requests, &audit_log);
+        }
+        release_free_memory();
+    };
+    if let Err(error) = spawn_idle("upkeep", body) {
+        tracing::warn!(target: "steerdns::server::upkeep", "compiled maps are not written: no thread for it: {error}");
+    }
+}
+
+/// Saves the compiled maps and verifies the databases. Logs a failed write, and reloads if a database has
+/// changed unnoticed.
+fn run_map_maintenance(work: MapCacheUpdate, requests: &PublisherSender, audit_log: &AuditLog) {
+    match work.run() {
+        Ok(()) => {}
+        Err(MapCacheError::WriteFailed(error)) => {
+            tracing::warn!(target: "steerdns::server::upkeep", "compiled maps cannot be written, so the next start compiles them again: {error}");
+        }
+        Err(MapCacheError::DatabaseChanged(path)) => {
+            tracing::warn!(
+                target: "steerdns::server::upkeep",
+                "`{}` changed, though its size, modification time and end are the same: it is read again",
+                path.display()
+            );
+            let _ = audit_log.reload_and_record(requests, "files");
+        }
+    }
+}
+
+/// Makes the allocator return large allocations to the OS as soon as they are freed. By default, glibc would
+/// retain them after the first load.
+pub(crate) fn tune_allocator() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    // SAFETY: these calls set two allocator parameters, which may be changed at any time.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, MMAP_THRESHOLD_BYTES);
+    }
+}
+
+/// Returns all free heap memory to the OS.
+pub(crate) fn release_free_memory() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    // SAFETY: `malloc_trim` has no preconditions and does not touch memory that is in use.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}

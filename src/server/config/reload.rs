@@ -1,0 +1,470 @@
+//! Reloads the configuration. A background thread loads the new one while the old one keeps serving, and it
+//! is applied atomically or not at all.
+//!
+//! ```text
+//! PublisherRequest::Reload -> a background thread loads and compiles -> PublisherRequest::LoadFinished
+//!     invalid: the reply lists the errors, and an alert fires
+//!     valid:   handed to the publisher -> the next snapshot -> the reply
+//! ```
+//!
+//! A valid configuration that removes many services or addresses raises an alert or waits for operator
+//! confirmation. See `removal_guard`.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc as std_mpsc;
+use std::time::Instant;
+
+use serde_json::json;
+use tokio::sync::watch;
+
+use super::file_watcher::WatchedFiles;
+use super::git_sync::GitSyncCommand;
+use super::post_load::{LastGoodSource, release_free_memory, spawn_post_load_work};
+use super::removal_guard::{RemovalCheck, RemovalGuard, check_probe_limits};
+use crate::dns::dnssec::signer::ZoneSigner;
+use crate::files::diagnostic::render;
+use crate::files::diagnostic::{Diagnostic, Severity};
+use crate::files::server::ServerConfig;
+use crate::health::overrides::NodeSelector;
+use crate::insight::alert::large_removal::LargeRemoval;
+use crate::io::admin::events::EventKind;
+use crate::io::load::emptied_files::FileEmptiness;
+use crate::io::load::file_stamps::FileStamps;
+use crate::io::load::geo_data::ActiveGeoSources;
+use crate::io::load::{LoadedConfig, TrackedLoad};
+use crate::server::alerts::{AlertInputs, unix_now};
+use crate::server::backup::last_good;
+use crate::server::context::ServerContext;
+use crate::server::dnssec::key_manager::KeyManager;
+use crate::server::listeners::cookie_secret::LocalCookieSecret;
+use crate::server::process::threads::spawn_background;
+use crate::server::publishing::requests::{
+    ExpectationMode, OperatorConfirmation, PublisherRequest, ReloadRequest, ReplySender,
+};
+use crate::server::start::ConfigLoadFn;
+use crate::server::state_writer::StateWriter;
+use crate::server::stats::ServerStats;
+use crate::server::transfers::zone_export::{SerialStore, build_zone_versions};
+use crate::serving::impact::removals::format_names_with_verb;
+use crate::serving::plan::Plan;
+use crate::serving::publisher::{Publisher, PublisherEvent};
+
+/// Maximum number of added zones, and of removed zones, listed in a reload reply. The rest are only counted.
+const MAX_LISTED_ZONES: usize = 10;
+
+/// Runs reloads, one at a time.
+pub(crate) struct ConfigReloader {
+    pub(crate) context: ServerContext,
+    pub(crate) loader: ConfigLoadFn,
+    pub(crate) cookie_secret: LocalCookieSecret,
+    /// The keys of signed zones.
+    pub(crate) key_manager: KeyManager,
+    /// The serials that secondaries have seen.
+    pub(crate) serial_store: Arc<SerialStore>,
+    /// Saves a copy of the active configuration, as a fallback for a start that finds errors.
+    pub(crate) last_good_writer: Arc<StateWriter>,
+    /// Sends the files of each load to the file watcher thread.
+    pub(crate) watcher_tx: std_mpsc::Sender<WatchedFiles>,
+    /// Publishes the data that alerting needs in addition to the snapshot.
+    pub(crate) alert_inputs: watch::Sender<Arc<AlertInputs>>,
+    /// Publishes steerdns.toml to the threads that apply its changes without a restart.
+    pub(crate) config_tx: watch::Sender<Arc<ServerConfig>>,
+    /// steerdns.toml as of startup, used to tell the operator which changes require a restart.
+    pub(crate) startup_config: Arc<ServerConfig>,
+    /// The active steerdns.toml.
+    pub(crate) active_config: Arc<ServerConfig>,
+    /// Holds the services and clusters that a new configuration is compared with to detect removals.
+    pub(crate) removal_guard: RemovalGuard,
+    /// The active files that were not empty, so that a reload can reject a file that has since been emptied.
+    pub(crate) non_empty_files: Arc<FileEmptiness>,
+    pub(crate) stage: ReloadStage,
+    /// Reloads waiting for the one in progress.
+    pub(crate) queue: VecDeque<ReloadRequest>,
+}
+
+/// The progress of the current reload.
+pub(crate) enum ReloadStage {
+    /// No reload is in progress.
+    Idle,
+    /// A background thread is loading the configuration.
+    Loading,
+    /// The configuration is valid. It becomes active with the next snapshot, or once new clusters have been
+    /// probed. The operator then receives this text as the reply.
+    Activating(ReplySender, String),
+}
+
+impl ConfigReloader {
+    /// Starts a reload, or queues it behind the one in progress, which may have read files that have since
+    /// changed.
+    pub(crate) fn enqueue(&mut self, reload: ReloadRequest) {
+        self.queue.push_back(reload);
+        self.start_next();
+    }
+
+    /// Starts the next queued reload, unless one is in progress.
+    fn start_next(&mut self) {
+        while matches!(self.stage, ReloadStage::Idle) {
+            let Some(reload) = self.queue.pop_front() else { return };
+            // Hand over the request only after the thread has started, so that the operator always gets a
+            // reply.
+            let (request_tx, request_rx) = std_mpsc::channel();
+            match spawn_background("reload", self.build_load_job(&reload, request_rx)) {
+                Ok(()) => {
+                    let _ = request_tx.send(reload);
+                    self.stage = ReloadStage::Loading;
+                }
+                Err(error) => {
+                    let message =
+                        format!("the files are not reloaded: no thread can be started to read them: {error}");
+                    tracing::error!(target: "steerdns::server::reloading", "{message}");
+                    let _ = reload.reply.send(Err(message));
+                }
+            }
+        }
+    }
+
+    /// Returns the closure that loads, compiles and validates the configuration off the publishing task. It
+    /// receives the request through `request_rx`.
+    fn build_load_job(
+        &self,
+        reload: &ReloadRequest,
+        request_rx: std_mpsc::Receiver<ReloadRequest>,
+    ) -> impl FnOnce() + Send + use<> {
+        let (loader, requests) = (Arc::clone(&self.loader), self.context.requests.clone());
+        let (cookie_secret, key_manager, serial_store) =
+            (self.cookie_secret, self.key_manager.clone(), Arc::clone(&self.serial_store));
+        let current = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
+        let tree: Option<PathBuf> =
+            reload.working_copy.clone().or_else(|| self.active_config.working_copy.clone());
+        let (non_empty_files, baseline) =
+            (Arc::clone(&self.non_empty_files), Arc::clone(&self.removal_guard.baseline));
+        let config = Arc::clone(&self.active_config);
+        // A rollback, `--accept-losses` and `--last-good` need no confirmation, because the operator has
+        // already chosen the configuration.
+        let needs_confirmation = reload.confirmation == OperatorConfirmation::Unconfirmed
+            && reload.expectation_mode == ExpectationMode::Enforce;
+        move || {
+            let Ok(reload) = request_rx.recv() else { return };
+            let load = || {
+                let mut removal_check = RemovalCheck::default();
+                let mut load_result = match reload.confirmation {
+                    OperatorConfirmation::LastGood => load_last_good(&config),
+                    OperatorConfirmation::Unconfirmed | OperatorConfirmation::Accepted => {
+                        loader(tree.as_deref())
+                    }
+                };
+                if reload.expectation_mode == ExpectationMode::Enforce {
+                    load_result.result = load_result.result.and_then(LoadedConfig::require_expectations_met);
+                }
+                if reload.confirmation == OperatorConfirmation::Unconfirmed {
+                    load_result.result = load_result.result.and_then(|loaded| {
+                        loaded.reject_emptied_files(|path| non_empty_files.has_content(path))
+                    });
+                }
+                load_result.result =
+                    load_result.result.and_then(|loaded| check_probe_limits(loaded, &current.dynamic));
+                if let Ok(loaded) = &load_result.result {
+                    removal_check =
+                        RemovalCheck::evaluate(&baseline, &loaded.plan, || Arc::clone(&current.dynamic));
+                    if needs_confirmation
+                        && let Err(errors) =
+                            removal_check.require_confirmation(&baseline, &config, unix_now())
+                    {
+                        load_result.result = Err(errors);
+                    }
+                }
+                if let Ok(loaded) = &mut load_result.result
+                    && let Err(errors) = key_manager.attach_signers(&mut loaded.plan, Some(&current))
+                {
+                    load_result.result = Err(errors.into_iter().map(Diagnostic::global_error).collect());
+                }
+                if let Ok(loaded) = &mut load_result.result {
+                    cookie_secret.apply_to(loaded);
+                    let serial_warnings = build_zone_versions(loaded, Some(&current), &serial_store);
+                    let warning = |message| Diagnostic {
+                        severity: Severity::Warning,
+                        ..Diagnostic::global_error(message)
+                    };
+                    loaded.diagnostics.extend(serial_warnings.into_iter().map(warning));
+                }
+                (load_result, removal_check)
+            };
+            // A panic in the loader is a bug, but it must not block later reloads.
+            let (load_result, removal_check) = catch_unwind(AssertUnwindSafe(load)).unwrap_or_else(|_| {
+                let message = "reading the files failed: this is a bug";
+                let loaded = Err(vec![Diagnostic::global_error(message)]);
+                (TrackedLoad { result: loaded, stamps: FileStamps::default() }, RemovalCheck::default())
+            });
+            let is_rejected = load_result.result.is_err();
+            requests.send_blocking(PublisherRequest::LoadFinished(
+                Box::new(load_result),
+                Box::new(removal_check),
+                reload,
+            ));
+            // Return the memory of a rejected configuration to the OS. For a valid one, `post_load` does this
+            // after its work.
+            if is_rejected {
+                release_free_memory();
+            }
+        }
+    }
+
+    /// Passes a valid configuration to the publisher, or replies with the errors. Returns whether it was
+    /// accepted.
+    pub(crate) fn handle_load_result(
+        &mut self,
+        load_result: TrackedLoad,
+        removal_check: RemovalCheck,
+        reload: ReloadRequest,
+        publisher: &mut Publisher,
+    ) -> bool {
+        let TrackedLoad { result: loaded, stamps: file_versions } = load_result;
+        let is_from_disk = reload.confirmation != OperatorConfirmation::LastGood;
+        if let Ok(loaded) = &loaded {
+            self.active_config = Arc::new(loaded.server.clone());
+        }
+        let (config, is_accepted) = (Arc::clone(&self.active_config), loaded.is_ok());
+        if is_from_disk {
+            let _ = self.watcher_tx.send(WatchedFiles {
+                file_versions: file_versions.clone(),
+                is_accepted,
+                config,
+            });
+        }
+        if let Some(git_sync) = self.context.git_sync.as_ref().filter(|_| reload.working_copy.is_none()) {
+            // A commit may have been rejected because of files outside the repository, which this reload has
+            // just reread.
+            git_sync.send(GitSyncCommand::Poll);
+        }
+        match loaded {
+            Ok(loaded) => self.activate_config(loaded, file_versions, removal_check, reload, publisher),
+            Err(diagnostics) => {
+                let mut inputs = AlertInputs::clone(&self.alert_inputs.borrow());
+                if let Some(removals) = removal_check.pending_removals {
+                    inputs = inputs.with_pending_removals(removals);
+                } else if reload.working_copy.is_none() && is_from_disk {
+                    // For a rejected commit, `git_sync` raises the alert instead.
+                    inputs = inputs.with_rejected_reload(&diagnostics, unix_now());
+                }
+                self.alert_inputs.send_replace(Arc::new(inputs));
+                let _ = reload.reply.send(Err(report_rejected(&diagnostics, &self.context.stats)));
+                self.stage = ReloadStage::Idle;
+                self.start_next();
+            }
+        }
+        is_accepted
+    }
+
+    /// Hands a valid configuration to the publisher, updates the state that depends on it, and prepares the
+    /// operator's reply.
+    fn activate_config(
+        &mut self,
+        mut loaded: LoadedConfig,
+        file_versions: FileStamps,
+        removal_check: RemovalCheck,
+        reload: ReloadRequest,
+        publisher: &mut Publisher,
+    ) {
+        let ReloadRequest { confirmation, reply, .. } = reload;
+        let removed_services = removal_check.removals.services.clone();
+        let removed =
+            self.removal_guard.update_baseline(removal_check, confirmation, &self.active_config, unix_now());
+        // A destructive configuration does not replace the last good copy until an operator accepts the
+        // removals.
+        let is_good = loaded.expectations.failures.is_empty()
+            && removed.is_none()
+            && confirmation != OperatorConfirmation::LastGood;
+        let last_good_source = is_good.then(|| LastGoodSource {
+            config: Arc::clone(&self.active_config),
+            file_versions,
+            commit: loaded.plan.settings.commit.clone(),
+            unusable_sources: loaded.unusable_files.clone(),
+        });
+        self.non_empty_files = Arc::new(std::mem::take(&mut loaded.emptiness));
+        let post_load_work =
+            loaded.cache_update.take().filter(|_| confirmation != OperatorConfirmation::LastGood);
+        loaded.unusable_files =
+            self.context.stats.set_unusable_files(std::mem::take(&mut loaded.unusable_files));
+        let (old, new) = (&publisher.plan().inventory, &loaded.plan.inventory);
+        // The configuration never contains the addresses that clusters added dynamically.
+        let is_dynamic = |target: &NodeSelector| {
+            old.clusters.iter().any(|cluster| cluster.writer.is_some() && target.matches_cluster(cluster))
+        };
+        let overrides = publisher.overrides().active_overrides().map(|entry| &entry.target);
+        let overrides: Vec<Arc<str>> = overrides
+            .filter(|target| {
+                target.count_matching_nodes(old) > 0
+                    && target.count_matching_nodes(new) == 0
+                    && !is_dynamic(target)
+            })
+            .map(|target| target.to_string().into())
+            .collect();
+        let records = publisher.dynamic_zones().describe_lost_records(publisher.plan(), &loaded.plan);
+        let removals = ReloadRemovals {
+            services: &removed_services,
+            records: &records,
+            overrides: &overrides,
+            destructive: removed.as_ref(),
+        };
+        let message =
+            report_reload(&loaded, publisher.plan(), &removals, &self.startup_config, &self.context.stats);
+        self.stage = ReloadStage::Activating(reply, message);
+        let pending_removals = (confirmation == OperatorConfirmation::LastGood)
+            .then(|| removals_after_restore(&self.alert_inputs.borrow()));
+        self.alert_inputs.send_replace(Arc::new(AlertInputs {
+            applied_removals: removed,
+            pending_removals,
+            ..AlertInputs::from_config(&loaded)
+        }));
+        self.config_tx.send_replace(Arc::clone(&self.active_config));
+        let LoadedConfig { mut plan, geo_data: geography, databases, .. } = loaded;
+        let now = Instant::now();
+        self.context.stats.set_geo_sources(ActiveGeoSources::new(geography), databases);
+        self.context.stats.register_plan(&mut plan);
+        self.context.stats.record_reload(true, now);
+        publisher.handle_event(PublisherEvent::PlanLoaded(Arc::new(plan)), now);
+        spawn_post_load_work(
+            post_load_work,
+            last_good_source,
+            &self.last_good_writer,
+            self.context.requests.clone(),
+            Arc::clone(&self.context.audit_log),
+        );
+    }
+
+    /// Replies that the new configuration is active, and starts the next reload.
+    pub(crate) fn finish_reload(&mut self) {
+        if let ReloadStage::Activating(reply, message) = std::mem::replace(&mut self.stage, ReloadStage::Idle)
+        {
+            let _ = reply.send(Ok(message));
+        }
+        self.start_next();
+    }
+}
+
+/// Loads the last good configuration from its copy in the state directory.
+fn load_last_good(config: &ServerConfig) -> TrackedLoad {
+    let found = last_good::find_last_good(Path::new(&*config.zones.span.source.path));
+    let found =
+        found.and_then(|found| found.ok_or_else(|| "the state directory has no copy of good files".into()));
+    let loaded = found
+        .map_err(|message: String| vec![Diagnostic::global_error(message)])
+        .and_then(|found| found.load());
+    TrackedLoad { result: loaded, stamps: FileStamps::default() }
+}
+
+/// Returns what the `ReloadHeld` alert reports about the files on disk after `steerdns reload --last-good`:
+/// the removals they caused, if known.
+fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
+    let previous = inputs.applied_removals.as_ref().or(inputs.pending_removals.as_ref()).cloned();
+    let message = "an operator brought back the last good files".into();
+    previous.unwrap_or_else(|| LargeRemoval {
+        since: unix_now(),
+        description: message,
+        is_from_repository: false,
+    })
+}
+
+/// What a new configuration removes.
+struct ReloadRemovals<'l> {
+    services: &'l [Arc<str>],
+    /// Messages about dynamic records that are no longer served.
+    records: &'l [String],
+    /// Override targets that no longer match any node. A drained node that was renamed is back in rotation.
+    overrides: &'l [Arc<str>],
+    destructive: Option<&'l LargeRemoval>,
+}
+
+/// Logs a successful reload and what it changes. Returns the reply for the operator.
+fn report_reload(
+    loaded: &LoadedConfig,
+    old_plan: &Plan,
+    removals: &ReloadRemovals<'_>,
+    startup_config: &ServerConfig,
+    stats: &ServerStats,
+) -> String {
+    let mut message = String::from("reloaded");
+    let removed_zones = zones_only_in(old_plan, &loaded.plan);
+    for (zones, label) in
+        [(&removed_zones, "served no more"), (&zones_only_in(&loaded.plan, old_plan), "new")]
+    {
+        let mut listed = zones[..zones.len().min(MAX_LISTED_ZONES)].join(", ");
+        if zones.len() > MAX_LISTED_ZONES {
+            listed += &format!(" and {} more", zones.len() - MAX_LISTED_ZONES);
+        }
+        match zones.len() {
+            0 => {}
+            1 => message += &format!("; {listed} is {label}"),
+            _ => message += &format!("; {listed} are {label}"),
+        }
+    }
+    if !removals.services.is_empty() {
+        message += &format!("; {} answered no more", format_names_with_verb(removals.services));
+    }
+    removals.records.iter().for_each(|text| message += &format!("; {text}"));
+    let is_known =
+        |signer: &ZoneSigner| old_plan.signing.zones.iter().flatten().any(|old| old.origin == signer.origin);
+    for signer in loaded.plan.signing.zones.iter().flatten().filter(|signer| !is_known(signer)) {
+        let zone = &signer.origin;
+        message += &format!("; {zone} is signed: `steerdns key ds {zone}` prints what its parent zone needs");
+    }
+    if !removals.overrides.is_empty() {
+        message += &format!(
+            "; {} overridden no more, since no node matches",
+            format_names_with_verb(removals.overrides)
+        );
+    }
+    let changed = startup_config.changes_requiring_restart(&loaded.server);
+    if !changed.is_empty() {
+        message += &format!("; what changed of {} takes a restart", changed.join(", "));
+    }
+    if let Some(destructive) = removals.destructive {
+        message += &format!("\n{}", destructive.format_warning());
+    }
+    let diagnostics = [&loaded.diagnostics[..], &loaded.expectations.failures].concat();
+    if !diagnostics.is_empty() {
+        message = format!(
+            "{message}\n{}",
+            render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Short).trim_end()
+        );
+    }
+    if removed_zones.is_empty()
+        && removals.services.is_empty()
+        && removals.records.is_empty()
+        && removals.overrides.is_empty()
+        && removals.destructive.is_none()
+    {
+        tracing::info!(target: "steerdns::server::reloading", "{message}");
+    } else {
+        tracing::warn!(target: "steerdns::server::reloading", "{message}");
+    }
+    let commit = loaded.plan.settings.commit.as_ref().map(|commit| commit.id.to_string());
+    stats.events().publish(
+        unix_now(),
+        EventKind::Reload,
+        &message,
+        json!({ "commit": commit, "gone": removed_zones }),
+    );
+    message
+}
+
+/// Returns the zones that are in `plan` but not in `other`, in configuration order.
+fn zones_only_in(plan: &Plan, other: &Plan) -> Vec<String> {
+    let zones = plan.served_zones.iter().filter(|zone| !other.apexes.contains_key(&zone.origin));
+    zones.map(|zone| zone.origin.to_string()).collect()
+}
+
+/// Logs why a reload was rejected. Returns the reply for the operator.
+fn report_rejected(diagnostics: &[Diagnostic], stats: &ServerStats) -> String {
+    stats.record_reload(false, Instant::now());
+    let diagnostics = render::render_diagnostics(diagnostics, render::DiagnosticFormat::Short);
+    let message =
+        format!("the reload is refused, the last good files stay in force:\n{}", diagnostics.trim_end());
+    tracing::error!(target: "steerdns::server::reloading", "{message}");
+    stats.events().publish(unix_now(), EventKind::Rejected, &message, json!({}));
+    diagnostics
+}

@@ -1,0 +1,171 @@
+//! Guards against destructive reloads: compares a new configuration with what was served before, and either
+//! alerts or waits for operator confirmation.
+//!
+//! ```text
+//! baseline (also persisted for the next run) --RemovalCheck: new configuration-->
+//!     few removals:  the new configuration becomes the baseline
+//!     many removals: the baseline stays, and an alert fires until the services return or an operator accepts the removals
+//!                    with `losses = "hold"`: the configuration is rejected until then
+//! ```
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::files::diagnostic::Diagnostic;
+use crate::files::server::{RemovalPolicy, ServerConfig};
+use crate::insight::alert::large_removal::{CONFIRM_COMMAND, LargeRemoval};
+use crate::io::load::LoadedConfig;
+use crate::io::state::{self, REMOVAL_BASELINE_FILE, StoredRemovalBaseline};
+use crate::server::publishing::requests::OperatorConfirmation;
+use crate::server::state_writer::StateWriter;
+use crate::serving::dynamic::DynamicZones;
+use crate::serving::impact::removals::{RemovalBaseline, RemovalReport};
+use crate::serving::plan::Plan;
+
+/// What a new configuration serves, and what it removes.
+#[derive(Debug, Default)]
+pub(crate) struct RemovalCheck {
+    pub(crate) removals: RemovalReport,
+    served: Arc<RemovalBaseline>,
+    /// The removals that the new configuration would cause, if it is waiting for operator confirmation.
+    pub(crate) pending_removals: Option<LargeRemoval>,
+}
+
+impl RemovalCheck {
+    /// Like [`RemovalCheck::evaluate`], but reads the dynamic records from the state directory.
+    pub(crate) fn evaluate_at_startup(
+        baseline: &StoredRemovalBaseline,
+        loaded: &LoadedConfig,
+    ) -> RemovalCheck {
+        RemovalCheck::evaluate(baseline, &loaded.plan, || Arc::new(read_stored_records(&loaded.server.state)))
+    }
+
+    /// Compares what `plan` serves with `baseline`. Calls `records` only if the plan serves dynamic records
+    /// differently.
+    pub(crate) fn evaluate(
+        baseline: &StoredRemovalBaseline,
+        plan: &Plan,
+        records: impl FnOnce() -> Arc<DynamicZones>,
+    ) -> RemovalCheck {
+        let served = RemovalBaseline::from_plan(plan);
+        let mut removals = baseline.baseline.find_removals(&served, plan);
+        if baseline.baseline.has_changed_dynamic_filters(&served) {
+            baseline.baseline.add_dynamic_removals(&served, plan, &records(), &mut removals);
+        }
+        // Reuse the `Arc` if nothing changed. The publishing task has no time for a deep comparison, so it
+        // compares pointers.
+        let is_same = served == *baseline.baseline;
+        let served = if is_same { Arc::clone(&baseline.baseline) } else { Arc::new(served) };
+        RemovalCheck { removals, served, pending_removals: None }
+    }
+
+    /// Rejects a destructive change if `baseline` or steerdns.toml requires operator confirmation.
+    ///
+    /// # Errors
+    /// Lists what would be removed, and the command that confirms it.
+    pub(crate) fn require_confirmation(
+        &mut self,
+        baseline: &StoredRemovalBaseline,
+        config: &ServerConfig,
+        now: Duration,
+    ) -> Result<(), Vec<Diagnostic>> {
+        let needs_confirmation =
+            baseline.requires_confirmation || config.reload.removal_policy == RemovalPolicy::Hold;
+        let Some(summary) = self.removals.destructive_summary().filter(|_| needs_confirmation) else {
+            return Ok(());
+        };
+        self.pending_removals = Some(LargeRemoval {
+            since: now,
+            description: (&*summary).into(),
+            is_from_repository: config.git.is_some(),
+        });
+        Err(vec![
+            Diagnostic::global_error(format!("with these files {summary}"))
+                .with_hint(format!("`{CONFIRM_COMMAND}` lets it pass")),
+        ])
+    }
+}
+
+/// Holds the baseline that new configurations are compared with. While the active configuration has
+/// unconfirmed destructive changes, the baseline is that of an earlier configuration.
+pub(crate) struct RemovalGuard {
+    pub(crate) baseline: Arc<StoredRemovalBaseline>,
+    state_writer: Arc<StateWriter>,
+}
+
+impl RemovalGuard {
+    /// Loads the baseline that the previous run saved, if any.
+    pub(crate) fn new(state_dir: &Path, state_writer: &Arc<StateWriter>) -> RemovalGuard {
+        RemovalGuard { baseline: Arc::new(read_baseline(state_dir)), state_writer: Arc::clone(state_writer) }
+    }
+
+    /// Makes a newly activated configuration the baseline, unless it is destructive and unconfirmed. In that
+    /// case, keeps the old baseline and returns the removals.
+    pub(crate) fn update_baseline(
+        &mut self,
+        check: RemovalCheck,
+        confirmation: OperatorConfirmation,
+        config: &ServerConfig,
+        now: Duration,
+    ) -> Option<LargeRemoval> {
+        let RemovalCheck { removals, served, .. } = check;
+        let must_hold = config.reload.removal_policy == RemovalPolicy::Hold
+            || confirmation == OperatorConfirmation::LastGood;
+        let unconfirmed =
+            removals.destructive_summary().filter(|_| confirmation == OperatorConfirmation::Unconfirmed);
+        let since = unconfirmed.as_ref().map(|_| self.baseline.reduced_since.unwrap_or(now));
+        let served = if unconfirmed.is_some() { Arc::clone(&self.baseline.baseline) } else { served };
+        let StoredRemovalBaseline {
+            baseline: previous,
+            reduced_since: previous_since,
+            requires_confirmation: previous_must_hold,
+        } = &*self.baseline;
+        if !Arc::ptr_eq(&served, previous) || (since, must_hold) != (*previous_since, *previous_must_hold) {
+            self.baseline = Arc::new(StoredRemovalBaseline {
+                baseline: served,
+                reduced_since: since,
+                requires_confirmation: must_hold,
+            });
+            let (state_dir, baseline) = (config.state.clone(), Arc::clone(&self.baseline));
+            let write = move || {
+                state::write_removal_baseline(&state_dir, &baseline).map_err(|error| error.to_string())
+            };
+            self.state_writer.enqueue(REMOVAL_BASELINE_FILE, write);
+        }
+        Some(LargeRemoval {
+            since: since?,
+            description: unconfirmed?.into(),
+            is_from_repository: config.git.is_some(),
+        })
+    }
+}
+
+/// Rejects a configuration under which the dynamic `records` would exceed a cluster's probe limit.
+///
+/// # Errors
+/// Returns one diagnostic per affected cluster.
+pub(crate) fn check_probe_limits(
+    loaded: LoadedConfig,
+    records: &DynamicZones,
+) -> Result<LoadedConfig, Vec<Diagnostic>> {
+    let hint = "split the names among several `[dynamic.name]` patterns, each with a `check`";
+    let to_diagnostic = |message| Diagnostic::global_error(message).with_hint(hint);
+    let diagnostics: Vec<Diagnostic> =
+        records.describe_pool_overflows(&loaded.plan).into_iter().map(to_diagnostic).collect();
+    if diagnostics.is_empty() { Ok(loaded) } else { Err(diagnostics) }
+}
+
+/// Reads the dynamic records from the state directory, independent of any configuration.
+pub(crate) fn read_stored_records(state_dir: &Path) -> DynamicZones {
+    DynamicZones::from_journal(&state::read_journal(state_dir).journal, &Plan::default())
+}
+
+/// Reads the baseline that the previous run saved. Returns an empty baseline if there is none.
+pub(crate) fn read_baseline(state_dir: &Path) -> StoredRemovalBaseline {
+    let baseline = state::read_removal_baseline(state_dir).unwrap_or_else(|error| {
+        tracing::warn!(target: "steerdns::server::offering", "{error}");
+        None
+    });
+    baseline.unwrap_or_default()
+}

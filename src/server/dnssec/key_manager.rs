@@ -1,0 +1,354 @@
+//! Manages the DNSSEC keys of signed zones: loads them from the state directory and generates missing ones.
+//! Keys are rechecked periodically, because commands change them, their timing expires, and rollovers wait on
+//! the parent zone.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use super::parent_ds::ParentDsTracker;
+use crate::base::lock::lock_ignore_poison;
+use crate::dns::dnssec::key::{DnssecKey, DsDigest, KSK, ZSK};
+use crate::dns::dnssec::key_file::{KeyTiming, format_ds_record};
+use crate::dns::dnssec::rollover::{self, ParentDs};
+use crate::dns::dnssec::signature_cache::SignatureCache;
+use crate::dns::dnssec::signer::{SigningPolicy, SigningState, ZoneKey, ZoneSigner};
+use crate::dns::wire::name::Name;
+use crate::files::server::ServerConfig;
+use crate::insight::alert::condition::AlertKind;
+use crate::insight::alert::signing::SigningFault;
+use crate::io::state::{
+    KEYS_DIR, PrivateKeyFile, list_key_files, read_listed_zone_keys, remove_key, write_key,
+};
+use crate::server::alerts::unix_now;
+use crate::server::context::ServerContext;
+use crate::server::fleet::FleetHandle;
+use crate::server::publishing::requests::PublisherRequest;
+use crate::server::stats::ServerStats;
+use crate::serving::plan::Plan;
+use crate::serving::plan::zones::ServedZone;
+use crate::serving::snapshot::Snapshot;
+
+/// How often the state directory is checked for changed keys and rollovers are advanced.
+const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a key must have been expired, by the monotonic clock, before its files are deleted.
+const KEY_DELETION_DELAY: Duration = Duration::from_secs(86_400);
+
+/// Loads and rolls DNSSEC keys, and retains signatures and parent DS responses across reloads.
+#[derive(Clone, Debug)]
+pub(crate) struct KeyManager {
+    state_dir: PathBuf,
+    signatures: Arc<SignatureCache>,
+    parent_ds: Arc<ParentDsTracker>,
+    /// Whether other servers may have the keys. If so, no key is generated before they have responded.
+    is_in_fleet: bool,
+    cache: Arc<Mutex<KeyFileCache>>,
+    /// When each key was first found to be expired, by zone and key tag.
+    expired_since: Arc<Mutex<HashMap<(Name, u16), Instant>>>,
+}
+
+/// The keys as last read from disk.
+#[derive(Debug, Default)]
+struct KeyFileCache {
+    files: Vec<PrivateKeyFile>,
+    /// The keys loaded from these files so far.
+    keys_by_zone: HashMap<Name, Vec<ZoneKey>>,
+}
+
+impl KeyManager {
+    pub(crate) fn new(config: &ServerConfig) -> KeyManager {
+        let (state_dir, is_in_fleet) = (config.state.clone(), config.fleet.is_some());
+        KeyManager {
+            parent_ds: Arc::new(ParentDsTracker::new(state_dir.clone())),
+            state_dir,
+            signatures: Arc::default(),
+            is_in_fleet,
+            cache: Arc::default(),
+            expired_since: Arc::default(),
+        }
+    }
+
+    /// Adds zone signers to `plan`. Generates keys for each newly signed zone that has none; in a fleet,
+    /// `run_key_maintenance` does that later.
+    ///
+    /// # Errors
+    /// Returns a message for each newly signed zone whose keys are unusable, and for each zone that must not
+    /// go unsigned yet. All other zones are still signed.
+    pub(crate) fn attach_signers(
+        &self,
+        plan: &mut Plan,
+        previous: Option<&Snapshot>,
+    ) -> Result<(), Vec<String>> {
+        let (signing, errors) = self.build_signers(plan, !self.is_in_fleet, previous);
+        plan.signing = signing.into();
+        // Keys that have become unusable are no reason to reject other changes. The `KeysUnusable` alert
+        // reports them.
+        let was_signed = |zone: &Name| {
+            previous.is_some_and(|previous| {
+                let zone_index = previous.plan.apexes.get(zone);
+                let had_keys =
+                    |zone_index: &u32| previous.plan.served_zones[*zone_index as usize].dnssec.is_some();
+                *zone == Name::root() || zone_index.is_some_and(had_keys)
+            })
+        };
+        let format_error = |(zone, message): (Name, String)| format!("{zone} cannot be signed: {message}");
+        let (existing_errors, errors): (Vec<_>, Vec<_>) =
+            errors.into_iter().partition(|(zone, _)| was_signed(zone));
+        existing_errors
+            .into_iter()
+            .map(format_error)
+            .for_each(|message| tracing::error!(target: "steerdns::server::signing", "{message}"));
+        let mut errors: Vec<String> = errors.into_iter().map(format_error).collect();
+        errors
+            .extend(previous.into_iter().flat_map(|previous| self.parent_ds.check_unsigning(plan, previous)));
+        let active_plan = previous.filter(|_| !errors.is_empty()).map_or(&*plan, |previous| &previous.plan);
+        self.parent_ds.prune_unsigned_zones(active_plan);
+        if errors.is_empty() { Ok(()) } else { Err(errors) }
+    }
+
+    /// Clears the key cache if any key file has changed.
+    fn refresh_cache(&self) -> Result<(), String> {
+        let (files, mut cache) = (list_key_files(&self.state_dir)?, lock_ignore_poison(&self.cache));
+        if cache.files != files {
+            *cache = KeyFileCache { files, keys_by_zone: HashMap::new() };
+        }
+        Ok(())
+    }
+
+    /// Returns the keys of a zone, from the cache or from disk.
+    fn zone_keys(&self, origin: &Name) -> Result<Vec<ZoneKey>, String> {
+        let mut cache = lock_ignore_poison(&self.cache);
+        if let Some(keys) = cache.keys_by_zone.get(origin) {
+            return Ok(keys.clone());
+        }
+        // Errors are not cached, because their cause can disappear without a change to the `.private` files,
+        // which are the only ones listed.
+        let keys = read_listed_zone_keys(&self.state_dir, origin, &cache.files)?;
+        cache.keys_by_zone.insert(origin.clone(), keys.clone());
+        Ok(keys)
+    }
+
+    /// Builds the signers for the zones of `plan`, and returns them with any key errors by zone.
+    ///
+    /// A zone that is signed in `previous` never gets new keys, because that would break the chain of trust.
+    /// While its keys are unusable, it keeps its previous signer.
+    fn build_signers(
+        &self,
+        plan: &Plan,
+        may_generate: bool,
+        previous: Option<&Snapshot>,
+    ) -> (SigningState, Vec<(Name, String)>) {
+        let mut errors = Vec::new();
+        if let Err(message) = self.refresh_cache() {
+            errors.push((Name::root(), message));
+        }
+        let previous_signer =
+            |zone: &ServedZone| previous?.signing.signer(*previous?.plan.apexes.get(&zone.origin)?);
+        if may_generate {
+            let signed = plan.served_zones.iter().filter(|zone| zone.dnssec.is_some());
+            let lacks_keys = |origin| self.zone_keys(origin).is_ok_and(|keys| keys.is_empty());
+            // The parent may have a DS record for a key that was lost or is stored elsewhere.
+            let new = signed.filter(|zone| {
+                previous_signer(zone).is_none()
+                    && self.parent_ds.is_ds_status_unknown(&zone.origin)
+                    && lacks_keys(&zone.origin)
+            });
+            self.parent_ds.query_parents_blocking(&new.collect::<Vec<_>>(), &plan.settings.resolvers);
+        }
+        let zones = plan.served_zones.iter().map(|zone| {
+            let old_signer = previous_signer(zone);
+            let message = match self.build_signer(
+                &zone.origin,
+                zone.dnssec.as_ref()?,
+                may_generate && old_signer.is_none(),
+            ) {
+                Ok(None) if old_signer.is_some() => {
+                    format!("its keys are gone from `{}`", self.state_dir.join(KEYS_DIR).display())
+                }
+                Ok(signer) => return signer.map(Arc::new),
+                Err(message) => message,
+            };
+            errors.push((zone.origin.clone(), message));
+            old_signer.cloned()
+        });
+        let mut zones: Vec<_> = zones.collect();
+        if plan.served_zones.iter().all(|zone| zone.dnssec.is_none()) {
+            zones.clear();
+        }
+        (SigningState { zones, cache: Arc::clone(&self.signatures) }, errors)
+    }
+
+    /// Builds the signer of one zone, generating its first keys if `may_generate` is set. Returns `None` if
+    /// the zone has no keys.
+    fn build_signer(
+        &self,
+        origin: &Name,
+        policy: &SigningPolicy,
+        may_generate: bool,
+    ) -> Result<Option<ZoneSigner>, String> {
+        let now = unix_now().as_secs();
+        let mut keys = self.zone_keys(origin)?;
+        if keys.is_empty() && may_generate && self.parent_ds.may_have_ds(origin) {
+            return Err(format!(
+                "it has no keys in `{}`, and its parent has a DS record for another one: import that key, copy it from another server, or restore it; \
+                 if it is lost for good, run `steerdns key generate` and replace the DS record",
+                self.state_dir.join(KEYS_DIR).display()
+            ));
+        }
+        if keys.is_empty() && may_generate {
+            keys = generate_zone_keys(&self.state_dir, origin, policy, now)?;
+            lock_ignore_poison(&self.cache).keys_by_zone.insert(origin.clone(), keys.clone());
+            let ksk = keys.iter().find(|keys| keys.key.public_key().is_ksk());
+            if let Some(ds) =
+                ksk.map(|keys| format_ds_record(origin, keys.key.public_key(), DsDigest::Sha256))
+            {
+                tracing::info!(target: "steerdns::server::signing", zone = %origin, "{origin} has a new key; validators trust it once its parent zone has this record: {ds}");
+            }
+        }
+        if keys.is_empty() {
+            return Ok(None);
+        }
+        let behind_secs = self.signatures.clock_lag_secs();
+        if behind_secs > 0 {
+            keys.iter_mut().for_each(|keys| keys.times = keys.times.with_early_start(now + behind_secs));
+        }
+        ZoneSigner::new(origin, &keys, policy, now)
+            .map(Some)
+            .ok_or_else(|| "none of its keys is active now".into())
+    }
+
+    /// Records how far the system clock may be behind, so that new signatures stay valid for that much
+    /// longer.
+    pub(crate) fn update_clock_skew(&self, stats: &ServerStats) {
+        self.signatures.set_clock_lag(stats.clock_monitor().lag_behind_files(Instant::now(), unix_now()));
+    }
+
+    /// Returns an error message if a key of the zone was created more than a day in the future. The system
+    /// clock must then be behind, and validators may see new signatures as expired. Returns `None` if the
+    /// signature lifetime already compensates for that.
+    fn check_future_keys(&self, origin: &Name, stats: &ServerStats) -> Option<String> {
+        let (now, keys) = (unix_now().as_secs(), self.zone_keys(origin).ok()?);
+        let created_at = keys.iter().filter_map(|keys| keys.times.created).max()?;
+        let is_plausible = || {
+            stats.clock_monitor().is_plausible_time(
+                Duration::from_secs(created_at),
+                Instant::now(),
+                unix_now(),
+            )
+        };
+        (created_at > now + self.signatures.clock_lag_secs() + 86_400 && is_plausible()).then(|| {
+            let days = (created_at - now) / 86_400;
+            format!("one was made {days} days from now, by this machine's clock: set it, or validators refuse all signatures")
+        })
+    }
+
+    /// Returns whether a key can be deleted: it has been expired for a day, and the parent confirms that it
+    /// has no DS record for it. A clock that briefly jumps months ahead must not destroy a key.
+    fn can_delete_key(&self, origin: &Name, key: &DnssecKey, is_expired: bool) -> bool {
+        let mut expired_since = lock_ignore_poison(&self.expired_since);
+        if !is_expired {
+            if !expired_since.is_empty() {
+                expired_since.remove(&(origin.clone(), key.key_tag()));
+            }
+            return false;
+        }
+        let lacks_ds = |parent: Arc<ParentDs>| !parent.has_ds_on_any_server(origin, key.public_key());
+        let since = *expired_since.entry((origin.clone(), key.key_tag())).or_insert_with(Instant::now);
+        // Only key-signing keys have DS records.
+        since.elapsed() >= KEY_DELETION_DELAY
+            && (!key.public_key().is_ksk() || self.parent_ds.last_response(origin).is_some_and(lacks_ds))
+    }
+
+    /// Advances the key rollovers of a zone, persists changed key timing, and deletes retired keys.
+    fn advance_rollovers(&self, origin: &Name) -> Result<(), String> {
+        let (now, mut keys) = (unix_now().as_secs(), self.zone_keys(origin)?);
+        let before: Vec<KeyTiming> = keys.iter().map(|keys| keys.times).collect();
+        if let Some(parent) = self.parent_ds.last_response(origin) {
+            rollover::advance_rollovers(&mut keys, origin, &parent, now);
+        }
+        for (ZoneKey { key, times }, before) in keys.iter().zip(before) {
+            let result = match self.can_delete_key(origin, key, rollover::is_purgeable(times, now)) {
+                true => remove_key(&self.state_dir, origin, key.public_key()),
+                false if *times == before => continue,
+                false => {
+                    tracing::info!(target: "steerdns::server::signing", zone = %origin, key = key.key_tag(), "the rollover of {origin} goes on with key {}", key.key_tag());
+                    write_key(&self.state_dir, origin, key, times)
+                }
+            };
+            result.map_err(|error| format!("its key {} cannot be kept: {error}", key.key_tag()))?;
+        }
+        Ok(())
+    }
+}
+
+/// Generates the first keys of a zone and writes them to the state directory. `now` is in Unix seconds.
+///
+/// # Errors
+/// Fails if a key cannot be generated or written.
+pub fn generate_zone_keys(
+    state_dir: &std::path::Path,
+    origin: &Name,
+    policy: &SigningPolicy,
+    now: u64,
+) -> Result<Vec<ZoneKey>, String> {
+    let roles = if policy.has_separate_zsk { &[KSK, ZSK][..] } else { &[KSK] };
+    let mut keys: Vec<ZoneKey> = Vec::new();
+    for flags in roles {
+        let key = DnssecKey::generate(policy.algorithm, *flags, &keys).map_err(|error| error.to_string())?;
+        let times = KeyTiming { created: Some(now), ..KeyTiming::default() };
+        let result = write_key(state_dir, origin, &key, &times);
+        result
+            .map_err(|error| format!("its new key cannot be kept in `{}`: {error}", state_dir.display()))?;
+        keys.push(ZoneKey { key: key.into(), times });
+    }
+    Ok(keys)
+}
+
+/// Once per second, advances rollovers and publishes changed keys.
+pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerContext, fleet: FleetHandle) {
+    let ServerContext { snapshot_cell, stats, requests, .. } = context;
+    let mut tick = tokio::time::interval(KEY_CHECK_INTERVAL);
+    let mut last_queried = HashMap::new();
+    loop {
+        tick.tick().await;
+        manager.update_clock_skew(&stats);
+        let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
+        if snapshot.plan.served_zones.iter().all(|zone| zone.dnssec.is_none()) {
+            stats.set_zone_faults(Vec::new());
+            continue;
+        }
+        manager.parent_ds.spawn_due_queries(&snapshot, &mut last_queried);
+        let (job_manager, job_snapshot, job_stats) =
+            (manager.clone(), Arc::clone(&snapshot), Arc::clone(&stats));
+        let may_generate = !manager.is_in_fleet || fleet.get().is_some_and(|fleet| fleet.may_generate_keys());
+        let check_keys = move || {
+            job_manager.parent_ds.persist_if_changed();
+            let plan = &job_snapshot.plan;
+            let signed =
+                || plan.served_zones.iter().filter(|zone| zone.dnssec.is_some()).map(|zone| &zone.origin);
+            let roll = |origin: &Name| Some((origin.clone(), job_manager.advance_rollovers(origin).err()?));
+            let rollover_errors = signed().filter_map(roll).collect::<Vec<_>>();
+            let (signing, errors) = job_manager.build_signers(plan, may_generate, Some(&job_snapshot));
+            let clock_errors = signed().filter_map(|origin| {
+                Some((origin.clone(), job_manager.check_future_keys(origin, &job_stats)?))
+            });
+            let errors = [rollover_errors, errors, clock_errors.collect()].concat();
+            (signing, errors)
+        };
+        let Ok((signing, errors)) = tokio::task::spawn_blocking(check_keys).await else { continue };
+        let unusable = errors.into_iter().map(|(zone, message)| SigningFault {
+            kind: AlertKind::KeysUnusable,
+            since: unix_now(),
+            description: format!("the keys of {zone} cannot be used: {message}").into(),
+            zone: zone.to_string().into(),
+        });
+        stats.set_zone_faults(
+            unusable.chain(manager.parent_ds.find_untrusted_zones(&signing, &snapshot.plan)).collect(),
+        );
+        if signing.zones != snapshot.signing.zones {
+            requests.send(PublisherRequest::SigningKeys(Arc::clone(&snapshot.plan), Arc::new(signing))).await;
+        }
+    }
+}

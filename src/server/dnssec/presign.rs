@@ -1,0 +1,143 @@
+//! Presigns responses after a start, a reload or a health change: first the current addresses of services,
+//! busiest first, then the denial-of-existence proofs. A query for anything not yet signed takes the slow
+//! path.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+
+use crate::dns::dnssec::signer::{CoveredRrset, ZoneSigner};
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::rtype;
+use crate::places::cluster::{AnswerCounterId, IpFamily};
+use crate::server::alerts::unix_now;
+use crate::server::process::threads::spawn_background;
+use crate::server::start::StartError;
+use crate::server::stats::ServerStats;
+use crate::serving::plan::RouteRole;
+use crate::serving::snapshot::{Snapshot, SnapshotCell};
+
+/// Maximum number of address signatures made in advance per snapshot, and of denial proofs per zone. This is
+/// a few seconds of work. With thousands of services there can be more address sets than this, few of which
+/// are ever queried.
+const MAX_PRESIGNED: usize = 100_000;
+
+/// Notifies the presigning thread that a new snapshot is current.
+pub(crate) type PresignTrigger = SyncSender<()>;
+
+/// Starts the presigning thread. It exits when the last trigger is dropped.
+///
+/// # Errors
+/// Fails if the thread cannot be spawned.
+pub(crate) fn start_presigner(
+    snapshot_cell: &Arc<SnapshotCell>,
+    stats: &Arc<ServerStats>,
+) -> Result<PresignTrigger, StartError> {
+    let (trigger, changes) = sync_channel(1);
+    let (snapshot_cell, stats) = (Arc::clone(snapshot_cell), Arc::clone(stats));
+    spawn_background("signing", move || run_presigner(&snapshot_cell, &stats, &changes))
+        .map_err(|error| StartError(format!("no thread that signs: {error}")))?;
+    let _ = trigger.try_send(());
+    Ok(trigger)
+}
+
+/// Presigns the current snapshot each time the trigger fires.
+fn run_presigner(snapshot_cell: &SnapshotCell, stats: &ServerStats, changes: &Receiver<()>) {
+    let mut last_counts = HashMap::new();
+    while changes.recv().is_ok() {
+        let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
+        if snapshot.signing.is_enabled() && !snapshot.is_warming_up {
+            let is_outdated = || !Arc::ptr_eq(&snapshot, &snapshot_cell.load());
+            presign_snapshot(&snapshot, &routes_by_demand(&snapshot, stats, &mut last_counts), &is_outdated);
+        }
+    }
+}
+
+/// Returns the route indexes of signed services, ordered by responses since the last call, busiest first.
+/// Updates `last_counts`.
+fn routes_by_demand(
+    snapshot: &Snapshot,
+    stats: &ServerStats,
+    last_counts: &mut HashMap<AnswerCounterId, u64>,
+) -> Vec<usize> {
+    let plan = &snapshot.plan;
+    let counts = stats.steered_counts();
+    let delta = |id: &AnswerCounterId| {
+        counts.get(id).copied().unwrap_or_default() - last_counts.get(id).copied().unwrap_or_default()
+    };
+    let clusters = plan.inventory.clusters.len();
+    let signed =
+        plan.routes.iter().enumerate().filter(|(_, route)| snapshot.signing.signer(route.zone).is_some());
+    let mut routes: Vec<(u64, usize)> = signed
+        .map(|(index, route)| {
+            // The first row aggregates all services that have no row of their own.
+            let row =
+                plan.counter_ids.get(route.counter_offset as usize..).filter(|_| route.counter_offset > 0);
+            (row.unwrap_or_default().iter().take(clusters).map(delta).sum(), index)
+        })
+        .collect();
+    routes.sort_by_key(|(responses, _)| std::cmp::Reverse(*responses));
+    *last_counts = counts;
+    routes.into_iter().map(|(_, index)| index).collect()
+}
+
+/// Presigns the address sets of `routes` and the denial proofs, until done, the limit is reached, or the
+/// snapshot is outdated.
+fn presign_snapshot(snapshot: &Snapshot, routes: &[usize], is_outdated: &dyn Fn() -> bool) {
+    let (plan, signature_counter) = (&snapshot.plan, &snapshot.signing.cache.generated);
+    let before = signature_counter.count();
+    for route in routes
+        .iter()
+        .map(|index| &plan.routes[*index])
+        .filter(|route| route.role == RouteRole::Addresses && plan.dynamic_config(route.zone).is_none())
+    {
+        let Some(signer) = snapshot.signing.signer(route.zone) else { continue };
+        let service = &plan.services[route.service.0 as usize];
+        let (rtype, width) = if route.family == IpFamily::V4 { (rtype::A, 4) } else { (rtype::AAAA, 16) };
+        let group = plan.groups.get(usize::from(route.group));
+        for cluster in group.into_iter().flat_map(|group| &group.candidates) {
+            for set in snapshot.pool(*cluster, route).sets.iter_sets().filter(|set| !set.is_empty()) {
+                let rdatas: Vec<&[u8]> = set.chunks_exact(width).collect();
+                presign_rrset(snapshot, signer, &service.owner, rtype, route.ttl_secs, &rdatas);
+            }
+            if is_outdated() {
+                return;
+            }
+        }
+        if signature_counter.count() - before >= MAX_PRESIGNED as u64 {
+            break;
+        }
+    }
+    // Names in a dynamic zone are signed on demand.
+    for (zone, signer) in
+        (0..).zip(&snapshot.signing.zones).filter(|(zone, _)| plan.dynamic_config(*zone).is_none())
+    {
+        let (Some(signer), Some(denial)) = (signer, plan.zones.denial_chain(zone)) else { continue };
+        for link in denial.ids().take(MAX_PRESIGNED) {
+            presign_rrset(
+                snapshot,
+                signer,
+                &denial.owner(link),
+                denial.rtype(),
+                denial.ttl_secs,
+                &[&denial.rdata(link)],
+            );
+            if is_outdated() {
+                return;
+            }
+        }
+    }
+}
+
+/// Signs an RRset, or re-signs it if due. An RNG failure is ignored here, because the slow path reports it.
+fn presign_rrset(
+    snapshot: &Snapshot,
+    signer: &ZoneSigner,
+    owner: &Name,
+    rtype: u16,
+    ttl_secs: u32,
+    rdatas: &[&[u8]],
+) {
+    let (covered, now) = (CoveredRrset::new(owner, rtype, ttl_secs), unix_now().as_secs());
+    let _ = signer.sign_rrset(&snapshot.signing.cache, &covered, rdatas, now, true);
+}

@@ -1,0 +1,96 @@
+//! Handles `steerdns challenge` and the API requests that publish and remove ACME challenges.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::UpdateService;
+use super::audit::format_rejection;
+use crate::dns::dynamic::draft::RrSetEdit;
+use crate::dns::dynamic::rrset_write::ChangeAuthor;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::acme_challenge::{TokenChange, encode_txt_rdata};
+use crate::files::text::duration;
+use crate::io::admin::backend::AuditActor;
+use crate::serving::snapshot::Snapshot;
+use crate::serving::update::{acme_journal, validate_challenge_changes};
+
+/// A request to publish or remove an ACME challenge.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AcmeChallengeRequest {
+    /// The certificate's name, with or without `*.`, or the `_acme-challenge` name below it.
+    name: String,
+    /// The challenge text. If empty, the request applies to all challenges of the name.
+    #[serde(default)]
+    text: String,
+    /// Whether to publish the challenge (the default) or remove it.
+    #[serde(default = "default_publish")]
+    #[serde(rename = "stands")]
+    publish: bool,
+    /// The operator's name, which [`AuditActor`] already has.
+    #[serde(default, rename = "who")]
+    _who: String,
+    /// The operator's reason, which only the audit log needs.
+    #[serde(default, rename = "why")]
+    _why: String,
+}
+
+/// Returns the serde default for a request, which is to publish the challenge.
+fn default_publish() -> bool {
+    true
+}
+
+impl UpdateService {
+    /// Publishes or removes an ACME challenge, as the JSON `body` specifies. Returns a message that describes
+    /// the outcome.
+    pub(in crate::server) async fn update_challenge(
+        &self,
+        body: Value,
+        actor: AuditActor,
+    ) -> Result<String, String> {
+        let request = serde_json::from_value::<AcmeChallengeRequest>(body.clone());
+        let request = request.map_err(|error| format!("not a change of a challenge: {error}"))?;
+        let found = find_challenge(&self.shared.snapshot_cell.load(), &request.name);
+        let (name, lifetime) = found.ok_or("no `[challenge]` of a zone's file names this")?;
+        let rdata = encode_txt_rdata(&request.text).filter(|_| !request.text.is_empty());
+        let step = match (request.publish, rdata) {
+            (true, Some(rdata)) => TokenChange::Add(rdata, None),
+            (false, Some(rdata)) => TokenChange::Remove(rdata),
+            (false, None) if request.text.is_empty() => TokenChange::Clear,
+            (_, None) => return Err("a proof is a text of 1 to 255 octets".into()),
+        };
+        let steps = [(name.clone(), step)];
+        let derive_edits = move |snapshot: &Snapshot, authorship: &Arc<ChangeAuthor>| {
+            let now = Instant::now();
+            validate_challenge_changes(snapshot, &steps, now)?;
+            Ok(acme_journal::changes_to_writes(snapshot, &steps, authorship, now)
+                .into_iter()
+                .map(RrSetEdit::from_replacement)
+                .collect())
+        };
+        self.apply_change("challenge", actor, body, derive_edits)
+            .await
+            .map_err(|rejection| format_rejection(&rejection))?;
+        Ok(match request.publish {
+            true => format!(
+                "{name} has the proof, for {} or until it is removed",
+                duration::format_duration(lifetime)
+            ),
+            false => format!("{name} no longer has the proof"),
+        })
+    }
+}
+
+/// Returns the configured challenge name for the certificate name `text`, and the lifetime of challenges
+/// there.
+fn find_challenge(snapshot: &Snapshot, text: &str) -> Option<(Name, Duration)> {
+    let name = Name::parse(text.trim_start_matches("*."), Some(&Name::root())).ok()?;
+    let prefixed = name.prepend_label(b"_acme-challenge");
+    let mut challenges = snapshot.plan.challenges();
+    let challenge = challenges
+        .find(|challenge| challenge.owner == name || Some(&challenge.owner) == prefixed.as_ref())?;
+    Some((challenge.owner.clone(), challenge.token_lifetime))
+}

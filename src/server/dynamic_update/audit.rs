@@ -1,0 +1,240 @@
+//! Writes record changes and rejections to the log and the audit log, with rate limits.
+//!
+//! Automated clients send hundreds of updates a second, which must not push operators' changes out of the
+//! audit log.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::base::lock::lock_ignore_poison;
+use crate::dns::dynamic::rrset_write::{RrsetWrite, RrsetWriter};
+use crate::dns::wire::query::rcode;
+use crate::files::zonefile::rdata::{format_wire_rdata, type_mnemonic};
+use crate::io::admin::backend::AuditActor;
+use crate::io::clock::unix_now;
+use crate::server::admin::audit_log::AuditLog;
+use crate::server::stats::ServerStats;
+use crate::server::stats::updates::UpdateAttempt;
+use crate::serving::update::limits::UpdateRejection;
+
+/// How often rejections of one client for one cause are logged. Also the window for [`MAX_ENTRIES_PER_KEY`].
+const LOG_INTERVAL: Duration = Duration::from_secs(600);
+/// How many combinations of client and cause are counted separately. All others share one counter.
+const MAX_TRACKED_REJECTIONS: usize = 1000;
+/// How many updates from one key get their own audit log entry in each window. One more entry counts the
+/// rest.
+const MAX_ENTRIES_PER_KEY: u64 = 100;
+/// The maximum number of RRsets listed in the entry for one change.
+const MAX_LISTED_RRSETS: usize = 10;
+
+/// Writes record changes and rejections to the log and the audit log.
+#[derive(Debug)]
+pub(super) struct UpdateAuditor {
+    audit_log: Arc<AuditLog>,
+    rejections: Mutex<RejectionLogLimiter>,
+    /// How many updates each key has made in its current window of [`LOG_INTERVAL`].
+    updates: Mutex<BTreeMap<String, u64>>,
+}
+
+/// Rate-limits the logging of rejections by client and cause.
+#[derive(Debug, Default)]
+struct RejectionLogLimiter(BTreeMap<String, (Instant, u64)>);
+
+impl RejectionLogLimiter {
+    /// Counts a rejection under `key`. Returns 0 if it should not be logged, or else the number of rejections
+    /// since the last logged one, including this one.
+    fn count_rejection(&mut self, key: &str, now: Instant) -> u64 {
+        if self.0.len() >= MAX_TRACKED_REJECTIONS {
+            self.0.retain(|_, (logged_at, _)| now.saturating_duration_since(*logged_at) < LOG_INTERVAL);
+        }
+        // Once the table is full, further clients share a counter.
+        let key = if self.0.len() < MAX_TRACKED_REJECTIONS || self.0.contains_key(key) { key } else { "" };
+        let Some((logged_at, suppressed)) = self.0.get_mut(key) else {
+            self.0.insert(key.to_owned(), (now, 0));
+            return 1;
+        };
+        *suppressed += 1;
+        if now.saturating_duration_since(*logged_at) < LOG_INTERVAL {
+            return 0;
+        }
+        *logged_at = now;
+        std::mem::take(suppressed)
+    }
+}
+
+impl UpdateAuditor {
+    pub(super) fn new(audit_log: &Arc<AuditLog>) -> UpdateAuditor {
+        UpdateAuditor {
+            audit_log: Arc::clone(audit_log),
+            rejections: Mutex::default(),
+            updates: Mutex::default(),
+        }
+    }
+
+    /// Logs and audits a change to the RRsets in `changed`. Does nothing if there are none.
+    pub(super) async fn audit_change(
+        self: &Arc<UpdateAuditor>,
+        action: &'static str,
+        actor: &AuditActor,
+        request: &Value,
+        changed: &[Arc<RrsetWrite>],
+    ) {
+        if changed.is_empty() {
+            return;
+        }
+        let mut message = changed
+            .iter()
+            .take(MAX_LISTED_RRSETS)
+            .map(|write| format_write(write))
+            .collect::<Vec<_>>()
+            .join("; ");
+        if changed.len() > MAX_LISTED_RRSETS {
+            message += &format!("; and {} more", changed.len() - MAX_LISTED_RRSETS);
+        }
+        log_change(action, true, actor, &message);
+        if action != "update" || self.consume_audit_quota(actor) {
+            let _ = self.audit_log.record(action, actor.clone(), request.clone(), Ok(message)).await;
+        }
+    }
+
+    /// Counts an update, and returns whether it gets its own audit log entry. When the window ends, one entry
+    /// summarizes those that did not.
+    fn consume_audit_quota(self: &Arc<UpdateAuditor>, actor: &AuditActor) -> bool {
+        let mut updates = lock_ignore_poison(&self.updates);
+        let count = updates.entry(actor.name.clone()).or_default();
+        *count += 1;
+        if *count == 1 {
+            let (auditor, actor) = (Arc::clone(self), actor.clone());
+            tokio::spawn(async move {
+                tokio::time::sleep(LOG_INTERVAL).await;
+                let count = lock_ignore_poison(&auditor.updates).remove(&actor.name).unwrap_or_default();
+                if count > MAX_ENTRIES_PER_KEY {
+                    let message = format!(
+                        "{} more updates in 10 minutes: the server's log has each",
+                        count - MAX_ENTRIES_PER_KEY
+                    );
+                    let _ = auditor.audit_log.record("update", actor, Value::Null, Ok(message)).await;
+                }
+            });
+        }
+        *count <= MAX_ENTRIES_PER_KEY
+    }
+
+    /// Logs and audits a rejected change, unless the same client was recently rejected for the same cause.
+    pub(super) async fn audit_rejection(
+        &self,
+        action: &'static str,
+        actor: AuditActor,
+        request: Value,
+        rejection: &UpdateRejection,
+    ) {
+        let cause = format!("{} {:?}", client_key(&actor, &request), rejection.response);
+        let count = lock_ignore_poison(&self.rejections).count_rejection(&cause, Instant::now());
+        let message = match count {
+            0 => return,
+            1 => format_rejection(rejection),
+            count => format!("{count} refusals, the last: {}", format_rejection(rejection)),
+        };
+        log_change(action, false, &actor, &message);
+        let _ = self.audit_log.record(action, actor, request, Err(message)).await;
+    }
+}
+
+/// Records the result of an UPDATE for metrics and alerts. `rejection` is `None` if it was applied.
+pub(super) fn record_update_result(
+    stats: &ServerStats,
+    attempt: UpdateAttempt,
+    rejection: Option<&UpdateRejection>,
+) {
+    let Some(rejection) = rejection else { return stats.updates().record_success(&attempt) };
+    stats.updates().record_error(
+        attempt,
+        rejection.response.rcode,
+        format_rejection(rejection),
+        Instant::now(),
+        unix_now(),
+    );
+}
+
+/// Returns the name that a client's rejections are counted under, which the client cannot choose freely: its
+/// token, its TSIG key for an UPDATE, or else its address.
+fn client_key<'b>(actor: &'b AuditActor, request: &Value) -> &'b str {
+    match &actor.token_name {
+        Some(token) => token,
+        None if request.is_null() => &actor.name,
+        None => &actor.origin,
+    }
+}
+
+/// Formats the reason for a rejection.
+pub(super) fn format_rejection(UpdateRejection { response: updated, record }: &UpdateRejection) -> String {
+    let cause = match (updated.error, updated.rcode) {
+        (Some(error), _) => error.text.to_owned(),
+        (None, rcode::NXDOMAIN) => "a prerequisite fails: the name is not in use".into(),
+        (None, rcode::YXDOMAIN) => "a prerequisite fails: the name is in use".into(),
+        (None, rcode::NXRRSET) => "a prerequisite fails: the RRset is missing, or has other records".into(),
+        (None, rcode::YXRRSET) => "a prerequisite fails: the RRset exists".into(),
+        (None, rcode::FORMERR) => "the UPDATE is malformed".into(),
+        (None, other) => format!("rcode {other}"),
+    };
+    record
+        .as_ref()
+        .map_or(cause.clone(), |(owner, rtype)| format!("{owner} {}: {cause}", type_mnemonic(*rtype)))
+}
+
+/// Formats a write for the log.
+fn format_write(RrsetWrite { key: subject, rdatas, .. }: &RrsetWrite) -> String {
+    let (owner, rtype) = (&subject.owner, subject.rtype);
+    if let RrsetWriter::AcmeChallenge(rdata) = &subject.writer {
+        let (text, suffix) = (
+            rdata.get(1..).unwrap_or_default().escape_ascii(),
+            if rdatas.is_empty() { " no more" } else { "" },
+        );
+        return format!("{owner} has `{text}`{suffix}");
+    }
+    match &rdatas[..] {
+        [] => format!("{owner} has no {}", type_mnemonic(rtype)),
+        [only] => format!("{owner} has {} {}", type_mnemonic(rtype), format_wire_rdata(rtype, only)),
+        [first, others @ ..] => {
+            format!(
+                "{owner} has {} {} and {} more",
+                type_mnemonic(rtype),
+                format_wire_rdata(rtype, first),
+                others.len()
+            )
+        }
+    }
+}
+
+/// Logs a change, or its rejection if `done` is false. ACME challenges have their own log target.
+fn log_change(
+    action: &str,
+    done: bool,
+    AuditActor { name: who, origin: from, .. }: &AuditActor,
+    message: &str,
+) {
+    if action == "challenge" {
+        tracing::info!(target: "steerdns::server::challenging", done, who, from, "{action}: {message}");
+    } else {
+        tracing::info!(target: "steerdns::server::writing", done, who, from, "{action}: {message}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_rejections_are_logged_once_per_interval() {
+        let (mut limiter, start) = (RejectionLogLimiter::default(), Instant::now());
+        let mut count = |key: &str, second| limiter.count_rejection(key, start + Duration::from_secs(second));
+        assert_eq!(
+            [count("key a", 0), count("key a", 1), count("key b", 2), count("key a", 599)],
+            [1, 0, 1, 0]
+        );
+        assert_eq!([count("key a", 600), count("key a", 601)], [3, 0]);
+    }
+}

@@ -1,0 +1,53 @@
+//! Makes a fleet member wait for the records that it is missing, as [`CatchUpState`] decides.
+//!
+//! While it waits, the server does not deny the existence of any name in a dynamic zone, and it delays
+//! UPDATEs.
+
+use std::time::{Duration, Instant};
+
+use crate::dns::dynamic::catch_up::CatchUpState;
+use crate::server::context::ServerContext;
+use crate::server::fleet::FleetHandle;
+use crate::server::publishing::requests::PublisherRequest;
+
+/// How often the state of replication is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a server waits after startup for the peers that it dials, which may be down.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a server without `peers` waits to be dialed. The others retry at least every 5 s.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(7);
+/// The maximum time that an UPDATE is delayed.
+const MAX_UPDATE_DELAY: Duration = Duration::from_secs(8);
+
+/// Tracks whether the server is catching up, and informs the publisher of each change, until shutdown.
+/// `peer_count` is the number of addresses in `peers`.
+pub(in crate::server) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle, peer_count: usize) {
+    let mut catch_up = CatchUpState::new(if peer_count == 0 { ACCEPT_TIMEOUT } else { DIAL_TIMEOUT });
+    let (started_at, mut was_waiting) = (Instant::now(), shared.snapshot_cell.load().dynamic.is_catching_up);
+    loop {
+        let peers = fleet.get().map(|fleet| fleet.replication_progress()).unwrap_or_default();
+        let is_waiting = catch_up.is_waiting(&peers, started_at.elapsed())
+            && shared.snapshot_cell.load().plan.has_dynamic_zone();
+        if is_waiting != was_waiting {
+            was_waiting = is_waiting;
+            if !is_waiting && (peers.is_empty() || peers.iter().any(|peer| !peer.is_synced)) {
+                tracing::warn!(
+                    target: "steerdns::server::writing::catching_up",
+                    "not all nameservers of the fleet have sent their records: dynamic zones are served as this server has them"
+                );
+            }
+            if !shared.requests.send(PublisherRequest::InitialSync(is_waiting)).await {
+                return;
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits for a limited time until the server has caught up.
+pub(super) async fn wait_for_sync(shared: &ServerContext) {
+    let started_at = Instant::now();
+    while shared.snapshot_cell.load().dynamic.is_catching_up && started_at.elapsed() < MAX_UPDATE_DELAY {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

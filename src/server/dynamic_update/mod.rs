@@ -1,0 +1,176 @@
+//! Applies runtime changes to dynamic zones and ACME challenges, whether they come from UPDATE, the CLI or
+//! the API.
+//!
+//! ```text
+//! UPDATE (slow path), CLI, API --> committer: validate --> persist --> activate --> replicate to peers' disks --> audit --> reply
+//! writes from a peer           --> committer:              persist --> activate ------------------------------> audit
+//! ```
+//!
+//! | module | purpose |
+//! | --- | --- |
+//! | `committer` | applies changes in order, and batches all queued ones into one disk write |
+//! | `store` | the journal and its file |
+//! | `initial_sync` | waits for the fleet's records after a start or a partition |
+//! | `acme_challenges`, `records` | handle `steerdns challenge` and `steerdns records` |
+//! | `audit` | logs and audits changes and rejections |
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
+
+mod acme_challenges;
+mod audit;
+pub(super) mod committer;
+pub(super) mod initial_sync;
+pub mod records;
+pub(super) mod store;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use serde_json::Value;
+
+use self::committer::CommittedChange;
+use super::context::ServerContext;
+use super::fleet::FleetHandle;
+use crate::dns::dynamic::draft::RrSetEdit;
+use crate::dns::dynamic::rrset_write::ChangeAuthor;
+use crate::dns::wire::edns::{EDE_OTHER, ExtendedError};
+use crate::dns::wire::name::Name;
+use crate::dns::wire::query::rcode;
+use crate::dns::wire::update::UpdateMessage;
+use crate::files::text::wording::format_list;
+use crate::files::zonefile::rdata::is_valid_rdata;
+use crate::io::admin::backend::AuditActor;
+use crate::io::clock::{duration_to_millis, unix_now};
+use crate::server::stats::updates::UpdateAttempt;
+use crate::serving::answer::worker::UpdateResponse;
+use crate::serving::snapshot::Snapshot;
+use crate::serving::update::dynamic::{self, SignedUpdate};
+use crate::serving::update::limits::UpdateRejection;
+use crate::serving::update::{self, acme_journal};
+
+/// The response when a peer does not confirm the change in time. A resolver might query that peer.
+const REPLICATION_FAILED: UpdateResponse = UpdateResponse {
+    rcode: rcode::SERVFAIL,
+    error: Some(&ExtendedError {
+        code: EDE_OTHER,
+        text: "another nameserver of the fleet does not have it yet: try again",
+    }),
+};
+
+/// Handles record changes that clients and operators request from this server.
+#[derive(Clone, Debug)]
+pub(crate) struct UpdateService {
+    shared: ServerContext,
+    fleet: FleetHandle,
+}
+
+impl UpdateService {
+    pub(super) fn new(shared: &ServerContext, fleet: FleetHandle) -> UpdateService {
+        UpdateService { shared: shared.clone(), fleet }
+    }
+
+    /// Processes an UPDATE message signed with `key`, and returns the response code.
+    pub(super) async fn handle_update(
+        &self,
+        message: Box<[u8]>,
+        key: Name,
+        client_ip: IpAddr,
+    ) -> UpdateResponse {
+        let actor =
+            AuditActor { name: format!("key {key}"), origin: client_ip.to_string(), token_name: None };
+        let parsed = UpdateMessage::parse(&message);
+        let attempt = UpdateAttempt::new(&self.shared.snapshot_cell.load().plan, parsed.as_ref(), &key);
+        let dynamic_zone = |snapshot: &Snapshot, update: &UpdateMessage| {
+            snapshot
+                .plan
+                .apexes
+                .get(&update.zone)
+                .copied()
+                .filter(|zone| snapshot.dynamic_zone(*zone).is_some())
+        };
+        let is_dynamic = parsed
+            .as_ref()
+            .is_some_and(|update| dynamic_zone(&self.shared.snapshot_cell.load(), update).is_some());
+        if is_dynamic {
+            initial_sync::wait_for_sync(&self.shared).await;
+        }
+        let derive_edits = move |snapshot: &Snapshot, authorship: &Arc<ChangeAuthor>| {
+            if let Some((update, zone)) =
+                parsed.as_ref().and_then(|update| Some((update, dynamic_zone(snapshot, update)?)))
+            {
+                let writes = dynamic::evaluate_update(
+                    snapshot,
+                    zone,
+                    SignedUpdate { update, key: &key, author: authorship, is_valid_rdata },
+                )?;
+                return Ok(dynamic::build_rrset_edits(update, writes));
+            }
+            let now = Instant::now();
+            let steps = update::evaluate_challenge_update(snapshot, &message, &key, client_ip, now)?;
+            Ok(acme_journal::changes_to_writes(snapshot, &steps, authorship, now)
+                .into_iter()
+                .map(RrSetEdit::from_replacement)
+                .collect())
+        };
+        let result = self
+            .apply_change(if is_dynamic { "update" } else { "challenge" }, actor, Value::Null, derive_edits)
+            .await;
+        audit::record_update_result(&self.shared.stats, attempt, result.as_ref().err());
+        match result {
+            Ok(_) => UpdateResponse { rcode: rcode::NOERROR, error: None },
+            Err(rejection) => rejection.response,
+        }
+    }
+
+    /// Atomically applies the edits that `derive_edits` computes from the current records, and replicates
+    /// them to the fleet. `action`, `actor` and `request` describe the change in the audit log.
+    async fn apply_change(
+        &self,
+        action: &'static str,
+        actor: AuditActor,
+        request: Value,
+        derive_edits: impl FnOnce(&Snapshot, &Arc<ChangeAuthor>) -> Result<Vec<RrSetEdit>, UpdateRejection>
+        + Send
+        + 'static,
+    ) -> Result<CommittedChange, UpdateRejection> {
+        let (ServerContext { committer, .. }, fleet, now) = (&self.shared, self.fleet.get(), unix_now());
+        let author = Arc::new(ChangeAuthor {
+            clock: fleet.map_or(u64::try_from(now.as_micros()).unwrap_or(u64::MAX), |fleet| {
+                fleet.next_command_clock()
+            }),
+            server: fleet.map(|fleet| fleet.name()).unwrap_or_default(),
+            at_ms: duration_to_millis(now),
+            who: (&*actor.name).into(),
+            from: (&*actor.origin).into(),
+        });
+        if let Some(fleet) = fleet {
+            fleet.update_replication_policy();
+        }
+        let mut result = committer.commit_local(move |snapshot| derive_edits(snapshot, &author)).await;
+        if let Ok(committed) = &result {
+            let replicate = async {
+                let Some(fleet) = fleet else { return Vec::new() };
+                fleet.replicate(committed, &actor.name).await
+            };
+            let (unconfirmed, ()) = tokio::join!(
+                replicate,
+                committer.auditor.audit_change(action, &actor, &request, &committed.changed)
+            );
+            if !unconfirmed.is_empty() {
+                let unconfirmed = format_list(&unconfirmed, "and");
+                let message =
+                    format!("{action}: not all nameservers of the fleet have the change: {unconfirmed}");
+                if action == "challenge" {
+                    tracing::error!(target: "steerdns::server::challenging", "{message}");
+                } else {
+                    tracing::error!(target: "steerdns::server::writing", "{message}");
+                }
+                result = Err(REPLICATION_FAILED.into());
+            }
+        }
+        if let Err(rejection) = &result {
+            committer.auditor.audit_rejection(action, actor, request, rejection).await;
+        }
+        result
+    }
+}

@@ -1,0 +1,310 @@
+//! Stores the journal of dynamic records in the state directory.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant, SystemTime};
+
+use crate::base::lock::lock_ignore_poison;
+use crate::dns::dynamic::delta::JournalDelta;
+use crate::dns::dynamic::draft::{JournalDraft, MergeRules, build_deletion_delta, find_obsolete_dots};
+use crate::dns::dynamic::journal::RecordJournal;
+use crate::dns::dynamic::replica::DotIssuer;
+use crate::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite};
+use crate::io::clock::{duration_to_millis, unix_now};
+use crate::io::state::{self, JOURNAL_FILE, LegacyChallenge, StoredJournal};
+use crate::server::stats::ServerStats;
+
+/// The file is compacted once it has this many entries more than twice the journal's last size, so that each
+/// entry pays for at most two copies.
+const COMPACTION_SLACK: usize = 20_000;
+/// How often garbage is collected while there are few changes.
+const GC_INTERVAL: Duration = Duration::from_secs(3600);
+/// How far the stored limit is ahead of the journal's head, so that the limit is rarely written.
+const HEAD_RESERVE: u64 = 1 << 16;
+/// How many audit log entries are searched for evidence of a journal written by an earlier release.
+const MAX_AUDIT_ENTRIES: usize = 1000;
+
+/// The replication rules that the fleet allows for local changes.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::server) struct ReplicationPolicy {
+    /// The merge rules that all servers of the fleet support.
+    pub(in crate::server) rules: MergeRules,
+    /// Whether the journal has every dot that any server of the fleet had after this one started.
+    pub(in crate::server) has_all_dots: bool,
+}
+
+impl Default for ReplicationPolicy {
+    fn default() -> ReplicationPolicy {
+        ReplicationPolicy { rules: MergeRules::ObservedRemove, has_all_dots: false }
+    }
+}
+
+/// The journal and its file.
+#[derive(Debug)]
+pub(in crate::server) struct JournalStore {
+    pub(in crate::server) journal: Arc<Mutex<RecordJournal>>,
+    pub(super) policy: Arc<Mutex<ReplicationPolicy>>,
+    directory: PathBuf,
+    /// This server's name in its fleet, or empty outside a fleet.
+    server_name: String,
+    stats: Arc<ServerStats>,
+    /// The replica identity of this run, set by its first change.
+    replica: Option<DotIssuer>,
+    /// The replica identity stored in the file, if it may be reused.
+    stored_replica: Option<DotIssuer>,
+    /// The stored upper bound of the journal's head.
+    head_limit: Option<u64>,
+    /// How many more entries may be appended before the file is compacted.
+    entries_until_compaction: usize,
+    /// Set while the file must be rewritten before any append. Holds the earliest time to try.
+    rewrite_at: Option<Instant>,
+    /// When garbage was last collected, as an instant and in Unix milliseconds.
+    last_gc: (Instant, u64),
+}
+
+impl JournalStore {
+    /// Reads the journal, migrating it from the legacy format if needed. Reports a missing or corrupt file,
+    /// and serves the valid lines of a corrupt one.
+    pub(in crate::server) fn open(
+        directory: &Path,
+        fleet_name: Option<&str>,
+        stats: &Arc<ServerStats>,
+    ) -> JournalStore {
+        let StoredJournal {
+            mut journal,
+            exists,
+            entry_count: stored,
+            corruption: damage,
+            is_torn,
+            is_legacy,
+            creator,
+            replica,
+        } = state::read_journal(directory);
+        let (server, head_limit) = (fleet_name.unwrap_or_default(), state::read_head_limit(directory));
+        let is_missing = !exists && (head_limit.is_some() || has_audited_update(directory));
+        if let Some(message) = &damage {
+            let (Ok(preserved) | Err(preserved)) =
+                state::preserve_corrupt_file(&directory.join(JOURNAL_FILE));
+            tracing::error!(target: "steerdns::server::writing::store", "{message}; {preserved}");
+            report_loss(stats, "damaged");
+        } else if is_missing {
+            tracing::error!(
+                target: "steerdns::server::writing::store",
+                "{} is missing; restore it from a backup, unless another server of the fleet has the records",
+                directory.join(JOURNAL_FILE).display()
+            );
+            report_loss(stats, "missing");
+        } else if is_legacy {
+            match state::back_up_legacy_journal(directory) {
+                Ok(name) => {
+                    tracing::info!(target: "steerdns::server::writing::store", "migrating `{JOURNAL_FILE}` to a new format; the old file is kept as `{name}`")
+                }
+                Err(error) => {
+                    tracing::warn!(target: "steerdns::server::writing::store", "migrating `{JOURNAL_FILE}` to a new format; cannot keep the old file: {error}")
+                }
+            }
+        }
+        let is_intact = damage.is_none() && creator.as_deref() == Some(server);
+        if !is_intact {
+            // The file may be older than serials that were served from this directory.
+            journal.raise_head(head_limit.unwrap_or_default());
+        }
+        let (has_imported, now) = (import_legacy_challenges(directory, &mut journal), Instant::now());
+        let needs_rewrite =
+            is_missing || is_torn || has_imported || (exists || damage.is_some()) && !is_intact;
+        let mut store = JournalStore {
+            entries_until_compaction: (2 * journal.entry_count() + COMPACTION_SLACK).saturating_sub(stored),
+            journal: Arc::new(Mutex::new(journal)),
+            policy: Arc::new(Mutex::new(ReplicationPolicy {
+                has_all_dots: fleet_name.is_none(),
+                ..Default::default()
+            })),
+            directory: directory.to_owned(),
+            server_name: server.to_owned(),
+            stats: Arc::clone(stats),
+            replica: None,
+            stored_replica: replica.filter(|_| is_intact),
+            head_limit,
+            rewrite_at: needs_rewrite.then_some(now),
+            last_gc: (now, 0),
+        };
+        store.persist(&[]);
+        store
+    }
+
+    /// Calls `build_delta` to create a local delta under this run's replica identity.
+    pub(super) fn with_replica(
+        &mut self,
+        build_delta: impl FnOnce(&RecordJournal, &mut DotIssuer) -> JournalDelta,
+    ) -> JournalDelta {
+        let has_all_dots = lock_ignore_poison(&self.policy).has_all_dots;
+        let (journal, previous) =
+            (lock_ignore_poison(&self.journal), self.stored_replica.filter(|_| has_all_dots));
+        let choose =
+            || DotIssuer::resume_or_create(previous, journal.context(), state::random_replica_seed());
+        let mut replica = self.replica.unwrap_or_else(choose);
+        let delta = build_delta(&journal, &mut replica);
+        if !delta.is_empty() {
+            self.replica = Some(replica);
+        }
+        delta
+    }
+
+    /// Writes deltas to disk. Returns whether they and the rest of the journal are now durable.
+    pub(super) fn persist(&mut self, deltas: &[&JournalDelta]) -> bool {
+        let started_at = Instant::now();
+        let result = match self.rewrite_at {
+            None if deltas.is_empty() => return true,
+            None => match self.append_deltas(deltas) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => self.rewrite_file(deltas),
+                added => added,
+            },
+            Some(retry_at) if started_at < retry_at => {
+                self.abandon_replica();
+                return false;
+            }
+            Some(_) => self.rewrite_file(deltas),
+        };
+        match result {
+            Ok(()) => self.reserve_head(deltas),
+            Err(_) => self.abandon_replica(),
+        }
+        self.entries_until_compaction = self
+            .entries_until_compaction
+            .saturating_sub(deltas.iter().map(|delta| delta.storage_weight()).sum());
+        // A disk that fails slowly takes at most half of the commit task's time.
+        self.rewrite_at = result.is_err().then(|| Instant::now() + started_at.elapsed());
+        match &result {
+            Ok(()) if self.stats.write_errors().record_success(JOURNAL_FILE, Instant::now()) => {
+                tracing::info!(target: "steerdns::server::writing::store", "`{JOURNAL_FILE}` is written again")
+            }
+            Err(error)
+                if self.stats.write_errors().record_failure(JOURNAL_FILE, &error.to_string(), unix_now()) =>
+            {
+                tracing::error!(
+                    target: "steerdns::server::writing::store",
+                    "`{JOURNAL_FILE}` cannot be written: {error}; until it can, changes of records are refused"
+                );
+            }
+            _ => {}
+        }
+        result.is_ok()
+    }
+
+    /// Collects garbage, compacts the file once most of it is outdated, and replaces it if it was deleted.
+    pub(super) fn run_maintenance(&mut self) {
+        if self.entries_until_compaction == 0 || self.last_gc.0.elapsed() >= GC_INTERVAL {
+            // Use the time of the previous collection, so that a clock that has just jumped ahead does not
+            // remove challenges in use.
+            let (_, previous_gc_ms) =
+                std::mem::replace(&mut self.last_gc, (Instant::now(), duration_to_millis(unix_now())));
+            let rules = lock_ignore_poison(&self.policy).rules;
+            let delta = self.with_replica(|journal, replica| {
+                build_deletion_delta(replica, find_obsolete_dots(journal, rules, previous_gc_ms))
+            });
+            if !delta.is_empty() && self.persist(&[&delta]) {
+                lock_ignore_poison(&self.journal).apply(&delta);
+            }
+        }
+        if self.rewrite_at.is_some() {
+            return;
+        }
+        if self.head_limit.is_some() && !self.directory.join(JOURNAL_FILE).exists() {
+            tracing::warn!(target: "steerdns::server::writing::store", "`{JOURNAL_FILE}` was deleted while the server runs; writing it again");
+            self.rewrite_at = Some(Instant::now());
+            self.persist(&[]);
+        } else if self.entries_until_compaction == 0
+            && let Err(error) = self.rewrite_file(&[])
+        {
+            tracing::warn!(target: "steerdns::server::writing::store", "`{JOURNAL_FILE}` cannot be compacted, and keeps growing: {error}");
+            self.entries_until_compaction = COMPACTION_SLACK;
+        }
+    }
+
+    /// Appends `deltas` to the file, along with the replica identity if the file does not have it yet.
+    fn append_deltas(&mut self, deltas: &[&JournalDelta]) -> io::Result<()> {
+        let new = self
+            .replica
+            .filter(|replica| self.stored_replica.is_none_or(|stored| !stored.has_same_identity(replica)));
+        state::append_to_journal(&self.directory, new, deltas)?;
+        self.stored_replica = new.or(self.stored_replica);
+        Ok(())
+    }
+
+    /// Replaces the file with one that contains the journal and `deltas`.
+    fn rewrite_file(&mut self, deltas: &[&JournalDelta]) -> io::Result<()> {
+        let (snapshot, replica) =
+            (lock_ignore_poison(&self.journal).snapshot(), self.replica.or(self.stored_replica));
+        state::rewrite_journal(&self.directory, &self.server_name, replica, &snapshot, deltas)?;
+        (self.entries_until_compaction, self.stored_replica) =
+            (snapshot.storage_weight() + COMPACTION_SLACK, replica);
+        Ok(())
+    }
+
+    /// Switches to a new replica identity if the current one has issued dots that the journal will not get.
+    ///
+    /// Those dots may have reached the disk, so they cannot be reissued, and skipping them would leave a gap
+    /// in every causal context.
+    fn abandon_replica(&mut self) {
+        let Some(replica) = self.replica else { return };
+        if DotIssuer::resume(replica.peek_dot(), lock_ignore_poison(&self.journal).context()) != Some(replica)
+        {
+            (self.replica, self.stored_replica) = (None, None);
+        }
+    }
+
+    /// Keeps the stored limit above the head that the journal will have after `deltas`.
+    fn reserve_head(&mut self, deltas: &[&JournalDelta]) {
+        let dots: u64 = deltas.iter().map(|delta| delta.added.len() as u64 + 1).sum();
+        let head = lock_ignore_poison(&self.journal).head().saturating_add(dots);
+        let limit = head.saturating_add(HEAD_RESERVE);
+        // The limit matters only if the journal is lost, so on failure just retry with the next change.
+        if self.head_limit.is_none_or(|limit| limit <= head)
+            && state::write_head_limit(&self.directory, limit).is_ok()
+        {
+            self.head_limit = Some(limit);
+        }
+    }
+}
+
+/// Raises the alert for a lost journal. `condition` is `damaged` or `missing`.
+fn report_loss(stats: &ServerStats, condition: &str) {
+    let consequence =
+        "dynamic records may be missing until clients write them again, or the fleet sends them";
+    stats.record_corrupt_file(
+        JOURNAL_FILE,
+        &format!("{JOURNAL_FILE} was {condition} when this server started: {consequence}"),
+        unix_now(),
+    );
+}
+
+/// Returns whether the audit log shows that an UPDATE was stored.
+fn has_audited_update(directory: &Path) -> bool {
+    let audit = state::read_audit_entries(directory, MAX_AUDIT_ENTRIES).unwrap_or_default();
+    audit.iter().any(|entry| entry["what"] == "update" && entry["done"] == true)
+}
+
+/// Imports the ACME challenges stored by releases without a journal, and returns whether any were new. Their
+/// clock is 0, so every other write supersedes them.
+fn import_legacy_challenges(directory: &Path, journal: &mut RecordJournal) -> bool {
+    let (now_ms, stored) =
+        (duration_to_millis(unix_now()), state::read_legacy_challenges(directory, SystemTime::now()));
+    let authorship =
+        Arc::new(ChangeAuthor { at_ms: now_ms, who: "an earlier release".into(), ..ChangeAuthor::default() });
+    let stored = stored
+        .inspect_err(|error| tracing::warn!(target: "steerdns::server::writing::store", "{error}"))
+        .unwrap_or_default();
+    let write = |LegacyChallenge { owner, rdata, remaining }| {
+        let lease =
+            ChallengeLease { until_ms: now_ms.saturating_add(duration_to_millis(remaining)), client: None };
+        RrsetWrite::from_acme_challenge(owner, &rdata, Some(lease), Arc::clone(&authorship))
+    };
+    let writes = stored.into_iter().filter(|stored| !stored.remaining.is_zero()).map(write).collect();
+    let delta = JournalDraft::default().stage_legacy_writes(
+        journal,
+        &mut DotIssuer::new(state::random_replica_seed()),
+        writes,
+    );
+    !journal.apply(&delta).delta.is_empty()
+}

@@ -1,0 +1,229 @@
+//! Deduplicates alert notifications across a fleet, where every nameserver detects the same problems.
+//!
+//! For each receiver, the reachable servers take turns in name order. The first sends immediately and
+//! [publishes](crate::io::fleet::notification_log) its progress. The next one sends a few seconds later if
+//! the first delivers nothing. An alert is therefore delivered as long as any server can reach the receiver.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::Fleet;
+use super::legacy_notifications::LegacyDeliveries;
+use super::notification_log::{NOTICE_RETENTION, NotificationLog};
+use crate::base::lock::lock_ignore_poison;
+use crate::insight::alert::notification::{AlertEvent, Notification};
+use crate::io::fleet::gossip::GossipPriority;
+use crate::io::fleet::members::FleetMember;
+use crate::io::fleet::notification_log::{
+    self, PeerDeliveryStatus, PeerNotificationIndex, PeerNotificationLog,
+};
+use crate::io::state::PeerIncidents;
+use crate::server::alerts::notifiers::NotifierSet;
+
+/// The delay between two servers' turns. Their alert managers may detect a problem seconds apart, and gossip
+/// adds latency.
+const TURN_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Ensures that each fleet-wide notification is sent by only one nameserver.
+pub(in crate::server) struct AlertDeduplicator {
+    pending: Vec<PendingNotification>,
+    sent: NotificationLog,
+    incidents: Arc<PeerIncidents>,
+    /// For each peer and notifier, the next notice that the peer has to deliver, and since when.
+    peer_progress: HashMap<(Arc<str>, u32), (u64, Instant)>,
+}
+
+/// A notification that is waiting for this server's turn.
+struct PendingNotification {
+    send_at: Instant,
+    notification: Notification,
+    alerts: Vec<u64>,
+    /// The names and IDs of the notifiers whose receivers no peer has notified yet.
+    notifiers: Vec<(Arc<str>, u32)>,
+}
+
+impl AlertDeduplicator {
+    /// Creates a deduplicator that continues the incidents from the previous run.
+    pub(in crate::server) fn new(incidents: Arc<PeerIncidents>) -> AlertDeduplicator {
+        let (pending, peer_progress) = Default::default();
+        AlertDeduplicator { pending, sent: NotificationLog::new(), incidents, peer_progress }
+    }
+
+    /// Returns the open incidents, to be persisted for the next run.
+    pub(in crate::server) fn incidents(&self) -> Arc<PeerIncidents> {
+        Arc::clone(&self.incidents)
+    }
+
+    /// Queues the notifications in `due`, sends those for which it is this server's turn, and publishes the
+    /// delivery progress. Without a fleet, sends all of them immediately.
+    pub(in crate::server) fn dispatch(
+        &mut self,
+        due: Vec<Notification>,
+        fleet: Option<&Arc<Fleet>>,
+        dispatcher: &NotifierSet,
+        now: Instant,
+    ) {
+        let Some(fleet) = fleet else {
+            return due.into_iter().for_each(|due| dispatcher.broadcast(Arc::new(due)));
+        };
+        let send_at = now + TURN_INTERVAL * fleet.turn_index();
+        let mut resolved = HashSet::new();
+        for notification in due {
+            if notification.kind.is_server_local() {
+                dispatcher.broadcast(Arc::new(notification));
+                continue;
+            }
+            let alerts = notification_log::listed_alert_ids(&notification);
+            if notification.event == AlertEvent::Resolved {
+                resolved.extend(&alerts);
+            }
+            let with_id = |name: Arc<str>| {
+                let id = notification_log::notifier_id(&name);
+                (name, id)
+            };
+            let notifiers = dispatcher.subscribed_notifiers(&notification).into_iter().map(with_id).collect();
+            self.pending.push(PendingNotification { send_at, notification, alerts, notifiers });
+        }
+        self.sent.mark_resolved(&resolved);
+        let (reports, legacy) = match self.pending.is_empty() && !self.sent.has_in_flight() {
+            true => Default::default(),
+            false => fleet.peer_delivery_reports(now),
+        };
+        for mut pending in std::mem::take(&mut self.pending) {
+            self.process_pending(&mut pending, &reports, &legacy, dispatcher, now);
+            if !pending.notifiers.is_empty() {
+                self.pending.push(pending);
+            }
+        }
+        // Cancel deliveries to receivers that a peer reached while this server could not.
+        self.sent.cancel_duplicates(&reports, &legacy, dispatcher);
+        for (key, value) in
+            self.sent.take_gossip_updates(&dispatcher.undelivered(), fleet.has_legacy_peer(), now)
+        {
+            fleet.publish(&key, &value, GossipPriority::Immediate);
+        }
+    }
+
+    /// Sends a pending notification to the receivers that no peer is handling, once it is this server's turn.
+    fn process_pending(
+        &mut self,
+        pending: &mut PendingNotification,
+        reports: &PeerNotificationIndex,
+        legacy: &LegacyDeliveries,
+        dispatcher: &NotifierSet,
+        now: Instant,
+    ) {
+        let PendingNotification { send_at, notification, alerts, notifiers } = pending;
+        let (mut due, mut is_delivered) = (BTreeMap::<Arc<str>, Vec<(Arc<str>, u32)>>::new(), false);
+        notifiers.retain(|(name, id)| {
+            let found = legacy.find_incident(name, notification).map(PeerDeliveryStatus::Delivered);
+            match found.unwrap_or_else(|| reports.delivery_status(*id, notification, alerts)) {
+                PeerDeliveryStatus::Delivered(incident) => {
+                    is_delivered = true;
+                    self.track_incident(name, notification, incident);
+                    return false;
+                }
+                PeerDeliveryStatus::Pending(server, next)
+                    if self.is_peer_progressing(&server, *id, next, now) =>
+                {
+                    return true;
+                }
+                PeerDeliveryStatus::Pending(..) | PeerDeliveryStatus::Unsent if *send_at > now => {
+                    return true;
+                }
+                PeerDeliveryStatus::Pending(..) | PeerDeliveryStatus::Unsent => {}
+            }
+            due.entry(self.choose_incident(name, notification)).or_default().push((Arc::clone(name), *id));
+            false
+        });
+        if is_delivered {
+            tracing::info!(target: "steerdns::server::fleet::once", "another nameserver has sent this alert: {}", notification.summary);
+        }
+        for (incident, to) in due {
+            let notification = Arc::new(Notification { incident: Some(incident), ..notification.clone() });
+            to.iter().for_each(|(name, _)| dispatcher.send_to_notifier(name, Arc::clone(&notification)));
+            self.sent.record_sent(notification, alerts, to, now);
+        }
+    }
+
+    /// Returns whether the peer `server` has recently made progress with `notifier`. `next` is the next
+    /// notice that it has to deliver.
+    fn is_peer_progressing(&mut self, server: &Arc<str>, notifier: u32, next: u64, now: Instant) -> bool {
+        let last = self.peer_progress.entry((Arc::clone(server), notifier)).or_insert((next, now));
+        if last.0 != next {
+            *last = (next, now);
+        }
+        now.saturating_duration_since(last.1) < TURN_INTERVAL
+    }
+
+    /// Remembers a peer's incident until the last alert of the group resolves.
+    fn track_incident(&mut self, notifier: &Arc<str>, notification: &Notification, incident: Arc<str>) {
+        let group = &notification.group.name;
+        let is_resolved = notification.event == AlertEvent::Resolved && notification.firing == 0;
+        let existing = self.incidents.get(notifier).and_then(|groups| groups.get(group));
+        if !is_resolved && existing != Some(&incident) {
+            let groups = Arc::make_mut(&mut self.incidents).entry(Arc::clone(notifier)).or_default();
+            groups.insert(Arc::clone(group), incident);
+        } else if is_resolved && existing.is_some() {
+            let groups = Arc::make_mut(&mut self.incidents).get_mut(notifier);
+            groups.and_then(|groups| groups.remove(group));
+        }
+    }
+
+    /// Returns the incident to send a notification under: the one that a peer opened, if any, or else a new
+    /// one.
+    fn choose_incident(&mut self, notifier: &Arc<str>, notification: &Notification) -> Arc<str> {
+        let group = &notification.group.name;
+        let existing = self.incidents.get(notifier).and_then(|groups| groups.get(group)).cloned();
+        let incident = existing.unwrap_or_else(|| format!("fleet/{group}").into());
+        if notification.event == AlertEvent::Resolved {
+            self.track_incident(notifier, notification, Arc::clone(&incident));
+        }
+        incident
+    }
+}
+
+impl Fleet {
+    /// Returns how many servers take their turn before this one.
+    fn turn_index(&self) -> u32 {
+        let view = lock_ignore_poison(&self.view);
+        let earlier_voters = view.quorum.peers.iter().filter(|voter| voter.name < self.signer.name);
+        u32::try_from(earlier_voters.count()).unwrap_or(u32::MAX)
+    }
+
+    /// Returns the delivery reports of current and legacy peers. A silent peer's report remains valid for
+    /// [`NOTICE_RETENTION`].
+    fn peer_delivery_reports(&self, now: Instant) -> (PeerNotificationIndex, LegacyDeliveries) {
+        let (mut reports, mut legacy) = (Vec::new(), LegacyDeliveries::default());
+        let view = lock_ignore_poison(&self.view);
+        let is_recently_seen = |member: &FleetMember| {
+            member
+                .last_seen
+                .is_some_and(|last_seen| now.saturating_duration_since(last_seen) < NOTICE_RETENTION)
+        };
+        for (name, member) in view.members.iter().filter(|(_, member)| is_recently_seen(member)) {
+            match member.state.delivery_progress.clone() {
+                Some(delivered) => {
+                    let notices = member.state.notifications.values().cloned().collect();
+                    reports.push(PeerNotificationLog {
+                        server: Arc::clone(name),
+                        progress: delivered,
+                        records: notices,
+                    });
+                }
+                None => legacy.add_member(member),
+            }
+        }
+        drop(view);
+        (PeerNotificationIndex::new(reports), legacy)
+    }
+
+    /// Returns whether any reachable peer runs the previous release.
+    fn has_legacy_peer(&self) -> bool {
+        let (view, now) = (lock_ignore_poison(&self.view), Instant::now());
+        view.members
+            .iter()
+            .any(|(_, member)| member.is_alive(now) && member.state.delivery_progress.is_none())
+    }
+}

@@ -1,0 +1,177 @@
+//! Tracks whether this server has joined its fleet, and if not, why.
+//!
+//! A server that cannot join runs standalone. Operators need to see that in status and alerts, so the fault
+//! persists until the server joins.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::Fleet;
+use crate::base::lock::lock_ignore_poison;
+use crate::insight::alert::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
+use crate::insight::alert::message::format_rfc3339;
+use crate::io::clock::unix_now;
+
+/// A handle to the fleet, set once this server has credentials. It stays empty without `[fleet]`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FleetHandle {
+    fleet: Arc<OnceLock<Arc<Fleet>>>,
+    pub(super) faults: Arc<FleetFaults>,
+}
+
+/// A problem with this server's fleet membership, most severe first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum FleetFault {
+    /// This server has not joined its fleet.
+    NotJoined,
+    /// Peers cannot connect to this server.
+    NotListening,
+    /// This server cannot use its renewed certificate.
+    UnusableCertificate,
+}
+
+/// The currently active fleet faults.
+#[derive(Debug, Default)]
+pub(super) struct FleetFaults(Mutex<BTreeMap<FleetFault, FleetFaultDetail>>);
+
+#[derive(Clone, Debug)]
+struct FleetFaultDetail {
+    server: Arc<str>,
+    since: Duration,
+    reason: String,
+}
+
+impl FleetFaults {
+    /// Marks a fault as active until it is cleared. Logs it, unless it is already active for the same reason.
+    pub(super) fn raise(&self, fault: FleetFault, server: &Arc<str>, reason: &str) {
+        let mut active = lock_ignore_poison(&self.0);
+        let last = active.get(&fault);
+        if last.is_some_and(|last| last.reason == reason) {
+            return;
+        }
+        let since = last.map_or_else(unix_now, |last| last.since);
+        let detail = FleetFaultDetail { server: Arc::clone(server), since, reason: reason.to_owned() };
+        tracing::error!(target: "steerdns::server::fleet::outside", "{}", detail.format_message(fault));
+        active.insert(fault, detail);
+    }
+
+    /// Clears a fault, and logs the recovery if it was active.
+    pub(super) fn clear(&self, fault: FleetFault) {
+        if lock_ignore_poison(&self.0).remove(&fault).is_some() {
+            tracing::info!(target: "steerdns::server::fleet::outside", "this server is in its fleet as it should be");
+        }
+    }
+
+    fn not_joined(&self) -> Option<FleetFaultDetail> {
+        lock_ignore_poison(&self.0).get(&FleetFault::NotJoined).cloned()
+    }
+}
+
+impl FleetFaultDetail {
+    /// Formats the log and alert message for `fault`.
+    fn format_message(&self, fault: FleetFault) -> String {
+        let (server, reason) = (&self.server, &self.reason);
+        match fault {
+            FleetFault::NotJoined => {
+                format!("nameserver {server} is outside its fleet, and serves alone: {reason}")
+            }
+            FleetFault::NotListening => {
+                format!("the other nameservers of the fleet cannot connect to {server}: {reason}")
+            }
+            FleetFault::UnusableCertificate => {
+                format!("the renewed certificate of nameserver {server} in its fleet is unusable: {reason}")
+            }
+        }
+    }
+}
+
+impl FleetHandle {
+    /// Returns the fleet if this server has joined it.
+    pub(in crate::server) fn get(&self) -> Option<&Arc<Fleet>> {
+        self.fleet.get()
+    }
+
+    /// Stores the joined fleet, and clears the not-joined fault.
+    pub(super) fn set_joined(&self, fleet: Arc<Fleet>) {
+        let _ = self.fleet.set(fleet);
+        self.faults.clear(FleetFault::NotJoined);
+    }
+
+    /// Returns why this server has not joined its fleet, or `None` if there is no such fault.
+    pub(in crate::server) fn join_error(&self) -> Option<String> {
+        self.faults.not_joined().map(|detail| detail.reason)
+    }
+
+    /// Returns the fleet's part of `/status`, which is null without `[fleet]`.
+    pub(in crate::server) fn status_json(&self) -> Value {
+        let mut json = self.get().map_or(Value::Null, |fleet| fleet.status_json());
+        if let Some(FleetFaultDetail { server, since, reason }) = self.faults.not_joined() {
+            if json.is_null() {
+                json = json!({ "server": &*server, "differ": [], "servers": [] });
+            }
+            (json["alone"], json["outside"]) = (true.into(), reason.into());
+            json["outside_since"] = format_rfc3339(since).into();
+        }
+        json
+    }
+
+    /// Returns the alert conditions for this server's fleet faults and for the fleet itself. `unix_time` is
+    /// the current time.
+    pub(in crate::server) fn alert_conditions(&self, unix_time: Duration) -> Vec<AlertCondition> {
+        let mut conditions: Vec<AlertCondition> = Vec::new();
+        for (fault, detail) in &*lock_ignore_poison(&self.faults.0) {
+            let kind = match fault {
+                FleetFault::NotJoined | FleetFault::NotListening => AlertKind::NameserverAlone,
+                FleetFault::UnusableCertificate => AlertKind::FleetCertificate,
+            };
+            conditions.push(AlertCondition {
+                identity: AlertKey {
+                    kind,
+                    labels: vec![(AlertLabel::Nameserver, Arc::clone(&detail.server))],
+                },
+                summary: sanitize_line(&detail.format_message(*fault)),
+                since: detail.since,
+                place: None,
+                is_inhibited: false,
+            });
+        }
+        conditions.extend(self.get().iter().flat_map(|fleet| fleet.alert_conditions(unix_time)));
+        // Of two conditions with the same key, the first is more informative.
+        let mut seen = Vec::new();
+        conditions.retain(|condition| {
+            let is_new = !seen.contains(&condition.identity);
+            seen.push(condition.identity.clone());
+            is_new
+        });
+        conditions
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn join_failure_is_reported_until_the_server_joins() {
+        let handle = FleetHandle::default();
+        assert_eq!((handle.status_json(), handle.join_error()), (Value::Null, None), "without `[fleet]`");
+        handle.faults.raise(FleetFault::NotListening, &"ns2".into(), "address in use");
+        handle.faults.raise(FleetFault::NotJoined, &"ns2".into(), "it has no certificate");
+        assert_eq!(handle.status_json()["outside"], "it has no certificate");
+        let summaries = |handle: &FleetHandle| {
+            let conditions = handle.alert_conditions(Duration::from_secs(1));
+            conditions.into_iter().map(|condition| condition.summary).collect::<Vec<_>>()
+        };
+        let outside = "nameserver ns2 is outside its fleet, and serves alone: it has no certificate";
+        assert_eq!(summaries(&handle), [outside]);
+        handle.faults.clear(FleetFault::NotJoined);
+        assert_eq!(
+            summaries(&handle),
+            ["the other nameservers of the fleet cannot connect to ns2: address in use"]
+        );
+        assert_eq!((handle.status_json(), handle.join_error()), (Value::Null, None));
+    }
+}

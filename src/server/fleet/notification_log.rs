@@ -1,0 +1,204 @@
+//! Tracks the notifications that this server sends, and publishes notices about them to its peers.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::legacy_notifications::{self, LegacyDeliveries};
+use crate::insight::alert::notification::{AlertEvent, Notification};
+use crate::io::clock::{duration_to_millis, unix_now};
+use crate::io::fleet::notification_log::{
+    DELIVERY_PROGRESS_KEY, DeliveryProgress, NOTIFICATION_KEY_PREFIX, NotificationRecord, PeerDeliveryStatus,
+    PeerNotificationIndex,
+};
+use crate::server::alerts::notifiers::NotifierSet;
+
+/// How long a notification is remembered. One for firing alerts is remembered at least until they resolve.
+pub(super) const NOTICE_RETENTION: Duration = Duration::from_secs(120);
+/// The maximum number of notices; the oldest are dropped beyond it. It exceeds the number of notifications
+/// when all clusters fail and recover.
+const MAX_NOTICES: u64 = 4096;
+
+/// The notifications that are still queued, by notifier name.
+type QueuedNotifications = BTreeMap<Arc<str>, Vec<Arc<Notification>>>;
+
+/// The notifications that this server is sending or has sent.
+pub(super) struct NotificationLog {
+    entries: VecDeque<SentNotification>,
+    delivered: DeliveryProgress,
+    /// Gossip values that have not been published yet.
+    unpublished: BTreeMap<String, String>,
+}
+
+/// A notification that this server is sending or has sent.
+pub(super) struct SentNotification {
+    queued_at: Instant,
+    notice: NotificationRecord,
+    pub(super) notification: Arc<Notification>,
+    /// The names and IDs of the notifiers that deliver the notification.
+    pub(super) notifiers: Vec<(Arc<str>, u32)>,
+    /// The notification's alerts that have since resolved.
+    resolved: BTreeSet<u64>,
+    /// Whether any notifier has yet to deliver the notification.
+    pub(super) is_in_flight: bool,
+}
+
+/// Returns the gossip key for notice `number`. Keys are reused cyclically.
+fn notice_key(number: u64) -> String {
+    format!("{NOTIFICATION_KEY_PREFIX}{}", number % MAX_NOTICES)
+}
+
+fn to_json(value: &impl serde::Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
+}
+
+impl NotificationLog {
+    pub(super) fn new() -> NotificationLog {
+        let first_number = duration_to_millis(unix_now());
+        let delivered = DeliveryProgress { from: first_number, next: first_number, waiting: BTreeMap::new() };
+        let unpublished = BTreeMap::from([(DELIVERY_PROGRESS_KEY.to_owned(), to_json(&delivered))]);
+        NotificationLog { entries: VecDeque::new(), delivered, unpublished }
+    }
+
+    /// Records a notification that has just been queued with `notifiers`.
+    pub(super) fn record_sent(
+        &mut self,
+        notification: Arc<Notification>,
+        alerts: &[u64],
+        notifiers: Vec<(Arc<str>, u32)>,
+        now: Instant,
+    ) {
+        let number = self.delivered.next;
+        self.delivered.next += 1;
+        self.entries.retain(|entry| entry.notice.number + MAX_NOTICES > number);
+        let notice = NotificationRecord {
+            number,
+            event: notification.event,
+            incident: notification.incident.clone().unwrap_or_default(),
+            to: notifiers.iter().map(|(_, number)| *number).collect(),
+            alerts: alerts.to_vec(),
+        };
+        self.unpublished.insert(notice_key(number), to_json(&notice));
+        let resolved = BTreeSet::new();
+        self.entries.push_back(SentNotification {
+            queued_at: now,
+            notice,
+            notification,
+            notifiers,
+            resolved,
+            is_in_flight: true,
+        });
+    }
+
+    /// Records that these alerts have resolved.
+    pub(super) fn mark_resolved(&mut self, ended: &HashSet<u64>) {
+        for SentNotification { notice, resolved, .. } in self.entries.iter_mut().filter(|_| !ended.is_empty())
+        {
+            if notice.event == AlertEvent::Fired {
+                resolved.extend(notice.alerts.iter().filter(|alert| ended.contains(alert)));
+            }
+        }
+    }
+
+    pub(super) fn has_in_flight(&self) -> bool {
+        self.entries.iter().any(|entry| entry.is_in_flight)
+    }
+
+    /// Cancels the notifications that this server's notifiers could not deliver, once a peer has delivered
+    /// them.
+    pub(super) fn cancel_duplicates(
+        &self,
+        reports: &PeerNotificationIndex,
+        legacy: &LegacyDeliveries,
+        dispatcher: &NotifierSet,
+    ) {
+        for SentNotification { notice, notification, notifiers, .. } in
+            self.entries.iter().filter(|entry| entry.is_in_flight)
+        {
+            for (name, id) in notifiers {
+                let is_delivered = || {
+                    matches!(
+                        reports.delivery_status(*id, notification, &notice.alerts),
+                        PeerDeliveryStatus::Delivered(_)
+                    )
+                };
+                if legacy.find_incident(name, notification).is_some() || is_delivered() {
+                    dispatcher.cancel_pending(name, notification);
+                }
+            }
+        }
+    }
+
+    /// Returns the gossip values that have changed since the last call.
+    pub(super) fn take_gossip_updates(
+        &mut self,
+        undelivered: &QueuedNotifications,
+        has_legacy_peer: bool,
+        now: Instant,
+    ) -> BTreeMap<String, String> {
+        let last = self.delivered.clone();
+        if self.has_in_flight() {
+            self.update_in_flight(undelivered);
+        }
+        self.prune(now);
+        if self.delivered != last || !self.unpublished.is_empty() {
+            self.unpublished.insert(DELIVERY_PROGRESS_KEY.to_owned(), to_json(&self.delivered));
+            if has_legacy_peer {
+                self.unpublished.extend(legacy_notifications::legacy_gossip_values(&self.entries, now));
+            }
+        }
+        std::mem::take(&mut self.unpublished)
+    }
+
+    /// Records which notifications the notifiers have yet to deliver.
+    fn update_in_flight(&mut self, undelivered: &QueuedNotifications) {
+        let in_flight = self.entries.iter_mut().filter(|entry| entry.is_in_flight);
+        let mut by_pointer: HashMap<_, _> =
+            in_flight.map(|entry| (Arc::as_ptr(&entry.notification), entry)).collect();
+        by_pointer.values_mut().for_each(|entry| entry.is_in_flight = false);
+        self.delivered.waiting.clear();
+        for (name, queued) in undelivered {
+            for notification in queued {
+                let Some(entry) = by_pointer.get_mut(&Arc::as_ptr(notification)) else { continue };
+                entry.is_in_flight = true;
+                let number = entry.notice.number;
+                if let Some((_, notifier_id)) = entry.notifiers.iter().find(|(notifier, _)| notifier == name)
+                {
+                    self.delivered.waiting.entry(*notifier_id).or_insert(number);
+                }
+            }
+        }
+    }
+
+    /// Drops the notices that no peer needs anymore.
+    fn prune(&mut self, now: Instant) {
+        let unpublished = &mut self.unpublished;
+        self.entries.retain_mut(|SentNotification { queued_at, notice, resolved, is_in_flight, .. }| {
+            if *is_in_flight || now.saturating_duration_since(*queued_at) < NOTICE_RETENTION {
+                return true;
+            }
+            let count = notice.alerts.len();
+            notice.alerts.retain(|alert| notice.event == AlertEvent::Fired && !resolved.contains(alert));
+            let is_needed = !notice.alerts.is_empty();
+            if notice.alerts.len() < count {
+                unpublished.insert(
+                    notice_key(notice.number),
+                    if is_needed { to_json(notice) } else { String::new() },
+                );
+            }
+            is_needed
+        });
+    }
+}
+
+impl SentNotification {
+    /// Returns whether the notification was queued less than [`NOTICE_RETENTION`] ago.
+    pub(super) fn is_recent(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.queued_at) < NOTICE_RETENTION
+    }
+
+    /// Returns whether any alert in the notification may still be firing.
+    pub(super) fn is_firing(&self) -> bool {
+        self.notice.event == AlertEvent::Fired && self.resolved.len() < self.notice.alerts.len()
+    }
+}

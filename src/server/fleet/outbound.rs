@@ -1,0 +1,343 @@
+//! Propagates operator commands issued on this server to its peers, and reports which peers have received
+//! them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::{Fleet, POLL_INTERVAL, records};
+use crate::base::lock::lock_ignore_poison;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::acme_challenge::ChallengeToken;
+use crate::files::text::wording::format_list;
+use crate::health::overrides::{ClearScope, FleetStamp, OverrideChange};
+use crate::insight::alert::git_sync::CommitPin;
+use crate::io::clock::{duration_to_millis, unix_now};
+use crate::io::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
+use crate::io::fleet::credentials::Base64Bytes;
+use crate::io::fleet::gossip::GossipPriority;
+use crate::io::fleet::members::FleetMember;
+use crate::io::state::{self, FLEET_COMMANDS_FILE};
+
+/// The gossip key prefix for operator commands.
+pub(super) const COMMAND_PREFIX: &str = "word/";
+/// A command newer than this is sent [directly](GossipPriority::Immediate) to the peers.
+const DIRECT_SEND_MAX_AGE: Duration = Duration::from_secs(60);
+/// How long an operator waits for a command to reach the peers.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns whether `member` has republished this exact command.
+pub(super) fn has_command(member: &FleetMember, signed: &SignedCommand) -> bool {
+    member.raw_value(&format!("{COMMAND_PREFIX}{}", signed.envelope.subject)) == Some(&signed.wire_json)
+}
+
+/// The exclusive right to issue commands. No other command is issued or applied while it is held.
+pub(in crate::server) struct CommandGuard<'f> {
+    fleet: &'f Fleet,
+    _guard: tokio::sync::MutexGuard<'f, ()>,
+}
+
+impl Fleet {
+    /// Waits for the exclusive right to issue commands.
+    pub(in crate::server) async fn lock_commands(&self) -> CommandGuard<'_> {
+        CommandGuard { fleet: self, _guard: self.command_lock.lock().await }
+    }
+
+    /// Removes a server from the fleet. Returns a message that describes the effect and says which servers
+    /// have the change.
+    ///
+    /// # Errors
+    /// No peer has this name, or its certificate is unknown.
+    pub(in crate::server) async fn remove_member(
+        &self,
+        server: &str,
+        who: &str,
+        reason: &str,
+    ) -> Result<String, String> {
+        if *server == *self.signer.name {
+            return Err(format!("`{server}` is this server: remove it at another one"));
+        }
+        let guard = self.lock_commands().await;
+        let (name, key) = {
+            // Two statements, so that the first lock is released before the second is taken. Other code takes
+            // them in the opposite order.
+            let credentials = Arc::clone(&lock_ignore_poison(&self.credentials));
+            let view = lock_ignore_poison(&self.view);
+            let names: Vec<_> = view.members.iter().map(|(name, _)| name).collect();
+            let found = view.members.iter().find(|(name, _)| ***name == *server);
+            let (name, member) = found.ok_or_else(|| match names.len() {
+                0 => "this server knows no other one of its fleet".to_owned(),
+                _ => format!(
+                    "no server of the fleet is called `{server}`, only {}",
+                    format_list(&names, "and")
+                ),
+            })?;
+            let key = credentials.extract_public_key(member.certificate());
+            (
+                Arc::clone(name),
+                key.ok_or_else(|| format!("`{server}` was never heard: its certificate is unknown here"))?,
+            )
+        };
+        self.revoke_member(&name, &key);
+        let subject = guard
+            .issue_command(
+                FleetCommand::Removed { server: name, key },
+                self.next_command_clock(),
+                who,
+                reason,
+            )
+            .await;
+        drop(guard);
+        let propagation = self.report_propagation(&[subject]).await;
+        Ok(format!(
+            "{server} is removed from the fleet, which refuses its certificate from now on\n{propagation}"
+        ))
+    }
+
+    /// Publishes a command that this server has applied.
+    pub(super) fn publish_command(&self, signed: &SignedCommand) {
+        let key = format!("{COMMAND_PREFIX}{}", signed.envelope.subject);
+        // A new member learns thousands of commands at once. Those can go by ordinary gossip.
+        let is_recent = duration_to_millis(unix_now()).abs_diff(signed.envelope.at_ms)
+            <= duration_to_millis(DIRECT_SEND_MAX_AGE);
+        self.publish(
+            &key,
+            &signed.wire_json,
+            if is_recent { GossipPriority::Immediate } else { GossipPriority::High },
+        );
+    }
+
+    /// Queues a write of all commands to the state directory.
+    pub(super) fn persist_commands(&self) {
+        let commands = self.sealed_commands();
+        self.persist_file(FLEET_COMMANDS_FILE, move |state| state::write_fleet_commands(state, &commands));
+    }
+
+    /// Prunes the command log, and returns the remaining commands in their signed form.
+    fn sealed_commands(&self) -> Vec<Arc<str>> {
+        let mut view = lock_ignore_poison(&self.view);
+        view.commands.prune_ended(unix_now());
+        view.commands.commands().map(|signed| Arc::clone(&signed.wire_json)).collect()
+    }
+
+    /// Waits up to `timeout` until all reachable peers have the commands for `subjects`. Returns the peers
+    /// that still lack one.
+    async fn wait_for_propagation(&self, subjects: &[String], timeout: Duration) -> Vec<Arc<str>> {
+        let (mut gossip_received, deadline) =
+            (self.gossip_received.subscribe(), tokio::time::Instant::now() + timeout);
+        loop {
+            let (lagging, now) = (self.lagging_peers(subjects), tokio::time::Instant::now());
+            if lagging.is_empty() || now >= deadline {
+                return lagging;
+            }
+            // A server that has just failed also lags until its silence is detected, and no gossip signals
+            // that.
+            let _ =
+                tokio::time::timeout_at(deadline.min(now + POLL_INTERVAL), gossip_received.changed()).await;
+        }
+    }
+
+    /// Returns the reachable peers that do not have all the commands for `subjects`.
+    fn lagging_peers(&self, subjects: &[String]) -> Vec<Arc<str>> {
+        let (is_reachable, view) = (self.reachability_check(), lock_ignore_poison(&self.view));
+        let commands: Vec<&SignedCommand> =
+            subjects.iter().filter_map(|subject| view.commands.command_for(subject)).collect();
+        let has_all = |member: &FleetMember| commands.iter().all(|signed| has_command(member, signed));
+        let lagging =
+            view.members.iter().filter(|(name, member)| is_reachable(name, member) && !has_all(member));
+        lagging.map(|(name, _)| Arc::clone(name)).collect()
+    }
+
+    /// Waits for the commands for `subjects` to propagate, and returns a line that says which servers have
+    /// them.
+    async fn report_propagation(&self, subjects: &[String]) -> String {
+        let mut lagging = self.wait_for_propagation(subjects, PROPAGATION_TIMEOUT).await;
+        let (is_reachable, view) = (self.reachability_check(), lock_ignore_poison(&self.view));
+        let unreachable = view.members.iter().filter(|(name, member)| !is_reachable(name, member));
+        let unreachable: Vec<&Arc<str>> = unreachable.map(|(name, _)| name).collect();
+        // A peer may have become unreachable in the meantime.
+        lagging.retain(|name| !unreachable.contains(&name));
+        let count = view.members.iter().count() + 1;
+        let mut message = match count - unreachable.len() - lagging.len() {
+            all if all == count => format!("all {count} nameservers of the fleet have it"),
+            some => format!("{some} of {count} nameservers of the fleet have it"),
+        };
+        if !lagging.is_empty() {
+            message += &format!("; {} not yet", format_list(&lagging, "and"));
+        }
+        if !unreachable.is_empty() {
+            message +=
+                &format!("; {} cannot be reached, and will get it then", format_list(&unreachable, "and"));
+        }
+        message
+    }
+}
+
+impl CommandGuard<'_> {
+    /// Returns the stamp for the next override.
+    pub(in crate::server) fn next_stamp(&self) -> FleetStamp {
+        FleetStamp { clock: self.fleet.next_command_clock(), author: Arc::clone(&self.fleet.signer.name) }
+    }
+
+    /// Propagates an override change that is already in effect here. Returns a line that says which servers
+    /// have it, or `None` if the change is local.
+    pub(in crate::server) async fn propagate_override(
+        self,
+        change: &OverrideChange,
+        who: &str,
+        reason: &str,
+    ) -> Option<String> {
+        let mut subjects = Vec::new();
+        match change {
+            OverrideChange::Set(live_override) => {
+                let (target, verdict) =
+                    (live_override.target.to_string(), live_override.kind.keyword().into());
+                let remaining_ms = |from: Instant| {
+                    live_override.until.map(|until| duration_to_millis(until.saturating_duration_since(from)))
+                };
+                let command = match live_override.scheduled_start {
+                    Some(start) => {
+                        let (from_ms, length_ms) = (start.unix_ms, remaining_ms(start.instant));
+                        let until_ms = length_ms.map(|length_ms| from_ms.saturating_add(length_ms));
+                        FleetCommand::Scheduled { target, verdict, from_ms, until_ms }
+                    }
+                    None => {
+                        let until_ms = remaining_ms(Instant::now())
+                            .map(|left_ms| duration_to_millis(unix_now()) + left_ms);
+                        FleetCommand::Override { target, verdict, until_ms }
+                    }
+                };
+                subjects.push(
+                    self.issue_command(command, live_override.stamp.as_ref()?.clock, who, reason).await,
+                );
+            }
+            OverrideChange::Clear(_, ClearScope::Local) => return None,
+            OverrideChange::Clear(target, _) => {
+                for command in self.clear_commands(&target.to_string()) {
+                    subjects.push(
+                        self.issue_command(command, self.fleet.next_command_clock(), who, reason).await,
+                    );
+                }
+            }
+        }
+        let fleet = self.fleet;
+        drop(self);
+        Some(fleet.report_propagation(&subjects).await)
+    }
+
+    /// Returns the commands that clear `target`: one for its immediate override, and one for each scheduled
+    /// override.
+    fn clear_commands(&self, target: &str) -> Vec<FleetCommand> {
+        let (view, now_ms, clear) =
+            (lock_ignore_poison(&self.fleet.view), duration_to_millis(unix_now()), || "clear".to_owned());
+        let scheduled = view.commands.commands().filter_map(|signed| match &signed.envelope.command {
+            FleetCommand::Scheduled { target: scheduled_target, verdict, from_ms, until_ms }
+                if scheduled_target == target
+                    && verdict != "clear"
+                    && until_ms.is_none_or(|until| until > now_ms) =>
+            {
+                let (target, verdict, from_ms) = (scheduled_target.clone(), clear(), *from_ms);
+                Some(FleetCommand::Scheduled { target, verdict, from_ms, until_ms: None })
+            }
+            _ => None,
+        });
+        let immediate =
+            FleetCommand::Override { target: target.to_owned(), verdict: clear(), until_ms: None };
+        [immediate].into_iter().chain(scheduled).collect()
+    }
+
+    /// Gossips the records at these ACME challenge names, for servers that record replication does not reach.
+    /// Returns the reachable peers that lack the change, since a CA might query one of them.
+    pub(super) async fn propagate_challenges(self, owners: &BTreeSet<&Name>, who: &str) -> Vec<Arc<str>> {
+        let mut subjects = Vec::new();
+        for owner in owners {
+            let (name, now, unix_time) = (owner.to_string(), Instant::now(), unix_now());
+            let current = self.fleet.shared.snapshot_cell.load().acme_challenges.tokens_for(owner).to_vec();
+            let challenge_command = |rdata, until_ms, unless_removed_ms, client| {
+                let name = name.clone();
+                FleetCommand::AcmeChallenge { name, rdata, until_ms, unless_removed_ms, client }
+            };
+            let changed: Vec<FleetCommand> = {
+                let view = lock_ignore_poison(&self.fleet.view);
+                // The records already published for this name, each with its expiry.
+                let published =
+                    view.commands.commands().filter_map(|signed| match &signed.envelope.command {
+                        FleetCommand::AcmeChallenge { name: published_name, rdata, until_ms, .. }
+                            if *published_name == name =>
+                        {
+                            Some((rdata, *until_ms))
+                        }
+                        _ => None,
+                    });
+                let mut published: BTreeMap<&Base64Bytes, Option<u64>> = published.collect();
+                let mut changed = Vec::new();
+                for ChallengeToken { rdata, expires_at: until, client } in current {
+                    let rdata = Base64Bytes(rdata.to_vec());
+                    let until_ms = duration_to_millis(unix_time + until.saturating_duration_since(now));
+                    // The expiry is recomputed each time, and may vary slightly.
+                    if published.remove(&rdata).flatten().is_none_or(|last| last.abs_diff(until_ms) > 1000) {
+                        changed.push(challenge_command(rdata, Some(until_ms), None, client));
+                    }
+                }
+                let removed = published.into_iter().filter(|(_, until_ms)| until_ms.is_some());
+                changed.extend(
+                    removed.map(|(rdata, until_ms)| challenge_command(rdata.clone(), None, until_ms, None)),
+                );
+                changed
+            };
+            for command in changed {
+                subjects.push(self.issue_command(command, self.fleet.next_command_clock(), who, "").await);
+            }
+        }
+        let fleet = self.fleet;
+        drop(self);
+        fleet.wait_for_propagation(&subjects, records::REPLICATION_TIMEOUT).await
+    }
+
+    /// Propagates the commit that is pinned here, or that none is. Returns a line that says which servers
+    /// have the change.
+    pub(in crate::server) async fn propagate_rollback(
+        self,
+        pin: Option<&CommitPin>,
+        who: &str,
+        reason: &str,
+    ) -> String {
+        let command = FleetCommand::Commit { pin: pin.map(|pin| pin.id.to_string()) };
+        let subject = self.issue_command(command, self.fleet.next_command_clock(), who, reason).await;
+        let fleet = self.fleet;
+        drop(self);
+        fleet.report_propagation(&[subject]).await
+    }
+
+    /// Signs, persists and publishes a command. Returns its subject.
+    async fn issue_command(&self, command: FleetCommand, clock: u64, who: &str, reason: &str) -> String {
+        let fleet = self.fleet;
+        let subject = command.subject();
+        let seen_clocks = lock_ignore_poison(&fleet.view)
+            .commands
+            .command_for(&subject)
+            .map(|signed| signed.envelope.seen_clocks_for_successor())
+            .unwrap_or_default();
+        let envelope = CommandEnvelope {
+            subject: subject.clone(),
+            clock,
+            author: Arc::clone(&fleet.signer.name),
+            seen_clocks,
+            at_ms: duration_to_millis(unix_now()),
+            who: who.into(),
+            why: reason.into(),
+            command,
+        };
+        let signed =
+            SignedCommand::sign(envelope, &lock_ignore_poison(&fleet.credentials).clone(), &fleet.signer);
+        let _ = lock_ignore_poison(&fleet.view).commands.merge_command(signed.clone());
+        let (state, commands, state_writer) =
+            (fleet.shared.state_dir.clone(), fleet.sealed_commands(), Arc::clone(&fleet.shared.state_writer));
+        let write = move || state::write_fleet_commands(&state, &commands).map_err(|error| error.to_string());
+        // If the write fails, the state writer reports it, and the peers still receive the command.
+        let _ = tokio::task::spawn_blocking(move || state_writer.write_blocking(FLEET_COMMANDS_FILE, write))
+            .await;
+        fleet.publish_command(&signed);
+        subject
+    }
+}

@@ -1,0 +1,120 @@
+//! Records the outcome of each notification delivery in the history.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use super::HistoryWriter;
+use crate::base::lock::lock_ignore_poison;
+use crate::insight::alert::condition::{AlertKey, sanitize_line};
+use crate::insight::alert::notification::{Alert, AlertEvent, Notification};
+use crate::insight::history::entry::{AlertRecord, DeliveryOutcome, DeliveryRecord, HistoryEvent};
+use crate::io::clock::duration_to_millis;
+use crate::io::notifier::{DeliveryCallback, DeliveryError, DeliveryPayload, NotifyDestination};
+
+/// Returns the callback that `notifier` calls after each delivery attempt.
+///
+/// Only the first of consecutive failures is recorded. For the alert lists that Alertmanager receives
+/// repeatedly, only changes are recorded.
+pub(in crate::server) fn delivery_callback(
+    history: &Arc<HistoryWriter>,
+    notifier: &NotifyDestination,
+) -> DeliveryCallback {
+    let (history, receiver, tracker) =
+        (Arc::clone(history), notifier.name(), Mutex::<DeliveryTracker>::default());
+    Arc::new(move |attempt: DeliveryPayload<'_>, outcome: &Result<(), DeliveryError>| {
+        let mut tracker = lock_ignore_poison(&tracker);
+        let (delivery_outcome, reason) = match outcome {
+            Ok(()) => (DeliveryOutcome::Delivered, None),
+            Err(failure @ DeliveryError::Permanent(_)) => {
+                (DeliveryOutcome::Refused, Some(sanitize_line(&failure.to_string())))
+            }
+            Err(failure) => (DeliveryOutcome::Failed, Some(sanitize_line(&failure.to_string()))),
+        };
+        let entries = match attempt {
+            DeliveryPayload::Notification(notification) => vec![summarize_notification(notification)],
+            DeliveryPayload::AlertList(alerts) => tracker.diff_alert_list(alerts, outcome.is_ok()),
+        };
+        let is_retry = matches!(attempt, DeliveryPayload::AlertList(_)) && outcome.is_err()
+            || delivery_outcome == DeliveryOutcome::Failed;
+        if entries.is_empty() || std::mem::replace(&mut tracker.is_failing, is_retry) && is_retry {
+            return;
+        }
+        history.record_all(entries.into_iter().map(|(alerted, since_ms)| {
+            let delivery = DeliveryRecord {
+                receiver: receiver.to_string(),
+                about: alerted,
+                since_ms,
+                outcome: delivery_outcome,
+                why: reason.clone(),
+            };
+            HistoryEvent::Notification(delivery.into())
+        }));
+    })
+}
+
+/// Records that a notification was dropped because the receiver's queue was full.
+pub(in crate::server) fn record_dropped(
+    history: &HistoryWriter,
+    receiver: &str,
+    notification: &Notification,
+) {
+    let (alerted, since_ms) = summarize_notification(notification);
+    let delivery = DeliveryRecord {
+        receiver: receiver.into(),
+        about: alerted,
+        since_ms,
+        outcome: DeliveryOutcome::Dropped,
+        why: None,
+    };
+    history.record(HistoryEvent::Notification(delivery.into()));
+}
+
+/// Returns a notification's summary for the history, and when its condition started in Unix milliseconds.
+fn summarize_notification(notification: &Notification) -> (AlertRecord, u64) {
+    let (alert, summary) = (notification.kind.name().into(), sanitize_line(&notification.summary));
+    (AlertRecord { alert, event: notification.event, summary }, duration_to_millis(notification.since))
+}
+
+/// What has already been recorded for one receiver.
+#[derive(Default)]
+struct DeliveryTracker {
+    /// Whether the last attempt failed and will be retried.
+    is_failing: bool,
+    /// The last list that Alertmanager accepted: each alert, and whether it was resolved.
+    accepted_list: BTreeSet<(AlertKey, bool)>,
+}
+
+impl DeliveryTracker {
+    /// Returns what is new in `alerts` since the last accepted list: one entry for alerts that fired, and one
+    /// for those that resolved. Stores the list if `is_accepted`.
+    fn diff_alert_list(
+        &mut self,
+        alerts: &[(Alert, Option<std::time::Duration>)],
+        is_accepted: bool,
+    ) -> Vec<(AlertRecord, u64)> {
+        let entries = [(AlertEvent::Fired, false), (AlertEvent::Resolved, true)].into_iter().filter_map(
+            |(event, is_resolved)| {
+                let matching =
+                    alerts.iter().filter(|(_, ended)| ended.is_some() == is_resolved).map(|(alert, _)| alert);
+                let new: Vec<&Alert> = matching
+                    .filter(|alert| !self.accepted_list.contains(&(alert.identity.clone(), is_resolved)))
+                    .collect();
+                let most_severe = new.iter().max_by_key(|alert| alert.identity.kind.severity())?;
+                let prefix = if is_resolved { "resolved: " } else { "" };
+                let more =
+                    if new.len() > 1 { format!(" (and {} more)", new.len() - 1) } else { String::new() };
+                let summary = sanitize_line(&format!("{prefix}{}{more}", most_severe.summary));
+                Some((
+                    AlertRecord { alert: most_severe.identity.kind.name().into(), event, summary },
+                    duration_to_millis(most_severe.since),
+                ))
+            },
+        );
+        let entries = entries.collect();
+        if is_accepted {
+            self.accepted_list =
+                alerts.iter().map(|(alert, ended)| (alert.identity.clone(), ended.is_some())).collect();
+        }
+        entries
+    }
+}

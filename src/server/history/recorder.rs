@@ -1,0 +1,213 @@
+//! A thread that compares each snapshot with the previous one, and records outages and traffic moves in the
+//! history.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Instant;
+
+use super::countries::MoveLocator;
+use super::{HistoryCounters, HistoryWriter};
+use crate::base::lock::lock_ignore_poison;
+use crate::files::server::ServerConfig;
+use crate::health::target::ProbeSpec;
+use crate::health::verdict::FailureTimeline;
+use crate::insight::history::entry::{CHECKPOINT_INTERVAL, HISTORY_HEARTBEAT_INTERVAL, HistoryEvent};
+use crate::insight::history::outages::OutageTracker;
+use crate::insight::history::period::ClockReading;
+use crate::insight::history::traffic_shifts::{TrafficShiftChange, TrafficShiftTracker};
+use crate::io::clock::{duration_to_millis, unix_now};
+use crate::io::state::MAX_HISTORY_BYTES;
+use crate::server::context::ServerContext;
+use crate::server::process::threads::{lower_thread_priority, spawn_named};
+use crate::serving::publisher::changes::StateChanges;
+use crate::serving::snapshot::Snapshot;
+
+/// The maximum number of queued snapshots, each of which keeps its changed pools in memory. Beyond that, a
+/// new snapshot replaces the last one queued.
+const MAX_QUEUED_SNAPSHOTS: usize = 256;
+/// The maximum number of failures queued with one snapshot. Beyond that, outages lack the time of their last
+/// successful probe.
+const MAX_QUEUED_FAILURES: usize = 100_000;
+/// Ongoing outages and moves are recorded again after this many bytes, so that they survive the deletion of
+/// older files.
+const CHECKPOINT_INTERVAL_BYTES: u64 = MAX_HISTORY_BYTES / 2;
+
+/// A handle that sends snapshots to the recorder thread.
+#[derive(Debug)]
+pub(in crate::server) struct RecorderHandle {
+    inbox: Arc<RecorderInbox>,
+    history: Arc<HistoryWriter>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+#[derive(Debug, Default)]
+struct RecorderInbox {
+    queue: Mutex<RecorderQueue>,
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct RecorderQueue {
+    updates: VecDeque<SnapshotUpdate>,
+    is_stopping: bool,
+}
+
+/// One snapshot from the publisher, with the failures that came with it.
+#[derive(Debug)]
+struct SnapshotUpdate {
+    snapshot: Arc<Snapshot>,
+    time: ClockReading,
+    failures: Vec<(Arc<ProbeSpec>, FailureTimeline)>,
+    /// When the first snapshot that this one replaced in the queue arrived.
+    skipped_since_ms: Option<u64>,
+}
+
+fn read_clocks() -> ClockReading {
+    ClockReading { instant: Instant::now(), unix_ms: duration_to_millis(unix_now()) }
+}
+
+impl RecorderHandle {
+    /// Starts writing the history, and starts the recorder thread with the current snapshot.
+    pub(in crate::server) fn start(
+        ServerContext { snapshot_cell, stats, history_writer: history, state_dir: state, .. }: &ServerContext,
+        server: &ServerConfig,
+    ) -> RecorderHandle {
+        history.start_writing(server, stats);
+        let inbox = Arc::<RecorderInbox>::default();
+        let recorder = HistoryRecorder {
+            history: Arc::clone(history),
+            locator: MoveLocator::start(history, stats, state.clone()),
+            outages: OutageTracker::default(),
+            moves: TrafficShiftTracker::default(),
+            last_heartbeat: Instant::now(),
+            last_checkpoint: (Instant::now(), HistoryCounters::default()),
+        };
+        let thread_inbox = Arc::clone(&inbox);
+        let thread = Mutex::new(Some(spawn_named("recording", move || recorder.run(&thread_inbox))));
+        let handle = RecorderHandle { inbox, history: Arc::clone(history), thread };
+        handle.queue_snapshot(Arc::clone(&snapshot_cell.load()), &StateChanges::default());
+        handle
+    }
+
+    /// Queues a newly published snapshot and its state changes. Never waits for the recorder thread.
+    pub(in crate::server) fn queue_snapshot(&self, snapshot: Arc<Snapshot>, changes: &StateChanges) {
+        let failures =
+            changes.verdicts.iter().filter_map(|change| Some((Arc::clone(&change.spec), change.failure?)));
+        let mut update = SnapshotUpdate {
+            snapshot,
+            time: read_clocks(),
+            failures: failures.collect(),
+            skipped_since_ms: None,
+        };
+        let mut queue = lock_ignore_poison(&self.inbox.queue);
+        let is_full = queue.updates.len() >= MAX_QUEUED_SNAPSHOTS;
+        if let Some(skipped) = is_full.then(|| queue.updates.pop_back()).flatten() {
+            let newer = std::mem::replace(&mut update.failures, skipped.failures);
+            let space = MAX_QUEUED_FAILURES.saturating_sub(update.failures.len());
+            update.failures.extend(newer.into_iter().take(space));
+            update.skipped_since_ms = skipped.skipped_since_ms.or(Some(skipped.time.unix_ms));
+        }
+        queue.updates.push_back(update);
+        self.inbox.changed.notify_one();
+    }
+
+    /// Records the queued snapshots, and closes the history of this run.
+    pub(in crate::server) fn shutdown(&self) {
+        lock_ignore_poison(&self.inbox.queue).is_stopping = true;
+        self.inbox.changed.notify_one();
+        let thread = lock_ignore_poison(&self.thread).take();
+        if let Some(thread) = thread {
+            let _ = thread.join();
+        }
+        self.history.shutdown();
+    }
+}
+
+/// The state of the recorder thread.
+struct HistoryRecorder {
+    history: Arc<HistoryWriter>,
+    locator: MoveLocator,
+    outages: OutageTracker,
+    moves: TrafficShiftTracker,
+    /// When [`HistoryEvent::Alive`] was last written.
+    last_heartbeat: Instant,
+    /// When ongoing outages and moves were last recorded, and the history's counters right after that.
+    last_checkpoint: (Instant, HistoryCounters),
+}
+
+impl HistoryRecorder {
+    fn run(mut self, inbox: &RecorderInbox) {
+        lower_thread_priority();
+        loop {
+            let next_heartbeat = self.last_heartbeat + HISTORY_HEARTBEAT_INTERVAL;
+            let timeout = self
+                .moves
+                .next_scan_at()
+                .map_or(next_heartbeat, |due| due.min(next_heartbeat))
+                .saturating_duration_since(Instant::now());
+            let is_idle = |queue: &mut RecorderQueue| queue.updates.is_empty() && !queue.is_stopping;
+            let waited = inbox.changed.wait_timeout_while(lock_ignore_poison(&inbox.queue), timeout, is_idle);
+            let (mut queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            let (update, is_stopping) = (queue.updates.pop_front(), queue.is_stopping);
+            drop(queue);
+            match update {
+                Some(update) => self.process_update(update),
+                None if is_stopping => return,
+                None => self.record_due_moves(read_clocks()),
+            }
+            self.write_periodic_entries(Instant::now());
+        }
+    }
+
+    /// Records the outages and moves that one snapshot starts, changes or ends.
+    fn process_update(
+        &mut self,
+        SnapshotUpdate { snapshot, time, failures, skipped_since_ms }: SnapshotUpdate,
+    ) {
+        self.history.record_all(skipped_since_ms.map(|since_ms| HistoryEvent::Skipped { since_ms }));
+        // Deferred moves belong to the previous snapshot.
+        self.record_due_moves(time);
+        self.moves.observe_snapshot(&snapshot, time);
+        self.outages.record_failures(failures, time.instant);
+        let outages = self.outages.observe_snapshot(&snapshot, self.moves.fail_open_pools(), time);
+        self.history.record_all(outages.into_iter().map(|outage| HistoryEvent::Outage(outage.into())));
+        self.record_due_moves(time);
+    }
+
+    /// Records the move changes that are due, and queues their country lookups.
+    fn record_due_moves(&mut self, now: ClockReading) {
+        for TrafficShiftChange { state, clients } in self.moves.poll_changes(now) {
+            self.history.record(HistoryEvent::Move(state.clone().into()));
+            if let Some(clients) = clients {
+                self.locator.queue_move(state, clients);
+            }
+        }
+    }
+
+    /// Records a heartbeat when one is due. Also records all ongoing outages and moves again if their earlier
+    /// entries are old or may have been lost.
+    fn write_periodic_entries(&mut self, now: Instant) {
+        if now >= self.last_heartbeat + HISTORY_HEARTBEAT_INTERVAL {
+            self.last_heartbeat = now;
+            self.history.record(HistoryEvent::Alive);
+        }
+        let ((checkpoint_at, before), counters) = (self.last_checkpoint, self.history.counters());
+        let has_lost = counters.gaps > before.gaps;
+        if !has_lost
+            && now < checkpoint_at + CHECKPOINT_INTERVAL
+            && counters.bytes < before.bytes + CHECKPOINT_INTERVAL_BYTES
+        {
+            return;
+        }
+        let outages =
+            self.outages.ongoing_outages().map(|outage| HistoryEvent::Outage(outage.clone().into()));
+        let moves = self.moves.ongoing_shifts().map(|state| HistoryEvent::Move(state.clone().into()));
+        self.history.record_all([HistoryEvent::Checkpoint].into_iter().chain(moves).chain(outages));
+        // If this checkpoint itself overflows the queue, the resulting gap must not trigger another one.
+        let overflowed = u64::from(lock_ignore_poison(&self.history.queue).dropped.is_some());
+        let counters = self.history.counters();
+        self.last_checkpoint = (now, HistoryCounters { gaps: counters.gaps + overflowed, ..counters });
+    }
+}

@@ -1,0 +1,298 @@
+//! Starts the DNS threads. If the initial load is slow, they serve static names before it finishes.
+//!
+//! ```text
+//! load exceeds EARLY_SERVE_DELAY -> EarlyServer: sockets, DNS threads, a plan without location data; steered queries wait
+//! load finishes                  -> `start` takes over the EarlyServer and publishes the first complete snapshot
+//! ```
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use tokio::sync::mpsc;
+
+use super::query_log::QueryTapSet;
+use super::slow_path;
+use super::{BoundListeners, random_u64};
+use crate::base::lock::lock_ignore_poison;
+use crate::files::server::ServerConfig;
+use crate::io::admin::control;
+use crate::io::load::load_without_geo_data;
+use crate::io::net::deferred::{SlowPathJob, slow_path_channel};
+use crate::io::net::handler::HandlerContext;
+use crate::io::net::panics;
+use crate::server::alerts::unix_now;
+use crate::server::process::threads::spawn_named;
+use crate::server::start::StartError;
+use crate::server::stats::ServerStats;
+use crate::serving::answer::respond::respond;
+use crate::serving::answer::worker::Worker;
+use crate::serving::plan::Plan;
+use crate::serving::snapshot::{Snapshot, SnapshotCell};
+
+/// A load that takes longer than this starts a [`EarlyServer`]. Most configurations load faster and do not
+/// need to be read twice.
+const EARLY_SERVE_DELAY: Duration = Duration::from_secs(1);
+
+/// The threads that answer queries, and the state they share with the server's tasks.
+#[derive(Debug)]
+pub(crate) struct DnsThreads {
+    pub(crate) addresses: Vec<SocketAddr>,
+    pub(crate) threads: Vec<JoinHandle<()>>,
+    /// Set to stop the threads.
+    pub(crate) stop: Arc<AtomicBool>,
+    /// Deferred queries, which [`slow_path::run_slow_path`] answers.
+    pub(crate) slow_path_queue: mpsc::Receiver<SlowPathJob>,
+    pub(crate) taps: QueryTapSet,
+    pub(crate) slow_path_worker: Worker,
+}
+
+impl DnsThreads {
+    /// Starts threads that answer queries on `listeners` from the current snapshot.
+    pub(crate) fn start(
+        listeners: BoundListeners,
+        config: &ServerConfig,
+        snapshot_cell: &Arc<SnapshotCell>,
+        stats: &ServerStats,
+    ) -> Result<DnsThreads, StartError> {
+        let (stop, mut taps) = (Arc::new(AtomicBool::new(false)), QueryTapSet::new(stats.auth_failures()));
+        let (slow_path, slow_path_queue) = slow_path_channel(slow_path::QUEUE_CAPACITY);
+        let (snapshot_cell, panics) = (Arc::clone(snapshot_cell), Arc::default());
+        let handler_context =
+            HandlerContext { snapshot_cell, respond, slow_path, panic_log: panics, stop: Arc::clone(&stop) };
+        let addresses = listeners.addresses.clone();
+        let threads = listeners.spawn_threads(config, &handler_context, stats, &mut taps)?;
+        let slow_path_worker = taps.attach_tap(Worker::new(1, random_u64()?))?;
+        Ok(DnsThreads { addresses, threads, stop, slow_path_queue, taps, slow_path_worker })
+    }
+}
+
+/// Bound sockets, with or without running DNS threads.
+pub(crate) enum ListenerState {
+    Serving(Box<DnsThreads>),
+    Bound(BoundListeners),
+}
+
+impl ListenerState {
+    /// Returns the socket addresses, including any ports that the OS chose.
+    pub(crate) fn addresses(&self) -> &[SocketAddr] {
+        match self {
+            ListenerState::Serving(dns_threads) => &dns_threads.addresses,
+            ListenerState::Bound(listeners) => &listeners.addresses,
+        }
+    }
+
+    /// Starts the DNS threads unless they are already running, and returns them.
+    pub(crate) fn ensure_serving(
+        self,
+        config: &ServerConfig,
+        snapshot_cell: &Arc<SnapshotCell>,
+        stats: &ServerStats,
+    ) -> Result<DnsThreads, StartError> {
+        match self {
+            ListenerState::Serving(dns_threads) => Ok(*dns_threads),
+            ListenerState::Bound(listeners) => DnsThreads::start(listeners, config, snapshot_cell, stats),
+        }
+    }
+}
+
+/// Serves static names until the full server takes over.
+#[derive(Debug)]
+pub struct EarlyServer {
+    config: ServerConfig,
+    pub(crate) snapshot_cell: Arc<SnapshotCell>,
+    pub(crate) stats: Arc<ServerStats>,
+    pub(crate) dns_threads: DnsThreads,
+}
+
+impl EarlyServer {
+    /// Binds the sockets and starts serving static names. Returns `None` if:
+    /// - Responses depend on the state directory (DNSSEC keys, dynamic records, or serials of zones that
+    ///   follow health).
+    /// - Another server is using the state directory, so this one will not start.
+    /// - The process must switch to another user first.
+    /// - A socket cannot be bound.
+    fn try_start(config: ServerConfig, mut plan: Plan) -> Option<EarlyServer> {
+        let needs_state_dir =
+            plan.served_zones.iter().any(|zone| zone.secondaries.follows_health || zone.dnssec.is_some())
+                || plan.accepts_updates();
+        if needs_state_dir || config.user.is_some() || control::is_server_reachable(&config.state) {
+            return None;
+        }
+        panics::install_panic_hook();
+        let stats = Arc::new(ServerStats::new(Instant::now()).with_start_time(unix_now()));
+        stats.register_plan(&mut plan);
+        let snapshot = Snapshot { is_warming_up: true, ..Snapshot::all_up(Arc::new(plan)) };
+        let snapshot_cell = Arc::new(SnapshotCell::new(snapshot));
+        // The full server will try to bind the same sockets and report the error.
+        let listeners = BoundListeners::bind(&config).ok()?;
+        let dns_threads = DnsThreads::start(listeners, &config, &snapshot_cell, &stats).ok()?;
+        let addresses: Vec<String> = dns_threads.addresses.iter().map(ToString::to_string).collect();
+        tracing::info!(target: "steerdns::server::front", "static names are answered on {} while the rest loads", addresses.join(", "));
+        Some(EarlyServer { config, snapshot_cell, stats, dns_threads })
+    }
+
+    /// Returns `self` if a server with `config` can reuse its sockets and threads. Otherwise stops the
+    /// threads and returns `None`.
+    pub(crate) fn reuse_or_stop(self, config: &ServerConfig) -> Option<EarlyServer> {
+        if self.config.changes_requiring_restart(config).is_empty() {
+            return Some(self);
+        }
+        self.dns_threads.stop.store(true, Ordering::Relaxed);
+        self.dns_threads.threads.into_iter().for_each(|thread| drop(thread.join()));
+        None
+    }
+}
+
+/// Starts a [`EarlyServer`] if the initial load is slow.
+#[derive(Debug)]
+pub struct EarlyServeTimer {
+    /// Dropped when the load finishes.
+    loading_tx: Sender<()>,
+    /// `Err` means that the load has finished and no early server may be started anymore.
+    early_server: Arc<Mutex<Result<Option<EarlyServer>, ()>>>,
+}
+
+impl EarlyServeTimer {
+    /// Starts the timer. Call this when loading of the steerdns.toml at `config_path` begins. If the load is
+    /// slow, a [`EarlyServer`] starts.
+    pub fn start(config_path: PathBuf) -> EarlyServeTimer {
+        let (loading_tx, load_done) = channel();
+        let early_server = Arc::new(Mutex::new(Ok(None)));
+        let slot = Arc::clone(&early_server);
+        drop(spawn_named("front", move || serve_early_if_slow(config_path, &load_done, &slot)));
+        EarlyServeTimer { loading_tx, early_server }
+    }
+
+    /// Stops the timer and returns the early server, if one was started. Call this when the load finishes.
+    pub fn finish(self) -> Option<EarlyServer> {
+        drop(self.loading_tx);
+        let mut early_server = lock_ignore_poison(&self.early_server);
+        std::mem::replace(&mut *early_server, Err(())).ok().flatten()
+    }
+}
+
+/// Waits for `load_done` to close. If that takes too long, starts an early server and stores it in `slot`.
+fn serve_early_if_slow(
+    config_path: PathBuf,
+    load_done: &Receiver<()>,
+    slot: &Mutex<Result<Option<EarlyServer>, ()>>,
+) {
+    if load_done.recv_timeout(EARLY_SERVE_DELAY) != Err(RecvTimeoutError::Timeout) {
+        return;
+    }
+    let Some((config, plan)) = load_without_geo_data(&config_path) else { return };
+    let mut slot = lock_ignore_poison(slot);
+    if slot.is_ok() {
+        *slot = Ok(EarlyServer::try_start(config, plan));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::net::UdpSocket;
+    use std::os::unix::net::UnixListener;
+    use std::path::Path;
+
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::io::load::ConfigLoader;
+    use crate::server::config::initial_config::InitialConfig;
+    use crate::server::start::{ConfigLoadFn, start_with_early_server};
+
+    const SERVER: &str = "listen = [\"127.0.0.1:0\"]\n";
+    const ZONE: &str = "@ SOA ns1 ops 1 1h 15m 1w 5m\n@ NS ns1\nns1 A 192.0.2.53\n";
+    const CLUSTERS: &str = "[check.port]\nkind = \"tcp\"\nport = 9\n[cluster.sin]\nplace = [1.35, 103.82]\ncheck = \"port\"\n\
+                            override = { verdict = \"up\", why = \"a test\" }\n[cluster.sin.node]\nsin-1 = [\"192.0.2.11\"]\n";
+
+    /// Sends an A query for `label.live.example.com` and returns the last byte of the first address, or
+    /// `None` if there is no response or no address.
+    fn query_last_byte(address: SocketAddr, label: &str) -> Option<u8> {
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        socket.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
+        let mut query = vec![0, 7, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+        for label in [label, "live", "example", "com"] {
+            query.push(label.len() as u8);
+            query.extend(label.as_bytes());
+        }
+        query.extend([0, 0, 1, 0, 1]);
+        socket.send_to(&query, address).unwrap();
+        let mut answer = [0; 512];
+        let len = socket.recv(&mut answer).ok()?;
+        // The question is followed by a name pointer, type, class, TTL, length and the address.
+        (answer[7] > 0).then(|| answer[query.len() + 15]).filter(|_| len > query.len() + 15)
+    }
+
+    fn poll_until_some<T>(mut poll: impl FnMut() -> Option<T>) -> T {
+        for _ in 0..600 {
+            if let Some(found) = poll() {
+                return found;
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        panic!("30 s were not enough");
+    }
+
+    /// Writes a configuration to a temporary directory, and returns the directory and the path of its
+    /// steerdns.toml.
+    fn write_test_config() -> (TempDir, PathBuf) {
+        let directory = tempfile::tempdir().unwrap();
+        let write = |path: &str, text: &str| fs::write(directory.path().join(path), text).unwrap();
+        fs::create_dir(directory.path().join("zones")).unwrap();
+        write("steerdns.toml", SERVER);
+        write("zones/clusters.toml", CLUSTERS);
+        write("zones/live.example.com.zone", ZONE);
+        write("zones/live.example.com.toml", "[service.play]\nclusters = [\"sin\"]\n");
+        let config_path = directory.path().join("steerdns.toml");
+        (directory, config_path)
+    }
+
+    #[test]
+    fn static_names_are_served_during_load_and_the_sockets_are_reused() {
+        let (_directory, config_path) = write_test_config();
+        let timer = EarlyServeTimer::start(config_path.clone());
+        let early_address = || {
+            timer
+                .early_server
+                .lock()
+                .unwrap()
+                .as_ref()
+                .unwrap()
+                .as_ref()
+                .map(|early_server| early_server.dns_threads.addresses[0])
+        };
+        let address = poll_until_some(early_address);
+        assert_eq!(poll_until_some(|| query_last_byte(address, "ns1")), 53);
+        assert_eq!(query_last_byte(address, "play"), None, "where clients go is not known yet");
+
+        let loader: ConfigLoadFn =
+            Arc::new(move |_: Option<&Path>| ConfigLoader::new(&config_path).load_tracked());
+        let initial = InitialConfig::from_load(loader(None)).unwrap();
+        let server = start_with_early_server(timer.finish(), initial, &loader).unwrap();
+        assert_eq!(server.addresses(), [address]);
+        assert_eq!(poll_until_some(|| query_last_byte(address, "play")), 11);
+        server.stop();
+    }
+
+    #[test]
+    fn early_server_does_not_start_if_another_server_uses_the_state_directory() {
+        let (_directory, config_path) = write_test_config();
+        let (config, plan) = load_without_geo_data(&config_path).unwrap();
+        fs::create_dir_all(&config.state).unwrap();
+        let _other = UnixListener::bind(control::socket_path(&config.state)).unwrap();
+        assert!(EarlyServer::try_start(config, plan).is_none());
+    }
+
+    #[test]
+    fn finished_load_starts_no_early_server() {
+        let timer = EarlyServeTimer::start("no/such/steerdns.toml".into());
+        assert!(timer.finish().is_none());
+    }
+}

@@ -1,0 +1,175 @@
+//! Binds the DNS sockets and starts the threads that serve them.
+
+pub mod cookie_secret;
+pub mod early_serve;
+pub mod query_log;
+pub mod slow_path;
+pub mod tls;
+#[cfg(unix)]
+pub mod tsig_log;
+#[cfg_attr(not(target_os = "linux"), path = "no_xdp.rs")]
+pub mod xdp;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+
+use self::query_log::QueryTapSet;
+use self::tls::EncryptedListeners;
+use self::xdp::XdpEngine;
+use super::process::threads::spawn_named;
+use super::start::StartError;
+use crate::files::server::ServerConfig;
+use crate::files::server::udp::UdpEngine;
+use crate::io::net::handler::{HandlerContext, QueryHandler};
+use crate::io::net::stream::{ConnectionCounters, ConnectionLimits, StreamProtocol};
+use crate::io::net::{hickory, listen, stream, udp_portable};
+use crate::places::cluster::IpFamily;
+use crate::server::stats::ServerStats;
+use crate::serving::answer::worker::{Transport, Worker};
+
+/// Largest UPDATE, in bytes, that a server with TSIG keys accepts over UDP. `knsupdate` does not switch to
+/// TCP for large messages.
+const MAX_UDP_UPDATE_LEN: usize = 4096;
+
+/// The bound sockets of all DNS listeners.
+pub(crate) struct BoundListeners {
+    /// The plain DNS addresses, including any ports that the OS chose.
+    pub(super) addresses: Vec<SocketAddr>,
+    plain: Vec<listen::BoundSockets>,
+    encrypted: Option<Box<EncryptedListeners>>,
+    /// The attached XDP engine, or why it is unavailable. `None` if XDP is not configured.
+    xdp: Option<Result<Box<XdpEngine>, String>>,
+}
+
+impl BoundListeners {
+    /// Binds all plain DNS sockets, failing if any of them cannot be bound. Also binds the encrypted
+    /// listeners whose addresses are free, and attaches XDP if it is configured and available.
+    pub(super) fn bind(config: &ServerConfig) -> Result<BoundListeners, StartError> {
+        let threads = udp_thread_count(config);
+        let encrypted = config.https.as_ref().map(|https| Box::new(EncryptedListeners::bind(&https.value)));
+        let mut result = BoundListeners { addresses: Vec::new(), plain: Vec::new(), encrypted, xdp: None };
+        for address in &config.listen {
+            let bound = listen::bind_listeners(*address, threads, 1);
+            let bound = bound.map_err(|error| StartError(format_bind_error(*address, &error)))?;
+            result.addresses.push(bound.address);
+            result.plain.push(bound);
+        }
+        result.xdp = config
+            .udp
+            .xdp
+            .as_ref()
+            .map(|xdp_config| XdpEngine::attach(xdp_config, &result.addresses).map(Box::new));
+        Ok(result)
+    }
+
+    /// Starts one thread per UDP socket, one for all TCP listeners, and the threads for XDP and the encrypted
+    /// listeners.
+    pub(super) fn spawn_threads<R: QueryHandler>(
+        self,
+        config: &ServerConfig,
+        handler_context: &HandlerContext<R>,
+        stats: &ServerStats,
+        taps: &mut QueryTapSet,
+    ) -> Result<Vec<JoinHandle<()>>, StartError> {
+        let mut threads = Vec::new();
+        // The threads of one address split the rate limit of each client subnet among them.
+        let threads_per_address = udp_thread_count(config);
+        let mut new_worker = || taps.attach_tap(Worker::new(threads_per_address, random_u64()?));
+        let (mut streams, mut first_sockets) = (Vec::new(), Vec::new());
+        let max_len = usize::from(config.edns_size);
+        stats.udp().set_socket_engine(config.udp.engine.effective_name());
+        for listeners in self.plain {
+            let family = IpFamily::from_address(listeners.address.ip());
+            for (index, socket) in listeners.udp.into_iter().enumerate() {
+                let counters = stats.register_query_counters(Transport::Udp, family);
+                let handler_context = handler_context.clone();
+                let engine = config.udp.engine;
+                let max_len = if config.keys.is_empty() { max_len } else { max_len.max(MAX_UDP_UPDATE_LEN) };
+                let worker = new_worker()?;
+                let socket = Arc::new(socket);
+                stats.register_udp_socket(&socket);
+                if index == 0 {
+                    first_sockets.push((listeners.address, Arc::clone(&socket)));
+                }
+                threads.push(spawn_named("dns-udp", move || {
+                    log_thread_error(match engine {
+                        #[cfg(target_os = "linux")]
+                        UdpEngine::Auto | UdpEngine::Mmsg => {
+                            crate::io::net::udp::serve(&socket, &handler_context, worker, &counters, max_len)
+                        }
+                        UdpEngine::Hickory => hickory::serve(&socket, &handler_context, worker, &counters),
+                        _ => udp_portable::serve(&socket, &handler_context, worker, &counters),
+                    });
+                }));
+            }
+            let tcp_listener = |listener| {
+                (listener, stats.register_query_counters(Transport::Tcp, family), StreamProtocol::Tcp)
+            };
+            streams.extend(listeners.tcp.into_iter().map(tcp_listener));
+        }
+        match self.xdp {
+            Some(Ok(xdp)) => {
+                threads.push(xdp.spawn_threads(&first_sockets, max_len, handler_context, stats, taps)?)
+            }
+            Some(Err(reason)) => {
+                tracing::warn!(target: "steerdns::server::listening", "sockets answer UDP, not XDP: {reason}");
+                stats.udp().set_xdp_failed(reason);
+            }
+            None => {}
+        }
+        if !streams.is_empty() {
+            let limits = ConnectionLimits {
+                max_connections: config.tcp.max_connections as usize,
+                max_per_client: config.tcp.max_per_client as usize,
+                idle_timeout: config.tcp.idle_timeout,
+                ..ConnectionLimits::default()
+            };
+            let counts = Arc::<ConnectionCounters>::default();
+            stats.register_tcp_counters(&counts);
+            let (handler_context, worker) = (handler_context.clone(), taps.attach_tap(Worker::default())?);
+            threads.push(spawn_named("dns-tcp", move || {
+                log_thread_error(stream::serve(streams, &handler_context, worker, limits, counts));
+            }));
+        }
+        if let Some(encrypted) = self.encrypted {
+            threads.extend(encrypted.spawn_threads(handler_context, stats, taps)?);
+        }
+        Ok(threads)
+    }
+}
+
+/// Returns the number of UDP threads per address.
+fn udp_thread_count(config: &ServerConfig) -> usize {
+    match (config.udp.engine, config.udp.threads) {
+        (UdpEngine::Hickory, _) => 1,
+        (_, 0) => thread::available_parallelism().map_or(1, usize::from),
+        (_, threads) => threads.into(),
+    }
+}
+
+/// Describes why `address` could not be bound.
+pub(super) fn format_bind_error(address: SocketAddr, error: &std::io::Error) -> String {
+    match error.kind() {
+        std::io::ErrorKind::AddrInUse => format!("`{address}` is in use: another program listens there"),
+        std::io::ErrorKind::PermissionDenied => {
+            format!("`{address}` may not be bound: a port below 1024 needs CAP_NET_BIND_SERVICE or root")
+        }
+        std::io::ErrorKind::AddrNotAvailable => format!("`{address}` is no address of this machine"),
+        _ => format!("`{address}` cannot be bound: {error}"),
+    }
+}
+
+/// Logs the error, if any, with which a DNS thread exited.
+pub(super) fn log_thread_error(result: std::io::Result<()>) {
+    if let Err(error) = result {
+        tracing::error!(target: "steerdns::server::listening", "an answering thread ended: {error}");
+    }
+}
+
+/// Returns a random number from the OS.
+pub(super) fn random_u64() -> Result<u64, StartError> {
+    let mut bytes = [0; 8];
+    getrandom::fill(&mut bytes).map_err(|error| StartError(format!("no random numbers: {error}")))?;
+    Ok(u64::from_ne_bytes(bytes))
+}

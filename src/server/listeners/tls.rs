@@ -1,0 +1,229 @@
+//! The encrypted listeners: HTTPS, DNS over TLS and DNS over QUIC.
+
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use tokio::time::interval;
+
+use super::query_log::QueryTapSet;
+use super::{format_bind_error, log_thread_error};
+use crate::files::server::https::HttpsConfig;
+use crate::io::net::handler::{HandlerContext, QueryHandler};
+use crate::io::net::http::HttpListenerConfig;
+use crate::io::net::stream::{ConnectionLimits, StreamProtocol};
+use crate::io::net::tls_cert::CertResolver;
+use crate::io::net::{listen, quic, stream};
+use crate::places::cluster::IpFamily;
+use crate::server::alerts::unix_now;
+use crate::server::process::threads::{lower_thread_priority, spawn_dedicated_task, spawn_named};
+use crate::server::start::StartError;
+use crate::server::stats::ServerStats;
+use crate::server::stats::encrypted::EncryptedStats as Counted;
+use crate::serving::answer::worker::{Transport, Worker};
+
+/// How often the certificate files are reread.
+const CERT_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The bound sockets of the encrypted listeners, and their certificate.
+pub(crate) struct EncryptedListeners {
+    settings: HttpsConfig,
+    identity: Option<Arc<CertResolver>>,
+    https: Vec<BoundSockets<TcpListener>>,
+    dot: Vec<BoundSockets<TcpListener>>,
+    doq: Vec<BoundSockets<UdpSocket>>,
+    bind_errors: Vec<Arc<str>>,
+}
+
+/// An address and its sockets, one per thread.
+type BoundSockets<S> = (SocketAddr, Vec<S>);
+
+impl EncryptedListeners {
+    /// Binds the sockets and reads the certificate before privileges are dropped.
+    ///
+    /// Never fails, because port 53 must not depend on these listeners. Without a valid certificate,
+    /// handshakes fail until the files contain one. An address that is already in use, for example by a web
+    /// server, stays closed.
+    pub(crate) fn bind(settings: &HttpsConfig) -> EncryptedListeners {
+        let identity = settings.identity.clone();
+        let identity = identity.map(|files| Arc::new(CertResolver::new(files.certificate, files.key)));
+        if let Some(Err(message)) = identity.as_ref().map(|identity| identity.reload_if_changed()) {
+            tracing::error!(target: "steerdns::server::encrypted", "no certificate for `[https]`, so it answers nobody yet: {message}");
+        }
+        let mut bind_errors = Vec::new();
+        let mut bind = |address: &SocketAddr, udp, tcp| {
+            let bound = listen::bind_listeners(*address, udp, tcp).or_else(|error| {
+                if error.kind() != ErrorKind::AddrNotAvailable {
+                    return Err(error);
+                }
+                let bound = listen::bind_nonlocal(*address, udp, tcp).map_err(|_| error)?;
+                tracing::warn!(
+                    target: "steerdns::server::encrypted",
+                    "`{address}` is no address of this machine yet; once it is, `[https]` answers there"
+                );
+                Ok(bound)
+            });
+            let bound = bound.map_err(|error| {
+                let message = format_bind_error(*address, &error);
+                tracing::error!(target: "steerdns::server::encrypted", "an address of `[https]` stays closed: {message}");
+                bind_errors.push(message.into());
+            });
+            bound.ok()
+        };
+        let thread_count = tls_thread_count();
+        let mut bind_streams = |addresses: &[SocketAddr]| {
+            let bound = addresses.iter().filter_map(|address| bind(address, 0, thread_count));
+            bound.map(|bound| (bound.address, bound.tcp)).collect()
+        };
+        let (https, dot) = (bind_streams(&settings.listen), bind_streams(&settings.dot));
+        let doq = settings.doq.iter().filter_map(|address| bind(address, 1, 0));
+        let doq = doq.map(|bound| (bound.address, bound.udp)).collect();
+        EncryptedListeners { settings: settings.clone(), identity, https, dot, doq, bind_errors }
+    }
+
+    /// Starts one TLS and HTTP thread per core, one QUIC thread, and one thread that reloads a changed
+    /// certificate.
+    pub(crate) fn spawn_threads<R: QueryHandler>(
+        self,
+        handler_context: &HandlerContext<R>,
+        stats: &ServerStats,
+        taps: &mut QueryTapSet,
+    ) -> Result<Vec<JoinHandle<()>>, StartError> {
+        let EncryptedListeners { settings, identity, https, dot, doq, bind_errors } = self;
+        let build_tls_config = |protocols: &[&[u8]]| {
+            identity
+                .as_ref()
+                .map(|identity| identity.build_server_config(protocols))
+                .transpose()
+                .map_err(StartError)
+        };
+        let (proxies, ttl_secs, drain) = (settings.proxies.clone(), settings.ttl_secs, settings.drain);
+        let client_header = settings.client_header;
+        let site = HttpListenerConfig {
+            proxies,
+            client_header,
+            max_ttl_secs: ttl_secs,
+            drain_period: drain,
+            ..HttpListenerConfig::default()
+        };
+        let mut listener_stats = Counted {
+            https_addresses: https.iter().map(|(address, _)| *address).collect(),
+            listener_errors: (bind_errors, unix_now()),
+            identity: identity.clone(),
+            players: Arc::clone(&site.player_stats),
+            ..Counted::default()
+        };
+        let mut protocols = Vec::new();
+        log_listen_addresses("HTTPS", &https);
+        let protocol =
+            StreamProtocol::Http(build_tls_config(&[b"h2", b"http/1.1"])?.map(Arc::new), Arc::new(site));
+        protocols.push((https, Transport::Https, protocol));
+        if let Some(tls_config) = build_tls_config(&[stream::DOT_ALPN])? {
+            log_listen_addresses("DNS over TLS", &dot);
+            protocols.push((
+                dot,
+                Transport::Tls,
+                StreamProtocol::Tls(Arc::new(tls_config), settings.proxies.into()),
+            ));
+        }
+        let mut per_thread: Vec<Vec<stream::StreamListener>> = Vec::new();
+        for (bound, transport, protocol) in protocols {
+            for (address, listeners) in bound {
+                per_thread.resize_with(per_thread.len().max(listeners.len()), Vec::new);
+                for (thread_listeners, listener) in per_thread.iter_mut().zip(listeners) {
+                    let counters =
+                        stats.register_query_counters(transport, IpFamily::from_address(address.ip()));
+                    thread_listeners.push((listener, counters, protocol.clone()));
+                }
+            }
+        }
+        let limits = ConnectionLimits {
+            max_connections: settings.max_connections as usize,
+            max_per_client: settings.max_per_client as usize,
+            idle_timeout: settings.idle_timeout,
+            ..ConnectionLimits::default()
+        };
+        let thread_limits = per_thread_limits(limits, per_thread.len().max(1));
+        let mut threads = Vec::new();
+        for listeners in per_thread {
+            let counts = Arc::<stream::ConnectionCounters>::default();
+            listener_stats.tls_counters.push(Arc::clone(&counts));
+            let (handler_context, worker) = (handler_context.clone(), taps.attach_tap(Worker::default())?);
+            threads.push(spawn_named("dns-tls", move || {
+                lower_thread_priority();
+                log_thread_error(stream::serve(listeners, &handler_context, worker, thread_limits, counts));
+            }));
+        }
+        if let Some(tls_config) = build_tls_config(&[quic::DOQ_ALPN])?.filter(|_| !doq.is_empty()) {
+            log_listen_addresses("DNS over QUIC", &doq);
+            let counts = Arc::<quic::QuicCounters>::default();
+            listener_stats.quic_counters.push(Arc::clone(&counts));
+            let sockets = doq.into_iter().flat_map(|(address, sockets)| {
+                let counters =
+                    stats.register_query_counters(Transport::Quic, IpFamily::from_address(address.ip()));
+                sockets.into_iter().map(move |socket| (socket, Arc::clone(&counters)))
+            });
+            let sockets: Vec<_> = sockets.collect();
+            let (handler_context, worker) = (handler_context.clone(), taps.attach_tap(Worker::default())?);
+            threads.push(spawn_named("dns-quic", move || {
+                lower_thread_priority();
+                log_thread_error(quic::serve(sockets, tls_config, &handler_context, worker, limits, counts));
+            }));
+        }
+        if let Some(identity) = identity {
+            let stop = Arc::clone(&handler_context.stop);
+            threads.push(spawn_dedicated_task("certificate", watch_certificate(identity, stop))?);
+        }
+        stats.set_encrypted_listeners(listener_stats);
+        Ok(threads)
+    }
+}
+
+/// Divides connection limits among `threads` threads. The kernel distributes a client's connections by hash,
+/// so each thread allows three standard deviations more than its share of the per-client limit, but never
+/// more than the total.
+fn per_thread_limits(limits: ConnectionLimits, threads: usize) -> ConnectionLimits {
+    let mean = limits.max_per_client as f64 / threads as f64;
+    let per_client = (mean + 3.0 * mean.sqrt()).ceil() as usize;
+    ConnectionLimits {
+        max_connections: limits.max_connections.div_ceil(threads),
+        max_per_client: per_client.min(limits.max_per_client),
+        ..limits
+    }
+}
+
+/// Returns the number of TLS and HTTP threads: one per core, because handshakes take most of their time.
+fn tls_thread_count() -> usize {
+    thread::available_parallelism().map_or(1, usize::from)
+}
+
+fn log_listen_addresses<S>(protocol: &str, bound: &[BoundSockets<S>]) {
+    if !bound.is_empty() {
+        let addresses: Vec<String> = bound.iter().map(|(address, _)| address.to_string()).collect();
+        tracing::info!(target: "steerdns::server::encrypted", "{protocol} on {}", addresses.join(", "));
+    }
+}
+
+/// Periodically reloads the certificate files until `stop` is set. A repeated error is logged only once.
+async fn watch_certificate(identity: Arc<CertResolver>, stop: Arc<AtomicBool>) {
+    let (mut tick, mut last_error) = (interval(CERT_REFRESH_INTERVAL), String::new());
+    while !stop.load(Ordering::Relaxed) {
+        tick.tick().await;
+        match identity.reload_if_changed() {
+            Ok(false) => last_error.clear(),
+            Ok(true) => {
+                last_error.clear();
+                let days = identity.remaining_validity().as_secs() / 86_400;
+                tracing::info!(target: "steerdns::server::encrypted", "there is a new certificate, valid for {days} days");
+            }
+            Err(message) if message == last_error => {}
+            Err(message) => {
+                tracing::error!(target: "steerdns::server::encrypted", "the certificate stays as it was: {message}");
+                last_error = message;
+            }
+        }
+    }
+}

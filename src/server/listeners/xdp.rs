@@ -1,0 +1,173 @@
+//! Runs the XDP engine alongside the sockets, with one thread per queue and one that monitors the interface.
+
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+
+use socket2::{Domain, Protocol, Socket, Type};
+
+use super::query_log::QueryTapSet;
+use super::random_u64;
+use crate::files::server::ServerConfig;
+use crate::files::server::udp::XdpConfig;
+use crate::files::text::wording::format_count;
+use crate::health::check::CheckKind;
+use crate::io::net::handler::{HandlerContext, QueryHandler, STOP_POLL_INTERVAL};
+use crate::io::net::xdp::attach::{XdpAttachment, XdpError, lookup_usable_interface};
+use crate::io::net::xdp::interface::is_xdp_eligible;
+use crate::io::net::xdp::kernel::capabilities::{self, NET_RAW, XDP_ONLY};
+use crate::io::net::xdp::queue::{XdpListener, XdpQueue};
+use crate::places::cluster::IpFamily;
+use crate::server::process::threads::spawn_named;
+use crate::server::start::StartError;
+use crate::server::stats::ServerStats;
+use crate::server::stats::udp::UdpStats;
+use crate::serving::answer::worker::{Transport, Worker};
+use crate::serving::plan::Plan;
+
+/// Interval between checks of the interface and its addresses, in multiples of [`STOP_POLL_INTERVAL`] (half a
+/// second in total).
+const RECHECK_ROUNDS: usize = 2;
+
+/// An attached XDP filter and its queues, before their threads are started.
+pub(crate) struct XdpEngine {
+    filter: XdpAttachment,
+    queues: Vec<XdpQueue>,
+}
+
+impl XdpEngine {
+    /// Attaches XDP for the bound addresses, or returns a message that explains why it is unavailable.
+    pub(crate) fn attach(xdp_config: &XdpConfig, listen: &[SocketAddr]) -> Result<XdpEngine, String> {
+        let filter = XdpAttachment::attach(&xdp_config.interface.value, listen, xdp_config.zero_copy);
+        let (filter, queues) = filter.map_err(|reason| reason.describe(&xdp_config.interface.value))?;
+        Ok(XdpEngine { filter, queues })
+    }
+
+    /// Starts all XDP threads and returns the one that exits last. `sockets` holds one socket per address.
+    pub(crate) fn spawn_threads<R: QueryHandler>(
+        self,
+        sockets: &[(SocketAddr, Arc<UdpSocket>)],
+        max_len: usize,
+        handler_context: &HandlerContext<R>,
+        stats: &ServerStats,
+        taps: &mut QueryTapSet,
+    ) -> Result<JoinHandle<()>, StartError> {
+        let XdpEngine { filter, queues } = self;
+        let (queue_count, mut threads) = (queues.len(), Vec::new());
+        for queue in queues {
+            let mut listeners = Vec::new();
+            for (address, socket) in sockets.iter().filter(|(address, _)| is_xdp_eligible(address.ip())) {
+                let worker = taps.attach_tap(Worker::new(queue_count, random_u64()?))?;
+                let counters =
+                    stats.register_query_counters(Transport::Udp, IpFamily::from_address(address.ip()));
+                listeners.push(XdpListener {
+                    address: *address,
+                    socket: Arc::clone(socket),
+                    worker,
+                    counters,
+                });
+            }
+            stats.udp().add_queue(&queue.counters);
+            let (handler_context, seed) = (handler_context.clone(), random_u64()?);
+            threads.push(spawn_named("dns-xdp", move || {
+                if let Err(error) = queue.serve(listeners, &handler_context, max_len, seed) {
+                    tracing::debug!(target: "steerdns::server::xdp", "a queue of XDP ended: {error}");
+                }
+            }));
+        }
+        let description = format!(
+            "on `{}`: {}, {} mode, {}",
+            filter.interface.name,
+            format_count(queue_count, "queue"),
+            if filter.is_native { "native" } else { "generic" },
+            if filter.is_zero_copy { "zero copy" } else { "copying" },
+        );
+        tracing::info!(target: "steerdns::server::xdp", "XDP answers UDP {description}");
+        stats.udp().set_xdp_active(description);
+        let (stop, stats) = (Arc::clone(&handler_context.stop), Arc::clone(stats.udp()));
+        Ok(spawn_named("xdp", move || monitor_interface(filter, threads, &stop, &stats)))
+    }
+}
+
+/// Keeps the filter in sync with the interface until the server stops or XDP fails, then detaches it.
+fn monitor_interface(
+    mut filter: XdpAttachment,
+    queues: Vec<JoinHandle<()>>,
+    stop: &AtomicBool,
+    stats: &UdpStats,
+) {
+    let mut rounds = 0;
+    let failure = loop {
+        thread::park_timeout(STOP_POLL_INTERVAL);
+        let has_ended = queues.iter().any(JoinHandle::is_finished);
+        rounds += 1;
+        if stop.load(Ordering::Relaxed) {
+            break None;
+        }
+        if has_ended {
+            break Some(XdpError::InterfaceGone);
+        }
+        if rounds % RECHECK_ROUNDS == 0
+            && let Err(reason) = filter.refresh()
+        {
+            break Some(reason);
+        }
+    };
+    let interface = filter.interface.name.clone();
+    drop(filter);
+    // The kernel releases the queues for the next start once their threads have closed the sockets.
+    queues.into_iter().for_each(|queue| drop(queue.join()));
+    if let Some(reason) = failure {
+        // The capabilities needed to reattach have been dropped.
+        let reason = format!("{}; XDP wants a restart", reason.describe(&interface));
+        tracing::warn!(target: "steerdns::server::xdp", "sockets answer UDP, not XDP: {reason}");
+        stats.set_xdp_failed(reason);
+    }
+}
+
+/// Describes how XDP would run on this machine with these settings, for `steerdns check`. The error explains
+/// why the server would fall back to sockets.
+pub fn check_xdp_support(xdp_config: &XdpConfig, listen: &[SocketAddr]) -> Result<String, String> {
+    let name = &xdp_config.interface.value;
+    let interface = lookup_usable_interface(name, listen).map_err(|reason| reason.describe(name))?;
+    let (queues, mib) =
+        (format_count(interface.queue_count as usize, "queue"), interface.locked_bytes() >> 20);
+    let mut line = format!("XDP answers UDP on `{name}`: {queues}, {mib} MiB of locked memory");
+    let missing = capabilities::missing_for_xdp();
+    if !missing.is_empty() {
+        line += &format!(", if the server has {} (this command has not)", missing.join(", "));
+    }
+    Ok(line)
+}
+
+/// Prevents git, which may run before the XDP capabilities are dropped, from inheriting them. Call this
+/// before any thread starts.
+pub fn withhold_capabilities(config: &ServerConfig) {
+    if config.udp.xdp.is_some() {
+        // If the system rejects this, `drop_capabilities` reports it.
+        let _ = capabilities::prevent_inheritance();
+    }
+}
+
+/// Drops the capabilities granted for XDP, whether or not it was attached. Retains CAP_NET_RAW if `icmp`
+/// checks depend on it.
+pub(crate) fn drop_capabilities(config: &ServerConfig, plan: &Plan) {
+    if config.udp.xdp.is_none() {
+        return;
+    }
+    let has_icmp_checks = plan.checks.iter().any(|check| matches!(check.kind, CheckKind::Icmp(_)));
+    let can_open = |kind| Socket::new(Domain::IPV4, kind, Some(Protocol::ICMPV4)).is_ok();
+    let dropped = if has_icmp_checks && !can_open(Type::DGRAM) && can_open(Type::RAW) {
+        tracing::info!(
+            target: "steerdns::server::xdp",
+            "it keeps CAP_NET_RAW for `icmp` checks, since `net.ipv4.ping_group_range` lacks its group"
+        );
+        capabilities::drop_in_all_threads::<XDP_ONLY>()
+    } else {
+        capabilities::drop_in_all_threads::<{ XDP_ONLY | NET_RAW }>()
+    };
+    if let Err(error) = dropped {
+        tracing::warn!(target: "steerdns::server::xdp", "the capabilities of XDP cannot be dropped: {error}");
+    }
+}

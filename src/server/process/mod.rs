@@ -1,0 +1,71 @@
+//! Process-level concerns: the open file limit and the standard Prometheus `process_*` metrics.
+
+pub mod clock_check;
+#[cfg(unix)]
+pub mod privileges;
+pub mod status_line;
+pub mod threads;
+
+use super::traffic::prober::MAX_CONCURRENT_PROBES;
+use crate::base::metrics::Exposition;
+use crate::files::server::ServerConfig;
+
+/// File descriptors needed in addition to those of probes and connections: sockets, logs and the state file.
+const RESERVED_FDS: u64 = 64;
+
+/// Raises the soft limit on open files to cover all probes and connections, as far as the OS allows.
+pub(super) fn raise_open_file_limit(config: &ServerConfig) {
+    let encrypted = config.https.as_ref().map_or(0, |https| https.value.max_connections);
+    let wanted = MAX_CONCURRENT_PROBES as u64
+        + u64::from(config.tcp.max_connections)
+        + u64::from(encrypted)
+        + RESERVED_FDS;
+    match rlimit::increase_nofile_limit(wanted) {
+        Ok(limit) if limit < wanted => tracing::warn!(
+            limit,
+            wanted,
+            "at most {limit} files may be open, {wanted} are wanted: when much fails at once, probes may not be made \
+             (raise `ulimit -n`, or LimitNOFILE of the service)"
+        ),
+        Ok(_) => {}
+        Err(error) => tracing::warn!("the limit of open files is not known: {error}"),
+    }
+}
+
+/// Writes the `process_*` metrics, omitting any value that the OS does not provide.
+#[cfg(target_os = "linux")]
+#[allow(clippy::disallowed_methods, reason = "a shell: /proc is read here")]
+pub(super) fn write_process_metrics(metrics: &mut Exposition) {
+    use nix::sys::resource::{UsageWho, getrusage};
+    use nix::sys::time::TimeValLike;
+
+    use crate::base::metrics::MetricKind;
+
+    if let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) {
+        let seconds = (usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1e6;
+        let help = "Processor time used.";
+        metrics.family("process_cpu_seconds_total", MetricKind::Counter, help).add_sample(&[], seconds);
+    }
+    // proc(5): the second number of statm is the resident set, in pages.
+    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    if let Some(pages) = statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok()) {
+        let bytes = pages * rustix::param::page_size() as u64;
+        metrics
+            .family("process_resident_memory_bytes", MetricKind::Gauge, "Memory in use.")
+            .add_sample(&[], bytes);
+    }
+    if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
+        let help = "Open files: connections, probes and sockets each are one.";
+        metrics.family("process_open_fds", MetricKind::Gauge, help).add_sample(&[], open.count());
+    }
+    if let Ok((max_fds, _)) = rlimit::Resource::NOFILE.get()
+        && max_fds != rlimit::INFINITY
+    {
+        metrics
+            .family("process_max_fds", MetricKind::Gauge, "Files that may be open.")
+            .add_sample(&[], max_fds);
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn write_process_metrics(_text: &mut Exposition) {}

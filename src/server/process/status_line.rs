@@ -1,0 +1,28 @@
+//! A one-line summary of the server's state, for `systemctl status`.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+use std::time::Instant;
+
+use crate::files::text::wording::format_count;
+use crate::health::verdict::Verdict;
+use crate::server::stats::ServerStats;
+use crate::serving::snapshot::Snapshot;
+
+/// Formats the server's state as one line, such as `answers for 2 zones; 35 of 36 targets up; Viewers are
+/// served. sin/sin-1 is down`.
+pub(crate) fn format_status_line(snapshot: &Snapshot, stats: &ServerStats) -> String {
+    let all_targets = || snapshot.pools.iter().flat_map(|pools| &pools.targets);
+    let is_up = |verdict: Verdict| matches!(verdict, Verdict::Up | Verdict::Suspect { .. });
+    let up_count = all_targets().filter(|target| is_up(target.effective_verdict)).count();
+    let (zones, targets) = (format_count(snapshot.plan.served_zones.len(), "zone"), all_targets().count());
+    let mut line = format!("answers for {zones}");
+    if targets > 0 {
+        line += &format!("; {up_count} of {} up", format_count(targets, "target"));
+    }
+    let now = Instant::now();
+    let summary = stats.alerts().summarize_problems(snapshot, now, stats.to_unix_time(now));
+    if summary.problem_count() > 0 {
+        line += &format!("; {}", summary.one_line_summary());
+    }
+    line
+}

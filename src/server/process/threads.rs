@@ -1,0 +1,73 @@
+//! Helpers that spawn the server's threads and runtimes.
+
+use std::io;
+use std::thread::{self, JoinHandle};
+
+use tokio::runtime::{Builder, Runtime};
+
+use crate::server::start::StartError;
+
+/// The nice value for the lowest scheduling priority.
+const NICE_IDLE: i32 = 19;
+
+/// The nice value for work that should yield but must still finish. A normal-priority thread gets three times
+/// as much CPU time. Competing with two busy processes, such work takes 7 times as long as on an idle
+/// machine; at nice 10 it would take 20 times as long, and at 19 over 100 times.
+const NICE_BACKGROUND: i32 = 5;
+
+/// Spawns a thread with the given name. Panics if the OS cannot create it.
+pub(crate) fn spawn_named(name: &str, body: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
+    let builder = thread::Builder::new().name(name.into());
+    builder.spawn(body).expect("the system lets a program of a few threads have one more")
+}
+
+/// Spawns a reduced-priority thread for work that can take seconds and that someone is waiting for, such as a
+/// reload or signing.
+///
+/// Answering queries takes precedence, but the work still finishes on a busy machine. Child threads inherit
+/// the priority, which only root could raise again.
+pub(crate) fn spawn_background(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    spawn_with_nice(NICE_BACKGROUND, name, body)
+}
+
+/// Spawns a lowest-priority thread for work that no caller waits for. It barely progresses on a busy machine.
+pub(crate) fn spawn_idle(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    spawn_with_nice(NICE_IDLE, name, body)
+}
+
+fn spawn_with_nice(nice: i32, name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    let body = move || {
+        apply_nice(nice);
+        body();
+    };
+    thread::Builder::new().name(name.into()).spawn(body).map(drop)
+}
+
+/// Slightly lowers the current thread's priority, for work that untrusted clients can trigger at will. UDP
+/// responses take precedence.
+pub(crate) fn lower_thread_priority() {
+    apply_nice(NICE_BACKGROUND);
+}
+
+/// Adds `nice` to the current thread's nice value. A failure is only logged.
+fn apply_nice(nice: i32) {
+    if let Err(error) = rustix::process::nice(nice) {
+        tracing::debug!(target: "steerdns::server::threads", "a thread keeps its priority: {error}");
+    }
+}
+
+/// Builds a two-thread runtime for tasks that wait on sockets and timers.
+pub(crate) fn build_runtime(name: &str) -> Result<Runtime, StartError> {
+    let built = Builder::new_multi_thread().worker_threads(2).thread_name(name).enable_all().build();
+    built.map_err(|error| StartError(format!("no threads for `{name}`: {error}")))
+}
+
+/// Runs one async task on its own thread and runtime.
+pub(crate) fn spawn_dedicated_task(
+    name: &str,
+    task: impl Future<Output = ()> + Send + 'static,
+) -> Result<JoinHandle<()>, StartError> {
+    let runtime = Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| StartError(format!("no thread for `{name}`: {error}")))?;
+    Ok(spawn_named(name, move || runtime.block_on(task)))
+}

@@ -1,0 +1,157 @@
+//! Reports the publisher's state changes to the log, the stats and the event stream.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::files::text::duration;
+use crate::health::scheduler::{IsolationEvent, TargetResult};
+use crate::health::target::ProbeSpec;
+use crate::health::verdict::ProbeResult;
+use crate::io::admin::events::EventKind;
+use crate::server::alerts::unix_now;
+use crate::server::stats::ServerStats;
+use crate::server::{traffic::failback, traffic::overrides};
+use crate::serving::publisher::changes::StateChanges;
+
+/// Minimum interval, per check, between log messages about probes that cannot run on this machine.
+const LOCAL_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Logs state changes, counts them, and adds them to the event stream.
+pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, now: Instant) {
+    let emit = |kind, message: &str, details| stats.events().publish(unix_now(), kind, message, details);
+    for certificate in &changes.certificates {
+        let (key, days) = (&certificate.spec.key, certificate.remaining.as_secs() / 86_400);
+        let address = certificate.spec.format_address();
+        let Some(threshold) =
+            certificate.spec.check.kind.tls().map(|tls| duration::format_duration(tls.expires_within))
+        else {
+            continue;
+        };
+        let message = match certificate.renewed {
+            true => "the certificate is renewed".into(),
+            false => format!("the certificate expires within {threshold}: renew it"),
+        };
+        if certificate.renewed {
+            tracing::info!(
+                target: "steerdns::server::telling",
+                cluster = %key.cluster, node = %key.node, address = %address, check = %key.check, days, "{message}"
+            );
+        } else {
+            tracing::warn!(
+                target: "steerdns::server::telling",
+                cluster = %key.cluster, node = %key.node, address = %address, check = %key.check, days, "{message}"
+            );
+        }
+        let mut details = target_details(&certificate.spec);
+        details["days_left"] = days.into();
+        emit(EventKind::Certificate, &format!("{}/{}: {message}", key.cluster, key.node), details);
+    }
+    for outage in &changes.all_down {
+        let family = outage.family.rtype();
+        let (service, others) = (&outage.service, outage.other_count);
+        let more = |prefix| if others == 0 { String::new() } else { format!(" ({prefix} {others} more)") };
+        let message = match outage.is_down {
+            true => format!("all nodes of {service} {family} are down{}", more("and of")),
+            false => format!("{service} {family} has a node again{}", more("as")),
+        };
+        if outage.is_down {
+            tracing::error!(target: "steerdns::server::telling", %service, family, others, "{message}");
+        } else {
+            tracing::info!(target: "steerdns::server::telling", %service, family, others, "{message}");
+        }
+        let details = json!({ "service": service.to_string(), "family": family, "others": others, "down": outage.is_down });
+        emit(EventKind::Service, &message, details);
+    }
+    changes.overrides.iter().for_each(|override_event| overrides::log_override_event(override_event, stats));
+    changes.failbacks.iter().for_each(|failback_event| failback::log_failback(failback_event, stats));
+    for isolation in &changes.isolation {
+        let IsolationEvent {
+            family,
+            began,
+            recently_failed: fallen,
+            failing_canaries: failing,
+            connectivity_loss: network_error,
+        } = isolation;
+        let family = family.name();
+        let (fallen, targets, canaries, of) = (fallen.count, fallen.total, failing.count, failing.total);
+        let message = match (began, network_error) {
+            (true, Some(network_error)) => {
+                format!("{network_error}; answers keep using the verdicts from before")
+            }
+            (true, None) => format!(
+                "{fallen} of {targets} {family} targets fell at once, and {canaries} of {of} canaries fail: this server \
+                 doubts its own network, and keeps the verdicts of before"
+            ),
+            (false, _) => {
+                format!("this server trusts its own network again over {family}: probes decide again")
+            }
+        };
+        if *began {
+            tracing::error!(target: "steerdns::server::telling", family, fallen, targets, canaries, of, "{message}");
+        } else {
+            tracing::warn!(target: "steerdns::server::telling", family, "{message}");
+        }
+        emit(EventKind::Vantage, &message, json!({ "doubts": began, "family": family }));
+    }
+    for (spec, failure) in &changes.deferred_failures {
+        stats.record_delayed_failure(spec, failure, now);
+    }
+    for transition in &changes.verdicts {
+        let (key, address) = (&transition.spec.key, transition.spec.format_address());
+        let cause = transition.cause.as_ref().map(ToString::to_string).unwrap_or_default();
+        let (from, to) = (transition.from.as_str(), transition.to.as_str());
+        tracing::info!(
+            target: "steerdns::server::telling",
+            cluster = %key.cluster, node = %key.node, address = %address, check = %key.check, verdict = %to, %cause,
+            "{from} -> {to}"
+        );
+        let suffix = if cause.is_empty() || to == "up" { String::new() } else { format!(": {cause}") };
+        let message =
+            format!("{}/{} {} by {}: {from} -> {to}{suffix}", key.cluster, key.node, address, key.check);
+        let mut details = target_details(&transition.spec);
+        (details["from"], details["to"], details["cause"]) = (from.into(), to.into(), cause.into());
+        emit(EventKind::Verdict, &message, details);
+        stats.record_verdict_change(transition, now);
+    }
+}
+
+/// Returns the JSON fields that identify a probe target in an event.
+fn target_details(spec: &ProbeSpec) -> Value {
+    let key = &spec.key;
+    json!({ "cluster": &*key.cluster, "node": &*key.node, "address": spec.format_address(), "check": &*key.check })
+}
+
+/// Logs probes that cannot run on this machine. There can be many, so each check is logged at most once per
+/// minute.
+#[derive(Default)]
+pub(crate) struct LocalFailureLogger {
+    /// For each check, when a failure was last logged and how many have occurred since.
+    by_check: HashMap<Arc<str>, (Option<Instant>, u64)>,
+}
+
+impl LocalFailureLogger {
+    /// Logs `observation` if the probe could not run on this machine, subject to the rate limit.
+    pub(crate) fn log_if_local_failure(&mut self, observation: &TargetResult, now: Instant) {
+        let (ProbeResult::LocalError(message) | ProbeResult::Unsent(message)) = &observation.timed.result
+        else {
+            return;
+        };
+        let (key, address) = (&observation.spec.key, observation.spec.format_address());
+        let (last_logged, suppressed) = self.by_check.entry(Arc::clone(&key.check)).or_default();
+        *suppressed += 1;
+        if last_logged.is_none_or(|last_logged| {
+            now.saturating_duration_since(last_logged) >= LOCAL_FAILURE_LOG_INTERVAL
+        }) {
+            let count = std::mem::take(suppressed);
+            tracing::warn!(
+                target: "steerdns::server::telling",
+                cluster = %key.cluster, node = %key.node, address = %address, check = %key.check, count,
+                "this machine cannot run probes, so their verdicts stay: {message}"
+            );
+            *last_logged = Some(now);
+        }
+    }
+}

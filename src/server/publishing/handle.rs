@@ -1,0 +1,182 @@
+//! Executes operator requests that arrive through the control socket, the admin listener or a signal.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+use std::time::{Duration, Instant};
+
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::sync::oneshot;
+
+use super::requests::{OperatorConfirmation, PublisherRequest, SHUTTING_DOWN};
+use crate::health::overrides::OverrideChange;
+use crate::io::admin::backend::AuditActor;
+use crate::io::clock::unix_now;
+use crate::server::config::git_sync::GitSyncCommand;
+use crate::server::config::rollback::RollbackRequest;
+use crate::server::context::ServerContext;
+use crate::server::dynamic_update::UpdateService;
+use crate::server::fleet::FleetHandle;
+use crate::server::traffic::drill_requests::DrillCommand;
+use crate::server::traffic::overrides::{OverrideRequest, sanitize_line};
+
+/// Sends requests to a running server from any thread. Every change is recorded in the audit log with its
+/// result.
+#[derive(Clone, Debug)]
+pub struct ServerHandle {
+    pub(crate) context: ServerContext,
+    pub(crate) fleet: FleetHandle,
+    pub(crate) updates: UpdateService,
+}
+
+/// How long a reload waits for the repository's newest commit, so that a network outage does not block the
+/// operator.
+const RELOAD_FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The error returned for `--last-good` when zones come from a git repository.
+const LAST_GOOD_UNAVAILABLE: &str =
+    "zones come from a repository: `steerdns rollback --why …` brings back the commit of before\n";
+
+impl ServerHandle {
+    /// Reloads the configuration, then fetches the git repository if there is one. Returns `Err` if the
+    /// configuration or the newest commit is rejected, in which case the previous one stays active.
+    pub async fn reload(&self, body: Value, actor: AuditActor) -> Result<String, String> {
+        let requested_at = Instant::now();
+        let confirmation = match (body["accept_losses"] == true, body["last_good"] == true) {
+            (true, _) => OperatorConfirmation::Accepted,
+            (_, true) => OperatorConfirmation::LastGood,
+            _ => OperatorConfirmation::Unconfirmed,
+        };
+        let mut result = match &self.context.git_sync {
+            // The saved last good configuration does not include the repository's files.
+            Some(_) if confirmation == OperatorConfirmation::LastGood => Err(LAST_GOOD_UNAVAILABLE.into()),
+            _ => {
+                self.context
+                    .requests
+                    .call(|reply| PublisherRequest::reload_from_disk(confirmation, reply))
+                    .await
+            }
+        };
+        // If zones come from a repository, an operator who reloads expects its newest commit.
+        if let (Ok(message), Some(git_sync)) = (&result, &self.context.git_sync) {
+            let (reply, fetched) = oneshot::channel();
+            git_sync.send(GitSyncCommand::Fetch(requested_at, confirmation, reply));
+            let fetched = match tokio::time::timeout(RELOAD_FETCH_TIMEOUT, fetched).await {
+                Ok(fetched) => fetched.unwrap_or_else(|_| Err(SHUTTING_DOWN.into())),
+                Err(_) => Ok("the repository has not answered yet".into()),
+            };
+            result = fetched.map(|fetched| format!("{message}\n{fetched}"));
+        }
+        self.context.audit_log.record("reload", actor, body, result).await
+    }
+
+    /// Pins an earlier commit or resumes following the branch, and records this in the audit log.
+    pub(crate) async fn roll_back(&self, body: Value, actor: AuditActor) -> Result<String, String> {
+        let result = self.apply_rollback(&body).await;
+        self.context.audit_log.record("rollback", actor, body, result).await
+    }
+
+    /// Parses and executes a rollback request, and replicates it to the fleet unless it is local.
+    async fn apply_rollback(&self, body: &Value) -> Result<String, String> {
+        let request: RollbackRequest =
+            Deserialize::deserialize(body).map_err(|error| format!("not a rollback: {error}"))?;
+        let no_git_message = "no `[git]` is in steerdns.toml: there is nothing to roll back";
+        let git_sync = self.context.git_sync.as_ref().ok_or(no_git_message)?;
+        let (reply, result) = oneshot::channel();
+        let local_only = request.here;
+        let fleet = self.fleet.get().filter(|_| !local_only);
+        let (operator, reason) = (sanitize_line(&request.who), sanitize_line(&request.why));
+        git_sync.send(GitSyncCommand::Rollback(request, reply));
+        let message = result.await.unwrap_or_else(|_| Err(SHUTTING_DOWN.into()))?;
+        // Take the fleet lock only now, because git can be slow and a drain must not wait for it.
+        let Some(fleet) = fleet else { return Ok(self.append_fleet_warning(message, local_only)) };
+        let fleet_guard = fleet.lock_commands().await;
+        let git_status = self.context.stats.repository_state();
+        let replication = fleet_guard.propagate_rollback(
+            git_status.as_ref().and_then(|git_status| git_status.pin.as_ref()),
+            &operator,
+            &reason,
+        );
+        Ok(format!("{message}\n{}", replication.await))
+    }
+
+    /// Removes a server from the fleet, and records this in the audit log.
+    pub(crate) async fn remove_server(&self, body: Value, actor: AuditActor) -> Result<String, String> {
+        let result = async {
+            let string_field = |key: &str| sanitize_line(body[key].as_str().unwrap_or_default());
+            let (server, operator, reason) =
+                (string_field("server"), string_field("who"), string_field("why"));
+            let not_in_fleet = || match self.fleet.join_error() {
+                Some(reason) => format!("this server is outside its fleet: {reason}"),
+                None => "this server is in no fleet".into(),
+            };
+            let fleet = self.fleet.get().ok_or_else(not_in_fleet)?;
+            match (&*server, &*reason) {
+                ("", _) => Err("say which server".into()),
+                (_, "") => Err("give a reason: --why \"stolen\"".into()),
+                _ => fleet.remove_member(&server, &operator, &reason).await,
+            }
+        };
+        let result = result.await;
+        self.context.audit_log.record("fleet", actor, body, result).await
+    }
+
+    /// Starts, polls or stops a drill, and returns its report.
+    pub(crate) async fn send_drill_command(&self, command: DrillCommand) -> Result<Value, String> {
+        self.context.requests.call(|reply| PublisherRequest::Drill(command, reply)).await
+    }
+
+    /// Sets or clears an override, and waits until it is active and persisted. The returned text describes
+    /// the effect on clients.
+    pub(crate) async fn override_nodes(&self, body: Value, actor: AuditActor) -> Result<String, String> {
+        let result = self.apply_override(&body).await;
+        self.context.audit_log.record("override", actor, body, result).await
+    }
+
+    /// Parses and applies an override request, and replicates it to the fleet unless it is local.
+    async fn apply_override(&self, body: &Value) -> Result<String, String> {
+        let request =
+            OverrideRequest::deserialize(body).map_err(|error| format!("not an override: {error}"))?;
+        let mut change = request.to_change(Instant::now(), unix_now())?;
+        let fleet_guard = match self.fleet.get().filter(|_| !request.here) {
+            Some(fleet) => Some(fleet.lock_commands().await),
+            None => None,
+        };
+        if let (OverrideChange::Set(live_override), Some(fleet_guard)) = (&mut change, &fleet_guard) {
+            live_override.stamp = Some(fleet_guard.next_stamp());
+        }
+        let confirmation =
+            if request.yes { OperatorConfirmation::Accepted } else { OperatorConfirmation::Unconfirmed };
+        let effect = self
+            .context
+            .requests
+            .call(|reply| PublisherRequest::Override(change, confirmation, reply))
+            .await?;
+        let change = effect.change.clone();
+        let message = tokio::task::spawn_blocking(move || effect.into_message());
+        let replication = match fleet_guard {
+            Some(fleet_guard) => {
+                fleet_guard
+                    .propagate_override(&change, &sanitize_line(&request.who), &sanitize_line(&request.why))
+                    .await
+            }
+            None => None,
+        };
+        let message = message.await;
+        let message = message
+            .unwrap_or_else(|error| Err(format!("it is in force, but its effect is unknown: {error}")))?;
+        match replication {
+            Some(replication) => Ok(format!("{message}\n{replication}")),
+            None => Ok(self.append_fleet_warning(message, request.here)),
+        }
+    }
+
+    /// Appends a warning to `message` if a change meant for the whole fleet reached only this server.
+    fn append_fleet_warning(&self, message: String, local_only: bool) -> String {
+        match self.fleet.join_error().filter(|_| !local_only) {
+            Some(reason) => {
+                format!("{message}\nonly this nameserver has it, since it is outside its fleet: {reason}")
+            }
+            None => message,
+        }
+    }
+}

@@ -1,0 +1,345 @@
+//! The publishing task: feeds probe reports and requests to the [`Publisher`], publishes the resulting
+//! snapshots, and reports state changes.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+pub mod event_log;
+pub mod handle;
+pub mod requests;
+
+use std::sync::Arc;
+use std::sync::mpsc as std_mpsc;
+use std::time::{Duration, Instant, SystemTime};
+
+use tokio::sync::{Notify, mpsc, watch};
+
+use super::alerts::unix_now;
+use super::traffic::balancer::lock_quality;
+use crate::io::clock::duration_to_millis;
+use crate::serving::update::acme_journal;
+
+use self::event_log::{LocalFailureLogger, report_state_changes};
+use self::requests::{OperatorConfirmation, PublisherRequest, ReplySender};
+use super::config::reload::ConfigReloader;
+use super::context::ServerContext;
+use super::dnssec::presign::PresignTrigger;
+use super::history::recorder::RecorderHandle;
+use super::process::threads::spawn_named;
+use super::traffic::drill::DrillRunner;
+use super::traffic::failback;
+use super::traffic::overrides::{self, OverrideEffect};
+use super::traffic::prober::ProberHandle;
+use super::transfers::zone_export::NotifySender;
+use crate::files::server::RemovalPolicy;
+use crate::health::clock_step::WallClock;
+use crate::health::probe_details::ProbeDetail;
+use crate::health::scheduler::TargetResult;
+use crate::io::probe::runner::ProberMessage;
+use crate::io::state;
+use crate::serving::publisher::changes::StateChanges;
+use crate::serving::publisher::{Publisher, PublisherEvent};
+use crate::serving::snapshot::Snapshot;
+
+/// Interval between the ticks that advance the publisher's time.
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum delay before changed verdicts are written to the state file.
+const CHANGED_SAVE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the state file is rewritten when no verdict changes. Far below the age at which startup ignores
+/// the file.
+const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The publishing task. It never waits for disk, logging, compilation or readers, because health changes must
+/// reach DNS responses promptly.
+pub(super) struct PublishingTask {
+    /// Signaled on every tick and closed when this task exits, so that `Server::wait_for_heartbeat` and
+    /// `Server::wait_for_failure` can detect whether health changes still reach DNS responses.
+    pub(super) heartbeat: watch::Sender<()>,
+    pub(super) publisher: Publisher,
+    pub(super) prober: ProberHandle,
+    pub(super) requests: mpsc::Receiver<PublisherRequest>,
+    pub(super) reloader: ConfigReloader,
+    pub(super) drill_runner: DrillRunner,
+    pub(super) recorder: Arc<RecorderHandle>,
+    /// Detects steps of the system clock, which determines when scheduled overrides start and when restored
+    /// overrides expire.
+    pub(super) wall_clock: WallClock,
+    pub(super) context: ServerContext,
+    /// Wakes `zone_export::run_zone_export` on each new snapshot, to build zone versions for secondaries.
+    pub(super) export_trigger: Arc<Notify>,
+    pub(super) presign_trigger: PresignTrigger,
+    /// Sends NOTIFY to secondaries.
+    pub(super) notify_sender: NotifySender,
+}
+
+/// Work that a loop iteration defers until its changes are published.
+#[derive(Default)]
+struct PostPublishWork {
+    observations: Vec<TargetResult>,
+    /// The reply to an override request, sent after the override is persisted.
+    override_reply: Option<(ReplySender<OverrideEffect>, OverrideEffect)>,
+    /// The reply to a record update.
+    update_reply: Option<ReplySender<()>>,
+    /// Whether a reload may have changed the probe targets.
+    targets_changed: bool,
+    /// Whether the system clock was stepped, so that override expiry times must be rewritten.
+    clock_stepped: bool,
+}
+
+impl PublishingTask {
+    /// Runs until shutdown. `changes` accompanied the first snapshot, and includes for example overrides that
+    /// expired while the server was stopped.
+    pub(super) async fn run(mut self, changes: StateChanges) {
+        let reaper = spawn_snapshot_reaper();
+        let mut tick = tokio::time::interval(TICK_INTERVAL);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let (mut saved_at, mut is_dirty) = (Instant::now(), false);
+        let (mut local_failures, mut reports) = (LocalFailureLogger::default(), Vec::new());
+        self.notify_sender.notify_at_startup(&self.context.snapshot_cell.load());
+        report_state_changes(&changes, &self.context.stats, Instant::now());
+        if !changes.overrides.is_empty() {
+            overrides::persist_overrides(
+                &self.context.state_writer,
+                &self.context.state_dir,
+                &self.publisher,
+                None,
+            );
+        }
+        loop {
+            let mut deferred = PostPublishWork::default();
+            tokio::select! {
+                is_alive = self.prober.recv_reports(&mut reports) => {
+                    if !is_alive {
+                        tracing::error!("probing ended, and begins anew: this is a bug");
+                        self.prober.restart(self.publisher.build_probe_list());
+                        tick.tick().await;
+                    }
+                    self.handle_probe_reports(&mut reports, &mut deferred);
+                }
+                _ = tick.tick() => self.handle_tick(&mut deferred),
+                Some(request) = self.requests.recv() => self.handle_request(request, &mut deferred),
+                () = wait_for_shutdown(&mut self.context.shutdown) => break,
+            }
+            let (snapshot, changes) = self.publisher.publish(Instant::now());
+            let has_changes = snapshot.is_some() || !changes.verdicts.is_empty();
+            if let Some(snapshot) = snapshot {
+                let snapshot = Arc::new(snapshot);
+                let _ = reaper.send(self.context.snapshot_cell.replace(Arc::clone(&snapshot)));
+                // Send NOTIFY only after publishing: a secondary queries the SOA immediately and must not get
+                // the old one.
+                if changes.plan_activated {
+                    self.notify_sender.notify_new_secondaries(&snapshot);
+                }
+                self.notify_sender.notify_versions(&changes.zone_versions, &snapshot);
+                self.export_trigger.notify_one();
+                // A full channel is harmless: the presigning thread has yet to wake up, and will then read
+                // the latest snapshot.
+                let _ = self.presign_trigger.try_send(());
+            }
+            // The verdicts are published, so there is now time for bookkeeping.
+            if has_changes {
+                self.recorder.queue_snapshot(Arc::clone(&self.context.snapshot_cell.load()), &changes);
+            }
+            for observation in deferred.observations.drain(..) {
+                self.context.stats.record_probe_result(&observation);
+                lock_quality(&self.context.quality).record_result(&observation);
+                local_failures.log_if_local_failure(&observation, observation.timed.timestamp);
+            }
+            is_dirty |= !changes.verdicts.is_empty();
+            self.finish_publish(&changes, deferred);
+            if saved_at.elapsed() >= if is_dirty { CHANGED_SAVE_INTERVAL } else { IDLE_SAVE_INTERVAL } {
+                self.persist_verdicts();
+                (saved_at, is_dirty) = (Instant::now(), false);
+            }
+        }
+        self.persist_verdicts();
+    }
+
+    /// Drains and processes a batch of prober reports.
+    fn handle_probe_reports(&mut self, reports: &mut Vec<ProberMessage>, deferred: &mut PostPublishWork) {
+        let now = Instant::now();
+        for report in reports.drain(..) {
+            match report {
+                ProberMessage::StateReport(report) => {
+                    self.publisher.handle_event(PublisherEvent::HealthReport(report), now)
+                }
+                ProberMessage::Detail(spec, ProbeDetail::Clock { ahead_secs }) => {
+                    self.context.stats.clock_monitor().record_node_offset(&spec.key, ahead_secs, now);
+                }
+                ProberMessage::Detail(spec, detail) => {
+                    lock_quality(&self.context.quality).record_detail(&spec, &detail, now);
+                    self.publisher.handle_event(PublisherEvent::ProbeDetail(spec, detail), now);
+                }
+                ProberMessage::Heartbeat { sent_at: at, max_lag: behind } => {
+                    self.context.stats.record_probe_lag(at, behind, now)
+                }
+                ProberMessage::Observation(observation) => deferred.observations.push(observation),
+            }
+        }
+    }
+
+    /// Signals the heartbeat and advances the publisher's time.
+    fn handle_tick(&mut self, deferred: &mut PostPublishWork) {
+        self.heartbeat.send_replace(());
+        self.publisher.handle_event(PublisherEvent::Tick, Instant::now());
+        self.check_clock_step(deferred);
+    }
+
+    /// Notifies the publisher if the system clock was stepped.
+    fn check_clock_step(&mut self, deferred: &mut PostPublishWork) {
+        if let Some(step) = self.wall_clock.detect_step(Instant::now(), unix_now()) {
+            tracing::warn!("this machine's clock was set: {step:?}");
+            self.context.stats.clock_monitor().mark_clock_set();
+            self.publisher.handle_event(PublisherEvent::ClockStepped(step), Instant::now());
+            deferred.clock_stepped = true;
+        }
+    }
+
+    /// Processes one request. Replies that must wait for publication are stored in `deferred`.
+    fn handle_request(&mut self, request: PublisherRequest, deferred: &mut PostPublishWork) {
+        if let PublisherRequest::Override(..) | PublisherRequest::FleetOverride(..) = request {
+            // An override may start at a wall-clock time, which an earlier clock step must not shift.
+            self.check_clock_step(deferred);
+        }
+        let now = Instant::now();
+        match request {
+            PublisherRequest::Reload(reload) => self.reloader.enqueue(reload),
+            PublisherRequest::LoadFinished(load_result, removal_check, reload) => {
+                deferred.targets_changed = self.reloader.handle_load_result(
+                    *load_result,
+                    *removal_check,
+                    reload,
+                    &mut self.publisher,
+                );
+            }
+            PublisherRequest::Override(change, confirmation, reply) => {
+                let needs_confirmation = confirmation == OperatorConfirmation::Unconfirmed
+                    && self.reloader.active_config.reload.removal_policy == RemovalPolicy::Hold;
+                match overrides::prepare_change(&self.publisher, change) {
+                    Ok((_, effect)) if needs_confirmation && effect.removes_last_node => {
+                        _ = reply.send(Err(effect.format_confirmation_error()))
+                    }
+                    Ok((change, effect)) => {
+                        self.publisher.handle_event(PublisherEvent::Override(change), now);
+                        deferred.override_reply = Some((reply, effect));
+                    }
+                    Err(reason) => _ = reply.send(Err(reason)),
+                }
+            }
+            PublisherRequest::FleetOverride(change, reply) => {
+                self.publisher.handle_event(PublisherEvent::Override(change.clone()), now);
+                deferred.override_reply = Some((reply, OverrideEffect::from_fleet_change(change)));
+            }
+            PublisherRequest::QuorumVotes(quorum) => {
+                self.publisher.handle_event(PublisherEvent::QuorumChanged(quorum), now)
+            }
+            PublisherRequest::ApplyWrites(writes, head, reply) => {
+                let steps = writes
+                    .iter()
+                    .filter_map(|write| {
+                        acme_journal::write_to_change(write, now, duration_to_millis(unix_now()))
+                    })
+                    .collect();
+                self.publisher.handle_event(PublisherEvent::AcmeChanged(steps), now);
+                self.publisher.handle_event(PublisherEvent::DynamicUpdate(writes, head), now);
+                deferred.update_reply = Some(reply);
+            }
+            PublisherRequest::InitialSync(is_waiting) => {
+                self.publisher.handle_event(PublisherEvent::CatchingUp(is_waiting), now)
+            }
+            PublisherRequest::Drill(command, reply) => {
+                let _ = reply.send(self.drill_runner.handle_command(
+                    &command,
+                    &self.publisher,
+                    &self.context.snapshot_cell.load(),
+                    now,
+                ));
+            }
+            PublisherRequest::SigningKeys(plan, signing) => {
+                self.publisher.handle_event(PublisherEvent::KeysChanged(plan, signing), now)
+            }
+            PublisherRequest::ZoneVersion(version) => {
+                self.publisher.handle_event(PublisherEvent::ZoneUpdated(version), now)
+            }
+            PublisherRequest::Rerank(plan, rerankings) => {
+                self.publisher.handle_event(PublisherEvent::Reranked(plan, rerankings), now)
+            }
+            // Another configuration may have become active since the commit was looked up.
+            PublisherRequest::CommitChanged(config, _)
+                if !Arc::ptr_eq(&config, &self.reloader.active_config) => {}
+            PublisherRequest::CommitChanged(_, commit) => {
+                self.publisher.handle_event(PublisherEvent::CommitChanged(commit), now)
+            }
+        }
+    }
+
+    /// Reports the state changes of a published snapshot, persists affected state, and replies to the
+    /// requests that waited for it.
+    fn finish_publish(&mut self, changes: &StateChanges, deferred: PostPublishWork) {
+        self.drill_runner.observe_changes(&self.context.snapshot_cell.load(), changes, Instant::now());
+        report_state_changes(changes, &self.context.stats, Instant::now());
+        if changes.plan_activated || changes.probe_list_changed {
+            lock_quality(&self.context.quality)
+                .retain_targets(self.publisher.plan().targets.iter().map(|target| &target.spec));
+        }
+        if changes.plan_activated {
+            self.reloader.finish_reload();
+        }
+        // The prober must know the overrides: a node that goes down while an override keeps it out of
+        // rotation is not flapping.
+        if deferred.targets_changed
+            || changes.plan_activated
+            || changes.probe_list_changed
+            || !changes.overrides.is_empty()
+        {
+            self.prober.set_targets(self.publisher.build_probe_list());
+        }
+        // Write failbacks before overrides, because the operator who ran `clear` gets the reply as soon as
+        // the overrides are on disk.
+        if changes.failbacks_changed {
+            failback::persist_failbacks(&self.context.state_writer, &self.context.state_dir, &self.publisher);
+        }
+        if deferred.override_reply.is_some() || deferred.clock_stepped || !changes.overrides.is_empty() {
+            overrides::persist_overrides(
+                &self.context.state_writer,
+                &self.context.state_dir,
+                &self.publisher,
+                deferred.override_reply,
+            );
+        }
+        deferred.update_reply.into_iter().for_each(|reply| _ = reply.send(Ok(())));
+    }
+
+    /// Queues a write of the verdicts to the state file.
+    fn persist_verdicts(&self) {
+        let (state_dir, now) = (self.context.state_dir.clone(), SystemTime::now());
+        let verdicts = self.publisher.health_table().to_stored(Instant::now());
+        self.context.state_writer.enqueue(state::VERDICTS_FILE, move || {
+            state::write_verdicts(&state_dir, &verdicts, now).map_err(|error| error.to_string())
+        });
+    }
+}
+
+async fn wait_for_shutdown(shutdown: &mut watch::Receiver<bool>) {
+    let _ = shutdown.wait_for(|shutdown| *shutdown).await;
+}
+
+/// Starts a thread that drops old snapshots once no DNS thread reads them anymore, because dropping one can
+/// take milliseconds.
+fn spawn_snapshot_reaper() -> std_mpsc::Sender<Arc<Snapshot>> {
+    let (sender, receiver) = std_mpsc::channel::<Arc<Snapshot>>();
+    spawn_named("graveyard", move || {
+        let mut retired: Vec<Arc<Snapshot>> = Vec::new();
+        loop {
+            let next = match retired.is_empty() {
+                true => receiver.recv().map_err(|_| std_mpsc::RecvTimeoutError::Disconnected),
+                false => receiver.recv_timeout(TICK_INTERVAL),
+            };
+            match next {
+                Ok(old) => retired.push(old),
+                Err(std_mpsc::RecvTimeoutError::Timeout) => {}
+                Err(std_mpsc::RecvTimeoutError::Disconnected) => return,
+            }
+            retired.retain(|old| Arc::strong_count(old) > 1);
+        }
+    });
+    sender
+}

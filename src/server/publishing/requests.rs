@@ -1,0 +1,163 @@
+//! Requests to the publishing task, which arrive on one channel and are processed in order.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use serde_json::Value;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::dns::dnssec::signer::SigningState;
+use crate::dns::dynamic::rrset_write::RrsetWrite;
+use crate::dns::zone::version::ZoneVersion;
+use crate::files::server::ServerConfig;
+use crate::health::overrides::OverrideChange;
+use crate::health::quorum::Quorum;
+use crate::io::load::TrackedLoad;
+use crate::server::config::removal_guard::RemovalCheck;
+use crate::server::traffic::drill_requests::DrillCommand;
+use crate::server::traffic::overrides::OverrideEffect;
+use crate::serving::plan::Plan;
+use crate::serving::plan::input::GitCommit;
+
+use crate::steering::rerank::RankAdjustments;
+
+/// Maximum number of queued requests before senders block. Each takes microseconds, so a longer queue would
+/// only hide a bug.
+const QUEUE_CAPACITY: usize = 64;
+
+/// The error for a request that got no reply because of shutdown.
+pub(crate) const SHUTTING_DOWN: &str = "the server is ending";
+
+/// The reply channel of a request. It carries the result, or a message that explains the rejection.
+pub(crate) type ReplySender<T = String> = oneshot::Sender<Result<T, String>>;
+
+/// A request to the publishing task.
+pub(crate) enum PublisherRequest {
+    /// Reload the configuration. The reply is sent once it is active or rejected.
+    Reload(ReloadRequest),
+    /// A reload has finished loading the configuration and checking it for removals.
+    LoadFinished(Box<TrackedLoad>, Box<RemovalCheck>, ReloadRequest),
+    /// Set or clear an override. The reply is sent once it is active and persisted. The confirmation applies
+    /// to an override that removes the last node of a service.
+    Override(OverrideChange, OperatorConfirmation, ReplySender<OverrideEffect>),
+    /// Set or clear an override replicated from another nameserver in the fleet. Replies like
+    /// [`PublisherRequest::Override`].
+    FleetOverride(OverrideChange, ReplySender<OverrideEffect>),
+    /// Apply these votes from the other nameservers.
+    QuorumVotes(Arc<Quorum>),
+    /// Apply these dynamic writes, which advance the journal to the given head. The reply is sent once they
+    /// are active.
+    ApplyWrites(Vec<Arc<RrsetWrite>>, u64, ReplySender<()>),
+    /// The server starts (`true`) or stops (`false`) waiting for the dynamic records of its fleet.
+    InitialSync(bool),
+    /// Start, poll or stop a drill.
+    Drill(DrillCommand, ReplySender<Value>),
+    /// Serve this version of a zone with generated serials to its secondaries.
+    ZoneVersion(Arc<ZoneVersion>),
+    /// Sign the zones of this plan with these keys.
+    SigningKeys(Arc<Plan>, Arc<SigningState>),
+    /// Apply these rerankings to the ranked lists of this plan.
+    Rerank(Arc<Plan>, Arc<RankAdjustments>),
+    /// The active configuration, identified by its steerdns.toml, now belongs to this commit.
+    CommitChanged(Arc<ServerConfig>, Option<GitCommit>),
+}
+
+/// A reload request and its reply channel.
+#[derive(Debug)]
+pub(crate) struct ReloadRequest {
+    /// The git working copy to load, which stays active if it is valid. `None` means the active working copy,
+    /// or no repository.
+    pub(crate) working_copy: Option<PathBuf>,
+    /// How to treat a configuration that violates an expectation.
+    pub(crate) expectation_mode: ExpectationMode,
+    /// The operator's decision about destructive changes.
+    pub(crate) confirmation: OperatorConfirmation,
+    pub(crate) reply: ReplySender,
+}
+
+/// An operator's decision about a destructive change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum OperatorConfirmation {
+    /// The operator has not confirmed anything.
+    #[default]
+    Unconfirmed,
+    /// The removals are intended.
+    Accepted,
+    /// Restore the last good configuration, regardless of the files on disk.
+    LastGood,
+}
+
+/// How to treat a configuration that violates an expectation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ExpectationMode {
+    /// Reject the configuration.
+    Enforce,
+    /// Serve the configuration and report the violation. Used when an operator restores a configuration that
+    /// was active before.
+    ReportOnly,
+}
+
+impl PublisherRequest {
+    /// Creates a request to reload the active configuration files from disk.
+    pub(crate) fn reload_from_disk(
+        confirmation: OperatorConfirmation,
+        reply: ReplySender,
+    ) -> PublisherRequest {
+        PublisherRequest::Reload(ReloadRequest {
+            working_copy: None,
+            expectation_mode: ExpectationMode::Enforce,
+            confirmation,
+            reply,
+        })
+    }
+}
+
+/// Sends requests to the publishing task.
+#[derive(Clone, Debug)]
+pub(crate) struct PublisherSender(mpsc::Sender<PublisherRequest>);
+
+impl PublisherSender {
+    /// Creates a sender, and the receiver for the publishing task.
+    pub(crate) fn channel() -> (PublisherSender, mpsc::Receiver<PublisherRequest>) {
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        (PublisherSender(sender), receiver)
+    }
+
+    /// Sends a request without waiting for a reply. Returns `false` if the server is shutting down.
+    pub(crate) async fn send(&self, request: PublisherRequest) -> bool {
+        self.0.send(request).await.is_ok()
+    }
+
+    /// Blocking version of [`PublisherSender::send`].
+    pub(crate) fn send_blocking(&self, request: PublisherRequest) -> bool {
+        self.0.blocking_send(request).is_ok()
+    }
+
+    /// Sends a request and waits for its reply. Returns `None` if the server is shutting down.
+    pub(crate) async fn try_call<T>(
+        &self,
+        request: impl FnOnce(ReplySender<T>) -> PublisherRequest,
+    ) -> Option<Result<T, String>> {
+        let (reply, reply_rx) = oneshot::channel();
+        self.0.send(request(reply)).await.ok()?;
+        reply_rx.await.ok()
+    }
+
+    /// Blocking version of [`PublisherSender::try_call`].
+    pub(crate) fn try_call_blocking<T>(
+        &self,
+        request: impl FnOnce(ReplySender<T>) -> PublisherRequest,
+    ) -> Option<Result<T, String>> {
+        let (reply, reply_rx) = oneshot::channel();
+        self.0.blocking_send(request(reply)).ok()?;
+        reply_rx.blocking_recv().ok()
+    }
+
+    /// Like [`PublisherSender::try_call`], but reports shutdown as an error message for the operator.
+    pub(crate) async fn call<T>(
+        &self,
+        request: impl FnOnce(ReplySender<T>) -> PublisherRequest,
+    ) -> Result<T, String> {
+        self.try_call(request).await.unwrap_or_else(|| Err(SHUTTING_DOWN.into()))
+    }
+}

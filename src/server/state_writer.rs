@@ -1,0 +1,292 @@
+//! Writes the files in the state directory on a background thread.
+//!
+//! ```text
+//! overrides, verdicts, serials, alerts … --latest content of each file--> one thread --> disk
+//!                                                                  ^---- retry until it succeeds --/
+//! ```
+//!
+//! A single thread writes these files, so a slow disk delays nothing else. It retries a failed write until it
+//! succeeds. In the meantime, [`WriteErrorTracker`](crate::server::stats::write_errors::WriteErrorTracker)
+//! lists the file for `/status` and the `StateUnwritten` alert.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use super::alerts::unix_now;
+use super::publishing::requests::SHUTTING_DOWN;
+use crate::base::lock::lock_ignore_poison;
+use crate::server::stats::ServerStats;
+
+/// Initial and maximum delay before retrying a failed write. The delay doubles after each failure.
+const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+
+/// Writes one file. The closure owns the content.
+type WriteFn = Box<dyn FnMut() -> Result<(), String> + Send>;
+/// Called with the result of the first write attempt.
+type WriteCallback = Box<dyn FnOnce(&Result<(), String>) + Send>;
+
+/// Queues state files for the writer thread.
+pub(crate) struct StateWriter {
+    queue: Arc<WriteQueue>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+#[derive(Default)]
+struct WriteQueue {
+    state: Mutex<WriteQueueState>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct WriteQueueState {
+    /// Pending writes, by file name.
+    pending: BTreeMap<&'static str, PendingWrite>,
+    is_shutting_down: bool,
+    /// Whether the thread has exited, so that nothing will be written anymore.
+    has_exited: bool,
+}
+
+/// A file that is waiting to be written.
+struct PendingWrite {
+    write: WriteFn,
+    callbacks: Vec<WriteCallback>,
+    /// When the content was queued.
+    queued_at: Instant,
+    due: Instant,
+    /// The delay to apply if the next attempt fails.
+    retry_delay: Duration,
+}
+
+impl WriteQueue {
+    fn lock(&self) -> MutexGuard<'_, WriteQueueState> {
+        lock_ignore_poison(&self.state)
+    }
+}
+
+impl std::fmt::Debug for StateWriter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Keeper").finish_non_exhaustive()
+    }
+}
+
+impl StateWriter {
+    /// Starts the writer thread through `spawn`, which chooses its name and priority.
+    pub(super) fn start(
+        stats: &Arc<ServerStats>,
+        spawn: impl FnOnce(Box<dyn FnOnce() + Send>) -> Option<JoinHandle<()>>,
+    ) -> StateWriter {
+        let queue = Arc::<WriteQueue>::default();
+        let (thread_queue, stats) = (Arc::clone(&queue), Arc::clone(stats));
+        let thread = spawn(Box::new(move || run_writer(&thread_queue, &stats)));
+        StateWriter { queue, thread: Mutex::new(thread) }
+    }
+
+    /// Queues a write of `file`, replacing any older content that is still pending.
+    pub(super) fn enqueue(
+        &self,
+        file: &'static str,
+        write: impl FnMut() -> Result<(), String> + Send + 'static,
+    ) {
+        self.push_write(file, Box::new(write), None);
+    }
+
+    /// Queues a write of `file`, and calls `callback` with the result of the first attempt.
+    pub(super) fn enqueue_with_callback(
+        &self,
+        file: &'static str,
+        write: impl FnMut() -> Result<(), String> + Send + 'static,
+        callback: impl FnOnce(&Result<(), String>) + Send + 'static,
+    ) {
+        self.push_write(file, Box::new(write), Some(Box::new(callback)));
+    }
+
+    /// Queues a write of `file` and blocks until the first attempt completes.
+    ///
+    /// # Errors
+    /// Returns the error of the first attempt. The write is still retried.
+    pub(super) fn write_blocking(
+        &self,
+        file: &'static str,
+        write: impl FnMut() -> Result<(), String> + Send + 'static,
+    ) -> Result<(), String> {
+        let (sender, receiver) = mpsc::sync_channel(1);
+        self.enqueue_with_callback(file, write, move |result| _ = sender.send(result.clone()));
+        receiver.recv().unwrap_or_else(|_| Err(SHUTTING_DOWN.into()))
+    }
+
+    /// Inserts or replaces the pending write of `file`, and wakes the writer thread.
+    fn push_write(&self, file: &'static str, write: WriteFn, callback: Option<WriteCallback>) {
+        let now = Instant::now();
+        let mut state = self.queue.lock();
+        if state.has_exited {
+            drop(state);
+            callback.into_iter().for_each(|callback| callback(&Err(SHUTTING_DOWN.into())));
+            return;
+        }
+        // Callers waiting for the replaced content now wait for the new content, which supersedes it.
+        let previous = state.pending.remove(file).map(|previous| previous.callbacks).unwrap_or_default();
+        let callbacks = previous.into_iter().chain(callback).collect();
+        state.pending.insert(
+            file,
+            PendingWrite { write, callbacks, queued_at: now, due: now, retry_delay: RETRY_BACKOFF.0 },
+        );
+        self.queue.changed.notify_one();
+    }
+
+    /// Makes one last attempt to write all pending files, and stops the thread.
+    pub(super) fn shutdown(&self) {
+        self.queue.lock().is_shutting_down = true;
+        self.queue.changed.notify_one();
+        let thread = lock_ignore_poison(&self.thread).take();
+        if let Some(thread) = thread {
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Marks the writer thread as exited, even after a panic, so that nothing waits for it.
+struct WriterExitGuard<'f>(&'f WriteQueue);
+
+impl Drop for WriterExitGuard<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.lock();
+        state.has_exited = true;
+        // Dropping the callbacks wakes any blocked callers.
+        state.pending.clear();
+    }
+}
+
+/// Writes pending files and retries failed writes with backoff, until shutdown.
+fn run_writer(queue: &WriteQueue, stats: &ServerStats) {
+    let _exit_guard = WriterExitGuard(queue);
+    let mut state = queue.lock();
+    loop {
+        let now = Instant::now();
+        // Files with a waiting caller go first, so that an operator's command does not wait for the verdicts
+        // of thousands of nodes.
+        let priority = |file: &PendingWrite| (file.due.max(now), file.callbacks.is_empty(), file.due);
+        let next =
+            state.pending.iter().min_by_key(|(_, file)| priority(file)).map(|(name, file)| (*name, file.due));
+        state = match next {
+            None if state.is_shutting_down => return,
+            None => queue.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
+            Some((_, due)) if due > now && !state.is_shutting_down => {
+                queue.changed.wait_timeout(state, due - now).unwrap_or_else(PoisonError::into_inner).0
+            }
+            Some((name, _)) => {
+                let Some(mut file) = state.pending.remove(name) else { continue };
+                drop(state);
+                let is_written = attempt_write(name, &mut file, stats);
+                let mut state = queue.lock();
+                if !is_written && !state.is_shutting_down && !state.pending.contains_key(name) {
+                    file.due = Instant::now() + file.retry_delay;
+                    file.retry_delay = (2 * file.retry_delay).min(RETRY_BACKOFF.1);
+                    state.pending.insert(name, file);
+                }
+                state
+            }
+        };
+    }
+}
+
+/// Tries to write a file once, updates the stats and runs the callbacks. Returns whether it succeeded.
+fn attempt_write(name: &'static str, file: &mut PendingWrite, stats: &ServerStats) -> bool {
+    let result = (file.write)();
+    match &result {
+        Ok(()) => {
+            if stats.write_errors().record_success(name, file.queued_at) {
+                tracing::info!(target: "steerdns::server::keeping", "`{name}` is written again");
+            }
+        }
+        Err(error) => {
+            if stats.write_errors().record_failure(name, error, unix_now()) {
+                tracing::error!(
+                    target: "steerdns::server::keeping",
+                    "`{name}` cannot be written: {error}; the server keeps trying, and a restart would forget the changes"
+                );
+            }
+        }
+    }
+    file.callbacks.drain(..).for_each(|callback| callback(&result));
+    result.is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use super::*;
+    use crate::server::process::threads::spawn_named;
+
+    fn start_test_writer() -> (Arc<ServerStats>, StateWriter) {
+        let stats = Arc::new(ServerStats::new(Instant::now()));
+        let writer = StateWriter::start(&stats, |body| Some(spawn_named("test", body)));
+        (stats, writer)
+    }
+
+    #[test]
+    fn failed_write_is_retried_until_it_succeeds() {
+        let (stats, writer) = start_test_writer();
+        let started_at = Instant::now();
+        let (mut failures, (attempt_tx, attempt_rx)) = (1, channel());
+        let write = move || {
+            failures -= 1;
+            attempt_tx.send(()).unwrap();
+            if failures >= 0 { Err("no space left".into()) } else { Ok(()) }
+        };
+        assert_eq!(writer.write_blocking("a.json", write), Err("no space left".into()));
+        let faults = stats.write_errors().faults();
+        assert_eq!((&*faults[0].file, &*faults[0].reason), ("a.json", "no space left"));
+        assert!(stats.write_errors().is_change_unsaved("a.json", started_at));
+        (0..2).for_each(|_| attempt_rx.recv().unwrap());
+        writer.shutdown();
+        assert!(
+            stats.write_errors().faults().is_empty()
+                && !stats.write_errors().is_change_unsaved("a.json", started_at)
+        );
+    }
+
+    #[test]
+    fn file_with_a_waiting_caller_is_written_first() {
+        let (_, writer) = start_test_writer();
+        let ((unblock_tx, unblock_rx), (written_tx, written_rx)) = (channel::<()>(), channel());
+        let (started_tx, started_rx) = channel();
+        writer.enqueue("slow.json", move || {
+            started_tx.send(()).unwrap();
+            unblock_rx.recv().map_err(|error| error.to_string())
+        });
+        started_rx.recv().unwrap();
+        let write = |name: &'static str| {
+            let written_tx = written_tx.clone();
+            move || written_tx.send(name).map_err(|error| error.to_string())
+        };
+        writer.enqueue("alerts.json", write("alerts.json"));
+        writer.enqueue_with_callback("overrides.json", write("overrides.json"), |_| ());
+        writer.enqueue("verdicts.json", write("verdicts.json"));
+        unblock_tx.send(()).unwrap();
+        writer.shutdown();
+        assert_eq!(
+            written_rx.try_iter().collect::<Vec<_>>(),
+            ["overrides.json", "alerts.json", "verdicts.json"]
+        );
+    }
+
+    #[test]
+    fn newer_content_replaces_pending_writes_and_is_flushed_on_shutdown() {
+        let (_, writer) = start_test_writer();
+        let (unblock_tx, unblock_rx) = channel::<()>();
+        writer.enqueue("slow.json", move || unblock_rx.recv().map_err(|error| error.to_string()));
+        let (written_tx, written_rx) = channel();
+        for number in 0..100 {
+            let written_tx = written_tx.clone();
+            writer.enqueue("a.json", move || written_tx.send(number).map_err(|error| error.to_string()));
+        }
+        unblock_tx.send(()).unwrap();
+        writer.shutdown();
+        let values: Vec<_> = written_rx.try_iter().collect();
+        assert!(values.last() == Some(&99) && values.len() <= 2, "{values:?}");
+    }
+}

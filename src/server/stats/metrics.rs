@@ -1,0 +1,268 @@
+//! Renders `/metrics` in the Prometheus text format.
+
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use super::{BalanceStats, ReloadStats, ServerStats, all_down_services};
+use crate::base::lock::lock_ignore_poison;
+use crate::base::metrics::{Exposition, MetricKind};
+use crate::health::target::TargetKey;
+use crate::health::verdict::Verdict;
+use crate::insight::alert::evaluate::DatabaseBuildDate;
+use crate::io::net::stream::ConnectionCounters;
+use crate::places::cluster::IpFamily;
+use crate::places::geo::embedded::BuiltinTable;
+use crate::serving::answer::metrics::QueryTotals;
+use crate::serving::plan::zones::ZoneCounterId;
+use crate::serving::snapshot::Snapshot;
+
+impl ServerStats {
+    /// Renders all metrics.
+    pub fn render_metrics(&self, snapshot: &Snapshot, now: Instant) -> Exposition {
+        let mut text = Exposition::default();
+        let version = env!("CARGO_PKG_VERSION");
+        text.family("steerdns_build_info", MetricKind::Gauge, "1; what runs.")
+            .add_sample(&[("version", version)], 1u64);
+        if let Some(commit) = &snapshot.commit {
+            let labels =
+                [("commit", &*commit.id), ("modified", if commit.is_modified { "true" } else { "false" })];
+            text.family("steerdns_commit_info", MetricKind::Gauge, "1; the commit of the files in force.")
+                .add_sample(&labels, 1u64);
+        }
+        let help = "When the process started, in seconds since 1970.";
+        text.family("process_start_time_seconds", MetricKind::Gauge, help)
+            .add_sample(&[], self.to_unix_time(self.started).as_secs_f64());
+        let totals = QueryTotals::new(&lock_ignore_poison(&self.query_counters));
+        let answer_labels = lock_ignore_poison(&self.answer_labels).clone();
+        totals.write_metrics(&mut text, &answer_labels);
+        ConnectionCounters::write_metrics(
+            &lock_ignore_poison(&self.tcp_counters),
+            "steerdns_tcp_",
+            &mut text,
+        );
+        if let Some(encrypted) = self.encrypted.get() {
+            encrypted.write_metrics(&mut text);
+        }
+        self.write_kernel_drops(&mut text);
+        self.udp.write_metrics(&mut text);
+        self.health.write_metrics(&mut text);
+        self.write_reload_metrics(&mut text);
+        let builtin = self.geo_sources().builtin();
+        write_geoip_metrics(&mut text, &lock_ignore_poison(&self.database_ages), builtin);
+        self.alerts.write_metrics(&mut text);
+        self.write_git_metrics(&mut text);
+        self.write_query_log_metrics(&mut text);
+        self.updates.write_metrics(&mut text);
+        self.auth_failures.write_metrics(&mut text);
+        write_verdict_metrics(&mut text, snapshot);
+        write_override_metrics(&mut text, snapshot);
+        write_dynamic_record_metrics(&mut text, snapshot);
+        write_failback_metrics(&mut text, snapshot);
+        write_certificate_metrics(&mut text, snapshot, now);
+        let balance = lock_ignore_poison(&self.balance).clone();
+        if let Some(balance) = balance {
+            write_balance_metrics(&mut text, &balance);
+        }
+        let help = "The delay of probes and verdicts: the worst of the last 10 s.";
+        text.family("steerdns_probes_behind_seconds", MetricKind::Gauge, help)
+            .add_sample(&[], self.probe_lag(now).as_secs_f64());
+        let help = "Whether the server doubts its own network and has frozen the verdicts.";
+        let is_isolated = u64::from(snapshot.isolated_since.is_some());
+        text.family("steerdns_vantage_in_doubt", MetricKind::Gauge, help).add_sample(&[], is_isolated);
+        let help = "Services without a node up in one of their address families.";
+        text.family("steerdns_services_all_down", MetricKind::Gauge, help)
+            .add_sample(&[], all_down_services(snapshot).len());
+        let help = "DNSSEC signatures that were made; answers use each again until it is renewed.";
+        text.family("steerdns_signatures_total", MetricKind::Counter, help)
+            .add_sample(&[], snapshot.signing.cache.generated.count());
+        let mut serials =
+            text.family("steerdns_zone_serial", MetricKind::Gauge, "The SOA serial of a zone in force.");
+        // Include only zones that are counted by name, because there may be thousands.
+        let is_counted =
+            |index: &u32| snapshot.plan.zone_counter_ids.get(*index as usize) != Some(&ZoneCounterId::OTHER);
+        for (zone, index) in snapshot.plan.served_zones.iter().zip(0..).filter(|(_, index)| is_counted(index))
+        {
+            serials.add_sample(&[("zone", &zone.origin.to_string())], u64::from(snapshot.serial(index)));
+        }
+        text
+    }
+
+    fn write_reload_metrics(&self, text: &mut Exposition) {
+        let ReloadStats { counts, is_rejected: rejected, loaded_at: loaded } = &self.reloads;
+        let mut reloads =
+            text.family("steerdns_reloads_total", MetricKind::Counter, "Reloads, taken and refused.");
+        for (label, count) in ["taken", "refused"].into_iter().zip(counts) {
+            reloads.add_sample(&[("outcome", label)], count.count());
+        }
+        let help = "Whether the last reload was refused: earlier files are in force.";
+        let rejected = u64::from(rejected.load(Ordering::Relaxed));
+        text.family("steerdns_reload_refused", MetricKind::Gauge, help).add_sample(&[], rejected);
+        let help = "When the files in force were read, in seconds since 1970.";
+        let loaded = self.to_unix_time(*lock_ignore_poison(loaded)).as_secs_f64();
+        text.family("steerdns_loaded_timestamp_seconds", MetricKind::Gauge, help).add_sample(&[], loaded);
+    }
+
+    fn write_git_metrics(&self, text: &mut Exposition) {
+        let Some(repository) = self.repository_state() else { return };
+        let help = "Fetches of the repository, by outcome.";
+        let mut fetches = text.family("steerdns_git_fetches_total", MetricKind::Counter, help);
+        for (outcome, count) in ["good", "failed"].iter().zip(&self.fetches) {
+            fetches.add_sample(&[("outcome", outcome)], count.count());
+        }
+        let help = "Whether the newest commit of the repository is refused.";
+        let rejected = u64::from(repository.rejected.is_some());
+        text.family("steerdns_git_refused", MetricKind::Gauge, help).add_sample(&[], rejected);
+        let help = "Whether an operator has pinned a commit.";
+        text.family("steerdns_git_pinned", MetricKind::Gauge, help)
+            .add_sample(&[], u64::from(repository.pin.is_some()));
+    }
+
+    /// Writes the dnstap and query log counters.
+    fn write_query_log_metrics(&self, text: &mut Exposition) {
+        let help = "Messages for the dnstap reader: sent, or dropped because it was too slow or not there.";
+        text.family("steerdns_dnstap_messages_total", MetricKind::Counter, help)
+            .add_sample(&[("outcome", "sent")], self.dnstap.sent.count())
+            .add_sample(&[("outcome", "dropped")], self.dnstap.dropped.count());
+        let help = "Queries for the log: logged, or dropped for lack of room.";
+        text.family("steerdns_logged_queries_total", MetricKind::Counter, help)
+            .add_sample(&[("outcome", "logged")], self.query_log[0].count())
+            .add_sample(&[("outcome", "dropped")], self.query_log[1].count());
+    }
+
+    #[cfg(target_os = "linux")]
+    fn write_kernel_drops(&self, text: &mut Exposition) {
+        let sockets = lock_ignore_poison(&self.sockets).clone();
+        let drops: u64 = sockets
+            .iter()
+            .filter_map(|socket| crate::io::net::udp::options::kernel_drop_count(socket))
+            .map(u64::from)
+            .sum();
+        let help = "Queries that the kernel dropped because the sockets' queues were full.";
+        text.family("steerdns_udp_kernel_drops_total", MetricKind::Counter, help)
+            .add_sample(&[], drops + self.udp.xdp_drops());
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn write_kernel_drops(&self, _text: &mut Exposition) {}
+}
+
+/// Writes the build times of the GeoIP databases.
+fn write_geoip_metrics(
+    text: &mut Exposition,
+    databases: &[DatabaseBuildDate],
+    builtin: Option<BuiltinTable>,
+) {
+    let help = "When a GeoIP database in force was built, in seconds since 1970.";
+    let mut built = text.family("steerdns_geoip_build_timestamp_seconds", MetricKind::Gauge, help);
+    for database in databases {
+        built.add_sample(&[("database", &database.name)], database.built_at.as_secs());
+    }
+    if let Some(table) = builtin {
+        built.add_sample(&[("database", "built-in")], table.info().build_epoch);
+    }
+}
+
+/// Writes the path latency and loss, and the assigned load and capacity, of each cluster.
+fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
+    let clusters = || balance.plan.inventory.clusters.iter();
+    let paths = || {
+        clusters().zip(&balance.paths).flat_map(|(cluster, paths)| {
+            let labels = |label| [("cluster", &*cluster.key), ("family", label)];
+            let paths = IpFamily::ALL.into_iter().zip(paths);
+            paths.filter_map(move |(family, path)| Some((labels(family.label()), path.as_ref()?)))
+        })
+    };
+    let mut rise = text.family(
+        "steerdns_way_rise_seconds",
+        MetricKind::Gauge,
+        "The rise of a cluster's latency and loss over the usual, minus the rise common to all clusters.",
+    );
+    for (labels, path) in paths() {
+        rise.add_sample(&labels, f64::from(path.rise_ms) / 1000.0);
+    }
+    let mut loss = text.family(
+        "steerdns_way_loss_ratio",
+        MetricKind::Gauge,
+        "The share of a cluster's probes that lost a packet.",
+    );
+    for (labels, path) in paths() {
+        loss.add_sample(&labels, f64::from(path.loss));
+    }
+    let shares = || clusters().zip(&balance.reranking.cluster_balances);
+    let help = "The load that the balance assigns to a cluster, in units of capacity.";
+    let mut assigned = text.family("steerdns_load_assigned", MetricKind::Gauge, help);
+    for (cluster, share) in shares() {
+        assigned.add_sample(&[("cluster", &cluster.key)], share.assigned);
+    }
+    let help = "The capacity of a cluster's nodes that are up.";
+    let mut capacity = text.family("steerdns_load_capacity", MetricKind::Gauge, help);
+    for (cluster, share) in shares() {
+        capacity.add_sample(&[("cluster", &cluster.key)], share.capacity);
+    }
+    let help = "The demand that exceeds the capacity of all clusters.";
+    text.family("steerdns_capacity_short", MetricKind::Gauge, help)
+        .add_sample(&[], balance.reranking.shortage);
+}
+
+fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
+    let help = "1: up or suspect; 0: down; not a number: unknown.";
+    let mut states = text.family("steerdns_health_up", MetricKind::Gauge, help);
+    for target_state in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
+        let up = match target_state.local_verdict.verdict {
+            Verdict::Up | Verdict::Suspect { .. } => 1.0,
+            Verdict::Down => 0.0,
+            Verdict::Unknown => f64::NAN,
+        };
+        let address = target_state.target.spec.format_address();
+        states.add_sample(&target_labels(&target_state.target.spec.key, &address), up);
+    }
+}
+
+fn write_override_metrics(text: &mut Exposition, snapshot: &Snapshot) {
+    let help = "1: an override is in force for a node, whatever its probes say.";
+    let mut overrides = text.family("steerdns_override", MetricKind::Gauge, help);
+    for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
+        for (node, node_override) in cluster.nodes.iter().zip(&pools.overrides) {
+            let Some(node_override) = node_override else { continue };
+            let labels =
+                [("cluster", &*cluster.key), ("node", &node.key), ("verdict", node_override.kind.keyword())];
+            overrides.add_sample(&labels, 1u64);
+        }
+    }
+}
+
+fn write_dynamic_record_metrics(text: &mut Exposition, snapshot: &Snapshot) {
+    let help = "The records that a cluster, or the `keys`, wrote into a dynamic zone.";
+    let mut records = text.family("steerdns_dynamic_records", MetricKind::Gauge, help);
+    for zone in snapshot.dynamic.iter() {
+        for (writer, used) in zone.usage() {
+            let by = writer.cluster().map_or("keys", |key| key);
+            records.add_sample(&[("zone", &zone.origin().to_string()), ("by", by)], used.records);
+        }
+    }
+}
+
+fn write_failback_metrics(text: &mut Exposition, snapshot: &Snapshot) {
+    let help = "1: a cluster is up again, but its clients wait for an operator (`failback`).";
+    let mut held_back = text.family("steerdns_cluster_held_back", MetricKind::Gauge, help);
+    for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
+        held_back
+            .add_sample(&[("cluster", &cluster.key)], u64::from(pools.failback_pending_since().is_some()));
+    }
+}
+
+fn write_certificate_metrics(text: &mut Exposition, snapshot: &Snapshot, now: Instant) {
+    let help = "The time until the certificate that the address last presented expires; 0: it has.";
+    let mut expiry = text.family("steerdns_certificate_expiry_seconds", MetricKind::Gauge, help);
+    for target_state in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
+        let Some(certificate) = target_state.certificate else { continue };
+        let address = target_state.target.spec.format_address();
+        let seconds = certificate.expires_at().saturating_duration_since(now).as_secs();
+        expiry.add_sample(&target_labels(&target_state.target.spec.key, &address), seconds);
+    }
+}
+
+/// Returns the metric labels for a probe target.
+fn target_labels<'k>(key: &'k TargetKey, address: &'k str) -> [(&'static str, &'k str); 4] {
+    [("cluster", &key.cluster), ("node", &key.node), ("address", address), ("check", &key.check)]
+}

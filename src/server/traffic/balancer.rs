@@ -1,0 +1,232 @@
+//! The balancer task: once per second, reranks the ranked lists by measured latency and load.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant, SystemTime};
+
+use crate::base::lock::lock_ignore_poison;
+use crate::health::quality::{QualityMonitor, compute_path_quality};
+use crate::health::target::TargetKey;
+use crate::health::verdict::Verdict;
+use crate::io::state::{demand, path_baselines};
+use crate::server::context::ServerContext;
+use crate::server::fleet::FleetHandle;
+use crate::server::publishing::requests::PublisherRequest;
+use crate::server::state_writer::StateWriter;
+use crate::serving::plan::Plan;
+use crate::serving::rerank::{RerankMeasurements, Reranker, collect_learned_demand};
+use crate::serving::snapshot::Snapshot;
+use crate::steering::balance::balancer::LearnedDemand;
+
+/// Interval between balancing steps.
+const STEP_INTERVAL: Duration = Duration::from_secs(1);
+/// How often baseline latencies are persisted.
+const LATENCY_SAVE_INTERVAL: Duration = Duration::from_secs(300);
+/// How often learned loads are persisted. They are only valid for a few minutes.
+const LOAD_SAVE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Latencies and loads measured by probes or reported by nodes. The balancer reads them once per second.
+pub(crate) type SharedQuality = Arc<Mutex<QualityMonitor>>;
+
+/// Locks the shared measurements, ignoring mutex poisoning.
+pub(crate) fn lock_quality(quality: &SharedQuality) -> std::sync::MutexGuard<'_, QualityMonitor> {
+    lock_ignore_poison(quality)
+}
+
+/// Creates the shared measurements, seeded with the baseline latencies from the state directory.
+pub(crate) fn restore_quality(state_dir: &Path, plan: &Plan, now: Instant) -> SharedQuality {
+    let mut quality = QualityMonitor::new(now);
+    match path_baselines::read_path_baselines(state_dir, SystemTime::now()) {
+        Ok(stored) => quality.restore_baselines(&stored, plan.targets.iter().map(|target| &target.spec), now),
+        Err(error) => tracing::warn!(target: "steerdns::server::balancing", "{error}"),
+    }
+    Arc::new(Mutex::new(quality))
+}
+
+/// Reranks the ranked lists once per second until shutdown.
+pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
+    let ServerContext {
+        snapshot_cell, quality, stats, requests, state_dir, state_writer, mut shutdown, ..
+    } = context;
+    let mut tick = tokio::time::interval(STEP_INTERVAL);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let stored_loads = demand::read_demand(&state_dir, SystemTime::now()).unwrap_or_else(|error| {
+        tracing::warn!(target: "steerdns::server::balancing", "{error}");
+        Vec::new()
+    });
+    let mut reranker = Reranker::from_learned_demand(stored_loads.into_iter().collect());
+    let (mut latencies_saved_at, mut loads_saved_at) = (Instant::now(), Instant::now());
+    let mut learned_loads = Vec::new();
+    loop {
+        tokio::select! {
+            _ = tick.tick() => {}
+            _ = shutdown.wait_for(|shutdown| *shutdown) => break,
+        }
+        if latencies_saved_at.elapsed() >= LATENCY_SAVE_INTERVAL {
+            latencies_saved_at = Instant::now();
+            persist_latencies(&state_writer, &state_dir, &quality);
+        }
+        if loads_saved_at.elapsed() >= LOAD_SAVE_INTERVAL {
+            loads_saved_at = Instant::now();
+            persist_loads(&state_writer, &state_dir, learned_loads.clone());
+        }
+        let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
+        let plan = Arc::clone(&snapshot.plan);
+        let (step_quality, fleet) = (Arc::clone(&quality), fleet.get().cloned());
+        // Run on a blocking thread, because a step is slow with many ranked lists.
+        let step = tokio::task::spawn_blocking(move || {
+            let now = Instant::now();
+            let mut measurements = collect_measurements(&snapshot, &step_quality, now);
+            if let Some(fleet) = fleet {
+                measurements.regional_paths = fleet.exchange_path_stats(&snapshot, &measurements.paths);
+                fleet.publish_probed_loads(&lock_quality(&step_quality).probed_loads(now), now);
+            }
+            let rerankings = reranker.rerank_lists(&snapshot, &measurements, now);
+            (reranker, snapshot, measurements, rerankings)
+        });
+        let Ok((returned_reranker, snapshot, measurements, rerankings)) = step.await else {
+            tracing::error!(target: "steerdns::server::balancing", "balancing failed, and begins anew: this is a bug");
+            reranker = Reranker::default();
+            // Clear the active rerankings, because nothing else would undo them.
+            if !requests.send(PublisherRequest::Rerank(plan, Arc::default())).await {
+                break;
+            }
+            continue;
+        };
+        reranker = returned_reranker;
+        let last = &snapshot.rank_adjustments;
+        let has_changed = rerankings.groups != last.groups
+            || rerankings.penalties != last.penalties
+            || rerankings.vantage_penalties != last.vantage_penalties
+            || has_shortage_changed(rerankings.shortage, last.shortage);
+        learned_loads = collect_learned_demand(&plan, &rerankings);
+        let rerankings = Arc::new(rerankings);
+        stats.set_balance(&plan, &rerankings, measurements.paths);
+        if has_changed && !requests.send(PublisherRequest::Rerank(plan, rerankings)).await {
+            break;
+        }
+    }
+    persist_latencies(&state_writer, &state_dir, &quality);
+    persist_loads(&state_writer, &state_dir, learned_loads);
+}
+
+/// Queues a write of the learned loads for the next run. Does nothing if no node reports its load.
+fn persist_loads(state_writer: &StateWriter, state_dir: &Path, loads: Vec<(Arc<str>, LearnedDemand)>) {
+    if !loads.is_empty() {
+        let (state_dir, now) = (state_dir.to_owned(), SystemTime::now());
+        state_writer.enqueue(demand::FILE, move || {
+            demand::write_demand(&state_dir, &loads, now).map_err(|error| error.to_string())
+        });
+    }
+}
+
+/// Returns the current measurements, excluding those that are no longer valid. Holds the lock only briefly,
+/// because the publishing task waits for it.
+fn collect_measurements(snapshot: &Snapshot, quality: &SharedQuality, now: Instant) -> RerankMeasurements {
+    if snapshot.isolated_since.is_some() {
+        let mut quality = lock_quality(quality);
+        quality.clear_recent();
+        return RerankMeasurements { loads: quality.current_loads(now), ..RerankMeasurements::default() };
+    }
+    let clusters: Vec<_> =
+        snapshot.plan.inventory.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
+    let targets = snapshot.pools.iter().flat_map(|pools| &pools.targets);
+    let unhealthy: HashMap<&TargetKey, Verdict> = targets
+        .map(|status| (&status.target.spec.key, status.local_verdict.verdict_for_path_stats()))
+        .filter(|(_, verdict)| *verdict != Verdict::Up)
+        .collect();
+    let verdict = |key: &TargetKey| unhealthy.get(key).copied().unwrap_or(Verdict::Up);
+    let (recent, loads) = {
+        let mut quality = lock_quality(quality);
+        (quality.collect_recent_stats(verdict, now), quality.current_loads(now))
+    };
+    RerankMeasurements { paths: compute_path_quality(&recent, &clusters), regional_paths: Vec::new(), loads }
+}
+
+/// Queues a write of the baseline latencies for the next run.
+fn persist_latencies(state_writer: &StateWriter, state_dir: &Path, quality: &SharedQuality) {
+    let (state_dir, quality) = (state_dir.to_owned(), Arc::clone(quality));
+    state_writer.enqueue(path_baselines::FILE, move || {
+        let stored = lock_quality(&quality).stored_baselines(Instant::now());
+        path_baselines::write_path_baselines(&state_dir, &stored, SystemTime::now())
+            .map_err(|error| error.to_string())
+    });
+}
+
+/// Returns whether a capacity shortage started, ended, or changed by more than 5%.
+fn has_shortage_changed(current: f64, previous: f64) -> bool {
+    (current > 0.0) != (previous > 0.0) || (current - previous).abs() > 0.05 * previous
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::server::admin::audit_log::AuditLog;
+    use crate::server::dynamic_update::committer::UpdateCommitter;
+    use crate::server::process::threads::spawn_named;
+    use crate::server::publishing::requests::PublisherSender;
+    use crate::server::stats::ServerStats;
+    use crate::serving::plan::ServiceGroup;
+    use crate::serving::snapshot::SnapshotCell;
+    use crate::steering::rerank::RankAdjustments;
+
+    #[tokio::test]
+    async fn failed_step_clears_all_rerankings() {
+        // A group without services, which a real plan never contains.
+        let group = ServiceGroup {
+            map: 0,
+            kind: 0,
+            candidates: Vec::new(),
+            services: Vec::new(),
+            demand: 1.0,
+            list_shares: Arc::default(),
+        };
+        let plan = Arc::new(Plan { groups: vec![group], ..Plan::default() });
+        let snapshot_cell =
+            Arc::new(SnapshotCell::new(Snapshot { plan: Arc::clone(&plan), ..Snapshot::default() }));
+        let now = Instant::now();
+        let (quality, stats) =
+            (Arc::new(Mutex::new(QualityMonitor::new(now))), Arc::new(ServerStats::new(now)));
+        let (requests, mut received) = PublisherSender::channel();
+        let (shutdown_tx, shutdown) = watch::channel(false);
+        let directory = tempfile::tempdir().unwrap();
+        let state_dir = directory.path().to_owned();
+        let state_writer = Arc::new(StateWriter::start(&stats, |body| Some(spawn_named("test", body))));
+        let audit_log = Arc::new(AuditLog::new(state_dir.clone(), Arc::clone(&state_writer), Arc::default()));
+        let history_writer = Arc::default();
+        let context = ServerContext {
+            committer: UpdateCommitter::new_stopped(&audit_log),
+            snapshot_cell,
+            stats,
+            quality,
+            requests,
+            audit_log,
+            history_writer,
+            git_sync: None,
+            state_dir,
+            state_writer,
+            shutdown,
+        };
+        let running = tokio::spawn(run_balancer(context, FleetHandle::default()));
+        let Some(PublisherRequest::Rerank(reranked_plan, rerankings)) = received.recv().await else {
+            panic!("another request")
+        };
+        assert!(Arc::ptr_eq(&reranked_plan, &plan));
+        assert_eq!(*rerankings, RankAdjustments::default());
+        shutdown_tx.send(true).unwrap();
+        running.await.unwrap();
+    }
+
+    #[test]
+    fn shortage_is_reported_only_when_it_changes_significantly() {
+        for (current, previous, expected) in
+            [(0.0, 0.0, false), (0.1, 0.0, true), (0.0, 0.1, true), (100.0, 98.0, false), (100.0, 50.0, true)]
+        {
+            assert_eq!(has_shortage_changed(current, previous), expected, "{current} {previous}");
+        }
+    }
+}

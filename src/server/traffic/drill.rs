@@ -1,0 +1,351 @@
+//! Runs a drill: makes the probes of selected nodes fail, and records when health status and DNS responses
+//! react.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::drill_requests::{DrillCommand, DrillRequest, matching_addresses, resolve_selectors};
+use crate::files::text::duration;
+use crate::health::drill::{DRILL_POLL_TIMEOUT, DrilledNodes, MAX_DRILL_DURATION};
+use crate::health::overrides::MAX_TEXT_CHARS;
+use crate::health::target::TargetKey;
+use crate::health::verdict::Verdict;
+use crate::io::admin::events::EventKind;
+use crate::io::probe::runner::DrillReceiver;
+use crate::places::cluster::{IpFamily, format_address};
+use crate::server::alerts::unix_now;
+use crate::server::listeners::random_u64;
+use crate::server::stats::ServerStats;
+use crate::serving::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
+use crate::serving::plan::ServiceRoute;
+use crate::serving::publisher::Publisher;
+use crate::serving::publisher::changes::StateChanges;
+use crate::serving::snapshot::{PoolSnapshot, Snapshot};
+use crate::steering::choose::PoolStatus;
+
+/// Maximum number of targets, and of addresses, listed in a report.
+const MAX_REPORT_ENTRIES: usize = 1000;
+
+/// Tracks the running drill, or the most recent one.
+pub(crate) struct DrillRunner {
+    stats: Arc<ServerStats>,
+    /// Publishes to the prober the nodes whose probes must fail.
+    drilled_nodes: watch::Sender<Option<Arc<DrilledNodes>>>,
+    latest: Option<DrillRun>,
+}
+
+/// One drill and its measurements.
+struct DrillRun {
+    /// A random ID, known only to the client that started the drill.
+    id: u64,
+    kill: Vec<String>,
+    operator: String,
+    started_at: Instant,
+    /// When the requested duration runs out.
+    expires_at: Instant,
+    /// When the drill command last requested a report.
+    last_polled: Instant,
+    /// When the drill ended, and why.
+    ended: Option<(Instant, &'static str)>,
+    targets: BTreeMap<TargetKey, TargetTimeline>,
+    /// The addresses that were in rotation when the drill started.
+    addresses: BTreeMap<IpAddr, AddressTimeline>,
+}
+
+/// When a probe target's verdict changed during a drill.
+#[derive(Default)]
+struct TargetTimeline {
+    suspect: Option<Instant>,
+    down: Option<Instant>,
+    /// When the target recovered after the drill ended.
+    up: Option<Instant>,
+}
+
+/// When an address was removed from its cluster's DNS responses, and when it returned after the drill.
+struct AddressTimeline {
+    cluster: Arc<str>,
+    removed: Option<Instant>,
+    restored: Option<Instant>,
+}
+
+impl DrillRunner {
+    /// Creates an idle runner, and the receiver from which the prober learns the drilled nodes.
+    pub(crate) fn new(stats: Arc<ServerStats>) -> (DrillRunner, DrillReceiver) {
+        let (nodes, drill) = watch::channel(None);
+        (DrillRunner { stats, drilled_nodes: nodes, latest: None }, drill)
+    }
+
+    /// Executes a drill command and returns the drill report. `before` is the current snapshot.
+    pub(crate) fn handle_command(
+        &mut self,
+        command: &DrillCommand,
+        publisher: &Publisher,
+        before: &Snapshot,
+        now: Instant,
+    ) -> Result<Value, String> {
+        match command {
+            DrillCommand::Start(request) => self.start_drill(request, publisher, before, now),
+            DrillCommand::Poll(id) => {
+                id.map_or(Ok(()), |id| self.check_id(id))?;
+                if let Some(run) = self.active_drill().filter(|_| id.is_some()) {
+                    run.last_polled = now;
+                    let deadline = run.deadline();
+                    let extend_deadline = |nodes: &mut Option<Arc<DrilledNodes>>| {
+                        *nodes = nodes.as_ref().map(|nodes| Arc::new(nodes.with_end_time(deadline)));
+                    };
+                    self.drilled_nodes.send_modify(extend_deadline);
+                }
+                self.build_report(now)
+            }
+            DrillCommand::Stop(id) => {
+                self.check_id(*id)?;
+                self.stop_drill("an operator ended it", now);
+                self.build_report(now)
+            }
+        }
+    }
+
+    /// Fails unless the latest drill has this ID.
+    fn check_id(&self, id: u64) -> Result<(), String> {
+        let is_latest = self.latest.as_ref().is_some_and(|run| run.id == id);
+        is_latest.then_some(()).ok_or_else(|| "this drill is over".into())
+    }
+
+    fn active_drill(&mut self) -> Option<&mut DrillRun> {
+        self.latest.as_mut().filter(|run| run.ended.is_none())
+    }
+
+    /// Validates a drill request and starts the drill, unless it is a dry run. Returns a report of the
+    /// expected impact.
+    fn start_drill(
+        &mut self,
+        request: &DrillRequest,
+        publisher: &Publisher,
+        before: &Snapshot,
+        now: Instant,
+    ) -> Result<Value, String> {
+        let plan = publisher.plan();
+        let kill = resolve_selectors(&request.kill, &plan.inventory)?;
+        let drill_duration = duration::parse_duration(&request.length)
+            .filter(|drill_duration| !drill_duration.is_zero() && *drill_duration <= MAX_DRILL_DURATION);
+        let drill_duration = drill_duration.ok_or_else(|| {
+            format!("`{}` is no length of a drill: write e.g. `60s`, at most 10m", request.length)
+        })?;
+        if let Some(run) = self.active_drill() {
+            let (kill, remaining_secs) =
+                (run.kill.join(", "), run.expires_at.saturating_duration_since(now).as_secs());
+            return Err(format!(
+                "a drill by {} is under way: {kill}, for {remaining_secs} s more",
+                run.operator
+            ));
+        }
+        if before.isolated_since.is_some() {
+            return Err("this server doubts its own network, so a drill would prove nothing".into());
+        }
+        let failing = matching_addresses(plan, &kill);
+        // A drill cannot measure addresses that are not in rotation, because the node is drained or down, or
+        // its address family is not served.
+        let is_served = |address: &IpAddr| is_in_rotation(before, &failing[address].0, *address);
+        let (in_rotation, not_in_rotation): (Vec<IpAddr>, Vec<IpAddr>) =
+            failing.keys().copied().partition(is_served);
+        if in_rotation.is_empty() {
+            return Err("none of these nodes is in an answer now: there is nothing to rehearse".into());
+        }
+        let is_drilled =
+            |target: &_| kill.iter().any(|selector| selector.matches_target(&plan.inventory, target));
+        let after = publisher.simulate_failure(is_drilled, now);
+        let unserved_routes = find_routes_losing_answers(before, &after);
+        let format_route = |route: &&ServiceRoute| {
+            let owner = &plan.services[route.service.0 as usize].owner;
+            format!("{owner} {}", route.rtype_name())
+        };
+        let unserved: Vec<String> = unserved_routes
+            .iter()
+            .map(format_route)
+            .chain(describe_names_losing_answers(before, &after))
+            .collect();
+        if !unserved.is_empty() && !request.force {
+            return Err(format!(
+                "clients of {} would get no answer: choose fewer nodes, or use --force",
+                unserved.join(", ")
+            ));
+        }
+        let affected_routes = plan.routes.iter().filter(|route| {
+            let cluster = |key: &Arc<str>| plan.inventory.find_id(key);
+            let policy = plan.services[route.service.0 as usize].policy;
+            let clusters = &plan.policies[usize::from(policy.0)].clusters;
+            failing.iter().any(|(ip, (key, _))| {
+                IpFamily::from_address(*ip) == route.family
+                    && cluster(key).is_some_and(|id| clusters.contains(&id))
+            })
+        });
+        let services: Vec<Value> = affected_routes
+            .map(|route| json!({ "service": format_route(&route), "ttl_s": route.ttl_secs }))
+            .collect();
+        let nodes: BTreeSet<_> = failing.values().cloned().collect();
+        let selector_names: Vec<String> = kill.iter().map(ToString::to_string).collect();
+        let mut report = json!({
+            "kill": selector_names,
+            "nodes": nodes.iter().map(|(cluster, node)| format!("{cluster}/{node}")).collect::<Vec<_>>(),
+            "addresses": in_rotation.iter().copied().map(format_address).collect::<Vec<_>>(),
+            "not_in_answers": not_in_rotation.iter().map(|address| {
+                let (cluster, node) = &failing[address];
+                format!("{cluster}/{node} {}", format_address(*address))
+            }).collect::<Vec<_>>(),
+            "for_s": drill_duration.as_secs_f64(),
+            "services": services,
+            "left": unserved,
+        });
+        if request.dry {
+            report["state"] = "dry".into();
+            return Ok(report);
+        }
+        let who: String = request.who.chars().filter(|c| !c.is_control()).take(MAX_TEXT_CHARS).collect();
+        let new_timeline = |ip: &IpAddr| {
+            (*ip, AddressTimeline { cluster: failing[ip].0.clone(), removed: None, restored: None })
+        };
+        let targets = before.pools.iter().flat_map(|pools| &pools.targets);
+        let expected_to_fail = targets.filter(|status| {
+            let key = &status.target.spec.key;
+            is_drilled(&status.target)
+                && in_rotation.contains(&key.address)
+                && status.local_verdict.verdict != Verdict::Down
+        });
+        let run = DrillRun {
+            // Use 53 bits so that every JSON parser preserves the number exactly.
+            id: random_u64().map_err(|error| error.to_string())? >> 11,
+            kill: selector_names,
+            started_at: now,
+            expires_at: now + drill_duration,
+            last_polled: now,
+            ended: None,
+            targets: expected_to_fail
+                .map(|status| (status.target.spec.key.clone(), TargetTimeline::default()))
+                .collect(),
+            addresses: in_rotation.iter().map(new_timeline).collect(),
+            operator: who,
+        };
+        let (kill, who, drill_duration) =
+            (run.kill.join(", "), &run.operator, duration::format_duration(drill_duration));
+        self.log_event(&kill, who, &format!("drill started: all probes of {kill} fail for {drill_duration}"));
+        let description = format!("a drill by {who}, for {drill_duration}");
+        self.drilled_nodes.send_replace(Some(Arc::new(DrilledNodes::new(
+            nodes,
+            run.deadline(),
+            &description,
+        ))));
+        report["state"] = "running".into();
+        report["id"] = run.id.into();
+        self.latest = Some(run);
+        Ok(report)
+    }
+
+    /// Stops the running drill, if any, and logs the reason.
+    fn stop_drill(&mut self, reason: &'static str, now: Instant) {
+        let Some(run) = self.active_drill() else { return };
+        run.ended = Some((now, reason));
+        let (kill, who) = (run.kill.join(", "), run.operator.clone());
+        self.drilled_nodes.send_replace(None);
+        self.log_event(&kill, &who, &format!("drill of {kill} ended: {reason}"));
+    }
+
+    /// Logs a drill message and adds it to the event stream.
+    fn log_event(&self, kill: &str, who: &str, message: &str) {
+        tracing::warn!(target: "steerdns::server::drilling", %kill, %who, "{message}");
+        self.stats.events().publish(
+            unix_now(),
+            EventKind::Drill,
+            message,
+            json!({ "kill": kill, "who": who }),
+        );
+    }
+
+    /// Records when targets and addresses react to the drill. Stops the drill if it has expired, is no longer
+    /// polled, or the server is isolated.
+    pub(crate) fn observe_changes(&mut self, snapshot: &Snapshot, changes: &StateChanges, now: Instant) {
+        let Some(run) = &mut self.latest else { return };
+        let is_over = run.ended.is_some();
+        for transition in &changes.verdicts {
+            let Some(timeline) = run.targets.get_mut(&transition.spec.key) else { continue };
+            let timestamp = match transition.to {
+                Verdict::Suspect { .. } => &mut timeline.suspect,
+                Verdict::Down => &mut timeline.down,
+                Verdict::Up if is_over => &mut timeline.up,
+                _ => continue,
+            };
+            timestamp.get_or_insert(now);
+        }
+        for (address, timeline) in &mut run.addresses {
+            let is_served = || is_in_rotation(snapshot, &timeline.cluster, *address);
+            match timeline.removed {
+                None if !is_over && !is_served() => timeline.removed = Some(now),
+                Some(_) if is_over && timeline.restored.is_none() && is_served() => {
+                    timeline.restored = Some(now)
+                }
+                _ => {}
+            }
+        }
+        let reason = match () {
+            () if is_over => return,
+            () if now >= run.expires_at => "its time is up",
+            () if now >= run.deadline() => "nobody watches it any more",
+            () if snapshot.isolated_since.is_some() => "this server doubts its own network",
+            () => return,
+        };
+        self.stop_drill(reason, now);
+    }
+
+    /// Returns the report of the latest drill as JSON. All times are in seconds since the drill started.
+    fn build_report(&self, now: Instant) -> Result<Value, String> {
+        let run = self.latest.as_ref().ok_or("there was no drill yet")?;
+        let elapsed_secs = |time: Instant| time.saturating_duration_since(run.started_at).as_secs_f64();
+        let targets = run.targets.iter().take(MAX_REPORT_ENTRIES).map(|(key, timeline)| {
+            json!({
+                "cluster": &*key.cluster, "node": &*key.node, "address": format_address(key.address), "check": &*key.check,
+                "suspect_s": timeline.suspect.map(elapsed_secs), "down_s": timeline.down.map(elapsed_secs), "up_s": timeline.up.map(elapsed_secs),
+            })
+        });
+        let addresses = run.addresses.iter().take(MAX_REPORT_ENTRIES).map(|(address, timeline)| {
+            let address = format_address(*address);
+            json!({ "address": address, "removed_s": timeline.removed.map(elapsed_secs), "back_s": timeline.restored.map(elapsed_secs) })
+        });
+        let report = json!({
+            "state": if run.ended.is_some() { "over" } else { "running" },
+            "elapsed_s": elapsed_secs(now),
+            "ended_s": run.ended.map(|(time, _)| elapsed_secs(time)),
+            "why": run.ended.map(|(_, reason)| reason),
+            "targets": targets.collect::<Vec<_>>(),
+            "addresses": addresses.collect::<Vec<_>>(),
+        });
+        Ok(report)
+    }
+}
+
+impl DrillRun {
+    /// Returns when the drill will end if it is not polled again.
+    fn deadline(&self) -> Instant {
+        self.expires_at.min(self.last_polled + DRILL_POLL_TIMEOUT)
+    }
+}
+
+/// Returns whether responses that select `cluster` can contain `address`.
+fn is_in_rotation(snapshot: &Snapshot, cluster: &Arc<str>, address: IpAddr) -> bool {
+    let Some(id) = snapshot.plan.inventory.find_id(cluster) else { return false };
+    let pools = &snapshot.pools[usize::from(id.0)];
+    // The only node of an external target has a placeholder address that never appears in a response.
+    let is_external = snapshot.plan.inventory.cluster(id).target.is_some();
+    let contains_address = |pool: &PoolSnapshot| match is_external {
+        true => pool.pool.status == PoolStatus::Up && pool.slots.iter().any(|slots| *slots > 0),
+        false => pool.sets.contains(address),
+    };
+    let kinds = snapshot.plan.pool_kinds.iter().zip(&pools.pools);
+    kinds
+        .into_iter()
+        .any(|(kind, pool)| kind.family == IpFamily::from_address(address) && contains_address(pool))
+}

@@ -1,0 +1,67 @@
+//! Manual failback: persists its state, logs its events, and describes the effect of `clear` on clients.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+use std::path::Path;
+use std::time::{Instant, SystemTime};
+
+use serde_json::json;
+
+use crate::files::text::duration;
+use crate::health::overrides::{ClearScope, NodeSelector};
+use crate::io::admin::events::EventKind;
+use crate::io::state::{self, FAILBACKS_FILE};
+use crate::server::alerts::unix_now;
+use crate::server::state_writer::StateWriter;
+use crate::server::stats::ServerStats;
+use crate::serving::publisher::Publisher;
+use crate::serving::publisher::changes::FailbackEvent;
+
+/// Returns one line for each cluster that gets its clients back if `target` is cleared.
+pub(crate) fn describe_failbacks(
+    publisher: &Publisher,
+    target: &NodeSelector,
+    scope: ClearScope,
+) -> Vec<String> {
+    let inventory = &publisher.plan().inventory;
+    let released = if scope == ClearScope::All { publisher.releasable_clusters(target) } else { Vec::new() };
+    let describe = |id| {
+        let cluster = inventory.cluster(id);
+        match publisher.is_held_back(id) {
+            // The cluster is down, or an override currently keeps it out of rotation.
+            false => format!("{}: its clients return as soon as it is up", cluster.key),
+            true if cluster.slow_start.is_zero() => format!("{}: its clients return", cluster.key),
+            true => {
+                format!(
+                    "{}: its clients return over {} (`ramp`)",
+                    cluster.key,
+                    duration::format_duration(cluster.slow_start)
+                )
+            }
+        }
+    };
+    released.into_iter().map(describe).collect()
+}
+
+/// Queues a write of the list of clusters that have failed.
+pub(crate) fn persist_failbacks(state_writer: &StateWriter, state_dir: &Path, publisher: &Publisher) {
+    let (state_dir, stored, now) =
+        (state_dir.to_owned(), publisher.failbacks().to_stored(Instant::now()), SystemTime::now());
+    state_writer.enqueue(FAILBACKS_FILE, move || {
+        state::write_failbacks(&state_dir, &stored, now).map_err(|error| error.to_string())
+    });
+}
+
+/// Logs that a cluster has recovered but is held back, or that its clients are returning, and adds this to
+/// the event stream.
+pub(crate) fn log_failback(event: &FailbackEvent, stats: &ServerStats) {
+    let FailbackEvent { cluster, is_held_back } = event;
+    let message = match is_held_back {
+        true => format!(
+            "{cluster} is up again, but its clients stay elsewhere until an operator runs `steerdns clear {cluster}`"
+        ),
+        false => format!("clients return to {cluster}"),
+    };
+    tracing::warn!(target: "steerdns::server::failback", %cluster, "{message}");
+    let details = json!({ "cluster": &**cluster, "held_back": is_held_back });
+    stats.events().publish(unix_now(), EventKind::Failback, &message, details);
+}

@@ -1,0 +1,445 @@
+//! Runtime overrides: validates requests, describes their effect on clients, and persists them.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+mod start_time;
+
+use std::fmt::Write as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+pub use self::start_time::format_time_remaining;
+use super::failback;
+use crate::files::clusters::selectors::resolve_selector;
+use crate::files::text::duration;
+use crate::files::text::wording;
+use crate::health::overrides::{
+    ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideEvent, OverrideStage,
+    RuntimeOverride, ScheduledStart,
+};
+use crate::io::admin::events::EventKind;
+use crate::io::state::{self, OVERRIDES_FILE};
+use crate::places::cluster::OverrideKind;
+use crate::server::alerts::unix_now;
+use crate::server::publishing::requests::ReplySender;
+use crate::server::state_writer::StateWriter;
+use crate::server::stats::ServerStats;
+use crate::serving::impact::clients::describe_names_losing_answers;
+use crate::serving::impact::estimate::{ClusterEstimate, FailoverEstimate, estimate_failover};
+use crate::serving::plan::ServiceGroup;
+use crate::serving::publisher::Publisher;
+use crate::serving::snapshot::Snapshot;
+
+/// Maximum duration of an override. A longer one must be open-ended or set in the configuration.
+const MAX_OVERRIDE_DURATION: Duration = Duration::from_secs(366 * 86_400);
+
+/// Maximum number of targets listed in a message.
+const MAX_LISTED_TARGETS: usize = 5;
+
+/// A request from `steerdns drain`, `down`, `up` or `clear`, or from the API.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OverrideRequest {
+    /// The nodes to override. See [`NodeSelector`].
+    pub target: String,
+    /// `drain`, `down`, `up`, or `clear`.
+    pub verdict: String,
+    /// The operator's reason. Required except for `clear`.
+    #[serde(default)]
+    pub why: String,
+    /// The operator's name.
+    #[serde(default)]
+    pub who: String,
+    /// How long the override lasts, in configuration file syntax. If empty, it lasts until cleared.
+    #[serde(default, rename = "for")]
+    pub length: String,
+    /// When the override starts, such as `2027-01-10 02:00`, in UTC unless an offset is given. If empty, it
+    /// starts now.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub at: String,
+    /// Whether the override applies only to this nameserver instead of the whole fleet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub here: bool,
+    /// Whether the operator confirms the override even if a service loses its last node. See
+    /// [`CONFIRMATION_HINT`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub yes: bool,
+}
+
+/// Suffix of the error for an override that would leave a service without nodes, when
+/// `[reload] losses = "hold"` is set.
+pub const CONFIRMATION_HINT: &str = "`--yes` says that you mean it";
+
+/// The effect of an override on clients. The publishing task only builds the snapshots without and with the
+/// override. Comparing them is slow with thousands of services, so the request handler does that on a
+/// separate thread.
+#[derive(Debug)]
+pub(crate) struct OverrideEffect {
+    /// Describes the target, its node count, the override and when it ends.
+    summary: String,
+    /// The snapshots without and with the override. `None` if it takes no node out of rotation.
+    snapshots: Option<Box<[Snapshot; 2]>>,
+    /// One line for each service that loses its last node, and for each cluster left with too few nodes.
+    warnings: String,
+    /// Whether a service loses its last node.
+    pub(crate) removes_last_node: bool,
+    /// Why the override could not be persisted.
+    write_error: Option<String>,
+    /// The change, with its target resolved against the inventory.
+    pub(crate) change: OverrideChange,
+}
+
+impl OverrideEffect {
+    /// Wraps a change made on another nameserver in the fleet. No analysis is needed, because the operator
+    /// has already seen its effect there.
+    pub(crate) fn from_fleet_change(change: OverrideChange) -> OverrideEffect {
+        OverrideEffect {
+            summary: "in force".into(),
+            snapshots: None,
+            warnings: String::new(),
+            removes_last_node: false,
+            write_error: None,
+            change,
+        }
+    }
+
+    /// Explains that the override was not applied because it removes the last node of a service, and how to
+    /// confirm it.
+    pub(crate) fn format_confirmation_error(&self) -> String {
+        format!("{}: not done{}\n{CONFIRMATION_HINT}", self.summary, self.warnings)
+    }
+
+    /// Describes the effect for the operator. This compares the snapshots and can be slow.
+    ///
+    /// # Errors
+    /// If the override is active but was not persisted, returns the same text followed by the write error.
+    pub(crate) fn into_message(self) -> Result<String, String> {
+        let OverrideEffect { summary, snapshots, warnings, write_error, change, .. } = self;
+        let traffic_shift = snapshots
+            .map(|snapshots| describe_traffic_shift(&snapshots[0], &snapshots[1]))
+            .unwrap_or_default();
+        let is_scheduled = matches!(&change, OverrideChange::Set(entry) if entry.scheduled_start.is_some());
+        let (state, caveat) = match is_scheduled {
+            true if traffic_shift.is_empty() && warnings.is_empty() => ("scheduled", ""),
+            true => ("scheduled", "\nif the health of all nodes is then as it is now:"),
+            false => ("in force", ""),
+        };
+        let message = format!("{summary}{caveat}{traffic_shift}{warnings}");
+        match write_error {
+            None => Ok(message),
+            Some(error) => Err(format!(
+                "{message}\nit is {state}, but not on the disk, so a restart would forget it; the server keeps trying: {error}"
+            )),
+        }
+    }
+}
+
+impl OverrideRequest {
+    /// Returns the Unix time at which the override starts, given the Unix time at which it was requested.
+    pub(crate) fn start_time(&self, requested_at: Duration) -> Duration {
+        start_time::parse_start_time(&self.at, requested_at).map_or(requested_at, Duration::from_millis)
+    }
+
+    /// Validates the request and converts it to a change. `unix_time` is the wall-clock time at `now`.
+    ///
+    /// # Errors
+    /// Returns a message that describes the invalid field.
+    pub fn to_change(&self, now: Instant, unix_time: Duration) -> Result<OverrideChange, String> {
+        let target = NodeSelector::parse(&self.target)?;
+        let verdict = &*self.verdict;
+        if verdict == "clear" {
+            return Ok(OverrideChange::Clear(
+                target,
+                if self.here { ClearScope::Local } else { ClearScope::All },
+            ));
+        }
+        let invalid_verdict = || format!("`{verdict}` is no override: use `drain`, `down`, `up` or `clear`");
+        let kind = OverrideKind::parse(verdict).ok_or_else(invalid_verdict)?;
+        let reason = sanitize_line(&self.why);
+        if reason.is_empty() {
+            return Err("give a reason: --why \"disk replaced\"".into());
+        }
+        let start = match &*self.at {
+            "" => None,
+            text => Some(ScheduledStart::new(start_time::parse_start_time(text, unix_time)?, unix_time, now)),
+        };
+        let until = match &*self.length {
+            "" => None,
+            text => {
+                let length = duration::parse_duration(text)
+                    .filter(|length| !length.is_zero() && *length <= MAX_OVERRIDE_DURATION);
+                let invalid_duration =
+                    || format!("`{text}` is no length: write e.g. `30m`, `2h` or `7d`, at most a year");
+                Some(start.map_or(now, |start| start.instant) + length.ok_or_else(invalid_duration)?)
+            }
+        };
+        let operator = sanitize_line(&self.who);
+        let operator = if operator.is_empty() { "unknown" } else { &*operator };
+        Ok(OverrideChange::Set(RuntimeOverride {
+            target,
+            kind,
+            reason: (&*reason).into(),
+            operator: operator.into(),
+            since: now,
+            scheduled_start: start,
+            until,
+            stamp: None,
+        }))
+    }
+}
+
+/// Truncates operator input, replaces control characters with spaces, and trims the result.
+pub(crate) fn sanitize_line(text: &str) -> String {
+    let plain: String =
+        text.chars().take(MAX_TEXT_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect();
+    plain.trim().to_owned()
+}
+
+/// Resolves the target of a change (`sin-1` to `sin/sin-1`) and computes its effect, without applying it.
+///
+/// # Errors
+/// Returns a message that explains why the change cannot be made.
+pub(crate) fn prepare_change(
+    publisher: &Publisher,
+    change: OverrideChange,
+) -> Result<(OverrideChange, OverrideEffect), String> {
+    let inventory = &publisher.plan().inventory;
+    match change {
+        OverrideChange::Set(entry) => {
+            let target = resolve_selector(&entry.target, inventory).map_err(|error| error.to_string())?;
+            let (count, entry) =
+                (target.count_matching_nodes(inventory), RuntimeOverride { target, ..entry });
+            let overrides = publisher.overrides();
+            let existing = overrides.active_overrides().chain(overrides.scheduled_overrides());
+            let replaces = |other: &RuntimeOverride| other.identity() == entry.identity();
+            let (others, total) = existing
+                .fold((0, 0), |(others, total), other| (others + usize::from(!replaces(other)), total + 1));
+            if others >= MAX_OVERRIDES {
+                return Err(format!("there are {total} overrides already: write some into the files"));
+            }
+            let end = match entry.until {
+                Some(until) => {
+                    format!(
+                        "for {}",
+                        duration::format_duration(until.saturating_duration_since(entry.start_time()))
+                    )
+                }
+                None => "until it is cleared".into(),
+            };
+            let count = wording::format_count(count, "node");
+            let start = entry.scheduled_start.map_or_else(String::new, |start| {
+                let delay = start.instant.saturating_duration_since(entry.since);
+                format!(
+                    "at {}, in {}, ",
+                    start_time::format_start_time(start.unix_ms),
+                    format_time_remaining(delay)
+                )
+            });
+            let summary = format!("{} ({count}): {} {start}{end}", entry.target, entry.kind.keyword());
+            let simulate = |is_applied: bool| {
+                publisher.simulate_failure(
+                    |target| is_applied && entry.target.matches_target(inventory, target),
+                    entry.since,
+                )
+            };
+            let snapshots = (entry.kind != OverrideKind::Up).then(|| Box::new([false, true].map(simulate)));
+            let (warnings, removes_last_node) = snapshots
+                .as_ref()
+                .map(|snapshots| describe_shortfalls(publisher, &entry, snapshots))
+                .unwrap_or_default();
+            let change = OverrideChange::Set(entry);
+            Ok((
+                change.clone(),
+                OverrideEffect { summary, snapshots, warnings, removes_last_node, write_error: None, change },
+            ))
+        }
+        OverrideChange::Clear(raw_target, scope) => {
+            let overrides = publisher.overrides();
+            let is_in_scope = |entry: &&Arc<RuntimeOverride>| scope.includes(entry.identity());
+            let mut existing: Vec<&NodeSelector> = Vec::new();
+            for entry in
+                overrides.active_overrides().chain(overrides.scheduled_overrides()).filter(is_in_scope)
+            {
+                if !existing.contains(&&entry.target) {
+                    existing.push(&entry.target);
+                }
+            }
+            // Try the target as given first, because its nodes may have been removed from the configuration.
+            let resolved = resolve_selector(&raw_target, inventory).ok();
+            let matched = [Some(&raw_target), resolved.as_ref()]
+                .into_iter()
+                .flatten()
+                .find(|target| existing.contains(target));
+            let failbacks = failback::describe_failbacks(publisher, &raw_target, scope).join("\n");
+            match matched {
+                Some(target) => {
+                    let is_match =
+                        |entry: &&Arc<RuntimeOverride>| is_in_scope(entry) && entry.target == *target;
+                    let is_active = overrides.active_overrides().any(|entry| is_match(&entry));
+                    let cleared =
+                        is_active.then(|| format!("{target}: override cleared, probes decide again"));
+                    let canceled = overrides.scheduled_overrides().filter(is_match).map(|entry| {
+                        let start = entry
+                            .scheduled_start
+                            .map(|start| start_time::format_start_time(start.unix_ms))
+                            .unwrap_or_default();
+                        format!("{target}: {} at {start} cancelled", entry.kind.keyword())
+                    });
+                    let failbacks = Some(failbacks).filter(|failbacks| !failbacks.is_empty());
+                    let summary = cleared.into_iter().chain(canceled).chain(failbacks);
+                    let summary = summary.collect::<Vec<_>>().join("\n");
+                    let change = OverrideChange::Clear(target.clone(), scope);
+                    Ok((
+                        change.clone(),
+                        OverrideEffect { summary, ..OverrideEffect::from_fleet_change(change) },
+                    ))
+                }
+                None if !failbacks.is_empty() => {
+                    let change = OverrideChange::Clear(raw_target, scope);
+                    Ok((
+                        change.clone(),
+                        OverrideEffect { summary: failbacks, ..OverrideEffect::from_fleet_change(change) },
+                    ))
+                }
+                None if existing.is_empty() && scope == ClearScope::Local => {
+                    Err("there are no overrides for this nameserver alone".into())
+                }
+                None if existing.is_empty() => Err("there are no overrides".into()),
+                None => Err(format!(
+                    "there is no override of `{raw_target}`, only of {}",
+                    format_target_list(&existing)
+                )),
+            }
+        }
+    }
+}
+
+/// Lists the first few targets and counts the rest.
+fn format_target_list(targets: &[&NodeSelector]) -> String {
+    let first: Vec<String> = targets.iter().take(MAX_LISTED_TARGETS).map(ToString::to_string).collect();
+    match targets.len().saturating_sub(MAX_LISTED_TARGETS) {
+        0 => wording::format_list(&first, "and"),
+        more => format!("{} and {more} more: see `steerdns overrides`", wording::format_list(&first, "and")),
+    }
+}
+
+/// Maximum number of clusters listed in a message.
+const MAX_LISTED_CLUSTERS: usize = 3;
+
+/// Returns a line that names the clusters that clients move to between two snapshots, and their resulting
+/// utilization. Empty if no client moves.
+fn describe_traffic_shift(before: &Snapshot, after: &Snapshot) -> String {
+    let inventory = &before.plan.inventory;
+    let FailoverEstimate { takeovers: other_clusters, degraded: same_clusters } =
+        estimate_failover(before, after);
+    let format_cluster = |destination: &ClusterEstimate, share: Option<String>| {
+        let utilization =
+            destination.utilization.map(|utilization| format!("{:.0} % full then", utilization * 100.0));
+        let details: Vec<String> = share.into_iter().chain(utilization).collect();
+        let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
+        format!("{}{details}", inventory.cluster(destination.cluster).key)
+    };
+    let format_list = |destinations: &[ClusterEstimate], has_share: bool| {
+        let share =
+            |destination: &ClusterEstimate| has_share.then(|| format!("{:.0} %", destination.share * 100.0));
+        let mut entries: Vec<String> = destinations
+            .iter()
+            .take(MAX_LISTED_CLUSTERS)
+            .map(|destination| format_cluster(destination, share(destination)))
+            .collect();
+        if destinations.len() > MAX_LISTED_CLUSTERS {
+            entries.push(wording::format_count(destinations.len() - MAX_LISTED_CLUSTERS, "other cluster"));
+        }
+        entries.join(", ")
+    };
+    match (&other_clusters[..], &same_clusters[..]) {
+        ([], []) => String::new(),
+        ([], same_clusters) => {
+            format!("\nits clients go to the other nodes of {}", format_list(same_clusters, false))
+        }
+        (other_clusters, _) => {
+            format!("\nits clients go to {}", format_list(other_clusters, other_clusters.len() > 1))
+        }
+    }
+}
+
+/// Returns one line for each service that the override leaves without a healthy node and for each cluster
+/// that it takes below `min_nodes`. The flag tells whether any service is left without a node.
+fn describe_shortfalls(
+    publisher: &Publisher,
+    entry: &RuntimeOverride,
+    [before, after]: &[Snapshot; 2],
+) -> (String, bool) {
+    let plan = publisher.plan();
+    let (groups, below_minimum) = publisher.find_new_outages(after);
+    let mut warnings = String::new();
+    for id in below_minimum {
+        let cluster = plan.inventory.cluster(id);
+        let (key, min_nodes) = (&cluster.key, cluster.min_nodes);
+        let _ = write!(
+            warnings,
+            "\n{key} then has fewer than {min_nodes} nodes (`min_nodes`): its viewers go to other clusters"
+        );
+    }
+    let format_group = |group: &ServiceGroup| {
+        let (family, services) = (plan.pool_kinds[usize::from(group.kind)].family, &group.services);
+        let first = &plan.services[services[0].0 as usize].owner;
+        let others = match services.len() {
+            1 => String::new(),
+            count => format!(" and {} others", count - 1),
+        };
+        format!("{first} {}{others}", family.rtype())
+    };
+    let unserved: Vec<String> =
+        groups.into_iter().map(format_group).chain(describe_names_losing_answers(before, after)).collect();
+    let consequence = match entry.kind {
+        OverrideKind::Drain => "these stay in the answers",
+        _ => {
+            "clients use the other address family if it works; otherwise `all_down` decides what is answered"
+        }
+    };
+    for name in &unserved {
+        let _ = write!(warnings, "\nno other node is up for {name}: {consequence}");
+    }
+    let removes_last_node = !unserved.is_empty();
+    (warnings, removes_last_node)
+}
+
+/// Logs that an override was set, was cleared or expired, and adds this to the event stream.
+pub(crate) fn log_override_event(event: &OverrideEvent, stats: &ServerStats) {
+    let entry = &event.runtime;
+    let (target, who, why) = (&entry.target, &entry.operator, &entry.reason);
+    let (kind, stage) = (entry.kind.keyword(), event.stage.as_str());
+    let start = entry.scheduled_start.filter(|_| event.stage == OverrideStage::Scheduled);
+    let start = start
+        .map_or_else(String::new, |start| format!(" at {}", start_time::format_start_time(start.unix_ms)));
+    let message = format!("override {stage}: {target} {kind}{start}");
+    tracing::warn!(target: "steerdns::server::overrides", nodes = %target, verdict = %kind, %who, %why, "{message}");
+    let details = json!({
+        "target": target.to_string(), "verdict": kind, "became": stage, "who": &**who, "why": &**why,
+    });
+    stats.events().publish(unix_now(), EventKind::Override, &message, details);
+}
+
+/// Queues a write of all overrides. If `pending_reply` is set, tells that operator afterward whether the
+/// write succeeded.
+pub(crate) fn persist_overrides(
+    state_writer: &StateWriter,
+    state_dir: &Path,
+    publisher: &Publisher,
+    pending_reply: Option<(ReplySender<OverrideEffect>, OverrideEffect)>,
+) {
+    let (state_dir, wall_time, instant) = (state_dir.to_owned(), SystemTime::now(), Instant::now());
+    let overrides = publisher.overrides().to_stored(instant);
+    let write = move || {
+        state::write_overrides(&state_dir, &overrides, wall_time, instant).map_err(|error| error.to_string())
+    };
+    let Some((reply, effect)) = pending_reply else { return state_writer.enqueue(OVERRIDES_FILE, write) };
+    state_writer.enqueue_with_callback(OVERRIDES_FILE, write, move |result| {
+        // The operator may have disconnected.
+        let _ = reply.send(Ok(OverrideEffect { write_error: result.as_ref().err().cloned(), ..effect }));
+    });
+}

@@ -1,0 +1,116 @@
+//! Parses and formats the start time of a scheduled override.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+
+use crate::files::text::wording::format_count;
+use crate::insight::alert::message::{format_date, format_rfc3339, humanize_rfc3339};
+
+/// How far in the future an override may start.
+const MAX_SCHEDULE_AHEAD: Duration = Duration::from_secs(366 * 86_400);
+
+/// Parses a time, in UTC unless it has an offset, into Unix milliseconds. `now` is the current Unix time.
+///
+/// # Errors
+/// Fails if the time is invalid, in the past, or more than a year ahead. The message includes a valid
+/// example.
+pub(super) fn parse_start_time(text: &str, now: Duration) -> Result<u64, String> {
+    let tomorrow = format_date(now + Duration::from_secs(86_400));
+    let example = format!("write e.g. `{tomorrow} 02:00`, which is UTC, or `{tomorrow} 02:00+07:00`");
+    let trimmed = text.trim();
+    // Operators copy times as steerdns prints them, with a `UTC` suffix.
+    let trimmed = trimmed.strip_suffix("UTC").map_or(trimmed, str::trim_end);
+    let time = format!("{trimmed}Z").parse::<Timestamp>().or_else(|_| trimmed.parse());
+    let unix_ms = time.ok().and_then(|time| u64::try_from(time.as_millisecond()).ok());
+    let Some(unix_ms) = unix_ms else { return Err(format!("`{text}` is no time: {example}")) };
+    match Duration::from_millis(unix_ms).checked_sub(now) {
+        None => Err(format!(
+            "`{text}` has passed, since it is {}: {example}",
+            humanize_rfc3339(&format_rfc3339(now))
+        )),
+        Some(ahead) if ahead > MAX_SCHEDULE_AHEAD => {
+            Err(format!("`{text}` is more than a year ahead: {example}"))
+        }
+        Some(_) => Ok(unix_ms),
+    }
+}
+
+/// Formats a start time, such as `2027-01-10 02:00 UTC`.
+pub(super) fn format_start_time(unix_ms: u64) -> String {
+    humanize_rfc3339(&format_rfc3339(Duration::from_millis(unix_ms)))
+}
+
+/// Formats a duration using at most its two largest units, such as `20 days 5 h`.
+pub fn format_time_remaining(remaining: Duration) -> String {
+    let seconds = remaining.as_secs();
+    let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
+    let join_units = |first: String, second: u64, unit: &str| match second {
+        0 => first,
+        _ => format!("{first} {second} {unit}"),
+    };
+    match (days, hours, minutes) {
+        (0, 0, 0) => format!("{seconds} s"),
+        (0, 0, _) => format!("{minutes} min"),
+        (0, ..) => join_units(format!("{hours} h"), minutes, "min"),
+        _ => join_units(format_count(usize::try_from(days).unwrap_or(usize::MAX), "day"), hours, "h"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// 2026-12-20 21:14:07 UTC.
+    const NOW: Duration = Duration::from_secs(1_797_801_247);
+
+    #[test]
+    fn time_defaults_to_utc() {
+        let read = |text: &str| parse_start_time(text, NOW).map(format_start_time);
+        let in_utc = Ok("2027-01-10 02:00 UTC".to_owned());
+        for text in [
+            "2027-01-10 02:00",
+            "2027-01-10T02:00",
+            " 2027-01-10 02:00:00 ",
+            "2027-01-10 02:00 UTC",
+            "2027-01-10T02:00:00.000Z",
+            "2027-01-10 02:00Z",
+            "2027-01-10 09:00+07:00",
+            "2027-01-09T21:00-05:00",
+            "2027-01-10 03:00+01:00[Europe/Berlin]",
+        ] {
+            assert_eq!(read(text), in_utc, "{text}");
+        }
+        assert_eq!(read("2026-12-20 21:14:08"), Ok("2026-12-20 21:14:08 UTC".into()));
+    }
+
+    #[test]
+    fn invalid_time_error_includes_an_example() {
+        let example = "write e.g. `2026-12-21 02:00`, which is UTC, or `2026-12-21 02:00+07:00`";
+        for text in [
+            "tomorrow",
+            "02:00",
+            "2027-01-10",
+            "10.01.2027 02:00",
+            "2027-02-30 02:00",
+            "2027-01-10 25:00",
+            "2027-01-10 02:00 CET",
+            "2027-01-10 02:00[Europe/Berlin]",
+            "2h",
+            "1797801247",
+        ] {
+            assert_eq!(parse_start_time(text, NOW), Err(format!("`{text}` is no time: {example}")));
+        }
+        let passed = "`2026-12-20 21:14` has passed, since it is 2026-12-20 21:14:07 UTC";
+        assert_eq!(parse_start_time("2026-12-20 21:14", NOW), Err(format!("{passed}: {example}")));
+        let far = "`2028-01-10 02:00` is more than a year ahead";
+        assert_eq!(parse_start_time("2028-01-10 02:00", NOW), Err(format!("{far}: {example}")));
+    }
+
+    #[test]
+    fn time_remaining_uses_at_most_two_units() {
+        let waits = [7, 60, 3599, 3600, 3700, 86_400, 20 * 86_400 + 5 * 3600 + 59];
+        let expected = ["7 s", "1 min", "59 min", "1 h", "1 h 1 min", "1 day", "20 days 5 h"];
+        assert_eq!(waits.map(|seconds| format_time_remaining(Duration::from_secs(seconds))), expected);
+    }
+}

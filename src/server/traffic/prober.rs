@@ -1,0 +1,77 @@
+//! The publishing task's handle to the prober: sends it the target list and receives its reports.
+
+use std::sync::Arc;
+
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+
+use crate::health::scheduler::ProbeList;
+use crate::io::probe::runner::{self, DrillReceiver, ProberMessage};
+
+/// Maximum number of reports queued for the publishing task. If the queue is full, the prober continues and
+/// reports the latest state later.
+const REPORT_QUEUE_CAPACITY: usize = 16_384;
+/// Maximum number of concurrent probes. Each holds a file descriptor.
+pub(crate) const MAX_CONCURRENT_PROBES: usize = runner::DEFAULT_MAX_IN_FLIGHT;
+
+/// A handle to the prober task. Dropping it aborts the task.
+pub(crate) struct ProberHandle {
+    /// A dedicated runtime, so that no other work delays probes.
+    runtime: Handle,
+    targets: watch::Sender<Arc<ProbeList>>,
+    drill: DrillReceiver,
+    task: JoinHandle<()>,
+    reports: mpsc::Receiver<ProberMessage>,
+}
+
+impl ProberHandle {
+    /// Starts probing the targets in `list`. `drill` names the nodes whose probes fail regardless of their
+    /// response.
+    pub(crate) fn start(runtime: Handle, list: ProbeList, drill: DrillReceiver) -> ProberHandle {
+        let targets = watch::Sender::new(Arc::new(list));
+        let (task, reports) = spawn_prober(&runtime, &targets, &drill);
+        ProberHandle { runtime, targets, drill, task, reports }
+    }
+
+    /// Replaces the list of probe targets.
+    pub(crate) fn set_targets(&self, list: ProbeList) {
+        self.targets.send_replace(Arc::new(list));
+    }
+
+    /// Waits for reports and appends all available ones to `batch`. Returns `false` if the task has exited,
+    /// which is a bug; call [`ProberHandle::restart`] in that case.
+    pub(crate) async fn recv_reports(&mut self, batch: &mut Vec<ProberMessage>) -> bool {
+        self.reports.recv_many(batch, REPORT_QUEUE_CAPACITY).await > 0
+    }
+
+    /// Aborts the prober task and starts a new one with `list`.
+    pub(crate) fn restart(&mut self, list: ProbeList) {
+        self.task.abort();
+        self.set_targets(list);
+        (self.task, self.reports) = spawn_prober(&self.runtime, &self.targets, &self.drill);
+    }
+}
+
+impl Drop for ProberHandle {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+fn spawn_prober(
+    runtime: &Handle,
+    targets: &watch::Sender<Arc<ProbeList>>,
+    drill: &DrillReceiver,
+) -> (JoinHandle<()>, mpsc::Receiver<ProberMessage>) {
+    let (reports_tx, reports) = mpsc::channel(REPORT_QUEUE_CAPACITY);
+    (
+        runtime.spawn(runner::run_prober(
+            targets.subscribe(),
+            drill.clone(),
+            reports_tx,
+            MAX_CONCURRENT_PROBES,
+        )),
+        reports,
+    )
+}

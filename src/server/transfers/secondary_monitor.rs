@@ -1,0 +1,112 @@
+//! Polls secondaries for their serials. A lagging secondary gets another NOTIFY, and raises an alert if it
+//! still does not catch up.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Semaphore;
+use tokio::task::{JoinHandle, JoinSet};
+
+use super::zone_export::{send_notify, sources_for_destination, unix_secs};
+use crate::dns::wire::name::Name;
+use crate::io::dns_notify::{QUERY_TIMEOUTS, send_until_answered};
+use crate::server::stats::ServerStats;
+use crate::serving::export::notify::{SecondaryRequest, SoaQueryResult};
+use crate::serving::plan::zones::NotifyTarget;
+use crate::serving::snapshot::{Snapshot, SnapshotCell};
+
+/// How often [`monitor_secondaries`] checks which serials are current and which secondaries are lagging.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often each secondary is queried for each of its zones.
+const SOA_POLL_INTERVAL: Duration = Duration::from_secs(30);
+/// Maximum number of outstanding queries.
+const MAX_CONCURRENT_QUERIES: usize = 64;
+
+/// Monitors the secondaries until shutdown. `sources` are the addresses by which secondaries may know this
+/// server.
+pub(crate) async fn monitor_secondaries(
+    snapshot_cell: Arc<SnapshotCell>,
+    stats: Arc<ServerStats>,
+    sources: Vec<IpAddr>,
+    is_in_fleet: bool,
+) {
+    let mut tick = tokio::time::interval(CHECK_INTERVAL);
+    let (mut last_poll, mut poll_task) = (Instant::now(), None::<JoinHandle<()>>);
+    let sources: Arc<[IpAddr]> = sources.into();
+    loop {
+        tick.tick().await;
+        let (snapshot, now) = (arc_swap::Guard::into_inner(snapshot_cell.load()), Instant::now());
+        let lagging = {
+            let mut secondaries = stats.secondaries();
+            secondaries.sync_with_snapshot(&snapshot, now);
+            secondaries.collect_lagging(is_in_fleet, now)
+        };
+        stats.set_lagging_secondaries(lagging);
+        // A round takes longer than `SOA_POLL_INTERVAL` if many secondaries do not respond.
+        if now.duration_since(last_poll) >= SOA_POLL_INTERVAL
+            && poll_task.as_ref().is_none_or(JoinHandle::is_finished)
+        {
+            last_poll = now;
+            let (stats, sources) = (Arc::clone(&stats), Arc::clone(&sources));
+            poll_task = Some(tokio::spawn(poll_secondaries(snapshot, stats, sources, is_in_fleet)));
+        }
+    }
+}
+
+/// Queries every secondary of every zone once, and resends NOTIFY where needed.
+async fn poll_secondaries(
+    snapshot: Arc<Snapshot>,
+    stats: Arc<ServerStats>,
+    sources: Arc<[IpAddr]>,
+    is_in_fleet: bool,
+) {
+    let (permits, mut queries) = (Arc::new(Semaphore::new(MAX_CONCURRENT_QUERIES)), JoinSet::new());
+    for (zone_index, zone) in (0..).zip(&snapshot.plan.served_zones) {
+        let Some(version) = snapshot.zone_version(zone_index) else { continue };
+        for secondary in &zone.secondaries.notify {
+            let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
+            let (version, secondary) = (Arc::clone(version), secondary.clone());
+            let (stats, sources) = (Arc::clone(&stats), sources_for_destination(secondary.address, &sources));
+            queries.spawn(async move {
+                let (origin, address) = (version.origin(), secondary.address);
+                let response = query_soa(origin, &secondary, &sources).await;
+                let needs_notify = {
+                    let (mut secondaries, now) = (stats.secondaries(), Instant::now());
+                    secondaries.record_soa_result(origin, address, response, now);
+                    secondaries.needs_notify(origin, address, is_in_fleet, now)
+                };
+                if needs_notify {
+                    let is_accepted = send_notify(&version, &secondary, sources).await;
+                    stats.secondaries().record_notify_result(origin, address, is_accepted, Instant::now());
+                }
+                drop(permit);
+            });
+        }
+    }
+    queries.join_all().await;
+}
+
+/// Queries a secondary for a zone's SOA record, trying each source address until it reports its state.
+async fn query_soa(zone: &Name, secondary: &NotifyTarget, sources: &[Option<IpAddr>]) -> SoaQueryResult {
+    let to: SocketAddr = secondary.address;
+    let mut last = SoaQueryResult::NoResponse;
+    for source in sources.iter().copied() {
+        let mut id = [0; 2];
+        if getrandom::fill(&mut id).is_err() {
+            return SoaQueryResult::Undisclosed; // The secondary's state is unknown.
+        }
+        let query =
+            SecondaryRequest::soa_query(zone, u16::from_be_bytes(id), secondary.key.clone(), unix_secs());
+        let parse_response = |message: &[u8]| {
+            Some(SoaQueryResult::from_response(message, query.match_response(message, unix_secs())?))
+        };
+        match send_until_answered(to, source, query.as_bytes(), QUERY_TIMEOUTS, parse_response).await {
+            Ok(Some(SoaQueryResult::Undisclosed)) => last = SoaQueryResult::Undisclosed,
+            Ok(Some(response)) => return response,
+            Ok(None) | Err(_) => {}
+        }
+    }
+    last
+}

@@ -1,0 +1,447 @@
+//! Builds zone versions for secondaries and sends NOTIFY.
+//!
+//! ```text
+//! publishing --changed--> run_zone_export: at most once per second, a new version of each zone with generated serials
+//!    --PublisherRequest::ZoneVersion--> publishing --StateChanges--> NotifySender: NOTIFY to each secondary;
+//!                                                                    a newer NOTIFY for a zone replaces an older one
+//! ```
+//!
+//! A zone *follows health* if its file sets `export = "health"`: its secondaries get the current answers
+//! instead of the answers with all nodes up. Such a zone has *generated serials*. So does a signed or dynamic
+//! zone that secondaries may transfer, because its signatures and records change without a configuration
+//! change.
+#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+
+use crate::dns::dnssec::signer::SigningState;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::version::{ZoneCheckpoint, ZoneVersion, is_newer_serial};
+use crate::io::clock::unix_now;
+use crate::io::dns_notify;
+use crate::io::load::LoadedConfig;
+use crate::io::state::{self, SERIALS_FILE};
+use crate::server::publishing::requests::{PublisherRequest, PublisherSender};
+use crate::server::state_writer::StateWriter;
+use crate::server::stats::ServerStats;
+use crate::serving::export::dynamic::build_incremental_version;
+use crate::serving::export::notify::SecondaryRequest;
+use crate::serving::export::{attach_zone_versions, build_first_version, build_next_version, initial_serial};
+use crate::serving::plan::Plan;
+use crate::serving::plan::zones::NotifyTarget;
+use crate::serving::snapshot::{Snapshot, SnapshotCell};
+
+/// Minimum interval between versions of a zone with generated serials. Secondaries may transfer the entire
+/// zone each time.
+const MIN_VERSION_INTERVAL: Duration = Duration::from_secs(1);
+/// How often signatures are renewed when nothing else changes.
+const RESIGN_INTERVAL: Duration = Duration::from_secs(3600);
+/// How often [`run_zone_export`] checks whether signatures are due. [`RESIGN_INTERVAL`] is measured by the
+/// wall clock, which can be stepped.
+const RESIGN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Suffix of every warning about a zone that changed without a serial increase. The `git_sync` module matches
+/// on it.
+pub(crate) const STALE_SERIAL_SUFFIX: &str = "its secondaries do not see it";
+
+/// Returns the current Unix time in seconds.
+pub(crate) fn unix_secs() -> u64 {
+    unix_now().as_secs()
+}
+
+/// The serials that secondaries have seen, persisted across restarts. Unless the disk fails, each serial is
+/// written before a secondary receives it, so that serials never go backward and are never reused unnoticed.
+#[derive(Debug)]
+pub(crate) struct SerialStore {
+    state_dir: PathBuf,
+    state_writer: Arc<StateWriter>,
+    checkpoints: Mutex<HashMap<Name, ZoneCheckpoint>>,
+}
+
+impl SerialStore {
+    /// Loads the stored serials from the state directory. Starts empty if they cannot be read.
+    pub(crate) fn load(state_dir: PathBuf, state_writer: Arc<StateWriter>) -> SerialStore {
+        let checkpoints = state::read_serials(&state_dir).unwrap_or_else(|error| {
+            tracing::warn!(target: "steerdns::server::exporting", "{error}");
+            HashMap::new()
+        });
+        SerialStore { state_dir, state_writer, checkpoints: Mutex::new(checkpoints) }
+    }
+
+    /// Returns the last recorded serial and digest of a zone.
+    fn checkpoint(&self, origin: &Name) -> Option<ZoneCheckpoint> {
+        self.checkpoints.lock().ok()?.get(origin).copied()
+    }
+
+    /// Records the serials of zone versions and waits for the write. The flag marks zones with generated
+    /// serials, for which only newer serials are recorded.
+    fn record_versions<'e>(&self, versions: impl Iterator<Item = (&'e ZoneVersion, bool)>) {
+        let Ok(mut checkpoints) = self.checkpoints.lock() else { return };
+        let mut changed = false;
+        for (version, has_generated_serials) in versions {
+            let given_unix_secs = has_generated_serials.then(unix_secs);
+            let (checkpoint, last) = (
+                ZoneCheckpoint { assigned_unix_secs: given_unix_secs, ..version.checkpoint() },
+                checkpoints.get(version.origin()),
+            );
+            let needs_update = last.is_none_or(|last| {
+                if has_generated_serials {
+                    is_newer_serial(checkpoint.serial, last.serial)
+                } else {
+                    *last != checkpoint
+                }
+            });
+            if needs_update {
+                checkpoints.insert(version.origin().clone(), checkpoint);
+                changed = true;
+            }
+        }
+        if changed {
+            let (state_dir, checkpoints) = (self.state_dir.clone(), checkpoints.clone());
+            let write =
+                move || state::write_serials(&state_dir, &checkpoints).map_err(|error| error.to_string());
+            // If the disk fails, secondaries still get the new version, and the write is retried.
+            let _ = self.state_writer.write_blocking(SERIALS_FILE, write);
+        }
+    }
+}
+
+/// Builds the zone versions of a loaded configuration. They succeed those in `previous`, or at startup those
+/// in `serial_store`. Returns a warning for each zone that changed without a serial increase.
+pub(crate) fn build_zone_versions(
+    loaded: &mut LoadedConfig,
+    previous: Option<&Snapshot>,
+    serial_store: &SerialStore,
+) -> Vec<String> {
+    let previous_version = |origin: &Name| {
+        let previous = previous?;
+        previous.zone_version(*previous.plan.apexes.get(origin)?).cloned()
+    };
+    let stored_checkpoint = |origin: &Name| serial_store.checkpoint(origin);
+    let plan = std::mem::take(&mut loaded.plan);
+    loaded.plan =
+        attach_zone_versions(plan, &previous_version, &stored_checkpoint, Instant::now(), unix_secs());
+    // A dynamic zone gets its first version later, and its serial must not go backward in the meantime.
+    for zone in loaded
+        .plan
+        .served_zones
+        .iter_mut()
+        .filter(|zone| zone.dynamic.is_some() && zone.has_generated_serials())
+    {
+        zone.initial_serial = Some(initial_serial(zone.serial, stored_checkpoint(&zone.origin), unix_secs()));
+    }
+    let mut warnings = Vec::new();
+    let versions = loaded.plan.zone_versions.iter().zip(&loaded.plan.served_zones);
+    let versions =
+        versions.filter_map(|(version, zone)| Some((version.as_ref()?, zone.has_generated_serials())));
+    for (version, _) in versions.clone().filter(|(_, has_generated_serials)| !has_generated_serials) {
+        let before = match previous_version(version.origin()) {
+            Some(before) if Arc::ptr_eq(&before, version) => continue,
+            Some(before) => before.serial(),
+            None => match stored_checkpoint(version.origin())
+                .filter(|checkpoint| version.conflicts_with(*checkpoint))
+            {
+                Some(checkpoint) => checkpoint.serial,
+                None => continue,
+            },
+        };
+        let (zone, serial) = (version.origin(), version.serial());
+        let detail = match version.shadowing_serial() {
+            _ if !is_newer_serial(serial, before) => format!("before {before}"),
+            Some(max_used) => format!("and up to {max_used} they stood for something else"),
+            None => continue,
+        };
+        let warning =
+            format!("`{zone}` changed, and its serial is {serial}, {detail}: {STALE_SERIAL_SUFFIX}");
+        tracing::warn!(target: "steerdns::server::exporting", %zone, serial, "{warning}");
+        warnings.push(warning);
+    }
+    serial_store.record_versions(
+        versions.map(|(version, has_generated_serials)| (&**version, has_generated_serials)),
+    );
+    warnings
+}
+
+/// After each snapshot change, builds and publishes new versions of the zones with generated serials. Also
+/// renews their signatures periodically.
+pub(crate) async fn run_zone_export(
+    snapshot_cell: Arc<SnapshotCell>,
+    changed: Arc<Notify>,
+    requests: PublisherSender,
+    serial_store: Arc<SerialStore>,
+) {
+    // Verdicts restored from the state directory may already be active, in which case no change may follow
+    // for a long time.
+    changed.notify_one();
+    // At startup, build the first version even if nothing changed, because it triggers the first NOTIFY to
+    // secondaries.
+    let mut last_full_export: Option<(Arc<Plan>, Arc<SigningState>, u64)> = None;
+    loop {
+        // Signatures must be renewed even if nothing changes.
+        let is_changed = tokio::time::timeout(RESIGN_CHECK_INTERVAL, changed.notified()).await.is_ok();
+        let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
+        if snapshot.is_warming_up
+            || snapshot.plan.served_zones.iter().all(|zone| !zone.has_generated_serials())
+        {
+            continue;
+        }
+        let scope = match &last_full_export {
+            None => ExportScope::Forced,
+            // Health does not affect a zone that is signed as if all nodes were up. A clock step in either
+            // direction changes the age of signatures.
+            Some((plan, signing, exported_at))
+                if plan.is_from_same_load(&snapshot.plan)
+                    && Arc::ptr_eq(signing, &snapshot.signing)
+                    && unix_secs().abs_diff(*exported_at) < RESIGN_INTERVAL.as_secs() =>
+            {
+                ExportScope::HealthAndDynamic
+            }
+            Some(_) => ExportScope::All,
+        };
+        if scope == ExportScope::HealthAndDynamic && !is_changed {
+            continue;
+        }
+        if scope != ExportScope::HealthAndDynamic {
+            last_full_export = Some((Arc::clone(&snapshot.plan), Arc::clone(&snapshot.signing), unix_secs()));
+        }
+        let serial_store = Arc::clone(&serial_store);
+        let task = tokio::task::spawn_blocking(move || {
+            let versions = build_due_versions(&snapshot, scope, &serial_store);
+            serial_store.record_versions(versions.iter().map(|version| (&**version, true)));
+            versions
+        });
+        match task.await {
+            Ok(versions) => {
+                for version in versions {
+                    requests.send(PublisherRequest::ZoneVersion(version)).await;
+                }
+            }
+            Err(error) => {
+                tracing::error!(target: "steerdns::server::exporting", "editions for secondaries could not be made: {error}")
+            }
+        }
+        tokio::time::sleep(MIN_VERSION_INTERVAL).await;
+    }
+}
+
+/// Which zones are candidates for a new version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ExportScope {
+    /// Zones that follow health, and the updated names of dynamic zones.
+    HealthAndDynamic,
+    /// All zones with generated serials.
+    All,
+    /// All zones with generated serials, even if nothing has changed.
+    Forced,
+}
+
+/// Builds the next version of each zone in `scope` that needs one.
+fn build_due_versions(
+    snapshot: &Snapshot,
+    scope: ExportScope,
+    serial_store: &SerialStore,
+) -> Vec<Arc<ZoneVersion>> {
+    let (signing, dynamic) = (Arc::clone(&snapshot.signing), Arc::clone(&snapshot.dynamic));
+    let all_up = Snapshot { signing, dynamic, ..Snapshot::all_up(Arc::clone(&snapshot.plan)) };
+    let zones = (0..).zip(&snapshot.plan.served_zones).filter(|(_, zone)| zone.has_generated_serials());
+    zones
+        .filter(|(_, zone)| {
+            zone.secondaries.follows_health
+                || zone.dynamic.is_some()
+                || scope != ExportScope::HealthAndDynamic
+        })
+        .filter(|(_, zone)| zone.dynamic.is_none() || !snapshot.dynamic.is_catching_up)
+        .filter_map(|(zone_index, zone)| {
+            let source = if zone.secondaries.follows_health { snapshot } else { &all_up };
+            let (now, now_secs) = (Instant::now(), unix_secs());
+            match snapshot.zone_version(zone_index) {
+                Some(last) if scope == ExportScope::HealthAndDynamic && !zone.secondaries.follows_health => {
+                    build_incremental_version(&all_up, zone_index, last, now, now_secs)
+                }
+                Some(last) => build_next_version(
+                    source,
+                    &all_up,
+                    zone_index,
+                    last,
+                    scope == ExportScope::Forced,
+                    now,
+                    now_secs,
+                ),
+                // The zone has no version yet, because it is dynamic or its keys were unusable.
+                None => build_first_version(
+                    source,
+                    &all_up,
+                    zone_index,
+                    serial_store.checkpoint(&zone.origin),
+                    now,
+                    now_secs,
+                ),
+            }
+        })
+        .map(Arc::new)
+        .collect()
+}
+
+/// Sends NOTIFY to secondaries.
+pub(crate) struct NotifySender {
+    /// Runs the sending tasks, off the publisher's thread.
+    runtime: Handle,
+    /// Source addresses: the addresses that this server listens on.
+    sources: Vec<IpAddr>,
+    in_flight: HashMap<(Name, SocketAddr), JoinHandle<()>>,
+    /// The secondaries of each zone, with the fingerprints of their TSIG keys.
+    key_fingerprints: HashMap<(Name, SocketAddr), Option<u64>>,
+    stats: Arc<ServerStats>,
+}
+
+/// Returns the distinct, specific listen IPs, for use as source addresses of messages to secondaries.
+pub(crate) fn source_addresses(addresses: &[SocketAddr]) -> Vec<IpAddr> {
+    let mut sources: Vec<IpAddr> = Vec::new();
+    for ip in addresses.iter().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified()) {
+        // Several ports on one address count as one source.
+        if !sources.contains(&ip) {
+            sources.push(ip);
+        }
+    }
+    sources
+}
+
+/// Returns the sources in the same address family as `destination`. If there are none, returns a single
+/// `None`, which lets the OS choose.
+pub(crate) fn sources_for_destination(destination: SocketAddr, sources: &[IpAddr]) -> Vec<Option<IpAddr>> {
+    let matching = sources.iter().filter(|source| source.is_ipv4() == destination.is_ipv4());
+    let matching: Vec<_> = matching.copied().map(Some).collect();
+    if matching.is_empty() { vec![None] } else { matching }
+}
+
+impl NotifySender {
+    pub(crate) fn new(addresses: &[SocketAddr], runtime: Handle, stats: Arc<ServerStats>) -> NotifySender {
+        let (in_flight, key_fingerprints) = Default::default();
+        NotifySender { runtime, sources: source_addresses(addresses), in_flight, key_fingerprints, stats }
+    }
+
+    /// Sends NOTIFY for new zone versions, replacing any still in flight for the same zones.
+    pub(crate) fn notify_versions(&mut self, versions: &[Arc<ZoneVersion>], snapshot: &Snapshot) {
+        self.in_flight.retain(|_, task| !task.is_finished());
+        for version in versions {
+            let Some(&zone) = snapshot.plan.apexes.get(version.origin()) else { continue };
+            for secondary in &snapshot.plan.served_zones[zone as usize].secondaries.notify {
+                self.spawn_notify(version, secondary);
+            }
+        }
+    }
+
+    /// Spawns a task that notifies one secondary, and aborts any earlier task for the same zone and
+    /// secondary.
+    fn spawn_notify(&mut self, version: &Arc<ZoneVersion>, secondary: &NotifyTarget) {
+        let to = secondary.address;
+        let (version, secondary, stats) = (Arc::clone(version), secondary.clone(), Arc::clone(&self.stats));
+        let (zone, sources) = (version.origin().clone(), sources_for_destination(to, &self.sources));
+        let task = self.runtime.spawn(async move {
+            let is_accepted = send_notify(&version, &secondary, sources).await;
+            stats.secondaries().record_notify_result(version.origin(), to, is_accepted, Instant::now());
+        });
+        if let Some(last) = self.in_flight.insert((zone, to), task) {
+            last.abort();
+        }
+    }
+
+    /// Adopts the secondaries of `plan` and stops notifying removed ones. Returns those that are new or whose
+    /// key changed.
+    fn update_secondaries(&mut self, plan: &Plan) -> Vec<(Name, NotifyTarget)> {
+        let configured = plan.served_zones.iter().flat_map(|zone| {
+            zone.secondaries.notify.iter().map(|secondary| (zone.origin.clone(), secondary.clone()))
+        });
+        let configured: Vec<(Name, NotifyTarget)> = configured.collect();
+        let key = |secondary: &NotifyTarget| secondary.key.as_ref().map(|key| key.fingerprint());
+        let wanted: HashMap<_, _> = configured
+            .iter()
+            .map(|(zone, secondary)| ((zone.clone(), secondary.address), key(secondary)))
+            .collect();
+        let previous = std::mem::replace(&mut self.key_fingerprints, wanted);
+        let is_same = |id: &(Name, SocketAddr)| {
+            previous.contains_key(id) && previous.get(id) == self.key_fingerprints.get(id)
+        };
+        self.in_flight.retain(|id, task| {
+            let is_unchanged = is_same(id);
+            if !is_unchanged {
+                task.abort();
+            }
+            is_unchanged
+        });
+        configured
+            .into_iter()
+            .filter(|(zone, secondary)| !is_same(&(zone.clone(), secondary.address)))
+            .collect()
+    }
+
+    /// Sends the initial NOTIFY for all zones except those with generated serials. Those are notified when
+    /// [`run_zone_export`] builds their first version.
+    pub(crate) fn notify_at_startup(&mut self, snapshot: &Snapshot) {
+        self.update_secondaries(&snapshot.plan);
+        let zones = snapshot.zone_versions.iter().zip(&snapshot.plan.served_zones);
+        let static_zones = zones.filter(|(_, zone)| !zone.has_generated_serials());
+        let versions: Vec<_> = static_zones.filter_map(|(version, _)| version.clone()).collect();
+        self.notify_versions(&versions, snapshot);
+    }
+
+    /// Sends NOTIFY to the secondaries that a reload added or rekeyed.
+    pub(crate) fn notify_new_secondaries(&mut self, snapshot: &Snapshot) {
+        for (zone, secondary) in self.update_secondaries(&snapshot.plan) {
+            let zone_index = snapshot.plan.apexes.get(&zone);
+            if let Some(version) = zone_index.and_then(|&zone_index| snapshot.zone_version(zone_index)) {
+                self.spawn_notify(version, &secondary);
+            }
+        }
+    }
+}
+
+/// Sends NOTIFY from each source address in turn until the secondary accepts it, because a secondary
+/// identifies its primary by the address in its own configuration. Returns whether it was accepted.
+pub(crate) async fn send_notify(
+    version: &ZoneVersion,
+    secondary: &NotifyTarget,
+    sources: Vec<Option<IpAddr>>,
+) -> bool {
+    let (zone, serial, to) = (version.origin(), version.serial(), secondary.address);
+    for source in sources {
+        let mut id = [0; 2];
+        if getrandom::fill(&mut id).is_err() {
+            tracing::error!(target: "steerdns::server::exporting", "no random numbers, so {to} gets no NOTIFY for {zone} {serial}");
+            return false;
+        }
+        let request =
+            SecondaryRequest::notify(version, u16::from_be_bytes(id), secondary.key.clone(), unix_secs());
+        let response = dns_notify::send_until_answered(
+            to,
+            source,
+            request.as_bytes(),
+            dns_notify::NOTIFY_TIMEOUTS,
+            |message| request.match_response(message, unix_secs()),
+        );
+        let from = source.map(|source| format!(" from {source}")).unwrap_or_default();
+        match response.await {
+            Ok(Some(0)) => {
+                tracing::info!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "{to} knows of {zone} {serial}");
+                return true;
+            }
+            Ok(Some(rcode)) => {
+                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, rcode, "{to} rejects NOTIFY{from} for {zone}: rcode {rcode}");
+            }
+            Ok(None) => {
+                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "{to} does not answer NOTIFY{from} for {zone} {serial}")
+            }
+            Err(error) => {
+                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "{to} cannot be sent NOTIFY{from} for {zone}: {error}")
+            }
+        }
+    }
+    false
+}
